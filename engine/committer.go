@@ -92,8 +92,8 @@ func (c *committer) behind() bool {
 func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
 // take moves a worker's effects from d into the backlog. If wait is true, it first blocks until
-// the backlog is within its limits. Nothing waits for a store in memory, so its records are taken only
-// at a tick, or when there are many.
+// the backlog is within its limits. With a store in memory no reply waits for a write, so records are
+// batched until a tick, or until there are many.
 func (c *committer) take(d *durable, wait, ticked bool) {
 	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/core.Shards {
 		return

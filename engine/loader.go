@@ -11,7 +11,7 @@ import (
 const loaders = 16
 
 // loader carries out core.Load effects on its own goroutines. Its queue needs no limit, because the cores
-// limit the messages that wait for loads.
+// limit their unanswered Loads.
 type loader struct {
 	mu       sync.Mutex
 	notEmpty sync.Cond

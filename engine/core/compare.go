@@ -6,7 +6,7 @@ import (
 	"chainmail/ring"
 )
 
-// compareTimeout is how long a comparison waits for answers. Without one, all its ranges count as different.
+// compareTimeout is how long a comparison waits for answers. If one is missing, all ranges count as different.
 const compareTimeout = 1000 * ms
 
 // comparison is the first part of a repair (anti-entropy). It compares the range digests of some copies
@@ -51,8 +51,8 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 	return c.ranges[0], true
 }
 
-// begin divides the next copies into ranges. It sends each member that is up the digests of the copies
-// that it should have too.
+// begin divides the next copies into ranges. It sends each live member the digests of the copies that
+// both should hold.
 func (c *comparison) begin(from ring.Token) {
 	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
 	c.ranges = []comparedRange{{to: from}}

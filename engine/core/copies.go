@@ -113,8 +113,8 @@ func (c *copies) load(s *slot) {
 	}
 }
 
-// unloadLarge frees the pages of a large copy that was read only to compare its stamp. A message may list
-// hundreds of such copies, and slots are evicted only after it.
+// unloadLarge frees the pages of a large copy that was read only to compare its stamp. Slots are evicted only
+// at the next tick, and a message may list hundreds of large copies.
 func (c *copies) unloadLarge(s *slot) {
 	if s.summary.Large && s.lru == nil && !c.cache.isPinned(s) {
 		s.set(StoredCopy{})

@@ -148,6 +148,8 @@ func (c *Core) tick(in *Tick) {
 	c.receiver.tick()
 	if c.cluster.registered() {
 		c.sweep.tick(in.Busy)
+	}
+	if c.cluster.registered() && !in.Busy {
 		c.tombstoneGC.tick()
 	}
 	c.scrub.tick()

@@ -71,7 +71,7 @@ func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 			}
 			d := &out[len(out)-1]
 			d.To, d.Sum, n = ring.Token(e.At), d.Sum+r.copies.hashCopy(e), n+1
-			return src.stride == 0 || len(out) <= 2*src.stride // twice as many as the last answer has used
+			return src.stride == 0 || len(out) <= 2*src.stride // at most twice as many as the source's last answer reached
 		},
 	}.run(r.cluster, r.copies)
 	if len(out) == 0 || out[len(out)-1].To < end {

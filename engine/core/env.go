@@ -57,7 +57,7 @@ type Config struct {
 	Sizes   Sizes
 	Spans   bool // emit Span effects, for tracing
 	// PurgeAfter is the minimum time for which the tombstone of a deleted key is kept. It must
-	// exceed the interval at which offers are resent (half a second). 0 selects a default above
+	// exceed half a second, after which a refused copy is offered again. 0 selects a default above
 	// MaxRetryAge, so that the key's dedup table outlives all retries.
 	PurgeAfter time.Duration
 	// SweepEvery is the pause between two passes over the keys with background work, while the

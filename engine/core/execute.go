@@ -46,6 +46,9 @@ func (o *owner) admit(s *slot, h *held) Result {
 	switch {
 	case o.env.now >= h.until:
 		return Result{Code: CodeUnavailable, Text: expiredText}
+	case a == nil && !s.loaded && o.env.total.loads.Load() >= int64(limits.Queued+maxParked):
+		// A Load outlives a message that expires, so the limits on messages do not bound the Loads.
+		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
 	case a == nil:
 		starts := o.env.each(limits.Starts)
 		if h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, starts) {

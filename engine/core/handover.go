@@ -23,8 +23,8 @@ type handover struct {
 	// only a minority of the remaining replicas.
 	gone    map[string]bool
 	resumed bool // this member was down or refilling, so others may lack copies that it holds
-	// mute lists members that did not acknowledge a repair within repairLimit. The next sweep
-	// treats them like the members in back.
+	// mute lists members whose repairs were postponed. The next sweep treats them like the members
+	// in back.
 	mute map[string]bool
 }
 
@@ -56,7 +56,7 @@ type offer struct {
 	stamp  Stamp
 	since  Time
 	sent   Time
-	queued map[string]bool // members in whose offerStream it waits; true if they need the pages
+	queued map[string]bool // by member whose offerStream holds it: whether to send the pages
 	acked  []string        // members that hold the stamp or a newer one
 	repair bool            // the copy is not dropped afterwards; it goes to members that may have missed it
 	to     []string        // recipients of a repair; nil: all other members of S and S'
@@ -64,12 +64,13 @@ type offer struct {
 	bytes  int             // size of the copy
 }
 
-// offerStream holds the offers that wait to be sent to one member. Only one Offer is in flight at a time,
-// for backpressure. Otherwise resends would fill the queue of a busy member, in which pulls wait too.
+// offerStream holds the offers that wait to be sent to one member. One Offer is in flight at a time, until
+// it is answered or times out. Without this backpressure, resends would fill the transfer queue of a busy
+// member and delay its pulls.
 type offerStream struct {
 	pending queue[*offer] // may contain closed offers
 	seq     uint64        // of the last Offer
-	timeout retry         // when that Offer counts as lost; zero once it is answered
+	timeout retry         // deadline and backoff of that Offer; zero once it is answered
 }
 
 // returned records which members were lost between placements old and p, and which came back or
@@ -112,7 +113,7 @@ func (h *handover) owed(stamp Stamp) bool { return h.resumed || h.gone[stamp.Epo
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.back) > 0 || len(h.gone) > 0 || h.resumed }
 
-// missed returns the members that may lack a copy, or nil for all.
+// missed returns the members that may lack a copy, or nil, which means all replicas.
 func (h *handover) missed(s *slot, p *placed) (ids []string) {
 	if h.owed(s.stamp) {
 		return nil
@@ -127,12 +128,16 @@ func (h *handover) missed(s *slot, p *placed) (ids []string) {
 
 // startRepair offers a copy to the members in to, or to all other members of S and S' if to is
 // nil. If an open offer already covers all members, it is left alone. Otherwise the new offer
-// replaces it and inherits its recipients.
+// replaces it and inherits its recipients. If too many offers are open, the repair is left to the sweep.
 func (h *handover) startRepair(s *slot, to []string) {
 	o, fence := s.offer, h.cluster.place(s).fence
 	// A lost member may also have lost copies that it had acknowledged.
 	lost := func(id string) bool { return h.back[id] || h.gone[id] }
 	if s.stamp.IsZero() || o != nil && (o.to == nil && o.stamp == s.stamp && o.fence == fence && !slices.ContainsFunc(o.acked, lost)) {
+		return
+	}
+	if o == nil && !h.isBelow(repairHeadroom) {
+		h.postpone(&offer{slot: s, repair: true, to: to})
 		return
 	}
 	if o != nil && (o.to == nil || to == nil) {
@@ -141,6 +146,20 @@ func (h *handover) startRepair(s *slot, to []string) {
 		to = union(o.to, to)
 	}
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, repair: true, to: to, fence: fence})
+}
+
+// isBelow reports whether the open offers are below the given multiple of maxOffers and maxOfferedBytes.
+func (h *handover) isBelow(multiple int) bool {
+	return h.offers < multiple*h.env.each(maxOffers) && h.bytes < multiple*h.env.each(maxOfferedBytes)
+}
+
+// postpone leaves a repair to the next sweep, which compares all copies with its live recipients.
+func (h *handover) postpone(o *offer) {
+	for id := range h.takers(o) {
+		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
+			h.mute[id] = true
+		}
+	}
 }
 
 func (h *handover) startOffer(s *slot) {
@@ -177,7 +196,7 @@ func (h *handover) drop(s *slot) {
 // sendOffer offers a copy to the members that have not confirmed that they hold it.
 func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
-	for id := range h.takers(s) {
+	for id := range h.takers(s.offer) {
 		if !h.cluster.isDown(id) && !slices.Contains(s.offer.acked, id) {
 			h.queueOffer(id, s.offer, false)
 		}
@@ -185,8 +204,8 @@ func (h *handover) sendOffer(s *slot) {
 }
 
 // takers returns the other members that should hold the offered copy.
-func (h *handover) takers(s *slot) iter.Seq[string] {
-	p, o := h.cluster.place(s), s.offer
+func (h *handover) takers(o *offer) iter.Seq[string] {
+	p := h.cluster.place(o.slot)
 	ids := p.s
 	if o.repair {
 		ids = union(p.s, p.sn)
@@ -291,11 +310,7 @@ func (h *handover) abandon(s *slot) {
 		h.startRepair(s, nil)
 		return
 	}
-	for id := range h.takers(s) {
-		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
-			h.mute[id] = true
-		}
-	}
+	h.postpone(o)
 	h.close(s)
 }
 
@@ -349,7 +364,7 @@ func (h *handover) check(s *slot) {
 		return
 	}
 	some := false
-	for id := range h.takers(s) {
+	for id := range h.takers(o) {
 		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
 			return
 		}

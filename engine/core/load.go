@@ -27,6 +27,7 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 		return true
 	}
 	s.loading = &loading{}
+	c.env.total.loads.Add(1)
 	c.env.emit(&Load{Key: s.id})
 	return false
 }
@@ -55,6 +56,7 @@ func (c *Core) loaded(in *Loaded) {
 	}
 	requests := s.loading.requests
 	s.loading = nil
+	c.env.total.loads.Add(-1)
 	c.env.total.loading.leave(len(requests))
 	hits := c.copies.cache.hits
 	for i := range requests {

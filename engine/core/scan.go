@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"chainmail/ring"
@@ -18,7 +19,7 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 		return true
 	}
 	if fromStart {
-		c.lowest[x] = to // as if the range were empty; next lowers it to the first entry
+		c.lowest[x] = to // assume that the range is empty; the first entry corrects this
 	}
 	dirty, more := c.dirtyEntries(x, from, to), true
 	next := func(e *Entry) bool {
@@ -97,6 +98,7 @@ func (c *copies) prefetch(entries []SentCopy) {
 // value begins at once.
 type pass struct {
 	next  Position
+	to    uint64 // the highest At that it visits
 	done  bool
 	again Time // when the next pass may begin
 }
@@ -104,15 +106,19 @@ type pass struct {
 // isDue reports whether the pass is under way, or the next one may begin.
 func (p *pass) isDue(now Time) bool { return !p.done || now >= p.again }
 
-// advance continues a pass that is due over the entries of index x up to to, for at most Sizes.Walk
-// entries. If visit returns false, the pass pauses and visits the same entry again. The next pass is
-// due interval after this one has ended. advance reports whether it has.
+// advance continues a pass that is due over the entries of index x, for at most Sizes.Walk entries. If
+// visit returns false, the pass pauses and visits the same entry again. The next pass is due interval
+// after this one has ended. advance reports whether it has.
+//
+// A pass keeps the upper bound to with which it began. If the bound followed a clock, a pass with a
+// backlog would never end, and the entries that it has passed would not be visited again.
 func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(*Entry) bool) (ended bool) {
 	if p.done {
 		*p = pass{}
 	}
+	p.to = cmp.Or(p.to, to)
 	left := c.env.cfg.Sizes.Walk
-	p.done = c.scan(x, p.next, to, func(e *Entry) bool {
+	p.done = c.scan(x, p.next, p.to, func(e *Entry) bool {
 		p.next = e.Position
 		left--
 		return left >= 0 && visit(e)

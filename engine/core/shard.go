@@ -86,6 +86,7 @@ type total struct {
 	cached          atomic.Int64 // bytes in the caches
 	parked          places       // messages that wait for a newer placement
 	loading         places       // messages that wait for a Load
+	loads           atomic.Int64 // Loads that have not been answered
 	relays          places       // forwarded messages
 	steps, refills  turns        // pull permits for steps and for refills
 	surplus         surplus      // unused credit of the transfer rate limit

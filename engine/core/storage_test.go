@@ -284,8 +284,8 @@ func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
 	s, peak := newScene(2, func(string) *contents { return held }), 0
 	s.on = func(id string, _ Effect) { peak = max(peak, s.cores[id].copies.cache.bytes) }
 	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})})
-	if left := s.cores["a"].count(); left > 0 || peak > 2*offersBytes {
-		t.Errorf("got %d copies left and a peak of %d bytes in a cache, want 0 and at most %d", left, peak, 2*offersBytes)
+	if left := s.cores["a"].count(); left > 0 || peak > 2*maxOfferedBytes {
+		t.Errorf("got %d copies left and a peak of %d bytes in a cache, want 0 and at most %d", left, peak, 2*maxOfferedBytes)
 	}
 }
 
@@ -356,5 +356,79 @@ func TestFullDiskRefusesGrowth(t *testing.T) {
 		if got := call(x.key, x.method); got != x.want {
 			t.Errorf("%s of %s: got %s, want %s", x.method, x.key, got, x.want)
 		}
+	}
+}
+
+// TestRepairsStayWithinTheBudget ends many activations whose last commit a silent replica has missed. Their
+// repairs must not pin them all in the cache, and the replica must get them when it answers again.
+func TestRepairsStayWithinTheBudget(t *testing.T) {
+	const keys = 5 * maxOffers
+	s := missedAtC(Key{}, 2000*ms)
+	v := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
+	s.run(100*ms, map[Time]*Placement{0: v})
+	a := s.cores["a"]
+	for i, called := 0, uint64(0); called < keys; i++ {
+		if k := (Key{"t", fmt.Sprint(i)}); a.Explain(k).Owner == "a" {
+			called++
+			s.step("a", s.now, &Call{ID: called, Request: Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
+			s.deliver()
+		}
+	}
+	if got := a.Stats().HandingOver; got > repairHeadroom*maxOffers {
+		t.Errorf("got %d open offers, want at most %d", got, repairHeadroom*maxOffers)
+	}
+	s.pass(20_000 * ms)
+	if got := s.cores["c"].count(); got != keys {
+		t.Errorf("got %d copies on c, want %d", got, keys)
+	}
+}
+
+// TestLoadsAreBounded calls cold keys on a member whose store does not answer. The calls expire, but their
+// Loads remain.
+func TestLoadsAreBounded(t *testing.T) {
+	const queued = 100
+	s := newScene(1, func(string) *contents { return nil })
+	a, loads := s.cores["a"], 0
+	a.Step(0, &SetLimits{Limits{Queued: queued}}, nil)
+	a.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", nil)}, nil)
+	for i := range 2 * maxParked {
+		now := Time(i) * ms
+		call := &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint(i)}, Method: "add"}, Deadline: now + 10*ms}
+		for _, x := range a.Step(now, call, nil) {
+			if _, ok := x.(*Load); ok {
+				loads++
+			}
+		}
+	}
+	if loads != queued+maxParked {
+		t.Errorf("got %d Loads, want %d", loads, queued+maxParked)
+	}
+}
+
+// TestDueKeyIsRetriedDuringBacklog has keys become due faster than they can be started. The handler of the
+// first key fails, so that key stays due. It must not have to wait until the backlog is gone.
+func TestDueKeyIsRetriedDuringBacklog(t *testing.T) {
+	const keys, perSecond = 16_000, 2000
+	at, held := Stamp{Epoch{5, 1, "a"}, 1}, &contents{}
+	for i := range keys {
+		data := binary.BigEndian.AppendUint64(nil, uint64(Time(i+1)*1000*ms/perSecond))
+		pages := []Page{{DuePage, at, PageSum(DuePage, data), data}}
+		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+	}
+	s, attempts, fired := newScene(1, func(string) *contents { return held }), 0, 0
+	s.on = func(id string, x Effect) {
+		if x, ok := x.(*Execute); ok {
+			done := &Executed{Activation: x.Activation, Seq: x.Seq, Stop: true}
+			if x.Key.Name == "0" {
+				attempts++
+			} else {
+				fired, done.Changes = fired+1, []Change{{Name: DuePage, Delete: true}}
+			}
+			s.step(id, s.now, done)
+		}
+	}
+	s.run(keys/perSecond*1000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "a", "a", "", nil)})
+	if attempts < 3 || fired < keys/2 || fired > keys*9/10 {
+		t.Errorf("got %d attempts for the first key and %d other keys fired, want at least 3 and a backlog", attempts, fired)
 	}
 }

@@ -14,15 +14,20 @@ const (
 	lookupsPerVisit = 8
 	// dueHorizon is how long before its due time a key is activated. The runner then waits for the exact
 	// time. dueAgain is the interval at which DueMethod is repeated while the key stays due.
-	dueHorizon      = 1000 * ms
-	dueAgain        = 5000 * ms
-	sweepEvery      = 5 * time.Second
-	offerEntries    = 128
-	offerBytes      = 256 << 10
-	offerAgain      = 500 * ms // interval at which an offer is resent, and the initial timeout of an Offer
+	dueHorizon   = 1000 * ms
+	dueAgain     = 5000 * ms
+	sweepEvery   = 5 * time.Second
+	offerEntries = 128
+	offerBytes   = 256 << 10
+	// offerAgain is the interval at which an unacknowledged copy is offered again. It is also the timeout of
+	// an Offer, which doubles up to maxOfferTimeout while the recipient does not answer.
+	offerAgain      = 500 * ms
 	maxOfferTimeout = 4000 * ms
-	offersOpen      = 1024     // maximum number of concurrent handovers on a member
-	offersBytes     = 16 << 20 // size of the copies that they pin in the cache, beyond which no more are opened
+	// Each open offer pins its copy in the cache. The sweep of a member opens none beyond maxOffers or
+	// maxOfferedBytes. The repairs of owners may reach repairHeadroom times these limits.
+	maxOffers       = 1024
+	maxOfferedBytes = 16 << 20
+	repairHeadroom  = 2
 	purgeAfter      = MaxRetryAge + 3*time.Second
 )
 
@@ -32,7 +37,7 @@ const (
 //   - It repairs copies that other members may have missed.
 //   - It expires the histories of keys that are no longer watched.
 //
-// The keys for the first and the last task come from indexes, which it scans periodically. Orphans and
+// Activations and the expiry of histories use indexes, which are scanned periodically. Orphans and
 // repairs need a scan of the copies, which begins after a change of the placement and is repeated
 // until no work is left.
 type sweep struct {
@@ -74,7 +79,7 @@ func (w *sweep) tick(busy bool) {
 	if w.background.isDue(now) {
 		w.background.advance(w.copies, Background, lastAt, every, w.startBackground)
 	}
-	if w.due.isDue(now) {
+	if w.due.isDue(now) || w.env.wall+uint64(dueHorizon/2) > w.due.to { // no pause after a long pass
 		w.due.advance(w.copies, ByDueTime, w.env.wall+uint64(dueHorizon), dueHorizon/2, w.startDue)
 	}
 	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
@@ -96,7 +101,7 @@ func (w *sweep) canRun(k Key) bool {
 	return p.owner == w.env.cfg.Self && w.cluster.quorum(p, W, w.cluster.mayAnswer)
 }
 
-// start activates a key as far as the startLimiter and Limits.Queued allow, and reports whether it did.
+// start activates a key unless the startLimiter or Limits.Queued forbids it, and reports whether it did.
 func (w *sweep) start(k Key, method string) bool {
 	if !w.owner.starts.hasCapacity() || !w.env.total.below(w.env.cfg.Limits.Queued) {
 		return false
@@ -143,9 +148,7 @@ func (w *sweep) urgent() bool {
 	return w.handover.repairing() || w.receiver.isShort() || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
-func (w *sweep) mayOffer() bool {
-	return w.handover.offers < w.env.each(offersOpen) && w.handover.bytes < w.env.each(offersBytes)
-}
+func (w *sweep) mayOffer() bool { return w.handover.isBelow(1) }
 
 // scanCopies continues the scan for orphans and for copies to repair.
 func (w *sweep) scanCopies() {

@@ -157,7 +157,7 @@ func TestNewerRepair(t *testing.T) {
 	}
 	k.offer.acked = []string{"b"}
 	c.handover.startRepair(k, []string{"b"})
-	if to := slices.Collect(c.handover.takers(k)); len(to) != 2 || len(k.offer.acked) != 0 {
+	if to := slices.Collect(c.handover.takers(k.offer)); len(to) != 2 || len(k.offer.acked) != 0 {
 		t.Errorf("c has not taken an offer that is made again because b is back, and it goes to %v", to)
 	}
 }
@@ -430,7 +430,7 @@ func TestBusyTicks(t *testing.T) {
 // TestOffersDoNotFloodSlowMember has a member hand its copies over to a member that answers more slowly than
 // offers are resent. Resends must not fill its queue, in which pulls wait too.
 func TestOffersDoNotFloodSlowMember(t *testing.T) {
-	const keys, maxQueued = offersOpen, 4 * offerEntries
+	const keys, maxQueued = maxOffers, 4 * offerEntries
 	s := newScene(4, func(id string) *contents {
 		saved, e := &contents{}, Epoch{Version: 4, Number: 1, Member: "a"}
 		for k := range keys {

@@ -28,12 +28,12 @@ type tombstoneGC struct {
 	handover *handover
 
 	pass  pass
-	asked *forgetting // the poll in progress, or nil
+	asked *gcPoll // the poll in progress, or nil
 }
 
-// forgetting is one GC poll. It asks the other replicas whether they hold the same tombstones and
+// gcPoll is one GC poll. It asks the other replicas whether they hold the same tombstones and
 // have no activation for those keys.
-type forgetting struct {
+type gcPoll struct {
 	seq     uint64
 	version uint64
 	began   Time
@@ -88,7 +88,7 @@ func (f *tombstoneGC) allAnswer(p *placed) bool {
 }
 
 func (f *tombstoneGC) ask(due []*slot) {
-	a := &forgetting{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
+	a := &gcPoll{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
 	a.wait = map[string]bool{}
 	for _, s := range due {
 		a.copies = append(a.copies, &tombstone{key: s.id, meta: s.meta()})
@@ -105,7 +105,7 @@ func (f *tombstoneGC) ask(due []*slot) {
 }
 
 // byMember groups the poll's tombstones that satisfy which by the members that replicate them.
-func (f *tombstoneGC) byMember(a *forgetting, which func(*tombstone) bool) map[string][]SentCopy {
+func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[string][]SentCopy {
 	out := map[string][]SentCopy{}
 	for _, x := range a.copies {
 		if which(x) {
@@ -146,9 +146,9 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 	return !s.summary.HasState && s.promised == with.Promised
 }
 
-// repair offers the local copy to member if that member's stamp, its, is older.
-func (f *tombstoneGC) repair(s *slot, its Stamp, member string) {
-	if its.Less(s.stamp) {
+// repair offers the local copy to member if that member's stamp is older.
+func (f *tombstoneGC) repair(s *slot, theirs Stamp, member string) {
+	if theirs.Less(s.stamp) {
 		f.handover.startRepair(s, []string{member})
 	}
 }
