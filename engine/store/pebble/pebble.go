@@ -127,7 +127,7 @@ func (b *Backend) verify() error {
 func (b *Backend) options() *pebble.Options {
 	// A compaction needs space for its output before it deletes its input, so its size must be well below
 	// the reserve. It reads either the base level and up to 12 flushed memtables, or up to 25 tables.
-	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // taken out of the block cache
+	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
 	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
 		FS: b.cfg.FS, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,

@@ -91,8 +91,10 @@ func contents(t *testing.T, dir string) map[string][]byte {
 	check(t, err)
 	files := map[string][]byte{}
 	for _, e := range entries {
-		files[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name()))
-		check(t, err)
+		if data, err := os.ReadFile(filepath.Join(dir, e.Name())); !errors.Is(err, os.ErrNotExist) { // Pebble removes obsolete files
+			files[e.Name()] = data
+			check(t, err)
+		}
 	}
 	return files
 }
@@ -167,13 +169,19 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// openDamaged opens and reads a store with the given files. It returns the ErrDamaged that it got, if any.
-func openDamaged(t *testing.T, files map[string][]byte, want storetest.Model) error {
+// placeWith returns a directory with the given files.
+func placeWith(t *testing.T, files map[string][]byte) *place {
 	p := newPlace(t)
 	check(t, os.Mkdir(p.dir, 0o700))
 	for name, data := range files {
 		check(t, os.WriteFile(filepath.Join(p.dir, name), data, 0o600))
 	}
+	return p
+}
+
+// openDamaged opens and reads a store with the given files. It returns the ErrDamaged that it got, if any.
+func openDamaged(t *testing.T, files map[string][]byte, want storetest.Model) error {
+	p := placeWith(t, files)
 	b, err := p.open(storetest.Owner)
 	if err != nil {
 		// The first compaction may find a corrupt block before Open returns.
@@ -251,42 +259,59 @@ func TestPowerFailure(t *testing.T) {
 }
 
 // TestFailingDisk lets the writes or the syncs of each kind of file fail. The store must fail with the
-// cause instead of blocking or ending the process, and must keep what it has acknowledged.
+// cause instead of blocking or ending the process, and must keep what it has acknowledged: after a power
+// failure of a simulated disk, and after the end of the process on real files.
 func TestFailingDisk(t *testing.T) {
 	for _, file := range []string{".log", ".sst", "MANIFEST", highWaterFile} {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 			t.Run(fmt.Sprint(file, "/", cause), func(t *testing.T) {
 				t.Parallel()
-				var failing atomic.Bool
 				disk := vfs.NewCrashableMem()
-				p := &place{dir: "copies", files: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
-					syncs := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData
-					writes := op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpFileWriteAt
-					fails := cause == syscall.EIO && syncs || cause == syscall.ENOSPC && writes
-					if fails && failing.Load() && strings.Contains(op.Path, file) {
-						return cause
-					}
-					return nil
-				}))}
-				s, want := p.must(t), storetest.Model{}
-				failing.Store(true)
-				var err error
-				for first := 0; err == nil; first += 10 {
-					err = write(t, s, want, first, 10)
-				}
-				if !strings.Contains(err.Error(), cause.Error()) || cause == syscall.ENOSPC && !errors.Is(err, store.ErrNoSpace) {
-					t.Errorf("got %v, want %v", err, cause)
-				}
-				if _, err := s.Get(core.Key{Type: "kv", Name: "0"}); err == nil {
-					t.Error("a store that has failed is still read")
-				}
-				again := (&place{dir: "copies", files: disk.CrashClone(vfs.CrashCloneCfg{})}).must(t)
-				for k, c := range want {
-					if got, err := again.Get(k); err != nil || got.Meta != c.Meta {
-						t.Fatalf("%s was acknowledged: got %v, %v", k, got.Meta, err)
-					}
-				}
+				want := writeUntilFailure(t, &place{dir: "copies", files: disk}, file, cause)
+				checkAcknowledged(t, &place{dir: "copies", files: disk.CrashClone(vfs.CrashCloneCfg{})}, want)
+
+				p := newPlace(t)
+				want = writeUntilFailure(t, p, file, cause)
+				checkAcknowledged(t, placeWith(t, contents(t, p.dir)), want)
 			})
+		}
+	}
+}
+
+// writeUntilFailure lets the syncs (for EIO) or the writes (for ENOSPC) of some files fail, and returns what
+// the store has acknowledged. From then on no file changes any more.
+func writeUntilFailure(t *testing.T, p *place, file string, cause error) storetest.Model {
+	var failing, frozen atomic.Bool
+	p.files = errorfs.Wrap(p.files, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		syncs := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData
+		writes := op.Kind == errorfs.OpFileWrite || op.Kind == errorfs.OpFileWriteAt
+		fails := cause == syscall.EIO && syncs || cause == syscall.ENOSPC && writes
+		if fails && failing.Load() && strings.Contains(op.Path, file) || frozen.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+			return cause
+		}
+		return nil
+	}))
+	s, want := p.must(t), storetest.Model{}
+	failing.Store(true)
+	var err error
+	for first := 0; err == nil; first += 10 {
+		err = write(t, s, want, first, 10)
+	}
+	frozen.Store(true)
+	if !strings.Contains(err.Error(), cause.Error()) || cause == syscall.ENOSPC && !errors.Is(err, store.ErrNoSpace) {
+		t.Errorf("got %v, want %v", err, cause)
+	}
+	if _, err := s.Get(core.Key{Type: "kv", Name: "0"}); err == nil {
+		t.Error("a store that has failed is still read")
+	}
+	return want
+}
+
+func checkAcknowledged(t *testing.T, p *place, want storetest.Model) {
+	s := p.must(t)
+	for k, c := range want {
+		if got, err := s.Get(k); err != nil || got.Meta != c.Meta {
+			t.Fatalf("%s was acknowledged: got %v, %v", k, got.Meta, err)
 		}
 	}
 }

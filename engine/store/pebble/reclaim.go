@@ -21,10 +21,11 @@ type reclaimer struct {
 const minGarbageBytes = 256 << 10
 
 // start reports whether the caller should run reclaim: the live data has shrunk by a sixth since its
-// peak. So each deleted byte causes the rewriting of at most five others. On a full disk, it is enough
-// that the live data has shrunk by an eighth of the reserve.
+// peak. So each deleted byte causes the rewriting of at most five others. On a full disk it starts
+// earlier, once an eighth of the reserve has been deleted.
 func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
-	if r.peak == 0 { // assume 80% of the tables, so that garbage from before the restart is reclaimed
+	if r.peak == 0 {
+		// The peak before this start is unknown. Estimate it as 80% of the tables, so that old garbage is reclaimed.
 		r.peak = max(db.Metrics().Total().TablesSize*4/5, 1)
 	}
 	live := r.live.Load()
