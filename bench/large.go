@@ -247,8 +247,8 @@ func (l *large) deleteHalf() error {
 	return l.awaitSpace("disk/deleted", 2)
 }
 
-// awaitSpace records the size of the store of m1 and of its live data, once no member has orphans and
-// that size has not shrunk for reclaimWait. Of the keys, every nth still exists.
+// awaitSpace waits until no member has orphans and the store of m1 has not shrunk for reclaimWait. Then it
+// records the size of that store and of its live data. Of the keys, every nth still exists.
 func (l *large) awaitSpace(name string, nth int) error {
 	held := 0
 	for i := nth - 1; i < l.keys; i += nth {
@@ -330,7 +330,9 @@ func (l *large) checkAlarms() (late time.Duration, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if a := e.State; a.Fired < a.Due {
+		if a := e.State; a.Fired == 0 {
+			return 0, fmt.Errorf("the reminder of key %s has not fired", e.Key)
+		} else if a.Fired < a.Due {
 			return 0, fmt.Errorf("the reminder of key %s was due at %s, but fired at %s", e.Key, time.Unix(0, a.Due), time.Unix(0, a.Fired))
 		}
 		listed, late = listed+1, max(late, time.Duration(e.State.Fired-e.State.Due))

@@ -24,7 +24,7 @@ const (
 var (
 	warmUp      = time.Second
 	window      = 3 * time.Second
-	reclaimWait = time.Minute // longer than a tombstone is kept
+	reclaimWait = time.Minute // longer than the tombstone of an evicted key is kept
 )
 
 // measureWrites keeps writes in flight. The processor time is that of all processes together.
