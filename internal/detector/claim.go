@@ -20,6 +20,7 @@ type claim struct {
 func (d *Detector) SetEligible(now time.Time, eligible bool) {
 	if eligible != d.claim.eligible {
 		d.claim = claim{eligible: eligible, revision: d.revision, since: now}
+		d.gen++
 	}
 }
 
@@ -63,22 +64,6 @@ func (d *Detector) confirms(p *peer) bool {
 		return false
 	}
 	// If this member really has a broken link, p is right to list it as degraded.
-	hasBrokenLink := slices.ContainsFunc(d.peers, func(q *peer) bool { return q.lost && !d.isLostByAll(q) })
+	hasBrokenLink := len(d.current().own.Apart) > len(d.current().gone)
 	return hasBrokenLink || !slices.Contains(p.told.Degraded, d.cfg.Self)
-}
-
-// degraded returns the members that are yielding or have a broken link, according to all reports
-// that this member has. Links to a member that is gone do not count.
-func (d *Detector) degraded() []string {
-	links := d.Links()
-	ids := links.Yielding
-	for _, pair := range links.Apart {
-		_, firstGone := d.Gone(pair[0])
-		_, secondGone := d.Gone(pair[1])
-		if !firstGone && !secondGone {
-			ids = append(ids, pair[:]...)
-		}
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
 }

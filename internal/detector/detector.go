@@ -2,6 +2,7 @@ package detector
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -45,6 +46,12 @@ type Report struct {
 	Degraded []string
 }
 
+// sameView reports whether two reports are equal, except for their revisions and numbers.
+func (r *Report) sameView(o *Report) bool {
+	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding) &&
+		slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
+}
+
 // Links is a member's view of the connectivity of the whole cluster.
 type Links struct {
 	Apart    [][2]string // pairs of members that cannot reach each other
@@ -71,6 +78,9 @@ type Detector struct {
 	revision uint64 // placement revision passed to the last call of Watch
 	seq      uint64 // sequence number of the last report
 	claim    claim
+
+	gen  uint64 // see Generation
+	view view
 }
 
 type peer struct {
@@ -88,7 +98,7 @@ type peer struct {
 }
 
 // New returns a Detector that does not watch any member yet.
-func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: now} }
+func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: now, gen: 1} }
 
 // Watch sets the members to monitor: ids, from the placement with the given revision. Members that
 // were already monitored keep their state. New members count as reachable until they time out.
@@ -96,6 +106,7 @@ func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	d.discountPause(now)
 	old := d.peers
 	d.peers, d.revision = nil, revision
+	d.gen++
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		if id == d.cfg.Self {
 			continue
@@ -108,22 +119,35 @@ func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	}
 }
 
+// Generation returns a number that grows whenever the results of the Detector's queries may have changed.
+// A heartbeat without news leaves it unchanged, so the caller need not query again.
+func (d *Detector) Generation() uint64 { return d.gen }
+
+// set changes a flag on which the view depends.
+func (d *Detector) set(flag *bool, value bool) {
+	if *flag != value {
+		*flag = value
+		d.gen++
+	}
+}
+
+// find returns the peer with an id, or nil. ps must be sorted by id.
 func find(ps []*peer, id string) *peer {
-	if i := slices.IndexFunc(ps, func(p *peer) bool { return p.id == id }); i >= 0 {
+	if i, ok := slices.BinarySearchFunc(ps, id, func(p *peer, id string) int { return strings.Compare(p.id, id) }); ok {
 		return ps[i]
 	}
 	return nil
 }
 
 // SetYielding sets whether this member asks the others to own its keys.
-func (d *Detector) SetYielding(yielding bool) { d.yielding = yielding }
+func (d *Detector) SetYielding(yielding bool) { d.set(&d.yielding, yielding) }
 
 // SetHangs sets whether this member is stalled: it answers heartbeats, but cannot serve. The
 // others then treat it as unreachable.
-func (d *Detector) SetHangs(hangs bool) { d.hangs = hangs }
+func (d *Detector) SetHangs(hangs bool) { d.set(&d.hangs, hangs) }
 
 // SetFull sets whether this member is low on disk space.
-func (d *Detector) SetFull(full bool) { d.full = full }
+func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }
 
 // Asked records that a heartbeat was sent.
 func (d *Detector) Asked(now time.Time, id string) {
@@ -140,8 +164,8 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 	if p == nil {
 		return
 	}
-	p.record(r)
-	p.sure = true
+	d.record(p, r)
+	d.set(&p.sure, true)
 	switch trip := now.Sub(p.due); {
 	case p.due.IsZero():
 	case !p.lost || p.late: // ignore a single late answer (a pause); two in a row mean that the peer is slow
@@ -157,7 +181,8 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 		if d.isLostByAll(p) && d.reachesMajority() {
 			p.back = now
 		}
-		p.lost, p.since = false, now
+		p.since = now
+		d.set(&p.lost, false)
 	}
 }
 
@@ -166,7 +191,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 func (d *Detector) Told(now time.Time, id string, r Report) {
 	d.discountPause(now)
 	if p := find(d.peers, id); p != nil {
-		p.record(r)
+		d.record(p, r)
 		if p.told.Hangs {
 			d.markLost(now, p)
 		}
@@ -174,10 +199,20 @@ func (d *Detector) Told(now time.Time, id string, r Report) {
 }
 
 // record stores a report of p, unless a newer one has arrived already.
-func (p *peer) record(r Report) {
-	if r.Start != p.told.Start || r.Seq >= p.told.Seq {
-		p.told, p.heard = r, true
+func (d *Detector) record(p *peer, r Report) {
+	if r.Start == p.told.Start && r.Seq < p.told.Seq {
+		return
 	}
+	if !p.heard || !r.sameView(&p.told) || r.Revision != p.told.Revision && d.awaitsRevisions() {
+		d.gen++
+	}
+	p.told, p.heard = r, true
+}
+
+// awaitsRevisions reports whether the view depends on the placement revisions of the peers. Usually it does
+// not, which matters because all of them change with each placement.
+func (d *Detector) awaitsRevisions() bool {
+	return !d.claim.confirmed || d.view.gen != d.gen || len(d.view.own.Apart) > 0
 }
 
 // Ended records that the connection to a member has ended or could not be made. dead means that no
@@ -200,6 +235,7 @@ func (d *Detector) Ended(now time.Time, id string, dead bool) {
 // Config.Every.
 func (d *Detector) Tick(now time.Time) {
 	d.discountPause(now)
+	d.gen++ // a claim expires with time
 	for _, p := range d.peers {
 		if !p.due.IsZero() && now.Sub(p.due) >= d.answerTimeout(p) {
 			d.markLost(now, p)
@@ -212,7 +248,8 @@ func (d *Detector) Tick(now time.Time) {
 
 func (d *Detector) markLost(now time.Time, p *peer) {
 	if !p.lost {
-		p.lost, p.since, p.back = true, now, time.Time{}
+		p.since, p.back = now, time.Time{}
+		d.set(&p.lost, true)
 	}
 }
 
@@ -277,7 +314,7 @@ func (d *Detector) reachesMajority() bool {
 // when.
 func (d *Detector) Gone(id string) (since time.Time, gone bool) {
 	p := find(d.peers, id)
-	if p == nil || !p.lost || !d.isLostByAll(p) {
+	if p == nil || !d.current().gone[id] {
 		return time.Time{}, false
 	}
 	return p.since, true
@@ -302,58 +339,14 @@ func (d *Detector) Unsure(id string, start uint64) bool {
 
 func (p *peer) unsure() bool { return !p.lost && !p.sure }
 
-// Report returns the report for the next heartbeats.
+// Report returns the report for the next heartbeats. The caller must not modify its lists.
 func (d *Detector) Report(revision uint64) Report {
-	r := d.observed()
+	r := d.current().own
 	d.seq++
-	r.Revision, r.Start, r.Seq, r.Degraded = revision, d.cfg.Start, d.seq, d.degraded()
-	return r
-}
-
-// observed returns the part of the report that comes from this member's direct observations.
-func (d *Detector) observed() Report {
-	r := Report{Hangs: d.hangs, Full: d.full}
-	if d.yielding {
-		r.Yielding = append(r.Yielding, d.cfg.Self)
-	}
-	for _, p := range d.peers {
-		if p.unsure() {
-			r.Unsure = append(r.Unsure, p.id)
-		}
-		switch {
-		case p.lost:
-			r.Apart = append(r.Apart, p.id)
-		case !p.back.IsZero() || slices.Contains(p.told.Yielding, p.id):
-			r.Yielding = append(r.Yielding, p.id)
-		}
-	}
+	r.Revision, r.Start, r.Seq = revision, d.cfg.Start, d.seq
 	return r
 }
 
 // Links combines this member's own observations with the last reports of the members that it
-// reaches.
-func (d *Detector) Links() Links {
-	var l Links
-	add := func(from string, r Report) {
-		for _, id := range r.Apart {
-			if from != id {
-				l.Apart = append(l.Apart, [2]string{min(from, id), max(from, id)})
-			}
-		}
-		l.Yielding = append(l.Yielding, r.Yielding...)
-		if r.Full {
-			l.Full = append(l.Full, from)
-		}
-	}
-	add(d.cfg.Self, d.observed())
-	for _, p := range d.peers {
-		if !p.lost {
-			add(p.id, p.told)
-		}
-	}
-	slices.SortFunc(l.Apart, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
-	l.Apart = slices.Compact(l.Apart)
-	slices.Sort(l.Yielding)
-	l.Yielding = slices.Compact(l.Yielding)
-	return l
-}
+// reaches. The caller must not modify its lists.
+func (d *Detector) Links() Links { return d.current().links }

@@ -403,3 +403,53 @@ func TestFullDiskIsKnownToAll(t *testing.T) {
 		}
 	}
 }
+
+// TestGenerationShowsChanges gives a detector random events. Its results may change only together with its
+// generation, and its cached view must equal one that is computed anew.
+func TestGenerationShowsChanges(t *testing.T) {
+	r, g := rand.New(rand.NewPCG(1, 2)), newGroup(4)
+	d, last := g.of["a"], map[string]Report{}
+	some := func() []string { return g.ids[r.IntN(4):][:r.IntN(4)/3] }
+	results := func() string { return fmt.Sprint(d.current().own, d.Links(), d.current().gone, d.Unconfirmed(g.now)) }
+	for i := range 20_000 {
+		id, flag := g.ids[1+r.IntN(3)], r.IntN(8) == 0
+		told := last[id]
+		switch told.Revision = revision + r.Uint64N(2); r.IntN(16) {
+		case 0:
+			told = Report{Revision: told.Revision, Hangs: flag, Full: flag, Apart: some(), Yielding: some(), Unsure: some(), Degraded: some()}
+		case 1:
+			told.Revision = 0
+		}
+		last[id] = told
+		gen, before := d.Generation(), results()
+		[]func(){
+			func() { d.Asked(g.now, id) }, func() { d.Answered(g.now, id, told) }, func() { d.Told(g.now, id, told) },
+			func() { d.Ended(g.now, id, flag) }, func() { d.SetYielding(flag) }, func() { d.SetHangs(flag) },
+			func() { d.SetFull(flag) }, func() { d.SetEligible(g.now, !flag) }, func() { d.Watch(g.now, told.Revision, g.ids) },
+			func() { g.now = g.now.Add(every); d.Tick(g.now) },
+		}[r.IntN(10)]()
+		cached := results()
+		d.view = view{}
+		if fresh := results(); cached != fresh || d.Generation() == gen && fresh != before {
+			t.Fatalf("event %d, generation %d to %d: got %s after %s, want %s", i, gen, d.Generation(), cached, before, fresh)
+		}
+	}
+}
+
+// TestQuietHeartbeatsAreCheap checks that heartbeats without news cause no work for each member, even when
+// the placement changes.
+func TestQuietHeartbeatsAreCheap(t *testing.T) {
+	g := newGroup(20)
+	a := g.of["a"]
+	a.SetEligible(g.now, true)
+	g.run(time.Second, func() { a.Unconfirmed(g.now) })
+	gen := a.Generation()
+	for _, id := range g.ids[1:] {
+		a.Asked(g.now, id)
+		a.Told(g.now, id, g.of[id].Report(revision+1))
+		a.Answered(g.now, id, g.of[id].Report(revision+2))
+	}
+	if got := a.Generation(); got != gen {
+		t.Errorf("got generation %d, want %d", got, gen)
+	}
+}

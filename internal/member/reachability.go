@@ -125,7 +125,11 @@ func (r *reachability) watch(p *membership.Placement) {
 func (r *reachability) do(f func(now time.Time)) {
 	r.mu.Lock()
 	now := time.Now()
-	f(now)
+	gen := r.d.Generation()
+	if f(now); r.d.Generation() == gen { // most heartbeats have no news
+		r.mu.Unlock()
+		return
+	}
 	r.unconfirmed = r.d.Unconfirmed(now)
 	dropped, changed := r.review()
 	r.mu.Unlock()

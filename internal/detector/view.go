@@ -1,0 +1,89 @@
+package detector
+
+import "slices"
+
+// view is what a Detector derives from all peers together. It is computed once for each generation, so
+// that the cost of a heartbeat does not grow with the number of members.
+type view struct {
+	gen   uint64
+	own   Report // without the revision and the numbers
+	links Links
+	gone  map[string]bool // see Detector.Gone
+}
+
+// current returns the view of the current generation.
+func (d *Detector) current() *view {
+	v := &d.view
+	if v.gen == d.gen {
+		return v
+	}
+	*v = view{gen: d.gen, own: d.observed(), gone: map[string]bool{}}
+	v.links = d.combine(v.own)
+	for _, p := range d.peers {
+		if p.lost && d.isLostByAll(p) {
+			v.gone[p.id] = true
+		}
+	}
+	v.own.Degraded = v.degraded()
+	return v
+}
+
+// degraded returns the members that are yielding or have a broken link. Links to a member that is gone
+// do not count.
+func (v *view) degraded() []string {
+	ids := slices.Clone(v.links.Yielding)
+	for _, pair := range v.links.Apart {
+		if !v.gone[pair[0]] && !v.gone[pair[1]] {
+			ids = append(ids, pair[:]...)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// observed returns the part of the report that comes from this member's direct observations.
+func (d *Detector) observed() Report {
+	r := Report{Hangs: d.hangs, Full: d.full}
+	if d.yielding {
+		r.Yielding = append(r.Yielding, d.cfg.Self)
+	}
+	for _, p := range d.peers {
+		if p.unsure() {
+			r.Unsure = append(r.Unsure, p.id)
+		}
+		switch {
+		case p.lost:
+			r.Apart = append(r.Apart, p.id)
+		case !p.back.IsZero() || slices.Contains(p.told.Yielding, p.id):
+			r.Yielding = append(r.Yielding, p.id)
+		}
+	}
+	return r
+}
+
+// combine returns the links according to own and the last reports of the reachable members.
+func (d *Detector) combine(own Report) Links {
+	var l Links
+	add := func(from string, r Report) {
+		for _, id := range r.Apart {
+			if from != id {
+				l.Apart = append(l.Apart, [2]string{min(from, id), max(from, id)})
+			}
+		}
+		l.Yielding = append(l.Yielding, r.Yielding...)
+		if r.Full {
+			l.Full = append(l.Full, from)
+		}
+	}
+	add(d.cfg.Self, own)
+	for _, p := range d.peers {
+		if !p.lost {
+			add(p.id, p.told)
+		}
+	}
+	slices.SortFunc(l.Apart, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
+	l.Apart = slices.Compact(l.Apart)
+	slices.Sort(l.Yielding)
+	l.Yielding = slices.Compact(l.Yielding)
+	return l
+}
