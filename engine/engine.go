@@ -324,6 +324,9 @@ func (e *Engine) Drain() { e.give(&core.Drain{}) }
 // SaveMemory tells the core whether this member has too little memory for more copies.
 func (e *Engine) SaveMemory(on bool) { e.give(&core.SaveMemory{On: on}) }
 
+// Throttle tells the core whether the compactions of the store are behind.
+func (e *Engine) Throttle(on bool) { e.give(&core.Throttle{On: on}) }
+
 // SetLimits replaces the limits of the core and of its queue.
 func (e *Engine) SetLimits(l core.Limits) {
 	e.limit(l)

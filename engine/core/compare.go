@@ -56,13 +56,13 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 func (c *comparison) begin(from ring.Token) {
 	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
 	c.ranges = []comparedRange{{to: from}}
-	covered := c.walk(from, lastToken, sizes.PullScan/4+1, func(t ring.Token, hash uint64, replicas []string) {
+	covered := c.walk(from, lastToken, sizes.PullScan/4+1, func(t ring.Token, hash uint64, p *placed) {
 		if n++; n > sizes.copiesPerDigest() && t != c.ranges[len(c.ranges)-1].to {
 			c.ranges, n = append(c.ranges, comparedRange{}), 1
 		}
 		i := len(c.ranges) - 1
 		c.ranges[i].to = t
-		for _, id := range replicas {
+		for _, id := range union(p.s, p.sn) {
 			if id != c.env.cfg.Self && !c.cluster.isDown(id) {
 				sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
 				sums[id][i] += hash
@@ -82,13 +82,13 @@ func (c *comparison) begin(from ring.Token) {
 
 // walk visits about budget of the copies that have a stamp and stay on this member, between two tokens.
 // It returns the last token that it has covered.
-func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, replicas []string)) ring.Token {
+func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
 	return rangeWalk{
 		from: from, to: to, budget: budget,
 		selects: func(p *placed, _ ring.Token) bool { return p.stays },
 		visit: func(e *Entry, p *placed) bool {
 			if !e.Meta.Stamp.IsZero() {
-				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), union(p.s, p.sn))
+				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), p)
 			}
 			return true
 		},
@@ -101,11 +101,11 @@ func (c *comparison) compare(m *Message, b *Compare) {
 		return
 	}
 	sums, i := make([]uint64, len(b.Digests)), 0
-	covered := c.walk(b.From, b.Digests[len(sums)-1].To, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, replicas []string) {
+	covered := c.walk(b.From, b.Digests[len(sums)-1].To, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, p *placed) {
 		for b.Digests[i].To < t {
 			i++
 		}
-		if slices.Contains(replicas, m.From) {
+		if slices.Contains(p.s, m.From) || slices.Contains(p.coming, m.From) { // it also compares the copies that it gains
 			sums[i] += hash
 		}
 	})

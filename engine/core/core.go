@@ -119,6 +119,8 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.sweep.drained = true
 	case *SaveMemory:
 		c.receiver.saving = in.On
+	case *Throttle:
+		c.receiver.throttled = in.On
 	case *SetLimits:
 		c.env.cfg.Limits = in.Limits.WithDefaults()
 	}
@@ -142,7 +144,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 }
 
 func (c *Core) tick(in *Tick) {
-	c.env.wall = in.Wall
+	c.env.wall, c.receiver.busy = in.Wall, in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
 	c.receiver.tick()

@@ -76,10 +76,11 @@ type offerStream struct {
 // returned records which members were lost between placements old and p, and which came back or
 // finished refilling. It compares MemberInfo.Marked, so it also detects an outage that began and
 // ended in placements that this member skipped. The next sweep repairs copies accordingly.
+// That reads all copies, so it ignores standbys, and joining members before the switch stage.
 func (h *handover) returned(old, p *Placement) {
 	for _, m := range p.Members {
 		o, ok := old.Member(m.ID)
-		if !ok || m.Marked == o.Marked {
+		if !ok || m.Marked == o.Marked || !h.cluster.hasCounted(m.ID) {
 			continue
 		}
 		lost := m.Down || m.Refilling

@@ -110,6 +110,10 @@ type Drain struct{}
 // on this one as a replica, and a refill restores lost redundancy.
 type SaveMemory struct{ On bool }
 
+// Throttle tells the Core whether the compactions of its store are behind. While On is true, it pulls
+// ranges only slowly. Otherwise the store would stall all writes, and the member would count as failed.
+type Throttle struct{ On bool }
+
 // SetLimits replaces Config.Limits. Messages and states that exceed the new limits are not
 // evicted.
 type SetLimits struct{ Limits Limits }
@@ -128,6 +132,7 @@ func (*ReachChanged) input()     {}
 func (*Behind) input()           {}
 func (*Drain) input()            {}
 func (*SaveMemory) input()       {}
+func (*Throttle) input()         {}
 func (*SetLimits) input()        {}
 
 // Effect is an action that the caller must carry out. The order of effects is part of the contract.

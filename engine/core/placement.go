@@ -31,9 +31,12 @@ type placement struct {
 	// sameRuns is true if the members and their incarnations are the same as in the previous
 	// placement.
 	sameRuns bool
-	widths   []width // see distinctWidths
-	knowing  knowing
-	named    string // cached result of where, "" until the first call
+	// continues is true if a change has been running since the previous placement, and nothing but its
+	// steps can have moved or removed copies: no member has lost its data, and no replica count differs.
+	continues bool
+	widths    []width // see distinctWidths
+	knowing   knowing
+	named     string // cached result of where, "" until the first call
 	// lastType and lastWidth cache the last result of width, because consecutive lookups are
 	// mostly for the same type.
 	lastType   string

@@ -58,6 +58,7 @@ func (c *cluster) enter(v *Placement) bool {
 	}
 	p.jump = old != nil && v.Version > old.Version+1
 	p.sameRuns = old != nil && sameRuns(old.Placement, v)
+	p.continues = old != nil && old.Stage != Stable && old.Lost == v.Lost && p.sameRuns && !p.jump && !p.relaid
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
@@ -93,6 +94,9 @@ type placed struct {
 	inBase bool     // this member is in s
 	counts bool     // this member is in s or sn, so it counts towards quorums
 	stays  bool     // this member is in a replica set on Base, Next or Target
+	// gained is true if this member is in coming but not in s. regained is true if it was also in s
+	// earlier in the running change.
+	gained, regained bool
 	// fence is the last placement version at which s, sn or an incarnation in them changed, or may
 	// have. Replicas reject requests sent under an older version.
 	fence uint64
@@ -102,7 +106,8 @@ type placed struct {
 // sameSets reports whether two locations of token ranges are equal. The fields that it does not
 // compare are derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
+	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && p.regained == o.regained &&
+		equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
 // recentPlaces is the size of the cache that lets arcs share equal locations. Each shard of a
@@ -310,6 +315,8 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
 		p.stays = c.inRings(&p, t, w)
+		p.gained = slices.Contains(p.coming, c.env.cfg.Self) && !slices.Contains(p.s, c.env.cfg.Self)
+		p.regained = p.gained && c.heldInChange(t, w)
 		*a = arc{0, lastToken, w, c.shared(p)}
 		for _, r := range c.rings {
 			a.narrow(r, t)
@@ -322,6 +329,21 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 func (c *cluster) inRings(p *placed, t ring.Token, w width) bool {
 	return slices.Contains(p.s, c.env.cfg.Self) || slices.Contains(p.coming, c.env.cfg.Self) ||
 		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.env.cfg.Self)
+}
+
+// hasCounted reports whether a member was part of quorums in some placement of the history.
+func (c *cluster) hasCounted(id string) bool {
+	return slices.ContainsFunc(c.hist, func(h *placement) bool { return h.base.Has(id) || h.Stage == Switch && h.next.Has(id) })
+}
+
+// heldInChange reports whether this member was a replica of token t in an earlier step of the running change.
+func (c *cluster) heldInChange(t ring.Token, w width) bool {
+	for i := len(c.hist) - 1; i > 0 && c.hist[i].continues; i-- {
+		if slices.Contains(c.hist[i-1].now.Replicas(t, w.base), c.env.cfg.Self) {
+			return true
+		}
+	}
+	return false
 }
 
 // fence computes placed.fence for token t from the history of placements.

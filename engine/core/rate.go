@@ -1,9 +1,16 @@
 package core
 
-import "sync"
+import (
+	"cmp"
+	"sync"
+)
 
 // rateBurst is the burst size of the transfer rate limit, in bytes, for all shards together.
 const rateBurst = 1 << 20
+
+// throttledBytesPerSecond is the transfer rate limit during a Throttle. It is not zero, because the writes
+// of callers alone may keep a store behind.
+const throttledBytesPerSecond = 1 << 20
 
 // credit is a shard's token bucket for the transfer rate limit: how many bytes it may pull now. It
 // goes negative after a large response. Each shard's bucket fills at an equal fraction of the
@@ -24,10 +31,19 @@ type surplus struct {
 // time until the next tick.
 const surplusSeconds = 0.1
 
+// rateLimit returns the transfer rate limit in bytes per second, or 0 if there is none.
+func (r *receiver) rateLimit() int64 {
+	rate := max(r.cluster.placement.Rate, 0)
+	if r.throttled {
+		return min(cmp.Or(rate, throttledBytesPerSecond), throttledBytesPerSecond)
+	}
+	return rate
+}
+
 // earn adds the credit that has accrued since the last call. Overflow goes to the surplus, and
 // negative credit is paid off from the surplus.
 func (r *receiver) earn() {
-	c, rate := &r.credit, float64(r.cluster.placement.Rate)
+	c, rate := &r.credit, float64(r.rateLimit())
 	if rate <= 0 {
 		c.forgive()
 		return
@@ -57,7 +73,7 @@ func (r *receiver) mayPull() bool {
 // which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
 // and stall the session.
 func (r *receiver) charge(entries []SentCopy) {
-	if r.cluster.placement.Rate <= 0 {
+	if r.rateLimit() == 0 {
 		return
 	}
 	for i := range entries {

@@ -18,9 +18,10 @@ const (
 	smallDelta   = 2048 // the bulk copy ends after a pass with at most this many newer entries
 	// A pass scans all copies, so another one is not worth it if the last one has found fewer changes than
 	// this part of the copies.
-	smallDeltaDivisor = 16
-	maxPasses         = 6          // the bulk copy also ends after this many passes
-	defaultPulls      = 2 * Shards // shards pull independently; equals the default in the configuration file
+	smallDeltaDivisor  = 16
+	slowDiscardDivisor = 16         // discardGained is this much slower while the member is busy or throttled
+	maxPasses          = 6          // the bulk copy also ends after this many passes
+	defaultPulls       = 2 * Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -37,6 +38,8 @@ type receiver struct {
 	credit       credit
 	taken        uint64 // states installed from pulls
 	saving       bool   // see SaveMemory
+	throttled    bool   // see Throttle
+	busy         bool   // Tick.Busy of the last tick
 
 	stepTurn, refillTurn turn // pull permits of the step and refill sessions
 }
@@ -114,12 +117,17 @@ func (r *receiver) reviewStep() {
 // discardGained drops leftover copies of the keys that this member gains in the step, because they
 // were not kept up to date. It drops their promises too. If the other members have
 // garbage-collected such a key since, a leftover promise would override copies.collected here, and
-// could be lower than the promise that the others keep for collected keys. Each call does a
+// could be lower than the promise that the others keep for collected keys. Nothing is collected
+// during a change, so it keeps the copies of keys that it has lost in the same change. Each call does a
 // bounded amount of work and reports whether all of it is done.
 func (r *receiver) discardGained(f *session) bool {
+	budget := r.env.cfg.Sizes.Walk
+	if r.busy || r.throttled {
+		budget = budget/slowDiscardDivisor + 1
+	}
 	covered := rangeWalk{
-		from: f.cleared, to: lastToken, budget: r.env.cfg.Sizes.Walk,
-		selects: func(p *placed, _ ring.Token) bool { return !p.inBase && slices.Contains(p.coming, r.env.cfg.Self) },
+		from: f.cleared, to: lastToken, budget: budget,
+		selects: func(p *placed, _ ring.Token) bool { return p.gained && !p.regained },
 		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slotOf(e)); return true },
 	}.run(r.cluster, r.copies)
 	f.cleared, f.clearing = covered+1, covered < lastToken

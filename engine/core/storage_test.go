@@ -432,3 +432,82 @@ func TestDueKeyIsRetriedDuringBacklog(t *testing.T) {
 		t.Errorf("got %d attempts for the first key and %d other keys fired, want at least 3 and a backlog", attempts, fired)
 	}
 }
+
+// countMessages makes the scene count the entries of Offers, and the other messages, by kind.
+func (s *scene) countMessages() map[Kind]int {
+	counts := map[Kind]int{}
+	s.drop = func(m Message) bool {
+		if b, ok := m.Body.(*Offer); ok {
+			counts[KindOffer] += len(b.Entries)
+		} else {
+			counts[m.Body.Kind()]++
+		}
+		return false
+	}
+	return counts
+}
+
+// TestOutageDuringCopyCostsLittle marks a member down and up while d copies its ranges. The outage of d
+// needs no repair. That of a replica needs a comparison, but hardly any offers.
+func TestOutageDuringCopyCostsLittle(t *testing.T) {
+	const keys = 2000
+	for i, id := range map[int]string{2: "c", 3: "d"} {
+		s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
+		at := func(revision, marked uint64) *Placement {
+			v := s.placement(revision, 6, 6, Copy, "abc", "abcd", "", map[string]int{"": 3})
+			v.Members[i].Marked = marked
+			return v
+		}
+		counts := s.countMessages()
+		s.each = func() {
+			if s.now == 2980*ms {
+				clear(counts)
+			}
+		}
+		s.run(6000*ms, map[Time]*Placement{0: at(1, 0), 3000 * ms: at(2, 2)})
+		if compared := counts[KindCompare] > 0; compared != (id == "c") || counts[KindOffer] > 0 {
+			t.Errorf("outage of %s: got %d Compares and %d offers", id, counts[KindCompare], counts[KindOffer])
+		}
+	}
+}
+
+// TestReplacementKeepsCopies replaces c by d. The ranges that a loses in the first step return in the second.
+// It must keep their copies, unless tombstones may have been collected between the steps.
+func TestReplacementKeepsCopies(t *testing.T) {
+	for _, oneChange := range []bool{true, false} {
+		s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": 500, "b": 500, "c": 500}[id]) })
+		at := func(version, began uint64, stage Stage, base, next string) *Placement {
+			v := s.placement(version, version, began, stage, base, next, "", map[string]int{"": 3})
+			v.Target = s.placement(0, 0, 0, Stable, "abd", "abd", "", nil).Base
+			return v
+		}
+		second := at(8, 8, Copy, "abcd", "abd")
+		if !oneChange {
+			second = at(9, 9, Copy, "abcd", "abd") // version 8 may have been stable
+		}
+		s.run(3000*ms, map[Time]*Placement{0: at(6, 6, Copy, "abc", "abcd"), 1000 * ms: at(7, 6, Switch, "abc", "abcd"), 2000 * ms: second})
+		if a := s.cores["a"]; a.count() != 500 || oneChange != (a.Stats().Taken == 0) {
+			t.Errorf("one change: %t; a has %d copies, and has pulled %d", oneChange, a.count(), a.Stats().Taken)
+		}
+	}
+}
+
+// TestThrottleSlowsPulls checks that a member whose store is behind pulls slowly, but does not stop.
+func TestThrottleSlowsPulls(t *testing.T) {
+	const keys, size = 400, 32 << 10
+	at, data, held := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
+	pages := []Page{{"v", at, PageSum("v", data), data}}
+	for i := range keys {
+		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+	}
+	s := newScene(2, func(id string) *contents { return map[string]*contents{"a": held}[id] })
+	s.step("b", 0, &Throttle{On: true})
+	s.run(3000*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "a", "ab", "", map[string]int{"": 2})})
+	if got := s.cores["b"].count() * size; got < 2*throttledBytesPerSecond || got > 5*throttledBytesPerSecond {
+		t.Errorf("got %d bytes in 3 s, want about %d a second", got, throttledBytesPerSecond)
+	}
+	s.step("b", s.now, &Throttle{})
+	if s.pass(100 * ms); s.cores["b"].count() != keys {
+		t.Errorf("got %d copies after the throttle, want %d", s.cores["b"].count(), keys)
+	}
+}

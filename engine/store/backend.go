@@ -38,6 +38,7 @@ type Usage struct {
 	CompactionDebtBytes uint64 // estimate of what compactions have to rewrite to catch up
 	BlockCacheHits      uint64
 	BlockCacheMisses    uint64
+	IsBehind            bool   // it will soon stall writes, unless they slow down
 	Retries             uint64 // attempts to reach a database that were followed by another
 }
 

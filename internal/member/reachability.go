@@ -69,13 +69,17 @@ func (r *reachability) run() {
 	}
 }
 
-// spaceCheckInterval is how often a member measures its free disk space.
-const spaceCheckInterval = 100 * time.Millisecond
+// storeCheckInterval is how often a member measures its free disk space and the backlog of compactions.
+const storeCheckInterval = 100 * time.Millisecond
 
-// watchSpace tells the other members while this member's disk is full. It has its own goroutine, because
-// a file system that hangs must not stop the failure detector.
-func (r *reachability) watchSpace() {
-	for r.Durable && calls.Sleep(r.ctx, spaceCheckInterval) {
+// watchStore tells the other members while this member's disk is full, and the engine while compactions
+// are behind. It has its own goroutine, because a file system that hangs must not stop the failure detector.
+func (r *reachability) watchStore() {
+	for throttled := false; r.Durable && calls.Sleep(r.ctx, storeCheckInterval); {
+		if r.isOpen() && r.Store.Usage().IsBehind != throttled {
+			throttled = !throttled
+			r.Engine.Throttle(throttled)
+		}
 		space := r.Store.Space()
 		switch was := r.diskFull.Swap(space.IsFull()); {
 		case space.IsFull() && !was:

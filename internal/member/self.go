@@ -35,7 +35,7 @@ var (
 //
 //	goroutine                     started by  ended by
 //	reachability.run              Start       the end of ctx
-//	reachability.watchSpace       Start       the end of ctx
+//	reachability.watchStore       Start       the end of ctx
 //	verifier.verify               take        no newer placement, or the end of ctx
 //	registrar.register            Start       the end of ctx
 //	registrar.serve               Start       serving, or the end of ctx
@@ -102,7 +102,7 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 	s.wg.Go(s.supervisor.run)
 	s.wg.Go(s.pruneRemovedMembers)
 	s.wg.Go(s.reachability.run)
-	s.wg.Go(s.reachability.watchSpace)
+	s.wg.Go(s.reachability.watchStore)
 	s.wg.Go(s.logReady)
 }
 

@@ -55,6 +55,8 @@ const (
 	maxMemTableBytes = 32 << 20
 	// The reserve of disk space is a quarter of the file system, but at most maxReserveBytes.
 	maxReserveBytes = 1 << 30
+	// stallSublevels is the depth of level 0 at which Pebble stalls writes until a compaction has ended.
+	stallSublevels = 12
 	// closeTimeout is how long Close waits for Pebble after a failure, which may have blocked it.
 	closeTimeout = 2 * time.Second
 )
@@ -126,13 +128,14 @@ func (b *Backend) verify() error {
 
 func (b *Backend) options() *pebble.Options {
 	// A compaction needs space for its output before it deletes its input, so its size must be well below
-	// the reserve. It reads either the base level and up to 12 flushed memtables, or up to 25 tables.
+	// the reserve. It reads either the base level and all of level 0, or up to 25 tables.
 	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
 	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
 		FS: b.cfg.FS, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
 		FormatMajorVersion: pebble.FormatTableFormatV6, // older formats ignore damage in the middle of a WAL
 		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10), LBaseMaxBytes: baseLevel,
+		L0StopWritesThreshold: stallSublevels,
 		EventListener: &pebble.EventListener{
 			BackgroundError: b.backgroundError,
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { b.corrupt(info.Details) },
@@ -349,6 +352,7 @@ func (b *Backend) Usage() store.Usage {
 	return store.Usage{
 		DiskBytes: m.DiskSpaceUsage(), CompactionDebtBytes: m.Compact.EstimatedDebt,
 		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),
+		IsBehind: m.Levels[0].Sublevels >= stallSublevels/2,
 	}
 }
 
