@@ -31,10 +31,11 @@ const (
 // large is a durable cluster with more data than memory. Its methods are the phases of partLarge.
 type large struct {
 	*cluster
-	dir    string
-	keys   int
-	rss    *rssMonitor
-	values values // of the current phase
+	dir      string
+	keys     int
+	rss      *rssMonitor
+	coldRate float64 // measured writes per second to uniformly random keys
+	values   values  // of the current phase
 }
 
 // startLarge starts three durable members with a memory limit.
@@ -128,6 +129,7 @@ func (l *large) write() error {
 		}
 		l.values[w.name] = r.Rate
 	}
+	l.coldRate = l.values["uniform"]
 	return nil
 }
 
@@ -196,12 +198,13 @@ func (l *large) snapshot() error {
 	return nil
 }
 
-// replace replaces m3 by m4 under 1,000 reads and writes a second.
+// replace replaces m3 by m4 under reads and writes of cold keys, at a quarter of their highest rate. The
+// calls do not wait for each other, so a fixed rate would overload a slow machine whatever the members do.
 func (l *large) replace() error {
 	if err := l.join("m4"); err != nil {
 		return err
 	}
-	calls := load.StartSteady(time.Millisecond, func(i int) error {
+	calls := load.StartSteady(time.Duration(4*float64(time.Second)/l.coldRate), func(i int) error {
 		if i%2 == 0 {
 			return l.put(i * stride % l.keys)
 		}

@@ -107,7 +107,7 @@ var rows = []row{
 		beside: "hot keys", theirs: source{largePart, "hot/256"}, target: 0.1}, "uniform"),
 	largeRow(row{name: "replace", what: "a member is replaced under load: bytes that the new one gains per second", unit: "MB/s",
 		beside: copyName, theirs: source{"copy 500000 512", "rate"}, target: 0.1}, "replace/rate"),
-	largeRow(row{name: "replace/p99", what: "p99 of 1,000 reads and writes a second meanwhile", unit: "ms", less: true,
+	largeRow(row{name: "replace/p99", what: "p99 of reads and writes of random keys meanwhile, at a quarter of the uniform rate", unit: "ms", less: true,
 		beside: "before the change", theirs: source{largePart, "replace/before"}, target: 0.2}, "replace/p99"),
 	largeRow(row{name: "disk/moved", what: "size of a store after a quarter of its ranges has left", unit: "MB", less: true,
 		beside: "keys and values", theirs: source{largePart, "disk/moved/live"}, target: 0.67}, "disk/moved"),
