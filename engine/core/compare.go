@@ -6,9 +6,6 @@ import (
 	"chainmail/ring"
 )
 
-// compareTimeout is how long a comparison waits for answers. If one is missing, all ranges count as different.
-const compareTimeout = 1000 * ms
-
 // comparison is the first part of a repair (anti-entropy). It compares the range digests of some copies
 // with those of their other replicas. The sweep then offers only the copies in ranges that differ.
 // Most copies need no offer, and a digest saves reading their pages and sending their keys.
@@ -19,6 +16,7 @@ type comparison struct {
 
 	seq     uint64
 	sent    Time
+	late    int             // comparisons of this sweep that were not answered in time
 	ranges  []comparedRange // consecutive; the sweep has not passed them yet
 	waiting []string        // members that have not answered
 }
@@ -28,7 +26,7 @@ type comparedRange struct {
 	differs bool
 }
 
-func (c *comparison) reset() { c.ranges, c.waiting = nil, nil }
+func (c *comparison) reset() { c.ranges, c.waiting, c.late = nil, nil, 0 }
 
 // next returns the end of the range that begins at from, and whether another replica may have different
 // copies in it. If that is not known yet, ok is false, and next must be called again later. from must not
@@ -40,9 +38,10 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 	if len(c.ranges) == 0 {
 		c.begin(from)
 	}
-	if len(c.waiting) > 0 && c.env.now-c.sent < compareTimeout {
+	if len(c.waiting) > 0 && c.env.now-c.sent < transferTimeout(c.late) {
 		return r, false
-	} else if len(c.waiting) > 0 {
+	} else if len(c.waiting) > 0 { // all ranges count as different, which costs many offers
+		c.late++
 		c.ranges, c.waiting = []comparedRange{{c.ranges[len(c.ranges)-1].to, true}}, nil
 	}
 	for len(c.ranges) > 1 && c.ranges[0].differs == c.ranges[1].differs {

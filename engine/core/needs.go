@@ -17,6 +17,7 @@ type survey struct {
 	on    bool
 	next  ring.Token // the next range begins here
 	found []need     // sorted
+	lacks bool       // some range is new to this member, see placed.regained
 	fresh bool       // the session is new, so stale copies of gained keys must be dropped first
 }
 
@@ -25,6 +26,7 @@ type survey struct {
 type surveyed struct {
 	revision uint64 // of the placement
 	needs    []need
+	lacks    bool
 }
 
 func (f *session) beginSurvey() { f.survey = survey{on: true, fresh: f.survey.fresh} }
@@ -58,7 +60,7 @@ func (r *receiver) surveySome(f *session) bool {
 	}
 	shared := &r.env.total.surveyed[f.mode]
 	if x := shared.Load(); x != nil && x.revision == r.cluster.placement.Revision {
-		r.endSurvey(f, x.needs)
+		r.endSurvey(f, x)
 		return true
 	}
 	widths := r.cluster.placement.widths
@@ -68,11 +70,13 @@ func (r *receiver) surveySome(f *session) bool {
 		for _, w := range widths {
 			if set := r.needOf(f.mode, last, w); set != nil {
 				s.add(set)
+				s.lacks = s.lacks || !r.cluster.heldInChange(last, w)
 			}
 		}
 		if last == lastToken {
-			shared.Store(&surveyed{r.cluster.placement.Revision, s.found})
-			r.endSurvey(f, s.found)
+			result := &surveyed{r.cluster.placement.Revision, s.found, s.lacks}
+			shared.Store(result)
+			r.endSurvey(f, result)
 			return true
 		}
 		s.next = last + 1
@@ -80,13 +84,13 @@ func (r *receiver) surveySome(f *session) bool {
 	return false
 }
 
-func (r *receiver) endSurvey(f *session, needs []need) {
-	f.needs, f.clearing = needs, f.clearing || f.survey.fresh && len(needs) > 0
+func (r *receiver) endSurvey(f *session, result *surveyed) {
+	f.needs, f.clearing = result.needs, f.clearing || f.survey.fresh && len(result.needs) > 0
 	f.survey = survey{}
 	for _, n := range f.needs {
 		for _, id := range n.from {
 			if id != r.env.cfg.Self && f.sources[id] == nil {
-				f.sources[id] = &reading{id: id}
+				f.sources[id] = &reading{id: id, gave: f.mode == PullCopy && !result.lacks} // kept copies need only be compared
 			}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	pullTimeout  = 1000 * ms   // initial timeout of a Pull or Fetch; see reading.answerTimeout
+	pullTimeout  = 1000 * ms   // initial timeout of a Pull or Fetch; see transferTimeout
 	pullAgain    = 30 * ms     // delay before retrying a source that was not ready
 	passAgain    = 250 * ms    // minimum delay before the next pass of the copy stage, if the last found few changes
 	maxPassPause = 60_000 * ms // the delay grows with the duration of the last pass, up to this
@@ -195,7 +195,7 @@ func (r *receiver) askSources(f *session) {
 	ids := sortedKeys(f.sources)
 	for _, id := range ids {
 		src := f.sources[id]
-		if src.seq != 0 && r.env.now-src.sent > src.answerTimeout() {
+		if src.seq != 0 && r.env.now-src.sent > transferTimeout(src.late) {
 			src.seq = 0
 			src.late++
 			src.fail("no answer", r.env.now)

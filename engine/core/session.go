@@ -127,15 +127,15 @@ type reading struct {
 	failedAt  Time
 }
 
-// answerTimeout returns how long to wait for a response from the source. It doubles with each
-// consecutive timeout. A response carries at least one whole copy, so on a slow connection a fixed
-// timeout could keep expiring before the response arrives.
-func (s *reading) answerTimeout() Time { return pullTimeout << min(s.late, 5) }
+// transferTimeout returns how long to wait for the response to a Pull, Fetch or Compare after late
+// timeouts. It doubles with each. A response may carry a large copy or wait behind throttled messages, so
+// a fixed timeout could keep expiring before the response arrives.
+func transferTimeout(late int) Time { return pullTimeout << min(late, 5) }
 
 // mayFetch reports whether the source may be sent a Fetch: its pause is over, and no Fetch is in
 // flight that may still be answered.
 func (s *reading) mayFetch(now Time) bool {
-	return now >= s.next && (s.fetch == 0 || now-s.fetchT > s.answerTimeout())
+	return now >= s.next && (s.fetch == 0 || now-s.fetchT > transferTimeout(s.late))
 }
 
 // fail records why the pull from this source is stalled.

@@ -485,9 +485,16 @@ func TestReplacementKeepsCopies(t *testing.T) {
 		if !oneChange {
 			second = at(9, 9, Copy, "abcd", "abd") // version 8 may have been stable
 		}
+		sent := 0
+		s.drop = func(m Message) bool {
+			if b, ok := m.Body.(*Pulled); ok && m.To == "a" {
+				sent += len(b.Entries)
+			}
+			return false
+		}
 		s.run(3000*ms, map[Time]*Placement{0: at(6, 6, Copy, "abc", "abcd"), 1000 * ms: at(7, 6, Switch, "abc", "abcd"), 2000 * ms: second})
-		if a := s.cores["a"]; a.count() != 500 || oneChange != (a.Stats().Taken == 0) {
-			t.Errorf("one change: %t; a has %d copies, and has pulled %d", oneChange, a.count(), a.Stats().Taken)
+		if a := s.cores["a"]; a.count() != 500 || oneChange != (sent == 0) {
+			t.Errorf("one change: %t; a has %d copies, and was sent %d", oneChange, a.count(), sent)
 		}
 	}
 }
@@ -509,5 +516,29 @@ func TestThrottleSlowsPulls(t *testing.T) {
 	s.step("b", s.now, &Throttle{})
 	if s.pass(100 * ms); s.cores["b"].count() != keys {
 		t.Errorf("got %d copies after the throttle, want %d", s.cores["b"].count(), keys)
+	}
+}
+
+// TestSlowComparisonIsAwaited delays the answers to comparisons beyond their first timeout. The timeout must
+// grow, so that not all copies are offered.
+func TestSlowComparisonIsAwaited(t *testing.T) {
+	const keys, delay = 5000, pullTimeout * 3 / 2
+	s := newScene(2, func(string) *contents { return manyCopies(keys) })
+	counts, late := s.countMessages(), map[Time][]Message{}
+	count := s.drop
+	s.drop = func(m Message) bool {
+		if m.Body.Kind() == KindCompared {
+			late[s.now+delay] = append(late[s.now+delay], m)
+		}
+		return count(m) || m.Body.Kind() == KindCompared
+	}
+	s.each = func() {
+		for _, m := range late[s.now] {
+			s.step(m.To, s.now, &Recv{m})
+		}
+	}
+	s.run(20_000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
+	if swept := s.cores["a"].Stats().Swept; !swept || counts[KindOffer] > keys/2 {
+		t.Errorf("got %d offers and swept %t, want at most %d and true", counts[KindOffer], swept, keys/2)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -411,5 +412,30 @@ func TestSpaceIsFreed(t *testing.T) {
 			t.Errorf("got tables of %d bytes for %d bytes of data", got, live)
 		}
 		check(t, held.Diff(s))
+	})
+}
+
+// TestBacklogIsReportedBeforeStall blocks compactions. The store must report that it is behind while writes
+// still succeed, and no longer once it has caught up.
+func TestBacklogIsReportedBeforeStall(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		p := &place{dir: "copies", files: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".sst") { // a flush only creates tables
+				<-resume
+			}
+			return nil
+		}))}
+		s := p.must(t)
+		for flushes := 0; !s.Usage().IsBehind && flushes < stallSublevels-1; flushes++ {
+			check(t, write(t, s, storetest.Model{}, 0, 10), p.backend.db.Flush())
+		}
+		behind := s.Usage().IsBehind
+		close(resume)
+		synctest.Wait()
+		if !behind || s.Usage().IsBehind {
+			t.Errorf("got IsBehind %t without compactions and %t after them, want true and false", behind, s.Usage().IsBehind)
+		}
+		check(t, s.Close())
 	})
 }
