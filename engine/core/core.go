@@ -150,9 +150,9 @@ func (c *Core) tick(in *Tick) {
 	c.receiver.tick()
 	if c.cluster.registered() {
 		c.sweep.tick(in.Busy)
-	}
-	if c.cluster.registered() && !in.Busy {
-		c.tombstoneGC.tick()
+		if !in.Busy {
+			c.tombstoneGC.tick()
+		}
 	}
 	c.scrub.tick()
 	c.copies.cache.evictTransient()

@@ -14,19 +14,19 @@ type need struct{ from []string }
 // incrementally, because a large cluster has tens of thousands of ranges. The session cannot
 // finish before the survey does.
 type survey struct {
-	on    bool
-	next  ring.Token // the next range begins here
-	found []need     // sorted
-	lacks bool       // some range is new to this member, see placed.regained
-	fresh bool       // the session is new, so stale copies of gained keys must be dropped first
+	on           bool
+	next         ring.Token // the next range begins here
+	found        []need     // sorted
+	hasNewRanges bool       // some range is new to this member, see placed.regained
+	fresh        bool       // the session is new, so stale copies of gained keys must be dropped first
 }
 
 // surveyed is the result of a survey. It is the same for all shards of a member, so they reuse the
 // result of the shard that finishes first.
 type surveyed struct {
-	revision uint64 // of the placement
-	needs    []need
-	lacks    bool
+	revision     uint64 // of the placement
+	needs        []need
+	hasNewRanges bool
 }
 
 func (f *session) beginSurvey() { f.survey = survey{on: true, fresh: f.survey.fresh} }
@@ -70,11 +70,11 @@ func (r *receiver) surveySome(f *session) bool {
 		for _, w := range widths {
 			if set := r.needOf(f.mode, last, w); set != nil {
 				s.add(set)
-				s.lacks = s.lacks || !r.cluster.heldInChange(last, w)
+				s.hasNewRanges = s.hasNewRanges || !r.cluster.heldInChange(last, w)
 			}
 		}
 		if last == lastToken {
-			result := &surveyed{r.cluster.placement.Revision, s.found, s.lacks}
+			result := &surveyed{r.cluster.placement.Revision, s.found, s.hasNewRanges}
 			shared.Store(result)
 			r.endSurvey(f, result)
 			return true
@@ -90,7 +90,7 @@ func (r *receiver) endSurvey(f *session, result *surveyed) {
 	for _, n := range f.needs {
 		for _, id := range n.from {
 			if id != r.env.cfg.Self && f.sources[id] == nil {
-				f.sources[id] = &reading{id: id, gave: f.mode == PullCopy && !result.lacks} // kept copies need only be compared
+				f.sources[id] = &reading{id: id, gave: f.mode == PullCopy && !result.hasNewRanges} // kept copies need only be compared
 			}
 		}
 	}

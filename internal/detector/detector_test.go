@@ -416,7 +416,7 @@ func TestGenerationShowsChanges(t *testing.T) {
 		told := last[id]
 		switch told.Revision = revision + r.Uint64N(2); r.IntN(16) {
 		case 0:
-			told = Report{Revision: told.Revision, Hangs: flag, Full: flag, Apart: some(), Yielding: some(), Unsure: some(), Degraded: some()}
+			told = Report{told.Revision, flag, flag, some(), some(), some(), 0, 0, some()}
 		case 1:
 			told.Revision = 0
 		}
