@@ -157,7 +157,7 @@ func (h *handover) isBelow(multiple int) bool {
 // postpone leaves a repair to the next sweep, which compares all copies with its live recipients.
 func (h *handover) postpone(o *offer) {
 	for id := range h.takers(o) {
-		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
+		if h.awaits(o, id) {
 			h.mute[id] = true
 		}
 	}
@@ -198,7 +198,7 @@ func (h *handover) drop(s *slot) {
 func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
 	for id := range h.takers(s.offer) {
-		if !h.cluster.isDown(id) && !slices.Contains(s.offer.acked, id) {
+		if h.awaits(s.offer, id) {
 			h.queueOffer(id, s.offer, false)
 		}
 	}
@@ -218,6 +218,11 @@ func (h *handover) takers(o *offer) iter.Seq[string] {
 			}
 		}
 	}
+}
+
+// awaits reports whether a recipient of an offer is up and has not acknowledged it.
+func (h *handover) awaits(o *offer, id string) bool {
+	return !h.cluster.isDown(id) && !slices.Contains(o.acked, id)
 }
 
 // queueOffer adds an offer to the stream of a member, unless it waits there already.
@@ -366,7 +371,7 @@ func (h *handover) check(s *slot) {
 	}
 	some := false
 	for id := range h.takers(o) {
-		if !h.cluster.isDown(id) && !slices.Contains(o.acked, id) {
+		if h.awaits(o, id) {
 			return
 		}
 		some = some || slices.Contains(o.acked, id)

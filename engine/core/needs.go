@@ -17,7 +17,7 @@ type survey struct {
 	on           bool
 	next         ring.Token // the next range begins here
 	found        []need     // sorted
-	hasNewRanges bool       // some range is new to this member, see placed.regained
+	hasNewRanges bool       // some range is new to this member, see placed.isNew
 	fresh        bool       // the session is new, so stale copies of gained keys must be dropped first
 }
 

@@ -94,9 +94,8 @@ type placed struct {
 	inBase bool     // this member is in s
 	counts bool     // this member is in s or sn, so it counts towards quorums
 	stays  bool     // this member is in a replica set on Base, Next or Target
-	// gained is true if this member is in coming but not in s. regained is true if it was also in s
-	// earlier in the running change.
-	gained, regained bool
+	// isNew is true if this member is in coming, and has not been in s during the running change.
+	isNew bool
 	// fence is the last placement version at which s, sn or an incarnation in them changed, or may
 	// have. Replicas reject requests sent under an older version.
 	fence uint64
@@ -106,7 +105,7 @@ type placed struct {
 // sameSets reports whether two locations of token ranges are equal. The fields that it does not
 // compare are derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && p.regained == o.regained &&
+	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && p.isNew == o.isNew &&
 		equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
@@ -315,8 +314,7 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
 		p.stays = c.inRings(&p, t, w)
-		p.gained = slices.Contains(p.coming, c.env.cfg.Self) && !slices.Contains(p.s, c.env.cfg.Self)
-		p.regained = p.gained && c.heldInChange(t, w)
+		p.isNew = slices.Contains(p.coming, c.env.cfg.Self) && !slices.Contains(p.s, c.env.cfg.Self) && !c.heldInChange(t, w)
 		*a = arc{0, lastToken, w, c.shared(p)}
 		for _, r := range c.rings {
 			a.narrow(r, t)

@@ -127,7 +127,7 @@ func (r *receiver) discardGained(f *session) bool {
 	}
 	covered := rangeWalk{
 		from: f.cleared, to: lastToken, budget: budget,
-		selects: func(p *placed, _ ring.Token) bool { return p.gained && !p.regained },
+		selects: func(p *placed, _ ring.Token) bool { return p.isNew },
 		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slotOf(e)); return true },
 	}.run(r.cluster, r.copies)
 	f.cleared, f.clearing = covered+1, covered < lastToken

@@ -123,6 +123,16 @@ func manyCopies(n int) *contents {
 	return out
 }
 
+// largeCopies returns n copies with one page of size bytes.
+func largeCopies(n, size int) *contents {
+	at, data, out := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
+	pages := []Page{{"v", at, PageSum("v", data), data}}
+	for i := range n {
+		out.Copies = append(out.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+	}
+	return out
+}
+
 // TestScansSeeUnwrittenChanges compares all indexes with those of a store that has every change, while
 // the Core's own store lags by a random number of changes.
 func TestScansSeeUnwrittenChanges(t *testing.T) {
@@ -276,11 +286,7 @@ func TestDueKeyIsActivated(t *testing.T) {
 // a time.
 func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
 	const keys, size = 200, 1 << 20
-	at, data, held := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
-	pages := []Page{{"v", at, PageSum("v", data), data}}
-	for i := range keys {
-		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
-	}
+	held := largeCopies(keys, size)
 	s, peak := newScene(2, func(string) *contents { return held }), 0
 	s.on = func(id string, _ Effect) { peak = max(peak, s.cores[id].copies.cache.bytes) }
 	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})})
@@ -292,16 +298,10 @@ func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
 // TestRepairOffersOnlyWhatDiffers restarts three members, of which one lacks a few of many copies.
 func TestRepairOffersOnlyWhatDiffers(t *testing.T) {
 	const keys, lacking = 5000, 3
-	s, offered := newScene(3, func(id string) *contents { return manyCopies(keys - map[string]int{"c": lacking}[id]) }), 0
-	s.on = func(_ string, x Effect) {
-		if m, ok := x.(*Send); ok {
-			if b, ok := m.Msg.Body.(*Offer); ok {
-				offered += len(b.Entries)
-			}
-		}
-	}
+	s := newScene(3, func(id string) *contents { return manyCopies(keys - map[string]int{"c": lacking}[id]) })
+	counts := s.countMessages()
 	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
-	if got := s.cores["c"].count(); got != keys || offered > keys/5 {
+	if got, offered := s.cores["c"].count(), counts[KindOffer]; got != keys || offered > keys/5 {
 		t.Errorf("got %d copies on c after %d offers, want %d after at most %d", got, offered, keys, keys/5)
 	}
 }
@@ -448,7 +448,7 @@ func (s *scene) countMessages() map[Kind]int {
 }
 
 // TestOutageDuringCopyCostsLittle marks a member down and up while d copies its ranges. The outage of d
-// needs no repair. That of a replica needs a comparison, but hardly any offers.
+// needs no repair. That of a replica needs a comparison, but no offers.
 func TestOutageDuringCopyCostsLittle(t *testing.T) {
 	const keys = 2000
 	for i, id := range map[int]string{2: "c", 3: "d"} {
@@ -502,11 +502,7 @@ func TestReplacementKeepsCopies(t *testing.T) {
 // TestThrottleSlowsPulls checks that a member whose store is behind pulls slowly, but does not stop.
 func TestThrottleSlowsPulls(t *testing.T) {
 	const keys, size = 400, 32 << 10
-	at, data, held := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
-	pages := []Page{{"v", at, PageSum("v", data), data}}
-	for i := range keys {
-		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
-	}
+	held := largeCopies(keys, size)
 	s := newScene(2, func(id string) *contents { return map[string]*contents{"a": held}[id] })
 	s.step("b", 0, &Throttle{On: true})
 	s.run(3000*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "a", "ab", "", map[string]int{"": 2})})

@@ -431,13 +431,7 @@ func TestBusyTicks(t *testing.T) {
 // offers are resent. Resends must not fill its queue, in which pulls wait too.
 func TestOffersDoNotFloodSlowMember(t *testing.T) {
 	const keys, maxQueued = maxOffers, 4 * offerEntries
-	s := newScene(4, func(id string) *contents {
-		saved, e := &contents{}, Epoch{Version: 4, Number: 1, Member: "a"}
-		for k := range keys {
-			saved.Copies = append(saved.Copies, stored(Key{"t", fmt.Sprint("k", k)}, CopyMeta{e, Stamp{e, 1}}))
-		}
-		return saved
-	})
+	s := newScene(4, func(string) *contents { return manyCopies(keys) })
 	var queue []Message
 	queued, peak := 0, 0
 	s.drop = func(m Message) bool {

@@ -212,7 +212,7 @@ func (d *Detector) record(p *peer, r Report) {
 // awaitsRevisions reports whether the view depends on the placement revisions of the peers. Usually it does
 // not, which matters because all of them change with each placement.
 func (d *Detector) awaitsRevisions() bool {
-	return !d.claim.confirmed || d.view.gen != d.gen || len(d.view.own.Apart) > 0
+	return !d.claim.confirmed || len(d.current().own.Apart) > 0
 }
 
 // Ended records that the connection to a member has ended or could not be made. dead means that no

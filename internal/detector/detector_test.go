@@ -404,8 +404,8 @@ func TestFullDiskIsKnownToAll(t *testing.T) {
 	}
 }
 
-// TestGenerationShowsChanges gives a detector random events. Its results may change only together with its
-// generation, and its cached view must equal one that is computed anew.
+// TestGenerationShowsChanges gives a detector random events. An event that changes a result must
+// increase the generation. The cached view must always equal a recomputed one.
 func TestGenerationShowsChanges(t *testing.T) {
 	r, g := rand.New(rand.NewPCG(1, 2)), newGroup(4)
 	d, last := g.of["a"], map[string]Report{}
