@@ -165,32 +165,36 @@ type MemberStatus struct {
 
 // StoreStatus describes the disk and the key cache of a member. What its store does not know is 0.
 type StoreStatus struct {
-	DiskBytes           int64 `json:"disk_bytes"`            // size of the store's files
-	FreeBytes           int64 `json:"free_bytes"`            // free space of their file system
-	CompactionDebtBytes int64 `json:"compaction_debt_bytes"` // estimate of what compactions have to rewrite
-	Full                bool  `json:"full,omitempty"`        // only the reserve is free, so keys cannot grow
+	DiskBytes           int64 `json:"disk_bytes"`              // size of the store's files
+	FreeBytes           int64 `json:"free_bytes"`              // free space of their file system
+	CompactionDebtBytes int64 `json:"compaction_debt_bytes"`   // estimate of what compactions have to rewrite
+	ReserveBytes        int64 `json:"reserve_bytes,omitempty"` // the part of FreeBytes that keys cannot use
+	Full                bool  `json:"full,omitempty"`          // only the reserve is free, so keys cannot grow
 	// CacheHitRate is the fraction of lookups since the start that found their key in memory.
 	CacheHitRate float64 `json:"cache_hit_rate"`
 }
 
 // Filling is the progress of a member that fetches copies from other members.
 type Filling struct {
-	What   string `json:"what"`   // "step" for a step of a change, "refill" for a member that lost its copies
-	Done   bool   `json:"done"`   // the fetch is complete
-	Wanted int    `json:"wanted"` // keys whose state is known to be missing
-	Keys   int    `json:"keys"`   // keys whose state has been received
-	Bytes  int    `json:"bytes"`  // size of these states in bytes
-	// KeysLeft and BytesLeft estimate what remains, from the fraction of the token space for which
-	// the sources have answered. They are -1 until an estimate is possible.
-	KeysLeft  int          `json:"keys_left"`
-	BytesLeft int          `json:"bytes_left"`
-	Sources   []FillSource `json:"sources"` // the members that it fetches from
+	What string `json:"what"` // "step" for a step of a change, "refill" for a member that lost its copies
+	Done bool   `json:"done"` // the fetch is complete
+	// Copied is the progress of the bulk copy, from 0 to 1. In a change it includes the ranges of later steps.
+	// The member then compares its copies with those of the sources.
+	Copied float64 `json:"copied"`
+	Wanted int     `json:"wanted"` // keys whose state is known to be missing
+	Keys   int     `json:"keys"`   // keys whose state has been received
+	Bytes  int     `json:"bytes"`  // size of these states in bytes
+	// KeysLeft and BytesLeft estimate what remains, from Copied. They are -1 until an estimate is possible.
+	KeysLeft  int           `json:"keys_left"`
+	BytesLeft int           `json:"bytes_left"`
+	TimeLeft  time.Duration `json:"time_left_ns,omitempty"` // of the bulk copy or the comparison; 0 if unknown
+	Sources   []FillSource  `json:"sources"`                // the members that it fetches from
 }
 
 // FillSource is a member from which another member fetches copies.
 type FillSource struct {
 	Member    string        `json:"member"`
-	Fraction  float64       `json:"fraction"`                    // fraction of the token space for which it has answered, 0 to 1
+	Fraction  float64       `json:"fraction"`                    // fraction of the token space that has been compared, 0 to 1
 	Done      bool          `json:"done"`                        // it has sent everything that was requested
 	Why       string        `json:"why,omitempty"`               // why it sends nothing now
 	LastError string        `json:"last_error,omitempty"`        // not cleared by later successes

@@ -112,14 +112,15 @@ type Engine struct {
 	stop  context.CancelFunc
 	wg    sync.WaitGroup
 
-	workers    []*worker
-	aggregator aggregator
-	prepares   *prepares
-	refused    atomic.Uint64 // messages refused because the queue was full
-	served     atomic.Uint64 // number of batches that contained foreground work, see noteForeground
-	commits    committer
-	loads      loader
-	reports    reporter
+	workers     []*worker
+	aggregator  aggregator
+	assignments assignments
+	prepares    *prepares
+	refused     atomic.Uint64 // messages refused because the queue was full
+	served      atomic.Uint64 // number of batches that contained foreground work, see noteForeground
+	commits     committer
+	loads       loader
+	reports     reporter
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -242,7 +243,7 @@ func (e *Engine) Close() error {
 // ignored. lead reports that this member is the Raft leader.
 func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
 	if v != nil {
-		e.give(&core.PlacementChanged{Placement: withRings(v), Lead: lead})
+		e.give(&core.PlacementChanged{Placement: e.assignments.prebuild(v, e.cfg.Core.Self), Lead: lead})
 	}
 }
 
@@ -293,12 +294,12 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	return taken
 }
 
-// admit builds the rings of a NewPlacement, and applies the rate limit to a Prepare. It returns
+// admit prebuilds the Assignment of a NewPlacement, and applies the rate limit to a Prepare. It returns
 // false if the message must be dropped.
 func (e *Engine) admit(m *core.Message) bool {
 	switch b := m.Body.(type) {
 	case *core.NewPlacement:
-		m.Body = &core.NewPlacement{Placement: withRings(b.Placement)}
+		m.Body = &core.NewPlacement{Placement: e.assignments.prebuild(b.Placement, e.cfg.Core.Self)}
 	case *core.Prepare:
 		return e.prepares.take(m.From, b.Key, e.Now())
 	}

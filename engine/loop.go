@@ -45,11 +45,13 @@ func (w *worker) round(ticked bool) {
 	batch := w.in.take()
 	w.noteForeground(batch)
 	w.work(batch)
+	began := time.Now()
 	if ticked {
 		w.work(w.ticks.next(w.shards, uint64(time.Now().UnixNano())))
 	} else if shards := w.overdue(); shards != 0 {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
+	w.transfers.spent += time.Since(began)
 	if w.overdue() != 0 {
 		w.in.wakeLoop()
 	}

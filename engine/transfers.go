@@ -14,7 +14,7 @@ const (
 	throttleFactor = 10
 	// repairThrottleFactor replaces throttleFactor while keys may lack a replica.
 	repairThrottleFactor = 4
-	maxThrottleDelay     = 10 * time.Millisecond
+	maxThrottleDelay     = 50 * time.Millisecond
 )
 
 // transfers is a worker's low-priority queue for bulk transfer messages (see isTransfer). One of
@@ -24,10 +24,11 @@ type transfers struct {
 	inbox
 
 	// The remaining fields are guarded by worker.lock.
-	batch []item      // taken from the queue and not handled yet
-	until time.Time   // transfers are paused until then
-	timer *time.Timer // wakes the loop after a pause
-	busy  bool        // the member has done foreground work since the last transfer message
+	batch []item        // taken from the queue and not handled yet
+	until time.Time     // transfers are paused until then
+	spent time.Duration // in ticks and overdue work since the last transfer message; they also scan copies
+	timer *time.Timer   // wakes the loop after a pause
+	busy  bool          // the member has done foreground work since the last transfer message
 }
 
 func (t *transfers) init(workers int) {
@@ -43,7 +44,7 @@ func isTransfer(b core.Body) bool {
 		return !b.One
 	case *core.Pulled:
 		return !b.One
-	case *core.Compare, *core.Offer, *core.Offered:
+	case *core.Fetch, *core.Fetched, *core.Compare, *core.Offer, *core.Offered:
 		return true
 	}
 	return false
@@ -58,6 +59,8 @@ func throttleAfter(b core.Body, fragile bool) time.Duration {
 		mode = b.Mode
 	case *core.Pulled:
 		mode = b.Mode
+	case *core.Fetch, *core.Fetched:
+		mode = core.PullSwitch
 	}
 	switch {
 	case fragile && mode == core.PullSwitch:
@@ -123,9 +126,9 @@ func (w *worker) transfer() {
 	w.work(next)
 	if times > 0 {
 		now := time.Now()
-		t.until = now.Add(min(times*now.Sub(began), maxThrottleDelay))
+		t.until = now.Add(min(times*(t.spent+now.Sub(began)), maxThrottleDelay))
 	}
-	t.busy = false
+	t.busy, t.spent = false, 0
 	for _, x := range w.workers {
 		if x == w || endsPull { // for the next message, and for shards that wait to begin a pull
 			x.in.wakeLoop()

@@ -114,6 +114,22 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 	return steps, nil
 }
 
+// Peaks returns the member sets of a chain on which a member holds the most. Whatever it holds after any of
+// the steps, it also holds on one of these sets or before the first step. That is so because a member gains
+// ranges only when it joins or another one leaves, and loses ranges only in the other steps.
+func Peaks(steps []Step, id string) (out [][]Member) {
+	gains := func(s Step) bool {
+		_, isMember := find(s.Next, id)
+		return isMember && (s.Kind == Leave || s.Member.ID == id)
+	}
+	for i, s := range steps {
+		if gains(s) && (i+1 == len(steps) || !gains(steps[i+1])) {
+			out = append(out, s.Next)
+		}
+	}
+	return out
+}
+
 func byID(ms []Member) ([]Member, error) {
 	out := slices.Clone(ms)
 	slices.SortFunc(out, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })

@@ -1,6 +1,7 @@
 package ring
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -205,5 +206,47 @@ func joined(t *testing.T, s Step, n int, before, after []string) {
 	}
 	if !slices.Equal(stay, stayed) {
 		t.Fatalf("%v, sets of %d: %v without and %v with %s: those that stay are reordered", s, n, before, after, x)
+	}
+}
+
+// TestPeaksCoverTheChain checks for random chains that the first ring and the peaks of a member have all that
+// it holds after any step.
+func TestPeaksCoverTheChain(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	build := func(members []Member) *Ring {
+		x, err := New(Params{Hash: HashV1, VNodes: 4}, members)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return x
+	}
+	for range 100 {
+		var all, previous, target []Member
+		for i := range 9 {
+			m := Member{ID: fmt.Sprint("m", i), Zone: fmt.Sprint(r.IntN(3)), Weight: 1}
+			if all = append(all, m); i == 0 || r.IntN(2) == 0 {
+				previous = append(previous, m)
+			}
+			if i == 1 || r.IntN(2) == 0 {
+				target = append(target, m)
+			}
+		}
+		steps, err := Chain(previous, target, func(id string) bool { return id == "m4" || id == "m5" })
+		if err != nil {
+			t.Fatal(err)
+		}
+		id, n, peaks := all[r.IntN(len(all))].ID, 1+r.IntN(4), []*Ring{build(previous)}
+		for _, members := range Peaks(steps, id) {
+			peaks = append(peaks, build(members))
+		}
+		for _, s := range steps {
+			next := build(s.Next)
+			for arc := range build(all).Arcs() {
+				holds := func(x *Ring) bool { return slices.Contains(x.Replicas(arc.Hi, n), id) }
+				if len(peaks) > 3 || holds(next) && !slices.ContainsFunc(peaks, holds) {
+					t.Fatalf("chain %v: %s holds %s after step %s, but on none of %d rings", steps, id, arc, s, len(peaks))
+				}
+			}
+		}
 	}
 }

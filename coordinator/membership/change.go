@@ -261,6 +261,19 @@ func (p *Placement) Changes() []Change {
 	return out
 }
 
+// ChangeBegan returns the version since which a change has been running and no copies were declared lost,
+// or 0 if no change is running. A retarget does not alter it.
+func (p *Placement) ChangeBegan() uint64 {
+	if p.Running == nil {
+		return 0
+	}
+	began := p.Running.Started
+	for i := len(p.History) - 1; i >= 0 && p.History[i].Outcome == Retargeted; i-- {
+		began = p.History[i].Started
+	}
+	return max(began, p.LostAt())
+}
+
 // withRest returns list, followed by the IDs in older that are not in named.
 func withRest(list, older, named []string) []string {
 	rest := slices.DeleteFunc(slices.Clone(older), func(id string) bool { return slices.Contains(named, id) })

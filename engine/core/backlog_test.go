@@ -119,7 +119,7 @@ func TestRateDoesNotPunish(t *testing.T) {
 	} {
 		s, k, enter := joinScene()
 		b := s.cores["b"]
-		s.drop = func(m Message) bool { p, ok := m.Body.(*Pull); return ok && p.Mode == PullSwitch && !p.One }
+		s.drop = func(m Message) bool { p, ok := m.Body.(*Pull); return ok && b.Placement().Stage == Switch && !p.One }
 		for _, x := range stages {
 			enter(x.Stage, x.rate)
 			s.step("a", s.now, &Call{ID: uint64(s.now) + 1, Request: Request{Key: k, Method: StampMethod}, Deadline: s.now + 500*ms})

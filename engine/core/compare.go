@@ -79,12 +79,12 @@ func (c *comparison) begin(from ring.Token) {
 	}
 }
 
-// walk visits about budget of the copies that have a stamp and stay on this member, between two tokens.
+// walk visits about budget of the copies that have a stamp and for which this member counts, between two tokens.
 // It returns the last token that it has covered.
 func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
 	return rangeWalk{
 		from: from, to: to, budget: budget,
-		selects: func(p *placed, _ ring.Token) bool { return p.stays },
+		selects: func(p *placed) bool { return p.counts },
 		visit: func(e *Entry, p *placed) bool {
 			if !e.Meta.Stamp.IsZero() {
 				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), p)
@@ -104,7 +104,7 @@ func (c *comparison) compare(m *Message, b *Compare) {
 		for b.Digests[i].To < t {
 			i++
 		}
-		if slices.Contains(p.s, m.From) || slices.Contains(p.coming, m.From) { // it also compares the copies that it gains
+		if slices.Contains(p.s, m.From) || slices.Contains(p.sn, m.From) {
 			sums[i] += hash
 		}
 	})

@@ -292,6 +292,11 @@ func (c *copies) sent(s *slot, withPages bool) SentCopy {
 	return e
 }
 
+// listed is like sent without pages, for an entry of the index ByToken.
+func (c *copies) listed(e *Entry) SentCopy {
+	return SentCopy{Key: e.Key, Meta: CopyMeta{higher(e.Meta.Promised, c.floor), e.Meta.Stamp}}
+}
+
 // give returns all pages of a copy, to send to another member or to start an activation. It
 // verifies their checksums, and stops the Core if one is wrong.
 func (c *copies) give(s *slot) []Page {

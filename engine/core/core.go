@@ -52,7 +52,7 @@ func newCore(e *env, store *copies) *Core {
 	c.parked = &parked{env: e, cluster: view}
 	c.handover = newHandover(e, view, store)
 	c.receiver = newReceiver(e, view, store, c.handover)
-	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver}
+	c.source = &source{env: e, cluster: view, copies: store, receiver: c.receiver, credit: credit{env: e, surplus: &e.total.sent}}
 	c.callers = newCallers(e, view)
 	c.owner = newOwner(e, view, store, c.callers, c.handover)
 	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner}
@@ -148,6 +148,7 @@ func (c *Core) tick(in *Tick) {
 	c.owner.tick()
 	c.router.reviewSome()
 	c.receiver.tick()
+	c.source.answerWaiting()
 	if c.cluster.registered() {
 		c.sweep.tick(in.Busy)
 		if !in.Busy {
@@ -251,7 +252,7 @@ func (c *Core) adopt(p *Placement) {
 		c.owner.review()
 	}
 	c.router.review()
-	if old == nil || !c.cluster.placement.sameSweep(old) {
+	if old == nil || !c.cluster.placement.sameSweep(old) || c.sweep.swept && c.handover.repairing() {
 		c.sweep.restartPasses()
 		c.sweep.rescan()
 	}

@@ -48,11 +48,8 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 	if !slices.Contains(p.s, source) {
 		return false
 	}
-	switch mode {
-	case PullRefill:
+	if mode == PullRefill {
 		return slices.Contains(p.s, to)
-	case PullCopy:
-		return !slices.Contains(p.s, to) && slices.Contains(p.coming, to)
 	}
 	return slices.Contains(p.coming, to) && (!slices.Contains(p.s, to) || len(p.coming) < len(p.s))
 }
@@ -64,7 +61,7 @@ func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 	perDigest, n := sizes.copiesPerDigest(), 0
 	end := rangeWalk{
 		from: src.from, to: lastToken, budget: sizes.PullScan,
-		selects: func(p *placed, _ ring.Token) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
+		selects: func(p *placed) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
 		visit: func(e *Entry, _ *placed) bool {
 			if n == 0 || n >= perDigest && ring.Token(e.At) != out[len(out)-1].To {
 				out, n = append(out, Digest{}), 0

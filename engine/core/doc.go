@@ -15,7 +15,7 @@
 //	copies       copies.go, cache.go     what this member stores, and what it has promised
 //	parked       parked.go               messages that wait for a newer placement
 //	handover     handover.go             offers copies to the members that should hold them
-//	receiver     receiver.go, filled.go  pulls copies from other members
+//	receiver     receiver.go, bulk.go    pulls copies from other members
 //	source       source.go               answers members that pull
 //	callers      callers.go              tracks local calls until they are answered
 //	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold

@@ -127,7 +127,7 @@ func setDefault(p *int, d int) {
 // Only tests set other values, so that messages are split often.
 type Sizes struct {
 	PullBytes, PullEntries, PullScan int
-	FetchKeys, SmallDelta            int
+	FetchKeys                        int
 	OfferEntries, OfferBytes         int
 	BatchMessages, BatchBytes        int
 	Walk                             int
@@ -139,7 +139,6 @@ func (z Sizes) withDefaults() Sizes {
 	setDefault(&z.PullEntries, pullEntries)
 	setDefault(&z.PullScan, pullScan)
 	setDefault(&z.FetchKeys, fetchKeys)
-	setDefault(&z.SmallDelta, smallDelta)
 	setDefault(&z.OfferEntries, offerEntries)
 	setDefault(&z.OfferBytes, offerBytes)
 	setDefault(&z.BatchMessages, batchMessages)
@@ -153,11 +152,7 @@ func (z Sizes) withDefaults() Sizes {
 // Fetches get smaller too, because many shards may fetch at the same time.
 func (z Sizes) divide(shards int) Sizes {
 	z.Walk = max(1, z.Walk/shards)
-	if n := shards / 4; n > 1 {
-		for _, p := range [...]*int{&z.FetchKeys, &z.SmallDelta} {
-			*p = max(1, *p/n)
-		}
-	}
+	z.FetchKeys = max(1, z.FetchKeys/max(1, shards/4))
 	return z
 }
 

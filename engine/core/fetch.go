@@ -71,37 +71,30 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 		}
 	}
 	r.copies.prefetch(entries)
-	newer := 0
 	for i := range entries {
-		if r.absorb(f, from, &entries[i]) {
-			newer++
-		}
-	}
-	if src := f.sources[from]; src != nil {
-		src.newer += newer
+		r.absorb(f, from, &entries[i])
 	}
 	return true
 }
 
-// absorb merges one entry from a source into the local copy. It reports whether the entry is
-// newer.
-func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
+// absorb merges one entry from a source into the local copy.
+func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	if e.Key == (Key{}) {
 		r.copies.raiseFloor(e.Meta.Promised)
-		return false
+		return
 	}
 	if e.Key == collectedMark {
 		r.copies.raiseCollected(e.Meta.Promised)
-		return false
+		return
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.copies.cache.entry(e.Key)
 	if !r.cluster.place(s).stays { // the source has a newer placement, with which this session will start over
-		return false
+		return
 	}
 	r.copies.load(s)
 	defer r.copies.unloadLarge(s)
-	newer = s.stamp.Less(e.Meta.Stamp)
+	newer := s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
 		r.copies.promise(s, e.Meta.Promised)
 	}
@@ -109,13 +102,12 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) (newer bool) {
 	case !newer:
 	case e.Has:
 		r.taken++
-		f.keys++
-		f.bytes += e.Size()
+		f.bulk.progress.keys++
+		f.bulk.progress.bytes += e.Size()
 		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, clonePages(e.Pages))
 	default:
 		r.noteWant(f, s, from, e.Meta.Stamp)
 	}
-	return newer
 }
 
 // noteWant records that the source from has a newer state of the key, which session f must fetch.
@@ -134,17 +126,18 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 const maxFetchBacklog = 4
 
 // backlogged reports whether a session has too many pending fetches, each of which pins a slot. It then
-// sends no Pulls, and fetches without waiting for other sources.
+// sends no Pulls.
 func (r *receiver) backlogged(f *session) bool {
 	return f.pendingFetches.len() >= maxFetchBacklog*r.env.cfg.Sizes.PullEntries
 }
 
-// fetchPending sends Fetches for advertised states that have not arrived. It skips a key until
-// enough sources have answered for it, because the pages may still come with a pull (see bringer).
-// Each call checks a bounded number of keys, in round-robin order.
+// fetchPending sends Fetches for advertised states that have not arrived. Each call checks a bounded number
+// of keys, in round-robin order.
 func (r *receiver) fetchPending(f *session) {
+	if f.pendingFetches.len() == 0 {
+		return
+	}
 	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
-	paused, backlogged := r.waits(f) || f.mode == PullCopy && !r.mayPull(), r.backlogged(f)
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() {
@@ -155,8 +148,7 @@ func (r *receiver) fetchPending(f *session) {
 		if losses {
 			r.addLost(lost, s)
 		}
-		mayCome := !backlogged && (r.answers(f, s) < r.enough(f, r.cluster.place(s).s) || r.comes(f, s))
-		if paused || mayCome || r.fetching(f, s) {
+		if r.fetching(f, s) {
 			continue
 		}
 		from := first(s.want.newest())
@@ -184,25 +176,14 @@ func (r *receiver) fetchPending(f *session) {
 	}
 }
 
-// bringWait is how long to wait for the source that is expected to send a key's pages. After that,
-// the pages are fetched from another source.
-const bringWait = 300 * ms
+// fetchAgain is how long to wait for a Fetch before its keys are fetched from another source.
+const fetchAgain = 300 * ms
 
-// comes reports whether a key's pages are still expected to arrive with a pull: the source that is
-// designated to send them (see bringer) is responsive and has not reached the key yet.
-func (r *receiver) comes(f *session, s *slot) bool {
-	src := f.sources[bringer(r.cluster.place(s), s.token, r.env.cfg.Self, f.mode)]
-	return src != nil && !src.done && src.passes == 0 && src.from <= s.token &&
-		src.why == "" && (src.seq == 0 || r.env.now-src.sent < bringWait)
-}
-
-// fetching reports whether a recent Fetch for the key is outstanding in the copy stage. In the
-// other modes it returns false, so that other sources are asked too, because callers may be
-// waiting.
+// fetching reports whether a recent Fetch for the key is outstanding.
 func (r *receiver) fetching(f *session, s *slot) bool {
-	return f.mode == PullCopy && slices.ContainsFunc(s.want.named, func(n naming) bool {
+	return slices.ContainsFunc(s.want.named, func(n naming) bool {
 		src := f.sources[n.from]
-		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.env.now-src.fetchT < bringWait
+		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.env.now-src.fetchT < fetchAgain
 	})
 }
 
@@ -214,7 +195,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 		}
 		keys := src.keys
 		src.fetch, src.keys, src.late = 0, nil, 0
-		r.charge(b.Entries)
+		r.credit.charge(b.Entries)
 		if !r.absorbAll(f, m.From, b.Entries) {
 			src.next = r.env.now + pullAgain
 		} else {
@@ -248,7 +229,8 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	}
 	for _, f := range []*session{&r.step, &r.refill} {
 		if src := f.sources[from]; gone && src != nil {
-			*src = reading{id: from, next: r.env.now + pullAgain}
+			src.restart()
+			src.next = r.env.now + pullAgain
 		}
 	}
 }

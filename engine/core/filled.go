@@ -25,7 +25,7 @@ func (r *receiver) covered(f *session, s *slot) bool {
 	if !f.on || f.done {
 		return f.on
 	}
-	if s.hasPendingFetch() {
+	if s.hasPendingFetch() || len(f.bulk.leftovers) > 0 {
 		return false
 	}
 	return r.answers(f, s) >= r.enough(f, r.cluster.place(s).s)
@@ -81,14 +81,16 @@ func (r *receiver) enough(f *session, set []string) int {
 func (r *receiver) checkSession(f *session) {
 	switch {
 	// States that are advertised after the session is done do not delay its report.
-	case !f.on || f.survey.on || f.clearing || !f.done && f.pendingFetches.len() > 0:
+	case !f.on || len(f.needs) > 0 && len(f.bulk.leftovers) > 0 || !f.done && f.pendingFetches.len() > 0:
 		return
 	case f.mode == PullCopy:
-		r.checkCopied(f)
+		if r.cluster.placement.gains && r.phaseOf(f) != copying {
+			r.report(ReportCopied)
+		}
 		return
 	case !f.done:
-		for _, n := range f.needs {
-			if !r.satisfied(f, n.from) {
+		for _, set := range f.needs {
+			if !r.satisfied(f, set) {
 				return
 			}
 		}
@@ -104,7 +106,7 @@ func (r *receiver) checkSession(f *session) {
 		if r.vouched(f) {
 			r.report(ReportRefilled)
 		}
-	case r.complete():
+	case r.complete() && r.cluster.placement.holdsNext(r.env.cfg.Self):
 		r.report(ReportFilled)
 	}
 }
@@ -137,15 +139,15 @@ func (r *receiver) vouched(f *session) bool {
 	if !f.anew {
 		return true
 	}
-	for _, n := range f.needs {
+	for _, set := range f.needs {
 		k := 0
-		for _, id := range n.from {
+		for _, id := range set {
 			m, ok := r.cluster.placement.Member(id)
 			if src := f.sources[id]; id == r.env.cfg.Self || ok && !m.Refilling || src != nil && src.done {
 				k++
 			}
 		}
-		if k < R(len(n.from)) {
+		if k < R(len(set)) {
 			return false
 		}
 	}
@@ -165,38 +167,6 @@ func (r *receiver) allLost(f *session, set []string) bool {
 		}
 	}
 	return true
-}
-
-// checkCopied reports the bulk copy as finished once enough sources have completed a pass and the
-// latest passes brought few new entries. It also starts the next pass over each source that has
-// completed one.
-func (r *receiver) checkCopied(f *session) {
-	gains := len(f.needs) > 0
-	ready := gains
-	for _, n := range f.needs {
-		k := 0
-		for _, id := range n.from {
-			if src := f.sources[id]; src != nil && src.passes > 0 {
-				k++
-			}
-		}
-		ready = ready && k >= r.enough(f, n.from)
-	}
-	for _, id := range sortedKeys(f.sources) {
-		src := f.sources[id]
-		if src.done {
-			little := src.newer <= max(r.env.cfg.Sizes.SmallDelta, f.keys/smallDeltaDivisor) || src.passes >= maxPasses
-			ready = ready && little
-			took := r.env.now - src.began
-			src.restart()
-			if little { // each pass reads all keys, and a paused change may stay in this stage for long
-				src.next = r.env.now + max(passAgain, min(took, maxPassPause))
-			}
-		}
-	}
-	if f.copied = f.copied || ready; f.copied {
-		r.report(ReportCopied)
-	}
 }
 
 func (r *receiver) report(what Reported) {

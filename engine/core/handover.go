@@ -21,8 +21,9 @@ type handover struct {
 	back    map[string]bool         // members that were down or refilling and may have missed commits
 	// gone lists members that went down or lost their data. Their last commits may have reached
 	// only a minority of the remaining replicas.
-	gone    map[string]bool
-	resumed bool // this member was down or refilling, so others may lack copies that it holds
+	gone     map[string]bool
+	resumed  bool // this member was down or refilling, so others may lack copies that it holds
+	deferred bool // a repair was under way during the running change
 	// mute lists members whose repairs were postponed. The next sweep treats them like the members
 	// in back.
 	mute map[string]bool
@@ -77,6 +78,9 @@ type offerStream struct {
 // finished refilling. It compares MemberInfo.Marked, so it also detects an outage that began and
 // ended in placements that this member skipped. The next sweep repairs copies accordingly.
 // That reads all copies, so it ignores standbys, and joining members before the switch stage.
+//
+// A repair leaves out the copies that this member keeps only for a later step, because the digests of the
+// replicas do not cover them. So another one follows when the change has ended.
 func (h *handover) returned(old, p *Placement) {
 	for _, m := range p.Members {
 		o, ok := old.Member(m.ID)
@@ -94,6 +98,11 @@ func (h *handover) returned(old, p *Placement) {
 			h.gone[m.ID] = h.gone[m.ID] || !o.Down && !o.Refilling
 		}
 	}
+	if p.Stage != Stable {
+		h.deferred = h.deferred || h.repairing()
+	} else if h.deferred {
+		h.deferred, h.resumed = false, true
+	}
 }
 
 // repairs reports whether a copy that this member keeps should be offered to other replicas,
@@ -101,7 +110,7 @@ func (h *handover) returned(old, p *Placement) {
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
 func (h *handover) repairs(stamp Stamp, p *placed) bool {
-	return p.stays && !stamp.IsZero() &&
+	return p.counts && !stamp.IsZero() &&
 		(h.owed(stamp) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack))
 }
 

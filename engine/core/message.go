@@ -140,8 +140,7 @@ type Confirmed Accepted
 type PullMode uint8
 
 const (
-	// PullCopy is the bulk copy in the copy stage. It asks for the keys that the receiver gains.
-	// Its answers are not enough to fill a key.
+	// PullCopy is for the bulk copy of a change, in either stage. Its answers fill no key.
 	PullCopy PullMode = iota + 1
 	// PullSwitch is for the switch stage. It asks for the keys that the receiver gains, and for
 	// those that it keeps while their replica set shrinks.
@@ -156,15 +155,22 @@ type Pull struct {
 	Mode    PullMode
 	Seq     uint64     // number of this request; the answer repeats it
 	From    ring.Token // first token asked for
-	// Bring restricts the answer to the copies whose pages this source is designated to send (see
-	// bringer). Such an answer is partial, so it does not count toward filling a key.
-	Bring bool
 	// Digests are the receiver's range digests, the first of which begins at From. The source skips
-	// each range for which its own digest is equal. Its answer ends with the last range.
+	// each range for which its own digest is equal, and lists the copies of the others without their pages.
+	// Its answer ends with the last range.
 	Digests []Digest
-	One     bool // asks only for Key
-	Key     Key
+
+	// A Pull of a bulk copy has Ranges instead, in ascending order. It asks for about MaxBytes of whole
+	// copies, of the types with the given replica counts on Base and on Next. Its answer fills no key.
+	Ranges                 []TokenRange
+	Replicas, NextReplicas int
+	MaxBytes               int
+
+	One bool // asks only for Key
+	Key Key
 }
+
+func (b *Pull) width() width { return width{b.Replicas, b.NextReplicas} }
 
 // SentCopy is a copy in a message, with its pages if Has is true.
 type SentCopy struct {
@@ -175,7 +181,8 @@ type SentCopy struct {
 }
 
 // Pulled answers a Pull for the tokens From to To, inclusive. This range never wraps around. If
-// Done is true, it ends at the highest token.
+// Done is true, it ends at the highest token. For a bulk copy, only To counts: the answer covers the
+// Ranges of the Pull up to that token.
 //
 // CodeReceiving means that the source is refilling itself; Empty then reports that it has filled
 // nothing yet. CodeStale means that the source is at a different version or step. CodeMoved means

@@ -8,16 +8,12 @@ import (
 	"chainmail/ring"
 )
 
-// placement is a Placement together with its built rings and other derived data.
+// placement is a Placement together with this member's Assignment and other derived data.
 type placement struct {
 	*Placement
-	base, next *ring.Ring
-	target     *ring.Ring
-	self       MemberInfo
-	gen        uint64 // value of cluster.gen when this placement was adopted
-	// The layouts that map keys to replicas: now before the active step, then after it, and end at
-	// the end of the whole change.
-	now, then, end ring.Layout
+	*Assignment
+	self MemberInfo
+	gen  uint64 // value of cluster.gen when this placement was adopted
 	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
 	relaid bool
 	// watched is true if the Watched list differs from the previous placement.
@@ -31,12 +27,8 @@ type placement struct {
 	// sameRuns is true if the members and their incarnations are the same as in the previous
 	// placement.
 	sameRuns bool
-	// continues is true if a change has been running since the previous placement, and nothing but its
-	// steps can have moved or removed copies: no member has lost its data, and no replica count differs.
-	continues bool
-	widths    []width // see distinctWidths
-	knowing   knowing
-	named     string // cached result of where, "" until the first call
+	knowing  knowing
+	named    string // cached result of where, "" until the first call
 	// lastType and lastWidth cache the last result of width, because consecutive lookups are
 	// mostly for the same type.
 	lastType   string
@@ -47,55 +39,26 @@ type placement struct {
 // width holds the number of replicas that the keys of a type have on Base and on Next.
 type width struct{ base, next int }
 
-func withRings(v *Placement, old *placement, self string) (*placement, error) {
-	p := &placement{Placement: v}
-	reuse := func(ms []ring.Member) (*ring.Ring, error) {
-		if old != nil && v.Ring == old.Ring {
-			switch {
-			case slices.Equal(ms, old.Base):
-				return old.base, nil
-			case slices.Equal(ms, old.Next):
-				return old.next, nil
-			case slices.Equal(ms, old.Target):
-				return old.target, nil
-			}
-			for i, k := range old.Kept {
-				if slices.Equal(ms, k.Ring) {
-					return old.now.Kept[i].Ring, nil
-				}
-			}
-		}
-		for _, r := range v.Made {
-			if r.Params() == v.Ring && slices.Equal(r.Members(), ms) {
-				return r, nil
-			}
-		}
-		return ring.New(v.Ring, ms)
+func (w width) compare(o width) int {
+	return cmp.Or(cmp.Compare(w.base, o.base), cmp.Compare(w.next, o.next))
+}
+
+// newPlacement returns the placement that follows old, which may be nil.
+func newPlacement(v *Placement, old *placement, self string) (p *placement, err error) {
+	p = &placement{Placement: v}
+	var previous *Assignment
+	if old != nil {
+		previous = old.Assignment
+		p.relaid, p.jump, p.sameRuns = !sameLayout(old.Placement, v), v.Version > old.Version+1, sameRuns(old.Placement, v)
 	}
-	var err error
-	if p.base, err = reuse(v.Base); err != nil {
-		return nil, err
+	if v.Prebuilt != nil && v.Prebuilt.holder == self {
+		previous = v.Prebuilt
 	}
-	p.next = p.base
-	if !slices.Equal(v.Base, v.Next) {
-		if p.next, err = reuse(v.Next); err != nil {
-			return nil, err
-		}
-	}
-	switch {
-	case slices.Equal(v.Target, v.Next):
-		p.target = p.next
-	default:
-		if p.target, err = reuse(v.Target); err != nil {
-			return nil, err
-		}
-	}
-	if err = p.layOut(old, reuse); err != nil {
+	if p.Assignment, err = Assign(v, self, previous, ring.New); err != nil {
 		return nil, err
 	}
 	p.self, _ = v.Member(self)
 	p.knowing = knowingOf(p)
-	p.widths = v.distinctWidths()
 	return p, nil
 }
 
@@ -122,35 +85,14 @@ func (p *placement) where() string {
 	return p.named
 }
 
-// layOut builds the layouts now, then and end from the rings and the Kept lists, and sets relaid.
-func (p *placement) layOut(old *placement, made func([]ring.Member) (*ring.Ring, error)) error {
-	kept := func(ks []Kept) (out []ring.Kept, err error) {
-		for _, k := range ks {
-			r, err := made(k.Ring)
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, ring.Kept{Member: k.Member, Ring: r})
-		}
-		return out, nil
-	}
-	here, err := kept(p.Kept)
-	if err != nil {
-		return err
-	}
-	next, err := kept(p.NextKept)
-	p.now = ring.Layout{Ring: p.base, Kept: here}
-	p.then, p.end = ring.Layout{Ring: p.next, Kept: next}, ring.Layout{Ring: p.target, Kept: next}
-	p.relaid = old != nil && !sameLayout(old.Placement, p.Placement)
-	return err
+// sameLayout reports whether two placements have the same replica counts and Kept lists.
+func sameLayout(a, b *Placement) bool {
+	return slices.EqualFunc(a.Kept, b.Kept, Kept.equal) && slices.EqualFunc(a.NextKept, b.NextKept, Kept.equal) && sameCounts(a, b)
 }
 
-// sameLayout reports whether two placements have the same replica counts and Kept lists. Adding a
-// type with the default replica count is not a difference.
-func sameLayout(a, b *Placement) bool {
-	if !slices.EqualFunc(a.Kept, b.Kept, Kept.equal) || !slices.EqualFunc(a.NextKept, b.NextKept, Kept.equal) {
-		return false
-	}
+// sameCounts reports whether two placements have the same replica counts. Adding a type with the default
+// replica count is not a difference.
+func sameCounts(a, b *Placement) bool {
 	for _, counts := range [4]map[string]int{a.Replicas, a.NextReplicas, b.Replicas, b.NextReplicas} {
 		for typ := range counts {
 			if a.width(typ) != b.width(typ) {
@@ -198,7 +140,7 @@ func (p *Placement) distinctWidths() []width {
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b width) int { return cmp.Or(cmp.Compare(a.base, b.base), cmp.Compare(a.next, b.next)) })
+	slices.SortFunc(out, width.compare)
 	return out
 }
 

@@ -19,7 +19,7 @@ type cluster struct {
 	arcs      arcs                   // locations by token range, cached for generation gen
 	known     map[knownPlace]*placed // locations that depend on the type or pinned member, for gen
 	recent    [recentPlaces]*placed  // interned locations, by a hash of their replica sets
-	rings     []*ring.Ring           // the distinct rings in hist, and the target ring
+	rings     []*ring.Ring           // the distinct rings in hist, and those of later steps
 	watches   []watch
 	hadFeeds  bool // watches has been non-empty at some time
 	links     links
@@ -47,18 +47,15 @@ func (c *cluster) enter(v *Placement) bool {
 		c.env.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
 		return false
 	}
-	p, err := withRings(v, old, c.env.cfg.Self)
-	if err != nil {
-		c.env.note("placement has no ring", Key{}, "", err.Error())
-		return false
-	}
 	if old != nil && quiet(old.Placement, v) {
 		old.Placement = v // the rings and everything derived from them stay valid
 		return false
 	}
-	p.jump = old != nil && v.Version > old.Version+1
-	p.sameRuns = old != nil && sameRuns(old.Placement, v)
-	p.continues = old != nil && old.Stage != Stable && old.Lost == v.Lost && p.sameRuns && !p.jump && !p.relaid
+	p, err := newPlacement(v, old, c.env.cfg.Self)
+	if err != nil {
+		c.env.note("placement has no ring", Key{}, "", err.Error())
+		return false
+	}
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
@@ -93,9 +90,7 @@ type placed struct {
 	owner  string   // the best member of up that can run the key's type, or ""; see ownerBy
 	inBase bool     // this member is in s
 	counts bool     // this member is in s or sn, so it counts towards quorums
-	stays  bool     // this member is in a replica set on Base, Next or Target
-	// isNew is true if this member is in coming, and has not been in s during the running change.
-	isNew bool
+	stays  bool     // this member is in a replica set on Base, on Next, or on a later ring of the change
 	// fence is the last placement version at which s, sn or an incarnation in them changed, or may
 	// have. Replicas reject requests sent under an older version.
 	fence uint64
@@ -105,8 +100,7 @@ type placed struct {
 // sameSets reports whether two locations of token ranges are equal. The fields that it does not
 // compare are derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && p.isNew == o.isNew &&
-		equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
+	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
 // recentPlaces is the size of the cache that lets arcs share equal locations. Each shard of a
@@ -143,19 +137,14 @@ func (c *cluster) derive(p *placed, typ string) {
 // listRings recomputes c.rings. The list is short, because consecutive placements mostly share
 // their rings.
 func (c *cluster) listRings() {
-	c.rings = []*ring.Ring{c.placement.target}
-	add := func(r *ring.Ring) {
-		if !slices.Contains(c.rings, r) {
-			c.rings = append(c.rings, r)
-		}
-	}
+	all := c.placement.rings()
 	for _, h := range c.hist {
-		add(h.base)
-		add(h.next)
+		all = append(all, h.base, h.next)
 		for _, k := range h.now.Kept { // NextKept adds no others
-			add(k.Ring)
+			all = append(all, k.Ring)
 		}
 	}
+	c.rings = distinctRings(all)
 }
 
 // maxHist is the maximum number of adopted placements that are kept to compute fences and former
@@ -313,8 +302,7 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	if !a.has(t, w) {
 		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
-		p.stays = c.inRings(&p, t, w)
-		p.isNew = slices.Contains(p.coming, c.env.cfg.Self) && !slices.Contains(p.s, c.env.cfg.Self) && !c.heldInChange(t, w)
+		p.stays = slices.Contains(p.s, c.env.cfg.Self) || slices.Contains(p.coming, c.env.cfg.Self) || c.placement.holdsLater(t, w)
 		*a = arc{0, lastToken, w, c.shared(p)}
 		for _, r := range c.rings {
 			a.narrow(r, t)
@@ -324,24 +312,9 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	return a.placed
 }
 
-func (c *cluster) inRings(p *placed, t ring.Token, w width) bool {
-	return slices.Contains(p.s, c.env.cfg.Self) || slices.Contains(p.coming, c.env.cfg.Self) ||
-		c.placement.target != c.placement.next && slices.Contains(c.placement.end.Replicas(t, w.next), c.env.cfg.Self)
-}
-
 // hasCounted reports whether a member was part of quorums in some placement of the history.
 func (c *cluster) hasCounted(id string) bool {
 	return slices.ContainsFunc(c.hist, func(h *placement) bool { return h.base.Has(id) || h.Stage == Switch && h.next.Has(id) })
-}
-
-// heldInChange reports whether this member was a replica of token t in an earlier step of the running change.
-func (c *cluster) heldInChange(t ring.Token, w width) bool {
-	for i := len(c.hist) - 1; i > 0 && c.hist[i].continues; i-- {
-		if slices.Contains(c.hist[i-1].now.Replicas(t, w.base), c.env.cfg.Self) {
-			return true
-		}
-	}
-	return false
 }
 
 // fence computes placed.fence for token t from the history of placements.

@@ -103,6 +103,7 @@ type Explanation struct {
 	Fence       uint64   // last version at which the key's quorums changed; older requests are rejected
 	Copy        CopyMeta // what this member stores, without the pages
 	Pages       int
+	Stays       bool   // this member is a replica now, or will be one in the running change
 	Filled      bool   // this member has filled the key, so it counts in quorums
 	Activation  string // state of the activation: fetching, releasing, preparing or active; "" if there is none
 	Epoch       Epoch  // epoch of the activation, zero until it prepares
@@ -120,7 +121,7 @@ func (c *Core) Explain(k Key) Explanation {
 	s := c.copies.peek(k)
 	p := c.cluster.place(s)
 	e.Version, e.Stage = c.cluster.placement.Version, c.cluster.placement.Stage
-	e.Owner, e.Base, e.Next, e.Fence = p.owner, p.s, p.coming, p.fence
+	e.Owner, e.Base, e.Next, e.Fence, e.Stays = p.owner, p.s, p.coming, p.fence, p.stays
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
 	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
@@ -268,7 +269,7 @@ func (c *Core) Left(maximum int) []string {
 // SourceProgress describes the progress of pulling from one source during a fill.
 type SourceProgress struct {
 	Member   string
-	Fraction float64 // fraction of the token space that has been pulled from it, 0 to 1
+	Fraction float64 // fraction of the token space that has been compared with it, 0 to 1
 	Done     bool
 	Why      string // why the pull is stalled, "" if it is not
 
@@ -279,53 +280,59 @@ type SourceProgress struct {
 // FillProgress describes a fill: how far this member has copied the keys that it needs from other
 // members.
 type FillProgress struct {
-	Active  bool
-	Mode    PullMode
-	Started uint64 // placement version at which it started
-	Done    bool
-	Wanted  int // states known to be missing
-	Keys    int // states copied so far
-	Bytes   int // bytes of those states
-	Sources []SourceProgress
-}
-
-// Fraction returns the overall progress from 0 to 1: the mean of the sources' fractions, or 1 if
-// the fill is done or has no sources.
-func (p FillProgress) Fraction() float64 {
-	if len(p.Sources) == 0 || p.Done {
-		return 1
-	}
-	sum := 0.0
-	for _, s := range p.Sources {
-		sum += s.Fraction
-	}
-	return sum / float64(len(p.Sources))
+	Active   bool
+	Mode     PullMode
+	Started  uint64 // placement version at which it started
+	Done     bool
+	Copied   float64       // fraction of the token space that the bulk copy has done, 0 to 1
+	Wanted   int           // states known to be missing
+	Keys     int           // states copied so far
+	Bytes    int           // bytes of those states
+	TimeLeft time.Duration // of the bulk copy or the comparison, whichever is under way; 0 if unknown
+	Sources  []SourceProgress
 }
 
 // Progress returns the progress of the fill for the active step and of the refill.
 func (c *Core) Progress() (step, refill FillProgress) {
-	one := func(f *session) FillProgress {
-		p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done}
-		p.Wanted, p.Keys, p.Bytes = f.pendingFetches.len(), f.keys, f.bytes
-		for _, id := range sortedKeys(f.sources) {
-			src := f.sources[id]
-			fraction := float64(src.from) / float64(lastToken)
-			done := src.done || src.passes > 0
-			if done || src.gave { // later passes only look for differences
-				fraction = 1
-			}
-			s := SourceProgress{Member: id, Fraction: fraction, Done: done, Why: src.why, LastError: src.lastError}
-			if !done && c.receiver.waits(f) {
-				s.Why = "member " + c.env.cfg.Self + " has too little memory or disk space left for more copies"
-			}
-			if s.LastError != "" {
-				s.ErrorAge = time.Duration(c.env.now - src.failedAt)
-			}
-			p.Sources = append(p.Sources, s)
+	return c.receiver.progress(&c.receiver.step), c.receiver.progress(&c.receiver.refill)
+}
+
+func (r *receiver) progress(f *session) FillProgress {
+	p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Copied: f.bulk.fraction()}
+	p.Wanted, p.Keys, p.Bytes = f.pendingFetches.len(), f.bulk.progress.keys, f.bulk.progress.bytes
+	p.TimeLeft = timeLeft(r.env.now-f.bulk.progress.began, p.Copied)
+	holdsMissing, isPaused := map[string]bool{}, f.on && r.waits(f, r.phaseOf(f))
+	for i := range f.bulk.missing {
+		for _, id := range f.bulk.missing[i].from {
+			holdsMissing[id] = true
 		}
-		return p
 	}
-	return one(&c.receiver.step), one(&c.receiver.refill)
+	for _, id := range sortedKeys(f.sources) {
+		src := f.sources[id]
+		s := SourceProgress{Member: id, Fraction: float64(src.from) / float64(lastToken), Why: src.why, LastError: src.lastError}
+		if s.Done = src.done || !holdsMissing[id] && (f.mode == PullCopy || !src.isNeeded); src.done {
+			s.Fraction = 1
+		}
+		if !f.done && src.why == "" {
+			p.TimeLeft = max(p.TimeLeft, timeLeft(r.env.now-f.comparesSince, s.Fraction))
+		}
+		if !s.Done && isPaused {
+			s.Why = "member " + r.env.cfg.Self + " has too little memory or disk space left for more copies"
+		}
+		if s.LastError != "" {
+			s.ErrorAge = time.Duration(r.env.now - src.failedAt)
+		}
+		p.Sources = append(p.Sources, s)
+	}
+	return p
+}
+
+// timeLeft extrapolates from the fraction of some work that is done after a time.
+func timeLeft(elapsed Time, fraction float64) time.Duration {
+	if fraction <= 0 {
+		return 0
+	}
+	return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(MaxWait)))
 }
 
 // JoinProgress merges the progress of a member's shards into one FillProgress. Shards without an
@@ -339,6 +346,7 @@ func JoinProgress(shards []FillProgress) FillProgress {
 		n++
 		out.Active, out.Mode, out.Started, out.Done = true, p.Mode, p.Started, out.Done && p.Done
 		out.Wanted, out.Keys, out.Bytes = out.Wanted+p.Wanted, out.Keys+p.Keys, out.Bytes+p.Bytes
+		out.Copied, out.TimeLeft = out.Copied+(p.Copied-out.Copied)/n, max(out.TimeLeft, p.TimeLeft)
 		for _, s := range p.Sources {
 			x := sources[s.Member]
 			if x == nil {

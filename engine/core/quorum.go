@@ -27,10 +27,7 @@ func (c *cluster) mayAnswer(id string) bool {
 	return ok && !m.Down && !m.Refilling
 }
 
-func (c *cluster) isDown(id string) bool {
-	m, ok := c.placement.Member(id)
-	return !ok || m.Down
-}
+func (c *cluster) isDown(id string) bool { return c.placement.isDown(id) }
 
 // W returns the write quorum size for a replica set of n members: a majority.
 func W(n int) int { return n/2 + 1 }

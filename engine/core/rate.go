@@ -12,12 +12,15 @@ const rateBurst = 1 << 20
 // of callers alone may keep a store behind.
 const throttledBytesPerSecond = 1 << 20
 
-// credit is a shard's token bucket for the transfer rate limit: how many bytes it may pull now. It
-// goes negative after a large response. Each shard's bucket fills at an equal fraction of the
-// rate, so no shard can starve another.
+// credit is a shard's token bucket for the transfer rate limit in one direction: how many bytes it may
+// transfer now. It goes negative after a large response. Each shard's bucket fills at an equal fraction of
+// the rate, so no shard can starve another.
 type credit struct {
-	bytes  float64
-	earned Time
+	env     *env
+	surplus *surplus
+	bytes   float64
+	earned  Time
+	isOn    bool // there was a limit at the last call of earn
 }
 
 // surplus collects the credit that overflows from full buckets. Shards with negative credit draw
@@ -31,7 +34,39 @@ type surplus struct {
 // time until the next tick.
 const surplusSeconds = 0.1
 
-// rateLimit returns the transfer rate limit in bytes per second, or 0 if there is none.
+// earn adds the credit that has accrued since the last call, and reports whether a transfer may begin.
+// Overflow goes to the surplus, and negative credit is paid off from the surplus. A rate of 0 is no limit.
+func (c *credit) earn(bytesPerSecond int64) bool {
+	if c.isOn = bytesPerSecond > 0; !c.isOn {
+		c.forgive()
+		return true
+	}
+	rate, s := float64(bytesPerSecond), c.surplus
+	has := c.bytes + float64(c.env.now-c.earned)/1e9*rate/float64(c.env.shards)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bytes = min(s.bytes, rate*surplusSeconds)
+	c.bytes, c.earned = min(has, float64(c.env.each(rateBurst))), c.env.now
+	if has < 0 {
+		c.bytes = min(has+s.bytes, 0)
+	}
+	s.bytes += has - c.bytes
+	return c.bytes >= 0
+}
+
+// forgive resets negative credit to zero.
+func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
+
+// charge deducts the size of entries from the credit. It is not called for pulls of single keys,
+// which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
+// and stall the session.
+func (c *credit) charge(entries []SentCopy) {
+	for i := 0; c.isOn && i < len(entries); i++ {
+		c.bytes -= float64(entries[i].Size())
+	}
+}
+
+// rateLimit returns the limit for pulls in bytes per second, or 0 if there is none.
 func (r *receiver) rateLimit() int64 {
 	rate := max(r.cluster.placement.Rate, 0)
 	if r.throttled {
@@ -40,43 +75,5 @@ func (r *receiver) rateLimit() int64 {
 	return rate
 }
 
-// earn adds the credit that has accrued since the last call. Overflow goes to the surplus, and
-// negative credit is paid off from the surplus.
-func (r *receiver) earn() {
-	c, rate := &r.credit, float64(r.rateLimit())
-	if rate <= 0 {
-		c.forgive()
-		return
-	}
-	has := c.bytes + float64(r.env.now-c.earned)/1e9*rate/float64(r.env.shards)
-	s := &r.env.total.surplus
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.bytes = min(s.bytes, rate*surplusSeconds)
-	c.bytes, c.earned = min(has, float64(r.env.each(rateBurst))), r.env.now
-	if has < 0 {
-		c.bytes = min(has+s.bytes, 0)
-	}
-	s.bytes += has - c.bytes
-}
-
-// forgive resets negative credit to zero.
-func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
-
 // mayPull reports whether the transfer rate allows another pull now.
-func (r *receiver) mayPull() bool {
-	r.earn()
-	return r.credit.bytes >= 0
-}
-
-// charge deducts the size of entries from the credit. It is not called for pulls of single keys,
-// which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
-// and stall the session.
-func (r *receiver) charge(entries []SentCopy) {
-	if r.rateLimit() == 0 {
-		return
-	}
-	for i := range entries {
-		r.credit.bytes -= float64(entries[i].Size())
-	}
-}
+func (r *receiver) mayPull() bool { return r.credit.earn(r.rateLimit()) }

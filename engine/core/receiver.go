@@ -4,24 +4,14 @@ import (
 	"cmp"
 	"slices"
 	"sort"
-
-	"chainmail/ring"
 )
 
 const (
-	pullTimeout  = 1000 * ms   // initial timeout of a Pull or Fetch; see transferTimeout
-	pullAgain    = 30 * ms     // delay before retrying a source that was not ready
-	passAgain    = 250 * ms    // minimum delay before the next pass of the copy stage, if the last found few changes
-	maxPassPause = 60_000 * ms // the delay grows with the duration of the last pass, up to this
+	pullTimeout  = 1000 * ms // initial timeout of a Pull or Fetch; see transferTimeout
+	pullAgain    = 30 * ms   // delay before retrying a source that was not ready
 	reportAgain  = 1000 * ms
-	fetchKeys    = 128  // maximum number of keys in one Fetch
-	smallDelta   = 2048 // the bulk copy ends after a pass with at most this many newer entries
-	// A pass scans all copies, so another one is not worth it if the last one has found fewer changes than
-	// this part of the copies.
-	smallDeltaDivisor  = 16
-	slowDiscardDivisor = 16         // discardGained is this much slower while the member is busy or throttled
-	maxPasses          = 6          // the bulk copy also ends after this many passes
-	defaultPulls       = 2 * Shards // shards pull independently; equals the default in the configuration file
+	fetchKeys    = 128        // maximum number of keys in one Fetch
+	defaultPulls = 2 * Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -47,6 +37,7 @@ type receiver struct {
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
 		env: e, cluster: view, copies: store, handover: h, mark: store.readMark(filledMark).Version,
+		credit:     credit{env: e, surplus: &e.total.received},
 		stepTurn:   turn{turns: &e.total.steps, shard: e.shard},
 		refillTurn: turn{turns: &e.total.refills, shard: e.shard},
 	}
@@ -61,77 +52,54 @@ func (r *receiver) turnOf(f *session) *turn {
 
 // review starts, restarts or ends the step and refill sessions to match a new placement.
 func (r *receiver) review(old *placement) {
-	v := r.cluster.placement.Placement
-	if v.Stage == Stable || !r.cluster.placement.holdsNext(r.env.cfg.Self) || !r.cluster.registered() {
-		r.step.replace(session{})
-	} else {
-		r.reviewStep()
-	}
-	switch {
-	case !r.cluster.placement.self.Refilling || !r.cluster.registered() || !r.cluster.placement.base.Has(r.env.cfg.Self):
-		r.refill.replace(session{})
-	case !r.refill.on || r.refill.id != r.env.cfg.Incarnation:
-		r.refill.replace(newSession(r.env, r.env.cfg.Incarnation, PullRefill, v.Version))
-		fallthrough
-	default:
-		if !r.refill.done && old != nil && (old.base != r.cluster.placement.base || r.cluster.placement.relaid) {
-			// The replica sets have changed, so start over. The sources' earlier answers cover
-			// only the keys that they held at the time, not keys that they have gained since.
-			f := newSession(r.env, r.refill.id, PullRefill, r.refill.started)
-			f.any = r.refill.any
-			r.refill.replace(f)
-		}
-		r.refill.beginSurvey()
-	}
-	if old == nil || old.Version != v.Version {
+	r.reviewStep()
+	r.reviewRefill(old)
+	if old == nil || old.Version != r.cluster.placement.Version {
 		clear(r.reported[:])
 	}
 	r.tick()
 }
 
 func (r *receiver) reviewStep() {
-	v := r.cluster.placement.Placement
-	f := &r.step
+	v, f := r.cluster.placement, &r.step
+	if v.Stage == Stable || !r.cluster.registered() || !v.holdsNext(r.env.cfg.Self) && len(v.later) == 0 {
+		f.replace(session{})
+		return
+	}
 	mode := PullCopy
 	if v.Stage == Switch {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
-		f.replace(newSession(r.env, v.StepBegan, mode, v.Version))
+		next := newSession(r.env, v.StepBegan, mode, v.Version)
 		if mode == PullSwitch && r.mark == v.StepBegan {
-			f.done, f.any = true, true
-		} else {
-			f.survey.fresh = true
+			next.done, next.any = true, true
 		}
+		next.bulk = r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return !x.inBase && !(x.inNext && next.done) }), f.bulk)
+		f.replace(next)
 	}
 	if f.mode != mode {
 		f.mode, f.done, f.started = mode, false, v.Version
 		r.credit.forgive() // rate limit debt from the bulk copy must not delay the switch
-		for _, src := range f.sources {
-			src.restart()
-		}
 	}
-	f.beginSurvey()
+	f.need(v.stepNeeds, r.env.cfg.Self)
 }
 
-// discardGained drops leftover copies of the keys that this member gains in the step, because they
-// were not kept up to date. It drops their promises too. If the other members have
-// garbage-collected such a key since, a leftover promise would override copies.collected here, and
-// could be lower than the promise that the others keep for collected keys. Nothing is collected
-// during a change, so it keeps the copies of keys that it has lost in the same change. Each call does a
-// bounded amount of work and reports whether all of it is done.
-func (r *receiver) discardGained(f *session) bool {
-	budget := r.env.cfg.Sizes.Walk
-	if r.busy || r.throttled {
-		budget = budget/slowDiscardDivisor + 1
+func (r *receiver) reviewRefill(old *placement) {
+	v, f := r.cluster.placement, &r.refill
+	if !v.self.Refilling || !r.cluster.registered() || !v.base.Has(r.env.cfg.Self) {
+		f.replace(session{})
+		return
 	}
-	covered := rangeWalk{
-		from: f.cleared, to: lastToken, budget: budget,
-		selects: func(p *placed, _ ring.Token) bool { return p.isNew },
-		visit:   func(e *Entry, _ *placed) bool { r.handover.drop(r.copies.slotOf(e)); return true },
-	}.run(r.cluster, r.copies)
-	f.cleared, f.clearing = covered+1, covered < lastToken
-	return !f.clearing
+	// Start over if the replica sets have changed. The sources' earlier answers cover only the keys that
+	// they held at the time, not keys that they have gained since.
+	if !f.on || !f.done && (old.base != v.base || v.relaid) {
+		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
+		next.any, next.bulk = f.any, r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return x.inBase }), f.bulk)
+		next.bulk.leftovers = nil // nothing is collected while a replica refills
+		f.replace(next)
+	}
+	f.need(v.refillNeeds, r.env.cfg.Self)
 }
 
 // tick sends the pulls that are due, repeats reports, and checks whether a session is complete.
@@ -139,7 +107,7 @@ func (r *receiver) tick() {
 	if r.cluster.placement == nil {
 		return
 	}
-	r.earn()
+	r.credit.earn(r.rateLimit()) // an idle shard passes its credit on
 	r.tickSession(&r.step)
 	r.tickSession(&r.refill)
 }
@@ -172,14 +140,12 @@ func (r *receiver) tickSession(f *session) {
 
 // advance does the next part of a session's work.
 func (r *receiver) advance(f *session) {
-	if !f.on || !r.surveySome(f) || f.clearing && !r.discardGained(f) {
+	if !f.on {
 		return
 	}
-	if !f.done || !r.vouched(f) {
+	if r.discardLeftovers(&f.bulk) {
 		r.askSources(f)
 		r.fetchPending(f)
-	} else {
-		f.abandonPulls()
 	}
 	r.checkSession(f)
 }
@@ -187,63 +153,88 @@ func (r *receiver) advance(f *session) {
 // isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
 func (r *receiver) isShort() bool { return r.saving || slices.Contains(r.cluster.full, r.env.cfg.Self) }
 
-// waits reports whether a session is paused because of isShort. Only the bulk copy pauses. The switch
-// stage transfers little data, and requests may be waiting for it.
-func (r *receiver) waits(f *session) bool { return r.isShort() && f.mode == PullCopy }
+// phase is what a session asks its sources for. The phases are in order of priority.
+type phase int
 
+const (
+	copying      phase = iota // the bulk copy of the ranges of the active step, or of a refill
+	comparing                 // answers to range digests, which fill keys
+	copyingEarly              // the bulk copy of the ranges of later steps
+	finished                  // nothing
+)
+
+func (r *receiver) phaseOf(f *session) phase {
+	switch {
+	case !f.done && r.cluster.isCopying(&f.bulk, false):
+		return copying
+	case f.mode != PullCopy && (!f.done || !r.vouched(f)):
+		return comparing
+	case r.cluster.isCopying(&f.bulk, true):
+		return copyingEarly
+	}
+	return finished
+}
+
+// waits reports whether a session is paused because of isShort. What a refill or the switch stage needs does
+// not pause, because requests may be waiting for it.
+func (r *receiver) waits(f *session, p phase) bool {
+	return r.isShort() && (f.mode == PullCopy || p == copyingEarly)
+}
+
+// askSources sends Pulls to the idle sources.
 func (r *receiver) askSources(f *session) {
-	ids := sortedKeys(f.sources)
-	for _, id := range ids {
-		src := f.sources[id]
+	phase := r.phaseOf(f)
+	if phase == finished {
+		f.abandonPulls()
+		return
+	}
+	var idle []*reading
+	for _, src := range f.sources {
 		if src.seq != 0 && r.env.now-src.sent > transferTimeout(src.late) {
 			src.seq = 0
 			src.late++
 			src.fail("no answer", r.env.now)
+		}
+		if src.seq == 0 && r.env.now >= src.next && (phase != comparing || src.isNeeded && !src.done) {
+			idle = append(idle, src)
 		}
 	}
 	t, open := r.turnOf(f), f.pulls()
 	if r.env.now-t.since > maxPullSlotTime {
 		t.keep(open)
 	}
-	// Ask the sources with fewer completed passes first; otherwise a source with much to send
-	// would take all pull permits. Break ties by asking the least recently asked source first;
-	// otherwise sources with nothing to send would starve the others.
-	slices.SortStableFunc(ids, func(a, b string) int {
-		x, y := f.sources[a], f.sources[b]
-		return cmp.Or(cmp.Compare(x.passes, y.passes), cmp.Compare(x.sent, y.sent))
-	})
-	for _, id := range ids {
-		src := f.sources[id]
-		if r.waits(f) || r.backlogged(f) || !r.mayPull() {
+	// Ask the least recently asked source first, so that none starves. Begin at another source in each
+	// shard and member, so that they do not all ask the same one.
+	order := func(src *reading) uint64 { return mix(sumText(f.serial, src.id)) }
+	slices.SortFunc(idle, func(a, b *reading) int { return cmp.Or(cmp.Compare(a.sent, b.sent), cmp.Compare(order(a), order(b))) })
+	if phase != comparing { // any source will do, so prefer those that answer
+		slices.SortStableFunc(idle, func(a, b *reading) int { return cmp.Compare(a.late, b.late) })
+	}
+	for _, src := range idle {
+		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() || open == t.places && !t.take(r.env.now, r.maxPulls()) {
 			return
 		}
-		if src.seq == 0 && !src.done && r.env.now >= src.next && !(f.mode == PullCopy && src.gave && src.passes == 0 && f.bringing()) {
-			if open == t.places && !t.take(r.env.now, r.maxPulls()) {
-				return
-			}
-			r.askSource(f, src)
-			if src.seq != 0 {
-				open++
-			}
+		if r.askSource(f, src, phase); src.seq != 0 {
+			open++
 		}
 	}
 }
 
-func (r *receiver) askSource(f *session, src *reading) {
-	if r.cluster.isDown(src.id) {
+func (r *receiver) askSource(f *session, src *reading, p phase) {
+	pull := &Pull{Session: f.id, Mode: f.mode, Seq: r.env.nextOp(), From: src.from}
+	switch {
+	case r.cluster.isDown(src.id):
 		src.next = r.env.now + pullAgain
 		src.fail("down", r.env.now)
 		return
+	case p == comparing:
+		pull.Digests, f.comparesSince = r.digests(f, src), cmp.Or(f.comparesSince, r.env.now)
+	case !r.cluster.mayAnswer(src.id) || !f.askForRanges(src.id, pull, p == copyingEarly):
+		return
+	case f.mode == PullSwitch:
+		pull.Mode = PullCopy // the source throttles it as such
 	}
-	src.seq, src.sent = r.env.nextOp(), r.env.now
-	if src.from == 0 {
-		src.began = r.env.now
-	}
-	pull := &Pull{Session: f.id, Mode: f.mode, Seq: src.seq, From: src.from, Bring: f.mode == PullCopy && !src.gave}
-	if !pull.Bring && f.mode != PullRefill {
-		pull.Digests = r.digests(f, src)
-	}
-	src.digests = pull.Digests
+	src.seq, src.sent, src.digests = pull.Seq, r.env.now, pull.Digests
 	r.cluster.send(src.id, pull)
 }
 
@@ -252,14 +243,14 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 	if mode == PullRefill {
 		f = &r.refill
 	}
-	if !f.on || f.id != id || f.mode != mode {
+	if !f.on || f.id != id || f.mode != mode && mode != PullCopy {
 		return nil
 	}
 	return f
 }
 
 // pulled handles a source's response to a Pull. An entry replaces the local copy only if it is
-// newer. The source then counts as having answered for all tokens up to b.To.
+// newer. Except in the bulk copy, the source then counts as having answered for all tokens up to b.To.
 func (r *receiver) pulled(m *Message, b *Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
@@ -273,8 +264,10 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	if src == nil || src.seq != b.Seq || src.from != b.From {
 		return
 	}
-	src.seq = 0
-	r.charge(b.Entries)
+	if src.seq = 0; r.env.now-src.sent < transferTimeout(src.late)/4 {
+		src.late = max(src.late-1, 0)
+	}
+	r.credit.charge(b.Entries)
 	defer func() { r.turnOf(f).keep(f.pulls()) }()
 	src.empty = src.empty || b.Code == CodeReceiving && b.Empty
 	if b.Code != CodeOK || !r.absorbAll(f, m.From, b.Entries) {
@@ -285,25 +278,21 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	}
 	src.why = ""
 	switch {
+	case src.digests == nil:
+		f.bulk.copied(b, r.env.now-src.sent)
 	case !b.Done:
 		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].To > b.To })
 		src.from = b.To + 1
-	case f.mode == PullCopy && !src.gave:
-		src.gave = true
-		src.restart()
 	default:
 		src.done = true
-		src.passes++
 	}
 	r.fetchPending(f)
 	r.checkSession(f)
-	if f.on && !f.done {
-		r.askSources(f)
-	}
+	r.askSources(f)
 }
 
 func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
-	if b.Seq != f.serial { // sent by an earlier process or for other replica sets, so it proves too little
+	if b.Seq != f.serial || b.Mode != f.mode { // sent by an earlier process or for other replica sets, so it proves too little
 		return
 	}
 	delete(f.singles, single{b.Key, from})
@@ -328,7 +317,7 @@ func (r *receiver) fillOne(s *slot) {
 	if !p.inBase {
 		f = &r.step
 	}
-	if !f.on || f.mode == PullCopy || f.clearing || f.survey.fresh {
+	if !f.on || f.mode == PullCopy || len(f.bulk.leftovers) > 0 {
 		return
 	}
 	for _, id := range p.s {

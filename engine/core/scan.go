@@ -57,7 +57,7 @@ func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 }
 
 // prefetch loads the slots for the entries of a Pulled or an Offer with one scan. If they are
-// neighbours in token order, as in the first pass, that takes a third of the time of a seek for each.
+// neighbours in token order, as in a bulk copy, that takes a third of the time of a seek for each.
 // It leaves out large copies, and stops when the scan becomes more expensive than the seeks.
 func (c *copies) prefetch(entries []SentCopy) {
 	var wanted []Position
@@ -129,11 +129,9 @@ func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(
 
 // rangeWalk describes one part of a scan of the copies in token order.
 type rangeWalk struct {
-	from, to ring.Token // inclusive
-	budget   int        // number of copies after which the part ends
-	// selects chooses the keys to visit by their location. The result may also depend on the bucket
-	// of the token, see bucketOf.
-	selects func(p *placed, t ring.Token) bool
+	from, to ring.Token           // inclusive
+	budget   int                  // number of copies after which the part ends
+	selects  func(p *placed) bool // chooses the keys to visit by their location
 	// visit is called for each selected copy. The part ends once it has returned false.
 	visit func(e *Entry, p *placed) bool
 }
@@ -154,7 +152,7 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 			}
 			last = next
 			w.budget--
-			if p := view.placeKey(next, e.Key); !w.selects(p, next) {
+			if p := view.placeKey(next, e.Key); !w.selects(p) {
 				next, skip = w.skip(view, next)
 			} else if !w.visit(e, p) {
 				w.budget = 0
@@ -174,11 +172,11 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 }
 
 // skip reports whether the arc of t has no selected keys of any type. If so, it returns the last token
-// of that arc within the bucket of t.
+// of that arc.
 func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
-	last = t | lastToken>>bucketBits
+	last = lastToken
 	for _, width := range view.placement.widths {
-		if w.selects(view.placeToken(t, width), t) {
+		if w.selects(view.placeToken(t, width)) {
 			return t, false
 		}
 		last = min(last, view.arcs.last.last)

@@ -45,6 +45,9 @@ func (s *scene) placement(revision, version, began uint64, stage Stage, base, ne
 		return out
 	}
 	v.Base, v.Next, v.Target = of(base), of(next), of(next)
+	if stage != Stable {
+		v.ChangeBegan = began
+	}
 	for i, id := range s.ids {
 		m := MemberInfo{ID: id, Incarnation: uint64(i + 1), Down: id == down}
 		if m.Down {
@@ -117,6 +120,13 @@ func aheadAtC(id string) *contents {
 	return saved
 }
 
+// onlyNames empties the answer to a bulk copy, so that the receiver has to fetch each state that it is told of.
+func onlyNames(m Message) {
+	if b, ok := m.Body.(*Pulled); ok {
+		b.Entries = slices.DeleteFunc(b.Entries, func(e SentCopy) bool { return e.Has })
+	}
+}
+
 // TestSourceDies has a source that names newer copies than the others, and dies before it sends
 // them. The receiver must finish without them.
 func TestSourceDies(t *testing.T) {
@@ -130,10 +140,11 @@ func TestSourceDies(t *testing.T) {
 		}
 		s.drop = func(m Message) bool {
 			_, sweeps := m.Body.(*Offer)
-			if _, asks := m.Body.(*Fetch); asks && m.To == "c" {
+			if m.To == "c" && (stage == Copy || m.Body.Kind() == KindFetch) {
 				s.dead["c"] = true
 			}
-			return sweeps
+			onlyNames(m)
+			return sweeps || m.From == "b" && !s.dead["c"] // so that d needs c
 		}
 		r := map[string]int{"": 3}
 		s.run(20000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
@@ -357,11 +368,8 @@ func TestNewestNamedIsLost(t *testing.T) {
 		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
 	})
 	s.drop = func(m Message) bool {
-		switch b := m.Body.(type) {
-		case *Pulled:
-			for i := range b.Entries { // sources only name their copies
-				b.Entries[i].Has, b.Entries[i].Pages = false, nil
-			}
+		onlyNames(m)
+		switch m.Body.(type) {
 		case *Offer, *Prepare, *Accept:
 			return true
 		case *Fetch:

@@ -16,27 +16,42 @@ type session struct {
 	id             uint64 // StepBegan, or the incarnation that refills
 	serial         uint64 // unique among all sessions, also across restarts
 	mode           PullMode
-	started        uint64 // placement version at which it began
-	survey         survey
-	needs          []need // replica sets to fill from; each needs a read quorum
+	started        uint64     // placement version at which it began
+	comparesSince  Time       // when its first Pull with digests was sent; 0 before that
+	needs          [][]string // replica sets to fill from; each needs a read quorum
+	bulk           bulkCopy
 	sources        map[string]*reading
 	pendingFetches queue[*slot]     // slots for which a source has a newer state; checked round-robin
 	singles        map[single]retry // unanswered single-key pulls
 	done           bool
 	any            bool // this member has filled something
 	anew           bool // a whole replica set lost its data, so its keys start out empty
-	keys           int  // states copied from sources
-	bytes          int  // bytes of those states
-	copied         bool
-
-	// While clearing is true, leftover copies of gained keys are still being dropped (see
-	// discardGained), and nothing is pulled. cleared is the token at which that scan resumes.
-	clearing bool
-	cleared  ring.Token
 }
 
 func newSession(e *env, id uint64, mode PullMode, started uint64) session {
 	return session{on: true, serial: e.nextOp(), id: id, mode: mode, started: started, sources: map[string]*reading{}}
+}
+
+// need sets the replica sets that the session must fill from, and adds the sources that it lacks.
+func (f *session) need(sets [][]string, self string) {
+	add := func(set []string, isNeeded bool) {
+		for _, id := range set {
+			if id == self {
+				continue
+			}
+			if f.sources[id] == nil {
+				f.sources[id] = &reading{id: id}
+			}
+			f.sources[id].isNeeded = f.sources[id].isNeeded || isNeeded
+		}
+	}
+	f.needs = sets
+	for _, set := range sets {
+		add(set, true)
+	}
+	for i := range f.bulk.missing {
+		add(f.bulk.missing[i].from, false)
+	}
 }
 
 // replace ends the session and begins next. The states that only this session wanted are forgotten,
@@ -101,27 +116,24 @@ func (f *session) mayAsk(x single, now Time) bool {
 	return true
 }
 
-// reading tracks the progress of pulling from one source. Each pass scans the source's copies in
-// token order.
+// reading tracks the progress of pulling from one source. The comparison scans the source's copies
+// in token order.
 type reading struct {
-	id      string
-	from    ring.Token // the source has answered for all tokens below this, unless done
-	done    bool
-	stride  int    // number of digests that the last response reached; 0: no response yet
-	gave    bool   // copy stage: the initial Pull.Bring pass is finished, see bringer
-	passes  int    // full passes completed, not counting the Pull.Bring pass
-	newer   int    // entries of this pass that were newer than the copies here
-	seq     uint64 // Seq of the Pull in flight, 0 if none
-	fetch   uint64 // Seq of the Fetch in flight, 0 if none
-	keys    []Key  // keys that this Fetch asks for
-	sent    Time
-	fetchT  Time
-	next    Time     // the source is not asked before this time
-	late    int      // consecutive requests that were not answered in time
-	began   Time     // when this pass began
-	digests []Digest // of the Pull in flight
-	empty   bool     // it reported that it is refilling too and has filled nothing
-	why     string   // why the pull is stalled, "" if it is not
+	id       string
+	isNeeded bool       // it is in one of session.needs; other sources serve only the bulk copy
+	from     ring.Token // the source has answered for all tokens below this, unless done
+	done     bool
+	stride   int    // number of digests that the last response reached; 0: no response yet
+	seq      uint64 // Seq of the Pull in flight, 0 if none
+	fetch    uint64 // Seq of the Fetch in flight, 0 if none
+	keys     []Key  // keys that this Fetch asks for
+	sent     Time
+	fetchT   Time
+	next     Time     // the source is not asked before this time
+	late     int      // grows with each timeout, and shrinks with each quick answer
+	digests  []Digest // of the Pull in flight; nil if that is for the bulk copy
+	empty    bool     // it reported that it is refilling too and has filled nothing
+	why      string   // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
 	failedAt  Time
@@ -143,20 +155,8 @@ func (s *reading) fail(why string, now Time) {
 	s.why, s.lastError, s.failedAt = why, why, now
 }
 
-// restart begins a new pass over the source's copies.
-func (s *reading) restart() { *s = reading{id: s.id, gave: s.gave, passes: s.passes, sent: s.sent} }
-
-// bringing reports whether some responsive source is still in its initial Pull.Bring pass. The
-// first full passes wait for that, because their responses are short once all those copies are
-// here.
-func (f *session) bringing() bool {
-	for _, src := range f.sources {
-		if !src.gave && src.why == "" {
-			return true
-		}
-	}
-	return false
-}
+// restart discards the source's answers, and what is in flight.
+func (s *reading) restart() { *s = reading{id: s.id, isNeeded: s.isNeeded, sent: s.sent} }
 
 // pulls returns how many pulls are in progress.
 func (f *session) pulls() (n int) {
@@ -180,7 +180,7 @@ func (f *session) abandonPulls() {
 func (f *session) missing() string {
 	var out []string
 	for _, id := range sortedKeys(f.sources) {
-		if src := f.sources[id]; !src.done {
+		if src := f.sources[id]; src.isNeeded && !src.done {
 			out = append(out, id+" ("+cmp.Or(src.why, "reading")+")")
 		}
 	}

@@ -89,9 +89,7 @@ type total struct {
 	loads           atomic.Int64 // Loads that have not been answered
 	relays          places       // forwarded messages
 	steps, refills  turns        // pull permits for steps and for refills
-	surplus         surplus      // unused credit of the transfer rate limit
-
-	surveyed [PullRefill + 1]atomic.Pointer[surveyed] // latest survey result, by PullMode
+	received, sent  surplus      // unused credit of the transfer rate limit
 }
 
 // places is a non-blocking counting semaphore that the shards of a member share.

@@ -6,12 +6,15 @@ import (
 	"chainmail/ring"
 )
 
-// source serves Pull and Fetch requests from other members. It keeps no state between requests.
+// source serves Pull and Fetch requests from other members. It does not track their progress.
 type source struct {
 	env      *env
 	cluster  *cluster
 	copies   *copies
 	receiver *receiver
+
+	credit  credit
+	waiting []Message // Pulls of bulk copies that wait for the rate limit, oldest first; one for each sender and mode
 }
 
 const (
@@ -21,48 +24,44 @@ const (
 	pullBytes   = 256 << 10
 	pullEntries = 256
 	pullScan    = 2048
-	// bucketBits is the number of high bits of a token that select its bucket. Buckets divide the
-	// work of sending pages among the sources, see bringer.
-	bucketBits = 7
 	// lastToken is the highest token. A scan of the ring runs from 0 to lastToken.
 	lastToken = ^ring.Token(0)
 )
 
-// bringer selects the one source that sends pages to member to, for a key with location p and
-// token t. The other sources send only metadata (key, stamp and promise). It returns "" if no source
-// sends pages. All keys of a bucket and arc have the same bringer, so that it reads them sequentially.
-func bringer(p *placed, t ring.Token, to string, mode PullMode) string {
-	if mode == PullSwitch && slices.Contains(p.s, to) {
-		return "" // the receiver already holds a copy, usually with the same stamp
+// pull handles a Pull. Only bulk copies wait for the rate limit, because calls may depend on the others.
+func (src *source) pull(m *Message, b *Pull) {
+	if len(b.Ranges) == 0 {
+		src.answer(m, b)
+		return
 	}
-	n := len(p.up)
-	if slices.Contains(p.up, to) {
-		n--
+	if i := slices.IndexFunc(src.waiting, func(x Message) bool { return x.From == m.From && x.Body.(*Pull).Mode == b.Mode }); i >= 0 {
+		src.waiting[i] = *m // the earlier one has timed out
+	} else {
+		src.waiting = append(src.waiting, *m)
 	}
-	if n == 0 {
-		return ""
-	}
-	i := int(mix(uint64(t>>(64-bucketBits))) % uint64(n))
-	for _, id := range p.up {
-		if id == to {
-			continue
-		}
-		if i == 0 {
-			return id
-		}
-		i--
-	}
-	return ""
+	src.answerWaiting()
 }
 
-// pull handles a Pull. It responds with the copies that the receiver must hold, in token order.
-func (src *source) pull(m *Message, b *Pull) {
+// answerWaiting answers as many Pulls as the rate limit allows.
+func (src *source) answerWaiting() {
+	for src.cluster.registered() && src.credit.earn(src.cluster.placement.Rate) && len(src.waiting) > 0 {
+		m := src.waiting[0]
+		src.waiting = slices.Delete(src.waiting, 0, 1)
+		src.answer(&m, m.Body.(*Pull))
+	}
+}
+
+// answer responds to a Pull with the copies that it asks for, in token order.
+func (src *source) answer(m *Message, b *Pull) {
 	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
 	switch ans.Code = src.pullable(m, b); {
 	case ans.Code != CodeOK:
 		ans.Empty = !src.receiver.refill.any
 	case b.One:
 		src.pullOne(m.From, b, ans)
+	case len(b.Ranges) > 0:
+		src.pullBulk(b, ans)
+		src.credit.charge(ans.Entries)
 	default:
 		src.pullRange(m.From, b, ans)
 	}
@@ -110,6 +109,32 @@ func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
 	ans.Done = true
 }
 
+// pullBulk adds the whole copies in the ranges of a Pull to the answer, until that is full.
+func (src *source) pullBulk(b *Pull, ans *Pulled) {
+	sizes, bytes := &src.env.cfg.Sizes, 0
+	budget := sizes.PullScan
+	hasSpace := func() bool {
+		return bytes < min(b.MaxBytes, sizes.PullBytes) && len(ans.Entries) < sizes.PullEntries && budget > 0
+	}
+	for _, r := range b.Ranges[:min(len(b.Ranges), maxBulkRanges)] {
+		ans.To = rangeWalk{
+			from: r.First, to: r.Last, budget: budget,
+			selects: func(*placed) bool { return true }, // so that all ranges share the budget
+			visit: func(e *Entry, p *placed) bool {
+				if budget--; p.inBase && src.cluster.placement.width(e.Key.Type) == b.width() {
+					x := src.copies.listed(e)
+					x.Has, x.Pages = true, src.copies.pagesOf(e)
+					ans.Entries, bytes = append(ans.Entries, x), bytes+x.Size()
+				}
+				return hasSpace()
+			},
+		}.run(src.cluster, src.copies)
+		if ans.To < r.Last || !hasSpace() {
+			return
+		}
+	}
+}
+
 // rangeAnswer builds the response to one range Pull. It appends every copy, and then removes the entries
 // of a range if its digest matches the receiver's.
 type rangeAnswer struct {
@@ -134,20 +159,12 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	}
 	ans.To = rangeWalk{
 		from: b.From, to: ans.To, budget: 2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
-		selects: func(p *placed, t ring.Token) bool {
-			return needs(p, self, to, b.Mode) && (!b.Bring || bringer(p, t, to, b.Mode) == self)
-		},
-		visit: func(e *Entry, p *placed) bool {
+		selects: func(p *placed) bool { return needs(p, self, to, b.Mode) },
+		visit: func(e *Entry, _ *placed) bool {
 			if e.At > 0 {
 				a.compareUpTo(ring.Token(e.At - 1))
 			}
-			x := SentCopy{Key: e.Key, Meta: CopyMeta{higher(e.Meta.Promised, src.copies.floor), e.Meta.Stamp}}
-			// A receiver that has copies in this range probably has this one too. It fetches the few
-			// that it lacks.
-			isEmpty := len(a.digests) == 0 || a.digests[0].Sum == 0
-			if x.Has = isEmpty && !x.Meta.Stamp.IsZero() && bringer(p, ring.Token(e.At), to, b.Mode) == self; x.Has {
-				x.Pages = src.copies.pagesOf(e)
-			}
+			x := src.copies.listed(e)
 			a.Entries, a.bytes, a.sum = append(a.Entries, x), a.bytes+x.Size(), a.sum+src.copies.hashCopy(e)
 			return a.bytes < sizes.PullBytes && len(a.Entries) < sizes.PullEntries
 		},
@@ -181,5 +198,6 @@ func (src *source) fetch(m *Message, b *Fetch) {
 			ans.Entries = append(ans.Entries, e)
 		}
 	}
+	src.credit.charge(ans.Entries)
 	src.cluster.send(m.From, ans)
 }

@@ -1,9 +1,10 @@
 package core
 
 import (
-	"fmt"
+	"maps"
+	"math/rand/v2"
 	"reflect"
-	"strconv"
+	"slices"
 	"testing"
 
 	"chainmail/ring"
@@ -18,75 +19,146 @@ func joinOfB(rate int64) *Placement {
 		Ring:    ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
 }
 
-// TestPagesTravelOnce lets a member join while some keys are written. The pages of all other keys must
-// travel only once, and the rate must hold for the written ones.
+// countPages returns the number of pages that each member of a scene has been sent so far.
+func (s *scene) countPages() map[string]int {
+	pages := map[string]int{}
+	s.drop = func(m Message) bool {
+		var entries []SentCopy
+		switch b := m.Body.(type) {
+		case *Pulled:
+			entries = b.Entries
+		case *Fetched:
+			entries = b.Entries
+		}
+		for _, e := range entries {
+			pages[m.To] += len(e.Pages)
+		}
+		return false
+	}
+	return pages
+}
+
+// TestPagesTravelOnce changes some states and all promises between the two stages of a join. Only the pages
+// of those states may travel again. A key without a quorum gets new promises all the time.
 func TestPagesTravelOnce(t *testing.T) {
-	const keys, writtenEvery = 10_000, 10
-	join := joinOfB(1 << 20)
-	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, nil), newSingle(Config{Self: "b", Incarnation: 1}, 0, nil)
-	write := func(every, size int, seq uint64) {
-		for i := 0; i < keys; i += every {
-			s, at, data := a.copies.slot(Key{"t", strconv.Itoa(i)}), Stamp{Epoch{1, 1, "a"}, seq}, fmt.Appendf(nil, "%*d", size, i)
-			a.copies.install(s, Epoch{1, 1 + uint64(i%2), "a"}, at, []Page{{"v", at, PageSum("v", data), data}})
+	const keys, writtenEvery = 2000, 10
+	s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
+	pages, four := s.countPages(), map[string]int{"": 4}
+	s.run(1000*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "abc", "abcd", "", four)})
+	for _, id := range s.ids[:3] {
+		c := s.cores[id]
+		for i, x := range c.Snapshot() {
+			slot := c.copies.slot(x.Key)
+			if c.copies.promise(slot, Epoch{6, 1, "a"}); i%writtenEvery == 0 {
+				c.copies.install(slot, Epoch{}, Stamp{Epoch{6, 1, "a"}, 1}, x.Pages)
+			}
 		}
+		c.storage().apply(c.Step(s.now, &PlacementChanged{Placement: s.placement(2, 7, 6, Switch, "abc", "abcd", "", four)}, nil))
 	}
-	write(1, 100, 1)
-	step := func(c *Core, now Time, in Input, out []Effect) []Effect {
-		more := c.Step(now, in, nil)
-		c.storage().apply(more)
-		return append(out, more...)
+	s.step("d", s.now, &PlacementChanged{Placement: s.cores["a"].Placement()})
+	s.pass(3000 * ms)
+	if want := keys + keys/writtenEvery; pages["d"] != want {
+		t.Errorf("got %d pages, want %d", pages["d"], want)
 	}
-	out := step(b, 0, &PlacementChanged{Placement: join}, step(a, 0, &PlacementChanged{Placement: join}, nil))
-	pages := 0
-	for now := Time(0); !b.receiver.step.copied && now < 600_000*ms; now += 10 * ms {
-		for out = step(b, now, &Tick{}, out); len(out) > 0; out = out[1:] {
-			x, ok := out[0].(*Send)
-			if !ok {
-				continue
-			}
-			if f, ok := x.Msg.Body.(*Fetched); ok {
-				pages += len(f.Entries)
-				if left := b.receiver.credit.bytes; left < -2*pullBytes {
-					t.Fatalf("the receiver fetches although it is %.0f bytes ahead of its rate", -left)
-				}
-			}
-			if p, ok := x.Msg.Body.(*Pulled); ok {
-				for _, e := range p.Entries {
-					pages += len(e.Pages)
-				}
-				if p.Done && !b.receiver.step.sources["a"].gave {
-					write(writtenEvery, 64<<10, 2)
-				}
-			}
-			out = step(map[string]*Core{"a": a, "b": b}[x.Msg.To], now, (*Recv)(x), out)
-		}
-	}
-	if maximum := keys + keys/writtenEvery; pages > maximum {
-		t.Errorf("%d pages were sent, want at most %d", pages, maximum)
-	}
-	if !reflect.DeepEqual(a.Snapshot(), b.Snapshot()) {
-		t.Error("the copies of the two members differ")
+	if !reflect.DeepEqual(s.cores["a"].Snapshot(), s.cores["d"].Snapshot()) {
+		t.Error("the copies of a and d differ")
 	}
 }
 
-// A copy that the receiver has already is not sent again because its promise has changed. A key
-// without a quorum gets new promises all the time.
-func TestPromiseBringsNoPages(t *testing.T) {
-	for _, size := range []int{100, 1 << 20} {
-		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, nil)
-		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
-		s, at, data := a.copies.slot(Key{"t", "k"}), Stamp{Epoch{1, 1, "a"}, 1}, make([]byte, size)
-		a.copies.install(s, at.Epoch, at, []Page{{"v", at, PageSum("v", data), data}})
-		var first, second Pulled
-		a.source.pullRange("b", &Pull{Mode: PullCopy}, &first)
-		held := []Digest{{lastToken, a.copies.hashCopy(&Entry{Position: Position{At: uint64(s.token)}, Meta: s.meta()})}}
-		a.copies.promise(s, Epoch{2, 2, "a"})
-		a.source.pullRange("b", &Pull{Mode: PullCopy, Digests: held}, &second)
-		if len(first.Entries) != 1 || !first.Entries[0].Has {
-			t.Errorf("%d bytes: the first pass lacks the pages", size)
+// TestLaterJoinersCopyEarly adds three members. Each one must have its copies during the first step, count
+// for none of them before its own step, receive none twice, and drop them after an abort.
+func TestLaterJoinersCopyEarly(t *testing.T) {
+	const keys = 1000
+	s := newScene(6, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
+	pages, f := s.countPages(), s.cores["f"]
+	enter := func(version, began uint64, stage Stage, base, next string) {
+		v := s.placement(version, version, began, stage, base, next, "", map[string]int{"": 3})
+		if stage != Stable {
+			v.ChangeBegan, v.Target = 6, s.placement(0, 0, 0, Stable, "", "abcdef", "", nil).Next
 		}
-		if len(second.Entries) != 1 || second.Entries[0].Meta != s.meta() || second.Entries[0].Has {
-			t.Errorf("%d bytes: the second pass must have the new promise, and no pages", size)
+		for _, id := range s.ids {
+			s.step(id, s.now, &PlacementChanged{Placement: v})
 		}
+		s.pass(3000 * ms)
+	}
+	enter(6, 6, Copy, "abc", "abcd")
+	early := maps.Clone(pages)
+	enter(7, 6, Switch, "abc", "abcd")
+	enter(8, 8, Copy, "abcd", "abcde")
+	enter(9, 8, Switch, "abcd", "abcde")
+	for _, x := range manyCopies(keys).Copies {
+		isHeld := slices.Contains(f.cluster.placement.target.Replicas(x.Key.Token(), 3), "f")
+		if e := f.Explain(x.Key); e.Filled || isHeld != (e.Copy.Stamp == x.Meta.Stamp) {
+			t.Fatalf("f will hold %s: %t; it has stamp %s, and counts: %t", x.Key, isHeld, e.Copy.Stamp, e.Filled)
+		}
+	}
+	if !maps.Equal(pages, early) {
+		t.Errorf("got %v pages in the first stage and %v in all, want the same", early, pages)
+	}
+	if enter(10, 10, Stable, "abcd", "abcd"); f.count() > 0 {
+		t.Errorf("f has %d copies after the abort, want 0", f.count())
+	}
+}
+
+// TestSourceKeepsTheRate lets four members copy from one. Together they must not get more than the rate, and
+// none may starve.
+func TestSourceKeepsTheRate(t *testing.T) {
+	const keys, size, rate, seconds = 2000, 8 << 10, 1 << 20, 10
+	held := largeCopies(keys, size)
+	s := newScene(5, func(id string) *contents { return map[string]*contents{"a": held}[id] })
+	v := s.placement(1, 6, 6, Copy, "a", "ab", "", map[string]int{"": 5})
+	v.Rate, v.Target = rate, s.placement(0, 0, 0, Stable, "", "abcde", "", nil).Next
+	s.run(seconds*1000*ms, map[Time]*Placement{0: v})
+	var got []int
+	for _, id := range s.ids[1:] {
+		got = append(got, s.cores[id].count()*size)
+	}
+	if all := got[0] + got[1] + got[2] + got[3]; all < rate*seconds*9/10 || all > rate*seconds+rateBurst || slices.Min(got) < all/8 {
+		t.Errorf("got %v bytes, want about %d each", got, rate*seconds/4)
+	}
+}
+
+// TestSubtract compares subtract with sets of tokens.
+func TestSubtract(t *testing.T) {
+	const tokens = 12
+	r := rand.New(rand.NewPCG(1, 2))
+	draw := func() (out []assignedRange) {
+		for w := range 2 {
+			for first, last := r.IntN(4), 0; first < tokens; first = last + 1 + r.IntN(4) {
+				last = min(first+r.IntN(5), tokens-1)
+				at := TokenRange{lastToken - tokens + 1 + ring.Token(first), lastToken - tokens + 1 + ring.Token(last)}
+				out = append(out, assignedRange{TokenRange: at, width: width{w, w}})
+			}
+		}
+		return out
+	}
+	count := func(ranges []assignedRange, w int, t ring.Token) (n int) {
+		for _, x := range ranges {
+			if x.width.base == w && x.First <= t && t <= x.Last {
+				n++
+			}
+		}
+		return n
+	}
+	for range 2000 {
+		a, b := draw(), draw()
+		got := subtract(a, b)
+		for i := range 2 * tokens {
+			if w, at := i%2, lastToken-ring.Token(i/2); count(got, w, at) != max(count(a, w, at)-count(b, w, at), 0) {
+				t.Fatalf("%v without %v: got %v", a, b, got)
+			}
+		}
+	}
+}
+
+// TestBulkCopyAvoidsSilentSource breaks the link to one source, which is not marked down. The others must
+// take over its part.
+func TestBulkCopyAvoidsSilentSource(t *testing.T) {
+	held := largeCopies(400, 32<<10)
+	s := newScene(4, func(id string) *contents { return map[string]*contents{"a": held, "b": held, "c": held}[id] })
+	s.drop = func(m Message) bool { return m.To == "a" }
+	s.run(4*pullTimeout, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "abc", "abcd", "", map[string]int{"": 4})})
+	if got := s.cores["d"].count(); got != len(held.Copies) {
+		t.Errorf("got %d copies, want %d", got, len(held.Copies))
 	}
 }

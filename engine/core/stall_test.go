@@ -14,6 +14,7 @@ import (
 	"time"
 	"unsafe"
 
+	"chainmail/internal/rings"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
@@ -35,7 +36,7 @@ func TestNothingStalls(t *testing.T) {
 // quickly. Here each walk may do very little in one step. So a step that does more than its part
 // takes longer than all others.
 func TestNothingWalks(t *testing.T) {
-	few := Sizes{Walk: 16, PullEntries: 16, PullScan: 64, FetchKeys: 16, SmallDelta: 2048, OfferEntries: 16}
+	few := Sizes{Walk: 16, PullEntries: 16, PullScan: 64, FetchKeys: 16, OfferEntries: 16}
 	repeat(t, walkLimit, func(x *timings) { scenario(t, x, 60_000, few) })
 }
 
@@ -140,6 +141,12 @@ func (s *stalls) time(what string, f func()) {
 // queued for play.
 func (s *stalls) step(what string, in Input) {
 	var out []Effect
+	if in, ok := in.(*PlacementChanged); ok { // as in production
+		var err error
+		if in.Placement.Prebuilt, err = Assign(in.Placement, s.c.env.cfg.Self, nil, rings.Get); err != nil {
+			s.t.Fatal(err)
+		}
+	}
 	s.time(what, func() { out = s.c.Step(s.now, in, nil) })
 	s.c.storage().apply(out)
 	for _, x := range out {
@@ -215,10 +222,6 @@ func (s *stalls) tick(what string, d Time) {
 // ring more ranges.
 const stallMembers = 60
 
-// stallRings has the rings of all placements. As in production, they are built before the core gets
-// a placement.
-var stallRings []*ring.Ring
-
 // stallPlacement returns a placement of members a to f, with 256 virtual nodes each. If base begins
 // with "+", there are also stallMembers others.
 func stallPlacement(revision uint64, stage Stage, base, next, down string) *Placement {
@@ -238,16 +241,6 @@ func stallPlacement(revision uint64, stage Stage, base, next, down string) *Plac
 			v.Members = append(v.Members, MemberInfo{ID: m.ID, Incarnation: uint64(i + 100)})
 		}
 	}
-	for _, set := range [][]ring.Member{v.Base, v.Next} {
-		if !slices.ContainsFunc(stallRings, func(r *ring.Ring) bool { return slices.Equal(r.Members(), set) }) {
-			r, err := ring.New(v.Ring, set)
-			if err != nil {
-				panic(err)
-			}
-			stallRings = append(stallRings, r)
-		}
-	}
-	v.Made = stallRings
 	return v
 }
 
@@ -404,21 +397,23 @@ func (s *stalls) queries() {
 	s.time("left", func() { s.c.Left(5) })
 }
 
-// pulls plays a receiver that pulls everything, first without sums and then with the
-// sums of a member that has no copies.
+// pulls plays a receiver that has no copies. It pulls everything in bulk, and then compares it.
 func (s *stalls) pulls(who string, mode PullMode, session uint64) {
 	v := s.c.cluster.placement.Placement
 	m, _ := v.Member(who)
-	for _, sums := range [][]Digest{nil, {{To: lastToken}}} {
+	for _, isBulk := range []bool{true, false} {
 		for from, done := ring.Token(0), false; !done; {
-			s.step("pull", &Recv{Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version,
-				Body: &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: sums}}})
+			pull := &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: []Digest{{To: lastToken}}}
+			if isBulk {
+				pull.Ranges, pull.Replicas, pull.NextReplicas, pull.MaxBytes = []TokenRange{{from, lastToken}}, 3, 3, pullBytes
+			}
+			s.step("pull", &Recv{Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version, Body: pull}})
 			for _, x := range s.queue {
 				if a, ok := x.Body.(*Pulled); ok {
 					if a.Code != CodeOK {
 						s.t.Fatalf("pull: %v", a.Code)
 					}
-					from, done = a.To+1, a.Done
+					from, done = a.To+1, a.To == lastToken
 				}
 			}
 			s.queue = nil
@@ -467,11 +462,11 @@ func (s *stalls) fill(n int) {
 // decoded returns a key as it comes from another member, with its name in newly written memory.
 func decoded(k Key) Key { return Key{k.Type, strings.Clone(k.Name)} }
 
-// pulled returns a source's answer to a pull. The source has all copies and sends no pages.
+// pulled returns a source's answer to a pull. The source gets all copies after the bulk copy.
 func (s *stalls) pulled(slots []slot, b *Pull) *Pulled {
 	a := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true}
 	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from ring.Token) int { return cmp.Compare(x.token, from) })
-	for ; i < len(slots); i++ {
+	for ; i < len(slots) && len(b.Ranges) == 0; i++ {
 		x := &slots[i]
 		if len(a.Entries) >= s.c.env.cfg.Sizes.PullEntries {
 			a.To, a.Done = x.token-1, false

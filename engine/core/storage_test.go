@@ -322,6 +322,7 @@ func TestFailedReadStopsTheCore(t *testing.T) {
 	for name, body := range map[string]Body{
 		"prepare":     &Prepare{Key: k, Epoch: Epoch{5, 2, "b"}},
 		"range pull":  &Pull{Session: 2, Mode: PullCopy},
+		"bulk pull":   &Pull{Session: 2, Mode: PullCopy, Ranges: []TokenRange{{0, lastToken}}, Replicas: 2, NextReplicas: 2},
 		"single pull": &Pull{Session: 2, Mode: PullCopy, One: true, Key: k},
 		"fetch":       &Fetch{Keys: []Key{k}},
 		"offer":       &Offer{Entries: []SentCopy{{Key: k}}},
@@ -479,11 +480,12 @@ func TestReplacementKeepsCopies(t *testing.T) {
 		at := func(version, began uint64, stage Stage, base, next string) *Placement {
 			v := s.placement(version, version, began, stage, base, next, "", map[string]int{"": 3})
 			v.Target = s.placement(0, 0, 0, Stable, "abd", "abd", "", nil).Base
+			v.ChangeBegan = 6
 			return v
 		}
-		second := at(8, 8, Copy, "abcd", "abd")
+		second := at(9, 9, Copy, "abcd", "abd")
 		if !oneChange {
-			second = at(9, 9, Copy, "abcd", "abd") // version 8 may have been stable
+			second.ChangeBegan = 9 // version 8 was stable
 		}
 		sent := 0
 		s.drop = func(m Message) bool {

@@ -160,7 +160,7 @@ func (w *sweep) scanCopies() {
 	}
 	covered := rangeWalk{
 		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
-		selects: func(p *placed, _ ring.Token) bool { return !p.stays || part.differs },
+		selects: func(p *placed) bool { return !p.stays || part.differs },
 		visit:   w.sweepCopy,
 	}.run(w.cluster, w.copies)
 	if covered < lastToken {

@@ -298,13 +298,7 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 		}
 	}
 	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(5, func(id string) *contents {
-		seq := uint64(2)
-		if id == "c" {
-			seq = 1
-		}
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
-	})
+	s := newScene(5, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
 	touched, open := 0, 0
 	s.drop = func(m Message) bool {
 		if x, ok := m.Body.(*Ask); ok && x.Method == TouchMethod && m.From == "c" {
@@ -312,9 +306,11 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 		}
 		return false
 	}
-	last := placement(2)
-	last.Members[0].Marked = 2 // a is back, so all holders offer their copies to it
-	s.run(15000*ms, map[Time]*Placement{0: placement(1), 1000 * ms: last})
+	s.run(1000*ms, map[Time]*Placement{0: placement(1)})
+	a, c := s.cores["a"], s.cores["c"]
+	a.copies.install(a.copies.slot(key), e, Stamp{e, 2}, stored(key, CopyMeta{e, Stamp{e, 2}}).Pages)
+	c.handover.startRepair(c.copies.slot(key), nil) // as if its activation had ended with a commit in flight
+	s.pass(5000 * ms)
 	open = s.cores["c"].Stats().HandingOver
 	if touched > 0 || open > 0 {
 		t.Errorf("c, which holds %s on the last ring alone, has the owner touched %d times; %d offers are open", key, touched, open)

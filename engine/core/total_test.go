@@ -62,40 +62,6 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 	}
 }
 
-// TestShardsSurveyAsFastAsOne counts the ticks until a joining member knows which sources it needs.
-func TestShardsSurveyAsFastAsOne(t *testing.T) {
-	ticks := func(shards int) int {
-		c := crowd(Config{}, shards, Copy, "+bcd", "abcd")[0]
-		for n := 0; ; n++ {
-			if !c.receiver.step.survey.on {
-				return n
-			}
-			c.Step(Time(n+1)*10*ms, &Tick{}, nil)
-		}
-	}
-	if one, many := ticks(1), ticks(16); many > one {
-		t.Errorf("a shard of 16 takes %d ticks for what one alone does in %d", many, one)
-	}
-}
-
-// TestSharesShardTheSurvey lets one shard find the sources of a large ring. Another one takes the result
-// immediately, unless it has a newer placement.
-func TestSharesShardTheSurvey(t *testing.T) {
-	cores := crowd(Config{}, Shards, Copy, "+bcd", "abcd")
-	first, same, newer := cores[0], cores[1], cores[2]
-	for now := 10 * ms; first.receiver.step.survey.on; now += 10 * ms {
-		first.Step(now, &Tick{}, nil)
-	}
-	same.Step(0, &Tick{}, nil)
-	if want, got := first.receiver.step.needs, same.receiver.step.needs; len(got) == 0 || len(got) != len(want) {
-		t.Errorf("one shard has found %d replica sets, and the next one has %d", len(want), len(got))
-	}
-	newer.Step(0, &PlacementChanged{Placement: stallPlacement(3, Copy, "+bce", "abce", "")}, nil)
-	if !newer.receiver.step.survey.on {
-		t.Error("a shard has taken the survey of an older placement")
-	}
-}
-
 // TestSlowTransfersGoOn checks that a member may pull again after a while, however low the rate is.
 func TestSlowTransfersGoOn(t *testing.T) {
 	const shards, rate = 16, 160
@@ -127,7 +93,7 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 				c.cluster.placement.Rate = rate
 				c.Step(now, &Tick{}, nil)
 				for i < busy && c.receiver.mayPull() {
-					c.receiver.charge(answer)
+					c.receiver.credit.charge(answer)
 					all, each[i] = all+size, each[i]+size
 				}
 			}

@@ -206,16 +206,19 @@ type Placement struct {
 	Cluster    int    // cluster version; gates new message kinds and fields, see package upgrade
 	StageBegan uint64 // version at which the active step's current stage began
 	StepBegan  uint64 // version at which the active step began
-	Stage      Stage
-	Base       []ring.Member // sorted by id
-	Next       []ring.Member // equal to Base when stable
-	Target     []ring.Member
-	Members    []MemberInfo // sorted by id
-	Ring       ring.Params
-	Replicas   map[string]int // replica count by actor type; "" is the default, which also applies to types with 0
-	Types      []TypeSet      // the type sets that Members refer to
-	Kept       []Kept         // members that retain their single-replica keys
-	Watched    []Watched      `json:",omitempty"` // each change of the list comes with a new version
+	// ChangeBegan is the version since which no tombstones were collected and no copies were declared lost,
+	// because a change has been running. It is 0 if none is running.
+	ChangeBegan uint64
+	Stage       Stage
+	Base        []ring.Member // sorted by id
+	Next        []ring.Member // equal to Base when stable
+	Target      []ring.Member
+	Members     []MemberInfo // sorted by id
+	Ring        ring.Params
+	Replicas    map[string]int // replica count by actor type; "" is the default, which also applies to types with 0
+	Types       []TypeSet      // the type sets that Members refer to
+	Kept        []Kept         // members that retain their single-replica keys
+	Watched     []Watched      `json:",omitempty"` // each change of the list comes with a new version
 	// NoSingles is true if no single-replica key has ever been used, not even read. It is cleared
 	// through Raft before the first such use. From then on, handoff must also transfer the ranges
 	// of single-replica keys, because promises that one member made alone must move with its keys.
@@ -225,10 +228,11 @@ type Placement struct {
 	// from Replicas and Kept in a step that does not change the ring.
 	NextReplicas map[string]int
 	NextKept     []Kept
-	Lost         uint64       // version at which an operator last declared data lost, 0 if never
-	Rate         int64        // limit for transfers into one member, in bytes per second; 0 for no limit
-	Streams      int          // maximum number of concurrent pulls per member, across all its shards
-	Made         []*ring.Ring // prebuilt rings for some of the member sets above; may be nil
+	Lost         uint64 // version at which an operator last declared data lost, 0 if never
+	Rate         int64  // limit for transfers into one member, and out of it, in bytes per second; 0 for no limit
+	Streams      int    // maximum number of concurrent pulls per member, across all its shards
+
+	Prebuilt *Assignment `json:"-"` // the result of Assign for the member that gets the placement; may be nil
 }
 
 // Kept records that a member which went down retains its single-replica keys, whatever the current
@@ -246,6 +250,12 @@ func (p *Placement) Member(id string) (MemberInfo, bool) {
 		return *m, true
 	}
 	return MemberInfo{}, false
+}
+
+// isDown reports whether a member is marked as down, or is not listed.
+func (p *Placement) isDown(id string) bool {
+	m := p.member(id)
+	return m == nil || m.Down
 }
 
 // member returns the member with an id, or nil.

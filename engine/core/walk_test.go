@@ -22,7 +22,7 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	listed, src := map[Key]bool{}, &reading{id: "a"}
 	for ans := (Pulled{}); !ans.Done; src.from = ans.To + 1 {
 		ans = Pulled{}
-		a.source.pullRange("b", &Pull{Mode: PullCopy, From: src.from, Digests: b.receiver.digests(&session{mode: PullCopy}, src)}, &ans)
+		a.source.pullRange("b", &Pull{Mode: PullSwitch, From: src.from, Digests: b.receiver.digests(&session{mode: PullSwitch}, src)}, &ans)
 		for _, e := range ans.Entries {
 			listed[e.Key] = true
 		}
@@ -55,7 +55,7 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 	for _, budget := range []int{1, 7, 100, 10_000} {
 		var got []Key
 		w := rangeWalk{to: lastToken, budget: budget,
-			selects: func(p *placed, _ ring.Token) bool { return p.inBase },
+			selects: func(p *placed) bool { return p.inBase },
 			visit:   func(e *Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
 		}
 		c.storage().reads = 0

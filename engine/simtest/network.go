@@ -317,7 +317,8 @@ func describeBody(b core.Body) string {
 	case *core.Confirmed:
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *core.Pull:
-		return fmt.Sprintf("pull %d mode %d from %x digests %d one %v %s", b.Session, b.Mode, uint64(b.From), len(b.Digests), b.One, b.Key)
+		return fmt.Sprintf("pull %d mode %d from %x digests %d ranges %d one %v %s",
+			b.Session, b.Mode, uint64(b.From), len(b.Digests), len(b.Ranges), b.One, b.Key)
 	case *core.NewPlacement:
 		return "newview " + b.Placement.String()
 	case *core.Purge:

@@ -294,7 +294,7 @@ func (o *Options) bounds(r dice) {
 	if r.IntN(3) == 0 {
 		o.Cluster.Sizes = core.Sizes{
 			PullBytes: 1 + r.IntN(1+r.IntN(4000)), PullEntries: 1 + r.IntN(20), PullScan: 1 + r.IntN(40),
-			FetchKeys: 1 + r.IntN(64), SmallDelta: 1 + r.IntN(8),
+			FetchKeys:    1 + r.IntN(64),
 			OfferEntries: 1 + r.IntN(6), OfferBytes: 1 + r.IntN(4000),
 			BatchMessages: 1 + r.IntN(6), BatchBytes: 1 + r.IntN(2000), Walk: 1 + r.IntN(1+r.IntN(200)),
 		}

@@ -110,8 +110,8 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 		return
 	}
 	e := h.coreOf(r.Key).Explain(r.Key)
-	if !slices.Contains(e.Base, h.id) && slices.Contains(e.Next, h.id) {
-		return // it discards an old copy of a key that it is about to receive
+	if !slices.Contains(e.Base, h.id) && e.Stays {
+		return // it discards an old copy of a key that it will receive
 	}
 	h.gave[r.Key] = e.Version
 	for _, id := range e.Base {

@@ -269,8 +269,8 @@ func (c *coder) bulk(b core.Body) {
 		c.mode(&b.Mode)
 		c.u64(&b.Seq)
 		c.u64((*uint64)(&b.From))
-		c.flag(&b.Bring)
 		c.digests(&b.Digests)
+		c.ranges(b)
 		c.flag(&b.One)
 		if b.One {
 			c.key(&b.Key)
@@ -319,6 +319,17 @@ func (c *coder) bulk(b core.Body) {
 	}
 }
 
+// ranges encodes or decodes the fields of a bulk copy.
+func (c *coder) ranges(b *core.Pull) {
+	list(c, &b.Ranges, 16, maxSet, func(r *core.TokenRange) {
+		c.u64((*uint64)(&r.First))
+		c.u64((*uint64)(&r.Last))
+	})
+	c.num(&b.Replicas, maxCount)
+	c.num(&b.NextReplicas, maxCount)
+	c.num(&b.MaxBytes, core.MaxMessageBytes)
+}
+
 func (c *coder) digests(all *[]core.Digest) {
 	list(c, all, 16, unlimited, func(d *core.Digest) {
 		c.u64((*uint64)(&d.To))
@@ -345,6 +356,7 @@ func (c *coder) placement(v *core.Placement) {
 	c.num(&v.Cluster, math.MaxUint8)
 	c.u64(&v.StageBegan)
 	c.u64(&v.StepBegan)
+	c.u64(&v.ChangeBegan)
 	c.u8((*uint8)(&v.Stage))
 	if v.Stage > core.Switch {
 		c.fail(ErrCorrupt)

@@ -19,7 +19,7 @@ func Placement(p *membership.Placement) *core.Placement {
 	}
 	v := &core.Placement{
 		Revision: p.Revision, Version: p.Version, Cluster: p.Cluster(),
-		StageBegan: p.StageBegan, StepBegan: p.StepBegan, Stage: core.Stage(p.Stage),
+		StageBegan: p.StageBegan, StepBegan: p.StepBegan, ChangeBegan: p.ChangeBegan(), Stage: core.Stage(p.Stage),
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
 		Kept: kept(p.Kept), NextKept: kept(p.NextKept()), NoSingles: !p.Single,
 		Rate: p.Limits.Rate, Streams: p.Limits.MaxConcurrent, Lost: p.LostAt(),

@@ -30,8 +30,8 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 	out.Orphans, out.Sweeping, out.Complete, out.TakenKeys = s.Orphans, !s.Swept, s.Complete, s.Taken
 	usage, space := r.Store.Usage(), r.Store.Space()
 	out.Store = admin.StoreStatus{DiskBytes: int64(usage.DiskBytes), FreeBytes: int64(space.FreeBytes), Full: space.IsFull(),
-		CompactionDebtBytes: int64(usage.CompactionDebtBytes),
-		CacheHitRate:        float64(s.CacheHits) / float64(max(s.CacheHits+s.CacheMisses, 1))}
+		ReserveBytes: int64(space.ReserveBytes), CompactionDebtBytes: int64(usage.CompactionDebtBytes),
+		CacheHitRate: float64(s.CacheHits) / float64(max(s.CacheHits+s.CacheMisses, 1))}
 	if err == nil {
 		var steps, refills []core.FillProgress
 		err = r.Engine.Each(ctx, func(c *core.Core) {
@@ -56,12 +56,12 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 }
 
 func filling(what string, p core.FillProgress) admin.Filling {
-	f := admin.Filling{What: what, Done: p.Done, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
-		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1}
+	f := admin.Filling{What: what, Done: p.Done, Copied: p.Copied, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
+		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1, TimeLeft: p.TimeLeft}
 	for _, x := range p.Sources {
 		f.Sources = append(f.Sources, admin.FillSource(x))
 	}
-	if fraction := p.Fraction(); fraction > 0 {
+	if fraction := p.Copied; fraction > 0 {
 		f.KeysLeft = int(float64(p.Keys)*(1-fraction)/fraction) + p.Wanted
 		f.BytesLeft = int(float64(p.Bytes) * (1 - fraction) / fraction)
 	}

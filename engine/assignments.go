@@ -1,0 +1,26 @@
+package engine
+
+import (
+	"sync"
+
+	"chainmail/engine/core"
+	"chainmail/internal/rings"
+)
+
+// assignments computes this member's core.Assignment of each placement. Doing that in the cores would block
+// all other inputs, and repeat the work for each shard.
+type assignments struct {
+	mu   sync.Mutex
+	last *core.Assignment
+}
+
+// prebuild returns a copy of a placement with Prebuilt set. If a ring cannot be built, the core tries
+// again and reports the error.
+func (a *assignments) prebuild(given *core.Placement, member string) *core.Placement {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.last, _ = core.Assign(given, member, a.last, rings.Get)
+	v := *given
+	v.Prebuilt = a.last
+	return &v
+}

@@ -1,0 +1,208 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+
+	"chainmail/ring"
+)
+
+// Assignment has the rings of a placement, and the token ranges that they assign to one member. It is
+// immutable. Computing it takes milliseconds in a large cluster, so the caller of a Core should do that
+// beforehand, see Placement.Prebuilt.
+type Assignment struct {
+	holder string     // the member
+	source *Placement // any placement for which it is valid
+
+	base, next, target *ring.Ring
+	now, then          ring.Layout // before and after the active step
+	// later has the rings of the remaining steps on which the member holds the most, see ring.Peaks.
+	later  []ring.Layout
+	widths []width // see distinctWidths
+
+	ranges []assignedRange // sorted by width, then by token
+	// The distinct replica sets from which the member must fill in the switch stage, and in a refill.
+	stepNeeds, refillNeeds [][]string
+	gains                  bool // the member gains ranges in the active step
+}
+
+// TokenRange is the tokens from First to Last, inclusive. It never wraps around.
+type TokenRange struct{ First, Last ring.Token }
+
+// assignedRange is a range in which a member holds the keys of one width, now or later in the change.
+type assignedRange struct {
+	TokenRange
+	width          width
+	from           []string // replica set on Base
+	inBase, inNext bool
+	pull           uint64 // in bulkCopy.missing: Seq of the last Pull that asked for it
+}
+
+// isEarly reports whether the member gains the range only in a later step.
+func (x *assignedRange) isEarly() bool { return !x.inBase && !x.inNext }
+
+// RingBuilder is ring.New, or a function that returns the same rings from a cache.
+type RingBuilder func(ring.Params, []ring.Member) (*ring.Ring, error)
+
+// Assign returns the Assignment of a member under placement v. previous is an earlier result for the same
+// member, or nil. Assign reuses its rings, and returns it if it is still valid. It returns an error if a
+// ring cannot be built.
+func Assign(v *Placement, member string, previous *Assignment, build RingBuilder) (*Assignment, error) {
+	if previous != nil && sameRings(previous.source, v) {
+		return previous, nil
+	}
+	a, b := &Assignment{holder: member, source: v, widths: v.distinctWidths()}, layoutBuilder{params: v.Ring, build: build}
+	if previous != nil {
+		b.built = previous.rings()
+	}
+	a.now, a.then = b.layout(v.Base, v.Kept), b.layout(v.Next, v.NextKept)
+	a.base, a.next, a.target = a.now.Ring, a.then.Ring, b.ring(v.Target)
+	steps, _ := ring.Chain(v.Next, v.Target, v.isDown) // none before the first ring
+	for _, members := range ring.Peaks(steps, member) {
+		a.later = append(a.later, b.layout(members, v.NextKept))
+	}
+	if b.err != nil {
+		return nil, b.err
+	}
+	for _, w := range a.widths {
+		a.addRanges(w)
+	}
+	a.stepNeeds, a.refillNeeds = distinctSets(a.stepNeeds), distinctSets(a.refillNeeds)
+	return a, nil
+}
+
+// sameRings reports whether two placements assign the same ranges.
+func sameRings(a, b *Placement) bool {
+	return a.Ring == b.Ring && slices.Equal(a.Base, b.Base) && slices.Equal(a.Next, b.Next) && slices.Equal(a.Target, b.Target) &&
+		a.NoSingles == b.NoSingles && sameLayout(a, b)
+}
+
+// layoutBuilder builds each ring only once, and records the first error.
+type layoutBuilder struct {
+	params ring.Params
+	build  RingBuilder
+	built  []*ring.Ring
+	err    error
+}
+
+func (b *layoutBuilder) ring(members []ring.Member) *ring.Ring {
+	for _, r := range b.built {
+		if r.Params() == b.params && slices.Equal(r.Members(), members) {
+			return r
+		}
+	}
+	r, err := b.build(b.params, members)
+	if b.err = cmp.Or(b.err, err); err == nil {
+		b.built = append(b.built, r)
+	}
+	return r
+}
+
+func (b *layoutBuilder) layout(members []ring.Member, kept []Kept) ring.Layout {
+	l := ring.Layout{Ring: b.ring(members)}
+	for _, k := range kept {
+		l.Kept = append(l.Kept, ring.Kept{Member: k.Member, Ring: b.ring(k.Ring)})
+	}
+	return l
+}
+
+// rings returns the rings of all layouts, possibly with duplicates.
+func (a *Assignment) rings() []*ring.Ring {
+	out := []*ring.Ring{a.base, a.next, a.target}
+	for _, l := range a.later {
+		out = append(out, l.Ring)
+	}
+	for _, k := range a.now.Kept { // NextKept adds no others
+		out = append(out, k.Ring)
+	}
+	return out
+}
+
+// holdsLater reports whether the member is a replica of a token after some later step of the change.
+func (a *Assignment) holdsLater(t ring.Token, w width) bool {
+	return slices.ContainsFunc(a.later, func(l ring.Layout) bool { return slices.Contains(l.Replicas(t, w.next), a.holder) })
+}
+
+// addRanges adds the member's ranges for the keys of one width. In the switch stage the member must fill
+// the ranges that it gains, and those that it keeps while their replica set shrinks.
+func (a *Assignment) addRanges(w width) {
+	rings, mayHaveKeys := distinctRings(a.rings()), w.base != 1 || !a.source.NoSingles
+	for next, done := ring.Token(0), false; !done; {
+		bounds := arc{last: lastToken}
+		for _, r := range rings {
+			bounds.narrow(r, next)
+		}
+		x := assignedRange{TokenRange: TokenRange{next, bounds.last}, width: w, from: a.now.Replicas(next, w.base)}
+		to := a.then.Replicas(next, w.next)
+		x.inBase, x.inNext = slices.Contains(x.from, a.holder), mayHaveKeys && slices.Contains(to, a.holder)
+		if x.inBase || x.inNext || mayHaveKeys && a.holdsLater(next, w) {
+			a.ranges = append(a.ranges, x)
+		}
+		if x.inBase {
+			a.refillNeeds = append(a.refillNeeds, x.from)
+		}
+		if x.inNext && (!x.inBase || len(to) < len(x.from)) {
+			a.stepNeeds, a.gains = append(a.stepNeeds, x.from), a.gains || !x.inBase
+		}
+		next, done = x.Last+1, x.Last == lastToken
+	}
+}
+
+// rangesWhere returns the ranges that meet a condition.
+func (a *Assignment) rangesWhere(condition func(*assignedRange) bool) (out []assignedRange) {
+	for i := range a.ranges {
+		if condition(&a.ranges[i]) {
+			out = append(out, a.ranges[i])
+		}
+	}
+	return out
+}
+
+func distinctRings(rings []*ring.Ring) (out []*ring.Ring) {
+	for _, r := range rings {
+		if !slices.Contains(out, r) {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+func distinctSets(sets [][]string) [][]string {
+	slices.SortFunc(sets, slices.Compare)
+	return slices.CompactFunc(sets, slices.Equal)
+}
+
+// compare returns -1 if the range is before the token t of width w, 0 if it contains t, and 1 if it is after t.
+func (x *assignedRange) compare(w width, t ring.Token) int {
+	return cmp.Or(x.width.compare(w), cmp.Compare(min(max(t, x.First), x.Last), t))
+}
+
+// subtract returns the parts of the ranges a that are not in the ranges b. All are sorted like
+// Assignment.ranges.
+func subtract(a, b []assignedRange) (out []assignedRange) {
+	for _, x := range a {
+		for len(b) > 0 && b[0].compare(x.width, x.First) < 0 {
+			b = b[1:]
+		}
+		isCovered := false
+		for i := 0; i < len(b) && b[i].compare(x.width, x.Last) <= 0 && !isCovered; i++ {
+			if x.First < b[i].First {
+				out = append(out, x)
+				out[len(out)-1].Last = b[i].First - 1
+			}
+			x.First, isCovered = b[i].Last+1, b[i].Last >= x.Last
+		}
+		if !isCovered {
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// sizeOf returns the total size of ranges. The whole ring has size 1.
+func sizeOf(ranges []assignedRange) (size float64) {
+	for i := range ranges {
+		size += (float64(ranges[i].Last-ranges[i].First) + 1) / float64(lastToken)
+	}
+	return size
+}

@@ -1,0 +1,152 @@
+package core
+
+import (
+	"slices"
+
+	"chainmail/ring"
+)
+
+// A session begins with a bulk copy. It transfers the copies of each range that this member lacks, from any one
+// replica. That is only an optimization: it fills no key. The comparison of range digests that follows does,
+// and it has to fetch only what has changed since.
+//
+// When the active step needs nothing else, the member copies the ranges that it gains in later steps (early
+// copies). So all members copy in parallel from the start, although the steps run one after the other.
+
+const (
+	// maxBulkRanges is the maximum number of ranges in a Pull. Each one costs the source a seek.
+	maxBulkRanges = 64
+	// The size of an answer begins at minBulkBytes. It adapts between that and Sizes.PullBytes,
+	// so that answers take about bulkLatency. Larger ones would only fill the queues of a slow link or a busy
+	// source, and time out.
+	minBulkBytes = 4 << 10
+	bulkLatency  = pullTimeout / 4
+	// slowDiscardDivisor makes discardLeftovers this much slower while the member is busy or throttled.
+	slowDiscardDivisor = 16
+)
+
+// bulkCopy is the state of the bulk copy of a session. All lists are sorted like Assignment.ranges.
+type bulkCopy struct {
+	change    uint64          // Placement.ChangeBegan
+	planned   *Assignment     // when the session began
+	missing   []assignedRange // not copied yet
+	maxBytes  int             // of the next answer
+	maxRanges int             // of the next Pull: twice as many as the last answer has reached
+	progress  bulkProgress
+
+	// leftovers are the ranges in which this member may still have copies from before the change. Nothing is
+	// pulled until discardLeftovers has dropped them. It resumes at the token discarded.
+	leftovers []assignedRange
+	discarded ring.Token
+}
+
+// bulkProgress counts what has arrived. It continues across steps while ranges are missing.
+type bulkProgress struct {
+	began       Time
+	done        float64 // size of the ranges, see sizeOf
+	keys, bytes int     // of the states, including those that were fetched later
+}
+
+// planBulkCopy returns the bulk copy of the ranges lacks. If the previous one was in the same change, it leaves
+// out the ranges that were copied then, or of which this member was a replica.
+func (r *receiver) planBulkCopy(lacks []assignedRange, previous bulkCopy) bulkCopy {
+	p := r.cluster.placement
+	b := bulkCopy{change: p.ChangeBegan, planned: p.Assignment, missing: lacks, leftovers: slices.Clone(lacks),
+		maxBytes: max(previous.maxBytes, minBulkBytes), maxRanges: maxBulkRanges, progress: bulkProgress{began: r.env.now}}
+	if len(lacks) > 0 && b.change != 0 && b.change == previous.change && sameCounts(previous.planned.source, p.Placement) {
+		b.missing = subtract(lacks, subtract(previous.planned.ranges, previous.missing))
+		b.leftovers = subtract(lacks, subtract(previous.planned.ranges, previous.leftovers))
+		if len(previous.missing) > 0 {
+			b.progress = previous.progress
+		}
+	}
+	return b
+}
+
+// fraction returns the part of the ranges that has been copied, from 0 to 1.
+func (b *bulkCopy) fraction() float64 {
+	if len(b.missing) == 0 {
+		return 1
+	}
+	return b.progress.done / (b.progress.done + sizeOf(b.missing))
+}
+
+// discardLeftovers drops the copies of gained keys that this member has from before the change. The other
+// members may have garbage-collected such a key since. A leftover state would then bring it back. A leftover
+// promise would override copies.collected, and could be lower than what the others have promised. Nothing is
+// collected during a change, so copies that this member has held or received since it began are safe.
+//
+// Each call does a bounded amount of work, and reports whether all of it is done.
+func (r *receiver) discardLeftovers(b *bulkCopy) bool {
+	if len(b.leftovers) == 0 {
+		return true
+	}
+	budget := r.env.cfg.Sizes.Walk
+	if r.busy || r.throttled {
+		budget = budget/slowDiscardDivisor + 1
+	}
+	covered := rangeWalk{
+		from: b.discarded, to: lastToken, budget: budget,
+		selects: func(p *placed) bool { return !p.inBase },
+		visit: func(e *Entry, _ *placed) bool {
+			w := r.cluster.placement.width(e.Key.Type)
+			compare := func(x assignedRange, t ring.Token) int { return x.compare(w, t) }
+			if _, isLeftover := slices.BinarySearchFunc(b.leftovers, ring.Token(e.At), compare); isLeftover {
+				r.handover.drop(r.copies.slotOf(e))
+			}
+			return true
+		},
+	}.run(r.cluster, r.copies)
+	if b.discarded = covered + 1; covered == lastToken {
+		b.leftovers = nil
+	}
+	return covered == lastToken
+}
+
+// isCopying reports whether early ranges are missing, or other ranges if early is false. It ignores ranges of
+// which no replica is available.
+func (c *cluster) isCopying(b *bulkCopy, early bool) bool {
+	for i := range b.missing {
+		if x := &b.missing[i]; x.isEarly() == early && slices.ContainsFunc(x.from, c.mayAnswer) {
+			return true
+		}
+	}
+	return false
+}
+
+// askForRanges adds to a Pull the missing ranges of one width that the source holds, unless another Pull
+// in flight asks for them. early is as for isCopying. It reports whether there are any.
+func (f *session) askForRanges(source string, pull *Pull, early bool) bool {
+	pull.MaxBytes = f.bulk.maxBytes
+	for i := 0; i < len(f.bulk.missing) && len(pull.Ranges) < f.bulk.maxRanges; i++ {
+		x := &f.bulk.missing[i]
+		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].seq == x.pull }
+		if x.isEarly() != early || !slices.Contains(x.from, source) || x.pull != 0 && slices.ContainsFunc(x.from, isAsked) {
+			continue
+		}
+		if len(pull.Ranges) > 0 && x.width != pull.width() {
+			break
+		}
+		pull.Replicas, pull.NextReplicas = x.width.base, x.width.next
+		pull.Ranges, x.pull = append(pull.Ranges, x.TokenRange), pull.Seq
+	}
+	return len(pull.Ranges) > 0
+}
+
+// copied records the answer to a Pull of ranges, which has taken the given time.
+func (b *bulkCopy) copied(answer *Pulled, took Time) {
+	size, count := sizeOf(b.missing), len(b.missing)
+	b.missing = slices.DeleteFunc(b.missing, func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To })
+	for i := range b.missing {
+		if x := &b.missing[i]; x.pull == answer.Seq {
+			x.First = max(x.First, answer.To+1)
+		}
+	}
+	b.progress.done += size - sizeOf(b.missing)
+	b.maxRanges = min(2*(count-len(b.missing)+1), maxBulkRanges)
+	if took < bulkLatency/2 {
+		b.maxBytes = min(b.maxBytes*3/2, pullBytes)
+	} else if took > bulkLatency {
+		b.maxBytes = max(b.maxBytes/2, minBulkBytes)
+	}
+}
