@@ -110,7 +110,8 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	}
 	d := &discovery{local: l}
 	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
-	c := &Coordinator{local: l, discovery: d, proposer: &proposer{l, d}, rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}}
+	c := &Coordinator{local: l, discovery: d, proposer: &proposer{local: l, discovery: d},
+		rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}}
 	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1), failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,

@@ -25,6 +25,7 @@ const (
 type proposer struct {
 	*local
 	*discovery
+	reports reportBatcher
 }
 
 // propose commits a command through Raft and returns its result. It works on any member. All
@@ -87,11 +88,20 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 			return r, nil
 		}
 	}
-	if cmd, err := membership.Decode(b); err == nil && cmd.Register != nil {
+	switch cmd, err := membership.Decode(b); {
+	case err != nil:
+	case cmd.Register != nil:
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
 			return membership.Result{}, err
 		}
+	case len(cmd.Report) > 0:
+		return c.commitReports(ctx, cmd)
 	}
+	return c.appendIfEffective(ctx, b)
+}
+
+// appendIfEffective is like appendToLog, but saves the entry if it can, see resultWithoutEntry.
+func (c *proposer) appendIfEffective(ctx context.Context, b []byte) (membership.Result, error) {
 	if r, ok := c.resultWithoutEntry(ctx, b); ok {
 		return r, nil
 	}

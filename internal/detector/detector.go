@@ -2,7 +2,6 @@ package detector
 
 import (
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -68,9 +67,10 @@ func (l Links) Equal(o Links) bool {
 type Detector struct {
 	cfg        Config
 	peers      []*peer // sorted by id
-	yielding   bool    // this member asks the others to own its keys
-	hangs      bool    // this member is stalled, and asks the others to treat it as unreachable
-	full       bool    // this member is low on disk space
+	byID       map[string]*peer
+	yielding   bool // this member asks the others to own its keys
+	hangs      bool // this member is stalled, and asks the others to treat it as unreachable
+	full       bool // this member is low on disk space
 	ran        time.Time
 	late       Worst     // recent delays of this member's own timers
 	pauseEnded time.Time // when this member's last long pause ended
@@ -104,18 +104,18 @@ func New(cfg Config, now time.Time) *Detector { return &Detector{cfg: cfg, ran: 
 // were already monitored keep their state. New members count as reachable until they time out.
 func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	d.discountPause(now)
-	old := d.peers
-	d.peers, d.revision = nil, revision
+	old := d.byID
+	d.peers, d.byID, d.revision = nil, map[string]*peer{}, revision
 	d.gen++
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		if id == d.cfg.Self {
 			continue
 		}
-		p := find(old, id)
+		p := old[id]
 		if p == nil {
 			p = &peer{id: id, listed: revision, due: now, since: now}
 		}
-		d.peers = append(d.peers, p)
+		d.peers, d.byID[id] = append(d.peers, p), p
 	}
 }
 
@@ -131,14 +131,6 @@ func (d *Detector) set(flag *bool, value bool) {
 	}
 }
 
-// find returns the peer with an id, or nil. ps must be sorted by id.
-func find(ps []*peer, id string) *peer {
-	if i, ok := slices.BinarySearchFunc(ps, id, func(p *peer, id string) int { return strings.Compare(p.id, id) }); ok {
-		return ps[i]
-	}
-	return nil
-}
-
 // SetYielding sets whether this member asks the others to own its keys.
 func (d *Detector) SetYielding(yielding bool) { d.set(&d.yielding, yielding) }
 
@@ -152,7 +144,7 @@ func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }
 // Asked records that a heartbeat was sent.
 func (d *Detector) Asked(now time.Time, id string) {
 	d.discountPause(now)
-	if p := find(d.peers, id); p != nil && p.due.IsZero() {
+	if p := d.byID[id]; p != nil && p.due.IsZero() {
 		p.due = now
 	}
 }
@@ -160,7 +152,7 @@ func (d *Detector) Asked(now time.Time, id string) {
 // Answered records the answer to a heartbeat.
 func (d *Detector) Answered(now time.Time, id string, r Report) {
 	d.discountPause(now)
-	p := find(d.peers, id)
+	p := d.byID[id]
 	if p == nil {
 		return
 	}
@@ -190,7 +182,7 @@ func (d *Detector) Answered(now time.Time, id string, r Report) {
 // answer, it does not prove that the peer receives this member's messages.
 func (d *Detector) Told(now time.Time, id string, r Report) {
 	d.discountPause(now)
-	if p := find(d.peers, id); p != nil {
+	if p := d.byID[id]; p != nil {
 		d.record(p, r)
 		if p.told.Hangs {
 			d.markLost(now, p)
@@ -219,7 +211,7 @@ func (d *Detector) awaitsRevisions() bool {
 // process listens at its address.
 func (d *Detector) Ended(now time.Time, id string, dead bool) {
 	d.discountPause(now)
-	p := find(d.peers, id)
+	p := d.byID[id]
 	if p == nil {
 		return
 	}
@@ -313,7 +305,7 @@ func (d *Detector) reachesMajority() bool {
 // Gone reports whether no member reaches the given member, as far as this one knows, and since
 // when.
 func (d *Detector) Gone(id string) (since time.Time, gone bool) {
-	p := find(d.peers, id)
+	p := d.byID[id]
 	if p == nil || !d.current().gone[id] {
 		return time.Time{}, false
 	}
@@ -322,7 +314,7 @@ func (d *Detector) Gone(id string) (since time.Time, gone bool) {
 
 // Reached reports whether this member reaches the given member, and since when.
 func (d *Detector) Reached(id string) (since time.Time, reached bool) {
-	p := find(d.peers, id)
+	p := d.byID[id]
 	if p == nil || p.lost {
 		return time.Time{}, false
 	}
@@ -333,7 +325,7 @@ func (d *Detector) Reached(id string) (since time.Time, reached bool) {
 // start number. That is the case if the member is not monitored, if it has neither answered nor
 // timed out yet, or if its last report came from a different process.
 func (d *Detector) Unsure(id string, start uint64) bool {
-	p := find(d.peers, id)
+	p := d.byID[id]
 	return p == nil || p.unsure() || p.told.Seq != 0 && p.told.Start != start
 }
 

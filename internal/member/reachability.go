@@ -2,6 +2,7 @@ package member
 
 import (
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,11 +28,13 @@ const (
 type reachability struct {
 	*clusterView
 	every    time.Duration
-	diskFull atomic.Bool // see store.Space.IsFull
+	news     chan struct{} // capacity 1: a report has changed the detector, and run has to review it
+	diskFull atomic.Bool   // see store.Space.IsFull
 
 	mu          sync.Mutex
 	lost        uint64 // number of times that a member was found gone
 	d           *detector.Detector
+	reviewed    uint64               // generation of d at the last review
 	links       detector.Links       // the links last passed to the engine
 	members     []string             // members that get heartbeats
 	gone        map[string]bool      // members that no member reaches
@@ -44,13 +47,13 @@ type reachability struct {
 
 func newReachability(k *clusterView) *reachability {
 	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)),
-		gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
+		news: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
 }
 
-// run regularly checks for members that do not answer.
+// run regularly checks for members that do not answer, and reviews the reports of the others.
 func (r *reachability) run() {
 	tick := time.NewTicker(r.every / 2)
 	defer tick.Stop()
@@ -63,6 +66,11 @@ func (r *reachability) run() {
 				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})
+		case <-r.news:
+			// All members report an event at about the same time, and a review goes over all of them. So
+			// let the other reports arrive first.
+			runtime.Gosched()
+			r.do(func(time.Time) {})
 		case <-r.ctx.Done():
 			return
 		}
@@ -129,11 +137,11 @@ func (r *reachability) watch(p *membership.Placement) {
 func (r *reachability) do(f func(now time.Time)) {
 	r.mu.Lock()
 	now := time.Now()
-	gen := r.d.Generation()
-	if f(now); r.d.Generation() == gen { // most heartbeats have no news
+	if f(now); r.d.Generation() == r.reviewed {
 		r.mu.Unlock()
 		return
 	}
+	r.reviewed = r.d.Generation()
 	r.unconfirmed = r.d.Unconfirmed(now)
 	dropped, changed := r.review()
 	r.mu.Unlock()
@@ -188,7 +196,11 @@ func (r *reachability) Tell() []byte {
 	return report.Append(nil)
 }
 
-func (r *reachability) Asked(member string) { r.do(func(now time.Time) { r.d.Asked(now, member) }) }
+func (r *reachability) Asked(member string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.d.Asked(time.Now(), member)
+}
 
 func (r *reachability) Answered(member string, told []byte) {
 	r.onReport(member, told, (*detector.Detector).Answered)
@@ -204,10 +216,17 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 		r.Logger.Warn("heartbeat cannot be read", "peer", member, "error", err)
 		return
 	}
-	r.do(func(now time.Time) {
-		note(r.d, now, member, report)
-		r.catchUpWith(now, member, report.Revision)
-	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	note(r.d, now, member, report)
+	r.catchUpWith(now, member, report.Revision)
+	if r.d.Generation() != r.reviewed { // most heartbeats have no news
+		select {
+		case r.news <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // catchUpDelay is how long another member may have a newer placement before this member asks for it.

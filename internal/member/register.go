@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -185,6 +186,9 @@ func (r *registrar) Report(ctx context.Context, x core.Report) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return r.Coordinator.Report(ctx, []membership.Report{{Member: r.ID, Incarnation: r.Incarnation,
-		StageBegan: x.StageBegan, What: bridge.What(x.What)}})
+	report := membership.Report{Member: r.ID, Incarnation: r.Incarnation, StageBegan: x.StageBegan, What: bridge.What(x.What)}
+	if slices.Contains(r.Coordinator.Placement().Reports, report) { // the engine repeats it until the stage ends
+		return nil
+	}
+	return r.Coordinator.Report(ctx, []membership.Report{report})
 }

@@ -1,0 +1,67 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"chainmail/coordinator/membership"
+)
+
+// The leader collects progress reports for one Raft entry. It waits reportDelayPerMember for each member, but at
+// most a quarter of the heartbeat timeout. Nearly all members report in each step, and each entry costs every member
+// work in proportion to their number. With an entry for each report, the cost for each member would be quadratic.
+const reportDelayPerMember = 500 * time.Microsecond
+
+// reportBatcher holds the batch that is open for more reports.
+type reportBatcher struct {
+	mu   sync.Mutex
+	open *reportBatch
+}
+
+type reportBatch struct {
+	reports []membership.Report
+	done    chan struct{} // closed when result and err are set
+	result  membership.Result
+	err     error
+}
+
+// add adds reports to the open batch. isFirst reports that the caller has opened it, and must call seal.
+func (r *reportBatcher) add(reports []membership.Report) (b *reportBatch, isFirst bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if isFirst = r.open == nil; isFirst {
+		r.open = &reportBatch{done: make(chan struct{})}
+	}
+	r.open.reports = append(r.open.reports, reports...)
+	return r.open, isFirst
+}
+
+func (r *reportBatcher) seal() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.open = nil
+}
+
+// commitReports commits the reports of cmd together with those that arrive shortly before or after it. The
+// caller is the leader.
+func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (membership.Result, error) {
+	b, isFirst := c.reports.add(cmd.Report)
+	if !isFirst {
+		select {
+		case <-b.done:
+			return b.result, b.err
+		case <-ctx.Done():
+			return membership.Result{}, fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+		}
+	}
+	defer close(b.done)
+	c.sleep(ctx, min(time.Duration(len(c.Placement().Members))*reportDelayPerMember, c.cfg.Heartbeat/4))
+	c.reports.seal()
+	var entry []byte
+	if entry, b.err = membership.Encode(membership.Command{At: cmd.At, Report: b.reports}); b.err == nil {
+		b.result, b.err = c.appendIfEffective(ctx, entry)
+	}
+	return b.result, b.err
+}
