@@ -3,10 +3,11 @@ package admin
 import (
 	"cmp"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"chainmail/internal/binenc"
+	"chainmail/internal/plural"
 )
 
 // ChangeRequest is a change as an operator requests it.
@@ -94,19 +95,35 @@ type TransferLimits struct {
 // it removed have shut down.
 type ChangeProgress struct {
 	Change
-	Version uint64          `json:"version"`           // the current placement version
-	Stage   string          `json:"stage"`             // of the active step: "stable", "copy" or "switch"
-	Step    string          `json:"step"`              // the active step: +id, -id, TYPE=N (replica count) or "release ID"
-	Chain   []string        `json:"chain,omitempty"`   // the remaining steps, beginning with the active one
-	Waiting []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
-	Filling []MemberStatus  `json:"filling,omitempty"` // members that are fetching copies
-	Errors  []ProgressError `json:"errors,omitempty"`  // the last error of each member that the change needs, newest first
+	Version uint64   `json:"version"`         // the current placement version
+	Stage   string   `json:"stage"`           // of the active step: "stable", "copy" or "switch"
+	Step    string   `json:"step"`            // the active step: +id, -id, TYPE=N (replica count) or "release ID"
+	Chain   []string `json:"chain,omitempty"` // the remaining steps, beginning with the active one
+	// TimeLeft estimates when the change ends, from the speed of the transfers so far. It is 0 if that is unknown.
+	TimeLeft time.Duration   `json:"time_left_ns,omitempty"`
+	Waiting  []Wait          `json:"waiting,omitempty"` // what the change is waiting for, for how long, and the remedy
+	Filling  []MemberStatus  `json:"filling,omitempty"` // members that are fetching copies
+	Errors   []ProgressError `json:"errors,omitempty"`  // the last error of each member that the change needs, newest first
 }
 
 // String returns the progress in one line. Steps look as an operator types them, such as +a or -b.
 func (p ChangeProgress) String() string {
 	return fmt.Sprintf("change %s %s, step %d of %d %s %s, chain %s",
-		p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, strings.Join(p.Chain, ", "))
+		p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, plural.List(p.Chain, ", "))
+}
+
+// EstimateTimeLeft sets TimeLeft from Filling and Chain.
+func (p *ChangeProgress) EstimateTimeLeft() {
+	var longest time.Duration
+	isUnknown := p.Paused || slices.ContainsFunc(p.Waiting, func(w Wait) bool { return w.Down })
+	for _, m := range p.Filling {
+		for _, f := range m.Filling {
+			longest, isUnknown = max(longest, f.TimeLeft), isUnknown || f.KeysLeft < 0
+		}
+	}
+	if !isUnknown {
+		p.TimeLeft = longest + time.Duration(len(p.Chain))*stepDuration
+	}
 }
 
 // ProgressError is the most recent error that a change encountered on one member, with its age.

@@ -1,6 +1,9 @@
 package admin
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // ChangePlan shows what a change would do. It is a dry run, valid for one version of the placement.
 type ChangePlan struct {
@@ -10,9 +13,10 @@ type ChangePlan struct {
 	Replicas      []Count            `json:"replicas,omitempty"` // new replica counts
 	Target        []string           `json:"target"`             // IDs of the members on the ring after the change
 	Steps         []PlannedStep      `json:"steps"`
-	BalanceBefore map[string]float64 `json:"balance_before"` // fraction of all tokens, by owner
-	BalanceAfter  map[string]float64 `json:"balance_after"`  // the same after the change
-	Raft          []string           `json:"raft,omitempty"` // changes to Raft's servers, in words
+	Transfers     []PlannedTransfer  `json:"transfers,omitempty"` // for each member that is on the ring before or after the change
+	BalanceBefore map[string]float64 `json:"balance_before"`      // fraction of all tokens, by owner
+	BalanceAfter  map[string]float64 `json:"balance_after"`       // the same after the change
+	Raft          []string           `json:"raft,omitempty"`      // changes to Raft's servers, in words
 	Checks        []PlanCheck        `json:"checks"`
 	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil if no member has reported what it holds
 }
@@ -20,6 +24,34 @@ type ChangePlan struct {
 // OK reports whether no check forbids the change.
 func (p ChangePlan) OK() bool {
 	return !slices.ContainsFunc(p.Checks, func(c PlanCheck) bool { return !c.OK && !c.Warning })
+}
+
+// stepDuration estimates the time of a step without its transfers.
+const stepDuration = 300 * time.Millisecond
+
+// DurationAt estimates how long the change takes if each member can send and receive the given number of
+// bytes per second. All members copy in parallel, so the busiest one decides. It returns 0 if the rate is 0
+// or the plan has no Estimate.
+func (p ChangePlan) DurationAt(bytesPerSecond int64) time.Duration {
+	if bytesPerSecond <= 0 || p.Estimate == nil {
+		return 0
+	}
+	var busiest int64
+	for _, x := range p.Transfers {
+		busiest = max(busiest, x.SendsBytes, x.ReceivesBytes)
+	}
+	const maxSeconds = 1e9 // keeps the result in range
+	seconds := min(float64(busiest)/float64(bytesPerSecond), maxSeconds)
+	return time.Duration(seconds*float64(time.Second)) + time.Duration(len(p.Steps))*stepDuration
+}
+
+// PlannedTransfer is what one member sends and receives in all steps together.
+type PlannedTransfer struct {
+	Member        string `json:"member"`
+	SendsBytes    int64  `json:"sends_bytes"`    // estimated; see PlanEstimate
+	ReceivesBytes int64  `json:"receives_bytes"` // estimated; its store grows by at most about this much
+	// The same as fractions of the token space, like PlannedMoves.ByType.
+	SendsByType, ReceivesByType map[string]float64 `json:"-"`
 }
 
 // PlannedStep is one step of the chain.
@@ -56,8 +88,10 @@ type PlanCheck struct {
 // space.
 type PlanEstimate struct {
 	Types []TypeTotal `json:"types"`
-	Keys  int         `json:"keys"`  // number of copies that move in all steps
+	Keys  int         `json:"keys"`  // number of copies that are transferred
 	Bytes int64       `json:"bytes"` // size of their states
+	// Duration is ChangePlan.DurationAt for the transfer rate limit of the cluster, or 0 if there is none.
+	Duration time.Duration `json:"duration_ns,omitempty"`
 	// Dropped is the number of copies that a member deletes without a transfer, because no other
 	// member needs them.
 	Dropped int `json:"dropped"`

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -75,100 +74,6 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		return q, usage("say what changes: use --add, --remove, --replace or --replicas")
 	}
 	return q, nil
-}
-
-func changePlanCmd(c *cli) *cobra.Command {
-	var f changeFlags
-	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
-	f.bind(cmd)
-	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		q, err := f.request()
-		if err != nil {
-			return err
-		}
-		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.Plan(ctx, q)
-			if err != nil {
-				return err
-			}
-			if err := c.Print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
-				return err
-			}
-			if err := preflight(p); err != nil {
-				return err
-			}
-			if *detailed && len(p.Steps) > 0 {
-				next := fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version)
-				return fail(exitChanges, next, "the plan has %s", plural.Of(len(p.Steps), "step", "steps"))
-			}
-			return nil
-		})
-	}
-	return cmd
-}
-
-// preflight returns an error for the first check of the plan that failed and is not only a warning.
-func preflight(p admin.ChangePlan) error {
-	for _, x := range p.Checks {
-		if !x.OK && !x.Warning {
-			return fail(exitPreflight, "cluster members --detailed", "preflight %s: %s", x.Name, x.Why)
-		}
-	}
-	return nil
-}
-
-func planTable(w io.Writer, p admin.ChangePlan) {
-	fmt.Fprintf(w, "for placement version %d, target %s\n\n", p.Version, strings.Join(p.Target, " "))
-	fmt.Fprintln(w, "STEP\tRANGES\tFROM\tTO\tSHARE\tKEYS\tBYTES")
-	for _, s := range p.Steps {
-		name, n := s.Step, fmt.Sprint(s.Ranges)
-		for _, m := range s.Moves {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\n",
-				name, n, dash(m.From), dash(m.To), 100*m.Fraction, estimateCells(p, m.Keys, m.Bytes))
-			name, n = "", ""
-		}
-		if name != "" {
-			fmt.Fprintf(w, "%s\t%s\n", name, n)
-		}
-	}
-	if e := p.Estimate; e != nil {
-		fmt.Fprintf(w, "\nestimated total: %s, %s\n",
-			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
-		if e.Dropped > 0 {
-			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))
-		}
-		if len(e.Silent) > 0 {
-			fmt.Fprintf(w, "no answer from %s: estimated from the other members\n", strings.Join(e.Silent, ", "))
-		}
-	} else {
-		fmt.Fprintln(w, "\nno member has reported its copies, so keys and bytes are unknown")
-	}
-	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN")
-	ids := slices.AppendSeq(slices.Collect(maps.Keys(p.BalanceBefore)), maps.Keys(p.BalanceAfter))
-	slices.Sort(ids)
-	for _, id := range slices.Compact(ids) {
-		fmt.Fprintf(w, "%s\t%.2f %%\t%.2f %%\n", id, 100*p.BalanceBefore[id], 100*p.BalanceAfter[id])
-	}
-	fmt.Fprintln(w)
-	for _, s := range p.Raft {
-		fmt.Fprintf(w, "raft\t%s\n", s)
-	}
-	for _, x := range p.Checks {
-		mark := "ok"
-		if !x.OK {
-			mark = x.Why
-		}
-		fmt.Fprintf(w, "check %s\t%s\n", x.Name, mark)
-	}
-}
-
-// estimateCells formats an estimated number of keys and bytes as two table cells.
-func estimateCells(p admin.ChangePlan, keys int, bytes int64) string {
-	if p.Estimate == nil {
-		return "?\t?"
-	}
-	return fmt.Sprintf("~%d\t~%s", keys, config.FormatSize(bytes))
 }
 
 // dash returns s, or "-" for an empty table cell.
@@ -298,7 +203,7 @@ func changeID(args []string) string {
 
 func changeTable(w io.Writer, ch membership.Change) {
 	fmt.Fprintf(w, "change\t%s, %s\n", ch.ID, outcome(ch))
-	fmt.Fprintf(w, "adds\t%s\nremoves\t%s\n", dash(strings.Join(ch.Add, " ")), dash(strings.Join(ch.Remove, " ")))
+	fmt.Fprintf(w, "adds\t%s\nremoves\t%s\n", dash(plural.List(ch.Add, " ")), dash(plural.List(ch.Remove, " ")))
 	if len(ch.Replicas) > 0 {
 		fmt.Fprintf(w, "replicas\t%s\n", strings.Join(membership.CountTexts(ch.Replicas), " "))
 	}
@@ -310,19 +215,29 @@ func progressTable(w io.Writer, p admin.ChangeProgress) {
 	changeTable(w, p.Change)
 	if p.EndedAt == 0 {
 		fmt.Fprintf(w, "stage\t%s of the step %s\n", p.Stage, p.Step)
-		fmt.Fprintf(w, "chain\t%s\n", strings.Join(p.Chain, ", "))
+		fmt.Fprintf(w, "chain\t%s\n", plural.List(p.Chain, ", "))
 	}
-	for _, x := range p.Waiting {
-		fmt.Fprintf(w, "waits\t%s\n", x)
+	if p.TimeLeft > 0 {
+		fmt.Fprintf(w, "time left\tabout %s\n", p.TimeLeft.Round(time.Second))
 	}
+	type fill struct {
+		member string
+		admin.Filling
+	}
+	var fills []fill
 	for _, m := range p.Filling {
 		for _, f := range m.Filling {
-			fmt.Fprintf(w, "filling\t%s: %s\n", m.ID, fillText(f))
+			fills = append(fills, fill{m.ID, f})
 		}
 	}
-	for _, e := range p.Errors {
-		fmt.Fprintf(w, "last error\t%s\n", e)
+	slices.SortStableFunc(fills, func(a, b fill) int { return cmp.Compare(a.Copied, b.Copied) }) // the list may be cut
+	var filling []string
+	for _, f := range fills {
+		filling = append(filling, f.member+": "+fillText(f.Filling))
 	}
+	listRows(w, "waits", p.Waiting)
+	listRows(w, "filling", filling)
+	listRows(w, "last error", p.Errors)
 }
 
 func outcome(ch membership.Change) string {
@@ -343,23 +258,29 @@ func elapsed(ch membership.Change) time.Duration {
 	return end.Sub(time.UnixMilli(ch.StartedAt)).Round(10 * time.Millisecond)
 }
 
-// fillText describes the progress of a fill: the fraction of the token space received from each
-// source, the keys and bytes received, and an estimate of the rest.
+// fillText describes the progress of a fill: the fractions copied and compared, the keys and bytes received,
+// an estimate of the rest, and the sources that send nothing.
 func fillText(f admin.Filling) string {
-	var parts []string
+	var stalled []string
+	compared := 1.0
 	for _, s := range f.Sources {
-		t := fmt.Sprintf("%.0f %% of %s", 100*s.Fraction, s.Member)
-		if s.Why != "" {
-			t += " (" + s.Why + ")"
+		if !s.Done {
+			compared = min(compared, s.Fraction)
 		}
-		parts = append(parts, t)
+		if !s.Done && s.Why != "" {
+			stalled = append(stalled, s.Member+": "+s.Why)
+		}
+	}
+	text := fmt.Sprintf("%.0f %% copied", 100*f.Copied)
+	if compared > 0 && compared < 1 {
+		text += fmt.Sprintf(", %.0f %% compared", 100*compared)
 	}
 	left := "rest unknown"
 	if f.KeysLeft >= 0 {
 		left = fmt.Sprintf("about %s and %s left", plural.Of(f.KeysLeft, "key", "keys"), config.FormatSize(int64(f.BytesLeft)))
 	}
-	return fmt.Sprintf("%s; %s and %s taken, %s",
-		strings.Join(parts, ", "), plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
+	taken := fmt.Sprintf("%s and %s taken, %s", plural.Of(f.Keys, "key", "keys"), config.FormatSize(int64(f.Bytes)), left)
+	return plural.List(append([]string{text, taken}, stalled...), "; ")
 }
 
 func changeWatchCmd(c *cli) *cobra.Command {
@@ -416,6 +337,9 @@ func watchLine(p admin.ChangeProgress) (line, rest string) {
 		line += "; " + w.Cause()
 		rest = fmt.Sprintf(", for %s; %s", w.For.Round(time.Second), w.Help)
 	}
+	if p.TimeLeft > 0 {
+		rest += fmt.Sprintf("; about %s left", p.TimeLeft.Round(time.Second))
+	}
 	return line, rest
 }
 
@@ -445,7 +369,7 @@ func changeListCmd(c *cli) *cobra.Command {
 			fmt.Fprintln(w, "ID\tOUTCOME\tSTEPS\tADDS\tREMOVES\tREPLICAS\tTOOK\tBY\tWHY")
 			for _, x := range l.Changes {
 				fmt.Fprintf(w, "%s\t%s\t%d/%d\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, outcome(x), x.StepDone, x.Steps,
-					dash(strings.Join(x.Add, ",")), dash(strings.Join(x.Remove, ",")),
+					dash(plural.List(x.Add, ",")), dash(plural.List(x.Remove, ",")),
 					dash(strings.Join(membership.CountTexts(x.Replicas), ",")), elapsed(x), dash(x.By), dash(x.Why))
 			}
 		})

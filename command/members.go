@@ -44,7 +44,7 @@ func bootstrapCmd(c *cli) *cobra.Command {
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, *ifNeeded); err != nil {
 				return err
 			}
-			return c.waitReady(ctx, cl)
+			return c.waitReady(ctx, cl, "")
 		})
 	}
 	return cmd
@@ -60,7 +60,7 @@ func joinCmd(c *cli) *cobra.Command {
 				return err
 			}
 			if *wait {
-				return c.waitReady(ctx, cl)
+				return c.waitReady(ctx, cl, "")
 			}
 			s, err := c.waitRegistered(ctx, cl)
 			switch {
@@ -116,13 +116,13 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 // waitReady waits until the queried member is ready and the members agree on the owners of keys.
 // It keeps trying if the member is not listening yet. The member must have caught up with the
 // leader, so a stale placement cannot make it look ready.
-func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
+func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error {
 	var failed error
 	waits := ""
 	err := poll(ctx, func() (bool, error) {
 		q, done := context.WithTimeout(ctx, pollTimeout)
 		defer done()
-		why, err := whyNotReady(q, cl)
+		why, err := whyNotReady(q, cl, zone)
 		if err != nil && ctx.Err() != nil {
 			return false, nil // keep the previous error, which is more useful than the timeout
 		}
@@ -145,8 +145,9 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client) error {
 	return fail(exitGaveUp, "cluster status", "not ready after %s: %s", c.timeout, waits)
 }
 
-// whyNotReady returns the reason why waitReady must keep waiting, or "" if there is none.
-func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
+// whyNotReady returns the reason why waitReady must keep waiting, or "" if there is none. Unless zone
+// is "", that includes the reasons why its members may not stop.
+func whyNotReady(ctx context.Context, cl *api.Client, zone string) (string, error) {
 	s, err := cl.CurrentStatus(ctx)
 	if err != nil || !s.Ready {
 		return firstFailed(s.Checks), err
@@ -156,6 +157,18 @@ func whyNotReady(ctx context.Context, cl *api.Client) (string, error) {
 		return "", err
 	}
 	if err := report.CheckOwnership(members); err != nil {
+		return err.Error(), nil
+	}
+	if zone == "" {
+		return "", nil
+	}
+	p, err := cl.Placement(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err = report.CheckZoneStop(&p, members, zone); errors.Is(err, report.ErrZoneCannotStop) {
+		return "", fail(exitPreflight, "cluster members --detailed", "%w", err)
+	} else if err != nil {
 		return err.Error(), nil
 	}
 	return "", nil

@@ -7,7 +7,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,9 +25,13 @@ func statusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
 	wait := cmd.Flags().Bool("wait-ready", false,
 		"wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
+	zone := cmd.Flags().String("may-stop-zone", "", "like --wait-ready, and also wait until all members of this zone may stop together")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		if *wait {
-			if err := c.waitReady(ctx, cl); err != nil {
+		if *zone == "" && cmd.Flags().Changed("may-stop-zone") {
+			return usage("--may-stop-zone needs the name of a zone")
+		}
+		if *wait || *zone != "" {
+			if err := c.waitReady(ctx, cl, *zone); err != nil {
 				return err
 			}
 		}
@@ -49,7 +55,8 @@ func statusCmd(c *cli) *cobra.Command {
 		case !s.Ready:
 			return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
 		case len(s.Down)+len(s.Refilling) > 0:
-			return fail(exitUnhealthy, "cluster members --detailed", "down: %v, refilling: %v", s.Down, s.Refilling)
+			return fail(exitUnhealthy, "cluster members --detailed", "down: [%s], refilling: [%s]",
+				plural.List(s.Down, " "), plural.List(s.Refilling, " "))
 		case len(s.Keepers) > 0:
 			return fail(exitUnhealthy,
 				"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
@@ -95,7 +102,14 @@ func statusTable(w io.Writer, s api.Status) {
 	} else {
 		fmt.Fprintf(w, "members\t%d, up %d\n", s.Members, s.Up)
 	}
-	fmt.Fprintf(w, "ring\t%s\n", strings.Join(s.Ring, " "))
+	fmt.Fprintf(w, "ring\t%s\n", plural.List(s.Ring, " "))
+	if len(s.Zones) > 1 {
+		var zones []string
+		for _, zone := range slices.Sorted(maps.Keys(s.Zones)) {
+			zones = append(zones, fmt.Sprintf("%s (%d)", dash(zone), s.Zones[zone]))
+		}
+		fmt.Fprintf(w, "zones\t%s\n", plural.List(zones, ", "))
+	}
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
 	if s.MissingMembers > 0 {
 		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n",
@@ -113,7 +127,7 @@ func statusTable(w io.Writer, s api.Status) {
 	}
 	list := func(label string, ids []string) {
 		if len(ids) > 0 {
-			fmt.Fprintf(w, "%s\t%s\n", label, strings.Join(ids, " "))
+			fmt.Fprintf(w, "%s\t%s\n", label, plural.List(ids, " "))
 		}
 	}
 	list("down", s.Down)
@@ -126,14 +140,23 @@ func statusTable(w io.Writer, s api.Status) {
 	if s.Running != nil {
 		fmt.Fprintf(w, "change\t%s, step %d of %d\n", s.Running.ID, s.Running.StepDone+1, s.Running.Steps)
 	}
-	for _, x := range s.Waiting {
-		fmt.Fprintf(w, "\t%s\n", x)
+	listRows(w, "", s.Waiting)
+}
+
+// listRows prints a table row for each item, or for the first ones if there are many.
+func listRows[T any](w io.Writer, label string, items []T) {
+	var rows []string
+	for _, x := range items {
+		rows = append(rows, fmt.Sprint(x))
+	}
+	if len(rows) > 0 {
+		fmt.Fprintf(w, "%s\t%s\n", label, plural.List(rows, "\n"+label+"\t"))
 	}
 }
 
 func limitsCmd(c *cli) *cobra.Command {
 	cmd := newCommand("limits", cobra.NoArgs, "Show or set the transfer limits of all members")
-	rate := cmd.Flags().String("rate", "", "bytes per second into one member, for example 64MiB; 0: no limit")
+	rate := cmd.Flags().String("rate", "", "bytes per second into one member, and out of it, for example 64MiB; 0: no limit")
 	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		s, err := cl.Status(ctx)

@@ -21,6 +21,7 @@ const (
 	topInterval = 2 * time.Second
 	topWidth    = 80 // default if there is no terminal or its size is unknown
 	topHeight   = 24
+	topWaits    = 3 // reasons that are shown for a change
 	ctrlC       = 3 // in raw mode, Ctrl-C arrives as this byte instead of as SIGINT
 
 	eraseAll, eraseLine, eraseBelow, cursorHome = "\x1b[2J", "\x1b[K", "\x1b[J", "\x1b[H"
@@ -116,7 +117,10 @@ func topLines(o api.Overview, width, height int) []string {
 	if ch := o.Change; ch != nil {
 		add("")
 		add("%s", ch.ChangeProgress)
-		for _, x := range ch.Waiting {
+		if ch.TimeLeft > 0 {
+			add("  about %s left", ch.TimeLeft.Round(time.Second))
+		}
+		for _, x := range ch.Waiting[:min(len(ch.Waiting), topWaits)] {
 			add("  %s", x)
 		}
 	}
@@ -175,6 +179,9 @@ func fit(lines []string, height int, parts ...[]string) []string {
 		}
 		if len(p) > 1 && left > 1 {
 			lines = append(append(lines, ""), p[:left]...)
+			if left < len(p) && left > 3 {
+				lines[len(lines)-1] = fmt.Sprintf("and %d more", len(p)-left+1)
+			}
 		}
 	}
 	return lines

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
 	"chainmail/admin"
@@ -26,34 +25,51 @@ func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 	if err := refusal(r); err != nil {
 		return admin.ChangePlan{}, fmt.Errorf("plan change: %w", err)
 	}
-	out := admin.ChangePlan{Version: p.Version, Add: q.Add, Remove: q.Remove, Replicas: q.Replicas, Steps: []admin.PlannedStep{}}
+	out, err := planMoves(p, target, steps, membership.CountSteps(p, p.CountsAfter(*cmd)))
+	if err != nil {
+		return admin.ChangePlan{}, err
+	}
+	s := c.Status()
+	out.Add, out.Remove, out.Replicas = q.Add, q.Remove, q.Replicas
+	out.Raft = planVotes(p, s.Servers, target, c.cfg.MaxVoters)
+	out.Checks = planChecks(p, s, q, target)
+	return out, nil
+}
+
+// planMoves computes what moves in the steps to a target, and in the changes of replica counts that follow.
+func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step, shifts []membership.Shift) (admin.ChangePlan, error) {
+	out := admin.ChangePlan{Version: p.Version, Steps: []admin.PlannedStep{}}
 	for _, m := range target {
 		out.Target = append(out.Target, m.ID)
 	}
 	now, err := ring.New(p.Ring, p.Base)
 	if err != nil {
-		return admin.ChangePlan{}, err
+		return out, err
 	}
 	out.BalanceBefore = now.Owned()
+	after := countsAfter(p.Replicas, shifts...)
+	models, err := newTransferModels(p, now, target, after)
+	if err != nil {
+		return out, err
+	}
 	for _, s := range steps {
 		next, err := ring.New(p.Ring, s.Next)
 		if err != nil {
-			return admin.ChangePlan{}, err
+			return out, err
 		}
 		out.Steps = append(out.Steps, planStep(s.String(), "", now, next, p.Replicas, p.Replicas))
+		for n, m := range models {
+			m.step(next, n.before)
+		}
 		now = next
 	}
 	counts := p.Replicas
-	for _, s := range membership.CountSteps(p, p.CountsAfter(*cmd)) {
-		then := maps.Clone(counts)
-		then[s.Count.Type] = s.Count.Replicas
+	for _, s := range shifts {
+		then := countsAfter(counts, s)
 		out.Steps = append(out.Steps, planStep(s.String(), s.Count.Type, now, now, counts, then))
 		counts = then
 	}
-	out.BalanceAfter = now.Owned()
-	s := c.Status()
-	out.Raft = planVotes(p, s.Servers, target, c.cfg.MaxVoters)
-	out.Checks = planChecks(p, s, q, target)
+	out.BalanceAfter, out.Transfers = now.Owned(), models.transfers(p, now, after)
 	return out, nil
 }
 
@@ -63,19 +79,19 @@ func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string
 	out := admin.PlannedStep{Step: name, Moves: []admin.PlannedMoves{}}
 	fractions := map[string]map[pair]float64{} // of the token space, by type
 	pairs := map[pair]bool{}
-	same := map[[2]int]map[pair]float64{} // types with the same counts have the same moves
+	same := map[replicaCounts]map[pair]float64{} // types with the same counts have the same moves
 	for t := range then {
-		n := [2]int{membership.CountOf(replicas, t), membership.CountOf(then, t)}
-		if n[0] == membership.Pinned { // pinned keys do not move
+		n := countsOf(replicas, then, t)
+		if n.before == membership.Pinned { // pinned keys do not move
 			continue
 		}
 		if same[n] == nil {
 			same[n] = map[pair]float64{}
-			for _, m := range ring.Moves(ring.Layout{Ring: base}, n[0], ring.Layout{Ring: next}, n[1]) {
+			for _, m := range ring.Moves(ring.Layout{Ring: base}, n.before, ring.Layout{Ring: next}, n.after) {
 				k := pair{m.Loses, m.Gains}
 				same[n][k] += m.Range.Size()
 				pairs[k] = true
-				if n == [2]int{membership.CountOf(replicas, typ), membership.CountOf(then, typ)} {
+				if n == countsOf(replicas, then, typ) {
 					out.Ranges++
 				}
 			}
@@ -94,37 +110,10 @@ func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string
 	return out
 }
 
-// Estimate fills in the estimated numbers of keys and bytes that the steps move.
-func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string) {
-	p.Estimate = &admin.PlanEstimate{Types: types, Silent: silent}
-	for _, s := range p.Steps {
-		for i := range s.Moves {
-			m := &s.Moves[i]
-			keys, bytes := 0.0, 0.0
-			for _, t := range types {
-				fraction, listed := m.ByType[t.Type]
-				if !listed {
-					fraction = m.ByType[""]
-				}
-				keys += fraction * float64(t.Keys)
-				bytes += fraction * float64(t.Bytes)
-			}
-			m.Keys, m.Bytes = int(math.Round(keys)), int64(math.Round(bytes))
-			if m.To == "" {
-				p.Estimate.Dropped += m.Keys
-				continue
-			}
-			p.Estimate.Keys += m.Keys
-			p.Estimate.Bytes += m.Bytes
-		}
-	}
-}
-
 // planVotes describes in words the changes to Raft's configuration that a change would cause.
 func planVotes(p *membership.Placement, servers []Server, target []ring.Member, maximum int) []string {
 	var out []string
-	var could []string
-	voters := 0
+	voters, could := 0, 0
 	for _, s := range servers {
 		m, ok := p.Member(s.ID)
 		switch gone := membership.In(p.Target, s.ID) && !membership.In(target, s.ID); {
@@ -137,11 +126,11 @@ func planVotes(p *membership.Placement, servers []Server, target []ring.Member, 
 		case s.Voter:
 			voters++
 		case ok && !m.NonVoter && !m.Down && membership.In(target, s.ID):
-			could = append(could, s.ID)
+			could++
 		}
 	}
-	for _, id := range could[:max(0, wantedVotes(voters, len(could), maximum)-voters)] {
-		out = append(out, "promote "+id+" once it has caught up")
+	if n := wantedVotes(voters, could, maximum) - voters; n > 0 {
+		out = append(out, "promote "+plural.Of(n, "member", "members")+", from the zones with the fewest voters")
 	}
 	return out
 }

@@ -107,12 +107,12 @@ func TestPlanVotes(t *testing.T) {
 		maximum     int
 		want        []string
 	}{
-		{[]string{"e"}, nil, 5, []string{"promote d once it has caught up", "promote e once it has caught up"}},
+		{[]string{"e"}, nil, 5, []string{"promote 2 members, from the zones with the fewest voters"}},
 		{[]string{"e"}, nil, 3, nil},
 		{nil, []string{"d"}, 5, []string{"remove d"}},
-		{nil, []string{"b"}, 5, []string{"demote voter b", "remove b", "promote d once it has caught up"}},
+		{nil, []string{"b"}, 5, []string{"demote voter b", "remove b", "promote 1 member, from the zones with the fewest voters"}},
 		{[]string{"e"}, []string{"a"}, 3,
-			[]string{"transfer leadership from a", "demote voter a", "remove a", "promote d once it has caught up"}},
+			[]string{"transfer leadership from a", "demote voter a", "remove a", "promote 1 member, from the zones with the fewest voters"}},
 	} {
 		target, _, r := membership.Preview(p, membership.ChangeCommand{Add: x.add, Remove: x.remove})
 		if r.Code != membership.CodeOK {
@@ -242,14 +242,24 @@ func TestPlanTotals(t *testing.T) {
 	}
 	base, next := set("a", "b", "c"), set("a", "b", "c", "d")
 	replicas := map[string]int{"": 3, "one": 1, "all": 4, "pin": membership.Pinned}
-	plan := admin.ChangePlan{Steps: []admin.PlannedStep{planStep("+d", "", base, next, replicas, replicas)}}
+	planTo := func(target *ring.Ring) admin.ChangePlan {
+		p := &membership.Placement{Ring: params, Base: base.Members(), Replicas: replicas}
+		p.Members = []membership.Member{{ID: "a", Down: true}, {ID: "b"}, {ID: "c"}, {ID: "d"}}
+		steps, _ := ring.Chain(p.Base, target.Members(), nil)
+		plan, err := planMoves(p, target.Members(), steps, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return plan
+	}
+	plan := planTo(next)
 	for _, m := range plan.Steps[0].Moves {
 		if m.From == "" && m.Fraction != 0 {
 			t.Errorf("with three replicas somebody gives its place up for d: %+v", m)
 		}
 	}
 	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000},
-		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}}, []string{"c"})
+		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}}, []string{"c"}, 0)
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
 	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70
 	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
@@ -258,9 +268,19 @@ func TestPlanTotals(t *testing.T) {
 	}
 	// A member leaves although there are no more members than replicas: nobody takes over its
 	// copies.
-	plan = admin.ChangePlan{Steps: []admin.PlannedStep{planStep("-c", "", base, set("a", "b"), replicas, replicas)}}
-	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000}}, nil)
+	plan = planTo(set("a", "b"))
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000}}, nil, 0)
 	if e := plan.Estimate; e.Keys != 0 || e.Bytes != 0 || e.Dropped != 1000 {
 		t.Errorf("what nobody takes moves, or is not counted: %+v", *e)
+	}
+	// In a replacement only d receives anything, and the members that are up share the sending.
+	plan = planTo(set("a", "b", "d"))
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 1e6 - 1000*copyOverheadBytes}}, nil, 1e4)
+	var got []int64
+	for _, x := range plan.Transfers {
+		got = append(got, x.SendsBytes, x.ReceivesBytes)
+	}
+	if want := []int64{0, 0, 5e5, 0, 5e5, 0, 0, 1e6}; !slices.Equal(got, want) || int(plan.Estimate.Duration.Seconds()) != 100 {
+		t.Errorf("got %v bytes in %s, want %v in 100 s", got, plan.Estimate.Duration, want)
 	}
 }

@@ -99,7 +99,8 @@ func mayVote(p *membership.Placement, id string) bool {
 // balanceVotes makes at most one change to Raft's configuration, to reconcile it with the
 // placement. In order of priority, it updates an address, removes a server that never registered
 // or has departed, or promotes a member of the ring that has caught up. The number of voters is
-// limited by Config.MaxVoters, and stays even only if no further member can be promoted.
+// limited by Config.MaxVoters, and stays even only if no further member can be promoted. Last, it moves a
+// vote to another zone, for which it exceeds that limit by one for a moment.
 func (c *leader) balanceVotes(p *membership.Placement) {
 	if time.Since(c.votes.looked) < min(votersInterval, c.cfg.Heartbeat) {
 		return
@@ -122,6 +123,8 @@ func (c *leader) balanceVotes(p *membership.Placement) {
 	c.warn("give another member a vote", err)
 	if given {
 		c.votes.looked = time.Time{} // run again at once, to keep an even number of voters brief
+	} else {
+		c.warn("spread the voters over the zones", c.spreadVotes(p))
 	}
 }
 
@@ -168,27 +171,30 @@ func (c *leader) promoteVoter(p *membership.Placement, leaving string) (given bo
 	return true, nil
 }
 
-// nextVoter returns the server to promote to voter next, or nil if there is none. See mayVote.
+// nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the zones
+// with the fewest voters. See mayVote.
 func nextVoter(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
-	voters, could := 0, 0
-	var next *raft.Server
+	var voters, eligible []raft.Server
 	for _, s := range servers {
-		m, ok := p.Member(string(s.ID))
-		if s.Suffrage == raft.Voter && (string(s.ID) == leaving || ok && m.Removed) {
-			continue
-		} else if s.Suffrage == raft.Voter {
-			voters++
-		} else if mayVote(p, string(s.ID)) && caughtUp(string(s.Address)) {
-			could++
-			if next == nil {
-				next = &s
-			}
+		m, _ := p.Member(string(s.ID))
+		if s.Suffrage == raft.Voter && string(s.ID) != leaving && !m.Removed {
+			voters = append(voters, s)
+		} else if s.Suffrage != raft.Voter && mayVote(p, string(s.ID)) {
+			eligible = append(eligible, s)
 		}
 	}
-	if wantedVotes(voters, could, maximum) <= voters {
-		return nil
+	votes := zoneVotes(p, voters)
+	slices.SortStableFunc(eligible, func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) })
+	var ready []raft.Server
+	for i := 0; i < len(eligible) && wantedVotes(len(voters), len(eligible), maximum) > len(voters); i++ {
+		if caughtUp(string(eligible[i].Address)) { // this is a request, so do not ask more members than necessary
+			ready = append(ready, eligible[i])
+		}
+		if wantedVotes(len(voters), len(ready), maximum) > len(voters) {
+			return &ready[0]
+		}
 	}
-	return next
+	return nil
 }
 
 // wantedVotes returns the desired number of voters, given the current number have, the number of

@@ -42,6 +42,7 @@ type Status struct {
 	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down and hold the only copies of some keys
 	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; nothing waits for them
 	Ring           []string          `json:"ring"`                    // members of the base ring
+	Zones          map[string]int    `json:"zones,omitempty"`         // number of these members, by zone
 	Replicas       int               `json:"replicas"`
 	MissingMembers int               `json:"missing_members,omitempty"` // members too few for the largest replica count
 	Limits         membership.Limits `json:"limits"`
@@ -110,8 +111,10 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 			out.Refilling = append(out.Refilling, m.ID)
 		}
 	}
+	out.Zones = map[string]int{}
 	for _, m := range p.Base {
 		out.Ring = append(out.Ring, m.ID)
+		out.Zones[m.Zone]++
 	}
 	if all := p.Changes(); len(all) > 0 {
 		last, _ := h.node.Coordinator().Progress(ctx, all[0].ID) // cannot fail, because this member knows the change

@@ -155,7 +155,7 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q admin.ListQuery,
 
 // listAttempt collects the members' answers for one attempt to list the keys of a type.
 type listAttempt struct {
-	*rings
+	*layouts
 	typ     string
 	wait    time.Duration // timeout of each request
 	answers map[string]*copyList
@@ -186,7 +186,7 @@ func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &listAttempt{rings: rs, typ: typ, answers: map[string]*copyList{}, why: map[string]string{}}, nil
+	return &listAttempt{layouts: rs, typ: typ, answers: map[string]*copyList{}, why: map[string]string{}}, nil
 }
 
 // askAll asks the members for their copies. It fails if too few of them have answered.

@@ -8,6 +8,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/internal/rings"
 	"chainmail/ring"
 )
 
@@ -35,24 +36,24 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	return loc, nil
 }
 
-// rings holds the rings of one placement. They are cached, because building them takes a
+// layouts holds the rings of one placement. They are cached, because building them takes a
 // millisecond, and many keys are located with the same placement.
-type rings struct {
+type layouts struct {
 	placement          *membership.Placement
 	base, next, target ring.Layout
 }
 
-func (r *Reporter) ringsOf(p *membership.Placement) (*rings, error) {
+func (r *Reporter) ringsOf(p *membership.Placement) (*layouts, error) {
 	if have := r.rings.Load(); have != nil && have.placement == p {
 		return have, nil
 	}
-	out := &rings{placement: p}
+	out := &layouts{placement: p}
 	var err error
 	if out.base, out.next, err = p.Layouts(); err != nil {
 		return nil, err
 	}
 	out.target.Kept = out.next.Kept
-	if out.target.Ring, err = ring.New(p.Ring, p.Target); err != nil {
+	if out.target.Ring, err = rings.Get(p.Ring, p.Target); err != nil {
 		return nil, err
 	}
 	r.rings.Store(out)

@@ -2,6 +2,7 @@ package report
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -28,9 +29,26 @@ func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.Chang
 	counts, silent := r.countAll(ctx, p)
 	types, err := totals(p, counts)
 	if err == nil && len(counts) > 0 {
-		coordinator.Estimate(&plan, types, silent)
+		coordinator.Estimate(&plan, types, silent, p.Limits.Rate)
+		plan.Checks = append(plan.Checks, checkDisks(plan.Transfers, r.Members(ctx))...)
 	}
 	return plan, err
+}
+
+// checkDisks returns a warning for each member whose disk would not hold what it receives.
+func checkDisks(transfers []admin.PlannedTransfer, members []admin.MemberStatus) (out []admin.PlanCheck) {
+	for _, x := range transfers {
+		i := slices.IndexFunc(members, func(m admin.MemberStatus) bool { return m.ID == x.Member })
+		if i < 0 || members[i].Store.ReserveBytes == 0 { // no answer, or no disk
+			continue
+		}
+		if free := max(members[i].Store.FreeBytes-members[i].Store.ReserveBytes, 0); x.ReceivesBytes > free {
+			out = append(out, admin.PlanCheck{Name: "disk " + x.Member, Warning: true,
+				Why: fmt.Sprintf("member %s would receive about %d MB, but has space for %d MB, so the change would wait; "+
+					"enlarge its disk, or add more members", x.Member, x.ReceivesBytes/1e6, free/1e6)})
+		}
+	}
+	return out
 }
 
 // PlanLoss returns what data would be lost if members were declared lost. It estimates the number

@@ -62,6 +62,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 			out.Errors = append(out.Errors, admin.ProgressError{Member: m.ID, Seen: r.ID, What: "not reachable: " + m.Error})
 		}
 	}
+	out.EstimateTimeLeft()
 	out.Errors = append(out.Errors, sourceErrors(out.Filling)...)
 	slices.SortStableFunc(out.Errors, func(a, b admin.ProgressError) int { return cmp.Compare(a.Age, b.Age) })
 	return out, nil

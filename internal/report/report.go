@@ -32,8 +32,8 @@ type Reporter struct {
 	Config
 	events       events
 	ages         ages
-	rings        atomic.Pointer[rings] // cache for the most recently used placement
-	unresponsive sync.Map              // ID of a member that did not answer List -> time until which List may skip it
+	rings        atomic.Pointer[layouts] // cache for the most recently used placement
+	unresponsive sync.Map                // ID of a member that did not answer List -> time until which List may skip it
 	large        largeCopies
 	limits       atomic.Pointer[map[string]int]
 }

@@ -32,6 +32,7 @@ const number = (x, digits = 3) => new Intl.NumberFormat("en", { maximumSignifica
 const short = x => new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format(x);
 const bytes = x => short(x).replace("B", "G") + "B"; // short writes a billion as B
 const percent = x => x && x < .01 ? "< 1 %" : Math.round(100 * x) + " %";
+const few = (texts, n = 3) => texts.length > n + 1 ? [...texts.slice(0, n), `and ${texts.length - n} more`] : texts;
 function span(ns) {
   for (const [unit, size] of [["h", 36e11], ["min", 6e10], ["s", 1e9], ["ms", 1e6]]) if (ns >= size) return number(ns / size, 2) + " " + unit;
   return number(ns / 1e3, 2) + " µs";
@@ -71,13 +72,14 @@ function showChange(change) {
   const done = [...add.map(id => "+" + id), ...remove.map(id => "-" + id)].filter(s => !chain.includes(s)).slice(0, change.steps_done);
   const step = (text, state, note = "") => make("li", { class: state, "aria-current": state === "now" && "step" }, text.replace(/^-/, "−") + note);
   const stage = { copy: ", copying", switch: ", switching" }[change.stage] ?? "";
-  $(".chain").replaceChildren(...done.map(s => step(s, "done")), ...chain.map((s, i) => step(s, i ? "" : "now", i ? "" : stage)));
-  const reasons = (all.status.waiting ?? []).map(text => text.replace(/^w/, "W"));
-  for (const m of change.filling ?? []) for (const f of m.filling) {
-    const share = f.sources.reduce((sum, s) => sum + s.fraction, 0) / f.sources.length;
-    reasons.push(`${m.id} has asked for ${percent(share)} of its copies and got ${short(f.keys)}` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
-  }
-  for (const e of change.errors ?? []) reasons.push(`Last error of ${e.member}, ${span(e.age_ns)} ago: ${e.what}`);
+  const first = done.length > 3 ? [step(`${done.length} done`, "done")] : done.map(s => step(s, "done"));
+  $(".chain").replaceChildren(...first, ...few(chain, 5).map((s, i) => step(s, i ? "" : "now", i ? "" : stage)));
+  const fills = (change.filling ?? []).flatMap(m => m.filling.map(f => ({ ...f, id: m.id }))).filter(f => f.copied < 1).sort((a, b) => a.copied - b.copied)
+    .map(f => `${f.id} has copied ${percent(f.copied)} of its ranges, ${short(f.keys)} keys` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
+  const reasons = [
+    ...change.time_left_ns ? [`About ${span(change.time_left_ns)} left`] : [],
+    ...few((all.status.waiting ?? []).map(text => text.replace(/^w/, "W"))), ...few(fills),
+    ...few((change.errors ?? []).map(e => `Last error of ${e.member}, ${span(e.age_ns)} ago: ${e.what}`))];
   $(".reasons").replaceChildren(...reasons.map(text => make("li", {}, text)));
   $("[data-steer=pause]").hidden = change.paused;
   $("[data-steer=resume]").hidden = !change.paused;
@@ -306,9 +308,9 @@ async function propose() {
     if (plan !== mine) return; // the choice has changed meanwhile
     const leave = p.steps.filter(s => s.step.startsWith("-")).map(s => s.step.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
-    say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${p.steps.map(s => s.step.replace(/^-/, "−")).join(", then ")}`),
-      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}.` : "It is not known how much moves."),
-      ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.join(" and ")} will end.`)] : [],
+    say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${few(p.steps.map(s => s.step.replace(/^-/, "−")), 8).join(", ")}`),
+      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}${p.estimate.duration_ns ? ", in " + span(p.estimate.duration_ns) : ""}.` : "It is not known how much moves."),
+      ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.length > 2 ? few(leave, 8).join(", ") : leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
     Object.assign(mine, { add, remove, retarget: Boolean(all.change), expect_version: p.version, by: "console" });
     $("#apply").disabled = wrong.some(c => !c.warning);

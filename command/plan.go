@@ -1,0 +1,139 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/command/internal/config"
+	"chainmail/internal/api"
+	"chainmail/internal/plural"
+)
+
+func changePlanCmd(c *cli) *cobra.Command {
+	var f changeFlags
+	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
+	f.bind(cmd)
+	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
+	rate := cmd.Flags().String("rate", "0", "bytes per second that a member can transfer, to estimate the duration")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q, err := f.request()
+		if err != nil {
+			return err
+		}
+		bytesPerSecond, err := config.ParseSize(*rate)
+		if err != nil {
+			return usage("--rate: %v", err)
+		}
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			p, err := cl.Plan(ctx, q)
+			if err != nil {
+				return err
+			}
+			if d := p.DurationAt(bytesPerSecond); d > 0 {
+				p.Estimate.Duration = max(p.Estimate.Duration, d) // the cluster's limit may be lower
+			}
+			if err := c.Print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
+				return err
+			}
+			if err := preflight(p); err != nil {
+				return err
+			}
+			if *detailed && len(p.Steps) > 0 {
+				next := fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version)
+				return fail(exitChanges, next, "the plan has %s", plural.Of(len(p.Steps), "step", "steps"))
+			}
+			return nil
+		})
+	}
+	return cmd
+}
+
+// preflight returns an error for the first check of the plan that failed and is not only a warning.
+func preflight(p admin.ChangePlan) error {
+	for _, x := range p.Checks {
+		if !x.OK && !x.Warning {
+			return fail(exitPreflight, "cluster members --detailed", "preflight %s: %s", x.Name, x.Why)
+		}
+	}
+	return nil
+}
+
+func planTable(w io.Writer, p admin.ChangePlan) {
+	fmt.Fprintf(w, "for placement version %d, target %s\n\n", p.Version, plural.List(p.Target, " "))
+	fmt.Fprintln(w, "STEP\tRANGES\tFROM\tTO\tSHARE\tKEYS\tBYTES")
+	for _, s := range p.Steps {
+		name, n := s.Step, fmt.Sprint(s.Ranges)
+		for _, m := range summarize(s.Moves) {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\t%s\n",
+				name, n, dash(m.From), dash(m.To), 100*m.Fraction, estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
+			name, n = "", ""
+		}
+		if name != "" {
+			fmt.Fprintf(w, "%s\t%s\n", name, n)
+		}
+	}
+	if e := p.Estimate; e != nil {
+		fmt.Fprintf(w, "\nestimated total: %s, %s\n",
+			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
+		if e.Duration > 0 {
+			fmt.Fprintf(w, "estimated duration: %s\n", e.Duration.Round(time.Second))
+		} else if len(p.Steps) > 0 {
+			fmt.Fprintln(w, "the cluster has no transfer rate limit; for a duration, add --rate")
+		}
+		if e.Dropped > 0 {
+			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))
+		}
+		if len(e.Silent) > 0 {
+			fmt.Fprintf(w, "no answer from %s: estimated from the other members\n", strings.Join(e.Silent, ", "))
+		}
+	} else {
+		fmt.Fprintln(w, "\nno member has reported its copies, so keys and bytes are unknown")
+	}
+	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN\tSENDS\tRECEIVES")
+	for _, x := range p.Transfers {
+		fmt.Fprintf(w, "%s\t%.2f %%\t%.2f %%\t%s\t%s\n", x.Member, 100*p.BalanceBefore[x.Member], 100*p.BalanceAfter[x.Member],
+			estimated(p, config.FormatSize(x.SendsBytes)), estimated(p, config.FormatSize(x.ReceivesBytes)))
+	}
+	fmt.Fprintln(w)
+	listRows(w, "raft", p.Raft)
+	var passed []string
+	for _, x := range p.Checks {
+		if x.OK {
+			passed = append(passed, x.Name)
+		} else {
+			fmt.Fprintf(w, "check %s\t%s\n", x.Name, x.Why)
+		}
+	}
+	fmt.Fprintf(w, "checks ok\t%s\n", plural.List(passed, ", "))
+}
+
+// summarize returns the moves of a step, or their sum if there are many.
+func summarize(moves []admin.PlannedMoves) []admin.PlannedMoves {
+	if len(moves) <= plural.MaxListed {
+		return moves
+	}
+	sum := admin.PlannedMoves{From: moves[0].From, To: moves[0].To}
+	for _, m := range moves {
+		sum.Fraction, sum.Keys, sum.Bytes = sum.Fraction+m.Fraction, sum.Keys+m.Keys, sum.Bytes+m.Bytes
+	}
+	if many := fmt.Sprintf("%d members", len(moves)); moves[0].From == moves[len(moves)-1].From {
+		sum.To = many
+	} else {
+		sum.From = many
+	}
+	return []admin.PlannedMoves{sum}
+}
+
+// estimated formats an estimate of the plan as a table cell.
+func estimated(p admin.ChangePlan, value any) string {
+	if p.Estimate == nil {
+		return "?"
+	}
+	return fmt.Sprint("~", value)
+}

@@ -1,0 +1,69 @@
+package coordinator
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"chainmail/coordinator/membership"
+)
+
+// The voters are spread evenly over the zones, so that Raft keeps its majority when a whole zone is down.
+
+// zoneVotes returns a function that counts the voters in the zone of a server.
+func zoneVotes(p *membership.Placement, voters []raft.Server) func(raft.Server) int {
+	zoneOf := func(s raft.Server) string { m, _ := p.Member(string(s.ID)); return m.Zone }
+	counts := map[string]int{}
+	for _, s := range voters {
+		counts[zoneOf(s)]++
+	}
+	return func(s raft.Server) int { return counts[zoneOf(s)] }
+}
+
+// nextZoneMove returns a non-voter to promote or a voter to demote, so that the voters get closer to an even
+// spread. A promotion makes their number even, and the next call demotes a voter of the zone with the most.
+// It never returns the leader. It returns nothing while a voter is down or leaving.
+func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string) (move raft.Server, ok bool) {
+	var voters, eligible []raft.Server
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter && !mayVote(p, string(s.ID)) {
+			return move, false
+		} else if s.Suffrage == raft.Voter {
+			voters = append(voters, s)
+		} else if mayVote(p, string(s.ID)) {
+			eligible = append(eligible, s)
+		}
+	}
+	followers := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return string(s.ID) == leader })
+	if len(followers) == 0 {
+		return move, false
+	}
+	votes := zoneVotes(p, voters)
+	byVotes := func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) }
+	most := slices.MaxFunc(followers, byVotes)
+	if len(voters)%2 == 0 {
+		return most, votes(most) > votes(slices.MinFunc(slices.Concat(voters, eligible), byVotes))
+	}
+	if len(eligible) == 0 {
+		return move, false
+	}
+	move = slices.MinFunc(eligible, byVotes)
+	return move, votes(move)+2 <= votes(most)
+}
+
+// spreadVotes promotes or demotes at most one member, see nextZoneMove. It waits until no change is running.
+func (c *leader) spreadVotes(p *membership.Placement) error {
+	servers := c.configured()
+	s, ok := nextZoneMove(p, servers, c.cfg.Self.ID)
+	if !ok || p.Running != nil || !c.votesKnown(p) {
+		return nil
+	}
+	switch {
+	case s.Suffrage == raft.Voter:
+		return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) })
+	case c.caughtUp(string(s.Address)):
+		return c.changeServers(servers, func() raft.IndexFuture { return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout) })
+	}
+	return nil
+}
