@@ -7,25 +7,32 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"testing"
 	"time"
 )
 
 // parts are the measurements, by name. Each runs in a process of its own.
 var parts = map[string]func(a arguments) (values, error){
-	"cluster":   func(a arguments) (values, error) { return partCluster(a.number(0), a.text(1), "") },
-	"client":    func(a arguments) (values, error) { return partClient(a.number(0)) },
-	"durable":   func(a arguments) (values, error) { return partCluster(a.number(0), "", a.text(1)) },
-	"floor":     func(a arguments) (values, error) { return partFloor(a.number(0), a.text(1) == "outside") },
-	"raft":      func(a arguments) (values, error) { return partRaft(a.number(0)) },
-	"etcd":      func(a arguments) (values, error) { return partEtcd(a.number(0), a.text(1)) },
-	"ask":       func(a arguments) (values, error) { return partAsk(a.text(0)) },
-	"ping":      func(arguments) (values, error) { return partPing() },
-	"handler":   func(arguments) (values, error) { return partHandler() },
-	"memory":    func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
-	"handoff":   func(a arguments) (values, error) { return partHandoff(a.number(0), a.number(1)) },
-	"copy":      func(a arguments) (values, error) { return partCopy(a.number(0), a.number(1), a.text(2) == "checked") },
-	"join":      func(a arguments) (values, error) { return partJoin(a.number(0), a.text(1) == "collect") },
-	"large":     func(a arguments) (values, error) { return partLarge(a.number(0), a.text(1)) },
+	"cluster": func(a arguments) (values, error) { return partCluster(a.number(0), a.text(1), "") },
+	"client":  func(a arguments) (values, error) { return partClient(a.number(0)) },
+	"durable": func(a arguments) (values, error) { return partCluster(a.number(0), "", a.text(1)) },
+	"floor":   func(a arguments) (values, error) { return partFloor(a.number(0), a.text(1) == "outside") },
+	"raft":    func(a arguments) (values, error) { return partRaft(a.number(0)) },
+	"etcd":    func(a arguments) (values, error) { return partEtcd(a.number(0), a.text(1)) },
+	"ask":     func(a arguments) (values, error) { return partAsk(a.text(0)) },
+	"ping":    func(arguments) (values, error) { return partPing() },
+	"handler": func(arguments) (values, error) { return partHandler() },
+	"memory":  func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
+	"handoff": func(a arguments) (values, error) { return partHandoff(a.number(0), a.number(1)) },
+	"copy":    func(a arguments) (values, error) { return partCopy(a.number(0), a.number(1), a.text(2) == "checked") },
+	"join":    func(a arguments) (values, error) { return partJoin(a.number(0), a.text(1) == "collect") },
+	"large":   func(a arguments) (values, error) { return partLarge(a.number(0), a.text(1)) },
+	"size": func(a arguments) (values, error) {
+		return inVirtualTime(func(t *testing.T) values { return measureSize(t, a.number(0)) })
+	},
+	"rebalance": func(a arguments) (values, error) {
+		return inVirtualTime(func(t *testing.T) values { return measureRebalance(t, a.text(0) == "add") })
+	},
 	"reminders": func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 

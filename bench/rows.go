@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // row compares one number of ours with another one.
 type row struct {
 	name, what, unit string
@@ -25,7 +27,7 @@ const (
 
 // rows are all rows, in the order in which they are measured and printed. Rows with the same part
 // for ours are measured together, if they follow each other.
-var rows = []row{
+var rows = slices.Concat([]row{
 	{name: "write/1/own", main: true, unit: "µs", less: true,
 		what: "replicated write in memory, 1 in flight, on the key's owner: median latency",
 		ours: source{"cluster 1 m1", "p50"}, beside: hashicorp, theirs: source{"raft 1", "p50"}, target: 1.25},
@@ -116,6 +118,33 @@ var rows = []row{
 	{name: "large/reminders", unit: "s", less: true, slow: "20 minutes",
 		what: "1 million reminders wait without activations while a member is killed, and none is early or lost: the longest delay",
 		ours: source{"reminders 1000000 DIR", "late"}, beside: wantedName, wanted: 1},
+	{name: "scale/idle", what: "100 members in virtual time: processor time of a member for an idle second", unit: "ms", less: true,
+		ours: source{"size 100", "idle"}, beside: "20 members", theirs: source{"size 20", "idle"}, target: 1.0 / 6, slow: "5 minutes"},
+	{name: "scale/step", what: "the same for one step of a change", unit: "ms", less: true,
+		ours: source{"size 100", "step"}, beside: "20 members", theirs: source{"size 20", "step"}, target: 1.0 / 6, slow: "5 minutes"},
+	{name: "scale/failover", what: "time until a key answers after its owner was killed", unit: "ms", less: true,
+		ours: source{"size 100", "failover"}, beside: "3 members", theirs: source{"size 3", "failover"}, target: 0.67, slow: "5 minutes"},
+	{name: "scale/balance", what: "copies on the fullest of 100 members in 3 zones", unit: "copies", less: true,
+		ours: source{"size 100", "fullest"}, beside: "mean", theirs: source{"size 100", "mean"}, target: 0.8, slow: "5 minutes"},
+}, rebalanceRows("add", "8 members are added to 24"), rebalanceRows("remove", "8 of 32 members are removed"))
+
+// rebalanceRows returns the rows for a change with limited bandwidth.
+func rebalanceRows(verb, what string) []row {
+	part := "rebalance " + verb
+	rows := []row{
+		{name: "bytes", what: what + ", with limited bandwidth: bytes moved", unit: "MB",
+			ours: source{part, "moved"}, beside: "minimum", theirs: source{part, "minimum"}, target: 0.67},
+		{name: "time", what: "its duration in virtual time", unit: "s",
+			ours: source{part, "took"}, beside: "minimum on the busiest link", theirs: source{part, "busiest"}, target: 0.5},
+		{name: "plan/bytes", what: "mean error of the bytes that the plan predicts for each member", unit: "%",
+			ours: source{part, "error/bytes"}, beside: wantedName, wanted: 15, target: 1},
+		{name: "plan/time", what: "error of the duration that the plan predicts", unit: "%",
+			ours: source{part, "error/took"}, beside: wantedName, wanted: 30, target: 1},
+	}
+	for i := range rows {
+		rows[i].name, rows[i].less, rows[i].slow = "scale/"+verb+"/"+rows[i].name, true, "2 minutes"
+	}
+	return rows
 }
 
 const (

@@ -27,6 +27,7 @@ type Options struct {
 	Types    []actor.Registered // in addition to the built-in types
 	Replicas int                // replicas of each key; default 3
 	Durable  bool               // keep state on disk; otherwise a killed member loses it
+	Latency  time.Duration      // one-way delay of all links, unless Cluster.Delay sets another
 	// Dependencies are the values that handlers get from actor.Dependency.
 	Dependencies []any
 	// Heartbeat is the Raft heartbeat timeout, after which a silent leader is replaced. The
@@ -110,6 +111,7 @@ func New(t TB, o Options) *Cluster {
 			o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
 	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(), dir: t.TempDir()}
+	c.net.latency = o.Latency
 	c.handle = calls.Via(anyMember{c})
 	c.timing.heartbeat = cmp.Or(o.Heartbeat, c.timing.heartbeat)
 	c.timing.waitTimeout += o.RemoveDownAfter
@@ -299,13 +301,9 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 		c.t.Fatalf("chainmailtest: Change adds %d members", add)
 	}
 	q := admin.ChangeRequest{Key: coordinator.NewKey(), By: "chainmailtest"}
-	var added []int
-	for range add {
-		i := c.Len()
-		m := c.start(i)
-		c.join(m)
-		added = append(added, i)
-		q.Add = append(q.Add, m.id)
+	added := c.Standby(add)
+	for _, i := range added {
+		q.Add = append(q.Add, c.all()[i].id)
 	}
 	for _, i := range remove {
 		q.Remove = append(q.Remove, c.all()[i].id)
@@ -322,6 +320,17 @@ func (c *Cluster) Change(add int, remove ...int) []int {
 		return report.CheckOwnership(c.Any().Admin().Members(ctx))
 	})
 	return added
+}
+
+// Standby starts k members that join the cluster but not the ring, and returns their indexes. A change that
+// is submitted through a node's Coordinator can add them.
+func (c *Cluster) Standby(k int) (started []int) {
+	c.t.Helper()
+	for range k {
+		started = append(started, c.Len())
+		c.join(c.start(c.Len()))
+	}
+	return started
 }
 
 // join adds m to the Raft group, and waits until the placement lists its incarnation.

@@ -55,9 +55,10 @@ const pipeBytes = 256 << 10
 
 // pipe is one direction of a connection. It is buffered, and can be delayed or blocked.
 type pipe struct {
-	n    *Network
-	link link
-	back *pipe
+	n       *Network
+	link    link
+	back    *pipe
+	out, in *direction // of the writer's and the reader's host
 
 	mu            sync.Mutex
 	open          bool
@@ -84,7 +85,8 @@ func (n *Network) newPipes(a, b string) (there, back *pipe) {
 	there, back = &pipe{n: n, link: link{a, b}}, &pipe{n: n, link: link{b, a}}
 	there.back, back.back = back, there
 	for _, l := range []*pipe{there, back} {
-		l.open, l.delay = n.open(l.link), n.delay[l.link]
+		l.open, l.delay = n.open(l.link), n.delayOf(l.link)
+		l.out, l.in = &n.cardOf(l.link.from).out, &n.cardOf(l.link.to).in
 		n.pipes[l] = true
 	}
 	return there, back
@@ -121,7 +123,7 @@ func (l *pipe) closeWrite() {
 	l.do(func() {
 		if !l.writerClosed {
 			l.writerClosed = true
-			l.chunks = append(l.chunks, chunk{due: l.due()})
+			l.chunks = append(l.chunks, chunk{due: l.due(0)})
 		}
 	})
 }
@@ -134,11 +136,11 @@ func (l *pipe) closeRead() {
 	l.n.mu.Unlock()
 }
 
-// due returns the delivery time for data that is written now. It is never before that of earlier
+// due returns the delivery time for n bytes that are written now. It is never before that of earlier
 // data. The caller holds mu.
-func (l *pipe) due() (at time.Time) {
-	if l.delay > 0 {
-		at = time.Now().Add(l.delay)
+func (l *pipe) due(n int) (at time.Time) {
+	if d := l.delay + max(l.out.pass(n), l.in.pass(n)); d > 0 {
+		at = time.Now().Add(d)
 	}
 	if k := len(l.chunks); k > 0 && l.chunks[k-1].due.After(at) {
 		at = l.chunks[k-1].due
@@ -206,7 +208,7 @@ func (l *pipe) write(b []byte) (n int, err error) {
 			continue
 		}
 		k := min(len(b), pipeBytes-l.size)
-		l.chunks = append(l.chunks, chunk{l.due(), append([]byte(nil), b[:k]...)})
+		l.chunks = append(l.chunks, chunk{l.due(k), append([]byte(nil), b[:k]...)})
 		l.size += k
 		l.wake()
 		l.mu.Unlock()

@@ -117,6 +117,38 @@ func (c *Cluster) Delay(from, to int, d time.Duration) {
 	c.net.Delay(all[from].id, all[to].id, d)
 }
 
+// Limit limits what each existing member sends, and what it receives, to the given number of bytes per
+// second. 0 means no limit.
+func (c *Cluster) Limit(bytesPerSecond int64) {
+	for i := range c.Len() {
+		for _, d := range c.directions(i) {
+			d.mu.Lock()
+			d.bytesPerSecond = max(bytesPerSecond, 0)
+			d.mu.Unlock()
+		}
+	}
+}
+
+// Traffic returns the number of bytes that a member has sent and received in all its starts.
+func (c *Cluster) Traffic(i int) (sent, received int64) {
+	c.t.Helper()
+	c.checkIndexes("Traffic", i)
+	var bytes [2]int64
+	for k, d := range c.directions(i) {
+		d.mu.Lock()
+		bytes[k] = d.bytes
+		d.mu.Unlock()
+	}
+	return bytes[0], bytes[1]
+}
+
+func (c *Cluster) directions(i int) [2]*direction {
+	id := c.all()[i].id
+	c.net.mu.Lock()
+	defer c.net.mu.Unlock()
+	return [2]*direction{&c.net.cardOf(id).out, &c.net.cardOf(id).in}
+}
+
 // Heal ends all partitions, cuts and delays, and delivers the delayed data. Paused members stay
 // paused.
 func (c *Cluster) Heal() {

@@ -1,6 +1,7 @@
 package chainmailtest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -18,8 +19,10 @@ type Network struct {
 	cut       map[link]bool
 	delay     map[link]time.Duration
 	paused    map[string]bool
-	pipes     map[*pipe]bool // pipes that their reader has not closed
-	changed   chan struct{}  // closed and replaced when a link changes
+	pipes     map[*pipe]bool   // pipes that their reader has not closed
+	latency   time.Duration    // of links without a Delay
+	cards     map[string]*card // by host
+	changed   chan struct{}    // closed and replaced when a link changes
 }
 
 // link is a directed link from one host to another.
@@ -28,7 +31,7 @@ type link struct{ from, to string }
 // NewNetwork returns a network without hosts. All its links work.
 func NewNetwork() *Network {
 	return &Network{listeners: map[string]*listener{}, cut: map[link]bool{}, delay: map[link]time.Duration{}, paused: map[string]bool{},
-		pipes: map[*pipe]bool{}, changed: make(chan struct{})}
+		pipes: map[*pipe]bool{}, cards: map[string]*card{}, changed: make(chan struct{})}
 }
 
 // Cut breaks the link from one host to another, or repairs it if broken is false. The other
@@ -49,7 +52,7 @@ func (n *Network) change(f func()) {
 	defer n.mu.Unlock()
 	f()
 	for l := range n.pipes {
-		l.set(n.open(l.link), n.delay[l.link])
+		l.set(n.open(l.link), n.delayOf(l.link))
 	}
 	close(n.changed)
 	n.changed = make(chan struct{})
@@ -58,6 +61,40 @@ func (n *Network) change(f func()) {
 // open reports whether data can pass over the link w. The caller holds mu.
 func (n *Network) open(w link) bool {
 	return w.from == w.to || !n.cut[w] && !n.paused[w.from] && !n.paused[w.to]
+}
+
+// delayOf returns the delay of a link. The caller holds mu.
+func (n *Network) delayOf(w link) time.Duration { return cmp.Or(n.delay[w], n.latency) }
+
+// card is the network interface of a host.
+type card struct{ out, in direction }
+
+// cardOf returns the network interface of a host. The caller holds mu.
+func (n *Network) cardOf(name string) *card {
+	if n.cards[name] == nil {
+		n.cards[name] = &card{}
+	}
+	return n.cards[name]
+}
+
+// direction is a FIFO queue for all data that a host sends, or all that it receives.
+type direction struct {
+	mu             sync.Mutex
+	bytesPerSecond int64     // 0: unlimited
+	free           time.Time // when the queued data has passed
+	bytes          int64     // that were ever queued
+}
+
+// pass queues n bytes, and returns how long they take to pass.
+func (d *direction) pass(n int) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.bytes += int64(n); d.bytesPerSecond == 0 {
+		return 0
+	}
+	wait := max(time.Until(d.free), 0) + time.Duration(n)*time.Second/time.Duration(d.bytesPerSecond)
+	d.free = time.Now().Add(wait)
+	return wait
 }
 
 // port is the port of every host.
@@ -130,7 +167,7 @@ func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for {
 		h.n.mu.Lock()
 		open, moved := h.n.open(there) && h.n.open(back), h.n.changed
-		trip := h.n.delay[there] + h.n.delay[back]
+		trip := h.n.delayOf(there) + h.n.delayOf(back)
 		l := h.n.listeners[addr]
 		h.n.mu.Unlock()
 		switch {

@@ -62,6 +62,23 @@ func TestGrowAndShrink(t *testing.T) {
 	})
 }
 
+// TestTripleAndReplaceAll adds 12 members to 6 in one change, and then removes all but 6 of the new ones.
+func TestTripleAndReplaceAll(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	c := startCluster(t, 6, process.Settings{})
+	c.importRows(manyRows)
+	c.startLoad()
+	joined := c.join(12)
+	leaving := slices.Clone(c.members[:12])
+	c.withoutErrors(func() {
+		c.must(c.apply(admin.ChangeRequest{Add: ids(joined)}))
+		c.awaitReady(joined...)
+		c.awaitLoad(300)
+		c.must(c.apply(admin.ChangeRequest{Remove: ids(leaving)}))
+		c.awaitExit(leaving...)
+	})
+}
+
 func TestReplaceOne(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})

@@ -1,0 +1,170 @@
+package chainmailtest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/report"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+const zones = 3
+
+func zoneOf(i int) string { return fmt.Sprint("zone", i%zones) }
+
+// zonedCluster is a cluster under a load of reads, writes and deletes, whose history is recorded.
+type zonedCluster struct {
+	*chainmailtest.Cluster
+	t       *testing.T
+	keys    int
+	history *chainmailtest.History[chainmailtest.Keyed[chainmailtest.RegisterOp[string]], string]
+	calls   atomic.Int64
+	failed  atomic.Int64
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
+}
+
+// startZoned starts members in the given zones. Calls enter at member 0, which must stay.
+func startZoned(t *testing.T, o chainmailtest.Options, zone func(int) string) *zonedCluster {
+	o.Config = func(i int, c *chainmail.Config) { c.Zone = zone(i) }
+	c := &zonedCluster{Cluster: chainmailtest.New(t, o), t: t, keys: 40 * o.Members}
+	c.history = chainmailtest.NewHistory(t, chainmailtest.KeyValue())
+	for k := range c.keys {
+		c.call(0, k, chainmailtest.Write("first"))
+	}
+	var load context.Context
+	load, c.stop = context.WithCancel(t.Context())
+	for client := range 4 {
+		r := rand.New(rand.NewPCG(1, uint64(client)))
+		c.wg.Go(func() {
+			for tick := time.NewTicker(20 * time.Millisecond); load.Err() == nil; <-tick.C {
+				ops := []chainmailtest.RegisterOp[string]{chainmailtest.Read[string](), chainmailtest.Write(""),
+					chainmailtest.Write(fmt.Sprint(r.Uint64()))}
+				c.call(client, r.IntN(c.keys/2), ops[r.IntN(len(ops))]) // the other keys only move
+			}
+		})
+	}
+	return c
+}
+
+func (c *zonedCluster) call(client, k int, op chainmailtest.RegisterOp[string]) {
+	key, kv := fmt.Sprint("key", k), c.Node(0).KV()
+	_, err := c.history.Do(client, chainmailtest.At(key, op), func() (_ string, err error) {
+		value := []byte(op.Value)
+		switch {
+		case !op.Writes:
+			if value, _, err = kv.Get(c.t.Context(), key); errors.Is(err, rpc.ErrNotFound) {
+				err = nil
+			}
+		case op.Value == "":
+			_, err = kv.Delete(c.t.Context(), key)
+		default:
+			_, err = kv.Put(c.t.Context(), key, value)
+		}
+		return string(value), err
+	})
+	if c.calls.Add(1); err != nil && c.failed.Add(1) == 1 {
+		c.t.Errorf("a call of %s has failed: %v", key, err)
+	}
+}
+
+// verify ends the load, reads all keys, and checks the history.
+func (c *zonedCluster) verify() {
+	c.stop()
+	c.wg.Wait()
+	for k := range c.keys {
+		c.call(0, k, chainmailtest.Read[string]())
+	}
+	c.history.Check()
+	c.t.Logf("%d calls, %d failed", c.calls.Load(), c.failed.Load())
+}
+
+// withKill kills and restarts a member after the first step of the change that f makes.
+func (c *zonedCluster) withKill(victim int, f func()) {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		isUnderWay := func(p *membership.Placement) bool { return p.Running != nil && p.Running.StepDone > 0 }
+		if coordinator.Of(c.Node(0)).Await(c.t.Context(), isUnderWay) == nil {
+			c.Restart(victim)
+		}
+	})
+	f()
+	wg.Wait()
+	c.Settle()
+}
+
+// awaitZoneGate waits until the members of a zone may stop, and returns them.
+func (c *zonedCluster) awaitZoneGate(zone string) (members []int) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(500 * time.Millisecond) {
+		p := coordinator.Of(c.Node(0)).Placement()
+		err := report.CheckZoneStop(p, c.Node(0).Admin().Members(c.t.Context()), zone)
+		if err != nil && time.Now().After(end) {
+			c.t.Fatal(err)
+		}
+		for i := 0; err == nil && i < c.Len(); i++ {
+			if m, _ := p.Member(c.Node(i).ID()); m.Zone == zone {
+				members = append(members, i)
+			}
+		}
+		if err == nil {
+			return members
+		}
+	}
+}
+
+// TestDoubleHalveAndLoseZone doubles a cluster and halves it, with a kill in each change. Then it doubles it
+// again, and kills a whole zone. At night the cluster has 50 to 100 members.
+func TestDoubleHalveAndLoseZone(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	members := testenv.ByTier(5, 5, 50)
+	if testenv.Race {
+		members = 5
+	}
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := startZoned(t, chainmailtest.Options{Members: members, Latency: time.Millisecond}, zoneOf)
+		var added []int
+		c.withKill(1, func() { added = c.Add(members) })
+		c.withKill(2, func() { c.Remove(added...) })
+		c.Add(members)
+		c.Kill(c.awaitZoneGate(zoneOf(1))...)
+		c.Settle()
+		c.verify()
+	})
+}
+
+// TestZonesRestartTogether stops and starts all members of a zone at once. They lose their data, and no call
+// fails. The founders are in only two zones, so votes have to move first.
+func TestZonesRestartTogether(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		zoneByMember := "abbbaccc"
+		c := startZoned(t, chainmailtest.Options{Members: len(zoneByMember)}, func(i int) string { return zoneByMember[i : i+1] })
+		for _, zone := range []string{"b", "c"} {
+			members := c.awaitZoneGate(zone)
+			var wg sync.WaitGroup
+			for _, i := range members {
+				wg.Go(func() { c.Stop(i) })
+			}
+			wg.Wait()
+			if report.CheckZoneStop(coordinator.Of(c.Node(0)).Placement(), c.Node(0).Admin().Members(t.Context()), "a") == nil {
+				t.Errorf("zone a may stop while zone %s is down", zone)
+			}
+			c.Restart(members...)
+		}
+		c.awaitZoneGate("a")
+		c.verify()
+	})
+}
