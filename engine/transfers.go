@@ -36,15 +36,15 @@ func (t *transfers) init(workers int) {
 	t.timer = time.NewTimer(0)
 }
 
-// isTransfer reports whether a message belongs to a transfer. The pull of a single key does not,
-// because a caller waits for it.
+// isTransfer reports whether a message belongs to a transfer or to tombstone GC, which both read many
+// copies. The pull of a single key does not, because a caller waits for it.
 func isTransfer(b core.Body) bool {
 	switch b := b.(type) {
 	case *core.Pull:
 		return !b.One
 	case *core.Pulled:
 		return !b.One
-	case *core.Fetch, *core.Fetched, *core.Compare, *core.Offer, *core.Offered:
+	case *core.Fetch, *core.Fetched, *core.Compare, *core.Offer, *core.Offered, *core.Empty, *core.Emptied, *core.Purge:
 		return true
 	}
 	return false
@@ -53,7 +53,7 @@ func isTransfer(b core.Body) bool {
 // throttleAfter returns the length of the pause after a transfer message, as a multiple of the time
 // that the message took. fragile is the result of core.Core.Fragile.
 func throttleAfter(b core.Body, fragile bool) time.Duration {
-	mode := core.PullRefill // offers are throttled like refills, because they also repair copies
+	mode := core.PullRefill // offers also repair copies, and tombstone GC has to keep up with the calls
 	switch b := b.(type) {
 	case *core.Pull:
 		mode = b.Mode

@@ -89,8 +89,11 @@ type frameReader struct {
 	until time.Time // the deadline that was set last
 }
 
+// newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames get a small
+// buffer, because a member has several to each other member.
 func newFrameReader(conn net.Conn, limit int) *frameReader {
-	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, readStep), limit: limit}
+	const minBufferBytes = 512
+	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, min(max(limit/16, minBufferBytes), readStep)), limit: limit}
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow

@@ -194,7 +194,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 			continue
 		}
 		keys := src.keys
-		src.fetch, src.keys, src.late = 0, nil, 0
+		src.fetch, src.keys, src.late = 0, nil, lateAfter(src.late, r.env.now-src.fetchT)
 		r.credit.charge(b.Entries)
 		if !r.absorbAll(f, m.From, b.Entries) {
 			src.next = r.env.now + pullAgain

@@ -264,9 +264,7 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	if src == nil || src.seq != b.Seq || src.from != b.From {
 		return
 	}
-	if src.seq = 0; r.env.now-src.sent < transferTimeout(src.late)/4 {
-		src.late = max(src.late-1, 0)
-	}
+	src.seq, src.late = 0, lateAfter(src.late, r.env.now-src.sent)
 	r.credit.charge(b.Entries)
 	defer func() { r.turnOf(f).keep(f.pulls()) }()
 	src.empty = src.empty || b.Code == CodeReceiving && b.Empty

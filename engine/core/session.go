@@ -139,10 +139,21 @@ type reading struct {
 	failedAt  Time
 }
 
-// transferTimeout returns how long to wait for the response to a Pull, Fetch or Compare after late
+// transferTimeout returns how long to wait for the response to a Pull, Fetch, Compare or Empty after late
 // timeouts. It doubles with each. A response may carry a large copy or wait behind throttled messages, so
 // a fixed timeout could keep expiring before the response arrives.
-func transferTimeout(late int) Time { return pullTimeout << min(late, 5) }
+func transferTimeout(late int) Time { return pullTimeout << min(late, maxTimeoutDoublings) }
+
+const maxTimeoutDoublings = 5
+
+// lateAfter returns the argument of transferTimeout after a response that took the given time. It is one
+// less if that was well within the timeout.
+func lateAfter(late int, took Time) int {
+	if took < transferTimeout(late)/4 {
+		return max(min(late, maxTimeoutDoublings)-1, 0)
+	}
+	return late
+}
 
 // mayFetch reports whether the source may be sent a Fetch: its pause is over, and no Fetch is in
 // flight that may still be answered.

@@ -12,8 +12,6 @@ import "slices"
 // each of them. Every key without a local copy is treated as having promised that epoch.
 
 const (
-	// gcTimeout is how long a GC poll waits for answers.
-	gcTimeout = 1000 * ms
 	// gcNonOwnerFactor is how many times longer than the owner a non-owner waits before it polls
 	// for a tombstone. Non-owners must poll too, because they may have missed the Purge.
 	gcNonOwnerFactor = 3
@@ -28,6 +26,7 @@ type tombstoneGC struct {
 	handover *handover
 
 	pass  pass
+	late  int     // see transferTimeout; polls wait behind throttled messages
 	asked *gcPoll // the poll in progress, or nil
 }
 
@@ -51,8 +50,12 @@ type tombstone struct {
 // new poll for the next tombstones that are old enough. Each pass over the index polls again for those
 // that could not be collected.
 func (f *tombstoneGC) tick() {
-	if f.asked != nil && (f.env.now-f.asked.began > gcTimeout || f.asked.version != f.cluster.placement.Version) {
+	switch {
+	case f.asked == nil:
+	case f.asked.version != f.cluster.placement.Version:
 		f.asked = nil
+	case f.env.now-f.asked.began > transferTimeout(f.late):
+		f.asked, f.late = nil, f.late+1
 	}
 	// Do not collect during a repair: a copy being repaired may have an epoch below
 	// copies.collected.
@@ -64,7 +67,7 @@ func (f *tombstoneGC) tick() {
 	f.pass.advance(f.copies, Tombstones, now-wait, Time(wait/2), func(e *Entry) bool {
 		p := f.cluster.placeKey(e.Key.Token(), e.Key)
 		if f.allAnswer(p) && (p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now) {
-			if s := f.copies.slot(e.Key); f.mayCollect(s) {
+			if s := f.slot(e.Key); f.mayCollect(s) {
 				due = append(due, s)
 			}
 		}
@@ -73,6 +76,14 @@ func (f *tombstoneGC) tick() {
 	if len(due) > 0 {
 		f.ask(due)
 	}
+}
+
+// slot returns the slot of a tombstone, and retains it in the cache. Otherwise each message of a poll would
+// read it from the disk again.
+func (f *tombstoneGC) slot(k Key) *slot {
+	s := f.copies.cache.use(k)
+	f.copies.load(s)
+	return s
 }
 
 // mayCollect reports whether, by this member's local knowledge, s is a tombstone that may be
@@ -123,7 +134,7 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
-		s := f.copies.slot(e.Key)
+		s := f.slot(e.Key)
 		if !f.agrees(m, s, e.Meta) {
 			ans.Kept = append(ans.Kept, SentCopy{Key: e.Key, Meta: s.meta()})
 		}
@@ -163,7 +174,7 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	for _, e := range b.Kept {
 		if i := slices.IndexFunc(a.copies, func(x *tombstone) bool { return x.key == e.Key }); i >= 0 {
 			a.copies[i].kept = true
-			if s := f.copies.slot(e.Key); s.hasCopy() && s.act == nil {
+			if s := f.slot(e.Key); s.hasCopy() && s.act == nil {
 				f.copies.promise(s, e.Meta.Promised)
 				f.repair(s, e.Meta.Stamp, m.From)
 			}
@@ -180,12 +191,12 @@ func (f *tombstoneGC) end() {
 	if len(a.wait) > 0 {
 		return
 	}
-	f.asked = nil
+	f.asked, f.late = nil, lateAfter(f.late, f.env.now-a.began)
 	if a.version != f.cluster.placement.Version {
 		return
 	}
 	collectable := f.byMember(a, func(x *tombstone) bool {
-		s := f.copies.slot(x.key)
+		s := f.slot(x.key)
 		return !x.kept && f.mayCollect(s) && x.meta == s.meta()
 	})
 	for _, id := range sortedKeys(collectable) {
@@ -200,7 +211,7 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 		return
 	}
 	for _, e := range b.Copies {
-		if s := f.copies.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
+		if s := f.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
 			f.copies.raiseCollected(e.Meta.beyond())
 			f.handover.drop(s)
 		}
