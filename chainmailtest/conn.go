@@ -108,8 +108,17 @@ func (l *pipe) wake() {
 	}
 }
 
-func (l *pipe) setDeadline(end *time.Time, t time.Time) { l.do(func() { *end = t }) }
-func (l *pipe) isOpen() bool                            { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
+// setDeadline sets a deadline. A waiting goroutine notices a later one when the old one has passed.
+func (l *pipe) setDeadline(end *time.Time, t time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !t.IsZero() && (end.IsZero() || t.Before(*end)) {
+		l.wake()
+	}
+	*end = t
+}
+
+func (l *pipe) isOpen() bool { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
 
 // set opens or blocks the pipe and sets its delay. It also wakes the writer of the opposite
 // direction, which may now find out that its reader has closed the connection.

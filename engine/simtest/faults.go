@@ -23,8 +23,8 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"drain", "evicted", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "left", "load", "local-read",
-	"overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all",
+	"drain", "early-copy", "evicted", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "left", "load",
+	"local-read", "overload", "passed-on", "compacted", "pull-cut", "together", "too-large", "watched", "write-to-all",
 }
 
 // reach counts a hit of a coverage point.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 )
 
@@ -67,6 +68,9 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 		if k := c.keys[p.Key]; k != nil {
 			c.promised(k)
 		}
+	}
+	if before.Meta.Stamp.IsZero() && hasState(after.Pages) && by != nil && !membership.In(by.Base, h.id) && !membership.In(by.Next, h.id) {
+		c.s.reach("early-copy")
 	}
 	lower := after.Meta.Stamp.Less(before.Meta.Stamp)
 	switch {
