@@ -188,7 +188,7 @@ type Filling struct {
 	KeysLeft  int           `json:"keys_left"`
 	BytesLeft int           `json:"bytes_left"`
 	TimeLeft  time.Duration `json:"time_left_ns,omitempty"` // of the bulk copy or the comparison; 0 if unknown
-	Sources   []FillSource  `json:"sources"`                // the members that it fetches from
+	Sources   []FillSource  `json:"sources"`                // the members that it fetches from; at most 8, the unfinished ones first
 }
 
 // FillSource is a member from which another member fetches copies.

@@ -91,11 +91,11 @@ func (k kit) change(q admin.ChangeRequest) {
 func measureSize(t *testing.T, members int) values {
 	const idleSeconds, steps = 5, 4
 	k, v := newKit(t, members, members*keysPerMember, 64), values{}
-	copies, most := 0, 0
+	copies, fullest := 0, 0
 	for _, m := range k.Node(0).Admin().Members(t.Context()) {
-		copies, most = copies+m.Copies, max(most, m.Copies)
+		copies, fullest = copies+m.Copies, max(fullest, m.Copies)
 	}
-	v["fullest"], v["mean"] = float64(most), float64(copies)/float64(members)
+	v["fullest"], v["mean"] = float64(fullest), float64(copies)/float64(members)
 
 	before := processorTime(nil)
 	time.Sleep(idleSeconds * time.Second)

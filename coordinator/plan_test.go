@@ -112,7 +112,8 @@ func TestPlanVotes(t *testing.T) {
 		{nil, []string{"d"}, 5, []string{"remove d"}},
 		{nil, []string{"b"}, 5, []string{"demote voter b", "remove b", "promote 1 member, from the zones with the fewest voters"}},
 		{[]string{"e"}, []string{"a"}, 3,
-			[]string{"transfer leadership from a", "demote voter a", "remove a", "promote 1 member, from the zones with the fewest voters"}},
+			[]string{"transfer leadership from a", "demote voter a", "remove a",
+				"promote 1 member, from the zones with the fewest voters"}},
 	} {
 		target, _, r := membership.Preview(p, membership.ChangeCommand{Add: x.add, Remove: x.remove})
 		if r.Code != membership.CodeOK {

@@ -6,7 +6,7 @@ import (
 	"chainmail/ring"
 )
 
-// A session begins with a bulk copy. It transfers the copies of each range that this member lacks, from any one
+// A session begins with a bulk copy. It transfers the copies of each range that this member wanted, from any one
 // replica. That is only an optimization: it fills no key. The comparison of range digests that follows does,
 // and it has to fetch only what has changed since.
 //
@@ -47,15 +47,15 @@ type bulkProgress struct {
 	keys, bytes int     // of the states, including those that were fetched later
 }
 
-// planBulkCopy returns the bulk copy of the ranges lacks. If the previous one was in the same change, it leaves
+// planBulkCopy returns the bulk copy of the wanted ranges. If the previous one was in the same change, it leaves
 // out the ranges that were copied then, or of which this member was a replica.
-func (r *receiver) planBulkCopy(lacks []assignedRange, previous bulkCopy) bulkCopy {
+func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkCopy {
 	p := r.cluster.placement
-	b := bulkCopy{change: p.ChangeBegan, planned: p.Assignment, missing: lacks, leftovers: slices.Clone(lacks),
+	b := bulkCopy{change: p.ChangeBegan, planned: p.Assignment, missing: wanted, leftovers: slices.Clone(wanted),
 		maxBytes: max(previous.maxBytes, minBulkBytes), maxRanges: maxBulkRanges, progress: bulkProgress{began: r.env.now}}
-	if len(lacks) > 0 && b.change != 0 && b.change == previous.change && sameCounts(previous.planned.source, p.Placement) {
-		b.missing = subtract(lacks, subtract(previous.planned.ranges, previous.missing))
-		b.leftovers = subtract(lacks, subtract(previous.planned.ranges, previous.leftovers))
+	if len(wanted) > 0 && b.change != 0 && b.change == previous.change && sameCounts(previous.planned.source, p.Placement) {
+		b.missing = subtract(wanted, subtract(previous.planned.ranges, previous.missing))
+		b.leftovers = subtract(wanted, subtract(previous.planned.ranges, previous.leftovers))
 		if len(previous.missing) > 0 {
 			b.progress = previous.progress
 		}

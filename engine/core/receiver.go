@@ -192,8 +192,9 @@ func (r *receiver) askSources(f *session) {
 	for _, src := range f.sources {
 		if src.seq != 0 && r.env.now-src.sent > transferTimeout(src.late) {
 			src.seq = 0
-			src.late++
-			src.fail("no answer", r.env.now)
+			if src.late++; src.digests != nil || r.cluster.placement.Rate <= 0 { // otherwise it may wait for the source's rate limit
+				src.fail("no answer", r.env.now)
+			}
 		}
 		if src.seq == 0 && r.env.now >= src.next && (phase != comparing || src.isNeeded && !src.done) {
 			idle = append(idle, src)

@@ -28,7 +28,7 @@ const (
 type reachability struct {
 	*clusterView
 	every    time.Duration
-	news     chan struct{} // capacity 1: a report has changed the detector, and run has to review it
+	reported chan struct{} // capacity 1: a report has changed the detector, and run has to review it
 	diskFull atomic.Bool   // see store.Space.IsFull
 
 	mu          sync.Mutex
@@ -47,7 +47,7 @@ type reachability struct {
 
 func newReachability(k *clusterView) *reachability {
 	r := &reachability{clusterView: k, every: max(minHeartbeatInterval, min(k.DownAfter/heartbeatsPerTimeout, maxHeartbeatInterval)),
-		news: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
+		reported: make(chan struct{}, 1), gone: map[string]bool{}, unreachable: map[string]bool{}, ahead: map[string]time.Time{}}
 	r.d = detector.New(detector.Config{Self: r.ID, Start: r.StartNumber(), Every: r.every, Timeout: r.DownAfter}, time.Now())
 	r.d.SetYielding(true)
 	return r
@@ -66,7 +66,7 @@ func (r *reachability) run() {
 				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})
-		case <-r.news:
+		case <-r.reported:
 			// All members report an event at about the same time, and a review goes over all of them. So
 			// let the other reports arrive first.
 			runtime.Gosched()
@@ -223,7 +223,7 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 	r.catchUpWith(now, member, report.Revision)
 	if r.d.Generation() != r.reviewed { // most heartbeats have no news
 		select {
-		case r.news <- struct{}{}:
+		case r.reported <- struct{}{}:
 		default:
 		}
 	}

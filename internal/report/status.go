@@ -1,7 +1,9 @@
 package report
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"chainmail/admin"
@@ -55,9 +57,29 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 	return out, err
 }
 
+// maxListedSources bounds a member's status, because the overview of a cluster has that of each member.
+const maxListedSources = 8
+
+// byRelevance orders sources: first those that are sending, the slowest first, then the stalled, then the finished.
+func byRelevance(a, b core.SourceProgress) int {
+	rank := func(s core.SourceProgress) int {
+		switch {
+		case s.Done:
+			return 2
+		case s.Why != "":
+			return 1
+		}
+		return 0
+	}
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Fraction, b.Fraction))
+}
+
 func filling(what string, p core.FillProgress) admin.Filling {
 	f := admin.Filling{What: what, Done: p.Done, Copied: p.Copied, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
 		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1, TimeLeft: p.TimeLeft}
+	if len(p.Sources) > maxListedSources {
+		p.Sources = slices.SortedStableFunc(slices.Values(p.Sources), byRelevance)[:maxListedSources]
+	}
 	for _, x := range p.Sources {
 		f.Sources = append(f.Sources, admin.FillSource(x))
 	}

@@ -61,7 +61,8 @@ func checkZoneReplicas(p *membership.Placement, isInZone func(id string) bool) e
 		for arc := range base.Ring.Arcs() {
 			set := base.Replicas(arc.Hi, n)
 			if n >= 3 && len(slices.DeleteFunc(slices.Clone(set), isInZone)) < core.W(len(set)) {
-				return fmt.Errorf("%w: keys with the replicas %v would lose their quorum; restart one member at a time", ErrZoneCannotStop, set)
+				return fmt.Errorf("%w: keys with the replicas %v would lose their quorum; restart one member at a time",
+					ErrZoneCannotStop, set)
 			}
 		}
 	}

@@ -45,7 +45,8 @@ func TestCheckZoneStop(t *testing.T) {
 			x.edit(p, members)
 		}
 		err := CheckZoneStop(p, members, "a")
-		if (err == nil) != (x.want == "") || !strings.Contains(fmt.Sprint(err), x.want) || errors.Is(err, ErrZoneCannotStop) != x.permanent {
+		isPermanent := errors.Is(err, ErrZoneCannotStop)
+		if (err == nil) != (x.want == "") || !strings.Contains(fmt.Sprint(err), x.want) || isPermanent != x.permanent {
 			t.Errorf("%s: got %v, want %q, permanent %t", name, err, x.want, x.permanent)
 		}
 	}
