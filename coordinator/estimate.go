@@ -14,36 +14,36 @@ import (
 const copyOverheadBytes = 128
 
 // transferModel follows the replica sets of one actor type through the steps of a change. A member copies
-// each range once, even if it loses it and gains it again. It copies from the members that held the range when
-// the change began.
+// each range once, even if it loses it and gains it again. The replicas that are up share the sending.
 type transferModel struct {
+	p       *membership.Placement
 	arcs    []ring.Range // no ring of the change divides them
 	holders [][]string   // by arc: the members that have its copies
-	sources [][]string   // by arc
 	// Fractions of the token space, by member:
 	sends, receives map[string]float64
 }
 
 func newTransferModel(p *membership.Placement, arcs []ring.Range, base *ring.Ring, replicas int) *transferModel {
-	m := &transferModel{arcs: arcs, sends: map[string]float64{}, receives: map[string]float64{}}
+	m := &transferModel{p: p, arcs: arcs, sends: map[string]float64{}, receives: map[string]float64{}}
 	for _, a := range arcs {
-		set := base.Replicas(a.Hi, replicas)
-		isUnavailable := func(id string) bool { x, _ := p.Member(id); return x.Down || x.Refilling }
-		m.holders, m.sources = append(m.holders, set), append(m.sources, slices.DeleteFunc(slices.Clone(set), isUnavailable))
+		m.holders = append(m.holders, base.Replicas(a.Hi, replicas))
 	}
 	return m
 }
 
-func (m *transferModel) step(next *ring.Ring, replicas int) {
+// step adds the transfers to the ring next. The copies come from the replicas on the ring sources.
+func (m *transferModel) step(sources, next *ring.Ring, n replicaCounts) {
+	isUnavailable := func(id string) bool { x, _ := m.p.Member(id); return x.Down || x.Refilling }
 	for i, a := range m.arcs {
-		for _, id := range next.Replicas(a.Hi, replicas) {
+		for _, id := range next.Replicas(a.Hi, n.after) {
 			if slices.Contains(m.holders[i], id) {
 				continue
 			}
 			m.holders[i] = append(m.holders[i], id)
 			m.receives[id] += a.Size()
-			for _, source := range m.sources[i] {
-				m.sends[source] += a.Size() / float64(len(m.sources[i]))
+			from := slices.DeleteFunc(slices.Clone(sources.Replicas(a.Hi, n.before)), isUnavailable)
+			for _, source := range from {
+				m.sends[source] += a.Size() / float64(len(from))
 			}
 		}
 	}
@@ -78,7 +78,7 @@ func countsOf(before, after map[string]int, typ string) replicaCounts {
 // transfers returns what each member sends and receives. last is the ring at the end of the change.
 func (models transferModels) transfers(p *membership.Placement, last *ring.Ring, after map[string]int) (out []admin.PlannedTransfer) {
 	for n, m := range models {
-		m.step(last, n.after)
+		m.step(last, last, n)
 	}
 	for _, member := range p.Members {
 		x := admin.PlannedTransfer{Member: member.ID, SendsByType: map[string]float64{}, ReceivesByType: map[string]float64{}}

@@ -52,6 +52,8 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	if err != nil {
 		return out, err
 	}
+	// All joining members copy during the first step. Without any, the copying is spread over all steps.
+	sources, hasJoins := now, slices.ContainsFunc(steps, func(s ring.Step) bool { return s.Kind == ring.Join })
 	for _, s := range steps {
 		next, err := ring.New(p.Ring, s.Next)
 		if err != nil {
@@ -59,9 +61,11 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 		}
 		out.Steps = append(out.Steps, planStep(s.String(), "", now, next, p.Replicas, p.Replicas))
 		for n, m := range models {
-			m.step(next, n.before)
+			m.step(sources, next, replicaCounts{n.before, n.before})
 		}
-		now = next
+		if now = next; !hasJoins {
+			sources = next
+		}
 	}
 	counts := p.Replicas
 	for _, s := range shifts {

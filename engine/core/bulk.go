@@ -6,7 +6,7 @@ import (
 	"chainmail/ring"
 )
 
-// A session begins with a bulk copy. It transfers the copies of each range that this member wanted, from any one
+// A session begins with a bulk copy. It transfers the copies of each range that this member lacks, from any one
 // replica. That is only an optimization: it fills no key. The comparison of range digests that follows does,
 // and it has to fetch only what has changed since.
 //

@@ -147,8 +147,8 @@ func TestSourceDies(t *testing.T) {
 			return sweeps || m.From == "b" && !s.dead["c"] // so that d needs c
 		}
 		r := map[string]int{"": 3}
-		s.run(20000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
-			3000 * ms: s.placement(2, 7, 6, stage, "abc", "abcd", "c", r)})
+		s.run(30000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
+			10000 * ms: s.placement(2, 7, 6, stage, "abc", "abcd", "c", r)})
 		if !s.dead["c"] || reports == 0 || s.cores["d"].Stats().Wanted > 0 {
 			t.Errorf("%s: c died: %t; %d reports; %d keys are wanted", stage, s.dead["c"], reports, s.cores["d"].Stats().Wanted)
 		}

@@ -76,7 +76,7 @@ func healthOf(o Overview) Health {
 
 // describeChange describes a running change in a short phrase.
 func describeChange(ch membership.Change) string {
-	add, remove := strings.Join(ch.Add, ", "), strings.Join(ch.Remove, ", ")
+	add, remove := plural.List(ch.Add, ", "), plural.List(ch.Remove, ", ")
 	switch {
 	case add != "" && remove != "":
 		return "Adding " + add + ", removing " + remove
@@ -88,9 +88,12 @@ func describeChange(ch membership.Change) string {
 	return "Changing the number of copies"
 }
 
-// subjectOf formats member IDs as the start of a sentence: "a is", or "a, b and c are".
+// subjectOf formats member IDs as the start of a sentence: "a is", or "a, b and c are". Of many
+// members it gives only the number.
 func subjectOf(ids []string) string {
-	if n := len(ids); n > 1 {
+	if n := len(ids); n > plural.MaxListed {
+		return fmt.Sprintf("%d members are", n)
+	} else if n > 1 {
 		return strings.Join(ids[:n-1], ", ") + " and " + ids[n-1] + " are"
 	}
 	return ids[0] + " is"

@@ -26,11 +26,14 @@ func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.Chang
 		return plan, err
 	}
 	p := r.Log.Placement()
+	members := make(chan []admin.MemberStatus, 1)
+	go func() { members <- r.Members(ctx) }() // at the same time, because both may wait for a silent member
 	counts, silent := r.countAll(ctx, p)
+	disks := <-members
 	types, err := totals(p, counts)
 	if err == nil && len(counts) > 0 {
 		coordinator.Estimate(&plan, types, silent, p.Limits.Rate)
-		plan.Checks = append(plan.Checks, checkDisks(plan.Transfers, r.Members(ctx))...)
+		plan.Checks = append(plan.Checks, checkDisks(plan.Transfers, disks)...)
 	}
 	return plan, err
 }
