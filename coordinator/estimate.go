@@ -14,39 +14,54 @@ import (
 const copyOverheadBytes = 128
 
 // transferModel follows the replica sets of one actor type through the steps of a change. A member copies
-// each range once, even if it loses it and gains it again. The replicas that are up share the sending.
+// each range once, even if it loses it and gains it again. It asks all members that hold any of its ranges in
+// turn, so each of them sends about the same.
 type transferModel struct {
-	p       *membership.Placement
 	arcs    []ring.Range // no ring of the change divides them
-	holders [][]string   // by arc: the members that have its copies
-	// Fractions of the token space, by member:
-	sends, receives map[string]float64
+	holders [][]string   // by arc: the members that have its copies, first the replicas before the change
+	before  int          // number of these replicas
+
+	receives map[string]float64         // fraction of the token space, by member
+	sources  map[string]map[string]bool // by receiver
 }
 
-func newTransferModel(p *membership.Placement, arcs []ring.Range, base *ring.Ring, replicas int) *transferModel {
-	m := &transferModel{p: p, arcs: arcs, sends: map[string]float64{}, receives: map[string]float64{}}
+func newTransferModel(arcs []ring.Range, base *ring.Ring, replicas int) *transferModel {
+	m := &transferModel{arcs: arcs, before: min(replicas, len(base.Members())),
+		receives: map[string]float64{}, sources: map[string]map[string]bool{}}
 	for _, a := range arcs {
 		m.holders = append(m.holders, base.Replicas(a.Hi, replicas))
 	}
 	return m
 }
 
-// step adds the transfers to the ring next. The copies come from the replicas on the ring sources.
-func (m *transferModel) step(sources, next *ring.Ring, n replicaCounts) {
-	isUnavailable := func(id string) bool { x, _ := m.p.Member(id); return x.Down || x.Refilling }
+func (m *transferModel) step(next *ring.Ring, replicas int) {
 	for i, a := range m.arcs {
-		for _, id := range next.Replicas(a.Hi, n.after) {
+		for _, id := range next.Replicas(a.Hi, replicas) {
 			if slices.Contains(m.holders[i], id) {
 				continue
 			}
+			if m.sources[id] == nil {
+				m.sources[id] = map[string]bool{}
+			}
+			for _, source := range m.holders[i][:m.before] {
+				m.sources[id][source] = true
+			}
 			m.holders[i] = append(m.holders[i], id)
 			m.receives[id] += a.Size()
-			from := slices.DeleteFunc(slices.Clone(sources.Replicas(a.Hi, n.before)), isUnavailable)
-			for _, source := range from {
-				m.sends[source] += a.Size() / float64(len(from))
-			}
 		}
 	}
+}
+
+// sends returns the fraction of the token space that each member sends.
+func (m *transferModel) sends(p *membership.Placement) map[string]float64 {
+	out := map[string]float64{}
+	for id, sources := range m.sources {
+		maps.DeleteFunc(sources, func(source string, _ bool) bool { x, _ := p.Member(source); return x.Down || x.Refilling })
+		for source := range sources {
+			out[source] += m.receives[id] / float64(len(sources))
+		}
+	}
+	return out
 }
 
 // replicaCounts are the replica counts of a type before and after a step or a change.
@@ -65,7 +80,7 @@ func newTransferModels(p *membership.Placement, base *ring.Ring, target []ring.M
 	models, arcs := transferModels{}, slices.Collect(all.Arcs())
 	for typ := range after {
 		if n := countsOf(p.Replicas, after, typ); n.before != membership.Pinned && models[n] == nil {
-			models[n] = newTransferModel(p, arcs, base, n.before)
+			models[n] = newTransferModel(arcs, base, n.before)
 		}
 	}
 	return models, nil
@@ -77,14 +92,16 @@ func countsOf(before, after map[string]int, typ string) replicaCounts {
 
 // transfers returns what each member sends and receives. last is the ring at the end of the change.
 func (models transferModels) transfers(p *membership.Placement, last *ring.Ring, after map[string]int) (out []admin.PlannedTransfer) {
+	sends := map[*transferModel]map[string]float64{}
 	for n, m := range models {
-		m.step(last, last, n)
+		m.step(last, n.after)
+		sends[m] = m.sends(p)
 	}
 	for _, member := range p.Members {
 		x := admin.PlannedTransfer{Member: member.ID, SendsByType: map[string]float64{}, ReceivesByType: map[string]float64{}}
 		for typ := range after {
 			if m := models[countsOf(p.Replicas, after, typ)]; m != nil {
-				x.SendsByType[typ], x.ReceivesByType[typ] = m.sends[member.ID], m.receives[member.ID]
+				x.SendsByType[typ], x.ReceivesByType[typ] = sends[m][member.ID], m.receives[member.ID]
 			}
 		}
 		if membership.In(p.Base, member.ID) || last.Has(member.ID) {

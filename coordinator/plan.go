@@ -52,8 +52,6 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	if err != nil {
 		return out, err
 	}
-	// All joining members copy during the first step. Without any, the copying is spread over all steps.
-	sources, hasJoins := now, slices.ContainsFunc(steps, func(s ring.Step) bool { return s.Kind == ring.Join })
 	for _, s := range steps {
 		next, err := ring.New(p.Ring, s.Next)
 		if err != nil {
@@ -61,11 +59,9 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 		}
 		out.Steps = append(out.Steps, planStep(s.String(), "", now, next, p.Replicas, p.Replicas))
 		for n, m := range models {
-			m.step(sources, next, replicaCounts{n.before, n.before})
+			m.step(next, n.before)
 		}
-		if now = next; !hasJoins {
-			sources = next
-		}
+		now = next
 	}
 	counts := p.Replicas
 	for _, s := range shifts {
