@@ -98,6 +98,9 @@ packages: ## all tests without real processes at full size, with PostgreSQL, Pyt
 integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration
 
+hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 7 GB of memory
+	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./chainmailtest -members 50
+
 SIMTEST := $(CURDIR)/bin/simtest
 
 simtest: # as a program its last line is that of the simulator
@@ -167,5 +170,5 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
 	gofmt -w . # the imports may have another order now
 
-.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration \
+.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration hundred \
 	simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module

@@ -3,6 +3,7 @@ package chainmailtest_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -20,6 +21,8 @@ import (
 )
 
 const zones = 3
+
+var halfSize = flag.Int("members", 5, "members that TestDoubleHalveAndLoseZone begins with")
 
 func zoneOf(i int) string { return fmt.Sprint("zone", i%zones) }
 
@@ -124,14 +127,11 @@ func (c *zonedCluster) awaitZoneGate(zone string) (members []int) {
 }
 
 // TestDoubleHalveAndLoseZone doubles a cluster and halves it, with a kill in each change. Then it doubles it
-// again, and kills a whole zone. At night the cluster has 50 to 100 members.
+// again, and kills a whole zone. make hundred runs it with 50 to 100 members.
 func TestDoubleHalveAndLoseZone(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	members := testenv.ByTier(5, 5, 50)
-	if testenv.Race {
-		members = 5
-	}
+	members := *halfSize
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := startZoned(t, chainmailtest.Options{Members: members, Latency: time.Millisecond}, zoneOf)
 		var added []int
