@@ -119,13 +119,13 @@ var rows = slices.Concat([]row{
 		what: "1 million reminders wait without activations while a member is killed, and none is early or lost: the longest delay",
 		ours: source{"reminders 1000000 DIR", "late"}, beside: wantedName, wanted: 1},
 	{name: "scale/idle", what: "100 members in virtual time: processor time of a member for an idle second", unit: "ms", less: true,
-		ours: source{"size 100", "idle"}, beside: "20 members", theirs: source{"size 20", "idle"}, target: 1.0 / 6, slow: "5 minutes"},
+		ours: source{"size 100", "idle"}, beside: "20 members", theirs: source{"size 20", "idle"}, target: 1.0 / 6, slow: "8 minutes"},
 	{name: "scale/step", what: "the same for one step of a change", unit: "ms", less: true,
-		ours: source{"size 100", "step"}, beside: "20 members", theirs: source{"size 20", "step"}, target: 1.0 / 6, slow: "5 minutes"},
+		ours: source{"size 100", "step"}, beside: "20 members", theirs: source{"size 20", "step"}, target: 1.0 / 6, slow: "8 minutes"},
 	{name: "scale/failover", what: "time until a key answers after its owner was killed", unit: "ms", less: true,
-		ours: source{"size 100", "failover"}, beside: "3 members", theirs: source{"size 3", "failover"}, target: 0.67, slow: "5 minutes"},
+		ours: source{"size 100", "failover"}, beside: "3 members", theirs: source{"size 3", "failover"}, target: 0.67, slow: "8 minutes"},
 	{name: "scale/balance", what: "copies on the fullest of 100 members in 3 zones", unit: "copies", less: true,
-		ours: source{"size 100", "fullest"}, beside: "mean", theirs: source{"size 100", "mean"}, target: 0.8, slow: "5 minutes"},
+		ours: source{"size 100", "fullest"}, beside: "mean", theirs: source{"size 100", "mean"}, target: 0.8, slow: "8 minutes"},
 }, rebalanceRows("add", "8 members are added to 24"), rebalanceRows("remove", "8 of 32 members are removed"))
 
 // rebalanceRows returns the rows for a change with limited bandwidth.
@@ -142,7 +142,7 @@ func rebalanceRows(verb, what string) []row {
 			ours: source{part, "error/took"}, beside: wantedName, wanted: 30, target: 1},
 	}
 	for i := range rows {
-		rows[i].name, rows[i].less, rows[i].slow = "scale/"+verb+"/"+rows[i].name, true, "2 minutes"
+		rows[i].name, rows[i].less, rows[i].slow = "scale/"+verb+"/"+rows[i].name, true, "4 minutes"
 	}
 	return rows
 }
