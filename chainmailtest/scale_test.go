@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
@@ -166,5 +167,54 @@ func TestZonesRestartTogether(t *testing.T) {
 		}
 		c.awaitZoneGate("a")
 		c.verify()
+	})
+}
+
+// TestJoinersCopyInParallel adds four members over slow links. That must take about as long as the plan says,
+// which is the time of the busiest link. The reports of a stage must share Raft entries.
+func TestJoinersCopyInParallel(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const members, joiners, keys, bandwidth = 6, 4, 2000, 256 << 10
+		c := chainmailtest.New(t, chainmailtest.Options{Members: members})
+		must := func(err error) {
+			if t.Helper(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for k := range keys {
+			_, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint(k), make([]byte, 4<<10))
+			must(err)
+		}
+		var q admin.ChangeRequest
+		for _, i := range c.Standby(joiners) {
+			q.Add = append(q.Add, c.Node(i).ID())
+		}
+		changes, log := c.Node(0).Coordinator(), coordinator.Of(c.Node(0))
+		plan, err := changes.Plan(t.Context(), q)
+		must(err)
+		c.Limit(bandwidth)
+		began, revision, planned := time.Now(), log.Placement().Revision, plan.DurationAt(bandwidth)
+		ch, err := changes.Submit(t.Context(), q)
+		must(err)
+		time.Sleep(planned / 2)
+		progress, err := changes.Progress(t.Context(), ch.ID)
+		must(err)
+		_, err = changes.Wait(t.Context(), ch.ID)
+		must(err)
+		took := time.Since(began)
+		for name, predicted := range map[string]time.Duration{"plan": planned, "progress": planned/2 + progress.TimeLeft} {
+			if (predicted - took).Abs() > took*3/10 {
+				t.Errorf("the change took %s, and its %s predicted %s", took, name, predicted)
+			}
+		}
+		last := plan.Transfers[len(plan.Transfers)-1]
+		if _, got := c.Traffic(c.Len() - 1); got < last.ReceivesBytes*9/10 || got > last.ReceivesBytes*13/10 {
+			t.Errorf("%s received %d bytes, want about %d", last.Member, got, last.ReceivesBytes)
+		}
+		if entries := log.Placement().Revision - revision; entries > joiners*(members+2) {
+			t.Errorf("got %d Raft entries for %d steps, want fewer than one for each member and step", entries, joiners)
+		}
 	})
 }
