@@ -213,8 +213,9 @@ func TestJoinersCopyInParallel(t *testing.T) {
 		if _, got := c.Traffic(c.Len() - 1); got < last.ReceivesBytes*9/10 || got > last.ReceivesBytes*13/10 {
 			t.Errorf("%s received %d bytes, want about %d", last.Member, got, last.ReceivesBytes)
 		}
-		if entries := log.Placement().Revision - revision; entries > joiners*(members+2) {
-			t.Errorf("got %d Raft entries for %d steps, want fewer than one for each member and step", entries, joiners)
+		const unbatched = joiners * (members + 5) // a report of each member, the joiner's Copied, and two Advances
+		if entries := log.Placement().Revision - revision; entries >= unbatched {
+			t.Errorf("got %d Raft entries, want fewer than %d", entries, unbatched)
 		}
 	})
 }

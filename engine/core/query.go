@@ -280,16 +280,17 @@ type SourceProgress struct {
 // FillProgress describes a fill: how far this member has copied the keys that it needs from other
 // members.
 type FillProgress struct {
-	Active   bool
-	Mode     PullMode
-	Started  uint64 // placement version at which it started
-	Done     bool
-	Copied   float64       // fraction of the token space that the bulk copy has done, 0 to 1
-	Wanted   int           // states known to be missing
-	Keys     int           // states copied so far
-	Bytes    int           // bytes of those states
-	TimeLeft time.Duration // of the bulk copy or the comparison, whichever is under way; 0 if unknown
-	Sources  []SourceProgress
+	Active  bool
+	Mode    PullMode
+	Started uint64 // placement version at which it started
+	Done    bool
+	Copied  float64 // fraction of the token space that the bulk copy has done, 0 to 1
+	Wanted  int     // states known to be missing
+	Keys    int     // states copied so far
+	Bytes   int     // bytes of those states
+	// Copying and Comparing are the times since these phases began.
+	Copying, Comparing time.Duration
+	Sources            []SourceProgress
 }
 
 // Progress returns the progress of the fill for the active step and of the refill.
@@ -300,7 +301,9 @@ func (c *Core) Progress() (step, refill FillProgress) {
 func (r *receiver) progress(f *session) FillProgress {
 	p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Copied: f.bulk.fraction()}
 	p.Wanted, p.Keys, p.Bytes = f.pendingFetches.len(), f.bulk.progress.keys, f.bulk.progress.bytes
-	p.TimeLeft = timeLeft(r.env.now-f.bulk.progress.began, p.Copied)
+	if p.Copying = time.Duration(r.env.now - f.bulk.progress.began); f.comparesSince != 0 {
+		p.Comparing = time.Duration(r.env.now - f.comparesSince)
+	}
 	holdsMissing, isPaused := map[string]bool{}, f.on && r.waits(f, r.phaseOf(f))
 	for i := range f.bulk.missing {
 		for _, id := range f.bulk.missing[i].from {
@@ -313,9 +316,6 @@ func (r *receiver) progress(f *session) FillProgress {
 		if s.Done = src.done || !holdsMissing[id] && (f.mode == PullCopy || !src.isNeeded); src.done {
 			s.Fraction = 1
 		}
-		if !f.done && src.why == "" {
-			p.TimeLeft = max(p.TimeLeft, timeLeft(r.env.now-f.comparesSince, s.Fraction))
-		}
 		if !s.Done && isPaused {
 			s.Why = "member " + r.env.cfg.Self + " has too little memory or disk space left for more copies"
 		}
@@ -327,12 +327,22 @@ func (r *receiver) progress(f *session) FillProgress {
 	return p
 }
 
-// timeLeft extrapolates from the fraction of some work that is done after a time.
-func timeLeft(elapsed Time, fraction float64) time.Duration {
-	if fraction <= 0 {
-		return 0
+// TimeLeft extrapolates how long the bulk copy or the comparison will still take. It returns 0 if that is
+// unknown. Use it on a result of JoinProgress, because the shards of a member advance unevenly.
+func (p FillProgress) TimeLeft() time.Duration {
+	extrapolate := func(elapsed time.Duration, fraction float64) time.Duration {
+		if fraction <= 0 {
+			return 0
+		}
+		return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(MaxWait)))
 	}
-	return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(MaxWait)))
+	left := extrapolate(p.Copying, p.Copied)
+	for _, s := range p.Sources {
+		if !p.Done && !s.Done && s.Why == "" {
+			left = max(left, extrapolate(p.Comparing, s.Fraction))
+		}
+	}
+	return left
 }
 
 // JoinProgress merges the progress of a member's shards into one FillProgress. Shards without an
@@ -346,7 +356,8 @@ func JoinProgress(shards []FillProgress) FillProgress {
 		n++
 		out.Active, out.Mode, out.Started, out.Done = true, p.Mode, p.Started, out.Done && p.Done
 		out.Wanted, out.Keys, out.Bytes = out.Wanted+p.Wanted, out.Keys+p.Keys, out.Bytes+p.Bytes
-		out.Copied, out.TimeLeft = out.Copied+(p.Copied-out.Copied)/n, max(out.TimeLeft, p.TimeLeft)
+		out.Copied += (p.Copied - out.Copied) / n
+		out.Copying, out.Comparing = max(out.Copying, p.Copying), max(out.Comparing, p.Comparing)
 		for _, s := range p.Sources {
 			x := sources[s.Member]
 			if x == nil {

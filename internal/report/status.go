@@ -76,7 +76,7 @@ func byRelevance(a, b core.SourceProgress) int {
 
 func filling(what string, p core.FillProgress) admin.Filling {
 	f := admin.Filling{What: what, Done: p.Done, Copied: p.Copied, Wanted: p.Wanted, Keys: p.Keys, Bytes: p.Bytes,
-		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1, TimeLeft: p.TimeLeft}
+		Sources: []admin.FillSource{}, KeysLeft: -1, BytesLeft: -1, TimeLeft: p.TimeLeft()}
 	if len(p.Sources) > maxListedSources {
 		p.Sources = slices.SortedStableFunc(slices.Values(p.Sources), byRelevance)[:maxListedSources]
 	}
