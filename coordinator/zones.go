@@ -41,15 +41,15 @@ func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string)
 	}
 	votes := zoneVotes(p, voters)
 	byVotes := func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) }
-	most := slices.MaxFunc(followers, byVotes)
+	fullest := slices.MaxFunc(followers, byVotes)
 	if len(voters)%2 == 0 {
-		return most, votes(most) > votes(slices.MinFunc(slices.Concat(voters, eligible), byVotes))
+		return fullest, votes(fullest) > votes(slices.MinFunc(slices.Concat(voters, eligible), byVotes))
 	}
 	if len(eligible) == 0 {
 		return move, false
 	}
 	move = slices.MinFunc(eligible, byVotes)
-	return move, votes(move)+2 <= votes(most)
+	return move, votes(move)+2 <= votes(fullest)
 }
 
 // spreadVotes promotes or demotes at most one member, see nextZoneMove. It waits until no change is running.
