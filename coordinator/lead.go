@@ -252,8 +252,7 @@ func (c *leader) removeServer(id string, servers []raft.Server) error {
 			if !c.canSpare(id) {
 				return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
 			}
-			demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
-			if err := c.changeServers(servers, demote); err != nil {
+			if err := c.demote(servers, s); err != nil {
 				return fmt.Errorf("%w: %w", ErrNotLeader, err)
 			}
 			servers = slices.Clone(servers)

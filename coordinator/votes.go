@@ -164,11 +164,20 @@ func (c *leader) promoteVoter(p *membership.Placement, leaving string) (given bo
 	if next == nil {
 		return false, nil
 	}
-	give := func() raft.IndexFuture { return c.raft.AddVoter(next.ID, next.Address, 0, queueTimeout) }
-	if err := c.changeServers(servers, give); err != nil {
+	if err := c.promote(servers, *next); err != nil {
 		return false, fmt.Errorf("a vote for %s: %w", next.ID, err)
 	}
 	return true, nil
+}
+
+// promote gives a server a vote. It fails if Raft's configuration no longer equals servers.
+func (c *leader) promote(servers []raft.Server, s raft.Server) error {
+	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout) })
+}
+
+// demote takes a server's vote away. It fails if Raft's configuration no longer equals servers.
+func (c *leader) demote(servers []raft.Server, s raft.Server) error {
+	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) })
 }
 
 // nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the zones

@@ -61,9 +61,9 @@ func (c *leader) spreadVotes(p *membership.Placement) error {
 	}
 	switch {
 	case s.Suffrage == raft.Voter:
-		return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) })
+		return c.demote(servers, s)
 	case c.caughtUp(string(s.Address)):
-		return c.changeServers(servers, func() raft.IndexFuture { return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout) })
+		return c.promote(servers, s)
 	}
 	return nil
 }

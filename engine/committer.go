@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/syncx"
 )
 
 // committer implements group commit. It writes the pending records of all workers to the store in
@@ -104,7 +105,7 @@ func (c *committer) take(d *durable, wait, ticked bool) {
 	}
 	c.wait.takeFrom(d)
 	c.mu.Unlock()
-	signal(c.wake)
+	syncx.Signal(c.wake)
 }
 
 func (c *committer) run() {

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/internal/syncx"
 )
 
 // item is an input for the core, or a query.
@@ -155,15 +156,7 @@ func pageData(pages []core.Page) (n int) {
 }
 
 // wakeLoop wakes the loop.
-func (q *inbox) wakeLoop() { signal(q.wake) }
-
-// signal wakes the goroutine that waits on wake, which has capacity 1. It never blocks.
-func signal(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
-}
+func (q *inbox) wakeLoop() { syncx.Signal(q.wake) }
 
 // clearWake discards a pending wake-up. The loop calls it just before it drains its queues.
 func (q *inbox) clearWake() {

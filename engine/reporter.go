@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/internal/syncx"
 )
 
 // reporter submits the cores' reports to Raft. A newer report replaces an unsent one of the same
@@ -23,7 +24,7 @@ func (r *reporter) put(x core.Report) {
 	x.Shard = 0 // the report is for the whole member
 	r.next[x.What] = &x
 	r.mu.Unlock()
-	signal(r.wake)
+	syncx.Signal(r.wake)
 }
 
 func (r *reporter) run() {

@@ -88,8 +88,8 @@ func describeChange(ch membership.Change) string {
 	return "Changing the number of copies"
 }
 
-// subjectOf formats member IDs as the start of a sentence: "a is", or "a, b and c are". Of many
-// members it gives only the number.
+// subjectOf formats member IDs as the start of a sentence: "a is", or "a, b and c are". For a long
+// list it returns the count: "33 members are".
 func subjectOf(ids []string) string {
 	if n := len(ids); n > plural.MaxListed {
 		return fmt.Sprintf("%d members are", n)

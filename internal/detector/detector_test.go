@@ -404,7 +404,7 @@ func TestFullDiskIsKnownToAll(t *testing.T) {
 	}
 }
 
-// TestGenerationShowsChanges gives a detector random events. An event that changes a result must
+// TestGenerationShowsChanges sends random events to a detector. If the result of a query changes, the event must
 // increase the generation. The cached view must always equal a recomputed one.
 func TestGenerationShowsChanges(t *testing.T) {
 	r, g := rand.New(rand.NewPCG(1, 2)), newGroup(4)

@@ -12,6 +12,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/detector"
+	"chainmail/internal/syncx"
 )
 
 const (
@@ -222,10 +223,7 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 	note(r.d, now, member, report)
 	r.catchUpWith(now, member, report.Revision)
 	if r.d.Generation() != r.reviewed { // most heartbeats have no news
-		select {
-		case r.reported <- struct{}{}:
-		default:
-		}
+		syncx.Signal(r.reported)
 	}
 }
 

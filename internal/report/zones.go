@@ -15,8 +15,8 @@ import (
 var ErrZoneCannotStop = errors.New("the zone cannot be stopped as a whole")
 
 // CheckZoneStop returns nil if all members of a zone may stop together: no change is running, the other
-// members are up, reach each other and have all their copies, and they are a majority of the voters and of each replica set.
-// Types with fewer than three replicas are ignored, because any restart makes some of their keys wait.
+// members are up, reach each other and have all their copies, and they are a majority of the voters and of each
+// replica set. Types with fewer than three replicas are ignored, because any restart makes some of their keys wait.
 // members is a result of [Reporter.Members].
 func CheckZoneStop(p *membership.Placement, members []admin.MemberStatus, zone string) error {
 	isInZone := func(id string) bool { m, _ := p.Member(id); return m.Zone == zone }
@@ -58,9 +58,12 @@ func checkZoneReplicas(p *membership.Placement, isInZone func(id string) bool) e
 		return err
 	}
 	for _, n := range slices.Compact(slices.Sorted(maps.Values(p.Replicas))) {
+		if n < 3 {
+			continue
+		}
 		for arc := range base.Ring.Arcs() {
 			set := base.Replicas(arc.Hi, n)
-			if n >= 3 && len(slices.DeleteFunc(slices.Clone(set), isInZone)) < core.W(len(set)) {
+			if len(slices.DeleteFunc(slices.Clone(set), isInZone)) < core.W(len(set)) {
 				return fmt.Errorf("%w: keys with the replicas %v would lose their quorum; restart one member at a time",
 					ErrZoneCannotStop, set)
 			}

@@ -1,2 +1,2 @@
-// Package syncx has a mutex that works in virtual time.
+// Package syncx has a mutex that works in virtual time, and a wake-up that never blocks.
 package syncx
