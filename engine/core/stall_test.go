@@ -449,10 +449,8 @@ func (s *stalls) fill(n int) {
 				s.reply("fetched", m, a)
 			}
 		}
-		if len(s.queue) == 0 {
-			s.step("tick of a fill", &Tick{})
-			s.now += 10 * ms
-		}
+		s.step("tick of a fill", &Tick{}) // also while messages flow: a tick evicts what came since the last one
+		s.now += 10 * ms
 	}
 	if !s.c.receiver.step.done {
 		s.t.Errorf("the member has not filled: %d wanted", s.c.Stats().Wanted)
