@@ -8,7 +8,6 @@ import (
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/report"
-	"chainmail/rpc"
 )
 
 // Coordinator changes the members of a cluster. Any member accepts requests and forwards them to the
@@ -86,10 +85,19 @@ type Admin interface {
 	// Explain asks every member of a key's replica sets what it knows about the key. If the key is
 	// unavailable, the field Why in the owner's Explanation has the reason.
 	Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error)
+
+	// Messages returns the interface to durable messages.
+	Messages() Messages
+	// BeginSnapshot returns a value for admin.ListQuery.Snapshot. It needs a Raft leader. Until EndSnapshot, or
+	// for 24 hours at most, each key that exchanges durable messages keeps a copy of its earlier state. Up to
+	// four snapshots can run at once; one more ends the oldest.
+	BeginSnapshot(ctx context.Context) (uint64, error)
+	// EndSnapshot frees those copies. It does nothing if the snapshot has ended.
+	EndSnapshot(ctx context.Context, snapshot uint64) error
 	// Restore sets the state of a key to pages that Node.List returned with ListQuery.Backup. It works
 	// in any cluster that has the key's type. The owner commits the pages like any other write. Unless
-	// overwrite is true, a key that already has a state is left unchanged.
-	Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool, opts ...rpc.Option) (admin.Restored, error)
+	// overwrite is true, a key that already has a state is left unchanged. See also Messages.Pause.
+	Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error)
 
 	// PlanLoss is a dry run of DeclareLost: it returns what would be given up. It estimates the number
 	// of keys from the counts that the other members report.
@@ -133,10 +141,8 @@ func (o operator) Conflicts() (out []admin.Conflict) {
 	return out
 }
 
-func (o operator) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool,
-	opts ...rpc.Option) (admin.Restored, error) {
+func (o operator) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error) {
 	c := calls.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}}}
-	c.Apply(opts)
 	r, err := calls.Restore(ctx, o.n.caller, c, pages, overwrite)
 	return admin.Restored(r), err
 }

@@ -51,7 +51,7 @@ func TestAPI(t *testing.T) {
 // that they need no logger but that of package log/slog.
 func TestAPINamesOnlyStableTypes(t *testing.T) {
 	t.Parallel()
-	known := []string{"chainmail", "context", "http", "iter", "net", "prometheus", "slog", "time"}
+	known := []string{"chainmail", "context", "http", "iter", "json", "net", "prometheus", "slog", "time"}
 	for _, pkg := range stablePackages(t) {
 		known = append(known, path.Base(pkg))
 	}

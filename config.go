@@ -20,6 +20,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/engine/store"
 	"chainmail/internal/disk"
 	"chainmail/internal/host"
@@ -63,6 +64,10 @@ type Config struct {
 	Types []actor.Registered // the application's actor types; only members that register a type can own its keys
 	// Dependencies are the values that handlers get from actor.Dependency, such as database handles.
 	Dependencies []any
+
+	// IdempotencyRetention is how long the outcome of a call with an idempotency key is kept; see
+	// rpc.WithIdempotencyKey. The default is 24 hours. Use the same value on all members.
+	IdempotencyRetention time.Duration
 
 	Membership Membership
 	Raft       Raft
@@ -240,7 +245,7 @@ func (c *Config) complete() error {
 			c.Store = StorePebble
 		}
 	}
-	c.Weight = cmp.Or(c.Weight, 1)
+	c.Weight, c.IdempotencyRetention = cmp.Or(c.Weight, 1), cmp.Or(c.IdempotencyRetention, messages.DefaultRetention)
 	c.Membership.DownAfter = cmp.Or(c.Membership.DownAfter, time.Second)
 	c.Membership.RemoveDownAfter = cmp.Or(c.Membership.RemoveDownAfter, 5*time.Minute)
 	if c.Network == nil {
@@ -271,6 +276,8 @@ func (c *Config) Check() error {
 		return bad("weight is %d; 1 to %d are allowed", c.Weight, ring.MaxWeight)
 	case c.Replicas < 0 || c.Replicas > ring.MaxReplicas:
 		return bad("replicas is %d; 1 to %d are allowed", c.Replicas, ring.MaxReplicas)
+	case c.IdempotencyRetention < time.Minute:
+		return bad("idempotency_retention is %s; at least 1m is needed, because calls are retried", c.IdempotencyRetention)
 	case c.Membership.RemoveDownAfter > 0 && c.Membership.RemoveDownAfter < c.Membership.DownAfter:
 		return bad("remove_down_after %s is below down_after %s", c.Membership.RemoveDownAfter, c.Membership.DownAfter)
 	}

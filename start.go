@@ -109,7 +109,8 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
 	n.feeds = feeds.NewKeeper(n.self.Feeds())
 	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self, Feeds: n.feeds,
-		Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies, Logger: logging.New(n.cfg.Logger)})
+		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
+		Logger: logging.New(n.cfg.Logger)})
 	if err := n.openEngine(start); err != nil {
 		return err
 	}

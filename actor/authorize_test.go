@@ -33,14 +33,13 @@ func withSignedCalls(t *testing.T, typ actor.Registered, f func(t *testing.T, c 
 func TestInterceptorsSeeRepeats(t *testing.T) {
 	w := newWallets(actor.Options[wallet]{})
 	withSignedCalls(t, w, func(t *testing.T, c *chainmailtest.Cluster, signed context.Context) {
-		first := time.Now()
 		for name, call := range map[string]func(ctx context.Context, n int) error{
 			"wallet": func(ctx context.Context, n int) error {
-				_, err := w.set.Ask(ctx, c, "k", n, rpc.WithIdempotencyKey("id", first))
+				_, err := w.set.Ask(ctx, c, "k", n, rpc.WithIdempotencyKey("id"))
 				return err
 			},
 			"counter": func(ctx context.Context, n int) error {
-				_, err := c.Any().Counter().Add(ctx, "k", int64(n), rpc.WithIdempotencyKey("id", first))
+				_, err := c.Any().Counter().Add(ctx, "k", int64(n), rpc.WithIdempotencyKey("id"))
 				return err
 			},
 		} {
@@ -65,7 +64,7 @@ func TestRefusedRepeatHasUnknownOutcome(t *testing.T) {
 	w := newWallets(actor.Options[wallet]{})
 	withSignedCalls(t, w, func(t *testing.T, c *chainmailtest.Cluster, signed context.Context) {
 		call := must(calls.FromRequest(new(must(w.set.Request("k", 5)))))
-		call.IdempotencyKey, call.Generated, call.Idempotent = "generated", true, false
+		call.IdempotencyKey, call.Idempotent = "generated", false
 		must(calls.Of(c).Do(signed, call))
 		call.First = time.Now().Add(-time.Millisecond)
 		if _, err := calls.Of(c).Do(t.Context(), call); !errors.Is(err, rpc.ErrUnknownOutcome) {

@@ -15,6 +15,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -76,12 +77,16 @@ func TestBadQueriesLeaveNoTrace(t *testing.T) {
 func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 	for _, read := range []bool{false, true} {
 		alone(t, nil, nil, func(t *testing.T, n *chainmail.Node) {
-			kv, ctx, first := n.KV(), t.Context(), time.Now()
-			put := func(i int) { kv.Put(ctx, "k", fmt.Append(nil, i), rpc.WithIdempotencyKey(fmt.Sprint("id", i), first)) }
+			kv, ctx := n.KV(), t.Context()
+			put := func(i int) { // as the library retries it
+				q := core.Request{Key: core.Key{Type: "kv", Name: "k"}, Method: "put", Body: fmt.Append(nil, i),
+					IdempotencyKey: fmt.Sprint("id", i)}
+				calls.Of(n).Do(ctx, calls.Call{Request: q})
+			}
 			for i := range 200 {
 				put(i)
 			}
-			time.Sleep(8 * time.Second) // the next write folds the ids of these
+			time.Sleep(8 * time.Second) // the next write evicts most of these
 			if _, err := kv.Put(ctx, "k", make([]byte, edgeState-5)); !errors.Is(err, rpc.ErrRejected) {
 				t.Fatalf("a value that is too large: %v", err)
 			}
@@ -125,7 +130,7 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			for _, old := range []string{"reminder", "timer"} {
-				time.Sleep(time.Second + time.Millisecond)
+				time.Sleep(time.Second + 20*time.Millisecond)
 				if got := fired.Swap(0); got != 1 {
 					t.Errorf("%s: %d messages have run when only that of the old %s was due", name, got, old)
 				}
@@ -134,15 +139,18 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 	})
 }
 
-func TestFailingRemindersPause(t *testing.T) {
+func TestFailingRemindersEnd(t *testing.T) {
 	for name, x := range map[string]struct {
 		options actor.Options[edge]
 		text    string
 		err     error
+		runs    int32
 	}{
-		"undone":  {err: errors.New("no")},
-		"reset":   {options: actor.Options[edge]{OnFailure: actor.Reset}, err: errors.New("no")},
-		"refused": {text: strings.Repeat("x", edgeState)},
+		"undone":  {err: errors.New("no"), runs: 3},
+		"reset":   {options: actor.Options[edge]{OnFailure: actor.Reset}, err: errors.New("no"), runs: 3},
+		"stop":    {options: actor.Options[edge]{OnFailure: actor.Stop}, err: errors.New("no"), runs: 3},
+		"keep":    {options: actor.Options[edge]{OnFailure: actor.Keep}, err: errors.New("no"), runs: 1},
+		"refused": {text: strings.Repeat("x", edgeState), runs: 1},
 	} {
 		const seconds = 10
 		var runs atomic.Int32
@@ -160,8 +168,8 @@ func TestFailingRemindersPause(t *testing.T) {
 		alone(t, []actor.Registered{typ}, nil, func(t *testing.T, n *chainmail.Node) {
 			must(begin.Ask(t.Context(), n, "k", actor.None{}))
 			time.Sleep(seconds * time.Second)
-			if got := runs.Load(); got < seconds/2 || got > 2*seconds+2 {
-				t.Errorf("%s: %d runs in %d s", name, got, seconds)
+			if got := runs.Load(); got != x.runs {
+				t.Errorf("%s: got %d runs, want %d", name, got, x.runs)
 			}
 		})
 	}
@@ -182,10 +190,10 @@ func TestKeptFailureIsAChange(t *testing.T) {
 		return 0, nil
 	})
 	alone(t, []actor.Registered{inner, outer}, nil, func(t *testing.T, n *chainmail.Node) {
-		for _, code := range []uint16{1, core.AppFailed, core.AppNoMethod, core.AppBadBody, core.AppDedupFull, core.AppNewerSchema} {
-			key, first := fmt.Sprint(code), time.Now()
+		for _, code := range []uint16{1, core.AppFailed, core.AppNoMethod, core.AppBadBody, core.AppOverloaded, core.AppNewerSchema} {
+			key := fmt.Sprint(code)
 			for range 2 {
-				if _, err := call.Ask(t.Context(), n, key, code, rpc.WithIdempotencyKey("id", first)); err != nil {
+				if _, err := call.Ask(t.Context(), n, key, code, rpc.WithIdempotencyKey("id")); err != nil {
 					t.Errorf("code %d: %v", code, err)
 				}
 			}
@@ -221,7 +229,7 @@ func TestInlineHandlerEndsAReader(t *testing.T) {
 	var runs atomic.Int32
 	exit := func(context.Context, *edge, actor.None) (int, error) { runs.Add(1); runtime.Goexit(); return 0, nil }
 	write, query := actor.Handle(inline, "write", exit), actor.Query(inline, "query", exit)
-	other := actor.NewType("other", actor.Options[edge]{DedupSize: -1}) // so its calls are not repeated
+	other := actor.NewType("other", actor.Options[edge]{})
 	slow := actor.Handle(other, "slow", func(_ context.Context, s *edge, _ actor.None) (int, error) {
 		time.Sleep(time.Second)
 		s.N++

@@ -1,6 +1,7 @@
 package actor_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -67,7 +68,7 @@ func (w *ways) ask(ctx context.Context, a actor.Asker, way, key, how string) (er
 	case "handle":
 		_, err = w.handle.Ask(ctx, a, key, how)
 	case "once":
-		_, err = w.handle.Ask(ctx, a, key, how, rpc.WithIdempotencyKey(rand.Text(), time.Now()))
+		_, err = w.handle.Ask(ctx, a, key, how, rpc.WithIdempotencyKey(rand.Text()))
 	case "query":
 		_, err = w.query.Ask(ctx, a, key, how)
 	case "stream":
@@ -100,7 +101,8 @@ func TestErrorClasses(t *testing.T) {
 				t.Errorf("%s from %s, %s: %v is the type's own", what, where, way, err)
 			}
 			for _, class := range classes {
-				if errors.Is(err, class) != (class == want) {
+				isCause := class == rpc.ErrClosed && want == rpc.ErrUnknownOutcome
+				if errors.Is(err, class) != (class == want) && !isCause {
 					t.Errorf("%s from %s, %s: %v: is it %v? %t", what, where, way, err, class, errors.Is(err, class))
 				}
 			}
@@ -117,6 +119,9 @@ func TestErrorClasses(t *testing.T) {
 			}
 		}
 		always := func(err error) func(string) error { return func(string) error { return err } }
+		unlessKeyed := func(err error) func(string) error { // with an idempotency key, it runs later or has run before
+			return func(way string) error { return cmp.Or(map[string]error{"once": rpc.ErrUnknownOutcome}[way], err) }
+		}
 		all("nothing", time.Minute, always(nil), key, "", 0, 1)
 		all("an own error", time.Minute, always(errOwn), key, "own", 0, 1)
 		all("an error", time.Minute, always(rpc.ErrFailed), key, "error", 0, 1)
@@ -134,7 +139,7 @@ func TestErrorClasses(t *testing.T) {
 			_, err = n.Invoke(ctx, rpc.Request{Type: "nope", Key: key, Method: "handle"})
 			is(where, "raw", "an unknown type", err, rpc.ErrRejected)
 			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle",
-				IdempotencyKey: strings.Repeat("i", 129), FirstAttempt: time.Now()})
+				IdempotencyKey: strings.Repeat("i", 129)})
 			is(where, "raw", "a long idempotency key", err, rpc.ErrRejected)
 			kv := keyOwnedBy(c, "kv", 0)
 			_, _, err = n.KV().Get(ctx, kv)
@@ -147,7 +152,7 @@ func TestErrorClasses(t *testing.T) {
 			go func() { blocked <- w.ask(within(t, time.Hour), c.Node(1), "handle", key, "block") }()
 			time.Sleep(time.Second)
 		}
-		all("a full mailbox", time.Minute, always(rpc.ErrOverloaded), key, "", 0, 1)
+		all("a full mailbox", time.Minute, unlessKeyed(rpc.ErrOverloaded), key, "", 0, 1)
 		close(w.block)
 		for range 2 {
 			is("another member", "handle", "what waited", <-blocked, nil)
@@ -171,7 +176,7 @@ func TestErrorClasses(t *testing.T) {
 			is("another member", way, "no quorum", w.ask(ctx, c.Node(1), way, key, ""), rpc.ErrUnavailable)
 			done()
 		}
-		all("a closed node", time.Minute, always(rpc.ErrClosed), key, "", 0)
+		all("a closed node", time.Minute, unlessKeyed(rpc.ErrClosed), key, "", 0)
 		if err := w.handle.Tell(t.Context(), c.Node(0), key, ""); !errors.Is(err, rpc.ErrClosed) {
 			t.Errorf("a tell from a closed node gives %v", err)
 		}
@@ -328,7 +333,7 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, errs := t.Context(), map[string]error{}
 		_, errs["Ask"] = write.Ask(ctx, c, "k", actor.None{})
-		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id", time.Now()))
+		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id"))
 		m := host.TypeOf(typ).Method("write")
 		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", nil))
 		_, errs["Send"] = sink.Send(ctx, c, "k", upTo(1))

@@ -96,7 +96,7 @@ func TestObservingCreatesNoKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWallets(o)
 			bubble(t, 1, []actor.Registered{w}, func(t *testing.T, c *chainmailtest.Cluster) {
-				ctx, first := t.Context(), time.Now()
+				ctx := t.Context()
 				observe := func(when string) {
 					w.wantExists(t, c, "k", false, when)
 					for range 2 {
@@ -111,12 +111,12 @@ func TestObservingCreatesNoKey(t *testing.T) {
 					w.wantExists(t, c, "k", false, when+" and a failed handler")
 				}
 				observe("at first")
-				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create", first)))
+				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create")))
 				if got := must(testenv.First(w.Watch(ctx, c, "k", ""))).State; (got.Owner != "") != (o.OnActivate != nil) {
 					t.Errorf("got %+v, want the first write to commit what OnActivate sets", got)
 				}
 				must(w.remove.Ask(ctx, c, "k", actor.None{}))
-				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create", first)))
+				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create")))
 				observe("after a delete and a repeat of an earlier write")
 			})
 		})

@@ -115,9 +115,8 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 						if want != rpc.ErrUnknownOutcome && want != rpc.ErrNotFound && want != rpc.ErrStampMismatch {
 							want = rpc.ErrFailed
 						}
-						began := time.Now()
 						for range 2 { // the second time, the key returns the remembered error
-							_, err = runKeep.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what, began))
+							_, err = runKeep.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what))
 							oneClass(t, "kept "+what, err, want)
 						}
 					}
@@ -264,7 +263,7 @@ func TestWhatStaysIsTold(t *testing.T) {
 				var added atomic.Int64
 				typ := actor.NewType("payer", actor.Options[errands]{})
 				pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
-					sum, err := actor.Node(ctx).(*chainmail.Node).Counter().Add(ctx, to, 1, rpc.WithIdempotencyKey("id", time.Now()))
+					sum, err := actor.Node(ctx).(*chainmail.Node).Counter().Add(ctx, to, 1, rpc.WithIdempotencyKey("id"))
 					if err == nil {
 						added.Add(1)
 					}

@@ -34,7 +34,7 @@ func TestPanicsAreLoggedSeldom(t *testing.T) {
 			}
 		}
 	}
-	if k := member.Of(n).Host.Panics(); k != 5*uint64(len(methods)) {
+	if k := member.Of(n).Host.Stats().Panics.Load(); k != 5*uint64(len(methods)) {
 		t.Errorf("%d panics are counted, want %d", k, 5*len(methods))
 	}
 	n.Close()

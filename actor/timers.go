@@ -33,14 +33,37 @@ func StopTimer(ctx context.Context, name string) { host.StopTimer(ctx, name) }
 
 // Remind sets a durable timer that sends req to the actor's own method m at time at, and then at
 // intervals of every. If every is 0, the message is sent once. The reminder is stored with the
-// state, so it survives crashes, moves and deactivation. Each message takes effect once, but may
-// be late if the actor could not run. Times refer to the owner's clock. It replaces a reminder
-// with the same name. Remind returns an error if every is negative, in a query, or if the handler
-// of ctx has already returned.
+// state, so it survives crashes, moves and deactivation. It replaces a reminder with the same name.
+//
+// Each message takes effect once. It is never early on the owner's clock, but it is late if the actor
+// could not run. Times that were missed meanwhile cause only one message. A message that fails is retried
+// as with Send, and then becomes a dead letter; later times are not affected.
+//
+// Remind returns an error if every is negative, in a query, or if the handler of ctx has already returned.
 func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every time.Duration, m *Method[Req, Resp], req Req) error {
 	return m.m.SetReminder(ctx, name, at, every, &req)
 }
 
-// StopReminder removes the reminder that Remind has set under name, if the handler succeeds. In a
+// Cron is like Remind, for the times that a cron expression matches in a time zone. The expression has the
+// five fields of crontab(5), such as "0 7 * * MON", or six with the seconds first, or is a name such as
+// "@daily". zone is a name of the IANA database, such as "Europe/Oslo"; "" means UTC.
+//
+// A time that daylight saving time skips fires at the end of the gap, and a time that it repeats fires once.
+// An expression that matches every hour is not affected by either. Calling Cron again with the same
+// arguments changes nothing. If the expression or the zone is invalid, and the handler returns that error,
+// its caller gets rpc.ErrRejected. For a schedule of the whole cluster, see package actor/cron.
+func Cron[Req, Resp any](ctx context.Context, name, expression, zone string, m *Method[Req, Resp], req Req) error {
+	return m.m.SetCron(ctx, name, expression, zone, &req)
+}
+
+// ExpireAt makes the key expire at the given time on its owner's clock, if the handler succeeds. Later writes
+// do not change that time. The zero time returns to Options.TTL.
+//
+// An expired key is deleted as by Turn.Delete, and watchers see that. No call or list finds it afterwards,
+// whatever the clocks of other members show. In a query, ExpireAt makes the query fail. It panics if ctx does
+// not belong to an actor.
+func ExpireAt(ctx context.Context, at time.Time) { mustTurn(ctx, "ExpireAt").ExpireAt(at) }
+
+// StopReminder removes the reminder that Remind or Cron has set under name, if the handler succeeds. In a
 // query it makes the query fail.
 func StopReminder(ctx context.Context, name string) { host.StopReminder(ctx, name) }

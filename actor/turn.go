@@ -66,8 +66,8 @@ func (t *Turn) Member() string { return t.t.Member() }
 // meaningful in methods defined with Handle; elsewhere it may be 0.
 func (t *Turn) FreeBytes() int { return t.t.FreeBytes() }
 
-// Delete removes the key if the handler succeeds: its state, timers and reminders. Its dedup table
-// is retained for a few more seconds (see rpc.WithIdempotencyKey). In a query, Delete makes the query fail.
+// Delete removes the key if the handler succeeds: its state, timers and reminders. The messages that it has
+// sent are still delivered. In a query, Delete makes the query fail.
 func (t *Turn) Delete() { t.t.Delete() }
 
 // Stop ends the activation after the handler has succeeded and its changes are committed. The next

@@ -31,18 +31,10 @@ type Options[S any] struct {
 	Idle     time.Duration
 	Mailbox  int // maximum number of queued messages per key; default: the member's limit
 	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512
-	// DedupSize is the number of recent answers in a key's dedup table, from which a retried
-	// request gets its original answer. Answers above 64 KiB are not stored, and all answers
-	// together take at most 2 MiB. The default is 32. A negative value disables deduplication.
-	// Requests made while it was disabled are not recognized after it is enabled.
-	DedupSize int
-	// DedupTTL is the retention of the keys passed to rpc.WithIdempotencyKey. Within that time, an
-	// actor can tell a delayed first attempt from a retry. After it, both fail with
-	// rpc.ErrUnknownOutcome. An actor stores up to 131,072 idempotency keys, at 8 bytes
-	// each. When it is at capacity, new requests fail with rpc.ErrOverloaded until old
-	// entries expire. The default is 1 hour.
-	DedupTTL time.Duration
-	Codec    Codec // encodes messages and pages; default CBOR
+	// TTL makes a key expire that long after its last write: a successful call of a method defined with
+	// Handle, or any other change of its state. 0 means never. See ExpireAt.
+	TTL   time.Duration
+	Codec Codec // encodes messages and pages; default CBOR
 	// Durable means that the keys must survive a crash of all members. A member without a store
 	// does not start with such a type.
 	Durable bool
@@ -76,7 +68,7 @@ type Options[S any] struct {
 	OnActivate func(ctx context.Context, state *S) error
 	// OnDeactivate is called when an activation has ended. reason is a word for logs, such as
 	// "moved", "fenced" (another member took over), "idle", "evicted" (from the cache), "stopped" (by
-	// Turn.Stop or OnFailure) or "closing". Its changes to the state are discarded.
+	// Turn.Stop or OnFailure), "expired" or "closing". Its changes to the state are discarded.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
 	// Run is the actor's background work, which runs concurrently with its messages. It starts
 	// when an existing key is activated. ctx is cancelled when the activation ends, or when
@@ -127,7 +119,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors, OnFailure: host.Failure(o.OnFailure),
 		Replicas: o.Replicas, Pinned: o.Pinned, WriteAll: o.WriteAll, LocalReads: o.LocalReads, Durable: o.Durable,
 		Idle: o.Idle, Mailbox: o.Mailbox, Pipeline: o.Pipeline, Inline: o.Inline,
-		DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, SchemaVersion: o.SchemaVersion,
+		TTL: o.TTL, SchemaVersion: o.SchemaVersion,
 	}
 	if f := o.Migrate; f != nil {
 		d.Migrate = func(old *host.Migration, s any) error { return f(&PreviousState{old.From, old}, s.(*S)) }

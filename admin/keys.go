@@ -8,7 +8,12 @@ type ListQuery struct {
 	Limit  int    // maximum number of keys on a page; a value below 1 means 1
 
 	Member string // only keys that this member owns; "": all
-	Backup bool   // include everything that chainmail.Admin.Restore needs, such as each key's dedup table
+	// Backup includes everything that chainmail.Admin.Restore needs: undelivered messages, and the deleted
+	// keys that still have some.
+	Backup bool
+	// Snapshot is a result of chainmail.Admin.BeginSnapshot, or 0. It implies Backup. The keys of all listings
+	// with the same Snapshot agree on which durable messages have been sent and have run.
+	Snapshot uint64
 }
 
 // ListPage is one page of a list of keys, sorted by key.

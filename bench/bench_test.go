@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 // small are parts with little to do. Each stands for the part of the same name.
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
 	"handler", "memory 1000 DIR", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "large 1000 DIR",
-	"reminders 1000 DIR"}
+	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "size 4"}
 
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
@@ -47,7 +47,7 @@ func TestParts(t *testing.T) {
 			name, _, _ := strings.Cut(s.part, " ")
 			if v, ok := measured[name]; ok && v[s.value] <= 0 {
 				t.Errorf("row %s: part %s has no %q: %v", r.name, name, s.value, v)
-			} else if !ok && name != "" && name != "etcd" { // etcd takes minutes to build
+			} else if !ok && name != "" && name != "rebalance" && !slices.Contains(peers, name) { // these take minutes
 				t.Errorf("row %s: no test of part %q", r.name, name)
 			}
 		}

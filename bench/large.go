@@ -57,11 +57,7 @@ func partLarge(keys int, dir string) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.rss = startRSSMonitor()
-	l.rss.add(os.Getpid())
-	for _, m := range l.others {
-		l.rss.add(m.cmd.Process.Pid)
-	}
+	l.monitorMemory()
 	all := values{}
 	for _, phase := range []struct {
 		name string
@@ -86,6 +82,14 @@ func partLarge(keys int, dir string) (values, error) {
 }
 
 // put writes a value that cannot be compressed to the key with number i.
+func (l *large) monitorMemory() {
+	l.rss = startRSSMonitor()
+	l.rss.add(os.Getpid())
+	for _, m := range l.others {
+		l.rss.add(m.cmd.Process.Pid)
+	}
+}
+
 func (l *large) put(i int) error {
 	value := make([]byte, largeValueSize)
 	crand.Read(value)

@@ -42,8 +42,12 @@ func measure(ctx context.Context, rows []row, o options) ([]result, error) {
 			}
 		}
 	}
-	if slices.ContainsFunc(parts, func(p string) bool { return strings.HasPrefix(p, "etcd ") }) {
-		if err := buildEtcd(o.dir); err != nil {
+	for _, part := range parts {
+		name, _, _ := strings.Cut(part, " ")
+		if !slices.Contains(peers, name) {
+			continue
+		}
+		if err := buildPeer(name, o.dir); err != nil {
 			return nil, err
 		}
 	}

@@ -33,7 +33,11 @@ var parts = map[string]func(a arguments) (values, error){
 	"rebalance": func(a arguments) (values, error) {
 		return inVirtualTime(func(t *testing.T) values { return measureRebalance(t, a.text(0) == "add") })
 	},
-	"reminders": func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
+	"messages":   func(a arguments) (values, error) { return partMessages(a.number(0), a.text(1)) },
+	"restate":    func(a arguments) (values, error) { return partRestate(a.number(0), a.text(1)) },
+	"idempotent": func(a arguments) (values, error) { return partIdempotent(a.number(0), a.text(1)) },
+	"expiry":     func(a arguments) (values, error) { return partExpiry(a.number(0), a.text(1)) },
+	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 
 // helpers are processes that parts start.

@@ -62,6 +62,10 @@ var rows = slices.Concat([]row{
 		ours: source{"durable 64 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 64 DIR", "rate"}, target: 2.5},
 	{name: "durable/256", main: true, what: "the same, 256 in flight", unit: "writes/s",
 		ours: source{"durable 256 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 3},
+	{name: "messages/send", what: "durable messages between random keys, three members on one disk, 64 chains", unit: "messages/s",
+		ours: source{"messages 64 DIR", "rate"}, beside: "one node of Restate", theirs: source{"restate 64 DIR", "rate"}, target: 3},
+	{name: "messages/idempotent", what: "durable writes with an idempotency key, 256 in flight", unit: "writes/s",
+		ours: source{"idempotent 256 DIR", "keyed"}, beside: "without one", theirs: source{"idempotent 256 DIR", "plain"}, target: 0.15},
 	{name: "ask/own", what: "a query of an actor that the caller's member owns: median latency", unit: "µs", less: true,
 		ours: source{"ask m1", "p50"}, beside: wantedName, wanted: 1, target: 1},
 	{name: "ask/other", what: "a query of an actor that another member owns: median latency", unit: "µs", less: true,
@@ -118,6 +122,10 @@ var rows = slices.Concat([]row{
 	{name: "large/reminders", unit: "s", less: true, slow: "20 minutes",
 		what: "1 million reminders wait without activations while a member is killed, and none is early or lost: the longest delay",
 		ours: source{"reminders 1000000 DIR", "late"}, beside: wantedName, wanted: 1},
+	{name: "large/expiry/p99", what: "p99 of 500 writes a second while 1 million keys expire in the same second", unit: "ms", less: true,
+		ours: source{expiryPart, "p99"}, beside: "before", theirs: source{expiryPart, "before"}, target: 0.33, slow: "15 minutes"},
+	{name: "large/expiry/memory", what: "peak resident anonymous memory of a member meanwhile", unit: "MiB", less: true,
+		ours: source{expiryPart, "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: 0.8, slow: "15 minutes"},
 	{name: "scale/idle", what: "100 members in virtual time: processor time of a member for an idle second", unit: "ms", less: true,
 		ours: source{"size 100", "idle"}, beside: "20 members", theirs: source{"size 20", "idle"}, target: 1.0 / 6, slow: "8 minutes"},
 	{name: "scale/step", what: "the same for one step of a change", unit: "ms", less: true,
@@ -148,9 +156,10 @@ func rebalanceRows(verb, what string) []row {
 }
 
 const (
-	largePart = "large 5000000 DIR"
-	smallPart = "large 10000 DIR"
-	fewKeys   = "with 10,000 keys"
+	largePart  = "large 5000000 DIR"
+	expiryPart = "expiry 1000000 DIR"
+	smallPart  = "large 10000 DIR"
+	fewKeys    = "with 10,000 keys"
 )
 
 // largeRow completes a row that shows a value of largePart.

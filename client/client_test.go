@@ -93,9 +93,8 @@ func TestCalls(t *testing.T) {
 		if n, err := a.balance.Ask(ctx, x, key, actor.None{}); n != 10 || err != nil {
 			t.Errorf("balance of %s: %d, %v", key, n, err)
 		}
-		first := time.Now()
 		for range 2 {
-			if n, err := a.book.Ask(ctx, x, key, 5, rpc.WithIdempotencyKey("once", first)); n != 15 || err != nil {
+			if n, err := a.book.Ask(ctx, x, key, 5, rpc.WithIdempotencyKey("once")); n != 15 || err != nil {
 				t.Errorf("book once: %d, %v", n, err)
 			}
 		}

@@ -104,7 +104,7 @@ func TestPlannedRestarts(t *testing.T) {
 }
 
 func testPlannedRestarts(t *testing.T) {
-	typ := actor.NewType("plain", actor.Options[account]{DedupSize: -1})
+	typ := actor.NewType("plain", actor.Options[account]{})
 	add := actor.Handle(typ, "add", func(_ context.Context, s *account, n int64) (int64, error) {
 		s.Balance += int(n)
 		return int64(s.Balance), nil

@@ -21,7 +21,7 @@ import (
 
 func actorsCmd(c *cli) *cobra.Command {
 	return newGroup("actors", "Look at actors and ask them",
-		actorsListCmd(c), actorsShowCmd(c), actorsAskCmd(c), actorsSchemaCmd(c))
+		actorsListCmd(c), actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsSchemaCmd(c))
 }
 
 func actorsListCmd(c *cli) *cobra.Command {
@@ -124,7 +124,7 @@ func actorsAskCmd(c *cli) *cobra.Command {
 }
 
 func counterCmd(c *cli) *cobra.Command {
-	return newGroup("counter", "The built-in type counter", counterGetCmd(c), counterAddCmd(c))
+	return newGroup("counter", "The built-in type counter", counterGetCmd(c), addCallFlags(counterAddCmd(c), false))
 }
 
 func counterGetCmd(c *cli) *cobra.Command {
@@ -156,7 +156,7 @@ func counterAddCmd(c *cli) *cobra.Command {
 
 func kvCmd(c *cli) *cobra.Command {
 	return newGroup("kv", "The built-in type kv: values under keys",
-		kvPutCmd(c), kvGetCmd(c), kvDeleteCmd(c), kvImportCmd(c), kvExportCmd(c))
+		addCallFlags(kvPutCmd(c), true), kvGetCmd(c), addCallFlags(kvDeleteCmd(c), false), kvImportCmd(c), kvExportCmd(c))
 }
 
 func kvPutCmd(c *cli) *cobra.Command {
@@ -243,5 +243,16 @@ func kvExportCmd(c *cli) *cobra.Command {
 		defer done()
 		return replaceFile(*file, func(f *os.File) error { return export(ctx, f) })
 	}
+	return cmd
+}
+
+// addCallFlags adds the flags of a command that writes to an actor, and applies them to its context.
+func addCallFlags(cmd *cobra.Command, withTTL bool) *cobra.Command {
+	var o api.CallOptions
+	cmd.Flags().StringVar(&o.IdempotencyKey, "idempotency-key", "", "calls with the same key take effect only once")
+	if withTTL {
+		cmd.Flags().DurationVar(&o.TTL, "ttl", 0, "delete the value after this time; 0: never")
+	}
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) { cmd.SetContext(o.In(cmd.Context())) }
 	return cmd
 }

@@ -56,11 +56,10 @@ func TestBackupUnderLoad(t *testing.T) {
 		Key:   func(e entry) string { return e.key },
 	})
 	const keys, idle = 12, 300
-	first := time.Now()
 	patient, done := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer done()
 	for i := range idle {
-		if n, err := book.Ask(patient, from, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id", first)); n != 7 || err != nil {
+		if n, err := book.Ask(patient, from, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id")); n != 7 || err != nil {
 			t.Fatal(n, err)
 		}
 	}
@@ -119,7 +118,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	history.Check()
 	for n, c := range to {
 		for i := range idle {
-			if sum, err := book.Ask(patient, c, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id", first)); sum != 7 || err != nil {
+			if sum, err := book.Ask(patient, c, fmt.Sprint("idle", i), 7, rpc.WithIdempotencyKey("id")); sum != 7 || err != nil {
 				t.Errorf("with %d members, a repeated booking returns %d, %v; want 7", n, sum, err)
 			}
 		}

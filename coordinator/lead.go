@@ -108,6 +108,11 @@ func (c *leader) reconcile(since time.Time) {
 		c.releaseKept(c.Placement())
 	}
 	c.balanceVotes(p)
+	for _, s := range p.Delivery.Snapshots {
+		if time.Since(time.UnixMilli(s.Began)) > membership.SnapshotTTL {
+			c.tryPropose("end an abandoned snapshot", membership.Command{Delivery: &membership.DeliveryCommand{EndSnapshot: s.ID}})
+		}
+	}
 }
 
 // tryPropose proposes a command, and gives up after a heartbeat timeout. It logs a failure, with

@@ -438,3 +438,13 @@ func (c *Coordinator) Register(ctx context.Context, incarnation uint64, starts [
 	}
 	return register(p)
 }
+
+// ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a snapshot. It
+// returns the version of the placement that reflects cmd. This member may not have that placement yet.
+func (c *Coordinator) ControlDelivery(ctx context.Context, cmd membership.DeliveryCommand) (version uint64, err error) {
+	r, err := c.propose(ctx, membership.Command{Delivery: &cmd})
+	if err != nil {
+		return 0, fmt.Errorf("control the delivery of messages: %w", err)
+	}
+	return r.Version, nil
+}

@@ -108,3 +108,24 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#chainmailcertificateexpires
+      - alert: ChainmailDeadLetters
+        expr: max by (job) (chainmail_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Durable messages or reminders have failed for good"
+          runbook: docs/alerts.md#chainmaildeadletters
+      - alert: ChainmailMessagesWait
+        expr: chainmail_message_wait_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A durable message on {{ $labels.instance }} has waited for more than 5 minutes"
+          runbook: docs/alerts.md#chainmailmessageswait
+      - alert: ChainmailDeliveryPaused
+        expr: max by (job) (chainmail_message_delivery_paused) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Durable messages and calls with an idempotency key are paused"
+          runbook: docs/alerts.md#chainmaildeliverypaused

@@ -213,3 +213,39 @@ tests:
             exp_annotations:
               summary: "The certificate of m1 expires in 6d 23h 58m 0s"
               runbook: docs/alerts.md#chainmailcertificateexpires
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_dead_letters{job="chainmail", instance="m1"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: ChainmailDeadLetters, eval_time: 4m}
+      - alertname: ChainmailDeadLetters
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail}
+            exp_annotations:
+              summary: "Durable messages or reminders have failed for good"
+              runbook: docs/alerts.md#chainmaildeadletters
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_message_wait_seconds{job="chainmail", instance="m1"}', values: "400x60"}
+    alert_rule_test:
+      - {alertname: ChainmailMessagesWait, eval_time: 4m}
+      - alertname: ChainmailMessagesWait
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail, instance: m1}
+            exp_annotations:
+              summary: "A durable message on m1 has waited for more than 5 minutes"
+              runbook: docs/alerts.md#chainmailmessageswait
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_message_delivery_paused{job="chainmail", instance="m1"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: ChainmailDeliveryPaused, eval_time: 4m}
+      - alertname: ChainmailDeliveryPaused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail}
+            exp_annotations:
+              summary: "Durable messages and calls with an idempotency key are paused"
+              runbook: docs/alerts.md#chainmaildeliverypaused

@@ -184,6 +184,9 @@ func (e *Engine) Now() core.Time {
 	return core.Time(e.cfg.Clock.Now().Sub(e.start))
 }
 
+// Wall returns the time of Config.Clock, as Unix time in nanoseconds.
+func (e *Engine) Wall() uint64 { return uint64(max(e.clock().UnixNano(), 0)) }
+
 func (e *Engine) clock() time.Time {
 	if e.cfg.Clock == nil {
 		return time.Now()
@@ -402,12 +405,13 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 }
 
 // Copies lists copies of all shards, as core.Core.Copies does for one.
-func (e *Engine) Copies(ctx context.Context, typ, prefix, after string, limit int, without []string) (out core.Listing, err error) {
+func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing, err error) {
 	// Each copy is a read from the store, so ask each shard for only slightly more than limit/Shards. If
 	// the keys are distributed unevenly, the result is short and has More set.
-	first, each := true, min(limit, limit/core.Shards+16)
+	first, limit := true, q.Limit
+	q.Limit = min(limit, limit/core.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
-		x := c.Copies(typ, prefix, after, each, without)
+		x := c.Copies(q)
 		out.Copies = append(out.Copies, x.Copies...)
 		if x.More && (!out.More || x.Next < out.Next) { // this shard has not listed the names after x.Next
 			out.Next, out.More = x.Next, true

@@ -47,7 +47,7 @@ func (w *worker) round(ticked bool) {
 	w.work(batch)
 	began := time.Now()
 	if ticked {
-		w.work(w.ticks.next(w.shards, uint64(time.Now().UnixNano())))
+		w.work(w.ticks.next(w.shards, w.Wall()))
 	} else if shards := w.overdue(); shards != 0 {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}

@@ -52,7 +52,7 @@ func TestWorkers(t *testing.T) {
 		}
 		var all []string
 		for after, more := "", true; more; {
-			some, err := e.Copies(ctx, kinds.Counter, "k", after, 7, nil)
+			some, err := e.Copies(ctx, core.CopyQuery{Index: core.ByName, Type: kinds.Counter, Prefix: "k", After: after, Limit: 7})
 			if err != nil {
 				t.Fatal(err)
 			}

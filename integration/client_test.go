@@ -94,8 +94,8 @@ func withLongTimeout(send sender) sender {
 
 // repeat posts a mail under an idempotency key of its own until the outcome is known.
 func repeat(ctx context.Context, x *client.Client, key string, m types.Mail) error {
-	for id, first := fmt.Sprint(m.From, "-", m.Seq), time.Now(); ; {
-		_, err := types.Post.Ask(ctx, x, key, m, rpc.WithIdempotencyKey(id, first))
+	for id := fmt.Sprint(m.From, "-", m.Seq); ; {
+		_, err := types.Post.Ask(ctx, x, key, m, rpc.WithIdempotencyKey(id))
 		if !errors.Is(err, rpc.ErrUnknownOutcome) || ctx.Err() != nil {
 			return err
 		}

@@ -171,14 +171,13 @@ func (c *actorCluster) attemptedBatches(but *process.Member, key string) (out []
 	return out
 }
 
-// rawPost posts mail under a given idempotency key and age, like a client that repeats a request.
-func (c *actorCluster) rawPost(key, id string, age time.Duration, m types.Mail) int {
+// rawPost posts mail under a given idempotency key, like a client that repeats a request.
+func (c *actorCluster) rawPost(key, id string, m types.Mail) int {
 	c.t.Helper()
 	body := bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq))
 	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), body)
 	c.must(err)
 	q.Header.Set("Idempotency-Key", id)
-	q.Header.Set("Idempotency-Age", age.String())
 	resp, err := http.DefaultClient.Do(q)
 	c.must(err)
 	resp.Body.Close()
@@ -199,8 +198,7 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 			c.must(c.client.Ask(waitContext(t), "ledger", "bell", "remind", false, 500, nil))
 			c.must(c.client.Ask(waitContext(t), "reader", "r", "start", false, types.Order{Rows: 1 << 30, Batch: 5}, nil))
 			c.until("it reads", func(context.Context) (bool, string) { return c.readProgress("r").Offset > 0, "" })
-			first := time.Now()
-			if code := c.rawPost("once", "the-id", 0, types.Mail{From: "x", Seq: 1}); code != 200 {
+			if code := c.rawPost("once", "the-id", types.Mail{From: "x", Seq: 1}); code != 200 {
 				t.Fatal(code)
 			}
 			if store == chainmail.StoreMemory {
@@ -226,7 +224,7 @@ func TestPowerCycleOfOwnTypes(t *testing.T) {
 			}
 			l.awaitMails(300)
 			l.check()
-			code := c.rawPost("once", "the-id", time.Since(first), types.Mail{From: "x", Seq: 1})
+			code := c.rawPost("once", "the-id", types.Mail{From: "x", Seq: 1})
 			if code != 200 && code != http.StatusGatewayTimeout {
 				t.Errorf("a request that is sent again after the power was away gives %d", code)
 			}

@@ -19,10 +19,7 @@ import (
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	older, newer := buildOlder(t), filepath.Join(t.TempDir(), "newer")
-	if out, err := exec.Command("go", "build", "-o", newer, "./member/later").CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
+	older, newer := buildOlder(t), buildLater(t)
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
@@ -72,4 +69,14 @@ func buildOlder(t *testing.T) string {
 		t.Fatalf("build the older program: %v\n%s", err, out)
 	}
 	return filepath.Join(dir, "older")
+}
+
+// buildLater builds integration/member as a version that supports one more cluster version.
+func buildLater(t *testing.T) string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), "newer")
+	if out, err := exec.Command("go", "build", "-o", binary, "./member/later").CombinedOutput(); err != nil {
+		t.Fatalf("build: %v\n%s", err, out)
+	}
+	return binary
 }

@@ -4,9 +4,9 @@
 //
 // Each error of a call has a [Class], which tells the caller whether and how to retry:
 //
-//	_, err := Deposit.Ask(ctx, node, "alice", 10, rpc.WithIdempotencyKey(id, began))
+//	_, err := Deposit.Ask(ctx, node, "alice", 10, rpc.WithIdempotencyKey(id))
 //	if errors.Is(err, rpc.ErrUnknownOutcome) {
-//		// Retry only with the same id and began.
+//		// Retry only with the same id.
 //	}
 package rpc
 
@@ -21,11 +21,11 @@ type Request struct {
 	Type, Key, Method string
 	Body              []byte // in the codec of the type; the caller may reuse it after the call
 
-	// IdempotencyKey makes the message take effect at most once, however often it is sent. If it is
-	// empty, a key is generated that covers the automatic retries of this call. Otherwise FirstAttempt
-	// must be the time when the key was first sent. See WithIdempotencyKey.
+	// IdempotencyKey makes the message take effect at most once, however often it is sent; see
+	// WithIdempotencyKey. The automatic retries of one call are safe without it.
 	IdempotencyKey string
-	FirstAttempt   time.Time
+	// TTL is the time after which the value of a kv put or compare-and-swap expires. 0 means never.
+	TTL time.Duration
 
 	// ReadOnly declares that the method changes nothing. The call then needs no idempotency key,
 	// and a timeout is reported as ErrUnavailable.
@@ -46,28 +46,20 @@ type Result struct {
 
 // Option is an option for one call, such as WithIdempotencyKey or ReadLocal. The typed methods of
 // packages actor, kv and counter take options. An Option returns a modified Request, of which only
-// IdempotencyKey, FirstAttempt and ReadLocal are used.
+// IdempotencyKey, TTL and ReadLocal are used.
 type Option func(Request) Request
 
-// WithIdempotencyKey makes a message take effect at most once, however often it is sent, and through
-// whichever members. key has at most 128 bytes. first is the time of the first attempt with that key:
-// time.Now() for a new request, and never earlier than the real first attempt. Persist key and first
-// before sending the message, and pass both again with each retry.
+// WithIdempotencyKey makes a call take effect at most once, however often it is made, and through
+// whichever members. key has at most 128 bytes, and belongs to the actor that is called. For the retention
+// period, 24 hours by default, a repeat returns the first outcome, an error of the handler included. With
+// another method or message, the error is ErrKeyReused. So the message must not contain anything that
+// differs between attempts, such as the time.
 //
-//   - A retry returns the original answer while the actor's dedup table has it; see
-//     actor.Options.DedupSize.
-//   - After that, or if the answer was above 64 KiB, a retry fails with ErrUnknownOutcome. The error
-//     text says so if the message is still known to have taken effect. That record expires after
-//     actor.Options.DedupTTL, or some seconds after the actor is deleted.
-//   - If key was already used for this actor with another method or message, the error is
-//     ErrKeyReused. So the message must not contain anything that differs between attempts, such as
-//     the time.
-//
-// A message that changed neither this actor nor another one is not recorded, so a retry runs it
-// again. The same holds for a message that failed, unless actor.Options.OnFailure is Keep.
-func WithIdempotencyKey(key string, first time.Time) Option {
+// A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.
+// Queries ignore the key. A call with a key costs about four commits instead of one.
+func WithIdempotencyKey(key string) Option {
 	return func(r Request) Request {
-		r.IdempotencyKey, r.FirstAttempt = key, first
+		r.IdempotencyKey = key
 		return r
 	}
 }
@@ -93,7 +85,8 @@ type Message struct{ Type, Key, Method string }
 // For a stream, interceptors see only the message that opens it. A watcher sends a message with
 // the method "watch" each time it polls for changes. For a prefix watch, Message.Key is the prefix
 // followed by "*", and allowing the message grants access to all keys with that prefix. Timers,
-// reminders and actor.Self.Do are not intercepted.
+// reminders and actor.Self.Do are not intercepted. For actor.Send, the Outgoing interceptors run in the
+// sending handler, and the Incoming ones at each attempt to run the message.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
 
 // Event is the state of a watched key after a change.

@@ -16,6 +16,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/client"
+	"chainmail/rpc"
 	"chainmail/tracing"
 )
 
@@ -124,5 +125,28 @@ func TestClassOfClosed(t *testing.T) {
 	}
 	if class := got[0].Status.Description; class != "closed" {
 		t.Errorf("the span has the class %q for %v", class, err)
+	}
+}
+
+// The handler of a durable message continues the trace of the handler that has sent it.
+func TestTraceContinuesAcrossMessage(t *testing.T) {
+	type state struct{ N int }
+	typ, traces := actor.NewType("account", actor.Options[state]{}), make(chan trace.TraceID, 3)
+	book := actor.Handle(typ, "book", func(ctx context.Context, _ *state, _ int) (int, error) {
+		traces <- trace.SpanContextFromContext(ctx).TraceID()
+		return 0, nil
+	})
+	pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *state, n int) (int, error) { return 0, actor.Send(ctx, book, "b", n) })
+	provider := sdk.NewTracerProvider()
+	tracer := tracing.New(provider)
+	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ},
+		Config: func(_ int, c *chainmail.Config) { tracer.Member(c) }})
+	ctx, request := provider.Tracer("test").Start(t.Context(), "request")
+	defer request.End()
+	if _, err := pay.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id")); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := <-traces, request.SpanContext().TraceID(); got != want {
+		t.Errorf("got trace %s, want %s", got, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"iter"
+	"time"
 
 	"chainmail/actor"
 	"chainmail/engine/kinds"
@@ -19,6 +20,16 @@ type Client struct{ a actor.Asker }
 
 // New returns a Client that makes its calls through a.
 func New(a actor.Asker) Client { return Client{a} }
+
+// WithTTL makes the value of a Put or a CompareAndSwap expire after ttl, on the clock of the key's owner.
+// The key is then deleted, and watchers see that. A write without this option, or with a ttl of 0, never
+// expires. A negative ttl makes the call fail with rpc.ErrRejected.
+func WithTTL(ttl time.Duration) rpc.Option {
+	return func(r rpc.Request) rpc.Request {
+		r.TTL = ttl
+		return r
+	}
+}
 
 // Get returns the value of a key and the stamp of the write that set it. If there is no value, the
 // error is rpc.ErrNotFound.

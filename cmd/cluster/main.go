@@ -1,7 +1,8 @@
-// Command cluster is package command with the actor types lock, queue and map.
+// Command cluster is package command with the actor types lock, queue, map and cron.
 package main
 
 import (
+	"chainmail/actor/cron"
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
@@ -10,4 +11,4 @@ import (
 	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
-func main() { command.Main(lock.Type, queue.Type, dict.Type) }
+func main() { command.Main(lock.Type, queue.Type, dict.Type, cron.Type) }

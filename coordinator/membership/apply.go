@@ -83,6 +83,8 @@ func (p *draft) dispatch(c Command) Result {
 		return p.upgrade(*c.Upgrade)
 	case c.Watch != nil:
 		return p.watch(*c.Watch)
+	case c.Delivery != nil:
+		return p.controlDelivery(*c.Delivery, c.At)
 	}
 	return invalid("the command is empty")
 }

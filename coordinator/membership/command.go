@@ -6,7 +6,7 @@ import "chainmail/ring"
 // Format and At, exactly one field is set.
 type Command struct {
 	Format uint8
-	At     int64 // Unix milliseconds on the proposer's clock; informational only
+	At     int64 // Unix milliseconds on the proposer's clock; no guarantee depends on it
 
 	Init        *Init
 	Register    *Register
@@ -22,8 +22,9 @@ type Command struct {
 	DeclareLost *DeclareLost
 	Unregister  *Unregister
 	Pins        []Pin
-	Upgrade     *Upgrade `json:",omitempty"`
-	Watch       *Watch   `json:",omitempty" since:"2"`
+	Upgrade     *Upgrade         `json:",omitempty"`
+	Watch       *Watch           `json:",omitempty" since:"2"`
+	Delivery    *DeliveryCommand `json:",omitempty" since:"2"`
 }
 
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.

@@ -86,7 +86,8 @@ type Placement struct {
 	// occurs in state written by older binaries. See package upgrade.
 	ClusterVersion int `json:"cluster_version,omitempty"`
 	// Watched lists the key prefixes that have a feed.
-	Watched []Watched `json:"watched,omitempty" since:"2"`
+	Watched  []Watched `json:"watched,omitempty" since:"2"`
+	Delivery Delivery  `json:"delivery,omitzero" since:"2"`
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty" since:"2"`

@@ -20,14 +20,15 @@ type activation struct {
 	execSeq  uint64
 	used     Time
 	sure     Time // the replicas last confirmed the epoch at or after this time
-	woken    Time // when it was last sent a DueMethod
+	woken    Time // when it was last sent DueMethod; 0 if DuePage was written since
+	fetched  Time // when it last ran NotifyMethod or DeliverMethod, see fetchWait
 	state    actState
 	missed   bool  // some replica has not acknowledged the last commit yet
 	full     bool  // the next commit carries all pages, to write them under this epoch
 	loaded   bool  // the runner has loaded the current state
 	pinned   bool  // Executed.Pinned of the last message
 	pages    Pages // speculative state: includes writes that are not committed yet
-	size     int   // bytes that pages count against Limits.State
+	size     copySize
 	stamp    Stamp // stamp of pages; each write has its own stamp
 	since    Time  // no request in the dedup table was executed after this time
 	*work          // points to env.noWork while idle, see begin
@@ -172,67 +173,4 @@ func (a *activation) why(view *cluster) string {
 	}
 	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, view.placement.where(),
 		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
-}
-
-// checkChanges returns the size that the state would have after changes. If they must be refused, it
-// returns the answer to the message instead, whose code is not CodeOK.
-func (e *Execute) checkChanges(changes []Change) (size int, refusal Result) {
-	refuse := func(code Code, format string, args ...any) (int, Result) {
-		return 0, Result{Code: code, Text: fmt.Sprintf(format, args...)}
-	}
-	for _, ch := range changes {
-		if len(ch.Name) > e.maxNameBytes {
-			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.maxNameBytes)
-		}
-	}
-	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && ch.Name != DuePage } // even a read may add these two
-	switch size = e.sizeAfter(changes); {
-	case size <= e.size:
-	case size > e.maxStateBytes:
-		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size, e.maxStateBytes)
-	case e.fullReplica != "" && slices.ContainsFunc(changes, isOfActor):
-		return refuse(CodeOverloaded, "state of %s cannot grow, because the disk of its replica %s is almost full; "+
-			"delete keys, add a member or enlarge that disk", e.Key, e.fullReplica)
-	}
-	return size, Result{}
-}
-
-// sizeAfter returns the size that the state would have after changes.
-func (e *Execute) sizeAfter(changes []Change) int {
-	size, had := e.size, func(name string) int { return pageSize(e.State, name) }
-	var new map[string]int // sizes of the pages changed so far; nil if only one is changed
-	for i, ch := range changes {
-		if ch.Name == "" && ch.Delete {
-			size, had = 0, func(string) int { return 0 }
-			clear(new)
-			continue
-		}
-		if IsAuxiliaryPage(ch.Name) { // dedup and history pages do not count against the limit
-			continue
-		}
-		old, again := new[ch.Name]
-		if !again {
-			old = had(ch.Name)
-		}
-		n := 0
-		if !ch.Delete {
-			n = stateSize(ch.Name, ch.Data)
-		}
-		size += n - old
-		if new == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsAuxiliaryPage(later.Name) }) {
-			new = make(map[string]int, len(changes))
-		}
-		if new != nil {
-			new[ch.Name] = n
-		}
-	}
-	return size
-}
-
-func pageSize(pages Pages, name string) int {
-	data, ok := pages.Data(name)
-	if !ok {
-		return 0
-	}
-	return stateSize(name, data)
 }

@@ -144,7 +144,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 }
 
 func (c *Core) tick(in *Tick) {
-	c.env.wall, c.receiver.busy = in.Wall, in.Busy
+	c.env.wallOffset, c.receiver.busy = Time(in.Wall)-c.env.now, in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
 	c.receiver.tick()
@@ -211,10 +211,11 @@ func (c *Core) learn(in *PlacementChanged) {
 
 // urgent reports whether calls may stall until all members have moved from placement old to p.
 // That is the case when a change enters a new stage, when members start, stop or go down, when a
-// key with one replica is about to be used for the first time, and when a new prefix is watched.
+// key with one replica is about to be used for the first time, when a new prefix is watched, and when
+// Delivery changes.
 func urgent(old, p *Placement) bool {
 	switch {
-	case old.NoSingles && !p.NoSingles, len(old.Watched) < len(p.Watched):
+	case old.NoSingles && !p.NoSingles, len(old.Watched) < len(p.Watched), !old.Delivery.equal(&p.Delivery):
 		return true
 	case quiet(old, p):
 		return false

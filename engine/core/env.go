@@ -10,20 +10,20 @@ import (
 // env holds the state that all roles share: the configuration, the time of the current step, the
 // effects produced so far, and the timers.
 type env struct {
-	cfg     Config
-	portion        // the shard of this Core
-	run     uint64 // identifies this process; differs for each start of the member
-	now     Time
-	out     []Effect
-	given   int      // number of effects at the start of out that belong to earlier steps
-	saves   *Persist // collects this step's records; nil: the next record starts a new Persist
-	ops     uint64   // last operation number; also the source of activation and request IDs
-	number  uint64   // last epoch number
-	timers  wheel
-	wall    uint64 // Tick.Wall of the last tick
-	fatal   Effect // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
-	stopped bool   // fatal has been returned by Step
-	noWork  work   // shared by all idle activations; it must stay empty
+	cfg        Config
+	portion           // the shard of this Core
+	run        uint64 // identifies this process; differs for each start of the member
+	now        Time
+	out        []Effect
+	given      int      // number of effects at the start of out that belong to earlier steps
+	saves      *Persist // collects this step's records; nil: the next record starts a new Persist
+	ops        uint64   // last operation number; also the source of activation and request IDs
+	number     uint64   // last epoch number
+	timers     wheel
+	wallOffset Time   // Tick.Wall minus the time of the last tick
+	fatal      Effect // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
+	stopped    bool   // fatal has been returned by Step
+	noWork     work   // shared by all idle activations; it must stay empty
 
 	lastType   string
 	lastConfig TypeConfig // cached configuration of lastType, see configOf
@@ -247,3 +247,6 @@ func mix(x uint64) uint64 {
 }
 
 func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
+
+// wallTime returns the Unix time in nanoseconds. It may lag behind the clock, but is never ahead of it.
+func (e *env) wallTime() uint64 { return uint64(max(e.now+e.wallOffset, 0)) }

@@ -21,7 +21,7 @@ func (e *AppError) Error() string { return e.Text }
 const (
 	AppNotFound      uint16 = 1 // the key has no value
 	AppStampMismatch uint16 = 2 // the value changed since the expected stamp
-	AppInvalid       uint16 = 3 // a built-in type refuses the message
+	AppInvalid       uint16 = 3 // the message or its changes are refused
 	AppCompacted     uint16 = 7 // the changes after the stamp or resume token were compacted
 
 	AppFailed      uint16 = 100 // an error without a code
@@ -31,8 +31,8 @@ const (
 	AppUnknown     uint16 = 104 // the request may have taken effect, but its answer is lost
 	AppGone        uint16 = 105 // the stream or the Self.Do call is no longer on this member
 	AppKeyReused   uint16 = 106 // the idempotency key was already used for another message
-	AppDedupFull   uint16 = 107 // the key's dedup table is full
-	AppNoDedup     uint16 = 108 // the type has deduplication disabled
+	AppOverloaded  uint16 = 107 // the changes were undone, because a limit was reached or a disk is full
+	AppUnavailable uint16 = 108 // the message cannot be handled now
 	AppNewerSchema uint16 = 109 // the state has a newer schema version than this binary knows
 
 	AppListed uint16 = 1000 // added to the codes of actor.Options.Errors

@@ -131,13 +131,16 @@ func (o *owner) execute(a *activation, h *held) {
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
-		Feeds: o.cluster.feeds(a.slot.id),
-		size:  a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
+		Feeds: o.cluster.feeds(a.slot.id), Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
+		size: a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
 		fullReplica: o.cluster.fullReplica(a.slot),
 	}
 	a.execute = e
 	o.env.emit(e)
-	a.loaded = a.loaded || h.Method != OutboxMethod
+	a.loaded = a.loaded || !BypassesActor(h.Method)
+	if h.Method == NotifyMethod || h.Method == DeliverMethod {
+		a.fetched = o.env.now
+	}
 }
 
 // executed processes a handler's outcome. The answer is added to the next batch, or sent
@@ -148,9 +151,11 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	h, e := a.executing, a.execute
-	a.executing, a.execute, a.pinned = nil, nil, in.Pinned
+	if a.executing, a.execute = nil, nil; !BypassesActor(h.Method) {
+		a.pinned = in.Pinned
+	}
 	delete(o.running, a.id)
-	r, writes := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false
+	r, writes, again := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false, false
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
@@ -167,11 +172,14 @@ func (o *owner) executed(in *Executed) {
 		a.advance()
 		a.change(in.Changes, o.env.configOf(a.slot.id.Type).Active && !in.Stop)
 		o.mailboxes.resume(a)
+		again = in.Again
 	}
 	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
 		r.Stamp = a.stamp
 	}
-	if h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a) {
+	if again {
+		o.mailboxes.putBack(a, h)
+	} else if h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a) {
 		o.readLeases.grant(a)
 		o.callers.answer(h, r)
 	} else {
@@ -180,7 +188,7 @@ func (o *owner) executed(in *Executed) {
 			o.mailboxes.watchDeadline(a, h.until)
 		}
 	}
-	if in.Stop {
+	if in.Stop || again && a.ending != "" {
 		o.windDown(a, cmp.Or(in.Reason, "idle"))
 		return
 	}

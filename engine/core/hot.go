@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // hot estimates which keys get the most messages. It uses the Space-Saving algorithm (Metwally,
@@ -112,7 +113,7 @@ func (c *Core) Hot() []HotKey {
 	seconds := max(float64(c.env.now-h.last.began)/float64(1000*ms), 1)
 	var out []HotKey
 	for k, p := range sum {
-		if p.seen >= hotSeen && k.Type != FeedType {
+		if p.seen >= hotSeen && !strings.HasPrefix(k.Type, "@") {
 			out = append(out, HotKey{k, p.count / seconds})
 		}
 	}

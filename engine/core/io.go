@@ -28,8 +28,7 @@ type Group struct{ Msgs []Message }
 type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
-	// First is when the request was first made with this idempotency key (IdempotencyKey). 0 means now.
-	// It may be 0 only if Generated is true and this is not a retry.
+	// First is when the request was first made with this idempotency key. It is 0 for a first attempt.
 	First    Time
 	Deadline Time
 	// Afar reports that the caller is a remote client. If the client loses its connection, it may
@@ -54,6 +53,12 @@ type Executed struct {
 	// again when the state changes, including through Changes. If the time runs out first, the
 	// caller gets an empty answer.
 	Waits bool
+	// Again makes the Core apply Changes as a write of their own, and execute the message again before
+	// all others. The answer is ignored. With Stop, the next activation executes it. Again has no
+	// effect if Changes are empty or refused.
+	Again bool
+	// Skipped reports that the message has failed before its handler was called. The Core ignores it.
+	Skipped bool
 	// HasSideEffects reports that the message has side effects that remain even if the activation ends and
 	// Changes are never committed. Either its handler may have changed other actors, or an earlier
 	// attempt of the request took effect.
@@ -61,7 +66,7 @@ type Executed struct {
 }
 
 // Change is a handler's write or deletion of one page. A Change with an empty Name and Delete set
-// deletes the key's whole state, but not its dedup table or history (see IsAuxiliaryPage).
+// deletes the key's whole state, but not its other pages (see IsStatePage).
 type Change struct {
 	Name   string
 	Data   []byte
@@ -202,24 +207,16 @@ type Execute struct {
 	Now      Time          // when the Execute was emitted
 	Deadline Time
 	Feeds    []Watched // feeds to notify of each change; for a feed's key: itself, unless it has ended
+	Version  uint64    // of the placement
+	Delivery *Delivery // of the placement
 	// First reports that the runner must load State. This is the first Execute of the activation,
 	// or the changes of the last one were refused.
 	First bool
 
-	size                        int    // of State
-	maxStateBytes, maxNameBytes int    // the limits when the Execute was emitted
-	fullReplica                 string // a replica that is low on disk space, so that the state must not grow
+	size                        copySize // of State
+	maxStateBytes, maxNameBytes int      // the limits when the Execute was emitted
+	fullReplica                 string   // a replica that is low on disk space, so that the state must not grow
 	outcome                     Executed
-}
-
-// FreeBytes returns by how many bytes State may grow.
-func (e *Execute) FreeBytes() int { return max(e.maxStateBytes-e.size, 0) }
-
-// Refuses reports whether the Core will refuse an Executed with these changes, because they exceed
-// a limit or a disk is full.
-func (e *Execute) Refuses(changes []Change) bool {
-	_, refusal := e.checkChanges(changes)
-	return refusal.Code != CodeOK
 }
 
 // Outcome returns an empty Executed for e, for the runner to fill in. The value is stored inside e

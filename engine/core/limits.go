@@ -22,7 +22,9 @@ const (
 	MaxStateBytes = 8<<20 - 64<<10
 	// MaxDedupBytes bounds the pages of a key's dedup table. They do not count against
 	// Limits.State, so that a large dedup table never causes writes to be rejected.
-	MaxDedupBytes = 3584 << 10
+	MaxDedupBytes = 1536 << 10
+	// MaxKeyBytes bounds a key's state and its message pages together, see IsMessagePage.
+	MaxKeyBytes = MaxStateBytes + 2<<20
 	// MaxHistoryBytes bounds the pages in which a watched key keeps its recent changes.
 	MaxHistoryBytes = 3 << 20
 	// MaxOutboxBytes is a key's budget, on top of MaxHistoryBytes, for changes that its feeds have
@@ -30,7 +32,7 @@ const (
 	MaxOutboxBytes = 768 << 10
 	// MaxMessageBytes is the maximum size of a message between members. The worst case is a nearly
 	// full Offer or answer to a Pull, followed by one copy of the maximum size.
-	MaxMessageBytes = max(pullBytes, offerBytes) + MaxStateBytes + MaxDedupBytes + MaxHistoryBytes + MaxOutboxBytes + maxNamesBytes
+	MaxMessageBytes = max(pullBytes, offerBytes) + MaxKeyBytes + MaxDedupBytes + MaxHistoryBytes + MaxOutboxBytes + maxNamesBytes
 	// maxNamesBytes bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
 	maxNamesBytes = 512 << 10
@@ -45,18 +47,9 @@ const (
 	entryOverhead = 64
 )
 
-// PageSize returns the size of a page in a message, in bytes. A page counts against Limits.State
-// with the same size, unless it is a dedup or history page (see IsAuxiliaryPage).
+// PageSize returns the size of a page in a message, in bytes. A page of the state counts
+// against Limits.State with the same size.
 func PageSize(name string, data []byte) int { return len(name) + len(data) + pageOverhead }
-
-// stateSize returns the bytes that a page counts against Limits.State: 0 for a dedup or history
-// page.
-func stateSize(name string, data []byte) int {
-	if IsAuxiliaryPage(name) {
-		return 0
-	}
-	return PageSize(name, data)
-}
 
 // Size returns the size of a copy in a message.
 func (e *SentCopy) Size() int {

@@ -15,8 +15,8 @@ const (
 	// IdleMethod asks the runner whether an idle activation whose key has an ActivePage may end.
 	// The runner agrees by setting Executed.Stop.
 	IdleMethod = "@idle"
-	// DueMethod tells the runner that the time in the key's DuePage has come, or will come within a
-	// second. It may arrive more than once.
+	// DueMethod tells the runner that the time in the key's DuePage has come. If the runner writes
+	// that page, the next DueMethod follows only after the commit.
 	DueMethod = "@wake"
 	// WatchMethod asks the runner what has changed since a stamp. Callers send it.
 	WatchMethod = "@watch"
@@ -74,7 +74,7 @@ const ownDeadline = 1000 * 1000 * ms
 
 // addOwn queues one of the engine's own messages. No limit applies to them.
 func (m *mailboxes) addOwn(a *activation, method string) {
-	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod || method == DueMethod}
+	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod || method == DueMethod || method == ResumeMethod}
 	a.begin(m.env)
 	if method == DueMethod {
 		a.woken = m.env.now
@@ -82,6 +82,17 @@ func (m *mailboxes) addOwn(a *activation, method string) {
 	a.mailbox = append(a.mailbox, &held{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
 	m.held++
 	m.env.total.add(1, 0)
+}
+
+// putBack returns an executed message to the front of its mailbox, see Executed.Again. Nobody waits for the
+// write that it has made.
+func (m *mailboxes) putBack(a *activation, h *held) {
+	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
+	m.hold(h, math.MaxInt, math.MaxInt)
+	a.mailbox = slices.Insert(a.mailbox, 0, h)
+	if !a.mayRun(m.env) {
+		m.watchDeadline(a, h.until)
+	}
 }
 
 // hold adds h to the counts of queued messages and bytes. It reports false, and counts nothing, if
@@ -148,14 +159,18 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 //
 // The one message that collects changes for a feed (WorkMethod or DoneMethod) is always admitted.
 // Keys keep announcing their changes until they are collected, so the announcements could
-// otherwise lock it out forever.
+// otherwise lock it out forever. The same holds for DeliverMethod, and NotifyMethod may fill only
+// half of the mailbox.
 func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
-	if n < maximum || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
+	if h.Method == NotifyMethod {
+		return n > maximum/2
+	}
+	if n < maximum || h.Method == DeliverMethod || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
 		return false
 	}
 	for _, x := range a.mailbox {
-		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, OutboxMethod}, x.Method)
+		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, OutboxMethod, ResumeMethod}, x.Method)
 		if own || x.Method == WatchMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
 			n--
 		}

@@ -21,7 +21,7 @@ func TestListsWhatHasJustCome(t *testing.T) {
 	slices.Sort(want)
 	var got []string
 	for after, more := "k0999", true; more; {
-		some := c.Copies("t", "k", after, 100, nil)
+		some := c.Copies(CopyQuery{ByName, "t", "k", after, 100, nil})
 		after, more = some.Next, some.More
 		for _, x := range some.Copies {
 			got = append(got, x.Key.Name)

@@ -189,9 +189,9 @@ func (o *owner) opened(a *activation) {
 	}
 	a.state, a.tries, a.opened = active, 0, o.env.now
 	a.stamp, a.committed, a.full = best, best, !best.IsZero()
-	a.pages, a.size = NewPages(pages), 0
+	a.pages, a.size = NewPages(pages), copySize{}
 	for _, p := range pages {
-		a.size += stateSize(p.Name, p.Data)
+		a.size.add(p.Name, PageSize(p.Name, p.Data))
 	}
 	if a.full {
 		a.advance()
@@ -200,6 +200,7 @@ func (o *owner) opened(a *activation) {
 	if d := o.idleTimeout(a); d > 0 {
 		o.watchIdle(a, d)
 	}
+	o.mailboxes.checkDue(a)
 	o.pump(a)
 	o.resumeWork(a)
 }
@@ -346,7 +347,7 @@ const missingKeyIdleTimeout = 5 * time.Minute
 // idleTimeout returns the time without messages after which an activation ends, or 0 for never.
 func (o *owner) idleTimeout(a *activation) time.Duration {
 	d := o.env.configOf(a.slot.id.Type).Idle
-	if d == 0 && a.size == 0 {
+	if d == 0 && a.size.state == 0 {
 		return missingKeyIdleTimeout
 	}
 	return d
@@ -373,11 +374,10 @@ func (o *owner) idle(a *activation) {
 	o.watchIdle(a, d)
 }
 
-// isIdle reports whether an activation has nothing to do. After a DueMethod the runner gets time to
-// act on it. A key that is still due after that need not stay active, because the sweep starts it again.
+// isIdle reports whether an activation has nothing to do.
 func (o *owner) isIdle(a *activation) bool {
 	busy := len(a.mailbox)+len(a.waiting) > 0 || a.executing != nil || a.round != nil || !a.batch.empty()
-	return a.state == active && !busy && (a.woken == 0 || o.env.now-a.woken > 2*dueHorizon)
+	return a.state == active && !busy && (a.fetched == 0 || o.env.now-a.fetched > fetchWait)
 }
 
 // evict ends the activation of a slot to free memory, unless it has messages or background work.

@@ -64,18 +64,39 @@ func (l Pages) Len() int {
 	return len(l.one)
 }
 
-// HasState reports whether the key exists, that is, whether it has any page other than dedup and
-// history pages (see IsAuxiliaryPage).
-func (l Pages) HasState() bool {
+// HasState reports whether the key exists, that is, whether it has a page of the actor's state.
+func (l Pages) HasState() bool { return l.has(IsStatePage) }
+
+// HasPrefix reports whether the name of some page begins with prefix.
+func (l Pages) HasPrefix(prefix string) bool {
+	for range l.Under(prefix, "") {
+		return true
+	}
+	return false
+}
+
+// Last returns the last page whose name begins with prefix, or nil. The names under prefix must be ASCII.
+func (l Pages) Last(prefix string) *Page {
+	ps, end := l.one, prefix+"\xff"
+	if l.many != nil {
+		ps = l.many.blocks[l.many.blockOf(end)]
+	}
+	if i, _ := searchPages(ps, end); i > 0 && strings.HasPrefix(ps[i-1].Name, prefix) {
+		return &ps[i-1]
+	}
+	return nil
+}
+
+func (l Pages) has(match func(page string) bool) bool {
 	last := l.one
 	if l.many != nil {
 		last = l.many.blocks[len(l.many.blocks)-1]
 	}
-	if len(last) > 0 && !IsAuxiliaryPage(last[len(last)-1].Name) { // fast path: avoids scanning a long history
+	if len(last) > 0 && match(last[len(last)-1].Name) { // fast path: avoids scanning a long history
 		return true
 	}
 	for p := range l.Each() {
-		if !IsAuxiliaryPage(p.Name) {
+		if match(p.Name) {
 			return true
 		}
 	}

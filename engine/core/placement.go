@@ -16,8 +16,8 @@ type placement struct {
 	gen  uint64 // value of cluster.gen when this placement was adopted
 	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
 	relaid bool
-	// watched is true if the Watched list differs from the previous placement.
-	watched bool
+	// fencesAll is true if Watched or Delivery differs from the previous placement.
+	fencesAll bool
 	// jump is true if this member skipped versions between the previous placement and this one.
 	// The replica sets of every key are then assumed to have changed.
 	jump bool
@@ -249,7 +249,7 @@ func (p *placement) sameOwners(old *placement) bool {
 // sameQuorums reports whether every key has the same owner, the same quorums and the same fence
 // (see placed.fence) as in old, the previous placement.
 func (p *placement) sameQuorums(old *placement) bool {
-	return !p.trimmed && !p.watched && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
+	return !p.trimmed && !p.fencesAll && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
 }
 
 // sameSweep reports whether a sweep would find the same work as under old, the previous placement:

@@ -59,7 +59,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
-	p.watched = c.watch(v.Watched)
+	p.fencesAll = c.watch(v.Watched) || old != nil && !old.Delivery.equal(&v.Delivery)
 	c.hist = append(c.hist, p)
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
@@ -324,7 +324,7 @@ func (c *cluster) fence(t ring.Token, w width) uint64 {
 		if c.hist[i].Version == c.hist[i-1].Version {
 			continue
 		}
-		if c.hist[i].jump || c.hist[i].relaid || c.hist[i].watched || !sameSets(c.hist[i], c.hist[i-1], t, w) {
+		if c.hist[i].jump || c.hist[i].relaid || c.hist[i].fencesAll || !sameSets(c.hist[i], c.hist[i-1], t, w) {
 			break
 		}
 	}

@@ -149,7 +149,7 @@ func (c *Core) Explain(k Key) Explanation {
 // Listing is one batch of a paginated list of the copies that a member holds, sorted by name.
 type Listing struct {
 	Copies []ListedCopy
-	Next   string // if More is true, the value of after for the next Core.Copies call
+	Next   string // if More is true, the next CopyQuery.After
 	More   bool
 	Standing
 }
@@ -190,32 +190,40 @@ func (c *Core) Standing() Standing {
 // as finding one copy.
 const bytesPerCopy = 2 << 10
 
-// Copies lists up to limit copies of type typ, in name order, whose names begin with prefix and
-// are greater than after. Tombstones and copies that hold only a promise are omitted. The work per
-// call is bounded, so it may return fewer than limit copies, with Listing.More set.
-//
-// Every replica lists a key, but only one includes its pages: the first member of the replica set
-// that is not in without. without names the members that do not take part in the listing.
-func (c *Core) Copies(typ, prefix, after string, limit int, without []string) (out Listing) {
+// CopyQuery selects the copies of a Listing.
+type CopyQuery struct {
+	Index  Index // ByName, Pending or DeadLetters
+	Type   string
+	Prefix string // of the names
+	After  string // only names greater than this one
+	Limit  int
+	// Without names the members that do not take part in the listing. Every other replica lists a
+	// key, but only the first of them includes its pages.
+	Without []string
+}
+
+// Copies lists copies in name order. The work per call is bounded, so it may return fewer than q.Limit
+// copies, with Listing.More set.
+func (c *Core) Copies(q CopyQuery) (out Listing) {
 	out.Standing = c.Standing()
 	if c.cluster.placement == nil {
 		return out
 	}
-	out.Next = after
+	out.Next = q.After
 	budget := c.env.walkAlone() / 2
-	c.copies.scan(ByName, Position{Key: Key{typ, max(prefix, after)}}, 0, func(e *Entry) bool {
+	c.copies.scan(q.Index, Position{Key: Key{q.Type, max(q.Prefix, q.After)}}, 0, func(e *Entry) bool {
 		switch {
-		case e.Key.Type != typ || !strings.HasPrefix(e.Key.Name, prefix):
+		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix):
 			return false
-		case e.Key.Name == after:
+		case e.Key.Name == q.After:
 			return true
 		}
-		if out.More = len(out.Copies) >= limit || budget < 0; out.More {
+		if out.More = len(out.Copies) >= q.Limit || budget < 0; out.More {
 			return false
 		}
 		s := c.copies.peek(e.Key)
 		x := ListedCopy{Key: s.id, Stamp: s.stamp}
-		if firstWithout(c.cluster.place(s).s, without) == c.env.cfg.Self {
+		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
 			x.Pages = s.pages.All()
 		}
 		budget -= 1 + s.summary.Bytes/bytesPerCopy

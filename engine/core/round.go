@@ -12,6 +12,7 @@ type batch struct {
 	answers []pendingAnswer
 	changed []string // names of the pages that were changed or removed
 	writes  bool     // some message changed the state, even if no page remains as a result
+	due     bool     // DuePage was changed
 	bytes   int
 	removed int // bytes of the names of removed pages
 }
@@ -41,7 +42,7 @@ func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 // change applies a handler's changes to the speculative state. The caller has already advanced
 // a.stamp to the stamp of this write.
 func (a *activation) change(changes []Change, marked bool) {
-	a.batch.writes = true
+	a.batch.writes, a.batch.due = true, a.batch.due || changesDueTime(changes)
 	var puts []Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
 		if !ch.Delete {
@@ -56,14 +57,14 @@ func (a *activation) change(changes []Change, marked bool) {
 		}
 		var names []string
 		for p := range a.pages.Each() {
-			if !IsAuxiliaryPage(p.Name) {
+			if IsStatePage(p.Name) {
 				names = append(names, p.Name)
 			}
 		}
 		a.removePages(names...)
 	}
 	a.putPages(puts...)
-	if marked && a.size > 0 && !isActive(a.pages) {
+	if marked && a.size.state > 0 && !isActive(a.pages) {
 		a.putPages(Change{Name: ActivePage})
 	}
 }
@@ -232,6 +233,10 @@ func (o *owner) committed(a *activation) {
 		} else {
 			o.callers.answer(x.held, x.result)
 		}
+	}
+	if r.batch.due {
+		a.woken = 0
+		o.mailboxes.checkDue(a)
 	}
 	r.batch = batch{}
 	all := o.proposer.caughtUp(a, "", CodeOK)

@@ -24,8 +24,12 @@ const callsPerWalkStep = 4
 
 // call validates, registers and routes a call from a local caller.
 func (r *router) call(p *Call) {
-	if n := len(p.Key.Name); n == 0 || n > r.env.cfg.Limits.Name {
-		why := fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, r.env.cfg.Limits.Name)
+	maximum := r.env.cfg.Limits.Name
+	if !hasLimits(p.Key) {
+		maximum += maxPreImagePrefix
+	}
+	if n := len(p.Key.Name); n == 0 || n > maximum {
+		why := fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, maximum)
 		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(CodeRejected, why)})
 		return
 	}

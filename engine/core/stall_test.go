@@ -391,8 +391,8 @@ func (s *stalls) call(k Key, method string) {
 }
 
 func (s *stalls) queries() {
-	s.time("listing", func() { s.c.Copies("t", "", "", 2*s.c.env.cfg.Sizes.Walk, nil) })
-	s.time("listing", func() { s.c.Copies("t", "key-09", "key-095", 2*s.c.env.cfg.Sizes.Walk, nil) })
+	s.time("listing", func() { s.c.Copies(CopyQuery{ByName, "t", "", "", 2 * s.c.env.cfg.Sizes.Walk, nil}) })
+	s.time("listing", func() { s.c.Copies(CopyQuery{ByName, "t", "key-09", "key-095", 2 * s.c.env.cfg.Sizes.Walk, nil}) })
 	s.time("stats", func() { s.c.Stats(); s.c.Progress() })
 	s.time("left", func() { s.c.Left(5) })
 }

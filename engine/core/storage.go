@@ -67,15 +67,17 @@ type Put struct {
 // Summary has the properties of a copy that determine its index entries and its stored form. So a
 // store need not read a copy before it overwrites it.
 type Summary struct {
-	Exists     bool // there is a copy: a promise, and possibly pages
-	HasState   bool // see Pages.HasState; an existing copy without a state is a tombstone
-	Background bool // it has an ActivePage or an OutboxPage
-	HasHistory bool // it has the change history of a watched key
-	Large      bool // its pages are stored separately, so that a small change writes little
-	Pages      int  // number of pages
-	Bytes      int  // size of their names and data
-	Changed    Uptime
-	Due        uint64 // time in its DuePage, or 0
+	Exists      bool  // there is a copy: a promise, and possibly pages
+	HasState    bool  // it has a state or message pages; any other existing copy is a tombstone
+	Pending     bool  // it has pages under PendingPrefix
+	DeadLetters int32 // number of its pages under DeadLetterPrefix
+	Background  bool  // it has an ActivePage or an OutboxPage
+	HasHistory  bool  // it has the change history of a watched key
+	Large       bool  // its pages are stored separately, so that a small change writes little
+	Pages       int   // number of pages
+	Bytes       int   // size of their names and data
+	Changed     Uptime
+	Due         uint64 // time in its DuePage, or 0
 }
 
 // maxInlineBytes is the size up to which a copy is stored as one record. Each change of such a copy
@@ -87,7 +89,12 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	if meta == (CopyMeta{}) {
 		return Summary{}
 	}
-	s := Summary{Exists: true, HasState: pages.HasState(), Pages: pages.Len(), Bytes: pages.Bytes(), Changed: changed}
+	s := Summary{Exists: true, Pages: pages.Len(), Bytes: pages.Bytes(), Changed: changed}
+	s.HasState = pages.has(func(page string) bool { return !IsAuxiliaryPage(page) })
+	for range pages.Under(DeadLetterPrefix, "") {
+		s.DeadLetters++
+	}
+	s.Pending = pages.HasPrefix(PendingPrefix)
 	s.Large = s.Pages > maxBlockPages || s.Bytes > maxInlineBytes
 	s.Background, s.Due = isActive(pages) || hasOutbox(pages), DueTime(pages)
 	_, s.HasHistory = pages.Data(HistoryPrefix)
@@ -100,13 +107,15 @@ type Index uint8
 
 // The indexes. Their numbers are part of the format of stores.
 const (
-	ByToken    Index = iota // all copies, by token
-	ByName                  // copies with a state; At is 0
-	Background              // copies with background work, by token
-	Histories               // copies with a state and a change history, by token
-	Tombstones              // copies without a state, by Changed
-	ByDueTime               // copies with a DuePage, by its time
-	Indexes                 // the number of indexes
+	ByToken     Index = iota // all copies, by token
+	ByName                   // copies with a state; At is 0
+	Background               // copies with background work, by token
+	Histories                // copies with a state and a change history, by token
+	Tombstones               // copies without a state, by Changed
+	ByDueTime                // copies with a DuePage, by its time
+	Pending                  // copies with pages under PendingPrefix; At is 0
+	DeadLetters              // copies with dead letters; At is 0
+	Indexes                  // the number of indexes
 )
 
 // At returns Position.At of the copy in index x, and whether the index contains the copy.
@@ -122,6 +131,10 @@ func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 		return uint64(s.Changed), s.Exists && !s.HasState
 	case ByDueTime:
 		return s.Due, s.Due != 0
+	case Pending:
+		return 0, s.Pending
+	case DeadLetters:
+		return 0, s.DeadLetters > 0
 	}
 	return token, s.Exists
 }

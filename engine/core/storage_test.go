@@ -261,7 +261,7 @@ func TestIdleReadsNothing(t *testing.T) {
 	}
 }
 
-// TestDueKeyIsActivated checks that a key with a DuePage has no activation until shortly before its time.
+// TestDueKeyIsActivated checks that a key with a DuePage has no activation until its time.
 func TestDueKeyIsActivated(t *testing.T) {
 	const due = 20_000 * ms
 	at, data := Stamp{Epoch{5, 1, "a"}, 1}, binary.BigEndian.AppendUint64(nil, uint64(due))
@@ -276,9 +276,9 @@ func TestDueKeyIsActivated(t *testing.T) {
 			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
 		}
 	}
-	s.run(due+dueAgain, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
-	if len(woken) != 2 || woken[0] < due-dueHorizon || woken[0] > due {
-		t.Errorf("got DueMethod at %v, want it within a second before %v, and once more because the key stays due", woken, due)
+	s.run(due+dueAgain+1000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if len(woken) != 2 || woken[0] < due || woken[0] > due+50*ms {
+		t.Errorf("got DueMethod at %v, want it right after %v, and once more because the key stays due", woken, due)
 	}
 }
 

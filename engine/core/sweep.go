@@ -12,13 +12,9 @@ const (
 	maxWalkPerTick = 512
 	// lookupsPerVisit is how many lookups in memory take as long as one such visit.
 	lookupsPerVisit = 8
-	// dueHorizon is how long before its due time a key is activated. The runner then waits for the exact
-	// time. dueAgain is the interval at which DueMethod is repeated while the key stays due.
-	dueHorizon   = 1000 * ms
-	dueAgain     = 5000 * ms
-	sweepEvery   = 5 * time.Second
-	offerEntries = 128
-	offerBytes   = 256 << 10
+	sweepEvery      = 5 * time.Second
+	offerEntries    = 128
+	offerBytes      = 256 << 10
 	// offerAgain is the interval at which an unacknowledged copy is offered again. It is also the timeout of
 	// an Offer, which doubles up to maxOfferTimeout while the recipient does not answer.
 	offerAgain      = 500 * ms
@@ -32,7 +28,7 @@ const (
 )
 
 // sweep does the background work that the copies and the placement call for:
-//   - It starts the activations of keys that have background work or are due.
+//   - It starts the activations of keys that have background work, are due, or have undelivered messages.
 //   - It hands over and drops the copies that no longer belong on this member (orphans).
 //   - It repairs copies that other members may have missed.
 //   - It expires the histories of keys that are no longer watched.
@@ -49,8 +45,8 @@ type sweep struct {
 	owner    *owner
 	replica  *replica
 
-	background, due, histories pass
-	drained                    bool // it starts no more activations, see Drain
+	background, due, pending, histories pass
+	drained                             bool // it starts no more activations, see Drain
 
 	// The scan of the copies:
 	comparison comparison
@@ -63,7 +59,7 @@ type sweep struct {
 }
 
 // restartPasses begins the passes that start activations again, because keys may have other owners.
-func (w *sweep) restartPasses() { w.background, w.due = pass{}, pass{} }
+func (w *sweep) restartPasses() { w.background, w.due, w.pending = pass{}, pass{}, pass{} }
 
 // rescan begins the scan of the copies again.
 func (w *sweep) rescan() {
@@ -79,8 +75,11 @@ func (w *sweep) tick(busy bool) {
 	if w.background.isDue(now) {
 		w.background.advance(w.copies, Background, lastAt, every, w.startBackground)
 	}
-	if w.due.isDue(now) || w.env.wall+uint64(dueHorizon/2) > w.due.to { // no pause after a long pass
-		w.due.advance(w.copies, ByDueTime, w.env.wall+uint64(dueHorizon), dueHorizon/2, w.startDue)
+	if w.due.isDue(now) {
+		w.scanDue()
+	}
+	if w.pending.isDue(now) {
+		w.pending.advance(w.copies, Pending, 0, resumeInterval, w.resumeDelivery)
 	}
 	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
 		w.owner.histories.prune()
@@ -121,18 +120,6 @@ func (w *sweep) startBackground(e *Entry) bool {
 		return true
 	}
 	return w.start(e.Key, TouchMethod)
-}
-
-// startDue visits a key whose due time is within dueHorizon.
-func (w *sweep) startDue(e *Entry) bool {
-	a := w.owner.activationOf(e.Key)
-	switch {
-	case a == nil:
-		return w.drained || !w.canRun(e.Key) || w.start(e.Key, DueMethod)
-	case a.woken == 0 || w.env.now-a.woken >= dueAgain:
-		w.owner.tellIfFree(a, DueMethod)
-	}
-	return true
 }
 
 func (w *sweep) checkHistory(e *Entry) bool {

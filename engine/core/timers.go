@@ -16,6 +16,7 @@ const (
 	timerParked                  // earliest deadline of the parked messages; id is unused
 	timerRelay                   // deadline of a forwarded message; id is the relay's op
 	timerAct                     // resend an activation's operation; id is the operation number
+	timerDue                     // time in the DuePage of an activation; id is the activation's
 	timerIdle                    // idle timeout of an activation; id is the activation's
 )
 
@@ -108,6 +109,8 @@ func (c *Core) fire(t timer) {
 		c.router.expireRelay(t.id)
 	case timerAct:
 		c.owner.again(t.id)
+	case timerDue:
+		c.sweep.wakeIfDue(t.id)
 	case timerIdle:
 		if a := c.owner.renewed(t.id); a != nil {
 			c.owner.idle(a)

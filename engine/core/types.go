@@ -1,7 +1,6 @@
 package core
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strconv"
@@ -117,18 +116,6 @@ type Page struct {
 // key.
 const ActivePage = "@active"
 
-// DuePage is the name of the page that holds the time at which a key has to be activated next: Unix
-// time in nanoseconds, as 8 bytes in big-endian order. The key needs no activation until then.
-const DuePage = "@due"
-
-// DueTime returns the time in the DuePage of a key, or 0 if it has none.
-func DueTime(pages Pages) uint64 {
-	if data, _ := pages.Data(DuePage); len(data) == 8 {
-		return binary.BigEndian.Uint64(data)
-	}
-	return 0
-}
-
 // Prefixes of pages that are not part of a key's state, see IsAuxiliaryPage.
 const (
 	RequestPrefix = "@req"  // pages of the key's dedup table
@@ -219,6 +206,7 @@ type Placement struct {
 	Types       []TypeSet      // the type sets that Members refer to
 	Kept        []Kept         // members that retain their single-replica keys
 	Watched     []Watched      `json:",omitempty"` // each change of the list comes with a new version
+	Delivery    Delivery       `json:",omitzero"`
 	// NoSingles is true if no single-replica key has ever been used, not even read. It is cleared
 	// through Raft before the first such use. From then on, handoff must also transfer the ranges
 	// of single-replica keys, because promises that one member made alone must move with its keys.
@@ -291,15 +279,15 @@ type Request struct {
 	Key            Key
 	Method         string
 	Body           []byte // must not be modified
-	IdempotencyKey string // idempotency key; "" for none
+	IdempotencyKey string // generated for one call and its automatic retries; "" for none
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
 	// client session with lower numbers. See kinds.ClientSession. It is 0 if IdempotencyKey has no
 	// sequence number.
 	AckedSeq  uint64
-	Path      []Key  // call chain: the keys whose handlers wait for the answer, outermost first
-	Generated bool   // IdempotencyKey was generated, not chosen by the caller; it is retained only for seconds
-	ReadLocal bool   // a read may be answered from the owner's state without asking its replicas
-	Metadata  string // see package calls; at most MaxMetadataBytes bytes
+	Path      []Key         // call chain: the keys whose handlers wait for the answer, outermost first
+	TTL       time.Duration // for a write of a kv value: the time after which it expires; 0 for never
+	ReadLocal bool          // a read may be answered from the owner's state without asking its replicas
+	Metadata  string        // see package calls; at most MaxMetadataBytes bytes
 }
 
 // size returns the number of bytes that a message counts against Limits.QueuedBytes. Changes being

@@ -8,7 +8,9 @@ const maxChangeWait = 10 * time.Second
 
 // awaitsChange reports whether a request is a long poll, which may wait for a long time in normal
 // operation.
-func (r *Request) awaitsChange() bool { return r.Method == WatchMethod || r.Method == WorkMethod }
+func (r *Request) awaitsChange() bool {
+	return r.Method == WatchMethod || r.Method == WorkMethod || r.Method == CallMethod
+}
 
 // wait suspends a long poll until the state changes, because its handler found nothing new (see
 // Executed.Waits). The replicas have just confirmed that the handler saw the latest state. If

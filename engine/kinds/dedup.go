@@ -2,13 +2,10 @@ package kinds
 
 import (
 	"bytes"
-	"cmp"
-	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"hash/maphash"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,28 +14,18 @@ import (
 	"chainmail/engine/core"
 )
 
-// DedupConfig sets the retention of a key's dedup table.
-type DedupConfig struct {
-	Answers  int           // number of most recent requests that are kept with their answers
-	DedupTTL time.Duration // retention of idempotency keys chosen by callers
-}
+// DedupAnswers is the number of recent answers that a key's dedup table keeps at least.
+const DedupAnswers = 16
 
-// DefaultDedupTTL is the retention of idempotency keys chosen by callers, unless the actor type
-// sets its own.
-const DefaultDedupTTL = time.Hour
-
-// DedupTable records the requests that have changed a key, by idempotency key ("id" in this file),
-// so that a retry is answered without running again. The table is stored in pages of the key and
+// DedupTable records the requests that have changed a key, by their generated idempotency keys
+// ("id" in this file), so that an automatic retry is answered without running again. The table is stored in pages of the key and
 // moves with it. When the key is deleted, these pages stay for at least core.MaxRetryAge.
 //
 // A DedupTable value is one activation's view of these pages. Create one with LoadDedupTable for each
 // message, unless the previous one reports Big. Always create a new one after the state was
 // reloaded.
 //
-//	page     content                              retention
-//	@req/N   requests with their answers          the last DedupConfig.Answers, and all of the last 7 s
-//	@reqs/N  fingerprints of up to 1024 older ids DedupConfig.DedupTTL; generated ids are not stored
-//
+// The pages @req/N hold the requests with their answers: the most recent ones, and all of the last 7 s.
 // Each request is appended to the newest page until that page is full. A page is removed when none
 // of its answers has to be kept any longer.
 //
@@ -47,27 +34,24 @@ const DefaultDedupTTL = time.Hour
 // fast: a request may be retained too long, but never expires early. The clocks of two members are
 // never compared.
 type DedupTable struct {
-	cfg        DedupConfig
+	answers    int           // number of most recent requests that are always kept
 	offset     core.Time     // the key's time minus the owner's time
 	recent     hashes        // hashes of the ids whose answers are still stored
 	sessions   []sessionAck  // acknowledged sequence numbers of the sessions of these requests
 	pages      []requestPage // the pages of these requests, the oldest first
 	bytes      int           // size of these pages
-	dropped    core.Time     // no evicted request with a generated id ran later than this
-	old        []idPage      // pages of older ids, the oldest first
-	ids        int           // number of ids in old
+	dropped    core.Time     // no evicted request ran later than this
 	unparsable []string      // names of pages that this version cannot parse; evict deletes them
 	newest     []record      // cached records of the newest page; empty: not cached
 }
 
 // requestPage describes a page of requests with their answers.
 type requestPage struct {
-	name        string
-	first       uint64 // index of its first request, counted since the key was first used
-	requests    int
-	size        int
-	last        core.Time // when its newest request was run
-	hasCallerID bool      // at least one of its ids was chosen by a caller, not generated
+	name     string
+	first    uint64 // index of its first request, counted since the key was first used
+	requests int
+	size     int
+	last     core.Time // when its newest request was run
 }
 
 // sessionAck is the acknowledged sequence number of one ClientSession.
@@ -77,16 +61,8 @@ type sessionAck struct {
 	at    core.Time // when the session's newest request ran
 }
 
-// idPage describes a page with the fingerprints of older ids, whose answers were dropped.
-type idPage struct {
-	name string
-	last core.Time // when the newest request was run
-	ids  int
-}
-
 const (
 	requestPrefix = core.RequestPrefix + "/"
-	idsPrefix     = core.RequestPrefix + "s/"
 	// MaxIdempotencyKeyBytes is the maximum length of an idempotency key, in bytes.
 	MaxIdempotencyKeyBytes = 128
 	// MaxKept is the maximum size of a stored answer, in bytes. For a larger answer, the dedup
@@ -98,41 +74,25 @@ const (
 	// unused is the initial clock value of a key with an empty dedup table. Such a key has run no
 	// request for at least that long, because the dedup table of a deleted key is kept for longer.
 	unused = core.Time(core.MaxRetryAge) + slack
-	// drift bounds the assumed clock drift between a caller and a key's owner: 1/drift of the
-	// elapsed time.
-	drift = 1000
-	// minAnswerTTL is how long an answer is kept even if more than DedupConfig.Answers requests came after
-	// it. By default, callers retry for 5 s. This keeps at most maxAnswersFactor * DedupConfig.Answers
+	// minAnswerTTL is how long an answer is kept even if more than DedupTable.answers requests came after
+	// it. By default, callers retry for 5 s. This keeps at most maxAnswersFactor * DedupTable.answers
 	// requests, and at most maxRecentBytes bytes.
 	minAnswerTTL     = slack + core.Time(5*time.Second)
 	maxAnswersFactor = 256
 	maxRecentBytes   = 256 << 10
 	// maxAnswerBytes is the maximum total size of the requests that are kept with their answers.
-	maxAnswerBytes = 2 << 20
-	// idBatch is how many requests beyond DedupConfig.Answers accumulate before their ids move to an
-	// id page. This amortizes one write of that page over many requests.
-	idBatch = 64
+	maxAnswerBytes = 1280 << 10
 	// A request page is full at pageRequests requests or pageBytes bytes. This is a trade-off:
 	// each request rewrites its whole page, but each page has a fixed cost in memory and time.
 	pageRequests = 8
 	pageBytes    = 512
-	// idsInPage is the number of ids at which an id page is full.
-	idsInPage = 1024
-	// maxIDs is the maximum number of ids in all id pages. At this limit, new requests with ids
-	// chosen by callers are refused (see Full) until old ids expire.
-	maxIDs  = 1 << 17
-	idBytes = 8
 	// maxDedupPageBytes is the maximum total size of the dedup table's pages. It allows for the
-	// last request and the last id page, which may exceed the other limits.
-	maxDedupPageBytes = maxAnswerBytes + 2*MaxKept + maxIDs*idBytes + 128<<10
+	// last request, which may exceed the other limits.
+	maxDedupPageBytes = maxAnswerBytes + 2*MaxKept
 )
 
 // Compile-time assertion that the dedup table fits into core.MaxDedupBytes.
 const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
-
-// idsHeaderBytes is the size of an id page's header, which holds the time when the page's newest request
-// ran. The sorted fingerprints of the ids follow.
-const idsHeaderBytes = 8
 
 // Found is the result of looking up a request in a DedupTable.
 type Found uint8
@@ -142,22 +102,17 @@ const (
 	New       Found = iota // it was never run
 	Ran                    // it was run, and its answer is known
 	RanBefore              // it was run, but its answer was not kept
-	Another                // its id was used for a message with another method or body
 	Unknown                // it may have been run, and evicted since
-	Full                   // it was never run, but the table is too full to record it now
 )
 
-// LoadDedupTable loads the DedupTable from e.State.
-func LoadDedupTable(e *core.Execute, cfg DedupConfig) *DedupTable {
+// LoadDedupTable loads the DedupTable from e.State. It will keep at least the given number of answers.
+func LoadDedupTable(e *core.Execute, answers int) *DedupTable {
 	w := tables.Get().(*DedupTable)
-	*w = DedupTable{cfg: cfg, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0],
-		pages: w.pages[:0], old: w.old[:0], newest: w.newest[:0]}
+	*w = DedupTable{answers: answers, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0],
+		pages: w.pages[:0], newest: w.newest[:0]}
 	newest := unused
-	for page := range e.State.Each() { // the oldest first
+	for page := range e.State.Under(core.RequestPrefix, "") { // the oldest first
 		name, data := page.Name, page.Data
-		if !core.RemembersRequests(name) {
-			continue
-		}
 		if p, rs, ok := parseRequests(w.newest[:0], name, data); ok {
 			w.newest = rs
 			if len(w.pages) == 0 && p.first > 0 {
@@ -170,10 +125,6 @@ func LoadDedupTable(e *core.Execute, cfg DedupConfig) *DedupTable {
 				w.recent.add(maphash.Bytes(seed, rs[i].id))
 				w.noteAck(&rs[i])
 			}
-		} else if o, ok := parseIDs(name, data); ok {
-			w.old = append(w.old, o)
-			w.ids += o.ids
-			newest = max(newest, o.last)
 		} else {
 			w.unparsable, w.newest = append(w.unparsable, name), w.newest[:0]
 		}
@@ -241,7 +192,7 @@ func pageNumber(name string) (first uint64, ok bool) {
 
 // Big reports whether the table is large enough to be worth caching for the next message. A small
 // table is cheap to load again, and not caching it saves memory for most keys.
-func (w *DedupTable) Big() bool { return len(w.pages) > 1 || len(w.old) > 0 }
+func (w *DedupTable) Big() bool { return len(w.pages) > 1 }
 
 // parseRequests decodes a request page, and appends its records to buf.
 func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
@@ -253,17 +204,9 @@ func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []
 	}
 	for _, r := range rs {
 		p.last = max(p.last, r.at)
-		p.hasCallerID = p.hasCallerID || r.flags&flagGenerated == 0
 	}
 	p.name, p.requests, p.size = name, len(rs), core.PageSize(name, data)
 	return p, rs, true
-}
-
-func parseIDs(name string, data []byte) (idPage, bool) {
-	if !strings.HasPrefix(name, idsPrefix) || len(data) < idsHeaderBytes {
-		return idPage{}, false
-	}
-	return idPage{name, timeOf(data), (len(data) - idsHeaderBytes) / idBytes}, true
 }
 
 const ms = core.Time(time.Millisecond)
@@ -273,16 +216,7 @@ const ms = core.Time(time.Millisecond)
 // of a time are the same in many pages, which makes transfers smaller.
 const maxMillis = 1 << 41
 
-func timeOf(b []byte) core.Time { return timeFrom(binary.BigEndian.Uint64(b)) }
-
 func timeFrom(written uint64) core.Time { return core.Time(min(written, maxMillis)) * ms }
-
-func appendTime(dst []byte, t core.Time) []byte {
-	return binary.BigEndian.AppendUint64(dst, uint64(max(t, 0)/ms))
-}
-
-// DedupTTL returns the retention of idempotency keys chosen by callers.
-func (w *DedupTable) DedupTTL() time.Duration { return w.cfg.DedupTTL }
 
 // now returns the time on the key's clock.
 func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.offset }
@@ -293,18 +227,11 @@ func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	if r, ok := w.find(e.State, e.IdempotencyKey); ok {
 		return answerOf(e, r)
 	}
-	now, ago := w.now(e), core.Time(e.Tried)
-	switch {
+	switch ago := core.Time(e.Tried); {
 	case e.AckedSeq > 0 && w.isAcked(numberOf(e.IdempotencyKey)):
 		return nil, Unknown // a delayed message: it may have run and been evicted; nobody waits for it
-	case e.Generated && ago <= 0:
-		return nil, New
-	case w.has(e.State, e.IdempotencyKey):
-		return nil, RanBefore
-	case ago > 0 && !w.covers(now, ago, e.Generated):
+	case ago > 0 && ago > w.now(e)-w.dropped-slack: // it was first sent before some evicted request ran
 		return nil, Unknown
-	case !e.Generated && w.ids >= maxIDs && !w.expired(now):
-		return nil, Full
 	}
 	return nil, New
 }
@@ -312,16 +239,6 @@ func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 func dataOf(state core.Pages, name string) []byte {
 	data, _ := state.Data(name)
 	return data
-}
-
-// covers reports whether the table reaches back far enough to prove that a request it does not
-// contain has never run. That is so if the request was first sent after every evicted request. ago
-// is the time since it was first sent.
-func (w *DedupTable) covers(now, ago core.Time, generated bool) bool {
-	if generated {
-		return ago <= now-w.dropped-slack
-	}
-	return ago+ago/drift <= min(now-slack, core.Time(w.cfg.DedupTTL))
 }
 
 // find returns the record for id from the request pages, if it is still there.
@@ -346,10 +263,7 @@ func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 
 // answerOf rebuilds the outcome of message e from the record with the same id.
 func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
-	switch {
-	case r.sum != sumOf(e, r.flags&flagGenerated != 0):
-		return nil, Another
-	case r.flags&flagTooLong != 0:
+	if r.flags&flagTooLong != 0 {
 		return nil, RanBefore
 	}
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), HasSideEffects: true}
@@ -363,42 +277,8 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	return x, Ran
 }
 
-// sumOf returns a checksum of a message's method and body, to detect different messages with the
-// same id. That is a bug in the caller, so 32 bits are enough. A generated id is never reused. For
-// it the body is left out, because members of different versions may encode the same message
-// differently.
-func sumOf(e *core.Execute, generated bool) uint32 {
-	if generated {
-		return core.PageSum(e.Method, nil)
-	}
-	return core.PageSum(e.Method, e.Body)
-}
-
-// fingerprint returns the 64-bit hash that an id page stores in place of an id. The probability
-// that a new id collides with one of 2^17 others is about 1 in 10^14.
-func fingerprint(id []byte) uint64 {
-	sum := sha256.Sum256(id)
-	return binary.BigEndian.Uint64(sum[:])
-}
-
 // seed is the seed of the hashes in DedupTable.recent.
 var seed = maphash.MakeSeed()
-
-// has reports whether an id is in one of the pages of older ids.
-func (w *DedupTable) has(state core.Pages, id string) bool {
-	if len(w.old) == 0 {
-		return false
-	}
-	f := fingerprint([]byte(id))
-	for _, o := range slices.Backward(w.old) {
-		ids := dataOf(state, o.name)
-		compare := func(i int) int { return cmp.Compare(f, binary.BigEndian.Uint64(ids[idsHeaderBytes+i*idBytes:])) }
-		if _, found := sort.Find(max(len(ids)-idsHeaderBytes, 0)/idBytes, compare); found {
-			return true
-		}
-	}
-	return false
-}
 
 // Note records message e and its outcome x in the table. It appends to x.Changes the page changes
 // that store the request, and those that evict expired requests.
@@ -412,11 +292,10 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	w.recent.add(maphash.Bytes(seed, r.id))
 	p.requests++
 	p.last = now
-	p.hasCallerID = p.hasCallerID || !e.Generated
 	w.bytes -= p.size
 	p.size = core.PageSize(p.name, data)
 	w.bytes += p.size
-	x.Changes = w.evict(e.State, now, append(x.Changes, core.Change{Name: p.name, Data: data}))
+	x.Changes = w.evict(now, append(x.Changes, core.Change{Name: p.name, Data: data}))
 }
 
 // nextPage returns the page to append the next request to, the page's current data without
@@ -475,48 +354,22 @@ func (w *DedupTable) reindex(p *requestPage, rs []record) {
 	p.requests = len(rs)
 }
 
-// evict appends to out the changes that remove what is past its retention. Ids chosen by callers
-// move from evicted request pages to an id page.
-func (w *DedupTable) evict(state core.Pages, now core.Time, out []core.Change) []core.Change {
-	var older []uint64
-	last := core.Time(0)
+// evict appends to out the changes that remove what is past its retention.
+func (w *DedupTable) evict(now core.Time, out []core.Change) []core.Change {
 	for _, name := range w.unparsable {
 		out = append(out, core.Change{Name: name, Delete: true})
 	}
 	w.unparsable = nil
-	for w.expired(now) {
-		w.ids -= w.old[0].ids
-		out = append(out, core.Change{Name: w.old[0].name, Delete: true})
-		w.old = w.old[1:]
-	}
-	moveIDs := len(w.recent.list) > w.cfg.Answers+idBatch || w.bytes > maxRecentBytes
-	for w.canEvict(now) && (moveIDs || !w.pages[0].hasCallerID) {
+	for w.canEvict(now) {
 		p := w.pages[0]
 		w.pages = w.pages[1:]
 		w.recent.drop(p.requests)
 		w.bytes -= p.size
 		w.dropped = max(w.dropped, p.last)
 		w.sessions = slices.DeleteFunc(w.sessions, func(x sessionAck) bool { return x.at < p.last })
-		if p.hasCallerID {
-			last = max(last, p.last)
-			rs, _ := parseRecords(nil, dataOf(state, p.name))
-			for _, r := range rs {
-				if r.flags&flagGenerated == 0 {
-					older = append(older, fingerprint(r.id))
-				}
-			}
-		}
 		out = append(out, core.Change{Name: p.name, Delete: true})
 	}
-	if len(older) > 0 {
-		out = append(out, w.addIDs(state, older, last))
-	}
 	return out
-}
-
-// expired reports whether the oldest id page is past its retention.
-func (w *DedupTable) expired(now core.Time) bool {
-	return len(w.old) > 0 && now-w.old[0].last > core.Time(w.cfg.DedupTTL)+2*slack
 }
 
 // canEvict reports whether the oldest request page may be evicted, because of its age or the limits
@@ -525,38 +378,10 @@ func (w *DedupTable) canEvict(now core.Time) bool {
 	if len(w.pages) < 2 {
 		return false
 	}
-	n, maximum := len(w.recent.list), w.cfg.Answers
+	n, maximum := len(w.recent.list), w.answers
 	if w.bytes > maxAnswerBytes || n > maxAnswersFactor*maximum {
 		return true
 	}
 	p := w.pages[0]
 	return n-p.requests >= maximum && (w.bytes > maxRecentBytes || now-p.last >= minAnswerTTL)
-}
-
-// addIDs adds the fingerprints in older to the newest id page, or to a new page if that one is full.
-// last is when the newest of these requests ran.
-func (w *DedupTable) addIDs(state core.Pages, older []uint64, last core.Time) core.Change {
-	ids := make([]uint64, 0, idsInPage)
-	if n := len(w.old); n == 0 || w.old[n-1].ids >= idsInPage {
-		number := 0
-		if n > 0 {
-			fmt.Sscanf(w.old[n-1].name[len(idsPrefix):], "%x", &number)
-		}
-		w.old = append(w.old, idPage{name: fmt.Sprintf("%s%08x", idsPrefix, number+1)})
-	} else if data := dataOf(state, w.old[n-1].name); len(data) > idsHeaderBytes {
-		for b := data[idsHeaderBytes:]; len(b) >= idBytes; b = b[idBytes:] {
-			ids = append(ids, binary.BigEndian.Uint64(b))
-		}
-	}
-	o := &w.old[len(w.old)-1]
-	ids = append(ids, older...)
-	o.last = max(o.last, last)
-	w.ids += len(ids) - o.ids
-	o.ids = len(ids)
-	slices.Sort(ids)
-	data := appendTime(make([]byte, 0, idsHeaderBytes+len(ids)*idBytes), o.last)
-	for _, id := range ids {
-		data = binary.BigEndian.AppendUint64(data, id)
-	}
-	return core.Change{Name: o.name, Data: data}
 }

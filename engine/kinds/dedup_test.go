@@ -16,7 +16,7 @@ import (
 // keeper is a key with its owners. It runs each message unless the key remembers it.
 type keeper struct {
 	t       *testing.T
-	mem     DedupConfig
+	answers int
 	state   map[string]core.Page
 	stamp   core.Stamp
 	real    core.Time // since the test began
@@ -28,8 +28,8 @@ type keeper struct {
 	written int // bytes of pages
 }
 
-func newKeeper(t *testing.T, mem DedupConfig) *keeper {
-	return &keeper{t: t, mem: mem, state: map[string]core.Page{}, ran: map[string]int{}}
+func newKeeper(t *testing.T, answers int) *keeper {
+	return &keeper{t: t, answers: answers, state: map[string]core.Page{}, ran: map[string]int{}}
 }
 
 // move gives the key a new owner, whose clock shows another time.
@@ -54,8 +54,8 @@ func (k *keeper) evict() {
 }
 
 // ask sends a message that was first sent the given time ago, and returns what Find knew of it.
-func (k *keeper) ask(id string, tried time.Duration, generated bool) (*core.Executed, Found) {
-	return k.send(core.Request{IdempotencyKey: id, Generated: generated}, tried)
+func (k *keeper) ask(id string, tried time.Duration) (*core.Executed, Found) {
+	return k.send(core.Request{IdempotencyKey: id}, tried)
 }
 
 func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Found) {
@@ -65,7 +65,7 @@ func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Foun
 	e := &core.Execute{Request: r, Tried: tried, State: pagesOf(k.state), Stamp: k.stamp, Next: next,
 		Since: k.changed + k.ahead, Now: k.real + k.ahead}
 	if k.w == nil {
-		k.w = LoadDedupTable(e, k.mem)
+		k.w = LoadDedupTable(e, k.answers)
 	}
 	if x, found := k.w.Find(e); found != New {
 		return x, found
@@ -86,53 +86,15 @@ func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Foun
 	return x, New
 }
 
-func (k *keeper) is(what, id string, tried time.Duration, generated bool, want ...Found) {
+func (k *keeper) is(what, id string, tried time.Duration, want ...Found) {
 	k.t.Helper()
-	_, found := k.ask(id, tried, generated)
+	_, found := k.ask(id, tried)
 	for _, w := range want {
 		if found == w {
 			return
 		}
 	}
 	k.t.Errorf("%s, %q first sent %s ago gives %d; want one of %d", what, id, tried, found, want)
-}
-
-// An id that a caller chose is never run twice while it is remembered, whatever happens in between
-// and whoever owns the key. The caller need not say that it repeats the message.
-func TestChosenIDsAreRunOnce(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 32, DedupTTL: 24 * time.Hour})
-	const every, many = 700 * time.Millisecond, 60_000
-	for i := range many { // half a day
-		k.is("at first", fmt.Sprint("id", i), 0, false, New)
-		k.wait(every)
-		if i%5000 == 0 {
-			k.move(time.Duration(i%7-3) * time.Hour)
-		}
-	}
-	for i := 0; i < many; i += 97 {
-		k.is("much later", fmt.Sprint("id", i), 0, false, Ran, RanBefore)
-		k.is("much later", fmt.Sprint("id", i), time.Minute, false, Ran, RanBefore)
-	}
-	if x, found := k.ask(fmt.Sprint("id", many-1), 0, false); found != Ran || string(x.Body) != fmt.Sprint("id", many-1) ||
-		x.Stamp.Seq != many {
-		t.Errorf("the last one gives %v, %d", x, found)
-	}
-	size := 0
-	for name, p := range k.state {
-		size += len(name) + len(p.Data)
-	}
-	if maximum := many*idBytes + 32<<10; size > maximum || len(k.state) > many/idsInPage+32+idBatch+2 {
-		t.Errorf("%d ids take %d bytes in %d pages; at most %d bytes are expected", many, size, len(k.state), maximum)
-	}
-	if each := k.written / many; each > 200 {
-		t.Errorf("each message has written %d bytes", each)
-	}
-	k.wait(25 * time.Hour)
-	k.is("after a day", "new", 0, false, New)
-	k.is("after a day", "id0", 26*time.Hour, false, Unknown)
-	if len(k.old()) > 1 {
-		t.Errorf("after a day the key still has %d pages of ids", len(k.old()))
-	}
 }
 
 // kept returns how many requests have their answers.
@@ -142,15 +104,6 @@ func (k *keeper) kept() (n int) {
 		n += r.requests
 	}
 	return n
-}
-
-func (k *keeper) old() (names []string) {
-	for name := range k.state {
-		if strings.HasPrefix(name, idsPrefix) {
-			names = append(names, name)
-		}
-	}
-	return names
 }
 
 // pagesOf returns the pages of a map, whose keys are their names.
@@ -170,30 +123,28 @@ func pagesOf(m map[string]core.Page) core.Pages {
 // that took effect is not new, and a new message is run.
 func TestOwnersWithOtherClocks(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, generated := range []bool{true, false} {
-		for _, ahead := range []time.Duration{-time.Hour, -5 * time.Second, 5 * time.Second, 1000 * time.Hour} {
-			k := newKeeper(t, DedupConfig{Answers: 4, DedupTTL: time.Minute})
-			for i := range 3000 {
-				k.is("at first", fmt.Sprint("id", i), 0, generated, New)
-				k.wait(time.Millisecond)
-			}
-			k.move(ahead)
-			what := fmt.Sprintf("drawn %t, an owner whose clock is %s ahead", generated, ahead)
-			for i := range 3000 {
-				k.is(what, fmt.Sprint("id", i), time.Duration(3000-i)*time.Millisecond+time.Second, generated, Ran, RanBefore, Unknown)
-			}
-			k.wait(10 * time.Second)
-			k.is(what, "a new one", time.Second, generated, New)
+	for _, ahead := range []time.Duration{-time.Hour, -5 * time.Second, 5 * time.Second, 1000 * time.Hour} {
+		k := newKeeper(t, 4)
+		for i := range 3000 {
+			k.is("at first", fmt.Sprint("id", i), 0, New)
+			k.wait(time.Millisecond)
 		}
+		k.move(ahead)
+		what := fmt.Sprintf("an owner whose clock is %s ahead", ahead)
+		for i := range 3000 {
+			k.is(what, fmt.Sprint("id", i), time.Duration(3000-i)*time.Millisecond+time.Second, Ran, RanBefore, Unknown)
+		}
+		k.wait(10 * time.Second)
+		k.is(what, "a new one", time.Second, New)
 	}
 }
 
 // Drawn ids are soon forgotten, because callers report when they repeat them. A message that may
 // have been forgotten is not run.
 func TestDrawnIDsAreForgotten(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, 3)
 	for i := range 10 {
-		k.is("at first", fmt.Sprint(i), 0, true, New)
+		k.is("at first", fmt.Sprint(i), 0, New)
 		k.wait(10 * time.Second)
 		if i%2 == 1 {
 			k.move(time.Duration(i) * time.Hour)
@@ -207,31 +158,31 @@ func TestDrawnIDsAreForgotten(t *testing.T) {
 		if i >= 10-k.kept() {
 			want = Ran
 		}
-		k.is("later", fmt.Sprint(i), time.Duration(10-i)*10*time.Second, true, want)
+		k.is("later", fmt.Sprint(i), time.Duration(10-i)*10*time.Second, want)
 	}
-	k.is("first sent after all that were forgotten", "late", time.Second, true, New)
+	k.is("first sent after all that were forgotten", "late", time.Second, New)
 }
 
 // A busy key keeps its most recent requests for a short time, so that a quick repeat gets its
 // answer. It does not keep them without limit, nor for longer than necessary.
 func TestWindowOfBusyKey(t *testing.T) {
 	const size, every = 4, 100 * time.Millisecond
-	k := newKeeper(t, DedupConfig{Answers: size, DedupTTL: time.Hour})
+	k := newKeeper(t, size)
 	n := 0
 	add := func(many int, pause time.Duration) {
 		for range many {
 			k.wait(pause)
 			n++
-			k.is("at first", fmt.Sprint("id", n), 0, true, New)
+			k.is("at first", fmt.Sprint("id", n), 0, New)
 		}
 	}
 	add(300, every)
 	if n := int(minAnswerTTL / core.Time(every)); k.kept() < n || k.kept() > n+1+pageRequests {
 		t.Errorf("%d requests are kept of %s, one every %s", k.kept(), time.Duration(minAnswerTTL), every)
 	}
-	k.is("a repeat that is found", fmt.Sprint("id", n-5), 500*time.Millisecond, true, Ran)
-	k.is("a repeat that was lost the first time", "lost", 500*time.Millisecond, true, New)
-	k.is("an old one", "old", 2*time.Duration(minAnswerTTL), true, Unknown)
+	k.is("a repeat that is found", fmt.Sprint("id", n-5), 500*time.Millisecond, Ran)
+	k.is("a repeat that was lost the first time", "lost", 500*time.Millisecond, New)
+	k.is("an old one", "old", 2*time.Duration(minAnswerTTL), Unknown)
 	add(1500, time.Millisecond)
 	if n := k.kept(); n > maxAnswersFactor*size || n <= maxAnswersFactor*size-pageRequests {
 		t.Errorf("%d requests are kept, at most %d should be", n, maxAnswersFactor*size)
@@ -245,46 +196,44 @@ func TestWindowOfBusyKey(t *testing.T) {
 // A request is not run again after its key was deleted, however soon it is repeated. Once the
 // deleted key is forgotten, requests that it may have run are not run either.
 func TestWindowAfterDelete(t *testing.T) {
-	for _, generated := range []bool{true, false} {
-		for _, moved := range []bool{true, false} {
-			k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
-			what := fmt.Sprintf("drawn %t, moved %t, ", generated, moved)
-			k.is(what+"on an unused key", "a", core.MaxRetryAge+time.Second, generated, Unknown)
-			k.is(what+"on an unused key", "a", core.MaxRetryAge/2, generated, New)
-			k.delete()
-			if moved {
-				k.move(-time.Hour)
-			}
-			k.is(what+"at the same instant", "a", 0, generated, Ran)
-			k.is(what+"at the same instant", "a", 1, generated, Ran)
-			k.is(what+"at the same instant", "b", 1, generated, New)
-			k.wait(core.MaxRetryAge + time.Millisecond)
-			k.is(what+"later", "a", core.MaxRetryAge, generated, Ran)
-			k.evict()
-			k.is(what+"forgotten", "a", core.MaxRetryAge+time.Second, generated, Unknown)
-			k.is(what+"forgotten", "c", time.Second, generated, New)
+	for _, moved := range []bool{true, false} {
+		k := newKeeper(t, 3)
+		what := fmt.Sprintf("moved %t, ", moved)
+		k.is(what+"on an unused key", "a", core.MaxRetryAge+time.Second, Unknown)
+		k.is(what+"on an unused key", "a", core.MaxRetryAge/2, New)
+		k.delete()
+		if moved {
+			k.move(-time.Hour)
 		}
+		k.is(what+"at the same instant", "a", 0, Ran)
+		k.is(what+"at the same instant", "a", 1, Ran)
+		k.is(what+"at the same instant", "b", 1, New)
+		k.wait(core.MaxRetryAge + time.Millisecond)
+		k.is(what+"later", "a", core.MaxRetryAge, Ran)
+		k.evict()
+		k.is(what+"forgotten", "a", core.MaxRetryAge+time.Second, Unknown)
+		k.is(what+"forgotten", "c", time.Second, New)
 	}
 }
 
 // A repeated request gets the stamp of its own write, also if its page has requests of several
 // owners.
 func TestStampsOfSeveralOwners(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 10, DedupTTL: time.Hour})
+	k := newKeeper(t, 10)
 	want := map[string]core.Stamp{}
 	for i := range 6 {
 		if i%2 == 0 {
 			k.move(0)
 		}
 		id := fmt.Sprint("id", i)
-		x, _ := k.ask(id, 0, true)
+		x, _ := k.ask(id, 0)
 		want[id] = x.Stamp
 	}
 	if len(k.state) != 1 || want["id0"].Epoch == want["id5"].Epoch {
 		t.Fatalf("%d pages, stamps %v; one page with several epochs is wanted", len(k.state), want)
 	}
 	for id, stamp := range want {
-		if x, found := k.ask(id, time.Second, true); found != Ran || x.Stamp != stamp {
+		if x, found := k.ask(id, time.Second); found != Ran || x.Stamp != stamp {
 			t.Errorf("%s gives %d, %v; want stamp %s", id, found, x, stamp)
 		}
 	}
@@ -292,72 +241,20 @@ func TestStampsOfSeveralOwners(t *testing.T) {
 
 // A key that was written without idempotency keys runs new requests, however soon they follow.
 func TestNewRequestAfterOtherWrites(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, 3)
 	k.state["v"], k.stamp.Seq = core.Page{Name: "v"}, 1
-	k.is("sent before the write", "a", time.Second, false, New)
-}
-
-// A request that is almost as old as the key's memory is not run again, even if it was sent earlier
-// than its caller says.
-func TestAgesNearTheEnd(t *testing.T) {
-	for _, remember := range []time.Duration{time.Second, time.Minute, 24 * time.Hour} {
-		for _, off := range []time.Duration{-2 * time.Second, -remember / 500, -remember / drift, -time.Millisecond, 0, time.Second} {
-			k := newKeeper(t, DedupConfig{Answers: 1, DedupTTL: remember})
-			more := func(what string) { // forgets the answers of earlier requests
-				for i := range 2 * maxAnswersFactor {
-					k.is(what, fmt.Sprint(what, i), 0, false, New)
-				}
-			}
-			k.is("at first", "a", 0, false, New)
-			more("at the same time")
-			tried := max(remember+off, 1)
-			k.wait(tried + tried/drift + time.Duration(slack))
-			more("later")
-			k.is(fmt.Sprintf("remembered for %s", remember), "a", tried, false, Unknown, RanBefore)
-		}
-	}
-}
-
-// A key without room for more ids runs no new messages with ids chosen by callers. It still knows
-// all that it has run.
-func TestWindowIsFull(t *testing.T) {
-	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
-	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
-	full := 0
-	for i := range maxIDs + 5_000 {
-		if _, found := k.ask(fmt.Sprint("id", i), 0, false); found == Full {
-			full++
-		} else if found != New || full > 0 {
-			t.Fatalf("message %d gives %d after %d were refused", i, found, full)
-		}
-		k.wait(10 * time.Millisecond)
-	}
-	if full < 4_000 || full > 5_000 {
-		t.Errorf("%d messages were refused", full)
-	}
-	size := 0
-	for name, p := range k.state {
-		size += len(name) + len(p.Data)
-	}
-	if size > maxDedupPageBytes {
-		t.Errorf("the key remembers %d bytes; at most %d are allowed", size, maxDedupPageBytes)
-	}
-	k.is("an old one", "id0", 0, false, RanBefore)
-	k.is("one that was made up", "drawn", 0, true, New)
-	k.wait(time.Hour)
-	k.is("an hour later", "later", 0, false, New)
+	k.is("sent before the write", "a", time.Second, New)
 }
 
 // Large answers are kept while there is room for them, and never more than fit beside the state.
 func TestLargeAnswers(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 1000, DedupTTL: time.Hour})
+	k := newKeeper(t, 1000)
 	long := strings.Repeat("x", 60<<10)
 	for i := range 100 {
 		id := fmt.Sprint("id", i)
 		e := &core.Execute{Request: core.Request{Method: "add", IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 		if k.w == nil {
-			k.w = LoadDedupTable(e, k.mem)
+			k.w = LoadDedupTable(e, k.answers)
 		}
 		k.stamp.Seq++
 		x := &core.Executed{Body: []byte(long)}
@@ -377,19 +274,18 @@ func TestLargeAnswers(t *testing.T) {
 	if size > maxDedupPageBytes || size < maxAnswerBytes-len(long) {
 		t.Errorf("100 answers of %d bytes take %d; at most %d are allowed", len(long), size, maxDedupPageBytes)
 	}
-	k.is("the first", "id0", 0, false, RanBefore)
-	k.is("the last", "id99", 0, false, Ran)
+	k.is("the first", "id0", time.Second, Unknown)
+	k.is("the last", "id99", 0, Ran)
 }
 
-// A repeated request gets its first answer, including an error. With another method or body it gets
-// no answer.
+// A repeated request gets its first answer, including an error.
 func TestAnswersOfRequests(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 3, DedupTTL: time.Hour})
+	k := newKeeper(t, 3)
 	e := func(method, id string) *core.Execute {
 		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state),
 			Stamp: k.stamp, Now: k.real}
 	}
-	w := LoadDedupTable(e("add", "a"), k.mem)
+	w := LoadDedupTable(e("add", "a"), k.answers)
 	note := func(id string, x *core.Executed) {
 		w.Note(e("add", id), x)
 		for _, ch := range x.Changes {
@@ -404,26 +300,6 @@ func TestAnswersOfRequests(t *testing.T) {
 	if x, found := w.Find(e("add", "long")); found != RanBefore || x != nil {
 		t.Errorf("a request with a long answer gives %+v, %d", x, found)
 	}
-	if x, found := w.Find(e("sub", "failed")); found != Another || x != nil {
-		t.Errorf("the same id for another method gives %+v, %d", x, found)
-	}
-	other := e("add", "failed")
-	other.Body = []byte{1}
-	if x, found := w.Find(other); found != Another || x != nil {
-		t.Errorf("the same id for another body gives %+v, %d", x, found)
-	}
-	generated := e("add", "drawn")
-	generated.Generated = true
-	sum := &core.Executed{Body: []byte("sum")}
-	w.Note(generated, sum)
-	for _, ch := range sum.Changes {
-		k.state[ch.Name] = core.Page{Data: ch.Data}
-	}
-	repeat := e("add", "drawn") // by way of a member that writes the message differently
-	repeat.Body, repeat.Tried = []byte{1}, time.Second
-	if x, found := w.Find(repeat); found != Ran || string(x.Body) != "sum" {
-		t.Errorf("the repeat of a message with a drawn id gives %+v, %d", x, found)
-	}
 }
 
 // FuzzWindow builds a DedupTable from any pages. It must stay within its size and find what it notes.
@@ -432,24 +308,24 @@ func FuzzWindow(f *testing.F) {
 	r := newRecord(nil, &e, &core.Executed{Body: []byte("answer")}, 0)
 	one := appendRecord(nil, &r, nil)
 	f.Add("@req/000000000000", one, "@reqs/b", []byte("short"), uint8(3))
-	f.Add("@req/0000000000ff", append(one, one...), "@reqs/00000001", make([]byte, idsHeaderBytes+3*idBytes+1), uint8(3))
+	f.Add("@req/0000000000ff", append(one, one...), "@reqs/00000001", make([]byte, 33), uint8(3))
 	f.Add("@req/00ffffffffff", bytes.Repeat(one, 20), "@req/00fffffffff0", bytes.Repeat(one, 20), uint8(1))
-	f.Add("@req/0000000000ff", append(one, one[:9]...), "@reqs/00000001", make([]byte, idsHeaderBytes), uint8(3))
+	f.Add("@req/0000000000ff", append(one, one[:9]...), "@reqs/00000001", make([]byte, 8), uint8(3))
 	f.Add("@req/", bytes.Repeat([]byte{0xff}, 30), "@reqs/\x00", bytes.Repeat([]byte{0xff}, 17), uint8(0))
 	f.Fuzz(func(t *testing.T, name1 string, page1 []byte, name2 string, page2 []byte, size uint8) {
 		if strings.HasPrefix(max(name1, name2), "@req/7") {
 			t.Skip("no key counts so far")
 		}
 		n := int(size%8) + 1
-		k := newKeeper(t, DedupConfig{Answers: n, DedupTTL: time.Minute})
+		k := newKeeper(t, n)
 		k.state = map[string]core.Page{name1: {Data: page1}, name2: {Data: page2}, "v": {Data: []byte("x")}}
 		k.stamp.Seq = 1
 		for i := range maxAnswersFactor*n + 2 {
-			id, generated := fmt.Sprint("fresh", i), i%2 == 0
-			if _, found := k.ask(id, 0, generated); found != New && !(found == Full && !generated) {
+			id := fmt.Sprint("fresh", i)
+			if _, found := k.ask(id, 0); found != New {
 				t.Fatalf("a new message gives %d", found)
 			}
-			if x, found := k.ask(id, 0, generated); found != Ran || string(x.Body) != id {
+			if x, found := k.ask(id, 0); found != Ran || string(x.Body) != id {
 				t.Fatalf("what was noted is found as %v %d", x, found)
 			}
 			k.wait(time.Millisecond)
@@ -458,7 +334,7 @@ func FuzzWindow(f *testing.F) {
 			t.Errorf("a window of %d has %d pages", n, len(k.state)-1)
 		}
 		k.move(time.Hour)
-		if _, found := k.ask(fmt.Sprint("fresh", maxAnswersFactor*n+1), 0, false); found != Ran {
+		if _, found := k.ask(fmt.Sprint("fresh", maxAnswersFactor*n+1), 0); found != Ran {
 			t.Error("a window that is made again has lost the newest")
 		}
 	})

@@ -14,7 +14,6 @@ import (
 //	flags    1 byte
 //	id       idempotency key: length (1 byte), bytes
 //	at       when it ran, in milliseconds on the key's clock (varint)
-//	sum      checksum of its message (4 bytes)
 //	acked    only with flagNumbered: the request's session sequence number minus
 //	         Request.AckedSeq (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
@@ -25,7 +24,6 @@ type record struct {
 	flags  byte
 	id     []byte
 	at     core.Time
-	sum    uint32
 	acked  uint64 // the session's acknowledged sequence number, see core.Request.AckedSeq
 	epoch  []byte // encoded; may be inherited from an earlier record of the page
 	seq    uint64
@@ -33,11 +31,10 @@ type record struct {
 }
 
 const (
-	flagTooLong   = 1  // the answer exceeded MaxKept and was not stored
-	flagGenerated = 2  // the id was generated for one message, not chosen by the caller
-	flagFailed    = 4  // the answer is an error
-	flagEpoch     = 8  // the epoch differs from that of the previous record
-	flagNumbered  = 16 // the id comes from a ClientSession and has a sequence number
+	flagTooLong  = 1 // the answer exceeded MaxKept and was not stored
+	flagFailed   = 2 // the answer is an error
+	flagEpoch    = 4 // the epoch differs from that of the previous record
+	flagNumbered = 8 // the id comes from a ClientSession and has a sequence number
 )
 
 // recordOverhead is a size hint for a dedup record without the handler's answer, in bytes.
@@ -46,13 +43,10 @@ const recordOverhead = 64
 // newRecord returns the record for message e and its outcome x. It uses buf as scratch space for
 // the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
-	r := record{at: at, sum: sumOf(e, e.Generated), acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
+	r := record{at: at, acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.IdempotencyKey...)
 	r.id, buf = buf, buf[len(buf):]
 	r.epoch = appendEpoch(buf, e.Next.Epoch)
-	if e.Generated {
-		r.flags |= flagGenerated
-	}
 	if e.AckedSeq > 0 {
 		r.flags |= flagNumbered
 	}
@@ -78,7 +72,6 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 	}
 	dst = append(append(dst, r.flags, byte(len(r.id))), r.id...)
 	dst = binary.AppendUvarint(dst, uint64(max(r.at, 0)/ms))
-	dst = binary.BigEndian.AppendUint32(dst, r.sum)
 	if r.flags&flagNumbered != 0 {
 		_, number := numberOf(r.id)
 		dst = binary.AppendUvarint(dst, number-r.acked)
@@ -113,7 +106,7 @@ func parseRecords(rs []record, data []byte) ([]record, bool) {
 	var epoch []byte
 	r := newReader(data)
 	for r.More() {
-		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number()), sum: r.Uint32()}
+		x := record{flags: r.Byte(), id: r.short(), at: timeFrom(r.Number())}
 		if x.flags&flagNumbered != 0 {
 			_, number := numberOf(x.id)
 			x.acked = number - r.Number()

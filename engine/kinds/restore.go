@@ -11,13 +11,9 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// RestoreMethod sets a key to the state that it had in a snapshot. All types have this method. The
-// key's dedup table is restored from the snapshot too, because it must match the state.
+// RestoreMethod sets a key to the state and the message pages that it had in a snapshot. All types have
+// this method.
 const RestoreMethod = "@restore"
-
-// MaxRestoreBytes is the maximum size of a RestoreMethod message. It fits the largest state plus
-// the largest dedup table.
-const MaxRestoreBytes = core.MaxStateBytes + core.MaxDedupBytes
 
 // Restored is the result of RestoreMethod for one key.
 type Restored byte
@@ -39,16 +35,15 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore handles a RestoreMethod message. cfg is nil if the type has no dedup table.
-// maxVersion is the highest schema version that may be written.
-func RunRestore(e *core.Execute, cfg *DedupConfig, maxVersion int) *core.Executed {
+// RunRestore handles a RestoreMethod message. maxVersion is the highest schema version that may be written.
+func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
 	overwrite := r.Byte() == 1
 	var pages []core.Page
 	for r.More() {
 		p := core.Page{Name: r.Text(), Data: r.Bytes()}
-		if n := len(pages); p.Name == "" || n > 0 && p.Name <= pages[n-1].Name {
+		if n := len(pages); p.Name == "" || core.IsAuxiliaryPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
 			r.Fail()
 		}
 		pages = append(pages, p)
@@ -75,7 +70,7 @@ func RunRestore(e *core.Execute, cfg *DedupConfig, maxVersion int) *core.Execute
 	}
 	x.Changes = []core.Change{{Delete: true}}
 	for p := range e.State.Each() {
-		if core.RemembersRequests(p.Name) {
+		if core.IsMessagePage(p.Name) {
 			x.Changes = append(x.Changes, core.Change{Name: p.Name, Delete: true})
 		}
 	}
@@ -85,23 +80,15 @@ func RunRestore(e *core.Execute, cfg *DedupConfig, maxVersion int) *core.Execute
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
-	x = done(Written)
-	if cfg != nil && e.IdempotencyKey != "" {
-		// Record this request in the restored dedup table, so that a retry does not overwrite
-		// later writes. The key's clock continues from the newest request in the snapshot.
-		then := *e
-		then.State, then.Since = core.NewPages(pages), e.Now
-		w := LoadDedupTable(&then, *cfg)
-		w.Note(&then, x)
-		w.Free()
-	}
-	return x
+	return done(Written)
 }
 
 // compare reports whether the key has a state, and whether that state equals pages. It ignores
-// tokenPage and the auxiliary pages (see core.IsAuxiliaryPage).
+// tokenPage, core.DuePage and the auxiliary pages (see core.IsAuxiliaryPage).
 func compare(state core.Pages, pages []core.Page) (has, same bool) {
-	compared := func(name string) bool { return !core.IsAuxiliaryPage(name) && name != tokenPage }
+	compared := func(name string) bool {
+		return !core.IsAuxiliaryPage(name) && name != tokenPage && name != core.DuePage
+	}
 	now, then := 0, 0
 	for p := range state.Each() {
 		if compared(p.Name) {

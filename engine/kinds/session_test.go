@@ -10,14 +10,14 @@ import (
 // numbered returns a new request of a series.
 func numbered(s *ClientSession) core.Request {
 	id, over := s.Begin()
-	return core.Request{IdempotencyKey: id, AckedSeq: over, Generated: true}
+	return core.Request{IdempotencyKey: id, AckedSeq: over}
 }
 
 // A key forgets requests as soon as it hears that they are over, and runs none of them again. It
 // answers those that are not over.
 func TestRequestsThatAreOver(t *testing.T) {
 	for _, moves := range []bool{false, true} {
-		k := newKeeper(t, DedupConfig{Answers: 8, DedupTTL: time.Hour})
+		k := newKeeper(t, 8)
 		var s, other ClientSession
 		slow := numbered(&other)
 		k.send(slow, 0)
@@ -53,7 +53,7 @@ func TestRequestsThatAreOver(t *testing.T) {
 
 // A page that is full of open requests stays as it is, and they are all found.
 func TestOpenRequestsStay(t *testing.T) {
-	k := newKeeper(t, DedupConfig{Answers: 2, DedupTTL: time.Hour})
+	k := newKeeper(t, 2)
 	var s ClientSession
 	var open []core.Request
 	for i := range 5 * pageRequests {

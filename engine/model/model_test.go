@@ -92,7 +92,7 @@ func (s space) check(o outcome) error {
 
 // search builds the search of a space with spin and gcc, and runs it.
 func (s space) search(dir string) (o outcome) {
-	source, err := filepath.Abs("key.pml")
+	source, err := filepath.Abs(s.model)
 	if err != nil {
 		return outcome{err: err}
 	}

@@ -1,16 +1,30 @@
 package model
 
+import "slices"
+
 // space is one search: the sizes and rules of the model, and the expected result.
 type space struct {
-	name string
-	// defs choose the sizes and rules in key.pml. Sets of members are bits: A is 1, B 2, C 4, D 8.
-	defs  string
-	fails bool // a variant with a wrong rule, in which the search must find an error
-	long  bool // takes many seconds, so -short leaves it out
-	soak  bool // too big for every commit; only a soak searches it
+	name  string
+	model string // the Promela file; inModel sets it
+	defs  string // chooses the sizes and rules in the model
+	fails bool   // a variant with a wrong rule, in which the search must find an error
+	long  bool   // takes many seconds, so -short leaves it out
+	soak  bool   // too big for every commit; only a soak searches it
 	about string
 }
 
+var spaces = slices.Concat(inModel("key.pml", keySpaces), inModel("messages.pml", messageSpaces))
+
+// inModel returns a copy of list in which each space searches the given file.
+func inModel(file string, list []space) []space {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].model = file
+	}
+	return list
+}
+
+// In key.pml, sets of members are bits: A is 1, B 2, C 4, D 8.
 const (
 	replace3 = "-DM=4 -DR0=7 -DR1=14"         // ABC -> BCD
 	replace2 = "-DM=3 -DR0=3 -DR1=6"          // AB -> BC
@@ -24,7 +38,7 @@ const (
 	third    = " -DK=3 -DWRITERS=1 -DREADERS=4"
 )
 
-var spaces = []space{
+var keySpaces = []space{
 	{name: "replace", defs: replace3 + " -DV=3 -DDROPS" + one, about: "ABC -> BCD"},
 	{name: "replace-two", defs: replace2 + " -DV=3 -DDROPS" + both, about: "AB -> BC"},
 	{name: "gain", defs: "-DM=3 -DR0=3 -DR1=7 -DV=3" + both, about: "AB -> ABC"},
@@ -99,4 +113,37 @@ var spaces = []space{
 		about: "ABC -> BCD, retargeted to ABD on the way"},
 	{name: "replace-activations", defs: replace3 + " -DV=3" + third, soak: true, about: "ABC -> BCD, three activations"},
 	{name: "three-rings", defs: rings3 + " -DV=5 -DDROPS" + one, soak: true, about: "ABC -> BCD -> ACD"},
+}
+
+const snapshot = "-DSNAPSHOT -DMESSAGES=2"
+
+var messageSpaces = []space{
+	{name: "messages", defs: "-DMESSAGES=3", about: "three durable messages"},
+	{name: "snapshot", defs: snapshot, about: "two durable messages and a snapshot"},
+	{name: "snapshot-three", defs: "-DSNAPSHOT -DMESSAGES=3", long: true, about: "three durable messages and a snapshot"},
+
+	{name: "other-activation", defs: "-DOTHER_ACTIVATION", fails: true,
+		about: "a message runs in an activation that did not fetch it"},
+	{name: "earlier-answer", defs: "-DEARLIER_ANSWER", fails: true, about: "the answer to an earlier fetch counts"},
+	{name: "no-cursor-check", defs: "-DNO_CURSOR_CHECK", fails: true,
+		about: "a message runs although the cursor has changed since the fetch"},
+	{name: "ack-uncommitted", defs: "-DACK_UNCOMMITTED", fails: true,
+		about: "a cursor is acknowledged before it is committed"},
+	{name: "remove-by-order", defs: "-DREMOVE_BY_ORDER", fails: true, about: "the sender compares IDs for order"},
+	{name: "remove-head", defs: "-DREMOVE_HEAD", fails: true, about: "any acknowledgement removes the first message"},
+	{name: "drop-unanswered", defs: "-DDROP_UNANSWERED", fails: true,
+		about: "the cursor is dropped once its acknowledgement is sent"},
+	{name: "no-pre-image", defs: snapshot + " -DNO_PRE_IMAGE", fails: true, about: "steps do not wait for a pre-image"},
+	{name: "pre-image-replaced", defs: snapshot + " -DPRE_IMAGE_REPLACED", fails: true,
+		about: "a later pre-image replaces the first one"},
+	{name: "no-version-check", defs: snapshot + " -DNO_VERSION_CHECK", fails: true,
+		about: "the sender removes messages for a fetch of a newer version"},
+	{name: "no-receiver-check", defs: snapshot + " -DNO_RECEIVER_CHECK", fails: true,
+		about: "the receiver acts on an answer of a newer version"},
+	{name: "version-of-execution", defs: snapshot + " -DVERSION_OF_EXECUTION", fails: true,
+		about: "an answer has the version at which its fetch was executed"},
+	{name: "pre-image-unfenced", defs: snapshot + " -DPRE_IMAGE_UNFENCED", fails: true,
+		about: "the read for a pre-image does not fence the key"},
+	{name: "stale-activation", defs: snapshot + " -DSTALE_ACTIVATION", fails: true,
+		about: "a key is activated at a version below its fence"},
 }

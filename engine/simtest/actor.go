@@ -3,7 +3,6 @@ package simtest
 import (
 	"encoding/binary"
 	"fmt"
-	"time"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
@@ -62,11 +61,12 @@ const refusedCode = 7
 // The call may have been executed before.
 const expiredCode = 8
 
-// execute runs a handler, at most once for each idempotency key. window is the capacity of the
-// key's dedup table; with 0 nothing is retained. due reports whether feeds must be notified of
-// pending changes.
-func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
+// execute runs a handler, at most once for each idempotency key. due reports whether feeds must be
+// notified of pending changes.
+func (h *host) execute(e *core.Execute) (done *core.Executed, due bool) {
 	switch {
+	case e.Key.Type == msgType || e.Key.Type == core.PreImageType:
+		return h.executeMessaging(e), false
 	case e.Key.Type == core.FeedType:
 		return kinds.RunFeed(e), false
 	case e.Method == core.OutboxMethod:
@@ -74,15 +74,17 @@ func execute(e *core.Execute, window int) (done *core.Executed, due bool) {
 	case e.Method == core.WatchMethod:
 		return kinds.RunWatch(e), false
 	}
-	done = executeOnce(e, window)
+	done = executeOnce(e, h.s.o.Load.Window)
 	return done, kinds.Record(e, done)
 }
 
+// executeOnce is the part of execute for ordinary calls. window is the capacity of the key's dedup table;
+// with 0 nothing is retained.
 func executeOnce(e *core.Execute, window int) *core.Executed {
 	if e.IdempotencyKey == "" {
 		return handle(e)
 	}
-	w := kinds.LoadDedupTable(e, kinds.DedupConfig{Answers: window, DedupTTL: 2 * time.Duration(window) * time.Second})
+	w := kinds.LoadDedupTable(e, window)
 	switch x, found := w.Find(e); {
 	case found == kinds.Ran:
 		return x

@@ -3,7 +3,6 @@ package simtest
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -40,10 +39,10 @@ type op struct {
 	minimum int        // acknowledged length of the list in bytes when the call began
 	floor   core.Stamp // newest acknowledged stamp when the call began
 	request string     // idempotency key, "" for none
-	chosen  bool       // the caller supplied the idempotency key; it was not generated
-	over    uint64     // acknowledged sequence number, see core.Request.AckedSeq
-	call    *core.Call // of the last attempt
-	first   core.Time  // time of the first attempt
+
+	over  uint64     // acknowledged sequence number, see core.Request.AckedSeq
+	call  *core.Call // of the last attempt
+	first core.Time  // time of the first attempt
 }
 
 func (o *op) reads() bool  { return o.method == get }
@@ -164,11 +163,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	if o.tries == 1 && o.watcher == nil && o.then == nil {
 		o.first = s.now
 		if o.writes() && s.chance(s.o.Load.Repeats) {
-			if o.chosen = o.id%2 == 0; o.chosen {
-				o.request = fmt.Sprint("r", o.id)
-			} else {
-				o.request, o.over = s.series.Begin()
-			}
+			o.request, o.over = s.series.Begin()
 		}
 		s.checks.made(o)
 	}
@@ -188,13 +183,13 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		}
 	}
 	first := o.first
-	if o.tries == 1 && !o.chosen {
+	if o.tries == 1 {
 		first = 0
 	}
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
 	o.call = &core.Call{ID: id.id, First: first, Deadline: o.limit, Request: core.Request{
 		Key: o.key, Method: o.method, Body: body, ReadLocal: o.local,
-		IdempotencyKey: o.request, Generated: !o.chosen, AckedSeq: o.over,
+		IdempotencyKey: o.request, AckedSeq: o.over,
 	}}
 	h.step(o.call)
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })

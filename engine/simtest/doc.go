@@ -33,6 +33,8 @@
 // needs no search. Short list histories, and the histories of all other actors, are checked with
 // porcupine.
 //
+// In some runs, keys exchange durable messages while snapshots are taken (messages.go).
+//
 // Loss runs (Options.Faults.Loss) destroy more data than the protocol tolerates. They check only
 // that stamps are unique, that calls are answered, and that the second phase completes.
 //

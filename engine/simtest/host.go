@@ -65,7 +65,8 @@ type witness struct {
 	arrived      map[uint32]arrival  // calls that have reached this process, by op.id
 	turns        map[fromTo]arrival  // last executed message, by sender and activation
 	shown        map[core.Key]*shown // states from which local reads are answered
-	revokedUntil core.Time           // read leases from this time or earlier are revoked
+	endpoints    map[core.Key]*endpoint
+	revokedUntil core.Time // read leases from this time or earlier are revoked
 }
 
 func newHost(s *Sim, n int) *host {
@@ -90,10 +91,11 @@ var types = map[string]core.TypeConfig{
 	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
 }
 
-// withFeeds is types plus the built-in feed type, which members do not register.
+// withFeeds is types plus those that members do not register.
 var withFeeds = func() map[string]core.TypeConfig {
 	all := maps.Clone(types)
 	all[core.FeedType] = core.TypeConfig{Active: true}
+	all[msgType], all[core.PreImageType] = core.TypeConfig{Idle: time.Second}, core.TypeConfig{Idle: time.Second}
 	return all
 }()
 
@@ -126,7 +128,7 @@ func (h *host) start() {
 		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery,
 	}, o.Shards, h.s.now, h.storage, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
-	h.calls = 0
+	h.calls, h.endpoints = 0, map[core.Key]*endpoint{}
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
 	h.by = map[*core.Persist]*core.Placement{}
 	h.arrived, h.turns = map[uint32]arrival{}, map[fromTo]arrival{}
@@ -388,7 +390,7 @@ func (h *host) do(e core.Effect) {
 		s.checks.opened(h, e.Key)
 		own := *e
 		own.Now, own.Since = e.Now+h.ahead(), e.Since+h.ahead()
-		done, due := execute(&own, s.o.Load.Window)
+		done, due := h.execute(&own)
 		h.ran(e, done)
 		if due {
 			h.announce(e.Key, e.Feeds)

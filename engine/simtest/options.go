@@ -65,6 +65,7 @@ type Load struct {
 	Fresh    float64 // fraction of calls that use a new key
 	Watchers int     // number of single-key watchers
 	Follow   int     // number of prefix watchers
+	Messages bool    // some keys exchange durable messages
 	Busy     bool    // simulate high load: most ticks have core.Tick.Busy set
 }
 
@@ -276,6 +277,9 @@ func Draw(seed uint64) Options {
 	o.Disk.ReadErrors = r.rate(0.3, 0.01)
 	if r.IntN(8) > 0 {
 		o.Cluster.Sizes.CacheEntries = 1 + r.IntN(8)
+	}
+	if o.Load.Messages = r.IntN(4) == 0 && !o.Faults.Loss; o.Load.Messages {
+		o.Cluster.Limits = core.Limits{} // these keys have larger states and more calls
 	}
 	return o
 }
@@ -509,6 +513,7 @@ var faultSwitches = []struct {
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},
 	{"followers", func(o *Options) { o.Load.Follow = 0 }},
+	{"messages", func(o *Options) { o.Load.Messages = false }},
 	{"acts", func(o *Options) { o.Cluster.Acts = 0 }},
 	{"others", func(o *Options) { o.Load.Others = false }},
 	{"limits", func(o *Options) { o.Cluster.Limits = core.Limits{} }},

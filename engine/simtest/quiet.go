@@ -51,7 +51,10 @@ func (s *Sim) unquiet() string {
 			return why
 		}
 	}
-	return s.checks.unequal()
+	if why := s.checks.unequal(); why != "" {
+		return why
+	}
+	return s.undelivered()
 }
 
 func (h *host) restless() string {

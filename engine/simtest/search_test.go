@@ -268,7 +268,7 @@ func (w *world) step(x *player, in core.Input, id uint64) {
 				w.queue = append(w.queue, p)
 			}
 		case *core.Execute:
-			done, _ := execute(e, 0)
+			done := executeOnce(e, 0)
 			w.local = append(w.local, &parcel{to: x.id, in: done, id: id})
 		case *core.Reply:
 			w.replied(x, e)

@@ -155,6 +155,7 @@ func (s *Sim) Run() (err error) {
 	}
 	s.watch()
 	s.follow()
+	s.exchangeMessages()
 	s.inject.schedule()
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })
 	s.heal()

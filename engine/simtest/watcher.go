@@ -255,7 +255,7 @@ func (w *watched) has(stamp core.Stamp, state string) bool {
 // numbered returns the call ID (op.id) in the body of a request. Reads and internal methods, such
 // as watches, carry none.
 func numbered(r *core.Request) (id uint32, ok bool) {
-	if len(r.Body) == 0 || strings.HasPrefix(r.Method, "@") {
+	if len(r.Body) == 0 || strings.HasPrefix(r.Method, "@") || r.Key.Type == msgType || r.Key.Type == core.PreImageType {
 		return 0, false
 	}
 	return binary.BigEndian.Uint32(r.Body), true

@@ -12,10 +12,12 @@ import (
 
 // Totals counts what a store holds. It is updated with each write, so that counting needs no scan.
 type Totals struct {
-	Uptime core.Uptime          // of the latest change
-	Copies int                  // keys with a state or a promise
-	Bytes  int64                // estimated size of all records
-	Types  map[string]TypeCount // keys with a state, by type
+	Uptime      core.Uptime // of the latest change
+	Copies      int         // keys with a state or a promise
+	Pending     int         // keys with undelivered messages or cursors
+	DeadLetters int
+	Bytes       int64                // estimated size of all records
+	Types       map[string]TypeCount // keys with a state, by type
 }
 
 // TypeCount holds the number of keys of one type that have a state, and the size of their pages.
@@ -50,6 +52,10 @@ func (t *Totals) count(k core.Key, s *core.Summary, sign int) {
 		return
 	}
 	t.Copies += sign
+	t.DeadLetters += sign * int(s.DeadLetters)
+	if s.Pending {
+		t.Pending += sign
+	}
 	t.Bytes += int64(sign * (copyOverhead + 2*(len(k.Type)+len(k.Name)) + s.Pages*pageOverhead + s.Bytes)) // a key is in two indexes
 	if s.HasState {
 		n := t.Types[k.Type]
@@ -60,8 +66,8 @@ func (t *Totals) count(k core.Key, s *core.Summary, sign int) {
 }
 
 func (t *Totals) append(dst []byte) []byte {
-	for _, n := range [...]uint64{uint64(t.Uptime), uint64(t.Copies), uint64(t.Bytes), uint64(len(t.Types))} {
-		dst = binary.AppendUvarint(dst, n)
+	for _, n := range [...]int64{int64(t.Uptime), int64(t.Copies), t.Bytes, int64(t.Pending), int64(t.DeadLetters), int64(len(t.Types))} {
+		dst = binary.AppendUvarint(dst, uint64(n))
 	}
 	for _, typ := range slices.Sorted(maps.Keys(t.Types)) {
 		n := t.Types[typ]
@@ -78,6 +84,7 @@ func (s *Store) readTotals() (*Totals, error) {
 	}
 	r := binenc.NewReader(value)
 	t.Uptime, t.Copies, t.Bytes = core.Uptime(r.Number()), int(r.Number()), int64(r.Number())
+	t.Pending, t.DeadLetters = int(r.Number()), int(r.Number())
 	types := r.Number()
 	for r.More() {
 		typ := r.Text()

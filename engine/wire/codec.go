@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"chainmail/engine/core"
 	"chainmail/internal/upgrade"
@@ -231,9 +232,10 @@ func (c *coder) ask(b *core.Ask) {
 	c.bytes(&b.Body)
 	c.str(&b.IdempotencyKey, maxName)
 	c.span(&b.Tried)
-	c.flag(&b.Generated)
-	if b.Generated {
-		c.uv(&b.AckedSeq)
+	c.uv(&b.AckedSeq)
+	ttl := uint64(b.TTL)
+	if c.uv(&ttl); c.dec {
+		b.TTL = time.Duration(ttl)
 	}
 	c.keys(&b.Path)
 	c.flag(&b.ReadLocal)
@@ -393,6 +395,9 @@ func (c *coder) placement(v *core.Placement) {
 	c.num(&v.Streams, maxCount)
 	if c.cluster >= 2 {
 		c.watched(&v.Watched)
+		c.flag(&v.Delivery.Paused)
+		c.u64(&v.Delivery.Resumed)
+		list(c, &v.Delivery.Snapshots, 8, maxSet, c.u64)
 	}
 }
 

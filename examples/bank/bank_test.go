@@ -1,8 +1,6 @@
 package main
 
 import (
-	"errors"
-	"fmt"
 	"testing"
 
 	"chainmail"
@@ -12,20 +10,20 @@ import (
 // An order that cannot be carried out is refused before any money moves.
 func TestBadOrders(t *testing.T) {
 	ctx := t.Context()
-	n, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{accounts, transfers}})
+	n, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{accounts}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	for i, o := range []order{{"a", "a", 10}, {"b", "empty", -10}, {"c", "", 10}} {
-		if _, err := book.Ask(ctx, n, o.From, booking{"opening", opening}); err != nil {
-			t.Fatal(err)
+	if _, err := deposit.Ask(ctx, n, "a", opening); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range []payment{{"b", -10}, {"b", opening + 1}, {"", 10}} {
+		if _, err := pay.Ask(ctx, n, "a", p); err == nil {
+			t.Errorf("%+v was accepted", p)
 		}
-		if out, err := pay(ctx, n, fmt.Sprint(i), o); !errors.Is(err, errBadOrder) {
-			t.Errorf("%+v: %q, %v", o, out, err)
-		}
-		if sum, err := balance.Ask(ctx, n, o.From, actor.None{}); sum != opening || err != nil {
-			t.Errorf("%+v leaves %d of %d: %v", o, sum, opening, err)
+		if sum, err := balance.Ask(ctx, n, "a", actor.None{}); sum != opening || err != nil {
+			t.Errorf("%+v leaves %d of %d: %v", p, sum, opening, err)
 		}
 	}
 }

@@ -14,7 +14,9 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
 	"chainmail/examples/internal/local"
+	"chainmail/rpc"
 )
 
 const (
@@ -32,7 +34,7 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	cfg := chainmail.Config{Types: []actor.Registered{accounts, transfers}}
+	cfg := chainmail.Config{Types: []actor.Registered{accounts}}
 	nodes, err := local.Start(ctx, cfg, "a", "b", "c")
 	if err != nil {
 		return err
@@ -40,7 +42,7 @@ func run(ctx context.Context) error {
 	b := &bank{nodes: slices.Clone(nodes)}
 	defer func() { local.Close(b.nodes) }()
 	for i := range people {
-		if _, err := book.Ask(ctx, nodes[0], owner(i), booking{"opening", opening}); err != nil {
+		if _, err := deposit.Ask(ctx, nodes[0], owner(i), opening); err != nil {
 			return err
 		}
 	}
@@ -82,21 +84,11 @@ func run(ctx context.Context) error {
 type bank struct {
 	mu      sync.Mutex
 	nodes   []*chainmail.Node
-	next    atomic.Int64 // number of the next transfer
-	retries atomic.Int64 // calls that failed and were repeated
+	next    atomic.Int64         // number of the next transfer
+	changes [people]atomic.Int64 // of the balances, by the transfers that were accepted
 }
 
 func owner(i int) string { return fmt.Sprint("owner-", i%people) }
-
-// orderOf returns the i-th transfer. Some ask for more money than there is.
-func orderOf(i int) order {
-	return order{owner(i), owner(i + 1 + i/people%7), int64(1 + (7*i+i/people)%23)}
-}
-
-func id(i int) string { return fmt.Sprint("transfer-", i) }
-
-// isAbandoned reports whether the caller disappears as soon as transfer i is placed.
-func isAbandoned(i int) bool { return i%10 == 3 }
 
 // during makes transfers while event runs. The first transfer completes before event begins.
 func (b *bank) during(ctx context.Context, what string, event func() error) error {
@@ -121,78 +113,49 @@ func (b *bank) during(ctx context.Context, what string, event func() error) erro
 	return err
 }
 
-// transfer tries one member after the other until transfer i has ended, or is placed if it is
-// abandoned. Each attempt has the default timeout.
+// transfer tries one member after the other until transfer i is accepted or refused. Its idempotency key
+// makes that safe.
 func (b *bank) transfer(ctx context.Context, i int) {
+	to, amount := i+1+i/people%7, int64(1+(7*i+i/people)%23)
 	for try := i; ctx.Err() == nil; try++ {
-		n := b.member(try)
-		var err error
-		if isAbandoned(i) {
-			_, err = place.Ask(ctx, n, id(i), orderOf(i))
-		} else {
-			_, err = pay(ctx, n, id(i), orderOf(i))
-		}
+		_, err := pay.Ask(ctx, b.member(try), owner(i), payment{owner(to), amount}, rpc.WithIdempotencyKey(fmt.Sprint(i)))
 		if err == nil {
+			b.changes[i%people].Add(-amount)
+			b.changes[to%people].Add(amount)
+		}
+		if err == nil || errors.Is(err, errNoFunds) {
 			return
 		}
-		b.retries.Add(1)
 	}
 }
 
-// check waits until all transfers have ended, and compares the balances with the transfers.
+// check waits until all money has arrived, and compares the balances with the transfers.
 func (b *bank) check(ctx context.Context) error {
 	n := b.member(0)
-	want := map[string]int64{}
-	for i := range people {
-		want[owner(i)] = opening
-	}
-	count := map[string]int{}
-	for i := range int(b.next.Load()) {
-		out, err := awaitOutcome(ctx, n, id(i))
+	for waiting := true; waiting; {
+		page, err := n.Admin().Messages().List(ctx, admin.MessageQuery{Limit: people})
 		if err != nil {
 			return err
 		}
-		count[out]++
-		if o := orderOf(i); out == done {
-			want[o.From] -= o.Amount
-			want[o.To] += o.Amount
-		}
+		waiting = len(page.Messages) > 0 || page.Next != ""
 	}
 	fmt.Println("every transfer has ended")
-	log.Printf("%d done, %d refused, %d asks made again", count[done], count[refused], b.retries.Load())
 	total, wrong := int64(0), 0
-	for a, err := range accounts.List(ctx, n, "") {
+	for i := range people {
+		got, err := balance.Ask(ctx, n, owner(i), actor.None{})
 		if err != nil {
 			return err
 		}
-		total += a.State.Balance
-		if a.State.Balance != want[a.Key] {
+		if total += got; got != opening+b.changes[i].Load() {
 			wrong++
 		}
-		delete(want, a.Key)
 	}
-	wrong += len(want) // accounts that were lost
 	fmt.Printf("balances that are not what the transfers make of them: %d\n", wrong)
 	fmt.Printf("total %d\n", total)
 	if wrong > 0 || total != people*opening {
 		return errors.New("money was made or lost")
 	}
 	return nil
-}
-
-// awaitOutcome waits for a transfer's outcome. A transfer without a caller continues by its reminder.
-func awaitOutcome(ctx context.Context, n *chainmail.Node, id string) (string, error) {
-	for {
-		out, err := outcome.Ask(ctx, n, id, actor.None{})
-		if err != nil || out != "" {
-			return out, err
-		}
-		select {
-		case <-time.After(retryInterval / 10):
-		case <-ctx.Done():
-			return "", ctx.Err()
-		}
-	}
 }
 
 func (b *bank) member(i int) *chainmail.Node {

@@ -27,7 +27,6 @@ func runDemo(ctx context.Context) error {
 		return err
 	}
 	defer two.node.Close()
-	first := map[string]time.Time{} // when each order was first sent
 	for _, step := range []struct {
 		to                      *host
 		method, path, body, key string
@@ -41,10 +40,7 @@ func runDemo(ctx context.Context) error {
 		{one, "GET", "/carts/ada", "", ""},
 		{one, "POST", "/carts/ada", `{"item":"plum","count":0}`, "order-3"},
 	} {
-		if _, sent := first[step.key]; !sent {
-			first[step.key] = time.Now()
-		}
-		if err := show(ctx, step.to, step.method, step.path, step.body, step.key, first[step.key]); err != nil {
+		if err := show(ctx, step.to, step.method, step.path, step.body, step.key); err != nil {
 			return err
 		}
 	}
@@ -52,7 +48,7 @@ func runDemo(ctx context.Context) error {
 		return err
 	}
 	fmt.Println("one has left")
-	if err := show(ctx, two, "GET", "/carts/ada", "", "", time.Time{}); err != nil {
+	if err := show(ctx, two, "GET", "/carts/ada", "", ""); err != nil {
 		return err
 	}
 	if err := two.shutdown(); err != nil {
@@ -63,14 +59,13 @@ func runDemo(ctx context.Context) error {
 }
 
 // show makes a request and prints it with its answer.
-func show(ctx context.Context, h *host, method, path, body, key string, first time.Time) error {
+func show(ctx context.Context, h *host, method, path, body, key string) error {
 	q, err := http.NewRequestWithContext(ctx, method, h.url+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
 	if key != "" {
 		q.Header.Set("Idempotency-Key", key)
-		q.Header.Set("Idempotency-Age", time.Since(first).String())
 	}
 	r, err := http.DefaultClient.Do(q)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"os"
-	"time"
 
 	"chainmail/actor"
 	"chainmail/httpapi"
@@ -61,8 +60,8 @@ func (h *host) list(w http.ResponseWriter, r *http.Request) {
 	reply(w, items, err)
 }
 
-// put requires the headers Idempotency-Key and Idempotency-Age, the time since the request was
-// first sent. So a client that got no answer can send its request again, to any host.
+// put requires the header Idempotency-Key. So a client that got no answer can send its request again, to
+// any host.
 func (h *host) put(w http.ResponseWriter, r *http.Request) {
 	var l line
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<10)).Decode(&l); err != nil {
@@ -74,12 +73,7 @@ func (h *host) put(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "send an Idempotency-Key, and the same one with a repeat", http.StatusBadRequest)
 		return
 	}
-	age, err := time.ParseDuration(r.Header.Get("Idempotency-Age"))
-	if err != nil {
-		http.Error(w, "send Idempotency-Age: 0s with a new request, and its age with a repeat: "+err.Error(), http.StatusBadRequest)
-		return
-	}
-	items, err := put.Ask(r.Context(), h.node, r.PathValue("name"), l, rpc.WithIdempotencyKey(id, time.Now().Add(-age)))
+	items, err := put.Ask(r.Context(), h.node, r.PathValue("name"), l, rpc.WithIdempotencyKey(id))
 	reply(w, items, err)
 }
 

@@ -19,7 +19,7 @@ func TestPutNeedsAKey(t *testing.T) {
 	defer n.Close()
 	r := httptest.NewRequest("POST", "/carts/ada", strings.NewReader(`{"item":"apple","count":1}`))
 	r.SetPathValue("name", "ada")
-	r.Header.Set("Idempotency-Age", "0s")
+
 	w := httptest.NewRecorder()
 	(&host{node: n}).put(w, r)
 	if w.Code != http.StatusBadRequest {

@@ -53,13 +53,11 @@ class Cluster:
 
     def read(self, type, key, method):
         """Calls a method that changes nothing."""
-        return self._repeat("GET", type, key, method, None, lambda age: {})
+        return self._repeat("GET", type, key, method, None, {})
 
     def call(self, type, key, method, message):
         """Calls a method. It takes effect once, because all attempts have the same id."""
-        id = str(uuid.uuid4())
-        return self._repeat("POST", type, key, method, message, lambda age: {
-            "Idempotency-Key": id, "Idempotency-Age": f"{age:.3f}s", "Idempotency-Generated": "true"})
+        return self._repeat("POST", type, key, method, message, {"Idempotency-Key": str(uuid.uuid4())})
 
     def _repeat(self, verb, type, key, method, message, headers):
         path = "/v1/actors/" + "/".join(quote(x, safe="") for x in (type, key, method))
@@ -67,7 +65,7 @@ class Cluster:
         while True:
             passed = time.monotonic() - began
             try:
-                return self._send(verb, path, message, headers(passed if unclear else 0))
+                return self._send(verb, path, message, headers)
             except Problem as p:
                 unclear = unclear or p.unknown_outcome
                 again = p.unknown_outcome or p.code in ("unavailable", "closed")

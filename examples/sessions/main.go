@@ -1,5 +1,5 @@
-// Command sessions keeps users' sessions. An unused session leaves memory. It expires at a fixed
-// time, even if its member dies.
+// Command sessions keeps users' sessions. An unused session leaves memory. Later it expires,
+// even if its member has died.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 const (
 	idleAfter   = 1500 * time.Millisecond // then a session leaves memory; its state stays
 	warnAfter   = 100 * time.Millisecond  // after the last view
-	expireAfter = time.Second             // after it was asked to end
+	expireAfter = 4 * time.Second         // after the last view
 )
 
 // session is the state of one user. Exported fields are replicated. cached lives as long as the
@@ -35,7 +35,7 @@ type eventLog chan string
 const maxEvents = 16
 
 var sessions = actor.NewType("session", actor.Options[session]{
-	Idle: idleAfter,
+	Idle: idleAfter, TTL: expireAfter,
 	OnActivate: func(ctx context.Context, s *session) error {
 		if s.User == "" {
 			s.User = actor.Current(ctx).Key()
@@ -59,18 +59,6 @@ var view = actor.Handle(sessions, "view", func(ctx context.Context, s *session, 
 // warnUser is the message that the timer sends. The timer ends with the activation.
 var warnUser = actor.Query(sessions, "warn", func(ctx context.Context, s *session, _ actor.None) (actor.None, error) {
 	logEvent(ctx, "%s: are you still there?", s.User)
-	return actor.None{}, nil
-})
-
-// endLater makes the session expire later. The reminder is stored with the state, so it runs on
-// whichever member owns the session then.
-var endLater = actor.Handle(sessions, "end-later", func(ctx context.Context, s *session, in time.Duration) (actor.None, error) {
-	return actor.None{}, actor.Remind(ctx, "expire", time.Now().Add(in), 0, expire, actor.None{})
-})
-
-var expire = actor.Handle(sessions, "expire", func(ctx context.Context, s *session, _ actor.None) (actor.None, error) {
-	logEvent(ctx, "%s: expired after %d views", s.User, s.Views)
-	actor.Current(ctx).Delete()
 	return actor.None{}, nil
 })
 
@@ -113,9 +101,6 @@ func run(ctx context.Context) error {
 	}
 	events.print(ctx, 1) // the warning again
 
-	if _, err := endLater.Ask(ctx, nodes[2], "ada", expireAfter); err != nil {
-		return err
-	}
 	at, err := nodes[0].Admin().Locate("session", "ada")
 	if err != nil {
 		return err
@@ -129,7 +114,15 @@ func run(ctx context.Context) error {
 			left = append(left, n)
 		}
 	}
-	events.print(ctx, 2) // on another member, a little late
+	for e, err := range sessions.Watch(ctx, left[0], "ada", "") {
+		if err != nil {
+			return err
+		}
+		if e.Deleted {
+			fmt.Println("ada: expired")
+			break
+		}
+	}
 	return visit(left[0])
 }
 

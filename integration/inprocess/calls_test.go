@@ -80,8 +80,8 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 	c := chainmailtest.New(t, chainmailtest.Options{})
 	ctx, done := context.WithTimeout(t.Context(), time.Minute)
 	defer done()
-	kv, began := c.Node(0).KV(), time.Now()
-	first, err := kv.Put(ctx, "k", []byte("mine"), rpc.WithIdempotencyKey("a", began))
+	kv := c.Node(0).KV()
+	first, err := kv.Put(ctx, "k", []byte("mine"), rpc.WithIdempotencyKey("a"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 	}
 	check := func(when string) {
 		t.Helper()
-		if again, err := kv.Put(ctx, "k", []byte("mine"), rpc.WithIdempotencyKey("a", began)); again != first || err != nil {
+		if again, err := kv.Put(ctx, "k", []byte("mine"), rpc.WithIdempotencyKey("a")); again != first || err != nil {
 			t.Errorf("%s, a repeat of the write with stamp %s is answered with %s, %v; the other write has %s",
 				when, first, again, err, other)
 		}
@@ -286,7 +286,7 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			return err
 		})
 		own("Ask with an idempotency key", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
-			_, err := l.set.Ask(ctx, n, key, b, rpc.WithIdempotencyKey("id", time.Now()))
+			_, err := l.set.Ask(ctx, n, key, b, rpc.WithIdempotencyKey("id"))
 			return err
 		})
 		own("Ask with bytes that a type lends", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {

@@ -108,7 +108,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	// A request that was delayed for long may have been repeated meanwhile, and its idempotency key
 	// may have expired.
 	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
-		a.IdempotencyKey, a.Generated, a.Deadline = "late", true, core.Time(time.Hour)
+		a.IdempotencyKey, a.Deadline = "late", core.Time(time.Hour)
 	})}
 	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppUnknown {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)

@@ -49,7 +49,7 @@ func TestLargestState(t *testing.T) {
 	more := func(when string) {
 		t.Helper()
 		edits++
-		if _, err := edit.Ask(ctx, c, "k", 60<<10, rpc.WithIdempotencyKey(fmt.Sprint("edit", edits), time.Now())); err != nil {
+		if _, err := edit.Ask(ctx, c, "k", 60<<10, rpc.WithIdempotencyKey(fmt.Sprint("edit", edits))); err != nil {
 			t.Fatalf("%s, edit %d: %v", when, edits, err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestLargestState(t *testing.T) {
 	defer h.Close()
 	cl := api.NewClient([]string{h.URL}, "", nil)
 	defer cl.Close()
-	saved, err := cl.Snapshot(ctx, "doc", "")
+	saved, err := cl.Snapshot(ctx, 0, "doc", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +182,7 @@ func TestVeryLongTimes(t *testing.T) {
 			go func() {
 				_, err := c.Node(m).Counter().Add(ctx, "k", 1)
 				answer <- err
-				_, err = c.Node(m).KV().Put(ctx, "k", nil, rpc.WithIdempotencyKey(fmt.Sprint(d), time.Now().Add(-d)))
+				_, err = c.Node(m).KV().Put(ctx, "k", nil, rpc.WithIdempotencyKey(fmt.Sprint(d)))
 				answer <- err
 			}()
 			for i, want := range []error{nil, rpc.ErrUnknownOutcome} {
@@ -388,7 +388,7 @@ func TestStateCostsWhatItHolds(t *testing.T) {
 	const size, times = 150 << 10, 500
 	put := func(i int) {
 		text := strings.Repeat(fmt.Sprint(i%10), size)
-		if _, err := write.Ask(ctx, c, "k", edit{i, text}, rpc.WithIdempotencyKey(fmt.Sprint("id", i), time.Now())); err != nil {
+		if _, err := write.Ask(ctx, c, "k", edit{i, text}, rpc.WithIdempotencyKey(fmt.Sprint("id", i))); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Any().KV().Put(ctx, "kv", []byte(text)); err != nil {

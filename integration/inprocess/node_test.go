@@ -168,10 +168,9 @@ func TestAnswersAreTheCallers(t *testing.T) {
 	ctx := waitContext(t)
 	one := []byte{0, 0, 0, 0, 0, 0, 0, 1}
 	var first []byte
-	began := time.Now()
 	for i := range 3 {
 		a, err := nodes[0].Invoke(ctx, rpc.Request{Type: "counter", Key: "k", Method: "add", Body: one,
-			IdempotencyKey: "r", FirstAttempt: began})
+			IdempotencyKey: "r"})
 		if err != nil {
 			t.Fatal(err)
 		}

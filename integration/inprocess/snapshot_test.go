@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +19,7 @@ import (
 
 type alarm struct{ Set, Rung int }
 
-var alarms = actor.NewType("alarm", actor.Options[alarm]{DedupTTL: 5 * time.Minute})
+var alarms = actor.NewType("alarm", actor.Options[alarm]{})
 
 var ringBell = actor.Handle(alarms, "ring", func(_ context.Context, a *alarm, _ actor.None) (int, error) { a.Rung++; return a.Rung, nil })
 
@@ -32,7 +35,7 @@ func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overw
 	t.Helper()
 	out := map[admin.Restored]int{}
 	for after, more := "", true; more; {
-		p, err := from.Any().List(t.Context(), admin.ListQuery{Type: typ, After: after, Limit: 3, Backup: true})
+		p, err := from.Any().List(t.Context(), admin.ListQuery{Type: typ, After: after, Limit: testenv.ByTier(3, 3, 1000), Backup: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,8 +52,7 @@ func restoreAll(t *testing.T, from, to *chainmailtest.Cluster, typ string, overw
 	return out
 }
 
-// A key that is restored in another cluster keeps its reminder and its dedup table. The time
-// between backup and restore does not count towards the retention of idempotency keys.
+// A key that is restored in another cluster keeps its reminder, and repeats get their first outcomes.
 func TestRestoredKeysAreWhole(t *testing.T) {
 	testenv.SkipIfRace(t)
 	testenv.SkipIfShort(t)
@@ -61,7 +63,7 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 		to := chainmailtest.New(t, chainmailtest.Options{Types: types, Members: 1})
 		first := time.Now()
 		for i := range 10 {
-			if n, err := set.Ask(ctx, from, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id", first)); n != 1 || err != nil {
+			if n, err := set.Ask(ctx, from, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id")); n != 1 || err != nil {
 				t.Fatal(n, err)
 			}
 		}
@@ -69,10 +71,11 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 		if got := restoreAll(t, from, to, "alarm", false); got[admin.RestoreWritten] != 10 {
 			t.Fatal(got)
 		}
+		restoreAll(t, from, to, admin.CallRecords, false)
 		again := func(want int, class error) {
 			t.Helper()
 			for i := range 10 {
-				n, err := set.Ask(ctx, to, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id", first))
+				n, err := set.Ask(ctx, to, fmt.Sprint(i), 10*time.Minute, rpc.WithIdempotencyKey("id"))
 				if n != want || !errors.Is(err, class) {
 					t.Errorf("a repeat of alarm %d, %s after the first attempt: %d, %v", i, time.Since(first), n, err)
 				}
@@ -115,17 +118,64 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 		}
 	}
 	x := saved.Items[1]
-	once := rpc.WithIdempotencyKey("restore", time.Now())
-	if got, err := c.Any().Admin().Restore(ctx, "alarm", x.Key, x.Pages, true, once); got != admin.RestoreWritten || err != nil {
+	if got, err := c.Any().Admin().Restore(ctx, "alarm", x.Key, x.Pages, true); got != admin.RestoreWritten || err != nil {
 		t.Errorf("%d %v", got, err)
 	}
 	if n, err := set.Ask(ctx, c, "b", time.Hour); n != 2 || err != nil {
 		t.Errorf("after the restore, b is set for the %dth time, want 2; %v", n, err)
 	}
-	if got, err := c.Any().Admin().Restore(ctx, "alarm", x.Key, x.Pages, true, once); got != admin.RestoreWritten || err != nil {
-		t.Errorf("%d %v", got, err)
+}
+
+// One key takes any number of calls with different idempotency keys. After a failover and a restore,
+// repeats of the first and the last ones return their first outcomes, errors of the handler included.
+func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
+	t.Parallel()
+	calls, ctx := testenv.ByTier(100, 100, 200_000), t.Context()
+	typ := actor.NewType("tally", actor.Options[alarm]{})
+	count := actor.Handle(typ, "count", func(_ context.Context, a *alarm, fails bool) (int, error) {
+		if a.Set++; fails {
+			return 0, fmt.Errorf("failed at %d", a.Set)
+		}
+		return a.Set, nil
+	})
+	outcome := func(c *chainmailtest.Cluster, i int) string {
+		ctx, done := context.WithTimeout(ctx, time.Minute)
+		defer done()
+		n, err := count.Ask(ctx, c, "k", i%2 == 1, rpc.WithIdempotencyKey(fmt.Sprint(i)))
+		if call, ok := errors.AsType[*rpc.Error](err); ok && call.Class == rpc.ErrFailed {
+			return call.Text
+		} else if err != nil {
+			t.Errorf("call %d: %v", i, err)
+		}
+		return fmt.Sprint(n)
 	}
-	if a, err := see.Ask(ctx, c, "b", actor.None{}); a.Set != 2 || err != nil {
-		t.Errorf("a repeat of the restore has changed b to %+v, %v", a, err)
+	from := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
+	ends := func(c *chainmailtest.Cluster) []string {
+		return []string{outcome(c, 0), outcome(c, 1), outcome(c, calls-2), outcome(c, calls-1)}
 	}
+	outcome(from, 0)
+	outcome(from, 1)
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range 32 {
+		wg.Go(func() {
+			for i := int(next.Add(1)); i < calls-2 && !t.Failed(); i = int(next.Add(1)) {
+				outcome(from, i)
+			}
+		})
+	}
+	wg.Wait()
+	want := []string{"1", "failed at 2", fmt.Sprint(calls / 2), fmt.Sprint("failed at ", calls/2+1)}
+	check := func(when string, c *chainmailtest.Cluster) {
+		if got := ends(c); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", when, got, want)
+		}
+	}
+	check("at first", from)
+	from.Kill(from.Owner("tally", "k"))
+	check("after a failover", from)
+	to := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Members: 1})
+	restoreAll(t, from, to, "tally", false)
+	restoreAll(t, from, to, admin.CallRecords, false)
+	check("after a restore", to)
 }

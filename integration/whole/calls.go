@@ -143,7 +143,7 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
 	want.sizeError = c.w.script.tooBig(len(x.value()))
 	began, floor := c.begin(m, kinds.KV, r.key, &want, x.size+valueOverhead, ""), r.begin(x)
-	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
+	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id))
 	clear(c.buf)
 	c.checkAnswer("put", m, kinds.KV, r.key, began, want, err, r.wrote(x, floor, stamp, err))
 	if err != nil {
@@ -152,7 +152,7 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 	c.last[i] = stamp
 	if c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
 		sent := c.w.limitModel.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
-		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id, began))
+		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id))
 		c.w.limitModel.end(sent, began.Add(want.timeout), err)
 		clear(c.buf)
 		if err == nil && again != stamp {
@@ -186,7 +186,7 @@ func (c *caller) job(ctx context.Context, m *member, want expectation) {
 		return
 	}
 	key := fmt.Sprint("l", c.rnd.IntN(c.w.script.Keys))
-	r := &request{key: key, id: fmt.Sprintf("r%d.%d", c.id, c.n), first: time.Now(), refuses: c.rnd.IntN(5) == 0}
+	r := &request{key: key, id: fmt.Sprintf("r%d.%d", c.id, c.n), refuses: c.rnd.IntN(5) == 0}
 	if c.rnd.IntN(4) == 0 {
 		r.via = fmt.Sprint("v", c.rnd.IntN(c.w.script.Keys))
 	}
@@ -203,20 +203,17 @@ func (c *caller) ask(ctx context.Context, m *member, want expectation, r *reques
 	c.w.ledgerModel.begin(r)
 	began := c.begin(m, ledgerType, key, &want, jobOverhead, inner)
 	want.mayBeFull = c.w.script.Type.Body+c.w.ledgerModel.size(r.key) > cmp.Or(c.w.script.Limits.State, core.DefaultState)
-	id, first := r.id, r.first
+	id := r.id
 	if r.via != "" {
-		id, first = fmt.Sprint(id, "/", c.n), began // each attempt forwards the job again, under its own key
+		id = fmt.Sprint(id, "/", c.n) // each attempt forwards the job again, under its own key
 	}
-	j := job{ID: r.id, First: r.first.UnixNano(), Refuse: r.refuses, Next: r.key,
+	j := job{ID: r.id, Refuse: r.refuses, Next: r.key,
 		Wait: pick(c.rnd, innerCallTimeout, 50*time.Millisecond, 5*time.Millisecond)}
 	if r.via == "" {
 		j.Wait = 0 // the same in every attempt, because an idempotency key belongs to one message
 	}
-	answer, err := method.Ask(ctx, m.node, key, j, rpc.WithIdempotencyKey(id, first))
+	answer, err := method.Ask(ctx, m.node, key, j, rpc.WithIdempotencyKey(id))
 	want.nested = r.via != ""
-	if call := (*rpc.Error)(nil); r.sent && errors.As(err, &call) && call.AppCode == core.AppUnknown {
-		want.mayFail = "the dedup table no longer has the answer, or the request"
-	}
 	if r.sent && errors.Is(err, rpc.ErrUnknownOutcome) && (want.mayBeFull || c.w.limitModel.full(ledgerType, want.sent)) {
 		want.mayFail = "a limit refused the repeat, which says nothing of the first attempt"
 	}

@@ -23,7 +23,6 @@ type deleter struct {
 type sentPut struct {
 	to    *register
 	write *write
-	first time.Time
 }
 
 func newDeleter(w *world, id int) *deleter {
@@ -39,7 +38,7 @@ func (d *deleter) step(m *member) {
 		d.call(to, func(ctx context.Context) error { _, err := kv.Delete(ctx, to.key); return err })
 		return
 	case k == 1 || len(d.old) == 0:
-		p = sentPut{to, &write{name: fmt.Sprintf("d%d.%d", d.id, len(d.old))}, time.Now()}
+		p = sentPut{to, &write{name: fmt.Sprintf("d%d.%d", d.id, len(d.old))}}
 		d.old = append(d.old, p)
 		to.begin(p.write)
 	default:
@@ -48,7 +47,7 @@ func (d *deleter) step(m *member) {
 	}
 	value, stamp := p.write.value(), ""
 	put := func(ctx context.Context) (err error) {
-		stamp, err = kv.Put(ctx, to.key, value, rpc.WithIdempotencyKey(p.write.name, p.first))
+		stamp, err = kv.Put(ctx, to.key, value, rpc.WithIdempotencyKey(p.write.name))
 		return err
 	}
 	get := func(ctx context.Context) (err error) { value, stamp, err = kv.Get(ctx, to.key); return err }

@@ -97,6 +97,7 @@ func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 		for _, w := range workers {
 			w.finish()
 		}
+		f.checkPurses()
 	}
 	return f.found.String()
 }

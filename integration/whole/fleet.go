@@ -103,7 +103,7 @@ func (f *fleet) tryStart(p *process) error {
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
 		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
-		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, accounts[p.schema].typ),
+		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type, purses}, accounts[p.schema].typ),
 		Raft:  chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}

@@ -28,7 +28,6 @@ type job struct {
 	Refuse bool          // fail after the change
 	Next   string        // a second key, which is asked to do the same
 	Wait   time.Duration // how long the second key may take
-	First  int64         // when the request was first sent, in Unix nanoseconds
 }
 
 // jobResult is the answer to a job.
@@ -57,7 +56,7 @@ func newLedgers(w *world) *ledgers {
 	o := w.script.Type
 	l := &ledgers{w: w}
 	l.typ = actor.NewType(ledgerType, actor.Options[ledgerState]{
-		Replicas: o.Replicas, Mailbox: o.Mailbox, DedupSize: o.DedupSize, DedupTTL: o.DedupTTL, Idle: o.Idle,
+		Replicas: o.Replicas, Mailbox: o.Mailbox, Idle: o.Idle,
 		Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errRefused},
 		OnDeactivate: l.ended,
 	})
@@ -67,7 +66,7 @@ func newLedgers(w *world) *ledgers {
 		short, end := context.WithTimeout(ctx, j.Wait)
 		defer end()
 		j.Wait = 0 // it differs between attempts, and an idempotency key belongs to one message
-		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID, time.Unix(0, j.First)))
+		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID))
 	})
 	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *ledgerState, _ actor.None) (map[string]int, error) {
 		return maps.Collect(s.Runs.All()), nil
@@ -104,7 +103,6 @@ func (l *ledgers) ended(ctx context.Context, _ *ledgerState, reason string) {
 // request is what the model knows about one idempotency key.
 type request struct {
 	key, id  string
-	first    time.Time
 	via      string // the key that passes the request on; "": none
 	refuses  bool   // its handler fails
 	answered bool   // by the handler, without an error

@@ -38,14 +38,13 @@ type Script struct {
 
 // TypeOptions are the options of the script's actor type.
 type TypeOptions struct {
-	Replicas, DedupSize int
-	Mailbox, Pipeline   int
-	LocalReads          bool
-	Body                int // bytes of the state of each key
-	Answer              int // bytes of each answer
-	Idle                time.Duration
-	OnFailure           actor.Failure
-	DedupTTL            time.Duration // retention of idempotency keys; callers also repeat older requests
+	Replicas          int
+	Mailbox, Pipeline int
+	LocalReads        bool
+	Body              int // bytes of the state of each key
+	Answer            int // bytes of each answer
+	Idle              time.Duration
+	OnFailure         actor.Failure
 }
 
 // Clock is the skew and drift of a member's clock.
@@ -129,7 +128,7 @@ func NewScript(seed uint64) *Script {
 		Big: pick(r, 0, 0, 10_000, 1<<20), Length: time.Duration(60+r.IntN(120)) * time.Second,
 		Rest: pick[time.Duration](r, 1, 10, 60) * time.Minute,
 		Type: TypeOptions{
-			Replicas: pick(r, 0, 0, 1, 2, 3), DedupSize: pick(r, 0, 0, 1, 4), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
+			Replicas: pick(r, 0, 0, 1, 2, 3), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
 			Pipeline: pick(r, 0, 0, 1, 3), LocalReads: r.IntN(4) == 0,
 			OnFailure: pick(r, actor.Undo, actor.Reset, actor.Keep, actor.Stop),
 		},
@@ -146,7 +145,7 @@ func NewScript(seed uint64) *Script {
 		s.Clocks = append(s.Clocks, c)
 	}
 	if r.IntN(6) == 0 { // the largest answers in the dedup table, and a state that fills the rest
-		s.Type.Body, s.Type.Answer, s.Type.DedupSize, s.Keys = 2500<<10, 60<<10, 0, 1
+		s.Type.Body, s.Type.Answer, s.Keys = 2500<<10, 60<<10, 1
 		if r.IntN(2) == 0 { // or the largest state, which a new member has to take over
 			s.Limits.State, s.Type.Body, s.Type.Answer = chainmail.MaxMessage, chainmail.MaxMessage-128<<10, 0
 			s.Events = append(s.Events, Event{At: 20 * time.Second, What: JoinRing})
@@ -163,7 +162,7 @@ func NewScript(seed uint64) *Script {
 	if r.IntN(3) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
-	s.Type.DedupTTL = pick[time.Duration](r, 0, 10, 60) * time.Second
+
 	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,

@@ -22,7 +22,7 @@ func (f *fleet) runStep(s Step) bool {
 	var ok bool
 	switch s.Kind { // these steps are planned, so no call may fail
 	case CorrectClock:
-		member(0).clockOffset -= 10 * time.Minute
+		member(0).clockOffset -= clockCorrection
 		return f.restart(member(0), member(0).schema)
 	case Canary:
 		old := member(0).schema
@@ -246,3 +246,6 @@ func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 		return err
 	}) && f.start(lost...) && f.awaitReady(f.members...)
 }
+
+// clockCorrection is by how much the step CorrectClock sets a clock back.
+const clockCorrection = 10 * time.Minute

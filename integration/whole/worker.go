@@ -81,7 +81,7 @@ func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
 			pick(w.rnd, w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
-				w.remind, w.lock, w.queue, w.swap, w.callInvalid)(n)
+				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire)(n)
 		}
 		time.Sleep(time.Duration(50+w.rnd.IntN(300)) * time.Millisecond)
 	}

@@ -39,7 +39,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 			return h.askBuiltin(ctx, r, methods[typ][name])
 		}
 		c := m.Call(key, nil)
-		if err := readIdempotencyKey(r, &c); err != nil {
+		if err := readCallOptions(r, &c); err != nil {
 			return nil, err
 		}
 		if err := readBody(r, (*json.RawMessage)(&c.Body)); err != nil {
@@ -50,38 +50,34 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// The headers for idempotent requests. idHeader is the idempotency key: a request with a key takes
-// effect at most once. ageHeader is the time since the first attempt, 0s for a new request. The
-// actor uses it to tell whether the request's entry may have expired from its dedup table. Clients
-// that generate a fresh key for each message set generatedKeyHeader to true; the dedup table
-// retains such a key for only seconds.
 const (
-	idHeader           = "Idempotency-Key"
-	ageHeader          = "Idempotency-Age"
-	generatedKeyHeader = "Idempotency-Generated"
+	// idHeader has the caller's idempotency key, see rpc.WithIdempotencyKey.
+	idHeader = "Idempotency-Key"
+	// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
+	// client does. It has a generated idempotency key, a blank, and the time since the first attempt, or 0s.
+	attemptHeader = "Chainmail-Attempt"
 )
 
-// readIdempotencyKey validates the idempotency headers of r, and copies them to c.
-func readIdempotencyKey(r *http.Request, c *calls.Call) error {
-	age, generated := r.Header.Get(ageHeader), r.Header.Get(generatedKeyHeader)
-	c.IdempotencyKey, c.Generated = r.Header.Get(idHeader), generated == "true"
-	switch {
-	case c.IdempotencyKey == "" && age+generated == "":
+// readCallOptions copies the TTL and the idempotency key of r to c.
+func readCallOptions(r *http.Request, c *calls.Call) (err error) {
+	if c.TTL, err = uncappedDurationParam(r, "ttl", 0); err != nil {
+		return err
+	}
+	c.CallerKey = r.Header.Get(idHeader)
+	if n := len(c.CallerKey); n > 2 && c.CallerKey[0] == '"' && c.CallerKey[n-1] == '"' { // as the IETF draft writes it
+		c.CallerKey = c.CallerKey[1 : n-1]
+	}
+	attempt := r.Header.Get(attemptHeader)
+	if attempt == "" || c.CallerKey != "" {
 		return nil
-	case c.IdempotencyKey == "":
-		return problem("bad-request", "%s and %s need %s; add it, or leave them out", ageHeader, generatedKeyHeader, idHeader)
-	case age == "":
-		return problem("bad-request", "%s needs %s, the time since the request was first sent; "+
-			"send 0s with a new request, and for example 1.5s with a repeat", idHeader, ageHeader)
-	case generated != "" && !c.Generated:
-		return problem("bad-request", "%s is %q; send true, or leave it out", generatedKeyHeader, generated)
 	}
-	d, err := time.ParseDuration(age)
-	if err != nil || d < 0 {
-		return problem("bad-request", "%s is %q; send a duration, for example 1.5s, or 0s with a new request", ageHeader, age)
+	id, text, _ := strings.Cut(attempt, " ")
+	age, err := time.ParseDuration(text)
+	if err != nil || age < 0 {
+		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if d > 0 || !c.Generated {
-		c.First = time.Now().Add(-d)
+	if c.IdempotencyKey = id; age > 0 {
+		c.First = time.Now().Add(-age)
 	}
 	return nil
 }
@@ -90,7 +86,7 @@ func readIdempotencyKey(r *http.Request, c *calls.Call) error {
 func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m method) (_ any, err error) {
 	q := core.Request{Key: core.Key{Type: r.PathValue("type"), Name: r.PathValue("key")}, Method: r.PathValue("method")}
 	c := calls.Call{Request: q, ReadOnly: m.reads, Idempotent: !m.reads}
-	if err = readIdempotencyKey(r, &c); err != nil {
+	if err = readCallOptions(r, &c); err != nil {
 		return nil, err
 	}
 	if c.Body, err = m.in(r); err != nil {

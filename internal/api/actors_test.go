@@ -72,7 +72,6 @@ func TestOwnTypes(t *testing.T) {
 		}
 		if x.id != "" {
 			q.Header.Set("Idempotency-Key", x.id)
-			q.Header.Set("Idempotency-Age", "0s")
 		}
 		resp, err := http.DefaultClient.Do(q)
 		if err != nil {
@@ -131,37 +130,33 @@ func TestRequestIsForgotten(t *testing.T) {
 	}
 	t.Cleanup(func() { n.Close() })
 	h := serve(t, NewServer(n, Options{}))
-	ask := func(id, age string, want int, words string) {
+	ask := func(id, body string, want int, words string) {
 		t.Helper()
-		q, err := http.NewRequest("POST", h.URL+"/v1/actors/counter/c/add", strings.NewReader(`{"delta":1}`))
+		q, err := http.NewRequest("POST", h.URL+"/v1/actors/counter/c/add", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
 		q.Header.Set("Idempotency-Key", id)
-		if age != "" {
-			q.Header.Set("Idempotency-Age", age)
-		}
 		resp, err := http.DefaultClient.Do(q)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
 		if b, _ := io.ReadAll(resp.Body); resp.StatusCode != want || !strings.Contains(string(b), words) {
-			t.Errorf("%s, %s old, gives %d %s", id, age, resp.StatusCode, b)
+			t.Errorf("%s with %s: got %d %s", id, body, resp.StatusCode, b)
 		}
 	}
-	ask("first", "", 400, "send 0s with a new request")
-	ask("first", "0s", 200, `"sum":1`)
-	ask("first", "1s", 200, `"sum":1`)
-	for i := range 2100 {
-		ask(fmt.Sprint("more", i), "0s", 200, "sum")
+	ask("first", `{"delta":1}`, 200, `"sum":1`)
+	for i := range 100 {
+		ask(fmt.Sprint("more", i), `{"delta":1}`, 200, "sum")
 	}
-	ask("first", "1m", 504, `"expired":true`)
-	ask("first", "soon", 400, "Idempotency-Age")
-	ask("", "1s", 400, "Idempotency-Age")
+	ask("first", `{"delta":1}`, 200, `"sum":1}`)
+	ask(`"first"`, `{"delta": 1}`, 200, `"sum":1}`)
+	ask("first", `{"delta":2}`, 409, "key-reused")
+	ask(strings.Repeat("x", 129), `{"delta":1}`, 400, "idempotency key of 129 bytes")
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
-	if sum, err := c.Count(t.Context(), "c"); err != nil || sum != 2101 {
+	if sum, err := c.Count(t.Context(), "c"); err != nil || sum != 101 {
 		t.Error(sum, err)
 	}
 }

@@ -98,8 +98,8 @@ func TestRetries(t *testing.T) {
 		asked := 0
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			repeated := asked == 1 && x.code == "unknown-outcome"
-			age := r.Header.Get("Idempotency-Age")
-			if (r.Header.Get("Idempotency-Key") != "") != x.id || (age != "") != x.id || x.id && (age != "0s") != repeated {
+			id, age, _ := strings.Cut(r.Header.Get(attemptHeader), " ")
+			if (id != "") != x.id || (age != "") != x.id || x.id && (age != "0s") != repeated {
 				t.Errorf("request %d has headers %v", asked, r.Header)
 			}
 			if asked++; asked == 1 {

@@ -166,7 +166,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any, idemp
 	return c.do(ctx, method, path, "", in, out, idempotent)
 }
 
-// do is like Do, with an optional idempotency key id. With a key, the request takes effect at most
+// do is like Do, with an optional generated idempotency key id. With a key, the request takes effect at most
 // once, however often it is sent.
 func (c *Client) do(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
 	err := c.doWithRetries(ctx, method, path, id, in, out, idempotent)
@@ -202,16 +202,17 @@ func (c *Client) doWithRetries(ctx context.Context, method, path, id string, in,
 			return ErrNoEndpoint
 		}
 		h := http.Header{}
-		if id != "" {
+		switch options := optionsOf(ctx); {
+		case id == "":
+		case options.IdempotencyKey != "":
 			// The header name is in lower case on purpose. If net/http sees the canonical name, it
 			// retries the request itself after a lost connection, and reports only the error of
 			// the last attempt.
-			h[strings.ToLower(idHeader)] = []string{id}
-			h.Set(ageHeader, "0s")
-			h.Set(generatedKeyHeader, "true")
-		}
-		if uncertain {
-			h.Set(ageHeader, time.Since(began).String())
+			h[strings.ToLower(idHeader)] = []string{options.IdempotencyKey}
+		case uncertain:
+			h.Set(attemptHeader, id+" "+time.Since(began).String())
+		default:
+			h.Set(attemptHeader, id+" 0s")
 		}
 		err := c.attempt(ctx, method, bases[0], path, h, payload, out)
 		if err == nil {

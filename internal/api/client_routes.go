@@ -110,6 +110,24 @@ func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Chan
 	return ch, c.Do(ctx, http.MethodPost, "/v1/changes/"+escapeSegment(cmp.Or(id, "running"))+":"+what, nil, &ch, true)
 }
 
+// CallOptions are the options of a Client's writes to actors. The zero value has none.
+type CallOptions struct {
+	IdempotencyKey string
+	TTL            time.Duration
+}
+
+type callOptionsKey struct{}
+
+// In returns a context whose calls have the options.
+func (o CallOptions) In(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callOptionsKey{}, o)
+}
+
+func optionsOf(ctx context.Context) CallOptions {
+	o, _ := ctx.Value(callOptionsKey{}).(CallOptions)
+	return o
+}
+
 // Ask calls a method of an actor with the message in, and decodes the answer into out. Set read if
 // the method is read-only. Other calls get an idempotency key, so they take effect at most once
 // even if they are retried at other members.
@@ -120,7 +138,11 @@ func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in
 	if read {
 		return c.Do(ctx, http.MethodGet, ActorPath(typ, key, method), in, out, true)
 	}
-	return c.do(ctx, http.MethodPost, ActorPath(typ, key, method), coordinator.NewKey(), in, out, true)
+	path := ActorPath(typ, key, method)
+	if ttl := optionsOf(ctx).TTL; ttl != 0 {
+		path += "?ttl=" + url.QueryEscape(ttl.String())
+	}
+	return c.do(ctx, http.MethodPost, path, coordinator.NewKey(), in, out, true)
 }
 
 // Get returns a kv value and its stamp, or rpc.ErrNotFound.

@@ -56,7 +56,7 @@ func handleCORS(w http.ResponseWriter, r *http.Request) (preflight bool) {
 	}
 	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT")
 	h.Set("Access-Control-Allow-Headers", strings.Join([]string{
-		"Authorization", "Content-Type", idHeader, ageHeader, generatedKeyHeader, lastEventHeader,
+		"Authorization", "Content-Type", idHeader, lastEventHeader,
 	}, ", "))
 	w.WriteHeader(http.StatusNoContent)
 	return true

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/admin"
+	"chainmail/engine/kinds"
 	"chainmail/internal/host"
 	"chainmail/internal/schema"
 )
@@ -90,6 +91,9 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 			}
 			if to.right = Read; !m.ReadOnly {
 				to.right, o.headers = Write, idHeaders
+			}
+			if typ == kinds.KV && (m.Name == kinds.Put || m.Name == kinds.CAS) {
+				o.query = append(slices.Clip(o.query), ttlParameter)
 			}
 			d.add(to, verb, actorsPath+escapeSegment(typ)+"/{key}/"+escapeSegment(m.Name), o)
 		}

@@ -43,14 +43,11 @@ var (
 		{"wait", "string", "How long to wait for that, for example 30s. The default is 5s, and the most is 5m.", false}}
 )
 
-// idHeaders describes the idempotency headers, which make a call safe to retry.
-var idHeaders = []parameter{
-	{idHeader, "string", "Your id for this request. " +
-		"A request with the same id takes effect once, however often it is sent, and to whichever members.", false},
-	{ageHeader, "string", "Required with " + idHeader + ": the time since the request was first sent, " +
-		"0s for a new one, and for example 1.5s for a repeat.", false},
-	{generatedKeyHeader, "string", "true: the id is used for this request only, so the key remembers it for seconds only.", false},
-}
+var (
+	idHeaders = []parameter{{idHeader, "string", "A unique key for this request, of up to 128 bytes. " +
+		"The request then takes effect at most once, and a repeat returns the first outcome.", false}}
+	ttlParameter = parameter{"ttl", "string", "The value expires after this time, for example 30m. The default is never.", false}
+)
 
 // operations describes the routes, keyed by pattern. Routes that call actors are not listed;
 // addCalls generates their descriptions from the methods of the actor types.
@@ -96,7 +93,7 @@ var operations = map[string]operation{
 		answer: reflect.TypeFor[ChangeList]()},
 	"POST /v1/changes:plan": {name: "plan", summary: "What a change would do", query: timeoutOnly,
 		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[admin.ChangePlan]()},
-	"POST /v1/changes": {name: "change", summary: "Start a change", query: timeoutOnly, headers: idHeaders[:1],
+	"POST /v1/changes": {name: "change", summary: "Start a change", query: timeoutOnly, headers: idHeaders,
 		message: reflect.TypeFor[admin.ChangeRequest](), answer: reflect.TypeFor[membership.Change](), status: 202},
 	"GET /v1/changes/{id}": {name: "progress", summary: "Progress of a change; the id running is the running one",
 		query: append([]parameter{timeoutParameter}, blocking...), answer: reflect.TypeFor[ChangeProgress]()},
@@ -122,9 +119,26 @@ var operations = map[string]operation{
 		query: []parameter{prefixParameter, fromParameter}},
 	"GET /v1/snapshot": {name: "save",
 		summary: "Keys of a type in their order with all that they hold, as a part of a snapshot",
-		answer:  reflect.TypeFor[SnapshotPart](), query: []parameter{typeParameter, afterParameter, timeoutParameter}},
+		answer:  reflect.TypeFor[SnapshotPart](), query: []parameter{typeParameter, afterParameter, timeoutParameter,
+			{"snapshot", "integer", "The answer of snapshot:begin. Without it, keys may disagree on durable messages.", false}}},
+	"POST /v1/snapshot:begin": {name: "beginSnapshot", summary: "Begin a snapshot", query: timeoutOnly,
+		answer: reflect.TypeFor[SnapshotRef]()},
+	"POST /v1/snapshot:end": {name: "endSnapshot", summary: "End a snapshot, and free what keys keep for it", query: timeoutOnly,
+		message: reflect.TypeFor[SnapshotRef](), answer: reflect.TypeFor[struct{}]()},
+	"GET /v1/messages": {name: "messages", summary: "The first message of each queue and why it waits, or the dead letters",
+		answer: reflect.TypeFor[admin.MessagePage](), query: []parameter{{"dead", "boolean", "List dead letters.", false},
+			{"type", "string", "Only senders of this type.", false}, {"after", "string", "The field next of the previous page.", false},
+			{"limit", "integer", "How many senders; the default is 100, and the most is 1000.", false}, timeoutParameter}},
+	"POST /v1/messages:retry": {name: "retryMessage", summary: "Send a dead letter again", query: timeoutOnly,
+		message: reflect.TypeFor[MessageRef](), answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/messages:discard": {name: "discardMessages", summary: "Delete a dead letter, or all messages that wait for a receiver",
+		query: timeoutOnly, message: reflect.TypeFor[MessageRef](), answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/messages:pause": {name: "pauseMessages", summary: "Stop delivering durable messages", query: timeoutOnly,
+		answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/messages:resume": {name: "resumeMessages", summary: "Deliver durable messages again", query: timeoutOnly,
+		answer: reflect.TypeFor[struct{}]()},
 	"POST /v1/snapshot": {name: "restore", summary: "Give keys the states that they have in a part of a snapshot",
-		query: timeoutOnly, headers: idHeaders, message: reflect.TypeFor[RestoreRequest](),
+		query: timeoutOnly, message: reflect.TypeFor[RestoreRequest](),
 		answer: reflect.TypeFor[Restored]()},
 	"GET /v1/types": {name: "types", summary: "The methods of the actor types that this member knows",
 		answer: reflect.TypeFor[[]TypeMethod]()},

@@ -55,7 +55,7 @@ const MaxWait = 5 * time.Minute
 
 const (
 	maxBody        = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
-	maxRestore     = 16 << 20 // fits one key with the maximum state size and a full dedup table, in base64
+	maxRestore     = 16 << 20 // fits one key with the maximum size (core.MaxKeyBytes), in base64
 	defaultTimeout = 5 * time.Second
 )
 
@@ -128,6 +128,13 @@ var routes = []route{
 	{"GET /v1/actors", Read, onActors((*actorHandlers).list)},
 	{"GET /v1/snapshot", Operate, onActors((*actorHandlers).save)},
 	{"POST /v1/snapshot", Operate, onActors((*actorHandlers).restore)},
+	{"POST /v1/snapshot:begin", Operate, onActors((*actorHandlers).beginSnapshot)},
+	{"POST /v1/snapshot:end", Operate, onActors((*actorHandlers).endSnapshot)},
+	{"GET /v1/messages", Read, onActors((*actorHandlers).listMessages)},
+	{"POST /v1/messages:retry", Operate, onActors((*actorHandlers).retryMessage)},
+	{"POST /v1/messages:discard", Operate, onActors((*actorHandlers).discardMessages)},
+	{"POST /v1/messages:pause", Operate, onActors((*actorHandlers).pauseMessages)},
+	{"POST /v1/messages:resume", Operate, onActors((*actorHandlers).resumeMessages)},
 	{"POST /v1/actors/{type}/{key}/{method}", Write, onActors((*actorHandlers).ask)},
 	{"GET /v1/actors/{type}/{key}/{method}", Read, onActors((*actorHandlers).ask)}, // methods that only read
 }

@@ -46,11 +46,32 @@ func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
 // restoreConcurrency is the number of keys that one restore request writes concurrently.
 const restoreConcurrency = 16
 
+// SnapshotRef names a snapshot that has begun.
+type SnapshotRef struct {
+	Snapshot uint64 `json:"snapshot"`
+}
+
+func (h *actorHandlers) beginSnapshot(w http.ResponseWriter, r *http.Request) error {
+	return respond(w, r, func(ctx context.Context) (SnapshotRef, error) {
+		id, err := h.node.Admin().BeginSnapshot(ctx)
+		return SnapshotRef{id}, err
+	})
+}
+
+func (h *actorHandlers) endSnapshot(w http.ResponseWriter, r *http.Request) error {
+	return perform(w, r, func(ctx context.Context, q SnapshotRef) error { return h.node.Admin().EndSnapshot(ctx, q.Snapshot) })
+}
+
 // save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
 func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
+	id, err := uintParam(r, "snapshot", 0)
+	if err != nil {
+		return err
+	}
+	query := admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true, Snapshot: id}
 	return respond(w, r, func(ctx context.Context) (any, error) {
-		list, err := h.node.List(ctx, admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true})
+		list, err := h.node.List(ctx, query)
 		if err != nil {
 			return nil, listHints.apply(err)
 		}
@@ -74,9 +95,10 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer done()
 	var call calls.Call
-	if err := readIdempotencyKey(r, &call); err != nil {
+	if err := readCallOptions(r, &call); err != nil {
 		return err
 	}
+	call.CallerKey = "" // it would turn each key into a durable message, and delivery is paused
 	var q RestoreRequest
 	if err := readBody(r, &q); err != nil {
 		return err
@@ -85,7 +107,7 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return problem("bad-request", "%v", err)
 	}
-	if !h.types.has(p.Type) {
+	if !h.types.has(p.Type) && p.Type != core.CallType {
 		return h.types.missing(p.Type, "", h.types.unknownType(p.Type))
 	}
 	keys := make(chan snapshot.Key)
@@ -151,9 +173,9 @@ const (
 )
 
 // Snapshot returns the next part of a snapshot: keys of a type that sort after the key after, with
-// all their pages.
-func (c *Client) Snapshot(ctx context.Context, typ, after string) (*snapshot.Part, error) {
-	q := url.Values{"type": {typ}, "after": {after}}
+// all their pages. id is admin.ListQuery.Snapshot.
+func (c *Client) Snapshot(ctx context.Context, id uint64, typ, after string) (*snapshot.Part, error) {
+	q := url.Values{"type": {typ}, "after": {after}, "snapshot": {fmt.Sprint(id)}}
 	var p SnapshotPart
 	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
 		return c.Do(ctx, http.MethodGet, "/v1/snapshot?"+q.Encode(), nil, &p, true)

@@ -32,6 +32,10 @@ func Placement(p *membership.Placement) *core.Placement {
 			Yields: m.Phase != membership.Serving, Down: m.Down, Refilling: m.Refilling,
 			GivenUp: m.GivenUp, Marked: m.Marked, Types: m.Types})
 	}
+	v.Delivery = core.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed}
+	for _, s := range p.Delivery.Snapshots {
+		v.Delivery.Snapshots = append(v.Delivery.Snapshots, s.Version)
+	}
 	for _, w := range p.Watched {
 		v.Watched = append(v.Watched, core.Watched(w))
 	}

@@ -16,7 +16,9 @@ import (
 type Call struct {
 	core.Request
 	Shown string    // the method's name in errors; "": Method
-	First time.Time // when IdempotencyKey was first sent; zero for a generated key, until it is retried
+	First time.Time // when Request.IdempotencyKey was first sent; zero until the call is retried
+	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
+	CallerKey string
 
 	// A call that is Idempotent or ReadOnly is retried while its outcome is unknown.
 	Idempotent bool // it gets an idempotency key unless it has one
@@ -30,11 +32,11 @@ func (c *Call) Apply(opts []rpc.Option) {
 	if len(opts) == 0 {
 		return
 	}
-	r := rpc.Request{IdempotencyKey: c.IdempotencyKey, FirstAttempt: c.First, ReadLocal: c.ReadLocal}
+	r := rpc.Request{IdempotencyKey: c.CallerKey, TTL: c.TTL, ReadLocal: c.ReadLocal}
 	for _, o := range opts {
 		r = o(r)
 	}
-	c.IdempotencyKey, c.First, c.ReadLocal = r.IdempotencyKey, r.FirstAttempt, r.ReadLocal
+	c.CallerKey, c.TTL, c.ReadLocal = r.IdempotencyKey, r.TTL, r.ReadLocal
 }
 
 // Sender makes calls. *Caller implements it, and so do the types that wrap one, such as member.Self.
@@ -88,8 +90,8 @@ func FromRequest(r *rpc.Request) (Call, error) {
 			Text: "types and methods that begin with @ are the engine's own"}
 	}
 	q := core.Request{Key: core.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
-		IdempotencyKey: r.IdempotencyKey, ReadLocal: r.ReadLocal}
-	return Call{Request: q, First: r.FirstAttempt, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
+		TTL: r.TTL, ReadLocal: r.ReadLocal}
+	return Call{Request: q, CallerKey: r.IdempotencyKey, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
 }
 
 // Public converts the results of Sender.Do for applications.
@@ -109,7 +111,7 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 }
 
 // Restore sets the pages of c's key to those from a snapshot. Unless overwrite is set, a key that has
-// a state is left unchanged. c has only the key and, optionally, an idempotency key.
+// a state is left unchanged. c has only the key and, for a retry, its generated idempotency key.
 func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, overwrite bool) (kinds.Restored, error) {
 	c.Method, c.Shown, c.Body, c.Idempotent = kinds.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
 	r, err := s.Do(ctx, c)

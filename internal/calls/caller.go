@@ -3,6 +3,7 @@ package calls
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"hash/maphash"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )
@@ -73,6 +75,7 @@ type exchange struct {
 	Call
 	handler Handler // that makes the call; nil for other callers
 	result  core.Result
+	wrapped *core.Request // what is sent instead of a request with a CallerKey
 }
 
 var (
@@ -90,10 +93,12 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 			return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%v", err)
 		}
 	}
-	if e.Idempotent && !e.OneWay && e.IdempotencyKey == "" {
+	if e.ReadOnly {
+		e.CallerKey = ""
+	}
+	if e.Idempotent && !e.OneWay && e.IdempotencyKey+e.CallerKey == "" {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
 		e.IdempotencyKey, e.AckedSeq = session.Begin()
-		e.First, e.Generated = time.Time{}, true
 		defer session.End(e.IdempotencyKey)
 	}
 	if len(x.Outgoing) == 0 {
@@ -111,6 +116,9 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
+	if e.CallerKey != "" {
+		e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text()))
+	}
 	err := x.retry(ctx, e)
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
 		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) {
@@ -187,6 +195,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // that the attempt had no effect. If an earlier attempt, or an earlier chunk of the stream, may have
 // run, the guarantee does not hold for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
+	if e.wrapped != nil && !e.OneWay { // only the record of the call knows whether an earlier call has run it
+		ranBefore = e.result.Code != core.CodeApp && rpc.ClassOf(err).Transient()
+	}
 	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
 	if !ranBefore || !hadNoEffect(err) {
 		return err
@@ -211,17 +222,17 @@ func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
 		return err
 	}
-	if e.OneWay {
-		err = x.Router.Tell(ctx, &e.Request, e.First, &e.result)
-	} else {
-		err = x.Router.Exchange(ctx, &e.Request, e.First, &e.result)
+	if q := cmp.Or(e.wrapped, &e.Request); e.OneWay {
+		err = x.Router.Tell(ctx, q, e.First, &e.result)
+	} else if err = x.Router.Exchange(ctx, q, e.First, &e.result); err == nil && e.wrapped != nil {
+		messages.UnwrapAnswer(&e.result)
 	}
 	switch r := &e.result; {
 	case err != nil:
 		*r = core.Result{}
 		return rpc.ErrClosed
 	case r.Code == core.CodeApp && r.AppCode == core.AppNoMethod && !r.HasSideEffects:
-		if ids := x.membersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
+		if ids := x.MembersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
 			return x.notSent(rpc.ErrUnavailable, &e.Call, "the owner of the key does not have this method yet, only %s has it: "+
 				"try again when the other members run the same program", strings.Join(ids, ", "))
 		}

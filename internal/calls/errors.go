@@ -26,8 +26,8 @@ var outcomes = map[outcome]meaning{
 	{app: core.AppGone}:          {class: rpc.ErrUnavailable},
 	{app: core.AppNoMethod}:      {class: rpc.ErrRejected, beforeHandler: true},
 	{app: core.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},
-	{app: core.AppNoDedup}:       {class: rpc.ErrRejected, beforeHandler: true},
-	{app: core.AppDedupFull}:     {class: rpc.ErrOverloaded, beforeHandler: true},
+	{app: core.AppOverloaded}:    {class: rpc.ErrOverloaded},
+	{app: core.AppUnavailable}:   {class: rpc.ErrUnavailable, beforeHandler: true},
 	{app: core.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/feeds"
 	"chainmail/rpc"
 )
@@ -15,6 +16,9 @@ import (
 // later chunks of any stream, it is "". Those need no check, because the caller must know the stream's
 // random ID.
 func Called(q *core.Request) rpc.Message {
+	if inner, ok := messages.UnwrapCall(q); ok {
+		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
+	}
 	k, watches := feeds.Watching(q)
 	if !watches {
 		k = q.Key

@@ -29,10 +29,7 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 	if err := ctx.Err(); err != nil { // checked here, because a local actor would answer regardless
 		return x.notSent(rpc.ErrUnavailable, c, "not sent: %v", err)
 	}
-	if err := x.validateType(c); err != nil {
-		return err
-	}
-	if err := x.validate(c); err != nil {
+	if err := x.Validate(c); err != nil {
 		return err
 	}
 	if why := x.Overloaded(c.Key, c.Method); why != "" && !fromActor {
@@ -51,13 +48,16 @@ func (x *Caller) Overloaded(to core.Key, method string) string {
 	return x.Memory.Shortage()
 }
 
-// validate checks the names and sizes of a message.
-func (x *Caller) validate(c *Call) error {
+// Validate checks the type, the names and the sizes of a message.
+func (x *Caller) Validate(c *Call) error {
+	if err := x.validateType(c); err != nil {
+		return err
+	}
 	bad := func(format string, args ...any) error { return x.notSent(rpc.ErrRejected, c, format, args...) }
 	maximum := core.MaxStateBytes
 	switch {
 	case c.Method == kinds.RestoreMethod:
-		maximum = kinds.MaxRestoreBytes
+		maximum = core.MaxKeyBytes
 	case !strings.HasPrefix(c.Method, "@"): // the chunks of a stream have limits of their own
 		maximum = x.MaxState()
 	}
@@ -75,11 +75,13 @@ func (x *Caller) validate(c *Call) error {
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > core.MaxMetadataBytes:
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
-	case len(c.IdempotencyKey) > kinds.MaxIdempotencyKeyBytes:
-		return bad("an idempotency key of %d bytes; at most %d are allowed", len(c.IdempotencyKey), kinds.MaxIdempotencyKeyBytes)
-	case c.IdempotencyKey != "" && !c.Generated && c.First.IsZero():
-		return bad("idempotency key %q comes without the time of its first use, so nobody could tell whether the message "+
-			"was run before; add it, time.Now() for a new request", c.IdempotencyKey)
+	case len(c.IdempotencyKey+c.CallerKey) > kinds.MaxIdempotencyKeyBytes:
+		return bad("an idempotency key of %d bytes; at most %d are allowed",
+			len(c.IdempotencyKey+c.CallerKey), kinds.MaxIdempotencyKeyBytes)
+	case c.TTL < 0:
+		return bad("the TTL is %s; it must not be negative", c.TTL)
+	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):
+		return bad("only put and cas of type kv take a TTL; other types set Options.TTL or call actor.ExpireAt")
 	case own != nil && own.Replicas == membership.Pinned && (to == "" || to == c.Key.Name):
 		return bad("keys of a pinned type are written key@member")
 	}
@@ -97,7 +99,7 @@ func (x *Caller) validateType(c *Call) error {
 		typ = of.Type
 	}
 	switch {
-	case x.Known(typ):
+	case x.Known(typ), typ == core.CallType && (c.Method == kinds.RestoreMethod || c.Method == core.ControlMethod):
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
 		return x.notSent(rpc.ErrUnavailable, c,
@@ -121,9 +123,9 @@ func (x *Caller) ownType(name string) *membership.Type {
 	return nil
 }
 
-// membersWith is called when a key's owner lacks a method, and returns the members that have it. The
+// MembersWith is called when a key's owner lacks a method, and returns the members that have it. The
 // result is empty if all members have the method, or if none has, which means that the call is wrong.
-func (x *Caller) membersWith(typ, method string) []string {
+func (x *Caller) MembersWith(typ, method string) []string {
 	p := x.Placements.Placement()
 	ids := p.Knowing(typ, method)
 	if own := x.ownType(typ); len(ids) == 0 && own != nil && slices.Contains(own.Methods, method) {

@@ -8,17 +8,12 @@ import (
 
 // These give the tests that need package actor access to this package.
 
-type (
-	State    = state
-	Reminder = reminder
-)
+type State = state
 
 const (
-	SchemaPage   = schemaPage
-	RemindPrefix = remindPrefix
-	RemindMethod = remindMethod
-	DoMethod     = doMethod
-	DoneMethod   = doneMethod
+	SchemaPage = schemaPage
+	DoMethod   = doMethod
+	DoneMethod = doneMethod
 )
 
 var Owned = owned
@@ -45,5 +40,5 @@ func (h *Host) RunNow(e *core.Execute) (x *core.Executed, streams int) {
 	i := h.instance(h.types[e.Key.Type], e)
 	i.mu.Lock() // as in Host.Run, because timers use the instance too
 	defer i.mu.Unlock()
-	return i.run(e), len(i.streams)
+	return h.dispatch(e, i), len(i.streams)
 }

@@ -10,7 +10,10 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -22,6 +25,8 @@ func (nobody) Do(context.Context, calls.Call) (core.Result, error) {
 	return core.Result{}, errors.New("nobody")
 }
 
+func (nobody) Placement() *membership.Placement { return new(membership.Placement) }
+
 // alone runs an activation without an engine. Changes are committed immediately.
 type alone struct {
 	h       *host.Host
@@ -32,7 +37,8 @@ type alone struct {
 }
 
 func newAlone(t testing.TB, typ actor.Registered) *alone {
-	h := host.New(host.Config{Caller: &calls.Caller{Self: "m"}, Types: []*host.Type{host.TypeOf(typ)}, Node: calls.Via(nobody{})})
+	h := host.New(host.Config{Caller: &calls.Caller{Self: "m", Placements: nobody{}}, Types: []*host.Type{host.TypeOf(typ)},
+		Node: calls.Via(nobody{})})
 	t.Cleanup(func() {
 		if err := h.Close(); err != nil {
 			t.Error(err)
@@ -44,7 +50,8 @@ func newAlone(t testing.TB, typ actor.Registered) *alone {
 func (a *alone) ask(method string, body []byte) (x *core.Executed) {
 	a.seq++
 	x, a.streams = a.h.RunNow(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.key, Method: method, Body: body},
-		State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq}, Deadline: core.Time(time.Minute), First: a.seq == 1})
+		State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq}, Next: core.Stamp{Epoch: core.Epoch{Number: 1}, Seq: a.seq + 1},
+		Deadline: core.Time(time.Minute), First: a.seq == 1})
 	for _, ch := range x.Changes {
 		switch {
 		case ch.Delete && ch.Name == "":
@@ -86,7 +93,7 @@ func FuzzOwnMessages(f *testing.F) {
 		}
 		return sum, nil
 	})
-	methods := []string{host.DoMethod, host.DoneMethod, host.RemindMethod, calls.NextMethod, calls.PushMethod,
+	methods := []string{host.DoMethod, host.DoneMethod, core.DueMethod, core.DeliverMethod, calls.NextMethod, calls.PushMethod,
 		core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
 	one, _ := actor.CBOR.Marshal(1)
 	for i := range methods {
@@ -120,19 +127,18 @@ func FuzzReminderPage(f *testing.F) {
 	typ := actor.NewType("fuzzed", actor.Options[sample]{})
 	actor.Handle(typ, "n", func(ctx context.Context, s *sample, n int) (int, error) { s.N += n; return s.N, nil })
 	one, _ := actor.CBOR.Marshal(1)
-	good := calls.Pack(&host.Reminder{At: 1, Every: time.Hour, Method: "n", Body: one})
-	other := calls.Pack(&host.Reminder{At: 1, Method: "nope"})
-	f.Add(good)
-	f.Add(other)
+	f.Add((&messages.Reminder{Planned: 1, Every: time.Hour, Method: "n", Body: one}).Change("r").Data)
+	f.Add((&messages.Reminder{Planned: 1, Cron: "@never", Method: "nope"}).Change("r").Data)
 	f.Add([]byte{})
 	f.Add([]byte{0xc1})
 	f.Fuzz(func(t *testing.T, page []byte) {
 		a := newAlone(t, typ)
-		a.pages[host.RemindPrefix+"r"] = core.Page{Data: page}
+		a.pages[kinds.ReminderPrefix+"r"] = core.Page{Data: page}
 		if x := a.ask("n", one); x.AppCode != 0 {
 			t.Errorf("a message beside it: %s", x.Text)
 		}
-		a.ask(host.RemindMethod, []byte("r"))
+		a.ask(core.DueMethod, nil)
+		a.ask(core.DueMethod, nil)
 		if x := a.ask("n", one); x.AppCode != 0 {
 			t.Errorf("a message after it: %s", x.Text)
 		}

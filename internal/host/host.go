@@ -18,6 +18,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/feeds"
 	"chainmail/rpc"
@@ -31,6 +32,7 @@ import (
 //	handler            Host.Run             its return             Close
 //	Run function       the first message    end of the activation  Close
 //	timer message      the timer            the answer             Close
+//	delivery call      an endpoint          the answer             Close
 //	idle stream close  the next new stream  the answer             Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
@@ -39,13 +41,14 @@ type Host struct {
 	types map[string]*Type
 	keys  keyPatterns
 
-	panics   sync.Map      // "type.method" -> *rate.Limiter for its panic log lines
-	panicked atomic.Uint64 // handlers that have panicked
-	ctx      context.Context
-	stop     context.CancelFunc
-	wg       sync.WaitGroup
+	panics sync.Map // "type.method" -> *rate.Limiter for its panic log lines
+	ctx    context.Context
+	stop   context.CancelFunc
+	wg     sync.WaitGroup
 
 	old sync.Map // type name -> *atomic.Int64; see OldStates
+
+	stats Stats
 
 	revokedUntil atomic.Int64 // see RevokeLeases
 
@@ -54,6 +57,7 @@ type Host struct {
 	instances map[uint64]*instance
 	byKey     map[core.Key]*instance       // instances of types with LocalReads
 	dedup     map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
+	endpoints map[uint64]*endpoint         // by activation
 	jobs      map[uint64]*job              // pending Self.Do calls, by job ID
 	lastJob   uint64
 }
@@ -63,7 +67,8 @@ type Config struct {
 	Types        []*Type       // a result of TypesOf
 	Caller       *calls.Caller // has the member's ID and limits
 	Node         calls.Holder  // makes the calls of actors
-	Clock        Clock         // nil: only RevokeLeases limits the age of local reads
+	Clock        Clock         // nil: time.Now, and only RevokeLeases limits the age of local reads
+	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Feeds        *feeds.Keeper // required for prefix watches
 	Incoming     []rpc.Interceptor
 	Dependencies []any
@@ -71,18 +76,26 @@ type Config struct {
 }
 
 // Clock is the engine's clock.
-type Clock interface{ Now() core.Time }
+type Clock interface {
+	Now() core.Time
+	Wall() uint64 // Unix time in nanoseconds
+}
+
+// Stats counts what the actors of a member have done.
+type Stats struct {
+	messages.Stats
+	Panics  atomic.Uint64 // handlers that have panicked
+	Expired atomic.Uint64 // keys whose TTL has ended
+}
 
 // builtin has the handlers of the built-in types, which are pure functions.
 var builtin = kinds.Builtin()
 
-// builtinDedup holds the size and retention of the dedup tables of the built-in types.
-var builtinDedup = kinds.DedupConfig{Answers: 8, DedupTTL: kinds.DefaultDedupTTL}
-
 // New returns a Host.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{}}
+		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
+		endpoints: map[uint64]*endpoint{}}
 	for _, d := range cfg.Types {
 		h.types[d.Name] = d
 	}
@@ -95,17 +108,34 @@ func New(cfg Config) *Host {
 // Types returns Config.Types.
 func (h *Host) Types() []*Type { return h.cfg.Types }
 
+// Stats returns the counters of the Host.
+func (h *Host) Stats() *Stats { return &h.stats }
+
+// Now returns the time on the member's clock.
+func (h *Host) Now() kinds.Wall {
+	if h.cfg.Clock == nil {
+		return kinds.WallOf(time.Now())
+	}
+	return kinds.Wall(h.cfg.Clock.Wall())
+}
+
 // Run runs one message. It either returns the outcome, or returns nil and passes the outcome to
 // done later.
 func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
-	if e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil) {
-		return h.restore(d, e)
-	}
-	if e.Key.Type == core.FeedType {
+	switch {
+	case e.Key.Type == core.FeedType:
 		return h.runFeed(e, done)
-	}
-	if d == nil {
+	case e.Key.Type == core.PreImageType:
+		return messages.RunPreImage(e, h.Now())
+	case kinds.IsExpired(e.State, h.Now):
+		h.stats.Expired.Add(1)
+		return h.finish(e, kinds.Expire(e))
+	case messages.Handles(e.Method) && core.BypassesActor(e.Method):
+		return h.finish(e, h.runEndpoint(e, nil))
+	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
+		return h.restore(d, e)
+	case d == nil:
 		return h.runBuiltin(e, done)
 	}
 	i := h.instance(d, e)
@@ -138,7 +168,10 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 		i.mu.Unlock()
 		done(x)
 	}()
-	x = i.run(e)
+	if e.First {
+		i.st = nil
+	}
+	x = i.h.finish(e, i.h.dispatch(e, i))
 	x.Pinned = len(i.timers)+len(i.streams) > 0
 	return x
 }
@@ -147,6 +180,8 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 func exited(e *core.Execute, method string) *core.Executed {
 	x := failed(e, core.Errorf(core.AppPanic, "%s of %s ended its goroutine", method, e.Key))
 	x.HasSideEffects = true // the handler may already have changed other actors
+	// As after a crash, the next activation counts the attempt of a message or a reminder.
+	x.Stop, x.Reason = e.Method == core.DeliverMethod || e.Method == core.DueMethod, stopped
 	return x
 }
 
@@ -180,6 +215,10 @@ func (h *Host) Ended(e *core.Ended) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.dedup, e.Activation)
+	if p := h.endpoints[e.Activation]; p != nil {
+		p.ended.Store(true)
+		delete(h.endpoints, e.Activation)
+	}
 	i := h.instances[e.Activation]
 	if i == nil {
 		return
@@ -232,65 +271,10 @@ func (h *Host) Close() error {
 	}
 }
 
-// runBuiltin runs a message of a built-in type. If an interceptor calls runtime.Goexit, runBuiltin
-// does not return and passes a failure to done instead.
-func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
-	defer func() {
-		if p := recover(); p != nil {
-			x = failed(e, core.Errorf(core.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
-		} else if x == nil {
-			done(exited(e, e.Method))
-		}
-	}()
-	if e.First {
-		h.dropDedupTable(e.Activation)
-	}
-	f := builtin[e.Key.Type]
-	if f == nil {
-		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there",
-			e.Key.Type, h.cfg.Caller.Self))
-	}
-	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod {
-		return h.runWatch(h.incomingContext(e), e)
-	}
-	w, kept := h.builtinDedupTable(e)
-	if w != nil {
-		if !kept {
-			defer w.Free()
-		}
-		if x := findDuplicate(w, e); x != nil {
-			return h.interceptDuplicate(h.incomingContext(e), e, x)
-		}
-	}
-	if len(h.cfg.Incoming) > 0 {
-		f = h.interceptBuiltin(f, e)
-	}
-	body, changes, err := f(e.State, e.Method, e.Body)
-	if err != nil {
-		return failed(e, err)
-	}
-	x = e.Outcome()
-	x.Body, x.Changes = body, changes
-	x = recordRequest(w, e, x, false)
-	h.record(e, x)
-	return x
-}
-
 // incomingContext returns a context with e's metadata, for intercepting a message that has no instance
 // and therefore no handler context.
 func (h *Host) incomingContext(e *core.Execute) context.Context {
 	return context.WithValue(h.ctx, calls.ReceivedMetadata, e.Metadata)
-}
-
-// interceptBuiltin returns the handler of a built-in type with the interceptors around it.
-func (h *Host) interceptBuiltin(f kinds.Handler, e *core.Execute) kinds.Handler {
-	return func(state core.Pages, method string, message []byte) (body []byte, changes []core.Change, err error) {
-		err = calls.Intercept(h.incomingContext(e), h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
-			body, changes, err = f(state, method, message)
-			return err
-		})
-		return body, changes, err
-	}
 }
 
 // interceptDuplicate runs the Incoming interceptors for a duplicate request, which is answered with x
@@ -316,7 +300,7 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	switch {
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
-	case e.Generated: // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
+	case e.IdempotencyKey != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
 		return failed(e, core.Errorf(core.AppUnknown,
 			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
@@ -343,21 +327,19 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 // restore replaces a key's state with one from a backup, and ends the instance that holds the old
 // state. d is nil for a built-in type.
 func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
-	mem, version := &builtinDedup, 0
+	version := 0
 	if d != nil {
 		version = d.SchemaVersion
-		if mem = nil; d.DedupSize >= 0 {
-			mem = &kinds.DedupConfig{Answers: d.DedupSize, DedupTTL: d.DedupTTL}
-		}
 	}
-	if mem != nil && e.IdempotencyKey != "" {
-		w := kinds.LoadDedupTable(e, *mem)
+	var w *kinds.DedupTable
+	if e.IdempotencyKey != "" { // a retry must not overwrite later writes
+		w = kinds.LoadDedupTable(e, kinds.DedupAnswers)
 		defer w.Free()
 		if x := findDuplicate(w, e); x != nil {
 			return x
 		}
 	}
-	x := kinds.RunRestore(e, mem, version)
+	x := recordRequest(w, e, kinds.RunRestore(e, version))
 	if x.Stop {
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}
@@ -365,83 +347,34 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	return x
 }
 
-// dropDedupTable discards the cached dedup table of an activation, because it may include writes that
-// were rejected. Most activations have none, so it checks under the read lock first to avoid
-// blocking all workers.
-func (h *Host) dropDedupTable(activation uint64) {
-	h.mu.RLock()
-	_, kept := h.dedup[activation]
-	h.mu.RUnlock()
-	if kept {
-		h.mu.Lock()
-		delete(h.dedup, activation)
-		h.mu.Unlock()
-	}
-}
-
-// builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
-// idempotency key. kept reports whether the table is cached for later messages; if not, the caller
-// must free it.
-func (h *Host) builtinDedupTable(e *core.Execute) (w *kinds.DedupTable, kept bool) {
-	if e.IdempotencyKey == "" {
-		return nil, false
-	}
-	h.mu.RLock()
-	w, kept = h.dedup[e.Activation]
-	h.mu.RUnlock()
-	if !kept {
-		w = kinds.LoadDedupTable(e, builtinDedup) // built outside the lock, which all workers share
-		if kept = w.Big(); kept {
-			h.mu.Lock()
-			h.dedup[e.Activation] = w
-			h.mu.Unlock()
-		}
-	}
-	return w, kept
-}
-
 // findDuplicate looks e up in the dedup table. It returns nil if the message is new and must run.
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
 func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
-	refused := func(code uint16, format string, args ...any) *core.Executed {
-		x := failed(e, core.Errorf(code, "request %q of %s %s", e.IdempotencyKey, e.Key, fmt.Sprintf(format, args...)))
-		x.HasSideEffects = code == core.AppUnknown
+	unknown := func(format string, args ...any) *core.Executed {
+		x := failed(e, core.Errorf(core.AppUnknown, "a request of %s %s", e.Key, fmt.Sprintf(format, args...)))
+		x.HasSideEffects = true
 		return x
 	}
 	x, found := w.Find(e)
 	switch found {
 	case kinds.RanBefore:
 		// Not core.AppFailed: that would mean that the changes were undone, but they are committed.
-		return refused(core.AppUnknown, "took effect the first time, "+
+		return unknown("took effect the first time, "+
 			"but its answer is no longer kept (only recent answers of up to %d bytes are); read what it changed", kinds.MaxKept)
-	case kinds.Another:
-		return refused(core.AppKeyReused,
-			"was already used for another method or body, so %s was not run; use a new id for each message", e.Method)
 	case kinds.Unknown:
-		return refused(core.AppUnknown, "was first sent %s ago, which is longer than the key remembers; "+
+		return unknown("was first sent %s ago, which is longer than the key remembers; "+
 			"it may have taken effect, so it was not run again; read what it changes", e.Tried)
-	case kinds.Full:
-		return refused(core.AppDedupFull, "was not run, because the key has no room to remember its id; "+
-			"it keeps the ids of the last %s; try again later, or choose a shorter Options.DedupTTL", w.DedupTTL())
 	}
 	return x
 }
 
 // recordRequest records the message in the dedup table w, as part of x.Changes, so that a retry is
-// recognized. A message that changed nothing can safely run again and is not recorded. Recording a
-// message that changed only other actors costs an extra commit, so it is done only if the caller
-// chose the idempotency key. undone means that the handler failed and was rolled back.
-func recordRequest(w *kinds.DedupTable, e *core.Execute, x *core.Executed, undone bool) *core.Executed {
-	changedOthers := x.HasSideEffects && !undone && !e.Generated
-	if w != nil && (len(x.Changes) > 0 || changedOthers) {
+// recognized. A message that changed nothing can safely run again and is not recorded. w may be nil.
+func recordRequest(w *kinds.DedupTable, e *core.Execute, x *core.Executed) *core.Executed {
+	if w != nil && len(x.Changes) > 0 {
 		w.Note(e, x)
 	}
 	return x
-}
-
-// deletes reports whether changes delete the whole key.
-func deletes(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(c core.Change) bool { return c.Delete && c.Name == "" })
 }
 
 // maxErrorText is the maximum length of an error text on the wire, in bytes.
@@ -461,9 +394,6 @@ func failed(e *core.Execute, err error) *core.Executed {
 // caller cannot flood the log. The caller still gets an error for each panic.
 const panicLogInterval = 10 * time.Second
 
-// Panics returns how many messages have ended with a panic.
-func (h *Host) Panics() uint64 { return h.panicked.Load() }
-
 // protect recovers from a panic and stores it in *err. It must be deferred.
 func (i *instance) protect(what string, err *error) {
 	p := recover()
@@ -474,7 +404,7 @@ func (i *instance) protect(what string, err *error) {
 		*err = own
 		return
 	}
-	i.h.panicked.Add(1)
+	i.h.stats.Panics.Add(1)
 	limiter, _ := i.h.panics.LoadOrStore(i.d.Name+"."+i.displayName(what), rate.NewLimiter(rate.Every(panicLogInterval), 1))
 	if limiter.(*rate.Limiter).Allow() {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),

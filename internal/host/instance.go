@@ -10,6 +10,8 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/syncx"
 )
@@ -34,8 +36,7 @@ type instance struct {
 	runDone    bool                            // Run has returned nil
 
 	timers     map[string]*timer
-	remind     map[string]*timer
-	retryAt    time.Time // earliest retry of a failed reminder, see armReminders
+	expiry     kinds.Wall // of st, for local reads; 0: none
 	streams    map[string]*stream
 	lastStream string // method of the last stream that ran; see displayName
 
@@ -45,27 +46,39 @@ type instance struct {
 	stopWork context.CancelFunc
 }
 
-// dueSoon is longer than the time by which the engine activates a key before its reminder.
-const dueSoon = 2 * time.Second
-
 // Internal methods of this package, in addition to those of package core.
 const (
-	doMethod     = "@do"     // body: ID of a Self.Do job on this member
-	doneMethod   = "@done"   // Run has returned nil
-	remindMethod = "@remind" // body: name of a reminder
-	timerMethod  = "@timer"  // body: name of a method, and its message; interceptors do not see it
-	pollMethod   = "@poll"   // like timerMethod, for a query
+	doMethod    = "@do"    // body: ID of a Self.Do job on this member
+	doneMethod  = "@done"  // Run has returned nil
+	timerMethod = "@timer" // body: name of a method, and its message; interceptors do not see it
+	pollMethod  = "@poll"  // like timerMethod, for a query
 )
 
-// run runs one message, and returns its changes and its answer. The caller holds mu.
-func (i *instance) run(e *core.Execute) *core.Executed {
-	ctx := &turnCtx{turn: Turn{i: i, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
+// run runs a call, and returns its changes and its answer. The caller holds mu.
+func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil) }
+
+// Handle implements messages.Actor.
+func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
+	inner := *e
+	if inner.Deadline = min(e.Deadline, e.Now.Add(internalTimeout)); m == nil {
+		inner.Method, inner.Body = timerMethod, append(binenc.Append(nil, e.Method), e.Body...)
+	}
+	x := i.runTurn(&inner, m)
+	return x, i.h.verdict(e, x)
+}
+
+// Discard implements messages.Actor.
+func (i *instance) Discard() { i.st = nil }
+
+// runTurn runs a request on the state. m is the durable message that it comes from, or nil.
+func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed {
+	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
 	i.turn.Store(t)
 	i.running.Store(ctx)
 	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
-	if e.First || i.unsaved && !i.reads(e.Method) {
+	if i.unsaved && !i.reads(e.Method) {
 		i.st = nil
 	}
 	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod { // they must not wake the actor, which could change its state
@@ -79,18 +92,19 @@ func (i *instance) run(e *core.Execute) *core.Executed {
 	x := i.message(ctx, e)
 	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
 		i.unsaved = i.d.OnActivate != nil
-		disarmAll(i.remind)
 		return x
 	}
 	st.exists = true
+	i.renewExpiry(t, e, x)
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}
 	i.updateActiveMarker(e, x)
-	i.updateDueTime(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
-	i.h.record(e, x)
-	i.settleTimers(t, e, x.Changes)
+	settleTimers(t, e, x.Changes)
+	if i.d.LocalReads {
+		i.expiry = kinds.ExpiryAfter(e.State, x.Changes)
+	}
 	return x
 }
 
@@ -100,10 +114,15 @@ func (i *instance) reads(method string) bool {
 	return method == calls.NextMethod || method == pollMethod || m != nil && m.ReadOnly
 }
 
-// changesState reports whether changes touch any page other than the key's dedup table and watch
-// history.
+// isWrite reports whether a method counts as a write if it succeeds, whatever it changes.
+func (i *instance) isWrite(method string) bool {
+	m := i.d.methods[method]
+	return m != nil && !m.ReadOnly || method == calls.PushMethod
+}
+
+// changesState reports whether changes touch a page of the actor's state.
 func changesState(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(ch core.Change) bool { return !core.IsAuxiliaryPage(ch.Name) })
+	return slices.ContainsFunc(changes, func(ch core.Change) bool { return core.IsStatePage(ch.Name) })
 }
 
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
@@ -128,7 +147,6 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 		i.dropStream(id)
 	}
 	i.dedup = nil
-	i.armReminders(e.State)
 	if i.d.OnActivate == nil {
 		return out, nil
 	}
@@ -159,18 +177,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.reads(e.Method)
 	var w *kinds.DedupTable
-	if e.IdempotencyKey != "" && !reads && i.d.DedupSize >= 0 {
+	if e.IdempotencyKey != "" && !reads {
 		w = i.dedupTable(e)
-	}
-	switch {
-	case w != nil || reads:
-	case e.IdempotencyKey != "" && !e.Generated:
-		return failed(e, core.Errorf(core.AppNoDedup, "request %q of %s was not run: type %s keeps no idempotency keys, "+
-			"so the message could take effect twice; set Options.DedupSize, or send the message without an id",
-			e.IdempotencyKey, e.Key, i.d.Name))
-	case e.Tried > 0:
-		return failed(e, core.Errorf(core.AppUnknown, "a request of %s was repeated %s after its first attempt, "+
-			"and its type keeps no idempotency keys; it may have taken effect", e.Key, e.Tried))
 	}
 	if w != nil {
 		if w != i.dedup {
@@ -205,8 +213,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		})
 	}
 	if err != nil {
-		x := i.failure(t, e, reads, err)
-		return recordRequest(w, e, x, i.d.OnFailure != Keep)
+		return recordRequest(w, e, i.failure(t, e, reads, err))
 	}
 	x := e.Outcome()
 	x.Body, x.HasSideEffects = body, t.hasSideEffects()
@@ -215,11 +222,11 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
-	if !exists && len(x.Changes) == 0 && (i.d.methods[e.Method] != nil || e.Method == calls.PushMethod) {
+	if !exists && !changesState(x.Changes) && i.isWrite(e.Method) {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
-	return recordRequest(w, e, x, false)
+	return recordRequest(w, e, x)
 }
 
 // dedupTable returns the key's dedup table. A large table is cached in i.dedup; a small one is
@@ -228,7 +235,7 @@ func (i *instance) dedupTable(e *core.Execute) *kinds.DedupTable {
 	if i.dedup != nil {
 		return i.dedup
 	}
-	w := kinds.LoadDedupTable(e, kinds.DedupConfig{Answers: i.d.DedupSize, DedupTTL: i.d.DedupTTL})
+	w := kinds.LoadDedupTable(e, kinds.DedupAnswers)
 	if w.Big() {
 		i.dedup = w
 	}
@@ -263,8 +270,9 @@ func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (b
 // call dispatches a message to its handler or to an internal function.
 func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
 	state := i.st.ptr.Interface()
+	t.called = true
 	switch e.Method {
-	case core.TouchMethod, core.DueMethod: // loading the state has started Run and armed the reminders
+	case core.TouchMethod: // loading the state starts Run
 		return nil, nil
 	case core.IdleMethod:
 		t.stop = true
@@ -274,14 +282,10 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		t.stop = e.First && !active
 		return nil, nil
 	case doneMethod:
-		// If a reminder is due soon, another activation would start at once and call Run again.
-		due := core.DueTime(e.State)
-		i.runDone, t.stop = true, due == 0 || time.Until(time.Unix(0, int64(due))) > dueSoon
+		i.runDone, t.stop = true, true
 		return nil, nil
 	case doMethod:
 		return nil, i.h.do(ctx, i, e.Body, state)
-	case remindMethod:
-		return i.reminded(ctx, t, e)
 	case timerMethod, pollMethod:
 		return i.timerFired(ctx, e.Body)
 	case calls.NextMethod:
@@ -317,7 +321,7 @@ func (i *instance) displayName(method string) string {
 func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
 	x := failed(e, err)
 	x.AppCode = i.d.codeOf(err)
-	x.HasSideEffects = t.hasSideEffects()
+	x.HasSideEffects, x.Skipped = t.hasSideEffects(), !t.called && !kept
 	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
 		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
 	}
@@ -356,7 +360,7 @@ func (i *instance) undo() {
 // updateActiveMarker adds or removes the @active marker, so that it is present while the actor has an unfinished
 // Run function. It also starts Run if that has not happened yet.
 func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
-	if deletes(x.Changes) {
+	if kinds.Deletes(x.Changes) {
 		return
 	}
 	_, marked := e.State.Get(core.ActivePage)
@@ -407,7 +411,6 @@ func (i *instance) end(reason string) {
 	}
 	i.ended = true
 	disarmAll(i.timers)
-	disarmAll(i.remind)
 	for id := range i.streams {
 		i.dropStream(id)
 	}

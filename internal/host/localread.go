@@ -158,7 +158,8 @@ func (h *Host) lockForRead(k core.Key) (*instance, core.Stamp) {
 		return nil, core.Stamp{}
 	}
 	s := i.lease.Load()
-	if i.ended || i.st == nil || s == nil || !h.isLeaseValid(s) || i.activated != (i.d.OnActivate != nil) {
+	if i.ended || i.st == nil || s == nil || !h.isLeaseValid(s) || i.activated != (i.d.OnActivate != nil) ||
+		i.expiry != 0 && i.expiry <= h.Now() {
 		i.mu.Unlock()
 		return nil, core.Stamp{}
 	}

@@ -90,7 +90,7 @@ func (m *Method) Type() *Type { return m.d }
 // Call returns a call of m with an encoded message.
 func (m *Method) Call(key string, body []byte) calls.Call {
 	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body, ReadLocal: m.ReadOnly && m.d.LocalReads}
-	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly && m.d.DedupSize > 0}
+	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly}
 }
 
 // Ask makes a call of m, and decodes the answer into the value that answer points to.

@@ -80,7 +80,7 @@ func (d *Type) IsOld(pages iter.Seq2[string, []byte]) bool {
 		if name == schemaPage {
 			schemaVersion, _ = strconv.Atoi(string(data))
 		}
-		if exists = exists || !core.IsAuxiliaryPage(name); schemaVersion >= d.SchemaVersion {
+		if exists = exists || core.IsStatePage(name); schemaVersion >= d.SchemaVersion {
 			return false
 		}
 	}
@@ -189,7 +189,7 @@ func (d *Type) schemaChange() core.Change {
 // needed. Above version 0, every state has that page. At version 0, a state has it only while it
 // has no field pages, so that a key with a zero state still exists.
 func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []core.Change {
-	if len(changes) == 0 || deletes(changes) {
+	if len(changes) == 0 || kinds.Deletes(changes) {
 		return changes
 	}
 	_, has := base.Get(schemaPage)

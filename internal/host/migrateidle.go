@@ -22,7 +22,7 @@ const (
 
 // CopyLister lists the copies that a member holds. *engine.Engine implements it.
 type CopyLister interface {
-	Copies(ctx context.Context, typ, prefix, after string, limit int, without []string) (core.Listing, error)
+	Copies(ctx context.Context, q core.CopyQuery) (core.Listing, error)
 }
 
 // OldStates returns, by type, the number of this member's keys that had an old schema version at the
@@ -98,7 +98,8 @@ func (h *Host) eachOld(ctx context.Context, copies CopyLister, d *Type, f func(k
 	}
 	for page := (core.Listing{More: true}); page.More; {
 		var err error
-		if page, err = copies.Copies(ctx, d.Name, "", page.Next, migratePage, down); err != nil {
+		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: down}
+		if page, err = copies.Copies(ctx, q); err != nil {
 			return err
 		}
 		for _, x := range page.Copies {

@@ -2,23 +2,13 @@ package host
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"math"
-	"slices"
-	"strings"
 	"time"
 
 	"chainmail/engine/core"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 )
-
-// timer sends its actor a message after some time.
-type timer struct {
-	t   *time.Timer
-	due int64 // for a reminder: reminder.At
-}
 
 // SetTimer implements actor.After, and actor.Every if every is not 0. message points to the message.
 func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Duration, message any) error {
@@ -31,7 +21,7 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 		c.Method = pollMethod
 	}
 	return t.mutate(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
-		i.arm(&i.timers, name, first, func() time.Duration { i.send(c); return every })
+		i.arm(name, first, every, c)
 	}))
 }
 
@@ -41,15 +31,10 @@ func (t *Turn) thenTimer(f func()) func() {
 	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
 }
 
-// settleTimers applies the timer changes that a handler requested. If the engine is going to
-// reject the message's changes, it leaves the timers alone and rearms the reminders from the
-// previous state.
-func (i *instance) settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
-	switch {
-	case !t.timed:
-	case e.Refuses(changes):
-		i.armReminders(e.State)
-	default:
+// settleTimers applies the timer changes that a handler requested, unless the engine is going to reject the
+// message's changes.
+func settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
+	if len(t.timers) > 0 && e.Check(changes).Code == core.CodeOK {
 		for _, change := range t.timers {
 			change()
 		}
@@ -96,15 +81,34 @@ func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) 
 	return nil, err
 }
 
-// arm sets a timer. fire returns the time until the next run, or 0 to stop. The caller holds mu.
-func (i *instance) arm(in *map[string]*timer, name string, d time.Duration, fire func() time.Duration) {
-	if *in == nil {
-		*in = map[string]*timer{}
+// timer sends its actor a message after some time.
+type timer struct{ t *time.Timer }
+
+// arm sets a timer that makes the call c after first, and then every after each answer, unless that is 0.
+// The caller holds mu.
+func (i *instance) arm(name string, first, every time.Duration, c calls.Call) {
+	if i.timers == nil {
+		i.timers = map[string]*timer{}
 	}
-	disarm(*in, name)
-	t := &timer{}
-	(*in)[name] = t
-	t.t = time.AfterFunc(max(d, 0), func() { i.fire(*in, name, t, fire) })
+	disarm(i.timers, name)
+	t := new(timer)
+	i.timers[name] = t
+	t.t = time.AfterFunc(max(first, 0), func() {
+		if !i.h.begin() {
+			return
+		}
+		defer i.h.wg.Done()
+		i.send(c)
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		switch {
+		case i.timers[name] != t || i.ended:
+		case every > 0:
+			t.t.Reset(every)
+		default:
+			delete(i.timers, name)
+		}
+	})
 }
 
 func disarm(in map[string]*timer, name string) {
@@ -120,23 +124,6 @@ func disarmAll(in map[string]*timer) {
 	}
 }
 
-func (i *instance) fire(in map[string]*timer, name string, t *timer, fire func() time.Duration) {
-	if !i.h.begin() {
-		return
-	}
-	defer i.h.wg.Done()
-	again := fire()
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	switch {
-	case in[name] != t || i.ended:
-	case again > 0:
-		t.t.Reset(again)
-	default:
-		delete(in, name)
-	}
-}
-
 // begin adds a goroutine that the engine did not start to h.wg. It returns false, and adds
 // nothing, if the Host is closed.
 func (h *Host) begin() bool {
@@ -147,142 +134,4 @@ func (h *Host) begin() bool {
 	}
 	h.wg.Add(1)
 	return true
-}
-
-const remindPrefix = "@remind/"
-
-// reminder is the content of a reminder's page: a message, and when to send it.
-type reminder struct {
-	At     int64 // Unix time in nanoseconds
-	Every  time.Duration
-	Method string
-	Body   []byte
-}
-
-// SetReminder implements actor.Remind. message points to the message.
-func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, every time.Duration, message any) error {
-	switch {
-	case every < 0:
-		return fmt.Errorf("reminder %q for %s: the interval %s is negative", name, m.Name, every)
-	case !time.Unix(0, at.UnixNano()).Equal(at):
-		return fmt.Errorf("reminder %q for %s: %s is not between 1678 and 2262", name, m.Name, at)
-	}
-	t, body, err := m.scheduled(ctx, message)
-	if err != nil {
-		return err
-	}
-	return t.mutate(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
-		return t.i.setReminder(name, reminder{at.UnixNano(), every, m.Name, body})
-	}))
-}
-
-// StopReminder implements actor.StopReminder.
-func StopReminder(ctx context.Context, name string) {
-	if t := Current(ctx); t != nil {
-		t.must(fmt.Sprintf("StopReminder %q", name), t.thenLater(func() []core.Change { return t.i.dropReminder(name) }))
-	}
-}
-
-func (i *instance) setReminder(name string, r reminder) []core.Change {
-	i.armReminder(name, r, time.Time{})
-	return []core.Change{{Name: remindPrefix + name, Data: calls.Pack(&r)}}
-}
-
-func (i *instance) dropReminder(name string) []core.Change {
-	if i.remind[name] == nil {
-		return nil
-	}
-	disarm(i.remind, name)
-	return []core.Change{{Name: remindPrefix + name, Delete: true}}
-}
-
-// internalRetryInterval is the retry interval for a reminder or other internal message that failed.
-const internalRetryInterval = time.Second
-
-// armReminder sets the timer of a reminder. It fires no sooner than notBefore.
-func (i *instance) armReminder(name string, r reminder, notBefore time.Time) {
-	i.arm(&i.remind, name, max(time.Until(time.Unix(0, r.At)), time.Until(notBefore)), func() time.Duration {
-		i.ask(i.toSelf(remindMethod, "", []byte(name)))
-		return internalRetryInterval // used only on failure: a successful message replaces or removes this timer
-	})
-	i.remind[name].due = r.At
-}
-
-// updateDueTime keeps core.DuePage at the time of the earliest reminder. The activation may then end,
-// because the engine starts another one in time.
-func (i *instance) updateDueTime(e *core.Execute, x *core.Executed) {
-	isReminder := func(ch core.Change) bool { return strings.HasPrefix(ch.Name, remindPrefix) }
-	if deletes(x.Changes) || !e.First && !slices.ContainsFunc(x.Changes, isReminder) {
-		return
-	}
-	var earliest uint64
-	for _, t := range i.remind {
-		if due := uint64(max(t.due, 1)); earliest == 0 || due < earliest {
-			earliest = due
-		}
-	}
-	switch earliest {
-	case core.DueTime(e.State):
-	case 0:
-		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: true})
-	default:
-		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Data: binary.BigEndian.AppendUint64(nil, earliest)})
-	}
-}
-
-// armReminders rebuilds the timers of all reminders from the pages in base. None fires before
-// retryAt, because a failing reminder can itself cause this call and would otherwise spin.
-func (i *instance) armReminders(base core.Pages) {
-	disarmAll(i.remind)
-	for p := range base.Each() {
-		if name, ok := strings.CutPrefix(p.Name, remindPrefix); ok {
-			var r reminder
-			if err := calls.Unpack(p.Data, &r); err != nil {
-				i.h.log.Error("cannot decode reminder", "key", i.key.Hashed(), "error", err)
-				continue
-			}
-			i.armReminder(name, r, i.retryAt)
-		}
-	}
-}
-
-// nanos returns t as Unix time in nanoseconds. A time that would overflow is clamped to the
-// maximum, so that it is never due.
-func nanos(t time.Time) int64 {
-	if last := time.Unix(0, math.MaxInt64); t.After(last) {
-		return math.MaxInt64
-	}
-	return t.UnixNano()
-}
-
-// reminded runs a reminder's message if it is due. The reminder is rescheduled or removed in the
-// same commit.
-func (i *instance) reminded(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
-	name := string(e.Body)
-	b, ok := i.st.page(remindPrefix + name)
-	if !ok {
-		disarm(i.remind, name)
-		return nil, nil
-	}
-	var r reminder
-	if err := calls.Unpack(b, &r); err != nil {
-		return nil, err
-	}
-	if left := time.Until(time.Unix(0, r.At)); left > 0 {
-		i.armReminder(name, r, time.Time{})
-		return nil, nil
-	}
-	i.retryAt = time.Now().Add(internalRetryInterval)
-	m := i.d.methods[r.Method]
-	if m == nil || m.Handle == nil {
-		return nil, core.Errorf(core.AppNoMethod, "reminder %q of %s needs method %q, which type %s does not have",
-			name, i.key, r.Method, i.d.Name)
-	}
-	if r.Every <= 0 {
-		t.later = append(t.later, func() []core.Change { return i.dropReminder(name) })
-	} else {
-		r.At = nanos(time.Now().Add(r.Every))
-		t.later = append(t.later, func() []core.Change { return i.setReminder(name, r) })
-	}
-	return m.Handle(ctx, i.st.ptr.Interface(), r.Body)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 )
 
@@ -16,9 +17,11 @@ import (
 // code that runs outside a message. Turn implements actor.Turn and calls.Handler.
 type Turn struct {
 	i            *instance
-	path         []core.Key // the call chain: keys that are waiting for this turn's answer
-	isBackground bool       // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
-	freeBytes    int        // see FreeBytes
+	e            *core.Execute     // valid until the turn has ended; nil outside a message and for a local read
+	received     *messages.Message // the durable message that it runs, or nil
+	path         []core.Key        // the call chain: keys that are waiting for this turn's answer
+	isBackground bool              // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	freeBytes    int               // see FreeBytes
 
 	mu          sync.Mutex // needed because a handler's goroutines may outlive it
 	reads       bool       // it belongs to a query, which must not change anything
@@ -30,10 +33,13 @@ type Turn struct {
 	token       uint64                 // the last result of NextToken
 	sideEffects bool                   // the handler may have changed another actor
 	later       []func() []core.Change // deferred actions, run only if the handler succeeds
+	outgoing    *outgoing              // nil: no message was sent
 
-	// Only the goroutine that runs the message uses these, see instance.settleTimers.
-	timed  bool     // timers or reminders have changed
-	timers []func() // timer changes, applied unless the message's write is rejected
+	// Only the goroutine that runs the message uses these.
+	called           bool // the handler was called
+	changedReminders bool
+	changedExpiry    bool
+	timers           []func() // timer changes, applied unless the message's write is rejected
 }
 
 // Current implements actor.Current.
@@ -134,23 +140,22 @@ func (i *instance) apply(t *Turn) []core.Change {
 	t.end()
 	if t.deleted {
 		i.st, i.activated = nil, false
-		disarmAll(i.remind)
-		t.timed, t.timers = true, []func(){func() { disarmAll(i.timers) }}
-		return []core.Change{{Delete: true}}
+		t.timers = []func(){func() { disarmAll(i.timers) }}
+		return append([]core.Change{{Delete: true}}, t.takeMessages()...)
 	}
 	return t.doLater()
 }
 
-// doLater runs the deferred actions, and returns their page changes.
+// doLater runs the deferred actions, and returns their page changes and those of the messages sent.
 func (t *Turn) doLater() (out []core.Change) {
 	t.mu.Lock()
 	later := t.later
 	t.later = nil
 	t.mu.Unlock()
 	for _, f := range later {
-		t.timed, out = true, append(out, f()...)
+		out = append(out, f()...)
 	}
-	return out
+	return append(out, t.takeMessages()...)
 }
 
 // NoteSideEffect implements calls.Handler. The change of the other actor stays even if this handler
@@ -278,7 +283,12 @@ func (i *instance) superviseRun() {
 	}
 }
 
-const internalTimeout = 30 * time.Second
+const (
+	// internalTimeout is the timeout of a handler that no caller waits for.
+	internalTimeout = 30 * time.Second
+	// internalRetryInterval is the retry interval for an internal message that failed.
+	internalRetryInterval = time.Second
+)
 
 // sendInternal sends the actor an internal message, and retries until it is handled or the activation ends.
 // Attempts start at least internalRetryInterval apart, because a rejection returns immediately and would

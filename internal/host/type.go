@@ -27,9 +27,9 @@ type Type struct {
 	Errors    map[uint16]error
 	OnFailure Failure
 
-	Replicas, Mailbox, Pipeline, DedupSize, SchemaVersion int
-	Pinned, WriteAll, LocalReads, Durable, Inline         bool
-	Idle, DedupTTL                                        time.Duration
+	Replicas, Mailbox, Pipeline, SchemaVersion    int
+	Pinned, WriteAll, LocalReads, Durable, Inline bool
+	Idle, TTL                                     time.Duration
 
 	Migrate      func(old *Migration, state any) error
 	OnActivate   func(ctx context.Context, state any) error
@@ -56,16 +56,15 @@ const (
 
 const (
 	// DefaultIdle is how long an activation may go without a message before it ends.
-	DefaultIdle      = 5 * time.Minute
-	defaultDedupSize = 32
-	maxDedupTTL      = 365 * 24 * time.Hour
-	maxTypeName      = 64
+	DefaultIdle = 5 * time.Minute
+	// internalIdle is the idle timeout of the keys of package messages, which are rarely used twice.
+	internalIdle = 2 * time.Second
+	maxTypeName  = 64
 )
 
 // Init fills in the defaults and validates the definition. TypesOf reports an error in it.
 func (d *Type) Init() Ref {
 	d.Codec, d.methods = owned(d.Codec), map[string]*Method{}
-	d.DedupSize, d.DedupTTL = cmp.Or(d.DedupSize, defaultDedupSize), cmp.Or(d.DedupTTL, kinds.DefaultDedupTTL)
 	if d.Idle == 0 && d.Run == nil {
 		d.Idle = DefaultIdle
 	}
@@ -74,8 +73,8 @@ func (d *Type) Init() Ref {
 		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
 	case err != nil:
 		d.fail("%w", err)
-	case d.DedupTTL < 0 || d.DedupTTL > maxDedupTTL:
-		d.fail("DedupTTL is %s; at most %s is allowed; to keep no idempotency keys, set DedupSize to -1", d.DedupTTL, maxDedupTTL)
+	case d.TTL < 0:
+		d.fail("TTL is %s; it must not be negative", d.TTL)
 	case min(d.Replicas, d.Mailbox, d.Pipeline) < 0:
 		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", d.Replicas, d.Mailbox, d.Pipeline)
 	case d.Inline && d.Run != nil:
@@ -172,6 +171,7 @@ func Describe(types []*Type) []membership.Type {
 func CoreTypes(types []*Type) map[string]core.TypeConfig {
 	out := map[string]core.TypeConfig{
 		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle}, core.FeedType: {Active: true, Idle: DefaultIdle},
+		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
 		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, All: d.WriteAll, Mailbox: d.Mailbox, Pipeline: d.Pipeline}

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/internal/feeds"
@@ -134,7 +135,13 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
-	if err := validateClientRequest(a); err != nil {
+	call := &calls.Call{Request: a.Request}
+	asked := call // what the client wants to run
+	if inner, ok := messages.UnwrapCall(&a.Request); ok && !strings.HasPrefix(inner.Method, "@") {
+		inner.Path = a.Path
+		asked = &calls.Call{Request: inner}
+	}
+	if err := validateClientRequest(&asked.Request); err != nil {
 		return nil, err
 	}
 	if watch && a.Method != core.WatchMethod {
@@ -148,9 +155,8 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	c.sender.lastAsk.Store(int64(c.Engine.Now()))
 	applyDelay(a, conn.delay(head.Sent))
-	call := &calls.Call{Request: a.Request}
-	if a.IdempotencyKey != "" && (a.Tried > 0 || !a.Generated) {
-		call.First = time.Now().Add(-max(a.Tried, 1))
+	if a.IdempotencyKey != "" && a.Tried > 0 {
+		call.First = time.Now().Add(-a.Tried)
 	}
 	left, id := min(time.Duration(a.Deadline), core.MaxWait), a.ID
 	reply := func(r core.Result) {
@@ -158,7 +164,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
-	if err := c.Caller.Admit(context.Background(), call, false); err != nil {
+	if err := c.Caller.Admit(context.Background(), asked, false); err != nil {
 		reply(c.Caller.Refusal(err))
 		return nil, nil
 	}
@@ -168,8 +174,11 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	began := c.Caller.Measures.Begin()
 	return c.start(call, left, func(r core.Result) {
-		if !began.IsZero() {
-			c.Caller.Measures.End(a.Key.Type, a.Method, began, calls.ResultError(a.Key, a.Method, &r))
+		if outcome := r; !began.IsZero() {
+			if asked != call {
+				messages.UnwrapAnswer(&outcome)
+			}
+			c.Caller.Measures.End(asked.Key.Type, asked.Method, began, calls.ResultError(asked.Key, asked.Method, &outcome))
 		}
 		reply(r)
 	}), nil
@@ -206,8 +215,8 @@ func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) c
 // validateClientRequest rejects messages that clients may not send. A client is not an actor's
 // handler, so its message must have an empty call path. Internal types and methods, whose names
 // begin with "@", are allowed only for streams and watches.
-func validateClientRequest(a *core.Ask) error {
-	of, watches := feeds.Watching(&a.Request)
+func validateClientRequest(a *core.Request) error {
+	of, watches := feeds.Watching(a)
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))

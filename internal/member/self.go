@@ -121,3 +121,6 @@ func (s *Self) Now() core.Time { return s.Engine.Now() }
 // Wait waits for all goroutines of the member to exit. The engine, the coordinator and the
 // transport must be closed first, or be closing.
 func (s *Self) Wait() { s.wg.Wait() }
+
+// Wall implements host.Clock.
+func (s *Self) Wall() uint64 { return s.Engine.Wall() }

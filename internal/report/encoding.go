@@ -9,16 +9,16 @@ import (
 )
 
 // appendPages encodes those pages of a copy that belong in a listing, see isListedPage.
-func appendPages(dst []byte, ps []core.Page, withDedup bool) []byte {
+func appendPages(dst []byte, ps []core.Page, isBackup bool) []byte {
 	n := 0
 	for _, p := range ps {
-		if isListedPage(p.Name, withDedup) {
+		if isListedPage(p.Name, isBackup) {
 			n++
 		}
 	}
 	dst = binary.AppendUvarint(dst, uint64(n))
 	for _, p := range ps {
-		if isListedPage(p.Name, withDedup) {
+		if isListedPage(p.Name, isBackup) {
 			dst = binenc.Append(binenc.Append(dst, p.Name), p.Data)
 		}
 	}
@@ -26,9 +26,9 @@ func appendPages(dst []byte, ps []core.Page, withDedup bool) []byte {
 }
 
 // isListedPage reports whether a page belongs in a listing. The pages of the state always do, and
-// those of the dedup table do if withDedup is set.
-func isListedPage(page string, withDedup bool) bool {
-	return !core.IsAuxiliaryPage(page) || withDedup && core.RemembersRequests(page)
+// those of durable messages do in a backup.
+func isListedPage(page string, isBackup bool) bool {
+	return core.IsStatePage(page) || isBackup && core.IsMessagePage(page)
 }
 
 var errMalformed = errors.New("the message between members cannot be read; do they run the same version?")

@@ -15,6 +15,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -45,6 +46,17 @@ const (
 // key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
 // rpc.ErrUnavailable rather than return an incomplete list.
 func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
+	q.Backup = q.Backup || q.Snapshot != 0
+	return r.list(ctx, listQuery{q, core.ByName})
+}
+
+// listQuery selects keys from an index whose entries are in name order.
+type listQuery struct {
+	admin.ListQuery
+	index core.Index
+}
+
+func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
@@ -53,6 +65,9 @@ func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage,
 	q.Limit = max(q.Limit, 1)
 	for try := 0; ; {
 		page, after, err := r.page(ctx, q, try)
+		if err == nil && q.Snapshot != 0 {
+			after, err = r.applyPreImages(ctx, q, try, &page, after)
+		}
 		switch {
 		case err == nil && len(page.Items) == 0 && page.More: // an empty page gives the caller no cursor
 			q.After = after
@@ -91,10 +106,13 @@ func retryLater(format string, args ...any) error {
 }
 
 // page makes one attempt to build a ListPage. after is the last key name that it examined.
-func (r *Reporter) page(ctx context.Context, q admin.ListQuery, try int) (out admin.ListPage, after string, err error) {
+func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
 	c, err := r.newListAttempt(q.Type)
 	if err != nil {
 		return out, "", err
+	}
+	if c.placement.Version < q.Snapshot {
+		return out, "", retryLater("member %s does not know snapshot %d yet", r.ID, q.Snapshot)
 	}
 	c.wait = fanOutTimeout << min(try, 5)
 	if err := r.askAll(ctx, c, q); err != nil {
@@ -110,13 +128,10 @@ func (r *Reporter) page(ctx context.Context, q admin.ListQuery, try int) (out ad
 			return out, "", err
 		}
 		for _, x := range items {
-			if x.Pages == nil || q.Member != "" && q.Member != x.Member {
+			if len(x.Pages) == 0 || q.Member != "" && q.Member != x.Member {
 				continue
 			}
-			out.Items = append(out.Items, x)
-			for name, data := range x.Pages {
-				size += core.PageSize(name, data)
-			}
+			out.Items, size = append(out.Items, x), size+itemSize(&x)
 		}
 		if len(names) > 0 {
 			after = some[len(some)-1]
@@ -126,12 +141,19 @@ func (r *Reporter) page(ctx context.Context, q admin.ListQuery, try int) (out ad
 	return out, after, nil
 }
 
+func itemSize(x *admin.Item) (n int) {
+	for name, data := range x.Pages {
+		n += core.PageSize(name, data)
+	}
+	return n
+}
+
 // maxConcurrentFetches is the maximum number of states that are fetched concurrently. A state needs a
 // separate fetch if it is large or its replicas disagree. Each may take more than 8 MiB.
 const maxConcurrentFetches = 4
 
-// items returns an Item for each name. Its Pages is nil if the key does not exist.
-func (r *Reporter) items(ctx context.Context, c *listAttempt, q admin.ListQuery, names []string) ([]admin.Item, error) {
+// items returns an Item for each name. Its Pages is empty if the key does not exist.
+func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
 	out, errs := make([]admin.Item, len(names)), make([]error, len(names))
 	var wg sync.WaitGroup
 	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
@@ -145,9 +167,17 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q admin.ListQuery,
 			x.Member = c.placement.Owner(q.Type, sets[0])
 		}
 		have, member := c.agreed(name, sets)
-		if x.Stamp, x.Pages = have.stamp, have.pages; x.Pages == nil {
-			wg.Go(func() { x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Backup, have.stamp, member) })
+		if x.Stamp, x.Pages = have.stamp, have.pages; x.Pages != nil && !c.mayHaveExpired(x.Pages) {
+			continue
 		}
+		wg.Go(func() {
+			if x.Pages == nil {
+				x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Backup, have.stamp, member)
+			}
+			if c.mayHaveExpired(x.Pages) {
+				x.Stamp, x.Pages, errs[i] = r.settleExpiry(ctx, c, k, q.Backup)
+			}
+		})
 	}
 	wg.Wait()
 	return out, errors.Join(errs...)
@@ -159,12 +189,14 @@ type listAttempt struct {
 	typ     string
 	wait    time.Duration // timeout of each request
 	answers map[string]*copyList
+	now     kinds.Wall        // on the fastest clock of the members that have answered
 	why     map[string]string // by member ID: why it has no entry in answers
 }
 
 // copyList is one member's answer to kindCopies.
 type copyList struct {
 	core.Standing
+	now    kinds.Wall
 	more   bool
 	next   string // with more: the list continues after this name
 	copies map[string]replicaCopy
@@ -190,12 +222,12 @@ func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 }
 
 // askAll asks the members for their copies. It fails if too few of them have answered.
-func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q admin.ListQuery) error {
+func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(maxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
-	ask = appendBool(ask, q.Backup)
+	ask = append(appendBool(ask, q.Backup), byte(q.index))
 	for _, id := range skipped {
 		ask = binenc.Append(ask, id)
 	}
@@ -225,7 +257,7 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q admin.ListQuery
 				return
 			}
 			r.unresponsive.Delete(id)
-			c.answers[id] = x
+			c.answers[id], c.now = x, max(c.now, x.now)
 		})
 	}
 	wg.Wait()
@@ -382,24 +414,26 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 // localCopies handles kindCopies. It lists this member's copies. The answer has these parts:
 //
 //	standing   version, then 1 or 0 for Holds and for Gained
+//	now        the time on its clock
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	typ, prefix, after := q.Text(), q.Text(), q.Text()
-	limit, budget, withDedup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
-	var skipped []string
+	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
+	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix}
 	for q.More() {
-		skipped = append(skipped, q.Text())
+		query.Without = append(query.Without, q.Text())
 	}
-	if q.Bad() {
+	if q.Bad() || query.Index >= core.Indexes {
 		return nil, errMalformed
 	}
 	var standing core.Standing
 	var out []byte
 	n, full := 0, false
 	for first, more := true, true; more && !full; first = false {
-		l, err := r.Engine.Copies(ctx, typ, prefix, after, limit-n, skipped)
+		query.After, query.Limit = after, limit-n
+		l, err := r.Engine.Copies(ctx, query)
 		if err != nil {
 			return nil, err
 		}
@@ -410,8 +444,8 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 		for _, x := range l.Copies {
 			before := len(out)
 			out = binenc.Append(binenc.Append(out, x.Key.Name), x.Stamp.String())
-			if x.Pages != nil && pagesSize(x.Pages, withDedup) <= budget {
-				out = appendPages(append(out, 1), x.Pages, withDedup)
+			if x.Pages != nil && pagesSize(x.Pages, isBackup) <= budget {
+				out = appendPages(append(out, 1), x.Pages, isBackup)
 			} else {
 				out = append(out, 0)
 			}
@@ -427,15 +461,15 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 		}
 	}
 	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
-	if head = appendBool(head, full); full {
+	if head = appendBool(binary.AppendUvarint(head, r.Engine.Wall()), full); full {
 		head = binenc.Append(head, after)
 	}
 	return append(head, out...), nil
 }
 
-func pagesSize(ps []core.Page, withDedup bool) (n int) {
+func pagesSize(ps []core.Page, isBackup bool) (n int) {
 	for _, p := range ps {
-		if isListedPage(p.Name, withDedup) {
+		if isListedPage(p.Name, isBackup) {
 			n += core.PageSize(p.Name, p.Data)
 		}
 	}
@@ -446,6 +480,7 @@ func parseCopyList(b []byte) (*copyList, error) {
 	in := binenc.NewReader(b)
 	x := &copyList{copies: map[string]replicaCopy{}}
 	x.Standing = core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
+	x.now = kinds.Wall(in.Number())
 	if x.more = in.Number() == 1; x.more {
 		x.next = in.Text()
 	}

@@ -57,7 +57,15 @@ var (
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime = gauge("request_seconds",
 		"Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
-	metricPanics         = counter("handler_panics_total", "Handlers of actors that panicked.")
+	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
+	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
+	metricAttempts = counter("message_attempts_total",
+		"Attempts to run a durable message or a reminder here, by result: ok, retried, or failed for good.", "result")
+	metricPending        = gauge("message_pending_copies", "Copies stored here whose keys are delivering or receiving durable messages.")
+	metricLongestWait    = gauge("message_wait_seconds", "Longest recent wait of a durable message whose sender this member owns.")
+	metricDeadLetters    = gauge("dead_letters", "Dead letters in the copies stored here. Each replica counts them.")
+	metricPaused         = gauge("message_delivery_paused", "1 while a restore or an operator has paused durable messages.")
+	metricLateness       = gauge("reminder_lateness_seconds", "Longest recent delay of a reminder on this member.")
 	metricOrphans        = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
 	metricWanted         = gauge("wanted_copies", "Copies that are known to be missing here.")
 	metricFilled         = gauge("filled", "1 if this member holds all its ranges.")
@@ -110,6 +118,7 @@ func (r *Reporter) Metrics() (out []admin.Metric) {
 	}
 	r.placement(put)
 	r.engine(put)
+	r.actors(put)
 	r.store(put)
 	r.transport(put)
 	for _, m := range r.Caller.Measures.Read() {
@@ -186,11 +195,24 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	put(metricCacheLookups, float64(s.CacheHits), "key", "hit")
 	put(metricCacheLookups, float64(s.CacheMisses), "key", "miss")
 	put(metricScrubbed, float64(s.Scrubbed))
-	put(metricPanics, float64(r.Host.Panics()))
 	queue, prepares := r.Engine.Refused()
 	put(metricRefusals, float64(queue), "queue")
 	put(metricRefusals, float64(prepares), "prepares")
 	put(metricRefusals, float64(s.Postponed), "activations")
+}
+
+func (r *Reporter) actors(put func(*metric, float64, ...string)) {
+	s, now := r.Host.Stats(), r.Host.Now()
+	put(metricPanics, float64(s.Panics.Load()))
+	put(metricExpired, float64(s.Expired.Load()))
+	put(metricAttempts, float64(s.Delivered.Load()), "ok")
+	put(metricAttempts, float64(s.Retried.Load()), "retried")
+	put(metricAttempts, float64(s.Failed.Load()), "failed")
+	put(metricLongestWait, s.LongestWait(now).Seconds())
+	put(metricLateness, s.Lateness(now).Seconds())
+	put(metricPending, float64(r.Store.Totals().Pending))
+	put(metricDeadLetters, float64(r.Store.Totals().DeadLetters))
+	put(metricPaused, boolValue(r.Log.Placement().Delivery.Paused))
 }
 
 func (r *Reporter) store(put func(*metric, float64, ...string)) {

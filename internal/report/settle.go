@@ -15,16 +15,16 @@ import (
 
 // fetch returns the stamp and the pages of a key whose pages were missing from a listing. If the
 // replicas agreed on a stamp, fetch reads that copy from member. If stamp is "" or the copy has
-// changed since, it calls settle. If withDedup is set, the pages include the dedup table.
+// changed since, it calls settle. If isBackup is set, the pages include the dedup table.
 func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
-	withDedup bool, stamp, member string,
+	isBackup bool, stamp, member string,
 ) (string, map[string][]byte, error) {
 	if stamp != "" {
-		if now, pages, err := r.fetchCopy(ctx, member, k, withDedup); err == nil && now == stamp {
+		if now, pages, err := r.fetchCopy(ctx, member, k, isBackup); err == nil && now == stamp {
 			return stamp, pages, nil
 		}
 	}
-	return r.settle(ctx, c, k, withDedup)
+	return r.settle(ctx, c, k, isBackup)
 }
 
 // settle returns the stamp and the pages of a key whose replicas disagree, usually because it is
@@ -33,12 +33,12 @@ func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 // settle asks the owner for the committed stamp, and fetches a copy with that stamp or a newer
 // one, see source. A newer one may not be committed yet, so the owner is then asked again. Within
 // an epoch, a commit implies all earlier ones.
-func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, withDedup bool) (string, map[string][]byte, error) {
+func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
 	committed, err := r.committedStamp(ctx, k)
 	for try := 0; err == nil && !committed.IsZero(); try++ {
 		var text string
 		var pages map[string][]byte
-		if text, pages, err = r.fetchCopy(ctx, c.source(k, committed.Epoch.Member, try), k, withDedup); err != nil {
+		if text, pages, err = r.fetchCopy(ctx, c.source(k, committed.Epoch.Member, try), k, isBackup); err != nil {
 			break
 		}
 		var have core.Stamp
@@ -68,6 +68,22 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, withD
 	return "", nil, nil
 }
 
+// mayHaveExpired reports whether a state has expired on the clock of some member.
+func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
+	at := kinds.WallIn(pages[kinds.ExpiryPage])
+	return at != 0 && at <= c.now
+}
+
+// settleExpiry is like settle, but first has the owner delete the key if it has expired. Only the owner may
+// decide that. Otherwise a read could find a key that a list has omitted.
+func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
+	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
+	if err != nil || x.Code != core.CodeOK && x.Code != core.CodeApp {
+		return "", nil, retryLater("%s may have expired, and its owner does not tell: %s", k, x.Text)
+	}
+	return r.settle(ctx, c, k, isBackup)
+}
+
 // source returns the member from which settle fetches a copy. That is the owner, unless it did not
 // answer the request for its copies. Calls may still reach such an owner through other members, but
 // requests for copies are not forwarded. In that case, source rotates through the replicas that
@@ -91,11 +107,11 @@ func (r *Reporter) committedStamp(ctx context.Context, k core.Key) (core.Stamp, 
 
 // fetchCopy fetches a member's copy of a key. The stamp is "" if it has none, and pages is nil if
 // the copy has no state.
-func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, withDedup bool,
+func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, isBackup bool,
 ) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
-		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), withDedup), stamp)
+		q := binenc.Append(appendBool(binenc.Append(binenc.Append(nil, k.Type), k.Name), isBackup), stamp)
 		b, err := r.request(ctx, member, kindCopy, binary.AppendUvarint(q, uint64(len(all))))
 		if err != nil {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, err)
@@ -120,7 +136,7 @@ func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, wit
 // localCopy handles kindCopy. It returns one chunk of this member's copy of a key.
 func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
-	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, withDedup: q.Number() == 1, stamp: q.Text()}
+	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
 	from := q.Number()
 	if q.Bad() {
 		return nil, errMalformed
@@ -135,8 +151,8 @@ func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error
 		if id.stamp, from = "", 0; !stamp.IsZero() {
 			id.stamp = stamp.String()
 		}
-		all = appendBool(nil, pagesSize(pages, false) > 0)
-		all = appendPages(all, pages, id.withDedup)
+		all = appendBool(nil, pagesSize(pages, id.isBackup) > 0)
+		all = appendPages(all, pages, id.isBackup)
 	}
 	end := min(from+maxAnswerBytes, uint64(len(all)))
 	r.large.keep(id, all, end < uint64(len(all)))
@@ -152,9 +168,9 @@ type largeCopies struct {
 }
 
 type largeCopy struct {
-	key       core.Key
-	stamp     string
-	withDedup bool
+	key      core.Key
+	stamp    string
+	isBackup bool
 }
 
 const (

@@ -1,5 +1,5 @@
 // Package snapshot reads and writes the files of `cluster snapshot`. A file contains the keys of a
-// cluster with all their data: state, reminders and dedup tables. Each key is captured at a single
+// cluster with all their data: state, reminders and undelivered messages. Each key is captured at a single
 // stamp.
 //
 // Files are streamed in parts, so they may be much larger than memory. Numbers are big-endian. A

@@ -22,7 +22,10 @@ type Head struct {
 	Cluster string    `json:"cluster"`
 	Version uint64    `json:"version"` // of the placement
 	Members []string  `json:"members"`
-	Base    *Base     `json:"base,omitempty"` // nil for a full snapshot
+	// Uncoordinated is set if the cluster had no leader. The keys may then disagree on which durable
+	// messages have run, so a restore can lose or repeat some.
+	Uncoordinated bool  `json:"uncoordinated,omitempty"`
+	Base          *Base `json:"base,omitempty"` // nil for a full snapshot
 }
 
 // Base names the earlier snapshot that an incremental one needs.

@@ -48,8 +48,9 @@ func (f *File) Agent() (Agent, error) {
 			NodeID: f.NodeID, ClusterName: f.ClusterName, DataDir: f.DataDir, Zone: f.Zone, Weight: f.Weight,
 			BindAddr: net.JoinHostPort(f.bindHost(), strconv.Itoa(f.Ports.Cluster)), Advertise: f.Advertise,
 			BootstrapExpect: f.Server.BootstrapExpect, RetryJoin: f.Server.RetryJoin, NonVoter: f.Server.NonVoter,
-			RetryInterval: p.duration("server.retry_interval", f.Server.RetryInterval),
-			VirtualNodes:  f.Ring.VNodes, Replicas: f.Ring.Replicas,
+			RetryInterval:        p.duration("server.retry_interval", f.Server.RetryInterval),
+			IdempotencyRetention: p.duration("idempotency_retention", f.IdempotencyRetention),
+			VirtualNodes:         f.Ring.VNodes, Replicas: f.Ring.Replicas,
 			Membership: chainmail.Membership{
 				DownAfter:       p.duration("membership.down_after", f.Membership.DownAfter),
 				RemoveDownAfter: p.duration("membership.remove_down_after", f.Membership.RemoveDownAfter),

@@ -22,6 +22,8 @@ type File struct {
 	Zone           string `hcl:"zone,optional"`
 	Weight         int    `hcl:"weight,optional"`
 
+	IdempotencyRetention string `hcl:"idempotency_retention,optional"`
+
 	Ports      *Ports      `hcl:"ports,block"`
 	Server     *Server     `hcl:"server,block"`
 	Raft       *Raft       `hcl:"raft,block"`
@@ -147,7 +149,7 @@ func defaultLimits() *Limits {
 // Default returns the default configuration, which is the result of reading an empty file.
 func Default() *File {
 	return &File{
-		ClusterName: transport.DefaultCluster, DataDir: "/var/lib/cluster", LogLevel: "info", Weight: 1,
+		ClusterName: transport.DefaultCluster, DataDir: "/var/lib/cluster", LogLevel: "info", Weight: 1, IdempotencyRetention: "24h",
 		Ports:      &Ports{HTTP: 8620, Cluster: 8621},
 		Server:     &Server{RetryJoin: []string{}, RetryInterval: "5s"},
 		Raft:       &Raft{SnapshotThreshold: 8192, TrailingLogs: 10240, SkipEntries: []uint64{}, PerformanceMultiplier: 1},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"chainmail/actor"
+	"chainmail/actor/cron"
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
@@ -18,7 +19,7 @@ import (
 
 // All returns the types of this package, and the optional built-in ones.
 func All() []actor.Registered {
-	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers}
+	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers, accounts, cron.Type}
 }
 
 // Mail is what a sender writes into a ledger: its own numbers, in order.

@@ -11,24 +11,25 @@ import (
 	"chainmail/bench/load"
 )
 
-// buildEtcd builds the program for etcd. That takes minutes, but only the first time.
-func buildEtcd(dir string) error {
-	if _, err := os.Stat(etcdProgram(dir)); err == nil {
+// peers are the other systems that have a program in a module of their own, by its directory.
+var peers = []string{"etcd", "restate"}
+
+// buildPeer builds the program for a peer in dir. That takes minutes, but only the first time.
+func buildPeer(name, dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 		return nil
 	}
-	c := exec.Command("go", "build", "-o", etcdProgram(dir), ".")
-	c.Dir = "etcd"
+	c := exec.Command("go", "build", "-o", filepath.Join(dir, name), ".")
+	c.Dir = name
 	if out, err := c.CombinedOutput(); err != nil {
-		return fmt.Errorf("build etcd, which durable rows are compared with: %w: %s", err, out)
+		return fmt.Errorf("build the program that measures %s: %w: %s", name, err, out)
 	}
 	return nil
 }
 
-func etcdProgram(dir string) string { return filepath.Join(dir, "etcd") }
-
 // partEtcd measures durable writes of etcd. The directory of the program is the one above dir.
 func partEtcd(inFlight int, dir string) (values, error) {
-	c, err := startProgram(etcdProgram(filepath.Dir(dir)))
+	c, err := startProgram(filepath.Join(filepath.Dir(dir), "etcd"))
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,102 @@
+// Package cron is a ready-made actor type for schedules of the whole cluster. Each key is a job, which
+// sends one durable message for each tick, however many members there are. For a schedule that belongs to
+// one of your own keys, use actor.Cron.
+//
+// Add [Type] to Config.Types. Every member may then call [Schedule] when it starts:
+//
+//	err := cron.Schedule(ctx, node, "weekly", "0 7 * * MON", "Europe/Oslo", SendReport, "sales", actor.None{})
+//
+// Whoever may call [Set] can have any method of any key called. Grant that permission accordingly.
+package cron
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
+)
+
+// Job is a schedule, and the message to send for each of its ticks.
+type Job struct {
+	Expression string `json:"expression"`     // as for actor.Cron
+	Zone       string `json:"zone,omitempty"` // as for actor.Cron
+
+	Type   string `json:"type"`
+	Key    string `json:"key"`
+	Method string `json:"method"`
+	// Message is the message as JSON, for callers that are not Go programs. It is used if Body is empty.
+	Message json.RawMessage `json:"message,omitempty"`
+	Body    []byte          `json:"body,omitempty"` // the message in the codec of Type
+}
+
+// State is the state of a job.
+type State struct {
+	Job  Job
+	Runs uint64 // messages sent
+}
+
+var (
+	// Type is the actor type "cron".
+	Type = actor.NewType("cron", actor.Options[State]{Inline: true})
+	// Set creates or replaces a job, and answers with the time of its next tick. Setting the same job again
+	// changes nothing. It fails with rpc.ErrRejected if a field is wrong.
+	Set = actor.Handle(Type, "set", set)
+	// Run sends the message of a job now. It fails with rpc.ErrNotFound if there is no such job.
+	Run = actor.Handle(Type, "run", run)
+	// Delete removes a job. Messages that it has sent are still delivered.
+	Delete = actor.Handle(Type, "delete", func(ctx context.Context, _ *State, _ actor.None) (actor.None, error) {
+		actor.Current(ctx).Delete()
+		return actor.None{}, nil
+	})
+)
+
+// Schedule calls Set for the job with the given name, which sends req to the method m of a key.
+func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expression, zone string,
+	m *actor.Method[Req, Resp], key string, req Req) error {
+	r, err := m.Request(key, req)
+	if err == nil {
+		_, err = Set.Ask(ctx, a, name, Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body})
+	}
+	return err
+}
+
+func (j *Job) call() (calls.Call, error) {
+	return calls.FromRequest(&rpc.Request{Type: j.Type, Key: j.Key, Method: j.Method, Body: j.Body})
+}
+
+func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
+	t := host.Current(ctx)
+	if len(j.Body) == 0 {
+		if j.Body, err = t.EncodeJSON(j.Type, j.Method, j.Message); err != nil {
+			return next, err
+		}
+	}
+	c, err := j.call()
+	if err == nil {
+		err = t.ValidateMessage(&c)
+	}
+	if err == nil {
+		err = actor.Cron(ctx, "tick", j.Expression, j.Zone, Run, actor.None{})
+	}
+	if err != nil {
+		return next, err
+	}
+	s.Job = j
+	return host.NextTick(j.Expression, j.Zone, time.Now())
+}
+
+func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err error) {
+	if s.Job.Expression == "" {
+		return none, rpc.ErrNotFound
+	}
+	c, err := s.Job.call()
+	if err != nil {
+		return none, err
+	}
+	s.Runs++
+	return none, host.Send(ctx, c, host.SendOptions{})
+}

@@ -1,0 +1,74 @@
+package actor
+
+import (
+	"context"
+	"time"
+
+	"chainmail/internal/host"
+)
+
+// Send sends req to the method m of a key as a durable message. ctx is the context that a handler got. The
+// message is committed with the handler's changes, or not at all. It then takes effect exactly once, also
+// if members fail or the sender is deleted. Messages from one key to another run in the order of sending.
+// Send does not wait, so a key may send to itself, and Inline handlers may send.
+//
+// What follows if the receiver's handler fails depends on the error:
+//   - One of Options.Errors, or one of the classes rejected, not-found and stamp-mismatch: the message has
+//     failed. The same holds for any error of a type with OnFailure: Keep.
+//   - rpc.ErrUnavailable or rpc.ErrOverloaded: it is retried without limit, with pauses of up to 16 s. The
+//     same holds for a method that only some members have yet. Later messages of the sender to that key wait.
+//   - Any other error, a panic, or the death of the process: it has failed after 3 attempts.
+//
+// A message that has failed goes to OnFailure, or becomes a dead letter, which an operator can retry or
+// discard. Later messages continue.
+//
+// Send fails with rpc.ErrOverloaded if the sender has 1 MiB of undelivered messages and dead letters, unless
+// the handler itself runs a durable message. It fails with rpc.ErrRejected if the encoded req has more than
+// 1 MiB, if no member has the type of m, or if an option is wrong. It also fails in a query.
+func Send[Req, Resp any](ctx context.Context, m *Method[Req, Resp], key string, req Req, opts ...SendOption) error {
+	var o host.SendOptions
+	for _, opt := range opts {
+		opt.apply(&o)
+	}
+	return m.m.SendDurably(ctx, key, &req, o)
+}
+
+// SendOption is an option of Send. Delay, ReplyTo and OnFailure return one.
+type SendOption struct{ apply func(*host.SendOptions) }
+
+// Delay makes a message wait for d, on the clock of the sender's owner. It then runs after the messages that
+// were sent until then. A delayed message cannot be cancelled; use Remind for that.
+func Delay(d time.Duration) SendOption {
+	return SendOption{func(o *host.SendOptions) { o.Delay = d }}
+}
+
+// ReplyTo has the answer of a message sent to the method m of its sender, as a durable message. m must take
+// the type of that answer, which may have up to 1 MiB.
+func ReplyTo[Req, Resp any](m *Method[Req, Resp]) SendOption {
+	return SendOption{func(o *host.SendOptions) { o.ReplyTo = m.m }}
+}
+
+// OnFailure has a message that has failed sent to the method m of its sender, as a durable message. m must
+// take the same type. Received returns the error.
+func OnFailure[Req, Resp any](m *Method[Req, Resp]) SendOption {
+	return SendOption{func(o *host.SendOptions) { o.OnFailure = m.m }}
+}
+
+// Envelope describes a durable message to its handler.
+type Envelope struct {
+	// Type and Key are the sender. In a handler of ReplyTo or OnFailure, they are the receiver of the
+	// original message.
+	Type, Key string
+	ID        string // the same in each attempt, and unique for the sender; pass it to other systems as an idempotency key
+	Error     string // in a handler of OnFailure: why the original message has failed
+}
+
+// Received returns the envelope of the durable message that a handler is running. ok is false if the
+// handler runs a call or a timer. ctx is the context that the handler got.
+func Received(ctx context.Context) (e Envelope, ok bool) {
+	if t := host.Current(ctx); t != nil && t.Received() != nil {
+		m := t.Received()
+		return Envelope{m.Origin.Type, m.Origin.Name, m.ID, m.Cause}, true
+	}
+	return e, false
+}

@@ -1,0 +1,42 @@
+package admin
+
+import "time"
+
+// CallRecords is the type of the keys that hold the outcomes of calls with an idempotency key. A complete
+// backup lists and restores it like an actor type.
+const CallRecords = "@call"
+
+// MessageQuery selects durable messages that have not been delivered.
+type MessageQuery struct {
+	Dead  bool   // dead letters, instead of the first message of each queue
+	Type  string // only senders of this type; "": all
+	After string // MessagePage.Next of the previous page
+	Limit int    // maximum number of senders on a page; a value below 1 means 1
+}
+
+// MessagePage is one page of a list of messages, sorted by sender.
+type MessagePage struct {
+	Messages []Message `json:"messages"`
+	Next     string    `json:"next,omitempty"` // MessageQuery.After for the next page; "" if there is none
+}
+
+// Address names a key.
+type Address struct {
+	Type string `json:"type"`
+	Key  string `json:"key"`
+}
+
+// String returns type/key.
+func (a Address) String() string { return a.Type + "/" + a.Key }
+
+// Message is a dead letter, or the first message of a queue.
+type Message struct {
+	ID     string    `json:"id"` // unique for its sender
+	From   Address   `json:"from"`
+	To     Address   `json:"to"`
+	Method string    `json:"method"`
+	Bytes  int       `json:"bytes"`            // of its body
+	Since  time.Time `json:"since"`            // when it was queued, or when it failed
+	Queued int       `json:"queued,omitempty"` // messages in its queue, including itself
+	Why    string    `json:"why,omitempty"`    // the error of a dead letter, or what a queue waits for
+}

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/bench/load"
+	"chainmail/internal/member"
+	"chainmail/rpc"
+)
+
+var (
+	relays = actor.NewType("relay", actor.Options[sum]{})
+	// hop changes its key, and sends itself on to a random one.
+	hop = actor.Handle(relays, "hop", func(ctx context.Context, s *sum, _ actor.None) (actor.None, error) {
+		s.N++
+		return actor.None{}, actor.Send(ctx, actor.MethodOf[actor.None, actor.None](ctx, "hop"), key(rand.IntN(manyKeys)), actor.None{})
+	})
+	touch = actor.Handle(relays, "touch", func(context.Context, *sum, actor.None) (actor.None, error) { return actor.None{}, nil })
+	// expireAt makes a key of type sum expire.
+	expireAt = actor.Handle(sums, "expire", func(ctx context.Context, _ *sum, at time.Time) (actor.None, error) {
+		actor.ExpireAt(ctx, at)
+		return actor.None{}, nil
+	})
+)
+
+// partMessages measures chains of durable messages between random keys. It reads the number of hops from
+// the keys, while delivery is paused.
+func partMessages(chains int, dir string) (values, error) {
+	c, err := startCluster(dir)
+	if err != nil {
+		return nil, err
+	}
+	ctx := context.Background()
+	ask := func(m *actor.Method[actor.None, actor.None], keys int) error {
+		return inParallel(loaders, keys, func(i int) error { _, err := m.Ask(ctx, c, key(i), actor.None{}); return err })
+	}
+	var took time.Duration
+	run := func(d time.Duration) (hops int64, err error) {
+		began := time.Now()
+		err = c.Admin().Messages().Resume(ctx)
+		time.Sleep(d)
+		err = cmp.Or(err, c.Admin().Messages().Pause(ctx))
+		took = time.Since(began)
+		for x, failed := range relays.List(ctx, c, "") {
+			if failed != nil {
+				return 0, failed
+			}
+			hops += x.State.N
+		}
+		return hops, err
+	}
+	if err := cmp.Or(ask(touch, manyKeys), ask(hop, chains)); err != nil {
+		return nil, err
+	}
+	stop, err := c.profile()
+	if err != nil {
+		return nil, err
+	}
+	before, err := run(warmUp)
+	after, failed := run(3 * window) // long, because delivery takes up to a second to resume
+	return values{"rate": float64(after-before) / took.Seconds()}, cmp.Or(err, failed, stop(), c.stop())
+}
+
+// partIdempotent measures durable writes with and without an idempotency key of the caller.
+func partIdempotent(inFlight int, dir string) (values, error) {
+	c, keys, err := startClusterWithKeys(dir, "kv", "", manyKeys)
+	if err != nil {
+		return nil, err
+	}
+	if err := fill(c.Node, keys, valueSize); err != nil {
+		return nil, err
+	}
+	v, value := values{}, make([]byte, valueSize)
+	var next atomic.Int64
+	for _, name := range []string{"plain", "keyed"} {
+		r, err := load.Closed(inFlight, warmUp, window, func(_ int, r *rand.Rand) error {
+			var opts []rpc.Option
+			if name == "keyed" {
+				opts = append(opts, rpc.WithIdempotencyKey(fmt.Sprint(next.Add(1))))
+			}
+			_, err := c.KV().Put(context.Background(), keys[r.IntN(manyKeys)], value, opts...)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		v[name] = r.Rate
+	}
+	return v, c.stop()
+}
+
+// partExpiry lets all keys expire at the same time, and measures other calls until they are deleted.
+func partExpiry(keys int, dir string) (values, error) {
+	l, err := startLarge(keys, dir)
+	if err != nil {
+		return nil, err
+	}
+	l.monitorMemory()
+	defer l.rss.stop()
+	ctx := context.Background()
+	at := time.Now().Add(5*time.Second + 2*window + time.Duration(keys)*400*time.Microsecond) // after all are written
+	if err := inParallel(bulkLoaders, keys, func(i int) error { _, err := expireAt.Ask(ctx, l, key(i), at); return err }); err != nil {
+		return nil, err
+	}
+	if time.Until(at) < 2*window {
+		return nil, fmt.Errorf("writing %d keys has taken too long", keys)
+	}
+	time.Sleep(time.Until(at) - 2*window)
+	calls := load.StartSteady(2*time.Millisecond, func(n int) error { return l.put(n % 100) })
+	time.Sleep(window)
+	calls.Take()
+	time.Sleep(time.Until(at))
+	before, err := calls.Take()
+	l.rss.takePeak()
+	for member.Of(l.Node).Store.Totals().Types[sums.Name()].Keys > 0 { // a list would make keys expire
+		time.Sleep(warmUp)
+	}
+	during, failed := calls.Take()
+	v := values{"before": ms(before.Quantile(0.99)), "p99": ms(during.Quantile(0.99)), "took": time.Since(at).Seconds(),
+		"rss": float64(l.rss.takePeak() >> 20)}
+	calls.Stop()
+	return v, cmp.Or(err, failed, l.stop())
+}
+
+// partRestate measures the same chains as partMessages on one node of Restate.
+func partRestate(chains int, dir string) (values, error) {
+	c, err := startProgram(filepath.Join(filepath.Dir(dir), "restate"))
+	if err != nil {
+		return nil, err
+	}
+	var rate float64
+	err = c.ask(struct {
+		Dir            string
+		Chains, Keys   int
+		WarmUp, Window time.Duration
+	}{dir, chains, manyKeys, warmUp, 3 * window}, &rate)
+	return values{"rate": rate}, cmp.Or(c.stop(), err)
+}

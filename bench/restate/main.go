@@ -1,0 +1,103 @@
+// Command restate measures sends between the virtual objects of one Restate node, for the bench. It reads its
+// settings from its input as JSON, and prints the sends per second.
+//
+// It needs restate-server in PATH. Restate's makers publish that as the npm package @restatedev/restate-server.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	restate "github.com/restatedev/sdk-go"
+	"github.com/restatedev/sdk-go/server"
+)
+
+const (
+	ingressAddr = "127.0.0.1:24300"
+	adminAddr   = "127.0.0.1:24301"
+	nodeAddr    = "127.0.0.1:24302"
+	serviceAddr = "127.0.0.1:24303"
+)
+
+var settings struct {
+	Dir            string
+	Chains, Keys   int
+	WarmUp, Window time.Duration
+}
+
+var hops atomic.Int64
+
+// hop changes its object, and sends to another one. A replay must choose the same, so the choice depends
+// only on seed.
+func hop(ctx restate.ObjectContext, seed uint32) (restate.Void, error) {
+	n, err := restate.Get[int](ctx, "n")
+	if err == nil {
+		restate.Set(ctx, "n", n+1)
+		r := rand.New(rand.NewPCG(uint64(seed), uint64(n)))
+		restate.ObjectSend(ctx, "Relay", fmt.Sprint(r.IntN(settings.Keys)), "hop").Send(r.Uint32())
+		hops.Add(1)
+	}
+	return restate.Void{}, err
+}
+
+func main() {
+	if err := run(); err != nil {
+		log.Fatal("restate: ", err)
+	}
+}
+
+func run() error {
+	if err := json.NewDecoder(os.Stdin).Decode(&settings); err != nil {
+		return err
+	}
+	config := filepath.Join(settings.Dir, "restate.toml")
+	text := fmt.Sprintf("base-dir = %q\nbind-address = %q\nadvertised-address = %q\nlisten-mode = 'tcp'\ndisable-telemetry = true\n"+
+		"[ingress]\nbind-address = %q\n[admin]\nbind-address = %q\n", settings.Dir, nodeAddr, "http://"+nodeAddr, ingressAddr, adminAddr)
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		return err
+	}
+	node := exec.Command("restate-server", "--config-file", config)
+	if err := node.Start(); err != nil {
+		return fmt.Errorf("%w; install it with: npm install --global @restatedev/restate-server", err)
+	}
+	defer node.Process.Kill()
+	relay := restate.NewObject("Relay").Handler("hop", restate.NewObjectHandler(hop))
+	go server.NewRestate().WithLogger(slog.DiscardHandler, true).Bind(relay).Start(context.Background(), serviceAddr)
+	err := post(adminAddr+"/deployments", fmt.Sprintf(`{"uri": "http://%s"}`, serviceAddr))
+	for i := 0; i < settings.Chains && err == nil; i++ {
+		err = post(fmt.Sprintf("%s/Relay/%d/hop/send", ingressAddr, i), fmt.Sprint(i))
+	}
+	if err != nil {
+		return err
+	}
+	time.Sleep(10 * settings.WarmUp) // its partitions start one after the other
+	before := hops.Load()
+	time.Sleep(settings.Window)
+	return json.NewEncoder(os.Stdout).Encode(float64(hops.Load()-before) / settings.Window.Seconds())
+}
+
+// post repeats a request until it succeeds, for up to two minutes.
+func post(target, body string) (err error) {
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		var r *http.Response
+		if r, err = http.Post("http://"+target, "application/json", strings.NewReader(body)); err != nil {
+			continue
+		}
+		if r.Body.Close(); r.StatusCode < 300 {
+			return nil
+		}
+		err = fmt.Errorf("POST %s: %s", target, r.Status)
+	}
+	return err
+}

@@ -1,0 +1,78 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/internal/api"
+)
+
+func messagesCmd(c *cli) *cobra.Command {
+	deadLetter := func(args []string) any {
+		return api.MessageRef{From: admin.Address{Type: args[0], Key: args[1]}, ID: args[2]}
+	}
+	queue := func(args []string) any {
+		return api.MessageRef{From: admin.Address{Type: args[0], Key: args[1]}, To: &admin.Address{Type: args[2], Key: args[3]}}
+	}
+	action := func(use string, args int, short, action string, request func(args []string) any) *cobra.Command {
+		cmd := newCommand(use, cobra.ExactArgs(args), short)
+		cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+			return cl.Do(ctx, http.MethodPost, "/v1/messages:"+action, request(args), nil, len(args) == 0)
+		})
+		return cmd
+	}
+	none := func([]string) any { return nil }
+	return newGroup("messages", "Durable messages that wait or have failed", messagesListCmd(c),
+		action("retry TYPE KEY ID", 3, "Send a dead letter of a key again", "retry", deadLetter),
+		action("discard TYPE KEY ID", 3, "Delete a dead letter of a key", "discard", deadLetter),
+		action("discard-queue TYPE KEY TO-TYPE TO-KEY", 4,
+			"Delete all messages that wait between two keys; the first ones may have run", "discard", queue),
+		action("pause", 0, "Stop all durable messages, and refuse calls with a new idempotency key", "pause", none),
+		action("resume", 0, "End a pause; after a restore that has failed, finish the restore instead", "resume", none))
+}
+
+func messagesListCmd(c *cli) *cobra.Command {
+	cmd := newCommand("list", cobra.NoArgs, "List the queues between keys and why they wait, or the dead letters")
+	dead := cmd.Flags().Bool("dead", false, "list dead letters")
+	typ := cmd.Flags().String("type", "", "only senders of this type")
+	limit := cmd.Flags().Int("limit", 100, "stop after about this many lines; 0: all")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		all, page := []admin.Message{}, admin.MessagePage{}
+		for more := true; more; more = page.Next != "" && (*limit == 0 || len(all) < *limit) {
+			q := url.Values{"dead": {strconv.FormatBool(*dead)}, "type": {*typ}, "after": {page.Next}}
+			page = admin.MessagePage{}
+			if err := cl.Do(ctx, http.MethodGet, "/v1/messages?"+q.Encode(), nil, &page, true); err != nil {
+				return err
+			}
+			all = append(all, page.Messages...)
+		}
+		if page.Next != "" {
+			defer c.say("there may be more than these %d; to see all, use --limit 0", len(all))
+		}
+		return c.Print(all, func(w io.Writer) { printMessages(w, all, *dead) })
+	})
+	return cmd
+}
+
+func printMessages(w io.Writer, all []admin.Message, dead bool) {
+	column := "QUEUED"
+	if dead {
+		column = "ID"
+	}
+	fmt.Fprintf(w, "TYPE\tKEY\t%s\tTO\tMETHOD\tSINCE\tWHY\n", column)
+	for _, m := range all {
+		if column = strconv.Itoa(m.Queued); dead {
+			column = oneLine(m.ID)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.From.Type, oneLine(m.From.Key), column, oneLine(m.To.String()), m.Method,
+			m.Since.Format(time.RFC3339), dash(oneLine(m.Why)))
+	}
+}

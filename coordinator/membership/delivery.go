@@ -1,0 +1,65 @@
+package membership
+
+import (
+	"slices"
+	"time"
+)
+
+// Delivery controls durable messages. Package engine/messages explains why restores need a pause, and
+// what keys do while a snapshot runs.
+type Delivery struct {
+	Paused    bool              `json:"paused,omitempty" since:"2"`
+	Resumed   uint64            `json:"resumed,omitempty" since:"2"` // version at which the last pause ended
+	Snapshots []RunningSnapshot `json:"snapshots,omitempty" since:"2"`
+}
+
+// RunningSnapshot is a snapshot that has begun and not ended.
+type RunningSnapshot struct {
+	ID      string `json:"id,omitempty" since:"2"`      // chosen by whoever saves it
+	Version uint64 `json:"version,omitempty" since:"2"` // at which it began
+	Began   int64  `json:"began,omitempty" since:"2"`   // Unix time in milliseconds
+}
+
+// DeliveryCommand changes the Delivery of a placement. Exactly one field is set.
+type DeliveryCommand struct {
+	Pause, Resume              bool   `json:",omitempty" since:"2"`
+	BeginSnapshot, EndSnapshot string `json:",omitempty" since:"2"` // RunningSnapshot.ID
+}
+
+const (
+	// SnapshotTTL is the time after which the leader ends a snapshot, because its saver must have died.
+	SnapshotTTL = 24 * time.Hour
+	// maxSnapshots is the number of snapshots that can run at once. One more ends the oldest.
+	maxSnapshots  = 4
+	maxSnapshotID = 64 // bytes
+)
+
+// Snapshot returns the running snapshot with the given ID, and whether there is one.
+func (d *Delivery) Snapshot(id string) (RunningSnapshot, bool) {
+	if i := slices.IndexFunc(d.Snapshots, func(s RunningSnapshot) bool { return s.ID == id }); i >= 0 {
+		return d.Snapshots[i], true
+	}
+	return RunningSnapshot{}, false
+}
+
+func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
+	d := &p.Delivery
+	_, isRunning := d.Snapshot(c.BeginSnapshot + c.EndSnapshot)
+	switch {
+	case len(c.BeginSnapshot) > maxSnapshotID:
+		return invalid("the ID of a snapshot has %d bytes; at most %d are allowed", len(c.BeginSnapshot), maxSnapshotID)
+	case c.Pause && !d.Paused:
+		d.Paused = true
+	case c.Resume && d.Paused:
+		d.Paused, d.Resumed = false, p.Version+1
+	case c.BeginSnapshot != "" && !isRunning:
+		kept := d.Snapshots[max(len(d.Snapshots)+1-maxSnapshots, 0):]
+		d.Snapshots = append(slices.Clip(kept), RunningSnapshot{c.BeginSnapshot, p.Version + 1, at})
+	case c.EndSnapshot != "" && isRunning:
+		d.Snapshots = slices.DeleteFunc(slices.Clone(d.Snapshots), func(s RunningSnapshot) bool { return s.ID == c.EndSnapshot })
+	default:
+		return Result{Code: CodeUnchanged}
+	}
+	p.Version++
+	return Result{}
+}

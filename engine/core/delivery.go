@@ -1,0 +1,92 @@
+package core
+
+import (
+	"slices"
+	"strings"
+)
+
+// Package messages implements durable messages on top of activations. The core only keeps their pages
+// when a state is deleted, indexes them, and reminds the keys that have some.
+
+// Prefixes of the pages of durable messages.
+const (
+	MessagePrefix    = "@msg/"                    // all of them
+	PendingPrefix    = MessagePrefix + "pending/" // queued messages and cursors, see ResumeMethod
+	DeadLetterPrefix = MessagePrefix + "dead/"
+)
+
+// Methods of the delivery of durable messages.
+const (
+	// ResumeMethod is sent about once per second to a key that has pages under PendingPrefix.
+	ResumeMethod = "@msg.resume"
+	// NotifyMethod tells a key that another one has messages for it.
+	NotifyMethod = "@msg.notify"
+	// FetchMethod asks a key for its messages to another one.
+	FetchMethod = "@msg.fetch"
+	// ControlMethod carries the other requests that need no handler of the actor.
+	ControlMethod = "@msg.control"
+	// DeliverMethod makes a key run the messages that it has fetched.
+	DeliverMethod = "@msg.deliver"
+	// CallMethod is a call with a caller's idempotency key. It is sent to a key of CallType.
+	CallMethod = "@msg.call"
+)
+
+// Types of the keys that package messages uses. All members can run them. The sizes of their states
+// follow from those of other keys and of messages, so Limits.State does not apply.
+const (
+	CallType     = "@call"     // records a call with a caller's idempotency key, and its outcome
+	PreImageType = "@preimage" // holds the state that another key has in a running snapshot
+)
+
+// maxPreImagePrefix is by how many bytes the name of a pre-image may exceed Limits.Name.
+const maxPreImagePrefix = 128
+
+// resumeInterval is the pause between two passes over the index Pending.
+const resumeInterval = 1000 * ms
+
+// fetchWait is how long an activation is not evicted after NotifyMethod or DeliverMethod. It has sent a
+// fetch then, whose answer is of no use to another activation.
+const fetchWait = 1000 * ms
+
+// Delivery is the part of a placement that controls durable messages. Each change of it comes with a new
+// version, and replicas that know that version refuse the owners that do not.
+type Delivery struct {
+	Paused    bool     // no message runs, and no message or cursor is removed
+	Resumed   uint64   // version at which the last pause ended
+	Snapshots []uint64 // the versions at which the running snapshots began
+}
+
+func (d *Delivery) equal(o *Delivery) bool {
+	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots)
+}
+
+// IsMessagePage reports whether the named page is a page of durable messages, or DuePage. Such pages are
+// not part of the actor's state, and remain when it is deleted. Unlike auxiliary pages, they keep a
+// key from being garbage-collected, and snapshots have them.
+func IsMessagePage(page string) bool {
+	return strings.HasPrefix(page, MessagePrefix) || page == DuePage
+}
+
+// IsStatePage reports whether the named page belongs to the actor's state.
+func IsStatePage(page string) bool { return !IsAuxiliaryPage(page) && !IsMessagePage(page) }
+
+// BypassesActor reports whether the runner handles a method without loading the actor's state.
+func BypassesActor(method string) bool {
+	return method == OutboxMethod || strings.HasPrefix(method, "@msg.") && method != DeliverMethod
+}
+
+func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
+
+// resumeDelivery visits a key that has pages under PendingPrefix.
+func (w *sweep) resumeDelivery(e *Entry) bool {
+	a := w.owner.activationOf(e.Key)
+	switch {
+	case w.cluster.placement.Delivery.Paused:
+	case a == nil:
+		return w.drained || !w.canRun(e.Key) || w.start(e.Key, ResumeMethod)
+	case w.owner.renewed(a.id) == nil || a.ending != "":
+	case !slices.ContainsFunc(a.mailbox, func(h *held) bool { return h.Method == ResumeMethod }):
+		w.owner.tell(a, ResumeMethod)
+	}
+	return true
+}

@@ -1,0 +1,79 @@
+package core
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// A key that waits for a time needs no activation and no memory. The runner keeps the earliest such
+// time in DuePage, and the store indexes it. The sweep activates the key when that time has come. An
+// activation that exists already gets a timer.
+
+// DuePage is the name of the page that holds the time at which a key is sent DueMethod: Unix time in
+// nanoseconds, as 8 bytes in big-endian order.
+const DuePage = "@due"
+
+const (
+	// dueInterval is the longest pause between two scans of the index ByDueTime.
+	dueInterval = 500 * ms
+	// dueHorizon is how long before its due time an activation gets a timer. The sweep may not see an
+	// index entry in time that was written later than that.
+	dueHorizon = 2 * dueInterval
+	// dueAgain is the interval at which DueMethod is repeated while DuePage is not written.
+	dueAgain = 5000 * ms
+)
+
+// DueTime returns the time in the DuePage of a key, or 0 if it has none.
+func DueTime(pages Pages) uint64 {
+	if data, _ := pages.Data(DuePage); len(data) == 8 {
+		return binary.BigEndian.Uint64(data)
+	}
+	return 0
+}
+
+func changesDueTime(changes []Change) bool {
+	return slices.ContainsFunc(changes, func(ch Change) bool { return ch.Name == DuePage })
+}
+
+// checkDue queues DueMethod for an activation whose time has come, or sets a timer if it comes soon. The
+// caller must call pump afterwards.
+func (m *mailboxes) checkDue(a *activation) {
+	due, now := DueTime(a.pages), m.env.wallTime()
+	switch {
+	case due == 0 || due > now+uint64(dueHorizon) || a.state != active || a.ending != "":
+	case due > now:
+		m.env.timers.set(m.env.now+Time(due-now), timer{kind: timerDue, id: a.id})
+	case a.woken == 0 || m.env.now-a.woken >= dueAgain:
+		m.addOwn(a, DueMethod)
+	}
+}
+
+// wakeIfDue is checkDue for the activation with the given ID, if it still exists.
+func (w *sweep) wakeIfDue(id uint64) {
+	if a := w.owner.renewed(id); a != nil && a.state == active {
+		a.begin(w.env)
+		w.owner.mailboxes.checkDue(a)
+		w.owner.pump(a)
+	}
+}
+
+// scanDue continues the pass over the keys that are due. The next pass begins when the next key is due.
+func (w *sweep) scanDue() {
+	now := w.env.wallTime()
+	if !w.due.advance(w.copies, ByDueTime, now, dueInterval, w.startDue) {
+		return
+	}
+	w.copies.scan(ByDueTime, Position{At: w.due.to + 1}, now+uint64(dueInterval), func(e *Entry) bool {
+		w.due.again = w.env.now + Time(max(e.At, now)-now)
+		return false
+	})
+}
+
+// startDue visits a key whose due time has come.
+func (w *sweep) startDue(e *Entry) bool {
+	if a := w.owner.activationOf(e.Key); a != nil {
+		w.wakeIfDue(a.id)
+		return true
+	}
+	return w.drained || !w.canRun(e.Key) || w.start(e.Key, DueMethod)
+}

@@ -1,0 +1,93 @@
+package core
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// copySize has the sizes of a key's pages in bytes, see PageSize. Auxiliary pages do not count.
+type copySize struct{ state, messages int32 }
+
+// add adds n to the size of the class that the named page belongs to.
+func (s *copySize) add(page string, n int) {
+	switch {
+	case IsMessagePage(page):
+		s.messages += int32(n)
+	case !IsAuxiliaryPage(page):
+		s.state += int32(n)
+	}
+}
+
+func (s copySize) total() int { return int(s.state) + int(s.messages) }
+
+// FreeBytes returns by how many bytes the actor's state may grow.
+func (e *Execute) FreeBytes() int { return max(e.maxStateBytes-int(e.size.state), 0) }
+
+// MessageBytes returns the size of the key's message pages, see IsMessagePage.
+func (e *Execute) MessageBytes() int { return int(e.size.messages) }
+
+// Check returns the answer with which the Core will refuse an Executed with these changes, because they
+// exceed a limit or a disk is full. Its code is CodeOK if the Core will accept them.
+func (e *Execute) Check(changes []Change) Result {
+	_, refusal := e.checkChanges(changes)
+	return refusal
+}
+
+// checkChanges is like Check, and also returns the size that the key would have after changes.
+func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result) {
+	refuse := func(code Code, format string, args ...any) (copySize, Result) {
+		return copySize{}, Result{Code: code, Text: fmt.Sprintf(format, args...)}
+	}
+	for _, ch := range changes {
+		if len(ch.Name) > e.maxNameBytes && !IsMessagePage(ch.Name) {
+			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.maxNameBytes)
+		}
+	}
+	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && IsStatePage(ch.Name) } // even a read may add ActivePage
+	size = e.sizeAfter(changes)
+	switch grows := size.state > e.size.state; {
+	case !hasLimits(e.Key):
+	case grows && int(size.state) > e.maxStateBytes:
+		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.state, e.maxStateBytes)
+	case size.total() > max(e.size.total(), MaxKeyBytes):
+		return refuse(CodeOverloaded, "%s would take %d bytes with its undelivered messages; at most %d are allowed; "+
+			"to see what they wait for, run: cluster messages list", e.Key, size.total(), MaxKeyBytes)
+	case grows && e.fullReplica != "" && slices.ContainsFunc(changes, isOfActor):
+		return refuse(CodeOverloaded, "state of %s cannot grow, because the disk of its replica %s is almost full; "+
+			"delete keys, add a member or enlarge that disk", e.Key, e.fullReplica)
+	}
+	return size, Result{}
+}
+
+// sizeAfter returns the size that the key would have after changes.
+func (e *Execute) sizeAfter(changes []Change) copySize {
+	size, deleted := e.size, false
+	var changed map[string]int // sizes of the pages changed so far; nil if only one is changed
+	for i, ch := range changes {
+		if ch.Name == "" && ch.Delete {
+			size.state, deleted = 0, true
+			maps.DeleteFunc(changed, func(page string, _ int) bool { return IsStatePage(page) })
+			continue
+		}
+		if IsAuxiliaryPage(ch.Name) {
+			continue
+		}
+		old, again := changed[ch.Name]
+		if data, ok := e.State.Data(ch.Name); ok && !again && (!deleted || IsMessagePage(ch.Name)) {
+			old = PageSize(ch.Name, data)
+		}
+		n := 0
+		if !ch.Delete {
+			n = PageSize(ch.Name, ch.Data)
+		}
+		size.add(ch.Name, n-old)
+		if changed == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsAuxiliaryPage(later.Name) }) {
+			changed = make(map[string]int, len(changes))
+		}
+		if changed != nil {
+			changed[ch.Name] = n
+		}
+	}
+	return size
+}

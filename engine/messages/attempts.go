@@ -1,0 +1,131 @@
+package messages
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+)
+
+// Verdict classifies the result of a handler that a durable message or a reminder has run.
+type Verdict uint8
+
+// The values of Verdict.
+const (
+	Final     Verdict = iota // it has succeeded, or has failed in a way that another attempt would not change
+	Failed                   // it has panicked, or has returned an error that its type does not declare
+	Transient                // something is unavailable or overloaded; this does not count as an attempt
+)
+
+// Actor runs the handlers of one key.
+type Actor interface {
+	// Handle runs e's request. m is the message that it comes from, or nil for a reminder.
+	Handle(e *core.Execute, m *Message) (*core.Executed, Verdict)
+	// Discard undoes the last Handle, whose changes will not be committed.
+	Discard()
+}
+
+// MaxAttempts is the number of attempts after which a message or a reminder has failed for good.
+const MaxAttempts = 3
+
+// The pause before a retry doubles from firstBackoff to maxBackoff.
+const (
+	firstBackoff = time.Second
+	maxBackoff   = 16 * time.Second
+)
+
+// Attempts records the attempts to run a message or a reminder.
+type Attempts struct {
+	RetryAt kinds.Wall
+	ID      string // of the message
+	Count   int    // attempts that have begun
+	Retries int    // including those that do not count
+	// Running is the Epoch.Number of the activation that is about to make attempt Count, or 0. It is
+	// committed before the handler is called, so that a handler that kills its process is not called for ever.
+	Running uint64
+	Error   string // of the last attempt of a message
+}
+
+// code gives all fields but the texts a fixed size. So a reminder can count attempts in a key that is full.
+func (a *Attempts) code(c *coder) {
+	fixed(c, &a.RetryAt)
+	fixed(c, &a.Running)
+	fixed(c, &a.Count)
+	fixed(c, &a.Retries)
+	c.text(&a.ID, &a.Error)
+}
+
+// isBackingOff reports whether the next attempt has to wait. A time too far ahead comes from a wrong clock.
+func (a *Attempts) isBackingOff(now kinds.Wall) bool {
+	return now < a.RetryAt && a.RetryAt <= now.Add(maxBackoff)
+}
+
+// hasBegun reports whether the activation of e has recorded the beginning of an attempt.
+func (a *Attempts) hasBegun(e *core.Execute) bool {
+	return a.Running != 0 && a.Running == e.Next.Epoch.Number
+}
+
+// begin records the beginning of an attempt. If there were too many, it returns the final failure instead.
+func (a *Attempts) begin(e *core.Execute, method string) (failure *core.Executed) {
+	if a.Count >= MaxAttempts {
+		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; the process or the activation ended during the last one",
+			method, e.Key, a.Count)
+	}
+	a.Count, a.Running = a.Count+1, e.Next.Epoch.Number
+	return nil
+}
+
+// end records the end of an attempt, and reports whether another one follows.
+func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool) {
+	if v == Final || v == Failed && a.Count >= MaxAttempts {
+		return false
+	}
+	if v == Transient {
+		a.Count--
+	}
+	a.RetryAt = now.Add(min(firstBackoff<<min(uint(a.Retries), 8), maxBackoff))
+	a.Retries, a.Running, a.Error = a.Retries+1, 0, x.Text
+	return true
+}
+
+// attempt runs a request in place of that of e. If the core would refuse the changes, attempt discards them
+// and returns a failure. If maxAnswerBytes is not 0, the answer needs room in the key too.
+func attempt(e *core.Execute, actor Actor, q core.Request, m *Message, maxAnswerBytes int) (*core.Executed, Verdict) {
+	inner := *e
+	inner.Request = q
+	x, v := actor.Handle(&inner, m)
+	changes := x.Changes
+	if maxAnswerBytes > 0 {
+		changes = append(slices.Clip(changes), core.Change{Name: cursorPrefix, Data: x.Body})
+	}
+	refusal := e.Check(changes)
+	if maxAnswerBytes > 0 && len(x.Body) > maxAnswerBytes {
+		refusal = core.Result{Code: core.CodeRejected,
+			Text: fmt.Sprintf("the answer of %s of %s has %d bytes; a reply has at most %d", q.Method, e.Key, len(x.Body), maxAnswerBytes)}
+	}
+	if refusal.Code == core.CodeOK {
+		return x, v
+	}
+	actor.Discard()
+	failure := fail(e, core.AppInvalid, "%s", refusal.Text)
+	failure.HasSideEffects = x.HasSideEffects
+	if refusal.Code == core.CodeOverloaded {
+		failure.AppCode = core.AppOverloaded
+		return failure, Transient
+	}
+	return failure, Final
+}
+
+func fail(e *core.Execute, code uint16, format string, args ...any) *core.Executed {
+	return &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: code, Text: fmt.Sprintf(format, args...)}
+}
+
+func answer(e *core.Execute, body []byte, changes ...core.Change) *core.Executed {
+	return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Changes: changes}
+}
+
+func malformed(e *core.Execute) *core.Executed {
+	return fail(e, core.AppBadBody, "%s of %s cannot be decoded; do all members run the same version?", e.Method, e.Key)
+}

@@ -1,0 +1,103 @@
+package messages
+
+import (
+	"fmt"
+
+	"chainmail/engine/core"
+)
+
+// controlBody is the body of core.ControlMethod.
+type controlBody struct {
+	Op      int
+	ID      string
+	Peer    peer
+	Version uint64
+}
+
+const (
+	opReadPages = iota + 1
+	opExplain
+	opRetry
+	opDiscard
+	opDiscardQueue
+)
+
+func (b *controlBody) code(c *coder) {
+	number(c, &b.Op)
+	c.text(&b.ID)
+	b.Peer.code(c)
+	number(c, &b.Version)
+}
+
+func controlRequest(to core.Key, b *controlBody) core.Request {
+	return core.Request{Key: to, Method: core.ControlMethod, Body: encode(b)}
+}
+
+// Retry returns the request that sends a dead letter again, with a new ID. It fails with core.AppNotFound if
+// the sender has no such dead letter.
+func Retry(sender core.Key, id string) core.Request {
+	return controlRequest(sender, &controlBody{Op: opRetry, ID: id})
+}
+
+// Discard is like Retry, but deletes the dead letter.
+func Discard(sender core.Key, id string) core.Request {
+	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
+}
+
+// DiscardQueue returns the request that deletes all queued messages for a receiver. Some of them may have
+// run, or may still run. It fails with core.AppNotFound if there are none.
+func DiscardQueue(sender, receiver core.Key) core.Request {
+	return controlRequest(sender, &controlBody{Op: opDiscardQueue, Peer: peer{receiver}})
+}
+
+// Explain returns the request that asks a receiver why a message has not run. The answer is a text,
+// which is empty if the receiver has not tried it.
+func Explain(sender, receiver core.Key, id string) core.Request {
+	return controlRequest(receiver, &controlBody{Op: opExplain, ID: id, Peer: peer{sender}})
+}
+
+// control handles core.ControlMethod.
+func control(e *core.Execute, env Env) *core.Executed {
+	var b controlBody
+	if !decode(e.Body, &b) {
+		return malformed(e)
+	}
+	out := NewOutbox(e, env.Now)
+	switch b.Op {
+	case opReadPages:
+		if e.Version < b.Version { // the answer would not keep an older owner from taking a step
+			return fail(e, core.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
+		}
+		return answer(e, appendPages(nil, e.State))
+	case opExplain:
+		var c cursor
+		if data, _ := e.State.Data(cursorPage(b.Peer.Key)); !decode(data, &c) || c.Next.ID != b.ID || c.Next.Error == "" {
+			return answer(e, nil)
+		}
+		return answer(e, fmt.Appendf(nil, "attempt %d failed: %s", c.Next.Retries, c.Next.Error))
+	case opRetry, opDiscard:
+		page := core.DeadLetterPrefix + b.ID
+		var m Message
+		if data, _ := e.State.Data(page); !decode(data, &m) {
+			return fail(e, core.AppNotFound, "%s has no dead letter %q; a message that still waits can be discarded only with its queue",
+				e.Key, b.ID)
+		}
+		if out.remove(page); b.Op == opRetry {
+			m.At, m.Error = 0, ""
+			out.Send(m)
+		}
+	case opDiscardQueue:
+		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
+			out.remove(page.Name)
+		}
+		if len(out.changes) == 0 {
+			return fail(e, core.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
+		}
+		if out.retention = env.Retention; e.Key.Type == core.CallType {
+			out.recordOutcome(&Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"})
+		}
+	default:
+		return malformed(e)
+	}
+	return answer(e, nil, out.Take()...)
+}

@@ -1,0 +1,53 @@
+// Package messages implements durable messages between keys: a transactional outbox from which the
+// receiver pulls. The package is pure. Its caller passes in the time, and makes the calls that an
+// [Endpoint] asks for.
+//
+//	sender                                   receiver
+//	commit: state, and M in the queue
+//	          -- notify ------------------>  a hint; repeated while messages wait
+//	          <- fetch -------------------   a linearizable read; returns a batch
+//	                                         commit: the effect of M, and the cursor "M"
+//	          <- fetch, ack M, outcome ---   returns the next batch
+//	commit: M is removed
+//	                                         commit: the cursor is dropped
+//
+// Four rules make each message take effect exactly once, in the order of its queue. None uses a clock.
+// engine/model/messages.pml checks them.
+//
+//  1. A message runs only in the activation that fetched it, and only if the cursor is still the one that
+//     it was fetched with, or the preceding message of the same batch.
+//  2. The receiver acknowledges a cursor only after it is committed.
+//  3. The sender removes messages up to the acknowledged one if it still has that one, and otherwise
+//     removes nothing. IDs are compared for equality, never for order.
+//  4. The receiver drops a cursor only after the sender has answered a fetch that acknowledges it.
+//
+// # Pages
+//
+// These pages outlive the key's state. PEER is a hash of the other key, and N a position in a queue.
+//
+//	@msg/pending/out/PEER/N  a Message in the queue for one receiver
+//	@msg/pending/in/PEER     the cursor for one sender
+//	@msg/delayed/TIME/...    a Message that enters its queue at that time
+//	@msg/dead/ID             a Message that has failed: a dead letter
+//
+// # Snapshots and restores
+//
+// A snapshot reads keys at different times. That alone could find a payment in both accounts, or in
+// neither. Call it a step when a key runs a message, removes one, or drops a cursor. Each step follows a
+// commit of the other key. While a snapshot runs, a key saves its pre-image before its first step, and
+// the snapshot takes the pre-image instead of the key. So no step after the beginning is in the
+// snapshot, and delivery continues. This is the algorithm of Lai and Yang, "On distributed snapshots"
+// (1987), with placement versions as colors: a key takes a step only if its placement is at least as
+// new as that with which the other key has answered. A key that a snapshot has read cannot answer with
+// an older version, see core.Delivery.
+//
+// A restore writes keys at different times too. So no step is taken while it runs, and none afterwards
+// that follows a commit from before its end.
+//
+// # Calls with an idempotency key
+//
+// A call with a caller's idempotency key goes to a key of its own, see [RunCall]. That key sends the
+// request as a durable message, and keeps the outcome.
+//
+// This package may change with every version.
+package messages

@@ -1,0 +1,211 @@
+package messages
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/binenc"
+)
+
+// Message is a durable message, as its sender stores it.
+type Message struct {
+	At       kinds.Wall // when it enters or has entered its queue; of a dead letter: when it failed
+	ID       string     // unique for its sender
+	To       core.Key
+	Method   string
+	Body     []byte
+	Metadata string
+	TTL      time.Duration // see core.Request
+
+	// ReplyTo and OnFailure are methods of the sender, or "". ReplyTo is sent the answer. OnFailure is
+	// sent Body if the message fails. Without OnFailure, it becomes a dead letter.
+	ReplyTo, OnFailure string
+	// Origin is set in a message to ReplyTo or OnFailure. It is the receiver of the original message.
+	Origin core.Key
+	Cause  string // in a message to OnFailure: the error of the original message
+	Error  string // of a dead letter: its own error
+}
+
+func (m *Message) code(c *coder) {
+	fixed(c, &m.At)
+	c.text(&m.ID, &m.To.Type, &m.To.Name, &m.Method, &m.Metadata, &m.ReplyTo, &m.OnFailure)
+	c.text(&m.Origin.Type, &m.Origin.Name, &m.Cause, &m.Error)
+	number(c, &m.TTL)
+	c.bytes(&m.Body)
+}
+
+// Outcome is the result of a message at its receiver.
+type Outcome struct {
+	ID             string // of the message
+	AppCode        uint16 // as in core.Result; 0 means success
+	Text           string
+	Body           []byte
+	Stamp          string // of the receiver's commit
+	HasSideEffects bool   // as in core.Result
+	// NotRun reports that the message had no effect, and that it may succeed if it is sent again. Only
+	// a call has such an outcome, because other messages are retried.
+	NotRun bool
+}
+
+func (o *Outcome) code(c *coder) {
+	c.text(&o.ID, &o.Text, &o.Stamp)
+	number(c, &o.AppCode)
+	c.bytes(&o.Body)
+	c.flag(&o.HasSideEffects)
+	c.flag(&o.NotRun)
+}
+
+// cursor is what a receiver stores for one sender.
+type cursor struct {
+	From     core.Key
+	Last     string    // ID of the last message that has run or failed; "" if there is none
+	Outcomes []Outcome // those of the last batch that the sender needs
+	Next     Attempts  // of the message after Last, if it was tried
+}
+
+func (x *cursor) code(c *coder) {
+	c.text(&x.From.Type, &x.From.Name, &x.Last)
+	list(c, &x.Outcomes)
+	x.Next.code(c)
+}
+
+const (
+	queuePrefix  = core.PendingPrefix + "out/"
+	cursorPrefix = core.PendingPrefix + "in/"
+)
+
+// hash returns 128 bits of the SHA-256 of parts, in 22 characters.
+func hash(parts ...string) string {
+	var b []byte
+	for _, p := range parts {
+		b = binenc.Append(b, p)
+	}
+	sum := sha256.Sum256(b)
+	return base64.RawURLEncoding.EncodeToString(sum[:16])
+}
+
+func queueOf(to core.Key) string      { return queuePrefix + hash(to.Type, to.Name) + "/" }
+func cursorPage(from core.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
+
+func queuePage(queue string, position uint64) string { return fmt.Sprintf("%s%012x", queue, position) }
+
+// splitQueuePage is the inverse of queuePage.
+func splitQueuePage(page string) (queue string, position uint64) {
+	i := strings.LastIndexByte(page, '/') + 1
+	position, _ = strconv.ParseUint(page[i:], 16, 64)
+	return page[:i], position
+}
+
+// Status is the state of a stored message.
+type Status string
+
+// The values of Status.
+const (
+	Queued  Status = "waiting"
+	Delayed Status = "delayed"
+	Dead    Status = "dead"
+)
+
+// Parse decodes a page. The Status is "" if the page holds no message.
+func Parse(page string, data []byte) (m Message, s Status) {
+	switch {
+	case strings.HasPrefix(page, queuePrefix):
+		s = Queued
+	case strings.HasPrefix(page, kinds.DelayedPrefix):
+		s = Delayed
+	case strings.HasPrefix(page, core.DeadLetterPrefix):
+		s = Dead
+	}
+	if s == "" || !decode(data, &m) {
+		return Message{}, ""
+	}
+	return m, s
+}
+
+// coder encodes or decodes fields, so that each format is written down once. A format is the sequence of
+// its fields as in package binenc. Trailing bytes are an error.
+type coder struct {
+	decodes bool
+	in      binenc.Reader
+	out     []byte
+}
+
+type format interface{ code(*coder) }
+
+func encode(v format) []byte {
+	c := coder{out: make([]byte, 0, 128)}
+	v.code(&c)
+	return c.out
+}
+
+// decode reports whether data is well-formed. The byte slices of v refer to data afterwards.
+func decode(data []byte, v format) bool {
+	c := coder{decodes: true, in: binenc.NewReader(data)}
+	v.code(&c)
+	return c.in.Whole()
+}
+
+func number[T ~uint16 | ~uint64 | ~int | ~int64](c *coder, v *T) {
+	if c.decodes {
+		*v = T(c.in.Number())
+	} else {
+		c.out = binenc.AppendNumber(c.out, uint64(*v))
+	}
+}
+
+func (c *coder) flag(v *bool) {
+	n := 0
+	if *v {
+		n = 1
+	}
+	if number(c, &n); c.decodes {
+		*v = n == 1
+	}
+}
+
+// fixed codes a number as 8 bytes in big-endian order, as kinds.WallIn reads it.
+func fixed[T ~uint64 | ~int](c *coder, v *T) {
+	if c.decodes {
+		*v = T(kinds.WallIn(c.in.Take(8)))
+	} else {
+		c.out = kinds.Wall(*v).Append(c.out)
+	}
+}
+
+func (c *coder) text(all ...*string) {
+	for _, v := range all {
+		if c.decodes {
+			*v = c.in.Text()
+		} else {
+			c.out = binenc.Append(c.out, *v)
+		}
+	}
+}
+
+func (c *coder) bytes(v *[]byte) {
+	if c.decodes {
+		*v = c.in.Bytes()
+	} else {
+		c.out = binenc.Append(c.out, *v)
+	}
+}
+
+func list[T any, P interface {
+	*T
+	format
+}](c *coder, all *[]T) {
+	n := len(*all)
+	number(c, &n)
+	for i := 0; i < n && !c.in.Bad(); i++ {
+		if c.decodes {
+			*all = append(*all, *new(T))
+		}
+		P(&(*all)[i]).code(c)
+	}
+}

@@ -1,0 +1,133 @@
+package messages
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+)
+
+const (
+	// MaxBodyBytes is the maximum size of the body of a message that a handler sends.
+	MaxBodyBytes = 1 << 20
+	// MaxOutboxBytes is the size of a key's message pages from which calls cannot send messages. Handlers
+	// that durable messages run may still do so, up to core.MaxKeyBytes. Otherwise two keys with full
+	// outboxes would wait for each other.
+	MaxOutboxBytes = 1 << 20
+)
+
+// Outbox collects the changes that one write makes to the messages of a key.
+type Outbox struct {
+	e         *core.Execute
+	now       kinds.Wall
+	retention time.Duration // see RunCall
+	changes   []core.Change
+	sent      int
+	last      map[string]uint64 // by queue: the last position
+}
+
+// NewOutbox returns an Outbox for the write that handles e.
+func NewOutbox(e *core.Execute, now kinds.Wall) *Outbox { return &Outbox{e: e, now: now} }
+
+// Take returns the changes since its last call.
+func (o *Outbox) Take() (changes []core.Change) {
+	changes, o.changes = o.changes, nil
+	return changes
+}
+
+// Send gives m an ID, and adds it to its queue. If m.At is in the future, that happens then.
+func (o *Outbox) Send(m Message) {
+	o.sent++
+	m.ID = fmt.Sprintf("%s:%d", o.e.Next, o.sent) // stamps are never issued twice
+	if m.At > o.now {
+		o.put(fmt.Sprintf("%s%016x/%012x%06x/%s", kinds.DelayedPrefix, uint64(m.At), o.e.Next.Seq, o.sent, o.e.Next.Epoch), &m)
+		return
+	}
+	o.enqueue(&m)
+}
+
+func (o *Outbox) enqueue(m *Message) {
+	queue := queueOf(m.To)
+	if o.last == nil {
+		o.last = map[string]uint64{}
+	}
+	if p := o.e.State.Last(queue); p != nil && o.last[queue] == 0 {
+		_, o.last[queue] = splitQueuePage(p.Name)
+	}
+	o.last[queue]++
+	m.At = o.now
+	o.put(queuePage(queue, o.last[queue]), m)
+}
+
+func (o *Outbox) put(page string, v format) {
+	o.changes = append(o.changes, core.Change{Name: page, Data: encode(v)})
+}
+
+func (o *Outbox) remove(page string) {
+	o.changes = append(o.changes, core.Change{Name: page, Delete: true})
+}
+
+// keepDeadLetter stores m as a dead letter. It replaces one with the same ID.
+func (o *Outbox) keepDeadLetter(m Message, why string) {
+	m.At, m.Error = o.now, why
+	o.put(core.DeadLetterPrefix+m.ID, &m)
+}
+
+// finish removes a message from its queue, and acts on its outcome.
+func (o *Outbox) finish(page string, m *Message, result *Outcome) {
+	o.remove(page)
+	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To}
+	switch {
+	case o.e.Key.Type == core.CallType:
+		o.recordOutcome(result)
+	case result.AppCode == 0 && m.ReplyTo != "":
+		callback.Method, callback.Body = m.ReplyTo, result.Body
+		o.Send(callback)
+	case result.AppCode == 0:
+	case m.OnFailure != "":
+		callback.Method, callback.Body, callback.Cause = m.OnFailure, m.Body, result.Text
+		o.Send(callback)
+	default:
+		o.keepDeadLetter(*m, result.Text)
+	}
+}
+
+// releaseDelayed moves some of the delayed messages whose time has come to their queues.
+func (o *Outbox) releaseDelayed() {
+	for p := range o.e.State.Under(kinds.DelayedPrefix, "") {
+		if kinds.WallIn(p.Data) > o.now || len(o.changes) >= 2*maxBatchMessages {
+			return
+		}
+		if m, status := Parse(p.Name, p.Data); status != "" {
+			o.enqueue(&m)
+		}
+		o.remove(p.Name)
+	}
+}
+
+// Notifications returns the requests that tell receivers of the messages that changes add. Sending them
+// before the commit is safe, because the answer to a fetch waits for it. No request is needed if the
+// queue had messages before, because the receiver fetches until it is empty.
+func Notifications(e *core.Execute, changes []core.Change) (all []core.Request) {
+	for _, ch := range changes {
+		if ch.Delete || !strings.HasPrefix(ch.Name, queuePrefix) {
+			continue
+		}
+		if _, position := splitQueuePage(ch.Name); position == 1 {
+			m, _ := Parse(ch.Name, ch.Data)
+			all = append(all, notification(e.Key, m.To))
+		}
+	}
+	return all
+}
+
+func notification(from, to core.Key) core.Request {
+	return core.Request{Key: to, Method: core.NotifyMethod, Body: encode(&peer{from}), ReadLocal: true}
+}
+
+// peer is the body of a request that only names the other key.
+type peer struct{ core.Key }
+
+func (p *peer) code(c *coder) { c.text(&p.Type, &p.Name) }

@@ -1,0 +1,254 @@
+package messages
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"time"
+
+	"chainmail/engine/core"
+)
+
+const (
+	// maxSessions is the number of senders that a key fetches from at the same time, and maxWaiting the
+	// number that wait for their turn. Further senders notify it again later.
+	maxSessions = 32
+	maxWaiting  = 2048
+	// maxBatchTime is the time after which the rest of a batch is fetched again. It keeps the calls of a
+	// key with slow handlers from waiting for a whole batch.
+	maxBatchTime = core.Time(100 * time.Millisecond)
+)
+
+// inbox has the sessions of a receiver.
+type inbox struct {
+	sessions map[core.Key]*session // by sender
+	waiting  []*session            // those without a call in flight
+}
+
+// session alternates between a fetch from one sender and a step, which is a call of core.DeliverMethod to
+// the receiver itself. A step runs the batch, or drops the cursor if the batch is empty. It is answered
+// after the commit.
+type session struct {
+	from core.Key
+	id   string // unique for all time
+
+	// What the next fetch acknowledges.
+	cursor     cursor
+	version    uint64 // see mayStep
+	hasCursor  bool
+	isVerified bool // cursor is known to be committed
+	continues  bool // see fetch.Continues
+	notified   bool // since the last fetch was sent
+
+	steps int   // taken so far
+	step  *step // the one in flight, or nil
+}
+
+// step is the progress of one call of core.DeliverMethod.
+type step struct {
+	batch             // what is left of it
+	token   string    // the body of the call
+	began   core.Time // 0 until it is executed
+	isRead  bool      // it only reads the cursor
+	changed bool      // it has changed the cursor
+	next    afterStep
+}
+
+// afterStep is what a session does when its step has been answered.
+type afterStep uint8
+
+const (
+	thenFetch  afterStep = iota
+	thenRepeat           // take another step with the same batch
+	thenSave             // save the pre-images, then repeat
+	thenEnd
+)
+
+// notified starts a session for a sender, unless there is one.
+func (p *Endpoint) notified(e *core.Execute, from core.Key) {
+	in := &p.inbox
+	if s := in.sessions[from]; s != nil {
+		s.notified = true
+		return
+	}
+	if len(in.waiting) >= maxWaiting || e.Delivery.Paused {
+		return
+	}
+	if in.sessions == nil {
+		in.sessions = map[core.Key]*session{}
+	}
+	s := &session{from: from, id: fmt.Sprint(e.Next.Epoch, e.Seq)}
+	_, s.hasCursor = e.State.Data(cursorPage(from))
+	s.isVerified = !s.hasCursor
+	in.sessions[from] = s
+	p.schedule(s)
+}
+
+// schedule lets s make its next fetch after the sessions that are waiting. s may be nil.
+func (p *Endpoint) schedule(s *session) {
+	in := &p.inbox
+	if s != nil {
+		in.waiting = append(in.waiting, s)
+	}
+	for len(in.waiting) > 0 && len(in.sessions)-len(in.waiting) < maxSessions {
+		s, in.waiting = in.waiting[0], in.waiting[1:]
+		if s.isVerified {
+			p.fetch(s)
+		} else {
+			p.takeStep(s, &step{isRead: true}) // rule 2
+		}
+	}
+}
+
+func (p *Endpoint) end(s *session) {
+	if delete(p.inbox.sessions, s.from); len(p.inbox.sessions) == 0 {
+		p.inbox = inbox{}
+	}
+	p.schedule(nil)
+}
+
+func (p *Endpoint) fetch(s *session) {
+	f := fetch{Receiver: p.key, Ack: s.cursor.Last, Outcomes: s.cursor.Outcomes, Version: s.version, Continues: s.continues,
+		OnlyOne: s.cursor.Next.ID != ""}
+	s.notified = false
+	p.call(core.Request{Key: s.from, Method: core.FetchMethod, Body: encode(&f)}, func(r *core.Result) {
+		t := new(step)
+		s.version, s.continues = r.Version, true
+		if r.Code != core.CodeOK || !decode(r.Body, &t.batch) { // rule 4
+			p.end(s)
+			return
+		}
+		switch isEmpty := len(t.Messages) == 0; {
+		case isEmpty && s.notified:
+			p.schedule(s)
+		case isEmpty && !s.hasCursor:
+			p.end(s)
+		default:
+			p.takeStep(s, t)
+		}
+	})
+}
+
+// stepRequest is the body of core.DeliverMethod.
+type stepRequest struct {
+	peer
+	Token string
+}
+
+func (q *stepRequest) code(c *coder) {
+	q.peer.code(c)
+	c.text(&q.Token)
+}
+
+func (p *Endpoint) takeStep(s *session, t *step) {
+	s.steps++
+	t.token, t.began, t.next, s.step = fmt.Sprint(s.id, " ", s.steps), 0, thenEnd, t
+	p.call(core.Request{Key: p.key, Method: core.DeliverMethod, Body: encode(&stepRequest{peer{s.from}, t.token})}, func(r *core.Result) {
+		s.step = nil
+		switch {
+		case r.Code != core.CodeOK:
+			p.end(s)
+		case t.next == thenRepeat:
+			p.takeStep(s, t)
+		case t.next == thenSave:
+			p.afterSaving(func(ok bool) {
+				if ok {
+					p.takeStep(s, t)
+				} else {
+					p.end(s)
+				}
+			})
+		case t.next == thenFetch || s.notified && !s.hasCursor:
+			s.version, s.isVerified = r.Version, true
+			p.schedule(s)
+		default:
+			p.end(s)
+		}
+	})
+}
+
+// deliver executes a step, or its next part: each message is a write of its own.
+func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
+	var q stepRequest
+	decode(e.Body, &q)
+	s := p.inbox.sessions[q.Key]
+	if s == nil || s.step == nil || s.step.token != q.Token { // rule 1
+		return fail(e, core.AppGone, "the activation of %s that has fetched these messages has ended", e.Key)
+	}
+	t, page := s.step, cursorPage(s.from)
+	c := cursor{From: s.from}
+	data, hasCursor := e.State.Data(page)
+	if hasCursor && !decode(data, &c) {
+		return malformed(e)
+	}
+	switch {
+	case t.isRead:
+		s.cursor, s.hasCursor, t.next = c, hasCursor, thenFetch
+		return answer(e, nil)
+	case c.Last != s.cursor.Last || !mayStep(e, s.version): // rule 1
+		return fail(e, core.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
+	case !p.hasPreImages(e):
+		p.savePreImages(e)
+		t.next = thenSave
+		return answer(e, nil)
+	case len(t.Messages) == 0:
+		s.cursor, s.hasCursor = cursor{}, false
+		return answer(e, nil, core.Change{Name: page, Delete: true})
+	case c.Next.ID == t.Messages[0].ID && c.Next.isBackingOff(env.Now):
+		s.notified = false
+		return answer(e, nil)
+	}
+	if !t.changed {
+		c.Outcomes = nil // the fetch has delivered them
+	}
+	if t.began == 0 {
+		t.began = e.Now
+	}
+	x := t.runNext(e, env, &c)
+	data = encode(&c)
+	s.cursor, s.hasCursor, t.changed = c, true, true
+	out := answer(e, nil, append(x.Changes, core.Change{Name: page, Data: data})...)
+	out.Stop, out.Reason = x.Stop, x.Reason
+	out.Again = len(t.Messages) > 0 && !x.Stop && c.Next.ID == "" && len(data) < maxBatchBytes && e.Now-t.began < maxBatchTime
+	return out
+}
+
+// runNext makes an attempt to run the first message of the batch, or prepares one. It updates c, and
+// returns the changes to the actor.
+func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
+	m, a := &t.Messages[0], &c.Next
+	isFirst := a.ID != m.ID && !t.IsRedelivery
+	if a.ID != m.ID {
+		*a = Attempts{ID: m.ID, Count: 1} // the first attempt is not recorded in advance
+	}
+	var x *core.Executed
+	if !isFirst && !a.hasBegun(e) {
+		if x = a.begin(e, m.Method); x == nil {
+			t.next = thenRepeat
+			return answer(e, nil)
+		}
+	}
+	isCall, verdict := c.From.Type == core.CallType, Final
+	maxAnswerBytes := 0 // the answer is not needed
+	if isCall {
+		maxAnswerBytes = core.MaxStateBytes
+	} else if m.ReplyTo != "" {
+		maxAnswerBytes = MaxBodyBytes
+	}
+	if x == nil {
+		m.Origin = cmp.Or(m.Origin, c.From)
+		q := core.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL}
+		x, verdict = attempt(e, env.Actor, q, m, maxAnswerBytes)
+	}
+	t.next = thenFetch
+	again := !isCall && a.end(x, verdict, env.Now)
+	if env.Stats.noteAttempt(x.AppCode, again); again {
+		return x
+	}
+	if maxAnswerBytes > 0 || x.AppCode != 0 {
+		c.Outcomes = append(c.Outcomes, Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body, Stamp: e.Next.String(),
+			HasSideEffects: x.HasSideEffects, NotRun: x.AppCode != 0 && (x.Skipped || verdict == Transient) && !x.HasSideEffects})
+	}
+	c.Last, c.Next, t.Messages = m.ID, Attempts{}, t.Messages[1:]
+	return x
+}

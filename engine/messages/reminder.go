@@ -1,0 +1,87 @@
+package messages
+
+import (
+	"slices"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+)
+
+// Reminder is the content of a page under kinds.ReminderPrefix: a message of a key to itself that is not
+// queued. So it can be replaced or stopped until it runs. It is retried like any other message.
+type Reminder struct {
+	Planned    kinds.Wall
+	Every      time.Duration // 0 unless it repeats at an interval
+	Cron, Zone string        // "" unless it repeats by a cron expression
+	Method     string
+	Body       []byte
+	attempts   Attempts
+}
+
+func (r *Reminder) code(c *coder) {
+	due := max(r.Planned, r.attempts.RetryAt)
+	fixed(c, &due)
+	fixed(c, &r.Planned)
+	number(c, &r.Every)
+	c.text(&r.Cron, &r.Zone, &r.Method)
+	c.bytes(&r.Body)
+	r.attempts.code(c)
+}
+
+// Change returns the change that stores r under a name.
+func (r *Reminder) Change(name string) core.Change {
+	return core.Change{Name: kinds.ReminderPrefix + name, Data: encode(r)}
+}
+
+// ParseReminder decodes the page of a reminder, and reports whether it is well-formed.
+func ParseReminder(data []byte) (r Reminder, ok bool) {
+	ok = decode(data, &r)
+	return r, ok
+}
+
+// Schedule returns the next time of a reminder after now, or 0 if there is none.
+type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
+
+// RunDue handles core.DueMethod for a key that has not expired. It queues delayed messages, or takes
+// care of one reminder. The core sends the method again if more is due.
+func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
+	out := NewOutbox(e, env.Now)
+	if out.releaseDelayed(); len(out.changes) > 0 {
+		return answer(e, nil, out.Take()...)
+	}
+	var first *core.Page
+	for p := range e.State.Under(kinds.ReminderPrefix, "") {
+		if at := kinds.WallIn(p.Data); at <= env.Now && (first == nil || at < kinds.WallIn(first.Data)) {
+			first = p
+		}
+	}
+	if first == nil {
+		return answer(e, nil)
+	}
+	r, ok := ParseReminder(first.Data)
+	if !ok {
+		return malformed(e)
+	}
+	name, x, verdict := first.Name[len(kinds.ReminderPrefix):], (*core.Executed)(nil), Final
+	if r.attempts.hasBegun(e) {
+		env.Stats.lateness.note(kinds.WallIn(first.Data), env.Now)
+		x, verdict = attempt(e, env.Actor, core.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
+	} else if x = r.attempts.begin(e, r.Method); x == nil {
+		return answer(e, nil, r.Change(name))
+	}
+	again := r.attempts.end(x, verdict, env.Now)
+	if env.Stats.noteAttempt(x.AppCode, again); !again {
+		if x.AppCode != 0 { // a reminder has one dead letter at most, however often it fails
+			out.keepDeadLetter(Message{ID: "reminder:" + name, To: e.Key, Method: r.Method, Body: r.Body}, x.Text)
+		}
+		r.Planned, r.attempts = next(&r, env.Now), Attempts{}
+	}
+	if r.attempts.Error = ""; r.Planned == 0 {
+		out.remove(first.Name)
+	} else {
+		out.put(first.Name, &r)
+	}
+	x.Changes = append(out.Take(), x.Changes...) // the handler may have replaced the reminder
+	return x
+}

@@ -1,0 +1,111 @@
+package messages
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/binenc"
+)
+
+// A pre-image is a key of core.PreImageType. Its name is PreImagePrefix followed by the name of the original
+// key. It is written once, and deletes itself after its snapshot has ended.
+
+const (
+	preImagePage = "pages"
+	// preImageCheckInterval is how often a pre-image checks whether its snapshot still runs.
+	preImageCheckInterval = time.Minute
+)
+
+// PreImagePrefix returns the prefix of the pre-images for a type, in the snapshot that began at a version.
+func PreImagePrefix(snapshot uint64, typ string) string { return fmt.Sprintf("%d/%s/", snapshot, typ) }
+
+// PagesIn returns the pages of the original key, given those of its pre-image. There are none if the
+// key did not exist.
+func PagesIn(preImage map[string][]byte) map[string][]byte {
+	r := binenc.NewReader(preImage[preImagePage])
+	return r.Pages()
+}
+
+// appendPages encodes the pages of a key that belong in a snapshot.
+func appendPages(dst []byte, state core.Pages) []byte {
+	pages := slices.DeleteFunc(slices.Clone(state.All()), func(p core.Page) bool { return core.IsAuxiliaryPage(p.Name) })
+	dst = binenc.AppendNumber(dst, uint64(len(pages)))
+	for _, p := range pages {
+		dst = binenc.Append(binenc.Append(dst, p.Name), p.Data)
+	}
+	return dst
+}
+
+// RunPreImage handles a request to a key of core.PreImageType. The body of core.ControlMethod is the
+// encoded pages. Only the first one is kept, because the key may have taken a step since.
+func RunPreImage(e *core.Execute, now kinds.Wall) *core.Executed {
+	text, _, _ := strings.Cut(e.Key.Name, "/")
+	snapshot, _ := strconv.ParseUint(text, 10, 64)
+	hasEnded := e.Version >= snapshot && !slices.Contains(e.Delivery.Snapshots, snapshot)
+	checkLater := core.Change{Name: core.DuePage, Data: now.Add(preImageCheckInterval).Append(nil)}
+	switch exists := e.State.HasState(); {
+	case exists && hasEnded:
+		return answer(e, nil, core.Change{Delete: true}, core.Change{Name: core.DuePage, Delete: true})
+	case exists && e.Method == core.DueMethod:
+		return answer(e, nil, checkLater)
+	case !exists && !hasEnded && e.Method == core.ControlMethod:
+		return answer(e, nil, core.Change{Name: preImagePage, Data: e.Body}, checkLater)
+	}
+	return answer(e, nil)
+}
+
+// preImages tracks the pre-images that an activation has saved.
+type preImages struct {
+	saved    []uint64 // the running snapshots that have one
+	isSaving bool
+	waiting  []func(ok bool) // see afterSaving
+}
+
+// hasPreImages reports whether the key has a pre-image in every running snapshot.
+func (p *Endpoint) hasPreImages(e *core.Execute) bool {
+	x, running := &p.preImages, e.Delivery.Snapshots
+	x.saved = slices.DeleteFunc(x.saved, func(s uint64) bool { return !slices.Contains(running, s) })
+	return len(x.saved) == len(running)
+}
+
+// savePreImages begins to save a missing pre-image, unless that is under way. It reads the key with a call,
+// because the state of e may never be committed.
+func (p *Endpoint) savePreImages(e *core.Execute) {
+	x := &p.preImages
+	if x.isSaving {
+		return
+	}
+	snapshot := e.Delivery.Snapshots[slices.IndexFunc(e.Delivery.Snapshots, func(s uint64) bool { return !slices.Contains(x.saved, s) })]
+	done := func(r *core.Result) {
+		waiting := x.waiting
+		if x.isSaving, x.waiting = false, nil; r.Code == core.CodeOK {
+			x.saved = append(x.saved, snapshot)
+		}
+		for _, f := range waiting {
+			f(r.Code == core.CodeOK)
+		}
+	}
+	x.isSaving = true
+	p.call(controlRequest(p.key, &controlBody{Op: opReadPages, Version: snapshot}), func(r *core.Result) {
+		if r.Code != core.CodeOK {
+			done(r)
+			return
+		}
+		to := core.Key{Type: core.PreImageType, Name: PreImagePrefix(snapshot, p.key.Type) + p.key.Name}
+		p.call(core.Request{Key: to, Method: core.ControlMethod, Body: r.Body}, done)
+	})
+}
+
+// afterSaving calls f when no pre-image is being saved. ok is false if the saving has failed.
+func (p *Endpoint) afterSaving(f func(ok bool)) {
+	if x := &p.preImages; x.isSaving {
+		x.waiting = append(x.waiting, f)
+	} else {
+		f(len(x.saved) > 0)
+	}
+}

@@ -1,0 +1,71 @@
+package host
+
+import (
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // a key may move to a member that has no time zone database
+
+	"github.com/netresearch/go-cron"
+)
+
+// cronParser accepts five fields, six with seconds first, and names such as @daily. As in crontab(5), a
+// day matches if the day of the month or the day of the week does.
+var cronParser = cron.MustNewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow |
+	cron.DowOrDom | cron.Descriptor)
+
+// allHours is the bit set of an hour field that matches every hour.
+const allHours = 1<<24 - 1
+
+// NextTick returns the first time after the given one that a cron expression matches in a time zone. The
+// error names the argument that is wrong.
+//
+// A time that daylight saving time skips is replaced by the end of the gap, and a time that it repeats
+// matches once. An expression that matches every hour keeps its rhythm instead, as in Vixie cron.
+func NextTick(expression, zone string, after time.Time) (time.Time, error) {
+	location, err := time.LoadLocation(zone)
+	if err != nil || location == time.Local {
+		return time.Time{}, fmt.Errorf("the time zone %q is not known; use a name such as Europe/Oslo or UTC", zone)
+	}
+	parsed, err := cronParser.Parse(expression)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("the cron expression %q is invalid: %w", expression, err)
+	}
+	spec, ok := parsed.(*cron.SpecSchedule)
+	if !ok || strings.Contains(expression, "TZ=") {
+		return time.Time{}, fmt.Errorf("the cron expression %q must not have @every or a time zone", expression)
+	}
+	schedule := *spec
+	schedule.MaxSearchYears = 9 // February 29 may be 8 years away
+	var next time.Time
+	if schedule.Location = location; schedule.Hour&allHours == allHours {
+		next = schedule.Next(after)
+	} else {
+		schedule.Location = time.UTC
+		for local := localTime(after, location); !local.IsZero() && !next.After(after); {
+			local = schedule.Next(local)
+			next = firstInstant(local, location)
+		}
+	}
+	if !next.After(after) {
+		return time.Time{}, fmt.Errorf("the cron expression %q matches no day", expression)
+	}
+	return next, nil
+}
+
+// localTime returns what the clocks of a zone show at t, as a time in UTC.
+func localTime(t time.Time, zone *time.Location) time.Time {
+	_, offset := t.In(zone).Zone()
+	return t.UTC().Add(time.Duration(offset) * time.Second)
+}
+
+// firstInstant returns when the clocks of a zone first show local or a later time. See localTime.
+func firstInstant(local time.Time, zone *time.Location) time.Time {
+	for t := local.Add(-24 * time.Hour); ; { // no zone is that far ahead of UTC
+		_, end := t.In(zone).ZoneBounds()
+		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); end.IsZero() || t.Before(end) {
+			return t
+		}
+		t = end
+	}
+}

@@ -1,0 +1,47 @@
+package host
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestNextTickAcrossDaylightSavingTime(t *testing.T) {
+	for _, x := range []struct{ what, expression, zone, after, want string }{
+		{"a skipped time fires after the gap", "30 2 * * *", "Europe/Oslo", "2027-03-27T02:30:00+01:00",
+			"2027-03-28T03:00:00+02:00 2027-03-29T02:30:00+02:00"},
+		{"several skipped times fire once", "*/20 2 * * *", "America/New_York", "2027-03-14T01:00:00-05:00",
+			"2027-03-14T03:00:00-04:00 2027-03-15T02:00:00-04:00"},
+		{"a repeated time fires once", "30 2 * * *", "Europe/Oslo", "2027-10-30T02:30:00+02:00",
+			"2027-10-31T02:30:00+02:00 2027-11-01T02:30:00+01:00"},
+		{"also if the last tick was late", "10,50 1 * * *", "America/New_York", "2027-11-07T01:20:00-05:00",
+			"2027-11-08T01:10:00-05:00"},
+		{"every hour keeps its rhythm", "30 * * * *", "Europe/Oslo", "2027-10-31T01:30:00+02:00",
+			"2027-10-31T02:30:00+02:00 2027-10-31T02:30:00+01:00 2027-10-31T03:30:00+01:00"},
+		{"also in spring", "30 * * * *", "Europe/Oslo", "2027-03-28T00:30:00+01:00", "2027-03-28T01:30:00+01:00 2027-03-28T03:30:00+02:00"},
+		{"a skipped midnight", "@daily", "America/Santiago", "2027-09-04T00:00:00-04:00",
+			"2027-09-05T01:00:00-03:00 2027-09-06T00:00:00-03:00"},
+		{"either kind of day", "0 7 13 * MON", "", "2027-01-10T00:00:00Z", "2027-01-11T07:00:00Z 2027-01-13T07:00:00Z"},
+		{"no leap year in 2100", "0 0 29 2 *", "UTC", "2096-03-01T00:00:00Z", "2104-02-29T00:00:00Z"},
+	} {
+		at, _ := time.Parse(time.RFC3339, x.after)
+		for text := range strings.FieldsSeq(x.want) {
+			want, _ := time.Parse(time.RFC3339, text)
+			got, err := NextTick(x.expression, x.zone, at)
+			if !got.Equal(want) || err != nil {
+				t.Errorf("%s: after %s: got %s, %v, want %s", x.what, at, got, err, want)
+			}
+			at = want
+		}
+	}
+}
+
+func TestNextTickNamesWrongArgument(t *testing.T) {
+	for _, x := range [][3]string{{"61 * * * *", "UTC", "expression"}, {"", "UTC", "expression"}, {"0 0 30 2 *", "UTC", "matches no day"},
+		{"* * 30 2 *", "UTC", "matches no day"}, {"@every 1s", "UTC", "expression"}, {"TZ=UTC * * * * *", "UTC", "expression"},
+		{"@daily", "Mars/Olympus", "time zone"}, {"@daily", "Local", "time zone"}} {
+		if _, err := NextTick(x[0], x[1], time.Now()); err == nil || !strings.Contains(err.Error(), x[2]) {
+			t.Errorf("%q in %q: got %v, want an error with %q", x[0], x[1], err, x[2])
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+)
+
+// SetReminder implements actor.Remind. message points to the message.
+func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, every time.Duration, message any) error {
+	switch {
+	case every < 0:
+		return fmt.Errorf("reminder %q for %s: the interval %s is negative", name, m.Name, every)
+	case !time.Unix(0, at.UnixNano()).Equal(at):
+		return fmt.Errorf("reminder %q for %s: %s is not between 1678 and 2262", name, m.Name, at)
+	}
+	t, body, err := m.scheduled(ctx, message)
+	if err != nil {
+		return err
+	}
+	return t.setReminder(name, messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
+}
+
+// SetCron implements actor.Cron. message points to the message.
+func (m *Method) SetCron(ctx context.Context, name, expression, zone string, message any) error {
+	t, body, err := m.scheduled(ctx, message)
+	if err != nil {
+		return err
+	}
+	next, err := NextTick(expression, zone, t.i.h.Now().Time())
+	if err != nil {
+		return core.Errorf(core.AppInvalid, "cron %q of %s: %v", name, t.i.key, err)
+	}
+	return t.setReminder(name, messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
+}
+
+func (t *Turn) setReminder(name string, r messages.Reminder) error {
+	return t.mutate(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
+		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
+		old, _ := messages.ParseReminder(data)
+		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method && bytes.Equal(r.Body, old.Body)
+		if isSameCron && !t.changedReminders { // it keeps a tick that is due
+			return nil
+		}
+		t.changedReminders = true
+		return []core.Change{r.Change(name)}
+	}))
+}
+
+// StopReminder implements actor.StopReminder.
+func StopReminder(ctx context.Context, name string) {
+	t, page := Current(ctx), kinds.ReminderPrefix+name
+	if t == nil {
+		return
+	}
+	t.must(fmt.Sprintf("StopReminder %q", name), t.thenLater(func() []core.Change {
+		if _, exists := t.e.State.Data(page); !exists && !t.changedReminders {
+			return nil
+		}
+		t.changedReminders = true
+		return []core.Change{{Name: page, Delete: true}}
+	}))
+}
+
+// nextTime is the messages.Schedule of reminders. It counts from the planned time, so that they do not
+// drift, and skips the times that were missed.
+func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
+	now = max(now, r.Planned)
+	if r.Every > 0 {
+		return now.Add(r.Every - time.Duration(now-r.Planned)%r.Every)
+	}
+	if r.Cron != "" {
+		if next, err := NextTick(r.Cron, r.Zone, now.Time()); err == nil {
+			return kinds.WallOf(next)
+		}
+	}
+	return 0
+}
+
+// ExpireAt implements actor.ExpireAt.
+func (t *Turn) ExpireAt(at time.Time) {
+	t.must("ExpireAt", t.thenLater(func() []core.Change {
+		x := kinds.Expiry{At: kinds.WallOf(at), IsFixed: true}
+		if at.IsZero() {
+			if x = (kinds.Expiry{}); t.i.d.TTL > 0 {
+				x.At = t.i.h.Now().Add(t.i.d.TTL)
+			}
+		}
+		t.changedExpiry = true
+		return []core.Change{x.Change()}
+	}))
+}
+
+// renewExpiry applies Type.TTL to a write, unless a handler has chosen when the key expires.
+func (i *instance) renewExpiry(t *Turn, e *core.Execute, x *core.Executed) {
+	isWrite := x.AppCode == 0 && i.isWrite(e.Method) || changesState(x.Changes)
+	if isWrite && !t.changedExpiry && !kinds.ExpiryOf(e.State).IsFixed {
+		x.Changes = kinds.RenewExpiry(x.Changes, e.State, i.d.TTL, i.h.Now)
+	}
+}

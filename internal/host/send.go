@@ -1,0 +1,160 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/messages"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
+)
+
+// SendOptions are the options of actor.Send.
+type SendOptions struct {
+	Delay              time.Duration
+	ReplyTo, OnFailure *Method
+}
+
+// SendDurably implements actor.Send. message points to the message.
+func (m *Method) SendDurably(ctx context.Context, key string, message any, o SendOptions) error {
+	body, err := m.d.Encode(message)
+	if err != nil {
+		return err
+	}
+	c := m.Call(key, body)
+	if t := Current(ctx); t != nil {
+		if err := t.checkCallback("ReplyTo", o.ReplyTo, m, m.Answer); err != nil {
+			return rejected(&c, "%v", err)
+		}
+		if err := t.checkCallback("OnFailure", o.OnFailure, m, m.Message); err != nil {
+			return rejected(&c, "%v", err)
+		}
+	}
+	return Send(ctx, c, o)
+}
+
+// checkCallback returns an error unless callback is nil, or is a method of this actor that can decode what
+// it will be sent: a value of type sent, in the codec of the method to.
+func (t *Turn) checkCallback(option string, callback, to *Method, sent reflect.Type) error {
+	switch {
+	case callback == nil:
+	case callback.d != t.i.d:
+		return fmt.Errorf("%s: %s is a method of type %s, and the sender has type %s", option, callback.Name, callback.d.Name, t.i.d.Name)
+	case callback.Message != sent:
+		return fmt.Errorf("%s: %s takes %s, and would be sent %s", option, callback.Name, callback.Message, sent)
+	case reflect.TypeOf(callback.d.Codec) != reflect.TypeOf(to.d.Codec):
+		return fmt.Errorf("%s: the types %s and %s have different codecs", option, callback.d.Name, to.d.Name)
+	}
+	return nil
+}
+
+func rejected(c *calls.Call, format string, args ...any) error {
+	return &rpc.Error{Class: rpc.ErrRejected, Type: c.Key.Type, Key: c.Key.Name, Method: c.Method, Text: fmt.Sprintf(format, args...)}
+}
+
+// Send is like actor.Send, for an encoded message. It does not check the callbacks.
+func Send(ctx context.Context, c calls.Call, o SendOptions) error {
+	t := Current(ctx)
+	switch {
+	case t == nil:
+		return rejected(&c, "Send needs the context of a handler; elsewhere, use Ask with an idempotency key")
+	case o.Delay < 0:
+		return rejected(&c, "the delay is %s; it must not be negative", o.Delay)
+	}
+	m := messages.Message{To: c.Key, Method: c.Method, Body: c.Body, TTL: c.TTL}
+	if o.Delay > 0 {
+		m.At = t.i.h.Now().Add(o.Delay)
+	}
+	if o.ReplyTo != nil {
+		m.ReplyTo = o.ReplyTo.Name
+	}
+	if o.OnFailure != nil {
+		m.OnFailure = o.OnFailure.Name
+	}
+	err := calls.Intercept(ctx, t.i.h.cfg.Caller.Outgoing, &c.Request, func(ctx context.Context) error {
+		c.Metadata = calls.MetadataOf(ctx, calls.SentMetadata)
+		m.Metadata = c.Metadata
+		return t.ValidateMessage(&c)
+	})
+	if err != nil {
+		return err
+	}
+	return t.send(m)
+}
+
+// outgoing has the durable messages of a turn.
+type outgoing struct {
+	messages []messages.Message // not in outbox yet
+	bytes    int
+	outbox   *messages.Outbox
+}
+
+// messageOverhead estimates the bytes that a stored message takes apart from its body and its metadata.
+const messageOverhead = 160
+
+// send adds a message to those that are sent if the handler succeeds.
+func (t *Turn) send(m messages.Message) (err error) {
+	misuse := t.mutate("Send", func() {
+		if t.outgoing == nil {
+			t.outgoing = &outgoing{outbox: messages.NewOutbox(t.e, t.i.h.Now())}
+		}
+		o := t.outgoing
+		if used := t.e.MessageBytes() + o.bytes; used >= messages.MaxOutboxBytes && t.Received() == nil {
+			err = &rpc.Error{Class: rpc.ErrOverloaded, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
+				Text: fmt.Sprintf("%s has %d bytes of undelivered messages and dead letters; see: cluster messages list", t.i.key, used)}
+			return
+		}
+		o.messages, o.bytes = append(o.messages, m), o.bytes+len(m.Body)+len(m.Metadata)+messageOverhead
+	})
+	if misuse != nil {
+		return misuse
+	}
+	return err
+}
+
+// takeMessages returns the changes that store the messages sent so far.
+func (t *Turn) takeMessages() []core.Change {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o := t.outgoing
+	if o == nil {
+		return nil
+	}
+	for _, m := range o.messages {
+		o.outbox.Send(m)
+	}
+	o.messages = nil
+	return o.outbox.Take()
+}
+
+// Received returns the durable message that the turn runs, or nil.
+func (t *Turn) Received() *messages.Message {
+	if t.received == nil || t.received.Origin.Type == core.CallType { // for its handler, that is a call
+		return nil
+	}
+	return t.received
+}
+
+// EncodeJSON converts a message for a method of one of this member's actor types from JSON to its codec.
+func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {
+	d := t.i.h.types[typ]
+	if d == nil {
+		return nil, core.Errorf(core.AppInvalid, "member %s has no actor type %q of its own", t.Member(), typ)
+	}
+	if m := d.methods[method]; m != nil && m.Handle != nil {
+		return m.FromJSON(text)
+	}
+	return nil, core.Errorf(core.AppInvalid, "%v", d.NoMethod(method))
+}
+
+// ValidateMessage returns an error if c cannot be sent as a durable message.
+func (t *Turn) ValidateMessage(c *calls.Call) error {
+	if len(c.Body) > messages.MaxBodyBytes {
+		return rejected(c, "the message has %d bytes; Send allows %d; store the data in a key, and send its name",
+			len(c.Body), messages.MaxBodyBytes)
+	}
+	return t.i.h.cfg.Caller.Validate(c)
+}

@@ -1,0 +1,143 @@
+package report
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/messages"
+	"chainmail/rpc"
+)
+
+// applyPreImages replaces the keys of a page by their pre-images in q.Snapshot; see package messages. after
+// is the last name that the page covers. The page may get shorter, and applyPreImages returns its new end.
+//
+// The pre-images are read after the keys. So a key without one had taken no step when it was read.
+func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, page *admin.ListPage, after string) (string, error) {
+	prefix := messages.PreImagePrefix(q.Snapshot, q.Type)
+	saved, savedAfter, err := r.page(ctx, listQuery{
+		admin.ListQuery{Type: core.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}, core.ByName}, try)
+	if err != nil {
+		return "", err
+	}
+	isRunning := func(s membership.RunningSnapshot) bool { return s.Version == q.Snapshot }
+	if p := r.Log.Placement(); !slices.ContainsFunc(p.Delivery.Snapshots, isRunning) {
+		return "", &rpc.Error{Class: rpc.ErrRejected, Type: q.Type, Key: q.Prefix + "*", Method: "list", Version: p.Version,
+			Text: fmt.Sprintf("snapshot %d has ended, or too many others have begun since; begin a new one", q.Snapshot)}
+	}
+	if last := strings.TrimPrefix(savedAfter, prefix); saved.More && (!page.More || last < after) {
+		page.More, after = true, last
+	}
+	items := map[string]admin.Item{}
+	for _, x := range page.Items {
+		items[x.Key] = x
+	}
+	for _, x := range saved.Items {
+		name := x.Key[len(prefix):]
+		items[name] = admin.Item{Key: name, Member: items[name].Member, Pages: messages.PagesIn(x.Pages)}
+	}
+	page.Items = nil
+	size := 0
+	for _, name := range slices.Sorted(maps.Keys(items)) {
+		x := items[name]
+		if page.More && name > after || len(x.Pages) == 0 || !strings.HasPrefix(name, q.Prefix) {
+			continue
+		}
+		if n := len(page.Items); n == q.Limit || size >= maxPageBytes {
+			page.More = true
+			return page.Items[n-1].Key, nil
+		}
+		page.Items, size = append(page.Items, x), size+itemSize(&x)
+	}
+	return after, nil
+}
+
+// StoredTypes returns the types whose keys may send or receive durable messages, sorted.
+func StoredTypes(p *membership.Placement) []string {
+	types := append(slices.Collect(maps.Keys(p.Replicas)), core.CallType)
+	slices.Sort(types)
+	return slices.DeleteFunc(types, func(typ string) bool { return typ == "" })
+}
+
+// ListMessages lists dead letters, or the queues that have messages. It has the guarantees and the errors of List.
+func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
+	out := admin.MessagePage{Messages: []admin.Message{}}
+	index, status := core.Pending, messages.Queued
+	if q.Dead {
+		index, status = core.DeadLetters, messages.Dead
+	}
+	afterType, afterKey, _ := strings.Cut(q.After, "/")
+	left := max(q.Limit, 1)
+	for _, typ := range StoredTypes(r.Log.Placement()) {
+		if typ < afterType || q.Type != "" && typ != q.Type {
+			continue
+		}
+		keys := admin.ListQuery{Type: typ, Limit: left, Backup: true}
+		if typ == afterType {
+			keys.After = afterKey
+		}
+		page, err := r.list(ctx, listQuery{keys, index})
+		if err != nil {
+			return out, err
+		}
+		for _, x := range page.Items {
+			out.Messages = appendMessages(out.Messages, admin.Address{Type: typ, Key: x.Key}, x.Pages, status)
+		}
+		if left -= len(page.Items); page.More || left == 0 {
+			out.Next = typ + "/" + page.Items[len(page.Items)-1].Key
+			break
+		}
+	}
+	if !q.Dead {
+		explainQueues(ctx, r, out.Messages)
+	}
+	return out, nil
+}
+
+// appendMessages appends a key's dead letters, or the first message of each of its queues.
+func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		m, status := messages.Parse(name, pages[name])
+		x := admin.Message{ID: m.ID, From: from, To: admin.Address{Type: m.To.Type, Key: m.To.Name}, Method: m.Method,
+			Bytes: len(m.Body), Since: m.At.Time().UTC(), Why: m.Error}
+		switch n := len(out) - 1; {
+		case status != want:
+		case status == messages.Dead:
+			out = append(out, x)
+		case n >= 0 && out[n].From == from && out[n].To == x.To:
+			out[n].Queued++
+		default:
+			x.Queued = 1
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+// maxExplained is the number of receivers that one listing asks why a message waits.
+const maxExplained = 256
+
+// explainQueues sets Why for the first messages of queues.
+func explainQueues(ctx context.Context, r *Reporter, heads []admin.Message) {
+	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
+	defer done()
+	isPaused := r.Log.Placement().Delivery.Paused
+	for i, why := range fanOut(heads[:min(len(heads), maxExplained)], func(m admin.Message) string {
+		if isPaused {
+			return "delivery is paused"
+		}
+		from, to := core.Key{Type: m.From.Type, Name: m.From.Key}, core.Key{Type: m.To.Type, Name: m.To.Key}
+		x, err := r.Engine.Ask(ctx, messages.Explain(from, to, m.ID))
+		if err == nil && x.Code != core.CodeOK {
+			return "the receiver does not answer: " + x.Text
+		}
+		return string(x.Body)
+	}) {
+		heads[i].Why = why
+	}
+}

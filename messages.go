@@ -1,0 +1,115 @@
+package chainmail
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/messages"
+	"chainmail/internal/calls"
+	"chainmail/internal/report"
+)
+
+// Messages is the operator's interface to the durable messages of a cluster; see actor.Send. It is safe for
+// concurrent use. Its methods wait until ctx ends, and their errors have the classes of package rpc.
+type Messages interface {
+	// List returns dead letters, or the first message of each queue and why it waits.
+	List(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error)
+	// Retry sends a dead letter again. It fails with rpc.ErrNotFound if its sender has none with that ID.
+	Retry(ctx context.Context, from admin.Address, id string) error
+	// Discard is like Retry, but deletes the dead letter.
+	Discard(ctx context.Context, from admin.Address, id string) error
+	// DiscardQueue deletes all messages that wait between two keys. Whether the first of them have run, or
+	// will, is unknown. It fails with rpc.ErrNotFound if there are none.
+	DiscardQueue(ctx context.Context, from, to admin.Address) error
+
+	// Pause stops the delivery of all messages until Resume. Handlers can still send some. Calls with a new
+	// idempotency key fail with rpc.ErrUnavailable. Pause before you restore keys that exchange messages. Both
+	// methods need a Raft leader, and may also fail as those of Coordinator do.
+	Pause(ctx context.Context) error
+	Resume(ctx context.Context) error
+}
+
+func (o operator) Messages() Messages { return delivery{o.n} }
+
+// delivery implements Messages.
+type delivery struct{ n *parts }
+
+func (d delivery) List(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
+	return d.n.reporter.ListMessages(ctx, q)
+}
+
+func keyOf(a admin.Address) core.Key { return core.Key{Type: a.Type, Name: a.Key} }
+
+func (d delivery) Retry(ctx context.Context, from admin.Address, id string) error {
+	return d.ask(ctx, "retry", messages.Retry(keyOf(from), id))
+}
+
+func (d delivery) Discard(ctx context.Context, from admin.Address, id string) error {
+	return d.ask(ctx, "discard", messages.Discard(keyOf(from), id))
+}
+
+func (d delivery) DiscardQueue(ctx context.Context, from, to admin.Address) error {
+	return d.ask(ctx, "discard", messages.DiscardQueue(keyOf(from), keyOf(to)))
+}
+
+func (d delivery) ask(ctx context.Context, shown string, q core.Request) error {
+	_, err := d.n.caller.Do(ctx, calls.Call{Request: q, Shown: shown})
+	return err
+}
+
+func (d delivery) Pause(ctx context.Context) error {
+	if _, err := d.control(ctx, membership.DeliveryCommand{Pause: true}); err != nil {
+		return err
+	}
+	// A listing ends when a majority of each replica set has this member's placement. An owner that does
+	// not know of the pause cannot commit from then on.
+	for _, typ := range report.StoredTypes(d.n.coord.Placement()) {
+		if _, err := d.n.reporter.List(ctx, admin.ListQuery{Type: typ}); err != nil {
+			return fmt.Errorf("wait until all keys have paused: %w", err)
+		}
+	}
+	return nil
+}
+
+func (d delivery) Resume(ctx context.Context) error {
+	_, err := d.control(ctx, membership.DeliveryCommand{Resume: true})
+	return err
+}
+
+// control commits a command, and returns a placement of this member that reflects it.
+func (d delivery) control(ctx context.Context, cmd membership.DeliveryCommand) (*membership.Placement, error) {
+	version, err := d.n.coord.ControlDelivery(ctx, cmd)
+	if err == nil {
+		err = d.n.coord.Await(ctx, func(p *membership.Placement) bool { return p.Version >= version })
+	}
+	return d.n.coord.Placement(), err
+}
+
+func (o operator) BeginSnapshot(ctx context.Context) (uint64, error) {
+	id := coordinator.NewKey()
+	p, err := delivery{o.n}.control(ctx, membership.DeliveryCommand{BeginSnapshot: id})
+	if err != nil {
+		return 0, err
+	}
+	if s, ok := p.Delivery.Snapshot(id); ok {
+		return s.Version, nil
+	}
+	return 0, fmt.Errorf("%w: too many snapshots have begun at version %d; try again", ErrRefused, p.Version)
+}
+
+func (o operator) EndSnapshot(ctx context.Context, snapshot uint64) error {
+	if err := o.n.coord.Await(ctx, func(p *membership.Placement) bool { return p.Version >= snapshot }); err != nil {
+		return err
+	}
+	running := o.n.coord.Placement().Delivery.Snapshots
+	if i := slices.IndexFunc(running, func(s membership.RunningSnapshot) bool { return s.Version == snapshot }); i >= 0 {
+		_, err := delivery{o.n}.control(ctx, membership.DeliveryCommand{EndSnapshot: running[i].ID})
+		return err
+	}
+	return nil
+}
