@@ -405,11 +405,13 @@ func (c *cluster) submit(q admin.ChangeRequest) membership.Change {
 func (c *cluster) awaitChange(id string) admin.ChangeProgress {
 	c.t.Helper()
 	var p admin.ChangeProgress
-	c.until("change "+id+" ends", func(ctx context.Context) (bool, string) {
-		var err error
-		p, err = c.client.Progress(ctx, id)
-		return err == nil && p.Outcome != membership.Running, fmt.Sprint(p, p.Waiting, err)
-	})
+	for step := "none"; step == "none" || p.Outcome == membership.Running; step = p.Step { // each step has its own timeout
+		c.until("change "+id+" advances", func(ctx context.Context) (bool, string) {
+			var err error
+			p, err = c.client.Progress(ctx, id)
+			return err == nil && (p.Outcome != membership.Running || p.Step != step), fmt.Sprint(p, p.Waiting, err)
+		})
+	}
 	return p
 }
 

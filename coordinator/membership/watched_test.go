@@ -38,3 +38,23 @@ func TestWatch(t *testing.T) {
 	p.ClusterVersion = 1
 	do(membership.Watch{Type: "new"}, membership.CodeVersion)
 }
+
+// Each change of the delivery has a version of its own, and a repeated command changes nothing.
+func TestControlDelivery(t *testing.T) {
+	p := membership.Placement{ClusterID: "c", Version: 1, ClusterVersion: 2}
+	commands := []membership.DeliveryCommand{{Pause: true}, {Resume: true}}
+	for _, id := range "abcde" {
+		commands = append(commands, membership.DeliveryCommand{BeginSnapshot: string(id)})
+	}
+	for _, c := range append(commands, membership.DeliveryCommand{EndSnapshot: "c"}) {
+		want := p.Version + 1
+		for range 2 {
+			if p, _ = membership.Apply(p, membership.Command{Delivery: &c}); p.Version != want {
+				t.Errorf("after %+v: got version %d, want %d", c, p.Version, want)
+			}
+		}
+	}
+	if got, want := fmt.Sprint(p.Delivery), "{false 3 [{b 5 0} {d 7 0} {e 8 0}]}"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -56,7 +56,7 @@ func TestOwnTypes(t *testing.T) {
 		{"POST", "/v1/actors/counter/c/add", "once", `{"delta":6}`, 409, `"code":"key-reused"`},
 		{"POST", "/v1/actors/kv/v/put", "once", `{"value":"a"}`, 200, `stamp`},
 		{"POST", "/v1/actors/kv/v/put", "once", `{"value_base64":"YQ=="}`, 200, `stamp`},
-		{"POST", "/v1/actors/kv/v/put", "once", `{"value":"b"}`, 409, `use a new id`},
+		{"POST", "/v1/actors/kv/v/put", "once", `{"value":"b"}`, 409, `use a new key`},
 		{"POST", "/v1/actors/kv/v/delete", "once", ``, 409, `"code":"key-reused"`},
 		{"GET", "/v1/actors/kv/v/get", "", ``, 200, `"value":"a"`},
 		{"POST", "/v1/actors/counter/c/add", strings.Repeat("x", 200), `{"delta":5}`, 422, `idempotency key of 200 bytes`},
@@ -119,9 +119,8 @@ func TestUpgradeRejectsNothing(t *testing.T) {
 	}
 }
 
-// A repeated request is not run if its key may have forgotten it. The outcome stays unknown, and
-// the client does not repeat it again.
-func TestRequestIsForgotten(t *testing.T) {
+// The header Idempotency-Key alone makes a request safe to repeat.
+func TestStandardIdempotencyKey(t *testing.T) {
 	testenv.SkipIfShort(t)
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
 		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
@@ -153,7 +152,7 @@ func TestRequestIsForgotten(t *testing.T) {
 	ask("first", `{"delta":1}`, 200, `"sum":1}`)
 	ask(`"first"`, `{"delta": 1}`, 200, `"sum":1}`)
 	ask("first", `{"delta":2}`, 409, "key-reused")
-	ask(strings.Repeat("x", 129), `{"delta":1}`, 400, "idempotency key of 129 bytes")
+	ask(strings.Repeat("x", 129), `{"delta":1}`, 422, "idempotency key of 129 bytes")
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
 	if sum, err := c.Count(t.Context(), "c"); err != nil || sum != 101 {

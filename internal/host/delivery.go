@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
 	"chainmail/internal/calls"
+	"chainmail/internal/syncx"
 	"chainmail/rpc"
 )
 
@@ -73,7 +73,7 @@ type endpoint struct {
 	ended atomic.Bool // the activation has ended
 	// mu is held while a message runs. The engine never waits for it that long, because it runs one
 	// request of an activation at a time.
-	mu sync.Mutex
+	mu syncx.Mutex
 	messages.Endpoint
 }
 
