@@ -79,7 +79,7 @@ func (w *sweep) tick(busy bool) {
 		w.scanDue()
 	}
 	if w.pending.isDue(now) {
-		w.pending.advance(w.copies, Pending, 0, resumeInterval, w.resumeDelivery)
+		w.pending.advance(w.copies, Pending, lastAt, resumeInterval, w.resumeDelivery)
 	}
 	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
 		w.owner.histories.prune()

@@ -10,6 +10,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/rpc"
 )
 
@@ -68,6 +69,7 @@ type expectation struct {
 	oldestVersion uint64        // the oldest placement that a member used when the call began
 	sent          *message      // the message in the model of the limits
 	sizeError     error         // the class of the error with which the limits must refuse the message; nil if it fits
+	record        string        // the key that records the outcome of a call with an idempotency key; "": none
 	mayBeFull     bool          // the state of the key may be at its limit
 }
 
@@ -83,6 +85,17 @@ func (c *caller) begin(m *member, typ, key string, l *expectation, size int, inn
 	}
 	l.sent = c.w.limitModel.begin(size, keys...)
 	return now
+}
+
+// expectRecord notes that a call with the idempotency key id also needs the key that records its outcome.
+func (c *caller) expectRecord(m *member, typ, key, id string, l *expectation) {
+	if c.w.script.Keyed {
+		l.record = messages.WrapCall(&core.Request{Key: core.Key{Type: typ, Name: key}}, id, "").Key.Name
+		l.mayFail = cmp.Or(l.mayFail, c.w.reasonToFail(m, core.CallType, l.record))
+		c.w.mu.Lock()
+		defer c.w.mu.Unlock()
+		c.w.records[path{m.id, core.CallType, l.record}] = true
+	}
 }
 
 // deadline draws the timeout of a call, and whether its caller cancels it.
@@ -143,16 +156,17 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
 	want.sizeError = c.w.script.tooBig(len(x.value()))
 	began, floor := c.begin(m, kinds.KV, r.key, &want, x.size+valueOverhead, ""), r.begin(x)
-	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id))
+	c.expectRecord(m, kinds.KV, r.key, id, &want)
+	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), c.w.script.withKey(id))
 	clear(c.buf)
 	c.checkAnswer("put", m, kinds.KV, r.key, began, want, err, r.wrote(x, floor, stamp, err))
 	if err != nil {
 		return
 	}
 	c.last[i] = stamp
-	if c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
+	if c.w.script.Keyed && c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
 		sent := c.w.limitModel.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
-		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), rpc.WithIdempotencyKey(id))
+		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), c.w.script.withKey(id))
 		c.w.limitModel.end(sent, began.Add(want.timeout), err)
 		clear(c.buf)
 		if err == nil && again != stamp {
@@ -180,7 +194,7 @@ func (c *caller) swap(ctx context.Context, m *member, want expectation) {
 
 // job sends a new request to a ledger, or repeats an old one.
 func (c *caller) job(ctx context.Context, m *member, want expectation) {
-	if len(c.ids) > 0 && c.rnd.IntN(3) == 0 {
+	if c.w.script.Keyed && len(c.ids) > 0 && c.rnd.IntN(3) == 0 {
 		old := c.ids[c.rnd.IntN(len(c.ids))]
 		c.ask(ctx, m, want, old)
 		return
@@ -212,12 +226,9 @@ func (c *caller) ask(ctx context.Context, m *member, want expectation, r *reques
 	if r.via == "" {
 		j.Wait = 0 // the same in every attempt, because an idempotency key belongs to one message
 	}
-	answer, err := method.Ask(ctx, m.node, key, j, rpc.WithIdempotencyKey(id))
+	c.expectRecord(m, ledgerType, key, id, &want)
+	answer, err := method.Ask(ctx, m.node, key, j, c.w.script.withKey(id))
 	want.nested = r.via != ""
-	if r.sent && errors.Is(err, rpc.ErrUnknownOutcome) && (want.mayBeFull || c.w.limitModel.full(ledgerType, want.sent)) {
-		want.mayFail = "a limit refused the repeat, which says nothing of the first attempt"
-	}
-	r.sent = true
 	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errRefused) && !want.nested {
 		c.w.found.add("limit", "do of %s/%s from %s fits all limits and failed: %v", ledgerType, key, m.id, err)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/rpc"
 )
 
 // deleter writes and deletes a few keys, and repeats old writes. A write has one stamp. A second
@@ -37,7 +36,7 @@ func (d *deleter) step(m *member) {
 	case k == 0:
 		d.call(to, func(ctx context.Context) error { _, err := kv.Delete(ctx, to.key); return err })
 		return
-	case k == 1 || len(d.old) == 0:
+	case k == 1 || len(d.old) == 0 || !d.w.script.Keyed:
 		p = sentPut{to, &write{name: fmt.Sprintf("d%d.%d", d.id, len(d.old))}}
 		d.old = append(d.old, p)
 		to.begin(p.write)
@@ -47,7 +46,7 @@ func (d *deleter) step(m *member) {
 	}
 	value, stamp := p.write.value(), ""
 	put := func(ctx context.Context) (err error) {
-		stamp, err = kv.Put(ctx, to.key, value, rpc.WithIdempotencyKey(p.write.name))
+		stamp, err = kv.Put(ctx, to.key, value, d.w.script.withKey(p.write.name))
 		return err
 	}
 	get := func(ctx context.Context) (err error) { value, stamp, err = kv.Get(ctx, to.key); return err }

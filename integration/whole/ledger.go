@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/rpc"
 )
 
 // ledgerState is the state of an actor that counts how often each request has taken effect.
@@ -66,7 +65,7 @@ func newLedgers(w *world) *ledgers {
 		short, end := context.WithTimeout(ctx, j.Wait)
 		defer end()
 		j.Wait = 0 // it differs between attempts, and an idempotency key belongs to one message
-		return l.do.Ask(short, actor.Node(ctx), j.Next, j, rpc.WithIdempotencyKey(j.ID))
+		return l.do.Ask(short, actor.Node(ctx), j.Next, j, w.script.withKey(j.ID))
 	})
 	l.runs = actor.Query(l.typ, "runs", func(_ context.Context, s *ledgerState, _ actor.None) (map[string]int, error) {
 		return maps.Collect(s.Runs.All()), nil
@@ -110,7 +109,6 @@ type request struct {
 	maybe    bool   // some attempt has an unknown outcome
 	notRun   error  // the last error that promised that nothing happened
 	open     int    // attempts under way
-	sent     bool   // at least once, by its caller
 }
 
 // ledgerModel is the model of all ledgers. Each request takes effect at most once, and every answer

@@ -103,6 +103,13 @@ func (l *limitModel) end(m *message, deadline time.Time, err error) {
 // waited returns how many messages may have waited at the same key before m.
 func (l *limitModel) waited(m *message) int { l.mu.Lock(); defer l.mu.Unlock(); return m.here }
 
+// isUnpredictable reports whether the limits also apply to the requests that deliver calls with idempotency
+// keys. The model does not know those, so any call may be refused or delayed. Its effects are still checked.
+func (l *limitModel) isUnpredictable() bool {
+	s := l.script
+	return s.Keyed && s.Limits.Queued+s.Limits.QueuedBytes+s.Limits.Mailbox+s.Type.Mailbox > 0
+}
+
 // full reports whether a limit may have refused a message because others waited.
 func (l *limitModel) full(typ string, m *message) bool {
 	l.mu.Lock()
@@ -115,7 +122,8 @@ func (l *limitModel) full(typ string, m *message) bool {
 	if l.script.Timers {
 		timers = 1 // the message of a timer waits like any other
 	}
-	return reached(m.here+timers, mailbox) || reached(m.others+timers, limits.Queued) || reached(m.bytes+m.size, limits.QueuedBytes)
+	return l.isUnpredictable() || reached(m.here+timers, mailbox) || reached(m.others+timers, limits.Queued) ||
+		reached(m.bytes+m.size, limits.QueuedBytes)
 }
 
 // reached reports whether a limit is set and n has reached it.

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"chainmail"
 	"chainmail/coordinator"
+	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/rpc"
 )
@@ -36,6 +38,12 @@ const (
 	// to the replicas, and back. Before that the owner may have to learn a placement and to
 	// activate the key.
 	maxTrips = 8
+	// keyedCalls is how many calls a call with an idempotency key makes one after the other: it is
+	// recorded, announced, fetched, run and acknowledged.
+	keyedCalls = 5
+	// resumeDelay is how long a durable message may wait after a fault or a new placement has interrupted its
+	// delivery.
+	resumeDelay = 2 * time.Second
 	// reconnectDelay is how long members may take to connect over a repaired link. They pause for up to
 	// 2 s between two attempts.
 	reconnectDelay = 2200 * time.Millisecond
@@ -56,7 +64,12 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 	_, placed := w.versions()
 	w.mu.Lock()
 	settled, bound := w.delaysEnd, w.latencyBound(l, placed != l.oldestVersion)
-	lostAt, lost := w.majorityLostAt[path{m.id, typ, key}]
+	record := path{m.id, core.CallType, l.record}
+	lost := !w.majorityLostAt[path{m.id, typ, key}].Before(began) || !w.majorityLostAt[record].Before(began)
+	delete(w.records, record)
+	if l.record != "" && (placed != l.oldestVersion || began.Sub(settled) < resumeDelay) {
+		bound += resumeDelay
+	}
 	w.mu.Unlock()
 	due := began
 	if settled.After(began) {
@@ -68,12 +81,14 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 	switch {
 	case err == nil && !late, answered(err), refused(err), ended, l.mayFail != "":
 		return
-	case lost && !lostAt.Before(began): // it may have waited until the fault ended
+	case w.limitModel.isUnpredictable():
+		return
+	case lost: // it may have waited until the fault ended
 		return
 	case !late && settled.After(began): // the member that had the call may have been lost
 		return
 	}
-	if why := w.reasonToFail(m, typ, key); why != "" {
+	if w.reasonToFail(m, typ, key) != "" || l.record != "" && w.reasonToFail(m, core.CallType, l.record) != "" {
 		return
 	}
 	kind := "progress"
@@ -89,18 +104,20 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 // under way may wait until the fault ends.
 func (w *world) noteLostMajorities() {
 	w.mu.Lock()
+	paths := slices.Collect(maps.Keys(w.records))
+	for _, m := range w.members {
+		for i := range w.script.Keys {
+			paths = append(paths, path{m.id, kinds.KV, fmt.Sprint("k", i)},
+				path{m.id, ledgerType, fmt.Sprint("l", i)}, path{m.id, ledgerType, fmt.Sprint("v", i)})
+		}
+	}
 	all := slices.Clone(w.members)
 	w.mu.Unlock()
-	for _, m := range all {
-		for i := range w.script.Keys {
-			for _, p := range []path{{m.id, kinds.KV, fmt.Sprint("k", i)},
-				{m.id, ledgerType, fmt.Sprint("l", i)}, {m.id, ledgerType, fmt.Sprint("v", i)}} {
-				if w.reasonToFail(m, p.typ, p.key) != "" {
-					w.mu.Lock()
-					w.majorityLostAt[p] = time.Now()
-					w.mu.Unlock()
-				}
-			}
+	for _, p := range paths {
+		if m := all[slices.IndexFunc(all, func(m *member) bool { return m.id == p.from })]; w.reasonToFail(m, p.typ, p.key) != "" {
+			w.mu.Lock()
+			w.majorityLostAt[p] = time.Now()
+			w.mu.Unlock()
 		}
 	}
 }
@@ -186,6 +203,9 @@ func (w *world) latencyBound(l expectation, newPlacement bool) time.Duration {
 	var slowest time.Duration
 	for _, s := range w.links.slow {
 		slowest = max(slowest, s)
+	}
+	if l.record != "" {
+		slowest *= keyedCalls
 	}
 	return d + maxTrips*slowest
 }

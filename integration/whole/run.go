@@ -31,7 +31,6 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	stop()
 	callers.Wait()
 	if healed {
-		time.Sleep(maxLocalReadAge)
 		w.readAll()
 		w.checkIdle()
 	}

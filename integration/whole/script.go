@@ -11,6 +11,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/kinds"
+	"chainmail/rpc"
 )
 
 // Script is one test run, drawn from a seed. It is plain data, so that a failure can print it.
@@ -28,7 +29,8 @@ type Script struct {
 	Callers  int
 	Pause    time.Duration // between the calls of one caller
 	Keys     int
-	Big      int // bytes of some values
+	Big      int  // bytes of some values
+	Keyed    bool // writes have idempotency keys, and callers repeat them
 	Length   time.Duration
 	Rest     time.Duration // idle time after the workload
 	Visitors int           // members that join and leave afterwards
@@ -111,8 +113,8 @@ func (s *Script) String() string {
 		"limits %+v, transfers %+v\n",
 		s.Seed, s.Founders, s.Late, s.ByHand, s.Replicas, s.Durable, s.Type, s.Limits, s.Transfer)
 	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; "+
-		"%s of work, %s idle, %d visitors; timers %t\n",
-		s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers)
+		"%s of work, %s idle, %d visitors; timers %t; idempotency keys %t\n",
+		s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers, s.Keyed)
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
@@ -162,13 +164,21 @@ func NewScript(seed uint64) *Script {
 	if r.IntN(3) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
-
+	s.Keyed = r.IntN(3) == 0
 	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
 	return s
+}
+
+// withKey returns the option that gives a write the idempotency key id, if the script has such keys.
+func (s *Script) withKey(id string) rpc.Option {
+	if !s.Keyed {
+		id = ""
+	}
+	return rpc.WithIdempotencyKey(id)
 }
 
 // drawLimits draws limits so low that the work reaches them. Half of the scripts have none.

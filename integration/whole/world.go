@@ -42,6 +42,7 @@ type world struct {
 	links          linkStates
 	delaysEnd      time.Time          // from this time on, the faults so far may not delay calls
 	soleReplica    map[string]*member // by ledger: the member that died with the only copy
+	records        map[path]bool      // of the calls with an idempotency key that are under way
 	majorityLostAt map[path]time.Time // when a fault last left a key without a connected majority
 }
 
@@ -66,7 +67,7 @@ type member struct {
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w := &world{script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), links: newLinkStates(s),
-		soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{}}
+		soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{}, records: map[path]bool{}}
 	w.found.began = w.began
 	w.types = newLedgers(w)
 	w.limitModel = newLimitModel(s)
