@@ -104,6 +104,7 @@ type request struct {
 	key, id  string
 	via      string // the key that passes the request on; "": none
 	refuses  bool   // its handler fails
+	repeats  bool   // it is passed on without an idempotency key, by a handler that may run again after a failover
 	answered bool   // by the handler, without an error
 	refused  error  // the handler's own error
 	maybe    bool   // some attempt has an unknown outcome
@@ -132,7 +133,7 @@ func (b *ledgerModel) end(r *request, answer jobResult, err error) error {
 	switch {
 	case err == nil:
 		r.answered = true
-		if answer.Runs != 1 {
+		if answer.Runs != 1 && !r.repeats {
 			return fmt.Errorf("request %s of %s/%s ran %d times", r.id, ledgerType, r.key, answer.Runs)
 		}
 	case errors.Is(err, errRefused):
@@ -157,6 +158,7 @@ func (b *ledgerModel) check(key string, runs map[string]int) (out []error) {
 		}
 		switch {
 		case r.key != key || r.open > 0:
+		case n > 1 && r.repeats:
 		case n > 1:
 			bad("once was promised")
 		case r.answered && n == 0:

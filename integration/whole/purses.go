@@ -125,8 +125,7 @@ func (f *fleet) checkPurses() {
 	n, ctx := f.node(0), context.Background()
 	var sum int
 	var err error
-	// A clock that was set back delays messages by as much.
-	for end := time.Now().Add(healTimeout + 4*clockCorrection); time.Now().Before(end); time.Sleep(5 * time.Second) {
+	for end := time.Now().Add(dueTimeout); time.Now().Before(end); time.Sleep(5 * time.Second) {
 		if sum, err = f.sumOfPurses(ctx, n); err == nil {
 			break
 		}

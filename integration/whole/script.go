@@ -164,7 +164,9 @@ func NewScript(seed uint64) *Script {
 	if r.IntN(3) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
-	s.Keyed = r.IntN(3) == 0
+	if s.Keyed = r.IntN(3) == 0; s.Keyed { // each call makes several commits
+		s.Pause *= 3
+	}
 	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,

@@ -247,5 +247,10 @@ func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 	}) && f.start(lost...) && f.awaitReady(f.members...)
 }
 
-// clockCorrection is by how much the step CorrectClock sets a clock back.
-const clockCorrection = 10 * time.Minute
+const (
+	// clockCorrection is by how much the step CorrectClock sets a clock back.
+	clockCorrection = 10 * time.Minute
+	// dueTimeout is how late a reminder or a delayed message may be. Each of the steps may delay it by
+	// clockCorrection.
+	dueTimeout = healTimeout + 4*clockCorrection
+)

@@ -297,7 +297,7 @@ func (w *worker) remind(n *chainmail.Node) {
 		})
 		return err
 	})
-	for end := time.Now().Add(healTimeout); err == nil && !w.f.lostSince(began); time.Sleep(time.Second) {
+	for end := time.Now().Add(dueTimeout); err == nil && !w.f.lostSince(began); time.Sleep(time.Second) {
 		got, err := accounts[0].reminded.Ask(context.Background(), w.f.client, w.key, actor.None{})
 		if err == nil && got == w.n {
 			return

@@ -213,6 +213,7 @@ func (w *world) kill(i int) {
 		m.disk.hang(false) // the kernel ends what a dead process waits for
 	}
 	node.Admin().Crash()
+	time.Sleep(time.Nanosecond) // virtual time passes only when the goroutines that waited for the disk have released it
 }
 
 // noteSoleReplicas records the ledgers whose only replica is a member that is about to die. Ledgers
