@@ -21,7 +21,7 @@ type activation struct {
 	used     Time
 	sure     Time // the replicas last confirmed the epoch at or after this time
 	woken    Time // when it was last sent DueMethod; 0 if DuePage was written since
-	fetched  Time // when it last ran NotifyMethod or DeliverMethod, see fetchWait
+	fetched  Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
 	state    actState
 	missed   bool  // some replica has not acknowledged the last commit yet
 	full     bool  // the next commit carries all pages, to write them under this epoch

@@ -138,7 +138,7 @@ func (o *owner) execute(a *activation, h *held) {
 	a.execute = e
 	o.env.emit(e)
 	a.loaded = a.loaded || !BypassesActor(h.Method)
-	if h.Method == NotifyMethod || h.Method == DeliverMethod {
+	if h.Method == NotifyMethod || h.Method == FetchMethod || h.Method == DeliverMethod {
 		a.fetched = o.env.now
 	}
 }

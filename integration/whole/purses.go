@@ -67,7 +67,8 @@ var (
 			actor.StopReminder(ctx, "fee")
 			return actor.None{}, nil
 		}
-		return actor.None{}, actor.Cron(ctx, "fee", "*/3 * * * * *", "Europe/Oslo", remit, remittance{To: actor.Current(ctx).Key(), Amount: 1})
+		fee := remittance{To: actor.Current(ctx).Key(), Amount: 1}
+		return actor.None{}, actor.Cron(ctx, "fee", "*/3 * * * * *", "Europe/Oslo", remit, fee)
 	})
 )
 

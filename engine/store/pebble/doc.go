@@ -15,8 +15,9 @@
 // A corrupt block of a table is found only when it is read. That read fails, and so does everything
 // after it. The damage is recorded in HIGH-WATER, so that the directory is not opened again.
 //
-// After a failed write, flush or compaction, all calls fail too. Pebble calls Fatalf to exit the
-// process in some of these cases. This package blocks that goroutine instead.
+// After a failed write, flush or compaction, all calls fail too, and no file changes any more. Pebble
+// would end the process in some of these cases. This package hides such errors from it, and blocks the
+// goroutine that calls Fatalf.
 //
 // This package may change with every version.
 package pebble

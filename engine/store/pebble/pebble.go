@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,10 +34,11 @@ type Config struct {
 //	reclaim     maintain    its end, or like above   Close
 //	one write   Write       its end                  Close, for at most closeTimeout after a failure
 type Backend struct {
-	cfg  Config
-	lock *pebble.Lock
-	mark *highWater
-	db   *pebble.DB
+	cfg   Config
+	files failStopFS
+	lock  *pebble.Lock
+	mark  *highWater
+	db    *pebble.DB
 
 	reserve   uint64 // see store.Space.ReserveBytes
 	reclaimer reclaimer
@@ -71,6 +73,7 @@ func Open(cfg Config) (*Backend, error) {
 	}
 	b := &Backend{cfg: cfg}
 	b.ctx, b.fail = context.WithCancelCause(context.Background())
+	b.files.FS, b.files.fail = cfg.FS, b.fail
 	if err := b.open(); err != nil {
 		b.Close()
 		return nil, b.Explain("open", err)
@@ -132,7 +135,7 @@ func (b *Backend) options() *pebble.Options {
 	memTable := min(uint64(b.cfg.MemoryBytes)/4, maxMemTableBytes, b.reserve/32) // Pebble subtracts it from CacheSize
 	baseLevel, table := int64(b.reserve/16), int64(b.reserve/64)
 	o := &pebble.Options{
-		FS: b.cfg.FS, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
+		FS: &b.files, Lock: b.lock, Logger: logger{b}, Merger: writeCountMerger,
 		FormatMajorVersion: pebble.FormatTableFormatV6, // older formats ignore damage in the middle of a WAL
 		CacheSize:          b.cfg.MemoryBytes, MemTableSize: max(memTable, 256<<10), LBaseMaxBytes: baseLevel,
 		L0StopWritesThreshold: stallSublevels,
@@ -207,7 +210,8 @@ func (b *Backend) run(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		defer b.users.Done()
-		done <- recovered(f)
+		err := recovered(f)
+		done <- cmp.Or(b.files.Err(), err)
 	}()
 	select {
 	case err := <-done:
@@ -295,7 +299,7 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 		if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
 			return err
 		}
-		if err := batch.SyncWait(); err != nil {
+		if err := cmp.Or(batch.SyncWait(), b.files.Err()); err != nil {
 			return err
 		}
 		return errors.Join(batch.Close(), b.mark.raise(number))
@@ -428,7 +432,7 @@ func (b *Backend) Close() error {
 func (b *Backend) release() (err error) {
 	b.users.Wait()
 	if b.db != nil {
-		err = b.db.Close()
+		err = cmp.Or(b.db.Close(), b.files.Err())
 	}
 	if b.mark != nil {
 		err = errors.Join(err, b.mark.close())

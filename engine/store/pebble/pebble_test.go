@@ -279,6 +279,32 @@ func TestFailingDisk(t *testing.T) {
 	}
 }
 
+// TestFailingRotation lets each operation fail in turn with which Pebble replaces a full WAL.
+func TestFailingRotation(t *testing.T) {
+	for _, kind := range []errorfs.OpKind{errorfs.OpCreate, errorfs.OpReuseForWrite, errorfs.OpFileSync} {
+		disk := vfs.NewCrashableMem()
+		var failing atomic.Bool
+		p := &place{dir: "copies", files: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if failing.Load() && op.Kind == kind && (strings.HasSuffix(op.Path, ".log") || op.Path == "copies") {
+				return syscall.ENOSPC
+			}
+			return nil
+		}))}
+		s, want := p.must(t), storetest.Model{}
+		failing.Store(true)
+		var err error
+		for first := 0; err == nil; first += 10 {
+			err = write(t, s, want, first, 10)
+		}
+		if !errors.Is(err, store.ErrNoSpace) {
+			t.Errorf("operation %v: got %v, want %v", kind, err, store.ErrNoSpace)
+		}
+		check(t, s.Close())
+		checkAcknowledged(t, &place{dir: "copies", files: disk.CrashClone(vfs.CrashCloneCfg{})}, want)
+		checkAcknowledged(t, &place{dir: "copies", files: disk}, want) // Close has released the directory
+	}
+}
+
 // writeUntilFailure lets the syncs (for EIO) or the writes (for ENOSPC) of some files fail, and returns what
 // the store has acknowledged. From then on no file changes any more.
 func writeUntilFailure(t *testing.T, p *place, file string, cause error) storetest.Model {

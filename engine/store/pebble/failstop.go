@@ -1,0 +1,115 @@
+package pebble
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// failStopFS is the file system that Pebble sees. If Pebble meets an error while it rotates its WAL, it ends
+// the process with a fatal error of the runtime, which nothing can recover. So errors go to fail instead,
+// and Pebble gets only those of tables, which it handles.
+//
+// After the first error no file changes any more, as after a crash. Whatever Pebble reports from then on is
+// meaningless, so its callers must check Err.
+type failStopFS struct {
+	vfs.FS
+	fail context.CancelCauseFunc
+	err  atomic.Pointer[error]
+}
+
+// Err returns the first error.
+func (f *failStopFS) Err() error {
+	if err := f.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// change calls op, which changes the named file, unless there was an error before. It returns the error that
+// Pebble may see.
+func (f *failStopFS) change(name string, op func() error) error {
+	if f.Err() == nil {
+		if err := op(); err != nil {
+			f.err.CompareAndSwap(nil, &err)
+			f.fail(err)
+		}
+	}
+	if strings.HasSuffix(name, ".sst") {
+		return f.Err()
+	}
+	return nil
+}
+
+// create is change for an operation that opens a file. After an error, it opens one in memory instead.
+func (f *failStopFS) create(name string, op func() (vfs.File, error)) (vfs.File, error) {
+	var file vfs.File
+	err := f.change(name, func() error {
+		opened, err := op()
+		if err == nil {
+			file = opened
+		}
+		return err
+	})
+	if file == nil && err == nil {
+		file, err = vfs.NewMem().Create("unused", vfs.WriteCategoryUnspecified)
+	}
+	if file == nil {
+		return nil, err
+	}
+	return failStopFile{file, f, name}, nil
+}
+
+func (f *failStopFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return f.create(name, func() (vfs.File, error) { return f.FS.Create(name, c) })
+}
+
+func (f *failStopFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return f.create(name, func() (vfs.File, error) { return f.FS.ReuseForWrite(old, name, c) })
+}
+
+func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
+	dir, err := f.FS.OpenDir(name)
+	if err != nil {
+		return nil, err
+	}
+	return failStopFile{dir, f, name}, nil
+}
+
+func (f *failStopFS) Rename(old, name string) error {
+	return f.change(name, func() error { return f.FS.Rename(old, name) })
+}
+
+// Remove leaves its errors to Pebble, which tolerates them.
+func (f *failStopFS) Remove(name string) error {
+	if f.Err() != nil {
+		return nil
+	}
+	return f.FS.Remove(name)
+}
+
+// failStopFile is a file or a directory that Pebble changes.
+type failStopFile struct {
+	vfs.File
+	fs   *failStopFS
+	name string
+}
+
+func (f failStopFile) Write(p []byte) (int, error) {
+	return len(p), f.fs.change(f.name, func() error { _, err := f.File.Write(p); return err })
+}
+
+func (f failStopFile) Sync() error     { return f.fs.change(f.name, f.File.Sync) }
+func (f failStopFile) SyncData() error { return f.fs.change(f.name, f.File.SyncData) }
+
+func (f failStopFile) SyncTo(length int64) (isFull bool, err error) {
+	err = f.fs.change(f.name, func() (err error) { isFull, err = f.File.SyncTo(length); return err })
+	return isFull, err
+}
+
+func (f failStopFile) Close() error {
+	err := f.File.Close()
+	return f.fs.change(f.name, func() error { return err })
+}
