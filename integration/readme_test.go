@@ -100,6 +100,8 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/cron"
+	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/client"
