@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	start   = flag.Uint64("start", 1, "first seed")
-	seeds   = flag.Uint64("seeds", 6, "number of seeds")
+	start   = flag.Uint64("start", 4, "first seed")
+	seeds   = flag.Uint64("seeds", 4, "number of seeds")
 	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
 	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")

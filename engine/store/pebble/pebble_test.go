@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -228,10 +229,10 @@ func TestPowerFailure(t *testing.T) {
 	}
 	var acked atomic.Int64
 	crashes := make(chan crash, 1000)
-	lock := make(chan struct{}, 1) // of r
-	p := &place{dir: "copies", files: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		lock <- struct{}{}
-		defer func() { <-lock }()
+	var mu sync.Mutex // guards r
+	p := &place{dir: "copies", files: errorfs.Wrap(lockedReuse{disk, &mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		mu.Lock()
+		defer mu.Unlock()
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && r.IntN(16) == 0 && len(crashes) < cap(crashes) {
 			n := acked.Load()
 			crashes <- crash{disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: r.IntN(101), RNG: r}), n}
@@ -257,6 +258,19 @@ func TestPowerFailure(t *testing.T) {
 			check(t, states[n].Diff(s), s.Close())
 		}
 	}
+}
+
+// lockedReuse holds mu during ReuseForWrite. In a MemFS, that takes a read lock twice, so it deadlocks if
+// CrashClone is called in between.
+type lockedReuse struct {
+	vfs.FS
+	mu *sync.Mutex
+}
+
+func (f lockedReuse) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.FS.ReuseForWrite(old, name, c)
 }
 
 // TestFailingDisk lets the writes or the syncs of each kind of file fail. The store must fail with the
