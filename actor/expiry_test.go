@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -169,6 +170,27 @@ func TestCronTicksOnce(t *testing.T) {
 			if got, want := fmt.Sprint(must(look.Ask(ctx, c, key, actor.None{}))), "[1 2 3 4 5 8 9]"; got != want {
 				t.Errorf("%s: got ticks in the minutes %s, want %s", key, got, want)
 			}
+		}
+	})
+}
+
+// A handler that sets a schedule again keeps the tick that has become due while it ran.
+func TestCronKeepsDueTick(t *testing.T) {
+	typ := actor.NewType("clock", actor.Options[steps]{})
+	var ticks atomic.Int32
+	tick := actor.Handle(typ, "tick", func(_ context.Context, _ *steps, n int32) (int32, error) { return ticks.Add(n), nil })
+	start := actor.Handle(typ, "start", func(ctx context.Context, _ *steps, wait time.Duration) (actor.None, error) {
+		time.Sleep(wait)
+		return actor.None{}, errors.Join(actor.Remind(ctx, "other", time.Now().Add(time.Hour), 0, tick, 0),
+			actor.Cron(ctx, "tick", "* * * * *", "", tick, 1))
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}})
+		must(start.Ask(t.Context(), c, "k", 0))
+		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(59 * time.Second)))
+		must(start.Ask(t.Context(), c, "k", 2*time.Second))
+		if time.Sleep(10 * time.Second); ticks.Load() != 1 {
+			t.Errorf("got %d ticks, want 1", ticks.Load())
 		}
 	})
 }

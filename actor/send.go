@@ -24,7 +24,8 @@ import (
 //
 // Send fails with rpc.ErrOverloaded if the sender has 1 MiB of undelivered messages and dead letters, unless
 // the handler itself runs a durable message. It fails with rpc.ErrRejected if the encoded req has more than
-// 1 MiB, if no member has the type of m, or if an option is wrong. It also fails in a query.
+// 1 MiB, if the handler has sent 1 MiB already, if no member has the type of m, or if an option is wrong. It
+// also fails in a query.
 func Send[Req, Resp any](ctx context.Context, m *Method[Req, Resp], key string, req Req, opts ...SendOption) error {
 	var o host.SendOptions
 	for _, opt := range opts {

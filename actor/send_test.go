@@ -210,6 +210,12 @@ func TestSendNamesWrongArgument(t *testing.T) {
 		"ReplyTo":                 func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", "", actor.ReplyTo(stranger)) },
 		"OnFailure":               func(ctx context.Context) error { return actor.Send(ctx, m.take, "b", "", actor.OnFailure(m.post)) },
 	}
+	sends["bytes already"] = func(ctx context.Context) (err error) {
+		for err == nil {
+			err = actor.Send(ctx, m.take, "b", "")
+		}
+		return err
+	}
 	try := actor.Handle(m.typ, "try", func(ctx context.Context, _ *inboxState, name string) (int, error) { return 0, sends[name](ctx) })
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		for name := range sends {

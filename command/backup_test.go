@@ -126,6 +126,10 @@ func TestBackupUnderLoad(t *testing.T) {
 	if _, err := book.Ask(t.Context(), to[5], "busy0", 1); err != nil { // the load may not have changed it since the first snapshot
 		t.Fatal(err)
 	}
+	command(exitOK, "", "messages", "pause", "--http-addr", served(t, to[1]))
+	for range 2 { // a restore does not end the pause of an operator
+		command(exitOK, "paused before", "snapshot", "restore", full, "ledger", "--http-addr", served(t, to[1]))
+	}
 	command(exitConflict, "--overwrite", "snapshot", "restore", full, "ledger", "busy0", "--http-addr", served(t, to[5]))
 	command(exitFailed, "no member has the types ledger", "snapshot", "restore", full,
 		"--http-addr", served(t, chainmailtest.New(t, chainmailtest.Options{Members: 1})))

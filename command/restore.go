@@ -78,8 +78,11 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, overwrite: overwrite}
-	if out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3); err != nil {
+	if out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3 && !p.Delivery.Paused); err != nil {
 		return err
+	}
+	if p.Delivery.Paused {
+		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
 	}
 	out.Seconds = time.Since(began).Seconds()
 	err = c.Print(out, func(w io.Writer) {
@@ -141,7 +144,7 @@ func (r *restorer) restoreAll(ctx context.Context, path string, want func(string
 	var err error
 	hint := repeatHint(r.overwrite)
 	if pause {
-		hint += "; durable messages are paused until then, or until: cluster messages resume"
+		hint += "; durable messages stay paused until you run: cluster messages resume"
 		err = control("pause")
 	}
 	if err == nil {

@@ -47,6 +47,9 @@ func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result)
 	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && IsStatePage(ch.Name) } // even a read may add ActivePage
 	size = e.sizeAfter(changes)
 	switch grows := size.state > e.size.state; {
+	case grows && e.fullReplica != "" && e.Method == CallMethod:
+		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
+			"delete keys without an idempotency key, add a member or enlarge that disk", e.fullReplica)
 	case !hasLimits(e.Key):
 	case grows && int(size.state) > e.maxStateBytes:
 		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.state, e.maxStateBytes)

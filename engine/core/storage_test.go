@@ -360,6 +360,16 @@ func TestFullDiskRefusesGrowth(t *testing.T) {
 	}
 }
 
+// A full disk refuses a new call with an idempotency key, but stores the outcome of an earlier one.
+func TestFullDiskRefusesIdempotencyKeys(t *testing.T) {
+	for method, want := range map[string]Code{CallMethod: CodeOverloaded, FetchMethod: CodeOK} {
+		e := Execute{Request: Request{Key: Key{CallType, "k"}, Method: method}, fullReplica: "c", maxNameBytes: 100}
+		if got := e.Check([]Change{{Name: "page", Data: []byte{1}}}); got.Code != want {
+			t.Errorf("%s: got %s, want %s", method, got.Code, want)
+		}
+	}
+}
+
 // TestRepairsStayWithinTheBudget ends many activations whose last commit a silent replica has missed. Their
 // repairs must not pin them all in the cache, and the replica must get them when it answers again.
 func TestRepairsStayWithinTheBudget(t *testing.T) {

@@ -134,7 +134,8 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 		}
 	}
 	switch {
-	case due != 0 && (due != old || isExact && len(x.Changes) > 0): // a write makes the core send DueMethod again
+	case due != 0 && (due != old || isExact && len(x.Changes) > 0):
+		// Even if the time is the same, the write makes the core send DueMethod for whatever else is due.
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Data: due.Append(nil)})
 	case due == 0 && old != 0:
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: true})
@@ -142,7 +143,7 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 }
 
 // Expire returns the outcome that deletes an expired key. The next activation then executes e again,
-// unless it only came for that.
+// unless e is core.DueMethod.
 func Expire(e *core.Execute) *core.Executed {
 	x := e.Outcome()
 	x.Changes, x.Again, x.Stop, x.Reason = []core.Change{{Delete: true}}, e.Method != core.DueMethod, true, "expired"

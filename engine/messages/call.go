@@ -11,6 +11,9 @@ import (
 // DefaultRetention is how long the outcome of a call is kept by default.
 const DefaultRetention = 24 * time.Hour
 
+// maxAttemptBytes bounds callBody.Attempt, which a client chooses.
+const maxAttemptBytes = 32
+
 // Pages of a key of core.CallType.
 const (
 	requestPage = "request"
@@ -43,7 +46,8 @@ type request struct{ Hash, Attempt string }
 func (r *request) code(c *coder) { c.text(&r.Hash, &r.Attempt) }
 
 // WrapCall returns the request that makes q take effect at most once for a caller's idempotency key.
-// attempt must be random. The result may be sent any number of times. UnwrapAnswer decodes its answer.
+// attempt must be random, and have at most 32 bytes.
+// The result may be sent any number of times. UnwrapAnswer decodes its answer.
 func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
 	b := callBody{q.Key, q.Method, idempotencyKey, attempt, q.TTL, q.Body}
 	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata, Path: q.Path}
@@ -53,7 +57,7 @@ func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
 // result of WrapCall.
 func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 	var b callBody
-	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
+	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() || len(b.Attempt) > maxAttemptBytes {
 		return inner, false
 	}
 	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, IdempotencyKey: b.IdempotencyKey, TTL: b.TTL,

@@ -65,7 +65,7 @@ func control(e *core.Execute, env Env) *core.Executed {
 	out := NewOutbox(e, env.Now)
 	switch b.Op {
 	case opReadPages:
-		if e.Version < b.Version { // the answer would not keep an older owner from taking a step
+		if e.Version < b.Version { // only a read at the snapshot's version fences owners that do not know of it
 			return fail(e, core.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
 		}
 		return answer(e, appendPages(nil, e.State))

@@ -41,8 +41,8 @@
 // new as that with which the other key has answered. A key that a snapshot has read cannot answer with
 // an older version, see core.Delivery.
 //
-// A restore writes keys at different times too. So no step is taken while it runs, and none afterwards
-// that follows a commit from before its end.
+// A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore
+// the answers that were given before it ended.
 //
 // # Calls with an idempotency key
 //

@@ -134,8 +134,8 @@ func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batc
 	return b
 }
 
-// handedOutTo returns the record for a receiver. A new one assumes that earlier activations have handed out
-// what they could.
+// handedOutTo returns the record for a receiver. A new one treats the messages of earlier activations as
+// possibly delivered.
 func (p *Endpoint) handedOutTo(e *core.Execute, receiver core.Key, head []*core.Page) *handedOut {
 	h := p.handedOut[receiver]
 	if h != nil {

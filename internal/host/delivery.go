@@ -71,8 +71,8 @@ func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
 // endpoint is the messages.Endpoint of an activation.
 type endpoint struct {
 	ended atomic.Bool // the activation has ended
-	// mu is held while a message runs. The engine never waits for it that long, because it runs one
-	// request of an activation at a time.
+	// mu is held while a handler runs. That cannot block the engine, which sends an activation one request
+	// at a time.
 	mu syncx.Mutex
 	messages.Endpoint
 }
@@ -91,7 +91,8 @@ func (h *Host) runEndpoint(e *core.Execute, a messages.Actor) (x *core.Executed)
 	p := h.endpoints[e.Activation]
 	if p == nil {
 		p = new(endpoint)
-		if e.Method != core.DeliverMethod { // which comes too late: Ended may have been called by now
+		// A DeliverMethod without an endpoint is stale. Ended may have run, so nothing would remove a new one.
+		if e.Method != core.DeliverMethod {
 			h.endpoints[e.Activation] = p
 		}
 	}

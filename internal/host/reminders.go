@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"chainmail/engine/core"
@@ -44,10 +45,10 @@ func (t *Turn) setReminder(name string, r messages.Reminder) error {
 		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
 		old, _ := messages.ParseReminder(data)
 		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method && bytes.Equal(r.Body, old.Body)
-		if isSameCron && !t.changedReminders { // it keeps a tick that is due
+		if isSameCron && !slices.Contains(t.changedReminders, name) { // a new reminder would skip a tick that is due
 			return nil
 		}
-		t.changedReminders = true
+		t.changedReminders = append(t.changedReminders, name)
 		return []core.Change{r.Change(name)}
 	}))
 }
@@ -59,10 +60,10 @@ func StopReminder(ctx context.Context, name string) {
 		return
 	}
 	t.must(fmt.Sprintf("StopReminder %q", name), t.thenLater(func() []core.Change {
-		if _, exists := t.e.State.Data(page); !exists && !t.changedReminders {
+		if _, exists := t.e.State.Data(page); !exists && !slices.Contains(t.changedReminders, name) {
 			return nil
 		}
-		t.changedReminders = true
+		t.changedReminders = append(t.changedReminders, name)
 		return []core.Change{{Name: page, Delete: true}}
 	}))
 }

@@ -102,6 +102,11 @@ func (t *Turn) send(m messages.Message) (err error) {
 			t.outgoing = &outgoing{outbox: messages.NewOutbox(t.e, t.i.h.Now())}
 		}
 		o := t.outgoing
+		if o.bytes >= messages.MaxOutboxBytes { // another attempt would not help
+			err = &rpc.Error{Class: rpc.ErrRejected, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
+				Text: fmt.Sprintf("this handler of %s has sent %d bytes already; send the rest from a later message", t.i.key, o.bytes)}
+			return
+		}
 		if used := t.e.MessageBytes() + o.bytes; used >= messages.MaxOutboxBytes && t.Received() == nil {
 			err = &rpc.Error{Class: rpc.ErrOverloaded, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
 				Text: fmt.Sprintf("%s has %d bytes of undelivered messages and dead letters; see: cluster messages list", t.i.key, used)}
@@ -132,7 +137,7 @@ func (t *Turn) takeMessages() []core.Change {
 
 // Received returns the durable message that the turn runs, or nil.
 func (t *Turn) Received() *messages.Message {
-	if t.received == nil || t.received.Origin.Type == core.CallType { // for its handler, that is a call
+	if t.received == nil || t.received.Origin.Type == core.CallType { // a call with an idempotency key travels as a message
 		return nil
 	}
 	return t.received

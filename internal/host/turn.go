@@ -36,8 +36,8 @@ type Turn struct {
 	outgoing    *outgoing              // nil: no message was sent
 
 	// Only the goroutine that runs the message uses these.
-	called           bool // the handler was called
-	changedReminders bool
+	called           bool     // the handler was called
+	changedReminders []string // their names
 	changedExpiry    bool
 	timers           []func() // timer changes, applied unless the message's write is rejected
 }

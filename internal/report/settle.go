@@ -15,7 +15,7 @@ import (
 
 // fetch returns the stamp and the pages of a key whose pages were missing from a listing. If the
 // replicas agreed on a stamp, fetch reads that copy from member. If stamp is "" or the copy has
-// changed since, it calls settle. If isBackup is set, the pages include the dedup table.
+// changed since, it calls settle. If isBackup is set, the pages include the message pages.
 func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 	isBackup bool, stamp, member string,
 ) (string, map[string][]byte, error) {

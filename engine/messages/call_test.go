@@ -1,0 +1,19 @@
+package messages
+
+import (
+	"crypto/rand"
+	"strings"
+	"testing"
+
+	"chainmail/engine/core"
+)
+
+// A client wraps its own calls, and the key that records a call has no size limit.
+func TestUnwrapCallBoundsAttempt(t *testing.T) {
+	for attempt, want := range map[string]bool{rand.Text(): true, strings.Repeat("x", maxAttemptBytes+1): false} {
+		q := WrapCall(&core.Request{Key: core.Key{Type: "kv", Name: "k"}, Method: "put"}, "id", attempt)
+		if _, ok := UnwrapCall(&q); ok != want {
+			t.Errorf("an attempt of %d bytes: got %t, want %t", len(attempt), ok, want)
+		}
+	}
+}
