@@ -23,8 +23,8 @@ type Messages interface {
 	Retry(ctx context.Context, from admin.Address, id string) error
 	// Discard is like Retry, but deletes the dead letter.
 	Discard(ctx context.Context, from admin.Address, id string) error
-	// DiscardQueue deletes all messages that wait between two keys. Whether the first of them have run, or
-	// will, is unknown. It fails with rpc.ErrNotFound if there are none.
+	// DiscardQueue deletes all messages that wait between two keys, delayed ones included. Whether the first
+	// of them have run, or will, is unknown. It fails with rpc.ErrNotFound if there are none.
 	DiscardQueue(ctx context.Context, from, to admin.Address) error
 
 	// Pause stops the delivery of all messages until Resume. Handlers can still send some. Calls with a new

@@ -193,6 +193,7 @@ func TestBackpressureFromOneReceiver(t *testing.T) {
 		if len(queues) != 2 || queues[0].Queued != 3 || !strings.Contains(queues[0].Why, "unavailable") {
 			t.Fatalf("got the queues %+v", queues)
 		}
+		must(m.post.Ask(ctx, c, "gone", letter{To: "b", Texts: []string{"delayed"}, Delay: time.Second}))
 		must(0, c.Any().Admin().Messages().DiscardQueue(ctx, queues[1].From, queues[1].To))
 		m.isMended.Store(true)
 		m.want(t, c, 20*time.Second, "b", "busy xxxxxxxxxx xxxxxxxxxx")

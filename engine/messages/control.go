@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 )
 
 // controlBody is the body of core.ControlMethod.
@@ -44,8 +45,8 @@ func Discard(sender core.Key, id string) core.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
 }
 
-// DiscardQueue returns the request that deletes all queued messages for a receiver. Some of them may have
-// run, or may still run. It fails with core.AppNotFound if there are none.
+// DiscardQueue returns the request that deletes the queued and the delayed messages for a receiver. Some of
+// them may have run, or may still run. It fails with core.AppNotFound if there are none.
 func DiscardQueue(sender, receiver core.Key) core.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscardQueue, Peer: peer{receiver}})
 }
@@ -89,6 +90,11 @@ func control(e *core.Execute, env Env) *core.Executed {
 	case opDiscardQueue:
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
 			out.remove(page.Name)
+		}
+		for page := range e.State.Under(kinds.DelayedPrefix, "") {
+			if m, _ := Parse(page.Name, page.Data); m.To == b.Peer.Key {
+				out.remove(page.Name)
+			}
 		}
 		if len(out.changes) == 0 {
 			return fail(e, core.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)

@@ -17,8 +17,10 @@ import (
 
 const (
 	preImagePage = "pages"
-	// preImageCheckInterval is how often a pre-image checks whether its snapshot still runs.
-	preImageCheckInterval = time.Minute
+	savedAtPage  = "saved"
+	// minPreImageCheck is the time after which a pre-image first checks whether its snapshot still runs. Each
+	// check is a commit, so the interval doubles.
+	minPreImageCheck = time.Minute
 )
 
 // PreImagePrefix returns the prefix of the pre-images for a type, in the snapshot that began at a version.
@@ -47,14 +49,18 @@ func RunPreImage(e *core.Execute, now kinds.Wall) *core.Executed {
 	text, _, _ := strings.Cut(e.Key.Name, "/")
 	snapshot, _ := strconv.ParseUint(text, 10, 64)
 	hasEnded := e.Version >= snapshot && !slices.Contains(e.Delivery.Snapshots, snapshot)
-	checkLater := core.Change{Name: core.DuePage, Data: now.Add(preImageCheckInterval).Append(nil)}
+	checkAfter := func(d time.Duration) core.Change {
+		return core.Change{Name: core.DuePage, Data: now.Add(max(d, minPreImageCheck)).Append(nil)}
+	}
 	switch exists := e.State.HasState(); {
 	case exists && hasEnded:
 		return answer(e, nil, core.Change{Delete: true}, core.Change{Name: core.DuePage, Delete: true})
 	case exists && e.Method == core.DueMethod:
-		return answer(e, nil, checkLater)
+		savedAt, _ := e.State.Data(savedAtPage)
+		return answer(e, nil, checkAfter(time.Duration(now-min(now, kinds.WallIn(savedAt)))))
 	case !exists && !hasEnded && e.Method == core.ControlMethod:
-		return answer(e, nil, core.Change{Name: preImagePage, Data: e.Body}, checkLater)
+		return answer(e, nil, core.Change{Name: preImagePage, Data: e.Body}, core.Change{Name: savedAtPage, Data: now.Append(nil)},
+			checkAfter(0))
 	}
 	return answer(e, nil)
 }
