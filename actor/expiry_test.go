@@ -27,6 +27,7 @@ func listed(t *testing.T, n *chainmail.Node, typ string) (keys []string) {
 
 // A write renews the TTL of a type, and a query does not. A time that a handler has chosen stays.
 func TestTypeTTLAndExpireAt(t *testing.T) {
+	testenv.SkipIfShort(t)
 	typ := actor.NewType("session", actor.Options[steps]{TTL: time.Minute, LocalReads: true})
 	touch := actor.Handle(typ, "touch", func(_ context.Context, s *steps, _ actor.None) (int, error) { s.N = 1; return 0, nil })
 	fix := actor.Handle(typ, "fix", func(ctx context.Context, s *steps, at time.Time) (int, error) {
@@ -133,6 +134,7 @@ func TestValueTTL(t *testing.T) {
 
 // Each tick commits once, over kills, changes and a restart of all members. Missed ticks run once.
 func TestCronTicksOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	type ticks struct{ Minutes []int }
 	typ := actor.NewType("clock", actor.Options[ticks]{Idle: 10 * time.Second})
 	tick := actor.Handle(typ, "tick", func(_ context.Context, s *ticks, _ actor.None) (actor.None, error) {

@@ -240,6 +240,7 @@ func TestRepeatAfterDelete(t *testing.T) {
 // A repeat returns the first outcome, whatever it was and whatever has happened to the key since. After
 // the retention period, the idempotency key is free again.
 func TestRepeatReturnsFirstOutcome(t *testing.T) {
+	testenv.SkipIfShort(t)
 	declared := errors.New("declared")
 	var runs atomic.Int64
 	typ := actor.NewType("adder", actor.Options[steps]{Errors: map[uint16]error{1: declared}})

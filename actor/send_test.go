@@ -101,10 +101,11 @@ func messagesOf(t *testing.T, c *chainmailtest.Cluster, dead bool) []admin.Messa
 }
 
 func TestSendIsCommittedWithItsSender(t *testing.T) {
+	testenv.SkipIfShort(t)
 	m := newMailer()
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := t.Context()
-		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late", "later"}, Delay: 10 * time.Minute}))
+		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late", "later"}, Delay: 2 * time.Minute}))
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"1", "2"}}))
 		m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"undone"}, ThenFail: true})
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"3"}, ThenDelete: true}))
@@ -113,7 +114,7 @@ func TestSendIsCommittedWithItsSender(t *testing.T) {
 			t.Errorf("got the keys %s, want [b]", got)
 		}
 		c.Change(1, c.Owner("mailer", "a"))
-		m.want(t, c, 9*time.Minute, "b", "1 2 3")
+		m.want(t, c, time.Minute, "b", "1 2 3")
 		m.want(t, c, time.Minute, "b", "1 2 3 late later")
 		time.Sleep(6 * time.Minute)
 		if x := must(c.Any().Admin().Explain(ctx, "mailer", "a")); x[0].Stamp != "" {
@@ -178,6 +179,7 @@ func TestFailingReminderBecomesDeadLetter(t *testing.T) {
 
 // A receiver that is not ready delays only its own queue, until the sender's outbox is full.
 func TestBackpressureFromOneReceiver(t *testing.T) {
+	testenv.SkipIfShort(t)
 	m := newMailer()
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, large := t.Context(), strings.Repeat("x", 600<<10)
