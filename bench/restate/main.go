@@ -71,6 +71,7 @@ func run() error {
 	if err := node.Start(); err != nil {
 		return fmt.Errorf("%w; install it with: npm install --global @restatedev/restate-server", err)
 	}
+	defer node.Wait() // so that its processor time counts as that of this program
 	defer node.Process.Kill()
 	relay := restate.NewObject("Relay").Handler("hop", restate.NewObjectHandler(hop))
 	go server.NewRestate().WithLogger(slog.DiscardHandler, true).Bind(relay).Start(context.Background(), serviceAddr)
