@@ -77,13 +77,14 @@ func BypassesActor(method string) bool {
 
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
 
-// resumeDelivery visits a key that has pages under PendingPrefix.
+// resumeDelivery visits a key that has pages under PendingPrefix. A draining member still delivers the
+// messages of the keys that it owns, like their outboxes.
 func (w *sweep) resumeDelivery(e *Entry) bool {
 	a := w.owner.activationOf(e.Key)
 	switch {
 	case w.cluster.placement.Delivery.Paused:
 	case a == nil:
-		return w.drained || !w.canRun(e.Key) || w.start(e.Key, ResumeMethod)
+		return !w.canRun(e.Key) || w.start(e.Key, ResumeMethod)
 	case w.owner.renewed(a.id) == nil || a.ending != "":
 	case !slices.ContainsFunc(a.mailbox, func(h *held) bool { return h.Method == ResumeMethod }):
 		w.owner.tell(a, ResumeMethod)

@@ -106,7 +106,8 @@ type ReachChanged struct{ Reach Reach }
 // Core asks Member for it.
 type Behind struct{ Member string }
 
-// Drain stops the sweep from starting activations here, because this member is about to stop.
+// Drain stops the sweep from starting activations here, except to deliver outboxes and durable messages,
+// because this member is about to stop.
 // Messages of callers still start them while this member owns their keys.
 type Drain struct{}
 
