@@ -46,7 +46,7 @@ type sweep struct {
 	replica  *replica
 
 	background, due, pending, histories pass
-	drained                             bool // it starts no more activations, see Drain
+	drained                             bool // see Drain
 
 	// The scan of the copies:
 	comparison comparison

@@ -27,7 +27,7 @@ type Actor interface {
 	Discard()
 }
 
-// MaxAttempts is the number of attempts after which a message or a reminder has failed for good.
+// MaxAttempts is the number of attempts after which a message or a reminder is not retried.
 const MaxAttempts = 3
 
 // The pause before a retry doubles from firstBackoff to maxBackoff.
@@ -48,7 +48,7 @@ type Attempts struct {
 	Error   string // of the last attempt of a message
 }
 
-// code gives all fields but the texts a fixed size. So a reminder can count attempts in a key that is full.
+// code encodes the numbers with a fixed size, so that counting an attempt does not grow a full key.
 func (a *Attempts) code(c *coder) {
 	fixed(c, &a.RetryAt)
 	fixed(c, &a.Running)

@@ -37,7 +37,7 @@ func (o *Outbox) Take() (changes []core.Change) {
 	return changes
 }
 
-// Send gives m an ID, and adds it to its queue. If m.At is in the future, that happens then.
+// Send assigns an ID to m and queues it. If m.At is in the future, m enters its queue at that time.
 func (o *Outbox) Send(m Message) {
 	o.sent++
 	m.ID = fmt.Sprintf("%s:%d", o.e.Next, o.sent) // stamps are never issued twice

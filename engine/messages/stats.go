@@ -12,7 +12,7 @@ import (
 type Stats struct {
 	Delivered atomic.Uint64 // messages and reminders that have run successfully
 	Retried   atomic.Uint64 // their attempts that have failed and will be repeated
-	Failed    atomic.Uint64 // those that have failed for good
+	Failed    atomic.Uint64 // those that have failed and are not retried
 
 	waiting, lateness recentMaximum
 }

@@ -152,8 +152,8 @@ func (s *Sim) exchangeMessages() {
 	})
 }
 
-// saveKeys reads the keys that a snapshot lacks, at random times, and then checks it. It gives up at
-// the first failure.
+// saveKeys reads the missing keys of a snapshot at random times, and then checks the snapshot. It stops
+// at the first failure.
 func (s *Sim) saveKeys(running membership.RunningSnapshot, saved []map[string][]byte) {
 	if _, ok := s.log.p.Delivery.Snapshot(running.ID); !ok {
 		return

@@ -175,7 +175,7 @@ func NewScript(seed uint64) *Script {
 	return s
 }
 
-// withKey returns the option that gives a write the idempotency key id, if the script has such keys.
+// withKey returns the option for the idempotency key id. It has no effect unless s.Keyed is set.
 func (s *Script) withKey(id string) rpc.Option {
 	if !s.Keyed {
 		id = ""
