@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chainmail/actor"
@@ -220,9 +221,9 @@ func comeBack(t *testing.T, c *chainmailtest.Cluster, i int) {
 	}
 }
 
-// TestDelayedRequestRunsOnce delays a request in the network. The same request is sent again by another
-// route and takes effect. Many other requests follow. When the
-// network heals, the delayed request must not take effect again.
+// TestDelayedRequestRunsOnce delays a request in the network. The same request is sent again by
+// another route and takes effect. Many other requests follow. When the network heals, the delayed
+// request must not take effect again.
 func TestDelayedRequestRunsOnce(t *testing.T) {
 	type tally struct{ N int }
 	typ := actor.NewType("tally", actor.Options[tally]{})
@@ -255,7 +256,7 @@ func TestDelayedRequestRunsOnce(t *testing.T) {
 			err := send(ctx, c.Node(asker), call, false)
 			held <- err
 		}()
-		time.Sleep(500 * time.Millisecond)
+		synctest.Wait()
 		if err := send(ctx, c.Node(leader), call, false); err != nil {
 			t.Fatal(err)
 		}
@@ -265,9 +266,11 @@ func TestDelayedRequestRunsOnce(t *testing.T) {
 			}
 		}
 		c.Heal()
-		if err := <-held; err != nil {
+		// The asker stops waiting if it detects the cut first. The request still arrives.
+		if err := <-held; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("the request that was held up gives %v", err)
 		}
+		synctest.Wait()
 		if n, err := add.Ask(ctx, c.Node(leader), key, 0); err != nil || n != 403 {
 			t.Errorf("the sum is %d, not 403: %v", n, err)
 		}
