@@ -244,3 +244,53 @@ func TestOldCopiesLeaveTheDisk(t *testing.T) {
 		t.Error("the disk still has the copy")
 	}
 }
+
+// TestSourceAdoptsBeforeItAnswers asks a source for a comparison before it has adopted the switch
+// stage. It must not answer yet, because it still accepts writes that bypass the receiver.
+func TestSourceAdoptsBeforeItAnswers(t *testing.T) {
+	s, r := newScene(3, func(string) *contents { return nil }), map[string]int{"": 3}
+	answered := Time(0)
+	s.on = func(_ string, x Effect) {
+		if x, ok := x.(*Send); ok && x.Msg.From == "b" && x.Msg.Body.Kind() == KindPulled && answered == 0 {
+			answered = s.now
+		}
+	}
+	s.dead["a"], s.dead["c"] = true, true
+	s.each = func() {
+		if s.now == 100*ms {
+			s.step("b", s.now, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 7, Body: &Pull{Session: 6, Mode: PullSwitch, Seq: 1}}})
+		}
+	}
+	s.run(400*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "ab", "abc", "", r),
+		200 * ms: s.placement(2, 7, 6, Switch, "ab", "abc", "", r)})
+	if answered < 200*ms {
+		t.Errorf("b answers at %v, and adopts the switch stage at 200 ms", answered)
+	}
+}
+
+// TestAnswerOfAnEarlierStep delivers the answers to a comparison after its step was aborted and has
+// begun again. They must not count, because they lack the writes between the two steps.
+func TestAnswerOfAnEarlierStep(t *testing.T) {
+	s, r := newScene(3, func(string) *contents { return nil }), map[string]int{"": 3}
+	var late []Message
+	s.drop = func(m Message) bool {
+		b, ok := m.Body.(*Pulled)
+		compares := ok && b.Mode == PullSwitch && b.Done
+		if compares && m.To == "c" && b.Session == 6 {
+			late = append(late, m)
+		}
+		return compares && m.To == "c"
+	}
+	s.each = func() {
+		if s.now == 900*ms {
+			for _, m := range late {
+				s.step("c", s.now, &Recv{m})
+			}
+		}
+	}
+	s.run(1000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, Switch, "ab", "abc", "", r),
+		400 * ms: s.placement(2, 8, 0, Stable, "ab", "ab", "", r), 500 * ms: s.placement(3, 10, 9, Switch, "ab", "abc", "", r)})
+	if filled := s.cores["c"].Explain(Key{"x", "k"}).Filled; len(late) == 0 || filled {
+		t.Errorf("after %d answers of the earlier step, c counts: %t", len(late), filled)
+	}
+}

@@ -179,27 +179,31 @@ func (p *plant) build(dir string) (string, error) {
 	return bin, nil
 }
 
-// find looks for the first seed that fails with the bug. If a seed is given, it tries that one
-// first. If that seed no longer fails, it starts again from seed 1.
-func (p *plant) find(dir string, seeds int, seed string) finding {
+// maxRolls limits the schedules that find tries with the options of a known seed.
+const maxRolls = 150
+
+// find looks for a seed that fails with the bug. It tries the known seed first, unless that is 0.
+// Almost any change of the core changes the schedule of that seed, but its options still favor the
+// bug. So find tries other schedules with the same options before it starts again from seed 1.
+func (p *plant) find(dir string, seeds, known int) finding {
 	bin, err := p.build(dir)
 	if err != nil {
 		return finding{seed: "error", err: err}
 	}
-	if seed != "" {
-		f := p.run(bin, "-seed", seed)
-		if f.err != nil {
-			f = p.run(bin, "-seeds", fmt.Sprint(seeds), "-failures=1")
-			f.stale = true
+	for roll := range min(known, maxRolls) { // a search from seed 1 would need about known runs
+		if f := p.run(bin, roll, "-seed", fmt.Sprint(known)); f.err == nil {
+			return f
 		}
-		return f
 	}
-	return p.run(bin, "-seeds", fmt.Sprint(seeds), "-failures=1")
+	f := p.run(bin, 0, "-seeds", fmt.Sprint(seeds), "-failures=1")
+	f.stale = known != 0
+	return f
 }
 
 // run runs the simulator with the bug. It uses one processor, because the searches for other bugs
-// run at the same time. A seed that also fails without the bug does not count.
-func (p *plant) run(bin string, args ...string) finding {
+// run at the same time. A run that also fails without the bug does not count.
+func (p *plant) run(bin string, roll int, args ...string) finding {
+	args = append(args, "-roll", fmt.Sprint(roll))
 	c := exec.Command(bin, append(args, "-test.run=TestSim$", "-test.timeout="+plantedTimeout.String())...)
 	c.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := c.CombinedOutput()
@@ -208,9 +212,11 @@ func (p *plant) run(bin string, args ...string) finding {
 	case m != nil:
 		f.seed, f.how = string(m[1]), string(m[2])
 		seed, _ := strconv.ParseUint(f.seed, 10, 64)
+		o := Draw(seed)
+		o.Roll = uint64(roll)
 		if strings.Contains(f.how, undecided) {
 			f.err = fmt.Errorf("seed %d: %s", seed, f.how)
-		} else if err := New(Draw(seed)).Run(); err != nil {
+		} else if err := New(o).Run(); err != nil {
 			f.err = fmt.Errorf("seed %d fails without the bug too: %w", seed, err)
 		}
 	case err != nil || !allRan.Match(out):
@@ -289,14 +295,14 @@ func compiles(fset *token.FileSet, imports gotypes.Importer, changed map[string]
 var tableLine = regexp.MustCompile(`(?m)^\| ([a-z-]+) \| (.*?) \| (\d+) \| .* \|$`)
 
 // knownSeeds returns the seeds in the table, by the names of the bugs.
-func knownSeeds(t *testing.T) map[string]string {
+func knownSeeds(t *testing.T) map[string]int {
 	b, err := os.ReadFile(plantedTable)
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := map[string]string{}
+	out := map[string]int{}
 	for _, m := range tableLine.FindAllStringSubmatch(string(b), -1) {
-		out[m[1]] = m[3]
+		out[m[1]], _ = strconv.Atoi(m[3]) // tableLine matches only digits
 	}
 	return out
 }
@@ -331,13 +337,13 @@ func TestPlanted(t *testing.T) {
 			ps = append(ps, p)
 		}
 	}
-	seeds := map[string]string{}
+	seeds := map[string]int{}
 	if *known {
 		seeds = knownSeeds(t)
 	}
 	table := "# Planted bugs\n\nEach is built into the code in turn (`engine/simtest/testdata/planted.txt`), " +
 		"and the simulator runs seeds from 1 on until one fails.\n" +
-		"`make planted` does that and writes this table; `make nightly` tries the seed of the table first. Other tests\n" +
+		"`make planted` does that and writes this table; `make nightly` tries the options of that seed first. Other tests\n" +
 		"find those that no seed is known to find; `engine/simtest/testdata/found-by-tests.txt` names a test for each.\n\n" +
 		"| bug | what it does | found by seed | how it showed |\n|---|---|---|---|\n"
 	fmt.Printf("%-26s %11s %8s\n", "bug", "seeds until", "seconds")
@@ -349,7 +355,7 @@ func TestPlanted(t *testing.T) {
 			found++
 		}
 		if f.stale {
-			fmt.Printf("%-26s is no longer found by seed %s of the table\n", ps[i].name, seeds[ps[i].name])
+			fmt.Printf("%-26s is no longer found by seed %d of the table\n", ps[i].name, seeds[ps[i].name])
 		}
 		fmt.Printf("%-26s %11s %8.1f  %s\n", ps[i].name, f.seed, f.took.Seconds(), short(f.how))
 		table += fmt.Sprintf("| %s | %s | %s | %s |\n", ps[i].name, ps[i].what, f.seed, strings.ReplaceAll(short(f.how), "|", "/"))
@@ -390,7 +396,7 @@ func TestPlantedElsewhere(t *testing.T) {
 
 // findAll looks for bugs, as many at a time as there are processors. It yields the results in the
 // order of the bugs.
-func findAll(ps []*plant, seeds map[string]string, dir string) iter.Seq2[int, finding] {
+func findAll(ps []*plant, seeds map[string]int, dir string) iter.Seq2[int, finding] {
 	out := make([]chan finding, len(ps))
 	for i := range ps {
 		out[i] = make(chan finding, 1)
