@@ -113,6 +113,12 @@ func TestSendIsCommittedWithItsSender(t *testing.T) {
 		if got := fmt.Sprint(listed(t, c.Any(), "mailer")); got != "[b]" {
 			t.Errorf("got the keys %s, want [b]", got)
 		}
+		for key, want := range map[string]int{"a": 2, "b": 0, "": 0} {
+			page := must(c.Any().Admin().Messages().List(ctx, admin.MessageQuery{Type: "mailer", Key: key}))
+			if got := page.Messages; len(got) != want || want > 0 && time.Until(got[0].Since) < time.Minute {
+				t.Errorf("the messages of %q are %+v, want %d delayed ones", key, got, want)
+			}
+		}
 		c.Change(1, c.Owner("mailer", "a"))
 		m.want(t, c, time.Minute, "b", "1 2 3")
 		m.want(t, c, time.Minute, "b", "1 2 3 late later")

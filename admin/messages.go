@@ -10,6 +10,7 @@ const CallRecords = "@call"
 type MessageQuery struct {
 	Dead  bool   // dead letters, instead of the first message of each queue
 	Type  string // only senders of this type; "": all
+	Key   string // with Type: only this sender, and also its delayed messages; "": all
 	After string // MessagePage.Next of the previous page
 	Limit int    // maximum number of senders on a page; a value below 1 means 1
 }
@@ -29,14 +30,14 @@ type Address struct {
 // String returns type/key.
 func (a Address) String() string { return a.Type + "/" + a.Key }
 
-// Message is a dead letter, or the first message of a queue.
+// Message is a dead letter, a delayed message, or the first message of a queue.
 type Message struct {
 	ID     string    `json:"id"` // unique for its sender
 	From   Address   `json:"from"`
 	To     Address   `json:"to"`
 	Method string    `json:"method"`
 	Bytes  int       `json:"bytes"`            // of its body
-	Since  time.Time `json:"since"`            // when it was queued, or when it failed
+	Since  time.Time `json:"since"`            // when it was or will be queued, or when it failed
 	Queued int       `json:"queued,omitempty"` // messages in its queue, including itself
-	Why    string    `json:"why,omitempty"`    // the error of a dead letter, or what a queue waits for
+	Why    string    `json:"why,omitempty"`    // the error of a dead letter, or what a message waits for
 }

@@ -126,6 +126,11 @@ func TestBackupUnderLoad(t *testing.T) {
 	if _, err := book.Ask(t.Context(), to[5], "busy0", 1); err != nil { // the load may not have changed it since the first snapshot
 		t.Fatal(err)
 	}
+	if _, err := to[1].Any().Admin().BeginSnapshot(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	command(exitOK, "snapshots ended: 1", "snapshot", "abort", "--http-addr", served(t, to[1]))
+	command(exitOK, "snapshots ended: 0", "snapshot", "abort", "--http-addr", served(t, to[1]))
 	command(exitOK, "", "messages", "pause", "--http-addr", served(t, to[1]))
 	for range 2 { // a restore does not end the pause of an operator
 		command(exitOK, "paused before", "snapshot", "restore", full, "ledger", "--http-addr", served(t, to[1]))

@@ -40,14 +40,15 @@ func messagesCmd(c *cli) *cobra.Command {
 }
 
 func messagesListCmd(c *cli) *cobra.Command {
-	cmd := newCommand("list", cobra.NoArgs, "List the queues between keys and why they wait, or the dead letters")
+	cmd := newCommand("list [TYPE [KEY]]", cobra.MaximumNArgs(2),
+		"List the queues between keys and why they wait; for one key, also its delayed messages")
 	dead := cmd.Flags().Bool("dead", false, "list dead letters")
-	typ := cmd.Flags().String("type", "", "only senders of this type")
 	limit := cmd.Flags().Int("limit", 100, "stop after about this many lines; 0: all")
-	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		sender := append(args, "", "")
 		all, page := []admin.Message{}, admin.MessagePage{}
 		for more := true; more; more = page.Next != "" && (*limit == 0 || len(all) < *limit) {
-			q := url.Values{"dead": {strconv.FormatBool(*dead)}, "type": {*typ}, "after": {page.Next}}
+			q := url.Values{"dead": {strconv.FormatBool(*dead)}, "type": {sender[0]}, "key": {sender[1]}, "after": {page.Next}}
 			page = admin.MessagePage{}
 			if err := cl.Do(ctx, http.MethodGet, "/v1/messages?"+q.Encode(), nil, &page, true); err != nil {
 				return err

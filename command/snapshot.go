@@ -23,7 +23,7 @@ import (
 
 func snapshotCmd(c *cli) *cobra.Command {
 	return newGroup("snapshot", "Back up all keys, and restore them",
-		snapshotSaveCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c))
+		snapshotSaveCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c), snapshotAbortCmd(c))
 }
 
 // content summarizes a snapshot: its header, and the number of keys and bytes of each type.
@@ -300,6 +300,24 @@ func (s *saver) advanceBase() (err error) {
 		return nil
 	}
 	return badSnapshot(err)
+}
+
+func snapshotAbortCmd(c *cli) *cobra.Command {
+	cmd := newCommand("abort", cobra.NoArgs, "End all running snapshots, such as that of a save that was killed")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		p, err := cl.Placement(ctx)
+		if err != nil {
+			return err
+		}
+		for _, s := range p.Delivery.Snapshots {
+			if err := cl.Do(ctx, http.MethodPost, "/v1/snapshot:end", api.SnapshotRef{Snapshot: s.Version}, nil, true); err != nil {
+				return err
+			}
+		}
+		c.say("snapshots ended: %d", len(p.Delivery.Snapshots))
+		return nil
+	})
+	return cmd
 }
 
 func snapshotVerifyCmd(c *cli) *cobra.Command {

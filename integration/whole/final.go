@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"time"
 
 	"chainmail"
@@ -62,12 +63,14 @@ func (w *world) checkHealed() error {
 // maxLocalReadAge is longer than a local read may lag behind the writes.
 const maxLocalReadAge = 3 * time.Second
 
-// awaitDelivery waits until the calls with an idempotency key have run whose callers gave up.
+// awaitDelivery waits until the calls with an idempotency key have run whose callers gave up. Calls to a
+// lost key may wait for ever.
 func (w *world) awaitDelivery(n *chainmail.Node) {
 	var page admin.MessagePage
 	var err error
 	for end := time.Now().Add(healTimeout); time.Now().Before(end); time.Sleep(time.Second) {
-		page, err = n.Admin().Messages().List(context.Background(), admin.MessageQuery{})
+		page, err = n.Admin().Messages().List(context.Background(), admin.MessageQuery{Type: admin.CallRecords, Limit: 10000})
+		page.Messages = slices.DeleteFunc(page.Messages, func(m admin.Message) bool { return w.isLedgerLost(m.To.Key) })
 		if err == nil && len(page.Messages) == 0 && page.Next == "" {
 			return
 		}

@@ -20,7 +20,8 @@ func (h *actorHandlers) listMessages(w http.ResponseWriter, r *http.Request) err
 		return err
 	}
 	v := r.URL.Query()
-	q := admin.MessageQuery{Dead: v.Get("dead") == "true", Type: v.Get("type"), After: v.Get("after"), Limit: int(min(limit, maxLimit))}
+	q := admin.MessageQuery{Dead: v.Get("dead") == "true", Type: v.Get("type"), Key: v.Get("key"), After: v.Get("after"),
+		Limit: int(min(limit, maxLimit))}
 	return respond(w, r, func(ctx context.Context) (admin.MessagePage, error) {
 		page, err := h.node.Admin().Messages().List(ctx, q)
 		return page, listHints.apply(err)

@@ -109,8 +109,9 @@ func (t *Turn) send(m messages.Message) (err error) {
 		}
 		if used := t.e.MessageBytes() + o.bytes; used >= messages.MaxOutboxBytes && t.Received() == nil {
 			err = &rpc.Error{Class: rpc.ErrOverloaded, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
-				Text: fmt.Sprintf("%s has %d bytes of waiting messages, delayed messages and dead letters; see: cluster messages list",
-					t.i.key, used)}
+				Text: fmt.Sprintf("%s has %d bytes of waiting messages, delayed messages and dead letters; "+
+					"see: cluster messages list %s %q",
+					t.i.key, used, t.i.key.Type, t.i.key.Name)}
 			return
 		}
 		o.messages, o.bytes = append(o.messages, m), o.bytes+len(m.Body)+len(m.Metadata)+messageOverhead

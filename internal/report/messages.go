@@ -71,6 +71,9 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 	if q.Dead {
 		index, status = core.DeadLetters, messages.Dead
 	}
+	if q.Key != "" {
+		return r.messagesOf(ctx, q, status)
+	}
 	afterType, afterKey, _ := strings.Cut(q.After, "/")
 	left := max(q.Limit, 1)
 	for _, typ := range StoredTypes(r.Log.Placement()) {
@@ -99,7 +102,22 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 	return out, nil
 }
 
-// appendMessages appends a key's dead letters, or the first message of each of its queues.
+// messagesOf is ListMessages for one sender. Only this listing has delayed messages, because no index has them.
+func (r *Reporter) messagesOf(ctx context.Context, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
+	out := admin.MessagePage{Messages: []admin.Message{}}
+	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
+	if err != nil || len(page.Items) == 0 || page.Items[0].Key != q.Key {
+		return out, err
+	}
+	from, pages := admin.Address{Type: q.Type, Key: q.Key}, page.Items[0].Pages
+	if out.Messages = appendMessages(out.Messages, from, pages, status); !q.Dead {
+		explainQueues(ctx, r, out.Messages)
+		out.Messages = appendMessages(out.Messages, from, pages, messages.Delayed)
+	}
+	return out, nil
+}
+
+// appendMessages appends a key's messages that have a status. Of a queue, it appends only the first one.
 func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
@@ -108,6 +126,9 @@ func appendMessages(out []admin.Message, from admin.Address, pages map[string][]
 		switch n := len(out) - 1; {
 		case status != want:
 		case status == messages.Dead:
+			out = append(out, x)
+		case status == messages.Delayed:
+			x.Why = "its delay has not ended"
 			out = append(out, x)
 		case n >= 0 && out[n].From == from && out[n].To == x.To:
 			out[n].Queued++
