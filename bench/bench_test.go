@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -36,7 +37,18 @@ func TestParts(t *testing.T) {
 		name, rest, _ := strings.Cut(part, " ")
 		t.Run(name, func(t *testing.T) {
 			a := strings.Fields(strings.Replace(rest, "DIR", t.TempDir(), 1))
-			v, err := parts[name](a)
+			run := parts[name]
+			if name == "size" { // it ends its process
+				run = func(a arguments) (v values, err error) {
+					c, err := startChild(name, a...)
+					if err != nil {
+						return nil, err
+					}
+					err = c.Decode(&v)
+					return v, errors.Join(err, c.stop())
+				}
+			}
+			v, err := run(a)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -64,7 +64,7 @@ func partMessages(chains int, dir string) (values, error) {
 		return nil, err
 	}
 	before, err := run(warmUp)
-	after, failed := run(3 * window) // long, because delivery takes up to a second to resume
+	after, failed := run(max(3*window, 3*time.Second)) // long, because delivery takes up to a second to resume
 	return values{"rate": float64(after-before) / took.Seconds()}, cmp.Or(err, failed, stop(), c.stop())
 }
 

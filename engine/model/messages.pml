@@ -25,8 +25,8 @@
  *     no step before a pre-image is stored: a confirmed read of the committed state, put if absent.
  *  7. The saver reads the committed state of each key. Later it replaces that by the pre-image, if
  *     there is one.
- *  8. The saver's read and the read for a pre-image both fence the key: from then on it commits,
- *     answers and is activated only at version 1.
+ *  8. The saver's read and the read for a pre-image both fence the key: from then on it commits
+ *     and answers only at version 1.
  *
  * Each message takes effect at most once and in order, and leaves the outbox only after it has.
  * That is checked at each commit. The saved pair is checked when the saver has finished. Liveness,
@@ -53,7 +53,7 @@
 byte committed[2];
 byte speculative[2];	/* of the newest activation */
 bit version[2];		/* placement version that the newest activation knows */
-bit fence[2];		/* lowest version at which the key commits, answers or is activated */
+bit fence[2];		/* lowest version at which the key commits or answers */
 bit committedAt;	/* version at which the receiver has last committed */
 bool outOfOrder;	/* the receiver's speculative state has a repeated or skipped message */
 
@@ -141,12 +141,6 @@ inline checkSaved() {
 	assert(resumesAfter(saved) <= applied(saved))	/* a message would be lost */
 }
 
-#ifdef STALE_ACTIVATION
-#define firstVersion(k)	0
-#else
-#define firstVersion(k)	fence[k]
-#endif
-
 /* ---- sender ---- */
 
 /* trimmed is the number of removed messages after an acknowledgement. */
@@ -191,7 +185,7 @@ inline commitSender() {
 }
 
 inline activateSender() {
-	speculative[SENDER] = committed[SENDER]; version[SENDER] = firstVersion(SENDER);
+	speculative[SENDER] = committed[SENDER]; version[SENDER] = 0;
 	if
 	:: fetch.stage == EXECUTED || fetch.stage == DURABLE ->
 		fetch.stage = REQUESTED; fetch.ver = committedAt; fetch.after = 0; fetch.last = 0
@@ -269,7 +263,7 @@ inline activateReceiver() {
 	keepStale();
 #endif
 	clear(fetch); clear(batch); expected = 0; outOfOrder = false;
-	speculative[RECEIVER] = committed[RECEIVER]; version[RECEIVER] = firstVersion(RECEIVER)
+	speculative[RECEIVER] = committed[RECEIVER]; version[RECEIVER] = 0
 }
 
 /* ---- what may happen next ---- */

@@ -144,6 +144,4 @@ var messageSpaces = []space{
 		about: "an answer has the version at which its fetch was executed"},
 	{name: "pre-image-unfenced", defs: snapshot + " -DPRE_IMAGE_UNFENCED", fails: true,
 		about: "the read for a pre-image does not fence the key"},
-	{name: "stale-activation", defs: snapshot + " -DSTALE_ACTIVATION", fails: true,
-		about: "a key is activated at a version below its fence"},
 }
