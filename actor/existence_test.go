@@ -142,7 +142,7 @@ func TestWatcherDoesNotDelayReminders(t *testing.T) {
 }
 
 func TestHistoryEndsAfterItsWatcher(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	bubble(t, 1, nil, func(t *testing.T, c *chainmailtest.Cluster) {
 		kv, ctx := c.Node(0).KV(), t.Context()
 		pages := func(key string) int { return must(c.Node(0).Admin().Explain(ctx, "kv", key))[0].Pages }

@@ -155,7 +155,7 @@ const maxClose = 5 * time.Second
 // with its old directory. The member joins by itself and gets its place on the ring back. Nothing
 // is lost.
 func TestComesBackAfterRemoval(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	for _, durable := range []bool{true, false} {
 		for name, remove := range map[string]func(c *chainmailtest.Cluster){
 			"left":    func(c *chainmailtest.Cluster) { c.Remove(1) },
@@ -278,7 +278,7 @@ func TestCloseFinishesWhatRuns(t *testing.T) {
 // A member that does not answer stays marked as down, also if a member that has just started
 // becomes the leader. Such a leader does not know yet who answers.
 func TestSilentMemberStaysDown(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 5, Durable: true, Heartbeat: 200 * time.Millisecond})
 		const silent = 4

@@ -70,7 +70,7 @@ func (w *writers) stop(t *testing.T) {
 // TestMembersComeAndGo writes through a client while members join, leave, restart, hang and are
 // killed. Every call succeeds, and no write is lost or doubled.
 func TestMembersComeAndGo(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	c := chainmailtest.New(t, chainmailtest.Options{Durable: true})
 	x := c.Client()

@@ -60,7 +60,7 @@ func (p punctual) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // The time that a person needs to confirm does not count for the timeout.
 func TestSlowConfirmation(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	inScene(t, 4, func(t *testing.T, s *scene) {
 		s.fill(100 << 10)
 		s.do("cluster limits --rate 1KiB") // so that the change still runs when it is aborted

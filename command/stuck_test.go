@@ -159,7 +159,7 @@ func (s *scene) down(i int) {
 // A change that stands still always says who it waits for, since when, and which command helps. The
 // table has every reason for that. The test does what the text says, and then the change ends.
 func TestStuckChange(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	const restart = "start it again: cluster agent --config FILE"
 	memoryOnly := func(id string) func(int, *chainmail.Config) { // this member loses its copies at a restart
 		return func(_ int, c *chainmail.Config) {

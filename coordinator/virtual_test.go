@@ -493,7 +493,7 @@ func TestVirtualRemoveDown(t *testing.T) {
 // TestVirtualClose closes members at random times while a change and other calls run and some
 // members are cut off.
 func TestVirtualClose(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	closes := *virtualCloses
 	if !testenv.Nightly {
 		closes /= 3

@@ -360,7 +360,7 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 // A key uses about as much memory as its state needs, however often it was written. Stored values
 // must not keep the messages alive in which they arrived.
 func TestStateCostsWhatItHolds(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	type doc struct {
 		Text  string
 		Notes actor.Map[int, string]

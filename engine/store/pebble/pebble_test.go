@@ -395,7 +395,7 @@ func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 // TestReserveIsEnough adds copies until the disk stays full. Then it overwrites them, restarts, and
 // deletes them. The flushes and compactions for all that must fit into the reserve.
 func TestReserveIsEnough(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessNightly(t)
 	capacities := []int64{24 << 20}
 	if testenv.Nightly {
 		capacities = append(capacities, 64<<20, 512<<20)
