@@ -450,3 +450,22 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 		t.Errorf("up to %d offers were queued and %d copies are left, want at most %d and 0", peak, left, maxQueued)
 	}
 }
+
+// TestSweepKeepsQueueLimit has many marked keys whose activations get no promises. The sweep must not start more
+// of them than Limits.Queued allows.
+func TestSweepKeepsQueueLimit(t *testing.T) {
+	const queued = 3
+	at, held := Stamp{Epoch{5, 1, "a"}, 1}, &contents{}
+	for i := range 50 {
+		pages := []Page{{Name: ActivePage, Stamp: at, Sum: PageSum(ActivePage, nil)}}
+		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+	}
+	s, most := newScene(3, func(string) *contents { return held }), 0
+	s.drop = func(m Message) bool { return m.Body.Kind() == KindPromise }
+	s.each = func() { most = max(most, s.cores["a"].Stats().Queued) }
+	s.step("a", 0, &SetLimits{Limits{Queued: queued}})
+	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if most != queued {
+		t.Errorf("got up to %d queued messages, want %d", most, queued)
+	}
+}

@@ -53,7 +53,8 @@ type plot struct {
 	owners         [2]string // of the key, before and after the change; they determine the key
 	abort          bool      // the change is aborted in the switch stage and submitted again
 	crashes        int
-	differences    int // number of differences that every build searches
+	emptyBulk      bool // the bulk copy brings nothing, so that it cannot hide a mistake of the comparison
+	differences    int  // number of differences that every build searches
 	about          string
 	writers, other string // the members at which writes and reads are called
 }
@@ -67,7 +68,7 @@ var plots = []plot{
 		differences: 1, writers: "c", other: "b", about: "cab -> ab, the owner leaves"},
 	{name: "two", start: []string{"a", "b", "c"}, replicas: 2, remove: []string{"a"}, owners: [2]string{"a", "b"},
 		differences: 1, writers: "a", other: "c", about: "ab -> bc, the owner leaves"},
-	{name: "crash", start: []string{"a", "b", "c"}, replicas: 3, owners: [2]string{"a", "a"}, crashes: 1,
+	{name: "crash", start: []string{"a", "b", "c"}, replicas: 3, owners: [2]string{"a", "a"}, crashes: 1, emptyBulk: true,
 		differences: 1, writers: "a", other: "b", about: "abc, one member loses its memory"},
 	{name: "abort", start: []string{"a", "b", "c", "d"}, replicas: 3, remove: []string{"a"}, owners: [2]string{"a", "b"}, abort: true,
 		differences: 1, writers: "a", other: "c", about: "abc -> bcd, aborted, and begun again"},
@@ -261,6 +262,9 @@ func (w *world) step(x *player, in core.Input, id uint64) {
 		id := fold(x.given, uint64(i))
 		switch e := e.(type) {
 		case *core.Send:
+			if b, ok := e.Msg.Body.(*core.Pulled); ok && w.plot.emptyBulk && !b.One {
+				b.Entries = slices.DeleteFunc(b.Entries, func(c core.SentCopy) bool { return c.Has })
+			}
 			p := &parcel{from: x.id, to: e.Msg.To, in: &core.Recv{Msg: e.Msg}, id: id}
 			if p.to == x.id {
 				w.local = append(w.local, p)
