@@ -211,7 +211,7 @@ func TestRefillBesideAChange(t *testing.T) {
 	}
 	after := s.placement(2, 8, 0, Stable, "abc", "abc", "", r)
 	before.Members[2].Refilling, after.Members[2].Refilling = true, true
-	s.run(3000*ms, map[Time]*Placement{0: before, 1000 * ms: after})
+	s.run(15_000*ms, map[Time]*Placement{0: before, 10_000 * ms: after}) // the bulk copy first waits for d in vain
 	if x := s.cores["c"].Explain(key); !x.Filled || x.Copy.Stamp.Seq != 2 {
 		t.Errorf("c counts for %s: %t, with %s; b has %s", key, x.Filled, x.Copy.Stamp, Stamp{e, 2})
 	}
