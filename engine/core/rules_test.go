@@ -258,7 +258,8 @@ func TestSourceAdoptsBeforeItAnswers(t *testing.T) {
 	s.dead["a"], s.dead["c"] = true, true
 	s.each = func() {
 		if s.now == 100*ms {
-			s.step("b", s.now, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 7, Body: &Pull{Session: 6, Mode: PullSwitch, Seq: 1}}})
+			s.step("b", s.now, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 7,
+				Body: &Pull{Session: 6, Mode: PullSwitch, Seq: 1}}})
 		}
 	}
 	s.run(400*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "ab", "abc", "", r),

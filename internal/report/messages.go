@@ -72,7 +72,7 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 		index, status = core.DeadLetters, messages.Dead
 	}
 	if q.Key != "" {
-		return r.messagesOf(ctx, q, status)
+		return messagesOf(ctx, r, q, status)
 	}
 	afterType, afterKey, _ := strings.Cut(q.After, "/")
 	left := max(q.Limit, 1)
@@ -103,7 +103,7 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 }
 
 // messagesOf is ListMessages for one sender. Only this listing has delayed messages, because no index has them.
-func (r *Reporter) messagesOf(ctx context.Context, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
+func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
 	if err != nil || len(page.Items) == 0 || page.Items[0].Key != q.Key {
