@@ -67,8 +67,10 @@ func (p *probe) next() {
 }
 
 func (p *probe) answered(r core.Result) {
-	// A rejected write is fine: the state has reached its limit.
-	if r.Code == core.CodeOK || r.Code == core.CodeRejected {
+	// A rejected write is fine: the state has reached its limit. So is a refusal by a queue that the other
+	// probes can fill.
+	queued := p.s.o.Cluster.Limits.Queued
+	if r.Code == core.CodeOK || r.Code == core.CodeRejected || r.Code == core.CodeOverloaded && queued > 0 && queued < probes {
 		p.good = p.s.now
 	}
 	p.next()

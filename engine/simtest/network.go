@@ -61,7 +61,7 @@ func (n *network) post(h *host, m core.Message) {
 	}
 	lane := wire.LaneOf(kind)
 	for _, p := range h.batches {
-		if first := p.ms[0]; p.lane == lane && first.To == m.To && first.Version == m.Version {
+		if first := p.ms[0]; p.lane == lane && first.To == m.To && first.Version == m.Version && len(p.ms) < wire.MaxFrameMessages {
 			p.ms = append(p.ms, m)
 			return
 		}
