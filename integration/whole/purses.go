@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -109,10 +110,12 @@ func (w *worker) expire(n *chainmail.Node) {
 	if _, err := n.KV().Put(ctx, key, nil, kv.WithTTL(ttl)); err != nil {
 		return
 	}
+	// A key expires late if it moves to a member whose clock is behind.
+	clocksAgree := !slices.ContainsFunc(w.f.script.Steps, func(s Step) bool { return s.Kind == CorrectClock })
 	for range 2 {
 		time.Sleep(ttl)
 		_, _, err := w.f.client.KV().Get(ctx, key)
-		isFound := err == nil && (wasMissing || w.f.noFaultSince(began))
+		isFound := err == nil && (wasMissing || clocksAgree && w.f.noFaultSince(began))
 		wasMissing = wasMissing || errors.Is(err, rpc.ErrNotFound)
 		page, _ := n.List(ctx, admin.ListQuery{Type: "kv", Prefix: key})
 		if (isFound || wasMissing && len(page.Items) > 0) && !w.f.lostSince(began) {
