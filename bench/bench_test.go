@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -39,14 +38,7 @@ func TestParts(t *testing.T) {
 			a := strings.Fields(strings.Replace(rest, "DIR", t.TempDir(), 1))
 			run := parts[name]
 			if name == "size" { // it ends its process
-				run = func(a arguments) (v values, err error) {
-					c, err := startChild(name, a...)
-					if err != nil {
-						return nil, err
-					}
-					err = c.Decode(&v)
-					return v, errors.Join(err, c.stop())
-				}
+				run = func(arguments) (values, error) { return measurePart(t.Context(), part, "") }
 			}
 			v, err := run(a)
 			if err != nil {
