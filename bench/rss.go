@@ -22,14 +22,18 @@ type rssMonitor struct {
 func startRSSMonitor() *rssMonitor {
 	m := &rssMonitor{}
 	m.samples = load.StartSteady(100*time.Millisecond, func(int) error {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		for _, pid := range m.pids {
-			m.peak = max(m.peak, anonymousBytes(pid))
-		}
+		m.sample()
 		return nil
 	})
 	return m
+}
+
+func (m *rssMonitor) sample() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, pid := range m.pids {
+		m.peak = max(m.peak, anonymousBytes(pid))
+	}
 }
 
 func (m *rssMonitor) add(pid int) {
@@ -40,6 +44,7 @@ func (m *rssMonitor) add(pid int) {
 
 // takePeak returns the highest sample since its last call, in bytes.
 func (m *rssMonitor) takePeak() (peak int64) {
+	m.sample() // the last call may be less than one interval ago
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	peak, m.peak = m.peak, 0
