@@ -149,6 +149,9 @@ type Network interface {
 
 // Clock is the clock on which a member measures its deadlines and leases. It may be skewed and may
 // drift, but it must not go backwards.
+//
+// Reminders, TTLs and workflows go by the same clock, unless it also has a method Wall() time.Time. That time
+// may jump.
 type Clock interface{ Now() time.Time }
 
 // Disk wraps the durable writes of a member, for example to measure, throttle or fail them. file is

@@ -100,6 +100,13 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	}
 	n.caller.Types = host.Describe(types)
 	n.caller.Measures = calls.NewMeasures(n.caller.Types)
+	for _, t := range types {
+		for _, m := range t.Methods() {
+			if m.IsLongPoll {
+				n.caller.Measures.Skip(t.Name, m.Name)
+			}
+		}
+	}
 	if n.cfg.HTTPAddr != "" {
 		n.caller.Measures.Read() // the first Read starts sampling, so that the HTTP API can show the last hour
 	}

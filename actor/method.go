@@ -23,11 +23,15 @@ type Asker interface {
 	holder
 }
 
-type holder = calls.Holder
+type (
+	holder    = calls.Holder
+	methodRef = host.MethodRef
+)
 
 // Method is a typed handle for calling one method of an actor type, with message type Req and
 // answer type Resp. Handle and Query create it.
 type Method[Req, Resp any] struct {
+	methodRef
 	m *host.Method
 	f func(ctx context.Context, state any, req Req) (Resp, error) // the handler
 }
@@ -73,7 +77,7 @@ func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(con
 		}
 		return t.d.Encode(&x.resp)
 	}
-	out.m = t.d.Define(m, f != nil)
+	out.m, out.methodRef = t.d.Define(m, f != nil), m.Ref()
 	return out
 }
 

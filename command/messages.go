@@ -36,12 +36,12 @@ func messagesCmd(c *cli) *cobra.Command {
 		action("discard-queue TYPE KEY TO-TYPE TO-KEY", 4,
 			"Delete all messages that wait between two keys; the first ones may have run", "discard", queue),
 		action("pause", 0, "Stop all durable messages, and refuse calls with a new idempotency key", "pause", none),
-		action("resume", 0, "End a pause; after a restore that has failed, finish the restore instead", "resume", none))
+		action("resume", 0, "Resume delivery; if a restore was interrupted, complete it first", "resume", none))
 }
 
 func messagesListCmd(c *cli) *cobra.Command {
 	cmd := newCommand("list [TYPE [KEY]]", cobra.MaximumNArgs(2),
-		"List the queues between keys and why they wait; for one key, also its delayed messages")
+		"List the queues between keys and why they wait; for one key, also its delayed messages and reminders")
 	dead := cmd.Flags().Bool("dead", false, "list dead letters")
 	limit := cmd.Flags().Int("limit", 100, "stop after about this many lines; 0: all")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {

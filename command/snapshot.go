@@ -249,10 +249,13 @@ const uncoordinatedWarning = "the snapshot is taken without a leader, so a resto
 
 // end ends the snapshot, also after an interrupt. If that fails, the leader ends it a day later.
 func (s *saver) end(ctx context.Context) {
-	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), s.timeout)
 	defer done()
-	if s.running.Snapshot != 0 {
-		s.client.Do(ctx, http.MethodPost, "/v1/snapshot:end", s.running, nil, true)
+	if s.running.Snapshot == 0 {
+		return
+	}
+	if err := s.client.Do(ctx, http.MethodPost, "/v1/snapshot:end", s.running, nil, true); err != nil {
+		s.say("warning: the cluster still keeps data for this snapshot: %v; to free it, run: cluster snapshot abort", err)
 	}
 }
 

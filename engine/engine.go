@@ -185,7 +185,12 @@ func (e *Engine) Now() core.Time {
 }
 
 // Wall returns the time of Config.Clock, as Unix time in nanoseconds.
-func (e *Engine) Wall() uint64 { return uint64(max(e.clock().UnixNano(), 0)) }
+func (e *Engine) Wall() uint64 {
+	if c, ok := e.cfg.Clock.(interface{ Wall() time.Time }); ok {
+		return uint64(max(c.Wall().UnixNano(), 0))
+	}
+	return uint64(max(e.clock().UnixNano(), 0))
+}
 
 func (e *Engine) clock() time.Time {
 	if e.cfg.Clock == nil {

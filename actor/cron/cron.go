@@ -6,6 +6,8 @@
 //
 //	err := cron.Schedule(ctx, node, "weekly", "0 7 * * MON", "Europe/Oslo", SendReport, "sales", actor.None{})
 //
+// A job keeps only the last of its messages that have failed as a dead letter.
+//
 // Whoever may call [Set] can have any method of any key called. Grant that permission accordingly.
 package cron
 
@@ -86,7 +88,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 		return next, err
 	}
 	s.Job = j
-	return host.NextTick(j.Expression, j.Zone, time.Now())
+	return host.NextTick(j.Expression, j.Zone, t.Now())
 }
 
 func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err error) {
@@ -98,5 +100,5 @@ func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err erro
 		return none, err
 	}
 	s.Runs++
-	return none, host.Send(ctx, c, host.SendOptions{})
+	return none, host.Send(ctx, c, host.SendOptions{Tag: "tick"}) // one dead letter at most, so that they cannot fill the outbox
 }

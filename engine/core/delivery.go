@@ -44,8 +44,8 @@ const maxPreImagePrefix = 128
 // resumeInterval is the pause between two passes over the index Pending.
 const resumeInterval = 1000 * ms
 
-// fetchWait is how long an activation is not evicted after NotifyMethod, FetchMethod or DeliverMethod. It may
-// have sent a fetch or a pre-image then, whose answer is of no use to another activation.
+// An activation is not evicted for fetchWait after NotifyMethod, FetchMethod or DeliverMethod, because it may
+// be waiting for an answer that only it can use.
 const fetchWait = 1000 * ms
 
 // Delivery is the part of a placement that controls durable messages. Each change of it comes with a new

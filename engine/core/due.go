@@ -10,25 +10,29 @@ import (
 // activation that exists already gets a timer.
 
 // DuePage is the name of the page that holds the time at which a key is sent DueMethod: Unix time in
-// nanoseconds, as 8 bytes in big-endian order.
+// nanoseconds, as 8 bytes in big-endian order. A ninth byte means that the key has nothing to do but to expire.
 const DuePage = "@due"
 
 const (
 	// dueInterval is the longest pause between two scans of the index ByDueTime.
 	dueInterval = 500 * ms
-	// dueHorizon is how long before its due time an activation gets a timer. The sweep may not see an
-	// index entry in time that was written later than that.
+	// An activation gets a timer if it is due within dueHorizon, because the next scan could be too late.
 	dueHorizon = 2 * dueInterval
 	// dueAgain is the interval at which DueMethod is repeated while DuePage is not written.
 	dueAgain = 5000 * ms
+	// expiryPause is the pause between two expired keys that a shard deletes. That is no hurry, because nothing
+	// sees such a key. At full speed, the deletes raise the p99 of calls 67 times (row large/expiry/p99).
+	expiryPause = 80 * ms
+	// Keys that have expired more than maxExpiryDelay ago are deleted without a pause, which bounds their number.
+	maxExpiryDelay = 3600 * 1000 * ms
 )
 
-// DueTime returns the time in the DuePage of a key, or 0 if it has none.
-func DueTime(pages Pages) uint64 {
-	if data, _ := pages.Data(DuePage); len(data) == 8 {
-		return binary.BigEndian.Uint64(data)
+// DueTime decodes the DuePage of a key. The time is 0 if it has none.
+func DueTime(pages Pages) (at uint64, onlyExpires bool) {
+	if data, _ := pages.Data(DuePage); len(data) >= 8 {
+		return binary.BigEndian.Uint64(data), len(data) > 8
 	}
-	return 0
+	return 0, false
 }
 
 func changesDueTime(changes []Change) bool {
@@ -38,8 +42,8 @@ func changesDueTime(changes []Change) bool {
 // checkDue queues DueMethod for an activation whose time has come, or sets a timer if it comes soon. The
 // caller must call pump afterwards.
 func (m *mailboxes) checkDue(a *activation) {
-	due, now := DueTime(a.pages), m.env.wallTime()
-	switch {
+	due, _ := DueTime(a.pages)
+	switch now := m.env.wallTime(); {
 	case due == 0 || due > now+uint64(dueHorizon) || a.state != active || a.ending != "":
 	case due > now:
 		m.env.timers.set(m.env.now+Time(due-now), timer{kind: timerDue, id: a.id})
@@ -76,4 +80,19 @@ func (w *sweep) startDue(e *Entry) bool {
 		return true
 	}
 	return w.drained || !w.canRun(e.Key) || w.start(e.Key, DueMethod)
+}
+
+// scanExpired continues the pass over the keys that have expired.
+func (w *sweep) scanExpired() {
+	now := w.env.wallTime()
+	w.expired.advance(w.copies, ByExpiry, now, dueInterval, func(e *Entry) bool {
+		if e.At+uint64(maxExpiryDelay) < now || w.owner.activationOf(e.Key) != nil || !w.canRun(e.Key) {
+			return w.startDue(e)
+		}
+		if w.env.now < w.nextExpiry {
+			return false
+		}
+		w.nextExpiry = w.env.now + expiryPause
+		return w.startDue(e)
+	})
 }

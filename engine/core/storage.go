@@ -78,6 +78,7 @@ type Summary struct {
 	Bytes       int   // size of their names and data
 	Changed     Uptime
 	Due         uint64 // time in its DuePage, or 0
+	OnlyExpires bool   // nothing but its expiry is due then
 }
 
 // maxInlineBytes is the size up to which a copy is stored as one record. Each change of such a copy
@@ -96,7 +97,8 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
 	s.Large = s.Pages > maxBlockPages || s.Bytes > maxInlineBytes
-	s.Background, s.Due = isActive(pages) || hasOutbox(pages), DueTime(pages)
+	s.Background = isActive(pages) || hasOutbox(pages)
+	s.Due, s.OnlyExpires = DueTime(pages)
 	_, s.HasHistory = pages.Data(HistoryPrefix)
 	return s
 }
@@ -112,9 +114,10 @@ const (
 	Background               // copies with background work, by token
 	Histories                // copies with a state and a change history, by token
 	Tombstones               // copies without a state, by Changed
-	ByDueTime                // copies with a DuePage, by its time
+	ByDueTime                // copies with a DuePage, by its time, except those in ByExpiry
 	Pending                  // copies with pages under PendingPrefix; At is 0
 	DeadLetters              // copies with dead letters; At is 0
+	ByExpiry                 // copies whose DuePage stands only for their expiry, by its time
 	Indexes                  // the number of indexes
 )
 
@@ -129,8 +132,8 @@ func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 		return token, s.HasState && s.HasHistory
 	case Tombstones:
 		return uint64(s.Changed), s.Exists && !s.HasState
-	case ByDueTime:
-		return s.Due, s.Due != 0
+	case ByDueTime, ByExpiry:
+		return s.Due, s.Due != 0 && s.OnlyExpires == (x == ByExpiry)
 	case Pending:
 		return 0, s.Pending
 	case DeadLetters:

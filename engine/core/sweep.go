@@ -45,8 +45,9 @@ type sweep struct {
 	owner    *owner
 	replica  *replica
 
-	background, due, pending, histories pass
-	drained                             bool // see Drain
+	background, due, expired, pending, histories pass
+	nextExpiry                                   Time // see expiryPause
+	drained                                      bool // see Drain
 
 	// The scan of the copies:
 	comparison comparison
@@ -59,7 +60,9 @@ type sweep struct {
 }
 
 // restartPasses begins the passes that start activations again, because keys may have other owners.
-func (w *sweep) restartPasses() { w.background, w.due, w.pending = pass{}, pass{}, pass{} }
+func (w *sweep) restartPasses() {
+	w.background, w.due, w.expired, w.pending = pass{}, pass{}, pass{}, pass{}
+}
 
 // rescan begins the scan of the copies again.
 func (w *sweep) rescan() {
@@ -77,6 +80,9 @@ func (w *sweep) tick(busy bool) {
 	}
 	if w.due.isDue(now) {
 		w.scanDue()
+	}
+	if w.expired.isDue(now) && now >= w.nextExpiry {
+		w.scanExpired()
 	}
 	if w.pending.isDue(now) {
 		w.pending.advance(w.copies, Pending, lastAt, resumeInterval, w.resumeDelivery)

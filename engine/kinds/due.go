@@ -1,6 +1,7 @@
 package kinds
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"math"
@@ -102,15 +103,16 @@ func Deletes(changes []core.Change) bool {
 	return slices.ContainsFunc(changes, func(c core.Change) bool { return c.Delete && c.Name == "" })
 }
 
-// UpdateDueTime adds the change of core.DuePage that x.Changes call for. Usually it only replaces the time
-// with an earlier one. So renewing a TTL does not write the store's index. The exact time is
-// computed when the state is deleted, and for core.DueMethod.
+// UpdateDueTime extends x.Changes so that core.DuePage is no later than the earliest timed page. Normal writes
+// only move it earlier, so renewing a TTL does not write the store's index. Deletes and core.DueMethod compute
+// the exact time.
 func UpdateDueTime(e *core.Execute, x *core.Executed) {
 	isExact := e.Method == core.DueMethod || Deletes(x.Changes)
 	if !isExact && !slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return isTimed(ch.Name) }) {
 		return
 	}
-	old, times := Wall(core.DueTime(e.State)), map[string]Wall{}
+	at, onlyExpired := core.DueTime(e.State)
+	old, times := Wall(at), map[string]Wall{}
 	if !isExact {
 		times[core.DuePage] = old
 	} else {
@@ -127,16 +129,20 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 			times[ch.Name] = WallIn(ch.Data)
 		}
 	}
-	var due Wall
-	for _, at := range times {
-		if at != 0 && (due == 0 || at < due) {
-			due = at
+	due, onlyExpires := Wall(0), true
+	for page, at := range times {
+		if at != 0 {
+			due = min(cmp.Or(due, at), at)
+			onlyExpires = onlyExpires && (page == ExpiryPage || page == core.DuePage && onlyExpired)
 		}
 	}
-	switch {
-	case due != 0 && (due != old || isExact && len(x.Changes) > 0):
+	switch data := due.Append(nil); {
+	case due != 0 && (due != old || onlyExpires != onlyExpired || isExact && len(x.Changes) > 0):
+		if onlyExpires {
+			data = append(data, 1)
+		}
 		// Even if the time is the same, the write makes the core send DueMethod for whatever else is due.
-		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Data: due.Append(nil)})
+		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Data: data})
 	case due == 0 && old != 0:
 		x.Changes = append(x.Changes, core.Change{Name: core.DuePage, Delete: true})
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"chainmail/engine/core"
 	"chainmail/internal/binenc"
@@ -63,29 +64,38 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 		x.Body, x.Stop, x.Reason = []byte{byte(what)}, what == Written || e.First, "restored"
 		return x
 	}
-	if has, same := compare(e.State, pages); same {
+	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
+	switch {
+	case isEqual(e.State, pages):
 		return done(Same)
-	} else if has && !overwrite {
+	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		return done(Kept)
 	}
 	x.Changes = []core.Change{{Delete: true}}
-	for p := range e.State.Each() {
-		if core.IsMessagePage(p.Name) {
+	if hasMessages && !overwrite { // the key was deleted, and its messages are newer than the saved ones
+		pages = slices.DeleteFunc(slices.Clone(pages), isMessagePage)
+	} else {
+		for p := range e.State.Under(core.MessagePrefix, "") {
 			x.Changes = append(x.Changes, core.Change{Name: p.Name, Delete: true})
 		}
 	}
 	for _, p := range pages {
-		x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
+		if p.Name != core.DuePage {
+			x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
+		}
 	}
+	UpdateDueTime(e, x)
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	return done(Written)
 }
 
-// compare reports whether the key has a state, and whether that state equals pages. It ignores
-// tokenPage, core.DuePage and the auxiliary pages (see core.IsAuxiliaryPage).
-func compare(state core.Pages, pages []core.Page) (has, same bool) {
+func isMessagePage(p core.Page) bool { return strings.HasPrefix(p.Name, core.MessagePrefix) }
+
+// isEqual reports whether a key has exactly the given pages. It ignores tokenPage, core.DuePage and the
+// auxiliary pages (see core.IsAuxiliaryPage).
+func isEqual(state core.Pages, pages []core.Page) bool {
 	compared := func(name string) bool {
 		return !core.IsAuxiliaryPage(name) && name != tokenPage && name != core.DuePage
 	}
@@ -100,11 +110,11 @@ func compare(state core.Pages, pages []core.Page) (has, same bool) {
 			continue
 		}
 		if have, ok := state.Get(p.Name); !ok || !bytes.Equal(have.Data, p.Data) {
-			return now > 0, false
+			return false
 		}
 		then++
 	}
-	return now > 0, now == then
+	return now == then
 }
 
 // tokenPage holds the last number that actor.Turn.NextToken has returned. A restore never lowers it.

@@ -3,6 +3,7 @@ package messages
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"chainmail/engine/core"
@@ -45,13 +46,15 @@ type Attempts struct {
 	// Running is the Epoch.Number of the activation that is about to make attempt Count, or 0. It is
 	// committed before the handler is called, so that a handler that kills its process is not called for ever.
 	Running uint64
-	Error   string // of the last attempt of a message
+	Process uint64 // Env.Process of that activation
+	Error   string // of the last attempt
 }
 
 // code encodes the numbers with a fixed size, so that counting an attempt does not grow a full key.
 func (a *Attempts) code(c *coder) {
 	fixed(c, &a.RetryAt)
 	fixed(c, &a.Running)
+	fixed(c, &a.Process)
 	fixed(c, &a.Count)
 	fixed(c, &a.Retries)
 	c.text(&a.ID, &a.Error)
@@ -68,17 +71,24 @@ func (a *Attempts) hasBegun(e *core.Execute) bool {
 }
 
 // begin records the beginning of an attempt. If there were too many, it returns the final failure instead.
-func (a *Attempts) begin(e *core.Execute, method string) (failure *core.Executed) {
-	if a.Count >= MaxAttempts {
-		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; the process or the activation ended during the last one",
+// Internal methods have no limit, because they run no code of the application.
+func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failure *core.Executed) {
+	if a.Running != 0 && a.Process == process { // the last attempt was interrupted, but did not kill its process
+		a.Count--
+	}
+	if a.Count >= MaxAttempts && !strings.HasPrefix(method, "@") {
+		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; the process ended or the key moved during the last one",
 			method, e.Key, a.Count)
 	}
-	a.Count, a.Running = a.Count+1, e.Next.Epoch.Number
+	a.Count, a.Running, a.Process = a.Count+1, e.Next.Epoch.Number, process
 	return nil
 }
 
 // end records the end of an attempt, and reports whether another one follows.
 func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool) {
+	if a.Retries == 0 { // earlier attempts were interrupted, and may not have reached the handler
+		a.Count = 1
+	}
 	if v == Final || v == Failed && a.Count >= MaxAttempts {
 		return false
 	}

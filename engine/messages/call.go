@@ -83,7 +83,7 @@ func UnwrapAnswer(r *core.Result) {
 
 // RunCall handles core.CallMethod. The first call commits a hash of the request together with a durable
 // message. That call and all repeats then wait for the outcome, which expires after the retention period. An
-// outcome with NotRun is returned only to its own attempt, and the next one runs the request again.
+// outcome with NotRun is returned only to the call that caused it. A later call sends the request again.
 //
 // The receiver's interceptors see only the first attempt. So the runner must intercept the request
 // if isRepeat is true, before it returns x.
@@ -106,7 +106,7 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 		return fail(e, core.AppUnavailable, "calls with an idempotency key wait for a restore or an operator; "+
 			"see: cluster messages resume --help"), false
 	case isNew:
-		out := NewOutbox(e, now)
+		out := NewOutbox(e, Env{Now: now})
 		out.changes = []core.Change{{Delete: true}, {Name: requestPage, Data: encode(&this)}}
 		out.Send(Message{To: b.Key, Method: b.Method, Body: b.Body, Metadata: e.Metadata, TTL: b.TTL})
 		x = answer(e, nil, out.Take()...)

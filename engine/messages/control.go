@@ -63,10 +63,10 @@ func control(e *core.Execute, env Env) *core.Executed {
 	if !decode(e.Body, &b) {
 		return malformed(e)
 	}
-	out := NewOutbox(e, env.Now)
+	out := NewOutbox(e, env)
 	switch b.Op {
 	case opReadPages:
-		if e.Version < b.Version { // only a read at the snapshot's version fences owners that do not know of it
+		if e.Version < b.Version { // a read at the snapshot's version fences the owners that do not know of it
 			return fail(e, core.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
 		}
 		return answer(e, appendPages(nil, e.State))
@@ -99,7 +99,7 @@ func control(e *core.Execute, env Env) *core.Executed {
 		if len(out.changes) == 0 {
 			return fail(e, core.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
 		}
-		if out.retention = env.Retention; e.Key.Type == core.CallType {
+		if e.Key.Type == core.CallType {
 			out.recordOutcome(&Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"})
 		}
 	default:

@@ -33,13 +33,15 @@
 // # Snapshots and restores
 //
 // A snapshot reads keys at different times. That alone could find a payment in both accounts, or in
-// neither. Call it a step when a key runs a message, removes one, or drops a cursor. Each step follows a
-// commit of the other key. While a snapshot runs, a key saves its pre-image before its first step, and
-// the snapshot takes the pre-image instead of the key. So no step after the beginning is in the
-// snapshot, and delivery continues. This is the algorithm of Lai and Yang, "On distributed snapshots"
-// (1987), with placement versions as colors: a key takes a step only if its placement is at least as
-// new as that with which the other key has answered. A key that a snapshot has read cannot answer with
-// an older version, see core.Delivery.
+// neither. A key takes a delivery step when it runs a message, removes one, or drops a cursor. Each step
+// follows a commit of the other key. While a snapshot runs, a key saves its pre-image before its first step,
+// and the snapshot takes the pre-image instead of the key. So no step after the beginning is in the
+// snapshot, and delivery continues.
+//
+// Each answer carries its placement version, and a key acts on an answer only once it knows that version.
+// So it knows of every snapshot that the other key knew of. A key that a snapshot has read cannot answer with
+// an older version, see core.Delivery. This is the algorithm of Lai and Yang, "On distributed snapshots"
+// (1987), with placement versions as colors.
 //
 // A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore
 // the answers that were given before it ended.

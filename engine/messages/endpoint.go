@@ -34,13 +34,18 @@ func (c *Call) Answered(r *core.Result) { c.then(r) }
 type Env struct {
 	Now       kinds.Wall
 	Retention time.Duration // see RunCall
+	Process   uint64        // differs for each start of a member
 	Actor     Actor         // used only for core.DeliverMethod
 	Stats     *Stats
 }
 
 // Handles reports whether Endpoint.Run handles a method.
 func Handles(method string) bool {
-	return method == core.DeliverMethod || method != core.CallMethod && method != core.OutboxMethod && core.BypassesActor(method)
+	switch method {
+	case core.ResumeMethod, core.NotifyMethod, core.FetchMethod, core.DeliverMethod, core.ControlMethod:
+		return true
+	}
+	return false
 }
 
 // Run handles a request.
@@ -82,7 +87,7 @@ func (p *Endpoint) resume(e *core.Execute, env Env) {
 		if queue, _ := splitQueuePage(page.Name); queue != last {
 			m, _ := Parse(page.Name, page.Data)
 			p.call(notification(e.Key, m.To), nil)
-			env.Stats.noteWaiting(m.At, env.Now)
+			env.Stats.waiting.note(m.At, env.Now)
 			last = queue
 		}
 	}

@@ -28,14 +28,21 @@ type Message struct {
 	ReplyTo, OnFailure string
 	// Origin is set in a message to ReplyTo or OnFailure. It is the receiver of the original message.
 	Origin core.Key
-	Cause  string // in a message to OnFailure: the error of the original message
-	Error  string // of a dead letter: its own error
+	// Cause and CauseCode are set in a message to OnFailure. They are the Text and the AppCode of the
+	// original message's Outcome.
+	Cause     string
+	CauseCode uint16
+	// Tag is chosen by the sender, and is copied to the message to ReplyTo or OnFailure. Of the dead letters
+	// with one Tag, a key keeps only the last.
+	Tag   string
+	Error string // of a dead letter: its own error
 }
 
 func (m *Message) code(c *coder) {
 	fixed(c, &m.At)
 	c.text(&m.ID, &m.To.Type, &m.To.Name, &m.Method, &m.Metadata, &m.ReplyTo, &m.OnFailure)
-	c.text(&m.Origin.Type, &m.Origin.Name, &m.Cause, &m.Error)
+	c.text(&m.Origin.Type, &m.Origin.Name, &m.Cause, &m.Tag, &m.Error)
+	number(c, &m.CauseCode)
 	number(c, &m.TTL)
 	c.bytes(&m.Body)
 }

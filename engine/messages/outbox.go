@@ -12,8 +12,8 @@ import (
 const (
 	// MaxBodyBytes is the maximum size of the body of a message that a handler sends.
 	MaxBodyBytes = 1 << 20
-	// MaxOutboxBytes is the size of a key's message pages from which calls cannot send messages. Handlers
-	// that durable messages run may still do so, up to core.MaxKeyBytes. Otherwise two keys with full
+	// MaxOutboxBytes limits the message pages of a key: once they reach it, Send fails in a call. Handlers
+	// that durable messages run may still send, up to core.MaxKeyBytes. Otherwise two keys with full
 	// outboxes would wait for each other.
 	MaxOutboxBytes = 1 << 20
 )
@@ -29,7 +29,9 @@ type Outbox struct {
 }
 
 // NewOutbox returns an Outbox for the write that handles e.
-func NewOutbox(e *core.Execute, now kinds.Wall) *Outbox { return &Outbox{e: e, now: now} }
+func NewOutbox(e *core.Execute, env Env) *Outbox {
+	return &Outbox{e: e, now: env.Now, retention: env.Retention}
+}
 
 // Take returns the changes since its last call.
 func (o *Outbox) Take() (changes []core.Change) {
@@ -71,14 +73,16 @@ func (o *Outbox) remove(page string) {
 
 // keepDeadLetter stores m as a dead letter. It replaces one with the same ID.
 func (o *Outbox) keepDeadLetter(m Message, why string) {
-	m.At, m.Error = o.now, why
+	if m.At, m.Error = o.now, why; m.Tag != "" {
+		m.ID = "tag:" + m.Tag
+	}
 	o.put(core.DeadLetterPrefix+m.ID, &m)
 }
 
 // finish removes a message from its queue, and acts on its outcome.
 func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	o.remove(page)
-	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To}
+	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To, Tag: m.Tag}
 	switch {
 	case o.e.Key.Type == core.CallType:
 		o.recordOutcome(result)
@@ -87,7 +91,7 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 		o.Send(callback)
 	case result.AppCode == 0:
 	case m.OnFailure != "":
-		callback.Method, callback.Body, callback.Cause = m.OnFailure, m.Body, result.Text
+		callback.Method, callback.Body, callback.Cause, callback.CauseCode = m.OnFailure, m.Body, result.Text, result.AppCode
 		o.Send(callback)
 	default:
 		o.keepDeadLetter(*m, result.Text)

@@ -25,9 +25,9 @@ type inbox struct {
 	waiting  []*session            // those without a call in flight
 }
 
-// session alternates between a fetch from one sender and a step, which is a call of core.DeliverMethod to
-// the receiver itself. A step runs the batch, or drops the cursor if the batch is empty. It is answered
-// after the commit.
+// session alternates between fetching a batch from one sender and running it. It runs the batch by calling
+// core.DeliverMethod of its own key, which is answered after the commit. For an empty batch, that call drops
+// the cursor.
 type session struct {
 	from core.Key
 	id   string // unique for all time
@@ -219,11 +219,11 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 	m, a := &t.Messages[0], &c.Next
 	isFirst := a.ID != m.ID && !t.IsRedelivery
 	if a.ID != m.ID {
-		*a = Attempts{ID: m.ID, Count: 1} // the first attempt is not recorded in advance
+		*a = Attempts{ID: m.ID, Count: 1} // counts the first attempt, which is never committed in advance
 	}
 	var x *core.Executed
 	if !isFirst && !a.hasBegun(e) {
-		if x = a.begin(e, m.Method); x == nil {
+		if x = a.begin(e, env.Process, m.Method); x == nil {
 			t.next = thenRepeat
 			return answer(e, nil)
 		}
@@ -246,8 +246,10 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 		return x
 	}
 	if maxAnswerBytes > 0 || x.AppCode != 0 {
-		c.Outcomes = append(c.Outcomes, Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body, Stamp: e.Next.String(),
-			HasSideEffects: x.HasSideEffects, NotRun: x.AppCode != 0 && (x.Skipped || verdict == Transient) && !x.HasSideEffects})
+		o := Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body, Stamp: e.Next.String(),
+			NotRun: x.AppCode != 0 && (x.Skipped || verdict == Transient) && !x.HasSideEffects}
+		o.HasSideEffects = x.HasSideEffects || o.NotRun && !isFirst // an interrupted attempt may have changed other keys
+		c.Outcomes = append(c.Outcomes, o)
 	}
 	c.Last, c.Next, t.Messages = m.ID, Attempts{}, t.Messages[1:]
 	return x

@@ -2,6 +2,7 @@ package messages
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"chainmail/engine/core"
@@ -40,13 +41,28 @@ func ParseReminder(data []byte) (r Reminder, ok bool) {
 	return r, ok
 }
 
+// message returns what the reminder with a name sends to its key. Error is that of its last attempt.
+func (r *Reminder) message(key core.Key, name string) Message {
+	return Message{At: r.Planned, ID: "reminder:" + name, To: key, Method: r.Method, Body: r.Body, Error: r.attempts.Error}
+}
+
+// ReminderIn returns the message of the reminder in a page of a key. ok is false if the page holds none.
+func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
+	name, ok := strings.CutPrefix(page, kinds.ReminderPrefix)
+	var r Reminder
+	if !ok || !decode(data, &r) {
+		return m, false
+	}
+	return r.message(key, name), true
+}
+
 // Schedule returns the next time of a reminder after now, or 0 if there is none.
 type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
 
 // RunDue handles core.DueMethod for a key that has not expired. It queues delayed messages, or takes
 // care of one reminder. The core sends the method again if more is due.
 func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
-	out := NewOutbox(e, env.Now)
+	out := NewOutbox(e, env)
 	if out.releaseDelayed(); len(out.changes) > 0 {
 		return answer(e, nil, out.Take()...)
 	}
@@ -65,19 +81,22 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	}
 	name, x, verdict := first.Name[len(kinds.ReminderPrefix):], (*core.Executed)(nil), Final
 	if r.attempts.hasBegun(e) {
-		env.Stats.lateness.note(kinds.WallIn(first.Data), env.Now)
+		env.Stats.lateness.note(r.Planned, env.Now)
 		x, verdict = attempt(e, env.Actor, core.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
-	} else if x = r.attempts.begin(e, r.Method); x == nil {
+	} else if x = r.attempts.begin(e, env.Process, r.Method); x == nil {
 		return answer(e, nil, r.Change(name))
 	}
 	again := r.attempts.end(x, verdict, env.Now)
 	if env.Stats.noteAttempt(x.AppCode, again); !again {
 		if x.AppCode != 0 { // a reminder has one dead letter at most, however often it fails
-			out.keepDeadLetter(Message{ID: "reminder:" + name, To: e.Key, Method: r.Method, Body: r.Body}, x.Text)
+			out.keepDeadLetter(r.message(e.Key, name), x.Text)
 		}
 		r.Planned, r.attempts = next(&r, env.Now), Attempts{}
 	}
-	if r.attempts.Error = ""; r.Planned == 0 {
+	if again && e.Check([]core.Change{r.Change(name)}).Code != core.CodeOK { // the key or a disk is full
+		r.attempts.Error = ""
+	}
+	if r.Planned == 0 {
 		out.remove(first.Name)
 	} else {
 		out.put(first.Name, &r)

@@ -20,8 +20,8 @@ type fetch struct {
 	Ack      string    // cursor.Last, which is committed
 	Outcomes []Outcome // cursor.Outcomes
 	Version  uint64    // the placement version with which that commit was answered
-	// Continues reports that the receiver got the last batch, and that its cursor accounts for every
-	// message that it has begun to run.
+	// Continues is true if the receiver got the previous batch and has recorded every attempt. If it is
+	// false, that batch is redelivered one message at a time.
 	Continues bool
 	OnlyOne   bool
 }
@@ -83,8 +83,7 @@ func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 		})
 		return fail(e, core.AppUnavailable, "%s is being saved for a snapshot", e.Key)
 	}
-	out := NewOutbox(e, env.Now)
-	out.retention = env.Retention
+	out := NewOutbox(e, env)
 	for _, page := range head[:acked] {
 		m, _ := Parse(page.Name, page.Data)
 		result := new(Outcome)

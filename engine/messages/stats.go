@@ -23,8 +23,6 @@ func (s *Stats) LongestWait(now kinds.Wall) time.Duration { return s.waiting.get
 // Lateness returns by how much a due time was missed at most, in the last seconds.
 func (s *Stats) Lateness(now kinds.Wall) time.Duration { return s.lateness.get(now) }
 
-func (s *Stats) noteWaiting(since, now kinds.Wall) { s.waiting.note(since, now) }
-
 func (s *Stats) noteAttempt(appCode uint16, again bool) {
 	switch {
 	case again:

@@ -77,7 +77,7 @@ func (h *host) executeMessaging(e *core.Execute) *core.Executed {
 	case e.Key.Type == core.PreImageType:
 		return messages.RunPreImage(e, now)
 	case e.Method == send:
-		l, out, to := ledgerIn([]byte(valueOf(e.State))), messages.NewOutbox(e, now), int(e.Body[0])
+		l, out, to := ledgerIn([]byte(valueOf(e.State))), messages.NewOutbox(e, messages.Env{Now: now}), int(e.Body[0])
 		for range e.Body[1] {
 			l.Sent[to]++
 			out.Send(messages.Message{To: msgKey(to), Method: take, Body: marshal(l.Sent[to])})

@@ -65,6 +65,9 @@ func NewMeasures(types []membership.Type) *Measures {
 	return m
 }
 
+// Skip leaves a method out, because it is a long poll. It must be called before the first call.
+func (m *Measures) Skip(typ, name string) { delete(m.methods, method{typ, name}) }
+
 // Begin returns the start time of a call, or the zero time if measuring is off.
 func (m *Measures) Begin() (t time.Time) {
 	if m != nil && m.on.Load() {

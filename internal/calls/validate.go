@@ -39,10 +39,12 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 }
 
 // Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
-// that free memory are always accepted: deletes of kv values, and the calls with which feeds drain the
-// outboxes of keys.
+// that free memory are always accepted: deletes of kv values, an operator's commands for durable messages,
+// and the calls with which feeds drain the outboxes of keys.
 func (x *Caller) Overloaded(to core.Key, method string) string {
-	if x.Memory == nil || to.Type == kinds.KV && method == kinds.Delete || to.Type == core.FeedType || method == core.OutboxMethod {
+	freesMemory := to.Type == kinds.KV && method == kinds.Delete || method == core.ControlMethod ||
+		to.Type == core.FeedType || method == core.OutboxMethod
+	if x.Memory == nil || freesMemory {
 		return ""
 	}
 	return x.Memory.Shortage()

@@ -16,7 +16,7 @@ func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.E
 		if p := recover(); p != nil {
 			x = failed(e, core.Errorf(core.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
 		} else if x == nil {
-			done(exited(e, e.Method))
+			done(h.exited(e, e.Method))
 		}
 	}()
 	if e.First {
@@ -39,6 +39,10 @@ func (h builtinActor) run(e *core.Execute) *core.Executed {
 	f := builtin[e.Key.Type]
 	switch {
 	case e.Key.Type == core.CallType && e.Method == core.CallMethod:
+		if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) { // its caller may have no right to write
+			return failed(e, core.Errorf(core.AppInvalid,
+				"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
+		}
 		x, isRepeat := messages.RunCall(e, h.Now())
 		if isRepeat {
 			return h.interceptDuplicate(h.incomingContext(e), e, x)
@@ -64,6 +68,14 @@ func (h builtinActor) run(e *core.Execute) *core.Executed {
 		x.Changes = kinds.RenewExpiry(x.Changes, e.State, e.TTL, h.Now)
 	}
 	return recordRequest(w, e, x)
+}
+
+// isQuery reports whether this member knows a method to be read-only.
+func (h *Host) isQuery(typ, method string) bool {
+	if d := h.types[typ]; d != nil {
+		return d.methods[method] != nil && d.methods[method].ReadOnly
+	}
+	return builtin[typ] != nil && method == kinds.Get
 }
 
 // callBuiltin calls the handler of a built-in type, with the interceptors around it.

@@ -31,7 +31,7 @@ func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 }
 
 func (h *Host) env(a messages.Actor) messages.Env {
-	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Actor: a, Stats: &h.stats.Stats}
+	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats}
 }
 
 // finish adds to a write what follows from its changes, for keys of all types. It also notifies the
@@ -91,7 +91,7 @@ func (h *Host) runEndpoint(e *core.Execute, a messages.Actor) (x *core.Executed)
 	p := h.endpoints[e.Activation]
 	if p == nil {
 		p = new(endpoint)
-		// A DeliverMethod without an endpoint is stale. Ended may have run, so nothing would remove a new one.
+		// Do not register an endpoint for a stale DeliverMethod: Ended may have run already, and it would leak.
 		if e.Method != core.DeliverMethod {
 			h.endpoints[e.Activation] = p
 		}

@@ -50,7 +50,8 @@ type Host struct {
 
 	stats Stats
 
-	revokedUntil atomic.Int64 // see RevokeLeases
+	revokedUntil atomic.Int64  // see RevokeLeases
+	process      atomic.Uint64 // see messages.Env.Process
 
 	mu        sync.RWMutex
 	closed    bool
@@ -86,6 +87,18 @@ type Stats struct {
 	messages.Stats
 	Panics  atomic.Uint64 // handlers that have panicked
 	Expired atomic.Uint64 // keys whose TTL has ended
+
+	Events map[Event]*atomic.Uint64 // see Turn.Count; the map itself never changes
+}
+
+// Event is one of the Events of a type.
+type Event struct{ Type, Name string }
+
+// StepObserver is an optional value in Config.Dependencies, with which package chainmailtest crashes workflows.
+type StepObserver interface {
+	// AfterStep is called before a run continues after a step, also in a replay. id is unique for the step.
+	// If the step has just run a function, its result is not committed yet.
+	AfterStep(member, id string)
 }
 
 // builtin has the handlers of the built-in types, which are pure functions.
@@ -96,10 +109,15 @@ func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
 		endpoints: map[uint64]*endpoint{}}
+	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
 		h.types[d.Name] = d
+		for _, name := range d.Events {
+			h.stats.Events[Event{d.Name, name}] = new(atomic.Uint64)
+		}
 	}
 	h.lastJob = rand.Uint64() // random, so that a delayed message from a former owner matches no job here
+	h.process.Store(rand.Uint64())
 	h.keys = newKeyPatterns(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h
@@ -131,10 +149,13 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	case kinds.IsExpired(e.State, h.Now):
 		h.stats.Expired.Add(1)
 		return h.finish(e, kinds.Expire(e))
-	case messages.Handles(e.Method) && core.BypassesActor(e.Method):
+	case messages.Handles(e.Method) && e.Method != core.DeliverMethod:
 		return h.finish(e, h.runEndpoint(e, nil))
 	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
 		return h.restore(d, e)
+	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0: // the interceptors of a repeat may block
+		h.wg.Go(func() { done(h.runBuiltin(e, done)) })
+		return nil
 	case d == nil:
 		return h.runBuiltin(e, done)
 	}
@@ -164,7 +185,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 			return
 		}
 		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = exited(e, i.displayName(e.Method))
+		x = i.h.exited(e, i.displayName(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
@@ -172,15 +193,19 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 		i.st = nil
 	}
 	x = i.h.finish(e, i.h.dispatch(e, i))
+	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && (e.Method == core.DueMethod || e.Method == core.DeliverMethod) {
+		i.startRun() // these methods may run no handler, and the core sends no core.TouchMethod after them
+	}
 	x.Pinned = len(i.timers)+len(i.streams) > 0
 	return x
 }
 
 // exited returns the outcome of a message whose handler called runtime.Goexit.
-func exited(e *core.Execute, method string) *core.Executed {
+func (h *Host) exited(e *core.Execute, method string) *core.Executed {
 	x := failed(e, core.Errorf(core.AppPanic, "%s of %s ended its goroutine", method, e.Key))
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
+	h.process.Add(1)
 	x.Stop, x.Reason = e.Method == core.DeliverMethod || e.Method == core.DueMethod, stopped
 	return x
 }

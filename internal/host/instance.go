@@ -34,16 +34,19 @@ type instance struct {
 	background Turn                            // Turn of code that runs outside a message, see Turn.isBackground
 	runStarted bool                            // Type.Run was started
 	runDone    bool                            // Run has returned nil
+	hasWork    bool                            // the last result of Type.RunWhile
+	changed    chan struct{}                   // see Turn.Changed; capacity 1, or nil
 
 	timers     map[string]*timer
 	expiry     kinds.Wall // of st, for local reads; 0: none
 	streams    map[string]*stream
 	lastStream string // method of the last stream that ran; see displayName
 
-	running  atomic.Pointer[turnCtx] // of the running message, or nil
-	workMu   sync.Mutex
-	workCtx  context.Context // see work; created when needed
-	stopWork context.CancelFunc
+	running    atomic.Pointer[turnCtx] // of the running message, or nil
+	interrupts atomic.Uint32           // calls of interrupt
+	workMu     sync.Mutex
+	workCtx    context.Context // see work; created when needed
+	stopWork   context.CancelFunc
 }
 
 // Internal methods of this package, in addition to those of package core.
@@ -60,11 +63,16 @@ func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil
 // Handle implements messages.Actor.
 func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
 	inner := *e
-	if inner.Deadline = min(e.Deadline, e.Now.Add(internalTimeout)); m == nil {
+	if inner.Deadline = e.Now.Add(internalTimeout); m == nil {
 		inner.Method, inner.Body = timerMethod, append(binenc.Append(nil, e.Method), e.Body...)
 	}
+	interrupts := i.interrupts.Load()
 	x := i.runTurn(&inner, m)
-	return x, i.h.verdict(e, x)
+	v := i.h.verdict(e, x)
+	if v == messages.Failed && i.interrupts.Load() != interrupts { // its member is leaving
+		x.AppCode, v = core.AppUnavailable, messages.Transient
+	}
+	return x, v
 }
 
 // Discard implements messages.Actor.
@@ -217,7 +225,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	x := e.Outcome()
 	x.Body, x.HasSideEffects = body, t.hasSideEffects()
-	if reads {
+	if x.Waits = t.waits; reads {
 		return x
 	}
 	exists := i.st.exists
@@ -275,7 +283,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	case core.TouchMethod: // loading the state starts Run
 		return nil, nil
 	case core.IdleMethod:
-		t.stop = true
+		t.stop = i.d.RunWhile == nil
 		return nil, nil
 	case convertMethod:
 		_, active := e.State.Get(core.ActivePage)
@@ -320,7 +328,7 @@ func (i *instance) displayName(method string) string {
 // despite the error. That alone does not set HasSideEffects, because the commit may still be rejected.
 func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
 	x := failed(e, err)
-	x.AppCode = i.d.codeOf(err)
+	x.AppCode = i.d.CodeOf(err)
 	x.HasSideEffects, x.Skipped = t.hasSideEffects(), !t.called && !kept
 	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
 		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
@@ -365,11 +373,26 @@ func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	}
 	_, marked := e.State.Get(core.ActivePage)
 	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0)
+	if i.d.RunWhile != nil {
+		if want = marked; i.st != nil {
+			want = i.d.RunWhile(i.st.ptr.Interface())
+		}
+		if i.hasWork = want; e.Method != doMethod && len(x.Changes) > 0 {
+			syncx.Signal(i.changed)
+		}
+	}
 	if want != marked {
 		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
 	}
-	if i.d.Run != nil && !i.runStarted && i.st != nil && !x.Stop && !i.ended {
-		i.runStarted = true
+	if i.st != nil && !x.Stop && (want || i.d.RunWhile == nil) {
+		i.startRun()
+	}
+}
+
+// startRun starts the type's Run function, unless it has none or it was started.
+func (i *instance) startRun() {
+	if i.d.Run != nil && !i.runStarted && !i.ended {
+		i.runStarted, i.changed = true, make(chan struct{}, 1)
 		i.h.wg.Go(i.superviseRun)
 	}
 }
@@ -389,6 +412,7 @@ func (i *instance) work() context.Context {
 // interrupt cancels the contexts of the running handler and of the current work. Later work is not
 // affected.
 func (i *instance) interrupt() {
+	i.interrupts.Add(1)
 	if ctx := i.running.Load(); ctx != nil {
 		ctx.end()
 	}

@@ -34,7 +34,7 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 // ToJSON converts an answer of m, or an element of its stream, to JSON.
 func (m *Method) ToJSON(body []byte) ([]byte, error) {
 	v := reflect.New(m.Answer).Interface()
-	if err := m.d.Decode(body, v); err != nil {
+	if err := m.decodeAnswer(body, v); err != nil {
 		return nil, err
 	}
 	return marshalJSON(v)

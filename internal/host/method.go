@@ -25,6 +25,9 @@ type Method struct {
 	Open            func(ctx context.Context, state any, body []byte) (Elements, error) // the answer is a stream
 	Collect         func(ctx context.Context, state any, in Elements) ([]byte, error)   // the message is a stream
 	Typed           any                                                                 // the generic handle; see actor.MethodOf
+	// IsLongPoll declares that the handler may call Turn.WaitForChange. If that times out, the answer is the
+	// zero value.
+	IsLongPoll bool
 
 	d      *Type
 	direct bool // a local read may pass the message and the answer without encoding them; see ReadLocal
@@ -38,38 +41,69 @@ type Elements = iter.Seq2[[]byte, error]
 func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	m.d, m.direct = d, m.ReadOnly && d.LocalReads && isPointerFree(m.Message, true) && isPointerFree(m.Answer, true)
 	if !hasHandler {
-		d.fail("method %q has no handler", m.Name)
+		d.Fail("method %q has no handler", m.Name)
 	}
 	d.checkSent(m.Name, "message", m.Message)
 	d.checkSent(m.Name, "answer", m.Answer)
 	switch {
 	case m.Name == "" || len(m.Name) > calls.MaxMethodBytes || strings.ContainsAny(m.Name, "/@ \t\n"):
-		d.fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", calls.MaxMethodBytes, m.Name)
+		d.Fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", calls.MaxMethodBytes, m.Name)
 	case m.Name == "watch":
-		d.fail("the method name %q is reserved: permissions and interceptors use it for watchers", m.Name)
+		d.Fail("the method name %q is reserved: permissions and interceptors use it for watchers", m.Name)
 	case d.methods[m.Name] != nil:
-		d.fail("method %q is defined twice", m.Name)
+		d.Fail("method %q is defined twice", m.Name)
 	default:
 		d.methods[m.Name] = m
 	}
 	return m
 }
 
+// DefineInternal adds a method whose name begins with @. Only durable messages and reminders can reach it.
+// Listings omit it, and interceptors do not see it.
+func (d *Type) DefineInternal(name string, handle func(ctx context.Context, state any, body []byte) error) *Method {
+	d.methods[name] = &Method{Name: name, d: d, Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
+		return nil, handle(ctx, state, body)
+	}}
+	return d.methods[name]
+}
+
+func (m *Method) isInternal() bool { return strings.HasPrefix(m.Name, "@") }
+
+// MethodRef is to actor.Method what Ref is to actor.Type.
+type MethodRef struct{ m *Method }
+
+// MethodDefiner is implemented by the types that embed a MethodRef.
+type MethodDefiner interface{ method() *Method }
+
+func (r MethodRef) method() *Method { return r.m }
+
+// Ref returns a reference to m.
+func (m *Method) Ref() MethodRef { return MethodRef{m} }
+
+// MethodOf returns the definition of m.
+func MethodOf(m MethodDefiner) *Method { return m.method() }
+
 func (d *Type) checkSent(name, what string, t reflect.Type) {
 	switch why := d.encodingProblem(t); {
 	case hasContainer(t, nil):
-		d.fail("method %q: the %s %s contains a container, which cannot be sent", name, what, t)
+		d.Fail("method %q: the %s %s contains a container, which cannot be sent", name, what, t)
 	case why != "":
-		d.fail("method %q: the %s cannot be sent: %s", name, what, why)
+		d.Fail("method %q: the %s cannot be sent: %s", name, what, why)
 	}
 }
 
 // Method returns the method with the given name, or nil.
-func (d *Type) Method(name string) *Method { return d.methods[name] }
+func (d *Type) Method(name string) *Method {
+	if m := d.methods[name]; m != nil && !m.isInternal() {
+		return m
+	}
+	return nil
+}
 
 // Methods returns all methods, sorted by name.
 func (d *Type) Methods() []*Method {
-	return slices.SortedFunc(maps.Values(d.methods), func(a, b *Method) int { return cmp.Compare(a.Name, b.Name) })
+	all := slices.SortedFunc(maps.Values(d.methods), func(a, b *Method) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.DeleteFunc(all, (*Method).isInternal)
 }
 
 // NoMethod returns the error for a call of a method that d does not have. It lists the methods that
@@ -99,7 +133,14 @@ func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer a
 	if err != nil {
 		return m.d.withListed(err)
 	}
-	return m.unreadable(c.Key.Name, &r, "cannot be decoded", m.d.Decode(r.Body, answer))
+	return m.unreadable(c.Key.Name, &r, "cannot be decoded", m.decodeAnswer(r.Body, answer))
+}
+
+func (m *Method) decodeAnswer(body []byte, answer any) error {
+	if m.IsLongPoll && len(body) == 0 {
+		return nil
+	}
+	return m.d.Decode(body, answer)
 }
 
 // unreadable returns the error for an answer that cannot be decoded or converted, or nil if err is nil.

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -16,6 +17,8 @@ import (
 type SendOptions struct {
 	Delay              time.Duration
 	ReplyTo, OnFailure *Method
+	Tag                string // see messages.Message
+	IsExempt           bool   // messages.MaxOutboxBytes does not apply
 }
 
 // SendDurably implements actor.Send. message points to the message.
@@ -64,7 +67,7 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	case o.Delay < 0:
 		return rejected(&c, "the delay is %s; it must not be negative", o.Delay)
 	}
-	m := messages.Message{To: c.Key, Method: c.Method, Body: c.Body, TTL: c.TTL}
+	m := messages.Message{To: c.Key, Method: c.Method, Body: c.Body, TTL: c.TTL, Tag: o.Tag}
 	if o.Delay > 0 {
 		m.At = t.i.h.Now().Add(o.Delay)
 	}
@@ -82,7 +85,17 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	if err != nil {
 		return err
 	}
-	return t.send(m)
+	return t.send(m, o.IsExempt)
+}
+
+// Post sends a message to an internal method, without validation, interceptors or messages.MaxOutboxBytes.
+func (t *Turn) Post(m messages.Message) { t.must("Post", func() { t.addMessage(m) }) }
+
+// OutboxIsFull reports whether the key's messages have reached messages.MaxOutboxBytes.
+func (t *Turn) OutboxIsFull() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.e.MessageBytes()+t.sentBytes() >= messages.MaxOutboxBytes
 }
 
 // outgoing has the durable messages of a turn.
@@ -96,30 +109,40 @@ type outgoing struct {
 const messageOverhead = 160
 
 // send adds a message to those that are sent if the handler succeeds.
-func (t *Turn) send(m messages.Message) (err error) {
-	misuse := t.mutate("Send", func() {
-		if t.outgoing == nil {
-			t.outgoing = &outgoing{outbox: messages.NewOutbox(t.e, t.i.h.Now())}
-		}
-		o := t.outgoing
-		if o.bytes >= messages.MaxOutboxBytes { // another attempt would not help
-			err = &rpc.Error{Class: rpc.ErrRejected, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
-				Text: fmt.Sprintf("this handler of %s has sent %d bytes already; send the rest from a later message", t.i.key, o.bytes)}
-			return
-		}
-		if used := t.e.MessageBytes() + o.bytes; used >= messages.MaxOutboxBytes && t.Received() == nil {
-			err = &rpc.Error{Class: rpc.ErrOverloaded, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
-				Text: fmt.Sprintf("%s has %d bytes of waiting messages, delayed messages and dead letters; "+
-					"see: cluster messages list %s %q",
-					t.i.key, used, t.i.key.Type, t.i.key.Name)}
-			return
-		}
-		o.messages, o.bytes = append(o.messages, m), o.bytes+len(m.Body)+len(m.Metadata)+messageOverhead
-	})
-	if misuse != nil {
-		return misuse
+func (t *Turn) send(m messages.Message, isExempt bool) (err error) {
+	refuse := func(class rpc.Class, format string, args ...any) {
+		err = &rpc.Error{Class: class, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
+			Text: fmt.Sprintf(format, args...)}
 	}
-	return err
+	misuse := t.mutate("Send", func() {
+		switch sent, stored := t.sentBytes(), t.e.MessageBytes(); {
+		case !isExempt && sent >= messages.MaxOutboxBytes: // another attempt would not help
+			refuse(rpc.ErrRejected, "this handler of %s has sent %d bytes already; send the rest from a later message", t.i.key, sent)
+		case !isExempt && sent+stored >= messages.MaxOutboxBytes && t.Received() == nil:
+			refuse(rpc.ErrOverloaded, "%s has %d bytes of waiting messages, delayed messages and dead letters; "+
+				"see: cluster messages list %s %q", t.i.key, sent+stored, t.i.key.Type, t.i.key.Name)
+		default:
+			t.addMessage(m)
+		}
+	})
+	return cmp.Or(misuse, err)
+}
+
+// sentBytes estimates the size of the messages that the turn has sent. The caller holds t.mu.
+func (t *Turn) sentBytes() int {
+	if t.outgoing == nil {
+		return 0
+	}
+	return t.outgoing.bytes
+}
+
+// addMessage is send without the checks. The caller holds t.mu.
+func (t *Turn) addMessage(m messages.Message) {
+	if t.outgoing == nil {
+		t.outgoing = &outgoing{outbox: messages.NewOutbox(t.e, t.i.h.env(nil))}
+	}
+	t.outgoing.messages = append(t.outgoing.messages, m)
+	t.outgoing.bytes += len(m.Body) + len(m.Metadata) + messageOverhead
 }
 
 // takeMessages returns the changes that store the messages sent so far.
@@ -151,7 +174,7 @@ func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {
 	if d == nil {
 		return nil, core.Errorf(core.AppInvalid, "member %s has no actor type %q of its own", t.Member(), typ)
 	}
-	if m := d.methods[method]; m != nil && m.Handle != nil {
+	if m := d.Method(method); m != nil && m.Handle != nil {
 		return m.FromJSON(text)
 	}
 	return nil, core.Errorf(core.AppInvalid, "%v", d.NoMethod(method))

@@ -39,6 +39,7 @@ type Turn struct {
 	called           bool     // the handler was called
 	changedReminders []string // their names
 	changedExpiry    bool
+	waits            bool     // see WaitForChange
 	timers           []func() // timer changes, applied unless the message's write is rejected
 }
 
@@ -62,6 +63,24 @@ func (t *Turn) Key() string { return t.i.key.Name }
 
 // Member implements actor.Turn.Member.
 func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
+
+// Now implements actor.Now.
+func (t *Turn) Now() time.Time { return t.i.h.Now().Time() }
+
+// WaitForChange makes a query of a method with IsLongPoll run again after the next change, instead of answering.
+func (t *Turn) WaitForChange() { t.waits = true }
+
+// Changed returns a channel that receives a value after a handler has changed the state. Only the Run
+// function of a type with RunWhile may call it.
+func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
+
+// Count adds 1 to the counter for one of Type.Events.
+func (t *Turn) Count(event string) { t.i.h.stats.Events[Event{t.i.d.Name, event}].Add(1) }
+
+// Intercept calls f, wrapped in the Incoming interceptors, as if it were the handler of a method.
+func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Context) error) error {
+	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &core.Request{Key: t.i.key, Method: method}, f)
+}
 
 // FreeBytes implements actor.Turn.FreeBytes.
 func (t *Turn) FreeBytes() int { return t.freeBytes }
@@ -270,6 +289,12 @@ func (i *instance) superviseRun() {
 			return
 		case ctx.Err() != nil:
 			pause, err = maxRunPause, ctx.Err()
+		case err == nil && i.d.RunWhile != nil:
+			if !i.keepsRunning() {
+				return
+			}
+			pause = minRunPause / 2
+			continue
 		case err == nil:
 			i.sendInternal(doneMethod, nil)
 			return
@@ -281,6 +306,15 @@ func (i *instance) superviseRun() {
 			return
 		}
 	}
+}
+
+// keepsRunning reports whether a message has brought new work while Run was returning. If not, the next one
+// that does starts Run again.
+func (i *instance) keepsRunning() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.runStarted = i.hasWork
+	return i.hasWork
 }
 
 const (

@@ -36,6 +36,11 @@ type Type struct {
 	OnDeactivate func(ctx context.Context, state any, reason string)
 	Run          func(ctx context.Context) error
 
+	// RunWhile, if not nil, is called after each message, and reports whether the state has work for Run. The
+	// key is marked as active just that long, and Run is called again whenever there is new work.
+	RunWhile func(state any) bool
+	Events   []string // the arguments that Turn.Count takes
+
 	codes   []uint16 // keys of Errors, sorted
 	plan    []field
 	groups  []string // page names of the nested structs that hold containers; see addFields
@@ -70,22 +75,22 @@ func (d *Type) Init() Ref {
 	}
 	switch err := d.makePlan(); {
 	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsAny(d.Name, "/@ \t\n"):
-		d.fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
+		d.Fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
 	case err != nil:
-		d.fail("%w", err)
+		d.Fail("%w", err)
 	case d.TTL < 0:
-		d.fail("TTL is %s; it must not be negative", d.TTL)
+		d.Fail("TTL is %s; it must not be negative", d.TTL)
 	case min(d.Replicas, d.Mailbox, d.Pipeline) < 0:
-		d.fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", d.Replicas, d.Mailbox, d.Pipeline)
+		d.Fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", d.Replicas, d.Mailbox, d.Pipeline)
 	case d.Inline && d.Run != nil:
-		d.fail("an Inline type cannot have a Run, because Run waits; remove one of them")
+		d.Fail("an Inline type cannot have a Run, because Run waits; remove one of them")
 	case d.Pinned && d.Replicas > 1:
-		d.fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
+		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
-		d.fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
+		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
 			d.SchemaVersion, d.Migrate != nil)
 	case d.OnFailure > Stop:
-		d.fail("OnFailure is %d; use Undo, Reset, Keep or Stop", d.OnFailure)
+		d.Fail("OnFailure is %d; use Undo, Reset, Keep or Stop", d.OnFailure)
 	}
 	d.checkErrors()
 	return Ref{d}
@@ -99,23 +104,27 @@ func (d *Type) checkErrors() {
 		e := d.Errors[code]
 		switch {
 		case e == nil:
-			d.fail("error %d is nil", code)
+			d.Fail("error %d is nil", code)
 		case code > math.MaxUint16-core.AppListed:
-			d.fail("error %d (%v): codes are at most %d", code, e, math.MaxUint16-core.AppListed)
+			d.Fail("error %d (%v): codes are at most %d", code, e, math.MaxUint16-core.AppListed)
 		}
 		for _, o := range d.codes[:i] {
 			if e != nil && reflect.TypeOf(e).Comparable() && d.Errors[o] == e {
-				d.fail("errors %d and %d are both %q", o, code, e)
+				d.Fail("errors %d and %d are both %q", o, code, e)
 			}
 		}
 	}
 }
 
-func (d *Type) fail(format string, args ...any) {
+// Fail records an error in the definition, unless there is one already.
+func (d *Type) Fail(format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.Name}, args...)...)
 	}
 }
+
+// Ref returns a reference to d.
+func (d *Type) Ref() Ref { return Ref{d} }
 
 // Ref lets actor.Type carry its definition without showing it in its API. It embeds the Ref under an
 // unexported alias, which makes it a Definer.
@@ -157,7 +166,9 @@ func Describe(types []*Type) []membership.Type {
 		for n := range d.SchemaVersion {
 			x.Methods = append(x.Methods, fmt.Sprint(membership.SchemaPrefix, n+1))
 		}
-		x.Methods = append(x.Methods, slices.Sorted(maps.Keys(d.methods))...)
+		for _, m := range d.Methods() {
+			x.Methods = append(x.Methods, m.Name)
+		}
 		if d.Pinned {
 			x.Replicas = membership.Pinned
 		}
@@ -196,8 +207,8 @@ func (d *Type) Decode(body []byte, v any) error {
 	return nil
 }
 
-// codeOf returns the code under which a handler's error is sent.
-func (d *Type) codeOf(err error) uint16 {
+// CodeOf returns the code under which a handler's error is sent.
+func (d *Type) CodeOf(err error) uint16 {
 	if own, ok := errors.AsType[*core.AppError](err); ok {
 		return own.Code
 	}
@@ -212,10 +223,18 @@ func (d *Type) codeOf(err error) uint16 {
 // withListed wraps the error of a call so that it also matches the entry of Errors with its code. If
 // there is no such entry, it returns err unchanged.
 func (d *Type) withListed(err error) error {
-	if code := calls.AppCode(err); code >= core.AppListed && d.Errors[code-core.AppListed] != nil {
-		return &withCause{err, d.Errors[code-core.AppListed]}
+	if listed := d.Listed(calls.AppCode(err)); listed != nil {
+		return &withCause{err, listed}
 	}
 	return err
+}
+
+// Listed is the inverse of CodeOf for the entries of Errors. It returns nil for other codes.
+func (d *Type) Listed(code uint16) error {
+	if code < core.AppListed {
+		return nil
+	}
+	return d.Errors[code-core.AppListed]
 }
 
 // withCause is an error that also matches cause, which is not part of its text.

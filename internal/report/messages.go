@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -102,7 +103,8 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 	return out, nil
 }
 
-// messagesOf is ListMessages for one sender. Only this listing has delayed messages, because no index has them.
+// messagesOf is ListMessages for one sender. Only this listing has delayed messages and reminders, because
+// no index has them.
 func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
@@ -121,6 +123,9 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
+		if reminder, ok := messages.ReminderIn(core.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
+			m, status = reminder, messages.Delayed
+		}
 		x := admin.Message{ID: m.ID, From: from, To: admin.Address{Type: m.To.Type, Key: m.To.Name}, Method: m.Method,
 			Bytes: len(m.Body), Since: m.At.Time().UTC(), Why: m.Error}
 		switch n := len(out) - 1; {
@@ -128,7 +133,7 @@ func appendMessages(out []admin.Message, from admin.Address, pages map[string][]
 		case status == messages.Dead:
 			out = append(out, x)
 		case status == messages.Delayed:
-			x.Why = "its delay has not ended"
+			x.Why = cmp.Or(x.Why, "its time has not come")
 			out = append(out, x)
 		case n >= 0 && out[n].From == from && out[n].To == x.To:
 			out[n].Queued++

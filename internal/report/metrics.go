@@ -61,11 +61,14 @@ var (
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
 	metricAttempts = counter("message_attempts_total",
 		"Attempts to run a durable message or a reminder here, by result: ok, retried, or failed for good.", "result")
-	metricPending        = gauge("message_pending_copies", "Copies stored here whose keys are delivering or receiving durable messages.")
-	metricLongestWait    = gauge("message_wait_seconds", "Longest recent wait of a durable message whose sender this member owns.")
-	metricDeadLetters    = gauge("dead_letters", "Dead letters in the copies stored here. Each replica counts them.")
-	metricPaused         = gauge("message_delivery_paused", "1 while a restore or an operator has paused durable messages.")
-	metricLateness       = gauge("reminder_lateness_seconds", "Longest recent delay of a reminder on this member.")
+	metricPending     = gauge("message_pending_copies", "Copies stored here whose keys are delivering or receiving durable messages.")
+	metricLongestWait = gauge("message_wait_seconds", "Longest recent wait of a durable message whose sender this member owns.")
+	metricDeadLetters = gauge("dead_letters", "Dead letters in the copies stored here. Each replica counts them.")
+	metricPaused      = gauge("message_delivery_paused", "1 while a restore or an operator has paused durable messages.")
+	metricLateness    = gauge("reminder_lateness_seconds", "Longest recent delay of a reminder on this member.")
+	metricWorkflows   = counter("workflow_events_total",
+		"Runs that have started, succeeded, failed, paused, or were canceled or terminated here, and step attempts "+
+			"by result: step_succeeded, step_retried or step_failed. A paused run counts again at each retry.", "type", "event")
 	metricOrphans        = gauge("orphans", "Copies that this member need not hold and has not handed over yet.")
 	metricWanted         = gauge("wanted_copies", "Copies that are known to be missing here.")
 	metricFilled         = gauge("filled", "1 if this member holds all its ranges.")
@@ -208,6 +211,9 @@ func (r *Reporter) actors(put func(*metric, float64, ...string)) {
 	put(metricAttempts, float64(s.Delivered.Load()), "ok")
 	put(metricAttempts, float64(s.Retried.Load()), "retried")
 	put(metricAttempts, float64(s.Failed.Load()), "failed")
+	for e, n := range s.Events {
+		put(metricWorkflows, float64(n.Load()), e.Type, e.Name)
+	}
 	put(metricLongestWait, s.LongestWait(now).Seconds())
 	put(metricLateness, s.Lateness(now).Seconds())
 	put(metricPending, float64(r.Store.Totals().Pending))

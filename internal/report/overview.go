@@ -11,6 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/ring"
 )
 
@@ -36,6 +37,10 @@ func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
 	err := r.Engine.Each(ctx, func(c *core.Core) {
 		a.Hot = append(a.Hot, c.Hot()...)
 		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
+	})
+	a.Late = slices.DeleteFunc(a.Late, func(k core.SlowKey) bool { // callers normally wait for the result of a workflow
+		isWorkflow := func(t *host.Type) bool { return t.Name == k.Key.Type && t.RunWhile != nil }
+		return k.Why == "" && slices.ContainsFunc(r.Host.Types(), isWorkflow)
 	})
 	core.SortHot(a.Hot)
 	a.Hot = a.Hot[:min(len(a.Hot), maxHotKeys)]
