@@ -75,7 +75,7 @@ var layers = []string{
 	"coordinator engine internal/bridge internal/calls store/postgres",
 	"internal/host",
 	"actor internal/report",
-	"actor/counter actor/cron actor/dict actor/kv actor/lock actor/queue internal/member",
+	"actor/counter actor/cron actor/dict actor/kv actor/lock actor/queue internal/member workflow",
 	". client",
 	"chainmailtest command/internal/config internal/api metrics",
 	"command/internal/subcommand httpapi internal/process internal/rows",

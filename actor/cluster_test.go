@@ -38,6 +38,12 @@ func (j *journal) note(format string, args ...any) {
 	j.list = append(j.list, fmt.Sprintf(format, args...))
 }
 
+func (j *journal) len() int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.list)
+}
+
 // take returns the entries since its last call, and removes them.
 func (j *journal) take() []string {
 	j.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/member"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -193,6 +194,39 @@ func TestCronKeepsDueTick(t *testing.T) {
 		must(start.Ask(t.Context(), c, "k", 2*time.Second))
 		if time.Sleep(10 * time.Second); ticks.Load() != 1 {
 			t.Errorf("got %d ticks, want 1", ticks.Load())
+		}
+	})
+}
+
+// Expired keys are deleted slowly, unless they are an hour late. A reminder does not wait behind them.
+func TestExpiredKeysDelayNoReminder(t *testing.T) {
+	const keys = 1000
+	typ := actor.NewType("brief", actor.Options[steps]{TTL: time.Minute, Idle: time.Second})
+	var rang atomic.Bool
+	ring := actor.Handle(typ, "ring", func(context.Context, *steps, int) (bool, error) { return rang.Swap(true), nil })
+	write := actor.Handle(typ, "write", func(ctx context.Context, _ *steps, reminds bool) (_ actor.None, err error) {
+		if reminds {
+			actor.ExpireAt(ctx, time.Now().Add(2*time.Minute))
+			err = actor.Remind(ctx, "ring", time.Now().Add(time.Minute+time.Second), 0, ring, 0)
+		}
+		return actor.None{}, err
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		offset := testenv.OffsetClock(0)
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Durable: true, Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Clock = offset }})
+		for i := range keys + 1 {
+			must(write.Ask(t.Context(), c, fmt.Sprint(i), i == keys))
+		}
+		left := func() int { return member.Of(c.Any()).Store.Totals().Types["brief"].Keys }
+		if time.Sleep(time.Minute + 2*time.Second); !rang.Load() || left() < keys/2 || left() > keys-100 {
+			t.Errorf("2 s after the expiry, %d keys are left, and the reminder has run: %t", left(), rang.Load())
+		}
+		offset = testenv.OffsetClock(2 * time.Hour)
+		c.Restart(0)
+		c.Settle()
+		if time.Sleep(3 * time.Second); left() > 0 {
+			t.Errorf("%d keys are left that have expired hours ago", left())
 		}
 	})
 }

@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/cron"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
@@ -88,9 +90,10 @@ func (m *mailer) run(t *testing.T, f func(t *testing.T, c *chainmailtest.Cluster
 	bubble(t, 3, []actor.Registered{m.typ}, f)
 }
 
-func (m *mailer) want(t *testing.T, c *chainmailtest.Cluster, after time.Duration, key, want string) {
+// want waits until all messages are delivered, and checks the texts of a key.
+func (m *mailer) want(t *testing.T, c *chainmailtest.Cluster, key, want string) {
 	t.Helper()
-	time.Sleep(after)
+	c.Skip(0)
 	if got := strings.Join(must(m.look.Ask(t.Context(), c, key, actor.None{})), " "); got != want {
 		t.Errorf("%s has %q, want %q", key, got, want)
 	}
@@ -109,7 +112,7 @@ func TestSendIsCommittedWithItsSender(t *testing.T) {
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"1", "2"}}))
 		m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"undone"}, ThenFail: true})
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"3"}, ThenDelete: true}))
-		m.want(t, c, time.Millisecond, "b", "1 2 3")
+		m.want(t, c, "b", "1 2 3")
 		if got := fmt.Sprint(listed(t, c.Any(), "mailer")); got != "[b]" {
 			t.Errorf("got the keys %s, want [b]", got)
 		}
@@ -120,8 +123,10 @@ func TestSendIsCommittedWithItsSender(t *testing.T) {
 			}
 		}
 		c.Change(1, c.Owner("mailer", "a"))
-		m.want(t, c, time.Minute, "b", "1 2 3")
-		m.want(t, c, time.Minute, "b", "1 2 3 late later")
+		c.Skip(time.Minute)
+		m.want(t, c, "b", "1 2 3")
+		c.Skip(time.Minute)
+		m.want(t, c, "b", "1 2 3 late later")
 		time.Sleep(6 * time.Minute)
 		if x := must(c.Any().Admin().Explain(ctx, "mailer", "a")); x[0].Stamp != "" {
 			t.Errorf("the deleted sender was not garbage-collected: %+v", x[0])
@@ -133,11 +138,11 @@ func TestRepliesAndFailuresReturnToTheSender(t *testing.T) {
 	m := newMailer()
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		must(m.post.Ask(t.Context(), c, "a", letter{To: "b", Texts: []string{"1", "declined", "plain", "2"}, Reply: true, OnFailure: true}))
-		m.want(t, c, 10*time.Second, "a", "re: 1(b,) declined(b,declined) plain(b,plain) re: 2(b,)")
-		m.want(t, c, 0, "b", "1 2")
+		m.want(t, c, "a", "re: 1(b,) declined(b,declined) plain(b,plain) re: 2(b,)")
+		m.want(t, c, "b", "1 2")
 		m.attempts.want(t, "attempts", "1", "declined", "plain", "plain", "plain", "2")
 		must(m.post.Ask(t.Context(), c, "self", letter{To: "self", Texts: []string{"1"}, Reply: true}))
-		m.want(t, c, time.Millisecond, "self", "1 re: 1(self,)")
+		m.want(t, c, "self", "1 re: 1(self,)")
 	})
 }
 
@@ -147,7 +152,7 @@ func TestPoisonMessagesBecomeDeadLetters(t *testing.T) {
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, messages := t.Context(), c.Any().Admin().Messages()
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"panic", "1", "exit", "2"}}))
-		m.want(t, c, 20*time.Second, "b", "1 2")
+		m.want(t, c, "b", "1 2")
 		m.attempts.want(t, "attempts", "panic", "panic", "panic", "1", "exit", "exit", "exit", "2")
 		dead := messagesOf(t, c, true)
 		if len(dead) != 2 || !strings.Contains(dead[0].Why, "panicked") || !strings.Contains(dead[1].Why, "3 attempts") {
@@ -158,7 +163,7 @@ func TestPoisonMessagesBecomeDeadLetters(t *testing.T) {
 		if err := messages.Retry(ctx, dead[0].From, dead[0].ID); !errors.Is(err, rpc.ErrNotFound) {
 			t.Errorf("a second retry: got %v, want ErrNotFound", err)
 		}
-		if m.want(t, c, time.Second, "b", "1 2 panic"); len(messagesOf(t, c, true)) > 0 {
+		if m.want(t, c, "b", "1 2 panic"); len(messagesOf(t, c, true)) > 0 {
 			t.Error("dead letters are left")
 		}
 	})
@@ -167,16 +172,17 @@ func TestPoisonMessagesBecomeDeadLetters(t *testing.T) {
 func TestFailingReminderBecomesDeadLetter(t *testing.T) {
 	m := newMailer()
 	remind := actor.Handle(m.typ, "remind", func(ctx context.Context, _ *inboxState, text string) (actor.None, error) {
-		return actor.None{}, actor.Remind(ctx, text, time.Now(), time.Minute, m.take, text)
+		return actor.None{}, actor.Remind(ctx, text, actor.Now(ctx), time.Minute, m.take, text)
 	})
 	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
 		for _, text := range []string{"plain", "exit"} {
 			must(remind.Ask(t.Context(), c, text, text))
-			time.Sleep(30 * time.Second)
+			c.Skip(25 * time.Second)
 			m.attempts.want(t, "attempts", text, text, text)
 		}
 		m.isMended.Store(true)
-		m.want(t, c, 45*time.Second, "plain", "plain")
+		c.Skip(45 * time.Second)
+		m.want(t, c, "plain", "plain")
 		if dead := messagesOf(t, c, true); len(dead) != 2 || dead[1].ID != "reminder:plain" {
 			t.Errorf("got the dead letters %+v", dead)
 		}
@@ -192,7 +198,10 @@ func TestBackpressureFromOneReceiver(t *testing.T) {
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"busy", large}}))
 		must(m.post.Ask(ctx, c, "a", letter{To: "c", Texts: []string{"1"}}))
 		must(m.post.Ask(ctx, c, "gone", letter{To: "b", Texts: []string{"busy"}}))
-		m.want(t, c, 2*time.Minute, "c", "1")
+		time.Sleep(2 * time.Minute) // the attempts for b must not run out
+		if got := must(m.look.Ask(ctx, c, "c", actor.None{})); len(got) != 1 {
+			t.Errorf("c has %q, want one text", got)
+		}
 		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{large}}))
 		if _, err := m.post.Ask(ctx, c, "a", letter{To: "c", Texts: []string{"2"}}); !errors.Is(err, rpc.ErrOverloaded) {
 			t.Errorf("got %v, want ErrOverloaded", err)
@@ -204,7 +213,7 @@ func TestBackpressureFromOneReceiver(t *testing.T) {
 		must(m.post.Ask(ctx, c, "gone", letter{To: "b", Texts: []string{"delayed"}, Delay: time.Second}))
 		must(0, c.Any().Admin().Messages().DiscardQueue(ctx, queues[1].From, queues[1].To))
 		m.isMended.Store(true)
-		m.want(t, c, 20*time.Second, "b", "busy xxxxxxxxxx xxxxxxxxxx")
+		m.want(t, c, "b", "busy xxxxxxxxxx xxxxxxxxxx")
 	})
 }
 
@@ -306,6 +315,135 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 		time.Sleep(time.Minute)
 		if left := listed(t, c.Any(), "@preimage"); len(left) > 0 {
 			t.Errorf("pre-images are left: %q", left)
+		}
+	})
+}
+
+// An activation that ends between the beginning of an attempt and its handler does not use the attempt up.
+func TestStoppingReceiverLosesNoMessage(t *testing.T) {
+	const senders = 40
+	typ := actor.NewType("stopper", actor.Options[steps]{})
+	take := actor.Handle(typ, "take", func(ctx context.Context, s *steps, _ int) (int, error) {
+		s.N++
+		actor.Current(ctx).Stop()
+		return 0, nil
+	})
+	post := actor.Handle(typ, "post", func(ctx context.Context, _ *steps, _ int) (int, error) { return 0, actor.Send(ctx, take, "all", 0) })
+	count := actor.Query(typ, "count", func(_ context.Context, s *steps, _ int) (int, error) { return s.N, nil })
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Latency: time.Millisecond})
+		must(0, c.Any().Admin().Messages().Pause(t.Context()))
+		for i := range senders {
+			must(post.Ask(t.Context(), c, fmt.Sprint(i), 0))
+		}
+		must(0, c.Any().Admin().Messages().Resume(t.Context()))
+		c.Skip(0)
+		if n, dead := must(count.Ask(t.Context(), c, "all", 0)), messagesOf(t, c, true); n != senders {
+			t.Errorf("%d of %d messages have run; dead letters: %+v", n, senders, dead)
+		}
+	})
+}
+
+// The time that a message waits in the mailbox is not taken from its handler.
+func TestEachMessageGetsItsFullTime(t *testing.T) {
+	typ := actor.NewType("slow", actor.Options[steps]{})
+	work := actor.Handle(typ, "work", func(ctx context.Context, _ *steps, _ int) (int, error) {
+		time.Sleep(12 * time.Second)
+		return 0, ctx.Err()
+	})
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		var wg sync.WaitGroup
+		for i := range 4 {
+			wg.Go(func() {
+				if _, err := work.Ask(within(t, 5*time.Minute), c, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint(i))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// Whichever internal method activates a key after a restart, its Run function starts.
+func TestRunStartsAfterADueTimeWithoutHandler(t *testing.T) {
+	var running atomic.Int32
+	typ := actor.NewType("worker", actor.Options[steps]{TTL: time.Minute, Run: func(ctx context.Context, _ *actor.Self[steps]) error {
+		running.Add(1)
+		defer running.Add(-1)
+		<-ctx.Done()
+		return ctx.Err()
+	}})
+	touch := actor.Handle(typ, "touch", func(context.Context, *steps, int) (int, error) { return 0, nil })
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const keys = 20
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Durable: true})
+		for range 2 { // the second write renews the TTL, but not the due time
+			for i := range keys {
+				must(touch.Ask(t.Context(), c, fmt.Sprint(i), 0))
+			}
+			c.Skip(25 * time.Second)
+		}
+		c.Kill(0, 1, 2)
+		time.Sleep(12 * time.Second)
+		c.Restart(0, 1, 2)
+		c.Settle()
+		if time.Sleep(6 * time.Second); running.Load() != keys {
+			t.Errorf("%d of %d keys run", running.Load(), keys)
+		}
+	})
+}
+
+// A caller that may only read cannot store anything, nor take another caller's idempotency key.
+func TestQueriesTakeNoIdempotencyKey(t *testing.T) {
+	m := newMailer()
+	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
+		for _, r := range []rpc.Request{{Type: "kv", Method: "get"}, {Type: "mailer", Method: "look"}} {
+			r.Key, r.IdempotencyKey = "k", "order-17"
+			if _, err := c.Client().Invoke(t.Context(), r); !errors.Is(err, rpc.ErrRejected) {
+				t.Errorf("%s: got %v, want ErrRejected", r.Method, err)
+			}
+		}
+		if left := listed(t, c.Any(), admin.CallRecords); len(left) > 0 {
+			t.Errorf("got the records %q", left)
+		}
+	})
+}
+
+// A restore brings a deleted key back, and leaves the messages alone that it still has.
+func TestRestoreKeepsMessagesOfDeletedKey(t *testing.T) {
+	m := newMailer()
+	m.run(t, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx := t.Context()
+		must(m.take.Ask(ctx, c, "a", "saved"))
+		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "mailer", Backup: true})).Items[0]
+		must(m.post.Ask(ctx, c, "a", letter{To: "b", Texts: []string{"late"}, Delay: time.Hour, ThenDelete: true}))
+		must(c.Any().Admin().Restore(ctx, "mailer", "a", saved.Pages, false))
+		c.Skip(time.Hour)
+		m.want(t, c, "a", "saved")
+		m.want(t, c, "b", "late")
+	})
+}
+
+// A job whose messages fail keeps one dead letter. A time from a wrong clock ends when the job is set again.
+func TestCronJobRecovers(t *testing.T) {
+	m := newMailer()
+	offset := testenv.OffsetClock(365 * 24 * time.Hour)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Durable: true, Types: []actor.Registered{m.typ, cron.Type},
+			Config: func(_ int, c *chainmail.Config) { c.Clock = offset }})
+		for range 2 {
+			must(0, cron.Schedule(t.Context(), c, "job", "* * * * * *", "", m.take, "k", "declined"))
+			eventually(t, "the job has run three times", func() bool { return m.attempts.len() >= 3 })
+			offset = 0
+			c.Restart(0)
+			c.Settle()
+			m.attempts.take()
+		}
+		if dead := messagesOf(t, c, true); len(dead) != 1 {
+			t.Errorf("got the dead letters %+v, want one", dead)
+		}
+		if all := must(c.Any().Admin().Messages().List(t.Context(), admin.MessageQuery{Type: "cron", Key: "job"})); len(all.Messages) == 0 {
+			t.Error("the reminder of the job is not listed")
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -96,7 +95,8 @@ func partIdempotent(inFlight int, dir string) (values, error) {
 	return v, c.stop()
 }
 
-// partExpiry lets all keys expire at the same time, and measures other calls until they are deleted.
+// partExpiry lets all keys expire at the same time, and measures other calls while they are deleted. That
+// happens at a fixed rate, so the measurement ends after two minutes.
 func partExpiry(keys int, dir string) (values, error) {
 	l, err := startLarge(keys, dir)
 	if err != nil {
@@ -119,27 +119,13 @@ func partExpiry(keys int, dir string) (values, error) {
 	time.Sleep(time.Until(at))
 	before, err := calls.Take()
 	l.rss.takePeak()
-	for member.Of(l.Node).Store.Totals().Types[sums.Name()].Keys > 0 { // a list would make keys expire
-		time.Sleep(warmUp)
+	left := keys
+	for ; left > 0 && time.Since(at) < 2*time.Minute; time.Sleep(warmUp) {
+		left = member.Of(l.Node).Store.Totals().Types[sums.Name()].Keys // a list would make keys expire
 	}
 	during, failed := calls.Take()
-	v := values{"before": ms(before.Quantile(0.99)), "p99": ms(during.Quantile(0.99)), "took": time.Since(at).Seconds(),
-		"rss": float64(l.rss.takePeak() >> 20)}
+	v := values{"before": ms(before.Quantile(0.99)), "p99": ms(during.Quantile(0.99)),
+		"rate": float64(keys-left) / time.Since(at).Seconds(), "rss": float64(l.rss.takePeak() >> 20)}
 	calls.Stop()
 	return v, cmp.Or(err, failed, l.stop())
-}
-
-// partRestate measures the same chains as partMessages on one node of Restate.
-func partRestate(chains int, dir string) (values, error) {
-	c, err := startProgram(filepath.Join(filepath.Dir(dir), "restate"))
-	if err != nil {
-		return nil, err
-	}
-	var rate float64
-	err = c.ask(struct {
-		Dir            string
-		Chains, Keys   int
-		WarmUp, Window time.Duration
-	}{dir, chains, manyKeys, warmUp, 3 * window}, &rate)
-	return values{"rate": rate}, cmp.Or(c.stop(), err)
 }

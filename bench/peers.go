@@ -12,7 +12,7 @@ import (
 )
 
 // peers are the other systems that have a program in a module of their own, by its directory.
-var peers = []string{"etcd", "restate"}
+var peers = []string{"dbos", "etcd", "restate"}
 
 // buildPeer builds the program for a peer in dir. That takes minutes, but only the first time.
 func buildPeer(name, dir string) error {
@@ -27,18 +27,19 @@ func buildPeer(name, dir string) error {
 	return nil
 }
 
-// partEtcd measures durable writes of etcd. The directory of the program is the one above dir.
-func partEtcd(inFlight int, dir string) (values, error) {
-	c, err := startProgram(filepath.Join(filepath.Dir(dir), "etcd"))
+// partPeer runs the program of a peer, which is in the directory above dir. workload selects among its
+// measurements, if it has several.
+func partPeer(name string, inFlight int, dir, workload string) (values, error) {
+	c, err := startProgram(filepath.Join(filepath.Dir(dir), name))
 	if err != nil {
 		return nil, err
 	}
 	var res load.Result
 	err = c.ask(struct {
-		Dir                       string
+		Dir, Workload             string
 		InFlight, ValueSize, Keys int
 		WarmUp, Window            time.Duration
-	}{dir, inFlight, valueSize, manyKeys, warmUp, window}, &res)
+	}{dir, workload, inFlight, valueSize, manyKeys, warmUp, window}, &res)
 	if err := cmp.Or(c.stop(), err); err != nil {
 		return nil, err
 	}

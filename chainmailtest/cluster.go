@@ -37,6 +37,11 @@ type Options struct {
 	// RemoveDownAfter is the time after which the leader removes a member that is down from the
 	// ring. The default is 5 minutes, as in production. If it is set, Settle waits for the removal.
 	RemoveDownAfter time.Duration
+	// CrashAfterEachStep kills and restarts the owner of a workflow's run after each of its steps in turn. After
+	// a workflow.Step, that happens before the result is committed, so the function runs again. Calls that are made
+	// through the Cluster then go through a client, which survives the crashes. With fewer than three members or
+	// replicas, the option implies Durable.
+	CrashAfterEachStep bool
 	// Config, if not nil, is called before each start of member i and may modify its
 	// configuration.
 	Config func(i int, c *chainmail.Config)
@@ -80,6 +85,7 @@ type Cluster struct {
 	timing timing
 	net    *Network
 	dir    string
+	clock  clock
 
 	mu      sync.Mutex
 	members []*member
@@ -116,6 +122,12 @@ func New(t TB, o Options) *Cluster {
 	c.timing.heartbeat = cmp.Or(o.Heartbeat, c.timing.heartbeat)
 	c.timing.waitTimeout += o.RemoveDownAfter
 	t.Cleanup(c.close)
+	if o.CrashAfterEachStep {
+		k := &crasher{c: c, lock: make(chan struct{}, 1), crashed: map[string]bool{}}
+		c.opts.Dependencies = append(slices.Clip(o.Dependencies), k)
+		c.opts.Durable = o.Durable || min(o.Members, cmp.Or(o.Replicas, 3)) < 3
+		t.Cleanup(k.close)
+	}
 	voters := map[string]string{}
 	for i := range min(o.Members, maxVoters) {
 		m := c.start(i)
@@ -133,6 +145,9 @@ func New(t TB, o Options) *Cluster {
 		c.Add(more)
 	}
 	c.Settle()
+	if o.CrashAfterEachStep {
+		c.handle = calls.Via(calls.Of(c.Client()))
+	}
 	return c
 }
 
@@ -147,7 +162,7 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	if c.opts.Durable {
 		cfg.Store = chainmail.StorePebble
 	}
-	cfg.Workers, cfg.Dependencies = c.timing.workers, c.opts.Dependencies
+	cfg.Workers, cfg.Dependencies, cfg.Clock = c.timing.workers, c.opts.Dependencies, &c.clock
 	cfg.OnRemoved = func(ctx context.Context) { c.drain(ctx, i) }
 	if c.opts.Config != nil {
 		c.opts.Config(i, &cfg)
@@ -160,7 +175,7 @@ func (c *Cluster) start(i int) *member {
 	c.t.Helper()
 	name := fmt.Sprintf("m%d", i)
 	h := c.net.host(name)
-	node, err := chainmail.Start(c.t.Context(), c.config(i, h))
+	node, err := chainmail.Start(context.WithoutCancel(c.t.Context()), c.config(i, h))
 	if err != nil {
 		c.t.Fatalf("chainmailtest: %v", err)
 	}

@@ -129,3 +129,18 @@ groups:
         annotations:
           summary: "Durable messages and calls with an idempotency key are paused"
           runbook: docs/alerts.md#chainmaildeliverypaused
+      - alert: ChainmailWorkflowsPaused
+        expr: sum by (job, type) (increase(chainmail_workflow_events_total{event="paused"}[20m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs of the workflow {{ $labels.type }} are paused"
+          runbook: docs/alerts.md#chainmailworkflowspaused
+      - alert: ChainmailWorkflowStepsFail
+        expr: >
+          sum by (job, type) (rate(chainmail_workflow_events_total{event="step_retried"}[5m]))
+          > sum by (job, type) (rate(chainmail_workflow_events_total{event="step_succeeded"}[5m]))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Most attempts of the steps of {{ $labels.type }} fail"
+          runbook: docs/alerts.md#chainmailworkflowstepsfail

@@ -249,3 +249,28 @@ tests:
             exp_annotations:
               summary: "Durable messages and calls with an idempotency key are paused"
               runbook: docs/alerts.md#chainmaildeliverypaused
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_workflow_events_total{job="chainmail", instance="m1", type="checkout", event="paused"}', values: "0x5 1x55"}
+    alert_rule_test:
+      - {alertname: ChainmailWorkflowsPaused, eval_time: 4m}
+      - alertname: ChainmailWorkflowsPaused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail, type: checkout}
+            exp_annotations:
+              summary: "Runs of the workflow checkout are paused"
+              runbook: docs/alerts.md#chainmailworkflowspaused
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_workflow_events_total{job="chainmail", instance="m1", type="checkout", event="step_retried"}', values: "0+5x60"}
+      - {series: 'chainmail_workflow_events_total{job="chainmail", instance="m1", type="checkout", event="step_succeeded"}', values: "0+1x60"}
+    alert_rule_test:
+      - {alertname: ChainmailWorkflowStepsFail, eval_time: 4m}
+      - alertname: ChainmailWorkflowStepsFail
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chainmail, type: checkout}
+            exp_annotations:
+              summary: "Most attempts of the steps of checkout fail"
+              runbook: docs/alerts.md#chainmailworkflowstepsfail

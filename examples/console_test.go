@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"chainmail/examples/internal/local"
 	"chainmail/httpapi"
 	"chainmail/internal/testenv"
+	"chainmail/workflow"
 )
 
 // hostile is a key that runs a script wherever it is rendered as HTML.
@@ -103,7 +105,7 @@ func TestConsole(t *testing.T) {
 	b.shows("change", "Resume")
 	b.choose("[data-steer=resume]")
 	b.shows("change", "Pause")
-	b.readable()
+	b.readable(10)
 	b.choose("#abort")
 	b.click("#sure button")
 	b.shows("change", "")
@@ -123,7 +125,7 @@ func TestConsole(t *testing.T) {
 
 // readable checks that the page fits on a phone, that all texts have enough contrast in both
 // themes, and that all controls have accessible names.
-func (b *browser) readable() {
+func (b *browser) readable(minControls int) {
 	b.t.Helper()
 	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true}, nil)
 	var width int
@@ -153,7 +155,7 @@ func (b *browser) readable() {
 			}
 		}
 	}
-	if controls < 10 {
+	if controls < minControls {
 		b.t.Errorf("the page has only %d controls and pictures", controls)
 	}
 }
@@ -178,3 +180,43 @@ const contrast = `(() => {
 	}
 	return faint;
 })()`
+
+// The console lists runs, draws one as a timeline, and resumes it.
+func TestConsoleDrawsARun(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	var isFixed atomic.Bool
+	w := workflow.New("order", func(ctx workflow.Context, _ actor.None) (none actor.None, _ error) {
+		workflow.Sleep(ctx, "first", 300*time.Millisecond)
+		workflow.Sleep(ctx, hostile, 300*time.Millisecond)
+		if !isFixed.Load() {
+			panic("a mistake")
+		}
+		return none, nil
+	}, workflow.Options{})
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{w}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	if err := w.Start(t.Context(), n, "a/"+hostile, actor.None{}); err != nil {
+		t.Fatal(err)
+	}
+	h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Write }})
+	defer h.Close()
+	s := httptest.NewServer(h)
+	defer s.Close()
+	b := openPage(t, s.URL+"/ui/")
+	b.shows("runs", "order a/"+hostile)
+	b.choose("#runs li button")
+	b.shows("run", "panicked: a mistake")
+	b.shows("run", hostile+"\nsucceeded")
+	var bars []struct{ Left, Right float64 }
+	b.run(`[...document.querySelectorAll(".track span")].map(x => x.getBoundingClientRect().toJSON())`, &bars)
+	if len(bars) != 2 || bars[0].Right <= bars[0].Left || bars[1].Left <= bars[0].Left || bars[1].Right <= bars[0].Right {
+		t.Errorf("got the bars %+v, want two, one after the other", bars)
+	}
+	b.readable(3)
+	isFixed.Store(true)
+	b.choose("[data-control=resume]")
+	b.shows("run", "succeeded, started")
+}

@@ -94,6 +94,7 @@ import (
 	"math"
 	"net/http"
 	"os"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -108,6 +109,7 @@ import (
 	"chainmail/command"
 	"chainmail/httpapi"
 	"chainmail/rpc"
+	"chainmail/workflow"
 )
 `
 
@@ -122,14 +124,14 @@ func TestReadmeActor(t *testing.T) {
 	}
 }
 
-// The Go snippets of docs/actors.md compile as one program, together with the README's change of
-// members, and the test among them passes.
+// The Go snippets of docs/actors.md and docs/workflows.md compile as one program, together with the
+// README's change of members, and the tests among them pass.
 func TestSnippets(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	snippets := snippetImports + "func _(ctx context.Context, node *chainmail.Node) (admin.Change, error) {\n" +
 		code(t, "../README.md", "Change the members", "go") + "return change, err\n}\n"
-	for _, s := range sections(t, "../docs/actors.md") {
+	for _, s := range append(sections(t, "../docs/actors.md"), sections(t, "../docs/workflows.md")...) {
 		for _, b := range s.blocks {
 			if b.language == "go" && s.title != firstCluster {
 				snippets += "//line " + s.title + ":1\n" + b.text // errors name the section

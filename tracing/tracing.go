@@ -20,6 +20,9 @@
 // A commit completes when a majority of the replicas has acknowledged it. A slower replica has no
 // span if the key's next commit begins before that replica responds.
 //
+// A run of a workflow belongs to the trace of the call that has started it. It has a span "step NAME" for each
+// attempt of a step, and the spans of its calls and children.
+//
 // The trace context is propagated in the call's metadata, as the W3C Trace Context fields
 // traceparent and tracestate. Span attributes name types, methods and members, but not keys,
 // because keys may be personal data.
@@ -28,6 +31,7 @@ package tracing
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -62,6 +66,9 @@ var w3c propagation.TraceContext
 // call is the outgoing interceptor. It creates the span of a call, and injects the trace context
 // into the call's metadata.
 func (t *Tracer) call(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+	if !trace.SpanContextFromContext(ctx).IsValid() { // a workflow makes its calls outside any span
+		ctx, _ = caller(ctx, actor.Metadata(ctx))
+	}
 	ctx, span := t.start(ctx, m.Method+" "+m.Type, trace.SpanKindClient, m)
 	defer span.End()
 	sent := propagation.MapCarrier{}
@@ -76,7 +83,11 @@ func (t *Tracer) run(ctx context.Context, m rpc.Message, next func(context.Conte
 	if !traced {
 		return next(ctx)
 	}
-	ctx, span := t.start(ctx, "run "+m.Type, trace.SpanKindServer, m)
+	name := "run " + m.Type
+	if step, ok := strings.CutPrefix(m.Method, "step:"); ok {
+		name = "step " + step
+	}
+	ctx, span := t.start(ctx, name, trace.SpanKindServer, m)
 	defer span.End()
 	if turn := actor.Current(ctx); turn != nil {
 		span.SetAttributes(attribute.String("chainmail.member", turn.Member()))

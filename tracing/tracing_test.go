@@ -18,6 +18,7 @@ import (
 	"chainmail/client"
 	"chainmail/rpc"
 	"chainmail/tracing"
+	"chainmail/workflow"
 )
 
 const patience = 2 * time.Minute
@@ -148,5 +149,33 @@ func TestTraceContinuesAcrossMessage(t *testing.T) {
 	}
 	if got, want := <-traces, request.SpanContext().TraceID(); got != want {
 		t.Errorf("got trace %s, want %s", got, want)
+	}
+}
+
+// All steps, calls and children of a run belong to the trace that has started it, also after a wait.
+func TestRunIsOneTrace(t *testing.T) {
+	typ := actor.NewType("account", actor.Options[struct{}]{})
+	book := actor.Handle(typ, "book", func(context.Context, *struct{}, int) (int, error) { return 0, nil })
+	child := workflow.New("child", func(ctx workflow.Context, _ int) (int, error) {
+		return workflow.Step(ctx, "charge", func(context.Context) (int, error) { return 0, nil })
+	}, workflow.Options{})
+	parent := workflow.New("parent", func(ctx workflow.Context, _ int) (int, error) {
+		workflow.Call(ctx, "call", book, "k", 0)
+		return workflow.Child(ctx, "child", child, "", 0)
+	}, workflow.Options{})
+	spans := tracetest.NewInMemoryExporter()
+	tracer := tracing.New(sdk.NewTracerProvider(sdk.WithSyncer(spans)))
+	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ, child, parent},
+		Config: func(_ int, c *chainmail.Config) { tracer.Member(c) }})
+	if err := parent.Start(t.Context(), c, "1", 0); err != nil {
+		t.Fatal(err)
+	}
+	c.Skip(0)
+	names, traces := map[string]bool{}, map[trace.TraceID]bool{}
+	for _, s := range spans.GetSpans() {
+		names[s.Name], traces[s.SpanContext.TraceID()] = true, true
+	}
+	if len(traces) != 1 || !names["run account"] || !names["start child"] || !names["step charge"] {
+		t.Errorf("got %d traces with the spans %v, want one with the call, the child and its step", len(traces), names)
 	}
 }

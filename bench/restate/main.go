@@ -1,5 +1,5 @@
-// Command restate measures sends between the virtual objects of one Restate node, for the bench. It reads its
-// settings from its input as JSON, and prints the sends per second.
+// Command restate measures one Restate node for the bench: sends between virtual objects, or workflows of three
+// steps. It reads its settings from its input as JSON, and prints a load.Result.
 //
 // It needs restate-server in PATH. Restate's makers publish that as the npm package @restatedev/restate-server.
 package main
@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log"
 	"log/slog"
 	"math/rand/v2"
@@ -21,6 +22,8 @@ import (
 
 	restate "github.com/restatedev/sdk-go"
 	"github.com/restatedev/sdk-go/server"
+
+	"chainmail/bench/load"
 )
 
 const (
@@ -31,8 +34,8 @@ const (
 )
 
 var settings struct {
-	Dir            string
-	Chains, Keys   int
+	Dir, Workload  string
+	InFlight, Keys int
 	WarmUp, Window time.Duration
 }
 
@@ -49,6 +52,13 @@ func hop(ctx restate.ObjectContext, seed uint32) (restate.Void, error) {
 		hops.Add(1)
 	}
 	return restate.Void{}, err
+}
+
+func threeSteps(ctx restate.WorkflowContext, n int) (_ int, err error) {
+	for i := 0; i < 3 && err == nil; i++ {
+		n, err = restate.Run(ctx, func(restate.RunContext) (int, error) { return n + 1, nil })
+	}
+	return n, err
 }
 
 func main() {
@@ -74,27 +84,55 @@ func run() error {
 	defer node.Wait() // so that its processor time counts as that of this program
 	defer node.Process.Kill()
 	relay := restate.NewObject("Relay").Handler("hop", restate.NewObjectHandler(hop))
-	go server.NewRestate().WithLogger(slog.DiscardHandler, true).Bind(relay).Start(context.Background(), serviceAddr)
-	err := post(adminAddr+"/deployments", fmt.Sprintf(`{"uri": "http://%s"}`, serviceAddr))
-	for i := 0; i < settings.Chains && err == nil; i++ {
-		err = post(fmt.Sprintf("%s/Relay/%d/hop/send", ingressAddr, i), fmt.Sprint(i))
+	flow := restate.NewWorkflow("Three").Handler("run", restate.NewWorkflowHandler(threeSteps))
+	go server.NewRestate().WithLogger(slog.DiscardHandler, true).Bind(relay).Bind(flow).Start(context.Background(), serviceAddr)
+	if err := post(adminAddr+"/deployments", fmt.Sprintf(`{"uri": "http://%s"}`, serviceAddr)); err != nil {
+		return err
 	}
+	measure := measureSends
+	if settings.Workload == "workflow" {
+		measure = measureWorkflows
+	}
+	result, err := measure()
 	if err != nil {
 		return err
 	}
+	return json.NewEncoder(os.Stdout).Encode(result)
+}
+
+func measureSends() (r load.Result, err error) {
+	for i := 0; i < settings.InFlight && err == nil; i++ {
+		err = post(fmt.Sprintf("%s/Relay/%d/hop/send", ingressAddr, i), fmt.Sprint(i))
+	}
 	time.Sleep(10 * settings.WarmUp) // its partitions start one after the other
 	before := hops.Load()
-	time.Sleep(settings.Window)
-	return json.NewEncoder(os.Stdout).Encode(float64(hops.Load()-before) / settings.Window.Seconds())
+	time.Sleep(3 * settings.Window)
+	r.Rate = float64(hops.Load()-before) / (3 * settings.Window).Seconds()
+	return r, err
 }
+
+func measureWorkflows() (load.Result, error) {
+	run := func(int, *rand.Rand) error {
+		return post(fmt.Sprintf("%s/Three/%d/run", ingressAddr, rand.Uint64()), "1")
+	}
+	for range 200 { // until all its partitions have started
+		if err := run(0, nil); err != nil {
+			return load.Result{}, err
+		}
+	}
+	return load.Closed(settings.InFlight, 3*settings.WarmUp, 3*settings.Window, run)
+}
+
+var web = http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}
 
 // post repeats a request until it succeeds, for up to two minutes.
 func post(target, body string) (err error) {
 	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		var r *http.Response
-		if r, err = http.Post("http://"+target, "application/json", strings.NewReader(body)); err != nil {
+		if r, err = web.Post("http://"+target, "application/json", strings.NewReader(body)); err != nil {
 			continue
 		}
+		io.Copy(io.Discard, r.Body) // so that the connection is used again
 		if r.Body.Close(); r.StatusCode < 300 {
 			return nil
 		}

@@ -1,12 +1,14 @@
-// Command shop is a complete program for a cluster with its own actor type. It runs the members,
-// and it is also their command line.
+// Command shop is a complete program for a cluster with an actor type and a checkout workflow. It runs the
+// members, and it is also their command line.
 package main
 
 import (
 	"context"
 	"errors"
 	"math"
+	"os"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/command"
 )
@@ -46,4 +48,11 @@ var (
 	_ = actor.Query(stocks, "count", func(_ context.Context, s *stock, _ actor.None) (amount, error) { return amount{s.Pieces}, nil })
 )
 
-func main() { command.Main(stocks) }
+var types = []actor.Registered{stocks, checkout, refund, paymentLimit}
+
+func main() {
+	os.Exit(command.Run(command.Program{Types: types, Configure: func(c *chainmail.Config) error {
+		c.Dependencies = []any{new(flakyPayments)}
+		return nil
+	}}))
+}

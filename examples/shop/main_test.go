@@ -4,9 +4,13 @@ import (
 	"errors"
 	"math"
 	"testing"
+	"time"
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/workflow"
 )
 
 // No message makes the stock negative, and no sale adds to it.
@@ -25,4 +29,28 @@ func TestBadAmounts(t *testing.T) {
 			t.Errorf("%s %d: %v, %v", x.method.Name(), x.pieces, left, err)
 		}
 	}
+}
+
+// An order that is never shipped is refunded after 30 days, although its member crashes after each step.
+func TestOrderThatIsNeverShipped(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, service := t.Context(), new(flakyPayments)
+		c := chainmailtest.New(t, chainmailtest.Options{Types: types, Dependencies: []any{service}, CrashAfterEachStep: true})
+		if _, err := deliver.Ask(ctx, c, "apples", amount{10}); err != nil {
+			t.Fatal(err)
+		}
+		if err := checkout.Start(ctx, c, "1", order{Article: "apples", Pieces: 3}); err != nil {
+			t.Fatal(err)
+		}
+		c.Skip(31 * 24 * time.Hour)
+		if _, err := checkout.Result(ctx, c, "1"); !errors.Is(err, workflow.ErrTimeout) {
+			t.Errorf("got %v, want ErrTimeout", err)
+		}
+		if left, err := deliver.Ask(ctx, c, "apples", amount{}); left.Pieces != 10 {
+			t.Errorf("got %v, %v, want all 10 apples", left, err)
+		}
+		for charge := range service.charges.Range {
+			t.Errorf("charge %s was not refunded", charge)
+		}
+	})
 }

@@ -36,6 +36,7 @@ type fleet struct {
 	other     *process
 	clusterID string
 	stamps    []string // issued by the other cluster for stampKey
+	stepIDs   stepIDs
 
 	mu     sync.Mutex // guards the next fields, and process.node
 	faults int        // odd while a step may make calls fail
@@ -103,8 +104,10 @@ func (f *fleet) tryStart(p *process) error {
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
 		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
-		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type, purses}, accounts[p.schema].typ),
-		Raft:  chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit},
+			accounts[p.schema].typ, trips[p.schema]),
+		Dependencies: []any{&f.stepIDs},
+		Raft:         chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
 	if p == f.other {

@@ -48,6 +48,7 @@ type worker struct {
 	tokens   map[string]uint64   // the highest so far, by kind
 	stamps   map[string]bool     // issued by kv for stampKey
 	oldStamp string              // of a value that was replaced
+	trips    []*startedTrip
 
 	stopWatcher func()
 	mu          sync.Mutex
@@ -81,7 +82,7 @@ func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
 			pick(w.rnd, w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
-				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire)(n)
+				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel)(n)
 		}
 		time.Sleep(time.Duration(50+w.rnd.IntN(300)) * time.Millisecond)
 	}
@@ -386,6 +387,9 @@ func (w *worker) finish() {
 	watched := w.watched
 	w.mu.Unlock()
 	w.check("the last event of a watcher", watched, func(s accountState) bool { return s == watched })
+	for _, trip := range w.trips {
+		w.checkTrip(trip)
+	}
 	all, _ := n.Admin().Explain(ctx, unknownType, w.key)
 	for _, x := range all {
 		if x.Promised != "" || x.Activation != "" {

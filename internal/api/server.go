@@ -135,6 +135,7 @@ var routes = []route{
 	{"POST /v1/messages:discard", Operate, onActors((*actorHandlers).discardMessages)},
 	{"POST /v1/messages:pause", Operate, onActors((*actorHandlers).pauseMessages)},
 	{"POST /v1/messages:resume", Operate, onActors((*actorHandlers).resumeMessages)},
+	{"GET /v1/workflows", Read, onActors((*actorHandlers).listRuns)},
 	{"POST /v1/actors/{type}/{key}/{method}", Write, onActors((*actorHandlers).ask)},
 	{"GET /v1/actors/{type}/{key}/{method}", Read, onActors((*actorHandlers).ask)}, // methods that only read
 }

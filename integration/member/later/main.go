@@ -9,5 +9,6 @@ import (
 
 func main() {
 	upgrade.Features = append(upgrade.Features, "nothing; it is there for tests")
+	types.IsLater = true
 	command.Main(types.All()...)
 }

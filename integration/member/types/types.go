@@ -19,7 +19,7 @@ import (
 
 // All returns the types of this package, and the optional built-in ones.
 func All() []actor.Registered {
-	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers, accounts, cron.Type}
+	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls}
 }
 
 // Mail is what a sender writes into a ledger: its own numbers, in order.

@@ -62,6 +62,8 @@ function show() {
   showMembers(all.members);
   showKeys();
   showEvents();
+  if (nextRuns === undefined && status.cluster_id) listRuns(nextRuns = "").catch(() => { nextRuns = undefined; });
+  if ($("#run").open) showRun(shownRun).catch(showRunError);
   $("footer").textContent = `Seen by ${status.member} at ${new Date(all.at).toLocaleTimeString()}. Placement ${status.version}, leader ${status.leader || "unknown"}, program ${status.program_version || "unknown"}.`;
 }
 
@@ -207,6 +209,55 @@ function showKeys() {
   }));
   $("#late ol").replaceChildren(...all.late.map(k => make("li", {}, make("b", { title: `${k.type} ${k.key}` }, k.key),
     make("i", {}, `${k.calls} ${k.calls === 1 ? "call" : "calls"}, ${span(k.age_ns)}`), make("small", {}, k.why))));
+}
+
+const levels = { succeeded: "good", running: "busy", waiting: "busy", compensating: "warning", paused: "warning", failed: "bad" };
+const runPath = (run, method) => ["actors", run.workflow, run.id, method].map(encodeURIComponent).join("/");
+let nextRuns; // where the listing continues; undefined until the first one
+let shownRun; // the run whose timeline is open
+
+// A listing reads many keys, so it is not repeated with each look.
+async function listRuns(after = "") {
+  const page = await send("workflows?" + new URLSearchParams([...new FormData($("#runs form")), ["after", after]]));
+  const items = page.runs.map(run => {
+    const button = make("button", { type: "button" }, `${run.workflow} ${run.id}`);
+    button.onclick = () => act(async () => { await showRun(shownRun = run); $("#run").showModal(); });
+    return make("li", {}, button, make("i", {}, run.status), make("small", {}, (run.error ?? run.waits_for?.join("; ") ?? "").split("\n")[0]));
+  });
+  $("#runs ol")[after ? "append" : "replaceChildren"](...items);
+  $("#runs").hidden = !page.workflows.length;
+  $("#more-runs").hidden = !(nextRuns = page.next ?? "");
+}
+$("#runs form").onsubmit = $("#runs select").onchange = e => { e.preventDefault(); act(listRuns); };
+$("#more-runs").onclick = () => act(() => listRuns(nextRuns));
+
+// Draws each step as a bar, on a track that spans the run.
+async function showRun(run) {
+  const h = await send(runPath(run, "describe"));
+  if (run !== shownRun) return;
+  const began = Date.parse(h.started ?? h.now), end = x => Date.parse(x.ended ?? h.now), whole = Math.max(end(h) - began, 1);
+  const took = ms => ms < 1 ? "< 1 ms" : span(ms * 1e6);
+  $("#run h2").textContent = `${h.workflow} ${h.id}`;
+  $("#run .summary").textContent = h.started ? `${h.status}, started ${new Date(began).toLocaleString()}, ${took(end(h) - began)}` : h.status;
+  $("#run .why").textContent = [h.error, ...h.waits_for ?? []].filter(Boolean).join("\n");
+  $("#run ol").replaceChildren(...h.steps.map(s => {
+    const track = make("div", { class: "track" }), start = Date.parse(s.started);
+    if (s.started) {
+      track.append(make("span"));
+      track.style.setProperty("--start", 100 * (start - began) / whole + "%");
+      track.style.setProperty("--length", 100 * (end(s) - start) / whole + "%");
+    }
+    const notes = [s.compensation ? "compensation" : s.kind, s.target, s.attempts > 1 && `${s.attempts} attempts`, s.error];
+    return make("li", { "data-level": levels[s.status] }, make("b", {}, s.name),
+      make("i", {}, s.started ? `${s.status}, ${took(end(s) - start)}` : "not needed"), track, make("small", {}, notes.filter(Boolean).join(", ")));
+  }));
+  const mayWrite = all.right !== "read";
+  $("[data-control=resume]").hidden = !mayWrite || h.status !== "paused";
+  $("[data-control=cancel]").hidden = !mayWrite || Boolean(h.ended);
+}
+const showRunError = e => { $("#run .why").textContent = e.message; };
+for (const x of document.querySelectorAll("[data-control]")) {
+  x.onclick = () => (x.dataset.control === "resume" || confirm("Cancel this run, and undo its steps?")) && send(runPath(shownRun, x.dataset.control), {}).then(look, showRunError);
 }
 
 function showEvents() {

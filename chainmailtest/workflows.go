@@ -1,0 +1,132 @@
+package chainmailtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
+	actors "chainmail/internal/host"
+	"chainmail/internal/report"
+)
+
+// clock is the chainmail.Clock of all members.
+type clock struct{ skipped atomic.Int64 }
+
+func (*clock) Now() time.Time    { return time.Now() }
+func (c *clock) Wall() time.Time { return time.Now().Add(time.Duration(c.skipped.Load())) }
+
+// Skip moves the members' time of day forward by d, without waiting that long. It stops at each time at which a
+// workflow, a reminder, a delayed message or a TTL is due. There, and at the end, it waits until no workflow is
+// running and all durable messages are delivered. So Skip(0) only waits for that.
+//
+// actor.Now and Cluster.Now include the skipped time, and time.Now does not. Skip does not work if
+// Options.Config replaces the Clock.
+func (c *Cluster) Skip(d time.Duration) {
+	c.t.Helper()
+	if d < 0 {
+		c.t.Fatalf("chainmailtest: Skip by %s: the time must not be negative", d)
+	}
+	for end := c.Now().Add(d); ; {
+		next := c.awaitIdle()
+		if !c.Now().Before(end) {
+			return
+		}
+		if next.IsZero() || next.After(end) {
+			next = end
+		}
+		c.clock.skipped.Add(int64(max(next.Sub(c.Now()), 0)))
+	}
+}
+
+// Now returns the members' time of day.
+func (c *Cluster) Now() time.Time { return c.clock.Wall() }
+
+// awaitIdle waits until nothing happens unless time passes, and returns the next due time, or the zero time.
+// A listing is not atomic, so it needs two equal ones.
+func (c *Cluster) awaitIdle() (next time.Time) {
+	c.t.Helper()
+	var before map[core.Key]string
+	began := time.Now()
+	c.until("workflows and durable messages are idle", func(ctx context.Context) error {
+		calls.Sleep(ctx, time.Since(began)/8) // listings are slow, so a long wait takes few
+		stamps, due, err := c.listIdleKeys(ctx)
+		if err == nil && (before == nil || !maps.Equal(stamps, before)) {
+			err = errors.New("keys are still being written")
+		}
+		before, next = stamps, due
+		return err
+	})
+	return next
+}
+
+// listIdleKeys returns the stamps of the keys that have a due time or are runs, and the first due time. It fails
+// if a key has work to do.
+func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string, next time.Time, _ error) {
+	n, now, stamps := c.Any(), c.Now(), map[core.Key]string{}
+	for _, typ := range report.StoredTypes(coordinator.Of(n).Placement()) {
+		isWorkflow := slices.ContainsFunc(c.opts.Types, func(t actor.Registered) bool {
+			return t.Name() == typ && actors.TypeOf(t).RunWhile != nil
+		})
+		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
+			page, err := n.List(ctx, q)
+			if err != nil {
+				return nil, next, err
+			}
+			for _, x := range page.Items {
+				for name, data := range x.Pages {
+					due := kinds.WallIn(data).Time()
+					switch {
+					case name == core.ActivePage && isWorkflow, strings.HasPrefix(name, core.PendingPrefix),
+						name == core.DuePage && !due.After(now):
+						return nil, next, fmt.Errorf("%s/%s has the page %s", typ, x.Key, name)
+					case name == core.DuePage && (next.IsZero() || due.Before(next)):
+						next = due
+					}
+				}
+				if q.After = x.Key; isWorkflow || x.Pages[core.DuePage] != nil {
+					stamps[core.Key{Type: typ, Name: x.Key}] = x.Stamp
+				}
+			}
+			more = page.More
+		}
+	}
+	return stamps, next, nil
+}
+
+// crasher implements Options.CrashAfterEachStep.
+type crasher struct {
+	c *Cluster
+	// lock is held until a member is back. Waiting for a sync.Mutex would stop virtual time.
+	lock     chan struct{}
+	crashed  map[string]bool // the IDs of steps
+	isClosed bool
+}
+
+// AfterStep implements host.StepObserver.
+func (k *crasher) AfterStep(owner, id string) {
+	k.lock <- struct{}{}
+	defer func() { <-k.lock }()
+	i := slices.IndexFunc(k.c.all(), func(m member) bool { return m.id == owner && m.isActive() })
+	if !k.isClosed && !k.crashed[id] && i >= 0 {
+		k.crashed[id] = true
+		k.c.Restart(i)
+		k.c.Settle()
+	}
+}
+
+func (k *crasher) close() {
+	k.lock <- struct{}{}
+	k.isClosed = true
+	<-k.lock
+}

@@ -1,0 +1,68 @@
+package types
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/workflow"
+)
+
+// IsLater makes the workflow order that of a later program, which adds, removes and reorders steps.
+var IsLater bool
+
+// Book is the state of a key of type book: the calls of the order with the same key, in the order of their effects.
+type Book struct{ Text string }
+
+var (
+	books = actor.NewType("book", actor.Options[Book]{})
+	enter = actor.Handle(books, "enter", func(_ context.Context, b *Book, text string) (actor.None, error) {
+		b.Text += text
+		return actor.None{}, nil
+	})
+)
+
+// logged is a Step that writes its run, its name, its ID and the time to the member's log.
+func logged(ctx workflow.Context, name string, blocks bool) error {
+	run := workflow.ID(ctx)
+	_, err := workflow.Step(ctx, name, func(ctx context.Context) (actor.None, error) {
+		fmt.Fprintf(os.Stderr, "external %s %s %s %d\n", run, name, workflow.StepID(ctx), time.Now().UnixMilli())
+		if blocks {
+			<-ctx.Done()
+		}
+		return actor.None{}, ctx.Err()
+	})
+	return err
+}
+
+// An order enters "a" and "b". If its input is true, it then fails, and its compensations enter "B" and "A".
+var orders = workflow.New("order", func(ctx workflow.Context, fails bool) (none actor.None, err error) {
+	steps := []string{"a", "old", "pay", "sleep", "b"}
+	if IsLater {
+		steps = []string{"new", "a", "sleep", "b", "pay"}
+	}
+	for i := 0; i < len(steps) && err == nil; i++ {
+		switch name := steps[i]; name {
+		case "a", "b":
+			if _, err = workflow.Call(ctx, name, enter, workflow.ID(ctx), name); err == nil {
+				workflow.Compensate(ctx, "undo "+name, enter, workflow.ID(ctx), string(name[0]-'a'+'A'))
+			}
+		case "sleep":
+			err = workflow.Sleep(ctx, name, time.Second)
+		default:
+			err = logged(ctx, name, false)
+		}
+	}
+	if err == nil && fails {
+		err = errors.New("as planned")
+	}
+	return none, err
+}, workflow.Options{})
+
+// A stall never gets beyond its first step.
+var stalls = workflow.New("stall", func(ctx workflow.Context, _ actor.None) (actor.None, error) {
+	return actor.None{}, logged(ctx, "stall", true)
+}, workflow.Options{})

@@ -1,0 +1,98 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"chainmail/admin"
+	"chainmail/internal/host"
+	"chainmail/workflow"
+)
+
+// RunPage is one page of a listing of runs, sorted by workflow and ID.
+type RunPage struct {
+	Workflows []string        `json:"workflows"` // the names of all that the member has
+	Runs      []workflow.Info `json:"runs"`
+	// Next is the value of ?after= for the next page, or "" after the last. A page may be empty before that.
+	Next string `json:"next,omitempty"`
+}
+
+// runState is the state of a workflow's actor type.
+type runState interface {
+	Summarize(workflow, id string) workflow.Info
+}
+
+// workflows returns the types that are workflows, sorted by name.
+func (c *catalog) workflows() (names []string) {
+	return slices.DeleteFunc(c.typeNames(), func(name string) bool { return c.custom[name] == nil || c.custom[name].RunWhile == nil })
+}
+
+// RunStatuses are the statuses that a run can have.
+var RunStatuses = []string{"pending", "running", "waiting", "compensating", "paused", "succeeded", "failed", "canceled", "terminated"}
+
+// runQuery selects runs. Empty fields select all.
+type runQuery struct {
+	admin.ListQuery
+	statuses []string
+	limit    int
+}
+
+// listRuns serves one page of the runs of ?workflow= with ?status= and ?prefix=. No index has the statuses, so a
+// page covers at most maxLimit runs of one workflow.
+func (h *actorHandlers) listRuns(w http.ResponseWriter, r *http.Request) error {
+	limit, err := uintParam(r, "limit", defaultLimit)
+	if err != nil {
+		return err
+	}
+	v, all := r.URL.Query(), h.types.workflows()
+	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: maxLimit}, nil, int(min(max(limit, 1), maxLimit))}
+	for status := range strings.FieldsFuncSeq(v.Get("status"), func(r rune) bool { return r == ',' }) {
+		if q.statuses = append(q.statuses, status); !slices.Contains(RunStatuses, status) {
+			return problem("bad-request", "status=%q is none of %s", status, strings.Join(RunStatuses, ", "))
+		}
+	}
+	names := all
+	if name := v.Get("workflow"); name != "" {
+		if names = []string{name}; !slices.Contains(all, name) {
+			return problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
+		}
+	}
+	afterName, afterID, _ := strings.Cut(v.Get("after"), "/")
+	return respond(w, r, func(ctx context.Context) (RunPage, error) {
+		page := RunPage{Workflows: all, Runs: []workflow.Info{}}
+		for _, name := range names {
+			if q.Type, q.After = name, ""; name < afterName {
+				continue
+			} else if name == afterName {
+				q.After = afterID
+			}
+			if err := h.appendRuns(ctx, &page, h.types.custom[name], q); err != nil || page.Next != "" {
+				return page, listHints.apply(err)
+			}
+		}
+		return page, nil
+	})
+}
+
+func (h *actorHandlers) appendRuns(ctx context.Context, page *RunPage, t *host.Type, q runQuery) error {
+	if len(q.statuses) == 0 {
+		q.Limit = q.limit
+	}
+	keys, err := h.node.List(ctx, q.ListQuery)
+	for i, x := range keys.Items {
+		state, err := t.Read(x.Pages)
+		if err != nil {
+			return err
+		}
+		if run := state.(runState).Summarize(t.Name, x.Key); len(q.statuses) == 0 || slices.Contains(q.statuses, string(run.Status)) {
+			page.Runs = append(page.Runs, run)
+		}
+		if len(page.Runs) == q.limit || keys.More && i == len(keys.Items)-1 {
+			page.Next = t.Name + "/" + x.Key
+			break
+		}
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+package workflow
+
+import (
+	"runtime"
+	"runtime/debug"
+	"strings"
+)
+
+// This file has the methods of execution that run on the goroutine of a branch.
+
+// spawn adds a branch that runs f. f must call enter before it returns.
+func (x *execution) spawn(f func()) {
+	b := make(branch, 1)
+	x.branches, x.ready = x.branches+1, append(x.ready, b)
+	go x.protect("the workflow function", func() {
+		x.waitForTurn(b)
+		x.leave()
+		f()
+		x.branches--
+		x.yielded <- struct{}{}
+	})
+}
+
+// protect calls f, and pauses the run if f panics or ends its goroutine.
+func (x *execution) protect(what string, f func()) {
+	hasReturned := false
+	defer func() {
+		if p := recover(); p != nil {
+			_, stack, _ := strings.Cut(string(debug.Stack()), "\npanic(")
+			lines := strings.SplitN(stack, "\n", 3) // the first two are the frame of panic itself
+			x.abort(faultf("%s panicked: %v\n%s", what, p, lines[len(lines)-1]))
+		} else if !hasReturned && x.ctx.Err() == nil {
+			x.abort(faultf("%s ended its goroutine", what))
+		}
+	}()
+	f()
+	hasReturned = true
+}
+
+// pause aborts the execution with a fault, and ends the calling goroutine.
+func (x *execution) pause(format string, args ...any) {
+	x.abort(faultf(format, args...))
+	runtime.Goexit()
+}
+
+func (x *execution) encodeOrPause(what string, v any) string {
+	encoded, err := encodeValue(v)
+	if err != nil {
+		x.pause("%s cannot be stored: %v", what, err)
+	}
+	return encoded
+}
+
+// enter gives the caller access to the fields of x, until it calls leave. It ends the goroutine if the
+// execution is over. A returned error would not do, because the function could mistake it for a failed step.
+func (x *execution) enter() {
+	if x.ctx.Err() != nil {
+		runtime.Goexit()
+	}
+	if !x.inFunction.CompareAndSwap(true, false) {
+		x.pause("the workflow.Context was used inside a Step or in a goroutine; use workflow.Go for parallel steps")
+	}
+}
+
+func (x *execution) leave() { x.inFunction.Store(true) }
+
+// block lets the scheduler continue, and returns when the current branch is ready again.
+func (x *execution) block() {
+	b := x.current
+	x.yielded <- struct{}{}
+	x.waitForTurn(b)
+}
+
+func (x *execution) waitForTurn(b branch) {
+	select {
+	case <-b:
+	case <-x.ctx.Done():
+		runtime.Goexit()
+	}
+}
+
+// lookUp checks the name of a request, and returns its entry in the history.
+func (x *execution) lookUp(r *request) (s step, isRecorded bool) {
+	switch s, isRecorded = x.history[r.name]; {
+	case r.name == "" || len(r.name) > maxNameBytes:
+		x.pause("the name of step %.64q has %d bytes; 1 to %d are allowed", r.name, len(r.name), maxNameBytes)
+	case x.names[r.name]:
+		x.pause("the name %q is used for two steps; in a loop, add the index to it", r.name)
+	case isRecorded && (s.Kind != r.step.Kind || s.IsCompensation != r.step.IsCompensation || s.Signal != r.step.Signal):
+		x.pause("step %q was recorded as another kind of step, or for another signal; give it a new name", r.name)
+	}
+	x.names[r.name] = true
+	return s, isRecorded
+}
+
+// await returns the result of a step, from the history or once the step has ended.
+func (x *execution) await(r *request) result {
+	s, isRecorded := x.lookUp(r)
+	if r.result = s.Result; !s.Status.HasEnded() {
+		if !isRecorded {
+			x.record(r.size(), func(*turn) {})
+		}
+		r.branch, x.blocked = x.current, append(x.blocked, r)
+		x.block()
+	}
+	if x.observer != nil {
+		x.observer.AfterStep(x.turn.Member(), x.stepID(r.name))
+	}
+	return r.result
+}

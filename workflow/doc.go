@@ -1,0 +1,48 @@
+// Package workflow runs functions that survive crashes: durable execution, without a server or a database.
+//
+//	var Checkout = workflow.New("checkout", func(ctx workflow.Context, o Order) (Receipt, error) {
+//		if _, err := workflow.Call(ctx, "reserve", Reserve, o.Item, o.Count); err != nil {
+//			return Receipt{}, err
+//		}
+//		workflow.Compensate(ctx, "release", Release, o.Item, o.Count)
+//		return workflow.Step(ctx, "charge", func(ctx context.Context) (Receipt, error) {
+//			return payments.Charge(ctx, workflow.StepID(ctx), o.Price)
+//		})
+//	}, workflow.Options{})
+//
+//	receipt, err := Checkout.Run(ctx, client, "order-17", order)
+//
+// A workflow is an actor type, so it belongs into chainmail.Config.Types. Each key is one run, and its state
+// is the history of the run's steps. A run that waits needs no memory.
+//
+// # Replay
+//
+// The function is called again from its start whenever the run continues: after a wait, a crash or a move.
+// A step that is in the history then returns its recorded result at once. So the code between steps must have
+// no side effects, and must depend only on the input and on the results of steps. I/O, time.Now and random
+// numbers belong into a [Step].
+//
+// Steps are found by name, not by position. A new program may add, remove and reorder them while runs are
+// under way. An added step also runs in old runs that have passed its place, unless the function checks
+// [Version]. A name has 1 to 256 bytes, and may be used once in a run.
+//
+// # Statuses
+//
+//	pending --start--> running <--> waiting
+//	                     |
+//	                     +--> succeeded
+//	                     +--> compensating --> failed, canceled
+//
+// A run in any of these statuses can be terminated until it has ended. It is paused if its program is wrong:
+// after a panic, a name that is used twice, a result that cannot be decoded, a history above the size limit of
+// a state, or a compensation that fails. A paused run neither fails nor loses anything. It is tried again
+// after 5 s, and then at growing intervals of up to 15 minutes, so a corrected program resumes it. A run that
+// is interrupted 10 times without ending a step may be killing its process. It stays paused until
+// [Workflow.Resume].
+//
+// # Values
+//
+// Inputs, outputs, signals and the results of steps are encoded with CBOR, and have at most 1 MiB each. The
+// metadata of the call that starts a run (see actor.WithMetadata) is sent with the run's calls, and its steps
+// can read it.
+package workflow

@@ -1,0 +1,90 @@
+package workflow
+
+import (
+	"errors"
+	"fmt"
+
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
+)
+
+// Errors to test for with errors.Is.
+var (
+	// ErrCanceled is the error of a step that was interrupted or not begun, and of a run that was canceled or
+	// terminated.
+	ErrCanceled = errors.New("canceled")
+	// ErrTimeout is the error of Await if no signal has come in time.
+	ErrTimeout = errors.New("no signal has come in time")
+	// ErrConflict is the error of a start with the ID of a run that has another input.
+	ErrConflict = errors.New("a run with this ID was started with another input")
+	// ErrEnded is the error of a signal for a run that has ended.
+	ErrEnded = errors.New("the run has ended")
+)
+
+// These are the codes of the errors above, as keys of actor.Options.Errors.
+const (
+	codeCanceled uint16 = 64500 + iota
+	codeTimeout
+	codeConflict
+	codeEnded
+)
+
+var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTimeout, codeConflict: ErrConflict, codeEnded: ErrEnded}
+
+// Error is the recorded failure of a step or of a run. Only its text and a code are stored, so errors.Is
+// matches the errors of this package, those in the Errors of the workflow or of the called actor type, and
+// otherwise a class of package rpc, usually rpc.ErrFailed.
+type Error struct {
+	Of   string // what has failed, such as `step "charge"` or `run checkout/order-17`
+	Text string // the text of the original error
+
+	cause error
+}
+
+// Error returns Of and Text.
+func (e *Error) Error() string { return e.Of + ": " + e.Text }
+
+// Unwrap returns the error that the stored code stands for.
+func (e *Error) Unwrap() error { return e.cause }
+
+// result is the stored outcome of a step or of a workflow function.
+type result struct {
+	Value string `json:",omitempty"` // encoded; a string, so that a state is compared without encoding it
+	Error string `json:",omitempty"`
+	Code  uint16 `json:",omitempty"` // as core.Result.AppCode; 0 means success
+}
+
+// maxErrorBytes bounds the stored text of an error.
+const maxErrorBytes = 2 << 10
+
+func shortened(text string) string { return text[:min(len(text), maxErrorBytes)] }
+
+// failure returns the result for an error of code that belongs to the type d.
+func failure(d *host.Type, err error) result {
+	return result{Error: shortened(err.Error()), Code: d.CodeOf(err)}
+}
+
+// err is the inverse of failure. It returns nil for a success.
+func (r *result) err(d *host.Type, of string) error {
+	if r.Code == 0 {
+		return nil
+	}
+	e := &Error{Of: of, Text: r.Error, cause: d.Listed(r.Code)}
+	if own := ownErrors[r.Code-core.AppListed]; own != nil {
+		e.cause = own
+	} else if e.cause == nil {
+		e.cause = rpc.ClassOf(calls.ResultError(core.Key{}, "", &core.Result{Code: core.CodeApp, AppCode: r.Code}))
+	}
+	return e
+}
+
+// fault is a mistake in the program, which pauses the run.
+type fault struct{ reason string }
+
+func faultf(format string, args ...any) *fault {
+	return &fault{shortened(fmt.Sprintf(format, args...))}
+}
+
+func (f *fault) Error() string { return f.reason }

@@ -1,0 +1,136 @@
+package workflow
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/engine/messages"
+	"chainmail/internal/host"
+)
+
+// Limit is a concurrency limit: an option of Step that lets only a number of attempts run at once in the
+// whole cluster. It is an actor type with one key, so it belongs into chainmail.Config.Types. The attempts get
+// their slots in the order of asking, and a run that waits for one needs no memory.
+//
+// The limit can be exceeded briefly after a failover, while a member that was cut off finishes its attempts.
+type Limit struct {
+	typeRef
+	name  string
+	slots int
+	check *host.Method
+	usage *actor.Method[actor.None, Usage]
+}
+
+// Usage is the state of a Limit.
+type Usage struct {
+	Slots   int `json:"slots"`
+	Used    int `json:"used"`
+	Waiting int `json:"waiting"`
+}
+
+// semaphore is the state of a Limit. A request that is given up stays in Waiters; its run returns the slot.
+type semaphore struct {
+	Holders    actor.Map[string, sender] // by the ID in the tag
+	Waiters    actor.List[sender]
+	IsChecking bool
+}
+
+const (
+	acquireMethod = "@acquire"
+	releaseMethod = "@release"
+	// checkInterval is the interval at which a Limit repeats its grants; see turn.onGrant.
+	checkInterval = time.Minute
+)
+
+// limitRetry is the pause before a run repeats a request that a Limit had no room for.
+var limitRetry = Retry{FirstPause: 10 * time.Second}
+
+func limitKey(typ string) core.Key { return core.Key{Type: typ, Name: "all"} }
+
+// NewLimit defines a limit of slots attempts, which must be at least 1. The name is that of its actor type; see
+// actor.NewType. A new program may change the number.
+func NewLimit(name string, slots int) *Limit {
+	typ := actor.NewType(name, actor.Options[semaphore]{Inline: true})
+	d := host.TypeOf(typ)
+	if slots < 1 {
+		d.Fail("the limit has %d slots; it needs at least 1", slots)
+	}
+	l := &Limit{typeRef: d.Ref(), name: name, slots: slots}
+	define := func(method string, f func(*host.Turn, *semaphore) error) *host.Method {
+		return d.DefineInternal(method, func(ctx context.Context, state any, _ []byte) error {
+			if err := f(host.Current(ctx), state.(*semaphore)); err != nil {
+				return err
+			}
+			return l.grant(ctx, state.(*semaphore))
+		})
+	}
+	define(acquireMethod, acquire)
+	define(releaseMethod, func(t *host.Turn, s *semaphore) error {
+		s.Holders.Delete(tagID(t.Received().Tag))
+		return nil
+	})
+	l.check = define("@check", func(t *host.Turn, s *semaphore) error {
+		for _, holder := range s.Holders.All() {
+			if !t.OutboxIsFull() {
+				postGrant(t, holder)
+			}
+		}
+		return nil
+	})
+	l.usage = actor.Query(typ, "usage", func(_ context.Context, s *semaphore, _ actor.None) (Usage, error) {
+		return Usage{Slots: slots, Used: s.Holders.Len(), Waiting: s.Waiters.Len()}, nil
+	})
+	return l
+}
+
+// Name returns the limit's name.
+func (l *Limit) Name() string { return l.name }
+
+// Usage returns how many slots are used and asked for. Its errors are those of actor.Method.Ask.
+func (l *Limit) Usage(ctx context.Context, a actor.Asker) (Usage, error) {
+	return l.usage.Ask(ctx, a, limitKey(l.name).Name, actor.None{})
+}
+
+func (l *Limit) apply(r *request) { r.limit = l }
+
+// tagID returns the unique part of a tag; see turn.newTag.
+func tagID(tag string) string {
+	id, _, _ := strings.Cut(tag, "/")
+	return id
+}
+
+// acquire queues a request. If the state is full, it fails instead of waiting, because the releases of the
+// same run would wait behind it.
+func acquire(t *host.Turn, s *semaphore) error {
+	if t.FreeBytes() < reserveBytes+64*s.Holders.Len() { // a holder takes more room than a waiter
+		return core.Errorf(core.AppInvalid, "%d steps wait for the limit %s already", s.Waiters.Len(), t.Type().Name)
+	}
+	m := t.Received()
+	s.Waiters.Append(sender{m.Origin.Type, m.Origin.Name, m.Tag})
+	return nil
+}
+
+// grant gives the free slots to the first waiters. The reminder for l.check runs while any slot is used.
+func (l *Limit) grant(ctx context.Context, s *semaphore) error {
+	t := host.Current(ctx)
+	for s.Holders.Len() < l.slots && s.Waiters.Len() > 0 {
+		next, _ := s.Waiters.PopFront()
+		s.Holders.Set(tagID(next.Tag), next)
+		postGrant(t, next)
+	}
+	wasChecking := s.IsChecking
+	switch s.IsChecking = s.Holders.Len() > 0; {
+	case s.IsChecking && !wasChecking:
+		return l.check.SetReminder(ctx, "check", t.Now().Add(checkInterval), checkInterval, &actor.None{})
+	case wasChecking && !s.IsChecking:
+		host.StopReminder(ctx, "check")
+	}
+	return nil
+}
+
+func postGrant(t *host.Turn, to sender) {
+	t.Post(messages.Message{To: to.key(), Method: grantMethod, Tag: to.Tag})
+}

@@ -1,0 +1,327 @@
+package workflow
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/messages"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
+)
+
+// The methods that runs and limits call by name.
+const (
+	startMethod  = "start"
+	cancelMethod = "cancel"
+	timerMethod  = "@due"   // a reminder; the body is the name of its step, or "" for the retry of a paused run
+	replyMethod  = "@reply" // the answer or the failure of a message with a tag
+	grantMethod  = "@grant" // a Limit has given a slot to the request with a tag
+	// joinMethod repeats the request of a parent for the outcome of a run.
+	joinMethod = "@join"
+)
+
+// The events that a workflow counts, in addition to the statuses in which a run stops.
+const (
+	eventStarted       = "started"
+	eventStepSucceeded = "step_succeeded"
+	eventStepRetried   = "step_retried"
+	eventStepFailed    = "step_failed"
+)
+
+var events = []string{eventStarted, eventStepSucceeded, eventStepRetried, eventStepFailed,
+	string(Paused), string(Succeeded), string(Failed), string(Canceled), string(Terminated)}
+
+// turn is one message of a run's actor. Its methods make all changes to the state, and run no code of the
+// application.
+type turn struct {
+	*state
+	def  *definition
+	ctx  context.Context
+	host *host.Turn
+	now  int64
+}
+
+func (d *definition) newTurn(ctx context.Context, s *state) *turn {
+	h := host.Current(ctx)
+	return &turn{s, d, ctx, h, h.Now().UnixNano()}
+}
+
+// control calls f in a turn, and returns the run's summary afterwards.
+func (d *definition) control(ctx context.Context, s *state, f func(*turn) error) (Info, error) {
+	t := d.newTurn(ctx, s)
+	err := f(t)
+	return t.info(), err
+}
+
+// internal defines an internal method. Its messages may come after the run was deleted, and must not create it.
+func (d *definition) internal(name string, f func(t *turn, body []byte) error) *host.Method {
+	return d.typ.DefineInternal(name, func(ctx context.Context, s any, body []byte) error {
+		t := d.newTurn(ctx, s.(*state))
+		if t.Run.Status == "" {
+			t.host.Delete()
+		}
+		return f(t, body)
+	})
+}
+
+func (t *turn) info() Info { return t.Summarize(t.def.typ.Name, t.host.Key()) }
+
+func (t *turn) checkExists() error {
+	if t.Run.Status == "" {
+		return fmt.Errorf("%w: there is no run with this ID; it was never started, or its retention has ended", rpc.ErrNotFound)
+	}
+	return nil
+}
+
+func (t *turn) nextNumber() uint64 {
+	t.Run.Sequence++
+	return t.Run.Sequence
+}
+
+// start starts the run unless it exists. If the message comes from Child, its sender is told the outcome.
+func (t *turn) start(input string) error {
+	sum := sha256.Sum256([]byte(input))
+	hash := string(sum[:16])
+	switch {
+	case t.Origin.InputHash == "" && !t.Run.Status.HasEnded():
+		if t.Run.Status == Pending {
+			t.host.ExpireAt(time.Time{})
+		}
+		t.Origin = origin{hash, calls.MetadataOf(t.ctx, calls.ReceivedMetadata)}
+		t.begin(input)
+		t.host.Count(eventStarted)
+	case t.Origin.InputHash != hash && t.Origin.InputHash != "":
+		return ErrConflict
+	}
+	if m := t.host.Received(); m != nil && m.OnFailure == replyMethod && m.ReplyTo == "" { // Call also sets ReplyTo
+		return t.onJoin(nil)
+	}
+	return nil
+}
+
+// onJoin has the outcome of the run sent to the sender of the received message, now or at its end.
+func (t *turn) onJoin([]byte) error {
+	m := t.host.Received()
+	parent := sender{m.Origin.Type, m.Origin.Name, m.Tag}
+	if err := t.checkExists(); err != nil {
+		return err
+	}
+	if t.Run.Status.HasEnded() {
+		t.answer(parent)
+	} else {
+		t.Parents.Set(tagID(m.Tag), parent)
+	}
+	return nil
+}
+
+// begin makes the function start with an empty history.
+func (t *turn) begin(input string) {
+	t.Run = header{Status: Running, Nonce: rand.Uint64(), Version: t.def.Version, Started: t.now,
+		Sequence: t.Run.Sequence, SignalBytes: t.Run.SignalBytes, IsCanceled: t.Run.IsCanceled}
+	t.Input, t.Result, t.isWoken = input, result{}, true
+}
+
+// wake makes a waiting run replay its function.
+func (t *turn) wake() {
+	if t.Run.Status == Waiting {
+		t.Run.Status, t.isWoken = Running, true
+	}
+}
+
+func signalKey(name string, number uint64) string { return fmt.Sprintf("%s/%016x", name, number) }
+
+// signalOverhead estimates the bytes that a stored signal takes apart from its value.
+const signalOverhead = 192
+
+func (t *turn) addSignal(name, value string) error {
+	switch size := len(value) + signalOverhead; {
+	case t.Run.Status.HasEnded():
+		return fmt.Errorf("%w as %s", ErrEnded, t.Run.Status)
+	case t.Run.SignalBytes+2*size > t.host.FreeBytes(): // the run needs room to record that it takes them
+		return fmt.Errorf("%w: the run has %d bytes of signals that it has not awaited yet", rpc.ErrOverloaded, t.Run.SignalBytes)
+	case t.Run.Status == "":
+		t.Run.Status = Pending
+		t.expireAfterRetention()
+	}
+	t.Signals.Set(signalKey(name, t.nextNumber()), value)
+	t.Run.SignalBytes += len(value) + signalOverhead
+	t.wake()
+	return nil
+}
+
+// takeSignal removes the oldest signal with a name, and returns its value.
+func (t *turn) takeSignal(name string) (value string, ok bool) {
+	for key, value := range t.Signals.From(signalKey(name, 0)) {
+		if key > signalKey(name, t.Run.Sequence) {
+			break
+		}
+		t.Signals.Delete(key)
+		t.Run.SignalBytes -= len(value) + signalOverhead
+		return value, true
+	}
+	return "", false
+}
+
+func (t *turn) cancel() {
+	t.Run.IsCanceled = t.Run.IsCanceled || !t.Run.HasReturned || t.Run.ContinuesAsNew
+	if t.Run.Status == Pending {
+		t.Result = failure(t.def.typ, ErrCanceled)
+		t.end(Canceled)
+	} else if t.wake(); t.Run.Status == Paused {
+		t.unpause()
+	}
+}
+
+func (t *turn) terminate() {
+	t.Result = failure(t.def.typ, fmt.Errorf("%w by terminate", ErrCanceled))
+	host.StopReminder(t.ctx, "")
+	t.closeSteps()
+	t.end(Terminated)
+}
+
+// resume also repeats the requests to children and limits, which a restore or a declared loss may have undone.
+func (t *turn) resume() {
+	t.Run.Pauses, t.Run.Interruptions = 0, 0
+	t.eachOpenStep(func(name string, s *step) {
+		if s.Kind == KindChild {
+			t.host.Post(messages.Message{To: s.target(), Method: joinMethod, Tag: s.Tag, OnFailure: replyMethod})
+		} else if s.Kind == KindStep && s.Tag != "" && !s.HasSlot {
+			s.Tag = ""
+			t.Steps.Set(name, *s)
+		}
+	})
+	if t.wake(); t.Run.Status == Paused {
+		t.unpause()
+	}
+}
+
+// pauseRetry is the policy for retrying a paused run.
+var pauseRetry = Retry{FirstPause: 5 * time.Second, MaxPause: 15 * time.Minute}
+
+func (t *turn) pause(reason string) {
+	t.Run.Status, t.Run.PauseReason = Paused, shortened(reason)
+	t.Run.Pauses++
+	t.releaseSlots()
+	t.remind("", pauseRetry.pause(t.Run.Pauses))
+	t.host.Count(string(Paused))
+}
+
+func (t *turn) unpause() {
+	host.StopReminder(t.ctx, "")
+	if t.Run.Status, t.Run.PauseReason = Waiting, ""; t.Run.IsCompensating {
+		t.compensate()
+	}
+	t.wake()
+}
+
+// ending is how a workflow function has returned.
+type ending struct {
+	result
+	continuesAsNew bool // the value is the next input
+}
+
+// noteReturn records how the function has returned. A replay cannot change that.
+func (t *turn) noteReturn(e ending) {
+	if !t.Run.HasReturned {
+		t.Result, t.Run.HasReturned, t.Run.ContinuesAsNew = e.result, true, e.continuesAsNew
+	}
+}
+
+// finish is called when all branches have ended.
+func (t *turn) finish() {
+	t.closeSteps()
+	switch {
+	case t.Run.ContinuesAsNew:
+		t.Steps.Clear()
+		t.Compensations.Trim(t.Compensations.Next())
+		t.begin(t.Result.Value)
+	case t.Result.Code == 0:
+		t.end(Succeeded)
+	default:
+		t.Run.IsCompensating = true
+		t.compensate()
+	}
+}
+
+func (t *turn) addCompensation(r *request) {
+	if !t.Steps.Has(r.name) {
+		s := r.step
+		s.Status, s.Number = Pending, t.nextNumber()
+		t.Steps.Set(r.name, s)
+		t.Compensations.Append(r.name)
+	}
+}
+
+// compensate sends the last compensation that has not succeeded, or ends the run if there is none.
+func (t *turn) compensate() {
+	name, ok := t.Compensations.At(t.Compensations.Next() - 1)
+	switch {
+	case !ok && t.Run.IsCanceled:
+		t.end(Canceled)
+	case !ok:
+		t.end(Failed)
+	default:
+		t.Run.Status = Compensating
+		s, _ := t.Steps.Get(name)
+		t.open(&s)
+		if err := t.send(name, &s); err != nil {
+			t.onCompensated(name, &s, failure(t.def.typ, err))
+			return
+		}
+		t.Steps.Set(name, s)
+	}
+}
+
+func (t *turn) onCompensated(name string, s *step, r result) {
+	pauses := t.Run.Pauses
+	if t.endStep(name, s, r); r.Code != 0 {
+		t.Run.Pauses = pauses
+		t.pause(fmt.Sprintf("compensation %q has failed: %s", name, r.Error))
+		return
+	}
+	t.Compensations.PopBack()
+	t.compensate()
+}
+
+// end ends the run with the outcome in t.Result.
+func (t *turn) end(status Status) {
+	t.Run.Status, t.Run.Ended, t.Run.PauseReason = status, t.now, ""
+	for _, parent := range t.Parents.All() {
+		t.answer(parent)
+	}
+	t.expireAfterRetention()
+	t.host.Count(string(status))
+}
+
+func (t *turn) expireAfterRetention() { t.host.ExpireAt(timeOf(t.now).Add(t.def.Retention)) }
+
+// answer sends the outcome of the run to a parent.
+func (t *turn) answer(parent sender) {
+	t.host.Post(messages.Message{To: parent.key(), Method: replyMethod, Tag: parent.Tag,
+		Body: []byte(t.Result.Value), Cause: t.Result.Error, CauseCode: t.Result.Code})
+}
+
+// reserveBytes is the room that a run keeps free, so that it can always be paused.
+const reserveBytes = 3 * maxErrorBytes
+
+// checkCapacity returns an error unless the state may grow by n bytes.
+func (t *turn) checkCapacity(n int) *fault {
+	if free := t.host.FreeBytes() - reserveBytes; n > free {
+		return faultf("the history needs %d more bytes, and has room for %d; raise limits.max_message, and use ContinueAsNew",
+			n, max(free, 0))
+	}
+	return nil
+}
+
+// postCancel cancels a child. Its failure is ignored, because the child may not exist.
+func (t *turn) postCancel(s *step) {
+	body, _ := actor.CBOR.Marshal(&actor.None{})
+	t.host.Post(messages.Message{To: s.target(), Method: cancelMethod, Body: body,
+		Metadata: t.Origin.Metadata, OnFailure: replyMethod})
+	s.IsCanceled = true
+}

@@ -1,0 +1,223 @@
+package workflow
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+)
+
+// Status is the status of a run or of a step.
+type Status string
+
+// The values of Status. A step is never Compensating, Paused or Terminated.
+const (
+	Pending      Status = "pending" // a run that has only got a signal, or a compensation that was not needed so far
+	Running      Status = "running"
+	Waiting      Status = "waiting" // for a time, a signal, an answer or a Limit
+	Compensating Status = "compensating"
+	Paused       Status = "paused"
+	Succeeded    Status = "succeeded"
+	Failed       Status = "failed"
+	Canceled     Status = "canceled"
+	Terminated   Status = "terminated"
+)
+
+// HasEnded reports whether s is Succeeded, Failed, Canceled or Terminated.
+func (s Status) HasEnded() bool {
+	return s == Succeeded || s == Failed || s == Canceled || s == Terminated
+}
+
+// Kind tells which function has taken a step.
+type Kind string
+
+// The values of Kind.
+const (
+	KindStep  Kind = "step"
+	KindSleep Kind = "sleep"
+	KindAwait Kind = "await"
+	KindCall  Kind = "call"
+	KindChild Kind = "child"
+)
+
+// state is the state of a run. Times are Unix times in nanoseconds, on the clock of the run's owner.
+type state struct {
+	Run    header
+	Origin origin
+	Input  string // encoded
+	Result result // of the function, if Run.HasReturned
+
+	Steps         actor.Map[string, step]   // by name
+	Compensations actor.List[string]        // the names of those that have not succeeded, in the order of Compensate
+	Signals       actor.Map[string, string] // not awaited yet; the key is NAME/NUMBER
+	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
+
+	isWoken bool // a handler of this activation has made the run Running
+}
+
+// header has the fields of a run that change often.
+type header struct {
+	Status         Status // "" if the key does not exist
+	Nonce          uint64 // random; it changes with ContinueAsNew
+	Version        int    `json:",omitempty"`
+	Started, Ended int64  `json:",omitempty"`
+
+	Sequence    uint64 `json:",omitempty"` // the last number given to a step, a signal or a tag
+	OpenSteps   int    `json:",omitempty"` // those that are Running or Waiting
+	SignalBytes int    `json:",omitempty"`
+
+	IsCanceled     bool `json:",omitempty"`
+	HasReturned    bool `json:",omitempty"` // the function has returned, but other branches may be left
+	ContinuesAsNew bool `json:",omitempty"` // state.Result is the next input
+	IsCompensating bool `json:",omitempty"`
+
+	PauseReason string `json:",omitempty"`
+	// These count since a step has last ended.
+	Pauses, Interruptions int `json:",omitempty"`
+}
+
+// origin describes the call that has started a run.
+type origin struct{ InputHash, Metadata string }
+
+// sender is a step of another key that waits for an answer.
+type sender struct{ Type, Key, Tag string }
+
+func (s sender) key() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
+
+// step is an entry of the history.
+type step struct {
+	Kind           Kind
+	Status         Status
+	Number         uint64 // orders the steps
+	Started, Ended int64  `json:",omitempty"`
+	Due            int64  `json:",omitempty"` // when its reminder fires, or 0
+	Result         result // while a Step waits for a retry, it has the last error
+
+	Attempts, Failures int    `json:",omitempty"` // of a Step: those begun, and those that have returned an error
+	Signal             string `json:",omitempty"`
+
+	// Type and Key are the receiver of a Call or a Child. Type is also the Limit of a Step.
+	Type, Key, Method string `json:",omitempty"`
+	Body              string `json:",omitempty"` // stored only for a compensation
+	// Tag identifies the request whose answer the step waits for, or the slot of a Limit that it holds.
+	Tag            string `json:",omitempty"`
+	HasSlot        bool   `json:",omitempty"`
+	IsCanceled     bool   `json:",omitempty"` // the child was told to cancel
+	IsCompensation bool   `json:",omitempty"`
+	// HasGeneratedKey is set for a child whose ID was "". A compensation then gets a new one for each attempt.
+	HasGeneratedKey bool `json:",omitempty"`
+}
+
+func (s *step) isOpen() bool { return s.Status == Running || s.Status == Waiting }
+
+func (s *step) target() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
+
+func stepLabel(name string) string { return fmt.Sprintf("step %q", name) }
+
+// Info is the summary of a run.
+type Info struct {
+	Workflow string    `json:"workflow"`
+	ID       string    `json:"id"`
+	Status   Status    `json:"status"`
+	Version  int       `json:"version,omitempty"`
+	Started  time.Time `json:"started,omitzero"` // or last continued as new
+	Ended    time.Time `json:"ended,omitzero"`
+	Error    string    `json:"error,omitempty"`     // why the run is paused, is compensating, or has not succeeded
+	WaitsFor []string  `json:"waits_for,omitempty"` // a sentence for each of up to 5 steps that have not ended
+}
+
+// History is a run with its steps. Input, Output and Result are nil if they have more than 4 KiB, or cannot
+// be shown as JSON.
+type History struct {
+	Info
+	Now     time.Time       `json:"now"` // on the clock of the run's owner
+	Input   json.RawMessage `json:"input,omitempty"`
+	Output  json.RawMessage `json:"output,omitempty"`
+	Signals int             `json:"signals,omitempty"` // received, and not awaited yet
+	Steps   []StepInfo      `json:"steps"`             // in the order in which they have begun
+}
+
+// StepInfo describes a step of a run.
+type StepInfo struct {
+	Name           string          `json:"name"`
+	Kind           Kind            `json:"kind"`
+	IsCompensation bool            `json:"compensation,omitempty"`
+	Status         Status          `json:"status"`
+	Target         string          `json:"target,omitempty"` // TYPE/KEY of a Call or a Child, or the signal of an Await
+	Started        time.Time       `json:"started,omitzero"`
+	Ended          time.Time       `json:"ended,omitzero"`
+	Attempts       int             `json:"attempts,omitempty"` // of a Step
+	Result         json.RawMessage `json:"result,omitempty"`
+	Error          string          `json:"error,omitempty"` // of the last attempt
+}
+
+func timeOf(nanoseconds int64) time.Time {
+	if nanoseconds == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, nanoseconds).UTC()
+}
+
+const maxWaitsFor = 5
+
+// Summarize returns the Info of a run. The HTTP API recognizes workflows by this method.
+func (s *state) Summarize(workflow, id string) Info {
+	x := Info{Workflow: workflow, ID: id, Status: s.Run.Status, Version: s.Run.Version, Started: timeOf(s.Run.Started),
+		Ended: timeOf(s.Run.Ended), Error: cmp.Or(s.Run.PauseReason, s.Result.Error)}
+	if s.Run.OpenSteps == 0 {
+		return x
+	}
+	for name, step := range s.Steps.All() {
+		if step.isOpen() && len(x.WaitsFor) < maxWaitsFor {
+			x.WaitsFor = append(x.WaitsFor, stepLabel(name)+" "+step.activity())
+		}
+	}
+	return x
+}
+
+// activity says what an open step is doing.
+func (s *step) activity() string {
+	due := timeOf(s.Due).Format(time.RFC3339)
+	switch {
+	case s.Status == Running:
+		return fmt.Sprintf("is in attempt %d", s.Attempts)
+	case s.Kind == KindSleep:
+		return "sleeps until " + due
+	case s.Kind == KindAwait && s.Due != 0:
+		return fmt.Sprintf("waits for the signal %s until %s", s.Signal, due)
+	case s.Kind == KindAwait:
+		return "waits for the signal " + s.Signal
+	case s.Kind == KindCall:
+		return fmt.Sprintf("waits for %s of %s/%s", s.Method, s.Type, s.Key)
+	case s.Kind == KindChild:
+		return fmt.Sprintf("waits for the run %s/%s", s.Type, s.Key)
+	case s.Due != 0:
+		return fmt.Sprintf("is retried at %s, after: %s", due, s.Result.Error)
+	case s.Type != "":
+		return "waits for the limit " + s.Type
+	}
+	return "is about to be retried"
+}
+
+func (t *turn) history() History {
+	h := History{Info: t.info(), Now: timeOf(t.now), Input: showValue(t.Input), Signals: t.Signals.Len(), Steps: []StepInfo{}}
+	if t.Run.Status == Succeeded {
+		h.Output = showValue(t.Result.Value)
+	}
+	numbers := map[string]uint64{}
+	for name, s := range t.Steps.All() {
+		x := StepInfo{Name: name, Kind: s.Kind, IsCompensation: s.IsCompensation, Status: s.Status, Target: s.Signal,
+			Started: timeOf(s.Started), Ended: timeOf(s.Ended), Attempts: s.Attempts,
+			Result: showValue(s.Result.Value), Error: s.Result.Error}
+		if s.Method != "" {
+			x.Target = s.Type + "/" + s.Key
+		}
+		h.Steps, numbers[name] = append(h.Steps, x), s.Number
+	}
+	slices.SortFunc(h.Steps, func(a, b StepInfo) int { return cmp.Compare(numbers[a.Name], numbers[b.Name]) })
+	return h
+}

@@ -1,0 +1,290 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
+)
+
+// Options configure a workflow. A zero field means its default.
+type Options struct {
+	// Signals lists the signals that the function may await.
+	Signals []AnySignal
+	// Errors lists the errors that steps and the function return and that errors.Is must recognize after they
+	// were stored. A step is not retried after one of them. The map key is the stored code, below 64,500.
+	// Never change a code.
+	Errors map[uint16]error
+	// Retention is how long a run is kept after it has ended, and a signal whose run has not started. The ID
+	// cannot be used again until then. The default is 7 days.
+	Retention time.Duration
+	// Version is recorded at the start of each run; see the function Version. A member pauses the runs of a
+	// later version than its own.
+	Version  int
+	Replicas int // as in actor.Options
+}
+
+const (
+	defaultRetention = 7 * 24 * time.Hour
+	// idleTimeout is how long the activation of a run lasts once the run waits.
+	idleTimeout = 2 * time.Second
+)
+
+// Workflow is a durable function from In to Out. It is an actor.Registered, and is safe for concurrent use.
+//
+// Its methods take the ID of a run, which has 1 to 1,024 bytes. Their errors are those of actor.Method.Ask.
+// If there is no such run, they match rpc.ErrNotFound.
+type Workflow[In, Out any] struct {
+	typeRef
+	// Starter is the method behind Start. With actor.Send, a handler starts a run with its own commit. With
+	// Call, a run starts another one and does not wait for its end.
+	Starter *actor.Method[In, Info]
+
+	def                       *definition
+	typ                       *actor.Type[state]
+	result                    *actor.Method[actor.None, *outcome[Out]]
+	describe                  *actor.Method[actor.None, History]
+	cancel, terminate, resume *actor.Method[actor.None, Info]
+}
+
+type typeRef = host.Ref
+
+// definition is the part of a Workflow that does not depend on its input and output types.
+type definition struct {
+	Options
+	typ      *host.Type
+	function func(ctx Context, input string) ending
+	signals  map[string]any // the *actor.Method of each signal, by name
+
+	timer, reply *host.Method
+}
+
+// outcome is the answer of the method "result".
+type outcome[Out any] struct {
+	Status Status `json:"status"`
+	Output Out    `json:"output"` // the zero value unless Status is Succeeded
+	Error  string `json:"error,omitempty"`
+	Code   uint16 `json:"code,omitempty"` // of the error
+}
+
+// New defines a workflow. The name is that of its actor type; see actor.NewType. If f returns an error, the
+// run's compensations are carried out, and the run fails. Errors in the definition are reported by
+// actor.Check, or when a member starts.
+//
+// For permissions and the HTTP API, the type has the methods start, result, describe, cancel, terminate and
+// resume, and signal:NAME for each signal. Incoming interceptors also wrap each attempt of a Step, as the
+// method step:NAME.
+func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o Options) *Workflow[In, Out] {
+	errs := maps.Clone(ownErrors)
+	maps.Copy(errs, o.Errors)
+	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas, Errors: errs, Idle: idleTimeout, Inline: true})
+	d := &definition{Options: o, typ: host.TypeOf(typ), function: adapt(f), signals: map[string]any{}}
+	switch {
+	case f == nil:
+		d.typ.Fail("the workflow has no function")
+	case o.Retention < 0 || o.Version < 0:
+		d.typ.Fail("Retention is %s, and Version %d; neither may be negative", o.Retention, o.Version)
+	case len(errs) < len(ownErrors)+len(o.Errors):
+		d.typ.Fail("the codes of Errors must be below %d", codeCanceled)
+	}
+	d.Retention = cmp.Or(o.Retention, defaultRetention)
+	d.typ.Run, d.typ.Events = d.execute, events
+	d.typ.RunWhile = func(s any) bool { return s.(*state).Run.Status == Running }
+	d.timer, d.reply = d.internal(timerMethod, (*turn).onTimer), d.internal(replyMethod, (*turn).onReply)
+	d.internal(grantMethod, (*turn).onGrant)
+	d.internal(joinMethod, (*turn).onJoin)
+
+	w := &Workflow[In, Out]{typeRef: d.typ.Ref(), def: d, typ: typ}
+	w.Starter = actor.Handle(typ, startMethod, func(ctx context.Context, s *state, input In) (Info, error) {
+		body, err := encodeValue(&input)
+		if err != nil {
+			return Info{}, fmt.Errorf("%w: the input: %w", rpc.ErrRejected, err)
+		}
+		return d.control(ctx, s, func(t *turn) error { return t.start(body) })
+	})
+	control := func(method string, f func(*turn)) *actor.Method[actor.None, Info] {
+		return actor.Handle(typ, method, func(ctx context.Context, s *state, _ actor.None) (Info, error) {
+			return d.control(ctx, s, func(t *turn) error {
+				err := t.checkExists()
+				if err == nil && !t.Run.Status.HasEnded() {
+					f(t)
+				}
+				return err
+			})
+		})
+	}
+	w.cancel, w.terminate = control(cancelMethod, (*turn).cancel), control("terminate", (*turn).terminate)
+	w.resume = control("resume", (*turn).resume)
+	w.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (History, error) {
+		t := d.newTurn(ctx, s)
+		return t.history(), t.checkExists()
+	})
+	w.result = actor.Query(typ, "result", w.awaitOutcome)
+	host.MethodOf(w.result).IsLongPoll = true
+	for _, s := range o.Signals {
+		s.define(d, typ)
+	}
+	return w
+}
+
+// adapt returns a function that calls f with an encoded input, and encodes its outcome.
+func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) ending {
+	return func(ctx Context, input string) ending {
+		var in In
+		if err := ctx.x.def.typ.Decode([]byte(input), &in); err != nil {
+			ctx.x.pause("the input: %v; restore its type", err)
+		}
+		out, err := f(ctx, in)
+		if next, ok := errors.AsType[*continuation](err); ok {
+			in, ok := next.input.(*In)
+			if !ok {
+				ctx.x.pause("ContinueAsNew got a %T, and the workflow takes a %T", next.input, in)
+			}
+			return ending{result{Value: ctx.x.encodeOrPause("the input of ContinueAsNew", in)}, true}
+		}
+		if err != nil {
+			return ending{result: failure(ctx.x.def.typ, err)}
+		}
+		return ending{result: result{Value: ctx.x.encodeOrPause("the output", &out)}}
+	}
+}
+
+func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.None) (*outcome[Out], error) {
+	t := w.def.newTurn(ctx, s)
+	if err := t.checkExists(); err != nil {
+		return nil, err
+	}
+	if !s.Run.Status.HasEnded() {
+		t.host.WaitForChange()
+		return nil, nil
+	}
+	o := &outcome[Out]{Status: s.Run.Status, Error: s.Result.Error, Code: s.Result.Code}
+	if s.Run.Status != Succeeded {
+		return o, nil
+	}
+	return o, w.def.typ.Decode([]byte(s.Result.Value), &o.Output)
+}
+
+// Name returns the workflow's name.
+func (w *Workflow[In, Out]) Name() string { return w.typ.Name() }
+
+// Start starts a run, and returns once that is committed. If a run with this ID exists, Start changes
+// nothing, so it is safe to repeat. It then fails with ErrConflict unless the input is the same.
+func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string, input In) error {
+	_, err := w.Starter.Ask(ctx, a, id, input)
+	return err
+}
+
+// Request encodes a start without sending it. It lets Compensate take a workflow.
+func (w *Workflow[In, Out]) Request(id string, input In) (rpc.Request, error) {
+	return w.Starter.Request(id, input)
+}
+
+// Run calls Start, and then Result.
+func (w *Workflow[In, Out]) Run(ctx context.Context, a actor.Asker, id string, input In) (out Out, err error) {
+	if err := w.Start(ctx, a, id, input); err != nil {
+		return out, err
+	}
+	return w.Result(ctx, a, id)
+}
+
+// pollPause is the pause before Result asks again after an error.
+const pollPause = 100 * time.Millisecond
+
+// Result waits until a run has ended, and returns its output. If the run has not succeeded, the error is an
+// *Error. Result also waits while the run is paused or its key is unavailable. If ctx ends first, the error
+// matches that of ctx, and the run continues.
+func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string) (out Out, _ error) {
+	of := "run " + w.Name() + "/" + id
+	for ctx.Err() == nil {
+		switch o, err := w.result.Ask(ctx, a, id, actor.None{}); {
+		case o != nil && err == nil:
+			return o.Output, (&result{Error: o.Error, Code: o.Code}).err(w.def.typ, of)
+		case err == nil: // the long poll has timed out
+		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
+			return out, err
+		default:
+			calls.Sleep(ctx, pollPause)
+		}
+	}
+	return out, fmt.Errorf("wait for %s: %w", of, ctx.Err())
+}
+
+// Cancel asks a run to stop, and does not wait for that. Its sleeps, awaits and pauses between attempts end
+// with ErrCanceled, as does each step that has not begun. Its children are canceled. Attempts and calls that
+// have begun are finished, so that the function can register their compensations. If the function then
+// returns an error, the run is compensated and ends as Canceled. A run that has ended is left alone.
+func (w *Workflow[In, Out]) Cancel(ctx context.Context, a actor.Asker, id string) error {
+	_, err := w.cancel.Ask(ctx, a, id, actor.None{})
+	return err
+}
+
+// Terminate ends a run at once, without calling its function or its compensations. The contexts of its
+// steps and its children are canceled. Calls that it has sent still take effect.
+func (w *Workflow[In, Out]) Terminate(ctx context.Context, a actor.Asker, id string) error {
+	_, err := w.terminate.Ask(ctx, a, id, actor.None{})
+	return err
+}
+
+// Resume makes a paused run continue now. A waiting run is replayed, so that it notices if a new program has
+// removed the step that it waits in. It also asks its children and limits again, which is needed after a
+// restore of single keys or a declared loss.
+func (w *Workflow[In, Out]) Resume(ctx context.Context, a actor.Asker, id string) error {
+	_, err := w.resume.Ask(ctx, a, id, actor.None{})
+	return err
+}
+
+// Describe returns the status and the steps of a run.
+func (w *Workflow[In, Out]) Describe(ctx context.Context, a actor.Asker, id string) (History, error) {
+	return w.describe.Ask(ctx, a, id, actor.None{})
+}
+
+// List yields the runs whose IDs begin with prefix, sorted by ID. It has the guarantees and the errors of
+// actor.Type.List.
+func (w *Workflow[In, Out]) List(ctx context.Context, l actor.Lister, prefix string) iter.Seq2[Info, error] {
+	return func(yield func(Info, error) bool) {
+		for e, err := range w.typ.List(ctx, l, prefix) {
+			if err != nil {
+				yield(Info{}, err)
+				return
+			}
+			if !yield(e.State.Summarize(w.Name(), e.Key), nil) {
+				return
+			}
+		}
+	}
+}
+
+// maxValueBytes is the maximum size of an encoded value. Each must fit into a durable message.
+const maxValueBytes = 1 << 20
+
+// encodeValue encodes the value that v points to.
+func encodeValue(v any) (string, error) {
+	b, err := actor.CBOR.Marshal(v)
+	if err == nil && len(b) > maxValueBytes {
+		err = fmt.Errorf("it has %d bytes, and at most %d are allowed; store it in a key, and pass its name", len(b), maxValueBytes)
+	}
+	return string(b), err
+}
+
+// maxShownBytes is the size above which a History omits a value.
+const maxShownBytes = 4 << 10
+
+// showValue converts an encoded value to JSON. It returns nil if the value is large, or if that fails.
+func showValue(encoded string) json.RawMessage {
+	var v any
+	if len(encoded) > maxShownBytes || actor.CBOR.Unmarshal([]byte(encoded), &v) != nil {
+		return nil
+	}
+	text, _ := json.Marshal(v)
+	return text
+}

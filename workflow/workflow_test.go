@@ -1,0 +1,605 @@
+package workflow_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+type (
+	cluster = *chainmailtest.Cluster
+	none    = actor.None
+	flow    = workflow.Workflow[string, string]
+)
+
+const day = 24 * time.Hour
+
+var errDeclined = errors.New("declined")
+
+// A diary lists the texts that it was sent. It declines those that begin with "!".
+var (
+	diaries = actor.NewType("diary", actor.Options[struct{ Texts []string }]{Errors: map[uint16]error{7: errDeclined}})
+	note    = actor.Handle(diaries, "note", func(ctx context.Context, d *struct{ Texts []string }, text string) (int, error) {
+		if strings.HasPrefix(text, "!") && !actor.Dependency[*world](ctx).isFixed.Load() {
+			return 0, errDeclined
+		}
+		d.Texts = append(d.Texts, fmt.Sprintf("%.20s", text))
+		return len(d.Texts), nil
+	})
+	read = actor.Query(diaries, "read", func(_ context.Context, d *struct{ Texts []string }, _ none) ([]string, error) {
+		return d.Texts, nil
+	})
+	approved = workflow.NewSignal[string]("approved")
+	options  = workflow.Options{Signals: []workflow.AnySignal{approved}, Errors: map[uint16]error{1: errDeclined}}
+)
+
+// world is what steps change outside the cluster.
+type world struct {
+	mu      sync.Mutex
+	steps   []string
+	ids     map[string][]string // by step
+	isFixed atomic.Bool
+}
+
+// visit is a Step that notes its attempt, and returns its name.
+func visit(ctx workflow.Context, name string, opts ...workflow.StepOption) (string, error) {
+	return workflow.Step(ctx, name, func(ctx context.Context) (string, error) {
+		actor.Dependency[*world](ctx).add(ctx, name)
+		return name, nil
+	}, opts...)
+}
+
+func (w *world) add(ctx context.Context, name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.steps, w.ids[name] = append(w.steps, name), append(w.ids[name], workflow.StepID(ctx))
+}
+
+func (w *world) String() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return strings.Join(w.steps, " ")
+}
+
+func run(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c cluster, w *world), types ...actor.Registered) {
+	t.Helper()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		w := &world{ids: map[string][]string{}}
+		o.Types, o.Dependencies = append(types, diaries), []any{w}
+		f(t, chainmailtest.New(t, o), w)
+	})
+}
+
+var one, three = chainmailtest.Options{Members: 1}, chainmailtest.Options{}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func want[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func wantError(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("got the error %v, want %v", err, want)
+	}
+}
+
+func diary(t *testing.T, c cluster, key string) string {
+	return strings.Join(must(read.Ask(t.Context(), c, key, none{})), " ")
+}
+
+// wantStatus waits until the cluster is idle, and checks the status of a run and why it has that status.
+func wantStatus(t *testing.T, c cluster, w *flow, id string, status workflow.Status, why string) workflow.History {
+	t.Helper()
+	c.Skip(0)
+	h := must(w.Describe(t.Context(), c, id))
+	if got := h.Error + strings.Join(h.WaitsFor, "; "); h.Status != status || !strings.Contains(got, why) {
+		t.Errorf("run %s is %s (%s), want %s (%s)", id, h.Status, got, status, why)
+	}
+	return h
+}
+
+// result is Result with a timeout.
+func result(t *testing.T, c cluster, w *flow, id string) (string, error) {
+	ctx, done := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer done()
+	return w.Result(ctx, c, id)
+}
+
+// order takes each kind of step. Its input says where it fails.
+var (
+	parcel = workflow.New("parcel", func(ctx workflow.Context, text string) (string, error) {
+		if text == "lost" {
+			return "", errDeclined
+		}
+		return visit(ctx, text)
+	}, options)
+	order = workflow.New("order", func(ctx workflow.Context, failAt string) (string, error) {
+		id := workflow.ID(ctx)
+		must(workflow.Call(ctx, "reserve", note, id, "reserve"))
+		workflow.Compensate(ctx, "release", note, id, "release")
+		charge := workflow.Go(ctx, func() (string, error) { return visit(ctx, "charge") })
+		must(visit(ctx, "mail"))
+		must(charge.Wait())
+		workflow.Compensate(ctx, "refund", parcel, "", "refund")
+		workflow.Compensate(ctx, "apologize", note, id, "apologize")
+		by, err := workflow.Await(ctx, "approval", approved, 2*day)
+		if err == nil {
+			err = workflow.Sleep(ctx, "pack", time.Second)
+		}
+		if err == nil {
+			_, err = workflow.Child(ctx, "ship", parcel, "", failAt)
+		}
+		return by, err
+	}, options)
+)
+
+func TestRunSurvivesACrashAfterEachStep(t *testing.T) {
+	run(t, chainmailtest.Options{CrashAfterEachStep: true}, func(t *testing.T, c cluster, w *world) {
+		must(0, approved.Send(t.Context(), c, order, "1", "ada"))
+		want(t, "output", must(order.Run(t.Context(), c, "1", "ship")), "ada")
+		want(t, "calls", diary(t, c, "1"), "reserve")
+		all := map[string]bool{}
+		for _, step := range []string{"charge", "mail", "ship"} {
+			ids := w.ids[step]
+			if len(ids) < 2 || len(slices.Compact(ids)) != 1 || all[ids[0]] {
+				t.Errorf("step %s ran with the IDs %q, want several attempts with one ID of its own", step, ids)
+			}
+			all[ids[0]] = true
+		}
+	}, order, parcel)
+}
+
+func TestFailedRunIsCompensatedInReverse(t *testing.T) {
+	run(t, three, func(t *testing.T, c cluster, w *world) {
+		ctx := t.Context()
+		for _, x := range []struct {
+			id     string
+			act    func(id string)
+			status workflow.Status
+			err    error
+		}{
+			{"child", func(id string) { must(0, approved.Send(ctx, c, order, id, "ada")) }, workflow.Failed, errDeclined},
+			{"timeout", func(string) { c.Skip(2 * day) }, workflow.Failed, workflow.ErrTimeout},
+			{"cancel", func(id string) { must(0, order.Cancel(ctx, c, id)) }, workflow.Canceled, workflow.ErrCanceled},
+		} {
+			must(0, order.Start(ctx, c, x.id, "lost"))
+			wantStatus(t, c, order, x.id, workflow.Waiting, `step "approval" waits for the signal approved until`)
+			x.act(x.id)
+			_, err := result(t, c, order, x.id)
+			wantError(t, err, x.err)
+			want(t, "calls", diary(t, c, x.id), "reserve apologize release")
+			var undone []string
+			for _, s := range wantStatus(t, c, order, x.id, x.status, x.err.Error()).Steps {
+				if s.IsCompensation && s.Status == workflow.Succeeded {
+					undone = append(undone, s.Name)
+				}
+			}
+			want(t, "compensations", fmt.Sprint(undone), "[apologize refund release]")
+		}
+		want(t, "refunds", len(w.ids["refund"]), 3)
+	}, order, parcel)
+}
+
+func TestSleepingRunHasNoActivation(t *testing.T) {
+	monthly := workflow.New("monthly", func(ctx workflow.Context, bills string) (string, error) {
+		must(visit(ctx, "bill"))
+		if must(0, workflow.Sleep(ctx, "month", 30*day)); len(bills) < 2 {
+			return "", workflow.ContinueAsNew(bills + "x")
+		}
+		return bills, nil
+	}, workflow.Options{Retention: day})
+	run(t, three, func(t *testing.T, c cluster, w *world) {
+		ctx := t.Context()
+		must(0, monthly.Start(ctx, c, "1", ""))
+		time.Sleep(5 * time.Second)
+		for _, m := range c.Any().Admin().Members(ctx) {
+			want(t, "activations", m.Activations, 0)
+		}
+		c.Skip(89 * day)
+		want(t, "steps", len(wantStatus(t, c, monthly, "1", workflow.Waiting, "sleeps until").Steps), 2)
+		c.Skip(day)
+		want(t, "output", must(monthly.Run(ctx, c, "1", "")), "xx")
+		want(t, "distinct IDs", len(slices.Compact(w.ids["bill"])), 3)
+		c.Skip(day)
+		_, err := result(t, c, monthly, "1")
+		wantError(t, err, rpc.ErrNotFound)
+	}, monthly)
+}
+
+func TestOneRunForEachID(t *testing.T) {
+	run(t, three, func(t *testing.T, c cluster, w *world) {
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() { want(t, "output", must(parcel.Run(t.Context(), c, "1", "a")), "a") })
+		}
+		wg.Wait()
+		wantError(t, parcel.Start(t.Context(), c, "1", "b"), workflow.ErrConflict)
+		wantError(t, parcel.Start(t.Context(), c, "2", strings.Repeat("x", 1<<20)), rpc.ErrRejected)
+		wantError(t, parcel.Cancel(t.Context(), c, "2"), rpc.ErrNotFound)
+		wantError(t, approved.Send(t.Context(), c, parcel, "1", ""), workflow.ErrEnded)
+		want(t, "steps", w.String(), "a")
+		for x, err := range parcel.List(t.Context(), c.Any(), "") {
+			want(t, "listed", must(x, err).ID+" "+string(x.Status), "1 succeeded")
+		}
+	}, parcel)
+}
+
+func TestSignalsAreTakenInOrder(t *testing.T) {
+	gather := workflow.New("gather", func(ctx workflow.Context, all string) (string, error) {
+		for i := range 2 {
+			text, err := workflow.Await(ctx, fmt.Sprint(i), approved, map[bool]time.Duration{true: -1}[len(all) > 2])
+			if all += fmt.Sprintf("%.1s", text); err != nil {
+				return all, nil
+			}
+		}
+		return "", workflow.ContinueAsNew(all)
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		ctx := t.Context()
+		send := func(id, text string) error {
+			return approved.Send(ctx, c, gather, id, text, rpc.WithIdempotencyKey(text[:1]))
+		}
+		must(0, errors.Join(send("1", "a"), send("1", "a"), send("1", "b"), send("1", "c"), send("never", "a")))
+		wantStatus(t, c, gather, "1", workflow.Pending, "")
+		c.Skip(6 * day)
+		must(0, gather.Start(ctx, c, "1", ""))
+		want(t, "output", must(result(t, c, gather, "1")), "abc")
+		c.Skip(2 * day)
+		wantStatus(t, c, gather, "1", workflow.Succeeded, "")
+		wantError(t, gather.Resume(ctx, c, "never"), rpc.ErrNotFound)
+
+		var err error
+		for i := 0; err == nil; i++ {
+			err = approved.Send(ctx, c, gather, "full", strings.Repeat("x", 300<<10))
+		}
+		wantError(t, err, rpc.ErrOverloaded)
+		want(t, "output", must(gather.Run(ctx, c, "full", "")), "xxxxxx")
+	}, gather)
+}
+
+func TestRetryPolicy(t *testing.T) {
+	var began time.Time
+	var times []time.Duration
+	flaky := workflow.New("flaky", func(ctx workflow.Context, how string) (string, error) {
+		return workflow.Step(ctx, "try", func(ctx context.Context) (string, error) {
+			times = append(times, time.Since(began).Truncate(10*time.Second))
+			if how == "slow" {
+				<-ctx.Done()
+			}
+			return "", map[string]error{"declined": errDeclined, "down": errors.New("down"), "slow": ctx.Err()}[how]
+		}, workflow.Retry{MaxAttempts: 4, FirstPause: 10 * time.Second, MaxPause: 20 * time.Second, Timeout: 100 * time.Second})
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		for how, attempts := range map[string]string{"declined": "[0s]", "down": "[0s 10s 30s 50s]", "slow": "[0s 1m50s 3m50s 5m50s]"} {
+			began, times = time.Now(), nil
+			_, err := flaky.Run(t.Context(), c, how, how)
+			if _, ok := errors.AsType[*workflow.Error](err); !ok || errors.Is(err, errDeclined) != (how == "declined") {
+				t.Errorf("%s: got %v", how, err)
+			}
+			want(t, how, fmt.Sprint(times), attempts)
+		}
+	}, flaky)
+}
+
+// Each mistake pauses the run. The corrected program then finishes it, and repeats no step.
+func TestMistakesPauseTheRun(t *testing.T) {
+	mistakes := map[string]func(ctx workflow.Context){
+		"function panicked: boom": func(workflow.Context) { panic("boom") },
+		`step "bad" panicked`: func(ctx workflow.Context) {
+			workflow.Step(ctx, "bad", func(context.Context) (int, error) { panic("boom") })
+		},
+		"panicked: in a branch": func(ctx workflow.Context) { workflow.Go(ctx, func() (int, error) { panic("in a branch") }).Wait() },
+		"used for two steps":    func(ctx workflow.Context) { visit(ctx, "first") },
+		"1 to 256":              func(ctx workflow.Context) { visit(ctx, "") },
+		"may be negative":       func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{MaxAttempts: -1}) },
+		"has no signal":         func(ctx workflow.Context) { workflow.Await(ctx, "x", workflow.NewSignal[int]("approved"), 0) },
+		"not known on any":      func(ctx workflow.Context) { visit(ctx, "x", workflow.NewLimit("unknown", 1)) },
+		"key of type":           func(ctx workflow.Context) { workflow.Call(ctx, "x", note, "", "") },
+		"inside a Step": func(ctx workflow.Context) {
+			workflow.Step(ctx, "outer", func(context.Context) (string, error) { return visit(ctx, "inner") })
+		},
+		"in a goroutine": func(ctx workflow.Context) {
+			var wg sync.WaitGroup
+			for _, name := range []string{"a", "b"} {
+				wg.Go(func() {
+					workflow.Step(ctx, name, func(ctx context.Context) (int, error) { <-ctx.Done(); return 0, nil })
+				})
+			}
+			wg.Wait()
+		},
+		"cannot be stored": func(ctx workflow.Context) {
+			workflow.Step(ctx, "large", func(context.Context) ([]byte, error) { return make([]byte, 1<<20), nil })
+		},
+		"wait for each other": func(ctx workflow.Context) {
+			var f *workflow.Future[int]
+			f = workflow.Go(ctx, func() (int, error) { return f.Wait() })
+			f.Wait()
+		},
+		"use ContinueAsNew": func(ctx workflow.Context) {
+			for i := range 5 {
+				workflow.Step(ctx, fmt.Sprint(i), func(context.Context) ([]byte, error) { return make([]byte, 900<<10), nil })
+			}
+		},
+	}
+	var isFixed atomic.Bool
+	w := workflow.New("wrong", func(ctx workflow.Context, mistake string) (string, error) {
+		workflow.Compensate(ctx, "undo", note, "undone", mistake)
+		if must(visit(ctx, "first")); !isFixed.Load() {
+			mistakes[mistake](ctx)
+		}
+		return "done", nil
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, steps *world) {
+		for why := range mistakes {
+			must(0, w.Start(t.Context(), c, why, why))
+			wantStatus(t, c, w, why, workflow.Paused, why)
+		}
+		isFixed.Store(true)
+		for why := range mistakes {
+			want(t, why, must(result(t, c, w, why)), "done")
+		}
+		want(t, "steps", len(steps.ids["first"]), len(mistakes))
+		want(t, "compensations", diary(t, c, "undone"), "")
+	}, w)
+}
+
+func TestFailedCompensationPausesTheRun(t *testing.T) {
+	w := workflow.New("undo", func(ctx workflow.Context, _ string) (string, error) {
+		workflow.Compensate(ctx, "a", note, "1", "a")
+		workflow.Compensate(ctx, "b", note, "1", "!b")
+		workflow.Compensate(ctx, "c", note, "1", "c")
+		_, err := workflow.Call(ctx, "call", note, "1", "!")
+		return "", err
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, world *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		c.Skip(time.Hour)
+		wantStatus(t, c, w, "1", workflow.Paused, `compensation "b" has failed: declined`)
+		world.isFixed.Store(true)
+		must(0, w.Resume(t.Context(), c, "1"))
+		wantStatus(t, c, w, "1", workflow.Failed, `step "call": declined`)
+		want(t, "calls", diary(t, c, "1"), "c !b a")
+	}, w)
+}
+
+// A new program adds, removes and reorders steps. Another one cannot decode a result, and is rolled back.
+func TestNewProgramFinishesOldRuns(t *testing.T) {
+	program := func(version int, steps string) *flow {
+		o := options
+		o.Version = version
+		return workflow.New("order", func(ctx workflow.Context, fail string) (out string, err error) {
+			for _, name := range strings.Fields(steps) {
+				switch name {
+				case "await":
+					_, err = workflow.Await(ctx, name, approved, 0)
+				case "undo":
+					workflow.Compensate(ctx, name, note, workflow.ID(ctx), "undone")
+				case "number":
+					workflow.Step(ctx, "a", func(context.Context) (int, error) { return 1, nil })
+				case "sleep":
+					workflow.Sleep(ctx, "a", 0)
+				default:
+					out += must(visit(ctx, name))
+				}
+			}
+			return fmt.Sprint(out, workflow.Version(ctx)), map[string]error{"fail": errDeclined}[fail]
+		}, o)
+	}
+	w := program(1, "a undo b c await")
+	o := chainmailtest.Options{Members: 1, Durable: true,
+		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{w, diaries} }}
+	run(t, o, func(t *testing.T, c cluster, world *world) {
+		ctx := t.Context()
+		must(0, errors.Join(w.Start(ctx, c, "1", ""), w.Start(ctx, c, "2", "fail")))
+		deploy := func(next *flow) {
+			c.Skip(0)
+			w = next
+			c.Restart(0)
+			c.Settle()
+			must(0, errors.Join(w.Resume(ctx, c, "1"), w.Resume(ctx, c, "2")))
+		}
+		for why, wrong := range map[string]*flow{"the result of step": program(1, "number"), "another kind": program(1, "sleep"),
+			"has only version 0": program(0, "")} {
+			deploy(wrong)
+			wantStatus(t, c, w, "1", workflow.Paused, why)
+		}
+		deploy(program(2, "new c a"))
+		want(t, "output", must(result(t, c, w, "1")), "newca1")
+		wantStatus(t, c, w, "2", workflow.Failed, "declined")
+		want(t, "compensations", diary(t, c, "2"), "undone")
+		for step, ids := range world.ids {
+			want(t, "attempts of "+step, len(ids), 2)
+		}
+	}, w)
+}
+
+// Work that has begun is finished and compensated, whether the run is canceled or a branch is left behind.
+func TestInterruptedBranchesAreCompensated(t *testing.T) {
+	child := workflow.New("child", func(ctx workflow.Context, key string) (string, error) {
+		workflow.Compensate(ctx, "undo", note, key, "child")
+		return "", workflow.Sleep(ctx, "long", day)
+	}, options)
+	w := workflow.New("parent", func(ctx workflow.Context, how string) (string, error) {
+		workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", child, how, how) })
+		workflow.Go(ctx, func() (string, error) {
+			_, err := workflow.Step(ctx, "slow", func(ctx context.Context) (none, error) {
+				select {
+				case <-time.After(time.Minute):
+				case <-ctx.Done():
+				}
+				return none{}, ctx.Err()
+			})
+			if err == nil {
+				workflow.Compensate(ctx, "undo", note, how, "slow")
+			}
+			return visit(ctx, "too late")
+		})
+		return "", errors.Join(workflow.Sleep(ctx, "wait", 10*time.Second), errDeclined)
+	}, options)
+	run(t, three, func(t *testing.T, c cluster, world *world) {
+		ctx := t.Context()
+		must(0, errors.Join(w.Start(ctx, c, "fail", "fail"), w.Start(ctx, c, "cancel", "cancel"), w.Start(ctx, c, "end", "end")))
+		time.Sleep(time.Second)
+		must(0, errors.Join(w.Cancel(ctx, c, "cancel"), w.Terminate(ctx, c, "end")))
+		for id, status := range map[string]workflow.Status{"fail": workflow.Failed, "cancel": workflow.Canceled,
+			"end": workflow.Terminated} {
+			wantStatus(t, c, w, id, status, "")
+			wantStatus(t, c, child, id, workflow.Canceled, "")
+			want(t, id, diary(t, c, id), map[bool]string{true: "child", false: "child slow"}[id == "end"])
+		}
+		want(t, "steps", world.String(), "")
+	}, w, child)
+}
+
+func TestLimitBoundsAttempts(t *testing.T) {
+	limit := workflow.NewLimit("service", 3)
+	var now, most, attempts atomic.Int32
+	w := workflow.New("limited", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Step(ctx, "use", func(ctx context.Context) (string, error) {
+			defer now.Add(-1)
+			if n := now.Add(1); n > most.Load() {
+				most.Store(n)
+			}
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+			return "", map[bool]error{true: errors.New("down")}[attempts.Add(1)%4 == 0]
+		}, limit)
+	}, options)
+	run(t, three, func(t *testing.T, c cluster, _ *world) {
+		ctx := t.Context()
+		for i := range 20 {
+			must(0, w.Start(ctx, c, fmt.Sprint(i), ""))
+		}
+		time.Sleep(100 * time.Millisecond)
+		want(t, "usage", must(limit.Usage(ctx, c)), workflow.Usage{Slots: 3, Used: 3, Waiting: 17})
+		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "service", Backup: true})).Items[0]
+		must(0, errors.Join(w.Terminate(ctx, c, "0"), w.Cancel(ctx, c, "10"), w.Resume(ctx, c, "11")))
+		c.Restart(c.Owner("service", "all"))
+		c.Settle()
+		for i := range 20 {
+			if _, err := result(t, c, w, fmt.Sprint(i)); (err != nil) != (i%10 == 0) {
+				t.Errorf("run %d: got %v", i, err)
+			}
+		}
+		want(t, "most attempts at once", most.Load(), 3)
+		c.Skip(0)
+		must(c.Any().Admin().Restore(ctx, "service", "all", saved.Pages, true)) // its holders have ended
+		c.Skip(2 * time.Minute)
+		want(t, "usage", must(limit.Usage(ctx, c)), workflow.Usage{Slots: 3})
+	}, w, limit)
+}
+
+// The calls together exceed the outbox.
+func TestLargeFanOut(t *testing.T) {
+	w := workflow.New("fan", func(ctx workflow.Context, _ string) (string, error) {
+		var all []*workflow.Future[int]
+		for i := range 120 {
+			all = append(all, workflow.Go(ctx, func() (int, error) {
+				return workflow.Call(ctx, fmt.Sprint(i), note, "1", strings.Repeat("x", 100<<10))
+			}))
+		}
+		sum := 0
+		for _, f := range all {
+			sum += must(f.Wait())
+		}
+		return fmt.Sprint(sum), nil
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		want(t, "sum", must(result(t, c, w, "1")), fmt.Sprint(120*121/2))
+	}, w)
+}
+
+// A run continues within a second of each crash, until it looks like the cause of the crashes.
+func TestRunThatKillsItsMembersIsPaused(t *testing.T) {
+	testenv.SkipIfShort(t)
+	var running chan string
+	w := workflow.New("fatal", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Step(ctx, "kill", func(ctx context.Context) (string, error) {
+			if !actor.Dependency[*world](ctx).isFixed.Load() {
+				select {
+				case running <- actor.Current(ctx).Member():
+				case <-ctx.Done():
+				}
+				<-ctx.Done()
+			}
+			return "done", nil
+		})
+	}, options)
+	run(t, three, func(t *testing.T, c cluster, world *world) {
+		running = make(chan string)
+		must(0, w.Start(t.Context(), c, "1", ""))
+		for <-running; must(w.Describe(t.Context(), c, "1")).Status != workflow.Paused; c.Settle() {
+			owner := c.Owner("fatal", "1")
+			c.Kill(owner)
+			select {
+			case <-running:
+			case <-time.After(time.Second):
+				wantStatus(t, c, w, "1", workflow.Paused, "interrupted 10 times")
+			}
+			c.Restart(owner)
+		}
+		world.isFixed.Store(true)
+		c.Skip(time.Hour)
+		wantStatus(t, c, w, "1", workflow.Paused, "interrupted 10 times")
+		must(0, w.Resume(t.Context(), c, "1"))
+		want(t, "output", must(result(t, c, w, "1")), "done")
+	}, w)
+}
+
+func TestInternalMethodsAreHidden(t *testing.T) {
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		for _, a := range []actor.Asker{c, c.Client()} {
+			for _, method := range []string{"@reply", "@due", "@grant"} {
+				_, err := a.Invoke(t.Context(), rpc.Request{Type: "parcel", Key: "1", Method: method})
+				wantError(t, err, rpc.ErrRejected)
+			}
+		}
+	}, parcel)
+}
+
+func TestDefinitionErrors(t *testing.T) {
+	f := func(workflow.Context, int) (int, error) { return 0, nil }
+	for why, typ := range map[string]actor.Registered{
+		"no function":    workflow.New[int, int]("w", nil, workflow.Options{}),
+		"negative":       workflow.New("w", f, workflow.Options{Retention: -1}),
+		"must be below":  workflow.New("w", f, workflow.Options{Errors: map[uint16]error{64500: errDeclined}}),
+		"defined twice":  workflow.New("w", f, workflow.Options{Signals: []workflow.AnySignal{approved, approved}}),
+		"cannot be sent": workflow.New("w", func(workflow.Context, int) (chan int, error) { return nil, nil }, workflow.Options{}),
+		"at least 1":     workflow.NewLimit("l", 0),
+	} {
+		if err := actor.Check(typ); err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("got %v, want %q", err, why)
+		}
+	}
+}
