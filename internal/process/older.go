@@ -7,7 +7,7 @@ import (
 
 // olderCommit is the commit from which upgrade tests start. After each release, set it to the
 // commit of that release, because members are upgraded from one release to the next.
-const olderCommit = "0eb9c04c0cd3"
+const olderCommit = "07b048745021"
 
 // CheckOutOlder extracts the given paths of olderCommit into dir, or the whole tree if there are
 // none.
