@@ -110,7 +110,7 @@ func newAccountProgram[S any, P account[S]](typ *actor.Type[S]) accountProgram {
 		return actor.None{}, nil
 	})
 	p.remind = actor.Handle(typ, "remind", func(ctx context.Context, _ *S, n int) (actor.None, error) {
-		return actor.None{}, actor.Remind(ctx, "r", time.Now().Add(time.Second), 0, ring, n)
+		return actor.None{}, actor.Remind(ctx, "r", actor.Now(ctx).Add(time.Second), 0, ring, n)
 	})
 	p.reminded = actor.Query(typ, "reminded", func(_ context.Context, s *S, _ actor.None) (int, error) {
 		reminded, _ := P(s).flags()

@@ -92,6 +92,11 @@ func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 	}
 	time.Sleep(stepPause)
 	stop()
+	for _, x := range s.Steps { // what is due on a clock that was set back need not be waited for
+		if x.Kind == CorrectClock {
+			f.skipped.Add(int64(clockCorrection))
+		}
+	}
 	wg.Wait()
 	if healthy {
 		for _, w := range workers {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,7 +36,8 @@ type fleet struct {
 	members   []*process
 	other     *process
 	clusterID string
-	stamps    []string // issued by the other cluster for stampKey
+	stamps    []string     // issued by the other cluster for stampKey
+	skipped   atomic.Int64 // nanoseconds by which the time of day has jumped forward
 	stepIDs   stepIDs
 
 	mu     sync.Mutex // guards the next fields, and process.node
@@ -52,6 +54,14 @@ type process struct {
 	host         *chainmailtest.Host
 	node         *chainmail.Node // nil: it does not run
 }
+
+// jumpingClock is a clock whose time of day can jump forward.
+type jumpingClock struct {
+	clock
+	skipped *atomic.Int64
+}
+
+func (c jumpingClock) Wall() time.Time { return c.Now().Add(time.Duration(c.skipped.Load())) }
 
 func newFleet(t testing.TB, s *FeatureScript, log hclog.Logger) *fleet {
 	f := &fleet{script: s, log: log, dir: fastDir(t), net: chainmailtest.NewNetwork()}
@@ -113,7 +123,7 @@ func (f *fleet) tryStart(p *process) error {
 	if p == f.other {
 		c.BootstrapExpect, c.RetryJoin = 1, nil
 	}
-	c.Workers, c.Clock = 1, clock{Clock{Offset: p.clockOffset}, time.Now()}
+	c.Workers, c.Clock = 1, jumpingClock{clock{Clock{Offset: p.clockOffset}, time.Now()}, &f.skipped}
 	node, err := chainmail.Start(context.Background(), c)
 	if err != nil {
 		return err

@@ -250,7 +250,6 @@ func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 const (
 	// clockCorrection is by how much the step CorrectClock sets a clock back.
 	clockCorrection = 10 * time.Minute
-	// dueTimeout is how late a reminder or a delayed message may be. Each of the steps may delay it by
-	// clockCorrection.
-	dueTimeout = healTimeout + 4*clockCorrection
+	// dueTimeout is how late a reminder or a delayed message may be.
+	dueTimeout = healTimeout
 )
