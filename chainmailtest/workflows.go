@@ -76,7 +76,7 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string,
 	n, now, stamps := c.Any(), c.Now(), map[core.Key]string{}
 	for _, typ := range report.StoredTypes(coordinator.Of(n).Placement()) {
 		isWorkflow := slices.ContainsFunc(c.opts.Types, func(t actor.Registered) bool {
-			return t.Name() == typ && actors.TypeOf(t).RunWhile != nil
+			return t.Name() == typ && actors.TypeOf(t).IsWorkflow()
 		})
 		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
 			page, err := n.List(ctx, q)

@@ -58,6 +58,9 @@ func messagesListCmd(c *cli) *cobra.Command {
 		if page.Next != "" {
 			defer c.say("there may be more than these %d; to see all, use --limit 0", len(all))
 		}
+		if len(all) == 0 && !*dead {
+			defer c.say("no message waits; to see dead letters, add --dead")
+		}
 		return c.Print(all, func(w io.Writer) { printMessages(w, all, *dead) })
 	})
 	return cmd

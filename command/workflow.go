@@ -22,7 +22,7 @@ import (
 func workflowCmd(c *cli) *cobra.Command {
 	return newGroup("workflow", "Start, inspect and control the runs of workflows",
 		workflowStartCmd(c), addCallFlags(workflowSignalCmd(c), false), workflowAwaitCmd(c), workflowListCmd(c), workflowShowCmd(c),
-		workflowControlCmd(c, "cancel", "Ask a run to stop and to compensate its steps"),
+		workflowControlCmd(c, "cancel", "Ask a run to stop and to compensate its steps; await waits for that"),
 		workflowControlCmd(c, "terminate", "End a run at once, without its compensations"),
 		workflowResumeCmd(c))
 }
@@ -36,13 +36,26 @@ func (c *cli) askRun(ctx context.Context, args []string, method string, message 
 			return usage("%s is not JSON; a string needs double quotes", text)
 		}
 	}
-	return c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
+	return withRunHint(args, c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
 		return cl.Ask(ctx, args[0], args[1], method, false, in, answer)
-	})
+	}))
+}
+
+func showCommand(args []string) string {
+	return fmt.Sprintf("cluster workflow show %s %q", args[0], args[1])
+}
+
+// withRunHint replaces the hints that are meant for actors in general.
+func withRunHint(args []string, err error) error {
+	if p, ok := errors.AsType[*api.Problem](err); ok {
+		hints := map[string]string{"not-found": "cluster workflow list " + args[0], "handler-failed": showCommand(args)}
+		p.Hint = cmp.Or(hints[p.Code], p.Hint)
+	}
+	return err
 }
 
 func (c *cli) printRunStatus(run *workflow.Info, err error) error {
-	return c.printResult(run, err, func(w io.Writer) { fmt.Fprintln(w, run.Status) })
+	return c.printResult(run, err, func(w io.Writer) { fmt.Fprintf(w, "%s %s is %s\n", run.Workflow, oneLine(run.ID), run.Status) })
 }
 
 func workflowStartCmd(c *cli) *cobra.Command {
@@ -109,7 +122,8 @@ func workflowResumeCmd(c *cli) *cobra.Command {
 }
 
 func workflowAwaitCmd(c *cli) *cobra.Command {
-	cmd := newCommand("await WORKFLOW ID", cobra.ExactArgs(2), "Wait for the end of a run and print its output; fails unless it succeeds")
+	cmd := newCommand("await WORKFLOW ID", cobra.ExactArgs(2),
+		"Wait for the end of a run, without limit unless --timeout is given, and print its output")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.RunE = c.awaitRun
 	return cmd
@@ -123,6 +137,7 @@ func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
 		Error  string          `json:"error,omitempty"`
 	}
 	c.defaultTimeout(cmd, 365*24*time.Hour)
+	began := time.Now()
 	err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
 		for end == nil && err == nil {
 			err = cl.Ask(ctx, args[0], args[1], "result", true, nil, &end)
@@ -131,11 +146,12 @@ func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
 		return err
 	})
 	switch {
+	case err != nil && time.Since(began) >= c.timeout:
+		return fail(exitGaveUp, showCommand(args), "the run has not ended within %s; it continues", c.timeout)
 	case err != nil:
-		return err
+		return withRunHint(args, err)
 	case end.Status != workflow.Succeeded:
-		return fail(exitFailed, fmt.Sprintf("cluster workflow show %s %q", args[0], args[1]),
-			"the run has ended as %s: %s", end.Status, end.Error)
+		return fail(exitFailed, showCommand(args), "the run has ended as %s: %s", end.Status, end.Error)
 	}
 	return c.Print(end, func(w io.Writer) { fmt.Fprintf(w, "%s\n", end.Output) })
 }
@@ -231,6 +247,9 @@ func printHistory(w io.Writer, h *workflow.History) {
 		kind, attempts, took := string(s.Kind), "-", "-"
 		if s.IsCompensation {
 			kind = "compensation"
+		}
+		if s.Status == workflow.Pending && h.Status.HasEnded() {
+			s.Status = "not run"
 		}
 		if s.Attempts > 0 {
 			attempts = fmt.Sprint(s.Attempts)

@@ -46,6 +46,7 @@ func TestWorkflowCommands(t *testing.T) {
 		{"start order b 1", exitOK, "running"},
 		{"start quick x 7 --wait", exitOK, "7"},
 		{"show order a", exitOK, `waits    step "approval" waits for the signal approved`},
+		{"await order a --timeout 100ms", exitGaveUp, "it continues"},
 		{"show order zero", exitOK, "divide by zero"},
 		{"show order nobody", exitFailed, "no run with this ID"},
 		{"list --status paused", exitOK, "order     zero  paused"},

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"reflect"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -27,7 +28,8 @@ func (x *execution) protect(what string, f func()) {
 	defer func() {
 		if p := recover(); p != nil {
 			_, stack, _ := strings.Cut(string(debug.Stack()), "\npanic(")
-			lines := strings.SplitN(stack, "\n", 3) // the first two are the frame of panic itself
+			stack, _, _ = strings.Cut(stack, "\n"+reflect.TypeFor[Context]().PkgPath()+".") // only the application's frames
+			lines := strings.SplitN(stack, "\n", 3)                                         // the first two are the frame of panic itself
 			x.abort(faultf("%s panicked: %v\n%s", what, p, lines[len(lines)-1]))
 		} else if !hasReturned && x.ctx.Err() == nil {
 			x.abort(faultf("%s ended its goroutine", what))

@@ -20,7 +20,8 @@
 // The function is called again from its start whenever the run continues: after a wait, a crash or a move.
 // A step that is in the history then returns its recorded result at once. So the code between steps must have
 // no side effects, and must depend only on the input and on the results of steps. I/O, time.Now and random
-// numbers belong into a [Step].
+// numbers belong into a [Step]. Deferred functions run each time the run stops to wait, in all branches at once.
+// Use [Compensate] for cleanup.
 //
 // Steps are found by name, not by position. A new program may add, remove and reorder them while runs are
 // under way. An added step also runs in old runs that have passed its place, unless the function checks
@@ -37,12 +38,12 @@
 // after a panic, a name that is used twice, a result that cannot be decoded, a history above the size limit of
 // a state, or a compensation that fails. A paused run neither fails nor loses anything. It is tried again
 // after 5 s, and then at growing intervals of up to 15 minutes, so a corrected program resumes it. A run that
-// is interrupted 10 times without ending a step may be killing its process. It stays paused until
-// [Workflow.Resume].
+// is interrupted 10 times in quick succession, while none of its steps ends, may be killing its process. It
+// stays paused until [Workflow.Resume] or [Workflow.Cancel].
 //
 // # Values
 //
 // Inputs, outputs, signals and the results of steps are encoded with CBOR, and have at most 1 MiB each. The
-// metadata of the call that starts a run (see actor.WithMetadata) is sent with the run's calls, and its steps
-// can read it.
+// metadata of the call that starts a run (see actor.WithMetadata) is stored with the run. It is sent with its
+// calls, and its steps can read it.
 package workflow

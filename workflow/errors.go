@@ -19,7 +19,7 @@ var (
 	ErrTimeout = errors.New("no signal has come in time")
 	// ErrConflict is the error of a start with the ID of a run that has another input.
 	ErrConflict = errors.New("a run with this ID was started with another input")
-	// ErrEnded is the error of a signal for a run that has ended.
+	// ErrEnded is the error of a signal for a run that has ended, and of a start after a cancellation.
 	ErrEnded = errors.New("the run has ended")
 )
 
@@ -34,8 +34,8 @@ const (
 var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTimeout, codeConflict: ErrConflict, codeEnded: ErrEnded}
 
 // Error is the recorded failure of a step or of a run. Only its text and a code are stored, so errors.Is
-// matches the errors of this package, those in the Errors of the workflow or of the called actor type, and
-// otherwise a class of package rpc, usually rpc.ErrFailed.
+// matches the errors of this package, those in Options.Errors, and otherwise a class of package rpc, usually
+// rpc.ErrFailed. For a Call or a Child, the Errors of the called type count instead.
 type Error struct {
 	Of   string // what has failed, such as `step "charge"` or `run checkout/order-17`
 	Text string // the text of the original error
@@ -81,10 +81,13 @@ func (r *result) err(d *host.Type, of string) error {
 }
 
 // fault is a mistake in the program, which pauses the run.
-type fault struct{ reason string }
+type fault struct {
+	reason string
+	isFull bool // the history has no room
+}
 
 func faultf(format string, args ...any) *fault {
-	return &fault{shortened(fmt.Sprintf(format, args...))}
+	return &fault{reason: shortened(fmt.Sprintf(format, args...))}
 }
 
 func (f *fault) Error() string { return f.reason }

@@ -65,8 +65,9 @@ type attempt struct {
 }
 
 const (
-	// maxInterruptions is the number of times that a run is restarted without any progress.
-	maxInterruptions = 10
+	// A run is paused after maxInterruptions without any progress, each within interruptionWindow of the last.
+	maxInterruptions   = 10
+	interruptionWindow = 10 * time.Minute
 	// maxNameBytes is the maximum length of a step's name.
 	maxNameBytes = 256
 	// stepOverhead estimates the bytes that a step and its reminder take, apart from names and values.
@@ -105,8 +106,13 @@ func (d *definition) execute(ctx context.Context) error {
 	if f, ok := errors.AsType[*fault](x.schedule()); ok {
 		x.abort(f)
 		return x.commit(ctx, func(t *turn) error {
-			if x.isCurrent(t) {
-				x.applyRecords(t) // without room, the steps whose results are dropped run again
+			switch {
+			case !x.isCurrent(t):
+			case f.isFull && t.Run.IsCanceled: // the function cannot even record the cancellation
+				t.noteReturn(ending{result: failure(d.typ, ErrCanceled)})
+				t.finish()
+			default:
+				x.applyRecords(t) // if they do not fit, they are dropped, and their steps run again
 				t.pause(f.reason)
 			}
 			return nil
@@ -117,8 +123,11 @@ func (d *definition) execute(ctx context.Context) error {
 
 // load reads the history, or pauses the run if it must not be executed.
 func (x *execution) load(t *turn) {
-	if t.Run.Status == Running && !t.isWoken && x.observer == nil {
-		t.Run.Interruptions++
+	if isRepeat := x.run.Status != ""; t.Run.Status == Running && !t.isWoken && !isRepeat && x.observer == nil {
+		if t.now-t.Run.Interrupted > int64(interruptionWindow) {
+			t.Run.Interruptions = 0
+		}
+		t.Run.Interruptions, t.Run.Interrupted = t.Run.Interruptions+1, t.now
 	}
 	switch t.isWoken = false; {
 	case t.Run.Status != Running:
@@ -155,7 +164,7 @@ func (x *execution) commit(ctx context.Context, f func(*turn) error) error {
 // isCurrent reports whether the run still belongs to this execution. It does not after Terminate, or if the
 // commit that ends the execution is being repeated.
 func (x *execution) isCurrent(t *turn) bool {
-	return t.Run.Nonce == x.run.Nonce && t.Run.Status == Running
+	return t.Run.Nonce == x.run.Nonce && t.Run.Started == x.run.Started && t.Run.Status == Running
 }
 
 // record queues a change of about n bytes for the next commit.
@@ -217,7 +226,7 @@ func (x *execution) commitSteps() (steps []step, _ error) {
 	return steps, cmp.Or(context.Cause(x.ctx), err)
 }
 
-// advanceAll is the turn of commitSteps.
+// advanceAll is the body of the commit that commitSteps makes.
 func (x *execution) advanceAll(t *turn) ([]step, error) {
 	select {
 	case <-x.turn.Changed(): // this turn sees those changes
@@ -247,7 +256,9 @@ func (x *execution) advanceAll(t *turn) ([]step, error) {
 		hasWork = hasWork || steps[i].Status != Waiting
 	}
 	if !hasWork {
-		t.Run.Status = Waiting
+		if t.Run.Status = Waiting; t.Run.OpenSteps > len(steps) { // a new program has removed or moved a step
+			t.releaseSlots(x.names)
+		}
 		return nil, nil
 	}
 	return steps, nil
@@ -324,7 +335,7 @@ func (x *execution) attempt(r *request, failures int) {
 			value, err = r.function(ctx)
 			return err
 		})
-		if x.ctx.Err() != nil { // an error may be due to that, and must not count
+		if x.ctx.Err() != nil { // the execution has ended and may have caused the error, so record nothing
 			return
 		}
 		a := attempt{request: r}

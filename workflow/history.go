@@ -48,13 +48,17 @@ func (t *turn) advance(r *request) (step, *fault) {
 	switch {
 	case s.Status.HasEnded():
 		return s, nil
-	case isStopping && (!exists || s.Method == "" && s.Status == Waiting):
+	case isStopping && (!exists || s.Method == "" && s.Status == Waiting && !s.IsInterrupted):
 		t.endStep(r.name, &s, failure(t.def.typ, ErrCanceled))
 		return s, nil
-	case isStopping && s.Kind == KindChild && !s.IsCanceled:
-		t.postCancel(&s)
+	case isStopping && s.Kind == KindChild:
+		t.cancelChild(&s)
 	case s.Method != "" && !exists:
-		err = t.send(r.name, &s)
+		t.nameChild(&s)
+		if err = t.send(r.name, &s); err != nil && t.host.Knows(s.Type) { // the cause is this run's data, not the program
+			t.endStep(r.name, &s, result{Error: shortened(err.Error()), Code: core.AppInvalid})
+			return s, nil
+		}
 	case s.Kind == KindStep && s.Due == 0:
 		err = t.admit(r, &s)
 	case s.Kind == KindSleep || s.Kind == KindAwait:
@@ -131,9 +135,7 @@ func (t *turn) eachOpenStep(f func(name string, s *step)) {
 // program has removed.
 func (t *turn) closeSteps() {
 	t.eachOpenStep(func(name string, s *step) {
-		if s.Kind == KindChild && !s.IsCanceled {
-			t.postCancel(s)
-		}
+		t.cancelChild(s)
 		t.endStep(name, s, failure(t.def.typ, ErrCanceled))
 	})
 }
@@ -153,8 +155,10 @@ func (t *turn) onTimer(body []byte) error {
 		return err
 	}
 	switch s, _ := t.Steps.Get(name); {
-	case name == "" && t.Run.Status == Paused:
-		t.unpause()
+	case name == "" && t.Run.Status.HasEnded():
+		t.answerParents()
+	case name == "":
+		t.proceed()
 	case s.Due == 0:
 	case s.Kind == KindStep:
 		s.Due = 0
@@ -190,11 +194,15 @@ func (t *turn) send(name string, s *step) error {
 	o := host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}
 	if s.Kind == KindCall {
 		o.ReplyTo = t.def.reply
-	} else if s.Key == "" || s.HasGeneratedKey {
-		s.Key, s.HasGeneratedKey = fmt.Sprintf("%.200s/%s", t.host.Key(), tagID(s.Tag)), true
 	}
-	q := core.Request{Key: s.target(), Method: s.Method, Body: []byte(s.Body)}
-	return host.Send(withMetadata(t.ctx, t.Origin.Metadata), calls.Call{Request: q}, o)
+	return host.Send(withMetadata(t.ctx, t.Origin.Metadata), s.call(), o)
+}
+
+// nameChild generates the ID of a child that has none.
+func (t *turn) nameChild(s *step) {
+	if s.Kind == KindChild && s.Key == "" {
+		s.Key = fmt.Sprintf("%.200s/%x.%d", t.host.Key(), t.Run.Nonce, s.Number)
+	}
 }
 
 // onReply ends a Call or a Child. For a Step, the message means that its Limit has refused the request.
@@ -211,7 +219,7 @@ func (t *turn) onReply(body []byte) error {
 	switch f := t.checkCapacity(len(r.Value) + len(r.Error)); {
 	case s.IsCompensation:
 		t.onCompensated(name, &s, r)
-	case f != nil: // the outbox keeps the answer until there is room
+	case f != nil: // no room: send the answer to this run again in a minute
 		t.host.Post(messages.Message{At: kinds.Wall(t.now).Add(time.Minute), To: core.Key{Type: t.def.typ.Name, Name: t.host.Key()},
 			Method: replyMethod, Tag: m.Tag, Body: body, Cause: m.Cause, CauseCode: m.CauseCode})
 		t.pause(f.reason)
@@ -228,10 +236,10 @@ func (t *turn) onReply(body []byte) error {
 // admit begins an attempt of a Step, or asks its Limit for a slot first.
 func (t *turn) admit(r *request, s *step) error {
 	if r.limit == nil || s.HasSlot {
-		s.Status, s.Attempts = Running, s.Attempts+1
+		s.Status, s.Attempts, s.IsInterrupted = Running, s.Attempts+1, false
 		return nil
 	}
-	if s.Status = Waiting; s.Tag != "" {
+	if s.Status, s.IsInterrupted = Waiting, s.IsInterrupted || s.Status == Running; s.Tag != "" {
 		return nil
 	}
 	s.Type, s.Tag = r.limit.Name(), t.newTag(r.name)
@@ -239,8 +247,8 @@ func (t *turn) admit(r *request, s *step) error {
 	return host.Send(t.ctx, calls.Call{Request: q}, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true})
 }
 
-// onGrant gives a slot to the step that waits for it. It returns any other slot. A Limit repeats its grants,
-// so this also frees the slots of runs that were lost or restored.
+// onGrant gives a slot to the step that waits for it. A grant that no step waits for is released. A Limit
+// repeats its grants, so this also frees the slots of runs that were lost or restored.
 func (t *turn) onGrant([]byte) error {
 	name, s, ok := t.tagged()
 	switch m := t.host.Received(); {
@@ -254,7 +262,7 @@ func (t *turn) onGrant([]byte) error {
 	return nil
 }
 
-// releaseSlot returns the slot that a Step holds, or gives up its request for one.
+// releaseSlot frees the slot that a Step holds, or gives up its request for one.
 func (t *turn) releaseSlot(s *step) {
 	if s.HasSlot {
 		t.host.Post(messages.Message{To: limitKey(s.Type), Method: releaseMethod, Tag: s.Tag})
@@ -264,9 +272,10 @@ func (t *turn) releaseSlot(s *step) {
 	}
 }
 
-func (t *turn) releaseSlots() {
+// releaseSlots calls releaseSlot for all open steps whose names are not in except.
+func (t *turn) releaseSlots(except map[string]bool) {
 	t.eachOpenStep(func(name string, s *step) {
-		if s.Kind == KindStep && s.Tag != "" {
+		if s.Kind == KindStep && s.Tag != "" && !except[name] {
 			t.releaseSlot(s)
 			t.Steps.Set(name, *s)
 		}

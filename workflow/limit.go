@@ -15,7 +15,8 @@ import (
 // whole cluster. It is an actor type with one key, so it belongs into chainmail.Config.Types. The attempts get
 // their slots in the order of asking, and a run that waits for one needs no memory.
 //
-// The limit can be exceeded briefly after a failover, while a member that was cut off finishes its attempts.
+// The limit can be exceeded briefly by attempts whose contexts were canceled, and by those of a member that was
+// cut off.
 type Limit struct {
 	typeRef
 	name  string
@@ -31,7 +32,7 @@ type Usage struct {
 	Waiting int `json:"waiting"`
 }
 
-// semaphore is the state of a Limit. A request that is given up stays in Waiters; its run returns the slot.
+// semaphore is the state of a Limit. A canceled request stays queued. Its run releases the slot when it is granted.
 type semaphore struct {
 	Holders    actor.Map[string, sender] // by the ID in the tag
 	Waiters    actor.List[sender]
@@ -53,7 +54,7 @@ func limitKey(typ string) core.Key { return core.Key{Type: typ, Name: "all"} }
 // NewLimit defines a limit of slots attempts, which must be at least 1. The name is that of its actor type; see
 // actor.NewType. A new program may change the number.
 func NewLimit(name string, slots int) *Limit {
-	typ := actor.NewType(name, actor.Options[semaphore]{Inline: true})
+	typ := actor.NewType(name, actor.Options[semaphore]{})
 	d := host.TypeOf(typ)
 	if slots < 1 {
 		d.Fail("the limit has %d slots; it needs at least 1", slots)

@@ -1,13 +1,13 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
-	"chainmail/actor"
+	"chainmail/engine/core"
 	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -16,13 +16,15 @@ import (
 
 // The methods that runs and limits call by name.
 const (
-	startMethod  = "start"
-	cancelMethod = "cancel"
-	timerMethod  = "@due"   // a reminder; the body is the name of its step, or "" for the retry of a paused run
-	replyMethod  = "@reply" // the answer or the failure of a message with a tag
-	grantMethod  = "@grant" // a Limit has given a slot to the request with a tag
-	// joinMethod repeats the request of a parent for the outcome of a run.
-	joinMethod = "@join"
+	startMethod = "start"
+	timerMethod = "@due"   // a reminder; the body is the name of its step, or "" for one of the whole run
+	replyMethod = "@reply" // the answer or the failure of a message with a tag
+	grantMethod = "@grant" // a Limit has given a slot to the request with a tag
+
+	// A parent sends these to its child.
+	joinMethod    = "@join"    // it asks for the outcome again
+	leaveMethod   = "@leave"   // it cancels the child
+	restartMethod = "@restart" // the child is a compensation that has failed
 )
 
 // The events that a workflow counts, in addition to the statuses in which a run stops.
@@ -73,7 +75,7 @@ func (t *turn) info() Info { return t.Summarize(t.def.typ.Name, t.host.Key()) }
 
 func (t *turn) checkExists() error {
 	if t.Run.Status == "" {
-		return fmt.Errorf("%w: there is no run with this ID; it was never started, or its retention has ended", rpc.ErrNotFound)
+		return core.Errorf(core.AppNotFound, "there is no run with this ID; it was never started, or its retention has ended")
 	}
 	return nil
 }
@@ -85,44 +87,70 @@ func (t *turn) nextNumber() uint64 {
 
 // start starts the run unless it exists. If the message comes from Child, its sender is told the outcome.
 func (t *turn) start(input string) error {
-	sum := sha256.Sum256([]byte(input))
-	hash := string(sum[:16])
 	switch {
-	case t.Origin.InputHash == "" && !t.Run.Status.HasEnded():
+	case t.Run.Started != 0:
+		if !t.def.isSameInput(cmp.Or(t.Origin.Input, t.Input), input) {
+			return ErrConflict
+		}
+	case t.Run.Status.HasEnded():
+		return fmt.Errorf("%w as %s before its start", ErrEnded, t.Run.Status)
+	default:
 		if t.Run.Status == Pending {
 			t.host.ExpireAt(time.Time{})
 		}
-		t.Origin = origin{hash, calls.MetadataOf(t.ctx, calls.ReceivedMetadata)}
+		t.Origin.Metadata = calls.MetadataOf(t.ctx, calls.ReceivedMetadata)
 		t.begin(input)
 		t.host.Count(eventStarted)
-	case t.Origin.InputHash != hash && t.Origin.InputHash != "":
-		return ErrConflict
 	}
-	if m := t.host.Received(); m != nil && m.OnFailure == replyMethod && m.ReplyTo == "" { // Call also sets ReplyTo
+	// Child sets only OnFailure. A Call of Starter also sets ReplyTo, and does not wait for the end.
+	if m := t.host.Received(); m != nil && m.OnFailure == replyMethod && m.ReplyTo == "" {
 		return t.onJoin(nil)
 	}
 	return nil
 }
 
-// onJoin has the outcome of the run sent to the sender of the received message, now or at its end.
+// onJoin sends the outcome to the sender now if the run has ended, and otherwise registers it as a parent.
 func (t *turn) onJoin([]byte) error {
-	m := t.host.Received()
-	parent := sender{m.Origin.Type, m.Origin.Name, m.Tag}
 	if err := t.checkExists(); err != nil {
 		return err
 	}
-	if t.Run.Status.HasEnded() {
-		t.answer(parent)
-	} else {
-		t.Parents.Set(tagID(m.Tag), parent)
+	m := t.host.Received()
+	if t.host.FreeBytes() < len(m.Tag)+len(m.Origin.Name)+2*t.reservedBytes() && !t.Run.Status.HasEnded() {
+		return core.Errorf(core.AppOverloaded, "the run has no room for more than %d parents", t.Parents.Len())
+	}
+	if t.Parents.Set(tagID(m.Tag), sender{m.Origin.Type, m.Origin.Name, m.Tag}); t.Run.Status.HasEnded() {
+		t.answerParents()
+	}
+	return nil
+}
+
+// onLeave cancels the run, unless the sender's start has failed.
+func (t *turn) onLeave([]byte) error {
+	if t.Parents.Has(tagID(t.host.Received().Tag)) && !t.Run.Status.HasEnded() {
+		t.cancel()
+	}
+	return nil
+}
+
+// onRestart starts a run again that has not succeeded. Its steps keep their IDs.
+func (t *turn) onRestart([]byte) error {
+	if nonce := t.Run.Nonce; t.Run.Status.HasEnded() && t.Run.Status != Succeeded && t.Run.Started != 0 {
+		t.host.ExpireAt(time.Time{})
+		t.begin(t.Input)
+		t.Run.Nonce = nonce
 	}
 	return nil
 }
 
 // begin makes the function start with an empty history.
 func (t *turn) begin(input string) {
+	if t.Run.Started != 0 {
+		t.Origin.Input = cmp.Or(t.Origin.Input, t.Input)
+		t.Steps.Clear()
+		t.Compensations.Trim(t.Compensations.Next())
+	}
 	t.Run = header{Status: Running, Nonce: rand.Uint64(), Version: t.def.Version, Started: t.now,
-		Sequence: t.Run.Sequence, SignalBytes: t.Run.SignalBytes, IsCanceled: t.Run.IsCanceled}
+		Sequence: t.Run.Sequence, SignalBytes: t.Run.SignalBytes}
 	t.Input, t.Result, t.isWoken = input, result{}, true
 }
 
@@ -142,7 +170,7 @@ func (t *turn) addSignal(name, value string) error {
 	switch size := len(value) + signalOverhead; {
 	case t.Run.Status.HasEnded():
 		return fmt.Errorf("%w as %s", ErrEnded, t.Run.Status)
-	case t.Run.SignalBytes+2*size > t.host.FreeBytes(): // the run needs room to record that it takes them
+	case t.Run.SignalBytes+2*size > t.host.FreeBytes(): // keep as much free as they take, for the steps that await them
 		return fmt.Errorf("%w: the run has %d bytes of signals that it has not awaited yet", rpc.ErrOverloaded, t.Run.SignalBytes)
 	case t.Run.Status == "":
 		t.Run.Status = Pending
@@ -172,9 +200,10 @@ func (t *turn) cancel() {
 	if t.Run.Status == Pending {
 		t.Result = failure(t.def.typ, ErrCanceled)
 		t.end(Canceled)
-	} else if t.wake(); t.Run.Status == Paused {
-		t.unpause()
+		return
 	}
+	t.Run.Interruptions = 0
+	t.proceed()
 }
 
 func (t *turn) terminate() {
@@ -195,9 +224,7 @@ func (t *turn) resume() {
 			t.Steps.Set(name, *s)
 		}
 	})
-	if t.wake(); t.Run.Status == Paused {
-		t.unpause()
-	}
+	t.proceed()
 }
 
 // pauseRetry is the policy for retrying a paused run.
@@ -206,15 +233,19 @@ var pauseRetry = Retry{FirstPause: 5 * time.Second, MaxPause: 15 * time.Minute}
 func (t *turn) pause(reason string) {
 	t.Run.Status, t.Run.PauseReason = Paused, shortened(reason)
 	t.Run.Pauses++
-	t.releaseSlots()
+	t.releaseSlots(nil)
+	t.host.Warn("workflow is paused; see: cluster workflow list --status paused", reason)
 	t.remind("", pauseRetry.pause(t.Run.Pauses))
 	t.host.Count(string(Paused))
 }
 
-func (t *turn) unpause() {
-	host.StopReminder(t.ctx, "")
-	if t.Run.Status, t.Run.PauseReason = Waiting, ""; t.Run.IsCompensating {
-		t.compensate()
+// proceed is like wake, but also ends a pause.
+func (t *turn) proceed() {
+	if t.Run.Status == Paused {
+		host.StopReminder(t.ctx, "")
+		if t.Run.Status, t.Run.PauseReason = Waiting, ""; t.Run.IsCompensating {
+			t.compensate()
+		}
 	}
 	t.wake()
 }
@@ -235,10 +266,11 @@ func (t *turn) noteReturn(e ending) {
 // finish is called when all branches have ended.
 func (t *turn) finish() {
 	t.closeSteps()
+	if t.Run.ContinuesAsNew && t.Run.IsCanceled {
+		t.Result, t.Run.ContinuesAsNew = failure(t.def.typ, ErrCanceled), false
+	}
 	switch {
 	case t.Run.ContinuesAsNew:
-		t.Steps.Clear()
-		t.Compensations.Trim(t.Compensations.Next())
 		t.begin(t.Result.Value)
 	case t.Result.Code == 0:
 		t.end(Succeeded)
@@ -252,6 +284,7 @@ func (t *turn) addCompensation(r *request) {
 	if !t.Steps.Has(r.name) {
 		s := r.step
 		s.Status, s.Number = Pending, t.nextNumber()
+		t.nameChild(&s)
 		t.Steps.Set(r.name, s)
 		t.Compensations.Append(r.name)
 	}
@@ -268,6 +301,10 @@ func (t *turn) compensate() {
 	default:
 		t.Run.Status = Compensating
 		s, _ := t.Steps.Get(name)
+		if s.Kind == KindChild && s.Status.HasEnded() {
+			t.host.Post(messages.Message{To: s.target(), Method: restartMethod})
+		}
+		s.IsCanceled = false
 		t.open(&s)
 		if err := t.send(name, &s); err != nil {
 			t.onCompensated(name, &s, failure(t.def.typ, err))
@@ -291,37 +328,45 @@ func (t *turn) onCompensated(name string, s *step, r result) {
 // end ends the run with the outcome in t.Result.
 func (t *turn) end(status Status) {
 	t.Run.Status, t.Run.Ended, t.Run.PauseReason = status, t.now, ""
-	for _, parent := range t.Parents.All() {
-		t.answer(parent)
-	}
+	t.answerParents()
 	t.expireAfterRetention()
 	t.host.Count(string(status))
 }
 
 func (t *turn) expireAfterRetention() { t.host.ExpireAt(timeOf(t.now).Add(t.def.Retention)) }
 
-// answer sends the outcome of the run to a parent.
-func (t *turn) answer(parent sender) {
-	t.host.Post(messages.Message{To: parent.key(), Method: replyMethod, Tag: parent.Tag,
-		Body: []byte(t.Result.Value), Cause: t.Result.Error, CauseCode: t.Result.Code})
+// answerParents sends the outcome of the run to its parents. If the outbox fills up, the rest follows later.
+func (t *turn) answerParents() {
+	for id, parent := range t.Parents.All() {
+		if t.host.OutboxIsFull() {
+			t.remind("", time.Second)
+			return
+		}
+		t.host.Post(messages.Message{To: parent.key(), Method: replyMethod, Tag: parent.Tag,
+			Body: []byte(t.Result.Value), Cause: t.Result.Error, CauseCode: t.Result.Code})
+		t.Parents.Delete(id)
+	}
 }
 
-// reserveBytes is the room that a run keeps free, so that it can always be paused.
+// reserveBytes is the room for pausing a run.
 const reserveBytes = 3 * maxErrorBytes
+
+// reservedBytes returns the room that the run keeps free, so that it can always be paused and compensated.
+func (t *turn) reservedBytes() int { return reserveBytes + 64*t.Compensations.Len() }
 
 // checkCapacity returns an error unless the state may grow by n bytes.
 func (t *turn) checkCapacity(n int) *fault {
-	if free := t.host.FreeBytes() - reserveBytes; n > free {
-		return faultf("the history needs %d more bytes, and has room for %d; raise limits.max_message, and use ContinueAsNew",
-			n, max(free, 0))
+	if free := t.host.FreeBytes() - t.reservedBytes(); n > free {
+		return &fault{fmt.Sprintf("the history needs %d more bytes, and has room for %d; "+
+			"raise limits.max_message or cancel the run, and use ContinueAsNew", n, max(free, 0)), true}
 	}
 	return nil
 }
 
-// postCancel cancels a child. Its failure is ignored, because the child may not exist.
-func (t *turn) postCancel(s *step) {
-	body, _ := actor.CBOR.Marshal(&actor.None{})
-	t.host.Post(messages.Message{To: s.target(), Method: cancelMethod, Body: body,
-		Metadata: t.Origin.Metadata, OnFailure: replyMethod})
-	s.IsCanceled = true
+// cancelChild cancels the child of a step, once.
+func (t *turn) cancelChild(s *step) {
+	if s.Kind == KindChild && !s.IsCanceled {
+		t.host.Post(messages.Message{To: s.target(), Method: leaveMethod, Tag: s.Tag})
+		s.IsCanceled = true
+	}
 }

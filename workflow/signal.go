@@ -30,12 +30,8 @@ func (w *Workflow[In, Out]) workflow() *definition { return w.def }
 func NewSignal[T any](name string) Signal[T] { return Signal[T]{name} }
 
 func (s Signal[T]) define(d *definition, typ *actor.Type[state]) {
-	d.signals[s.name] = actor.Handle(typ, "signal:"+s.name, func(ctx context.Context, st *state, value T) (actor.None, error) {
-		body, err := encodeValue(&value)
-		if err != nil {
-			return actor.None{}, fmt.Errorf("%w: the signal: %w", rpc.ErrRejected, err)
-		}
-		return actor.None{}, d.newTurn(ctx, st).addSignal(s.name, body)
+	d.signals[s.name] = handleEncoded[T](typ, "signal:"+s.name, func(ctx context.Context, st *state, value string) (actor.None, error) {
+		return actor.None{}, d.newTurn(ctx, st).addSignal(s.name, value)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 )
 
 // Status is the status of a run or of a step.
@@ -16,7 +17,7 @@ type Status string
 
 // The values of Status. A step is never Compensating, Paused or Terminated.
 const (
-	Pending      Status = "pending" // a run that has only got a signal, or a compensation that was not needed so far
+	Pending      Status = "pending" // a run that has a signal but no start, or a compensation that has not been sent
 	Running      Status = "running"
 	Waiting      Status = "waiting" // for a time, a signal, an answer or a Limit
 	Compensating Status = "compensating"
@@ -56,7 +57,7 @@ type state struct {
 	Signals       actor.Map[string, string] // not awaited yet; the key is NAME/NUMBER
 	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
 
-	isWoken bool // a handler of this activation has made the run Running
+	isWoken bool // this activation has made the run Running, so load counts no interruption
 }
 
 // header has the fields of a run that change often.
@@ -77,11 +78,15 @@ type header struct {
 
 	PauseReason string `json:",omitempty"`
 	// These count since a step has last ended.
-	Pauses, Interruptions int `json:",omitempty"`
+	Pauses, Interruptions int   `json:",omitempty"`
+	Interrupted           int64 `json:",omitempty"` // when that was last counted
 }
 
 // origin describes the call that has started a run.
-type origin struct{ InputHash, Metadata string }
+type origin struct {
+	Input    string // set when state.Input is replaced
+	Metadata string
+}
 
 // sender is a step of another key that waits for an answer.
 type sender struct{ Type, Key, Tag string }
@@ -106,15 +111,19 @@ type step struct {
 	// Tag identifies the request whose answer the step waits for, or the slot of a Limit that it holds.
 	Tag            string `json:",omitempty"`
 	HasSlot        bool   `json:",omitempty"`
+	IsInterrupted  bool   `json:",omitempty"` // it waits for a slot to finish an attempt
 	IsCanceled     bool   `json:",omitempty"` // the child was told to cancel
 	IsCompensation bool   `json:",omitempty"`
-	// HasGeneratedKey is set for a child whose ID was "". A compensation then gets a new one for each attempt.
-	HasGeneratedKey bool `json:",omitempty"`
 }
 
 func (s *step) isOpen() bool { return s.Status == Running || s.Status == Waiting }
 
 func (s *step) target() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
+
+// call returns the message of a Call or a Child.
+func (s *step) call() calls.Call {
+	return calls.Call{Request: core.Request{Key: s.target(), Method: s.Method, Body: []byte(s.Body)}}
+}
 
 func stepLabel(name string) string { return fmt.Sprintf("step %q", name) }
 

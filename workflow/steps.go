@@ -28,6 +28,8 @@ func Version(ctx Context) int { return ctx.x.run.Version }
 //
 // An error is retried as a Retry option says, by default without limit. The step fails with an *Error after
 // the last attempt, or at once if the error is in Options.Errors. A panic pauses the run.
+//
+// A step that fails or is canceled between two attempts may have had its effect. So call Compensate before Step.
 func Step[T any](ctx Context, name string, f func(ctx context.Context) (T, error), opts ...StepOption) (T, error) {
 	r := &request{name: name, step: step{Kind: KindStep}, function: func(ctx context.Context) (any, error) {
 		v, err := f(ctx)
@@ -51,6 +53,9 @@ func StepID(ctx context.Context) string {
 	id, _ := ctx.Value(stepIDKey{}).(string)
 	return id
 }
+
+// StepIDOf returns the StepID of the step with a name, also before it begins. Pass it to the step's compensation.
+func StepIDOf(ctx Context, name string) string { return ctx.x.stepID(name) }
 
 // StepOption is an option of Step: a Retry, or a *Limit.
 type StepOption interface{ apply(*request) }
@@ -88,7 +93,7 @@ func Sleep(ctx Context, name string, d time.Duration) error {
 
 // Call is a step that sends req to the method m of a key as a durable message, and returns the answer. The
 // message takes effect exactly once. It waits while the key is unavailable, and fails with an *Error in the
-// cases that actor.Send lists.
+// cases that actor.Send lists, or if its key or size is invalid. A type that no member has pauses the run.
 func Call[Req, Resp any](ctx Context, name string, m *actor.Method[Req, Resp], key string, req Req) (Resp, error) {
 	return perform[Resp](ctx.x, host.MethodOf(m).Type(), messageRequest(ctx.x, name, m, key, req))
 }
@@ -107,7 +112,8 @@ type Target[Req any] interface {
 
 // Compensate registers a step that undoes an earlier one if the run fails or is canceled: a Call if target
 // is a method, and a Child if it is a workflow. To undo something outside the cluster, use a workflow with one
-// Step. Compensations run one after the other, the last one first. One that fails pauses the run.
+// Step. Compensations run one after the other, the last one first. One that fails pauses the run, and is
+// tried again; a workflow then starts anew, with the same StepIDs.
 //
 // The message is stored in the history, so it is sent even if a later program no longer has this line.
 func Compensate[Req any](ctx Context, name string, target Target[Req], key string, req Req) {
@@ -115,9 +121,17 @@ func Compensate[Req any](ctx Context, name string, target Target[Req], key strin
 	ctx.x.enter()
 	defer ctx.x.leave()
 	r.step.IsCompensation = true
-	if _, isRecorded := ctx.x.lookUp(r); !isRecorded {
-		ctx.x.record(r.size()+len(r.step.Body), func(t *turn) { t.addCompensation(r) })
+	if _, isRecorded := ctx.x.lookUp(r); isRecorded {
+		return
 	}
+	c := r.step.call()
+	if r.step.Kind == KindChild {
+		c.Key.Name = cmp.Or(key, ID(ctx)) // like the generated ID, this one is valid
+	}
+	if err := ctx.x.turn.ValidateMessage(&c); err != nil { // once it is stored, no program could correct it
+		ctx.x.pause("compensation %q: %v", name, err)
+	}
+	ctx.x.record(r.size()+len(c.Key.Name)+len(c.Body), func(t *turn) { t.addCompensation(r) })
 }
 
 // messageRequest returns the request for a Call or a Child.

@@ -8,9 +8,12 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"reflect"
+	"slices"
 	"time"
 
 	"chainmail/actor"
+	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -61,19 +64,20 @@ type typeRef = host.Ref
 // definition is the part of a Workflow that does not depend on its input and output types.
 type definition struct {
 	Options
-	typ      *host.Type
-	function func(ctx Context, input string) ending
-	signals  map[string]any // the *actor.Method of each signal, by name
+	typ         *host.Type
+	function    func(ctx Context, input string) ending
+	isSameInput func(a, b string) bool
+	signals     map[string]any // the *actor.Method of each signal, by name
 
 	timer, reply *host.Method
 }
 
 // outcome is the answer of the method "result".
 type outcome[Out any] struct {
-	Status Status `json:"status"`
-	Output Out    `json:"output"` // the zero value unless Status is Succeeded
-	Error  string `json:"error,omitempty"`
-	Code   uint16 `json:"code,omitempty"` // of the error
+	Status    Status  `json:"status"`
+	Output    Out     `json:"output"` // the zero value unless Status is Succeeded
+	Error     string  `json:"error,omitempty"`
+	ErrorCode *uint16 `json:"error_code,omitempty"` // the key of the error in Options.Errors
 }
 
 // New defines a workflow. The name is that of its actor type; see actor.NewType. If f returns an error, the
@@ -86,14 +90,14 @@ type outcome[Out any] struct {
 func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o Options) *Workflow[In, Out] {
 	errs := maps.Clone(ownErrors)
 	maps.Copy(errs, o.Errors)
-	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas, Errors: errs, Idle: idleTimeout, Inline: true})
-	d := &definition{Options: o, typ: host.TypeOf(typ), function: adapt(f), signals: map[string]any{}}
+	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas, Errors: errs, Idle: idleTimeout})
+	d := &definition{Options: o, typ: host.TypeOf(typ), function: adapt(f), isSameInput: isSame[In], signals: map[string]any{}}
 	switch {
 	case f == nil:
 		d.typ.Fail("the workflow has no function")
 	case o.Retention < 0 || o.Version < 0:
 		d.typ.Fail("Retention is %s, and Version %d; neither may be negative", o.Retention, o.Version)
-	case len(errs) < len(ownErrors)+len(o.Errors):
+	case len(o.Errors) > 0 && slices.Max(slices.Collect(maps.Keys(o.Errors))) >= codeCanceled:
 		d.typ.Fail("the codes of Errors must be below %d", codeCanceled)
 	}
 	d.Retention = cmp.Or(o.Retention, defaultRetention)
@@ -102,14 +106,12 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 	d.timer, d.reply = d.internal(timerMethod, (*turn).onTimer), d.internal(replyMethod, (*turn).onReply)
 	d.internal(grantMethod, (*turn).onGrant)
 	d.internal(joinMethod, (*turn).onJoin)
+	d.internal(leaveMethod, (*turn).onLeave)
+	d.internal(restartMethod, (*turn).onRestart)
 
 	w := &Workflow[In, Out]{typeRef: d.typ.Ref(), def: d, typ: typ}
-	w.Starter = actor.Handle(typ, startMethod, func(ctx context.Context, s *state, input In) (Info, error) {
-		body, err := encodeValue(&input)
-		if err != nil {
-			return Info{}, fmt.Errorf("%w: the input: %w", rpc.ErrRejected, err)
-		}
-		return d.control(ctx, s, func(t *turn) error { return t.start(body) })
+	w.Starter = handleEncoded[In](typ, startMethod, func(ctx context.Context, s *state, input string) (Info, error) {
+		return d.control(ctx, s, func(t *turn) error { return t.start(input) })
 	})
 	control := func(method string, f func(*turn)) *actor.Method[actor.None, Info] {
 		return actor.Handle(typ, method, func(ctx context.Context, s *state, _ actor.None) (Info, error) {
@@ -122,7 +124,7 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 			})
 		})
 	}
-	w.cancel, w.terminate = control(cancelMethod, (*turn).cancel), control("terminate", (*turn).terminate)
+	w.cancel, w.terminate = control("cancel", (*turn).cancel), control("terminate", (*turn).terminate)
 	w.resume = control("resume", (*turn).resume)
 	w.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (History, error) {
 		t := d.newTurn(ctx, s)
@@ -134,6 +136,31 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 		s.define(d, typ)
 	}
 	return w
+}
+
+// handleEncoded is like actor.Handle, but f gets the message as it was sent. So a member stores the fields that
+// only a later program knows.
+func handleEncoded[Req, Resp any](typ *actor.Type[state], name string,
+	f func(context.Context, *state, string) (Resp, error)) *actor.Method[Req, Resp] {
+	type bodyKey struct{}
+	typed := actor.Handle(typ, name, func(ctx context.Context, s *state, _ Req) (Resp, error) {
+		return f(ctx, s, ctx.Value(bodyKey{}).(string))
+	})
+	m := host.MethodOf(typed)
+	handle := m.Handle
+	m.Handle = func(ctx context.Context, s any, body []byte) ([]byte, error) {
+		if err := checkSize(body); err != nil {
+			return nil, core.Errorf(core.AppInvalid, "the message cannot be stored: %v", err)
+		}
+		return handle(context.WithValue(ctx, bodyKey{}, string(body)), s, body)
+	}
+	return typed
+}
+
+// isSame reports whether two encoded values are equal as a T. Programs with other fields encode them differently.
+func isSame[T any](a, b string) bool {
+	var x, y T
+	return a == b || actor.CBOR.Unmarshal([]byte(a), &x) == nil && actor.CBOR.Unmarshal([]byte(b), &y) == nil && reflect.DeepEqual(x, y)
 }
 
 // adapt returns a function that calls f with an encoded input, and encodes its outcome.
@@ -167,7 +194,10 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 		t.host.WaitForChange()
 		return nil, nil
 	}
-	o := &outcome[Out]{Status: s.Run.Status, Error: s.Result.Error, Code: s.Result.Code}
+	o := &outcome[Out]{Status: s.Run.Status, Error: s.Result.Error}
+	if s.Result.Code >= core.AppListed {
+		o.ErrorCode = new(s.Result.Code - core.AppListed)
+	}
 	if s.Run.Status != Succeeded {
 		return o, nil
 	}
@@ -178,7 +208,8 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 func (w *Workflow[In, Out]) Name() string { return w.typ.Name() }
 
 // Start starts a run, and returns once that is committed. If a run with this ID exists, Start changes
-// nothing, so it is safe to repeat. It then fails with ErrConflict unless the input is the same.
+// nothing, so it is safe to repeat. It then fails with ErrConflict unless the input is the same. It fails with
+// ErrEnded if the run was canceled while it was Pending.
 func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string, input In) error {
 	_, err := w.Starter.Ask(ctx, a, id, input)
 	return err
@@ -207,8 +238,14 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 	of := "run " + w.Name() + "/" + id
 	for ctx.Err() == nil {
 		switch o, err := w.result.Ask(ctx, a, id, actor.None{}); {
+		case o != nil && o.Status == Succeeded:
+			return o.Output, err
 		case o != nil && err == nil:
-			return o.Output, (&result{Error: o.Error, Code: o.Code}).err(w.def.typ, of)
+			r := result{Error: o.Error, Code: core.AppFailed}
+			if o.ErrorCode != nil {
+				r.Code = core.AppListed + *o.ErrorCode
+			}
+			return out, r.err(w.def.typ, of)
 		case err == nil: // the long poll has timed out
 		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
 			return out, err
@@ -270,10 +307,14 @@ const maxValueBytes = 1 << 20
 // encodeValue encodes the value that v points to.
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
-	if err == nil && len(b) > maxValueBytes {
-		err = fmt.Errorf("it has %d bytes, and at most %d are allowed; store it in a key, and pass its name", len(b), maxValueBytes)
+	return string(b), cmp.Or(err, checkSize(b))
+}
+
+func checkSize(value []byte) error {
+	if len(value) > maxValueBytes {
+		return fmt.Errorf("it has %d bytes, and at most %d are allowed; store it in a key, and pass its name", len(value), maxValueBytes)
 	}
-	return string(b), err
+	return nil
 }
 
 // maxShownBytes is the size above which a History omits a value.

@@ -322,7 +322,7 @@ func TestMistakesPauseTheRun(t *testing.T) {
 		"may be negative":       func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{MaxAttempts: -1}) },
 		"has no signal":         func(ctx workflow.Context) { workflow.Await(ctx, "x", workflow.NewSignal[int]("approved"), 0) },
 		"not known on any":      func(ctx workflow.Context) { visit(ctx, "x", workflow.NewLimit("unknown", 1)) },
-		"key of type":           func(ctx workflow.Context) { workflow.Call(ctx, "x", note, "", "") },
+		"key of type":           func(ctx workflow.Context) { workflow.Compensate(ctx, "x", note, "", "") },
 		"inside a Step": func(ctx workflow.Context) {
 			workflow.Step(ctx, "outer", func(context.Context) (string, error) { return visit(ctx, "inner") })
 		},
@@ -602,4 +602,169 @@ func TestDefinitionErrors(t *testing.T) {
 			t.Errorf("got %v, want %q", err, why)
 		}
 	}
+}
+
+// A step that a new program has renamed gives up its slot, which the renamed step needs.
+func TestRenamedStepFreesItsSlot(t *testing.T) {
+	limit := workflow.NewLimit("service", 1)
+	program := func(step string) *flow {
+		return workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+			return workflow.Step(ctx, step, func(ctx context.Context) (string, error) {
+				if step == "old" {
+					<-ctx.Done()
+				}
+				return step, nil
+			}, limit)
+		}, options)
+	}
+	w := program("old")
+	o := chainmailtest.Options{Members: 1, Durable: true,
+		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{w, limit} }}
+	run(t, o, func(t *testing.T, c cluster, _ *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		time.Sleep(time.Second)
+		w = program("new")
+		c.Restart(0)
+		want(t, "output", must(result(t, c, w, "1")), "new")
+	})
+}
+
+// The key of a start that the engine has refused becomes idle.
+func TestRefusedStartLeavesNothing(t *testing.T) {
+	o := chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) { c.Limits.State = 20_000 }}
+	run(t, o, func(t *testing.T, c cluster, _ *world) {
+		wantError(t, parcel.Start(t.Context(), c, "1", strings.Repeat("x", 19_950)), rpc.ErrRejected)
+		time.Sleep(5 * time.Second)
+		want(t, "activations", c.Any().Admin().Members(t.Context())[0].Activations, 0)
+	}, parcel)
+}
+
+// A compensation that is a workflow starts anew after it has failed, and keeps the ID of its step.
+func TestFailedCompensationKeepsItsStepID(t *testing.T) {
+	refund := workflow.New("refund", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Step(ctx, "refund", func(ctx context.Context) (string, error) {
+			w := actor.Dependency[*world](ctx)
+			w.add(ctx, "refund")
+			return "", map[bool]error{false: errDeclined}[w.isFixed.Load()]
+		})
+	}, options)
+	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+		workflow.Compensate(ctx, "refund", refund, "", "")
+		_, err := workflow.Call(ctx, "invalid key", note, "", "")
+		return "", err
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, world *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		wantStatus(t, c, w, "1", workflow.Paused, "declined")
+		world.isFixed.Store(true)
+		c.Skip(time.Minute)
+		wantStatus(t, c, w, "1", workflow.Failed, "key of type")
+		want(t, "attempts", world.String(), "refund refund")
+		want(t, "IDs", len(slices.Compact(world.ids["refund"])), 1)
+	}, w, refund)
+}
+
+// Many parents share a child with a large output. A parent whose start has failed does not cancel it.
+func TestSharedChild(t *testing.T) {
+	child := workflow.New("child", func(ctx workflow.Context, _ string) (string, error) {
+		return strings.Repeat("x", 1000<<10), workflow.Sleep(ctx, "wait", time.Hour)
+	}, options)
+	w := workflow.New("parent", func(ctx workflow.Context, input string) (string, error) {
+		f := workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", child, "shared", input) })
+		if input != "" {
+			return visit(ctx, "leave")
+		}
+		out, err := f.Wait()
+		return fmt.Sprint(len(out)), err
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		for i := range 12 {
+			must(0, w.Start(t.Context(), c, fmt.Sprint(i), ""))
+		}
+		c.Skip(0)
+		must(0, c.Any().Admin().Messages().Pause(t.Context()))
+		must(0, w.Start(t.Context(), c, "other", "another input"))
+		time.Sleep(time.Second)
+		must(0, c.Any().Admin().Messages().Resume(t.Context()))
+		c.Skip(2 * time.Hour)
+		for i := range 12 {
+			want(t, "output", must(result(t, c, w, fmt.Sprint(i))), fmt.Sprint(1000<<10))
+		}
+	}, w, child)
+}
+
+// A run ends although an operator discards its call, and although it ignores a cancellation and continues as new.
+func TestRunsEndAfterDiscardAndCancel(t *testing.T) {
+	w := workflow.New("loop", func(ctx workflow.Context, key string) (string, error) {
+		if _, err := workflow.Call(ctx, "call", note, key, ""); errors.Is(err, rpc.ErrUnknownOutcome) {
+			return "", err
+		}
+		workflow.Sleep(ctx, "wait", day)
+		return "", workflow.ContinueAsNew(key)
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		ctx, messages := t.Context(), c.Any().Admin().Messages()
+		must(0, errors.Join(messages.Pause(ctx), w.Start(ctx, c, "1", "a"), w.Start(ctx, c, "2", "b")))
+		time.Sleep(time.Second)
+		must(0, messages.DiscardQueue(ctx, admin.Address{Type: "loop", Key: "1"}, admin.Address{Type: "diary", Key: "a"}))
+		must(0, errors.Join(w.Cancel(ctx, c, "2"), messages.Resume(ctx)))
+		wantStatus(t, c, w, "1", workflow.Failed, "discarded")
+		wantStatus(t, c, w, "2", workflow.Canceled, "canceled")
+	}, w)
+}
+
+// A member keeps the fields of an input that it does not know, and a start with an added field is a repeat.
+func TestInputGainsAField(t *testing.T) {
+	type before struct{ A int }
+	type after struct{ A, B int }
+	older := workflow.New("order", func(ctx workflow.Context, _ before) (int, error) { return 0, workflow.Sleep(ctx, "s", day) }, options)
+	newer := workflow.New("order", func(_ workflow.Context, in after) (int, error) { return in.B, nil }, options)
+	var deployed actor.Registered = older
+	o := chainmailtest.Options{Members: 1, Durable: true,
+		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{deployed} }}
+	run(t, o, func(t *testing.T, c cluster, _ *world) {
+		must(0, errors.Join(older.Start(t.Context(), c, "1", before{1}), newer.Start(t.Context(), c, "2", after{1, 2})))
+		c.Skip(0)
+		deployed = newer
+		c.Restart(0)
+		c.Skip(day)
+		want(t, "repeated start", must(newer.Run(t.Context(), c, "1", after{A: 1})), 0)
+		want(t, "unknown field", must(newer.Result(t.Context(), c, "2")), 2)
+	})
+}
+
+// A run is canceled although its history is full. One that was paused in a limited attempt finishes that first.
+func TestCancelOfPausedRuns(t *testing.T) {
+	limit := workflow.NewLimit("service", 1)
+	var isFixed atomic.Bool
+	w := workflow.New("order", func(ctx workflow.Context, id string) (_ string, err error) {
+		if id == "full" {
+			workflow.Compensate(ctx, "undo", note, id, "undone")
+			for i := 0; err == nil; i++ {
+				_, err = workflow.Step(ctx, fmt.Sprint(i), func(context.Context) ([]byte, error) { return make([]byte, 900<<10), nil })
+			}
+			return "", err
+		}
+		workflow.Go(ctx, func() (int, error) {
+			if workflow.Sleep(ctx, "wait", time.Second); !isFixed.Load() {
+				panic("boom")
+			}
+			return 0, nil
+		})
+		slow := func(context.Context) (int, error) { time.Sleep(2 * time.Second); return 0, nil }
+		if _, err = workflow.Step(ctx, "slow", slow, limit); err == nil {
+			workflow.Compensate(ctx, "undo", note, id, "undone")
+		}
+		return "", workflow.Sleep(ctx, "end", day)
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		for _, id := range []string{"full", "limited"} {
+			must(0, w.Start(t.Context(), c, id, id))
+			wantStatus(t, c, w, id, workflow.Paused, "")
+			isFixed.Store(id == "limited")
+			must(0, w.Cancel(t.Context(), c, id))
+			wantStatus(t, c, w, id, workflow.Canceled, "")
+			want(t, id, diary(t, c, id), "undone")
+		}
+	}, w, limit)
 }

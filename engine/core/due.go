@@ -20,8 +20,8 @@ const (
 	dueHorizon = 2 * dueInterval
 	// dueAgain is the interval at which DueMethod is repeated while DuePage is not written.
 	dueAgain = 5000 * ms
-	// expiryPause is the pause between two expired keys that a shard deletes. That is no hurry, because nothing
-	// sees such a key. At full speed, the deletes raise the p99 of calls 67 times (row large/expiry/p99).
+	// expiryPause is the pause between two expired keys that a shard deletes. Such keys are invisible, so that is
+	// not urgent. At full speed, the deletes raise the p99 of calls 67 times (row large/expiry/p99).
 	expiryPause = 80 * ms
 	// Keys that have expired more than maxExpiryDelay ago are deleted without a pause, which bounds their number.
 	maxExpiryDelay = 3600 * 1000 * ms

@@ -2,6 +2,7 @@ package messages
 
 import (
 	"fmt"
+	"strings"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
@@ -57,6 +58,8 @@ func Explain(sender, receiver core.Key, id string) core.Request {
 	return controlRequest(receiver, &controlBody{Op: opExplain, ID: id, Peer: peer{sender}})
 }
 
+var discarded = Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
+
 // control handles core.ControlMethod.
 func control(e *core.Execute, env Env) *core.Executed {
 	var b controlBody
@@ -89,7 +92,11 @@ func control(e *core.Execute, env Env) *core.Executed {
 		}
 	case opDiscardQueue:
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
-			out.remove(page.Name)
+			if m, _ := Parse(page.Name, page.Data); strings.HasPrefix(m.OnFailure, "@") { // a step of a workflow waits for it
+				out.finish(page.Name, &m, &discarded)
+			} else {
+				out.remove(page.Name)
+			}
 		}
 		for page := range e.State.Under(kinds.DelayedPrefix, "") {
 			if m, _ := Parse(page.Name, page.Data); m.To == b.Peer.Key {
@@ -100,7 +107,7 @@ func control(e *core.Execute, env Env) *core.Executed {
 			return fail(e, core.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
 		}
 		if e.Key.Type == core.CallType {
-			out.recordOutcome(&Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"})
+			out.recordOutcome(&discarded)
 		}
 	default:
 		return malformed(e)

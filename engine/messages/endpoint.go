@@ -34,7 +34,7 @@ func (c *Call) Answered(r *core.Result) { c.then(r) }
 type Env struct {
 	Now       kinds.Wall
 	Retention time.Duration // see RunCall
-	Process   uint64        // differs for each start of a member
+	Process   uint64        // changes with each start of a member, and when a handler calls runtime.Goexit
 	Actor     Actor         // used only for core.DeliverMethod
 	Stats     *Stats
 }

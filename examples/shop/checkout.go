@@ -29,15 +29,15 @@ var checkout = workflow.New("checkout", func(ctx workflow.Context, o order) (str
 		return "", err
 	}
 	workflow.Compensate(ctx, "put back", deliver, o.Article, amount{o.Pieces})
-	charge, err := workflow.Step(ctx, "charge", func(ctx context.Context) (string, error) {
-		return actor.Dependency[payments](ctx).Charge(workflow.StepID(ctx), o.Card)
+	workflow.Compensate(ctx, "refund", refund, "", workflow.StepIDOf(ctx, "charge")) // first: a failed attempt may have charged
+	_, err := workflow.Step(ctx, "charge", func(ctx context.Context) (actor.None, error) {
+		return actor.None{}, actor.Dependency[payments](ctx).Charge(workflow.StepID(ctx), o.Card)
 	}, paymentLimit)
 	if err != nil {
 		return "", err
 	}
-	workflow.Compensate(ctx, "refund", refund, "", charge)
 	return workflow.Await(ctx, "shipment", shipped, 30*24*time.Hour)
-}, workflow.Options{Signals: []workflow.AnySignal{shipped}, Errors: map[uint16]error{1: errDeclined}})
+}, workflow.Options{Signals: []workflow.AnySignal{shipped}, Errors: map[uint16]error{1: errDeclined, 2: errTooFew}})
 
 var refund = workflow.New("refund", func(ctx workflow.Context, charge string) (actor.None, error) {
 	return workflow.Step(ctx, "refund", func(ctx context.Context) (actor.None, error) {
@@ -47,8 +47,8 @@ var refund = workflow.New("refund", func(ctx workflow.Context, charge string) (a
 
 // payments is a service outside the cluster. Charges with the same idempotency key are one charge.
 type payments interface {
-	Charge(idempotencyKey, card string) (charge string, err error)
-	Refund(charge string) error
+	Charge(idempotencyKey, card string) error
+	Refund(idempotencyKey string) error // does nothing if there is no such charge
 }
 
 var errDeclined = errors.New("the card was declined")
@@ -56,17 +56,17 @@ var errDeclined = errors.New("the card was declined")
 // flakyPayments stands in for that service. It makes each charge, but loses the first answer.
 type flakyPayments struct{ charges sync.Map }
 
-func (p *flakyPayments) Charge(idempotencyKey, card string) (string, error) {
+func (p *flakyPayments) Charge(idempotencyKey, card string) error {
 	if card == "stolen" {
-		return "", errDeclined
+		return errDeclined
 	}
 	if _, isRepeat := p.charges.LoadOrStore(idempotencyKey, card); !isRepeat {
-		return "", errors.New("the payment service has not answered")
+		return errors.New("the payment service has not answered")
 	}
-	return idempotencyKey, nil
+	return nil
 }
 
-func (p *flakyPayments) Refund(charge string) error {
-	p.charges.Delete(charge)
+func (p *flakyPayments) Refund(idempotencyKey string) error {
+	p.charges.Delete(idempotencyKey)
 	return nil
 }

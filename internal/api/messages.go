@@ -37,9 +37,11 @@ func perform[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 	return respond(w, r, func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx, q) })
 }
 
+var deadLetterHints = hints{"not-found": "cluster messages list --dead"}
+
 func (h *actorHandlers) retryMessage(w http.ResponseWriter, r *http.Request) error {
 	return perform(w, r, func(ctx context.Context, q MessageRef) error {
-		return h.node.Admin().Messages().Retry(ctx, q.From, q.ID)
+		return deadLetterHints.apply(h.node.Admin().Messages().Retry(ctx, q.From, q.ID))
 	})
 }
 
@@ -51,7 +53,7 @@ func (h *actorHandlers) discardMessages(w http.ResponseWriter, r *http.Request) 
 		case q.To != nil:
 			return h.node.Admin().Messages().DiscardQueue(ctx, q.From, *q.To)
 		}
-		return h.node.Admin().Messages().Discard(ctx, q.From, q.ID)
+		return deadLetterHints.apply(h.node.Admin().Messages().Discard(ctx, q.From, q.ID))
 	})
 }
 

@@ -17,17 +17,18 @@ import (
 
 // Problem is the error type of the API: an RFC 9457 problem details object with additional fields.
 type Problem struct {
-	Type           string `json:"type"` // "urn:chainmail:problem:" + Code
-	Title          string `json:"title"`
-	Status         int    `json:"status"`
-	Detail         string `json:"detail"`
-	Code           string `json:"code"`           // does not change between versions
-	Hint           string `json:"hint,omitempty"` // what to do next
-	Change         string `json:"change,omitempty"`
-	Version        uint64 `json:"version,omitempty"` // version of the placement that led to the error
-	UnknownOutcome bool   `json:"unknown_outcome,omitempty"`
-	Expired        bool   `json:"expired,omitempty"` // the dedup table no longer has the outcome, so a retry is useless
-	Silent         bool   `json:"-"`                 // set by the client if the member did not answer before the deadline
+	Type           string  `json:"type"` // "urn:chainmail:problem:" + Code
+	Title          string  `json:"title"`
+	Status         int     `json:"status"`
+	Detail         string  `json:"detail"`
+	Code           string  `json:"code"`                 // does not change between versions
+	Hint           string  `json:"hint,omitempty"`       // what to do next
+	ErrorCode      *uint16 `json:"error_code,omitempty"` // the key of the handler's error in actor.Options.Errors
+	Change         string  `json:"change,omitempty"`
+	Version        uint64  `json:"version,omitempty"` // version of the placement that led to the error
+	UnknownOutcome bool    `json:"unknown_outcome,omitempty"`
+	Expired        bool    `json:"expired,omitempty"` // the dedup table no longer has the outcome, so a retry is useless
+	Silent         bool    `json:"-"`                 // set by the client if the member did not answer before the deadline
 }
 
 func (p *Problem) Error() string { return p.Detail }
@@ -127,6 +128,9 @@ func problemOf(err error) *Problem {
 		}
 		p = problem(code, "%v", err)
 		p.Version, p.Expired = call.Version, call.AppCode != 0 && p.UnknownOutcome
+		if call.AppCode >= core.AppListed {
+			p.ErrorCode = new(call.AppCode - core.AppListed)
+		}
 		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", call.Key).Replace(p.Hint)
 		return p
 	case errors.As(err, new(*core.AppError)): // a message or a resume token that could not be converted

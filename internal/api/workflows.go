@@ -26,7 +26,7 @@ type runState interface {
 
 // workflows returns the types that are workflows, sorted by name.
 func (c *catalog) workflows() (names []string) {
-	return slices.DeleteFunc(c.typeNames(), func(name string) bool { return c.custom[name] == nil || c.custom[name].RunWhile == nil })
+	return slices.DeleteFunc(c.typeNames(), func(name string) bool { return c.custom[name] == nil || !c.custom[name].IsWorkflow() })
 }
 
 // RunStatuses are the statuses that a run can have.

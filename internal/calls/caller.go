@@ -195,7 +195,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // that the attempt had no effect. If an earlier attempt, or an earlier chunk of the stream, may have
 // run, the guarantee does not hold for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
-	if e.wrapped != nil && !e.OneWay { // an earlier call with this key may have run, unless its record has answered
+	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
 		ranBefore = e.result.Code != core.CodeApp && rpc.ClassOf(err).Transient()
 	}
 	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore

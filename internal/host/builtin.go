@@ -39,7 +39,7 @@ func (h builtinActor) run(e *core.Execute) *core.Executed {
 	f := builtin[e.Key.Type]
 	switch {
 	case e.Key.Type == core.CallType && e.Method == core.CallMethod:
-		if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) { // its caller may have no right to write
+		if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) { // the record is a write, and the caller may only read
 			return failed(e, core.Errorf(core.AppInvalid,
 				"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
 		}

@@ -63,7 +63,8 @@ func localTime(t time.Time, zone *time.Location) time.Time {
 func firstInstant(local time.Time, zone *time.Location) time.Time {
 	for t := local.Add(-24 * time.Hour); ; { // no zone is that far ahead of UTC
 		_, end := t.In(zone).ZoneBounds()
-		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); end.IsZero() || t.Before(end) {
+		isLast := !end.After(t) // zero; or wrong, as on December 31 of a leap year after the zone's last listed transition
+		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); isLast || t.Before(end) {
 			return t
 		}
 		t = end

@@ -45,3 +45,19 @@ func TestNextTickNamesWrongArgument(t *testing.T) {
 		}
 	}
 }
+
+// A daily schedule ticks once on each day, also after the last transition that a zone's data lists.
+func TestNextTickOnEachDay(t *testing.T) {
+	for _, zone := range []string{"Europe/Oslo", "America/Santiago", "Australia/Lord_Howe", "UTC"} {
+		location, _ := time.LoadLocation(zone)
+		for _, year := range []int{2028, 2040, 2096} {
+			at := time.Date(year, 1, 1, 7, 0, 0, 0, location)
+			for range 370 {
+				next, err := NextTick("0 7 * * *", zone, at)
+				if at = at.AddDate(0, 0, 1); !next.Equal(at) {
+					t.Fatalf("got %s, %v, want %s", next, err, at)
+				}
+			}
+		}
+	}
+}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -39,6 +40,11 @@ func (h *Host) env(a messages.Actor) messages.Env {
 func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 	kinds.UpdateDueTime(e, x)
 	h.record(e, x)
+	for _, ch := range x.Changes {
+		if !ch.Delete && strings.HasPrefix(ch.Name, core.DeadLetterPrefix) && h.mayLog(e.Key.Type+" dead letter") {
+			h.log.Warn("message has become a dead letter; see: cluster messages list --dead", "key", e.Key.Hashed(), "version", e.Version)
+		}
+	}
 	for _, q := range messages.Notifications(e, x.Changes) {
 		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(core.Result))
 	}

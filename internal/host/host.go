@@ -41,10 +41,10 @@ type Host struct {
 	types map[string]*Type
 	keys  keyPatterns
 
-	panics sync.Map // "type.method" -> *rate.Limiter for its panic log lines
-	ctx    context.Context
-	stop   context.CancelFunc
-	wg     sync.WaitGroup
+	logLimits sync.Map // subject -> *rate.Limiter; see mayLog
+	ctx       context.Context
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
 
 	old sync.Map // type name -> *atomic.Int64; see OldStates
 
@@ -415,9 +415,14 @@ func failed(e *core.Execute, err error) *core.Executed {
 	return x
 }
 
-// panicLogInterval is the minimum interval between log lines about panics of one method, so that a
-// caller cannot flood the log. The caller still gets an error for each panic.
-const panicLogInterval = 10 * time.Second
+// logInterval is the minimum interval between log lines on one subject, such as the panics of one method. So
+// callers cannot flood the log.
+const logInterval = 10 * time.Second
+
+func (h *Host) mayLog(subject string) bool {
+	limiter, _ := h.logLimits.LoadOrStore(subject, rate.NewLimiter(rate.Every(logInterval), 1))
+	return limiter.(*rate.Limiter).Allow()
+}
 
 // protect recovers from a panic and stores it in *err. It must be deferred.
 func (i *instance) protect(what string, err *error) {
@@ -430,8 +435,7 @@ func (i *instance) protect(what string, err *error) {
 		return
 	}
 	i.h.stats.Panics.Add(1)
-	limiter, _ := i.h.panics.LoadOrStore(i.d.Name+"."+i.displayName(what), rate.NewLimiter(rate.Every(panicLogInterval), 1))
-	if limiter.(*rate.Limiter).Allow() {
+	if i.h.mayLog(i.d.Name + "." + i.displayName(what)) {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),
 			"error", i.redact(p), "stack", string(debug.Stack()))
 	}

@@ -99,7 +99,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	st := i.st // a failing message may set i.st to nil
 	x := i.message(ctx, e)
 	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
-		i.unsaved = i.d.OnActivate != nil
+		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
 		return x
 	}
 	st.exists = true

@@ -45,8 +45,8 @@ func (t *Turn) setReminder(name string, r messages.Reminder) error {
 		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
 		old, _ := messages.ParseReminder(data)
 		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method && bytes.Equal(r.Body, old.Body)
-		// Keep the stored reminder, because replacing it would skip a tick that is due. But a time after the next
-		// tick comes from a wrong clock.
+		// Keep the stored reminder, because replacing it would skip a tick that is due. Replace it only if it is
+		// planned after the next tick, which a wrong clock causes.
 		if isSameCron && old.Planned <= r.Planned && !slices.Contains(t.changedReminders, name) {
 			return nil
 		}

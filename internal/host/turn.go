@@ -77,6 +77,16 @@ func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
 // Count adds 1 to the counter for one of Type.Events.
 func (t *Turn) Count(event string) { t.i.h.stats.Events[Event{t.i.d.Name, event}].Add(1) }
 
+// Warn logs a constant message with its reason, unless the type has just logged the same message.
+func (t *Turn) Warn(message, reason string) {
+	if i := t.i; i.h.mayLog(i.d.Name + " " + message) {
+		i.h.log.Warn(message, "key", i.key.Hashed(), "error", i.redact(reason))
+	}
+}
+
+// Knows reports whether any member has an actor type.
+func (t *Turn) Knows(typ string) bool { return t.i.h.cfg.Caller.Known(typ) }
+
 // Intercept calls f, wrapped in the Incoming interceptors, as if it were the handler of a method.
 func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Context) error) error {
 	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &core.Request{Key: t.i.key, Method: method}, f)

@@ -37,7 +37,7 @@ type Type struct {
 	Run          func(ctx context.Context) error
 
 	// RunWhile, if not nil, is called after each message, and reports whether the state has work for Run. The
-	// key is marked as active just that long, and Run is called again whenever there is new work.
+	// key has a core.ActivePage only while it returns true. Run is called again whenever there is new work.
 	RunWhile func(state any) bool
 	Events   []string // the arguments that Turn.Count takes
 
@@ -122,6 +122,9 @@ func (d *Type) Fail(format string, args ...any) {
 		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.Name}, args...)...)
 	}
 }
+
+// IsWorkflow reports whether package workflow has defined d.
+func (d *Type) IsWorkflow() bool { return d.RunWhile != nil }
 
 // Ref returns a reference to d.
 func (d *Type) Ref() Ref { return Ref{d} }

@@ -39,7 +39,7 @@ func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
 		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
 	})
 	a.Late = slices.DeleteFunc(a.Late, func(k core.SlowKey) bool { // callers normally wait for the result of a workflow
-		isWorkflow := func(t *host.Type) bool { return t.Name == k.Key.Type && t.RunWhile != nil }
+		isWorkflow := func(t *host.Type) bool { return t.Name == k.Key.Type && t.IsWorkflow() }
 		return k.Why == "" && slices.ContainsFunc(r.Host.Types(), isWorkflow)
 	})
 	core.SortHot(a.Hot)
