@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -123,15 +124,12 @@ func (d *definition) execute(ctx context.Context) error {
 
 // load reads the history, or pauses the run if it must not be executed.
 func (x *execution) load(t *turn) {
-	if isRepeat := x.run.Status != ""; t.Run.Status == Running && !t.isWoken && !isRepeat && x.observer == nil {
-		if t.now-t.Run.Interrupted > int64(interruptionWindow) {
-			t.Run.Interruptions = 0
-		}
-		t.Run.Interruptions, t.Run.Interrupted = t.Run.Interruptions+1, t.now
+	if t.Run.Status == Running && !t.isWoken && x.observer == nil {
+		t.noteInterruption()
 	}
 	switch t.isWoken = false; {
 	case t.Run.Status != Running:
-	case t.Run.Interruptions >= maxInterruptions:
+	case strings.Count(t.Run.Restarts, " ") >= maxInterruptions:
 		t.pause(fmt.Sprintf("the run was interrupted %d times without progress, and may be killing its process; "+
 			"check the logs of the members, and resume it", maxInterruptions))
 	case t.Run.Version > x.def.Version:
@@ -144,6 +142,17 @@ func (x *execution) load(t *turn) {
 		}
 	}
 	x.run = t.Run
+}
+
+// noteInterruption records that this process restarts the run. Each process counts once, because two members
+// that disagree on the owner of a key interrupt each other many times a second.
+func (t *turn) noteInterruption() {
+	if t.now-t.Run.LastRestart > int64(interruptionWindow) {
+		t.Run.Restarts = ""
+	}
+	if process := fmt.Sprintf("%x ", t.host.Process()); !strings.Contains(t.Run.Restarts, process) {
+		t.Run.Restarts, t.Run.LastRestart = t.Run.Restarts+process, t.now
+	}
 }
 
 // commit calls f in a turn, and returns after the commit. It repeats that while the key is unavailable or

@@ -101,7 +101,7 @@ func (t *turn) endStep(name string, s *step, r result) {
 	t.releaseSlot(s)
 	s.Result, s.Ended, s.Due, s.Tag = r, t.now, 0, ""
 	t.Steps.Set(name, *s)
-	t.Run.OpenSteps, t.Run.Pauses, t.Run.Interruptions = t.Run.OpenSteps-1, 0, 0
+	t.Run.OpenSteps, t.Run.Pauses, t.Run.Restarts = t.Run.OpenSteps-1, 0, ""
 }
 
 // endWait ends an Await that has a signal, and a Sleep or an Await that is due. It reports whether it did.
@@ -294,7 +294,7 @@ func (t *turn) endAttempt(name string, r result, pause time.Duration) {
 	switch {
 	case pause > 0:
 		t.releaseSlot(&s)
-		s.Status, s.Result, s.Due, t.Run.Interruptions = Waiting, r, t.remind(name, pause), 0
+		s.Status, s.Result, s.Due, t.Run.Restarts = Waiting, r, t.remind(name, pause), ""
 		t.Steps.Set(name, s)
 		t.host.Count(eventStepRetried)
 	case r.Code != 0:

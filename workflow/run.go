@@ -202,7 +202,7 @@ func (t *turn) cancel() {
 		t.end(Canceled)
 		return
 	}
-	t.Run.Interruptions = 0
+	t.Run.Restarts = ""
 	t.proceed()
 }
 
@@ -215,7 +215,7 @@ func (t *turn) terminate() {
 
 // resume also repeats the requests to children and limits, which a restore or a declared loss may have undone.
 func (t *turn) resume() {
-	t.Run.Pauses, t.Run.Interruptions = 0, 0
+	t.Run.Pauses, t.Run.Restarts = 0, ""
 	t.eachOpenStep(func(name string, s *step) {
 		if s.Kind == KindChild {
 			t.host.Post(messages.Message{To: s.target(), Method: joinMethod, Tag: s.Tag, OnFailure: replyMethod})

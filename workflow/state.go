@@ -77,9 +77,10 @@ type header struct {
 	IsCompensating bool `json:",omitempty"`
 
 	PauseReason string `json:",omitempty"`
-	// These count since a step has last ended.
-	Pauses, Interruptions int   `json:",omitempty"`
-	Interrupted           int64 `json:",omitempty"` // when that was last counted
+	// These are reset when a step ends.
+	Pauses      int    `json:",omitempty"`
+	Restarts    string `json:",omitempty"` // the processes that have restarted the run, each followed by a blank
+	LastRestart int64  `json:",omitempty"`
 }
 
 // origin describes the call that has started a run.

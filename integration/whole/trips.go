@@ -176,7 +176,7 @@ func (w *worker) checkTrip(t *startedTrip) {
 			break
 		}
 		if time.Now().After(end) || h.Status == workflow.Paused && !hasGoneBack {
-			w.f.found.add("workflow", "trip %s does not end: %+v, %v", t.id, h, err)
+			w.f.found.add("workflow", "trip %s does not end: %+v, %v", t.id, h.Info, err)
 			return
 		}
 		if hasGoneBack {
@@ -189,7 +189,7 @@ func (w *worker) checkTrip(t *startedTrip) {
 	switch ids := w.f.stepIDs.note(t.id, ""); {
 	case hasGoneBack || err != nil:
 	case h.Status != want && !(t.isCanceled && h.Status == workflow.Canceled) || !validLogbooks[h.Status].MatchString(text):
-		w.f.found.add("workflow", "trip %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h)
+		w.f.found.add("workflow", "trip %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h.Info)
 	case ids > 1 || ids == 0 && h.Status != workflow.Canceled:
 		w.f.found.add("workflow", "the external step of trip %s has run with %d IDs", t.id, ids)
 	}

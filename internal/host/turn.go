@@ -84,6 +84,9 @@ func (t *Turn) Warn(message, reason string) {
 	}
 }
 
+// Process returns a random number that identifies this start of the member.
+func (t *Turn) Process() uint64 { return t.i.h.process.Load() }
+
 // Knows reports whether any member has an actor type.
 func (t *Turn) Knows(typ string) bool { return t.i.h.cfg.Caller.Known(typ) }
 
