@@ -301,10 +301,9 @@ func (t *turn) compensate() {
 	default:
 		t.Run.Status = Compensating
 		s, _ := t.Steps.Get(name)
-		if s.Kind == KindChild && s.Status.HasEnded() {
+		if s.Kind == KindChild && s.Status.HasEnded() && s.Result.Code != core.AppListed+codeConflict { // that run is not its own
 			t.host.Post(messages.Message{To: s.target(), Method: restartMethod})
 		}
-		s.IsCanceled = false
 		t.open(&s)
 		if err := t.send(name, &s); err != nil {
 			t.onCompensated(name, &s, failure(t.def.typ, err))
