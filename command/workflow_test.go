@@ -25,7 +25,9 @@ func TestWorkflowCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	s := api.NewServer(n, api.Options{})
+	s := api.NewServer(n, api.Options{Grants: api.Grants{{Token: api.HashToken("operator"), Right: api.Operate},
+		{Token: api.HashToken("reader"), Right: api.Read},
+		{Token: api.HashToken("approver"), Permission: api.Permission{Type: "order", Method: "signal:approved"}}}})
 	defer s.Close()
 	web := httptest.NewServer(s)
 	defer web.Close()
@@ -58,12 +60,16 @@ func TestWorkflowCommands(t *testing.T) {
 		{"cancel order b", exitOK, ""},
 		{"await order b", exitFailed, "has ended as canceled"},
 		{"signal order a @reply", exitFailed, "has no method"},
-		{`signal order a approved "ada" --idempotency-key k`, exitOK, ""},
+		{`signal order a approved "ada" --token reader`, exitFailed, "forbidden"},
+		{"cancel order a --token approver", exitFailed, "forbidden"},
+		{"list --token approver", exitFailed, "forbidden"},
+		{"show order a --token reader", exitOK, "waiting"},
+		{`signal order a approved "ada" --token approver --idempotency-key k`, exitOK, ""},
 		{"await order a", exitOK, `"ada"`},
 	} {
 		for {
 			var out strings.Builder
-			args := append(strings.Fields("workflow "+x.command), "--http-addr", web.URL)
+			args := append([]string{"--http-addr", web.URL, "--token", "operator", "workflow"}, strings.Fields(x.command)...)
 			code := run(t.Context(), args, nil, &out, &out)
 			if strings.Contains(out.String(), "status   running") { // show is too early
 				continue

@@ -107,7 +107,8 @@ func TestMetricsExist(t *testing.T) {
 	metrics, err := io.ReadAll(r)
 	c.must(err)
 	has := submatches(name, string(metrics))
-	has = append(has, "chainmail_store_retries_total", "chainmail_old_states") // only with PostgreSQL, and with types that have Migrate
+	// These need PostgreSQL, a type with Migrate, and a workflow.
+	has = append(has, "chainmail_store_retries_total", "chainmail_old_states", "chainmail_workflow_events_total")
 	for file, names := range named {
 		for _, m := range names {
 			if !slices.Contains(has, m) {

@@ -476,6 +476,15 @@ func TestInterruptedBranchesAreCompensated(t *testing.T) {
 			want(t, id, diary(t, c, id), map[bool]string{true: "child", false: "child slow"}[id == "end"])
 		}
 		want(t, "steps", world.String(), "")
+		events := map[string]float64{}
+		for i := range c.Len() {
+			for _, m := range c.Node(i).Admin().Metrics() {
+				if m.Name == "chainmail_workflow_events_total" && m.Labels["type"] == "parent" && m.Value > 0 {
+					events[m.Labels["event"]] += m.Value
+				}
+			}
+		}
+		want(t, "metrics", fmt.Sprint(events), "map[canceled:1 failed:1 started:3 step_succeeded:2 terminated:1]")
 	}, w, child)
 }
 
