@@ -395,11 +395,11 @@ func TestNewProgramFinishesOldRuns(t *testing.T) {
 	program := func(version int, steps string) *flow {
 		o := options
 		o.Version = version
-		return workflow.New("order", func(ctx workflow.Context, fail string) (out string, err error) {
+		return workflow.New("order", func(ctx workflow.Context, fail string) (out string, _ error) {
 			for _, name := range strings.Fields(steps) {
 				switch name {
 				case "await":
-					_, err = workflow.Await(ctx, name, approved, 0)
+					workflow.Await(ctx, name, approved, 0)
 				case "undo":
 					workflow.Compensate(ctx, name, note, workflow.ID(ctx), "undone")
 				case "number":
