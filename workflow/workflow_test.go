@@ -17,6 +17,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -493,14 +494,13 @@ func TestLimitBoundsAttempts(t *testing.T) {
 	var now, most, attempts atomic.Int32
 	w := workflow.New("limited", func(ctx workflow.Context, _ string) (string, error) {
 		return workflow.Step(ctx, "use", func(ctx context.Context) (string, error) {
+			now.Add(1)
 			defer now.Add(-1)
-			if n := now.Add(1); n > most.Load() {
-				most.Store(n)
+			// A slot is free at the instant at which its attempt is canceled, so count a moment later.
+			if calls.Sleep(ctx, time.Microsecond) && now.Load() > most.Load() {
+				most.Store(now.Load())
 			}
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			calls.Sleep(ctx, time.Second)
 			return "", map[bool]error{true: errors.New("down")}[attempts.Add(1)%4 == 0]
 		}, limit)
 	}, options)
