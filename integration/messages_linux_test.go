@@ -39,6 +39,35 @@ func (c *cluster) sumOfAccounts() (sum types.Account) {
 	return sum
 }
 
+// runFaults kills each of three members, cuts one off, upgrades all to the binary newer, and replaces one. step
+// waits until the load has made some progress. whileDead is called before a killed member starts again.
+func (c *cluster) runFaults(network *netns, newer string, step func(), whileDead func(member int)) {
+	c.t.Helper()
+	for i, m := range c.members {
+		step()
+		c.must(m.Kill())
+		step()
+		whileDead(i)
+		c.must(m.Start())
+		c.awaitReady(c.members...)
+	}
+	cut := c.members[2]
+	network.setLinkUp(2, false)
+	c.awaitPlacement(cut.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(cut.ID); return x.Down })
+	step()
+	network.setLinkUp(2, true)
+	for _, m := range c.members {
+		c.awaitReady(c.members...)
+		step()
+		c.must(m.Signal(syscall.SIGTERM))
+		c.awaitExit(m)
+		m.Replace(newer)
+		c.must(m.Start())
+	}
+	c.awaitReady(c.members...)
+	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{cut.ID}}))
+}
+
 // Money is conserved exactly through kill -9, a partition, a rolling upgrade and the replacement of a member.
 // It is also conserved in a snapshot that is saved under that load, and restored into a new cluster.
 func TestTransfersConserveMoney(t *testing.T) {
@@ -78,30 +107,11 @@ func TestTransfersConserveMoney(t *testing.T) {
 	}
 	step := func() { t.Helper(); proceed(accepted.Load() + transfers/16) }
 	file := filepath.Join(t.TempDir(), "bank.snap")
-	for i, m := range c.members {
-		step()
-		c.must(m.Kill())
-		if step(); i == 1 {
+	c.runFaults(network, newer, step, func(i int) {
+		if i == 1 {
 			expect(t, c, 0, "account", "snapshot", "save", file)
 		}
-		c.must(m.Start())
-		c.awaitReady(c.members...)
-	}
-	cut := c.members[2]
-	network.setLinkUp(2, false)
-	c.awaitPlacement(cut.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(cut.ID); return x.Down })
-	step()
-	network.setLinkUp(2, true)
-	for _, m := range c.members {
-		c.awaitReady(c.members...)
-		step()
-		c.must(m.Signal(syscall.SIGTERM))
-		c.awaitExit(m)
-		m.Replace(newer)
-		c.must(m.Start())
-	}
-	c.awaitReady(c.members...)
-	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{cut.ID}}))
+	})
 	proceed(max(transfers, accepted.Load()+1000))
 	stop()
 	wg.Wait()

@@ -53,8 +53,8 @@ func (x *execution) encodeOrPause(what string, v any) string {
 	return encoded
 }
 
-// enter gives the caller access to the fields of x, until it calls leave. It ends the goroutine if the
-// execution is over. A returned error would not do, because the function could mistake it for a failed step.
+// enter must be called before a branch uses the fields of x, and leave afterwards. enter ends the goroutine if
+// the execution is over. A returned error would not do, because the function could mistake it for a failed step.
 func (x *execution) enter() {
 	if x.ctx.Err() != nil {
 		runtime.Goexit()

@@ -247,7 +247,7 @@ func (t *turn) admit(r *request, s *step) error {
 	return host.Send(t.ctx, calls.Call{Request: q}, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true})
 }
 
-// onGrant gives a slot to the step that waits for it. A grant that no step waits for is released. A Limit
+// onGrant records that a step has got its slot. A grant that no step waits for is released. A Limit
 // repeats its grants, so this also frees the slots of runs that were lost or restored.
 func (t *turn) onGrant([]byte) error {
 	name, s, ok := t.tagged()
@@ -262,7 +262,7 @@ func (t *turn) onGrant([]byte) error {
 	return nil
 }
 
-// releaseSlot frees the slot that a Step holds, or gives up its request for one.
+// releaseSlot frees the slot that a Step holds, or cancels its request for one.
 func (t *turn) releaseSlot(s *step) {
 	if s.HasSlot {
 		t.host.Post(messages.Message{To: limitKey(s.Type), Method: releaseMethod, Tag: s.Tag})

@@ -114,7 +114,7 @@ func acquire(t *host.Turn, s *semaphore) error {
 	return nil
 }
 
-// grant gives the free slots to the first waiters. The reminder for l.check runs while any slot is used.
+// grant assigns the free slots to the first waiters. The reminder for l.check runs while any slot is used.
 func (l *Limit) grant(ctx context.Context, s *semaphore) error {
 	t := host.Current(ctx)
 	for s.Holders.Len() < l.slots && s.Waiters.Len() > 0 {

@@ -16,7 +16,6 @@ import (
 
 // The methods that runs and limits call by name.
 const (
-	startMethod = "start"
 	timerMethod = "@due"   // a reminder; the body is the name of its step, or "" for one of the whole run
 	replyMethod = "@reply" // the answer or the failure of a message with a tag
 	grantMethod = "@grant" // a Limit has given a slot to the request with a tag

@@ -113,7 +113,7 @@ type Target[Req any] interface {
 // Compensate registers a step that undoes an earlier one if the run fails or is canceled: a Call if target
 // is a method, and a Child if it is a workflow. To undo something outside the cluster, use a workflow with one
 // Step. Compensations run one after the other, the last one first. One that fails pauses the run, and is
-// tried again; a workflow then starts anew, with the same StepIDs.
+// tried again; a workflow is then restarted with the same StepIDs.
 //
 // The message is stored in the history, so it is sent even if a later program no longer has this line.
 func Compensate[Req any](ctx Context, name string, target Target[Req], key string, req Req) {

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -110,7 +111,7 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 	d.internal(restartMethod, (*turn).onRestart)
 
 	w := &Workflow[In, Out]{typeRef: d.typ.Ref(), def: d, typ: typ}
-	w.Starter = handleEncoded[In](typ, startMethod, func(ctx context.Context, s *state, input string) (Info, error) {
+	w.Starter = handleEncoded[In](typ, "start", func(ctx context.Context, s *state, input string) (Info, error) {
 		return d.control(ctx, s, func(t *turn) error { return t.start(input) })
 	})
 	control := func(method string, f func(*turn)) *actor.Method[actor.None, Info] {
@@ -302,7 +303,7 @@ func (w *Workflow[In, Out]) List(ctx context.Context, l actor.Lister, prefix str
 }
 
 // maxValueBytes is the maximum size of an encoded value. Each must fit into a durable message.
-const maxValueBytes = 1 << 20
+const maxValueBytes = messages.MaxBodyBytes
 
 // encodeValue encodes the value that v points to.
 func encodeValue(v any) (string, error) {

@@ -613,7 +613,7 @@ func TestDefinitionErrors(t *testing.T) {
 	}
 }
 
-// A step that a new program has renamed gives up its slot, which the renamed step needs.
+// A step that a new program has renamed releases its slot, which the renamed step needs.
 func TestRenamedStepFreesItsSlot(t *testing.T) {
 	limit := workflow.NewLimit("service", 1)
 	program := func(step string) *flow {
@@ -648,7 +648,7 @@ func TestRefusedStartLeavesNothing(t *testing.T) {
 	}, parcel)
 }
 
-// A compensation that is a workflow starts anew after it has failed, and keeps the ID of its step.
+// A compensation that is a workflow is restarted after it has failed, and keeps the ID of its step.
 func TestFailedCompensationKeepsItsStepID(t *testing.T) {
 	refund := workflow.New("refund", func(ctx workflow.Context, _ string) (string, error) {
 		return workflow.Step(ctx, "refund", func(ctx context.Context) (string, error) {

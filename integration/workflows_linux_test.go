@@ -8,13 +8,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"chainmail"
-	"chainmail/admin"
-	"chainmail/coordinator/membership"
 	"chainmail/integration/member/types"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
@@ -76,28 +73,7 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 		}
 	}
 	step := func() { t.Helper(); proceed(ended.Load() + runs/14) }
-	for _, m := range c.members {
-		step()
-		c.must(m.Kill())
-		step()
-		c.must(m.Start())
-		c.awaitReady(c.members...)
-	}
-	cut := c.members[2]
-	network.setLinkUp(2, false)
-	c.awaitPlacement(cut.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(cut.ID); return x.Down })
-	step()
-	network.setLinkUp(2, true)
-	for _, m := range c.members {
-		c.awaitReady(c.members...)
-		step()
-		c.must(m.Signal(syscall.SIGTERM))
-		c.awaitExit(m)
-		m.Replace(newer)
-		c.must(m.Start())
-	}
-	c.awaitReady(c.members...)
-	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{cut.ID}}))
+	c.runFaults(network, newer, step, func(int) {})
 	proceed(max(runs, ended.Load()+100))
 	isEnough.Store(true)
 	c.until("all runs have ended", func(context.Context) (bool, string) {
