@@ -39,17 +39,17 @@ type Coordinator interface {
 	Abort(ctx context.Context, id string) (admin.Change, error)
 }
 
-// changes implements Coordinator.
-type changes struct {
+// memberChanges implements Coordinator.
+type memberChanges struct {
 	*coordinator.Coordinator
 	reporter *report.Reporter
 }
 
-func (c changes) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error) {
+func (c memberChanges) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error) {
 	return c.reporter.Plan(ctx, q)
 }
 
-func (c changes) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
+func (c memberChanges) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
 	return c.reporter.Progress(ctx, id)
 }
 
@@ -86,6 +86,8 @@ type Admin interface {
 	// unavailable, the field Why in the owner's Explanation has the reason.
 	Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error)
 
+	// Indexes reports how far the secondary indexes of this member's types are built.
+	Indexes(ctx context.Context) []admin.IndexStatus
 	// Messages returns the interface to durable messages.
 	Messages() Messages
 	// BeginSnapshot returns a value for admin.ListQuery.Snapshot. It needs a Raft leader. Until EndSnapshot, or
@@ -176,4 +178,8 @@ func (o operator) SetLimits(l Limits) error {
 	o.n.caller.SetLimits(l.core().WithDefaults())
 	o.n.engine.SetLimits(o.n.coreLimits())
 	return nil
+}
+
+func (o operator) Indexes(ctx context.Context) []admin.IndexStatus {
+	return report.Indexes(ctx, o.n.reporter)
 }

@@ -91,7 +91,7 @@ func (n *Node) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, err
 func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts} }
 
 // Coordinator returns the interface through which the members of the cluster are changed.
-func (n *Node) Coordinator() Coordinator { return changes{n.parts.coord, n.parts.reporter} }
+func (n *Node) Coordinator() Coordinator { return memberChanges{n.parts.coord, n.parts.reporter} }
 
 // WaitReady waits until all checks of Admin.Ready are OK. If ctx ends earlier, the error names a check
 // that has failed.

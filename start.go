@@ -20,7 +20,7 @@ import (
 	"chainmail/engine/store"
 	"chainmail/engine/store/pebble"
 	"chainmail/internal/calls"
-	"chainmail/internal/feeds"
+	"chainmail/internal/changes"
 	"chainmail/internal/host"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
@@ -31,11 +31,12 @@ import (
 	"chainmail/transport"
 )
 
-// parts opens, connects and closes the components of a Node. It runs four goroutines of its own:
+// parts opens, connects and closes the components of a Node. It runs five goroutines of its own:
 //
 //	goroutine                                       ended by        waited for by
 //	reloads the revocation list                     the end of ctx  close
 //	migrates states to the current schema version   the end of ctx  close
+//	adds existing keys to secondary indexes         the end of ctx  close
 //	monitors the memory usage of the process        the end of ctx  close
 //	calls close after a fatal error                 the end of ctx  nobody
 type parts struct {
@@ -52,8 +53,8 @@ type parts struct {
 	coord     *coordinator.Coordinator
 	store     *store.Store
 	host      *host.Host
-	feeds     *feeds.Keeper
 	engine    *engine.Engine
+	changes   changes.Hub
 	watch     watchdog.Watch // in-flight operations that the watchdog checks for hangs
 	self      *member.Self
 	caller    *calls.Caller
@@ -114,14 +115,13 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 		return err
 	}
 	node.handle, node.raft = calls.Via(n.self), n.coord.Handle()
-	n.feeds = feeds.NewKeeper(n.self.Feeds())
-	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self, Feeds: n.feeds,
+	n.host = host.New(host.Config{Types: types, Caller: n.caller, Node: node, Clock: n.self,
 		Retention: n.cfg.IdempotencyRetention, Incoming: n.cfg.Incoming, Dependencies: n.cfg.Dependencies,
 		Logger: logging.New(n.cfg.Logger)})
 	if err := n.openEngine(start); err != nil {
 		return err
 	}
-	n.caller.Router, n.caller.Placements = n.engine, n.coord
+	n.caller.Router, n.caller.Placements = n.self.Router(n.engine), n.coord
 	n.reporter = report.New(report.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
@@ -132,9 +132,10 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 // run starts the goroutines.
 func (n *parts) run() {
 	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
-		Watch: &n.watch, Store: n.store, AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
+		Watch: &n.watch, Store: n.store, Changes: &n.changes, AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
 	n.wg.Go(func() { n.revoked.Follow(n.ctx, n.transport.DropRevoked) })
 	n.wg.Go(func() { n.host.MigrateIdle(n.ctx, n.engine) })
+	n.wg.Go(func() { n.host.BuildIndexes(n.ctx, n.engine, n.store) })
 	n.wg.Go(func() { n.caller.Memory.Run(n.ctx, n.engine.SaveMemory, n.reporter.Happened) })
 	go func() {
 		select {
@@ -248,7 +249,7 @@ func (n *parts) openEngine(start store.Start) (err error) {
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
 			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(), Durable: n.cfg.Store != StoreMemory},
 		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
-		Clock: n.cfg.Clock, Workers: n.cfg.Workers,
+		Clock: n.cfg.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
 	}
 	if f := n.cfg.Spans; f != nil {
 		ec.Core.Spans = true

@@ -72,9 +72,6 @@ func (n *parts) closeActors() (err error) {
 	if n.engine != nil {
 		err = n.engine.Close()
 	}
-	if n.feeds != nil {
-		n.feeds.Close()
-	}
 	if n.host != nil {
 		err = errors.Join(err, n.host.Close())
 	}

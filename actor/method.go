@@ -37,8 +37,8 @@ type Method[Req, Resp any] struct {
 }
 
 // Handle defines a method of t whose handler f may change the state. The caller is answered after the
-// changes are committed. The name has 1 to 128 bytes, without blanks, / and @, and must not be "watch".
-// Define all methods before a member starts with t; Check reports errors in their definitions.
+// changes are committed. The name has 1 to 128 bytes, without blanks, / and @, and must not be "watch"
+// or begin with "find:". Define all methods before a member starts with t; Check reports errors in their definitions.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
 	return define(t, name, false, f)
 }

@@ -13,8 +13,8 @@ import (
 // Send does not wait, so a key may send to itself, and Inline handlers may send.
 //
 // What follows if the receiver's handler fails depends on the error:
-//   - One of Options.Errors, or one of the classes rejected, not-found and stamp-mismatch: the message has
-//     failed. The same holds for any error of a type with OnFailure: Keep.
+//   - One of Options.Errors, or one of the classes rejected, not-found, stamp-mismatch and duplicate: the message
+//     has failed. The same holds for any error of a type with OnFailure: Keep.
 //   - rpc.ErrUnavailable or rpc.ErrOverloaded: it is retried without limit, with pauses of up to 16 s. The
 //     same holds for a method that only some members have yet. Later messages of the sender to that key wait.
 //   - Any other error, a panic, or the death of the process: it has failed after 3 attempts.

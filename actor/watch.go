@@ -4,7 +4,6 @@ import (
 	"context"
 	"iter"
 
-	"chainmail/admin"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -22,25 +21,24 @@ func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ..
 	return calls.Decode(calls.Watch(ctx, calls.Of(a), t.d.Name, key, token), t.read, opts)
 }
 
-// WatchAll is like Watch, for all keys that begin with prefix. The prefix "" selects all keys of
-// the type. The first events are the current states of the existing keys. Every change follows, in
-// order for each key.
+// WatchAll follows the current state of all keys that begin with prefix, like an informer of Kubernetes. The
+// prefix "" selects all keys of the type. It yields the existing keys, and then each key whose state has changed
+// or that was deleted. With rpc.WithProgress, a progress notification follows the existing keys.
 //
-// Of the initial events, only the last has a resume token, because resuming from an earlier one
-// could miss keys.
-func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
-	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), t.d.Name, prefix, token), t.read, opts)
+// For each key, WatchAll never goes back, and always reaches the latest state. It may skip the states in between,
+// so its events have no resume token. To get every change, use a change feed of package topic.
+//
+// WatchAll writes nothing. It remembers about 150 bytes for each key, and lists the prefix again after a member
+// has failed, after its consumer has fallen behind, and at most every 30 s otherwise. While the keys are
+// unavailable, it waits. It ends with an error when ctx ends.
+func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
+	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), t.d.Name, prefix, nil), t.read, opts)
 }
 
 func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
 	s, err := t.d.Read(pages)
 	state, _ := s.(*S)
 	return state, err
-}
-
-// Lister lists the keys of a cluster for Type.List. *chainmail.Node implements it.
-type Lister interface {
-	List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error)
 }
 
 // Entry is a key with its state, as Type.List yields it.
@@ -50,30 +48,20 @@ type Entry[S any] struct {
 	State *S
 }
 
-// listPage is the number of keys that List fetches at a time.
-const listPage = 500
-
 // List yields the keys that begin with prefix, with their states, sorted by key. It omits no key that
 // exists throughout the iteration. Each state is one that a query could have seen meanwhile, but
 // together they are not a snapshot. An error ends the iteration; it is rpc.ErrUnavailable if a majority
-// of the replicas of some keys does not answer.
-func (t *Type[S]) List(ctx context.Context, l Lister, prefix string) iter.Seq2[Entry[S], error] {
+// of the replicas of some keys does not answer. For permissions and interceptors, a listing is a watch.
+func (t *Type[S]) List(ctx context.Context, a Asker, prefix string) iter.Seq2[Entry[S], error] {
 	return func(yield func(Entry[S], error) bool) {
-		q := admin.ListQuery{Type: t.d.Name, Prefix: prefix, Limit: listPage}
-		for more := true; more; {
-			page, err := l.List(ctx, q)
-			if err != nil {
-				yield(Entry[S]{}, err)
+		for x, err := range calls.List(ctx, calls.Of(a), calls.ListQuery{Type: t.d.Name, Prefix: prefix}) {
+			e := Entry[S]{Key: x.Key, Stamp: x.Stamp}
+			if err == nil {
+				e.State, err = t.read(x.Pages)
+			}
+			if !yield(e, err) || err != nil {
 				return
 			}
-			for _, x := range page.Items {
-				s, err := t.read(x.Pages)
-				if !yield(Entry[S]{x.Key, x.Stamp, s}, err) || err != nil {
-					return
-				}
-				q.After = x.Key
-			}
-			more = page.More
 		}
 	}
 }

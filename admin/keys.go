@@ -30,6 +30,17 @@ type Item struct {
 	Pages  map[string][]byte `json:"pages"`  // the key's state, by page name
 }
 
+// IndexStatus is the progress of a secondary index. It counts copies, so a key counts once for each replica.
+type IndexStatus struct {
+	Type      string   `json:"type"`
+	Index     string   `json:"index"`
+	Unique    bool     `json:"unique"`
+	Indexed   int      `json:"indexed"`
+	Unindexed int      `json:"unindexed"`            // queries are unavailable until this is 0 on a majority of each key's replicas
+	MissingOn []string `json:"missing_on,omitempty"` // running members whose program lacks the index; the build waits for them
+	Silent    []string `json:"silent,omitempty"`     // members that did not answer, and whose copies are not counted
+}
+
 // Location is the place of a key on the ring: its range, its owner and its replicas.
 type Location struct {
 	Type        string   `json:"type"`

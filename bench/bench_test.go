@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
 	"handler", "memory 1000 DIR", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "large 1000 DIR",
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",
-	"sleepers 1000 DIR", "size 4"}
+	"sleepers 1000 DIR", "watch 4 DIR", "topic 4 DIR", "log 2000 DIR", "find 1000 DIR", "size 4"}
 
 func TestParts(t *testing.T) {
 	testenv.SkipUnlessNightly(t)

@@ -81,7 +81,6 @@ func partLarge(keys int, dir string) (values, error) {
 	return all, l.stop()
 }
 
-// put writes a value that cannot be compressed to the key with number i.
 func (l *large) monitorMemory() {
 	l.rss = startRSSMonitor()
 	l.rss.add(os.Getpid())
@@ -90,6 +89,7 @@ func (l *large) monitorMemory() {
 	}
 }
 
+// put writes a value that cannot be compressed to the key with number i.
 func (l *large) put(i int) error {
 	value := make([]byte, largeValueSize)
 	crand.Read(value)

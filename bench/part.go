@@ -40,6 +40,10 @@ var parts = map[string]func(a arguments) (values, error){
 	"sleepers":   func(a arguments) (values, error) { return partSleepers(a.number(0), a.text(1)) },
 	"idempotent": func(a arguments) (values, error) { return partIdempotent(a.number(0), a.text(1)) },
 	"expiry":     func(a arguments) (values, error) { return partExpiry(a.number(0), a.text(1)) },
+	"watch":      func(a arguments) (values, error) { return partWatch(a.number(0), a.text(1)) },
+	"topic":      func(a arguments) (values, error) { return partTopic(a.number(0), a.text(1)) },
+	"log":        func(a arguments) (values, error) { return partLargeTopic(a.number(0), a.text(1)) },
+	"find":       func(a arguments) (values, error) { return partFind(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // types are the actor types of all members.
-var types = []actor.Registered{sums, alarms, relays, threeSteps, naps}
+var types = []actor.Registered{sums, alarms, relays, threeSteps, naps, events, totals, tagged}
 
 // sum is the smallest useful actor. Its queries need no replica.
 type sum struct{ N int64 }

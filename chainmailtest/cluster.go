@@ -273,6 +273,8 @@ func (a anyMember) Do(ctx context.Context, c calls.Call) (core.Result, error) {
 	return calls.Of(a.c.Any()).Do(ctx, c)
 }
 
+func (a anyMember) Placement() *membership.Placement { return calls.Of(a.c.Any()).Placement() }
+
 // Owner returns the index of the member that owns a key in the newest placement, or -1.
 func (c *Cluster) Owner(typ, key string) int {
 	c.t.Helper()

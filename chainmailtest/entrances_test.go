@@ -35,7 +35,7 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 			{Type: "kv", Key: long, Method: "get"},
 			{Type: "kv", Key: "k", Method: ""},
 			{Type: "kv", Key: "k", Method: "@timer"},
-			{Type: core.FeedType, Key: "k", Method: "put"},
+			{Type: core.CallType, Key: "k", Method: "put"},
 			{Type: "kv", Key: "k", Method: long},
 		} {
 			errs := map[string]error{}
@@ -46,8 +46,8 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 				if call.Method == "get" {
 					_, errs[name+" watches"] = testenv.First(calls.Watch(ctx, calls.Of(a), call.Type, call.Key, ""))
 				}
-				if call.Type != "kv" && call.Type != core.FeedType {
-					_, errs[name+" watches a prefix"] = testenv.First(calls.WatchAll(ctx, calls.Of(a), call.Type, "", ""))
+				if call.Type != "kv" {
+					_, errs[name+" watches a prefix"] = testenv.First(calls.WatchAll(ctx, calls.Of(a), call.Type, "", nil))
 				}
 			}
 			for entrance, err := range errs {

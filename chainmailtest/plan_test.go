@@ -7,6 +7,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
 )
 
@@ -17,7 +18,7 @@ func TestPlanAfterCommand(t *testing.T) {
 		for i := range c.Len() {
 			log := coordinator.Of(c.Node(i))
 			want := log.Placement().Version + 1
-			if err := log.BeginFeed(t.Context(), "kv", fmt.Sprint(i)); err != nil {
+			if _, err := log.ControlDelivery(t.Context(), membership.DeliveryCommand{BeginSnapshot: fmt.Sprint(i)}); err != nil {
 				t.Fatal(err)
 			}
 			plan, err := c.Node(i).Coordinator().Plan(t.Context(), admin.ChangeRequest{Remove: []string{"m0"}})

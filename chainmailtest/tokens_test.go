@@ -3,7 +3,6 @@ package chainmailtest_test
 import (
 	"context"
 	"errors"
-	"iter"
 	"slices"
 	"strconv"
 	"sync"
@@ -141,18 +140,23 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		early := must(testenv.First(counters.Watch(ctx, "k", ""))).Token
 
 		var wg sync.WaitGroup
-		for _, events := range []iter.Seq2[rpc.Event[int64], error]{counters.Watch(ctx, "k", ""), counters.WatchAll(ctx, "", "")} {
-			wg.Go(func() {
-				var seen []int64
-				for e, err := range events {
-					if err == nil {
-						seen = append(seen, e.State)
-					} else if !errors.Is(err, rpc.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
-						t.Errorf("got the sums %v and then %v, want 1, 101 and ErrCompacted", seen, err)
-					}
+		wg.Go(func() {
+			var seen []int64
+			for e, err := range counters.Watch(ctx, "k", "") {
+				if err == nil {
+					seen = append(seen, e.State)
+				} else if !errors.Is(err, rpc.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
+					t.Errorf("got the sums %v and then %v, want 1, 101 and ErrCompacted", seen, err)
 				}
-			})
-		}
+			}
+		})
+		wg.Go(func() { // the watcher of a prefix goes back with the key
+			for e, err := range counters.WatchAll(ctx, "") {
+				if must(e, err).State == 2 {
+					break
+				}
+			}
+		})
 		time.Sleep(5 * time.Second)
 		c.Kill(replicas[2])
 		must(counters.Add(ctx, "k", 100))

@@ -360,7 +360,7 @@ func (m *members) route(ctx context.Context, c *call) error {
 // try sends a message to the owner of its key and then to the other members, until one accepts it.
 // It reports whether c.result is final.
 func (m *members) try(ctx context.Context, v *view, c *call) bool {
-	owner := v.owner(c.Key)
+	owner := v.target(c.Request)
 	*c.result = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
 	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) && m.send(ctx, x, c) {
 		return true
@@ -443,7 +443,7 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (acc
 		until = c.deadline
 	}
 	kind := calls.KindCall
-	if c.Method == core.WatchMethod {
+	if calls.IsWatch(c.Method) {
 		kind = calls.KindWatch
 	}
 	b, err := m.t.RequestUntil(ctx, until, to.Address, to.ID, kind, func(dst []byte) []byte { return m.encode(dst, c) })

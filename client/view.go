@@ -40,6 +40,18 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 	return v, err
 }
 
+// target returns the member that can answer a request without forwarding it, or "" if any can.
+func (v *view) target(q *core.Request) string {
+	switch {
+	case q.Method == calls.ChangesMethod:
+		member, _, _ := calls.ParseChangesQuery(q.Body)
+		return member
+	case calls.IsScan(q.Method):
+		return ""
+	}
+	return v.owner(q.Key)
+}
+
 // owner returns the member that owns a key, or "" if there is none at the moment.
 func (v *view) owner(k core.Key) string {
 	n := v.Count(k.Type)

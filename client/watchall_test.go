@@ -1,23 +1,28 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"maps"
+	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/counter"
+	"chainmail/actor/kv"
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/coordinator"
+	"chainmail/engine/core"
 	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -50,81 +55,191 @@ func put(t *testing.T, x *client.Client, key string, value []byte) {
 	}
 }
 
-// Each member dies once, and then all are replaced. A watcher sees every change once and in order,
-// also if it continues with a token.
+// view follows the counters with a prefix, which only grow unless they are deleted.
+type view struct {
+	mu   sync.Mutex
+	sums map[string]int64
+}
+
+// follow returns once the view has the existing keys.
+func follow(t *testing.T, a actor.Asker, prefix string) *view {
+	v, synced, highest := &view{sums: map[string]int64{}}, make(chan struct{}), map[string]int64{}
+	noteSynced := sync.OnceFunc(func() { close(synced) })
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		defer noteSynced()
+		for e, err := range counter.New(a).WatchAll(t.Context(), prefix, rpc.WithProgress()) {
+			v.mu.Lock()
+			switch {
+			case err != nil:
+				if t.Context().Err() == nil {
+					t.Errorf("the watcher of %q has ended: %v", prefix, err)
+				}
+			case e.Progress:
+				noteSynced()
+			case e.Deleted:
+				delete(v.sums, e.Key)
+			case e.State <= highest[e.Key]:
+				t.Errorf("%s has gone back from %d to %d", e.Key, highest[e.Key], e.State)
+			default:
+				v.sums[e.Key], highest[e.Key] = e.State, e.State
+			}
+			v.mu.Unlock()
+		}
+	})
+	<-synced
+	return v
+}
+
+// await fails the test unless the view has the given sums within a time.
+func (v *view) await(t *testing.T, limit time.Duration, want map[string]int64) {
+	t.Helper()
+	for end := time.Now().Add(limit); ; time.Sleep(10 * time.Millisecond) {
+		v.mu.Lock()
+		got := maps.Clone(v.sums)
+		v.mu.Unlock()
+		if maps.Equal(got, want) {
+			return
+		} else if time.Now().After(end) {
+			t.Fatalf("after %s, the watcher has %v, want %v", limit, got, want)
+		}
+	}
+}
+
+// A gauge is a key that a test sets or deletes.
+type gauge struct {
+	N       int
+	Padding []byte
+}
+
+var (
+	gauges   = actor.NewType("gauge", actor.Options[gauge]{})
+	setGauge = actor.Handle(gauges, "set", func(ctx context.Context, g *gauge, to gauge) (actor.None, error) {
+		if *g = to; to.N == 0 {
+			actor.Current(ctx).Delete()
+		}
+		return actor.None{}, nil
+	})
+)
+
+// Keys are written and deleted, with small and large states, while members die, are cut off and are replaced. No
+// key goes back, and the watcher reaches each final state without the periodic listing.
 func TestWatchAll(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{})
-		x := c.Client()
-		sums := map[string]int64{}
-		add := func(key string) {
-			if _, err := x.Counter().Add(within(t, time.Minute), key, 1); err != nil {
-				t.Error(err)
-			}
-			sums[key]++
-		}
-		add("user/old")
-		e := pulled(t, x.Counter().WatchAll(t.Context(), "user/", ""))()
-		seen := map[string]int64{e.Key: e.State}
-		for round := range 4 {
-			const writes = 100
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{gauges}, Latency: time.Millisecond})
+		x, r, n := c.Client(), rand.New(rand.NewPCG(testenv.Seed(t), 0)), 0
+		want, got, highest := map[string]int{}, map[string]int{}, map[string]int{}
+		next := pulled(t, gauges.WatchAll(within(t, time.Hour), x, "user/", rpc.WithProgress()))
+		for _, fault := range []func(){
+			func() {},
+			func() { c.Kill(0); time.Sleep(time.Second); c.Restart(0) },
+			func() { c.Partition([]int{1}, []int{0, 2}); time.Sleep(3 * time.Second); c.Heal() },
+			func() { c.Pause(2); time.Sleep(7 * time.Second); c.Resume(2) },
+			func() { c.Change(3, 0, 1, 2) },
+		} {
 			var wg sync.WaitGroup
+			wg.Go(func() { time.Sleep(300 * time.Millisecond); fault(); c.Settle() })
 			wg.Go(func() {
-				for i := range writes {
-					add(fmt.Sprint("user/", i%8))
-					add("other")
+				for range 100 {
+					key, to := fmt.Sprint("user/", r.IntN(12)), gauge{Padding: make([]byte, r.IntN(10)/9*100_000)}
+					if n++; r.IntN(4) > 0 {
+						to.N = n
+					}
+					for _, key := range []string{key, "other"} {
+						if _, err := setGauge.Ask(within(t, time.Minute), x, key, to); err != nil {
+							t.Error(err)
+						}
+					}
+					if want[key] = to.N; to.N == 0 {
+						delete(want, key)
+					}
 					time.Sleep(20 * time.Millisecond)
 				}
 			})
-			next := pulled(t, x.Counter().WatchAll(within(t, 10*time.Minute), "user/", e.Token))
-			for i := range writes {
-				if e = next(); e.State != seen[e.Key]+1 {
-					t.Errorf("%s has the sum %d after %d", e.Key, e.State, seen[e.Key])
-				}
-				switch seen[e.Key] = e.State; {
-				case i == 10 && round == 3:
-					c.Change(3, 0, 1, 2)
-				case i == 10:
-					c.Kill(round)
-				case i == 60 && round < 3:
-					c.Restart(round)
-					c.Settle()
+			var ended atomic.Pointer[time.Time]
+			go func() { wg.Wait(); ended.Store(new(time.Now())) }()
+			for ended.Load() == nil || !maps.Equal(got, want) {
+				switch e := next(); {
+				case ended.Load() != nil && time.Since(*ended.Load()) > 12*time.Second:
+					t.Fatalf("the watcher has %v, want %v", got, want)
+				case e.Progress:
+				case e.Deleted:
+					delete(got, e.Key)
+				case e.State.N <= highest[e.Key]:
+					t.Fatalf("%s has gone back from %d to %d", e.Key, highest[e.Key], e.State.N)
+				default:
+					got[e.Key], highest[e.Key] = e.State.N, e.State.N
 				}
 			}
-			wg.Wait()
-		}
-		if delete(sums, "other"); !maps.Equal(seen, sums) {
-			t.Errorf("the watcher has %v, want %v", seen, sums)
 		}
 	})
 }
 
-// While a watcher gets the present states, more changes happen than a feed keeps.
-func TestWatchAllLargestValues(t *testing.T) {
+// A thousand prefixes are watched, on a member and on a client. That writes nothing, and each watcher gets its
+// changes at once, however busy the others are.
+func TestWatchersDoNotAffectEachOther(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
-		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
-		put(t, x, "a", nil)
-		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
-		put(t, x, "b", nil)
-		next := pulled(t, x.KV().WatchAll(within(t, time.Minute), "", ""))
-		if e := next(); e.Key != "a" || e.Token != "" {
-			t.Errorf("the first event is %+v", e)
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		x, revision := c.Client(), coordinator.Of(c.Node(0)).Placement().Revision
+		views := make([]*view, 1000)
+		for i := range views {
+			views[i] = follow(t, []actor.Asker{c.Node(0), c.Node(0), c.Node(0), x}[i%4], fmt.Sprint(i, "/"))
 		}
-		value := func(i byte) []byte { return bytes.Repeat([]byte{i}, 1<<20) }
-		for i := range byte(6) {
-			put(t, x, "a", value(i))
-			time.Sleep(time.Second)
+		copies := 0
+		for _, m := range c.Node(0).Admin().Members(t.Context()) {
+			copies += m.Copies
 		}
-		next()
-		for i := range byte(6) {
-			if e := next(); !bytes.Equal(e.State, value(i)) {
-				t.Fatalf("change %d has another value", i)
+		if now := coordinator.Of(c.Node(0)).Placement().Revision; now != revision || copies > 0 {
+			t.Errorf("watching has led from revision %d to %d, and to %d copies", revision, now, copies)
+		}
+		pulled(t, x.KV().WatchAll(t.Context(), "", rpc.WithProgress()))() // and never reads again
+		for i := range 400 {
+			put(t, x, fmt.Sprint(i), make([]byte, 60_000))
+		}
+		for i := range views {
+			if _, err := x.Counter().Add(t.Context(), fmt.Sprint(i, "/k"), 1); err != nil {
+				t.Fatal(err)
 			}
 		}
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, rpc.ErrCompacted) {
-			t.Errorf("6 MiB after its token, a watcher gets %v", err)
+		for i, v := range views {
+			v.await(t, 100*time.Millisecond, map[string]int64{fmt.Sprint(i, "/k"): 1})
+		}
+	})
+}
+
+// A watcher that has not read for a long time catches up, deletes and expired keys included.
+func TestWatchAllAfterSlowConsumer(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		x := chainmailtest.New(t, chainmailtest.Options{}).Client()
+		for _, key := range []string{"deleted", "changed", "same"} {
+			put(t, x, key, nil)
+		}
+		x.KV().Put(t.Context(), "expired", nil, kv.WithTTL(10*time.Second))
+		next := pulled(t, x.KV().WatchAll(within(t, time.Hour), "", rpc.WithProgress()))
+		for !next().Progress {
+		}
+		for i := range 3 { // so that each poller holds an answer
+			put(t, x, "changed", []byte{byte(i)})
+			time.Sleep(time.Second)
+		}
+		x.KV().Delete(t.Context(), "deleted")
+		put(t, x, "same", nil)
+		put(t, x, "changed", make([]byte, 1<<20))
+		time.Sleep(25 * time.Second)
+		got, began := map[string]int{}, time.Now()
+		for want := (map[string]int{"deleted": -1, "expired": -1, "changed": 1 << 20}); !maps.Equal(got, want); {
+			if e := next(); e.Deleted {
+				got[e.Key] = -1
+			} else if !e.Progress {
+				got[e.Key] = len(e.State)
+			}
+			if time.Since(began) > time.Second {
+				t.Fatalf("got the sizes %v, want %v", got, want)
+			}
 		}
 	})
 }
@@ -132,16 +247,16 @@ func TestWatchAllLargestValues(t *testing.T) {
 // Watching wakes no actor, and an actor that is busy does not hold up the changes of others.
 func TestWatchAllLeavesActorsAlone(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		type room struct{ Visits int }
-		rooms := actor.NewType("room", actor.Options[room]{Idle: time.Second,
-			OnActivate: func(_ context.Context, r *room) error { r.Visits++; return nil }})
-		stay := actor.Handle(rooms, "stay", func(ctx context.Context, r *room, d time.Duration) (actor.None, error) {
+		type hall struct{ Visits int }
+		halls := actor.NewType("hall", actor.Options[hall]{Idle: time.Second,
+			OnActivate: func(_ context.Context, h *hall) error { h.Visits++; return nil }})
+		stay := actor.Handle(halls, "stay", func(ctx context.Context, _ *hall, d time.Duration) (actor.None, error) {
 			if time.Sleep(d); d == 0 {
 				actor.Current(ctx).Delete()
 			}
 			return actor.None{}, nil
 		})
-		x := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{rooms}}).Client()
+		x := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{halls}}).Client()
 		ask := func(key string, d time.Duration) {
 			if _, err := stay.Ask(within(t, time.Minute), x, key, d); err != nil {
 				t.Error(err)
@@ -149,13 +264,11 @@ func TestWatchAllLeavesActorsAlone(t *testing.T) {
 		}
 		ask("a", 1)
 		time.Sleep(3 * time.Second)
-		next := pulled(t, rooms.WatchAll(within(t, time.Minute), x, "", ""))
+		next := pulled(t, halls.WatchAll(within(t, time.Minute), x, ""))
 		if e := next(); e.State.Visits != 1 {
 			t.Errorf("the actor was activated %d times", e.State.Visits)
 		}
-		go ask("busy", time.Second)
-		time.Sleep(time.Second / 2)
-		go ask("busy", 20*time.Second) // before the feed asks for the first change
+		go ask("busy", 2*time.Second)
 		time.Sleep(time.Second)
 		began := time.Now()
 		ask("a", 0)
@@ -165,38 +278,11 @@ func TestWatchAllLeavesActorsAlone(t *testing.T) {
 		if e := next(); e.Key != "busy" {
 			t.Errorf("the next event is %+v", e)
 		}
-		time.Sleep(time.Second)
 	})
 }
 
-// A feed ends an hour after its last watcher. Its tokens mean nothing to the next feed.
-func TestWatchAllEnds(t *testing.T) {
-	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
-	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
-		x := c.Client()
-		put(t, x, "a", nil)
-		token := pulled(t, x.KV().WatchAll(within(t, time.Second), "", ""))().Token
-		if firstError(x.KV().Watch(t.Context(), "a", token)) == nil {
-			t.Error("a single key accepts the token of a prefix")
-		}
-		time.Sleep(61 * time.Minute)
-		if left := coordinator.Of(c.Node(0)).Placement().Watched; len(left) > 0 {
-			t.Errorf("still watched: %v", left)
-		}
-		put(t, x, "a", []byte("later"))
-		if err := firstError(x.KV().WatchAll(t.Context(), "", token)); !errors.Is(err, rpc.ErrCompacted) {
-			t.Errorf("with the old token, a watcher gets %v", err)
-		}
-		if e := pulled(t, x.KV().WatchAll(t.Context(), "", ""))(); string(e.State) != "later" {
-			t.Errorf("without a token, a watcher gets %+v", e)
-		}
-	})
-}
-
-// A client cannot get around permissions and interceptors by sending the messages of a feed itself.
-func TestWatchAllRefuses(t *testing.T) {
+// Permissions and interceptors apply to each kind of scan, and a malformed one is rejected.
+func TestScansAreAuthorized(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
 			c.AllowClient = func(_, _ string) func(typ, method string) bool {
@@ -210,81 +296,40 @@ func TestWatchAllRefuses(t *testing.T) {
 			}}
 		}}).Client()
 		put(t, x, "mine/a", nil)
-		pulled(t, x.KV().WatchAll(t.Context(), "mine/", ""))()
-		for _, call := range []rpc.Request{
-			{Type: "@feed", Key: "counter/@open/mine/", Method: "@open"},
-			{Type: "@feed", Key: "unknown/@open/mine/", Method: "@open"},
-			{Type: "@feed", Key: "kv/@open/", Method: "@open"},
-			{Type: "@feed", Key: "kv/@keys/", Method: "@keys", Body: []byte{1, 0}},
-			{Type: "@feed", Key: "kv/1", Method: "@watch", Body: binenc.Append(nil, "yours/")},
-			{Type: "@feed", Key: "counter/1", Method: "@watch", Body: binenc.Append(nil, "mine/")},
-			{Type: "@feed", Key: "kv/1", Method: "@done"},
-			{Type: "kv", Key: "yours/a", Method: "@news", Body: []byte{0, 1}},
-			{Type: "kv", Key: "mine/a", Method: "@news", Body: []byte{1, 1}},
+		pulled(t, x.KV().WatchAll(t.Context(), "mine/"))()
+		poll, list := append(binenc.Append(nil, "m0"), 0, 0), []byte{0, 0, 0, 1}
+		for _, q := range []core.Request{
+			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: calls.ListMethod, Body: list},
+			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: calls.ChangesMethod, Body: poll},
+			{Key: core.Key{Type: "kv", Name: "mine"}, Method: calls.ListMethod, Body: list},
+			{Key: core.Key{Type: "kv"}, Method: calls.ChangesMethod, Body: poll},
+			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: "@find:x", Body: list},
+			{Key: core.Key{Type: core.CallType, Name: "mine/"}, Method: calls.ListMethod, Body: list},
+			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: calls.ListMethod, Body: list[1:]},
+			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: calls.ChangesMethod},
 		} {
-			if _, err := x.Invoke(t.Context(), call); !errors.Is(err, rpc.ErrRejected) {
-				t.Errorf("%s of %s/%s: %v", call.Method, call.Type, call.Key, err)
+			if _, err := calls.Of(x).Do(t.Context(), calls.Call{Request: q, ReadOnly: true}); !errors.Is(err, rpc.ErrRejected) {
+				t.Errorf("%s of %s: got %v, want ErrRejected", q.Method, q.Key, err)
 			}
 		}
 	})
 }
 
-// States that are too large for the feed alternate with small ones. The watcher is late, so it reads
-// later states in their place. The key must not go back in time after that.
-func TestWatchAllLargeStates(t *testing.T) {
-	testenv.VirtualTime(t, func(t *testing.T) {
-		type file struct {
-			Writes int
-			Data   []byte
-		}
-		files := actor.NewType("file", actor.Options[file]{})
-		resize := actor.Handle(files, "resize", func(_ context.Context, f *file, size int) (actor.None, error) {
-			*f = file{f.Writes + 1, make([]byte, size)}
-			return actor.None{}, nil
-		})
-		x := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{files}}).Client()
-		next := pulled(t, files.WatchAll(within(t, time.Minute), x, "", ""))
-		for i, size := range []int{1, 2 << 20, 1, 2, 3} {
-			if _, err := resize.Ask(t.Context(), x, "a", size); err != nil {
-				t.Fatal(err)
-			}
-			if time.Sleep(time.Second); i == 0 {
-				next()
-			}
-		}
-		for i := range 4 {
-			if e := next(); e.State.Writes != 5 {
-				t.Errorf("event %d shows write %d, want 5", i+2, e.State.Writes)
-			}
-		}
-	})
-}
-
-// Keys are any bytes, and a prefix may end in the middle of a letter.
-func TestWatchAllAnyBytes(t *testing.T) {
+// Keys are any bytes. A prefix may end in the middle of a letter, and may be as long as a key.
+func TestWatchAllAnyPrefix(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
+		longest := strings.Repeat("p", 1024)
 		put(t, x, "ka", nil)
-		put(t, x, "k\xc3\xa4", nil)
-		if e := pulled(t, x.KV().WatchAll(within(t, time.Minute), "k\xc3", ""))(); e.Key != "k\xc3\xa4" {
-			t.Errorf("the first event is %+v", e)
-		}
-	})
-}
-
-// The error for a prefix that is too long is about the prefix, whatever its length is.
-func TestWatchAllLongPrefix(t *testing.T) {
-	testenv.VirtualTime(t, func(t *testing.T) {
-		x := chainmailtest.New(t, chainmailtest.Options{Members: 1}).Client()
-		for _, size := range []int{513, 1015, 1016, 1024, 2000} {
-			err := firstError(x.KV().WatchAll(within(t, time.Minute), strings.Repeat("p", size), ""))
-			text, want := fmt.Sprint(err), fmt.Sprintf("the prefix to watch has %d bytes; at most 512", size)
-			if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, "@") {
-				t.Errorf("%d bytes: %s", size, strings.ReplaceAll(text, "pp", ""))
+		for prefix, key := range map[string]string{"k\xc3": "k\xc3\xa4", longest: longest} {
+			put(t, x, key, nil)
+			if e := pulled(t, x.KV().WatchAll(within(t, time.Minute), prefix))(); e.Key != key {
+				t.Errorf("the first event is %+v", e)
 			}
 		}
-		longest := strings.Repeat("p", 512)
-		put(t, x, longest, nil)
-		pulled(t, x.KV().WatchAll(within(t, time.Minute), longest, ""))()
+		err := firstError(x.KV().WatchAll(within(t, time.Minute), longest+"p"))
+		if !errors.Is(err, rpc.ErrRejected) || !strings.Contains(err.Error(), "the prefix has 1025 bytes") {
+			t.Errorf("with a prefix that is too long, got %v", err)
+		}
 	})
 }

@@ -259,7 +259,7 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 
 func exitCodeOf(p *api.Problem) int {
 	switch p.Code {
-	case "stale", "change-running", "key-reused", "pinned", "formed", "stamp-mismatch", "wrong-cluster":
+	case "stale", "change-running", "key-reused", "pinned", "formed", "stamp-mismatch", "duplicate", "wrong-cluster":
 		return exitConflict
 	case "no-leader":
 		return exitNoLeader

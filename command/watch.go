@@ -17,38 +17,41 @@ func watchKeyCmd(c *cli) *cobra.Command {
 		"Show the state of a key, or of all keys with a prefix, now and after each change")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	from := cmd.Flags().String("from", "", "continue after the change with this token, which is the first word of a line")
-	prefix := cmd.Flags().String("prefix", "", "watch all keys that begin with this; a line has the token or \"-\", the key and the state")
+	prefix := cmd.Flags().String("prefix", "", "follow the current state of all keys that begin with this; it may skip states")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		many := cmd.Flags().Changed("prefix")
 		if many == (len(args) == 2) {
 			return usage("name either a key or --prefix; for all keys of the type, give --prefix ''")
 		}
+		if many && *from != "" {
+			return usage("--prefix has no resume tokens; to get every change, read a change feed with: cluster topic read")
+		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			var events iter.Seq2[api.Watched, error]
+			line := func(e api.Watched) string { return cmp.Or(e.Token, oneLine(e.Key)) + "  " + oneLine(string(e.Value)) }
 			if many {
-				events = cl.WatchAll(ctx, args[0], *prefix, *from)
-			} else {
-				events = cl.Watch(ctx, args[0], args[1], *from)
+				return printStream(ctx, c, cl.WatchAll(ctx, args[0], *prefix), 0, line)
 			}
-			for e, err := range events {
-				switch {
-				case ctx.Err() != nil:
-					return nil
-				case err != nil:
-					return err
-				case c.format == formatTable && many:
-					_, err = fmt.Fprintf(c.stdout, "%s  %s  %s\n", cmp.Or(e.Token, "-"), oneLine(e.Key), oneLine(string(e.Value)))
-				case c.format == formatTable:
-					_, err = fmt.Fprintf(c.stdout, "%s  %s\n", e.Token, oneLine(string(e.Value)))
-				default:
-					err = json.NewEncoder(c.stdout).Encode(e)
-				}
-				if err != nil {
-					return err
-				}
-			}
-			return nil
+			return printStream(ctx, c, cl.Watch(ctx, args[0], args[1], *from), 0, line)
 		})
 	}
 	return cmd
+}
+
+// printStream prints a line for each event, until ctx ends. It stops after limit events, unless that is 0.
+func printStream[T any](ctx context.Context, c *cli, events iter.Seq2[T, error], limit int, line func(T) string) error {
+	for e, err := range events {
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+		case c.format == formatTable:
+			_, err = fmt.Fprintln(c.stdout, line(e))
+		default:
+			err = json.NewEncoder(c.stdout).Encode(e)
+		}
+		if limit--; err != nil || limit == 0 {
+			return err
+		}
+	}
+	return nil
 }

@@ -32,23 +32,26 @@ func TestWatchKey(t *testing.T) {
 	}
 }
 
-// TestWatchPrefix checks that the command shows which key has changed, and that it needs a key or a
-// prefix.
+// TestWatchPrefix checks that the command shows which key has changed, also one that was deleted while the
+// connection was broken, and that it needs a key or a prefix.
 func TestWatchPrefix(t *testing.T) {
+	streams := []string{"data: {\"key\":\"user/a\",\"value\":1}\n\ndata: {\"key\":\"user/b\",\"value\":2}\n\nevent: progress\ndata:\n\n",
+		"data: {\"key\":\"user/b\",\"value\":3}\n\nevent: progress\ndata:\n\nevent: problem\ndata: {\"code\":\"rejected\"}\n\n"}
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v1/watch/kv" || r.URL.Query().Get("prefix") != "user/" {
 			t.Errorf("it asked for %s", r.URL)
 		}
-		w.Write([]byte("id: \ndata: {\"key\":\"user/a\",\"token\":\"\",\"value\":1}\n\n" +
-			"id: 1.1.3@a\ndata: {\"key\":\"user/b\",\"token\":\"1.1.3@a\",\"value\":2}\n\n" +
-			"event: problem\ndata: {\"code\":\"compacted\"}\n\n"))
+		w.Write([]byte(streams[0]))
+		streams = streams[1:]
 	}))
 	defer h.Close()
 	_, out := ask(t, "watch", "kv", "--prefix", "user/", "--http-addr", h.URL)
-	if !strings.HasPrefix(out, "-  user/a  1\n1.1.3@a  user/b  2\n") {
+	if !strings.HasPrefix(out, "user/a  1\nuser/b  2\nuser/b  3\nuser/a  null\n") {
 		t.Error(out)
 	}
-	for _, args := range [][]string{{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"}} {
+	for _, args := range [][]string{
+		{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"}, {"watch", "kv", "--prefix", "a", "--from", "1"},
+	} {
 		if code, out := ask(t, args...); code != exitUsage {
 			t.Errorf("%v: code %d, %s", args, code, out)
 		}

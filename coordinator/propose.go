@@ -389,17 +389,6 @@ func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error
 	return c.commit(ctx, "report pinned keys", membership.Command{Pins: ps})
 }
 
-// BeginFeed starts a feed for the keys of a type whose names have the given prefix. From the next
-// placement on, their owners send every change to the feed, until EndFeed is called.
-func (c *Coordinator) BeginFeed(ctx context.Context, typ, prefix string) error {
-	return c.commit(ctx, "begin a feed", membership.Command{Watch: &membership.Watch{Type: typ, Prefix: prefix}})
-}
-
-// EndFeed ends the feed with the given ID; see membership.Watched.
-func (c *Coordinator) EndFeed(ctx context.Context, id uint64) error {
-	return c.commit(ctx, "end a feed", membership.Command{Watch: &membership.Watch{End: id}})
-}
-
 // Report commits the engine's progress reports through Raft.
 func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error {
 	return c.commit(ctx, "report", membership.Command{Report: rs})

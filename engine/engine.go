@@ -70,6 +70,8 @@ type Config struct {
 	Watch   *watchdog.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
 	Clock   Clock // nil: time.Now
+	// Committed, unless it is nil, is called for each core.Committed, by several workers at once. It must not block.
+	Committed func(*core.Committed)
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
 	Span func(s *core.Span, began, ended time.Time)
 }
@@ -417,7 +419,7 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 	q.Limit = min(limit, limit/core.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
 		x := c.Copies(q)
-		out.Copies = append(out.Copies, x.Copies...)
+		out.Copies, out.IsPartial = append(out.Copies, x.Copies...), out.IsPartial || x.IsPartial
 		if x.More && (!out.More || x.Next < out.Next) { // this shard has not listed the names after x.Next
 			out.Next, out.More = x.Next, true
 		}
@@ -426,12 +428,12 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 		}
 		out.Standing = out.Standing.And(x.Standing)
 	})
-	slices.SortFunc(out.Copies, func(a, b core.ListedCopy) int { return strings.Compare(a.Key.Name, b.Key.Name) })
+	slices.SortFunc(out.Copies, func(a, b core.ListedCopy) int { return strings.Compare(a.Name, b.Name) })
 	if out.More {
-		out.Copies = slices.DeleteFunc(out.Copies, func(x core.ListedCopy) bool { return x.Key.Name > out.Next })
+		out.Copies = slices.DeleteFunc(out.Copies, func(x core.ListedCopy) bool { return x.Name > out.Next })
 	}
 	if len(out.Copies) > limit {
-		out.Copies, out.Next, out.More = out.Copies[:limit], out.Copies[limit-1].Key.Name, true
+		out.Copies, out.Next, out.More = out.Copies[:limit], out.Copies[limit-1].Name, true
 	}
 	return out, err
 }
@@ -451,6 +453,10 @@ func (w *worker) carryOut(x core.Effect) {
 	case *core.RevokeLeases:
 		if r, ok := w.cfg.Runner.(interface{ RevokeLeases(*core.RevokeLeases) }); ok {
 			r.RevokeLeases(x)
+		}
+	case *core.Committed:
+		if w.cfg.Committed != nil {
+			w.cfg.Committed(x)
 		}
 	case *core.Ended:
 		w.cfg.Runner.Ended(x)

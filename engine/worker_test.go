@@ -58,7 +58,7 @@ func TestWorkers(t *testing.T) {
 			}
 			after, more = some.Next, some.More
 			for _, x := range some.Copies {
-				all = append(all, x.Key.Name)
+				all = append(all, x.Name)
 			}
 		}
 		if !slices.Equal(all, names) {

@@ -2,6 +2,7 @@ package examples
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -17,6 +18,8 @@ import (
 	"chainmail/examples/internal/local"
 	"chainmail/httpapi"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/topic"
 	"chainmail/workflow"
 )
 
@@ -219,4 +222,30 @@ func TestConsoleDrawsARun(t *testing.T) {
 	isFixed.Store(true)
 	b.choose("[data-control=resume]")
 	b.shows("run", "succeeded, started")
+}
+
+// The console shows the lag of a subscriber with its error, and the indexes.
+func TestConsoleShowsLag(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	orders, readers := topic.New[int]("orders", topic.Options{}), actor.NewType("reader", actor.Options[struct{ N int }]{})
+	handler := topic.Handle(orders, readers, func(context.Context, *struct{ N int }, topic.Event[int]) error { return rpc.ErrRejected })
+	actor.Index(readers, "n", func(s *struct{ N int }) []int { return []int{s.N} })
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{orders, readers}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	records := []topic.Record[int]{{Key: "a"}, {Key: "b"}, {Key: "c"}}
+	if err := errors.Join(orders.PublishBatch(t.Context(), n, records), handler.Subscribe(t.Context(), n, hostile)); err != nil {
+		t.Fatal(err)
+	}
+	h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
+	defer h.Close()
+	s := httptest.NewServer(h)
+	defer s.Close()
+	b := openPage(t, s.URL+"/ui/")
+	b.shows("topics", "3 events")
+	b.shows("topics", "reader "+hostile+"\nlag 3\noffset 0: rejected")
+	b.shows("indexes", "reader n\nbuilt")
+	b.readable(1)
 }

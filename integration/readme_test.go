@@ -109,6 +109,7 @@ import (
 	"chainmail/command"
 	"chainmail/httpapi"
 	"chainmail/rpc"
+	"chainmail/topic"
 	"chainmail/workflow"
 )
 `

@@ -36,10 +36,7 @@ func TestUpgrade(t *testing.T) {
 		if !finalized {
 			expect(t, c.cluster, 0, "all members support "+newest, "upgrade", "status")
 			expect(t, c.cluster, 0, "cluster version "+newest+", the newest that its members support", "upgrade", "finalize", "--yes")
-			for _, err := range c.client.WatchAll(waitContext(t), "kv", "", "") {
-				c.must(err)
-				break
-			}
+			expect(t, c.cluster, 0, "", "messages", "resume") // needs the new cluster version
 			finalized = true
 		}
 	})

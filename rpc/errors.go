@@ -31,9 +31,12 @@ const (
 	ErrNotFound Class = "not-found"
 	// ErrStampMismatch means that a compare-and-swap found a stamp other than the expected one.
 	ErrStampMismatch Class = "stamp-mismatch"
+	// ErrDuplicate means that the handler gave its key a value of a unique index that another key has.
+	// Its changes were undone. See actor.Unique.
+	ErrDuplicate Class = "duplicate"
 	// ErrCompacted means that a watch cannot resume, because the changes after its resume token
 	// are no longer retained. Watch again without a token; the first event then has the current
-	// state.
+	// state. For a topic, it means that the events at an offset are no longer retained.
 	ErrCompacted Class = "compacted"
 	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
 	// were undone, unless actor.Options.OnFailure is Keep.
@@ -59,6 +62,7 @@ var classes = []classInfo{
 	{ErrRejected, "rejected", true, false},
 	{ErrNotFound, "not found", false, false},
 	{ErrStampMismatch, "stamp differs", false, false},
+	{ErrDuplicate, "duplicate value", false, false},
 	{ErrCompacted, "history is compacted", false, false},
 	{ErrFailed, "handler failed", false, false},
 }

@@ -83,8 +83,9 @@ type Message struct{ Type, Key, Method string }
 // an error. It must not return while next is running.
 //
 // For a stream, interceptors see only the message that opens it. A watcher sends a message with
-// the method "watch" each time it polls for changes. For a prefix watch, Message.Key is the prefix
-// followed by "*", and allowing the message grants access to all keys with that prefix. Timers,
+// the method "watch" each time it polls for changes. So does each page of actor.Type.List. For these and
+// WatchAll, Message.Key is the prefix followed by "*", and allowing the message grants access to all keys
+// with that prefix. A query of a secondary index has the method "find:INDEX" and the key "*". Timers,
 // reminders and actor.Self.Do are not intercepted. For actor.Send, the Outgoing interceptors run in the
 // sending handler, and the Incoming ones at each attempt to run the message.
 type Interceptor func(ctx context.Context, m Message, next func(context.Context) error) error
@@ -92,7 +93,7 @@ type Interceptor func(ctx context.Context, m Message, next func(context.Context)
 // Event is the state of a watched key after a change.
 type Event[T any] struct {
 	Key     string
-	Token   string // resume token: pass it to Watch or WatchAll to continue after this event
+	Token   string // resume token: pass it to Watch to continue after this event; "" for WatchAll
 	Deleted bool   // the key has no state: it was deleted, or never written
 	State   T      // the zero value if Deleted is true
 	// Progress marks a progress notification, which has no Key and no State; see WithProgress.
@@ -106,5 +107,5 @@ type WatchOption struct{ progress bool }
 // WithProgress requests an Event with Progress set about every 5 seconds while nothing changes.
 // Like a progress notification of etcd, it confirms that the watcher has seen all changes. A
 // longer silence means that the watcher is disconnected or the key is unavailable, so the last
-// state may be stale.
+// state may be stale. For WatchAll, the first notification follows the initial states.
 func WithProgress() WatchOption { return WatchOption{progress: true} }

@@ -227,7 +227,7 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 		}
 	}
 	mode := s.Mode(f.kind)
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: mode == ModeWatch}
+	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.isWatch(f.kind, mode)}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
@@ -248,6 +248,13 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	})
 	return nil
 }
+
+// isWatch reports whether a request is a long poll, which has a limit of its own.
+func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
+	return mode == ModeWatch || s.isMember() && kind != 0 && kind == s.t.cfg.Watches
+}
+
+func (s *controlServer) isMember() bool { return s.wake == nil }
 
 // start calls Service.Start on the connection's reader goroutine. If that
 // panics, start returns an error. That closes the connection, so the client is not left waiting.
@@ -348,6 +355,9 @@ func withTimeout(ctx context.Context, left time.Duration) (context.Context, cont
 // watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
 const watchesPerCall = 4
 
+// maxMemberWatches takes its place for a member, which polls on behalf of all its watchers.
+const maxMemberWatches = 1 << 16
+
 // addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if
 // the correlation ID is in use.
 func (s *controlServer) addRunning(r *served) error {
@@ -360,7 +370,9 @@ func (s *controlServer) addRunning(r *served) error {
 	}
 	alike := len(s.running) - s.watches
 	if r.watch {
-		alike, requests = s.watches, requests*watchesPerCall
+		if alike, requests = s.watches, requests*watchesPerCall; s.isMember() {
+			requests = maxMemberWatches
+		}
 	}
 	if alike >= requests || len(s.running) > 0 && s.bytes+size > bytes {
 		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w",

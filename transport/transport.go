@@ -125,8 +125,8 @@ type Config struct {
 	// request, authenticates the client. Until it returns true, the connection counts against
 	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 64 KiB.
 	AnyClient func(certificate string, start []byte) bool
-	// Watches is the kind of the requests of ModeWatch, or 0. A client's Transport
-	// does not limit how many of these are in flight.
+	// Watches is the kind of the long polls that this Transport sends, or 0. It does not limit how many
+	// of these are in flight. A member also serves those of other members under a limit of their own.
 	Watches uint8
 	Logger  hclog.Logger // should rate-limit repeated lines, because any peer can cause a warning
 	// HeartbeatHandler receives the events of the heartbeats with the members passed to Watch. If

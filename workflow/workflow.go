@@ -288,9 +288,9 @@ func (w *Workflow[In, Out]) Describe(ctx context.Context, a actor.Asker, id stri
 
 // List yields the runs whose IDs begin with prefix, sorted by ID. It has the guarantees and the errors of
 // actor.Type.List.
-func (w *Workflow[In, Out]) List(ctx context.Context, l actor.Lister, prefix string) iter.Seq2[Info, error] {
+func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
-		for e, err := range w.typ.List(ctx, l, prefix) {
+		for e, err := range w.typ.List(ctx, a, prefix) {
 			if err != nil {
 				yield(Info{}, err)
 				return

@@ -43,7 +43,7 @@ func (c Client) Watch(ctx context.Context, key, token string, opts ...rpc.WatchO
 	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.Counter, key, token), kinds.SumIn, opts)
 }
 
-// WatchAll is like Watch, for all counters that begin with prefix. It behaves like actor.Type.WatchAll.
-func (c Client) WatchAll(ctx context.Context, prefix, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[int64], error] {
-	return calls.Decode(calls.WatchAll(ctx, calls.Of(c.a), kinds.Counter, prefix, token), kinds.SumIn, opts)
+// WatchAll follows the current state of all counters that begin with prefix. It behaves like actor.Type.WatchAll.
+func (c Client) WatchAll(ctx context.Context, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[int64], error] {
+	return calls.Decode(calls.WatchAll(ctx, calls.Of(c.a), kinds.Counter, prefix, nil), kinds.SumIn, opts)
 }

@@ -67,9 +67,9 @@ func (c Client) Watch(ctx context.Context, key, token string, opts ...rpc.WatchO
 	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.KV, key, token), valueIn, opts)
 }
 
-// WatchAll is like Watch, for all keys that begin with prefix. It behaves like actor.Type.WatchAll.
-func (c Client) WatchAll(ctx context.Context, prefix, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[[]byte], error] {
-	return calls.Decode(calls.WatchAll(ctx, calls.Of(c.a), kinds.KV, prefix, token), valueIn, opts)
+// WatchAll follows the current state of all keys that begin with prefix. It behaves like actor.Type.WatchAll.
+func (c Client) WatchAll(ctx context.Context, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[[]byte], error] {
+	return calls.Decode(calls.WatchAll(ctx, calls.Of(c.a), kinds.KV, prefix, nil), valueIn, opts)
 }
 
 func valueIn(pages map[string][]byte) ([]byte, error) { return bytes.Clone(kinds.ValueIn(pages)), nil }

@@ -81,8 +81,6 @@ func (p *draft) dispatch(c Command) Result {
 		return p.finalizeSchema(c.Upgrade.Type)
 	case c.Upgrade != nil:
 		return p.upgrade(*c.Upgrade)
-	case c.Watch != nil:
-		return p.watch(*c.Watch)
 	case c.Delivery != nil:
 		return p.controlDelivery(*c.Delivery, c.At)
 	}

@@ -54,7 +54,6 @@ func samples() map[string]membership.Command {
 			{Name: "cart", Replicas: 5, Methods: []string{"add", "get"}}, {Name: "tally", Replicas: membership.Pinned}}}},
 		"forget-named": {At: 13, Unregister: &membership.Unregister{Member: "a", Incarnation: 1<<63 + 5}},
 		"forget":       {At: 13, Unregister: &membership.Unregister{Member: "a"}},
-		"watch":        {At: 15, Watch: &membership.Watch{Type: "kv", Prefix: "user/", End: 9}},
 		"pins":         {At: 14, Pins: []membership.Pin{{Member: "a", Type: "kv", Keys: 3}}},
 		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1",
 			Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
@@ -89,7 +88,7 @@ func samplePlacement() *membership.Placement {
 		Pins:    []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
 		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000,
 			By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
-		Watched: []membership.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}, Schemas: map[string]int{"account": 1},
+		Schemas:  map[string]int{"account": 1},
 		Delivery: membership.Delivery{Paused: true, Resumed: 4, Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}
 }
 

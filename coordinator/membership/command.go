@@ -23,7 +23,6 @@ type Command struct {
 	Unregister  *Unregister
 	Pins        []Pin
 	Upgrade     *Upgrade         `json:",omitempty"`
-	Watch       *Watch           `json:",omitempty" since:"2"`
 	Delivery    *DeliveryCommand `json:",omitempty" since:"2"`
 }
 
@@ -135,13 +134,6 @@ type Unregister struct {
 type Upgrade struct {
 	To   int
 	Type string `json:",omitempty" since:"2"`
-}
-
-// Watch starts or ends a feed, which collects the changes of all keys of a type whose names have a
-// prefix. See Watched.
-type Watch struct {
-	Type, Prefix string `json:",omitempty" since:"2"`
-	End          uint64 `json:",omitempty" since:"2"` // ID of the feed to end; 0 starts a feed
 }
 
 // Code classifies the result of a command.

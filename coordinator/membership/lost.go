@@ -40,7 +40,6 @@ func (p *draft) declareLost(c DeclareLost) Result {
 	}
 	p.Version++
 	p.Lost = append(slices.Clip(p.Lost), Loss{Version: p.Version, Bans: slices.Clone(c.Bans), By: c.By, Why: c.Why})
-	p.Watched = nil // end all feeds: keys may roll back, which a feed cannot report
 	for _, b := range c.Bans {
 		p.markLost(b)
 	}

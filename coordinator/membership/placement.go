@@ -84,10 +84,8 @@ type Placement struct {
 	Recovered *Recovery `json:"recovered,omitempty"` // the last recovery; nil if there was none
 	// ClusterVersion decides which commands and fields may appear in the Raft log. 0 means 1, and
 	// occurs in state written by older binaries. See package upgrade.
-	ClusterVersion int `json:"cluster_version,omitempty"`
-	// Watched lists the key prefixes that have a feed.
-	Watched  []Watched `json:"watched,omitempty" since:"2"`
-	Delivery Delivery  `json:"delivery,omitzero" since:"2"`
+	ClusterVersion int      `json:"cluster_version,omitempty"`
+	Delivery       Delivery `json:"delivery,omitzero" since:"2"`
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty" since:"2"`

@@ -34,7 +34,5 @@ func Recover(p Placement, r Recovery) Placement {
 	}
 	r.Forgot = append(r.Forgot, Gap{After: after, Before: p.Version})
 	p.Recovered = &r
-	// End all feeds. The lost log may have ended one, which would then have missed changes.
-	p.Watched = nil
 	return p
 }

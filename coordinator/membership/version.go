@@ -13,7 +13,7 @@ import (
 // The cluster version decides which commands and fields may appear in the Raft log; see package
 // upgrade. A command or a field that needs version 2 or later declares it in a "since" struct tag:
 //
-//	Watched []string `json:"watched,omitempty" since:"2"`
+//	Labels []string `json:"labels,omitempty" since:"2"`
 //
 // Encode, Apply and TestVersions use the tag.
 

@@ -38,11 +38,11 @@ func TestBacklogNeedsOneState(t *testing.T) {
 	}
 }
 
-// TestCollectorFindsRoom checks that announcements do not keep out the messages that end them.
-func TestCollectorFindsRoom(t *testing.T) {
-	message := func(method string) *held { return &held{Request: &Request{Key: Key{FeedType, "t/1"}, Method: method}} }
-	a := &activation{work: &work{mailbox: []*held{message("@due")}}}
-	for method, want := range map[string]bool{"@due": true, WorkMethod: false, DoneMethod: false} {
+// Notifications must not keep out the message that ends them.
+func TestDeliveryPassesFullMailbox(t *testing.T) {
+	message := func(method string) *held { return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}} }
+	a := &activation{work: &work{mailbox: []*held{message(NotifyMethod)}}}
+	for method, want := range map[string]bool{NotifyMethod: true, DeliverMethod: false} {
 		if got := a.crowded(message(method), 1); got != want {
 			t.Errorf("%s is refused: %v, want %v", method, got, want)
 		}

@@ -19,7 +19,8 @@ type slot struct {
 	stamp    Stamp
 	pages    Pages
 	summary  Summary
-	seq      uint64 // Put.Seq of its last change since it was loaded
+	terms    []string // see Terms
+	seq      uint64   // Put.Seq of its last change since it was loaded
 
 	// Each of these pins the slot in the cache.
 	act     *activation

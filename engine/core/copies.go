@@ -132,7 +132,7 @@ func (c *copies) fill(s *slot, stored StoredCopy, err error) {
 
 func (s *slot) set(stored StoredCopy) {
 	s.loaded, s.promised, s.stamp, s.pages = true, stored.Meta.Promised, stored.Meta.Stamp, NewPages(stored.Pages)
-	s.summary = Summarize(stored.Meta, stored.Changed, s.pages)
+	s.summary, s.terms = Summarize(stored.Meta, stored.Changed, s.pages), Terms(s.pages)
 }
 
 // save emits the Put for a slot whose copy has changed. changed and removed are the difference to its
@@ -152,7 +152,9 @@ func (c *copies) save(s *slot, changed []Page, removed []string) {
 			c.lowest[x] = min(c.lowest[x], at)
 		}
 	}
-	s.summary, s.seq = p.After, p.Seq
+	terms := Terms(s.pages)
+	p.AddedTerms, p.RemovedTerms = subtractSorted(terms, s.terms), subtractSorted(s.terms, terms)
+	s.summary, s.seq, s.terms = p.After, p.Seq, terms
 	c.unwritten.push(change{s, p.Seq})
 	c.cache.reweigh(s)
 	c.env.put(p)

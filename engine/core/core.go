@@ -211,11 +211,10 @@ func (c *Core) learn(in *PlacementChanged) {
 
 // urgent reports whether calls may stall until all members have moved from placement old to p.
 // That is the case when a change enters a new stage, when members start, stop or go down, when a
-// key with one replica is about to be used for the first time, when a new prefix is watched, and when
-// Delivery changes.
+// key with one replica is about to be used for the first time, and when Delivery changes.
 func urgent(old, p *Placement) bool {
 	switch {
-	case old.NoSingles && !p.NoSingles, len(old.Watched) < len(p.Watched), !old.Delivery.equal(&p.Delivery):
+	case old.NoSingles && !p.NoSingles, !old.Delivery.equal(&p.Delivery):
 		return true
 	case quiet(old, p):
 		return false

@@ -72,13 +72,13 @@ func IsStatePage(page string) bool { return !IsAuxiliaryPage(page) && !IsMessage
 
 // BypassesActor reports whether the runner handles a method without loading the actor's state.
 func BypassesActor(method string) bool {
-	return method == OutboxMethod || strings.HasPrefix(method, "@msg.") && method != DeliverMethod
+	return strings.HasPrefix(method, "@msg.") && method != DeliverMethod
 }
 
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
 
 // resumeDelivery visits a key that has pages under PendingPrefix. A draining member still delivers the
-// messages of the keys that it owns, like their outboxes.
+// messages of the keys that it owns.
 func (w *sweep) resumeDelivery(e *Entry) bool {
 	a := w.owner.activationOf(e.Key)
 	switch {

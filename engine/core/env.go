@@ -71,6 +71,7 @@ type TypeConfig struct {
 	Active  bool          // activations do background work, so their commits set ActivePage
 	Local   bool          // the runner serves local reads: it gets GrantLease and RevokeLeases effects
 	All     bool          // a commit needs every replica, not a majority
+	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
 
 	// Pipeline is the maximum number of messages of one key that have been executed but not

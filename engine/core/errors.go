@@ -23,6 +23,7 @@ const (
 	AppStampMismatch uint16 = 2 // the value changed since the expected stamp
 	AppInvalid       uint16 = 3 // the message or its changes are refused
 	AppCompacted     uint16 = 7 // the changes after the stamp or resume token were compacted
+	AppDuplicate     uint16 = 8 // another key has a value of a unique index
 
 	AppFailed      uint16 = 100 // an error without a code
 	AppPanic       uint16 = 101 // the handler panicked

@@ -131,9 +131,12 @@ func (o *owner) execute(a *activation, h *held) {
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
-		Feeds: o.cluster.feeds(a.slot.id), Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
+		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
 		size: a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
 		fullReplica: o.cluster.fullReplica(a.slot),
+	}
+	if o.env.configOf(a.slot.id.Type).Large {
+		e.maxStateBytes = MaxStateBytes
 	}
 	a.execute = e
 	o.env.emit(e)

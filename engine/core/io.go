@@ -106,9 +106,8 @@ type ReachChanged struct{ Reach Reach }
 // Core asks Member for it.
 type Behind struct{ Member string }
 
-// Drain stops the sweep from starting activations here, except to deliver outboxes and durable messages,
-// because this member is about to stop.
-// Messages of callers still start them while this member owns their keys.
+// Drain stops the sweep from starting activations here, except to deliver durable messages, because this member
+// is about to stop. Messages of callers still start them while this member owns their keys.
 type Drain struct{}
 
 // SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk
@@ -148,7 +147,7 @@ type Effect interface{ effect() }
 
 // Early reports whether an effect may be carried out before the Persists that precede it are
 // durable. Such effects promise nothing about what this member has stored:
-//   - Requests of owners, and answers to callers. An owner answers only after a quorum has
+//   - Requests of owners, answers to callers, and Committed. An owner answers only after a quorum has
 //     acknowledged. Each acknowledgement waits for the disk, including the owner's own. If this
 //     member crashes, its activations end with it.
 //   - Release and Released. They concern activations, which are in memory only.
@@ -156,7 +155,7 @@ type Effect interface{ effect() }
 //   - Load. It is emitted only for a key without unwritten changes.
 func Early(e Effect) bool {
 	switch e := e.(type) {
-	case *Reply, *Load:
+	case *Reply, *Committed, *Load:
 		return true
 	case *Send:
 		return early(e.Msg.Body)
@@ -207,7 +206,6 @@ type Execute struct {
 	Since    Time          // no request in State's dedup table was executed after this time
 	Now      Time          // when the Execute was emitted
 	Deadline Time
-	Feeds    []Watched // feeds to notify of each change; for a feed's key: itself, unless it has ended
 	Version  uint64    // of the placement
 	Delivery *Delivery // of the placement
 	// First reports that the runner must load State. This is the first Execute of the activation,
@@ -256,7 +254,16 @@ const MaxRetryAge = 12 * time.Second
 type Ended struct {
 	Activation uint64
 	Key        Key
-	Reason     string // constant: "moved", "fenced", "idle", "evicted", "overtaken", "watched", or Executed.Reason
+	Reason     string // constant: "moved", "fenced", "idle", "evicted", "overtaken", or Executed.Reason
+}
+
+// Committed reports that this member has committed a change of a key's state as its owner. It precedes the
+// answers to the messages that made the change.
+type Committed struct {
+	Key      Key
+	Stamp    Stamp
+	Pages    []Page // all pages of the key; they must not be modified
+	HasPages bool   // false if the key has many pages, because copying the list would slow each write
 }
 
 // Report asks the caller to submit What to Raft. The Core repeats it until a placement reflects
@@ -319,6 +326,7 @@ func (*Reply) effect()         {}
 func (*Execute) effect()       {}
 func (*GrantLease) effect()    {}
 func (*RevokeLeases) effect()  {}
+func (*Committed) effect()     {}
 func (*Ended) effect()         {}
 func (*Report) effect()        {}
 func (*WantPlacement) effect() {}

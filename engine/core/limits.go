@@ -27,12 +27,9 @@ const (
 	MaxKeyBytes = MaxStateBytes + 2<<20
 	// MaxHistoryBytes bounds the pages in which a watched key keeps its recent changes.
 	MaxHistoryBytes = 3 << 20
-	// MaxOutboxBytes is a key's budget, on top of MaxHistoryBytes, for changes that its feeds have
-	// not received yet.
-	MaxOutboxBytes = 768 << 10
 	// MaxMessageBytes is the maximum size of a message between members. The worst case is a nearly
 	// full Offer or answer to a Pull, followed by one copy of the maximum size.
-	MaxMessageBytes = max(pullBytes, offerBytes) + MaxKeyBytes + MaxDedupBytes + MaxHistoryBytes + MaxOutboxBytes + maxNamesBytes
+	MaxMessageBytes = max(pullBytes, offerBytes) + MaxKeyBytes + MaxDedupBytes + MaxHistoryBytes + maxNamesBytes
 	// maxNamesBytes bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
 	maxNamesBytes = 512 << 10

@@ -23,15 +23,6 @@ const (
 	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
 	// the current state, confirmed by a quorum of the replicas.
 	StampMethod = "@stamp"
-	// OutboxMethod asks the runner for the key's changes that a feed has not received yet. With an
-	// empty body, it asks the runner to notify the feeds that such changes exist. The runner does
-	// not load the actor's state for it.
-	OutboxMethod = "@news"
-	// WorkMethod asks a feed which keys have pending changes for it. It waits until there are
-	// some.
-	WorkMethod = "@work"
-	// DoneMethod delivers changes to a feed.
-	DoneMethod = "@done"
 )
 
 // held is a message that has arrived at the owner of its key and has not been answered yet.
@@ -157,20 +148,18 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 // messages. Earlier attempts of the same request, watch requests and the engine's own messages are
 // not counted.
 //
-// The one message that collects changes for a feed (WorkMethod or DoneMethod) is always admitted.
-// Keys keep announcing their changes until they are collected, so the announcements could
-// otherwise lock it out forever. The same holds for DeliverMethod, and NotifyMethod may fill only
-// half of the mailbox.
+// DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
+// notifications could otherwise lock it out forever. NotifyMethod may fill only half of the mailbox.
 func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
 	if h.Method == NotifyMethod {
 		return n > maximum/2
 	}
-	if n < maximum || h.Method == DeliverMethod || h.Key.Type == FeedType && (h.Method == WorkMethod || h.Method == DoneMethod) {
+	if n < maximum || h.Method == DeliverMethod {
 		return false
 	}
 	for _, x := range a.mailbox {
-		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, OutboxMethod, ResumeMethod}, x.Method)
+		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
 		if own || x.Method == WatchMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
 			n--
 		}

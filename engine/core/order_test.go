@@ -21,10 +21,10 @@ func TestListsWhatHasJustCome(t *testing.T) {
 	slices.Sort(want)
 	var got []string
 	for after, more := "k0999", true; more; {
-		some := c.Copies(CopyQuery{ByName, "t", "k", after, 100, nil})
+		some := c.Copies(CopyQuery{Index: ByName, Type: "t", Prefix: "k", After: after, Limit: 100})
 		after, more = some.Next, some.More
 		for _, x := range some.Copies {
-			got = append(got, x.Key.Name)
+			got = append(got, x.Name)
 		}
 	}
 	if !slices.Equal(got, want[1000:]) {

@@ -205,7 +205,7 @@ func (o *owner) opened(a *activation) {
 	o.resumeWork(a)
 }
 
-// resumeWork restarts the background work that a key's ActivePage or OutboxPage calls for. Nothing
+// resumeWork restarts the background work that a key's ActivePage calls for. Nothing
 // else would: the sweep skips keys that have an activation, and the message that started this
 // activation may never reach the actor.
 func (o *owner) resumeWork(a *activation) {
@@ -214,9 +214,6 @@ func (o *owner) resumeWork(a *activation) {
 	}
 	if watched := a.executing != nil && a.executing.Method == WatchMethod; isActive(a.pages) && (!a.loaded || watched) {
 		o.tell(a, TouchMethod)
-	}
-	if hasOutbox(a.pages) {
-		o.tell(a, OutboxMethod)
 	}
 }
 
@@ -383,7 +380,7 @@ func (o *owner) isIdle(a *activation) bool {
 // evict ends the activation of a slot to free memory, unless it has messages or background work.
 func (o *owner) evict(s *slot) {
 	o.renew(s.act)
-	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !isActive(a.pages) && !hasOutbox(a.pages) {
+	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !isActive(a.pages) {
 		o.end(a, "evicted")
 	}
 }

@@ -16,7 +16,7 @@ type placement struct {
 	gen  uint64 // value of cluster.gen when this placement was adopted
 	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
 	relaid bool
-	// fencesAll is true if Watched or Delivery differs from the previous placement.
+	// fencesAll is true if Delivery differs from the previous placement.
 	fencesAll bool
 	// jump is true if this member skipped versions between the previous placement and this one.
 	// The replica sets of every key are then assumed to have changed.
@@ -227,7 +227,7 @@ func equalSets(a, b []string) bool {
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
-		slices.Equal(old.Watched, p.Watched) && sameTypes(old, p)
+		sameTypes(old, p)
 }
 
 // sameRuns reports whether two placements have the same members with the same incarnations.

@@ -20,8 +20,6 @@ type cluster struct {
 	known     map[knownPlace]*placed // locations that depend on the type or pinned member, for gen
 	recent    [recentPlaces]*placed  // interned locations, by a hash of their replica sets
 	rings     []*ring.Ring           // the distinct rings in hist, and those of later steps
-	watches   []watch
-	hadFeeds  bool // watches has been non-empty at some time
 	links     links
 	full      []string    // see Reach.Full
 	past      []pastLinks // earlier states of links, oldest first
@@ -59,7 +57,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
-	p.fencesAll = c.watch(v.Watched) || old != nil && !old.Delivery.equal(&v.Delivery)
+	p.fencesAll = old != nil && !old.Delivery.equal(&v.Delivery)
 	c.hist = append(c.hist, p)
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)

@@ -151,12 +151,14 @@ type Listing struct {
 	Copies []ListedCopy
 	Next   string // if More is true, the next CopyQuery.After
 	More   bool
+	// IsPartial reports that some copies of the type are not in the secondary index yet.
+	IsPartial bool
 	Standing
 }
 
 // ListedCopy is one copy in a listing.
 type ListedCopy struct {
-	Key   Key
+	Name  string // of its entry in the index; see Index.KeyOf
 	Stamp Stamp
 	Pages []Page // nil if another member is to send them, see Core.Copies
 }
@@ -192,10 +194,11 @@ const bytesPerCopy = 2 << 10
 
 // CopyQuery selects the copies of a Listing.
 type CopyQuery struct {
-	Index  Index // ByName, Pending or DeadLetters
+	Index  Index // ByName, Pending, DeadLetters or ByTerm
 	Type   string
-	Prefix string // of the names
+	Prefix string // of the names; for ByTerm, the name of a secondary index and a slash
 	After  string // only names greater than this one
+	Before string // unless it is "", only names less than this one
 	Limit  int
 	// Without names the members that do not take part in the listing. Every other replica lists a
 	// key, but only the first of them includes its pages.
@@ -210,10 +213,13 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		return out
 	}
 	out.Next = q.After
+	if out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, strings.TrimSuffix(q.Prefix, "/")); out.IsPartial {
+		return out
+	}
 	budget := c.env.walkAlone() / 2
 	c.copies.scan(q.Index, Position{Key: Key{q.Type, max(q.Prefix, q.After)}}, 0, func(e *Entry) bool {
 		switch {
-		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix):
+		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix) || q.Before != "" && e.Key.Name >= q.Before:
 			return false
 		case e.Key.Name == q.After:
 			return true
@@ -221,13 +227,13 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		if out.More = len(out.Copies) >= q.Limit || budget < 0; out.More {
 			return false
 		}
-		s := c.copies.peek(e.Key)
-		x := ListedCopy{Key: s.id, Stamp: s.stamp}
+		s := c.copies.peek(q.Index.KeyOf(e.Key))
+		x := ListedCopy{Name: e.Key.Name, Stamp: s.stamp}
 		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
 			x.Pages = s.pages.All()
 		}
 		budget -= 1 + s.summary.Bytes/bytesPerCopy
-		out.Next, out.Copies = s.id.Name, append(out.Copies, x)
+		out.Next, out.Copies = x.Name, append(out.Copies, x)
 		return true
 	})
 	return out

@@ -12,12 +12,8 @@ func (o *owner) renew(a *activation) {
 	}
 	since := a.gen
 	a.gen = o.cluster.gen
-	switch {
-	case o.overtakenSince(a, since):
+	if o.overtakenSince(a, since) {
 		o.end(a, "overtaken")
-		return
-	case o.unannounced(a, since):
-		o.end(a, "watched")
 		return
 	}
 	if p := o.cluster.place(a.slot); p.owner != o.env.cfg.Self || a.ending != "" || a.version != p.fence {

@@ -226,6 +226,9 @@ func (o *owner) committed(a *activation) {
 	a.committed, a.sure = r.stamp, r.began
 	o.starts.begun(a)
 	o.readLeases.grant(a)
+	if commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage)) {
+		o.publish(a.slot, r.stamp)
+	}
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]
 		if x.waits {
@@ -249,4 +252,13 @@ func (o *owner) committed(a *activation) {
 	if a.slot.act == a && a.round == nil && a.missed && commit {
 		o.proposer.wake(a, repairFirst)
 	}
+}
+
+// publish emits Committed. The local copy normally has the committed state, because the next round has not begun.
+func (o *owner) publish(s *slot, stamp Stamp) {
+	c := &Committed{Key: s.id, Stamp: stamp, HasPages: s.stamp == stamp && s.pages.many == nil}
+	if c.HasPages {
+		c.Pages = s.pages.All()
+	}
+	o.env.emit(c)
 }

@@ -33,7 +33,7 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 				return false
 			}
 		}
-		s := c.cache.slots[e.Key]
+		s := c.cache.slots[x.KeyOf(e.Key)]
 		return s != nil && c.cache.isDirty(s) || next(e)
 	})
 	c.env.checkRead(Key{}, err)
@@ -47,9 +47,16 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 	for change := range c.unwritten.all() {
 		s := change.slot
-		at, ok := s.summary.At(x, uint64(s.token))
-		if p := (Position{at, s.id}); ok && change.seq == s.seq && at <= to && from.Compare(p) <= 0 {
-			out = append(out, Entry{p, s.meta(), s.summary.Changed, s.summary.Large, s})
+		add := func(p Position) {
+			if change.seq == s.seq && p.At <= to && from.Compare(p) <= 0 {
+				out = append(out, Entry{p, s.meta(), s.summary.Changed, s.summary.Large, s})
+			}
+		}
+		if at, ok := s.summary.At(x, uint64(s.token)); ok {
+			add(Position{at, s.id})
+		}
+		for i := 0; x == ByTerm && i < len(s.terms); i++ {
+			add(TermPosition(s.id, s.terms[i]))
 		}
 	}
 	slices.SortFunc(out, func(a, b Entry) int { return a.Compare(b.Position) })

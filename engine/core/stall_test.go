@@ -391,8 +391,12 @@ func (s *stalls) call(k Key, method string) {
 }
 
 func (s *stalls) queries() {
-	s.time("listing", func() { s.c.Copies(CopyQuery{ByName, "t", "", "", 2 * s.c.env.cfg.Sizes.Walk, nil}) })
-	s.time("listing", func() { s.c.Copies(CopyQuery{ByName, "t", "key-09", "key-095", 2 * s.c.env.cfg.Sizes.Walk, nil}) })
+	s.time("listing", func() {
+		s.c.Copies(CopyQuery{Index: ByName, Type: "t", Prefix: "", After: "", Limit: 2 * s.c.env.cfg.Sizes.Walk})
+	})
+	s.time("listing", func() {
+		s.c.Copies(CopyQuery{Index: ByName, Type: "t", Prefix: "key-09", After: "key-095", Limit: 2 * s.c.env.cfg.Sizes.Walk})
+	})
 	s.time("stats", func() { s.c.Stats(); s.c.Progress() })
 	s.time("left", func() { s.c.Left(5) })
 }

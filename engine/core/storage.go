@@ -21,6 +21,9 @@ type Storage interface {
 	Scan(shard int, x Index, from Position, to uint64, visit func(*Entry) bool) error
 	// Written returns the highest Put.Seq of a shard that Get and Scan reflect.
 	Written(shard int) uint64
+	// Unindexed returns the number of copies of a type, in all shards, whose IndexSet lacks a secondary index.
+	// It reflects at least the Puts that Written does.
+	Unindexed(typ, index string) int
 }
 
 // Saved is what a member reads from its store at startup.
@@ -61,6 +64,8 @@ type Put struct {
 	Pages   []Page
 	Removed []string // for a copy that was Large: pages to delete before Pages are written
 
+	AddedTerms, RemovedTerms []string // the changes of its entries in ByTerm
+
 	Before, After Summary // the copy is removed if After.Exists is false
 }
 
@@ -71,7 +76,7 @@ type Summary struct {
 	HasState    bool  // it has a state or message pages; any other existing copy is a tombstone
 	Pending     bool  // it has pages under PendingPrefix
 	DeadLetters int32 // number of its pages under DeadLetterPrefix
-	Background  bool  // it has an ActivePage or an OutboxPage
+	Background  bool  // it has an ActivePage
 	HasHistory  bool  // it has the change history of a watched key
 	Large       bool  // its pages are stored separately, so that a small change writes little
 	Pages       int   // number of pages
@@ -79,6 +84,7 @@ type Summary struct {
 	Changed     Uptime
 	Due         uint64 // time in its DuePage, or 0
 	OnlyExpires bool   // nothing but its expiry is due then
+	IndexSet    IndexSet
 }
 
 // maxInlineBytes is the size up to which a copy is stored as one record. Each change of such a copy
@@ -97,7 +103,7 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
 	s.Large = s.Pages > maxBlockPages || s.Bytes > maxInlineBytes
-	s.Background = isActive(pages) || hasOutbox(pages)
+	s.Background, s.IndexSet = isActive(pages), IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)
 	_, s.HasHistory = pages.Data(HistoryPrefix)
 	return s
@@ -118,10 +124,12 @@ const (
 	Pending                  // copies with pages under PendingPrefix; At is 0
 	DeadLetters              // copies with dead letters; At is 0
 	ByExpiry                 // copies whose DuePage stands only for their expiry, by its time
+	ByTerm                   // one entry for each of the Terms of a copy; see TermPosition
 	Indexes                  // the number of indexes
 )
 
-// At returns Position.At of the copy in index x, and whether the index contains the copy.
+// At returns Position.At of the copy in index x, and whether the index contains the copy. It
+// does not cover ByTerm.
 func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 	switch x {
 	case ByName:
@@ -138,6 +146,8 @@ func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 		return 0, s.Pending
 	case DeadLetters:
 		return 0, s.DeadLetters > 0
+	case ByTerm:
+		return 0, false
 	}
 	return token, s.Exists
 }

@@ -86,6 +86,8 @@ func (st *testStorage) apply(effects []Effect) {
 
 func (st *testStorage) Written(shard int) uint64 { return st.written[shard] }
 
+func (st *testStorage) Unindexed(string, string) int { return 0 }
+
 func (st *testStorage) Get(k Key) (StoredCopy, error) {
 	st.reads++
 	c := st.copies[k]

@@ -115,21 +115,13 @@ func (w *sweep) start(k Key, method string) bool {
 	return true
 }
 
-// startBackground visits a key that has an ActivePage or an OutboxPage. A draining member still
-// delivers outboxes.
+// startBackground visits a key that has an ActivePage.
 func (w *sweep) startBackground(e *Entry) bool {
-	if a := w.owner.activationOf(e.Key); a != nil {
-		w.owner.remind(a)
-		return true
-	}
-	if !w.canRun(e.Key) || w.drained && !hasOutbox(w.copies.slot(e.Key).pages) {
-		return true
-	}
-	return w.start(e.Key, TouchMethod)
+	return w.owner.activationOf(e.Key) != nil || w.drained || !w.canRun(e.Key) || w.start(e.Key, TouchMethod)
 }
 
 func (w *sweep) checkHistory(e *Entry) bool {
-	if e.Key.Type != FeedType && w.canRun(e.Key) {
+	if w.canRun(e.Key) {
 		w.owner.checkHistory(e.Key)
 	}
 	return true

@@ -364,28 +364,25 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 	}
 }
 
-// The work that a mark stands for begins whichever message has started the activation. Lists and feeds
-// send messages that do not reach the actor.
+// Background work begins whichever message has started the activation. Some do not reach the actor.
 func TestMarkAfterAnyMessage(t *testing.T) {
 	key, e := Key{"act", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
 	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 3})
-	for mark, want := range map[string]string{ActivePage: TouchMethod, OutboxPage: OutboxMethod} {
-		for _, first := range []string{StampMethod, OutboxMethod} {
-			s := newScene(1, func(string) *contents {
-				return &contents{Placement: v,
-					Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, 0, []Page{{Name: mark, Sum: PageSum(mark, nil)}}}}}
-			})
-			began := false
-			s.on = func(id string, x Effect) {
-				if x, ok := x.(*Execute); ok {
-					began = began || x.Method == want && x.Body == nil && x.First
-					s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
-				}
+	for _, first := range []string{StampMethod, FetchMethod} {
+		s := newScene(1, func(string) *contents {
+			return &contents{Placement: v,
+				Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, 0, []Page{{Name: ActivePage, Sum: PageSum(ActivePage, nil)}}}}}
+		})
+		began := false
+		s.on = func(id string, x Effect) {
+			if x, ok := x.(*Execute); ok {
+				began = began || x.Method == TouchMethod && x.First
+				s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
 			}
-			s.step("a", 0, &Call{ID: 1, Request: Request{Key: key, Method: first, Body: []byte{0}}, Deadline: 5000 * ms})
-			if s.run(10000*ms, nil); !began {
-				t.Errorf("a key with the page %s got %s first, and then no %s", mark, first, want)
-			}
+		}
+		s.step("a", 0, &Call{ID: 1, Request: Request{Key: key, Method: first}, Deadline: 5000 * ms})
+		if s.run(10000*ms, nil); !began {
+			t.Errorf("an active key got %s first, and then no %s", first, TouchMethod)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func (f *tombstoneGC) slot(k Key) *slot {
 // mayCollect reports whether, by this member's local knowledge, s is a tombstone that may be
 // garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
-	isTombstone := s.hasCopy() && !s.summary.HasState && !hasOutbox(s.pages)
+	isTombstone := s.hasCopy() && !s.summary.HasState
 	return isTombstone && s.act == nil && s.want == nil && f.cluster.placement.Stage == Stable && f.allAnswer(f.cluster.place(s))
 }
 

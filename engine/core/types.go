@@ -126,22 +126,11 @@ const (
 // dedup page.
 const FirstRequestPage = RequestPrefix + "/000000000000"
 
-// OutboxPage is the name of the marker page of a key with changes that have not been delivered to a
-// feed yet. Like ActivePage, it makes the sweep restart the activation.
-const OutboxPage = HistoryPrefix + ".due"
-
 // isActive reports whether pages contains ActivePage, that is, whether the actor has background
 // work.
 func isActive(pages Pages) bool {
 	_, active := pages.Get(ActivePage)
 	return active
-}
-
-// hasOutbox reports whether pages contains OutboxPage, that is, whether the key has changes that a feed
-// has not received. Such a key must not be garbage-collected.
-func hasOutbox(pages Pages) bool {
-	_, due := pages.Get(OutboxPage)
-	return due
 }
 
 // IsAuxiliaryPage reports whether the named page is a dedup or history page, and so not part of the actor's
@@ -178,13 +167,6 @@ type MemberInfo struct {
 	Types       uint64 // id of the TypeSet that the member can run; 0: it can run all types
 }
 
-// Watched describes a prefix watch: all keys of Type whose names begin with Prefix. Their changes
-// are published to the watch's feed, see Feed.
-type Watched struct {
-	ID           uint64 // unique and never reused
-	Type, Prefix string
-}
-
 // Placement is the engine's view of the placement that Raft replicates. It must not be modified
 // after it has been passed to a Core.
 type Placement struct {
@@ -205,7 +187,6 @@ type Placement struct {
 	Replicas    map[string]int // replica count by actor type; "" is the default, which also applies to types with 0
 	Types       []TypeSet      // the type sets that Members refer to
 	Kept        []Kept         // members that retain their single-replica keys
-	Watched     []Watched      `json:",omitempty"` // each change of the list comes with a new version
 	Delivery    Delivery       `json:",omitzero"`
 	// NoSingles is true if no single-replica key has ever been used, not even read. It is cleared
 	// through Raft before the first such use. From then on, handoff must also transfer the ranges
@@ -290,15 +271,8 @@ type Request struct {
 	Metadata  string        // see package calls; at most MaxMetadataBytes bytes
 }
 
-// size returns the number of bytes that a message counts against Limits.QueuedBytes. Changes being
-// delivered to a feed count as 0, because a low limit would otherwise block the feed permanently.
-// Each feed gets only one such message at a time.
-func (r *Request) size() int {
-	if r.Method == DoneMethod && r.Key.Type == FeedType {
-		return 0
-	}
-	return len(r.Body) + len(r.Metadata)
-}
+// size returns the number of bytes that a message counts against Limits.QueuedBytes.
+func (r *Request) size() int { return len(r.Body) + len(r.Metadata) }
 
 // Code is the outcome of a call or of a request to a replica.
 type Code uint8

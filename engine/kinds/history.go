@@ -3,6 +3,7 @@ package kinds
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -31,9 +32,6 @@ const (
 	maxHistoryChanges = 1024
 	historyBytes      = core.MaxHistoryBytes - 4<<10
 	changeBytes       = historyBytes - 1<<10
-	// historyBytesWithOutbox replaces historyBytes while the key has feeds, whose outboxes need
-	// part of the budget.
-	historyBytesWithOutbox = historyBytes / 2
 	// eventsBytes is a soft limit on the size of the events in one answer. Once it is exceeded,
 	// the remaining events are left for the next request.
 	eventsBytes = 256 << 10
@@ -41,7 +39,6 @@ const (
 
 // history is the header of a key's undo log.
 type history struct {
-	name  string     // name prefix of the pages that hold the changes
 	since core.Stamp // every change after this one is kept
 	alias core.Stamp // a later stamp for the same state as since; also valid as a resume token
 	first uint64     // number of the oldest change that is kept
@@ -55,7 +52,7 @@ func (h *history) page() core.Change {
 	for _, n := range [...]uint64{h.first, h.next, h.asked, h.bytes} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return core.Change{Name: h.name, Data: b}
+	return core.Change{Name: core.HistoryPrefix, Data: b}
 }
 
 // historyOf returns the history of a key. ok is false if it has none.
@@ -65,20 +62,16 @@ func historyOf(state core.Pages) (h history, ok bool) {
 		return h, false
 	}
 	r := newReader(data)
-	h = r.history(core.HistoryPrefix)
+	h = history{r.stamp(), r.stamp(), r.Number(), r.Number(), r.Number(), r.Number()}
 	return h, !r.Bad()
 }
 
-func (r *reader) history(name string) history {
-	return history{name, r.stamp(), r.stamp(), r.Number(), r.Number(), r.Number(), r.Number()}
-}
-
-func (h *history) changeName(n uint64) string { return fmt.Sprintf("%s/%012x", h.name, n) }
+func changeName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPrefix, n) }
 
 // changes returns the pages that hold the changes after from, newest first.
 func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	for n := h.next; n > h.first; n-- {
-		p, _ := state.Get(h.changeName(n - 1))
+		p, _ := state.Get(changeName(n - 1))
 		if !from.Less(p.Stamp) {
 			break
 		}
@@ -99,27 +92,50 @@ func SchemaVersion(state core.Pages) int {
 	return n
 }
 
-// isWatched reports whether a page belongs to the state that watchers see.
-func isWatched(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
+// IsWatchedPage reports whether a page belongs to the state that watchers see.
+func IsWatchedPage(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
 
-// Record adds the changes of a message to the key's history, if it has one, and to the outboxes of
-// its feeds. It reports whether the feeds in e.Feeds must be notified of pending changes.
-func Record(e *core.Execute, x *core.Executed) (due bool) {
+// Record adds the changes of a message to the key's history, if it has one.
+func Record(e *core.Execute, x *core.Executed) {
 	if len(x.Changes) == 0 {
-		return false
+		return
 	}
-	h, kept := historyOf(e.State)
-	if !kept && len(e.Feeds) == 0 {
-		return false
+	if h, kept := historyOf(e.State); kept {
+		if names := changedPages(e, x); len(names) > 0 {
+			h.record(e, x, names)
+		}
 	}
-	names := changedPages(e, x)
-	if len(names) == 0 {
-		return false
+}
+
+// WatchedAfter returns the state that watchers see after a message, unless the message has not changed it.
+func WatchedAfter(e *core.Execute, x *core.Executed) (pages map[string][]byte, hasChanged bool) {
+	if len(changedPages(e, x)) == 0 {
+		return nil, false
 	}
-	if kept {
-		h.record(e, x, names)
+	pages = PagesAfter(e.State.Each(), x.Changes)
+	maps.DeleteFunc(pages, func(name string, _ []byte) bool { return !IsWatchedPage(name) })
+	return pages, true
+}
+
+// PagesAfter returns the pages of the actor's state that result from applying changes to some pages.
+func PagesAfter(before iter.Seq[*core.Page], changes []core.Change) map[string][]byte {
+	pages := map[string][]byte{}
+	for p := range before {
+		if core.IsStatePage(p.Name) {
+			pages[p.Name] = p.Data
+		}
 	}
-	return announce(e, x, names)
+	for _, ch := range changes {
+		switch {
+		case ch.Name == "":
+			clear(pages)
+		case ch.Delete:
+			delete(pages, ch.Name)
+		case core.IsStatePage(ch.Name):
+			pages[ch.Name] = ch.Data
+		}
+	}
+	return pages
 }
 
 // changedPages returns the sorted names of the watcher-visible pages that a message has changed.
@@ -128,11 +144,11 @@ func changedPages(e *core.Execute, x *core.Executed) (names []string) {
 		switch {
 		case ch.Name == "":
 			for p := range e.State.Each() {
-				if isWatched(p.Name) {
+				if IsWatchedPage(p.Name) {
 					names = append(names, p.Name)
 				}
 			}
-		case isWatched(ch.Name):
+		case IsWatchedPage(ch.Name):
 			names = append(names, ch.Name)
 		}
 	}
@@ -141,24 +157,17 @@ func changedPages(e *core.Execute, x *core.Executed) (names []string) {
 }
 
 func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
-	name, data := h.changeName(h.next), undoRecord(e.State, names)
+	name, data := changeName(h.next), undoRecord(e.State, names)
 	drop := func() { x.Changes = append(x.Changes, h.drop(e.State)) }
-	maximum := uint64(historyBytes)
-	if len(e.Feeds) > 0 {
-		maximum = historyBytesWithOutbox
-	}
-	if uint64(core.PageSize(name, data)) > maximum {
-		data = nil
-	}
 	size := uint64(core.PageSize(name, data))
-	for h.first < h.next && (h.next-h.first == maxHistoryChanges || h.bytes+size > maximum) {
+	for h.first < h.next && (h.next-h.first == maxHistoryChanges || h.bytes+size > historyBytes) {
 		drop()
 	}
 	if h.first > h.asked { // no watcher could resume from this history, so delete it
 		for h.first < h.next {
 			drop()
 		}
-		x.Changes = append(x.Changes, core.Change{Name: h.name, Delete: true})
+		x.Changes = append(x.Changes, core.Change{Name: core.HistoryPrefix, Delete: true})
 		return
 	}
 	h.next++
@@ -168,7 +177,7 @@ func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 
 // drop removes the oldest entry from h, and returns the page change that deletes it.
 func (h *history) drop(state core.Pages) core.Change {
-	name := h.changeName(h.first)
+	name := changeName(h.first)
 	p, _ := state.Get(name)
 	h.since = p.Stamp
 	h.bytes -= uint64(core.PageSize(name, p.Data))
@@ -212,7 +221,6 @@ func (r *reader) page() (name string, data []byte, there bool) {
 type Event struct {
 	Stamp core.Stamp
 	Whole bool              // Pages are the whole state
-	Lost  bool              // the state is not known any more, and Pages are nil
 	Pages map[string][]byte // a nil value means that the page was removed
 }
 
@@ -239,9 +247,7 @@ func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
 func ParseEvents(b []byte) (out []Event, err error) {
 	r := newReader(b)
 	for r.More() {
-		x := Event{Stamp: r.stamp(), Pages: map[string][]byte{}}
-		how := r.Byte()
-		x.Whole, x.Lost = how != 0, how == 2
+		x := Event{Stamp: r.stamp(), Whole: r.Byte() == 1, Pages: map[string][]byte{}}
 		for n := r.Number(); n > 0 && !r.Bad(); n-- {
 			name, data, there := r.page()
 			if there {
@@ -258,15 +264,7 @@ func ParseEvents(b []byte) (out []Event, err error) {
 }
 
 func (x *Event) append(b []byte) []byte {
-	b = appendStamp(b, x.Stamp)
-	how := byte(0)
-	switch {
-	case x.Lost:
-		how = 2
-	case x.Whole:
-		how = 1
-	}
-	b = binary.AppendUvarint(append(b, how), uint64(len(x.Pages)))
+	b = binary.AppendUvarint(appendBool(appendStamp(b, x.Stamp), x.Whole), uint64(len(x.Pages)))
 	for _, name := range slices.Sorted(maps.Keys(x.Pages)) {
 		b = appendPage(b, name, x.Pages[name], x.Pages[name] != nil)
 	}
@@ -301,7 +299,7 @@ func nonNil(data []byte) []byte {
 func (p *pastState) whole() map[string][]byte {
 	out := map[string][]byte{}
 	for page := range p.state.Each() {
-		if isWatched(page.Name) {
+		if IsWatchedPage(page.Name) {
 			out[page.Name] = nonNil(page.Data)
 		}
 	}
@@ -323,7 +321,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 		return x
 	case from.IsZero():
 		if !kept { // earlier stamps are invalid: the key may have been garbage-collected since
-			h = history{name: core.HistoryPrefix, since: e.Next}
+			h = history{since: e.Next}
 			x.Changes = append(x.Changes, h.page())
 		}
 		now := Event{Stamp: h.newest(e.State), Whole: true, Pages: (&pastState{state: e.State}).whole()}
@@ -331,7 +329,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 		x.Body = now.append(nil)
 		return x
 	case !kept && from == e.Stamp, (!kept || from.Less(h.since)) && lastWrite(e, from):
-		h, x.Waits = history{name: core.HistoryPrefix, since: from, alias: h.since}, true
+		h, x.Waits = history{since: from, alias: h.since}, true
 		x.Changes = append(x.Changes, h.page())
 		return x
 	case !kept || !h.includes(e, from):
@@ -354,7 +352,7 @@ func RunWatch(e *core.Execute) *core.Executed {
 
 // newest returns the stamp of the last change, or h.since if the history has no changes.
 func (h *history) newest(state core.Pages) core.Stamp {
-	if p, ok := state.Get(h.changeName(h.next - 1)); ok && h.next > h.first {
+	if p, ok := state.Get(changeName(h.next - 1)); ok && h.next > h.first {
 		return p.Stamp
 	}
 	return h.since
@@ -373,7 +371,7 @@ func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
 		return true
 	}
 	for n := h.next; n > h.first; n-- {
-		p, _ := e.State.Get(h.changeName(n - 1))
+		p, _ := e.State.Get(changeName(n - 1))
 		if covers(p.Stamp) || p.Stamp.Less(stamp) {
 			return covers(p.Stamp)
 		}
@@ -413,22 +411,20 @@ func compacted(e *core.Execute, x *core.Executed, from core.Stamp) *core.Execute
 func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Event, ok bool) {
 	changes := h.changes(state, from)
 	at := pastState{state: state, undo: map[string][]byte{}}
-	broken := false
 	for i, p := range changes {
-		x, oldest := Event{Stamp: p.Stamp}, i == len(changes)-1
-		switch {
-		case broken:
-			x.Whole, x.Lost = true, true
-		case len(p.Data) == 0 || oldest && !have:
+		x := Event{Stamp: p.Stamp}
+		switch oldest := i == len(changes)-1; {
+		case oldest && (len(p.Data) == 0 || !have):
 			x.Whole, x.Pages = true, at.whole()
-			broken = !oldest
+		case len(p.Data) == 0:
+			return nil, false
 		default:
 			x.Pages = at.back(p.Data)
 		}
 		out = append(out, x)
 	}
 	slices.Reverse(out)
-	return out, !broken
+	return out, true
 }
 
 // back undoes one change, given its undo record. It returns the changed pages as they were after

@@ -52,7 +52,7 @@ func (k *watchedKey) write(changes ...core.Change) {
 func (k *watchedKey) remember() {
 	state := map[string]string{}
 	for name, p := range k.pages {
-		if isWatched(name) {
+		if IsWatchedPage(name) {
 			state[name] = string(p.Data)
 		}
 	}

@@ -37,6 +37,9 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 }
 
 // RunRestore handles a RestoreMethod message. maxVersion is the highest schema version that may be written.
+//
+// The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
+// keeps its terms, but counts as unindexed until the runner has brought them up to date.
 func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	r := newReader(e.Body)
@@ -53,6 +56,7 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 		x.AppCode, x.Text = core.AppInvalid, "the message does not have the pages of a snapshot"
 		return x
 	}
+	pages = slices.DeleteFunc(pages, func(p core.Page) bool { return IsIndexPage(p.Name) })
 	saved := core.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
 		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
@@ -66,7 +70,7 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	}
 	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
 	switch {
-	case isEqual(e.State, pages):
+	case isEqual(e.State, pages, overwrite):
 		return done(Same)
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		return done(Kept)
@@ -84,6 +88,9 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 			x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
 		}
 	}
+	for p := range e.State.Under(core.TermPrefix, "") {
+		x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
+	}
 	UpdateDueTime(e, x)
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
@@ -93,15 +100,22 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 
 func isMessagePage(p core.Page) bool { return strings.HasPrefix(p.Name, core.MessagePrefix) }
 
-// isEqual reports whether a key has exactly the given pages. It ignores tokenPage, core.DuePage and the
-// auxiliary pages (see core.IsAuxiliaryPage).
-func isEqual(state core.Pages, pages []core.Page) bool {
+// IsIndexPage reports whether the named page belongs to a secondary index.
+func IsIndexPage(page string) bool {
+	return strings.HasPrefix(page, core.TermPrefix) || strings.HasPrefix(page, core.IndexSetPrefix)
+}
+
+// isEqual reports whether a key has the given pages and no others. It ignores tokenPage, core.DuePage, and
+// the index and auxiliary pages (see core.IsAuxiliaryPage). Unless isExact is set, the key may have more
+// messages, such as the one with which a change feed learns of an earlier restore.
+func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
 	compared := func(name string) bool {
-		return !core.IsAuxiliaryPage(name) && name != tokenPage && name != core.DuePage
+		return !core.IsAuxiliaryPage(name) && !IsIndexPage(name) && name != tokenPage && name != core.DuePage
 	}
+	counted := func(name string) bool { return compared(name) && (isExact || !core.IsMessagePage(name)) }
 	now, then := 0, 0
 	for p := range state.Each() {
-		if compared(p.Name) {
+		if counted(p.Name) {
 			now++
 		}
 	}
@@ -112,7 +126,9 @@ func isEqual(state core.Pages, pages []core.Page) bool {
 		if have, ok := state.Get(p.Name); !ok || !bytes.Equal(have.Data, p.Data) {
 			return false
 		}
-		then++
+		if counted(p.Name) {
+			then++
+		}
 	}
 	return now == then
 }

@@ -33,6 +33,23 @@ func NewOutbox(e *core.Execute, env Env) *Outbox {
 	return &Outbox{e: e, now: env.Now, retention: env.Retention}
 }
 
+// AppendSent appends the changes that queue some messages to the other changes of the write that handles e.
+// Those may include messages of another Outbox, or of a snapshot.
+func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) []core.Change {
+	o := NewOutbox(e, env)
+	o.changes, o.sent, o.last = changes, len(changes), map[string]uint64{} // each earlier ID has a change
+	for _, ch := range changes {
+		if !ch.Delete && strings.HasPrefix(ch.Name, queuePrefix) {
+			queue, position := splitQueuePage(ch.Name)
+			o.last[queue] = max(o.last[queue], position)
+		}
+	}
+	for _, m := range all {
+		o.Send(m)
+	}
+	return o.Take()
+}
+
 // Take returns the changes since its last call.
 func (o *Outbox) Take() (changes []core.Change) {
 	changes, o.changes = o.changes, nil

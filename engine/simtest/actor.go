@@ -61,21 +61,17 @@ const refusedCode = 7
 // The call may have been executed before.
 const expiredCode = 8
 
-// execute runs a handler, at most once for each idempotency key. due reports whether feeds must be
-// notified of pending changes.
-func (h *host) execute(e *core.Execute) (done *core.Executed, due bool) {
+// execute runs a handler, at most once for each idempotency key.
+func (h *host) execute(e *core.Execute) *core.Executed {
 	switch {
 	case e.Key.Type == msgType || e.Key.Type == core.PreImageType:
-		return h.executeMessaging(e), false
-	case e.Key.Type == core.FeedType:
-		return kinds.RunFeed(e), false
-	case e.Method == core.OutboxMethod:
-		return kinds.RunOutbox(e)
+		return h.executeMessaging(e)
 	case e.Method == core.WatchMethod:
-		return kinds.RunWatch(e), false
+		return kinds.RunWatch(e)
 	}
-	done = executeOnce(e, h.s.o.Load.Window)
-	return done, kinds.Record(e, done)
+	done := executeOnce(e, h.s.o.Load.Window)
+	kinds.Record(e, done)
+	return done
 }
 
 // executeOnce is the part of execute for ordinary calls. window is the capacity of the key's dedup table;

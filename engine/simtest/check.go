@@ -21,6 +21,8 @@ type checks struct {
 	shown   map[stampOf]shownAs
 	last    map[epochOf]uint64 // the highest sequence number that was stored
 	watched []*watched
+
+	newestPublished map[core.Key]core.Stamp // see core.Committed
 }
 
 type stampOf struct {
@@ -52,6 +54,7 @@ func (c *checks) init(s *Sim) {
 	*c = checks{
 		s: s, keys: map[core.Key]*history{}, gens: make([]int, s.o.Load.Keys),
 		stamps: map[stampOf]stored{}, shown: map[stampOf]shownAs{}, last: map[epochOf]uint64{},
+		newestPublished: map[core.Key]core.Stamp{},
 	}
 }
 
@@ -129,6 +132,9 @@ func (c *checks) answered(o *op, r core.Result) {
 	purged := r.Stamp.IsZero() && !h.purged.Less(o.floor)
 	if !purged && (r.Stamp.Less(o.floor) || o.writes() && !o.floor.Less(r.Stamp)) {
 		c.s.fail("#%d of %s was answered with stamp %s, but %s had been answered when it began", o.id, o.key, r.Stamp, o.floor)
+	}
+	if o.writes() && c.newestPublished[o.key].Less(r.Stamp) && o.method != del { // a key that does not exist is not deleted
+		c.s.fail("#%d of %s was answered with stamp %s, which no owner has published", o.id, o.key, r.Stamp)
 	}
 	c.witnessed(h, o, r)
 	if h.newest.Less(r.Stamp) {

@@ -31,7 +31,7 @@ type op struct {
 	watcher *watcher // set for a watcher's call; the history is not checked
 	probe   *probe
 	body    []byte            // only with then
-	then    func(core.Result) // callback of a feed-related call; the history is not checked
+	then    func(core.Result) // callback of a call for durable messages; the history is not checked
 	final   bool
 	tries   int
 	begin   int        // event number of the first attempt

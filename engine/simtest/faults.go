@@ -23,7 +23,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"drain", "early-copy", "evicted", "farewell", "feed-gone", "fetch-cut", "floor-restored", "followed", "left", "load",
+	"drain", "early-copy", "evicted", "farewell", "fetch-cut", "floor-restored", "left", "load",
 	"local-read", "overload", "passed-on", "compacted", "pull-cut", "snapshot", "together", "too-large", "watched", "write-to-all",
 }
 

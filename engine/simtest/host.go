@@ -91,10 +91,9 @@ var types = map[string]core.TypeConfig{
 	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
 }
 
-// withFeeds is types plus those that members do not register.
-var withFeeds = func() map[string]core.TypeConfig {
+// allTypes is types plus those that members do not register.
+var allTypes = func() map[string]core.TypeConfig {
 	all := maps.Clone(types)
-	all[core.FeedType] = core.TypeConfig{Active: true}
 	all[msgType], all[core.PreImageType] = core.TypeConfig{Idle: time.Second}, core.TypeConfig{Idle: time.Second}
 	return all
 }()
@@ -124,7 +123,7 @@ func (h *host) start() {
 	h.joint = core.NewAggregator(o.Shards)
 	h.cores = h.build()(core.Config{
 		Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: o.Durable,
-		Types: withFeeds, Limits: o.Limits, Sizes: o.Sizes,
+		Types: allTypes, Limits: o.Limits, Sizes: o.Sizes,
 		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery,
 	}, o.Shards, h.s.now, h.storage, saved)
 	h.seen, h.awake, h.stalled = 0, 0, 0
@@ -390,11 +389,8 @@ func (h *host) do(e core.Effect) {
 		s.checks.opened(h, e.Key)
 		own := *e
 		own.Now, own.Since = e.Now+h.ahead(), e.Since+h.ahead()
-		done, due := h.execute(&own)
+		done := h.execute(&own)
 		h.ran(e, done)
-		if due {
-			h.announce(e.Key, e.Feeds)
-		}
 		check := s.checks.state(e)
 		h.later(s.between(0, s.o.Load.Handler), func() {
 			check()
@@ -424,6 +420,8 @@ func (h *host) do(e core.Effect) {
 		h.revokedUntil = max(h.revokedUntil, e.Until)
 	case *core.Corrupt:
 		s.fail("%s finds a damaged page in the %s of %s", h.id, e.What, e.Key)
+	case *core.Committed:
+		s.checks.published(h, e)
 	case *core.Persist:
 	default:
 		panic(fmt.Sprintf("unknown effect %T", e))

@@ -64,7 +64,6 @@ type Load struct {
 	Extra    bool    // there are types whose writes need all replicas, and types with local reads
 	Fresh    float64 // fraction of calls that use a new key
 	Watchers int     // number of single-key watchers
-	Follow   int     // number of prefix watchers
 	Messages bool    // some keys exchange durable messages
 	Busy     bool    // simulate high load: most ticks have core.Tick.Busy set
 }
@@ -264,13 +263,6 @@ func Draw(seed uint64) Options {
 		o.Load.Watchers = 1 + r.IntN(6)
 		if o.Cluster.Limits.QueuedBytes > 0 { // otherwise a watcher's message would never fit into the queue
 			o.Cluster.Limits.QueuedBytes = max(o.Cluster.Limits.QueuedBytes, 64)
-		}
-	}
-	if r.IntN(3) == 0 && !o.Faults.Loss { // a lost feed would take too long to restart
-		o.Load.Follow = 1 + r.IntN(4)
-		o.Cluster.Limits.QueuedBytes = 0 // messages to feeds are larger
-		if o.Cluster.Limits.Queued > 0 {
-			o.Cluster.Limits.Queued += 16 // watchers and workers wait at their feeds
 		}
 	}
 	o.Load.Busy = r.IntN(8) == 0
@@ -512,7 +504,6 @@ var faultSwitches = []struct {
 	{"sweeps", func(o *Options) { o.Cluster.SweepEvery = 0 }},
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},
-	{"followers", func(o *Options) { o.Load.Follow = 0 }},
 	{"messages", func(o *Options) { o.Load.Messages = false }},
 	{"acts", func(o *Options) { o.Cluster.Acts = 0 }},
 	{"others", func(o *Options) { o.Load.Others = false }},

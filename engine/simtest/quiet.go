@@ -27,9 +27,6 @@ func (s *Sim) unquiet() string {
 	if s.now <= s.healed.Add(loadAfterHeal) {
 		return "callers go on"
 	}
-	if why := s.unannounced(); why != "" {
-		return why
-	}
 	if n := len(s.calls); n > 0 {
 		return fmt.Sprintf("%d calls are open", n)
 	}

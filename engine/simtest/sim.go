@@ -28,7 +28,6 @@ type Sim struct {
 	log      oracle
 	clients  []*client
 	watchers []*watcher
-	feeds    feeds
 	checks   checks
 	inject   injector
 	calls    map[callID]*op
@@ -154,7 +153,6 @@ func (s *Sim) Run() (err error) {
 		c.next()
 	}
 	s.watch()
-	s.follow()
 	s.exchangeMessages()
 	s.inject.schedule()
 	s.until(core.Time(0).Add(s.o.Length), func() bool { return false })

@@ -163,7 +163,7 @@ func TestSim(t *testing.T) {
 // Six watchers share room for two messages. They must all get their turn in the end.
 func TestOverloadedWatchersFinish(t *testing.T) {
 	o := Draw(1798434550285)
-	o.Load.Watchers, o.Load.Follow, o.Cluster.Limits.Queued = 6, 0, 2
+	o.Load.Watchers, o.Cluster.Limits.Queued = 6, 2
 	s := New(o)
 	if err := s.Run(); err != nil {
 		t.Fatalf("%v\n%s", err, failure(s, o))

@@ -138,7 +138,7 @@ func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
 // stamped checks that all copies of a key with the same stamp have the same state.
 func (c *checks) stamped(h *host, r core.StoredCopy) {
 	is := stored{digest: digest(r.Pages), gone: !hasState(r.Pages), state: stateOf(r.Pages)}
-	if c.s.o.Load.Watchers+c.s.o.Load.Follow > 0 {
+	if c.s.o.Load.Watchers > 0 {
 		own := map[string][]byte{}
 		for _, p := range r.Pages {
 			if !strings.HasPrefix(p.Name, "@") {

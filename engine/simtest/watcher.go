@@ -25,10 +25,7 @@ type watcher struct {
 type watched struct {
 	key    core.Key
 	events []seenEvent
-	until  core.Stamp // events must include all acknowledged writes in (from, until]
-	from   core.Stamp // used only with many; otherwise the first event is the lower bound
-	many   bool       // observed by a prefix watcher, which may also see the first write
-	since  uint64     // with many: the placement version at which the feed was created
+	until  core.Stamp // events must include all acknowledged writes between the first one and this stamp
 }
 
 type seenEvent struct {
@@ -48,7 +45,7 @@ func (s *Sim) watch() {
 	}
 }
 
-// clientCallsOpen reports whether a call is open that neither a watcher nor a feed has made.
+// clientCallsOpen reports whether a call is open that is neither a watcher's nor for durable messages.
 func (s *Sim) clientCallsOpen() bool {
 	for _, o := range s.calls {
 		if o.watcher == nil && o.then == nil {
@@ -151,11 +148,7 @@ func (w *watcher) mayHaveCompacted() bool {
 	}
 	last := events[len(events)-1].state
 	missed := (len(list) - len(last)) / 4
-	freeBytes := core.MaxHistoryBytes
-	if w.s.o.Load.Follow > 0 { // feeds use the other half
-		freeBytes /= 2
-	}
-	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > freeBytes/2
+	return last == "" || missed > 500 || missed*(len(list)+3*w.s.o.Load.Body) > core.MaxHistoryBytes/2
 }
 
 // sees applies one event to the watcher's state, and checks it against the previous event and the
@@ -188,6 +181,15 @@ func (w *watcher) sees(e kinds.Event) {
 	w.at.until = is.stamp
 }
 
+// published checks the state that an owner tells the watchers of prefixes about, and records its stamp.
+func (c *checks) published(h *host, e *core.Committed) {
+	c.newestPublished[e.Key] = higher(c.newestPublished[e.Key], e.Stamp)
+	has, kept := c.stamps[stampOf{e.Key, e.Stamp}]
+	if got := valueOf(core.NewPages(e.Pages)); kept && e.HasPages && got != string(has.state) && !c.s.o.Faults.Loss {
+		c.s.fail("%s publishes %s for %s with stamp %s, which means %s", h.id, ids(got), e.Key, e.Stamp, ids(string(has.state)))
+	}
+}
+
 // follows reports whether a single write to an actor of type typ can lead from the first state to
 // the second.
 func follows(typ, was, is string) bool {
@@ -218,23 +220,13 @@ func (c *checks) watchedAll() {
 	}
 	for at, is := range c.shown {
 		for _, w := range byKey[at.key] {
-			from := w.from
-			if len(w.events) > 0 && !w.many {
-				from = w.events[0].stamp
-			}
-			if is.write != 0 && (w.many || len(w.events) > 0) && from.Less(at.stamp) && !w.merged(at.stamp) &&
+			if is.write != 0 && len(w.events) > 0 && w.events[0].stamp.Less(at.stamp) &&
 				!w.until.Less(at.stamp) && !w.has(at.stamp, is.state) {
 				c.s.fail("a watcher of %s has not seen #%d, which was answered with %s", at.key, is.write, at.stamp)
 				return
 			}
 		}
 	}
-}
-
-// merged reports whether the write with stamp s may have been in flight when the feed was created.
-// Such a write may be merged into the next event.
-func (w *watched) merged(s core.Stamp) bool {
-	return w.many && s.Epoch.Version < w.since && len(w.events) > 0 && s.Less(w.events[0].stamp)
 }
 
 // has reports whether the watcher saw the write with the given stamp. Deleting a key that has no

@@ -85,7 +85,7 @@ func TestRecordsKeepTheirFormat(t *testing.T) {
 	for _, op := range records(b)[1:] { // the identity has random numbers
 		got += fmt.Sprintf("%x %.24x\n", op.Key, op.Value)
 	}
-	const want = "00746f74616c73 0902af28000001026b76028b27\n" + // totals
+	const want = "00746f74616c73 0902af28000001026b76028b2701026b760940696e646578\n" + // totals
 		"0200928aa648e74f9e9c026b76016c76 010101016102756ca4348827787878787878787878787878\n" + // the page of l
 		"1000928aa648e74f9e9c6b7600016c 020101016102010701610901\n" + // the copy of l
 		"1000dd879fc68c8569d96b76000173 0101010161010001017600dcb6fea50178\n" + // the copy of s

@@ -17,7 +17,7 @@
 //	key                                             value
 //	0 "identity"                                    JSON: format, owner, cluster, incarnation, starts
 //	0 "placement"                                   JSON
-//	0 "totals"                                      uptime, copies, bytes, types, and for each: name, keys, bytes
+//	0 "totals"                                      uptime and counts, in total, by type, and by type and core.IndexSet
 //	1 name                                          a mark of the core, as a copy without pages
 //	2 shard (1) token (8) type name page            a page of a large copy, without its name
 //	16+index shard (1) position (8) type 0 1 name   the copy in core.ByToken; empty in the other indexes

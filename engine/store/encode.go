@@ -114,6 +114,12 @@ func (s *Store) encode(p *core.Put) {
 
 // updateIndexes adds the changes that a put makes to the indexes other than core.ByToken.
 func (b *Batch) updateIndexes(a *address, p *core.Put) {
+	for _, term := range p.RemovedTerms {
+		b.set(b.keep(appendIndexKey(b.buf, core.ByTerm, a.shard, core.TermPosition(p.Key, term))), nil)
+	}
+	for _, term := range p.AddedTerms {
+		b.set(b.keep(appendIndexKey(b.buf, core.ByTerm, a.shard, core.TermPosition(p.Key, term))), []byte{})
+	}
 	for x := core.ByToken + 1; x < core.Indexes; x++ {
 		old, was := p.Before.At(x, a.token)
 		now, is := p.After.At(x, a.token)

@@ -132,6 +132,12 @@ func (s *Store) write(ctx context.Context, totals *Totals) error {
 // Written implements core.Storage.
 func (s *Store) Written(shard int) uint64 { return s.written[shard].Load() }
 
+// Unindexed implements core.Storage.
+func (s *Store) Unindexed(typ, index string) int {
+	_, n := s.Totals().Indexed(typ, index)
+	return n
+}
+
 // Totals returns the counts as of the last Apply. The caller must not modify them.
 func (s *Store) Totals() *Totals { return s.totals.Load() }
 

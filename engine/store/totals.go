@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -18,6 +19,12 @@ type Totals struct {
 	DeadLetters int
 	Bytes       int64                // estimated size of all records
 	Types       map[string]TypeCount // keys with a state, by type
+	indexSets   map[indexSetKey]int  // keys with an actor's state
+}
+
+type indexSetKey struct {
+	typ string
+	set core.IndexSet
 }
 
 // TypeCount holds the number of keys of one type that have a state, and the size of their pages.
@@ -34,7 +41,7 @@ const (
 
 func (t *Totals) clone() *Totals {
 	c := *t
-	c.Types = maps.Clone(t.Types)
+	c.Types, c.indexSets = maps.Clone(t.Types), maps.Clone(t.indexSets)
 	return &c
 }
 
@@ -44,6 +51,30 @@ func (t *Totals) add(p *core.Put) {
 		t.count(p.Key, &p.Before, -1)
 		t.count(p.Key, &p.After, 1)
 	}
+	if p.Before.IndexSet != p.After.IndexSet {
+		t.countIndexSet(indexSetKey{p.Key.Type, p.Before.IndexSet}, -1)
+		t.countIndexSet(indexSetKey{p.Key.Type, p.After.IndexSet}, 1)
+	}
+}
+
+func (t *Totals) countIndexSet(k indexSetKey, n int) {
+	if t.indexSets[k] += n; t.indexSets[k] == 0 || k.set == "" {
+		delete(t.indexSets, k)
+	}
+}
+
+// Indexed returns the number of states of a type that are in a secondary index, and of those that are not.
+func (t *Totals) Indexed(typ, index string) (indexed, unindexed int) {
+	for k, n := range t.indexSets {
+		switch {
+		case k.typ != typ:
+		case k.set.IsMissing(index):
+			unindexed += n
+		default:
+			indexed += n
+		}
+	}
+	return indexed, unindexed
 }
 
 // count adds a copy to the totals if sign is 1, and subtracts it if sign is -1.
@@ -73,11 +104,17 @@ func (t *Totals) append(dst []byte) []byte {
 		n := t.Types[typ]
 		dst = binary.AppendUvarint(binary.AppendUvarint(binenc.Append(dst, typ), uint64(n.Keys)), uint64(n.Bytes))
 	}
+	dst = binary.AppendUvarint(dst, uint64(len(t.indexSets)))
+	for _, k := range slices.SortedFunc(maps.Keys(t.indexSets), func(a, b indexSetKey) int {
+		return cmp.Or(cmp.Compare(a.typ, b.typ), cmp.Compare(a.set, b.set))
+	}) {
+		dst = binary.AppendUvarint(binenc.Append(binenc.Append(dst, k.typ), string(k.set)), uint64(t.indexSets[k]))
+	}
 	return dst
 }
 
 func (s *Store) readTotals() (*Totals, error) {
-	t := &Totals{Types: map[string]TypeCount{}}
+	t := &Totals{Types: map[string]TypeCount{}, indexSets: map[indexSetKey]int{}}
 	value, err := s.backend.Get(totalsKey)
 	if err != nil || value == nil {
 		return t, err
@@ -85,12 +122,15 @@ func (s *Store) readTotals() (*Totals, error) {
 	r := binenc.NewReader(value)
 	t.Uptime, t.Copies, t.Bytes = core.Uptime(r.Number()), int(r.Number()), int64(r.Number())
 	t.Pending, t.DeadLetters = int(r.Number()), int(r.Number())
-	types := r.Number()
-	for r.More() {
+	for n := r.Number(); n > 0 && !r.Bad(); n-- {
 		typ := r.Text()
 		t.Types[typ] = TypeCount{int(r.Number()), int64(r.Number())}
 	}
-	if r.Bad() || uint64(len(t.Types)) != types {
+	for n := r.Number(); n > 0 && !r.Bad(); n-- {
+		k := indexSetKey{r.Text(), core.IndexSet(r.Text())}
+		t.indexSets[k] = int(r.Number())
+	}
+	if !r.Whole() {
 		return nil, fmt.Errorf("record %q: %w", totalsKey[1:], ErrDamaged)
 	}
 	return t, nil

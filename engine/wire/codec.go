@@ -394,19 +394,10 @@ func (c *coder) placement(v *core.Placement) {
 	}
 	c.num(&v.Streams, maxCount)
 	if c.cluster >= 2 {
-		c.watched(&v.Watched)
 		c.flag(&v.Delivery.Paused)
 		c.u64(&v.Delivery.Resumed)
 		list(c, &v.Delivery.Snapshots, 8, maxSet, c.u64)
 	}
-}
-
-func (c *coder) watched(ws *[]core.Watched) {
-	list(c, ws, 10, maxSet, func(w *core.Watched) {
-		c.u64(&w.ID)
-		c.str(&w.Type, maxName)
-		c.str(&w.Prefix, maxName)
-	})
 }
 
 func (c *coder) set(ms *[]ring.Member) {

@@ -63,8 +63,7 @@ func samples() []core.Message {
 		NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
 		Kept:     []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
-		Lost:     3, Rate: 1 << 20, Streams: 4,
-		Watched: []core.Watched{{ID: 9, Type: "kv", Prefix: "user/"}}}
+		Lost:     3, Rate: 1 << 20, Streams: 4}
 	bodies := []core.Body{
 		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r",
 			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},

@@ -70,7 +70,7 @@ class Cluster:
                 unclear = unclear or p.unknown_outcome
                 again = p.unknown_outcome or p.code in ("unavailable", "closed")
                 if p.expired or not again or passed > PATIENCE:
-                    p.unknown_outcome = unclear and p.code not in ("handler-failed", "not-found", "stamp-mismatch")
+                    p.unknown_outcome = unclear and p.code not in ("handler-failed", "not-found", "stamp-mismatch", "duplicate")
                     raise
             time.sleep(0.05)
 

@@ -14,8 +14,8 @@
 //	progress.go which calls must succeed, and how fast
 //	final.go    what must hold after the last fault, and after an idle period
 //
-// The run "features" uses deletes, watchers, locks, queues, reminders, durable messages, TTL, workflows and
-// restores, beside a second cluster and the actions of an operator. It checks guarantees 12 to 20.
+// The run "features" uses deletes, watchers, locks, queues, reminders, durable messages, TTL, workflows, indexes,
+// topics and restores, beside a second cluster and the actions of an operator. It checks guarantees 12 to 23.
 //
 //	features.go draws a script from a seed, and runs it
 //	fleet.go    the processes of both clusters
@@ -23,6 +23,7 @@
 //	accounts.go an actor type in two schema versions
 //	purses.go   an actor type that sends durable messages, and values with a TTL
 //	trips.go    a workflow in two programs, and its model
+//	citizens.go an actor type with indexes, a change feed and a watcher of all its keys
 //	worker.go   the workload and its model
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not

@@ -77,7 +77,15 @@ func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	var wg sync.WaitGroup
+	var wg, watcher sync.WaitGroup
+	defer watcher.Wait()
+	watching, stopWatching := context.WithCancel(context.Background())
+	defer stopWatching()
+	view := &citizenView{all: map[string]citizen{}}
+	watcher.Go(func() { f.watchCitizens(watching, view) })
+	if err := citizens[0].counter.Subscribe(ctx, f.client, "all"); err != nil {
+		f.found.add("form", "the census cannot subscribe: %v", err)
+	}
 	var workers []*worker
 	for i := range s.Workers {
 		w := f.newWorker(i)
@@ -103,6 +111,7 @@ func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
 			w.finish()
 		}
 		f.checkPurses()
+		f.checkCitizens(view, workers)
 	}
 	return f.found.String()
 }

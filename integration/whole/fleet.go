@@ -13,7 +13,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
-	"chainmail/actor"
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
@@ -39,6 +38,7 @@ type fleet struct {
 	stamps    []string     // issued by the other cluster for stampKey
 	skipped   atomic.Int64 // nanoseconds by which the time of day has jumped forward
 	stepIDs   stepIDs
+	restored  sync.Map // the keys of the citizens that were restored
 
 	mu     sync.Mutex // guards the next fields, and process.node
 	faults int        // odd while a step may make calls fail
@@ -114,7 +114,7 @@ func (f *fleet) tryStart(p *process) error {
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
 		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
-		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit},
+		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit,
 			accounts[p.schema].typ, trips[p.schema]),
 		Dependencies: []any{&f.stepIDs},
 		Raft:         chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},

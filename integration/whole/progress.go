@@ -142,7 +142,8 @@ func (w *world) probe() {
 
 // answered reports whether an error is a regular answer of the actor.
 func answered(err error) bool {
-	return errors.Is(err, errRefused) || errors.Is(err, rpc.ErrNotFound) || errors.Is(err, rpc.ErrStampMismatch)
+	return errors.Is(err, errRefused) || errors.Is(err, rpc.ErrNotFound) || errors.Is(err, rpc.ErrStampMismatch) ||
+		errors.Is(err, rpc.ErrDuplicate)
 }
 
 // refused reports whether an error comes from a limit or from an invalid call. checkLimits covers

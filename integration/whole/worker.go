@@ -49,6 +49,7 @@ type worker struct {
 	stamps   map[string]bool     // issued by kv for stampKey
 	oldStamp string              // of a value that was replaced
 	trips    []*startedTrip
+	citizen  citizenLog
 
 	stopWatcher func()
 	mu          sync.Mutex
@@ -82,7 +83,8 @@ func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
 			pick(w.rnd, w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
-				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel)(n)
+				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,
+				w.rename, w.rename, w.rename, w.rename)(n)
 		}
 		time.Sleep(time.Duration(50+w.rnd.IntN(300)) * time.Millisecond)
 	}

@@ -259,7 +259,7 @@ func unknownIf(uncertain bool, err error) error {
 }
 
 // handlerCodes are the problem codes that only an actor's handler produces.
-var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "compacted"}
+var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "duplicate", "compacted"}
 
 // errNotSent wraps a transport error after which the request certainly had no effect: the endpoint
 // was not reached, or the request is read-only. It matches ErrNoEndpoint.

@@ -75,8 +75,8 @@ func WatchPath(typ, key, from string) string {
 }
 
 // WatchAllPath returns the path that watches all keys with a prefix.
-func WatchAllPath(typ, prefix, from string) string {
-	return "/v1/watch/" + escapeSegment(typ) + "?" + url.Values{"prefix": {prefix}, "from": {from}}.Encode()
+func WatchAllPath(typ, prefix string) string {
+	return "/v1/watch/" + escapeSegment(typ) + "?" + url.Values{"prefix": {prefix}}.Encode()
 }
 
 // escapeSegment escapes s as one path segment. Unlike url.PathEscape, it also escapes "." and "..".

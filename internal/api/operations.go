@@ -6,6 +6,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/topic"
 )
 
 // operation describes a route for the OpenAPI document.
@@ -114,9 +115,31 @@ var operations = map[string]operation{
 		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON. " +
 			"The last one has the type problem.", query: []parameter{fromParameter}},
 	"GET /v1/watch/{type}": {name: "watchAll", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
-		summary: "The state of all keys with a prefix now and after each change, as server-sent events. " +
-			"The last of the present states is the first event with a token.",
-		query: []parameter{prefixParameter, fromParameter}},
+		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be skipped. " +
+			"An event of the type progress follows the existing keys.",
+		query: []parameter{prefixParameter}},
+	"GET /v1/indexes": {name: "indexes", summary: "The secondary indexes, and how far they are built", query: timeoutOnly,
+		answer: reflect.TypeFor[[]admin.IndexStatus]()},
+	"GET /v1/indexes/{type}/{index}": {name: "find", summary: "Keys by their values in an index", answer: reflect.TypeFor[HitPage](),
+		query: []parameter{{"value", "string", "Only keys with this value.", false},
+			{"from", "string", "Without value: the lowest value.", false}, {"to", "string", "Without value: the highest value.", false},
+			{"count", "boolean", "Only count the hits.", false}, {"after", "string", "The field next of the previous page.", false},
+			{"limit", "integer", "How many hits; the default is 100, and the most is 1000.", false}, timeoutParameter}},
+	"GET /v1/topics": {name: "topics", summary: "The topics, with their offsets and subscribers", query: timeoutOnly,
+		answer: reflect.TypeFor[[]TopicStatus]()},
+	"GET /v1/topics/{type}/describe": {name: "describeTopic", summary: "The offsets and subscribers of a topic", query: timeoutOnly,
+		answer: reflect.TypeFor[topic.Info]()},
+	"GET /v1/topics/{type}/read": {name: "readTopic", media: "text/event-stream", answer: reflect.TypeFor[TopicEvent](),
+		summary: "The events of a topic, as server-sent events. The ID of each has the offsets at which to resume.",
+		query: []parameter{{"from", "string", "oldest, end, or the offsets of some partitions, as in 0:17,1:4. " +
+			"The default is oldest, and end for backward. Browsers send it as Last-Event-ID.", false},
+			{"backward", "boolean", "Send the events before the offsets, latest first, and then one of the type end.", false}}},
+	"POST /v1/topics/{type}/publish": {name: "publish", summary: "Append events to a topic", query: timeoutOnly, headers: idHeaders,
+		message: reflect.TypeFor[[]TopicRecord](), answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/topics/{type}/subscribe": {name: "subscribe", summary: "Subscribe an actor to a topic, or set its offsets",
+		query: timeoutOnly, message: reflect.TypeFor[Subscription](), answer: reflect.TypeFor[struct{}]()},
+	"POST /v1/topics/{type}/unsubscribe": {name: "unsubscribe", summary: "End a subscription", query: timeoutOnly,
+		message: reflect.TypeFor[topic.Subscriber](), answer: reflect.TypeFor[struct{}]()},
 	"GET /v1/snapshot": {name: "save",
 		summary: "Keys of a type in their order with all that they hold, as a part of a snapshot",
 		answer:  reflect.TypeFor[SnapshotPart](), query: []parameter{typeParameter, afterParameter, timeoutParameter,

@@ -63,10 +63,11 @@ func TestPermissions(t *testing.T) {
 	for i, x := range grants {
 		for _, caller := range holders[i] {
 			for _, r := range routes {
-				if r.isActorCall() && !r.isWatch() {
+				method, isCall := r.calledMethod(&http.Request{})
+				if strings.Contains(r.pattern, actorsPath) {
 					continue // tried below
 				}
-				may := x.right >= r.right || r.isWatch() && slices.Contains([]string{"ask kv.watch", "ask kv.*", "ask *.*"}, x.line)
+				may := x.right >= r.right || isCall && slices.Contains([]string{"ask kv." + method, "ask kv.*", "ask *.*"}, x.line)
 				verb, path, _ := strings.Cut(r.pattern, " ")
 				path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{id}", "c-1").Replace(path)
 				path = ending(path)

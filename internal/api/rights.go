@@ -43,25 +43,23 @@ type authorizer struct {
 	running sync.Map // request in flight -> function that authorizes it again; see withReauthorization
 }
 
-// authorize returns an error if the caller lacks the right that the route needs. For an actor call
-// or a watch, a permission for the method also suffices.
+// authorize returns an error if the caller lacks the right that the route needs. For a route that
+// stands for a method of an actor type, a permission for the method also suffices.
 func (a *authorizer) authorize(r *http.Request, to route) error {
 	has, may, err := a.rights(r)
 	if err != nil {
 		return err
 	}
-	call := Permission{r.PathValue("type"), r.PathValue("method")}
-	if to.isWatch() {
-		call.Method = "watch"
-	}
-	if to.isActorCall() && a.types.reads(call.Type, call.Method) { // even with POST: browsers cannot send a body with GET
+	method, isCall := to.calledMethod(r)
+	call := Permission{r.PathValue("type"), method}
+	if isCall && a.types.reads(call.Type, call.Method) { // even with POST: browsers cannot send a body with GET
 		to.right = Read
 	}
-	if has >= to.right || to.isActorCall() && may.allow(call.Type, call.Method) {
+	if has >= to.right || isCall && may.allow(call.Type, call.Method) {
 		return nil
 	}
 	needs := "the right " + to.right.String()
-	if to.isActorCall() && len(*a.grants.Load()) > 0 {
+	if isCall && len(*a.grants.Load()) > 0 {
 		if to.right == Write { // a token file cannot grant the right write
 			needs = "the right " + Operate.String()
 		}

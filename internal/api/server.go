@@ -11,6 +11,7 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/calls"
 )
 
 // Options configure a Server.
@@ -76,9 +77,19 @@ type route struct {
 	handle  handle
 }
 
-// isActorCall reports whether the route calls a method of an actor or watches keys.
-func (r route) isActorCall() bool {
-	return strings.Contains(r.pattern, " /v1/actors/{type}/") || r.isWatch()
+// calledMethod returns the method of an actor type that a request for the route stands for in permissions. ok
+// is false if no permission allows the route.
+func (r route) calledMethod(q *http.Request) (method string, ok bool) {
+	_, method, isTopic := strings.Cut(r.pattern, " /v1/topics/{type}/")
+	switch {
+	case strings.Contains(r.pattern, " /v1/actors/{type}/"):
+		return q.PathValue("method"), true
+	case strings.Contains(r.pattern, " /v1/watch/"):
+		return "watch", true
+	case strings.Contains(r.pattern, " /v1/indexes/"):
+		return calls.FindPrefix + q.PathValue("index"), true
+	}
+	return method, isTopic
 }
 
 // maxBodyBytes returns the maximum size of the route's request body, in bytes.
@@ -88,8 +99,6 @@ func (r route) maxBodyBytes() int64 {
 	}
 	return maxBody
 }
-
-func (r route) isWatch() bool { return strings.Contains(r.pattern, " /v1/watch/") }
 
 // routes lists all routes of the API. A test checks that each one rejects callers without the
 // required right.
@@ -136,6 +145,14 @@ var routes = []route{
 	{"POST /v1/messages:pause", Operate, onActors((*actorHandlers).pauseMessages)},
 	{"POST /v1/messages:resume", Operate, onActors((*actorHandlers).resumeMessages)},
 	{"GET /v1/workflows", Read, onActors((*actorHandlers).listRuns)},
+	{"GET /v1/indexes", Read, onActors((*actorHandlers).listIndexes)},
+	{"GET /v1/indexes/{type}/{index}", Read, onActors((*actorHandlers).find)},
+	{"GET /v1/topics", Read, onActors((*actorHandlers).listTopics)},
+	{"GET /v1/topics/{type}/describe", Read, onTopic((*actorHandlers).describeTopic)},
+	{"GET /v1/topics/{type}/read", Read, onTopic((*actorHandlers).readTopic)},
+	{"POST /v1/topics/{type}/publish", Write, onTopic((*actorHandlers).publish)},
+	{"POST /v1/topics/{type}/subscribe", Write, onTopic((*actorHandlers).subscribe)},
+	{"POST /v1/topics/{type}/unsubscribe", Write, onTopic((*actorHandlers).unsubscribe)},
 	{"POST /v1/actors/{type}/{key}/{method}", Write, onActors((*actorHandlers).ask)},
 	{"GET /v1/actors/{type}/{key}/{method}", Read, onActors((*actorHandlers).ask)}, // methods that only read
 }
@@ -153,6 +170,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
 	}
 	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
+	long.views.maximum = s.budget.maximum
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if err := s.serve(r, w, q); err != nil {

@@ -113,7 +113,10 @@ func (l *longRequests) stopping() error {
 }
 
 // sentEvent is a server-sent event, as sendEvents writes it.
-type sentEvent struct{ id, kind, data string }
+type sentEvent struct {
+	id, kind, data string
+	isFirst        bool // of its connection
+}
 
 func (e sentEvent) problem() *Problem {
 	return problemIn("the member", "an event", []byte(e.data), false)

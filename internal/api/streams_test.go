@@ -114,21 +114,39 @@ func TestWatchAll(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for e, err := range c.WatchAll(ctx, "kv", "a/", "") {
+	for e, err := range c.WatchAll(ctx, "kv", "a/") {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got += fmt.Sprintf("%s %s %v, ", e.Key, e.Value, e.Token != ""); e.Key == "a/3" {
+		if got += fmt.Sprintf("%s %s, ", e.Key, e.Value); e.Key == "a/3" {
 			break
 		}
-		if e.Token != "" {
+		if e.Key == "a/2" {
 			if _, err := c.Put(ctx, "a/3", []byte("new")); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if want := `a/1 {"value":"a/1"} false, a/2 {"value":"a/2"} true, a/3 {"value":"new"} true, `; got != want {
+	if want := `a/1 {"value":"a/1"}, a/2 {"value":"a/2"}, a/3 {"value":"new"}, `; got != want {
 		t.Errorf("the events are %s\nwant %s", got, want)
+	}
+}
+
+// A member remembers the keys of its HTTP watchers, within a budget that it gets back.
+func TestWatchAllHasABudget(t *testing.T) {
+	n := devNode(t)
+	s := NewServer(n, Options{})
+	s.long.views.maximum = func() int64 { return 1000 }
+	for i := range 20 {
+		if _, err := n.KV().Put(t.Context(), fmt.Sprint(i), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+WatchAllPath("kv", ""), nil))
+	got, used := w.Body.String(), s.long.views.used.Load()
+	if !strings.Contains(got, "no memory for more than 7 of the keys") || used != 0 {
+		t.Errorf("got %d bytes in use after the stream %s", used, got)
 	}
 }
 
@@ -183,7 +201,7 @@ func TestWatchAllAnyBytes(t *testing.T) {
 	if _, err := c.Put(t.Context(), "k\xff", nil); err != nil {
 		t.Fatal(err)
 	}
-	for e, err := range c.WatchAll(t.Context(), "kv", "k", "") {
+	for e, err := range c.WatchAll(t.Context(), "kv", "k") {
 		if text := e.event(); err != nil || !strings.Contains(text, `"key_base64":"a/8="`) {
 			t.Errorf("the event is %q, %v", text, err)
 		}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -31,6 +32,7 @@ type longRequests struct {
 	coord                  *coordinator.Coordinator // of node
 	auth                   *authorizer
 	clusterWaits, keyWaits waiters
+	views                  budget        // for the keys that prefix watchers remember
 	closed                 chan struct{} // closed by Server.Close
 }
 
@@ -100,6 +102,19 @@ func (l *longRequests) enterKeyWait(r *http.Request) (exit func(), err error) {
 			"ask another member, or raise limits.client_calls", l.node.ID(), limit)
 	}
 	return exit, nil
+}
+
+// untilClosed returns a context that also ends when the server closes, with that as its cause.
+func (l *longRequests) untilClosed(ctx context.Context) (_ context.Context, done func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		select {
+		case <-l.closed:
+			cancel(l.stopping())
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 func setEventStreamHeaders(w http.ResponseWriter) {

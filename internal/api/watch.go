@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"net/http"
 	"time"
 
@@ -22,62 +23,69 @@ const lastEventHeader = "Last-Event-ID"
 // Item, and is null if the key has no state.
 type Watched struct {
 	Name
-	Token string          `json:"token"` // resume token; "" while a prefix watch is still sending the initial states
+	Token string          `json:"token,omitempty"` // resume token; a prefix watch has none
 	Value json.RawMessage `json:"value"`
 }
 
-// event formats w as a server-sent event. A progress notification, which has no key, has no data
-// either, so browsers only record its resume token.
-func (w Watched) event() string {
-	if w.Key == "" {
-		return fmt.Sprintf("id: %s\n\n", w.Token)
+// progressEvent is the type of a prefix watch's progress notifications. The first follows the existing keys.
+const progressEvent = "progress"
+
+// event formats w as a server-sent event. The progress notification of a single key has no data, so
+// browsers only record its resume token.
+func (w Watched) event() (text string) {
+	if w.Token != "" {
+		text = "id: " + w.Token + "\n"
 	}
-	text, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
-	return fmt.Sprintf("id: %s\ndata: %s\n\n", w.Token, text)
+	switch {
+	case w.Key != "":
+		data, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
+		text += fmt.Sprintf("data: %s\n", data)
+	case w.Token == "":
+		text = "event: " + progressEvent + "\ndata:\n"
+	}
+	return text + "\n"
 }
 
-// watch streams the state of a key after each change. It resumes after the token in the
-// Last-Event-ID header, or else after the one in ?from=.
+// resumeToken returns the Last-Event-ID header, or else ?from=.
+func resumeToken(r *http.Request) string {
+	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
+}
+
+// watch streams the state of a key after each change.
 func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
-	return h.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
-		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"), from)
+	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
+		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"), resumeToken(r))
 	})
 }
 
-// watchAll is like watch, for all keys that begin with ?prefix=.
+// watchAll streams the current state of all keys that begin with ?prefix=.
 func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
-	return h.follow(w, r, func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error] {
-		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), from)
+	if r.URL.Query().Has("from") {
+		return problem("bad-request", "the watch of a prefix has no resume tokens; to get every change, read a change feed")
+	}
+	memory := &reservation{budget: &h.long.views}
+	defer memory.release()
+	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
+		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), memory.reserve)
 	})
 }
 
 func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
-	events func(ctx context.Context, typ, from string) iter.Seq2[calls.PageEvent, error],
+	events func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error],
 ) error {
 	typ := r.PathValue("type")
 	if !h.types.has(typ) {
 		return h.types.unknownType(typ)
 	}
-	ctx, done := context.WithCancelCause(r.Context())
-	defer done(nil)
-	go func() {
-		select {
-		case <-h.long.closed:
-			done(h.long.stopping())
-		case <-ctx.Done():
-		}
-	}()
-	from := cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
+	ctx, done := h.long.untilClosed(r.Context())
+	defer done()
 	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
-		for e, err := range events(ctx, typ, from) {
+		for e, err := range events(ctx, typ) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
-			if err == nil && !e.Deleted {
+			if err == nil && len(e.State) > 0 {
 				out.Value, err = h.types.itemValue(typ, admin.Item{Pages: e.State})
 			}
-			if ctx.Err() != nil {
-				err = context.Cause(ctx)
-			}
-			if !yield(out.event(), err) {
+			if !yield(out.event(), cmp.Or(context.Cause(ctx), err)) {
 				return
 			}
 		}
@@ -95,22 +103,66 @@ const minHealthyWatch = time.Second
 // resume token, it starts after that change instead. If the member stops or becomes unreachable,
 // the watch resumes at another one.
 func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
-	return c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) })
+	return decodeEvents[Watched](c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) }))
 }
 
-// WatchAll is like Watch, for all keys that begin with prefix.
-func (c *Client) WatchAll(ctx context.Context, typ, prefix, from string) iter.Seq2[Watched, error] {
-	return c.follow(ctx, from, func(from string) string { return WatchAllPath(typ, prefix, from) })
-}
-
-func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[Watched, error] {
+// WatchAll yields the current state of all keys that begin with prefix, and then their new states. After a
+// lost connection it yields all states again, and the keys that were deleted meanwhile.
+func (c *Client) WatchAll(ctx context.Context, typ, prefix string) iter.Seq2[Watched, error] {
 	return func(yield func(Watched, error) bool) {
+		existing, unseen := map[string]bool{}, map[string]bool{}
+		for e, err := range c.follow(ctx, "", func(string) string { return WatchAllPath(typ, prefix) }) {
+			if e.isFirst {
+				maps.Copy(unseen, existing)
+			}
+			var events []Watched
+			if e.kind == progressEvent {
+				for key := range unseen {
+					events = append(events, Watched{Name: MakeName(key), Value: json.RawMessage("null")})
+				}
+			} else if events = make([]Watched, 1); err == nil {
+				err = json.Unmarshal([]byte(e.data), &events[0])
+			}
+			for _, w := range events {
+				delete(unseen, w.Name.String())
+				if existing[w.Name.String()] = true; string(w.Value) == "null" {
+					delete(existing, w.Name.String())
+				}
+				if !yield(w, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// decodeEvents decodes the data of events as JSON. It skips events without data.
+func decodeEvents[T any](events iter.Seq2[sentEvent, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for e, err := range events {
+			var v T
+			if err == nil && (e.kind != "" || e.data == "") {
+				continue
+			} else if err == nil {
+				err = json.Unmarshal([]byte(e.data), &v)
+			}
+			if !yield(v, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// follow yields the events of a stream until it ends. If the connection fails, it continues at another member,
+// with the path for the ID of the last event.
+func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[sentEvent, error] {
+	return func(yield func(sentEvent, error) bool) {
 		lastHealthy, fresh := time.Now(), true
 		for tries := 1; ; tries++ {
 			all, began := c.Endpoints(), time.Now()
-			err := c.watchOne(ctx, path(from), func(w Watched) bool {
-				from, lastHealthy, fresh = w.Token, time.Now(), false
-				return w.Key == "" || yield(w, nil)
+			err := c.watchOne(ctx, path(from), func(e sentEvent) bool {
+				from, lastHealthy, fresh = e.id, time.Now(), false
+				return yield(e, nil)
 			})
 			if time.Since(began) > minHealthyWatch { // the connection worked, even if no key changed
 				lastHealthy = time.Now()
@@ -118,12 +170,9 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			switch {
 			case err == nil:
 				return
-			case !fresh && from == "": // no resume token yet; starting over would repeat the initial states
-				yield(Watched{}, fmt.Errorf("the present states are incomplete, so watch again: %w", err))
-				return
 			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lastHealthy) > watchResumeTimeout,
 				c.FailFast && fresh && tries >= len(all):
-				yield(Watched{}, err)
+				yield(sentEvent{}, err)
 				return
 			}
 			if len(all) > 0 {
@@ -155,8 +204,8 @@ func (r idleTimeoutReader) Read(b []byte) (int, error) {
 }
 
 // watchOne opens one watch connection and passes its events to yield until the connection fails.
-// It returns nil if yield returns false.
-func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) bool) error {
+// It returns nil if yield returns false, or the stream is complete.
+func (c *Client) watchOne(ctx context.Context, path string, yield func(sentEvent) bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	idle := time.AfterFunc(watchIdleTimeout, func() { stop(fmt.Errorf("the member has sent nothing for %v", watchIdleTimeout)) })
@@ -169,22 +218,14 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(Watched) 
 		return err
 	}
 	defer body.Close()
-	for in := bufio.NewReader(idleTimeoutReader{body, idle}); ; {
+	for in, isFirst := bufio.NewReader(idleTimeoutReader{body, idle}), true; ; isFirst = false {
 		e, err := readEvent(in)
-		w := Watched{Token: e.id}
-		switch {
+		switch e.isFirst = isFirst; {
 		case err != nil:
 			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(context.Cause(ctx), err))}
 		case e.kind == "problem":
 			return e.problem()
-		case e.kind != "":
-			continue
-		case e.data != "":
-			if err := json.Unmarshal([]byte(e.data), &w); err != nil {
-				return err
-			}
-		}
-		if !yield(w) {
+		case e.kind == "end" || !yield(e):
 			return nil
 		}
 	}

@@ -36,9 +36,6 @@ func Placement(p *membership.Placement) *core.Placement {
 	for _, s := range p.Delivery.Snapshots {
 		v.Delivery.Snapshots = append(v.Delivery.Snapshots, s.Version)
 	}
-	for _, w := range p.Watched {
-		v.Watched = append(v.Watched, core.Watched(w))
-	}
 	for _, s := range p.TypeSets {
 		x := core.TypeSet{ID: s.ID}
 		for _, t := range s.Types {

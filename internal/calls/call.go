@@ -45,6 +45,7 @@ type Sender interface {
 	// until ctx ends, or for 5 seconds if ctx has no deadline. The error is an *rpc.Error or
 	// rpc.ErrClosed, unless an interceptor has returned another one.
 	Do(ctx context.Context, c Call) (core.Result, error)
+	Placements
 }
 
 // Handle gives a public type, such as chainmail.Node, a Sender without showing it in its API. The

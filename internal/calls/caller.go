@@ -49,6 +49,9 @@ type Caller struct {
 	sessions [64]kinds.ClientSession
 }
 
+// Placement implements Sender.
+func (x *Caller) Placement() *membership.Placement { return x.Placements.Placement() }
+
 // SetLimits replaces the limits, which must have their defaults filled in.
 func (x *Caller) SetLimits(l core.Limits) { x.limits.Store(&l) }
 

@@ -20,6 +20,7 @@ var outcomes = map[outcome]meaning{
 	{app: core.AppNotFound}:      {class: rpc.ErrNotFound},
 	{app: core.AppStampMismatch}: {class: rpc.ErrStampMismatch},
 	{app: core.AppCompacted}:     {class: rpc.ErrCompacted},
+	{app: core.AppDuplicate}:     {class: rpc.ErrDuplicate},
 	{app: core.AppInvalid}:       {class: rpc.ErrRejected},
 	{app: core.AppKeyReused}:     {class: rpc.ErrRejected, cause: rpc.ErrKeyReused},
 	{app: core.AppUnknown}:       {class: rpc.ErrUnknownOutcome},

@@ -7,25 +7,22 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/messages"
-	"chainmail/internal/feeds"
 	"chainmail/rpc"
 )
 
 // Called returns a request as authorization and interceptors see it. The method of a watcher's
-// message is "watch". For the first chunk of a stream to an actor, it is the name in the chunk. For
+// message or of a listing is "watch". For the first chunk of a stream to an actor, it is the name in the chunk. For
 // later chunks of any stream, it is "". Those need no check, because the caller must know the stream's
 // random ID.
 func Called(q *core.Request) rpc.Message {
 	if inner, ok := messages.UnwrapCall(q); ok {
 		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
 	}
-	k, watches := feeds.Watching(q)
-	if !watches {
-		k = q.Key
-	}
-	m := rpc.Message{Type: k.Type, Key: k.Name, Method: q.Method}
+	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: q.Method}
 	switch {
-	case watches || q.Method == core.WatchMethod:
+	case strings.HasPrefix(q.Method, findMethod):
+		m.Key, m.Method = "*", q.Method[len("@"):]
+	case IsScan(q.Method) || q.Method == core.WatchMethod:
 		m.Method = "watch"
 	case q.Method == NextMethod:
 		m.Method = ""

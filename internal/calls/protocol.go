@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
 )
 
 // This file defines the protocol between clients and members. Package client sends the
@@ -44,8 +45,11 @@ import (
 const (
 	KindCall uint8 = 1 + iota
 	KindPlacement
-	KindWatch // like KindCall, for core.WatchMethod; these long polls have a separate limit
+	KindWatch // like KindCall, for core.WatchMethod and ChangesMethod; these long polls have a separate limit
 )
+
+// IsWatch reports whether a client sends a method as KindWatch.
+func IsWatch(method string) bool { return method == core.WatchMethod || method == ChangesMethod }
 
 // MaxToken is the maximum length of an authentication token, in bytes.
 const MaxToken = 255

@@ -10,7 +10,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/feeds"
 	"chainmail/rpc"
 )
 
@@ -39,11 +38,9 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 }
 
 // Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
-// that free memory are always accepted: deletes of kv values, an operator's commands for durable messages,
-// and the calls with which feeds drain the outboxes of keys.
+// that free memory are always accepted: deletes of kv values, and an operator's commands for durable messages.
 func (x *Caller) Overloaded(to core.Key, method string) string {
-	freesMemory := to.Type == kinds.KV && method == kinds.Delete || method == core.ControlMethod ||
-		to.Type == core.FeedType || method == core.OutboxMethod
+	freesMemory := to.Type == kinds.KV && method == kinds.Delete || method == core.ControlMethod
 	if x.Memory == nil || freesMemory {
 		return ""
 	}
@@ -66,10 +63,9 @@ func (x *Caller) Validate(c *Call) error {
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
 	own, to := x.ownType(c.Key.Type), core.PinnedTo(c.Key)
 	switch name := len(c.Key.Name); {
-	case name > core.DefaultName && feeds.ForRegistry(&c.Request): // the name of a watch registry contains the prefix
-		of, _ := feeds.Watching(&c.Request)
-		return bad("the prefix to watch has %d bytes; at most %d are allowed", len(of.Name)-len("*"), membership.MaxPrefix)
-	case name == 0 || name > core.DefaultName:
+	case IsScan(c.Method) && name > core.DefaultName:
+		return bad("the prefix has %d bytes; at most %d are allowed", name, core.DefaultName)
+	case name == 0 && !IsScan(c.Method) || name > core.DefaultName:
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
 	case c.Method == "" || len(c.Method) > MaxMethodBytes:
 		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
@@ -84,7 +80,7 @@ func (x *Caller) Validate(c *Call) error {
 		return bad("the TTL is %s; it must not be negative", c.TTL)
 	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):
 		return bad("only put and cas of type kv take a TTL; other types set Options.TTL or call actor.ExpireAt")
-	case own != nil && own.Replicas == membership.Pinned && (to == "" || to == c.Key.Name):
+	case own != nil && own.Replicas == membership.Pinned && (to == "" || to == c.Key.Name) && !IsScan(c.Method):
 		return bad("keys of a pinned type are written key@member")
 	}
 	return nil
@@ -93,13 +89,6 @@ func (x *Caller) Validate(c *Call) error {
 // validateType returns an error unless some member has registered the message's actor type.
 func (x *Caller) validateType(c *Call) error {
 	typ := c.Key.Type
-	if typ == core.FeedType {
-		of, watches := feeds.Watching(&c.Request)
-		if !watches {
-			return nil // only the engine sends other messages to feeds
-		}
-		typ = of.Type
-	}
 	switch {
 	case x.Known(typ), typ == core.CallType && (c.Method == kinds.RestoreMethod || c.Method == core.ControlMethod):
 		return nil
@@ -139,6 +128,16 @@ func (x *Caller) MembersWith(typ, method string) []string {
 	return ids
 }
 
+// MembersWithout returns the members that have a type but lack one of its methods, and are not down.
+func (x *Caller) MembersWithout(typ, method string) []string {
+	p := x.Placements.Placement()
+	with := p.Knowing(typ, method)
+	return slices.DeleteFunc(p.Knowing(typ, ""), func(id string) bool {
+		m, _ := p.Member(id)
+		return m.Down || slices.Contains(with, id)
+	})
+}
+
 // notSent returns the error of a call that has not left this process.
 func (x *Caller) notSent(class rpc.Class, c *Call, format string, args ...any) error {
 	key := shownKey(&c.Request)
@@ -148,12 +147,10 @@ func (x *Caller) notSent(class rpc.Class, c *Call, format string, args ...any) e
 		Text: fmt.Sprintf(format, args...)}
 }
 
-// shownKey returns the key to name in the errors of a call. For a feed, that is the watched type and
-// prefix.
+// shownKey returns the key to name in the errors of a call. For a scan, that is its prefix and "*".
 func shownKey(q *core.Request) core.Key {
-	if q.Key.Type != core.FeedType {
-		return q.Key
+	if IsScan(q.Method) {
+		return core.Key{Type: q.Key.Type, Name: q.Key.Name + "*"}
 	}
-	key, _ := feeds.Watching(q)
-	return key
+	return q.Key
 }

@@ -9,7 +9,6 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
-	"chainmail/internal/feeds"
 	"chainmail/rpc"
 )
 
@@ -25,11 +24,12 @@ const watchTimeout = 5 * time.Second
 // Watch implements actor.Type.Watch for raw pages.
 func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
-		at, err := parseToken(token, kinds.ParseStamp)
+		at, err := parseToken(token)
 		var state map[string][]byte
 		for err == nil {
 			var b []byte
-			b, err = poll(ctx, s, core.Key{Type: typ, Name: key}, core.WatchMethod, kinds.AppendWatch(nil, at, state != nil))
+			q := core.Request{Key: core.Key{Type: typ, Name: key}, Method: core.WatchMethod, Body: kinds.AppendWatch(nil, at, state != nil)}
+			b, err = Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
 			if err != nil {
 				break
 			}
@@ -46,25 +46,6 @@ func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[Page
 			}
 		}
 		yield(PageEvent{Key: key}, err)
-	}
-}
-
-// WatchAll implements actor.Type.WatchAll for raw pages.
-func WatchAll(ctx context.Context, s Sender, typ, prefix, token string) iter.Seq2[PageEvent, error] {
-	ask := func(ctx context.Context, k core.Key, method string, body []byte) ([]byte, error) {
-		return poll(ctx, s, k, method, body)
-	}
-	return func(yield func(PageEvent, error) bool) {
-		from, err := parseToken(token, kinds.ParseToken)
-		if err != nil {
-			yield(PageEvent{}, err)
-			return
-		}
-		for c, err := range feeds.Watch(ctx, ask, typ, prefix, from) {
-			if !yield(PageEvent{Key: c.Key, Token: c.Token, Deleted: err == nil && len(c.State) == 0, State: c.State}, err) {
-				return
-			}
-		}
 	}
 }
 
@@ -90,34 +71,39 @@ func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]
 }
 
 // parseToken returns the stamp in a resume token, or the zero stamp for "".
-func parseToken(token string, parse func(string) (core.Stamp, error)) (core.Stamp, error) {
+func parseToken(token string) (core.Stamp, error) {
 	if token == "" {
 		return core.Stamp{}, nil
 	}
-	at, err := parse(token)
+	at, err := kinds.ParseStamp(token)
 	if err != nil {
 		return at, core.Errorf(core.AppBadBody, "%v", err)
 	}
 	return at, nil
 }
 
-// poll makes a watcher's long poll. While the cluster does not serve it, poll makes a new one, until
+// Poll makes a read that may be a long poll. While the cluster does not serve it, Poll makes a new one, until
 // ctx ends or the caller is closed.
-func poll(ctx context.Context, s Sender, k core.Key, method string, body []byte) ([]byte, error) {
-	c := Call{Request: core.Request{Key: k, Method: method, Body: body}, Shown: "watch", ReadOnly: true}
+func Poll(ctx context.Context, s Sender, c Call) ([]byte, error) {
 	for {
 		wait, done := context.WithTimeout(ctx, watchTimeout)
 		r, err := s.Do(wait, c)
 		done()
-		switch call, ok := errors.AsType[*rpc.Error](err); {
+		switch {
 		case err == nil:
 			return r.Body, nil
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case !ok || !call.Class.Transient():
+		case !mayRepeat(err):
 			return nil, err
 		case !Sleep(ctx, maxPause):
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// mayRepeat reports whether err is that of a call which may succeed later through the same Sender.
+func mayRepeat(err error) bool {
+	call, ok := errors.AsType[*rpc.Error](err)
+	return ok && call.Class.Transient()
 }

@@ -51,7 +51,7 @@ func (h builtinActor) run(e *core.Execute) *core.Executed {
 	case f == nil:
 		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there",
 			e.Key.Type, h.cfg.Caller.Self))
-	case e.Method == core.WatchMethod || e.Method == core.OutboxMethod:
+	case e.Method == core.WatchMethod:
 		return h.runWatch(h.incomingContext(e), e)
 	}
 	w, kept := h.builtinDedupTable(e)

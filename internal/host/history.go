@@ -5,51 +5,59 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
-	"chainmail/internal/feeds"
 )
 
-// record adds a message's changes to the key's watch history and to its outbox for feeds, and
-// notifies the feeds if necessary.
+// Feed is the part of a change feed that its source needs.
+type Feed struct {
+	Source string // the name of the actor type whose changes it has
+	// Message returns the message for one change. pages is the state after it, and is empty after a delete.
+	Message func(key, stamp string, pages map[string][]byte) messages.Message
+}
+
+// record adds to a write the entry of the key's watch history, and the messages that follow from its
+// changes: those for change feeds, and the releases of unique values.
 func (h *Host) record(e *core.Execute, x *core.Executed) {
-	if kinds.Record(e, x) {
-		h.cfg.Feeds.Tell(e.Key.Name, e.Feeds)
+	if len(x.Changes) == 0 {
+		return
 	}
+	all := h.releases(e, x.Changes)
+	for _, feed := range h.feeds[e.Key.Type] {
+		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
+			all = append(all, feed.Message(e.Key.Name, e.Next.String(), pages))
+		}
+	}
+	if len(all) > 0 {
+		x.Changes = messages.AppendSent(e, h.env(nil), x.Changes, all)
+	}
+	kinds.Record(e, x)
 }
 
-// runFeed implements Run for keys of core.FeedType. Messages for a watch registry get their own
-// goroutine, because they wait for other members.
-func (h *Host) runFeed(e *core.Execute, done func(*core.Executed)) *core.Executed {
-	if !feeds.ForRegistry(&e.Request) {
-		return h.runWatch(h.incomingContext(e), e)
-	}
-	h.wg.Go(func() { done(h.runWatch(h.incomingContext(e), e)) })
-	return nil
-}
-
-// runWatch handles a message from a watcher or a feed, wrapped in the Incoming interceptors.
+// runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
 func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed) {
-	defer func() {
-		if p := recover(); p != nil {
-			x = failed(e, core.Errorf(core.AppPanic, "watch of %s panicked: %v", e.Key, p))
-		}
-	}()
-	err := calls.Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
-		switch {
-		case e.Key.Type == core.FeedType:
-			x, err = h.cfg.Feeds.Run(e)
-		case e.Method == core.OutboxMethod:
-			var due bool
-			if x, due = kinds.RunOutbox(e); due {
-				h.cfg.Feeds.Tell(e.Key.Name, e.Feeds)
-			}
-		default:
-			x = kinds.RunWatch(e)
-		}
-		return err
-	})
-	if err != nil {
+	if err := h.intercept(ctx, &e.Request, func() error { x = kinds.RunWatch(e); return nil }); err != nil {
 		return refused(e, err)
 	}
 	return x
+}
+
+// Intercept calls f, which answers a scan, wrapped in the Incoming interceptors. The result describes their
+// error, and is the zero value if there is none.
+func (h *Host) Intercept(q *core.Request, f func() error) core.Result {
+	e := &core.Execute{Request: *q}
+	if err := h.intercept(h.incomingContext(e), q, f); err != nil {
+		x := refused(e, err)
+		return core.Result{Code: core.CodeApp, AppCode: x.AppCode, Text: x.Text, Body: x.Body}
+	}
+	return core.Result{}
+}
+
+func (h *Host) intercept(ctx context.Context, q *core.Request, f func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", calls.Called(q).Method, q.Key, p)
+		}
+	}()
+	return calls.Intercept(ctx, h.cfg.Incoming, q, func(context.Context) error { return f() })
 }

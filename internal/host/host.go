@@ -20,7 +20,6 @@ import (
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
 	"chainmail/internal/calls"
-	"chainmail/internal/feeds"
 	"chainmail/rpc"
 )
 
@@ -39,6 +38,7 @@ type Host struct {
 	cfg   Config
 	log   hclog.Logger
 	types map[string]*Type
+	feeds map[string][]*Feed // by source type
 	keys  keyPatterns
 
 	logLimits sync.Map // subject -> *rate.Limiter; see mayLog
@@ -70,7 +70,6 @@ type Config struct {
 	Node         calls.Holder  // makes the calls of actors
 	Clock        Clock         // nil: time.Now, and only RevokeLeases limits the age of local reads
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
-	Feeds        *feeds.Keeper // required for prefix watches
 	Incoming     []rpc.Interceptor
 	Dependencies []any
 	Logger       hclog.Logger // nil: nothing is logged
@@ -108,10 +107,12 @@ var builtin = kinds.Builtin()
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
-		endpoints: map[uint64]*endpoint{}}
+		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
-		h.types[d.Name] = d
+		if h.types[d.Name] = d; d.Feed != nil {
+			h.feeds[d.Feed.Source] = append(h.feeds[d.Feed.Source], d.Feed)
+		}
 		for _, name := range d.Events {
 			h.stats.Events[Event{d.Name, name}] = new(atomic.Uint64)
 		}
@@ -142,8 +143,6 @@ func (h *Host) Now() kinds.Wall {
 func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
 	switch {
-	case e.Key.Type == core.FeedType:
-		return h.runFeed(e, done)
 	case e.Key.Type == core.PreImageType:
 		return messages.RunPreImage(e, h.Now())
 	case kinds.IsExpired(e.State, h.Now):
@@ -234,9 +233,6 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 // Ended ends the instance of an activation. It cancels its context, and calls OnDeactivate after
 // the handler has returned.
 func (h *Host) Ended(e *core.Ended) {
-	if e.Key.Type == core.FeedType {
-		h.cfg.Feeds.Ended(e.Activation)
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.dedup, e.Activation)
@@ -354,7 +350,9 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	version := 0
 	if d != nil {
-		version = d.SchemaVersion
+		if version = d.SchemaVersion; d.isDerived {
+			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Same)}}
+		}
 	}
 	var w *kinds.DedupTable
 	if e.IdempotencyKey != "" { // a retry must not overwrite later writes
@@ -369,6 +367,9 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}
 	h.record(e, x)
+	if d != nil && len(d.indexes) > 0 && len(x.Changes) > 0 { // faster than BuildIndexes, which would scan the type
+		h.cfg.Caller.Router.Tell(h.ctx, &core.Request{Key: e.Key, Method: convertMethod}, time.Time{}, new(core.Result))
+	}
 	return x
 }
 

@@ -86,10 +86,10 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	i.turn.Store(t)
 	i.running.Store(ctx)
 	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
-	if i.unsaved && !i.reads(e.Method) {
+	if i.unsaved && !i.d.reads(e.Method) {
 		i.st = nil
 	}
-	if e.Method == core.WatchMethod || e.Method == core.OutboxMethod { // they must not wake the actor, which could change its state
+	if e.Method == core.WatchMethod { // it must not wake the actor, which could change its state
 		return i.h.runWatch(ctx, e)
 	}
 	first, err := i.ensureLoaded(ctx, t, e)
@@ -104,8 +104,15 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	}
 	st.exists = true
 	i.renewExpiry(t, e, x)
+	isWrite := slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) })
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
+	}
+	if isWrite || len(first) > 0 || e.Method == convertMethod {
+		if err := i.updateIndexes(ctx, e, x, isWrite); err != nil {
+			i.st = nil // the next message loads the state without these changes
+			return i.failed(t, e, err, false)
+		}
 	}
 	i.updateActiveMarker(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
@@ -117,14 +124,14 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 }
 
 // reads reports whether method is read-only.
-func (i *instance) reads(method string) bool {
-	m := i.d.methods[method]
-	return method == calls.NextMethod || method == pollMethod || m != nil && m.ReadOnly
+func (d *Type) reads(method string) bool {
+	m := d.methods[method]
+	return method == calls.NextMethod || method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
 }
 
 // isWrite reports whether a method counts as a write if it succeeds, whatever it changes.
-func (i *instance) isWrite(method string) bool {
-	m := i.d.methods[method]
+func (d *Type) isWrite(method string) bool {
+	m := d.methods[method]
 	return m != nil && !m.ReadOnly || method == calls.PushMethod
 }
 
@@ -183,7 +190,7 @@ func (i *instance) protected(what string, f func() error) (err error) {
 // message runs the handler of a message on the loaded state.
 func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
-	reads := i.reads(e.Method)
+	reads := i.d.reads(e.Method)
 	var w *kinds.DedupTable
 	if e.IdempotencyKey != "" && !reads {
 		w = i.dedupTable(e)
@@ -230,7 +237,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
-	if !exists && !changesState(x.Changes) && i.isWrite(e.Method) {
+	if !exists && !changesState(x.Changes) && i.d.isWrite(e.Method) {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
@@ -289,6 +296,8 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		_, active := e.State.Get(core.ActivePage)
 		t.stop = e.First && !active
 		return nil, nil
+	case holdsMethod:
+		return i.holds(e)
 	case doneMethod:
 		i.runDone, t.stop = true, true
 		return nil, nil

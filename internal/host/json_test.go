@@ -15,7 +15,7 @@ import (
 )
 
 // echo is a Sender that answers each call with the call's body.
-type echo struct{}
+type echo struct{ calls.Placements }
 
 func (echo) Do(_ context.Context, c calls.Call) (core.Result, error) {
 	return core.Result{Body: c.Body}, nil

@@ -48,8 +48,8 @@ func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	switch {
 	case m.Name == "" || len(m.Name) > calls.MaxMethodBytes || strings.ContainsAny(m.Name, "/@ \t\n"):
 		d.Fail("a method's name has 1 to %d bytes, without blanks, / and @: %q", calls.MaxMethodBytes, m.Name)
-	case m.Name == "watch":
-		d.Fail("the method name %q is reserved: permissions and interceptors use it for watchers", m.Name)
+	case m.Name == "watch" || strings.HasPrefix(m.Name, calls.FindPrefix):
+		d.Fail("the method name %q is reserved: permissions and interceptors use it for watchers or indexes", m.Name)
 	case d.methods[m.Name] != nil:
 		d.Fail("method %q is defined twice", m.Name)
 	default:

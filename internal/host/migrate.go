@@ -16,8 +16,8 @@ import (
 // schemaPage is the name of the page that holds a state's schema version.
 const schemaPage = kinds.SchemaPage
 
-// convertMethod is an internal method without a body. It loads the state, which migrates it. If
-// the key was activated only for this message, the activation then ends.
+// convertMethod is an internal method without a body. It loads the state, which migrates it, and
+// updates its indexes. If the key was activated only for this message, the activation then ends.
 const convertMethod = "@convert"
 
 // Migration implements actor.PreviousState.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
 )
 
@@ -41,7 +42,7 @@ func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 		schemas, pause := h.cfg.Caller.Placements.Placement().Schemas, migrateInterval
 		for _, d := range types {
 			began, found := time.Now(), int64(0)
-			if h.eachOld(ctx, copies, d, func(string) { found++ }) == nil {
+			if h.eachOwned(ctx, copies, d, d.isOld, func(string) { found++ }) == nil {
 				pause += pausePerScan * time.Since(began)
 				h.migrateType(ctx, copies, d, found)
 			}
@@ -68,28 +69,41 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	if found == 0 || h.cfg.Caller.Placements.Placement().Schemas[typ] < d.SchemaVersion {
 		return
 	}
-	var wg sync.WaitGroup
-	free := make(chan struct{}, maxMigrations)
-	h.eachOld(ctx, copies, d, func(key string) {
-		free <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-free }()
-			ctx, done := context.WithTimeout(ctx, migrateTimeout)
-			defer done()
-			if d.Convert(ctx, calls.Of(h.cfg.Node), key) == nil {
-				left.Add(-1)
-			}
-		})
-	})
-	wg.Wait()
+	h.convertAll(ctx, copies, d, d.isOld, func() { left.Add(-1) })
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
 		h.log.Warn("states keep their earlier schema version: see cluster actors list --old, "+
 			"and ask one of the keys for the reason", "type", typ, "keys", n)
 	}
 }
 
-// eachOld calls f for each key of type d that this member owns and that has an old schema version.
-func (h *Host) eachOld(ctx context.Context, copies CopyLister, d *Type, f func(key string)) error {
+func (d *Type) isOld(pages core.Pages) bool {
+	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
+}
+
+// convertAll sends convertMethod to the keys that eachOwned finds, and calls converted after each success. It
+// returns the time that it has spent on finding them.
+func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, converted func()) time.Duration {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	free, began, waited := make(chan struct{}, maxMigrations), time.Now(), time.Duration(0)
+	h.eachOwned(ctx, copies, d, selects, func(key string) {
+		asked := time.Now()
+		free <- struct{}{}
+		waited += time.Since(asked)
+		wg.Go(func() {
+			defer func() { <-free }()
+			ctx, done := context.WithTimeout(ctx, migrateTimeout)
+			defer done()
+			if d.Convert(ctx, calls.Of(h.cfg.Node), key) == nil {
+				converted()
+			}
+		})
+	})
+	return time.Since(began) - waited
+}
+
+// eachOwned calls f for each key of type d that this member owns and whose pages selects accepts.
+func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, f func(key string)) error {
 	var down []string // Copies returns a key's pages only on its first replica that is not down
 	for _, m := range h.cfg.Caller.Placements.Placement().Members {
 		if m.Down {
@@ -103,15 +117,8 @@ func (h *Host) eachOld(ctx context.Context, copies CopyLister, d *Type, f func(k
 			return err
 		}
 		for _, x := range page.Copies {
-			old := d.IsOld(func(yield func(string, []byte) bool) {
-				for _, p := range x.Pages {
-					if !yield(p.Name, p.Data) {
-						return
-					}
-				}
-			})
-			if old {
-				f(x.Key.Name)
+			if selects(core.NewPages(x.Pages)) {
+				f(x.Name)
 			}
 		}
 	}

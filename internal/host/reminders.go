@@ -101,7 +101,7 @@ func (t *Turn) ExpireAt(at time.Time) {
 
 // renewExpiry applies Type.TTL to a write, unless a handler has chosen when the key expires.
 func (i *instance) renewExpiry(t *Turn, e *core.Execute, x *core.Executed) {
-	isWrite := x.AppCode == 0 && i.isWrite(e.Method) || changesState(x.Changes)
+	isWrite := x.AppCode == 0 && i.d.isWrite(e.Method) || changesState(x.Changes)
 	if isWrite && !t.changedExpiry && !kinds.ExpiryOf(e.State).IsFixed {
 		x.Changes = kinds.RenewExpiry(x.Changes, e.State, i.d.TTL, i.h.Now)
 	}

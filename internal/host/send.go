@@ -98,6 +98,14 @@ func (t *Turn) OutboxIsFull() bool {
 	return t.e.MessageBytes()+t.sentBytes() >= messages.MaxOutboxBytes
 }
 
+// ShouldEnd reports whether a handler that works through a batch has to leave the rest to another turn: it has
+// called Delete, or has sent half of what it may.
+func (t *Turn) ShouldEnd() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.deleted || t.sentBytes() >= messages.MaxOutboxBytes/2
+}
+
 // outgoing has the durable messages of a turn.
 type outgoing struct {
 	messages []messages.Message // not in outbox yet

@@ -90,6 +90,11 @@ func (t *Turn) Process() uint64 { return t.i.h.process.Load() }
 // Knows reports whether any member has an actor type.
 func (t *Turn) Knows(typ string) bool { return t.i.h.cfg.Caller.Known(typ) }
 
+// KnowsMethod reports whether any member has a method of an actor type.
+func (t *Turn) KnowsMethod(typ, method string) bool {
+	return len(t.i.h.cfg.Caller.Placement().Knowing(typ, method)) > 0
+}
+
 // Intercept calls f, wrapped in the Incoming interceptors, as if it were the handler of a method.
 func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Context) error) error {
 	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &core.Request{Key: t.i.key, Method: method}, f)

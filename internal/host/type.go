@@ -41,11 +41,19 @@ type Type struct {
 	RunWhile func(state any) bool
 	Events   []string // the arguments that Turn.Count takes
 
-	codes   []uint16 // keys of Errors, sorted
-	plan    []field
-	groups  []string // page names of the nested structs that hold containers; see addFields
-	methods map[string]*Method
-	err     error // the first error in the definition
+	// Package topic sets these fields.
+	Topic   any   // its own definition, for the HTTP API
+	Feed    *Feed // nil unless the topic is a change feed
+	IsLarge bool  // see core.TypeConfig.Large
+
+	codes     []uint16 // keys of Errors, sorted
+	plan      []field
+	groups    []string // page names of the nested structs that hold containers; see addFields
+	methods   map[string]*Method
+	indexes   []*Index
+	claims    *Type // nil without a unique index
+	isDerived bool  // its keys follow from those of another type, so a restore skips them
+	err       error // the first error in the definition
 }
 
 // Failure is actor.Failure.
@@ -141,27 +149,32 @@ func (r Ref) definition() *Type { return r.d }
 // TypeOf returns the definition of t, which must be valid.
 func TypeOf(t Definer) *Type { return t.definition() }
 
-// TypesOf returns the definitions of an application's types. It fails if one is invalid, or if two have
-// the same name.
+// TypesOf returns the definitions of an application's types, and those for the claims of their unique
+// indexes. It fails if one is invalid, or if two have the same name.
 func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	for _, t := range types {
 		if v := reflect.ValueOf(t); !v.IsValid() || v.IsZero() || t.definition() == nil {
 			return nil, errors.New("an actor type is nil; create it with NewType before you use it")
 		}
 		d := t.definition()
-		switch {
-		case d.err != nil:
-			return nil, d.err
-		case builtin[d.Name] != nil || slices.ContainsFunc(out, func(o *Type) bool { return o.Name == d.Name }):
-			return nil, fmt.Errorf("actor type %q is registered twice; rename one of them", d.Name)
+		for _, d := range []*Type{d, d.claims} {
+			switch {
+			case d == nil:
+				continue
+			case d.err != nil:
+				return nil, d.err
+			case builtin[d.Name] != nil || slices.ContainsFunc(out, func(o *Type) bool { return o.Name == d.Name }):
+				return nil, fmt.Errorf("actor type %q is registered twice; rename one of them", d.Name)
+			}
+			out = append(out, d)
 		}
-		out = append(out, d)
 	}
 	return out, nil
 }
 
 // Describe returns the built-in types and the given ones as the Raft log records them, sorted by name.
-// Each schema version above 0 is listed as a pseudo method, whose name no real method can have.
+// Each schema version above 0 is listed as a pseudo method, whose name no real method can have. So is
+// each index.
 func Describe(types []*Type) []membership.Type {
 	out := []membership.Type{{Name: kinds.KV}, {Name: kinds.Counter}}
 	for _, d := range types {
@@ -171,6 +184,9 @@ func Describe(types []*Type) []membership.Type {
 		}
 		for _, m := range d.Methods() {
 			x.Methods = append(x.Methods, m.Name)
+		}
+		for _, index := range d.indexes {
+			x.Methods = append(x.Methods, calls.FindPrefix+index.Name)
 		}
 		if d.Pinned {
 			x.Replicas = membership.Pinned
@@ -184,11 +200,12 @@ func Describe(types []*Type) []membership.Type {
 // CoreTypes returns the engine's settings for the built-in types and the given ones.
 func CoreTypes(types []*Type) map[string]core.TypeConfig {
 	out := map[string]core.TypeConfig{
-		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle}, core.FeedType: {Active: true, Idle: DefaultIdle},
+		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle},
 		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, All: d.WriteAll, Mailbox: d.Mailbox, Pipeline: d.Pipeline}
+		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, All: d.WriteAll, Large: d.IsLarge,
+			Mailbox: d.Mailbox, Pipeline: d.Pipeline}
 	}
 	return out
 }

@@ -15,7 +15,6 @@ import (
 	"chainmail/engine/messages"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
-	"chainmail/internal/feeds"
 	"chainmail/transport"
 )
 
@@ -31,7 +30,8 @@ type clients struct {
 
 // newService returns the Service for a new client connection. It implements transport.Config.Clients.
 func (c *clients) newService(client transport.Identity, certificate string) transport.Service {
-	return &clientConn{c: c, certificate: certificate, began: time.Now(), clock: newClockOffset(client.Start, core.Time(client.Clock), 0)}
+	return &clientConn{c: c, certificate: certificate, began: time.Now(), clock: newClockOffset(client.Start, core.Time(client.Clock), 0),
+		lists: make(chan struct{}, maxClientLists)}
 }
 
 // clientConn serves one client connection. It implements transport.Service.
@@ -40,7 +40,8 @@ type clientConn struct {
 	certificate      string
 	began            time.Time
 	clock            *clockOffset
-	tells, tellBytes atomic.Int64 // number and size of one-way messages (Tells) that have not run yet
+	tells, tellBytes atomic.Int64  // number and size of one-way messages (Tells) that have not run yet
+	lists            chan struct{} // semaphore for listings
 }
 
 func (conn *clientConn) Mode(kind uint8) transport.Mode {
@@ -144,7 +145,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err := validateClientRequest(&asked.Request); err != nil {
 		return nil, err
 	}
-	if watch && a.Method != core.WatchMethod {
+	if watch && !calls.IsWatch(a.Method) {
 		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
 	if may != nil {
@@ -167,6 +168,9 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err := c.Caller.Admit(context.Background(), asked, false); err != nil {
 		reply(c.Caller.Refusal(err))
 		return nil, nil
+	}
+	if calls.IsScan(a.Method) {
+		return conn.startScan(&a.Request, left, reply), nil
 	}
 	if id == 0 {
 		reply(c.tell(conn, call, left))
@@ -214,19 +218,16 @@ func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) c
 
 // validateClientRequest rejects messages that clients may not send. A client is not an actor's
 // handler, so its message must have an empty call path. Internal types and methods, whose names
-// begin with "@", are allowed only for streams and watches.
+// begin with "@", are allowed only for streams, watches and scans.
 func validateClientRequest(a *core.Request) error {
-	of, watches := feeds.Watching(a)
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
 	case a.Key.Type == "" || a.Method == "": // the permission check would treat these as wildcards
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
-	case watches && of.Type != "" && !strings.HasPrefix(of.Type, "@"):
-		return nil
 	case strings.HasPrefix(a.Key.Type, "@"):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case strings.HasPrefix(a.Method, "@") && !calls.IsStream(a.Method) && a.Method != core.WatchMethod:
+	case strings.HasPrefix(a.Method, "@") && !calls.IsStream(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"chainmail/engine"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
+	"chainmail/internal/changes"
 	"chainmail/internal/host"
 	"chainmail/internal/pki"
 	"chainmail/internal/report"
@@ -38,6 +39,7 @@ func (c *Config) StartNumber() uint64 { return c.Starts[len(c.Starts)-1] }
 
 // Parts holds the components that the rest of the node provides to this package.
 type Parts struct {
+	Changes     *changes.Hub
 	Coordinator *coordinator.Coordinator
 	Engine      *engine.Engine
 	Host        *host.Host

@@ -152,6 +152,9 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 	if !h.lists(from.Member) {
 		return nil, fmt.Errorf("request of member %s: %w", from.Member, coordinator.ErrUnlisted)
 	}
+	if kind == kindChanges {
+		return h.answerPoll(ctx, payload)
+	}
 	return h.Reporter.Answer(ctx, kind, payload)
 }
 

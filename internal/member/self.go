@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -45,6 +46,7 @@ var (
 //	leaver.depart                 follower    having left, or the end of ctx
 //	follower.run                  Start       the end of ctx
 //	follower.pruneRemovedMembers  Start       the end of ctx
+//	a client's scan               startScan   its answer, or the end of ctx
 //	checks.logReady               Start       the end of ctx
 //
 // Wait waits for all of them.
@@ -78,6 +80,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 
 	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
 	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reachability, s.every, s.newService
+	tc.Watches = kindChanges
 	t, err := transport.New(tc)
 	if err != nil {
 		return nil, err
@@ -111,6 +114,9 @@ func Of(node calls.Holder) *Self { return calls.Of(node).(*Self) }
 
 // Do implements calls.Sender.
 func (s *Self) Do(ctx context.Context, c calls.Call) (core.Result, error) { return s.Caller.Do(ctx, c) }
+
+// Placement implements calls.Sender.
+func (s *Self) Placement() *membership.Placement { return s.Caller.Placement() }
 
 // Actors implements host.Local.
 func (s *Self) Actors() *host.Host { return s.Host }

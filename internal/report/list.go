@@ -17,6 +17,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
 	"chainmail/ring"
 	"chainmail/rpc"
 	"chainmail/transport"
@@ -30,7 +31,7 @@ const (
 	// answers to 1 MiB. A larger state is fetched in chunks.
 	maxAnswerBytes = 768 << 10
 	minBudgetBytes = 64 << 10
-	// listRetryDelay is the delay before a retry, after the members' placements differed or too few
+	// listRetryDelay is the first delay before a retry, after the members' placements differed or too few
 	// members answered.
 	listRetryDelay = 20 * time.Millisecond
 	// unresponsiveTTL is how long a member that did not answer is skipped, provided that the others
@@ -47,13 +48,26 @@ const (
 // rpc.ErrUnavailable rather than return an incomplete list.
 func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
 	q.Backup = q.Backup || q.Snapshot != 0
-	return r.list(ctx, listQuery{q, core.ByName})
+	return r.list(ctx, listQuery{ListQuery: q, index: core.ByName})
+}
+
+// Scan is like List, but may use a secondary index. It then has every key that has a value in the range
+// throughout the call. It is unavailable until a majority of every key's replicas has built the index.
+func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
+	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: core.ByName}
+	if q.Index != "" {
+		list.index, list.secondary, list.Prefix = core.ByTerm, q.Index, q.Index+"/"
+		list.After, list.before = max(q.After, core.Term(q.Index, q.From)), core.TermEnd(core.Term(q.Index, q.To))
+	}
+	return r.list(ctx, list)
 }
 
 // listQuery selects keys from an index whose entries are in name order.
 type listQuery struct {
 	admin.ListQuery
-	index core.Index
+	index     core.Index
+	secondary string // with core.ByTerm: the name of the secondary index
+	before    string // see core.CopyQuery
 }
 
 func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error) {
@@ -63,6 +77,7 @@ func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error
 		defer done()
 	}
 	q.Limit = max(q.Limit, 1)
+	why := ""
 	for try := 0; ; {
 		page, after, err := r.page(ctx, q, try)
 		if err == nil && q.Snapshot != 0 {
@@ -79,16 +94,16 @@ func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error
 		if !errors.As(err, &retry) {
 			return admin.ListPage{}, err
 		}
+		if deadline, _ := ctx.Deadline(); why == "" || time.Now().Before(deadline) { // otherwise the reason is the deadline
+			why = retry.why
+		}
 		if !retry.immediately {
-			select {
-			case <-time.After(listRetryDelay):
-			case <-ctx.Done():
-			}
+			calls.Sleep(ctx, listRetryDelay<<min(try, 3))
 			try++
 		}
 		if ctx.Err() != nil {
 			return admin.ListPage{}, &rpc.Error{Class: rpc.ErrUnavailable, Cause: ctx.Err(), Type: q.Type, Key: q.Prefix + "*",
-				Method: "list", Version: r.Log.Placement().Version, Text: retry.why}
+				Method: "list", Version: r.Log.Placement().Version, Text: why}
 		}
 	}
 }
@@ -114,6 +129,9 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	if c.placement.Version < q.Snapshot {
 		return out, "", retryLater("member %s does not know snapshot %d yet", r.ID, q.Snapshot)
 	}
+	if err := checkIndex(r.Caller, q); err != nil {
+		return out, "", err
+	}
 	c.wait = fanOutTimeout << min(try, 5)
 	if err := r.askAll(ctx, c, q); err != nil {
 		return out, "", err
@@ -128,7 +146,7 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 			return out, "", err
 		}
 		for _, x := range items {
-			if len(x.Pages) == 0 || q.Member != "" && q.Member != x.Member {
+			if !q.matches(&x) || q.Member != "" && q.Member != x.Member {
 				continue
 			}
 			out.Items, size = append(out.Items, x), size+itemSize(&x)
@@ -139,6 +157,16 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	}
 	out.More = more || len(names) > 0
 	return out, after, nil
+}
+
+// matches reports whether an item belongs in the listing. Only a stale replica may have listed it.
+func (q *listQuery) matches(x *admin.Item) bool {
+	if q.index != core.ByTerm {
+		return len(x.Pages) > 0
+	}
+	term, _ := core.SplitEntry(x.Key)
+	_, hasTerm := x.Pages[core.TermPrefix+term]
+	return hasTerm
 }
 
 func itemSize(x *admin.Item) (n int) {
@@ -159,7 +187,7 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names
 	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
 	defer done()
 	for i, name := range names {
-		k := core.Key{Type: q.Type, Name: name}
+		k := q.index.KeyOf(core.Key{Type: q.Type, Name: name})
 		x := &out[i]
 		x.Key = name
 		sets := c.replicaSets(k)
@@ -196,10 +224,11 @@ type listAttempt struct {
 // copyList is one member's answer to kindCopies.
 type copyList struct {
 	core.Standing
-	now    kinds.Wall
-	more   bool
-	next   string // with more: the list continues after this name
-	copies map[string]replicaCopy
+	now       kinds.Wall
+	isPartial bool // see core.Listing
+	more      bool
+	next      string // with more: the list continues after this name
+	copies    map[string]replicaCopy
 }
 
 // replicaCopy is one member's copy of a key.
@@ -224,7 +253,7 @@ func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 // askAll asks the members for their copies. It fails if too few of them have answered.
 func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
-	ask := binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After)
+	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(maxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
 	ask = append(appendBool(ask, q.Backup), byte(q.index))
@@ -257,7 +286,9 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 				return
 			}
 			r.unresponsive.Delete(id)
-			c.answers[id], c.now = x, max(c.now, x.now)
+			if c.answers[id], c.now = x, max(c.now, x.now); x.isPartial {
+				c.why[id] = "it has keys that are not in the index yet; see: cluster index status"
+			}
 		})
 	}
 	wg.Wait()
@@ -308,7 +339,7 @@ func (r *Reporter) membersToAsk(c *listAttempt) (ids, skipped []string) {
 // have filled the ranges that it gains.
 func (c *listAttempt) countsInQuorum(id string, gains bool) bool {
 	x := c.answers[id]
-	return x != nil && x.Holds && (!gains || x.Gained)
+	return x != nil && x.Holds && !x.isPartial && (!gains || x.Gained)
 }
 
 // replicaSets returns the replica sets of a key that each need a majority: the set on the base ring
@@ -413,15 +444,15 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 
 // localCopies handles kindCopies. It lists this member's copies. The answer has these parts:
 //
-//	standing   version, then 1 or 0 for Holds and for Gained
+//	standing   version, then 1 or 0 for Holds, for Gained and for core.Listing.IsPartial
 //	now        the time on its clock
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
-	typ, prefix, after := q.Text(), q.Text(), q.Text()
+	typ, prefix, after, before := q.Text(), q.Text(), q.Text(), q.Text()
 	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
-	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix}
+	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
 	for q.More() {
 		query.Without = append(query.Without, q.Text())
 	}
@@ -430,7 +461,7 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	}
 	var standing core.Standing
 	var out []byte
-	n, full := 0, false
+	n, full, isPartial := 0, false, false
 	for first, more := true, true; more && !full; first = false {
 		query.After, query.Limit = after, limit-n
 		l, err := r.Engine.Copies(ctx, query)
@@ -440,20 +471,20 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 		if first {
 			standing = l.Standing
 		}
-		standing = standing.And(l.Standing)
+		standing, isPartial = standing.And(l.Standing), isPartial || l.IsPartial
 		for _, x := range l.Copies {
-			before := len(out)
-			out = binenc.Append(binenc.Append(out, x.Key.Name), x.Stamp.String())
+			size := len(out)
+			out = binenc.Append(binenc.Append(out, x.Name), x.Stamp.String())
 			if x.Pages != nil && pagesSize(x.Pages, isBackup) <= budget {
 				out = appendPages(append(out, 1), x.Pages, isBackup)
 			} else {
 				out = append(out, 0)
 			}
 			if n > 0 && len(out) > budget {
-				out, full = out[:before], true
+				out, full = out[:size], true
 				break
 			}
-			n, after = n+1, x.Key.Name
+			n, after = n+1, x.Name
 		}
 		if !full {
 			after, more = l.Next, l.More
@@ -461,7 +492,7 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 		}
 	}
 	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
-	if head = appendBool(binary.AppendUvarint(head, r.Engine.Wall()), full); full {
+	if head = appendBool(binary.AppendUvarint(appendBool(head, isPartial), r.Engine.Wall()), full); full {
 		head = binenc.Append(head, after)
 	}
 	return append(head, out...), nil
@@ -480,7 +511,7 @@ func parseCopyList(b []byte) (*copyList, error) {
 	in := binenc.NewReader(b)
 	x := &copyList{copies: map[string]replicaCopy{}}
 	x.Standing = core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
-	x.now = kinds.Wall(in.Number())
+	x.isPartial, x.now = in.Number() == 1, kinds.Wall(in.Number())
 	if x.more = in.Number() == 1; x.more {
 		x.next = in.Text()
 	}

@@ -21,8 +21,8 @@ import (
 // The pre-images are read after the keys. So a key without one had taken no step when it was read.
 func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, page *admin.ListPage, after string) (string, error) {
 	prefix := messages.PreImagePrefix(q.Snapshot, q.Type)
-	saved, savedAfter, err := r.page(ctx, listQuery{
-		admin.ListQuery{Type: core.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}, core.ByName}, try)
+	saved, savedAfter, err := r.page(ctx, listQuery{index: core.ByName,
+		ListQuery: admin.ListQuery{Type: core.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}}, try)
 	if err != nil {
 		return "", err
 	}
@@ -85,7 +85,7 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 		if typ == afterType {
 			keys.After = afterKey
 		}
-		page, err := r.list(ctx, listQuery{keys, index})
+		page, err := r.list(ctx, listQuery{ListQuery: keys, index: index})
 		if err != nil {
 			return out, err
 		}

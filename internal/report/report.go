@@ -87,6 +87,7 @@ const (
 	kindCopies                       // see list.go
 	kindCopy                         // see settle.go
 	kindActivity                     // the answer is an activity
+	kindIndexed                      // the name of a type, a slash and that of an index; the answer is an admin.IndexStatus
 )
 
 // request sends a request to a member. If that is this member, it answers the request directly.
@@ -139,6 +140,8 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		return json.Marshal(explanation(r.ID, &e))
 	case kindCount:
 		return json.Marshal(r.Store.Totals().Types)
+	case kindIndexed:
+		return json.Marshal(localIndexStatus(r.Store.Totals(), string(payload)))
 	case kindActivity:
 		return toJSON(r.localActivity(ctx))
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/engine"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
@@ -34,7 +35,7 @@ func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 // one, see source. A newer one may not be committed yet, so the owner is then asked again. Within
 // an epoch, a commit implies all earlier ones.
 func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
-	committed, err := r.committedStamp(ctx, k)
+	committed, err := committedStamp(ctx, r.Engine, k)
 	for try := 0; err == nil && !committed.IsZero(); try++ {
 		var text string
 		var pages map[string][]byte
@@ -49,7 +50,7 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBac
 		}
 		if !have.Less(committed) {
 			before := committed
-			committed, err = r.committedStamp(ctx, k)
+			committed, err = committedStamp(ctx, r.Engine, k)
 			if err == nil && (have == before || have.Epoch == committed.Epoch && !committed.Less(have)) {
 				return text, pages, nil
 			}
@@ -57,7 +58,7 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBac
 		}
 		select { // the copy is behind: the owner is waiting for its disk, or the key has moved
 		case <-time.After(time.Millisecond):
-			committed, err = r.committedStamp(ctx, k)
+			committed, err = committedStamp(ctx, r.Engine, k)
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
@@ -97,8 +98,8 @@ func (c *listAttempt) source(k core.Key, owner string, try int) string {
 }
 
 // committedStamp asks the owner of a key for the stamp of its committed state.
-func (r *Reporter) committedStamp(ctx context.Context, k core.Key) (core.Stamp, error) {
-	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.StampMethod})
+func committedStamp(ctx context.Context, e *engine.Engine, k core.Key) (core.Stamp, error) {
+	x, err := e.Ask(ctx, core.Request{Key: k, Method: core.StampMethod})
 	if err == nil && x.Code != core.CodeOK {
 		err = fmt.Errorf("%s: %s", x.Code, x.Text)
 	}

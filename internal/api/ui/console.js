@@ -63,6 +63,7 @@ function show() {
   showKeys();
   showEvents();
   if (nextRuns === undefined && status.cluster_id) listRuns(nextRuns = "").catch(() => { nextRuns = undefined; });
+  if (status.cluster_id) { refresh("topics", topicItems); refresh("indexes", indexItem); }
   if ($("#run").open) showRun(shownRun).catch(showRunError);
   $("footer").textContent = `Seen by ${status.member} at ${new Date(all.at).toLocaleTimeString()}. Placement ${status.version}, leader ${status.leader || "unknown"}, program ${status.program_version || "unknown"}.`;
 }
@@ -210,6 +211,30 @@ function showKeys() {
   $("#late ol").replaceChildren(...all.late.map(k => make("li", {}, make("b", { title: `${k.type} ${k.key}` }, k.key),
     make("i", {}, `${k.calls} ${k.calls === 1 ? "call" : "calls"}, ${span(k.age_ns)}`), make("small", {}, k.why))));
 }
+
+// Fills a list from the route with the same name, unless the last request is still under way.
+const refreshing = new Set();
+async function refresh(name, items) {
+  if (refreshing.has(name)) return;
+  refreshing.add(name);
+  try {
+    const list = await send(name);
+    $(`#${name}`).hidden = !list.length;
+    $(`#${name} ol`).replaceChildren(...list.flatMap(items));
+  } catch {} // look reports a member that does not answer
+  refreshing.delete(name);
+}
+const item = (name, value, note) => make("li", {}, make("b", { title: name }, name), make("i", {}, value), ...note ? [make("small", {}, note)] : []);
+const total = (list, of) => list.reduce((sum, x) => sum + Number(of(x)), 0);
+
+function topicItems(t) {
+  const subscribers = Map.groupBy(t.partitions.flatMap(p => p.subscribers ?? []), s => `${s.type} ${s.key}`);
+  return [item(t.name, `${short(total(t.partitions, p => p.next - p.first))} events, ${bytes(total(t.partitions, p => p.bytes))}`, t.error),
+    ...Array.from(subscribers, ([name, parts]) => item("→ " + name, `lag ${short(total(parts, s => s.lag))}`, parts.find(s => s.error)?.error))];
+}
+
+const indexItem = x => item(`${x.type} ${x.index}`, x.unindexed ? `building, ${Math.floor(100 * x.indexed / (x.indexed + x.unindexed))} %` : "built",
+  x.missing_on && `Waits for the upgrade of ${few(x.missing_on).join(", ")}`);
 
 const levels = { succeeded: "good", running: "busy", waiting: "busy", compensating: "warning", paused: "warning", failed: "bad" };
 const runPath = (run, method) => ["actors", run.workflow, run.id, method].map(encodeURIComponent).join("/");

@@ -2,9 +2,9 @@ package core
 
 import "testing"
 
-// The other replicas know that a key is watched, and a watcher may have listed their keys. The owner does
-// not know it yet. What it writes without telling the feed must not be acknowledged.
-func TestOwnerThatDoesNotKnowTheFeed(t *testing.T) {
+// The other replicas know that delivery is paused, and a restore may have begun. The owner does not know it
+// yet. What it writes must not be acknowledged.
+func TestOwnerThatDoesNotKnowThePause(t *testing.T) {
 	key, counts := Key{"t", "k"}, map[string]int{"": 3}
 	s := newScene(3, func(string) *contents { return nil })
 	codes := map[uint64]Code{}
@@ -25,16 +25,16 @@ func TestOwnerThatDoesNotKnowTheFeed(t *testing.T) {
 		s.run(s.now+1000*ms, nil)
 	}
 	write(1)
-	watched := s.placement(2, 6, 0, Stable, "abc", "abc", "", counts)
-	watched.Watched = []Watched{{ID: 2, Type: key.Type}}
+	paused := s.placement(2, 6, 0, Stable, "abc", "abc", "", counts)
+	paused.Delivery.Paused = true
 	for _, id := range s.ids {
 		if id != owner {
-			s.step(id, s.now, &PlacementChanged{Placement: watched})
+			s.step(id, s.now, &PlacementChanged{Placement: paused})
 		}
 	}
 	s.drop = func(m Message) bool { return m.Body.Kind() == KindNewPlacement }
 	write(2)
 	if len(codes) != 2 || codes[1] != CodeOK || codes[2] != CodeUnknownOutcome {
-		t.Errorf("the writes before and after the watch have ended with %v", codes)
+		t.Errorf("the writes before and after the pause have ended with %v", codes)
 	}
 }

@@ -1,0 +1,114 @@
+package actor
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"reflect"
+
+	"chainmail/internal/host"
+)
+
+// SecondaryIndex finds the keys of a type by values of type V in their states. Index and Unique create it.
+// It is safe for concurrent use.
+//
+// A query asks all members. It yields every key that matches throughout the iteration, and no key that did not
+// match at some time during it. An error ends the iteration. It is rpc.ErrUnavailable while the index is being
+// built, and if a majority of the replicas of some keys does not answer.
+type SecondaryIndex[S any, V MapKey] struct {
+	t *Type[S]
+	x *host.Index
+}
+
+// Index defines a secondary index of t. The name has 1 to 64 bytes, without blanks, / and @. A type has at most
+// 12 indexes.
+//
+// values returns the values under which a state is found. It is called after each write, and the index changes
+// in the same commit. It must depend only on the persisted fields, and must not change them. The empty string is
+// not indexed. A write fails with rpc.ErrRejected if there are more than 1,000 values, or one has more than
+// 400 bytes.
+//
+// Once all running members have a new index, they add the existing keys to it. If you change what values
+// returns for existing states, give the index a new name.
+func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
+	return defineIndex(t, &host.Index{Name: name}, values)
+}
+
+// Unique is like Index, but no two keys have the same value. A write that would give its key the value of
+// another one fails with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed
+// another one, or is deleted. Two keys that swap their values at the same time may both fail.
+//
+// A key with a duplicate from before the index, or from a restore, stays out of the index. Until a write changes
+// its value, its other writes fail, and queries of the index are unavailable.
+//
+// Each new value costs about eight more commits, and the write waits for one of them. They go to the type
+// NAME.unique, which members register together with t. t must not be Inline.
+func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
+	return defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)
+}
+
+func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V) *SecondaryIndex[S, V] {
+	x.Values = func(state any) (names []string) {
+		for _, v := range values(state.(*S)) {
+			names = append(names, nameOf(v))
+		}
+		return names
+	}
+	x.Show = func(name string) any { return keyOf[V](name) }
+	x.Parse = func(text string) (string, error) {
+		var v V
+		if reflect.TypeFor[V]().Kind() == reflect.String {
+			return text, nil
+		}
+		if _, err := fmt.Sscanf(text+"\n", "%d\n", &v); err != nil {
+			return "", fmt.Errorf("%q is not a value of index %s, which has the type %T", text, x.Name, v)
+		}
+		return nameOf(v), nil
+	}
+	t.d.DefineIndex(x, values != nil)
+	return &SecondaryIndex[S, V]{t, x}
+}
+
+// Hit is a key that a query of an index has found.
+type Hit[S any, V MapKey] struct {
+	Entry[S]
+	Value  V      // under which it was found
+	Cursor string // for StartAfter; it is safe in a URL, and reveals the key and the value
+}
+
+// FindOption is an option of Find and Range. StartAfter returns one.
+type FindOption struct{ cursor string }
+
+// StartAfter makes a query continue after the hit with this Cursor. The cursor "" starts at the beginning.
+func StartAfter(cursor string) FindOption { return FindOption{cursor} }
+
+// Find yields the keys that have a value, sorted by key.
+func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
+	return x.Range(ctx, a, value, value, opts...)
+}
+
+// Range yields the keys that have a value between from and to, both included. They are sorted by value, and then
+// by key. A key comes once for each such value. If its value changes meanwhile, it may come twice, or be missed.
+func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
+	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
+	for _, o := range opts {
+		q.Cursor = o.cursor
+	}
+	return func(yield func(Hit[S, V], error) bool) {
+		for h, err := range x.t.d.Find(ctx, a, q) {
+			hit := Hit[S, V]{Entry: Entry[S]{Key: h.Key, Stamp: h.Stamp}, Cursor: h.Cursor}
+			if err == nil {
+				hit.Value = keyOf[V](h.Value)
+				hit.State, err = x.t.read(h.Pages)
+			}
+			if !yield(hit, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Count returns the number of keys that Find would yield. It takes about as long.
+func (x *SecondaryIndex[S, V]) Count(ctx context.Context, a Asker, value V) (int, error) {
+	return x.t.d.Count(ctx, a, host.FindQuery{Index: x.x, From: nameOf(value), To: nameOf(value)})
+}

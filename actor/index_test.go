@@ -1,0 +1,313 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+type user struct {
+	Mail    string
+	Cities  []string
+	Age     int
+	Deletes bool
+	TTL     time.Duration
+}
+
+// userProgram is the type user, with or without its indexes.
+type userProgram struct {
+	typ            *actor.Type[user]
+	set            *actor.Method[user, actor.None]
+	byMail, byCity *actor.SecondaryIndex[user, string]
+	byAge          *actor.SecondaryIndex[user, int]
+}
+
+func newUserProgram(hasIndexes bool) (p userProgram) {
+	p.typ = actor.NewType("user", actor.Options[user]{})
+	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, u *user, to user) (actor.None, error) {
+		if *u = to; to.Deletes {
+			actor.Current(ctx).Delete()
+		} else if to.TTL > 0 {
+			actor.ExpireAt(ctx, actor.Now(ctx).Add(to.TTL))
+		}
+		return actor.None{}, nil
+	})
+	if hasIndexes {
+		p.byMail = actor.Unique(p.typ, "mail", func(u *user) []string { return []string{u.Mail} })
+		p.byCity = actor.Index(p.typ, "city", func(u *user) []string { return u.Cities })
+		p.byAge = actor.Index(p.typ, "age", func(u *user) []int { return []int{u.Age} })
+	}
+	return p
+}
+
+var users = newUserProgram(true)
+
+func setUser(t *testing.T, a actor.Asker, key string, u user, want error) {
+	t.Helper()
+	if _, err := users.set.Ask(t.Context(), a, key, u); !errors.Is(err, want) {
+		t.Fatalf("set %s to %s: got %v, want %v", key, u.Mail, err, want)
+	}
+}
+
+func wantHits[V actor.MapKey](t *testing.T, hits iter.Seq2[actor.Hit[user, V], error], want string) {
+	t.Helper()
+	var got []string
+	for h, err := range hits {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, fmt.Sprint(h.Key, "=", h.Value))
+	}
+	if strings.Join(got, " ") != want {
+		t.Fatalf("got the hits %q, want %q", got, want)
+	}
+}
+
+func TestIndexFollowsWrites(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, x := t.Context(), c.Client()
+		setUser(t, x, "ada", user{Cities: []string{"Oslo", "Rome", "Oslo"}, Age: 36}, nil)
+		setUser(t, x, "bob", user{Cities: []string{"Oslo\x00", "Os"}, Age: -1}, nil)
+		setUser(t, x, "cy\x00\x01", user{Cities: []string{"Oslo"}, TTL: time.Second}, nil)
+		wantHits(t, users.byCity.Find(ctx, x, "Oslo"), "ada=Oslo cy\x00\x01=Oslo")
+		wantHits(t, users.byCity.Range(ctx, c, "", "Oslo\x00"), "bob=Os ada=Oslo cy\x00\x01=Oslo bob=Oslo\x00")
+		wantHits(t, users.byAge.Range(ctx, x, math.MinInt, 35), "bob=-1 cy\x00\x01=0")
+		wantHits(t, users.byAge.Range(ctx, x, 36, 0), "")
+		wantHits(t, users.byMail.Find(ctx, x, ""), "")
+
+		setUser(t, x, "ada", user{Cities: []string{strings.Repeat("\x00", 401)}}, rpc.ErrRejected)
+		if h := must(testenv.First(users.byCity.Find(ctx, x, "Rome"))); h.State.Age != 36 {
+			t.Errorf("after a rejected write, got %+v", h.State)
+		}
+		setUser(t, x, "ada", user{Cities: []string{strings.Repeat("\x00", 400)}}, nil)
+		setUser(t, x, "bob", user{Deletes: true}, nil)
+		time.Sleep(time.Second)
+		wantHits(t, users.byCity.Range(ctx, x, "A", "Z"), "")
+	})
+}
+
+func TestIndexPages(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, x := t.Context(), c.Client()
+		const keys = 230
+		for i := range keys {
+			setUser(t, x, fmt.Sprintf("%03d", i), user{Age: 7}, nil)
+		}
+		var got []string
+		for cursor, n := "", -1; len(got) > n; {
+			n = len(got)
+			for h, err := range users.byAge.Find(ctx, x, 7, actor.StartAfter(cursor)) {
+				if got, cursor = append(got, must(h, err).Key), h.Cursor; len(got)%120 == 0 {
+					break
+				}
+			}
+		}
+		if count := must(users.byAge.Count(ctx, x, 7)); count != keys || len(slices.Compact(got)) != keys || !slices.IsSorted(got) {
+			t.Errorf("counted %d keys, and got %v", count, got)
+		}
+		if _, err := testenv.First(users.byAge.Find(ctx, x, 7, actor.StartAfter("other"))); !errors.Is(err, rpc.ErrRejected) {
+			t.Errorf("with a wrong cursor, got %v", err)
+		}
+	})
+}
+
+// A replica that has missed writes neither adds hits nor hides any, also after all keys have moved.
+func TestIndexWithStaleReplica(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		setUser(t, c, "a", user{Age: 1}, nil)
+		setUser(t, c, "b", user{Age: 2}, nil)
+		c.Partition([]int{0}, []int{1, 2})
+		setUser(t, c.Node(1), "a", user{Age: 2}, nil)
+		setUser(t, c.Node(1), "b", user{Age: 1}, nil)
+		c.Heal()
+		c.Partition([]int{1}, []int{0, 2})
+		wantHits(t, users.byAge.Find(within(t, time.Minute), c.Node(0), 1), "b=1")
+		c.Heal()
+		c.Settle()
+		c.Change(3, 0, 1, 2)
+		wantHits(t, users.byAge.Range(t.Context(), c, 0, 9), "b=1 a=2")
+	})
+}
+
+func TestUniqueValueIsFreedByEveryWayToLoseIt(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for _, to := range []user{{Mail: "other"}, {}, {Deletes: true}, {Mail: "m", TTL: time.Nanosecond}} {
+			setUser(t, c, "ada", user{Mail: "m"}, nil)
+			setUser(t, c, "ada", user{Mail: "m", Age: 1}, nil)
+			setUser(t, c, "bob", user{Mail: "m", Age: 2}, rpc.ErrDuplicate)
+			wantHits(t, users.byAge.Find(t.Context(), c, 2), "")
+			setUser(t, c, "ada", to, nil)
+			time.Sleep(to.TTL)
+			setUser(t, c, "bob", user{Mail: "m"}, nil)
+			setUser(t, c, "bob", user{Deletes: true}, nil)
+		}
+		tooLarge := slices.Repeat([]string{strings.Repeat("x", 400)}, 11_000)
+		setUser(t, c, "big", user{Mail: "claimed in vain", Cities: tooLarge}, rpc.ErrRejected)
+		c.Skip(2 * time.Minute)
+		if page := must(c.Any().List(t.Context(), admin.ListQuery{Type: "user.unique", Limit: 9})); len(page.Items) > 0 {
+			t.Errorf("claims are left: %v", page.Items)
+		}
+	})
+}
+
+// 64 callers race for 100 values, while members are killed and cut off. Each caller is the only writer of its key.
+func TestUniqueRace(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{users.typ}, Latency: 2 * time.Millisecond})
+		x, seed := c.Client(), testenv.Seed(t)
+		var holders sync.Map // by value: a key that certainly has it
+		var wg sync.WaitGroup
+		var ended atomic.Bool
+		var won, lost atomic.Int64
+		for i := range 64 {
+			wg.Go(func() {
+				key, held := fmt.Sprint("k", i), ""
+				for r := rand.New(rand.NewPCG(seed, uint64(i))); !ended.Load(); time.Sleep(time.Duration(r.IntN(800)) * time.Millisecond) {
+					value, wasHeld := fmt.Sprint("v", r.IntN(100)), holders.CompareAndDelete(held, key)
+					_, err := users.set.Ask(within(t, time.Minute), x, key, user{Mail: value})
+					switch {
+					case err == nil:
+						held = value
+						won.Add(1)
+					case errors.Is(err, rpc.ErrDuplicate):
+						lost.Add(1)
+					case !rpc.ClassOf(err).NoEffect():
+						continue
+					}
+					if err == nil || wasHeld {
+						if other, exists := holders.LoadOrStore(held, key); exists {
+							t.Errorf("%s and %s both have %s", other, key, held)
+						}
+					}
+				}
+			})
+		}
+		for i := range testenv.ByTier(1, 2, 6) {
+			time.Sleep(time.Second)
+			c.Restart(i % 3)
+			c.Settle()
+			c.Partition([]int{(i + 1) % 3}, []int{i % 3, (i + 2) % 3})
+			time.Sleep(2 * time.Second)
+			c.Heal()
+			c.Settle()
+		}
+		ended.Store(true)
+		wg.Wait()
+		c.Skip(2 * time.Minute)
+		var values, claims []string
+		for e, err := range users.typ.List(t.Context(), x, "") {
+			values = append(values, "mail/"+must(e, err).State.Mail)
+		}
+		for _, item := range must(c.Any().List(t.Context(), admin.ListQuery{Type: "user.unique", Limit: 200})).Items {
+			claims = append(claims, item.Key)
+		}
+		if slices.Sort(values); !slices.Equal(values, claims) || won.Load() < 64 || lost.Load() < 64 {
+			t.Errorf("after %d successes and %d duplicates, got the values\n%v and the claims\n%v", won.Load(), lost.Load(), values, claims)
+		}
+	})
+}
+
+// An index is added to existing data, by a rolling upgrade with a rollback. It never returns too few keys.
+func TestIndexIsBuiltForExistingKeys(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		programs := slices.Repeat([]userProgram{newUserProgram(false)}, 3)
+		c := chainmailtest.New(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) {
+			c.Types = []actor.Registered{programs[i].typ}
+		}})
+		ctx := t.Context()
+		start := func(p userProgram, members ...int) {
+			for _, i := range members {
+				programs[i] = p
+				c.Restart(i)
+				c.Settle()
+			}
+		}
+		wantError := func(x *actor.SecondaryIndex[user, string], want error, text string) {
+			t.Helper()
+			if _, err := x.Count(ctx, c, "x"); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
+				t.Fatalf("got %v, want %v with %q", err, want, text)
+			}
+		}
+		writeAll := func(city string) {
+			for i := range 20 {
+				setUser(t, c, fmt.Sprint(i), user{Mail: fmt.Sprint(i), Cities: []string{city}}, nil)
+			}
+		}
+		writeAll("Oslo")
+		wantError(users.byCity, rpc.ErrRejected, "no member has index")
+		start(users, 0, 1)
+		wantError(users.byCity, rpc.ErrUnavailable, "m2 does not have the index")
+		start(users, 2)
+		if n := must(users.byCity.Count(ctx, c, "Oslo")); n != 20 {
+			t.Errorf("got %d keys, want 20", n)
+		}
+		setUser(t, c, "new", user{Mail: "7"}, rpc.ErrDuplicate)
+
+		start(newUserProgram(false), 0, 1, 2)
+		writeAll("Rome")
+		setUser(t, c, "twin", user{Mail: "7"}, nil)
+		start(users, 0, 1, 2)
+		if oslo, rome := must(users.byCity.Count(ctx, c, "Oslo")), must(users.byCity.Count(ctx, c, "Rome")); oslo != 0 || rome != 20 {
+			t.Errorf("got %d keys in Oslo and %d in Rome, want 0 and 20", oslo, rome)
+		}
+		wantError(users.byMail, rpc.ErrUnavailable, "cluster index status")
+		if got := c.Any().Admin().Indexes(ctx)[2]; got.Index != "mail" || got.Indexed != 60 || got.Unindexed != 3 {
+			t.Errorf("with one duplicate, the status is %+v", got)
+		}
+		setUser(t, c, "twin", user{Mail: "own"}, nil)
+		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "7", "z"), "7=7 8=8 9=9 twin=own")
+	})
+}
+
+// A restore brings the index back, but takes no unique value from a key that has it now.
+func TestIndexAfterRestore(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, n := t.Context(), c.Any()
+		setUser(t, c, "ada", user{Mail: "m", Age: 1}, nil)
+		saved := map[string]admin.Item{}
+		for _, typ := range []string{"user", "user.unique"} {
+			saved[typ] = must(n.List(ctx, admin.ListQuery{Type: typ, Backup: true})).Items[0]
+		}
+		setUser(t, c, "ada", user{Mail: "n", Age: 2}, nil)
+		setUser(t, c, "bob", user{Mail: "m", Age: 3}, nil)
+		for typ, x := range saved {
+			must(n.Admin().Restore(ctx, typ, x.Key, x.Pages, true))
+		}
+		wantHits(t, users.byAge.Range(ctx, c, 0, 9), "ada=1 bob=3")
+		setUser(t, c, "ada", user{Mail: "m", Age: 4}, rpc.ErrDuplicate)
+		setUser(t, c, "bob", user{Mail: "n"}, nil)
+		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "a", "z"), "ada=m bob=n")
+	})
+}
+
+func TestIndexDefinitionErrors(t *testing.T) {
+	values := func(*user) []string { return nil }
+	for want, define := range map[string]func(*actor.Type[user]){
+		"without blanks":   func(typ *actor.Type[user]) { actor.Index(typ, "a/b", values) },
+		"defined twice":    func(typ *actor.Type[user]) { actor.Index(typ, "a", values); actor.Index(typ, "a", values) },
+		"has no function":  func(typ *actor.Type[user]) { actor.Index[user, int](typ, "a", nil) },
+		"cannot be Inline": func(typ *actor.Type[user]) { actor.Unique(typ, "a", values) },
+	} {
+		typ := actor.NewType("user", actor.Options[user]{Inline: true})
+		if define(typ); !strings.Contains(fmt.Sprint(actor.Check(typ)), want) {
+			t.Errorf("got %v, want an error with %q", actor.Check(typ), want)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/internal/api"
+)
+
+func indexCmd(c *cli) *cobra.Command {
+	return newGroup("index", "Find keys by a secondary index, and see how far it is built", indexStatusCmd(c), indexFindCmd(c))
+}
+
+func indexStatusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they have")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		var all []admin.IndexStatus
+		err := cl.Do(ctx, http.MethodGet, "/v1/indexes", nil, &all, true)
+		return c.printResult(all, err, func(w io.Writer) {
+			fmt.Fprintln(w, "TYPE\tINDEX\tUNIQUE\tINDEXED\tLEFT\tSTATE")
+			for _, x := range all {
+				fmt.Fprintf(w, "%s\t%s\t%t\t%d\t%d\t%s\n", x.Type, x.Index, x.Unique, x.Indexed, x.Unindexed, indexState(x))
+			}
+		})
+	})
+	return cmd
+}
+
+func indexState(x admin.IndexStatus) (text string) {
+	switch text = "ready"; {
+	case len(x.MissingOn) > 0:
+		text = "waits for the upgrade of " + strings.Join(x.MissingOn, ", ")
+	case x.Unindexed > 0:
+		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
+	}
+	if len(x.Silent) > 0 {
+		text += "; no answer from " + strings.Join(x.Silent, ", ")
+	}
+	return text
+}
+
+func indexFindCmd(c *cli) *cobra.Command {
+	cmd := newCommand("find TYPE INDEX [VALUE]", cobra.RangeArgs(2, 3), "List the keys with a value, or with one in a range")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	cmd.Flags().String("from", "", "without VALUE: the lowest value")
+	cmd.Flags().String("to", "", "without VALUE: the highest value")
+	count := cmd.Flags().Bool("count", false, "print only the number of hits")
+	limit := cmd.Flags().Int("limit", 100, "largest number of hits; 0: all")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}}
+		for _, name := range []string{"from", "to"} {
+			if f := cmd.Flags().Lookup(name); f.Changed {
+				q.Set(name, f.Value.String())
+			}
+		}
+		hits := []api.Hit{}
+		for {
+			var page api.HitPage
+			if q.Set("limit", "1000"); *limit > 0 {
+				q.Set("limit", fmt.Sprint(*limit-len(hits)))
+			}
+			if err := cl.Do(ctx, http.MethodGet, api.IndexPath(args[0], args[1], q), nil, &page, true); err != nil || *count {
+				return c.printResult(page.Count, err, func(w io.Writer) { fmt.Fprintln(w, *page.Count) })
+			}
+			if hits = append(hits, page.Hits...); page.Next == "" {
+				break
+			} else if len(hits) == *limit {
+				defer c.say("there are more hits than these %d; to see all, use --limit 0", *limit)
+				break
+			}
+			q.Set("after", page.Next)
+		}
+		return c.Print(hits, func(w io.Writer) {
+			fmt.Fprintln(w, "VALUE\tKEY\tSTATE")
+			for _, x := range hits {
+				fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(string(x.Indexed)), oneLine(x.Key), truncate(oneLine(string(x.Value)), maxCellWidth))
+			}
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,100 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"chainmail/admin"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+)
+
+// Hit is a key that a query of an index has found. Value has the same format as in Item.
+type Hit struct {
+	Name
+	Indexed json.RawMessage `json:"indexed"` // the value under which it was found
+	Stamp   string          `json:"stamp"`
+	Value   json.RawMessage `json:"value"`
+}
+
+// HitPage is one page of the hits of a query, or their number.
+type HitPage struct {
+	Hits  []Hit  `json:"hits"`
+	Next  string `json:"next,omitempty"` // the value of ?after= for the next page; "" after the last
+	Count *int   `json:"count,omitempty"`
+}
+
+// IndexPath returns the path that queries an index.
+func IndexPath(typ, index string, query url.Values) string {
+	return "/v1/indexes/" + escapeSegment(typ) + "/" + escapeSegment(index) + "?" + query.Encode()
+}
+
+func (h *actorHandlers) listIndexes(w http.ResponseWriter, r *http.Request) error {
+	return respond(w, r, func(ctx context.Context) ([]admin.IndexStatus, error) { return h.node.Admin().Indexes(ctx), nil })
+}
+
+// maxHitBytes is the size of the states at which a page of hits ends.
+const maxHitBytes = 8 << 20
+
+// find serves one page of the keys with ?value=, or with a value between ?from= and ?to=.
+func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
+	typ, name := r.PathValue("type"), r.PathValue("index")
+	t := h.types.custom[typ]
+	if t == nil || t.Index(name) == nil {
+		unknown := problem("rejected", "member %s has no type %q with an index %q", h.node.ID(), typ, name)
+		unknown.Hint = "cluster index status"
+		return h.types.missing(typ, calls.FindPrefix+name, unknown)
+	}
+	q, err := readFindQuery(t.Index(name), r.URL.Query())
+	if err != nil {
+		return err
+	}
+	limit, err := uintParam(r, "limit", defaultLimit)
+	if err != nil {
+		return err
+	}
+	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {
+		if page.Hits = []Hit{}; r.URL.Query().Get("count") == "true" {
+			n, err := t.Count(ctx, h.node, q)
+			page.Count = &n
+			return page, findHints.apply(err)
+		}
+		size, last := 0, ""
+		for x, err := range t.Find(ctx, h.node, q) {
+			if err != nil {
+				return page, findHints.apply(err)
+			}
+			if len(page.Hits) == int(min(max(limit, 1), maxLimit)) || size > maxHitBytes {
+				page.Next = last
+				break
+			}
+			hit := Hit{Name: MakeName(x.Key), Stamp: x.Stamp}
+			hit.Indexed, _ = json.Marshal(q.Index.Show(x.Value)) // a string or an integer
+			if hit.Value, err = t.ShowState(x.Pages); err != nil {
+				return page, err
+			}
+			page.Hits, size, last = append(page.Hits, hit), size+len(hit.Value), x.Cursor
+		}
+		return page, nil
+	})
+}
+
+var findHints = hints{"unavailable": "cluster index status"}
+
+func readFindQuery(index *host.Index, v url.Values) (q host.FindQuery, err error) {
+	q = host.FindQuery{Index: index, To: strings.Repeat("\xff", host.MaxValueBytes), Cursor: v.Get("after")}
+	if v.Has("value") && (v.Has("from") || v.Has("to")) {
+		return q, problem("bad-request", "give either value, or from and to")
+	}
+	for name, bounds := range map[string][]*string{"value": {&q.From, &q.To}, "from": {&q.From}, "to": {&q.To}} {
+		for i := 0; v.Has(name) && i < len(bounds); i++ {
+			if *bounds[i], err = index.Parse(v.Get(name)); err != nil {
+				return q, problem("bad-request", "%s: %v", name, err)
+			}
+		}
+	}
+	return q, nil
+}

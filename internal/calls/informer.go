@@ -1,0 +1,327 @@
+package calls
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"iter"
+	"maps"
+	"sync"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/changes"
+	"chainmail/rpc"
+)
+
+const (
+	// The pause after a listing is resyncInterval, or resyncCost times its duration if that is longer. This
+	// listing finds the writes that took effect although they were not acknowledged.
+	resyncInterval = 30 * time.Second
+	resyncCost     = 100
+	// After a gap, these take their place.
+	gapResyncInterval = 200 * time.Millisecond
+	gapResyncCost     = 2
+	// retryInterval is the pause after a poll or a listing has failed.
+	retryInterval = time.Second
+	// pollInterval is the pause after a poll with changes, so that the next one has a batch.
+	pollInterval = 20 * time.Millisecond
+	// tombstoneTTL is how long the informer remembers a deleted key. An older state of it must not arrive
+	// later, so it exceeds the time for which a Hub keeps a change, a poll takes, and an answer stays valid.
+	tombstoneTTL = 2 * (2*changes.MaxAge + watchTimeout)
+	// seenOverhead estimates the memory of a key in the view, without its name.
+	seenOverhead = 128
+)
+
+// informer follows the keys with a prefix, like the informer of a Kubernetes client. Listings are its
+// source of truth. Between them, it polls each member for the states that it has committed as an owner.
+// One goroutine runs the informer and the consumer. It starts a poller for each member, and waits for them.
+type informer struct {
+	s       Sender
+	prefix  core.Key
+	yield   func(PageEvent, error) bool
+	reserve func(bytes int64) bool
+
+	view        map[string]seen
+	bytes, peak int64 // of view
+	pruned      time.Time
+
+	pollers map[string]bool // by member: whether it has answered or failed yet
+	answers chan polled
+
+	resync
+}
+
+// resync is the progress of an informer's listings.
+type resync struct {
+	timer     *time.Timer // for the next page
+	count     uint32      // listings begun
+	isListing bool
+	after     string
+	took      time.Duration
+	notBefore time.Time // the earliest time for a listing after a gap
+	hasGap    bool      // the next listing has not begun since a gap
+	isStale   bool      // no listing has ended that began after the last gap
+	hasSynced bool
+}
+
+// seen is what an informer remembers of a key.
+type seen struct {
+	stamp   core.Stamp // zero if a listing has found the key missing
+	sum     uint64     // of the state; 0 for a tombstone
+	listing uint32     // resync.count when the key was last seen
+	isOld   bool       // a tombstone that the next prune removes
+}
+
+// polled is a poller's report.
+type polled struct {
+	changes.Batch
+	member string
+	at     time.Time
+	isLast bool  // the member has left the ring
+	err    error // ends the watch
+}
+
+var errStopped = errors.New("the consumer has stopped")
+
+// WatchAll implements actor.Type.WatchAll for raw pages. An event without a key is a progress
+// notification. If reserve is not nil, it is asked for the memory that the watcher needs for each key.
+func WatchAll(ctx context.Context, s Sender, typ, prefix string, reserve func(bytes int64) bool) iter.Seq2[PageEvent, error] {
+	return func(yield func(PageEvent, error) bool) {
+		w := &informer{s: s, prefix: core.Key{Type: typ, Name: prefix}, yield: yield, reserve: reserve,
+			view: map[string]seen{}, pruned: time.Now(), pollers: map[string]bool{}, answers: make(chan polled)}
+		if err := w.run(ctx); err != errStopped {
+			yield(PageEvent{}, err)
+		}
+	}
+}
+
+func (w *informer) run(ctx context.Context) (err error) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	w.timer = time.NewTimer(retryInterval) // the first listing waits that long for the pollers
+	defer w.timer.Stop()
+	progress := time.NewTicker(watchTimeout)
+	defer progress.Stop()
+	for err == nil {
+		for _, m := range w.s.Placement().Base {
+			if _, isRunning := w.pollers[m.ID]; !isRunning {
+				w.pollers[m.ID] = false
+				wg.Go(func() { w.poll(ctx, m.ID) })
+			}
+		}
+		select {
+		case p := <-w.answers:
+			err = w.apply(ctx, &p)
+		case <-w.timer.C:
+			err = w.listPage(ctx)
+		case <-progress.C:
+			if w.prune(); w.hasSynced && !w.isStale {
+				err = w.emit(PageEvent{})
+			}
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	return err
+}
+
+// poll reports the changes of one member until it leaves the ring.
+func (w *informer) poll(ctx context.Context, id string) {
+	var after changes.Cursor
+	for wasDown := false; ; {
+		placement := w.s.Placement()
+		m, _ := placement.Member(id)
+		p := polled{member: id, isLast: !membership.In(placement.Base, id)}
+		wait, done := context.WithTimeout(ctx, watchTimeout)
+		r, err := w.s.Do(wait, changesCall(w.prefix, id, after))
+		if done(); err == nil {
+			p.Batch, err = changes.Parse(r.Body)
+		}
+		if err != nil && !mayRepeat(err) {
+			p.err = err
+		}
+		// A member that cannot be polled may still commit. Once it is marked down, one more listing is enough.
+		p.HasGap, p.at = p.HasGap || p.isLast || err != nil && !wasDown, time.Now()
+		after, wasDown = p.Next, err != nil && m.Down
+		select {
+		case w.answers <- p:
+		case <-ctx.Done():
+			return
+		}
+		if p.isLast || err != nil && !Sleep(ctx, retryInterval) || len(p.Changes) > 0 && !Sleep(ctx, pollInterval) {
+			return
+		}
+	}
+}
+
+// apply passes on the changes of a poll that are newer than the view.
+func (w *informer) apply(ctx context.Context, p *polled) error {
+	if w.pollers[p.member] = true; p.isLast {
+		delete(w.pollers, p.member)
+	}
+	if p.HasGap {
+		w.noteGap()
+	}
+	for _, c := range p.Changes {
+		var err error
+		switch old, isKnown := w.view[c.Key]; {
+		case time.Since(p.at) > changes.MaxAge: // the consumer was slow; see tombstoneTTL
+			w.noteGap()
+			return nil
+		case !old.stamp.Less(c.Stamp):
+		case c.Pages == nil || isKnown && old.stamp.IsZero(): // the change may be older than the delete
+			err = w.read(ctx, c.Key)
+		default:
+			err = w.set(c.Key, c.Stamp, c.Pages)
+		}
+		if mayRepeat(err) {
+			w.noteGap()
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return p.err
+}
+
+// noteGap schedules a listing, because changes may be missing.
+func (w *informer) noteGap() {
+	w.hasGap, w.isStale = true, true
+	for _, hasReported := range w.pollers {
+		if !hasReported && w.count == 0 { // its first answer will be a gap too
+			return
+		}
+	}
+	if !w.isListing {
+		w.timer.Reset(time.Until(w.notBefore))
+	}
+}
+
+// read gets the current state of one key.
+func (w *informer) read(ctx context.Context, key string) error {
+	page, err := w.list(ctx, ListQuery{Prefix: key, Limit: 1})
+	switch {
+	case err != nil:
+		return err
+	case len(page.Items) > 0 && page.Items[0].Key == key:
+		return w.setListed(&page.Items[0])
+	}
+	return w.set(key, core.Stamp{}, nil)
+}
+
+func (w *informer) list(ctx context.Context, q ListQuery) (admin.ListPage, error) {
+	ctx, done := context.WithTimeout(ctx, watchTimeout)
+	defer done()
+	q.Type = w.prefix.Type
+	return ListPage(ctx, w.s, q)
+}
+
+// listPage begins or continues a listing. At its end, the keys that it has not seen are deleted.
+func (w *informer) listPage(ctx context.Context) error {
+	if !w.isListing {
+		w.count++
+		w.isListing, w.hasGap, w.after, w.took = true, false, "", 0
+	}
+	began := time.Now()
+	page, err := w.list(ctx, ListQuery{Prefix: w.prefix.Name, After: w.after, Limit: MaxListItems})
+	if mayRepeat(err) {
+		w.isStale = true
+		w.timer.Reset(retryInterval)
+		return nil
+	}
+	w.took += time.Since(began)
+	for i := 0; i < len(page.Items) && err == nil; i++ {
+		w.after, err = page.Items[i].Key, w.setListed(&page.Items[i])
+	}
+	if err != nil || page.More {
+		w.timer.Reset(0)
+		return err
+	}
+	return w.endListing()
+}
+
+func (w *informer) endListing() error {
+	for key, s := range w.view {
+		if s.sum != 0 && s.listing != w.count {
+			if err := w.set(key, core.Stamp{}, nil); err != nil {
+				return err
+			}
+		}
+	}
+	w.isListing, w.isStale = false, w.hasGap
+	w.notBefore = time.Now().Add(max(gapResyncInterval, gapResyncCost*w.took))
+	if w.timer.Reset(max(resyncInterval, resyncCost*w.took)); w.hasGap {
+		w.noteGap()
+	}
+	if w.hasSynced {
+		return nil
+	}
+	w.hasSynced = true
+	return w.emit(PageEvent{})
+}
+
+// setListed passes on the state of a listing, whatever its stamp is. It was read after everything in the
+// view, so it is older only if writes were declared lost.
+func (w *informer) setListed(x *admin.Item) error {
+	stamp, err := kinds.ParseStamp(x.Stamp)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(x.Pages, func(name string, _ []byte) bool { return !kinds.IsWatchedPage(name) })
+	return w.set(x.Key, stamp, x.Pages)
+}
+
+// set records the state of a key, and yields it if it differs from the last one.
+func (w *informer) set(key string, stamp core.Stamp, pages map[string][]byte) error {
+	old, isKnown := w.view[key]
+	if !isKnown {
+		w.bytes += int64(len(key) + seenOverhead)
+	}
+	if w.reserve != nil && w.bytes > w.peak {
+		if !w.reserve(w.bytes - w.peak) {
+			return &rpc.Error{Class: rpc.ErrRejected, Type: w.prefix.Type, Key: w.prefix.Name + "*", Method: "watch",
+				Version: w.s.Placement().Version, Text: fmt.Sprintf("the member has no memory for more than %d of the keys; "+
+					"watch a longer prefix, use package client, or raise limits.queued_bytes", len(w.view))}
+		}
+		w.peak = w.bytes
+	}
+	now := seen{stamp: stamp, listing: w.count}
+	for name, data := range pages {
+		now.sum += maphash.Comparable(seed, [2]uint64{maphash.String(seed, name), maphash.Bytes(seed, data)})
+	}
+	if w.view[key] = now; now.sum == old.sum {
+		return nil
+	}
+	return w.emit(PageEvent{Key: key, Deleted: len(pages) == 0, State: pages})
+}
+
+func (w *informer) emit(e PageEvent) error {
+	if !w.yield(e, nil) {
+		return errStopped
+	}
+	return nil
+}
+
+// prune removes the tombstones that are older than tombstoneTTL.
+func (w *informer) prune() {
+	if time.Since(w.pruned) < tombstoneTTL {
+		return
+	}
+	w.pruned = time.Now()
+	for key, s := range w.view {
+		if s.isOld {
+			delete(w.view, key)
+			w.bytes -= int64(len(key) + seenOverhead)
+		} else if s.sum == 0 {
+			s.isOld = true
+			w.view[key] = s
+		}
+	}
+}

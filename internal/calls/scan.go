@@ -1,0 +1,141 @@
+package calls
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"strings"
+
+	"chainmail/admin"
+	"chainmail/engine/core"
+	"chainmail/internal/binenc"
+	"chainmail/internal/changes"
+)
+
+// A scan is a call about many keys of a type. Its Key.Name is a prefix, which may be empty. No actor runs
+// it: the member that gets it asks the other members. It is validated, authorized and intercepted like any
+// other call.
+
+// The methods of scans.
+const (
+	ListMethod    = "@list"          // the body is a ListQuery
+	ChangesMethod = "@changes"       // the body is a member and a changes.Cursor; the answer is a changes.Batch
+	findMethod    = "@" + FindPrefix // followed by the name of an index; otherwise like ListMethod
+)
+
+// FindPrefix followed by the name of an index is the method that permissions and interceptors see for a
+// query of that index. Members register it with the methods of the type.
+const FindPrefix = "find:"
+
+// IsScan reports whether a method is that of a scan.
+func IsScan(method string) bool {
+	return method == ListMethod || method == ChangesMethod || strings.HasPrefix(method, findMethod)
+}
+
+// ListQuery selects one page of keys, in the order of their names or of a secondary index.
+type ListQuery struct {
+	Type, Prefix string
+	// Index is the name of a secondary index, or "". With an index, Prefix is ignored, and From and To are
+	// the lowest and the highest value. After and the keys of the items are then the names of entries; see
+	// core.SplitEntry.
+	Index, From, To string
+	After           string
+	Limit           int
+}
+
+// MaxListItems is the maximum of ListQuery.Limit.
+const MaxListItems = 1000
+
+func (q *ListQuery) call() Call {
+	c := Call{Request: core.Request{Key: core.Key{Type: q.Type, Name: q.Prefix}, Method: ListMethod}, Shown: "list", ReadOnly: true}
+	if q.Index != "" {
+		c.Key.Name, c.Method, c.Shown = "", findMethod+q.Index, FindPrefix+q.Index
+	}
+	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
+	return c
+}
+
+// ParseListQuery decodes a scan other than ChangesMethod.
+func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
+	in := binenc.NewReader(r.Body)
+	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
+	q.Limit = int(min(in.Number(), MaxListItems))
+	index, isFind := strings.CutPrefix(r.Method, findMethod)
+	if isFind {
+		q.Index = index
+	}
+	return q, in.Whole() && (!isFind || index != "")
+}
+
+// maxPageBytes is the size at which an encoded page ends. With one more state, it fits into a frame.
+const maxPageBytes = 4 << 20
+
+// AppendPage encodes the answer to a ListQuery. It omits the owners of the keys.
+func AppendPage(dst []byte, page admin.ListPage) []byte {
+	at := len(dst)
+	dst = append(dst, 0)
+	for _, x := range page.Items {
+		if len(dst) > maxPageBytes {
+			page.More = true
+			break
+		}
+		dst = binenc.AppendNumber(binenc.Append(binenc.Append(dst, x.Key), x.Stamp), uint64(len(x.Pages)))
+		for name, data := range x.Pages {
+			dst = binenc.Append(binenc.Append(dst, name), data)
+		}
+	}
+	if page.More {
+		dst[at] = 1
+	}
+	return dst
+}
+
+// ListPage returns one page of a listing.
+func ListPage(ctx context.Context, s Sender, q ListQuery) (page admin.ListPage, _ error) {
+	r, err := s.Do(ctx, q.call())
+	if err != nil {
+		return page, err
+	}
+	in := binenc.NewReader(r.Body)
+	for page.More = in.Byte() == 1; in.More(); {
+		page.Items = append(page.Items, admin.Item{Key: in.Text(), Stamp: in.Text(), Pages: in.Pages()})
+	}
+	if in.Bad() || page.More && len(page.Items) == 0 {
+		return admin.ListPage{}, fmt.Errorf("list %s: cannot decode an answer of %d bytes", q.Type, len(r.Body))
+	}
+	return page, nil
+}
+
+// List yields the items of all pages of a listing. The pages begin small, because many callers stop early.
+func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, error] {
+	const firstLimit = 100
+	return func(yield func(admin.Item, error) bool) {
+		q := q
+		for q.Limit = firstLimit; ; q.Limit = min(4*q.Limit, MaxListItems) {
+			page, err := ListPage(ctx, s, q)
+			if err != nil {
+				yield(admin.Item{}, err)
+			}
+			for _, x := range page.Items {
+				if q.After = x.Key; !yield(x, nil) {
+					return
+				}
+			}
+			if !page.More {
+				return
+			}
+		}
+	}
+}
+
+func changesCall(prefix core.Key, member string, after changes.Cursor) Call {
+	body := after.Append(binenc.Append(nil, member))
+	return Call{Request: core.Request{Key: prefix, Method: ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
+}
+
+// ParseChangesQuery decodes the body of ChangesMethod.
+func ParseChangesQuery(body []byte) (member string, after changes.Cursor, ok bool) {
+	in := binenc.NewReader(body)
+	member, after = in.Text(), changes.ReadCursor(&in)
+	return member, after, in.Whole()
+}

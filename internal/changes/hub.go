@@ -1,0 +1,220 @@
+package changes
+
+import (
+	"container/list"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/engine/core"
+)
+
+const (
+	// MaxAge is how long a change is kept, and a log that nobody polls.
+	MaxAge = 10 * time.Second
+	// MaxWait is how long a poll waits for a change.
+	MaxWait = 4 * time.Second
+
+	maxLogBytes = 4 << 20
+	// When all logs together exceed maxTotalBytes, each is trimmed to an equal part of half that. So a busy
+	// prefix takes nothing from a quiet one.
+	maxTotalBytes = 32 << 20
+	// Beyond maxLogs, a new log replaces one for which no poll waits. The transport limits waiting polls.
+	maxLogs = 16384
+	// maxAnswerBytes leaves space for one more change below the transport's limit of 1 MiB.
+	maxAnswerBytes = 768 << 10
+	entryOverhead  = 160
+)
+
+// Hub keeps the recent commits of one member for the watchers of prefixes. It is safe for concurrent use.
+// The zero value is ready to use.
+type Hub struct {
+	isInUse atomic.Bool // there are logs; lets Publish skip the lock
+
+	mu      sync.Mutex
+	logs    map[core.Key]*log // by type and prefix
+	lengths []int             // includes the length of each prefix once
+	bytes   int               // of all logs
+	swept   time.Time
+}
+
+// log has the latest change of each key with one prefix, oldest first.
+type log struct {
+	id      uint64 // random, so that a cursor of an earlier log does not match
+	last    uint64 // sequence number of the newest change
+	dropped uint64 // sequence number of the newest change that was trimmed
+	entries list.List
+	byKey   map[string]*list.Element
+	bytes   int
+
+	polled  time.Time
+	waiting int           // polls
+	changed chan struct{} // closed by the next change; nil if no poll has waited since the last
+}
+
+type entry struct {
+	key  string
+	seq  uint64
+	at   time.Time
+	data []byte // the encoded Change
+}
+
+// Publish adds a commit to the logs of the prefixes of its key. It does not wait for any watcher.
+func (h *Hub) Publish(c *core.Committed) {
+	if !h.isInUse.Load() {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	h.sweep(now)
+	var data []byte
+	for _, n := range h.lengths {
+		if n > len(c.Key.Name) {
+			continue
+		}
+		if l := h.logs[core.Key{Type: c.Key.Type, Name: c.Key.Name[:n]}]; l != nil {
+			if data == nil {
+				data = encode(c)
+			}
+			l.last++
+			h.add(l, &entry{c.Key.Name, l.last, now, data})
+		}
+	}
+}
+
+func (h *Hub) add(l *log, e *entry) {
+	if old := l.byKey[e.key]; old != nil {
+		h.remove(l, old)
+	}
+	l.byKey[e.key] = l.entries.PushBack(e)
+	l.bytes, h.bytes = l.bytes+e.size(), h.bytes+e.size()
+	h.trim(l, func(*entry) bool { return l.bytes > maxLogBytes })
+	if h.bytes > maxTotalBytes {
+		for _, other := range h.logs {
+			h.trim(other, func(*entry) bool { return other.bytes > maxTotalBytes/2/len(h.logs) })
+		}
+	}
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
+	}
+}
+
+func (e *entry) size() int { return cap(e.data) + entryOverhead }
+
+func (h *Hub) remove(l *log, at *list.Element) {
+	e := l.entries.Remove(at).(*entry)
+	delete(l.byKey, e.key)
+	l.bytes, h.bytes = l.bytes-e.size(), h.bytes-e.size()
+}
+
+// trim removes the oldest entry of a log for as long as mustGo is true for it.
+func (h *Hub) trim(l *log, mustGo func(*entry) bool) {
+	for at := l.entries.Front(); at != nil && mustGo(at.Value.(*entry)); at = l.entries.Front() {
+		l.dropped = at.Value.(*entry).seq
+		h.remove(l, at)
+	}
+}
+
+// sweep removes the changes and the logs that are older than MaxAge, at most once a second.
+func (h *Hub) sweep(now time.Time) {
+	if now.Sub(h.swept) < time.Second {
+		return
+	}
+	h.swept, h.lengths = now, nil
+	for prefix, l := range h.logs {
+		if l.waiting == 0 && now.Sub(l.polled) > MaxAge {
+			h.closeLog(prefix)
+			continue
+		}
+		h.trim(l, func(e *entry) bool { return now.Sub(e.at) > MaxAge })
+		h.addLength(len(prefix.Name))
+	}
+	h.isInUse.Store(len(h.logs) > 0)
+}
+
+func (h *Hub) addLength(n int) {
+	if i, found := slices.BinarySearch(h.lengths, n); !found {
+		h.lengths = slices.Insert(h.lengths, i, n)
+	}
+}
+
+func (h *Hub) closeLog(prefix core.Key) {
+	h.bytes -= h.logs[prefix].bytes
+	delete(h.logs, prefix)
+}
+
+// openLog returns the log of a prefix, and creates it if necessary.
+func (h *Hub) openLog(prefix core.Key) *log {
+	if l := h.logs[prefix]; l != nil {
+		return l
+	}
+	for other, l := range h.logs {
+		if len(h.logs) < maxLogs {
+			break
+		}
+		if l.waiting == 0 {
+			h.closeLog(other)
+		}
+	}
+	if h.logs == nil {
+		h.logs = map[core.Key]*log{}
+	}
+	h.logs[prefix] = &log{id: rand.Uint64() | 1, byKey: map[string]*list.Element{}}
+	h.addLength(len(prefix.Name))
+	h.isInUse.Store(true)
+	return h.logs[prefix]
+}
+
+// Poll returns the encoded Batch of the changes after a cursor, for the keys of prefix.Type whose names begin
+// with prefix.Name. If there are none, it waits for one until ctx ends, but at most MaxWait.
+func (h *Hub) Poll(ctx context.Context, prefix core.Key, after Cursor) []byte {
+	parts, l, changed := h.collect(prefix, after, true)
+	if changed != nil {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-time.After(MaxWait):
+		}
+		parts, _, _ = h.collect(prefix, after, false)
+		h.mu.Lock()
+		l.waiting--
+		h.mu.Unlock()
+	}
+	return slices.Concat(parts...)
+}
+
+// collect returns the parts of the answer to a poll. If there is nothing new and mayWait is true, it counts
+// the poll in l.waiting, and returns a channel to wait for instead.
+func (h *Hub) collect(prefix core.Key, after Cursor, mayWait bool) (parts [][]byte, l *log, changed chan struct{}) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	h.sweep(now)
+	l = h.openLog(prefix)
+	l.polled = now
+	switch {
+	case after.log != l.id || after.seq < l.dropped || after.seq > l.last:
+		return [][]byte{append(Cursor{l.id, l.last}.Append(nil), 1)}, l, nil
+	case after.seq == l.last && mayWait:
+		if l.waiting++; l.changed == nil {
+			l.changed = make(chan struct{})
+		}
+		return nil, l, l.changed
+	}
+	var first *list.Element
+	for at := l.entries.Back(); at != nil && at.Value.(*entry).seq > after.seq; at = at.Prev() {
+		first = at
+	}
+	parts = [][]byte{nil}
+	for at, size := first, 0; at != nil && size < maxAnswerBytes; at = at.Next() {
+		e := at.Value.(*entry)
+		parts, size, after.seq = append(parts, e.data), size+len(e.data), e.seq
+	}
+	parts[0] = append(after.Append(nil), 0)
+	return parts, l, nil
+}

@@ -1,0 +1,184 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
+)
+
+// Index is the definition of a secondary index; see actor.Index. Its values are strings that sort like the
+// application's values.
+type Index struct {
+	Name     string
+	IsUnique bool
+	Values   func(state any) []string
+	Parse    func(text string) (value string, err error) // for callers that are not Go programs
+	Show     func(value string) any                      // the inverse of Parse
+}
+
+const (
+	// MaxValueBytes is the maximum size of an indexed value. With the name of its index, it must fit into
+	// the name of a page, even if each byte is escaped.
+	MaxValueBytes = 400
+	// maxValues is the maximum number of values that one key has in one index. Each write compares all of them.
+	maxValues = 1000
+	// maxIndexes keeps the page with the names of a type's indexes below the limit for names.
+	maxIndexes = 12
+)
+
+// DefineIndex adds an index to d. A mistake is an error in the definition of d.
+func (d *Type) DefineIndex(x *Index, hasFunction bool) {
+	switch {
+	case x.Name == "" || len(x.Name) > maxTypeName || strings.ContainsAny(x.Name, "/@ \t\n\x00"):
+		d.Fail("an index's name has 1 to %d bytes, without blanks, / and @: %q", maxTypeName, x.Name)
+	case d.Index(x.Name) != nil:
+		d.Fail("index %q is defined twice", x.Name)
+	case !hasFunction:
+		d.Fail("index %q has no function", x.Name)
+	case len(d.indexes) == maxIndexes:
+		d.Fail("a type has at most %d indexes", maxIndexes)
+	case x.IsUnique && d.Inline:
+		d.Fail("the unique index %q waits for other keys, so the type cannot be Inline", x.Name)
+	}
+	if x.IsUnique && d.claims == nil {
+		if d.claims = newClaimType(d); d.claims.err != nil {
+			d.Fail("%w", d.claims.err)
+		}
+	}
+	d.indexes = append(d.indexes, x)
+	slices.SortFunc(d.indexes, func(a, b *Index) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// Indexes returns the indexes of d, sorted by name.
+func (d *Type) Indexes() []*Index { return d.indexes }
+
+// Index returns the index with the given name, or nil.
+func (d *Type) Index(name string) *Index {
+	if i := slices.IndexFunc(d.indexes, func(x *Index) bool { return x.Name == name }); i >= 0 {
+		return d.indexes[i]
+	}
+	return nil
+}
+
+// indexPages is the common prefix of core.TermPrefix and core.IndexSetPrefix.
+const indexPages = "@index"
+
+// updateIndexes appends to x.Changes what makes the key's index pages match its state. That includes removing
+// the pages of indexes that this program does not have, because they would become wrong.
+//
+// If the key cannot be added to an index, a write of the handler (isWrite) fails. Other messages succeed, and
+// leave the key unindexed until BuildIndexes or a write tries again.
+func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.Executed, isWrite bool) error {
+	if len(i.d.indexes) == 0 && !e.State.HasPrefix(indexPages) || kinds.Deletes(x.Changes) {
+		return nil
+	}
+	obsolete, set := map[string]bool{}, core.IndexSetPrefix
+	for p := range e.State.Under(indexPages, "") {
+		obsolete[p.Name] = true
+	}
+	for _, index := range i.d.indexes {
+		err := i.addTerms(ctx, index, obsolete, x)
+		switch {
+		case err == nil:
+			set += index.Name + "/"
+		case isWrite:
+			return err
+		case i.h.mayLog(i.d.Name + " index " + index.Name):
+			i.h.log.Warn("key cannot be indexed", "key", i.key.Hashed(), "index", index.Name, "error", i.redact(err))
+		}
+	}
+	if set != core.IndexSetPrefix && !obsolete[set] {
+		x.Changes = append(x.Changes, core.Change{Name: set})
+	}
+	delete(obsolete, set)
+	for _, page := range slices.Sorted(maps.Keys(obsolete)) {
+		x.Changes = append(x.Changes, core.Change{Name: page, Delete: true})
+	}
+	return nil
+}
+
+// addTerms appends the missing pages of one index to x.Changes, and removes those that stay from obsolete.
+func (i *instance) addTerms(ctx context.Context, index *Index, obsolete map[string]bool, x *core.Executed) error {
+	values, err := i.valuesOf(index)
+	if err != nil { // keep the pages, so that no unique value is released
+		maps.DeleteFunc(obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, core.TermPrefix+index.Name+"/") })
+		return err
+	}
+	for _, value := range values {
+		page := core.Change{Name: core.TermPrefix + core.Term(index.Name, value)}
+		if obsolete[page.Name] {
+			delete(obsolete, page.Name)
+			continue
+		}
+		if index.IsUnique && err == nil {
+			page.Data, err = i.claim(ctx, index, value)
+		}
+		if err == nil {
+			x.Changes = append(x.Changes, page)
+		}
+	}
+	return err
+}
+
+// valuesOf returns the distinct values that the state has in an index, sorted.
+func (i *instance) valuesOf(index *Index) (values []string, err error) {
+	if i.st == nil {
+		return nil, fmt.Errorf("the state of %s was discarded after a failure", i.key)
+	}
+	err = i.protected("index "+index.Name, func() error {
+		values = slices.Compact(slices.Sorted(slices.Values(index.Values(i.st.ptr.Interface()))))
+		return nil
+	})
+	values = slices.DeleteFunc(values, func(v string) bool { return v == "" })
+	switch {
+	case len(values) > maxValues:
+		err = core.Errorf(core.AppInvalid, "%s would have %d values in index %s; at most %d are allowed",
+			i.key, len(values), index.Name, maxValues)
+	case slices.ContainsFunc(values, func(v string) bool { return len(v) > MaxValueBytes }):
+		err = core.Errorf(core.AppInvalid, "%s would have a value of more than %d bytes in index %s; index a hash of it instead",
+			i.key, MaxValueBytes, index.Name)
+	}
+	return values, err
+}
+
+// IndexCounter counts the copies that are not in an index. *store.Store implements it.
+type IndexCounter interface {
+	Unindexed(typ, index string) int
+}
+
+const (
+	// buildInterval is the interval at which a member looks for copies that are not in an index.
+	buildInterval = 500 * time.Millisecond
+	// rebuildPause and rebuildCost bound how often a member scans a type for them: the pause after a scan
+	// is rebuildPause plus rebuildCost times its duration, without the time for writes.
+	rebuildPause = 2 * time.Second
+	rebuildCost  = 20
+)
+
+// BuildIndexes adds the keys that this member owns to the indexes that lack them, until ctx is done. Keys
+// lack an index after it was added to their type, and after a restore.
+func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter IndexCounter) {
+	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return len(d.indexes) == 0 })
+	for pause := buildInterval; len(types) > 0 && calls.Sleep(ctx, pause); {
+		pause = buildInterval
+		for _, d := range types {
+			missing := slices.DeleteFunc(slices.Clone(d.indexes), func(x *Index) bool {
+				return counter.Unindexed(d.Name, x.Name) == 0 || len(h.cfg.Caller.MembersWithout(d.Name, calls.FindPrefix+x.Name)) > 0
+			})
+			if len(missing) == 0 {
+				continue
+			}
+			scanning := h.convertAll(ctx, copies, d, func(pages core.Pages) bool {
+				return slices.ContainsFunc(missing, func(x *Index) bool { return core.IndexSetOf(pages).IsMissing(x.Name) })
+			}, func() {})
+			pause += rebuildPause + rebuildCost*scanning
+		}
+	}
+}

@@ -1,0 +1,152 @@
+package host
+
+import (
+	"context"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
+)
+
+// Each value of a unique index has a claim: a key of its own, which names the only key that may have the value.
+//
+//  1. A key writes the claim before it commits a new value. It stores the claim's token in the value's page.
+//  2. A claim for another key is replaced only if that key answers through its mailbox that it lacks the value,
+//     and only if the token is still the same. The answer follows the commit of any handler that wrote the
+//     claim, or prevents that commit. A later handler writes a new token.
+//  3. A commit that removes the page sends a durable message, which deletes the claim if it has that token.
+//  4. A claim whose commit has failed deletes itself, after it has asked its key as in 2.
+
+// claim is the state of a key of the type TYPE.unique. The name of the key is that of the index, a slash
+// and the value.
+type claim struct{ Holder, Token string }
+
+const (
+	claimSuffix = ".unique"
+
+	claimMethod   = "@claim"   // body: a key, and the token to replace; answer: the claim
+	releaseMethod = "@release" // body: a token
+	verifyMethod  = "@verify"  // a reminder
+	holdsMethod   = "@holds"   // of the indexed type; body: the name of a claim; answer: 1 byte, 1 for yes
+
+	// verifyDelay is how long a claim lasts whose commit has failed, unless another key wants the value.
+	verifyDelay = time.Minute
+	// A key waits between minHoldsTimeout and twice that for the answer to holdsMethod. Keys that swap their
+	// values wait for each other, and the first to give up lets the other continue.
+	minHoldsTimeout = 500 * time.Millisecond
+)
+
+func newClaimType(of *Type) *Type {
+	d := &Type{Name: of.Name + claimSuffix, State: reflect.TypeFor[claim](), Replicas: of.Replicas, Idle: internalIdle, isDerived: true}
+	d.Init()
+	verify := d.DefineInternal(verifyMethod, func(ctx context.Context, state any, _ []byte) error {
+		t := Current(ctx)
+		holds, err := t.i.askHolder(ctx, core.Key{Type: of.Name, Name: state.(*claim).Holder}, t.Key())
+		if err == nil && !holds {
+			t.Delete()
+		}
+		return err
+	})
+	d.DefineInternal(releaseMethod, func(ctx context.Context, state any, token []byte) error {
+		if c := state.(*claim); c.Token == "" || c.Token == string(token) {
+			Current(ctx).Delete()
+		}
+		return nil
+	})
+	d.DefineInternal(claimMethod, nil).Handle = func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
+		t, c := Current(ctx), state.(*claim)
+		if want := parseClaim(body); c.Holder == "" || c.Holder == want.Holder || c.Token == want.Token {
+			*c = claim{want.Holder, t.e.Next.String()} // stamps are never issued twice
+			err = verify.SetReminder(ctx, "verify", t.Now().Add(verifyDelay), 0, &struct{}{})
+		}
+		return c.encode(), err
+	}
+	return d
+}
+
+func (c claim) encode() []byte { return binenc.Append(binenc.Append(nil, c.Holder), c.Token) }
+
+func parseClaim(b []byte) claim {
+	r := binenc.NewReader(b)
+	return claim{r.Text(), r.Text()}
+}
+
+func claimName(index, value string) string { return index + "/" + value }
+
+// claim claims a value for the instance's key, and returns the token.
+func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byte, error) {
+	key := core.Key{Type: i.d.claims.Name, Name: claimName(index.Name, value)}
+	for want := (claim{Holder: i.key.Name}); ; {
+		q := core.Request{Key: key, Method: claimMethod, Body: want.encode()}
+		b, err := i.askInternal(ctx, calls.Call{Request: q, Idempotent: true})
+		if err != nil {
+			return nil, err
+		}
+		have := parseClaim(b)
+		if have.Holder == want.Holder {
+			return []byte(have.Token), nil
+		}
+		switch holds, err := i.askHolder(ctx, core.Key{Type: i.key.Type, Name: have.Holder}, key.Name); {
+		case err != nil:
+			return nil, err
+		case holds: // the error names neither the value nor its holder, because the caller may not be allowed to know them
+			return nil, core.Errorf(core.AppDuplicate, "another key than %s has that value in the unique index %s", i.key, index.Name)
+		}
+		want.Token = have.Token
+	}
+}
+
+// askHolder reports whether a key has the value of the claim with the given name.
+func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) (bool, error) {
+	ctx, done := context.WithTimeout(ctx, minHoldsTimeout+rand.N(minHoldsTimeout))
+	defer done()
+	b, err := i.askInternal(ctx, calls.Call{Request: core.Request{Key: holder, Method: holdsMethod, Body: []byte(name)}, ReadOnly: true})
+	return len(b) != 1 || b[0] == 1, err
+}
+
+// askInternal makes a call during a turn that does not count as a side effect of its handler. So each failure
+// means that the handler's message is unavailable.
+func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
+	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
+	if err != nil {
+		return nil, core.Errorf(core.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
+			i.key, c.Key.Hashed())
+	}
+	return r.Body, nil
+}
+
+// holds handles holdsMethod. A key that is not indexed yet keeps the values of its state.
+func (i *instance) holds(e *core.Execute) ([]byte, error) {
+	name, value, _ := strings.Cut(string(e.Body), "/")
+	_, holds := e.State.Get(core.TermPrefix + core.Term(name, value))
+	if index := i.d.Index(name); !holds && index != nil && core.IndexSetOf(e.State).IsMissing(name) {
+		values, _ := i.valuesOf(index)
+		holds = slices.Contains(values, value)
+	}
+	if holds {
+		return []byte{1}, nil
+	}
+	return []byte{0}, nil
+}
+
+// releases returns the messages for the unique values whose pages a write removes.
+func (h *Host) releases(e *core.Execute, changes []core.Change) (all []messages.Message) {
+	if !e.State.HasPrefix(core.TermPrefix) || !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Delete }) {
+		return nil
+	}
+	after := kinds.PagesAfter(e.State.Under(core.TermPrefix, ""), changes)
+	for p := range e.State.Under(core.TermPrefix, "") {
+		if _, stays := after[p.Name]; !stays && len(p.Data) > 0 && h.cfg.Caller.Known(e.Key.Type+claimSuffix) {
+			to := core.Key{Type: e.Key.Type + claimSuffix, Name: claimName(core.ParseTerm(p.Name[len(core.TermPrefix):]))}
+			all = append(all, messages.Message{To: to, Method: releaseMethod, Body: p.Data})
+		}
+	}
+	return all
+}

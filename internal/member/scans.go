@@ -1,0 +1,114 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"chainmail/engine"
+	"chainmail/engine/core"
+	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
+	"chainmail/internal/changes"
+	"chainmail/rpc"
+)
+
+// kindChanges is the request with which a member polls the changes.Hub of another one. It has a type, a
+// prefix and a changes.Cursor.
+const kindChanges uint8 = 0x60
+
+// router implements calls.Router. It serves scans itself, and passes all other calls to the engine.
+type router struct {
+	*engine.Engine
+	env *env
+}
+
+// Router returns the calls.Router of a member with the given engine. Scans work after Start.
+func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.env} }
+
+func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, result *core.Result) error {
+	if !calls.IsScan(q.Method) {
+		return r.Engine.Exchange(ctx, q, first, result)
+	}
+	if *result = r.env.scan(ctx, q); r.env.ctx.Err() != nil {
+		return engine.ErrClosed
+	}
+	return nil
+}
+
+// scan answers a scan, wrapped in the Incoming interceptors.
+func (e *env) scan(ctx context.Context, q *core.Request) core.Result {
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	defer context.AfterFunc(e.ctx, done)()
+	var body []byte
+	var failure error
+	r := e.Host.Intercept(q, func() error {
+		body, failure = e.answerScan(ctx, q)
+		return failure
+	})
+	if failure != nil {
+		r = e.Caller.Refusal(failure)
+	} else if r.Code == core.CodeOK {
+		r.Body = body
+	}
+	r.Version = e.Coordinator.Placement().Version
+	return r
+}
+
+func (e *env) answerScan(ctx context.Context, q *core.Request) ([]byte, error) {
+	if q.Method == calls.ChangesMethod {
+		if member, after, ok := calls.ParseChangesQuery(q.Body); ok {
+			return e.pollMember(ctx, member, q.Key, after)
+		}
+	} else if list, ok := calls.ParseListQuery(q); ok {
+		page, err := e.Reporter.Scan(ctx, list)
+		return calls.AppendPage(nil, page), err
+	}
+	return nil, &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("cannot decode the query of %d bytes", len(q.Body))}
+}
+
+func (e *env) pollMember(ctx context.Context, member string, prefix core.Key, after changes.Cursor) ([]byte, error) {
+	if member == e.ID {
+		return e.Changes.Poll(ctx, prefix, after), nil
+	}
+	b, err := e.Transport.RequestMember(ctx, member, kindChanges, after.Append(binenc.Append(binenc.Append(nil, prefix.Type), prefix.Name)))
+	if err != nil {
+		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %v", member, err)}
+	}
+	return b, nil
+}
+
+// answerPoll handles kindChanges.
+func (e *env) answerPoll(ctx context.Context, payload []byte) ([]byte, error) {
+	r := binenc.NewReader(payload)
+	prefix, after := core.Key{Type: r.Text(), Name: r.Text()}, changes.ReadCursor(&r)
+	if !r.Whole() || len(payload) > 2*core.DefaultName {
+		return nil, fmt.Errorf("cannot decode a poll of %d bytes; do the members run the same version?", len(payload))
+	}
+	return e.Changes.Poll(ctx, prefix, after), nil
+}
+
+// maxClientLists is the number of listings that run at once for one client connection. Each may take several
+// megabytes.
+const maxClientLists = 8
+
+// startScan serves a client's scan on a goroutine of its own. answer is called once.
+func (conn *clientConn) startScan(q *core.Request, left time.Duration, answer func(core.Result)) (cancel func()) {
+	c := conn.c
+	ctx, cancel := context.WithTimeout(c.ctx, left)
+	c.wg.Go(func() {
+		r := core.Result{Code: core.CodeUnavailable, Text: "the scan did not finish on member " + c.ID}
+		defer func() { cancel(); answer(r) }() // also if an interceptor calls runtime.Goexit
+		if q.Method != calls.ChangesMethod {
+			select {
+			case conn.lists <- struct{}{}:
+				defer func() { <-conn.lists }()
+			case <-ctx.Done():
+				return
+			}
+		}
+		r = c.scan(ctx, q)
+	})
+	return cancel
+}

@@ -1,0 +1,81 @@
+package topic
+
+import (
+	"strconv"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/host"
+)
+
+// Change is the value of an event in a change feed. The key of the event is the key that has changed.
+type Change[T any] struct {
+	Stamp   string `json:"stamp"` // of the write, formatted as in rpc.Result
+	Deleted bool   `json:"deleted,omitempty"`
+	// Omitted reports that the state had more than 1 MiB. Read it from its key.
+	Omitted bool `json:"omitted,omitempty"`
+	State   T    `json:"state"` // after the change; the zero value if Deleted or Omitted is true
+}
+
+// rawChange is a Change as it is stored. So readers convert old states with the Migrate function of their program.
+type rawChange = Change[map[string][]byte]
+
+// changeMethod appends one rawChange to a partition.
+const changeMethod = "@change"
+
+// NewFeed defines a topic that is the change feed of source. Each committed change of a state becomes one event,
+// in the order of its key's changes. That includes deletes, expiry, conversions to a new schema version, and
+// restores. The event is committed with the change, as a durable message. So a write fails with rpc.ErrOverloaded
+// if about 10 MiB of its key's changes wait for the topic.
+//
+// Changes are published by the members that have the feed in Config.Types. So it is complete from the time
+// when all members have it. Each event has the whole state, and whoever may read the topic can see it.
+func NewFeed[S any](name string, source *actor.Type[S], o Options) *Topic[Change[*S]] {
+	return newFeed(name, source.Name(), o, func(pages map[string][]byte) (*S, error) {
+		s, err := host.TypeOf(source).Read(pages)
+		state, _ := s.(*S)
+		return state, err
+	})
+}
+
+// NewKVFeed is like NewFeed, for the built-in type kv. No value is omitted.
+func NewKVFeed(name string, o Options) *Topic[Change[[]byte]] {
+	return newFeed(name, kinds.KV, o, func(pages map[string][]byte) ([]byte, error) { return kinds.ValueIn(pages), nil })
+}
+
+// NewCounterFeed is like NewFeed, for the built-in type counter.
+func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
+	return newFeed(name, kinds.Counter, o, kinds.SumIn)
+}
+
+func newFeed[T any](name, source string, o Options, read func(pages map[string][]byte) (T, error)) *Topic[Change[T]] {
+	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (c Change[T], err error) {
+		if c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}); !c.Deleted && !c.Omitted {
+			c.State, err = read(raw.State)
+		}
+		return c, err
+	}))
+	d := t.d
+	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange])}, &host.Feed{Source: source, Message: d.changeMessage}
+	d.internal(changeMethod, func(p *partition, body []byte) error {
+		if err := p.checkKey(p.turn.Received().Origin.Name); err != nil {
+			return err
+		}
+		return p.append(body, 1)
+	})
+	return t
+}
+
+func (d *definition) changeMessage(key, stamp string, pages map[string][]byte) messages.Message {
+	c, size := rawChange{Stamp: stamp, Deleted: len(pages) == 0, State: pages}, 0
+	for name, data := range pages {
+		size += core.PageSize(name, data) // more than its encoding takes
+	}
+	if size > kinds.MaxValue+1<<10 {
+		c.Omitted, c.State = true, nil
+	}
+	body, _ := actor.CBOR.Marshal([]Record[rawChange]{{key, c}}) // cannot fail
+	return messages.Message{To: core.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}, Method: changeMethod, Body: body}
+}

@@ -1,0 +1,372 @@
+package topic
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"sort"
+	"strconv"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/host"
+)
+
+// state is the state of a partition, or of a segment. A segment has only Batches.
+type state struct {
+	Head        head
+	Segments    actor.List[segment] // the number of an element is part of the segment's key
+	Tail        actor.List[batch]   // the events after those of the segments
+	Subscribers actor.Map[string, subscription]
+
+	Batches []byte // an encoded []batch
+}
+
+// head has the fields that most writes of a partition change.
+type head struct {
+	Partitions  int    // Options.Partitions of the program that has created the partition
+	First, Next uint64 // see PartitionInfo
+	Bytes       int64
+	TailBytes   int
+	Sealing     string // the tag of the message that stores a segment, or ""; it begins with the number of batches
+	SealedAt    int64  // when that was sent, in Unix nanoseconds
+	TailTime    int64  // of the first batch in the tail
+	RemindAt    int64  // 0 if there is no reminder
+}
+
+// batch has the records of one call of publish.
+type batch struct {
+	Offset  uint64 // of the first record
+	Count   int
+	Time    int64  // in Unix nanoseconds
+	Records []byte // an encoded []Record[T], as it was sent
+}
+
+func (b *batch) end() uint64 { return b.Offset + uint64(b.Count) }
+
+// size estimates the bytes that b takes in a state.
+func (b *batch) size() int { return len(b.Records) + 96 }
+
+// segment describes a key with the batches before the offset End.
+type segment struct {
+	End   uint64
+	Time  int64 // of the last batch
+	Bytes int
+}
+
+const (
+	// segmentBytes is the size of a segment, and of the answer to a read. Larger segments would make a reader of
+	// one event slower, and smaller ones the list of segments longer.
+	segmentBytes = 512 << 10
+	// maxTailBytes is the size of the tail at which publishers have to wait for segments to be stored.
+	maxTailBytes = 4 << 20
+	// maxBatchBytes fits the largest durable message, and the largest value of kv in a change feed.
+	maxBatchBytes = messages.MaxBodyBytes + 16<<10
+	// reserveBytes is the part of a partition's state that events leave free for its subscribers.
+	reserveBytes = 256 << 10
+	// resealAfter is the time after which a segment is stored again. Its reply is lost only if an operator
+	// discards it.
+	resealAfter = time.Minute
+
+	storeMethod  = "@store" // of a segment; the body is state.Batches
+	dropMethod   = "@drop"  // of a segment
+	storedMethod = "@stored"
+	// ownReadMethod is read for subscribers. Interceptors do not see it, as they have seen the subscription.
+	ownReadMethod = "@read"
+)
+
+// partition is the state of a partition during one turn.
+type partition struct {
+	*state
+	d      *definition
+	ctx    context.Context
+	turn   *host.Turn
+	number int
+}
+
+// partition returns the partition whose handler is running.
+func (d *definition) partition(ctx context.Context, s *state) (*partition, error) {
+	t := host.Current(ctx)
+	n, err := strconv.Atoi(t.Key())
+	if err != nil || n < 0 || n >= d.Partitions || strconv.Itoa(n) != t.Key() {
+		return nil, core.Errorf(core.AppInvalid, "topic %s has the partitions 0 to %d, not %q", d.typ.Name, d.Partitions-1, t.Key())
+	}
+	return &partition{s, d, ctx, t, n}, nil
+}
+
+// internal defines an internal method of partitions.
+func (d *definition) internal(name string, f func(p *partition, body []byte) error) *host.Method {
+	return d.typ.DefineInternal(name, func(ctx context.Context, s any, body []byte) error {
+		p, err := d.partition(ctx, s.(*state))
+		if err != nil {
+			return err
+		}
+		return f(p, body)
+	})
+}
+
+func (d *definition) definePartition(typ *actor.Type[state]) {
+	d.typ.DefineInternal(storeMethod, func(_ context.Context, s any, body []byte) error {
+		s.(*state).Batches = body
+		return nil
+	})
+	d.typ.DefineInternal(dropMethod, func(ctx context.Context, _ any, _ []byte) error {
+		host.Current(ctx).Delete()
+		return nil
+	})
+	d.internal(storedMethod, (*partition).onStored)
+	d.reminder = d.internal("@maintain", func(p *partition, _ []byte) error {
+		p.Head.RemindAt = 0
+		return p.maintain()
+	})
+	d.read = d.typ.Define(&host.Method{Name: "read", Message: reflect.TypeFor[readRequest](), Answer: reflect.TypeFor[chunk](),
+		ReadOnly: true, IsLongPoll: true, Handle: d.serveRead}, true)
+	own := d.typ.DefineInternal(ownReadMethod, nil)
+	own.ReadOnly, own.Handle = true, d.serveRead
+	d.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (PartitionInfo, error) {
+		_, err := d.partition(ctx, s)
+		return PartitionInfo{s.Head.First, s.Head.Next, s.Head.Bytes, s.subscribers()}, err
+	})
+}
+
+// checkKey returns an error unless the events with a key belong to p.
+func (p *partition) checkKey(key string) error {
+	if have := p.Head.Partitions; have != 0 && have != p.d.Partitions {
+		return core.Errorf(core.AppUnavailable, "topic %s was created with %d partitions, and the program of member %s has %d; "+
+			"set Options.Partitions back", p.d.typ.Name, have, p.turn.Member(), p.d.Partitions)
+	}
+	if n := p.d.partitionOf(key); n != p.number {
+		return core.Errorf(core.AppInvalid, "a record belongs to partition %d of %d, not to %d; "+
+			"does its publisher have the same Options.Partitions?", n, p.d.Partitions, p.number)
+	}
+	return nil
+}
+
+func errTooLarge(records []byte) error {
+	return core.Errorf(core.AppInvalid, "the records for one partition have %d bytes; at most %d are allowed", len(records), maxBatchBytes)
+}
+
+// append adds a batch to the tail.
+func (p *partition) append(records []byte, count int) error {
+	h := &p.Head
+	b := batch{h.Next, count, p.turn.Now().UnixNano(), records}
+	switch {
+	case count == 0:
+		return nil
+	case len(records) > maxBatchBytes:
+		return errTooLarge(records)
+	case h.TailBytes >= maxTailBytes:
+		return core.Errorf(core.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
+			h.TailBytes, p.d.typ.Name, p.number)
+	case b.size()+reserveBytes > p.turn.FreeBytes():
+		return core.Errorf(core.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
+			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
+	}
+	if p.Tail.Append(b); h.TailBytes == 0 {
+		h.TailTime = b.Time
+	}
+	h.Partitions, h.Next, h.Bytes, h.TailBytes = p.d.Partitions, b.end(), h.Bytes+int64(b.size()), h.TailBytes+b.size()
+	p.notifyAll()
+	return p.maintain()
+}
+
+// retentionSteps is the number of segments into which a partition with few events divides its retention.
+const retentionSteps = 16
+
+// maintain deletes and seals segments as far as that is due, and sets a reminder for the next time. Each write of a
+// partition ends with it.
+func (p *partition) maintain() error {
+	h := &p.Head
+	at := earliest(p.dropSegments(), p.sealIfDue())
+	if at == h.RemindAt {
+		return nil
+	}
+	if h.RemindAt = at; at == 0 {
+		host.StopReminder(p.ctx, "maintain")
+		return nil
+	}
+	return p.d.reminder.SetReminder(p.ctx, "maintain", time.Unix(0, at), 0, &actor.None{})
+}
+
+// earliest returns the lower of two times in Unix nanoseconds, where 0 means never.
+func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// after returns t+d in Unix nanoseconds, without an overflow.
+func after(t int64, d time.Duration) int64 { return int64(kinds.Wall(t).Add(d)) }
+
+// sealIfDue seals the tail if it is large. Only segments are deleted, so it also seals one that has become old. It
+// returns when to check again, or 0.
+func (p *partition) sealIfDue() (next int64) {
+	h, now := &p.Head, p.turn.Now().UnixNano()
+	switch {
+	case h.Sealing != "":
+		next = after(h.SealedAt, resealAfter)
+	case h.TailBytes >= segmentBytes:
+		next = now
+	case h.TailBytes > 0 && p.d.Retention > 0:
+		next = after(h.TailTime, p.d.Retention/retentionSteps)
+	}
+	if next == 0 || next > now {
+		return next
+	}
+	if h.SealedAt = now; h.Sealing == "" || !p.turn.OutboxIsFull() {
+		p.seal()
+	}
+	return after(now, resealAfter)
+}
+
+func (p *partition) segmentKey(n uint64) core.Key {
+	return core.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
+}
+
+// seal sends the oldest batches of the tail to the next segment. They stay in the tail until it has replied, so
+// that readers always find them.
+func (p *partition) seal() {
+	var all []batch
+	size := 0
+	for _, b := range p.Tail.All() {
+		if size += b.size(); size > segmentBytes && len(all) > 0 {
+			break
+		}
+		all = append(all, b)
+	}
+	body, _ := actor.CBOR.Marshal(all) // cannot fail
+	p.Head.Sealing = fmt.Sprint(len(all), p.turn.NextToken())
+	p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.Next()), Method: storeMethod, Body: body,
+		ReplyTo: storedMethod, Tag: p.Head.Sealing})
+}
+
+// onStored replaces the batches that a segment has stored by its description.
+func (p *partition) onStored([]byte) error {
+	h := &p.Head
+	if p.turn.Received().Tag != h.Sealing {
+		return nil
+	}
+	var count int
+	fmt.Sscan(h.Sealing, &count)
+	var s segment
+	for range count {
+		b, _ := p.Tail.PopFront()
+		s = segment{b.end(), max(s.Time, b.Time), s.Bytes + b.size()}
+	}
+	p.Segments.Append(s)
+	first, _ := p.Tail.At(p.Tail.First())
+	h.Sealing, h.TailBytes, h.TailTime = "", h.TailBytes-s.Bytes, first.Time
+	return p.maintain()
+}
+
+// dropSegments deletes the oldest segments that are beyond the retention, and that no subscriber needs. It returns
+// when to check again, or 0.
+func (p *partition) dropSegments() (next int64) {
+	for now := p.turn.Now().UnixNano(); ; {
+		s, exists := p.Segments.At(p.Segments.First())
+		if next = 0; p.d.MaxBytes > 0 && p.Head.Bytes > p.d.MaxBytes/int64(p.d.Partitions) {
+			next = now
+		} else if p.d.Retention > 0 {
+			next = after(s.Time, p.d.Retention)
+		}
+		switch {
+		case !exists || next == 0 || next <= now && p.isNeeded(s):
+			return 0
+		case next > now:
+			return next
+		case p.turn.OutboxIsFull():
+			return after(now, time.Second)
+		}
+		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
+		p.Segments.PopFront()
+		p.Head.First, p.Head.Bytes = s.End, p.Head.Bytes-int64(s.Bytes)
+	}
+}
+
+func (p *partition) isNeeded(s segment) bool {
+	return slices.ContainsFunc(p.subscribers(), func(x SubscriberInfo) bool { return x.Offset < s.End })
+}
+
+// readRequest asks a partition or a segment for the batch with an offset, and for its neighbours.
+type readRequest struct {
+	Offset   uint64 `json:"offset"`
+	Backward bool   `json:"backward"` // the batch is the last of the answer, not the first
+	Waits    bool   `json:"waits"`    // if the offset is the next one, wait for its event
+}
+
+// chunk is the answer to a readRequest. It is empty if there is no event at the offset yet.
+type chunk struct {
+	Batches []batch `json:"batches"`
+	Segment string  `json:"segment"` // the key to ask instead
+}
+
+func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte, error) {
+	var q readRequest
+	var c chunk
+	if err := d.typ.Decode(body, &q); err != nil {
+		return nil, err
+	}
+	p, err := d.partition(ctx, s.(*state))
+	if err == nil {
+		c, err = p.read(q)
+	} else {
+		c, err = readSegment(s.(*state), q.Offset)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return d.typ.Encode(&c)
+}
+
+func readSegment(s *state, offset uint64) (c chunk, _ error) {
+	actor.CBOR.Unmarshal(s.Batches, &c.Batches) // a segment that does not exist has none
+	if n := len(c.Batches); n == 0 || offset < c.Batches[0].Offset || offset >= c.Batches[n-1].end() {
+		return chunk{}, core.Errorf(core.AppCompacted, "the segment with offset %d was deleted or lost; continue at a later offset", offset)
+	}
+	return c, nil
+}
+
+func (p *partition) read(q readRequest) (c chunk, _ error) {
+	switch h := p.Head; {
+	case q.Offset < h.First || q.Offset > h.Next || q.Offset == h.Next && q.Backward:
+		return c, p.errNotRetained(q.Offset)
+	case q.Offset == h.Next:
+		if q.Waits {
+			p.turn.WaitForChange()
+		}
+		return c, nil
+	}
+	if n := search(&p.Segments, func(s segment) bool { return s.End > q.Offset }); n < p.Segments.Next() {
+		return chunk{Segment: p.segmentKey(n).Name}, nil
+	}
+	n := search(&p.Tail, func(b batch) bool { return b.end() > q.Offset })
+	for size := 0; size < segmentBytes; {
+		b, exists := p.Tail.At(n)
+		if !exists {
+			break
+		}
+		if c.Batches, size = append(c.Batches, b), size+b.size(); q.Backward {
+			n--
+		} else {
+			n++
+		}
+	}
+	if q.Backward {
+		slices.Reverse(c.Batches)
+	}
+	return c, nil
+}
+
+func (p *partition) errNotRetained(offset uint64) error {
+	return core.Errorf(core.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
+		offset, p.Head.First, p.Head.Next)
+}
+
+// search returns the number of the first element for which f is true, or l.Next().
+func search[T any](l *actor.List[T], f func(T) bool) uint64 {
+	return l.First() + uint64(sort.Search(l.Len(), func(i int) bool {
+		v, _ := l.At(l.First() + uint64(i))
+		return f(v)
+	}))
+}

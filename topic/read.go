@@ -1,0 +1,250 @@
+package topic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
+)
+
+// Offsets has an offset for some partitions of a topic.
+type Offsets map[int]uint64
+
+// String formats the offsets as PARTITION:OFFSET, separated by commas.
+func (o Offsets) String() string {
+	var parts []string
+	for _, n := range slices.Sorted(maps.Keys(o)) {
+		parts = append(parts, fmt.Sprintf("%d:%d", n, o[n]))
+	}
+	return strings.Join(parts, ",")
+}
+
+// ParseOffsets parses the result of Offsets.String. It returns nil for "".
+func ParseOffsets(text string) (Offsets, error) {
+	if text == "" {
+		return nil, nil
+	}
+	o := Offsets{}
+	for part := range strings.SplitSeq(text, ",") {
+		partition, offset, _ := strings.Cut(part, ":")
+		n, err := strconv.ParseUint(partition, 10, 8)
+		if err == nil {
+			o[int(n)], err = strconv.ParseUint(offset, 10, 64)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%.64q is not PARTITION:OFFSET; offsets are written like 0:17,1:4", part)
+		}
+	}
+	return o, nil
+}
+
+// Oldest returns the offsets of the oldest events that are retained.
+func (i Info) Oldest() Offsets { return i.offsets(func(p PartitionInfo) uint64 { return p.First }) }
+
+// End returns the offsets of the next events that will be published.
+func (i Info) End() Offsets { return i.offsets(func(p PartitionInfo) uint64 { return p.Next }) }
+
+func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
+	o := Offsets{}
+	for n, p := range i.Partitions {
+		o[n] = of(p)
+	}
+	return o
+}
+
+// Read yields the events of the partitions in from, beginning at their offsets, and then waits for new ones. If
+// from is nil, it reads all partitions from their oldest events. To resume later, start with the Info.Oldest or
+// Info.End of Describe, and set offsets[e.Partition] = e.Offset+1 after each event.
+//
+// The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
+// for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
+// It holds about 1 MiB for each partition.
+func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
+	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
+}
+
+// ReadBackward yields the events before the offsets in before, and ends with the oldest that are retained. If
+// before is nil, it begins with the latest events of all partitions. It merges the partitions by the times of
+// their events. It waits as Read does.
+func (t *Topic[T]) ReadBackward(ctx context.Context, a actor.Asker, before Offsets) iter.Seq2[Event[T], error] {
+	return reader[T]{t.d, t.decode, a}.backward(ctx, before)
+}
+
+// reader reads the partitions of a topic.
+type reader[T any] struct {
+	*definition
+	decode decoder[T]
+	asker  actor.Asker
+}
+
+// start validates offsets, and replaces nil by some offsets of all partitions.
+func (r reader[T]) start(ctx context.Context, at Offsets, otherwise func(Info) Offsets) (Offsets, error) {
+	if at != nil {
+		return maps.Clone(at), r.checkOffsets("read", at)
+	}
+	info, err := r.Describe(ctx, r.asker)
+	return otherwise(info), err
+}
+
+func (d *definition) checkOffsets(method string, at Offsets) error {
+	for n := range at {
+		if n < 0 || n >= d.Partitions {
+			return d.rejected(method, fmt.Sprintf("the topic has the partitions 0 to %d, not %d", d.Partitions-1, n))
+		}
+	}
+	if at != nil && len(at) == 0 {
+		return d.rejected(method, "the offsets name no partition; use nil for all")
+	}
+	return nil
+}
+
+// fetch returns the batches for a request, from the partition or from its segment. send makes a call.
+func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]batch, error) {
+	body, _ := d.typ.Encode(&q) // cannot fail
+	for key := strconv.Itoa(partition); ; {
+		var c chunk
+		answer, err := send(d.read.Call(key, body))
+		if err == nil && len(answer) > 0 { // a long poll that times out has no answer
+			err = d.typ.Decode(answer, &c)
+		}
+		if key = c.Segment; key == "" || err != nil {
+			return c.Batches, err
+		}
+	}
+}
+
+func (r reader[T]) poll(ctx context.Context, partition int, q readRequest) ([]batch, error) {
+	return r.fetch(partition, q, func(c calls.Call) ([]byte, error) { return calls.Poll(ctx, calls.Of(r.asker), c) })
+}
+
+// events yields the events in batches whose offsets are at least from and less than to.
+func (r reader[T]) events(partition int, batches []batch, from, to uint64) iter.Seq2[Event[T], error] {
+	return func(yield func(Event[T], error) bool) {
+		for _, b := range batches {
+			if b.end() <= from || b.Offset >= to {
+				continue
+			}
+			records, err := r.decode(b.Records)
+			if err != nil {
+				yield(Event[T]{Partition: partition, Offset: b.Offset}, fmt.Errorf("topic %s, partition %d: decode offsets %d to %d: %w",
+					r.typ.Name, partition, b.Offset, b.end()-1, err))
+				return
+			}
+			for i, x := range records {
+				e := Event[T]{partition, b.Offset + uint64(i), time.Unix(0, b.Time).UTC(), x.Key, x.Value}
+				if from <= e.Offset && e.Offset < to && !yield(e, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+const noEnd = ^uint64(0)
+
+func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T], error] {
+	return func(yield func(Event[T], error) bool) {
+		from, err := r.start(ctx, from, Info.Oldest)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		if err != nil {
+			yield(Event[T]{}, err)
+			return
+		}
+		fetched := make(chan iter.Seq2[Event[T], error])
+		for n, offset := range from {
+			wg.Go(func() { r.follow(ctx, n, offset, fetched) })
+		}
+		for {
+			select {
+			case events := <-fetched:
+				for e, err := range events {
+					if !yield(e, err) || err != nil {
+						return
+					}
+				}
+			case <-ctx.Done():
+				yield(Event[T]{}, ctx.Err())
+				return
+			}
+		}
+	}
+}
+
+// follow sends the events of one partition to out, until ctx ends.
+func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out chan<- iter.Seq2[Event[T], error]) {
+	for {
+		batches, err := r.poll(ctx, partition, readRequest{Offset: offset, Waits: true})
+		events := r.events(partition, batches, offset, noEnd)
+		if err != nil {
+			events = func(yield func(Event[T], error) bool) { yield(Event[T]{Partition: partition, Offset: offset}, err) }
+		} else if len(batches) > 0 {
+			offset = batches[len(batches)-1].end()
+		}
+		select {
+		case out <- events:
+		case <-ctx.Done():
+			return
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event[T], error] {
+	return func(yield func(Event[T], error) bool) {
+		before, err := r.start(ctx, before, Info.End)
+		unread := map[int][]Event[T]{} // by partition, oldest first
+		for err == nil {
+			var latest *Event[T]
+			for n := 0; n < r.Partitions && err == nil; n++ {
+				if len(unread[n]) == 0 && before[n] > 0 {
+					if unread[n], err = r.eventsBefore(ctx, n, before[n]); len(unread[n]) == 0 {
+						delete(before, n)
+					}
+				}
+				if all := unread[n]; len(all) > 0 && (latest == nil || all[len(all)-1].Time.After(latest.Time)) {
+					latest = &all[len(all)-1]
+				}
+			}
+			if err == nil {
+				if latest == nil || !yield(*latest, nil) {
+					return
+				}
+				n := latest.Partition
+				unread[n], before[n] = unread[n][:len(unread[n])-1], latest.Offset
+			}
+		}
+		yield(Event[T]{}, err)
+	}
+}
+
+// eventsBefore returns some events that precede an offset, or none if the partition retains none.
+func (r reader[T]) eventsBefore(ctx context.Context, partition int, offset uint64) (all []Event[T], _ error) {
+	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
+	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless the offset is too high or a segment was lost
+		if info, err := r.describe.Ask(ctx, r.asker, strconv.Itoa(partition), actor.None{}); err != nil || offset <= info.First {
+			return nil, err
+		}
+	}
+	for e, err := range r.events(partition, batches, 0, offset) {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, e)
+	}
+	return all, err
+}

@@ -1,0 +1,280 @@
+package topic
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+)
+
+// Subscriber is the address of an actor that subscribes to a topic.
+type Subscriber struct {
+	Type string `json:"type"`
+	Key  string `json:"key"`
+}
+
+// SubscriberInfo describes the progress of a subscriber in one partition.
+type SubscriberInfo struct {
+	Subscriber
+	Offset uint64 `json:"offset"`          // of the first event that it is not known to have handled
+	Lag    uint64 `json:"lag"`             // number of events from there on
+	Error  string `json:"error,omitempty"` // why its last attempt has failed
+}
+
+// Handler is the handler of an actor type for the events of a topic. Handle creates it. It is safe for
+// concurrent use.
+type Handler struct {
+	d   *definition
+	typ string
+}
+
+const (
+	// handlerPrefix followed by the name of a topic is the method of its subscribers. Its message is a partition,
+	// an offset and the maximum number of events. Its answer is the offset after the last one handled.
+	handlerPrefix = "topic:"
+	handledMethod = "@handled" // the reply, or the failure
+	retryMethod   = "@retry"
+
+	// maxSubscribers bounds the work of a publish, which looks at each subscriber.
+	maxSubscribers = 128
+	// maxDeliveryEvents and maxDeliveryTime bound one turn of a subscriber, for which its other messages wait.
+	maxDeliveryEvents = 1 << 16
+	maxDeliveryTime   = 100 * time.Millisecond
+	// The pause after an event has failed doubles from a second up to maxRetryPause.
+	maxRetryPause = 5 * time.Minute
+	maxErrorBytes = 512
+)
+
+// Handle defines how the actors of typ handle the events of t. A key gets them once it has subscribed. f is like
+// the handler of actor.Handle, and each event takes effect on the key exactly once, in the order of its partition.
+//
+// Several events may share one turn and one commit. If f fails for one of them, the changes for all are undone,
+// and the earlier ones are handled again. An event that fails is retried without limit, with pauses of up to 5
+// minutes. Later events of its partition wait. Topic.Describe shows the error, and Seek skips the event.
+//
+// typ must not be Inline, nor have OnFailure: Keep. Interceptors see the method topic:NAME.
+func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Context, state *S, e Event[T]) error) *Handler {
+	target := host.TypeOf(typ)
+	if target.Inline || target.OnFailure == host.Keep {
+		target.Fail("a subscriber of topic %s must not be Inline, nor have OnFailure: Keep", t.Name())
+	}
+	none := reflect.TypeFor[actor.None]()
+	target.Define(&host.Method{Name: handlerPrefix + t.Name(), Message: none, Answer: none,
+		Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
+			return t.deliver(ctx, body, func(e Event[T]) error { return f(ctx, state.(*S), e) })
+		}}, f != nil)
+	return &Handler{t.d, typ.Name()}
+}
+
+// deliver is the method of a subscriber. It reads some events, and calls handle for each.
+func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T]) error) ([]byte, error) {
+	turn, in := host.Current(ctx), binenc.NewReader(body)
+	partition, next, count := int(in.Number()), in.Number(), in.Number()
+	if m := turn.Received(); m == nil || m.Origin.Type != t.Name() {
+		return nil, core.Errorf(core.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
+	}
+	batches, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
+		c.Method, c.Shown = ownReadMethod, c.Method
+		r, err := calls.Of(turn.Node()).Do(ctx, c)
+		return r.Body, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, batches, next, next+count) {
+		if err == nil {
+			err = handle(e)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("offset %d: %w", e.Offset, err)
+		}
+		if next++; turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
+			break
+		}
+	}
+	return binenc.AppendNumber(nil, next), nil
+}
+
+// Subscribe makes the actor with a key get the events of all partitions, beginning with the oldest that are
+// retained. If it has subscribed already, it continues where it is, so a program may call Subscribe at each start.
+// After an error, some partitions may have the subscription: call it again.
+//
+// A topic has at most 128 subscribers. It keeps each event until all of them have handled it.
+func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) error {
+	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, nil)
+}
+
+// Seek is like Subscribe, but only for the partitions in to, and makes the actor continue at their offsets. Events
+// that are being delivered may still come first. It fails with rpc.ErrCompacted if an offset is not retained.
+func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
+	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
+}
+
+// Unsubscribe ends a subscription, if there is one. Events that are being delivered may still come.
+func (h *Handler) Unsubscribe(ctx context.Context, a actor.Asker, key string) error {
+	return h.d.Unsubscribe(ctx, a, Subscriber{h.typ, key})
+}
+
+type subscribeRequest struct {
+	Subscriber
+	Offset *uint64 `json:"offset,omitempty"`
+}
+
+// Subscribe implements Handler.Subscribe if to is nil, and otherwise Handler.Seek.
+func (d *definition) Subscribe(ctx context.Context, a actor.Asker, s Subscriber, to Offsets) error {
+	if err := d.checkOffsets("subscribe", to); err != nil {
+		return err
+	}
+	return d.forEach(func(n int, key string) (err error) {
+		if offset, ok := to[n]; ok {
+			_, err = d.subscribe.Ask(ctx, a, key, subscribeRequest{s, &offset})
+		} else if to == nil {
+			_, err = d.subscribe.Ask(ctx, a, key, subscribeRequest{Subscriber: s})
+		}
+		return err
+	})
+}
+
+// Unsubscribe implements Handler.Unsubscribe.
+func (d *definition) Unsubscribe(ctx context.Context, a actor.Asker, s Subscriber) error {
+	return d.forEach(func(_ int, key string) error {
+		_, err := d.remove.Ask(ctx, a, key, s)
+		return err
+	})
+}
+
+// subscription is what a partition stores for a subscriber.
+type subscription struct {
+	Subscriber
+	Offset   uint64
+	Count    uint64 // of the events in the next delivery; 1 after a failure, to find the event that fails
+	Token    uint64 // of the delivery or the retry in flight; 0 if there is none
+	IsPaused bool   // that is a retry
+	Failures int    // in a row, with Count 1
+	Error    string
+}
+
+// name returns the key of a subscription in state.Subscribers.
+func (s Subscriber) name() string { return s.Type + "/" + s.Key }
+
+// maxSubscriberKey keeps the name of a subscription below the limit for the names of pages.
+const maxSubscriberKey = 512
+
+func (s *state) subscribers() []SubscriberInfo {
+	all := []SubscriberInfo{}
+	for _, x := range s.Subscribers.All() {
+		all = append(all, SubscriberInfo{x.Subscriber, x.Offset, s.Head.Next - x.Offset, x.Error})
+	}
+	return all
+}
+
+func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
+	d.subscribe = actor.Handle(typ, "subscribe", func(ctx context.Context, s *state, q subscribeRequest) (none actor.None, _ error) {
+		p, err := d.partition(ctx, s)
+		if err != nil {
+			return none, err
+		}
+		if err := p.subscribe(q); err != nil {
+			return none, err
+		}
+		return none, p.maintain()
+	})
+	d.remove = actor.Handle(typ, "unsubscribe", func(ctx context.Context, s *state, x Subscriber) (actor.None, error) {
+		p, err := d.partition(ctx, s)
+		if err != nil {
+			return actor.None{}, err
+		}
+		s.Subscribers.Delete(x.name())
+		return actor.None{}, p.maintain()
+	})
+	d.internal(handledMethod, onCurrent((*partition).onHandled))
+	d.internal(retryMethod, onCurrent(func(p *partition, s subscription, _ []byte) { p.notify(s) }))
+}
+
+func (p *partition) subscribe(q subscribeRequest) error {
+	s, exists := p.Subscribers.Get(q.name())
+	switch {
+	case q.Key == "" || len(q.Key) > maxSubscriberKey:
+		return core.Errorf(core.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
+	case !p.turn.KnowsMethod(q.Type, handlerPrefix+p.d.typ.Name):
+		return core.Errorf(core.AppInvalid, "no member has a type %.64q that handles this topic; define that with topic.Handle", q.Type)
+	case !exists && p.Subscribers.Len() >= maxSubscribers:
+		return core.Errorf(core.AppInvalid, "the topic has %d subscribers, which is the limit; remove one, or use Read", maxSubscribers)
+	case q.Offset != nil && (*q.Offset < p.Head.First || *q.Offset > p.Head.Next):
+		return p.errNotRetained(*q.Offset)
+	case !exists || q.Offset != nil:
+		p.notify(subscription{Subscriber: q.Subscriber, Offset: *cmp.Or(q.Offset, &p.Head.First), Count: maxDeliveryEvents})
+	case s.IsPaused: // a new program may have fixed the handler
+		p.notify(s)
+	}
+	return nil
+}
+
+// notifyAll sends a delivery to each subscriber that has none in flight.
+func (p *partition) notifyAll() {
+	for _, s := range p.Subscribers.All() {
+		if s.Token == 0 {
+			p.notify(s)
+		}
+	}
+}
+
+// notify stores a subscription, and sends it a delivery if there are events. It ignores what was in flight.
+func (p *partition) notify(s subscription) {
+	if s.Token, s.IsPaused = 0, false; s.Offset < p.Head.Next {
+		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), s.Count)
+		p.post(&s, messages.Message{To: core.Key{Type: s.Type, Name: s.Key}, Method: handlerPrefix + p.d.typ.Name, Body: body,
+			ReplyTo: handledMethod, OnFailure: handledMethod})
+	}
+	p.Subscribers.Set(s.name(), s)
+}
+
+// post sends a message whose tag names a subscription and its new token.
+func (p *partition) post(s *subscription, m messages.Message) {
+	s.Token = p.turn.NextToken()
+	m.Tag = strconv.FormatUint(s.Token, 10) + " " + s.name()
+	p.turn.Post(m)
+}
+
+// onCurrent returns a handler that calls f with the subscription of its message, unless that has been replaced.
+func onCurrent(f func(p *partition, s subscription, body []byte)) func(*partition, []byte) error {
+	return func(p *partition, body []byte) error {
+		token, name, _ := strings.Cut(p.turn.Received().Tag, " ")
+		if s, exists := p.Subscribers.Get(name); exists && strconv.FormatUint(s.Token, 10) == token {
+			f(p, s, body)
+		}
+		return p.maintain()
+	}
+}
+
+// onHandled processes the outcome of a delivery.
+func (p *partition) onHandled(s subscription, answer []byte) {
+	m := p.turn.Received()
+	if m.CauseCode == 0 {
+		in := binenc.NewReader(answer)
+		p.notify(subscription{Subscriber: s.Subscriber, Offset: min(in.Number(), p.Head.Next), Count: min(2*s.Count, maxDeliveryEvents)})
+		return
+	}
+	if s.Error = m.Cause[:min(len(m.Cause), maxErrorBytes)]; s.Count > 1 {
+		s.Count = 1
+		p.notify(s)
+		return
+	}
+	p.turn.Warn("subscriber has failed; see: cluster topic list", s.Error)
+	at := p.turn.Now().Add(min(time.Second<<min(s.Failures, 16), maxRetryPause))
+	s.Failures, s.IsPaused = s.Failures+1, true
+	p.post(&s, messages.Message{To: core.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: kinds.WallOf(at)})
+	p.Subscribers.Set(s.name(), s)
+}

@@ -1,0 +1,263 @@
+package topic
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/crc32"
+	"reflect"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
+)
+
+// Options configure a topic. A zero field means its default.
+type Options struct {
+	// Partitions is the number of partitions, up to 256. The default is 8. It must never change, because the events
+	// of a key would lose their order. A partition refuses events from a program with another number.
+	Partitions int
+	// Retention is how long an event is kept. It is deleted up to a sixteenth of that time later.
+	// The default is 7 days. A negative value means for ever.
+	Retention time.Duration
+	// MaxBytes deletes the oldest segments of a partition earlier, while it has more than its part of this size.
+	// The default is no limit. Neither limit deletes an event that a subscriber has not handled.
+	MaxBytes int64
+	Replicas int // as in actor.Options
+}
+
+const (
+	defaultPartitions = 8
+	maxPartitions     = 256
+	defaultRetention  = 7 * 24 * time.Hour
+)
+
+// Record is an event before it is published.
+type Record[T any] struct {
+	Key   string `json:"key"`
+	Value T      `json:"value"`
+}
+
+// Event is a published record.
+type Event[T any] struct {
+	Partition int       `json:"partition"`
+	Offset    uint64    `json:"offset"`
+	Time      time.Time `json:"time"` // when its partition appended it
+	Key       string    `json:"key"`
+	Value     T         `json:"value"`
+}
+
+// Topic is a log of events with values of type T. It is an actor.Registered, and is safe for concurrent use.
+// The errors of its methods are those of actor.Method.Ask, unless they say otherwise.
+//
+// For permissions and interceptors, it is an actor type with the methods publish, read, describe, subscribe and
+// unsubscribe.
+type Topic[T any] struct {
+	typeRef
+	d      *definition
+	decode decoder[T]
+}
+
+type typeRef = host.Ref
+
+// A decoder decodes the records of a batch.
+type decoder[T any] func(records []byte) ([]Record[T], error)
+
+// definition is the part of a Topic that does not depend on the type of its values.
+type definition struct {
+	Options
+	typ       *host.Type
+	publish   *host.Method // nil for a change feed
+	read      *host.Method
+	reminder  *host.Method
+	describe  *actor.Method[actor.None, PartitionInfo]
+	subscribe *actor.Method[subscribeRequest, actor.None]
+	remove    *actor.Method[Subscriber, actor.None]
+}
+
+// New defines a topic. The name is that of its actor type; see actor.NewType. Values are encoded with CBOR.
+// Errors in the definition are reported by actor.Check, or when a member starts.
+func New[T any](name string, o Options) *Topic[T] {
+	t := newTopic(name, o, decodeRecords[T])
+	d := t.d
+	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
+		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
+			records, err := t.decode(body)
+			if err != nil {
+				return nil, core.Errorf(core.AppBadBody, "topic %s: %v", name, err)
+			}
+			p, err := d.partition(ctx, s.(*state))
+			for i := 0; i < len(records) && err == nil; i++ {
+				err = p.checkKey(records[i].Key)
+			}
+			if err != nil {
+				return nil, err
+			}
+			first := p.Head.Next
+			if err := p.append(body, len(records)); err != nil {
+				return nil, err
+			}
+			return d.typ.Encode(&first)
+		}}, true)
+	d.typ.Topic = untyped{d, boxed(t.decode)}
+	return t
+}
+
+func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
+	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas})
+	o.Partitions, o.Retention = cmp.Or(o.Partitions, defaultPartitions), cmp.Or(o.Retention, defaultRetention)
+	d := &definition{Options: o, typ: host.TypeOf(typ)}
+	if d.typ.IsLarge = true; o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {
+		d.typ.Fail("Partitions is %d, and MaxBytes %d; neither may be negative, and %d partitions are the most",
+			o.Partitions, o.MaxBytes, maxPartitions)
+		d.Partitions = 1
+	}
+	d.definePartition(typ)
+	d.defineSubscriptions(typ)
+	return &Topic[T]{d.typ.Ref(), d, decode}
+}
+
+func decodeRecords[T any](data []byte) (records []Record[T], err error) {
+	err = actor.CBOR.Unmarshal(data, &records)
+	return records, err
+}
+
+// converted returns a decoder that applies f to the values of another one.
+func converted[A, B any](decode decoder[A], f func(A) (B, error)) decoder[B] {
+	return func(data []byte) ([]Record[B], error) {
+		in, err := decode(data)
+		out := make([]Record[B], len(in))
+		for i := 0; i < len(in) && err == nil; i++ {
+			out[i].Key = in[i].Key
+			out[i].Value, err = f(in[i].Value)
+		}
+		return out, err
+	}
+}
+
+// Name returns the topic's name.
+func (t *Topic[T]) Name() string { return t.d.typ.Name }
+
+// PartitionOf returns the partition of the events with a key: its CRC-32 (IEEE) modulo Options.Partitions.
+func (t *Topic[T]) PartitionOf(key string) int { return t.d.partitionOf(key) }
+
+func (d *definition) partitionOf(key string) int {
+	return int(crc32.ChecksumIEEE([]byte(key)) % uint32(d.Partitions))
+}
+
+// Publish publishes an event from a handler, whose context ctx is. The event is committed with the handler's
+// changes, or not at all, and is then appended exactly once. The events that one actor publishes with one key keep
+// their order. The limits and the errors are those of actor.Send.
+func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
+	if t.d.publish == nil {
+		return t.d.errIsFeed()
+	}
+	if host.Current(ctx) == nil {
+		return t.d.rejected("publish", "Publish needs the context of a handler; elsewhere, use PublishBatch")
+	}
+	return t.d.publish.SendDurably(ctx, strconv.Itoa(t.PartitionOf(key)), &[]Record[T]{{key, value}}, host.SendOptions{})
+}
+
+// PublishBatch publishes events from outside a handler, and returns once all are committed. The records of one
+// partition are appended together and in order, and may take up to 1 MiB. If only some partitions have
+// theirs, the error is rpc.ErrUnknownOutcome. To make your own retries safe, pass rpc.WithIdempotencyKey.
+//
+// It fails with rpc.ErrOverloaded if a partition cannot move its events into segments, or is full.
+func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
+	return publishAll(ctx, t.d, a, records, func(part []Record[T]) ([]byte, error) { return t.d.typ.Encode(&part) }, opts)
+}
+
+func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, records []Record[T],
+	encode func([]Record[T]) ([]byte, error), opts []rpc.Option) (err error) {
+	if d.publish == nil {
+		return d.errIsFeed()
+	}
+	parts := map[int][]Record[T]{}
+	for _, r := range records {
+		parts[d.partitionOf(r.Key)] = append(parts[d.partitionOf(r.Key)], r)
+	}
+	bodies := make([][]byte, d.Partitions)
+	for n, part := range parts {
+		if bodies[n], err = encode(part); err != nil {
+			return err
+		} else if len(bodies[n]) > maxBatchBytes {
+			return d.rejected("publish", errTooLarge(bodies[n]).Error())
+		}
+	}
+	var isPartial atomic.Bool
+	err = d.forEach(func(n int, key string) error {
+		if bodies[n] == nil {
+			return nil
+		}
+		c := d.publish.Call(key, bodies[n])
+		c.Apply(opts)
+		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
+		if !rpc.ClassOf(err).NoEffect() {
+			isPartial.Store(true)
+		}
+		return err
+	})
+	if isPartial.Load() && rpc.ClassOf(err).NoEffect() && !errors.Is(err, rpc.ErrKeyReused) {
+		return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: d.typ.Name, Key: "*", Method: "publish",
+			Version: calls.Of(a).Placement().Version, Text: "other partitions may have their records, but: " + err.Error()}
+	}
+	return err
+}
+
+// forEach calls f concurrently with the number and the key of each partition, and returns the first error.
+func (d *definition) forEach(f func(n int, key string) error) error {
+	errs := make([]error, d.Partitions)
+	var wg sync.WaitGroup
+	for n := range errs {
+		wg.Go(func() { errs[n] = f(n, strconv.Itoa(n)) })
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}
+
+func (d *definition) errIsFeed() error {
+	return d.rejected("publish", "the topic is a change feed; write to type "+d.typ.Feed.Source+" instead")
+}
+
+func (d *definition) rejected(method, text string) error {
+	return &rpc.Error{Class: rpc.ErrRejected, Type: d.typ.Name, Key: "*", Method: method, Text: text}
+}
+
+// Info describes a topic.
+type Info struct {
+	Name       string          `json:"name"`
+	FeedOf     string          `json:"feed_of,omitempty"` // the actor type, if the topic is a change feed
+	Partitions []PartitionInfo `json:"partitions"`
+}
+
+// PartitionInfo describes a partition.
+type PartitionInfo struct {
+	First       uint64           `json:"first"` // offset of the oldest event that is retained
+	Next        uint64           `json:"next"`  // offset of the next event that will be published
+	Bytes       int64            `json:"bytes"` // size of the retained events, for one replica
+	Subscribers []SubscriberInfo `json:"subscribers"`
+}
+
+// Describe returns the offsets and the subscribers of all partitions.
+func (t *Topic[T]) Describe(ctx context.Context, a actor.Asker) (Info, error) {
+	return t.d.Describe(ctx, a)
+}
+
+// Describe implements Topic.Describe.
+func (d *definition) Describe(ctx context.Context, a actor.Asker) (Info, error) {
+	info := Info{Name: d.typ.Name, Partitions: make([]PartitionInfo, d.Partitions)}
+	if d.typ.Feed != nil {
+		info.FeedOf = d.typ.Feed.Source
+	}
+	err := d.forEach(func(n int, key string) (err error) {
+		info.Partitions[n], err = d.describe.Ask(ctx, a, key, actor.None{})
+		return err
+	})
+	return info, err
+}
