@@ -168,7 +168,8 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 // partition are appended together and in order, and may take up to 1 MiB. If only some partitions have
 // theirs, the error is rpc.ErrUnknownOutcome. To make your own retries safe, pass rpc.WithIdempotencyKey.
 //
-// It fails with rpc.ErrOverloaded if a partition cannot move its events into segments, or is full.
+// If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
+// fails with rpc.ErrOverloaded.
 func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
 	return publishAll(ctx, t.d, a, records, func(part []Record[T]) ([]byte, error) { return t.d.typ.Encode(&part) }, opts)
 }
@@ -197,7 +198,7 @@ func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, record
 		}
 		c := d.publish.Call(key, bodies[n])
 		c.Apply(opts)
-		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
+		err := d.append(ctx, a, c)
 		if !rpc.ClassOf(err).NoEffect() {
 			isPartial.Store(true)
 		}
@@ -208,6 +209,16 @@ func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, record
 			Version: calls.Of(a).Placement().Version, Text: "other partitions may have their records, but: " + err.Error()}
 	}
 	return err
+}
+
+// append calls publish of one partition. It slows the caller down while the partition is overloaded.
+func (d *definition) append(ctx context.Context, a actor.Asker, c calls.Call) error {
+	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
+		if rpc.ClassOf(err) != rpc.ErrOverloaded || time.Since(began) > core.DefaultTimeout || !calls.Sleep(ctx, pause) {
+			return err
+		}
+	}
 }
 
 // forEach calls f concurrently with the number and the key of each partition, and returns the first error.

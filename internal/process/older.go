@@ -7,7 +7,7 @@ import (
 
 // olderCommit is the commit from which upgrade tests start. After each release, set it to the
 // commit of that release, because members are upgraded from one release to the next.
-const olderCommit = "07b048745021"
+const olderCommit = "4fe5fb27083f"
 
 // CheckOutOlder extracts the given paths of olderCommit into dir, or the whole tree if there are
 // none.
