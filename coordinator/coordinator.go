@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -334,7 +335,14 @@ func (c *local) transferLeadership(ctx context.Context) error {
 		return ErrNotLeader
 	}
 	c.transferred.Store(c.raft.CurrentTerm())
-	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	// Raft may choose a member that is leaving. Two such members would pass the leadership back and forth.
+	p, voters := c.Placement(), c.otherVoters()
+	staying := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !mayVote(p, string(s.ID)) })
+	if len(staying) == 0 || len(staying) == len(voters) {
+		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	}
+	to := staying[rand.IntN(len(staying))]
+	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
 }
 
 // Handle lets chainmail.Node carry its Coordinator without showing it in its API. It embeds the Handle

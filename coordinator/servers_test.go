@@ -44,6 +44,23 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 	})
 }
 
+// Members that leave together must not pass the leadership to each other, or none of them could depart.
+func TestVirtualLeadershipGoesToMemberThatStays(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown(names(5)...)
+		leaving, staying := names(5)[:3], names(5)[3:]
+		c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
+		c.placed(staying...)
+		for _, id := range leaving {
+			c.elect(c.members[id])
+			c.members[id].handOverLeadership(c.ctx)
+			if l := c.leader(); !slices.Contains(staying, l.id) {
+				c.t.Errorf("%s has made %s the leader", id, l.id)
+			}
+		}
+	})
+}
+
 // slowLog calls wait for each message of level Info.
 type slowLog struct {
 	hclog.Logger
