@@ -29,7 +29,7 @@ type SecondaryIndex[S any, V MapKey] struct {
 // 400 bytes.
 //
 // Once all running members have a new index, they add the existing keys to it. If you change what values
-// returns for existing states, give the index a new name.
+// returns for existing states, also by way of Options.Migrate, give the index a new name.
 func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
 	return defineIndex(t, &host.Index{Name: name}, values)
 }
@@ -38,11 +38,12 @@ func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) 
 // another one fails with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed
 // another one, or is deleted. Two keys that swap their values at the same time may both fail.
 //
-// A key with a duplicate from before the index, or from a restore, stays out of the index. Until a write changes
-// its value, its other writes fail, and queries of the index are unavailable.
+// The constraint holds from the time when chainmail.Admin.Indexes shows no unindexed key. After the index was added
+// or keys were restored, duplicates may exist or arise until then. The status names such a key, and its writes fail
+// until one changes the value.
 //
-// Each new value costs about eight more commits, and the write waits for one of them. They go to the type
-// NAME.unique, which members register together with t. t must not be Inline.
+// Each new value costs about eight more commits, and the write waits for one of them. They go to a type with the name
+// of t and the suffix ".unique", which members register together with t. t must not be Inline.
 func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
 	return defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)
 }

@@ -18,6 +18,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -267,12 +268,61 @@ func TestIndexIsBuiltForExistingKeys(t *testing.T) {
 		if oslo, rome := must(users.byCity.Count(ctx, c, "Oslo")), must(users.byCity.Count(ctx, c, "Rome")); oslo != 0 || rome != 20 {
 			t.Errorf("got %d keys in Oslo and %d in Rome, want 0 and 20", oslo, rome)
 		}
-		wantError(users.byMail, rpc.ErrUnavailable, "cluster index status")
-		if got := c.Any().Admin().Indexes(ctx)[2]; got.Index != "mail" || got.Indexed != 60 || got.Unindexed != 3 {
-			t.Errorf("with one duplicate, the status is %+v", got)
-		}
+		wantHits(t, users.byMail.Find(ctx, c, "7"), "7=7 twin=7")
+		wantOneDuplicate(t, c, 20)
 		setUser(t, c, "twin", user{Mail: "own"}, nil)
 		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "7", "z"), "7=7 8=8 9=9 twin=own")
+	})
+}
+
+// wantOneDuplicate waits until the index mail has some keys, and checks that its status names one more.
+func wantOneDuplicate(t *testing.T, c *chainmailtest.Cluster, indexed int) {
+	t.Helper()
+	var got admin.IndexStatus
+	for ctx := within(t, time.Minute); got.Indexed != 3*indexed || !strings.Contains(got.Problem, "has that value"); {
+		if !calls.Sleep(ctx, time.Second) {
+			t.Fatalf("with one duplicate, the status is %+v", got)
+		}
+		got = c.Node(0).Admin().Indexes(ctx)[2]
+	}
+	if got.Unindexed != 3 {
+		t.Errorf("%d copies are not indexed, want 3", got.Unindexed)
+	}
+}
+
+// An index becomes unique. One member only stores the keys, and does not have their type.
+func TestIndexBecomesUnique(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		program := newUserProgram(false)
+		actor.Index(program.typ, "mail", func(u *user) []string { return []string{u.Mail} })
+		c := chainmailtest.New(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) {
+			if i < 2 {
+				c.Types = []actor.Registered{program.typ}
+			}
+		}})
+		for i := range 21 {
+			setUser(t, c.Node(0), fmt.Sprint(i), user{Mail: fmt.Sprint(i % 20)}, nil)
+		}
+		program = users
+		for i := range 2 {
+			c.Restart(i)
+			c.Settle()
+		}
+		wantOneDuplicate(t, c, 20)
+		setUser(t, c.Node(0), "new", user{Mail: "7"}, rpc.ErrDuplicate)
+	})
+}
+
+// Every way to create a key indexes it at once, so that it does not make the index unavailable.
+func TestNewKeyIsIndexedWithoutAField(t *testing.T) {
+	p := newUserProgram(true)
+	expire := actor.Handle(p.typ, "expire", func(ctx context.Context, _ *user, _ actor.None) (actor.None, error) {
+		actor.ExpireAt(ctx, actor.Now(ctx).Add(time.Hour))
+		return actor.None{}, nil
+	})
+	bubble(t, 3, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		must(expire.Ask(t.Context(), c, "ada", actor.None{}))
+		wantHits(t, p.byAge.Find(within(t, time.Millisecond), c, 0), "ada=0")
 	})
 }
 

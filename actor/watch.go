@@ -29,7 +29,7 @@ func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ..
 // so its events have no resume token. To get every change, use a change feed of package topic.
 //
 // WatchAll writes nothing. It remembers about 150 bytes for each key, and lists the prefix again after a member
-// has failed, after its consumer has fallen behind, and at most every 30 s otherwise. While the keys are
+// has failed, after its consumer has fallen behind, and periodically, with pauses of 30 s or more. While the keys are
 // unavailable, it waits. It ends with an error when ctx ends.
 func (t *Type[S]) WatchAll(ctx context.Context, a Asker, prefix string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
 	return calls.Decode(calls.WatchAll(ctx, calls.Of(a), t.d.Name, prefix, nil), t.read, opts)

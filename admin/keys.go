@@ -36,7 +36,8 @@ type IndexStatus struct {
 	Index     string   `json:"index"`
 	Unique    bool     `json:"unique"`
 	Indexed   int      `json:"indexed"`
-	Unindexed int      `json:"unindexed"`            // queries are unavailable until this is 0 on a majority of each key's replicas
+	Unindexed int      `json:"unindexed"`            // the index is ready once this is 0
+	Problem   string   `json:"problem,omitempty"`    // why one of the unindexed keys could not be added at its last attempt
 	MissingOn []string `json:"missing_on,omitempty"` // running members whose program lacks the index; the build waits for them
 	Silent    []string `json:"silent,omitempty"`     // members that did not answer, and whose copies are not counted
 }

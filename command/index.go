@@ -40,6 +40,9 @@ func indexState(x admin.IndexStatus) (text string) {
 	case x.Unindexed > 0:
 		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
 	}
+	if x.Problem != "" {
+		text += "; " + oneLine(x.Problem)
+	}
 	if len(x.Silent) > 0 {
 		text += "; no answer from " + strings.Join(x.Silent, ", ")
 	}

@@ -63,6 +63,7 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"topic read births --from 0:1 --limit 1 --token limited", exitOK, "k  14"},
 		{"topic read births --backward", exitOK, "0:0"},
 		{"topic read births --from 0:3", exitFailed, "is not retained"},
+		{"topic read births --from 9:0", exitFailed, "has the partitions 0 to 0"},
 		{"topic read births --from 17", exitFailed, "is not PARTITION:OFFSET"},
 		{"topic read person", exitFailed, `no topic "person"`},
 		{"topic subscribe births kv k", exitFailed, "topic.Handle"},

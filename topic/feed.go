@@ -19,7 +19,7 @@ type Change[T any] struct {
 	State   T    `json:"state"` // after the change; the zero value if Deleted or Omitted is true
 }
 
-// rawChange is a Change as it is stored. So readers convert old states with the Migrate function of their program.
+// rawChange is a Change as it is stored. Its state is the raw pages, which each reader decodes and migrates.
 type rawChange = Change[map[string][]byte]
 
 // changeMethod appends one rawChange to a partition.
@@ -28,10 +28,11 @@ const changeMethod = "@change"
 // NewFeed defines a topic that is the change feed of source. Each committed change of a state becomes one event,
 // in the order of its key's changes. That includes deletes, expiry, conversions to a new schema version, and
 // restores. The event is committed with the change, as a durable message. So a write fails with rpc.ErrOverloaded
-// if about 10 MiB of its key's changes wait for the topic.
+// if about 10 MiB of its key's changes wait for the topic, and actor.Send fails from 1 MiB on.
 //
 // Changes are published by the members that have the feed in Config.Types. So it is complete from the time
 // when all members have it. Each event has the whole state, and whoever may read the topic can see it.
+// The Migrate function of source must handle the schema versions of all retained events.
 func NewFeed[S any](name string, source *actor.Type[S], o Options) *Topic[Change[*S]] {
 	return newFeed(name, source.Name(), o, func(pages map[string][]byte) (*S, error) {
 		s, err := host.TypeOf(source).Read(pages)
@@ -59,12 +60,7 @@ func newFeed[T any](name, source string, o Options, read func(pages map[string][
 	}))
 	d := t.d
 	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange])}, &host.Feed{Source: source, Message: d.changeMessage}
-	d.internal(changeMethod, func(p *partition, body []byte) error {
-		if err := p.checkKey(p.turn.Received().Origin.Name); err != nil {
-			return err
-		}
-		return p.append(body, 1)
-	})
+	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
 	return t
 }
 

@@ -33,8 +33,9 @@ type head struct {
 	First, Next uint64 // see PartitionInfo
 	Bytes       int64
 	TailBytes   int
-	Sealing     string // the tag of the message that stores a segment, or ""; it begins with the number of batches
-	SealedAt    int64  // when that was sent, in Unix nanoseconds
+	SealTag     string // of the message in flight that stores a segment, or ""
+	SealCount   int    // number of batches in that message
+	SealedAt    int64  // when it was sent, in Unix nanoseconds
 	TailTime    int64  // of the first batch in the tail
 	RemindAt    int64  // 0 if there is no reminder
 }
@@ -69,14 +70,13 @@ const (
 	maxBatchBytes = messages.MaxBodyBytes + 16<<10
 	// reserveBytes is the part of a partition's state that events leave free for its subscribers.
 	reserveBytes = 256 << 10
-	// resealAfter is the time after which a segment is stored again. Its reply is lost only if an operator
-	// discards it.
+	// resealAfter is the time after which a segment is sent again, in case an operator has discarded the message.
 	resealAfter = time.Minute
 
 	storeMethod  = "@store" // of a segment; the body is state.Batches
 	dropMethod   = "@drop"  // of a segment
 	storedMethod = "@stored"
-	// ownReadMethod is read for subscribers. Interceptors do not see it, as they have seen the subscription.
+	// ownReadMethod is the method with which subscribers read. Unlike "read", it bypasses interceptors.
 	ownReadMethod = "@read"
 )
 
@@ -136,10 +136,6 @@ func (d *definition) definePartition(typ *actor.Type[state]) {
 
 // checkKey returns an error unless the events with a key belong to p.
 func (p *partition) checkKey(key string) error {
-	if have := p.Head.Partitions; have != 0 && have != p.d.Partitions {
-		return core.Errorf(core.AppUnavailable, "topic %s was created with %d partitions, and the program of member %s has %d; "+
-			"set Options.Partitions back", p.d.typ.Name, have, p.turn.Member(), p.d.Partitions)
-	}
 	if n := p.d.partitionOf(key); n != p.number {
 		return core.Errorf(core.AppInvalid, "a record belongs to partition %d of %d, not to %d; "+
 			"does its publisher have the same Options.Partitions?", n, p.d.Partitions, p.number)
@@ -147,19 +143,24 @@ func (p *partition) checkKey(key string) error {
 	return nil
 }
 
-func errTooLarge(records []byte) error {
-	return core.Errorf(core.AppInvalid, "the records for one partition have %d bytes; at most %d are allowed", len(records), maxBatchBytes)
+func checkBatch(records []byte, count int) error {
+	if len(records) > maxBatchBytes || count > maxDeliveryEvents {
+		return core.Errorf(core.AppInvalid, "the records for one partition exceed %d bytes or %d records; publish smaller batches",
+			maxBatchBytes, maxDeliveryEvents)
+	}
+	return nil
 }
 
 // append adds a batch to the tail.
 func (p *partition) append(records []byte, count int) error {
 	h := &p.Head
 	b := batch{h.Next, count, p.turn.Now().UnixNano(), records}
-	switch {
-	case count == 0:
-		return nil
-	case len(records) > maxBatchBytes:
-		return errTooLarge(records)
+	switch err := checkBatch(records, count); {
+	case count == 0 || err != nil:
+		return err
+	case h.Partitions != 0 && h.Partitions != p.d.Partitions:
+		return core.Errorf(core.AppUnavailable, "topic %s was created with %d partitions, and the program of member %s has %d; "+
+			"set Options.Partitions back", p.d.typ.Name, h.Partitions, p.turn.Member(), p.d.Partitions)
 	case h.TailBytes >= maxTailBytes:
 		return core.Errorf(core.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
 			h.TailBytes, p.d.typ.Name, p.number)
@@ -167,7 +168,8 @@ func (p *partition) append(records []byte, count int) error {
 		return core.Errorf(core.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
 			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
 	}
-	if p.Tail.Append(b); h.TailBytes == 0 {
+	p.Tail.Append(b)
+	if h.TailBytes == 0 {
 		h.TailTime = b.Time
 	}
 	h.Partitions, h.Next, h.Bytes, h.TailBytes = p.d.Partitions, b.end(), h.Bytes+int64(b.size()), h.TailBytes+b.size()
@@ -199,12 +201,13 @@ func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 // after returns t+d in Unix nanoseconds, without an overflow.
 func after(t int64, d time.Duration) int64 { return int64(kinds.Wall(t).Add(d)) }
 
-// sealIfDue seals the tail if it is large. Only segments are deleted, so it also seals one that has become old. It
+// sealIfDue seals the tail if it is large. It also seals an old tail, because the retention deletes only segments. It
 // returns when to check again, or 0.
 func (p *partition) sealIfDue() (next int64) {
 	h, now := &p.Head, p.turn.Now().UnixNano()
+	h.SealedAt, h.TailTime = min(h.SealedAt, now), min(h.TailTime, now) // a later time comes from a wrong clock
 	switch {
-	case h.Sealing != "":
+	case h.SealTag != "":
 		next = after(h.SealedAt, resealAfter)
 	case h.TailBytes >= segmentBytes:
 		next = now
@@ -214,7 +217,7 @@ func (p *partition) sealIfDue() (next int64) {
 	if next == 0 || next > now {
 		return next
 	}
-	if h.SealedAt = now; h.Sealing == "" || !p.turn.OutboxIsFull() {
+	if h.SealedAt = now; h.SealTag == "" || !p.turn.OutboxIsFull() {
 		p.seal()
 	}
 	return after(now, resealAfter)
@@ -236,27 +239,25 @@ func (p *partition) seal() {
 		all = append(all, b)
 	}
 	body, _ := actor.CBOR.Marshal(all) // cannot fail
-	p.Head.Sealing = fmt.Sprint(len(all), p.turn.NextToken())
+	p.Head.SealTag, p.Head.SealCount = strconv.FormatUint(p.turn.NextToken(), 10), len(all)
 	p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.Next()), Method: storeMethod, Body: body,
-		ReplyTo: storedMethod, Tag: p.Head.Sealing})
+		ReplyTo: storedMethod, Tag: p.Head.SealTag})
 }
 
 // onStored replaces the batches that a segment has stored by its description.
 func (p *partition) onStored([]byte) error {
 	h := &p.Head
-	if p.turn.Received().Tag != h.Sealing {
+	if p.turn.Received().Tag != h.SealTag {
 		return nil
 	}
-	var count int
-	fmt.Sscan(h.Sealing, &count)
 	var s segment
-	for range count {
+	for range h.SealCount {
 		b, _ := p.Tail.PopFront()
 		s = segment{b.end(), max(s.Time, b.Time), s.Bytes + b.size()}
 	}
 	p.Segments.Append(s)
 	first, _ := p.Tail.At(p.Tail.First())
-	h.Sealing, h.TailBytes, h.TailTime = "", h.TailBytes-s.Bytes, first.Time
+	h.SealTag, h.TailBytes, h.TailTime = "", h.TailBytes-s.Bytes, first.Time
 	return p.maintain()
 }
 
@@ -265,7 +266,12 @@ func (p *partition) onStored([]byte) error {
 func (p *partition) dropSegments() (next int64) {
 	for now := p.turn.Now().UnixNano(); ; {
 		s, exists := p.Segments.At(p.Segments.First())
-		if next = 0; p.d.MaxBytes > 0 && p.Head.Bytes > p.d.MaxBytes/int64(p.d.Partitions) {
+		if s.Time > now { // from a wrong clock; it would keep all later segments
+			s.Time = now
+			p.Segments.Set(p.Segments.First(), s)
+		}
+		next = 0
+		if p.d.MaxBytes > 0 && p.Head.Bytes > p.d.MaxBytes/int64(p.d.Partitions) {
 			next = now
 		} else if p.d.Retention > 0 {
 			next = after(s.Time, p.d.Retention)
@@ -291,14 +297,16 @@ func (p *partition) isNeeded(s segment) bool {
 // readRequest asks a partition or a segment for the batch with an offset, and for its neighbours.
 type readRequest struct {
 	Offset   uint64 `json:"offset"`
-	Backward bool   `json:"backward"` // the batch is the last of the answer, not the first
+	Backward bool   `json:"backward"` // prefer the batches before that one to those after it
 	Waits    bool   `json:"waits"`    // if the offset is the next one, wait for its event
+	End      uint64 `json:"end"`      // chunk.End, for a segment
 }
 
 // chunk is the answer to a readRequest. It is empty if there is no event at the offset yet.
 type chunk struct {
 	Batches []batch `json:"batches"`
 	Segment string  `json:"segment"` // the key to ask instead
+	End     uint64  `json:"end"`     // the offset that follows that segment
 }
 
 func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte, error) {
@@ -311,7 +319,7 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 	if err == nil {
 		c, err = p.read(q)
 	} else {
-		c, err = readSegment(s.(*state), q.Offset)
+		c, err = readSegment(s.(*state), q)
 	}
 	if err != nil {
 		return nil, err
@@ -319,10 +327,11 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 	return d.typ.Encode(&c)
 }
 
-func readSegment(s *state, offset uint64) (c chunk, _ error) {
+func readSegment(s *state, q readRequest) (c chunk, _ error) {
 	actor.CBOR.Unmarshal(s.Batches, &c.Batches) // a segment that does not exist has none
-	if n := len(c.Batches); n == 0 || offset < c.Batches[0].Offset || offset >= c.Batches[n-1].end() {
-		return chunk{}, core.Errorf(core.AppCompacted, "the segment with offset %d was deleted or lost; continue at a later offset", offset)
+	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].end() {
+		return chunk{}, core.Errorf(core.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
+			q.Offset, q.End)
 	}
 	return c, nil
 }
@@ -338,7 +347,8 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 		return c, nil
 	}
 	if n := search(&p.Segments, func(s segment) bool { return s.End > q.Offset }); n < p.Segments.Next() {
-		return chunk{Segment: p.segmentKey(n).Name}, nil
+		s, _ := p.Segments.At(n)
+		return chunk{Segment: p.segmentKey(n).Name, End: s.End}, nil
 	}
 	n := search(&p.Tail, func(b batch) bool { return b.end() > q.Offset })
 	for size := 0; size < segmentBytes; {

@@ -63,7 +63,8 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 }
 
 // Read yields the events of the partitions in from, beginning at their offsets, and then waits for new ones. If
-// from is nil, it reads all partitions from their oldest events. To resume later, start with the Info.Oldest or
+// from is nil, it calls Describe, and reads all partitions from their oldest events.
+// To resume later, start with the Info.Oldest or
 // Info.End of Describe, and set offsets[e.Partition] = e.Offset+1 after each event.
 //
 // The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
@@ -87,7 +88,7 @@ type reader[T any] struct {
 	asker  actor.Asker
 }
 
-// start validates offsets, and replaces nil by some offsets of all partitions.
+// start returns a copy of valid offsets. If they are nil, it applies otherwise to the result of Describe.
 func (r reader[T]) start(ctx context.Context, at Offsets, otherwise func(Info) Offsets) (Offsets, error) {
 	if at != nil {
 		return maps.Clone(at), r.checkOffsets("read", at)
@@ -110,14 +111,14 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 
 // fetch returns the batches for a request, from the partition or from its segment. send makes a call.
 func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]batch, error) {
-	body, _ := d.typ.Encode(&q) // cannot fail
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
+		body, _ := d.typ.Encode(&q) // cannot fail
 		answer, err := send(d.read.Call(key, body))
 		if err == nil && len(answer) > 0 { // a long poll that times out has no answer
 			err = d.typ.Decode(answer, &c)
 		}
-		if key = c.Segment; key == "" || err != nil {
+		if key, q.End = c.Segment, c.End; key == "" || err != nil {
 			return c.Batches, err
 		}
 	}

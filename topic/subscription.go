@@ -3,7 +3,6 @@ package topic
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
@@ -62,6 +61,7 @@ const (
 // Several events may share one turn and one commit. If f fails for one of them, the changes for all are undone,
 // and the earlier ones are handled again. An event that fails is retried without limit, with pauses of up to 5
 // minutes. Later events of its partition wait. Topic.Describe shows the error, and Seek skips the event.
+// An event that kills its process 3 times is not retried until Seek is called.
 //
 // typ must not be Inline, nor have OnFailure: Keep. Interceptors see the method topic:NAME.
 func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Context, state *S, e Event[T]) error) *Handler {
@@ -92,13 +92,16 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	if err != nil {
 		return nil, err
 	}
-	began := time.Now()
+	var began time.Time
 	for e, err := range (reader[T]{definition: t.d, decode: t.decode}).events(partition, batches, next, next+count) {
+		if began.IsZero() { // decoding a large batch must not use up the time
+			began = time.Now()
+		}
 		if err == nil {
 			err = handle(e)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("offset %d: %w", e.Offset, err)
+		if err != nil { // a final error, because the partition does the retries
+			return nil, core.Errorf(core.AppInvalid, "offset %d: %v", e.Offset, err)
 		}
 		if next++; turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
 			break
@@ -158,12 +161,13 @@ func (d *definition) Unsubscribe(ctx context.Context, a actor.Asker, s Subscribe
 // subscription is what a partition stores for a subscriber.
 type subscription struct {
 	Subscriber
-	Offset   uint64
-	Count    uint64 // of the events in the next delivery; 1 after a failure, to find the event that fails
-	Token    uint64 // of the delivery or the retry in flight; 0 if there is none
-	IsPaused bool   // that is a retry
-	Failures int    // in a row, with Count 1
-	Error    string
+	Offset      uint64
+	Count       uint64 // maximum number of events in the next delivery; 1 after a failure, to find the event that fails
+	SuspectsEnd uint64 // an event before this offset has killed a process, so Count stays 1 until then
+	Token       uint64 // of the delivery or the retry in flight; 0 if the subscriber waits for events
+	IsPaused    bool   // a retry is in flight
+	Failures    int    // number of failed deliveries of the event at Offset alone
+	Error       string
 }
 
 // name returns the key of a subscription in state.Subscribers.
@@ -231,10 +235,12 @@ func (p *partition) notifyAll() {
 	}
 }
 
-// notify stores a subscription, and sends it a delivery if there are events. It ignores what was in flight.
+// notify stores a subscription, and sends it a delivery if there are events. The outcomes of earlier deliveries
+// are then ignored.
 func (p *partition) notify(s subscription) {
 	if s.Token, s.IsPaused = 0, false; s.Offset < p.Head.Next {
-		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), s.Count)
+		count := min(s.Count, p.Head.Next-s.Offset) // a snapshot with this message may lack later events
+		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), count)
 		p.post(&s, messages.Message{To: core.Key{Type: s.Type, Name: s.Key}, Method: handlerPrefix + p.d.typ.Name, Body: body,
 			ReplyTo: handledMethod, OnFailure: handledMethod})
 	}
@@ -264,15 +270,29 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 	m := p.turn.Received()
 	if m.CauseCode == 0 {
 		in := binenc.NewReader(answer)
-		p.notify(subscription{Subscriber: s.Subscriber, Offset: min(in.Number(), p.Head.Next), Count: min(2*s.Count, maxDeliveryEvents)})
+		s = subscription{Subscriber: s.Subscriber, Offset: min(in.Number(), p.Head.Next), Count: s.Count, SuspectsEnd: s.SuspectsEnd}
+		if s.Offset >= s.SuspectsEnd {
+			s.Count = min(2*s.Count, maxDeliveryEvents)
+		}
+		p.notify(s)
 		return
 	}
-	if s.Error = m.Cause[:min(len(m.Cause), maxErrorBytes)]; s.Count > 1 {
+	hasCrashed := m.CauseCode == core.AppPanic && strings.HasSuffix(m.Cause, messages.Crashed)
+	if hasCrashed {
+		s.SuspectsEnd = min(s.Offset+s.Count, p.Head.Next)
+	}
+	s.Error = m.Cause[:min(len(m.Cause), maxErrorBytes)]
+	if s.Count > 1 {
 		s.Count = 1
 		p.notify(s)
 		return
 	}
 	p.turn.Warn("subscriber has failed; see: cluster topic list", s.Error)
+	if hasCrashed { // s keeps its token, so only Seek sends another delivery
+		s.Error += "; to retry or skip the event, subscribe at an offset"
+		p.Subscribers.Set(s.name(), s)
+		return
+	}
 	at := p.turn.Now().Add(min(time.Second<<min(s.Failures, 16), maxRetryPause))
 	s.Failures, s.IsPaused = s.Failures+1, true
 	p.post(&s, messages.Message{To: core.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: kinds.WallOf(at)})

@@ -21,12 +21,12 @@ import (
 // Options configure a topic. A zero field means its default.
 type Options struct {
 	// Partitions is the number of partitions, up to 256. The default is 8. It must never change, because the events
-	// of a key would lose their order. A partition refuses events from a program with another number.
+	// of a key would lose their order. A partition that has events refuses those of a program with another number.
 	Partitions int
 	// Retention is how long an event is kept. It is deleted up to a sixteenth of that time later.
 	// The default is 7 days. A negative value means for ever.
 	Retention time.Duration
-	// MaxBytes deletes the oldest segments of a partition earlier, while it has more than its part of this size.
+	// MaxBytes limits the size of the topic: a partition deletes its oldest events while it exceeds MaxBytes/Partitions.
 	// The default is no limit. Neither limit deletes an event that a subscriber has not handled.
 	MaxBytes int64
 	Replicas int // as in actor.Options
@@ -88,6 +88,9 @@ func New[T any](name string, o Options) *Topic[T] {
 	d := t.d
 	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
 		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
+			if err := checkBatch(body, 0); err != nil {
+				return nil, err
+			}
 			records, err := t.decode(body)
 			if err != nil {
 				return nil, core.Errorf(core.AppBadBody, "topic %s: %v", name, err)
@@ -113,7 +116,8 @@ func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas})
 	o.Partitions, o.Retention = cmp.Or(o.Partitions, defaultPartitions), cmp.Or(o.Retention, defaultRetention)
 	d := &definition{Options: o, typ: host.TypeOf(typ)}
-	if d.typ.IsLarge = true; o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {
+	d.typ.IsLarge = true
+	if o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {
 		d.typ.Fail("Partitions is %d, and MaxBytes %d; neither may be negative, and %d partitions are the most",
 			o.Partitions, o.MaxBytes, maxPartitions)
 		d.Partitions = 1
@@ -165,8 +169,9 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 }
 
 // PublishBatch publishes events from outside a handler, and returns once all are committed. The records of one
-// partition are appended together and in order, and may take up to 1 MiB. If only some partitions have
-// theirs, the error is rpc.ErrUnknownOutcome. To make your own retries safe, pass rpc.WithIdempotencyKey.
+// partition are appended together and in order, at most 65,536 with 1 MiB in all. If some partitions have appended
+// their records and others have not, the error is rpc.ErrUnknownOutcome. To make your own retries safe, pass
+// rpc.WithIdempotencyKey.
 //
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
@@ -187,8 +192,8 @@ func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, record
 	for n, part := range parts {
 		if bodies[n], err = encode(part); err != nil {
 			return err
-		} else if len(bodies[n]) > maxBatchBytes {
-			return d.rejected("publish", errTooLarge(bodies[n]).Error())
+		} else if err := checkBatch(bodies[n], len(part)); err != nil {
+			return d.rejected("publish", err.Error())
 		}
 	}
 	var isPartial atomic.Bool

@@ -340,10 +340,13 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 			publish(t, log, c, 70, 20, 30_000)
 		}
 		c = chainmailtest.New(t, o)
+		wantError(t, handler.Subscribe(ctx, c, "t"), nil) // as a program does at its start
+		publish(t, log, c, 1000, 3, 0)
+		c.Skip(0)
 		wantError(t, c.Any().Admin().Messages().Pause(ctx), nil)
 		for typ, items := range saved {
 			for _, x := range items {
-				must(c.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, false))
+				must(c.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, true))
 			}
 		}
 		wantError(t, c.Any().Admin().Messages().Resume(ctx), nil)

@@ -355,7 +355,7 @@ func withTimeout(ctx context.Context, left time.Duration) (context.Context, cont
 // watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
 const watchesPerCall = 4
 
-// maxMemberWatches takes its place for a member, which polls on behalf of all its watchers.
+// maxMemberWatches is that limit for the connection of a member, which polls on behalf of all its watchers.
 const maxMemberWatches = 1 << 16
 
 // addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if

@@ -254,7 +254,7 @@ func (o *owner) committed(a *activation) {
 	}
 }
 
-// publish emits Committed. The local copy normally has the committed state, because the next round has not begun.
+// publish emits Committed. It omits the pages if the local copy has another stamp, such as that of a newer owner.
 func (o *owner) publish(s *slot, stamp Stamp) {
 	c := &Committed{Key: s.id, Stamp: stamp, HasPages: s.stamp == stamp && s.pages.many == nil}
 	if c.HasPages {

@@ -10,8 +10,9 @@ import (
 // ByTerm. So the index moves with its keys, and is never behind.
 //
 //	page                  content
-//	@index/TERM           see Term; empty unless the index is unique
-//	@indexes/NAME/NAME/   empty; names the indexes for which the key has all of its pages
+//	@index/TERM           see Term; in a unique index, the token of the value's claim
+//	@indexes/NAME/NAME/   empty; names the indexes for which the key has all of its pages, with "@/"
+//	                      after a unique one if it has claimed all values
 
 // Prefixes of the pages of secondary indexes.
 const (

@@ -31,6 +31,9 @@ type Actor interface {
 // MaxAttempts is the number of attempts after which a message or a reminder is not retried.
 const MaxAttempts = 3
 
+// Crashed ends the error of a message whose handler seems to kill its process.
+const Crashed = "the process ended or the key moved during the last one"
+
 // The pause before a retry doubles from firstBackoff to maxBackoff.
 const (
 	firstBackoff = time.Second
@@ -77,8 +80,7 @@ func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failur
 		a.Count--
 	}
 	if a.Count >= MaxAttempts && !strings.HasPrefix(method, "@") {
-		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; the process ended or the key moved during the last one",
-			method, e.Key, a.Count)
+		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
 	}
 	a.Count, a.Running, a.Process = a.Count+1, e.Next.Epoch.Number, process
 	return nil

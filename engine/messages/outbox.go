@@ -37,7 +37,7 @@ func NewOutbox(e *core.Execute, env Env) *Outbox {
 // Those may include messages of another Outbox, or of a snapshot.
 func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) []core.Change {
 	o := NewOutbox(e, env)
-	o.changes, o.sent, o.last = changes, len(changes), map[string]uint64{} // each earlier ID has a change
+	o.changes, o.sent, o.last = changes, len(changes), map[string]uint64{} // above the numbers of all earlier message IDs
 	for _, ch := range changes {
 		if !ch.Delete && strings.HasPrefix(ch.Name, queuePrefix) {
 			queue, position := splitQueuePage(ch.Name)

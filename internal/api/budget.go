@@ -32,6 +32,11 @@ func (p *reservation) reserve(n int64) bool {
 	return true
 }
 
+// reserveFairly is like reserve, but leaves as many bytes free as p holds. So large reservations fail first.
+func (p *reservation) reserveFairly(n int64) bool {
+	return p.budget.used.Load()+p.reserved+2*n <= p.budget.maximum() && p.reserve(n)
+}
+
 // release returns the reserved bytes to the budget.
 func (p *reservation) release() { p.budget.used.Add(-p.reserved) }
 

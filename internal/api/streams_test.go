@@ -132,7 +132,7 @@ func TestWatchAll(t *testing.T) {
 	}
 }
 
-// A member remembers the keys of its HTTP watchers, within a budget that it gets back.
+// A member remembers the keys of its HTTP watchers, within a budget that it gets back. One watcher gets half.
 func TestWatchAllHasABudget(t *testing.T) {
 	n := devNode(t)
 	s := NewServer(n, Options{})
@@ -145,7 +145,7 @@ func TestWatchAllHasABudget(t *testing.T) {
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+WatchAllPath("kv", ""), nil))
 	got, used := w.Body.String(), s.long.views.used.Load()
-	if !strings.Contains(got, "no memory for more than 7 of the keys") || used != 0 {
+	if !strings.Contains(got, "no memory for more than 3 of the keys") || used != 0 {
 		t.Errorf("got %d bytes in use after the stream %s", used, got)
 	}
 }

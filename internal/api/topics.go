@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -138,51 +139,87 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 		return err
 	}
 	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
-		for yield(fmt.Sprintf("id: %s\n\n", at), context.Cause(ctx)) {
-			part, done := context.WithCancel(ctx)
-			if !isBackward {
-				time.AfterFunc(heartbeatInterval, done)
-			}
-			for e, err := range t.Read(part, h.node, at, isBackward) {
-				if err != nil && part.Err() != nil {
-					break
-				}
-				var text []byte
+		for e, err := range withHeartbeats(ctx, func(ctx context.Context) iter.Seq2[topic.Event[any], error] {
+			return t.Read(ctx, h.node, maps.Clone(at), isBackward)
+		}) {
+			text := ""
+			if e != nil && err == nil {
 				if at[e.Partition] = e.Offset + 1; isBackward {
 					at[e.Partition] = e.Offset
 				}
-				if err == nil {
-					text, err = h.types.eventJSON(r.PathValue("type"), &e)
-				}
-				if !yield(fmt.Sprintf("id: %s\ndata: %s\n\n", at, text), err) {
-					done()
-					return
-				}
+				var data []byte
+				data, err = h.types.eventJSON(r.PathValue("type"), e)
+				text = fmt.Sprintf("data: %s\n", data)
 			}
-			if done(); isBackward && ctx.Err() == nil {
+			if !yield(fmt.Sprintf("id: %s\n%s\n", at, text), cmp.Or(context.Cause(ctx), err)) {
 				return
 			}
 		}
 	})
 }
 
-// startOffsets parses the parameter from, which may also be "oldest" or "end".
+// withHeartbeats yields the events of read. It also yields nil, first and then after each heartbeatInterval.
+func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.Seq2[E, error]) iter.Seq2[*E, error] {
+	type result struct {
+		event *E
+		err   error
+	}
+	return func(yield func(*E, error) bool) {
+		ctx, stop := context.WithCancel(ctx)
+		events, results := read(ctx), make(chan result)
+		go func() {
+			defer close(results)
+			for e, err := range events {
+				results <- result{&e, err}
+			}
+		}()
+		defer func() {
+			stop()
+			for range results {
+			}
+		}()
+		heartbeats := time.Tick(heartbeatInterval)
+		for next, isOpen := (result{}), true; isOpen && yield(next.event, next.err); {
+			select {
+			case next, isOpen = <-results:
+			case <-heartbeats:
+				next = result{}
+			}
+		}
+	}
+}
+
+// startOffsets parses the parameter from, which may also be "oldest" or "end". It checks the offsets, because a
+// browser gives up after an error status, but reconnects after an error in the stream.
 func (h *actorHandlers) startOffsets(ctx context.Context, t anyTopic, from string, isBackward bool) (topic.Offsets, error) {
-	if from != "" && from != "oldest" && from != "end" {
-		return parseOffsets(from)
-	}
 	info, err := t.Describe(ctx, h.node)
-	if from == "end" || from == "" && isBackward {
+	switch {
+	case from == "end" || from == "" && isBackward:
 		return info.End(), err
+	case from == "oldest" || from == "":
+		return info.Oldest(), err
 	}
-	return info.Oldest(), err
+	isDescribed := err == nil // otherwise the stream waits for the partitions
+	at, err := parseOffsets(from)
+	for n, offset := range at {
+		if n >= len(info.Partitions) {
+			return nil, problem("bad-request", "topic %s has the partitions 0 to %d, not %d", info.Name, len(info.Partitions)-1, n)
+		}
+		if p := info.Partitions[n]; isDescribed && (offset < p.First && !isBackward || offset > p.Next) {
+			return nil, problem("compacted", "offset %d of topic %s is not retained; partition %d begins at %d, and its next offset is %d",
+				offset, info.Name, n, p.First, p.Next)
+		}
+	}
+	return at, err
 }
 
 func (c *catalog) eventJSON(typ string, e *topic.Event[any]) (_ []byte, err error) {
 	if raw, isChange := e.Value.(topic.Change[map[string][]byte]); isChange && c.custom[typ].Feed != nil {
 		change := topic.Change[json.RawMessage]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}
-		if len(raw.State) > 0 {
-			change.State, err = c.itemValue(c.custom[typ].Feed.Source, admin.Item{Pages: raw.State})
+		if source := c.custom[typ].Feed.Source; !c.has(source) {
+			return nil, c.unknownType(source)
+		} else if len(raw.State) > 0 {
+			change.State, err = c.itemValue(source, admin.Item{Pages: raw.State})
 		}
 		if e.Value = change; err != nil {
 			return nil, err

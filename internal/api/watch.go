@@ -66,7 +66,7 @@ func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
 	memory := &reservation{budget: &h.long.views}
 	defer memory.release()
 	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
-		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), memory.reserve)
+		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), memory.reserveFairly)
 	})
 }
 

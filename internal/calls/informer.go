@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"iter"
-	"maps"
 	"sync"
 	"time"
 
@@ -19,19 +18,20 @@ import (
 )
 
 const (
-	// The pause after a listing is resyncInterval, or resyncCost times its duration if that is longer. This
-	// listing finds the writes that took effect although they were not acknowledged.
+	// The pause after a listing is resyncInterval, or resyncCost times its duration if that is longer. Periodic
+	// listings find the writes that took effect although they were not acknowledged.
 	resyncInterval = 30 * time.Second
 	resyncCost     = 100
-	// After a gap, these take their place.
+	// The same for the pause before a listing that a gap requires.
 	gapResyncInterval = 200 * time.Millisecond
 	gapResyncCost     = 2
 	// retryInterval is the pause after a poll or a listing has failed.
 	retryInterval = time.Second
 	// pollInterval is the pause after a poll with changes, so that the next one has a batch.
 	pollInterval = 20 * time.Millisecond
-	// tombstoneTTL is how long the informer remembers a deleted key. An older state of it must not arrive
-	// later, so it exceeds the time for which a Hub keeps a change, a poll takes, and an answer stays valid.
+	// tombstoneTTL is how long the informer remembers a deleted key. No older state of the key may arrive
+	// afterwards. So the time exceeds the sum of those for which a Hub keeps a change, a poll takes, and apply accepts
+	// an answer.
 	tombstoneTTL = 2 * (2*changes.MaxAge + watchTimeout)
 	// seenOverhead estimates the memory of a key in the view, without its name.
 	seenOverhead = 128
@@ -64,8 +64,8 @@ type resync struct {
 	after     string
 	took      time.Duration
 	notBefore time.Time // the earliest time for a listing after a gap
-	hasGap    bool      // the next listing has not begun since a gap
-	isStale   bool      // no listing has ended that began after the last gap
+	hasGap    bool      // there was a gap since the last listing began
+	isStale   bool      // the view may lack changes, until a whole listing has run without a gap
 	hasSynced bool
 }
 
@@ -82,7 +82,7 @@ type polled struct {
 	changes.Batch
 	member string
 	at     time.Time
-	isLast bool  // the member has left the ring
+	isLast bool  // the member no longer owns keys
 	err    error // ends the watch
 }
 
@@ -110,8 +110,9 @@ func (w *informer) run(ctx context.Context) (err error) {
 	progress := time.NewTicker(watchTimeout)
 	defer progress.Stop()
 	for err == nil {
-		for _, m := range w.s.Placement().Base {
-			if _, isRunning := w.pollers[m.ID]; !isRunning {
+		placement := w.s.Placement()
+		for _, m := range placement.Members {
+			if _, isRunning := w.pollers[m.ID]; !isRunning && mayOwn(placement, m.ID) {
 				w.pollers[m.ID] = false
 				wg.Go(func() { w.poll(ctx, m.ID) })
 			}
@@ -132,13 +133,15 @@ func (w *informer) run(ctx context.Context) (err error) {
 	return err
 }
 
-// poll reports the changes of one member until it leaves the ring.
+func mayOwn(p *membership.Placement, id string) bool { return membership.In(p.Base, id) || p.Keeps(id) }
+
+// poll reports the changes of one member until it no longer owns keys.
 func (w *informer) poll(ctx context.Context, id string) {
 	var after changes.Cursor
 	for wasDown := false; ; {
 		placement := w.s.Placement()
 		m, _ := placement.Member(id)
-		p := polled{member: id, isLast: !membership.In(placement.Base, id)}
+		p := polled{member: id, isLast: !mayOwn(placement, id)}
 		wait, done := context.WithTimeout(ctx, watchTimeout)
 		r, err := w.s.Do(wait, changesCall(w.prefix, id, after))
 		if done(); err == nil {
@@ -195,7 +198,7 @@ func (w *informer) apply(ctx context.Context, p *polled) error {
 func (w *informer) noteGap() {
 	w.hasGap, w.isStale = true, true
 	for _, hasReported := range w.pollers {
-		if !hasReported && w.count == 0 { // its first answer will be a gap too
+		if !hasReported && w.count == 0 { // each poller's first answer is a gap; one listing serves all
 			return
 		}
 	}
@@ -274,7 +277,6 @@ func (w *informer) setListed(x *admin.Item) error {
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(x.Pages, func(name string, _ []byte) bool { return !kinds.IsWatchedPage(name) })
 	return w.set(x.Key, stamp, x.Pages)
 }
 

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
 	"strings"
 
 	"chainmail/admin"
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 	"chainmail/internal/binenc"
 	"chainmail/internal/changes"
 )
@@ -70,7 +72,8 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 // maxPageBytes is the size at which an encoded page ends. With one more state, it fits into a frame.
 const maxPageBytes = 4 << 20
 
-// AppendPage encodes the answer to a ListQuery. It omits the owners of the keys.
+// AppendPage encodes the answer to a ListQuery. It omits the owners of the keys, and deletes from page the
+// internal pages, such as reminders.
 func AppendPage(dst []byte, page admin.ListPage) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
@@ -79,6 +82,7 @@ func AppendPage(dst []byte, page admin.ListPage) []byte {
 			page.More = true
 			break
 		}
+		maps.DeleteFunc(x.Pages, func(name string, _ []byte) bool { return !kinds.IsWatchedPage(name) })
 		dst = binenc.AppendNumber(binenc.Append(binenc.Append(dst, x.Key), x.Stamp), uint64(len(x.Pages)))
 		for name, data := range x.Pages {
 			dst = binenc.Append(binenc.Append(dst, name), data)

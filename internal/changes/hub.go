@@ -19,10 +19,10 @@ const (
 	MaxWait = 4 * time.Second
 
 	maxLogBytes = 4 << 20
-	// When all logs together exceed maxTotalBytes, each is trimmed to an equal part of half that. So a busy
-	// prefix takes nothing from a quiet one.
+	// When all logs together exceed maxTotalBytes, those with more than an equal part lose their oldest changes.
+	// So a busy prefix takes nothing from a quiet one.
 	maxTotalBytes = 32 << 20
-	// Beyond maxLogs, a new log replaces one for which no poll waits. The transport limits waiting polls.
+	// Beyond maxLogs, a new log replaces one for which no poll waits. So the limits on waiting polls bound the rest.
 	maxLogs = 16384
 	// maxAnswerBytes leaves space for one more change below the transport's limit of 1 MiB.
 	maxAnswerBytes = 768 << 10
@@ -36,7 +36,7 @@ type Hub struct {
 
 	mu      sync.Mutex
 	logs    map[core.Key]*log // by type and prefix
-	lengths []int             // includes the length of each prefix once
+	lengths []int             // the distinct lengths of the prefixes, for which Publish looks up logs
 	bytes   int               // of all logs
 	swept   time.Time
 }
@@ -94,13 +94,20 @@ func (h *Hub) add(l *log, e *entry) {
 	l.bytes, h.bytes = l.bytes+e.size(), h.bytes+e.size()
 	h.trim(l, func(*entry) bool { return l.bytes > maxLogBytes })
 	if h.bytes > maxTotalBytes {
-		for _, other := range h.logs {
-			h.trim(other, func(*entry) bool { return other.bytes > maxTotalBytes/2/len(h.logs) })
-		}
+		h.shrink(e.at)
 	}
 	if l.changed != nil {
 		close(l.changed)
 		l.changed = nil
+	}
+}
+
+// shrink frees a quarter of maxTotalBytes. It begins with old changes, which have probably been polled.
+func (h *Hub) shrink(now time.Time) {
+	for age := MaxAge / 2; h.bytes > maxTotalBytes*3/4; age /= 2 {
+		for _, l := range h.logs {
+			h.trim(l, func(e *entry) bool { return l.bytes > maxTotalBytes/2/len(h.logs) && now.Sub(e.at) >= age })
+		}
 	}
 }
 

@@ -74,6 +74,29 @@ func TestMemoryIsBounded(t *testing.T) {
 	})
 }
 
+// While the hub is short of memory, a large change that was not polled yet outlives the old ones.
+func TestOldChangesGoFirst(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var h Hub
+		cursors := map[int]Cursor{}
+		for i := range 1000 {
+			cursors[i] = poll(t, &h, fmt.Sprint(i, "/"), Cursor{}).Next
+		}
+		for n := range uint64(5) {
+			for i := range 1000 {
+				commit(&h, fmt.Sprint(i, "/", n), n+1, 20<<10)
+			}
+			for i := range 1000 {
+				b := poll(t, &h, fmt.Sprint(i, "/"), cursors[i])
+				if cursors[i] = b.Next; b.HasGap || len(b.Changes) != 1 {
+					t.Fatalf("round %d: prefix %d has a gap: %t, and %d changes", n, i, b.HasGap, len(b.Changes))
+				}
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 func FuzzParse(f *testing.F) {
 	var h Hub
 	at := poll(f, &h, "", Cursor{}).Next

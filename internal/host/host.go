@@ -46,7 +46,8 @@ type Host struct {
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 
-	old sync.Map // type name -> *atomic.Int64; see OldStates
+	old           sync.Map // type name -> *atomic.Int64; see OldStates
+	indexProblems sync.Map // TYPE/INDEX -> string; see IndexProblem
 
 	stats Stats
 
@@ -145,11 +146,11 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	switch {
 	case e.Key.Type == core.PreImageType:
 		return messages.RunPreImage(e, h.Now())
+	case messages.Handles(e.Method) && e.Method != core.DeliverMethod: // first, because an expiry may need room for messages
+		return h.finish(e, h.runEndpoint(e, nil))
 	case kinds.IsExpired(e.State, h.Now):
 		h.stats.Expired.Add(1)
 		return h.finish(e, kinds.Expire(e))
-	case messages.Handles(e.Method) && e.Method != core.DeliverMethod:
-		return h.finish(e, h.runEndpoint(e, nil))
 	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
 		return h.restore(d, e)
 	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0: // the interceptors of a repeat may block

@@ -29,7 +29,7 @@ const (
 	MaxValueBytes = 400
 	// maxValues is the maximum number of values that one key has in one index. Each write compares all of them.
 	maxValues = 1000
-	// maxIndexes keeps the page with the names of a type's indexes below the limit for names.
+	// maxIndexes keeps a core.IndexSet below the maximum length of a page's name.
 	maxIndexes = 12
 )
 
@@ -54,6 +54,15 @@ func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 	}
 	d.indexes = append(d.indexes, x)
 	slices.SortFunc(d.indexes, func(a, b *Index) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// Mark returns what the core.IndexSet of a key has once x is complete for it. A key can be found under the
+// values of a unique index before it has claimed them.
+func (x *Index) Mark() string {
+	if x.IsUnique {
+		return x.Name + "/@"
+	}
+	return x.Name
 }
 
 // Indexes returns the indexes of d, sorted by name.
@@ -84,14 +93,14 @@ func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.E
 		obsolete[p.Name] = true
 	}
 	for _, index := range i.d.indexes {
-		err := i.addTerms(ctx, index, obsolete, x)
-		switch {
-		case err == nil:
-			set += index.Name + "/"
-		case isWrite:
+		mark, err := i.addTerms(ctx, e, index, obsolete, x)
+		if err != nil && isWrite {
 			return err
-		case i.h.mayLog(i.d.Name + " index " + index.Name):
-			i.h.log.Warn("key cannot be indexed", "key", i.key.Hashed(), "index", index.Name, "error", i.redact(err))
+		} else if err != nil {
+			i.h.indexProblems.Store(i.d.Name+"/"+index.Name, fmt.Sprintf("key %q: %s", i.key.Name, i.redact(err)))
+		}
+		if mark != "" {
+			set += mark + "/"
 		}
 	}
 	if set != core.IndexSetPrefix && !obsolete[set] {
@@ -104,27 +113,43 @@ func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.E
 	return nil
 }
 
-// addTerms appends the missing pages of one index to x.Changes, and removes those that stay from obsolete.
-func (i *instance) addTerms(ctx context.Context, index *Index, obsolete map[string]bool, x *core.Executed) error {
+// addTerms appends the missing pages of one index to x.Changes, and removes those that stay from obsolete. It
+// returns the key's entry for the index in its core.IndexSet, or "".
+func (i *instance) addTerms(ctx context.Context, e *core.Execute, index *Index, obsolete map[string]bool,
+	x *core.Executed) (mark string, _ error) {
 	values, err := i.valuesOf(index)
 	if err != nil { // keep the pages, so that no unique value is released
 		maps.DeleteFunc(obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, core.TermPrefix+index.Name+"/") })
-		return err
+		return "", err
 	}
+	mark = index.Mark()
+	wasComplete := !core.IndexSetOf(e.State).IsMissing(mark)
 	for _, value := range values {
 		page := core.Change{Name: core.TermPrefix + core.Term(index.Name, value)}
-		if obsolete[page.Name] {
-			delete(obsolete, page.Name)
-			continue
-		}
-		if index.IsUnique && err == nil {
+		exists, mustClaim := obsolete[page.Name], index.IsUnique && !(obsolete[page.Name] && wasComplete)
+		if mustClaim && err == nil && i.h.allHave(i.d, index) { // during an upgrade, a claim may have no owner
 			page.Data, err = i.claim(ctx, index, value)
 		}
-		if err == nil {
+		if mustClaim && page.Data == nil {
+			mark = index.Name
+		}
+		if delete(obsolete, page.Name); !exists || page.Data != nil {
 			x.Changes = append(x.Changes, page)
 		}
 	}
-	return err
+	return mark, err
+}
+
+// allHave reports whether all running members with a type have one of its indexes.
+func (h *Host) allHave(d *Type, x *Index) bool {
+	return len(h.cfg.Caller.MembersWithout(d.Name, calls.FindPrefix+x.Name)) == 0
+}
+
+// IndexProblem returns why the last key of this member could not be added to an index, or "".
+func (h *Host) IndexProblem(typ, index string) string {
+	problem, _ := h.indexProblems.Load(typ + "/" + index)
+	text, _ := problem.(string)
+	return text
 }
 
 // valuesOf returns the distinct values that the state has in an index, sorted.
@@ -170,14 +195,18 @@ func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter Inde
 		pause = buildInterval
 		for _, d := range types {
 			missing := slices.DeleteFunc(slices.Clone(d.indexes), func(x *Index) bool {
-				return counter.Unindexed(d.Name, x.Name) == 0 || len(h.cfg.Caller.MembersWithout(d.Name, calls.FindPrefix+x.Name)) > 0
+				return counter.Unindexed(d.Name, x.Mark()) == 0 || !h.allHave(d, x)
 			})
 			if len(missing) == 0 {
 				continue
 			}
 			scanning := h.convertAll(ctx, copies, d, func(pages core.Pages) bool {
-				return slices.ContainsFunc(missing, func(x *Index) bool { return core.IndexSetOf(pages).IsMissing(x.Name) })
-			}, func() {})
+				return slices.ContainsFunc(missing, func(x *Index) bool { return core.IndexSetOf(pages).IsMissing(x.Mark()) })
+			}, func(key string, err error) {
+				for i := 0; i < len(missing) && err != nil; i++ {
+					h.indexProblems.Store(d.Name+"/"+missing[i].Name, fmt.Sprintf("key %q: %v", key, err))
+				}
+			})
 			pause += rebuildPause + rebuildCost*scanning
 		}
 	}

@@ -102,9 +102,9 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
 		return x
 	}
+	isWrite := !st.exists || slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) })
 	st.exists = true
 	i.renewExpiry(t, e, x)
-	isWrite := slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) })
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}

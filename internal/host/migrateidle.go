@@ -69,7 +69,11 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	if found == 0 || h.cfg.Caller.Placements.Placement().Schemas[typ] < d.SchemaVersion {
 		return
 	}
-	h.convertAll(ctx, copies, d, d.isOld, func() { left.Add(-1) })
+	h.convertAll(ctx, copies, d, d.isOld, func(_ string, err error) {
+		if err == nil {
+			left.Add(-1)
+		}
+	})
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
 		h.log.Warn("states keep their earlier schema version: see cluster actors list --old, "+
 			"and ask one of the keys for the reason", "type", typ, "keys", n)
@@ -80,9 +84,10 @@ func (d *Type) isOld(pages core.Pages) bool {
 	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
 }
 
-// convertAll sends convertMethod to the keys that eachOwned finds, and calls converted after each success. It
+// convertAll sends convertMethod to the keys that eachOwned finds, and calls ended with each outcome. It
 // returns the time that it has spent on finding them.
-func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, converted func()) time.Duration {
+func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool,
+	ended func(key string, err error)) time.Duration {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	free, began, waited := make(chan struct{}, maxMigrations), time.Now(), time.Duration(0)
@@ -94,9 +99,7 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 			defer func() { <-free }()
 			ctx, done := context.WithTimeout(ctx, migrateTimeout)
 			defer done()
-			if d.Convert(ctx, calls.Of(h.cfg.Node), key) == nil {
-				converted()
-			}
+			ended(key, d.Convert(ctx, calls.Of(h.cfg.Node), key))
 		})
 	})
 	return time.Since(began) - waited
@@ -104,15 +107,16 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 
 // eachOwned calls f for each key of type d that this member owns and whose pages selects accepts.
 func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, f func(key string)) error {
-	var down []string // Copies returns a key's pages only on its first replica that is not down
-	for _, m := range h.cfg.Caller.Placements.Placement().Members {
-		if m.Down {
-			down = append(down, m.ID)
+	var others []string // Copies returns a key's pages only on its first replica that is not one of these
+	p := h.cfg.Caller.Placements.Placement()
+	for _, m := range p.Members {
+		if m.Down || !p.Runs(m, d.Name) {
+			others = append(others, m.ID)
 		}
 	}
 	for page := (core.Listing{More: true}); page.More; {
 		var err error
-		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: down}
+		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: others}
 		if page, err = copies.Copies(ctx, q); err != nil {
 			return err
 		}

@@ -99,7 +99,7 @@ func (t *Turn) OutboxIsFull() bool {
 }
 
 // ShouldEnd reports whether a handler that works through a batch has to leave the rest to another turn: it has
-// called Delete, or has sent half of what it may.
+// called Delete, or has sent half of messages.MaxOutboxBytes.
 func (t *Turn) ShouldEnd() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,11 +19,12 @@ import (
 // Each value of a unique index has a claim: a key of its own, which names the only key that may have the value.
 //
 //  1. A key writes the claim before it commits a new value. It stores the claim's token in the value's page.
-//  2. A claim for another key is replaced only if that key answers through its mailbox that it lacks the value,
-//     and only if the token is still the same. The answer follows the commit of any handler that wrote the
-//     claim, or prevents that commit. A later handler writes a new token.
+//  2. To replace the claim of another key, it asks that key whether it has the value. The question waits in the
+//     mailbox, so each handler that has written the claim has then committed, or never will. If the answer is no,
+//     the claim is replaced, unless a later handler has given it a new token.
 //  3. A commit that removes the page sends a durable message, which deletes the claim if it has that token.
-//  4. A claim whose commit has failed deletes itself, after it has asked its key as in 2.
+//  4. A minute after each write, and after a release with another token, a claim asks its key as in 2. It deletes
+//     itself if the answer is no.
 
 // claim is the state of a key of the type TYPE.unique. The name of the key is that of the index, a slash
 // and the value.
@@ -54,17 +56,20 @@ func newClaimType(of *Type) *Type {
 		}
 		return err
 	})
+	verifyLater := func(ctx context.Context) error {
+		return verify.SetReminder(ctx, "verify", Current(ctx).Now().Add(verifyDelay), 0, &struct{}{})
+	}
 	d.DefineInternal(releaseMethod, func(ctx context.Context, state any, token []byte) error {
-		if c := state.(*claim); c.Token == "" || c.Token == string(token) {
-			Current(ctx).Delete()
+		if c := state.(*claim); c.Token != "" && c.Token != string(token) {
+			return verifyLater(ctx)
 		}
+		Current(ctx).Delete()
 		return nil
 	})
 	d.DefineInternal(claimMethod, nil).Handle = func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
-		t, c := Current(ctx), state.(*claim)
+		c := state.(*claim)
 		if want := parseClaim(body); c.Holder == "" || c.Holder == want.Holder || c.Token == want.Token {
-			*c = claim{want.Holder, t.e.Next.String()} // stamps are never issued twice
-			err = verify.SetReminder(ctx, "verify", t.Now().Add(verifyDelay), 0, &struct{}{})
+			*c, err = claim{want.Holder, strconv.FormatUint(rand.Uint64(), 36)}, verifyLater(ctx)
 		}
 		return c.encode(), err
 	}
@@ -111,8 +116,8 @@ func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) 
 	return len(b) != 1 || b[0] == 1, err
 }
 
-// askInternal makes a call during a turn that does not count as a side effect of its handler. So each failure
-// means that the handler's message is unavailable.
+// askInternal makes a call during a turn. The call does not count as a side effect of the handler. If it fails,
+// the error is core.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
 	if err != nil {
@@ -122,7 +127,7 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 	return r.Body, nil
 }
 
-// holds handles holdsMethod. A key that is not indexed yet keeps the values of its state.
+// holds handles holdsMethod. If the key is not indexed yet, its state decides.
 func (i *instance) holds(e *core.Execute) ([]byte, error) {
 	name, value, _ := strings.Cut(string(e.Body), "/")
 	_, holds := e.State.Get(core.TermPrefix + core.Term(name, value))
@@ -141,10 +146,12 @@ func (h *Host) releases(e *core.Execute, changes []core.Change) (all []messages.
 	if !e.State.HasPrefix(core.TermPrefix) || !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Delete }) {
 		return nil
 	}
-	after := kinds.PagesAfter(e.State.Under(core.TermPrefix, ""), changes)
+	d, after := h.types[e.Key.Type], kinds.PagesAfter(e.State.Under(core.TermPrefix, ""), changes)
 	for p := range e.State.Under(core.TermPrefix, "") {
-		if _, stays := after[p.Name]; !stays && len(p.Data) > 0 && h.cfg.Caller.Known(e.Key.Type+claimSuffix) {
-			to := core.Key{Type: e.Key.Type + claimSuffix, Name: claimName(core.ParseTerm(p.Name[len(core.TermPrefix):]))}
+		index, value := core.ParseTerm(p.Name[len(core.TermPrefix):])
+		isUnique := len(p.Data) > 0 || d != nil && d.Index(index) != nil && d.Index(index).IsUnique
+		if _, stays := after[p.Name]; !stays && isUnique && h.cfg.Caller.Known(e.Key.Type+claimSuffix) {
+			to := core.Key{Type: e.Key.Type + claimSuffix, Name: claimName(index, value)}
 			all = append(all, messages.Message{To: to, Method: releaseMethod, Body: p.Data})
 		}
 	}

@@ -1,13 +1,14 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/engine/store"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/ring"
 	"chainmail/rpc"
 )
@@ -40,22 +41,27 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 		}
 	}
 	return fanOut(all, func(sum admin.IndexStatus) admin.IndexStatus {
+		name := sum.Type + "/" + (&host.Index{Name: sum.Index, IsUnique: sum.Unique}).Mark()
 		sum.MissingOn = r.Caller.MembersWithout(sum.Type, calls.FindPrefix+sum.Index)
 		for _, s := range fanOut(r.Log.Placement().Base, func(m ring.Member) (s admin.IndexStatus) {
-			if r.requestJSON(ctx, m.ID, kindIndexed, []byte(sum.Type+"/"+sum.Index), &s) != nil {
+			if r.requestJSON(ctx, m.ID, kindIndexed, []byte(name), &s) != nil {
 				s.Silent = []string{m.ID}
 			}
 			return s
 		}) {
 			sum.Indexed, sum.Unindexed, sum.Silent = sum.Indexed+s.Indexed, sum.Unindexed+s.Unindexed, append(sum.Silent, s.Silent...)
+			sum.Problem = cmp.Or(sum.Problem, s.Problem)
 		}
 		return sum
 	})
 }
 
-// localIndexStatus handles kindIndexed.
-func localIndexStatus(t *store.Totals, name string) (s admin.IndexStatus) {
-	s.Type, s.Index, _ = strings.Cut(name, "/")
-	s.Indexed, s.Unindexed = t.Indexed(s.Type, s.Index)
+// localIndexStatus handles kindIndexed. name is a type, a slash and a host.Index.Mark.
+func localIndexStatus(r *Reporter, name string) (s admin.IndexStatus) {
+	typ, mark, _ := strings.Cut(name, "/")
+	if s.Indexed, s.Unindexed = r.Store.Totals().Indexed(typ, mark); s.Unindexed > 0 {
+		index, _, _ := strings.Cut(mark, "/")
+		s.Problem = r.Host.IndexProblem(typ, index)
+	}
 	return s
 }

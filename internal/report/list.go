@@ -159,7 +159,7 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	return out, after, nil
 }
 
-// matches reports whether an item belongs in the listing. Only a stale replica may have listed it.
+// matches reports whether an item belongs in the listing. It does not if only stale replicas have listed it.
 func (q *listQuery) matches(x *admin.Item) bool {
 	if q.index != core.ByTerm {
 		return len(x.Pages) > 0

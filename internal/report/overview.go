@@ -38,9 +38,11 @@ func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
 		a.Hot = append(a.Hot, c.Hot()...)
 		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
 	})
-	a.Late = slices.DeleteFunc(a.Late, func(k core.SlowKey) bool { // callers normally wait for the result of a workflow
-		isWorkflow := func(t *host.Type) bool { return t.Name == k.Key.Type && t.IsWorkflow() }
-		return k.Why == "" && slices.ContainsFunc(r.Host.Types(), isWorkflow)
+	a.Late = slices.DeleteFunc(a.Late, func(k core.SlowKey) bool { // callers normally wait for workflows and topics
+		hasLongPoll := func(t *host.Type) bool {
+			return t.Name == k.Key.Type && slices.ContainsFunc(t.Methods(), func(m *host.Method) bool { return m.IsLongPoll })
+		}
+		return k.Why == "" && slices.ContainsFunc(r.Host.Types(), hasLongPoll)
 	})
 	core.SortHot(a.Hot)
 	a.Hot = a.Hot[:min(len(a.Hot), maxHotKeys)]

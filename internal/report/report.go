@@ -141,7 +141,7 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 	case kindCount:
 		return json.Marshal(r.Store.Totals().Types)
 	case kindIndexed:
-		return json.Marshal(localIndexStatus(r.Store.Totals(), string(payload)))
+		return json.Marshal(localIndexStatus(r, string(payload)))
 	case kindActivity:
 		return toJSON(r.localActivity(ctx))
 	}
