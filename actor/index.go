@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
+	"strings"
 
 	"chainmail/internal/host"
 )
@@ -61,7 +62,7 @@ func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V
 		if reflect.TypeFor[V]().Kind() == reflect.String {
 			return text, nil
 		}
-		if _, err := fmt.Sscanf(text+"\n", "%d\n", &v); err != nil {
+		if _, err := fmt.Sscanf(text+"\n", "%d\n", &v); err != nil || strings.Contains(text, "\n") {
 			return "", fmt.Errorf("%q is not a value of index %s, which has the type %T", text, x.Name, v)
 		}
 		return nameOf(v), nil

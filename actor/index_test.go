@@ -18,6 +18,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -92,6 +93,9 @@ func TestIndexFollowsWrites(t *testing.T) {
 		wantHits(t, users.byAge.Range(ctx, x, 36, 0), "")
 		wantHits(t, users.byMail.Find(ctx, x, ""), "")
 
+		if _, err := users.byCity.Count(ctx, x, strings.Repeat("x", 2<<20)); !errors.Is(err, rpc.ErrRejected) {
+			t.Errorf("for a huge value, got %v", err)
+		}
 		setUser(t, x, "ada", user{Cities: []string{strings.Repeat("\x00", 401)}}, rpc.ErrRejected)
 		if h := must(testenv.First(users.byCity.Find(ctx, x, "Rome"))); h.State.Age != 36 {
 			t.Errorf("after a rejected write, got %+v", h.State)
@@ -344,6 +348,24 @@ func TestIndexAfterRestore(t *testing.T) {
 		setUser(t, c, "ada", user{Mail: "m", Age: 4}, rpc.ErrDuplicate)
 		setUser(t, c, "bob", user{Mail: "n"}, nil)
 		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "a", "z"), "ada=m bob=n")
+	})
+}
+
+// A value moves to a key that a snapshot has not read yet. The snapshot must not have it twice.
+func TestSnapshotHasNoDuplicates(t *testing.T) {
+	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, n := t.Context(), c.Any()
+		setUser(t, c, "ada", user{Mail: "m"}, nil)
+		setUser(t, c, "bob", user{Mail: "n"}, nil)
+		q := admin.ListQuery{Type: "user", Limit: 1, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+		q.After, q.Limit = must(n.List(ctx, q)).Items[0].Key, 9
+		for _, keys := range [][2]string{{"ada", "bob"}, {"bob", "cy"}} {
+			setUser(t, c, keys[0], user{Mail: keys[0]}, nil)
+			setUser(t, c.Client(), keys[1], user{Mail: "m"}, nil)
+		}
+		if rest := must(n.List(ctx, q)).Items; len(rest) != 1 || rest[0].Pages[core.TermPrefix+core.Term("mail", "n")] == nil {
+			t.Errorf("got %v, want only bob, with his first value", rest)
+		}
 	})
 }
 

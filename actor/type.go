@@ -112,8 +112,8 @@ type Registered interface {
 }
 
 // NewType defines an actor type. The name has 1 to 64 bytes, without blanks, / and @. It must not
-// change while the cluster stores keys of the type. Errors in the definition are reported later, by
-// Check or when a member starts with the type.
+// change while the cluster stores keys of the type. Define its methods and indexes before a member
+// starts with it. Errors in the definition are reported then, or by Check.
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &host.Type{
 		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors, OnFailure: host.Failure(o.OnFailure),

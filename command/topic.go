@@ -96,7 +96,7 @@ func topicReadCmd(c *cli) *cobra.Command {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			return printStream(ctx, c, cl.ReadTopic(ctx, args[0], *from, *isBackward), *limit, func(e api.TopicEvent) string {
 				return fmt.Sprintf("%d:%d  %s  %s  %s", e.Partition, e.Offset, e.Time.Format(time.RFC3339),
-					oneLine(e.Key), oneLine(string(e.Value)))
+					oneLine(e.Key), oneLine(cmp.Or(e.Error, string(e.Value))))
 			})
 		})
 	}
@@ -105,7 +105,7 @@ func topicReadCmd(c *cli) *cobra.Command {
 
 func topicSubscribeCmd(c *cli) *cobra.Command {
 	cmd := newCommand("subscribe TOPIC TYPE KEY", cobra.ExactArgs(3), "Subscribe an actor to a topic, or retry its failing event")
-	at := cmd.Flags().String("at", "", "continue at these offsets of some partitions, as in 0:17,1:4; this skips or repeats events")
+	at := cmd.Flags().String("at", "", "continue at oldest, end, or offsets such as 0:17,1:4; this skips or repeats events")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := api.Subscription{Subscriber: topic.Subscriber{Type: args[1], Key: args[2]}, Offsets: *at}
 		return cl.Do(ctx, http.MethodPost, api.TopicPath(args[0], "subscribe"), q, nil, *at == "")

@@ -71,6 +71,10 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"topic list", exitOK, "person ada  2"},
 		{"topic subscribe births person ada --at 0:2", exitOK, ""},
 		{"topic show births", exitOK, "person ada  2"},
+		{"topic subscribe births person bob --at 0:9", exitFailed, "is not retained"},
+		{"topic unsubscribe births person bob", exitFailed, "no subscriber"},
+		{"topic subscribe births person bob --at end", exitOK, ""},
+		{"topic show births", exitOK, "person bob  2"},
 		{"topic unsubscribe births person ada", exitOK, ""},
 	} {
 		var out strings.Builder

@@ -38,11 +38,12 @@ func ParseOffsets(text string) (Offsets, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		partition, offset, _ := strings.Cut(part, ":")
 		n, err := strconv.ParseUint(partition, 10, 8)
+		_, isRepeated := o[int(n)]
 		if err == nil {
 			o[int(n)], err = strconv.ParseUint(offset, 10, 64)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("%.64q is not PARTITION:OFFSET; offsets are written like 0:17,1:4", part)
+		if err != nil || isRepeated {
+			return nil, fmt.Errorf("%.64q is not PARTITION:OFFSET, or repeats a partition; offsets are written like 0:17,1:4", part)
 		}
 	}
 	return o, nil
@@ -205,47 +206,68 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out
 	}
 }
 
+// backwardCursor is the position of a reader in one partition.
+type backwardCursor[T any] struct {
+	before  uint64     // the next event is the one before this offset
+	batches []batch    // fetched, oldest first
+	events  []Event[T] // of one batch, which is no longer in batches; decoded events take much more memory
+}
+
 func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		before, err := r.start(ctx, before, Info.End)
-		unread := map[int][]Event[T]{} // by partition, oldest first
+		cursors := make([]backwardCursor[T], r.Partitions)
+		for n := range cursors {
+			cursors[n].before = before[n]
+		}
 		for err == nil {
 			var latest *Event[T]
-			for n := 0; n < r.Partitions && err == nil; n++ {
-				if len(unread[n]) == 0 && before[n] > 0 {
-					if unread[n], err = r.eventsBefore(ctx, n, before[n]); len(unread[n]) == 0 {
-						delete(before, n)
-					}
-				}
-				if all := unread[n]; len(all) > 0 && (latest == nil || all[len(all)-1].Time.After(latest.Time)) {
-					latest = &all[len(all)-1]
+			for n := 0; n < len(cursors) && err == nil; n++ {
+				c := &cursors[n]
+				if err = r.refill(ctx, n, c); len(c.events) > 0 && (latest == nil || c.events[len(c.events)-1].Time.After(latest.Time)) {
+					latest = &c.events[len(c.events)-1]
 				}
 			}
 			if err == nil {
 				if latest == nil || !yield(*latest, nil) {
 					return
 				}
-				n := latest.Partition
-				unread[n], before[n] = unread[n][:len(unread[n])-1], latest.Offset
+				c := &cursors[latest.Partition]
+				c.events, c.before = c.events[:len(c.events)-1], latest.Offset
 			}
 		}
 		yield(Event[T]{}, err)
 	}
 }
 
-// eventsBefore returns some events that precede an offset, or none if the partition retains none.
-func (r reader[T]) eventsBefore(ctx context.Context, partition int, offset uint64) (all []Event[T], _ error) {
+// refill gives a cursor at least one event, unless its partition retains no more.
+func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[T]) (err error) {
+	for len(c.events) == 0 && c.before > 0 {
+		if len(c.batches) == 0 {
+			if c.batches, err = r.batchesBefore(ctx, partition, c.before); len(c.batches) == 0 {
+				c.before = 0
+				return err
+			}
+		}
+		last := len(c.batches) - 1
+		for e, err := range r.events(partition, c.batches[last:], 0, c.before) {
+			if err != nil {
+				return err
+			}
+			c.events = append(c.events, e)
+		}
+		c.batches = c.batches[:last]
+	}
+	return nil
+}
+
+// batchesBefore returns some batches up to the event before an offset, or none if the partition retains none.
+func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
 	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
 	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless the offset is too high or a segment was lost
 		if info, err := r.describe.Ask(ctx, r.asker, strconv.Itoa(partition), actor.None{}); err != nil || offset <= info.First {
 			return nil, err
 		}
 	}
-	for e, err := range r.events(partition, batches, 0, offset) {
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, e)
-	}
-	return all, err
+	return batches, err
 }

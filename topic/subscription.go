@@ -119,8 +119,9 @@ func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) erro
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, nil)
 }
 
-// Seek is like Subscribe, but only for the partitions in to, and makes the actor continue at their offsets. Events
-// that are being delivered may still come first. It fails with rpc.ErrCompacted if an offset is not retained.
+// Seek is like Subscribe, but makes the actor continue at the offsets in to. For example, Info.End skips all
+// earlier events. Events that are being delivered may still come first. It fails with rpc.ErrCompacted if an offset
+// is not retained.
 func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
 }
@@ -135,17 +136,17 @@ type subscribeRequest struct {
 	Offset *uint64 `json:"offset,omitempty"`
 }
 
-// Subscribe implements Handler.Subscribe if to is nil, and otherwise Handler.Seek.
+// Subscribe implements Handler.Seek.
 func (d *definition) Subscribe(ctx context.Context, a actor.Asker, s Subscriber, to Offsets) error {
 	if err := d.checkOffsets("subscribe", to); err != nil {
 		return err
 	}
-	return d.forEach(func(n int, key string) (err error) {
+	return d.forEach(func(n int, key string) error {
+		q := subscribeRequest{Subscriber: s}
 		if offset, ok := to[n]; ok {
-			_, err = d.subscribe.Ask(ctx, a, key, subscribeRequest{s, &offset})
-		} else if to == nil {
-			_, err = d.subscribe.Ask(ctx, a, key, subscribeRequest{Subscriber: s})
+			q.Offset = &offset
 		}
+		_, err := d.subscribe.Ask(ctx, a, key, q)
 		return err
 	})
 }

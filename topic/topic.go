@@ -3,7 +3,6 @@ package topic
 import (
 	"cmp"
 	"context"
-	"errors"
 	"hash/crc32"
 	"reflect"
 	"strconv"
@@ -171,7 +170,7 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 // PublishBatch publishes events from outside a handler, and returns once all are committed. The records of one
 // partition are appended together and in order, at most 65,536 with 1 MiB in all. If some partitions have appended
 // their records and others have not, the error is rpc.ErrUnknownOutcome. To make your own retries safe, pass
-// rpc.WithIdempotencyKey.
+// rpc.WithIdempotencyKey. Each partition remembers that key for its own records.
 //
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
@@ -209,7 +208,7 @@ func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, record
 		}
 		return err
 	})
-	if isPartial.Load() && rpc.ClassOf(err).NoEffect() && !errors.Is(err, rpc.ErrKeyReused) {
+	if isPartial.Load() && rpc.ClassOf(err).NoEffect() {
 		return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: d.typ.Name, Key: "*", Method: "publish",
 			Version: calls.Of(a).Placement().Version, Text: "other partitions may have their records, but: " + err.Error()}
 	}

@@ -35,6 +35,7 @@ const (
 	AppOverloaded  uint16 = 107 // the changes were undone, because a limit was reached or a disk is full
 	AppUnavailable uint16 = 108 // the message cannot be handled now
 	AppNewerSchema uint16 = 109 // the state has a newer schema version than this binary knows
+	AppRetry       uint16 = 110 // like AppUnavailable, but only for a moment, so the caller sends the message again
 
 	AppListed uint16 = 1000 // added to the codes of actor.Options.Errors
 )

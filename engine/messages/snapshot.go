@@ -79,6 +79,17 @@ func (p *Endpoint) hasPreImages(e *core.Execute) bool {
 	return len(x.saved) == len(running)
 }
 
+// RequirePreImages is for a write that follows a commit of another key, as a delivery step does. It reports whether
+// the key has a pre-image in every running snapshot. If not, it begins to save one, and the write has to be retried.
+func (p *Endpoint) RequirePreImages(e *core.Execute) bool {
+	p.key = e.Key
+	has := p.hasPreImages(e)
+	if !has {
+		p.savePreImages(e)
+	}
+	return has
+}
+
 // savePreImages begins to save a missing pre-image, unless that is under way. It reads the key with a call,
 // because the state of e may never be committed.
 func (p *Endpoint) savePreImages(e *core.Execute) {

@@ -66,7 +66,7 @@ func (c *catalog) method(typ, name string) (*host.Method, error) {
 // has not been upgraded yet, so missing returns a retryable "unavailable" problem.
 func (c *catalog) missing(typ, name string, unknown error) error {
 	t, ids := c.custom[typ], coordinator.Of(c.node).Placement().Knowing(typ, name)
-	if len(ids) == 0 || t != nil && t.Method(name) != nil { // the method exists, but takes a stream
+	if len(ids) == 0 || slices.Contains(ids, c.node.ID()) || t != nil && t.Method(name) != nil { // it takes a stream, or is an index
 		return unknown
 	}
 	missing := membership.Missing{Member: c.node.ID(), Type: typ, Method: name, Others: ids}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -52,12 +53,13 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	counts, badCount := boolParam(r, "count")
 	limit, err := uintParam(r, "limit", defaultLimit)
-	if err != nil {
+	if err = cmp.Or(err, badCount); err != nil {
 		return err
 	}
 	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {
-		if page.Hits = []Hit{}; r.URL.Query().Get("count") == "true" {
+		if page.Hits = []Hit{}; counts {
 			n, err := t.Count(ctx, h.node, q)
 			page.Count = &n
 			return page, findHints.apply(err)

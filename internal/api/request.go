@@ -90,6 +90,14 @@ func uncappedDurationParam(r *http.Request, name string, fallback time.Duration)
 	return d, nil
 }
 
+func boolParam(r *http.Request, name string) (bool, error) {
+	text := r.URL.Query().Get(name)
+	if text != "" && text != "true" && text != "false" {
+		return false, problem("bad-request", "%s=%q is neither true nor false", name, text)
+	}
+	return text == "true", nil
+}
+
 func uintParam(r *http.Request, name string, fallback uint64) (uint64, error) {
 	text := r.URL.Query().Get(name)
 	if text == "" {

@@ -17,6 +17,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -41,6 +42,7 @@ type TopicEvent struct {
 	Time      time.Time `json:"time"`
 	Name
 	Value json.RawMessage `json:"value"`
+	Error string          `json:"error,omitempty"` // why the value cannot be shown, and is null
 }
 
 // TopicStatus is an element of the list of topics.
@@ -100,30 +102,35 @@ func (h *actorHandlers) publish(t anyTopic, w http.ResponseWriter, r *http.Reque
 		return err
 	}
 	return perform(w, r, func(ctx context.Context, records []TopicRecord) error {
+		if i := slices.IndexFunc(records, func(x TopicRecord) bool { return x.Value == nil }); i >= 0 {
+			return problem("bad-request", "record %d has no value", i)
+		}
 		return t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.IdempotencyKey)))
 	})
 }
 
-func parseOffsets(text string) (topic.Offsets, error) {
-	at, err := topic.ParseOffsets(text)
-	if err != nil {
-		return nil, problem("bad-request", "%v", err)
-	}
-	return at, nil
-}
-
 func (h *actorHandlers) subscribe(t anyTopic, w http.ResponseWriter, r *http.Request) error {
-	return perform(w, r, func(ctx context.Context, s Subscription) error {
-		to, err := parseOffsets(s.Offsets)
-		if err != nil {
-			return err
+	return perform(w, r, func(ctx context.Context, s Subscription) (err error) {
+		var to topic.Offsets
+		if s.Offsets != "" {
+			if to, err = h.startOffsets(ctx, t, s.Offsets, false); err != nil {
+				return err
+			}
 		}
 		return t.Subscribe(ctx, h.node, s.Subscriber, to)
 	})
 }
 
 func (h *actorHandlers) unsubscribe(t anyTopic, w http.ResponseWriter, r *http.Request) error {
-	return perform(w, r, func(ctx context.Context, s topic.Subscriber) error { return t.Unsubscribe(ctx, h.node, s) })
+	return perform(w, r, func(ctx context.Context, s topic.Subscriber) error {
+		info, err := t.Describe(ctx, h.node)
+		if err == nil && !slices.ContainsFunc(info.Partitions, func(p topic.PartitionInfo) bool {
+			return slices.ContainsFunc(p.Subscribers, func(x topic.SubscriberInfo) bool { return x.Subscriber == s })
+		}) {
+			return problem("not-found", "topic %s has no subscriber %.64q with the key %.64q", info.Name, s.Type, s.Key)
+		}
+		return t.Unsubscribe(ctx, h.node, s)
+	})
 }
 
 // heartbeatInterval is the interval at which the stream of a topic repeats its offsets.
@@ -133,7 +140,10 @@ const heartbeatInterval = 5 * time.Second
 func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Request) error {
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
-	isBackward := r.URL.Query().Get("backward") == "true"
+	isBackward, err := boolParam(r, "backward")
+	if err != nil {
+		return err
+	}
 	at, err := h.startOffsets(ctx, t, resumeToken(r), isBackward)
 	if err != nil {
 		return err
@@ -147,9 +157,7 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 				if at[e.Partition] = e.Offset + 1; isBackward {
 					at[e.Partition] = e.Offset
 				}
-				var data []byte
-				data, err = h.types.eventJSON(r.PathValue("type"), e)
-				text = fmt.Sprintf("data: %s\n", data)
+				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(r.PathValue("type"), e))
 			}
 			if !yield(fmt.Sprintf("id: %s\n%s\n", at, text), cmp.Or(context.Cause(ctx), err)) {
 				return
@@ -200,7 +208,10 @@ func (h *actorHandlers) startOffsets(ctx context.Context, t anyTopic, from strin
 		return info.Oldest(), err
 	}
 	isDescribed := err == nil // otherwise the stream waits for the partitions
-	at, err := parseOffsets(from)
+	at, err := topic.ParseOffsets(from)
+	if err != nil {
+		return nil, problem("bad-request", "%v", err)
+	}
 	for n, offset := range at {
 		if n >= len(info.Partitions) {
 			return nil, problem("bad-request", "topic %s has the partitions 0 to %d, not %d", info.Name, len(info.Partitions)-1, n)
@@ -210,26 +221,35 @@ func (h *actorHandlers) startOffsets(ctx context.Context, t anyTopic, from strin
 				offset, info.Name, n, p.First, p.Next)
 		}
 	}
-	return at, err
+	return at, nil
 }
 
-func (c *catalog) eventJSON(typ string, e *topic.Event[any]) (_ []byte, err error) {
-	if raw, isChange := e.Value.(topic.Change[map[string][]byte]); isChange && c.custom[typ].Feed != nil {
-		change := topic.Change[json.RawMessage]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}
-		if source := c.custom[typ].Feed.Source; !c.has(source) {
-			return nil, c.unknownType(source)
-		} else if len(raw.State) > 0 {
-			change.State, err = c.itemValue(source, admin.Item{Pages: raw.State})
-		}
-		if e.Value = change; err != nil {
+// eventJSON formats an event. A value that cannot be shown must not end a stream, which would resume before it.
+func (c *catalog) eventJSON(typ string, e *topic.Event[any]) []byte {
+	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
+	var err error
+	if out.Value, err = c.eventValue(c.custom[typ].Feed, e.Value); err != nil {
+		out.Error = err.Error()
+	}
+	text, _ := json.Marshal(out) // cannot fail
+	return text
+}
+
+func (c *catalog) eventValue(feed *host.Feed, value any) (_ json.RawMessage, err error) {
+	if feed == nil {
+		return json.Marshal(value)
+	}
+	raw := value.(topic.Change[map[string][]byte])
+	change := topic.Change[json.RawMessage]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}
+	if !c.has(feed.Source) {
+		return nil, c.unknownType(feed.Source)
+	}
+	if len(raw.State) > 0 {
+		if change.State, err = c.itemValue(feed.Source, admin.Item{Pages: raw.State}); err != nil {
 			return nil, err
 		}
 	}
-	value, err := json.Marshal(e.Value)
-	if err != nil {
-		return nil, fmt.Errorf("offset %d of partition %d cannot be written as JSON: %w", e.Offset, e.Partition, err)
-	}
-	return json.Marshal(TopicEvent{e.Partition, e.Offset, e.Time, MakeName(e.Key), value})
+	return json.Marshal(change)
 }
 
 // TopicPath returns the path of a method of a topic.

@@ -160,7 +160,8 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		call, _ := errors.AsType[*rpc.Error](err)
 		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0
-		if !unknown && e.result.Code != core.CodeRedirect {
+		isRefused := e.result.Code == core.CodeRedirect || e.result.AppCode == core.AppRetry && !e.result.HasSideEffects
+		if !unknown && !isRefused {
 			return e.final(err, ranBefore)
 		}
 		deadline, bound := ctx.Deadline()

@@ -29,6 +29,7 @@ var outcomes = map[outcome]meaning{
 	{app: core.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},
 	{app: core.AppOverloaded}:    {class: rpc.ErrOverloaded},
 	{app: core.AppUnavailable}:   {class: rpc.ErrUnavailable, beforeHandler: true},
+	{app: core.AppRetry}:         {class: rpc.ErrUnavailable, beforeHandler: true},
 	{app: core.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
 }
 

@@ -29,6 +29,9 @@ const (
 // query of that index. Members register it with the methods of the type.
 const FindPrefix = "find:"
 
+// maxScanBytes limits the request of a scan. It has room for two indexed values and a cursor.
+const maxScanBytes = 8 << 10
+
 // IsScan reports whether a method is that of a scan.
 func IsScan(method string) bool {
 	return method == ListMethod || method == ChangesMethod || strings.HasPrefix(method, findMethod)

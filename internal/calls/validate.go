@@ -57,6 +57,8 @@ func (x *Caller) Validate(c *Call) error {
 	switch {
 	case c.Method == kinds.RestoreMethod:
 		maximum = core.MaxKeyBytes
+	case IsScan(c.Method):
+		maximum = maxScanBytes
 	case !strings.HasPrefix(c.Method, "@"): // the chunks of a stream have limits of their own
 		maximum = x.MaxState()
 	}

@@ -93,24 +93,29 @@ func (p *endpoint) locked(f func()) []messages.Call {
 
 // runEndpoint passes a request to the endpoint of its activation. a may be nil if the request runs no handler.
 func (h *Host) runEndpoint(e *core.Execute, a messages.Actor) (x *core.Executed) {
+	h.withEndpoint(e, func(p *endpoint) { x = p.Run(e, h.env(a)) })
+	return x
+}
+
+// withEndpoint calls f with the endpoint of e's activation, and starts the calls that result.
+func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	h.mu.Lock()
 	p := h.endpoints[e.Activation]
 	if p == nil {
 		p = new(endpoint)
-		// Do not register an endpoint for a stale DeliverMethod: Ended may have run already, and it would leak.
-		if e.Method != core.DeliverMethod {
+		// A request that runs a handler may outlive its activation. An endpoint would then leak.
+		if h.instances[e.Activation] != nil || messages.Handles(e.Method) && e.Method != core.DeliverMethod {
 			h.endpoints[e.Activation] = p
 		}
 	}
 	h.mu.Unlock()
-	for _, c := range p.locked(func() { x = p.Run(e, h.env(a)) }) {
+	for _, c := range p.locked(func() { f(p) }) {
 		if c.IsOneWay() {
 			h.makeCall(&c)
 		} else if h.begin() {
 			go func() { defer h.wg.Done(); h.continueCalls(p, c) }()
 		}
 	}
-	return x
 }
 
 // continueCalls makes a call for an endpoint, and those that follow from its answer.

@@ -25,6 +25,8 @@ import (
 //  3. A commit that removes the page sends a durable message, which deletes the claim if it has that token.
 //  4. A minute after each write, and after a release with another token, a claim asks its key as in 2. It deletes
 //     itself if the answer is no.
+//  5. Taking a value follows the commit with which another key gave it up. So it is treated like a delivery step
+//     of package messages, and no snapshot has a value twice.
 
 // claim is the state of a key of the type TYPE.unique. The name of the key is that of the index, a slash
 // and the value.
@@ -87,6 +89,13 @@ func claimName(index, value string) string { return index + "/" + value }
 
 // claim claims a value for the instance's key, and returns the token.
 func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byte, error) {
+	t, isSaved := Current(ctx), true
+	if t.Received() == nil && len(t.e.Delivery.Snapshots) > 0 { // the delivery of a message has saved them
+		i.h.withEndpoint(t.e, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
+	}
+	if !isSaved {
+		return nil, core.Errorf(core.AppRetry, "%s is being saved for a snapshot", i.key)
+	}
 	key := core.Key{Type: i.d.claims.Name, Name: claimName(index.Name, value)}
 	for want := (claim{Holder: i.key.Name}); ; {
 		q := core.Request{Key: key, Method: claimMethod, Body: want.encode()}
@@ -102,7 +111,8 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		case err != nil:
 			return nil, err
 		case holds: // the error names neither the value nor its holder, because the caller may not be allowed to know them
-			return nil, core.Errorf(core.AppDuplicate, "another key than %s has that value in the unique index %s", i.key, index.Name)
+			return nil, core.Errorf(core.AppDuplicate, "the unique index %s already has that value for a key other than %s",
+				index.Name, i.key)
 		}
 		want.Token = have.Token
 	}
@@ -123,6 +133,9 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 	if err != nil {
 		return nil, core.Errorf(core.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
 			i.key, c.Key.Hashed())
+	}
+	if r.Version > Current(ctx).e.Version { // a snapshot may have begun
+		return nil, core.Errorf(core.AppRetry, "the owner of %s does not know version %d yet", i.key, r.Version)
 	}
 	return r.Body, nil
 }

@@ -74,7 +74,7 @@ func (e *env) pollMember(ctx context.Context, member string, prefix core.Key, af
 	}
 	b, err := e.Transport.RequestMember(ctx, member, kindChanges, after.Append(binenc.Append(binenc.Append(nil, prefix.Type), prefix.Name)))
 	if err != nil {
-		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %v", member, err)}
+		return nil, &rpc.Error{Class: rpc.ErrUnavailable, Text: fmt.Sprintf("poll member %.64s: %.256v", member, err)}
 	}
 	return b, nil
 }
