@@ -128,6 +128,10 @@ func (w *worker) rename(n *chainmail.Node) {
 	defer done()
 	through := pick[actor.Asker](w.rnd, n, w.f.client)
 	named, err := keysOf(p.byName.Find(ctx, through, to.Name))
+	named = slices.DeleteFunc(named, func(key string) bool { // a restore may bring a name back that another key has by now
+		_, wasRestored := w.f.restored.Load(key)
+		return wasRestored && key != w.key
+	})
 	if err == nil && to.TTL == 0 && !slices.Equal(named, []string{w.key}) && !w.f.lostSince(phase{}) {
 		w.f.found.add("index", "%s has the unique name %s, and the index finds %v", w.key, to.Name, named)
 	}
