@@ -28,7 +28,7 @@ SLOWEST := ./integration/... ./chainmailtest ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
 # The tests of these packages run the goroutines of members and clients.
-CONCURRENT := ./actor ./workflow ./topic ./coordinator ./client ./engine ./engine/store/... ./transport ./internal/api \
+CONCURRENT := ./actor ./workflow ./coordinator ./client ./engine ./engine/store/... ./transport ./internal/api \
 	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
