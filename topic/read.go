@@ -240,7 +240,7 @@ func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event
 	}
 }
 
-// refill gives a cursor at least one event, unless its partition retains no more.
+// refill decodes the next batch if c.events is empty. c.events stays empty if the partition has no older event.
 func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[T]) (err error) {
 	for len(c.events) == 0 && c.before > 0 {
 		if len(c.batches) == 0 {

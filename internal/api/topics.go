@@ -197,8 +197,8 @@ func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.
 	}
 }
 
-// startOffsets parses the parameter from, which may also be "oldest" or "end". It checks the offsets, because a
-// browser gives up after an error status, but reconnects after an error in the stream.
+// startOffsets parses the parameter from, which may also be "oldest" or "end". It checks the offsets before
+// the stream begins. An error status stops a browser's EventSource. An error inside the stream makes it reconnect.
 func (h *actorHandlers) startOffsets(ctx context.Context, t anyTopic, from string, isBackward bool) (topic.Offsets, error) {
 	info, err := t.Describe(ctx, h.node)
 	switch {

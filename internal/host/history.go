@@ -23,9 +23,11 @@ func (h *Host) record(e *core.Execute, x *core.Executed) {
 		return
 	}
 	all := h.releases(e, x.Changes)
-	for _, feed := range h.feeds[e.Key.Type] {
+	if feeds := h.feeds[e.Key.Type]; len(feeds) > 0 {
 		if pages, hasChanged := kinds.WatchedAfter(e, x); hasChanged {
-			all = append(all, feed.Message(e.Key.Name, e.Next.String(), pages))
+			for _, feed := range feeds {
+				all = append(all, feed.Message(e.Key.Name, e.Next.String(), pages))
+			}
 		}
 	}
 	if len(all) > 0 {

@@ -126,14 +126,16 @@ func (i *instance) addTerms(ctx context.Context, e *core.Execute, index *Index, 
 	wasComplete := !core.IndexSetOf(e.State).IsMissing(mark)
 	for _, value := range values {
 		page := core.Change{Name: core.TermPrefix + core.Term(index.Name, value)}
-		exists, mustClaim := obsolete[page.Name], index.IsUnique && !(obsolete[page.Name] && wasComplete)
+		exists := obsolete[page.Name]
+		delete(obsolete, page.Name)
+		mustClaim := index.IsUnique && !(exists && wasComplete)
 		if mustClaim && err == nil && i.h.allHave(i.d, index) { // during an upgrade, a claim may have no owner
 			page.Data, err = i.claim(ctx, index, value)
 		}
 		if mustClaim && page.Data == nil {
 			mark = index.Name
 		}
-		if delete(obsolete, page.Name); !exists || page.Data != nil {
+		if !exists || page.Data != nil {
 			x.Changes = append(x.Changes, page)
 		}
 	}
