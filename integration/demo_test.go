@@ -27,6 +27,7 @@ type verdict struct {
 	Errors       map[string]int     `json:"errors"`
 	Imported     int                `json:"imported_rows"`
 	Verified     int                `json:"verified_rows"`
+	Transfers    map[string]int     `json:"transfers"`
 	Pause        map[string]float64 `json:"pause_ms"`
 	Changes      []struct {
 		ID, Kind string
@@ -56,7 +57,8 @@ func TestDemo(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	v, talk, code := demo(t)
 	if code != 0 || v.Verdict != "pass" || v.Lost+v.WrongReads+v.Unanswered != 0 ||
-		v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 {
+		v.Imported != 11008 || v.Verified != v.Imported || v.Acknowledged < 2000 || v.Seconds > 180 ||
+		v.Transfers["succeeded"] < 100 || v.Transfers["compensated"] == 0 {
 		t.Fatalf("exit code %d, %+v\n%s", code, v, talk)
 	}
 	var kinds []string
@@ -92,7 +94,7 @@ func TestDemoWithOtherInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	v, talk, code := demo(t, "--input", file, "--key", "name", "--members", "4", "--store", "memory", "--duration", "1s")
-	if code != 0 || v.Verdict != "pass" || v.Verified != 300 || len(v.Members) != 3 {
+	if code != 0 || v.Verdict != "pass" || v.Verified != 300 || len(v.Members) != 3 || v.Transfers["succeeded"] == 0 {
 		t.Fatalf("exit code %d, %+v\n%s", code, v, talk)
 	}
 	if _, talk, code := demo(t, "--input", file, "--key", "nope"); code != 2 || !strings.Contains(talk, "no column") {

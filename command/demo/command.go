@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"chainmail/command"
 	"chainmail/command/internal/subcommand"
 )
 
@@ -67,5 +68,12 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 	f.DurationVar(&opt.Duration, "duration", 20*time.Second, "minimum duration of the load")
 	f.StringVar(&opt.Store, "store", "pebble", "where members keep copies: pebble or memory")
 	f.BoolVar(&opt.Keep, "keep", false, "keep configurations and logs afterwards")
+	cmd.AddCommand(&cobra.Command{Use: "agent", Hidden: true, DisableFlagParsing: true, Run: runAgent})
 	return cmd
+}
+
+// runAgent runs a member of the demo: the command agent, with the actor types of the demo.
+func runAgent(_ *cobra.Command, args []string) {
+	os.Args = append([]string{os.Args[0], "agent"}, args...)
+	command.Main(accounts, transfer)
 }

@@ -3,8 +3,9 @@
 //	import _ "chainmail/command/demo"
 //
 // The demo runs a cluster on one machine, with each member as a process of the same binary.
-// Members are added, removed, killed and restarted while clients write and read. At the end, every
-// key is read back. The package embeds 1.5 MB of sample data.
+// Members are added, removed, killed and restarted while clients write and read, and while
+// workflows transfer money. At the end, every key is read back and every balance is checked.
+// The package embeds 1.5 MB of sample data.
 //
 // This package may change with every version.
 package demo
@@ -60,20 +61,21 @@ var ErrInput = errors.New("input")
 
 // demo is one run of the demo.
 type demo struct {
-	opt     Options
-	dir     string
-	rows    []rows.Row
-	all     []*process.Member // every member that was ever started
-	live    []*process.Member // members that should be running
-	client  *api.Client
-	load    atomic.Pointer[load.Load] // nil before the load starts; other goroutines show its progress
-	verdict Verdict
-	windows []*load.Window // latency measurement windows, one for each of verdict.Events
-	planned []*load.Window // the windows of planned events, which should not delay callers
-	began   time.Time
-	plan    []phase
-	phase   atomic.Pointer[running]
-	moved   moved
+	opt       Options
+	dir       string
+	rows      []rows.Row
+	all       []*process.Member // every member that was ever started
+	live      []*process.Member // members that should be running
+	client    *api.Client
+	load      atomic.Pointer[load.Load] // nil before the load starts; other goroutines show its progress
+	transfers *transferLoad             // nil before the load starts
+	verdict   Verdict
+	windows   []*load.Window // latency measurement windows, one for each of verdict.Events
+	planned   []*load.Window // the windows of planned events, which should not delay callers
+	began     time.Time
+	plan      []phase
+	phase     atomic.Pointer[running]
+	moved     moved
 }
 
 // Run runs the demo. The verdict is complete only if the error is nil.
@@ -97,6 +99,7 @@ func Run(ctx context.Context, opt Options) (Verdict, error) {
 	wg.Wait()
 	if l := d.load.Load(); l != nil {
 		l.Stop()
+		d.transfers.Stop()
 	}
 	d.verdict.Seconds = time.Since(d.began).Seconds()
 	if err != nil {
@@ -157,7 +160,7 @@ func (d *demo) run(ctx context.Context) error {
 	}{
 		{phase{"start members", 3}, func(ctx context.Context) error { return d.start(ctx, n) }},
 		{phase{"import rows", 3}, d.importRows},
-		{phase{"load", 2}, d.startLoad},
+		{phase{"start callers and workflows", 2}, d.startLoad},
 		{phase{"add two members and remove one", 8}, func(ctx context.Context) error { return d.replace(ctx, "m1") }},
 		{phase{"restart every member", 12}, d.restartAll},
 		{phase{"kill the leader and start it again", 4}, d.killLeader},
@@ -207,7 +210,8 @@ func (d *demo) start(ctx context.Context, n int) error {
 // startMember starts a new member that joins through the given cluster addresses.
 func (d *demo) startMember(join []string) (*process.Member, error) {
 	id := fmt.Sprintf("m%d", len(d.all)+1)
-	m, err := process.New(d.opt.Binary, d.dir, id, process.Settings{Defaults: true, Store: d.opt.Store, Join: join})
+	settings := process.Settings{Command: []string{"demo"}, Defaults: true, Store: d.opt.Store, Join: join}
+	m, err := process.New(d.opt.Binary, d.dir, id, settings)
 	if err != nil {
 		return nil, err
 	}
@@ -256,6 +260,7 @@ func (d *demo) importRows(ctx context.Context) error {
 }
 
 func (d *demo) startLoad(ctx context.Context) error {
+	d.transfers = startTransfers(d.client)
 	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows,
 		Writers: workers, Readers: workers, Interval: requestInterval, Seed: 1}))
 	return d.waitRequests(ctx, 1000)
@@ -452,7 +457,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 func (d *demo) leader(ctx context.Context) (id string, err error) {
 	ctx, done := context.WithTimeout(ctx, startTimeout)
 	defer done()
-	err = until(ctx, "the log has a leader", func() bool {
+	err = until(ctx, "Raft has a leader", func() bool {
 		s, err := d.client.Status(ctx)
 		id = s.Leader
 		return err == nil && id != ""
@@ -522,10 +527,14 @@ func (d *demo) keepLoad(ctx context.Context) error {
 
 func (d *demo) verify(ctx context.Context) error {
 	d.load.Load().Stop()
+	d.transfers.Stop()
 	ctx, done := context.WithTimeout(ctx, changeTimeout)
 	defer done()
 	r, err := d.load.Load().Verify(ctx, d.endpoints())
 	if err != nil {
+		return err
+	}
+	if d.verdict.Transfers, err = d.transfers.Verify(ctx); err != nil {
 		return err
 	}
 	for _, m := range d.live {

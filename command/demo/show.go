@@ -70,7 +70,9 @@ func (d *demo) show(ctx context.Context) {
 		if l := d.load.Load(); l != nil {
 			ops := l.Ops()
 			rate = 0.7*rate + 0.3*float64(ops-lastOps)/time.Since(at).Seconds()
-			lastOps, callers = ops, fmt.Sprintf("%.0f requests/s, %s, ", rate, plural.Of(l.Errors(), "error", "errors"))
+			lastOps = ops
+			callers = fmt.Sprintf("%.0f requests/s, %s, %d workflows, ",
+				rate, plural.Of(l.Errors(), "error", "errors"), d.transfers.started.Load())
 		}
 		at = time.Now()
 		line := fmt.Sprintf("[%d/%d] %s: %s%sabout %s left",

@@ -17,11 +17,12 @@ type Verdict struct {
 	Verdict string   `json:"verdict"` // pass or fail
 	Members []string `json:"members"` // IDs of the members at the end of the demo
 	load.Report
-	Imported int         `json:"imported_rows"`
-	Pause    load.Pauses `json:"pause_ms"` // distribution of the worst latency per key during planned events
-	Events   []Event     `json:"changes"`
-	Seconds  float64     `json:"seconds"`
-	failures []string
+	Transfers Transfers   `json:"transfers"`
+	Imported  int         `json:"imported_rows"`
+	Pause     load.Pauses `json:"pause_ms"` // distribution of the worst latency per key during planned events
+	Events    []Event     `json:"changes"`
+	Seconds   float64     `json:"seconds"`
+	failures  []string
 }
 
 // Event is a membership change, a restart or a crash of a member during the demo.
@@ -35,14 +36,18 @@ type Event struct {
 }
 
 // judge sets v.Verdict. The demo passes if some writes were acknowledged and none was lost, no
-// read was wrong, every request was answered, and all rows were imported and read back unchanged.
+// read was wrong, every request was answered, all rows were imported and read back unchanged, and
+// all transfers ended as they should and took effect once.
 func (v *Verdict) judge(rows int) {
+	t := v.Transfers
 	for what, n := range map[[2]string]int64{
 		{"write is lost", "writes are lost"}:                                     v.Lost,
 		{"read was wrong", "reads were wrong"}:                                   v.WrongReads,
 		{"request was not answered", "requests were not answered"}:               v.Unanswered,
 		{"row was not imported", "rows were not imported"}:                       int64(rows - v.Imported),
 		{"row was not read back unchanged", "rows were not read back unchanged"}: int64(rows - v.Verified),
+		{"workflow has a wrong outcome", "workflows have a wrong outcome"}:       int64(t.Started - t.Succeeded - t.Compensated),
+		{"balance is wrong", "balances are wrong"}:                               int64(t.WrongBalances),
 	} {
 		if n != 0 {
 			v.failures = append(v.failures, plural.Of(n, what[0], what[1]))
@@ -68,6 +73,9 @@ func (v *Verdict) Table(w io.Writer) {
 	fmt.Fprintf(w, "reads\t%d\n", v.Reads)
 	fmt.Fprintf(w, "wrong reads\t%d\n", v.WrongReads)
 	fmt.Fprintf(w, "unanswered\t%d\n", v.Unanswered)
+	fmt.Fprintf(w, "workflows that transfer money\t%d started, %d succeeded, %d refused and refunded\n",
+		v.Transfers.Started, v.Transfers.Succeeded, v.Transfers.Compensated)
+	fmt.Fprintf(w, "wrong balances\t%d of %d\n", v.Transfers.WrongBalances, accountCount)
 	errs := "none"
 	if len(v.Errors) > 0 {
 		var parts []string

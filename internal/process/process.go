@@ -29,6 +29,7 @@ type Settings struct {
 	Multiplier float64  // raft.performance_multiplier; 0: 0.25, which is a heartbeat timeout of 500 ms
 	Extra      string   // more HCL
 	Place      *Place   // nil: on loopback
+	Command    []string // arguments before "agent"
 	Certs      string   // directory with ca.pem and the members' certificates, for mutual TLS; "": without TLS
 }
 
@@ -46,6 +47,7 @@ type Member struct {
 	Cluster string // host:port
 
 	binary, dir string
+	command     []string
 	place       *Place
 
 	mu     sync.Mutex
@@ -63,7 +65,7 @@ const host = "127.0.0.1"
 // New allocates ports for a member and writes its configuration below dir. It does not start the
 // process. Use Configure to change the configuration.
 func New(binary, dir, id string, s Settings) (*Member, error) {
-	m := &Member{place: s.Place, ID: id, binary: binary, dir: filepath.Join(dir, id)}
+	m := &Member{place: s.Place, ID: id, binary: binary, command: s.Command, dir: filepath.Join(dir, id)}
 	if s.Place != nil {
 		m.HTTP, m.Cluster = s.Place.HTTP, s.Place.Host+":8621"
 	} else if err := m.Move(); err != nil {
@@ -150,7 +152,7 @@ func (m *Member) Start() error {
 	}
 	// The process stops when the pipe to its standard input is closed. That also happens when this
 	// process is killed.
-	args := []string{m.binary, "agent", "--config", m.Config(), "--stop-on-stdin-eof"}
+	args := slices.Concat([]string{m.binary}, m.command, []string{"agent", "--config", m.Config(), "--stop-on-stdin-eof"})
 	if m.place != nil {
 		args = append(slices.Clone(m.place.Wrap), args...)
 	}
