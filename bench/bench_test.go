@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -135,5 +136,35 @@ func TestBusy(t *testing.T) {
 	defer func() { c.cmd.Process.Kill(); c.cmd.Wait() }()
 	if err := refuseIfBusy(); err == nil || !strings.Contains(err.Error(), "other processes use") {
 		t.Errorf("error: %v", err)
+	}
+}
+
+func TestChartShowsThePage(t *testing.T) {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := os.ReadFile(chartFile)
+	if want := drawChart(string(text)); err != nil || string(got) != string(want) {
+		t.Errorf("%s does not show the numbers of %s (%v); run go run . --write", chartFile, page, err)
+	}
+	if bars := strings.Count(string(got), `<rect x=`); bars != len(chartRows) {
+		t.Errorf("got %d bars, want %d", bars, len(chartRows))
+	}
+}
+
+func TestCommandsOfThePageAreValid(t *testing.T) {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	commands := regexp.MustCompile("go run \\.([^`#\n]*)").FindAllStringSubmatch(string(text), -1)
+	if len(commands) == 0 {
+		t.Fatal("the page has no commands")
+	}
+	for _, c := range commands {
+		if _, err := parseOptions(strings.Fields(c[1])); err != nil {
+			t.Errorf("%s: %v", c[0], err)
+		}
 	}
 }

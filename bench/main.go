@@ -40,31 +40,36 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// options are the flags of the command.
+// options are the flags of the command, and the rows that its arguments name.
 type options struct {
 	rounds  int
 	busy    bool
 	write   bool
+	list    bool
 	format  string
 	dir     string
 	profile string
+	rows    []row
 }
 
-// run measures the rows that the arguments name.
-func run() error {
-	var o options
-	flag.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
-	full := flag.Bool("full", false, "measure all rows, not only the main ones")
-	flag.BoolVar(&o.busy, "busy", false,
+// parseOptions parses the command line, on which flags may come before and after names of rows. It
+// exits if a flag is unknown.
+func parseOptions(args []string) (o options, err error) {
+	flags := flag.NewFlagSet("bench", flag.ExitOnError)
+	flags.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
+	full := flags.Bool("full", false, "measure all rows, not only the main ones")
+	flags.BoolVar(&o.busy, "busy", false,
 		"run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
-	flag.BoolVar(&o.write, "write", false, "also write the rows to "+page)
-	flag.StringVar(&o.format, "format", "table", "table, or json for one object per line")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk that durable rows use")
-	flag.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
+	flags.BoolVar(&o.write, "write", false, "also write the rows to "+page+", and draw "+chartFile)
+	flags.StringVar(&o.format, "format", "table", "table, or json for one object per line")
+	flags.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk that durable rows use")
+	flags.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
 		"a later round replaces those of the one before")
-	list := flag.Bool("list", false, "print the names of the rows and end")
-	names := parseMixed()
-	chosen, err := choose(rows, names, *full)
+	flags.BoolVar(&o.list, "list", false, "print the names of the rows and end")
+	var names []string
+	for flags.Parse(args); flags.NArg() > 0; flags.Parse(flags.Args()[1:]) {
+		names = append(names, flags.Arg(0))
+	}
 	if o.rounds == 0 {
 		o.rounds = 5
 		if len(names) == 0 && !*full {
@@ -72,16 +77,25 @@ func run() error {
 		}
 	}
 	switch {
-	case err != nil:
-		return err
-	case *list:
-		return printNames()
 	case o.format != "table" && o.format != "json":
-		return fmt.Errorf("unknown format %q; use table or json", o.format)
+		return o, fmt.Errorf("unknown format %q; use table or json", o.format)
 	case o.write && o.busy:
-		return errors.New("--write needs a quiet machine, so it cannot be used with --busy")
+		return o, errors.New("--write needs a quiet machine, so it cannot be used with --busy")
 	case o.rounds < 1:
-		return fmt.Errorf("%d rounds; at least 1 is needed", o.rounds)
+		return o, fmt.Errorf("%d rounds; at least 1 is needed", o.rounds)
+	}
+	o.rows, err = choose(rows, names, *full)
+	return o, err
+}
+
+// run measures the rows that the arguments name.
+func run() error {
+	o, err := parseOptions(os.Args[1:])
+	if err != nil {
+		return err
+	}
+	if o.list {
+		return printNames()
 	}
 	if o.write {
 		if err := writePage(nil); err != nil { // before the work of many minutes
@@ -99,22 +113,11 @@ func run() error {
 	defer os.RemoveAll(o.dir)
 	ctx, done := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer done()
-	err = measureAll(ctx, chosen, o)
+	err = measureAll(ctx, o.rows, o)
 	if ctx.Err() != nil {
 		return errors.New("stopped by a signal")
 	}
 	return err
-}
-
-// parseMixed parses the command line, on which flags may come before and after names. It returns
-// the names.
-func parseMixed() (names []string) {
-	flag.Parse()
-	for flag.NArg() > 0 {
-		names = append(names, flag.Arg(0))
-		flag.CommandLine.Parse(flag.Args()[1:]) // exits after an error
-	}
-	return names
 }
 
 // measureAll measures the rows and prints them. Rows that share a measurement of ours are measured

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,7 +17,7 @@ var page = filepath.Join("..", "docs", "benchmarks.md")
 // The table on the page begins with these lines.
 const tableHead = "| row | what | ours | beside | ratio | wanted | measured |\n|---|---|---|---|---|---|---|\n"
 
-// writePage replaces the lines of the measured rows on the page.
+// writePage replaces the lines of the measured rows on the page, and draws the chart again.
 func writePage(got []result) error {
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -31,7 +32,7 @@ func writePage(got []result) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", page, err)
 	}
-	return os.WriteFile(page, []byte(new), 0o644)
+	return errors.Join(os.WriteFile(page, []byte(new), 0o644), os.WriteFile(chartFile, drawChart(new), 0o644))
 }
 
 // updateTable returns the text of the page with new lines for the results. Lines of rows that were
