@@ -23,7 +23,7 @@ type wallets struct {
 	*actor.Type[wallet]
 	set          *actor.Method[int, actor.None]
 	fail, remove *actor.Method[actor.None, actor.None]
-	get          *actor.Method[actor.None, wallet]
+	get, getter  *actor.Method[actor.None, wallet]
 }
 
 func newWallets(o actor.Options[wallet]) *wallets {
@@ -39,17 +39,24 @@ func newWallets(o actor.Options[wallet]) *wallets {
 		actor.Current(ctx).Delete()
 		return actor.None{}, nil
 	})
-	w.get = actor.Query(w.Type, "get", func(_ context.Context, s *wallet, _ actor.None) (wallet, error) { return *s, nil })
+	w.get = actor.Query(w.Type, "read", func(_ context.Context, s *wallet, _ actor.None) (wallet, error) { return *s, nil })
+	w.getter = actor.Getter(w.Type)
 	return w
 }
 
-// wantExists checks that a watcher and a list agree on whether a key exists.
+// wantExists checks that a watcher, a list and a Getter agree on whether a key exists.
 func (w *wallets) wantExists(t *testing.T, c *chainmailtest.Cluster, key string, want bool, when string) {
 	t.Helper()
 	watched := !must(testenv.First(w.Watch(t.Context(), c, key, ""))).Deleted
 	listed := len(must(c.Any().List(t.Context(), admin.ListQuery{Type: "wallet", Prefix: key, Limit: 1})).Items) > 0
 	if watched != want || listed != want {
 		t.Errorf("%s: got exists %t for a watcher and %t for a list, want %t", when, watched, listed, want)
+	}
+	for _, opts := range [][]rpc.Option{nil, {rpc.ReadLocal()}} {
+		_, err := w.getter.Ask(t.Context(), c, key, actor.None{}, opts...)
+		if (err == nil) != want || errors.Is(err, rpc.ErrNotFound) == want {
+			t.Errorf("%s: got %v from the Getter, want exists %t", when, err, want)
+		}
 	}
 }
 

@@ -84,6 +84,21 @@ type FindOption struct{ cursor string }
 // StartAfter makes a query continue after the hit with this Cursor. The cursor "" starts at the beginning.
 func StartAfter(cursor string) FindOption { return FindOption{cursor} }
 
+// Page returns the first n of the hits of a query, and the cursor with which StartAfter continues
+// behind them. The cursor is "" if there are no more hits. n must be at least 1.
+func Page[S any, V MapKey](hits iter.Seq2[Hit[S, V], error], n int) (page []Hit[S, V], next string, _ error) {
+	for hit, err := range hits {
+		if err != nil {
+			return nil, "", err
+		}
+		if len(page) >= max(n, 1) {
+			return page, page[len(page)-1].Cursor, nil
+		}
+		page = append(page, hit)
+	}
+	return page, "", nil
+}
+
 // Find yields the keys that have a value, sorted by key.
 func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	return x.Range(ctx, a, value, value, opts...)

@@ -57,6 +57,17 @@ func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context
 	return define(t, name, true, f)
 }
 
+// Getter defines the query "get" of t, which answers with the whole state, or fails with
+// rpc.ErrNotFound if the key does not exist. The state must have no containers.
+func Getter[S any](t *Type[S]) *Method[None, S] {
+	return Query(t, "get", func(ctx context.Context, state *S, _ None) (S, error) {
+		if !host.Current(ctx).KeyExists() {
+			return *new(S), rpc.ErrNotFound
+		}
+		return *state, nil
+	})
+}
+
 // exchange holds a message and its answer. Codecs take pointers, so both escape to the heap;
 // combining them saves an allocation.
 type exchange[Req, Resp any] struct {

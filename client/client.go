@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,6 +9,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
+	"strings"
 
 	"chainmail/actor"
 	"chainmail/actor/counter"
@@ -40,6 +43,19 @@ type Config struct {
 	Logger      *slog.Logger                                             // default: nothing is logged
 	// Outgoing are interceptors that wrap each call of this client. The first is the outermost.
 	Outgoing []rpc.Interceptor
+}
+
+// ConfigFromEnv returns the configuration in the environment. CLUSTER_MEMBERS has the seed addresses,
+// separated by commas; the default is 127.0.0.1:8621. CLUSTER_TOKEN, CLUSTER_CA_FILE, CLUSTER_CERT_FILE and
+// CLUSTER_KEY_FILE are those of the command line, but the certificate needs the role "client".
+func ConfigFromEnv() Config {
+	return Config{
+		Members: strings.Split(cmp.Or(os.Getenv("CLUSTER_MEMBERS"), "127.0.0.1:8621"), ","),
+		Token:   os.Getenv("CLUSTER_TOKEN"),
+		TLS: TLS{
+			CAFile: os.Getenv("CLUSTER_CA_FILE"), CertFile: os.Getenv("CLUSTER_CERT_FILE"), KeyFile: os.Getenv("CLUSTER_KEY_FILE"),
+		},
+	}
 }
 
 // TLS names the PEM files of a certificate with the role "client". They are reloaded when they
@@ -90,7 +106,8 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	if err := m.find(ctx); err != nil {
 		m.close()
-		return nil, fmt.Errorf("client: find the cluster %s through %v: %w", cfg.ClusterName, cfg.Members, err)
+		return nil, fmt.Errorf("client: find the cluster %s through %v, which must be cluster ports: %w",
+			cfg.ClusterName, cfg.Members, err)
 	}
 	caller := &calls.Caller{Self: name, Router: m, Placements: m, Closed: m.ctx, Outgoing: cfg.Outgoing}
 	return &Client{calls.Via(caller), m}, nil

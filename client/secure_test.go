@@ -66,6 +66,13 @@ func TestCertificates(t *testing.T) {
 	if err := dial(t, cfg); err != nil {
 		t.Errorf("a client: %v", err)
 	}
+	t.Setenv("CLUSTER_MEMBERS", "127.0.0.1:1,"+cfg.Members[0])
+	t.Setenv("CLUSTER_CA_FILE", cfg.TLS.CAFile)
+	t.Setenv("CLUSTER_CERT_FILE", cfg.TLS.CertFile)
+	t.Setenv("CLUSTER_KEY_FILE", cfg.TLS.KeyFile)
+	if got := client.ConfigFromEnv(); got.TLS != cfg.TLS || len(got.Members) != 2 || got.Members[1] != cfg.Members[0] {
+		t.Errorf("got %+v from the environment, want the members and files of %+v", got, cfg)
+	}
 	for _, role := range []string{transport.RoleMember, transport.RoleAdmin} {
 		cfg.TLS = issue(role)
 		if err := dial(t, cfg); !errors.Is(err, transport.ErrWrongMember) {

@@ -133,9 +133,12 @@ func (a *agent) run(ctx context.Context) error {
 		stopping()
 		return fail(exitFailed, restartHint, "start: %w", err)
 	}
+	var background sync.WaitGroup
 	defer a.stop()
+	defer background.Wait()
 	defer stopping()
-	go a.notifyReady(running)
+	background.Go(func() { a.notifyReady(running) })
+	background.Go(func() { a.callOnReady(running) })
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -167,6 +170,25 @@ func (a *agent) run(ctx context.Context) error {
 			return nil
 		case <-ctx.Done():
 			return nil
+		}
+	}
+}
+
+// onReadyRetryInterval is the pause after Program.OnReady has failed.
+const onReadyRetryInterval = time.Second
+
+// callOnReady calls Program.OnReady until it succeeds, or ctx ends.
+func (a *agent) callOnReady(ctx context.Context) {
+	for a.program.OnReady != nil && a.node.WaitReady(ctx) == nil {
+		err := a.program.OnReady(ctx, a.node)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		a.log.Warn("OnReady has failed, and is called again", "error", err)
+		select {
+		case <-time.After(onReadyRetryInterval):
+		case <-ctx.Done():
+			return
 		}
 	}
 }
@@ -296,7 +318,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: version,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node)})
-	a.http = a.httpServer(withRoutes(a.api, routes))
+	a.http = a.httpServer(withRoutes(ctx, a.api, routes))
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			a.log.Error("http server ended", "error", err)

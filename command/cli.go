@@ -26,8 +26,9 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// version is set by the linker for releases: -ldflags "-X chainmail/command.version=1.2.3".
-var version = "dev"
+// version is the latest release in CHANGELOG.md. An application can report its own version
+// instead: go build -ldflags "-X chainmail/command.version=1.2.3".
+var version = "0.1.0"
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
 // command has a constructor, such as statusCmd, that takes the cli.
@@ -104,6 +105,9 @@ func (c *cli) root() *cobra.Command {
 		indexCmd(c), snapshotCmd(c), configCmd(c), tlsCmd(c), tokenCmd(c), versionCmd(c), completionCmd(c))
 	for _, optionalCmd := range subcommand.Optional {
 		root.AddCommand(optionalCmd(c))
+	}
+	for _, own := range c.program.Commands {
+		root.AddCommand(own.cobra())
 	}
 	names := "--help"
 	for _, cmd := range root.Commands() {

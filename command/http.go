@@ -40,12 +40,18 @@ func (a *agent) httpServer(h http.Handler) *http.Server {
 }
 
 // withRoutes returns a handler that passes requests to the application's routes, unless none matches or
-// the path belongs to the API.
-func withRoutes(api http.Handler, routes *http.ServeMux) http.Handler {
+// the path belongs to the API. Event streams end with running, because they would delay the shutdown.
+func withRoutes(running context.Context, api http.Handler, routes *http.ServeMux) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first, _, _ := strings.Cut(strings.TrimLeft(r.URL.Path, "/"), "/")
 		if !slices.Contains([]string{"v1", "ui", "livez", "readyz", "metrics"}, first) {
 			if _, pattern := routes.Handler(r); pattern != "" {
+				if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
+					ctx, cancel := context.WithCancel(r.Context())
+					defer cancel()
+					defer context.AfterFunc(running, cancel)()
+					r = r.WithContext(ctx)
+				}
 				routes.ServeHTTP(w, r)
 				return
 			}

@@ -3,7 +3,8 @@
 //
 //	func main() { command.Main(Accounts, Orders) }
 //
-// With [Run], the application can also configure the member, use its Node, and add HTTP routes.
+// With [Run], the application can also configure the member, use its Node, and add HTTP routes and
+// subcommands.
 //
 // The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
 // are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts and
@@ -31,10 +32,12 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -92,8 +95,8 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 // given actor types in addition to the built-in types kv and counter.
 func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 
-// Program is what an application adds to the command. The functions may be nil. They are called only by
-// the subcommand agent.
+// Program is what an application adds to the command. The functions may be nil. Configure, Setup and
+// OnReady are called only by the subcommand agent.
 type Program struct {
 	// Types are the actor types of the members, in addition to kv and counter.
 	Types []actor.Registered
@@ -106,8 +109,33 @@ type Program struct {
 	// which may need the HTTP API. ctx ends when the member begins to stop. An error ends the program.
 	//
 	// The routes are served at the address of the HTTP API, with its TLS settings, but without its
-	// permission checks. The paths /v1, /ui, /livez, /readyz and /metrics stay with the API.
+	// permission checks. The paths /v1, /ui, /livez, /readyz and /metrics stay with the API. The
+	// context of a request that accepts text/event-stream ends with ctx. Other requests may finish.
 	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
+	// OnReady is called at each start, once the member is ready. Use it for calls that the application
+	// needs before it works, such as subscriptions and cron schedules. Every member calls it, so it must
+	// be safe to repeat. After an error, which is logged, it is called again a second later.
+	OnReady func(ctx context.Context, a actor.Asker) error
+	// Commands are the application's own subcommands.
+	Commands []Command
+}
+
+// Command is a subcommand that an application adds.
+type Command struct {
+	Name    string
+	Summary string // one line for the help
+	// Run gets the arguments after the name, including all flags. ctx ends at SIGINT or SIGTERM. An
+	// error is printed, and ends the program with the exit code 1.
+	Run func(ctx context.Context, args []string) error
+}
+
+func (own Command) cobra() *cobra.Command {
+	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, done := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer done()
+			return own.Run(ctx, args)
+		}}
 }
 
 // Run is like Main, but takes a Program and returns the exit code.
@@ -124,7 +152,10 @@ func (c *cli) run(ctx context.Context, args []string) int {
 		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
 	}
 	improveErrors(root)
-	root.SetArgs(negativeLast(longFlags(root, args)))
+	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {
+		args = negativeLast(longFlags(root, args))
+	}
+	root.SetArgs(args)
 	root.SetIn(c.stdin.Reader)
 	root.SetOut(c.stdout)
 	root.SetErr(c.stderr)

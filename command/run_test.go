@@ -8,12 +8,17 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
+
 	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/counter"
 	"chainmail/internal/process"
 )
 
@@ -86,5 +91,54 @@ func TestSetupAddsRoutes(t *testing.T) {
 	if got := newCLI("shop", failing, stdin, &msgs, &msgs).run(t.Context(), args); got != exitFailed ||
 		!strings.Contains(msgs.String(), "no database") {
 		t.Errorf("got exit code %d, want %d and the error of Setup:\n%s", got, exitFailed, &msgs)
+	}
+}
+
+func TestEventStreamOfApplicationEndsWithMember(t *testing.T) {
+	running, stop := context.WithCancel(t.Context())
+	routes := http.NewServeMux()
+	routes.HandleFunc("/live", func(_ http.ResponseWriter, r *http.Request) { stop(); <-r.Context().Done() })
+	routes.HandleFunc("/order", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Context().Err()) })
+	h := withRoutes(running, nil, routes)
+	r := httptest.NewRequest("GET", "/live", nil)
+	r.Header.Set("Accept", "text/event-stream")
+	h.ServeHTTP(httptest.NewRecorder(), r)
+
+	w := httptest.NewRecorder()
+	if h.ServeHTTP(w, httptest.NewRequest("GET", "/order", nil)); w.Body.String() != "<nil>" {
+		t.Errorf("got the context error %s for another request, want none", w.Body)
+	}
+}
+
+func TestOnReadyIsRetried(t *testing.T) {
+	node, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Close()
+	onReady := func(ctx context.Context, a actor.Asker) error {
+		n, err := counter.New(a).Add(ctx, "calls", 1)
+		if n == 1 {
+			return errors.New("not yet")
+		}
+		return err
+	}
+	a := &agent{node: node, log: hclog.NewNullLogger(), program: Program{OnReady: onReady}}
+	a.callOnReady(t.Context())
+	if got, err := node.Counter().Add(t.Context(), "calls", 0); got != 2 || err != nil {
+		t.Errorf("got %d calls, %v, want 2", got, err)
+	}
+}
+
+func TestOwnCommandGetsItsArguments(t *testing.T) {
+	load := Command{Name: "load", Summary: "Play visitors", Run: func(_ context.Context, args []string) error {
+		return fmt.Errorf("got %v", args)
+	}}
+	for line, want := range map[string]string{"load -rate 2 --timeout x -5": "got [-rate 2 --timeout x -5]", "--help": "Play visitors"} {
+		var out bytes.Buffer
+		newCLI("shop", Program{Commands: []Command{load}}, nil, &out, &out).run(t.Context(), strings.Fields(line))
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%s: got %q, want %q", line, &out, want)
+		}
 	}
 }

@@ -28,16 +28,15 @@ var errTooMany = errors.New("nobody comes that often")
 
 var guestType = actor.NewType("guest", actor.Options[guests]{Errors: map[uint16]error{1: errTooMany}})
 
-func init() {
-	actor.Handle(guestType, "come", func(_ context.Context, g *guests, v visit) (int, error) {
-		if v.Times > 100 {
-			return 0, errTooMany
-		}
-		g.Visits += v.Times
-		return g.Visits, nil
-	})
-	actor.Query(guestType, "visits", func(_ context.Context, g *guests, _ actor.None) (int, error) { return g.Visits, nil })
-}
+var come = actor.Handle(guestType, "come", func(_ context.Context, g *guests, v visit) (int, error) {
+	if v.Times > 100 {
+		return 0, errTooMany
+	}
+	g.Visits += v.Times
+	return g.Visits, nil
+})
+
+var _ = actor.Query(guestType, "visits", func(_ context.Context, g *guests, _ actor.None) (int, error) { return g.Visits, nil })
 
 // shop is an application's HTTP server, with the API under a prefix. Its callers name their role in
 // a header, which stands for the application's own authentication.

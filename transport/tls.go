@@ -201,6 +201,6 @@ func ClientID(c *x509.Certificate, cluster string) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("certificate for %v has no URI chainmail://%s/%s/ID; create one with: cluster tls cert --role %s: %w",
-		c.URIs, cluster, RoleClient, RoleClient, ErrWrongMember)
+	return "", fmt.Errorf("%w: the certificate is for %v, not for a client of %q; create one with: cluster tls cert NAME --role %s",
+		ErrWrongMember, c.URIs, cluster, RoleClient)
 }

@@ -34,11 +34,13 @@ const (
 var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTimeout, codeConflict: ErrConflict, codeEnded: ErrEnded}
 
 // Error is the recorded failure of a step or of a run. Only its text and a code are stored, so errors.Is
-// matches the errors of this package, those in Options.Errors, and otherwise a class of package rpc, usually
-// rpc.ErrFailed. For a Call or a Child, the Errors of the called type count instead.
+// matches only the errors of this package and those in Options.Errors. For a Call or a Child, the Errors of
+// the called type count instead. Other errors match rpc.ErrFailed, even if they had another class. Only a
+// Call that was not delivered has the class of that failure, such as rpc.ErrRejected.
 type Error struct {
-	Of   string // what has failed, such as `step "charge"` or `run checkout/order-17`
-	Text string // the text of the original error
+	Of   string  // what has failed, such as `step "charge"` or `run checkout/order-17`
+	Text string  // the text of the original error
+	Code *uint16 // the key of the error in Options.Errors, or nil
 
 	cause error
 }
@@ -72,6 +74,9 @@ func (r *result) err(d *host.Type, of string) error {
 		return nil
 	}
 	e := &Error{Of: of, Text: r.Error, cause: d.Listed(r.Code)}
+	if r.Code >= core.AppListed {
+		e.Code = new(r.Code - core.AppListed)
+	}
 	if own := ownErrors[r.Code-core.AppListed]; own != nil {
 		e.cause = own
 	} else if e.cause == nil {

@@ -61,6 +61,9 @@ func (t *Turn) Dependencies() []any { return t.i.h.cfg.Dependencies }
 // Key implements actor.Turn.Key.
 func (t *Turn) Key() string { return t.i.key.Name }
 
+// KeyExists reports whether the key had a state when the message began.
+func (t *Turn) KeyExists() bool { return t.i.st.exists }
+
 // Member implements actor.Turn.Member.
 func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
 

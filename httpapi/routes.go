@@ -1,0 +1,39 @@
+package httpapi
+
+import (
+	"net/http"
+
+	"chainmail/actor"
+	"chainmail/internal/api"
+	"chainmail/rpc"
+)
+
+// Method returns a handler for one of the application's own routes, which calls the method m. The
+// route's pattern must have the wildcard {key} or {key...}, which is the actor's key:
+//
+//	mux.Handle("POST /accounts/{key}/deposit", httpapi.Method(node, Deposit))
+//
+// The body is the message, as for JSON. The header Idempotency-Key is passed on to the call. The
+// handler authorizes nobody.
+func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
+	return JSON(func(r *http.Request, req Req) (Resp, error) {
+		var opts []rpc.Option
+		if key := r.Header.Get("Idempotency-Key"); key != "" {
+			opts = append(opts, rpc.WithIdempotencyKey(key))
+		}
+		return m.Ask(r.Context(), a, r.PathValue("key"), req, opts...)
+	})
+}
+
+// JSON returns a handler that decodes the request's body, calls f, and answers with its result as
+// JSON, or with Error. An empty body is the zero value. Unknown fields and bodies above 1 MiB are
+// refused. The request's context ends after the duration in ?timeout=, by default 5 s.
+func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
+}
+
+// Error answers with err as the API does: with a problem details object (RFC 9457), whose status
+// follows from the error's rpc.Class. The error of a handler or a workflow has the status 422, and
+// its key in Options.Errors as error_code. An ended context counts as an unknown outcome (504). All
+// other errors have the status 500. The answer includes the text of err.
+func Error(w http.ResponseWriter, err error) { api.WriteError(w, err) }

@@ -1,0 +1,57 @@
+package httpapi_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"chainmail/httpapi"
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+func TestMethod(t *testing.T) {
+	_, node := shop(t, "/chainmail")
+	mux := http.NewServeMux()
+	mux.Handle("POST /guests/{key}", httpapi.Method(node, come))
+	for _, x := range []struct {
+		body, idempotencyKey string
+		status               int
+		want                 string
+	}{
+		{`{"times": 2}`, "first", 200, "2"},
+		{`{"times": 2}`, "first", 200, "2"},
+		{`{"times": 3}`, "first", 409, "key-reused"},
+		{`{"times": 3}`, "", 200, "5"},
+		{``, "", 200, "5"},
+		{`{"times": 101}`, "", 422, `"error_code":1`},
+		{`{"tmies": 1}`, "", 400, "tmies"},
+		{strings.Repeat(" ", 2<<20), "", 400, "more than"},
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/guests/ada", strings.NewReader(x.body))
+		r.Header.Set("Idempotency-Key", x.idempotencyKey)
+		if mux.ServeHTTP(w, r); w.Code != x.status || !strings.Contains(w.Body.String(), x.want) {
+			t.Errorf("%.20q: got %d %s, want %d with %s", x.body, w.Code, w.Body, x.status, x.want)
+		}
+	}
+}
+
+func TestError(t *testing.T) {
+	for err, want := range map[error]int{
+		&rpc.Error{Class: rpc.ErrUnknownOutcome, Cause: rpc.ErrClosed}:         504,
+		&rpc.Error{Class: rpc.ErrUnavailable, Cause: context.DeadlineExceeded}: 503,
+		&workflow.Error{Of: "run order/1", Text: "declined"}:                   422,
+		fmt.Errorf("wait for run order/1: %w", context.DeadlineExceeded):       504,
+		fmt.Errorf("no such page: %w", rpc.ErrNotFound):                        404,
+		errors.New("a mistake"): 500,
+	} {
+		w := httptest.NewRecorder()
+		if httpapi.Error(w, err); w.Code != want || strings.Contains(w.Body.String(), "hint") {
+			t.Errorf("%v: got %d %s, want %d without a hint", err, w.Code, w.Body, want)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+// maxApplicationBodyBytes limits the body of a request to an application's own route.
+const maxApplicationBodyBytes = 1 << 20
+
+// ServeJSON implements httpapi.JSON.
+func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
+	var req Req
+	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes)
+	err := readBody(r, &req)
+	if err == nil {
+		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
+	}
+	if err != nil {
+		WriteError(w, err)
+	}
+}
+
+// WriteError implements httpapi.Error.
+func WriteError(w http.ResponseWriter, err error) {
+	p := problemOf(err)
+	if run, ok := errors.AsType[*workflow.Error](err); ok {
+		p = problem(string(rpc.ErrFailed), "%v", err)
+		p.ErrorCode = run.Code
+	} else if !errors.As(err, new(*rpc.Error)) && !errors.As(err, new(*Problem)) { // the application's own error
+		if class := rpc.ClassOf(err); class != "" {
+			p = problem(string(class), "%v", err)
+		} else if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+			p = problem(string(rpc.ErrUnknownOutcome), "%v", err)
+		}
+	}
+	shown := *p
+	shown.Hint = "" // hints name commands for operators
+	writeProblem(w, &shown)
+}
