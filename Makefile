@@ -39,7 +39,7 @@ help: ## list the targets
 build: ## build bin/cluster
 	$(GO) build -trimpath -o $(BIN) ./cmd/cluster
 
-demo: build ## members join, leave and die under load; ends with a verdict
+demo: build ## members join, leave and die under load, while workflows run; ends with a verdict
 	$(BIN) demo
 
 # The four tiers.
@@ -72,7 +72,7 @@ vet: ## format and vet
 	cd tracing && $(GO) vet ./...
 
 lint: vet ## vet and staticcheck, and golangci-lint where it is installed
-	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench "synctest.Test(" . # use testenv.VirtualTime
+	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets "synctest.Test(" . # use testenv.VirtualTime
 	$(GO) run $(STATICCHECK) ./...
 	if command -v golangci-lint >/dev/null; then golangci-lint run; fi
 
@@ -85,7 +85,7 @@ race: ## the short tests of the concurrent packages, with the race detector
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
-	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model)) ./integration/inprocess
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model -e /tickets)) ./integration/inprocess
 	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
 
 packages integration: TIER = -tags nightly

@@ -202,3 +202,27 @@ func inBrowser(t *testing.T, program string) {
 	b.shows("sum", "43")
 	b.shows("problem", "")
 }
+
+// livePage checks that the page of the example tickets shows a seat when it is held.
+func livePage(t *testing.T, program string) {
+	testenv.SkipUnlessNightly(t)
+	base := "http://" + member(t, program, process.Settings{}).HTTP
+	put := func(path, body string) {
+		t.Helper()
+		r, _ := http.NewRequest(http.MethodPut, base+path, strings.NewReader(body))
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil || resp.StatusCode != http.StatusOK {
+			t.Fatalf("%s: got %v, %v, want status 200", path, resp, err)
+		}
+		resp.Body.Close()
+	}
+	put("/events/gig", `{"seats": 50, "cents": 2500}`)
+	put("/customers/ada", `{"email": "ada@example.com"}`)
+	b := openPage(t, base+"/events/gig/live")
+	b.shows("seats", "50")
+	var ok bool
+	b.run(`document.head.insertAdjacentHTML("beforeend", "<style>main span:not(.held) { display: none }</style>"); true`, &ok)
+	b.shows("seats", "")
+	put("/holds/gig/7", `"ada"`)
+	b.shows("seats", "7")
+}

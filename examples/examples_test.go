@@ -45,15 +45,20 @@ func TestExamples(t *testing.T) {
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	t.Run("shop as a tool", func(t *testing.T) { t.Parallel(); session(t, filepath.Join(bin, "shop")) })
+	tickets := filepath.Join(bin, "tickets")
+	t.Run("tickets", func(t *testing.T) { t.Parallel(); session(t, tickets) })
+	t.Run("live page", func(t *testing.T) { t.Parallel(); livePage(t, tickets) })
 	t.Run("browser", func(t *testing.T) {
 		testenv.SkipUnlessNightly(t)
 		t.Parallel()
-		inBrowser(t, filepath.Join(bin, "shop"))
+		inBrowser(t, tickets)
 	})
-	t.Run("python", func(t *testing.T) { t.Parallel(); python(t, filepath.Join(bin, "shop")) })
+	t.Run("python", func(t *testing.T) { t.Parallel(); python(t, tickets) })
 	for _, m := range mains {
 		name := filepath.Dir(m)
+		if name == "tickets" {
+			continue // it is a server; see session
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			readme, err := os.ReadFile(filepath.Join(name, "README.md"))
@@ -84,8 +89,9 @@ func TestExamples(t *testing.T) {
 }
 
 // session runs the console commands in the README of a program that calls command.Main. The same
-// program runs the member that they talk to.
+// program runs the member that they talk to. In their output, "..." stands for anything.
 func session(t *testing.T, program string) {
+	testenv.Program(t, "curl")
 	name := filepath.Base(program)
 	readme, err := os.ReadFile(filepath.Join(name, "README.md"))
 	if err != nil {
@@ -95,8 +101,8 @@ func session(t *testing.T, program string) {
 	text, _, _ = strings.Cut(text, "```")
 	m := member(t, program, process.Settings{})
 	run := func(line string) string {
-		cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
-		cmd.Dir, cmd.Env = filepath.Dir(program), append(os.Environ(), "CLUSTER_HTTP_ADDR="+m.HTTP)
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", strings.ReplaceAll(line, "localhost:8620", m.HTTP))
+		cmd.Dir, cmd.Env = filepath.Dir(program), append(os.Environ(), "CLUSTER_HTTP_ADDR="+m.HTTP, "CLUSTER_MEMBERS="+m.Cluster)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s\nthe member said:\n%s", line, err, out, m.Tail(20))
@@ -109,7 +115,8 @@ func session(t *testing.T, program string) {
 	}
 	for _, c := range commands {
 		line, want, _ := strings.Cut(c, "\n")
-		if got := run(line); got != want {
+		pattern := "(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(want), `\.\.\.`, ".*") + "$"
+		if got := run(line); !regexp.MustCompile(pattern).MatchString(got) {
 			t.Errorf("%s prints\n%s\nits README has\n%s", line, got, want)
 		}
 	}

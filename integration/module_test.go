@@ -53,16 +53,13 @@ func TestGoGet(t *testing.T) {
 	}
 	publish(t, source, proxy)
 
-	hello, err := os.ReadFile(filepath.Join(source, "examples/hello/main.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := code(t, filepath.Join(source, "README.md"), "An actor", "go")
 	beside := "package main\n\nimport (\n"
 	for _, n := range neighbours {
 		path, _, _ := strings.Cut(n, "@")
 		beside += "\t_ \"" + path + "\"\n"
 	}
-	for name, text := range map[string]string{"main.go": string(hello), "beside.go": beside + ")\n"} {
+	for name, text := range map[string]string{"main.go": program, "beside.go": beside + ")\n"} {
 		if err := os.WriteFile(filepath.Join(app, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -77,7 +74,7 @@ func TestGoGet(t *testing.T) {
 	})
 	out := sh(app, "go mod init app && go get "+published.String()+" "+strings.Join(neighbours, " ")+" && go run .",
 		"GOPROXY=file://"+proxy+","+strings.TrimSpace(sh(app, "go env GOPROXY")), "GONOSUMDB="+published.Path, "GOFLAGS=-modcacherw")
-	if !strings.HasSuffix(out, "hello ada, you are number 1 at the front door <nil>\n") {
+	if !strings.HasSuffix(out, "10 <nil>\n") {
 		t.Errorf("it printed\n%s", out)
 	}
 }

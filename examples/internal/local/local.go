@@ -52,20 +52,6 @@ func Start(ctx context.Context, cfg chainmail.Config, ids ...string) (nodes []*c
 	return nodes, WaitVoters(ctx, nodes[0], min(len(nodes)-1+len(nodes)%2, maxVoters)) // always an odd number
 }
 
-// Add starts a member that joins the known ones, and waits until it is on the ring. Without known
-// members, it forms a new cluster.
-func Add(ctx context.Context, cfg chainmail.Config, id string, known ...*chainmail.Node) (*chainmail.Node, error) {
-	n, err := start(ctx, cfg, id, known)
-	if err != nil {
-		return nil, err
-	}
-	if err := n.JoinRing(ctx); err != nil {
-		n.Close()
-		return nil, err
-	}
-	return n, nil
-}
-
 func start(ctx context.Context, cfg chainmail.Config, id string, known []*chainmail.Node) (*chainmail.Node, error) {
 	cfg.NodeID = id
 	cfg.BindAddr = cmp.Or(cfg.BindAddr, "127.0.0.1:0") // any free port
