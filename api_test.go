@@ -65,7 +65,7 @@ func TestAPINamesOnlyStableTypes(t *testing.T) {
 	}
 }
 
-// unstable is the end of the package comment of every package that README.md does not call stable.
+// unstable is the end of the package comment of every package that CHANGELOG.md does not call stable.
 const unstable = "\n// This package may change with every version.\npackage "
 
 // TestUnstable checks that all other packages that can be imported say that they may change.
@@ -81,7 +81,7 @@ func TestUnstable(t *testing.T) {
 			text, _ := os.ReadFile(file)
 			return strings.Contains(string(text), unstable)
 		}) {
-			t.Errorf("README.md does not call %s stable, so its package comment must end with:%s", pkg, unstable)
+			t.Errorf("CHANGELOG.md does not call %s stable, so its package comment must end with:%s", pkg, unstable)
 		}
 	}
 }
@@ -97,16 +97,12 @@ func list(t *testing.T, args ...string) []string {
 	return strings.Split(strings.TrimSpace(string(out)), "\n")
 }
 
-// stablePackages returns the packages that README.md calls stable, as "./actor".
+// stablePackages returns the packages that CHANGELOG.md calls stable, as "./actor".
 func stablePackages(t *testing.T) []string {
-	readme, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, names, _ := strings.Cut(string(readme), "\nBuild your application on the root package,")
-	names, _, found := strings.Cut(names, "Their API is meant to stay")
+	_, names, _ := strings.Cut(readFile(t, "CHANGELOG.md"), ": the root package,")
+	names, _, found := strings.Cut(names, "All other packages may change")
 	if !found {
-		t.Fatal("README.md does not list the stable packages")
+		t.Fatal("CHANGELOG.md does not list the stable packages")
 	}
 	pkgs := []string{"."}
 	for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(names, -1) {

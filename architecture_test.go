@@ -123,7 +123,7 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestSizes keeps lines, types and directories small enough to read.
+// TestSizes keeps lines, types, directories and the main documents small enough to read.
 func TestSizes(t *testing.T) {
 	t.Parallel()
 	const maxColumns, maxMethods, maxRootFiles, maxInternal = 140, 50, 12, 22
@@ -149,6 +149,11 @@ func TestSizes(t *testing.T) {
 	for typ, n := range methods {
 		if n > maxMethods {
 			t.Errorf("%s has %d methods, want at most %d", typ, n, maxMethods)
+		}
+	}
+	for file, maxLines := range map[string]int{"README.md": 150, "docs/guarantees.md": 120} {
+		if n := strings.Count(readFile(t, file), "\n"); n > maxLines {
+			t.Errorf("%s has %d lines, want at most %d", file, n, maxLines)
 		}
 	}
 	if n := reflect.TypeFor[*Node]().NumMethod(); n > 15 {
@@ -220,23 +225,23 @@ func TestArchitecture(t *testing.T) {
 	}
 }
 
-// Each numbered promise of docs/guarantees.md names tests, and the gate runs them.
+// Each guarantee of docs/guarantees.md names a test. The gate runs these tests, and those of
+// docs/interactions.md.
 func TestGuaranteesAreTestedInTheGate(t *testing.T) {
-	text, err := os.ReadFile("docs/guarantees.md")
-	if err != nil {
-		t.Fatal(err)
+	text := readFile(t, "docs/guarantees.md")
+	promised, _, _ := strings.Cut(text, "\n## What is not promised")
+	guarantees := regexp.MustCompile(`(?m)^\d+\. \*\*`).Split(promised, -1)[1:]
+	if len(guarantees) == 0 {
+		t.Fatal("found no guarantees")
 	}
-	promises := regexp.MustCompile(`(?m)^(\d+)\. \*\*`).FindAllStringSubmatch(string(text), -1)
-	if len(promises) == 0 {
-		t.Fatal("found no promises")
-	}
-	for _, promise := range promises {
-		if !regexp.MustCompile(`(?m)^\| ` + promise[1] + ` \| .*\.Test`).Match(text) {
-			t.Errorf("promise %s names no test", promise[1])
+	for i, guarantee := range guarantees {
+		if !testReference.MatchString(guarantee) {
+			t.Errorf("guarantee %d names no test", i+1)
 		}
 	}
+	text += readFile(t, "docs/interactions.md")
 	nightly := regexp.MustCompile(`testenv\.(SkipUnlessNightly|Program)|pgtest\.`)
-	for _, test := range testReference.FindAllStringSubmatch(string(text), -1) {
+	for _, test := range testReference.FindAllStringSubmatch(text, -1) {
 		_, body, found := strings.Cut(testsIn(t, test[1]), "\nfunc "+test[2]+"(")
 		body, _, _ = strings.Cut(body, "t.Run(") // single cases may be nightly
 		body, _, _ = strings.Cut(body, "\n}\n")
@@ -299,12 +304,8 @@ var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
 // exist.
 func TestRulesHaveTests(t *testing.T) {
 	const rules = 30
-	text, err := os.ReadFile("docs/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	row := regexp.MustCompile(`(?m)^\| \d+ \|.*$`)
-	rows := row.FindAllString(string(text), -1)
+	rows := row.FindAllString(readFile(t, "docs/security.md"), -1)
 	if len(rows) != rules {
 		t.Errorf("%d rules, want %d", len(rows), rules)
 	}
@@ -325,6 +326,15 @@ func TestRulesHaveTests(t *testing.T) {
 	}
 }
 
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
 // testsIn returns the source of all test files in a directory. "chainmail" is the root.
 func testsIn(t *testing.T, dir string) string {
 	t.Helper()
@@ -337,11 +347,7 @@ func testsIn(t *testing.T, dir string) string {
 	}
 	var all strings.Builder
 	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all.Write(b)
+		all.WriteString(readFile(t, f))
 	}
 	return all.String()
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -178,5 +179,92 @@ func tenPorts(t *testing.T) string {
 		if all[8] == ten+"9" {
 			return ten[strings.LastIndex(ten, ":")+1:]
 		}
+	}
+}
+
+// blockTests names the tests that run or compile the code blocks of each document.
+var blockTests = map[string][]func(*testing.T){
+	"README.md":          {TestReadmeActor, TestSnippets, TestReadmeCommands, TestGoGet, TestDemo},
+	"CONTRIBUTING.md":    {TestSeedsCanBeRepeated},
+	"deploy/README.md":   {TestInstall}, // and TestKubernetes, on Linux
+	"docs/actors.md":     {TestFirstCluster, TestSnippets},
+	"docs/workflows.md":  {TestSnippets},
+	"docs/operations.md": {TestBook, TestClusterOnOneMachine},
+	"docs/alerts.md":     {TestBook},
+	"docs/reference.md":  {TestReferenceCommands},
+	"docs/benchmarks.md": nil, // TestCommandsOfThePageAreValid, in the module bench
+}
+
+// Only documents that a test reads have commands or Go code, and the make targets that they name exist.
+func TestEveryBlockIsTested(t *testing.T) {
+	t.Parallel()
+	command := regexp.MustCompile(`(?m)^(cluster|curl|go|make) [a-z-]`)
+	makefile := readFile(t, "../Makefile")
+	for _, pattern := range []string{"../*.md", "../docs/*.md", "../deploy/*.md"} {
+		files, _ := filepath.Glob(pattern)
+		for _, file := range files {
+			_, isTested := blockTests[strings.TrimPrefix(file, "../")]
+			for _, b := range fenced.FindAllStringSubmatch(readFile(t, file), -1) {
+				isCode := b[1] == "sh" || b[1] == "go"
+				if isCode && !isTested || !isCode && command.MatchString(b[2]) && !strings.HasSuffix(file, "operations.md") {
+					t.Errorf("%s: no test runs this block; mark it as sh or go, and see blockTests:\n%s", file, b[2])
+				}
+			}
+			for _, target := range submatches("(?m)(?:^|`)make ([a-z-]+)", readFile(t, file)) {
+				if !regexp.MustCompile(`(?m)^([a-z-]+ )*` + target + `[ :]`).MatchString(makefile) {
+					t.Errorf("%s names make %s, which does not exist", file, target)
+				}
+			}
+		}
+	}
+}
+
+// The README's commands change the members. Its way to import the module is that of the tutorial,
+// which TestFirstCluster runs.
+func TestReadmeCommands(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
+	if line := code(t, "../README.md", "Use it", "sh"); !strings.Contains(code(t, "../docs/actors.md", firstCluster, "sh"), line) {
+		t.Errorf("the tutorial lacks the command %q", line)
+	}
+	script := code(t, "../docs/operations.md", oneMachine, "sh") + `
+for m in d:4 e:5; do
+  cluster tls cert ${m%:*} --host 127.0.0.${m#*:} --config $m.hcl --join 127.0.0.2:8621
+  cluster agent --config $m.hcl 2>$m.log &
+  cluster status --wait-ready --http-addr 127.0.0.${m#*:}:8620
+done
+cluster() { command cluster "$@" $([ "$2" != apply ] || echo --yes); } # there is no terminal to confirm on
+` + code(t, "../README.md", "Change the members", "sh") + "cluster status --wait-ready\n"
+	network := loopback(t)
+	out, err := shell(t, t.TempDir(), strings.ReplaceAll(script, "127.0.0.", network), "CLUSTER_HTTP_ADDR="+network+"2:8620")
+	if err != nil || !shows(out, "ring b c d e") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func TestReferenceCommands(t *testing.T) {
+	testenv.Program(t, "curl")
+	t.Parallel()
+	script := "curl() { command curl --fail --silent --show-error \"$@\"; }\n"
+	for _, s := range sections(t, "../docs/reference.md") {
+		for _, b := range s.blocks {
+			if b.language == "sh" {
+				script += b.text
+			}
+		}
+	}
+	addr := startCluster(t, 1, process.Settings{}).members[0].HTTP
+	script = "trap - EXIT\n" + strings.ReplaceAll(script, "localhost:8620", addr) + "cluster actors list cron\n"
+	out, err := shell(t, t.TempDir(), script, "CLUSTER_HTTP_ADDR="+addr)
+	if err != nil || !strings.Contains(out, "hello") || !strings.Contains(out, "weekly") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func TestSeedsCanBeRepeated(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	script := "trap - EXIT\n" + code(t, "../CONTRIBUTING.md", "Run a seed again", "sh")
+	if out, err := shell(t, "..", script, "GOFLAGS="+os.Getenv("GOFLAGS")+" -vet=off"); err != nil || strings.Contains(out, "no tests") {
+		t.Fatalf("%v\n%s", err, out)
 	}
 }

@@ -17,6 +17,20 @@ import (
 
 const unitFile = "../deploy/cluster-agent.service"
 
+// The commands of deploy/README.md install the files that the unit needs. They run in an empty root
+// directory, and the test's own group stands in for the new one.
+func TestInstall(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	paths := strings.NewReplacer(" bin/cluster", " "+binary, " /", " "+root+"/", "-g cluster", "-g $(id -g)")
+	script := "trap - EXIT\nuseradd() { :; }\nmkdir -p $ROOT/usr/local/bin $ROOT/etc/systemd/system\n" +
+		paths.Replace(code(t, "../deploy/README.md", "systemd", "sh")) +
+		"$ROOT$(sed -n 's/^ExecStart=\\([^ ]*\\).*/\\1/p' $ROOT/etc/systemd/system/cluster-agent.service) version\n"
+	if out, err := shell(t, "..", script, "ROOT="+root); err != nil || !strings.HasPrefix(out, "cluster ") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
 // systemd accepts the unit, and rates its sandbox as strict.
 func TestUnit(t *testing.T) {
 	analyze := testenv.Program(t, "systemd-analyze")
