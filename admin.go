@@ -174,7 +174,6 @@ func (o operator) SetLimits(l Limits) error {
 	}
 	o.ShowLimits(l.byName())
 	o.n.transport.SetLimits(l.transport())
-	o.n.coord.SetCommands(l.ProposalRate)
 	o.n.caller.SetLimits(l.core().WithDefaults())
 	o.n.engine.SetLimits(o.n.coreLimits())
 	return nil

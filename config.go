@@ -52,14 +52,9 @@ type Config struct {
 	// member's transport, dns:NAME:PORT for all addresses of a name, or srv:NAME for its SRV
 	// records.
 	RetryJoin []string
-	// RetryInterval sets the timing of attempts to join the cluster. The pause between attempts is
-	// min(RetryInterval, 1 s), and the timeout of an attempt is max(RetryInterval, 5 s). The
-	// default is 5 s.
-	RetryInterval time.Duration
-	NonVoter      bool // this member never becomes a Raft voter
+	NonVoter  bool // this member never becomes a Raft voter
 
-	VirtualNodes int // points on the ring for each unit of Weight; used only when the cluster is formed; default 256
-	Replicas     int // used only when the cluster is formed; default 3, or 1 with Dev
+	Replicas int // used only when the cluster is formed; default 3, or 1 with Dev
 
 	Types []actor.Registered // the application's actor types; only members that register a type can own its keys
 	// Dependencies are the values that handlers get from actor.Dependency, such as database handles.
@@ -187,12 +182,12 @@ type Membership struct {
 
 // Raft holds the settings of the Raft log.
 type Raft struct {
-	Heartbeat         time.Duration // heartbeat timeout, and also the election timeout; default 2 s
-	CommitTimeout     time.Duration // an idle leader announces commits after this time; default 50 ms, at most 1/10 of Heartbeat
-	SnapshotThreshold uint64        // log entries after which a new snapshot is taken; default 8192
-	TrailingLogs      uint64        // log entries kept after a snapshot; default 10240, at least SnapshotThreshold
-	SkipEntries       []uint64      // indexes of log entries to skip; the same on all members
+	Heartbeat   time.Duration // heartbeat timeout, and also the election timeout; default 2 s
+	SkipEntries []uint64      // indexes of log entries to skip; the same on all members
+	raftTuning
 }
+
+type raftTuning = coordinator.Tuning
 
 // MaxMessage is the maximum size in bytes of a message, an answer, or a key's state. No member can
 // be configured to allow more.
@@ -283,9 +278,6 @@ func (c *Config) Check() error {
 		return bad("idempotency_retention is %s; at least 1m is needed, because calls are retried", c.IdempotencyRetention)
 	case c.Membership.RemoveDownAfter > 0 && c.Membership.RemoveDownAfter < c.Membership.DownAfter:
 		return bad("remove_down_after %s is below down_after %s", c.Membership.RemoveDownAfter, c.Membership.DownAfter)
-	}
-	if err := coordinator.Raft(c.Raft).Check(); err != nil {
-		return bad("%w", err)
 	}
 	if err := c.Limits.check(); err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 
-	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/transport"
 )
@@ -21,22 +20,15 @@ type Limits struct {
 	// not exceed MaxMessage.
 	State int
 
-	// Limits on inbound connections to BindAddr.
-	Connections       int // connections from all members
-	MemberConnections int // connections from one member
-	PendingHandshakes int // connections that have not identified themselves yet
-	PendingPerAddress int // the same, per remote address; local connections are exempt
+	// PendingPerAddress limits the connections to BindAddr from one remote address that have not
+	// identified themselves yet. Raise it if many members share an address. Local ones are exempt.
+	PendingPerAddress int
+	ActivationRate    int // activations per second that the messages of one other member may start
 
 	// Limits of clients, which are not members. See package client.
 	ClientConnections int // connections of all clients
 	ClientCalls       int // in-flight calls per connection
 	ClientBytes       int // total size of these calls
-
-	// Limits on the load that each other member can cause on this one.
-	ActivationRate int // activations started by its messages, per second
-	PrepareRate    int // its attempts to take ownership of the same key, per second
-	Pulls          int // its queued requests for copies
-	ProposalRate   int // its Raft commands per second, with bursts of up to 500
 }
 
 // DefaultLimits returns the defaults of Limits.
@@ -54,12 +46,9 @@ func (l *Limits) all() []namedLimit {
 	return []namedLimit{
 		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued},
 		{"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
-		{"connections", &l.Connections, t.Members}, {"member_connections", &l.MemberConnections, t.OneMember},
-		{"pending_handshakes", &l.PendingHandshakes, t.Silent}, {"pending_per_address", &l.PendingPerAddress, t.SilentFrom},
+		{"pending_per_address", &l.PendingPerAddress, t.SilentFrom}, {"activation_rate", &l.ActivationRate, c.Starts},
 		{"client_connections", &l.ClientConnections, t.Clients}, {"client_calls", &l.ClientCalls, t.ClientCalls},
 		{"client_bytes", &l.ClientBytes, t.ClientBytes},
-		{"activation_rate", &l.ActivationRate, c.Starts}, {"prepare_rate", &l.PrepareRate, c.Prepares},
-		{"pulls", &l.Pulls, c.Pulls}, {"proposal_rate", &l.ProposalRate, coordinator.DefaultCommands},
 	}
 }
 
@@ -68,16 +57,6 @@ func (l Limits) complete() Limits {
 		*x.value = cmp.Or(*x.value, x.byDefault)
 	}
 	return l
-}
-
-// Unset returns the config.hcl name of the first limit that is zero, or "" if there is none.
-func (l Limits) Unset() string {
-	for _, x := range l.all() {
-		if *x.value == 0 {
-			return x.name
-		}
-	}
-	return ""
 }
 
 func (l Limits) check() error {
@@ -94,13 +73,11 @@ func (l Limits) check() error {
 }
 
 func (l Limits) core() core.Limits {
-	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State,
-		Starts: l.ActivationRate, Prepares: l.PrepareRate, Pulls: l.Pulls}
+	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate}
 }
 
 func (l Limits) transport() transport.Limits {
-	return transport.Limits{Members: l.Connections, OneMember: l.MemberConnections,
-		Silent: l.PendingHandshakes, SilentFrom: l.PendingPerAddress,
+	return transport.Limits{SilentFrom: l.PendingPerAddress,
 		Clients: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: l.ClientBytes}
 }
 

@@ -27,7 +27,6 @@ import (
 	"chainmail/internal/pki"
 	"chainmail/internal/report"
 	"chainmail/internal/watchdog"
-	"chainmail/ring"
 	"chainmail/transport"
 )
 
@@ -225,18 +224,16 @@ func (n *parts) raftDir() string {
 
 func (n *parts) openCoordinator() (err error) {
 	c := &n.cfg
-	founding := membership.Init{Replicas: c.Replicas, Limits: c.Transfer}
-	if c.VirtualNodes != 0 {
-		founding.Ring = ring.Params{Hash: ring.HashV1, VNodes: c.VirtualNodes}
-	}
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
 			NonVoter: c.NonVoter, Program: c.Version},
-		Types: n.caller.Types, Init: founding, DataDir: n.raftDir(), ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
+		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
+		DataDir: n.raftDir(), ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
 		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, Peers: n.self, Node: n.self,
-		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin, RetryInterval: c.RetryInterval,
+		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin,
 		MaxVoters: c.Membership.MaxVoters, DownAfter: c.Membership.DownAfter, RemoveDownAfter: max(c.Membership.RemoveDownAfter, 0),
-		Raft: coordinator.Raft(c.Raft), Commands: c.Limits.ProposalRate, Logger: n.log, Watch: &n.watch,
+		Raft:   coordinator.Raft{Heartbeat: c.Raft.Heartbeat, SkipEntries: c.Raft.SkipEntries, Tuning: c.Raft.raftTuning},
+		Logger: n.log, Watch: &n.watch,
 	})
 	return err
 }

@@ -17,8 +17,7 @@ type Options[S any] struct {
 	// Pinned keys have a single copy, on the member named in the key: "key@member". They never
 	// move, and are unavailable while that member is down. They are lost if it leaves permanently
 	// or restarts without a store. Replicas is ignored.
-	Pinned   bool
-	WriteAll bool // a write needs every replica instead of a majority, so a dead replica blocks it until it is removed
+	Pinned bool
 	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
 	// be up to 2 seconds stale; see rpc.ReadLocal. If the caller is on the owner, and
 	// message and answer contain no pointers, they are usually not encoded, and their size is then
@@ -117,7 +116,7 @@ type Registered interface {
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &host.Type{
 		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors, OnFailure: host.Failure(o.OnFailure),
-		Replicas: o.Replicas, Pinned: o.Pinned, WriteAll: o.WriteAll, LocalReads: o.LocalReads, Durable: o.Durable,
+		Replicas: o.Replicas, Pinned: o.Pinned, LocalReads: o.LocalReads, Durable: o.Durable,
 		Idle: o.Idle, Mailbox: o.Mailbox, Pipeline: o.Pipeline, Inline: o.Inline,
 		TTL: o.TTL, SchemaVersion: o.SchemaVersion,
 	}

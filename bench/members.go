@@ -21,8 +21,8 @@ const waitTimeout = 2 * time.Minute
 
 // settings returns the settings of a member. Without a directory its copies are in memory.
 func settings(id, dir string, join ...string) chainmail.Config {
-	c := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", RetryJoin: join, RetryInterval: 100 * time.Millisecond,
-		Raft: chainmail.Raft{Heartbeat: time.Second}, Membership: chainmail.Membership{RemoveDownAfter: -1}, Types: types}
+	c := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", RetryJoin: join, Raft: chainmail.Raft{Heartbeat: time.Second},
+		Membership: chainmail.Membership{RemoveDownAfter: -1}, Types: types}
 	if dir != "" {
 		c.DataDir = filepath.Join(dir, id)
 	}

@@ -155,10 +155,11 @@ func (c *Cluster) config(i int, h *host) chainmail.Config {
 	cfg := chainmail.Config{
 		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: Address(h.name), Network: h,
 		DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
-		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat, CommitTimeout: c.timing.commit},
+		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat},
 		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter},
 		TLS:        chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
+	coordinator.SetCommitTimeout(&cfg.Raft, c.timing.commit)
 	if c.opts.Durable {
 		cfg.Store = chainmail.StorePebble
 	}

@@ -85,8 +85,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 	f.bind(cmd)
 	expect := cmd.Flags().Uint64("expect-version", 0, "refuse the change if the placement has another version")
 	key := cmd.Flags().String("idempotency-key", "", "a repeat with the same key returns the same change")
-	wait := cmd.Flags().Bool("wait", true, "show the progress until the change has ended")
-	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log")
+	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log, instead of showing its progress")
 	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q, err := f.requestToApply(args)
@@ -97,7 +96,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 			q.ExpectVersion = *expect
 		}
 		q.Key = *key
-		return c.apply(cmd.Context(), q, *wait && !*detach)
+		return c.apply(cmd.Context(), q, !*detach)
 	}
 	return cmd
 }

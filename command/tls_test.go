@@ -41,7 +41,7 @@ func TestCertificatesServe(t *testing.T) {
 		lines := command(t, "tls", "cert", id, "--cluster-name", "prod", "--dir", dir, "--ca-dir", dir)
 		lines += fmt.Sprintf("data_dir = %q\nbind_addr = \"127.0.0.1\"\nports {\n  http = 0\n  cluster = 0\n}\n", filepath.Join(dir, id))
 		if first != nil {
-			lines += fmt.Sprintf("server {\n  retry_join = [%q]\n  retry_interval = \"50ms\"\n}\n", first.Addr())
+			lines += fmt.Sprintf("server {\n  retry_join = [%q]\n}\n", first.Addr())
 		}
 		path := filepath.Join(dir, id+".hcl")
 		if err := os.WriteFile(path, []byte(lines), 0o600); err != nil {

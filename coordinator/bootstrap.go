@@ -254,9 +254,8 @@ func (c *requestHandler) addServer(q joinRequest) error {
 	return nil
 }
 
-// joinTimeout is the minimum timeout of a join attempt, even if RetryInterval is shorter. Responses
-// can be slow on a busy machine.
-const joinTimeout = defaultRetry
+// joinTimeout is the timeout of a join attempt. Responses can be slow on a busy machine.
+const joinTimeout = 5 * time.Second
 
 // findCluster joins a cluster if there is one. Otherwise it forms one as soon as the expected
 // number of members see each other.
@@ -270,7 +269,7 @@ func (c *Coordinator) findCluster() {
 			return
 		}
 		c.noteNotJoined(err)
-		again := time.NewTimer(min(c.cfg.RetryInterval, time.Second))
+		again := time.NewTimer(c.cfg.joinInterval())
 		select {
 		case leader = <-c.gate.heard:
 			c.log.Debug("a leader lists this member, whose Raft state is empty", "member", c.cfg.Self.ID, "peer", leader)
@@ -289,11 +288,11 @@ func (c *Coordinator) findCluster() {
 // from the Raft group while it was offline: such a member still has its Raft log, but receives no
 // new entries. For a member that is still in the group, the request has no effect.
 func (c *Coordinator) rejoin() {
-	for c.sleep(c.ctx, min(c.cfg.Heartbeat, time.Second)) == nil {
+	for c.sleep(c.ctx, c.cfg.joinInterval()) == nil {
 		if c.Led() || c.departed.Load() {
 			continue
 		}
-		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinTimeout))
+		ctx, done := context.WithTimeout(c.ctx, joinTimeout)
 		c.seeds(ctx) // if the DNS lookup fails, the previous addresses are used
 		if err := c.joinInOrder(ctx, c.ClusterID(), c.search(ctx)); errors.Is(err, ErrClusterVersion) {
 			c.fail(err)
@@ -329,7 +328,7 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 		formed = append(formed, leader)
 	}
 	if len(formed) > 0 {
-		ctx, done := context.WithTimeout(c.ctx, max(c.cfg.RetryInterval, joinTimeout))
+		ctx, done := context.WithTimeout(c.ctx, joinTimeout)
 		defer done()
 		return c.joinInOrder(ctx, id, formed)
 	}

@@ -257,11 +257,10 @@ func TestConfig(t *testing.T) {
 		t.Errorf("defaults: %v, %+v", err, good)
 	}
 	for name, set := range map[string]func(*Config){
-		"no id":         func(c *Config) { c.Self.ID = "" },
-		"no address":    func(c *Config) { c.Self.Address = "" },
-		"no streams":    func(c *Config) { c.Streams = nil },
-		"no requests":   func(c *Config) { c.Requests = nil },
-		"trailing logs": func(c *Config) { c.SnapshotThreshold, c.TrailingLogs = 100, 99 },
+		"no id":       func(c *Config) { c.Self.ID = "" },
+		"no address":  func(c *Config) { c.Self.Address = "" },
+		"no streams":  func(c *Config) { c.Streams = nil },
+		"no requests": func(c *Config) { c.Requests = nil },
 	} {
 		bad := good
 		set(&bad)

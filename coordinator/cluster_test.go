@@ -136,7 +136,7 @@ func (c *cluster) open(id string, set func(*Config)) (*Coordinator, *host, Confi
 	h := c.net.hostOf(addr, id)
 	cfg := Config{Self: membership.Member{ID: id, Address: addr, Weight: 1},
 		Streams: h, Requests: h, ClusterName: "test", Raft: Raft{Heartbeat: c.beat},
-		DownAfter: 2 * c.beat, RetryInterval: c.beat, Init: membership.Init{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}}
+		DownAfter: 2 * c.beat, Init: membership.Init{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}}}
 	if testing.Verbose() {
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Name: id, Level: hclog.Info})
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"time"
 
@@ -73,13 +72,9 @@ type Config struct {
 
 	BootstrapExpect int      // form the cluster when this many members see each other; odd; 0: never
 	RetryJoin       []string // where to look for a cluster: host:port, dns:NAME:PORT or srv:NAME
-	RetryInterval   time.Duration
 	MaxVoters       int
 	DownAfter       time.Duration
 	RemoveDownAfter time.Duration // 0: never
-	// Commands limits the requests per second that each other member may send for the Raft log,
-	// after an initial burst. The default is 20.
-	Commands int
 
 	// Init has the settings for a cluster that this member forms. Its ClusterID, Founders and
 	// ClusterVersion are filled in at that time.
@@ -91,18 +86,31 @@ type Config struct {
 
 // Raft holds the settings of Raft and of its log.
 type Raft struct {
-	Heartbeat         time.Duration // heartbeat timeout and election timeout; default 2 s
-	CommitTimeout     time.Duration // default 50 ms, at most 1/10 of Heartbeat
-	SnapshotThreshold uint64        // default 8192
-	TrailingLogs      uint64        // default 10240, at least SnapshotThreshold
-	SkipEntries       []uint64      // indexes of log entries to skip; the same on all members
+	Heartbeat   time.Duration // heartbeat timeout and election timeout; default 2 s
+	SkipEntries []uint64      // indexes of log entries to skip; the same on all members
+	Tuning
 }
+
+// Tuning holds the settings of Raft that only tests change. chainmail.Raft embeds it under an
+// unexported alias, so that they are not part of its API.
+type Tuning struct {
+	commitTimeout time.Duration // default 50 ms, at most 1/10 of Heartbeat
+	// snapshotThreshold is the number of entries between two snapshots, and trailingLogs the number
+	// that is kept after one. If trailingLogs is lower, a follower can livelock: it needs a snapshot,
+	// but the leader has already compacted the entries that follow it (hashicorp/raft#697).
+	snapshotThreshold, trailingLogs uint64
+}
+
+func (t *Tuning) tuning() *Tuning { return t }
+
+// SetCommitTimeout sets the time after which an idle leader announces commits, in a *chainmail.Raft.
+// Tests in virtual time raise it, because fewer messages are faster to simulate.
+func SetCommitTimeout(r interface{ tuning() *Tuning }, d time.Duration) { r.tuning().commitTimeout = d }
 
 const (
 	defaultHeartbeat = 2 * time.Second
 	defaultCommit    = 50 * time.Millisecond
 	defaultDownAfter = 3 * time.Second
-	defaultRetry     = 5 * time.Second
 	defaultMaxVoters = 5
 	defaultSnapshot  = 8192
 	defaultTrailing  = 10240
@@ -113,12 +121,10 @@ func (c *Config) complete() error {
 		return errors.New("coordinator: a member id, an address, streams and requests are needed")
 	}
 	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
-	c.CommitTimeout = cmp.Or(c.CommitTimeout, min(defaultCommit, c.Heartbeat/10))
+	c.commitTimeout = cmp.Or(c.commitTimeout, min(defaultCommit, c.Heartbeat/10))
 	c.DownAfter = cmp.Or(c.DownAfter, defaultDownAfter)
-	c.RetryInterval = cmp.Or(c.RetryInterval, defaultRetry)
 	c.MaxVoters = cmp.Or(c.MaxVoters, defaultMaxVoters)
-	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshot)
-	c.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailing)
+	c.snapshotThreshold, c.trailingLogs = cmp.Or(c.snapshotThreshold, defaultSnapshot), cmp.Or(c.trailingLogs, defaultTrailing)
 	c.Self.Weight = cmp.Or(c.Self.Weight, 1)
 	c.Self.Supports = cmp.Or(c.Self.Supports, upgrade.Supported())
 	c.Init.Replicas = cmp.Or(c.Init.Replicas, 3)
@@ -126,16 +132,8 @@ func (c *Config) complete() error {
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
 	}
-	return c.Raft.Check()
-}
-
-// Check returns an error if TrailingLogs is less than SnapshotThreshold. With such settings, a
-// follower can livelock: it needs a snapshot, but the leader has already compacted the entries
-// that follow it (hashicorp/raft#697).
-func (r Raft) Check() error {
-	threshold, trailing := cmp.Or(r.SnapshotThreshold, defaultSnapshot), cmp.Or(r.TrailingLogs, defaultTrailing)
-	if trailing < threshold {
-		return fmt.Errorf("trailing_logs %d is below snapshot_threshold %d", trailing, threshold)
-	}
 	return nil
 }
+
+// joinInterval returns the pause between two attempts to join a cluster.
+func (c *Config) joinInterval() time.Duration { return min(c.Heartbeat, time.Second) }

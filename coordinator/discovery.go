@@ -91,7 +91,7 @@ func (c *discovery) statusAt(ctx context.Context, addr string) (Status, error) {
 // address does not delay the others. Once a response names a leader, statusOf waits at most
 // straggleTimeout for the rest.
 func (c *discovery) statusOf(ctx context.Context, addrs []string) (map[string]Status, map[string]error) {
-	ctx, done := context.WithTimeout(ctx, max(c.cfg.RetryInterval, joinTimeout))
+	ctx, done := context.WithTimeout(ctx, joinTimeout)
 	defer done()
 	statuses, errs := map[string]Status{}, map[string]error{}
 	var rest *time.Timer

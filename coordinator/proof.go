@@ -37,9 +37,9 @@ type prover struct {
 }
 
 // proofWait returns how long answerProof waits for the requested revision to be applied locally.
-// An idle leader tells its followers of a commit after one to two times CommitTimeout. With a
+// An idle leader tells its followers of a commit after one to two times commitTimeout. With a
 // shorter wait, they would deny a placement that is committed.
-func (c *prover) proofWait() time.Duration { return 2*c.cfg.CommitTimeout + 100*time.Millisecond }
+func (c *prover) proofWait() time.Duration { return 2*c.cfg.commitTimeout + 100*time.Millisecond }
 
 // proofTimeout returns the timeout of a request to confirm a placement. It exceeds proofWait, because
 // the responder may wait that long for the placement before it answers.

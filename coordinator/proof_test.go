@@ -20,7 +20,7 @@ func TestFollowerConfirmsNewPlacement(t *testing.T) {
 		for _, id := range ids {
 			c.start(id, func(cfg *Config) {
 				production(cfg)
-				cfg.CommitTimeout = 200 * time.Millisecond
+				cfg.commitTimeout = 200 * time.Millisecond
 				cfg.Node = revisionDigests{}
 			})
 		}

@@ -81,8 +81,8 @@ func (c *local) startRaft(transport func(*local) raft.Transport) error {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(c.cfg.Self.ID)
 	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = c.cfg.Heartbeat, c.cfg.Heartbeat, c.cfg.Heartbeat*3/4
-	cfg.CommitTimeout = c.cfg.CommitTimeout
-	cfg.SnapshotThreshold, cfg.TrailingLogs = c.cfg.SnapshotThreshold, c.cfg.TrailingLogs
+	cfg.CommitTimeout = c.cfg.commitTimeout
+	cfg.SnapshotThreshold, cfg.TrailingLogs = c.cfg.snapshotThreshold, c.cfg.trailingLogs
 	cfg.ShutdownOnRemove = false
 	cfg.NoLegacyTelemetry = true
 	cfg.Logger = newRaftLog(c.log)

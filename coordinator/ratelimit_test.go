@@ -11,9 +11,8 @@ import (
 
 func TestCommandLimiter(t *testing.T) {
 	t.Parallel()
-	const commandEvery = 10 * time.Millisecond
+	const commandEvery = time.Second / commandsPerSecond
 	var p commandLimiter
-	p.set(int(time.Second / commandEvery))
 	now := time.Now()
 	send := func(member string, times int) (allowed int) {
 		for range times {
@@ -39,23 +38,6 @@ func TestCommandLimiter(t *testing.T) {
 	}
 	if n := len(p.byMember); n > maxLimiters+1 {
 		t.Errorf("%d members are remembered", n)
-	}
-}
-
-// TestNewCommandLimit checks that a member that has used up its burst may send commands as soon as the
-// limit changes, because it has to wait much longer under the old one.
-func TestNewCommandLimit(t *testing.T) {
-	t.Parallel()
-	var p commandLimiter
-	p.set(1)
-	now := time.Now()
-	for p.allow("a", now) {
-	}
-	if p.set(1); p.allow("a", now) {
-		t.Error("setting the same limit again gives a member another burst")
-	}
-	if p.set(100); !p.allow("a", now) {
-		t.Error("a member still waits as long as under the old limit")
 	}
 }
 

@@ -71,7 +71,7 @@ type requestHandler struct {
 
 // HandleRequest authorizes, rate-limits and handles a request from the coordinator of the member
 // from. It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds
-// Config.Commands.
+// commandsPerSecond.
 func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
 	if err := c.allow(from, kind, payload); err != nil {
 		return nil, err

@@ -46,7 +46,7 @@ func TestSnapshotAfterServersChanged(t *testing.T) {
 func TestSnapshotReachesNewMember(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
-		short := func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 }
+		short := func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 }
 		a := c.start("a", short)
 		if err := a.Bootstrap(voters("a"), false); err != nil {
 			t.Fatal(err)
@@ -78,7 +78,7 @@ func TestLogAfterSnapshot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		c := newCluster(t)
-		short := func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 }
+		short := func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 }
 		kept := func(cfg *Config) { cfg.DataDir = dir }
 		a, b := c.start("a", short), c.start("b", kept)
 		c.start("c", short)
@@ -118,7 +118,7 @@ func TestLateSnapshot(t *testing.T) {
 
 func lateSnapshot(c *cluster, dir string) {
 	t := c.t
-	short := func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 }
+	short := func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 }
 	a := c.start("a", short)
 	if err := a.Bootstrap(voters("a"), false); err != nil {
 		t.Fatal(err)
@@ -202,7 +202,7 @@ func TestDamagedSnapshot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		dir := t.TempDir()
 		c := newCluster(t)
-		kept := func(cfg *Config) { cfg.DataDir, cfg.SnapshotThreshold, cfg.TrailingLogs = dir, 1, 1 }
+		kept := func(cfg *Config) { cfg.DataDir, cfg.snapshotThreshold, cfg.trailingLogs = dir, 1, 1 }
 		a := c.start("a", kept)
 		if err := a.Bootstrap(voters("a"), false); err != nil {
 			t.Fatal(err)
@@ -275,7 +275,7 @@ func TestDamagedSnapshot(t *testing.T) {
 func TestEntryAfterSnapshotTwice(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
-		a := c.start("a", func(cfg *Config) { cfg.SnapshotThreshold, cfg.TrailingLogs = 1, 1 })
+		a := c.start("a", func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 })
 		if err := a.Bootstrap(voters("a"), false); err != nil {
 			t.Fatal(err)
 		}

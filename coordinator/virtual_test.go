@@ -76,7 +76,7 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 
 // production sets the timeouts of a configuration without any.
 func production(cfg *Config) {
-	cfg.Heartbeat, cfg.DownAfter, cfg.RetryInterval = 0, 0, 0
+	cfg.Heartbeat, cfg.DownAfter = 0, 0
 }
 
 // grown starts a cluster of members on the ring, with production's timeouts.

@@ -164,7 +164,6 @@ func Start(cfg Config) (*Engine, error) {
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
-	e.limit(cfg.Core.Limits)
 	e.commits.init(e)
 	e.loads.start(e)
 	e.reports.e, e.reports.wake = e, make(chan struct{}, 1)
@@ -207,7 +206,7 @@ func (e *Engine) Writes() (n uint64, took time.Duration) {
 }
 
 // Refused returns how many messages from other members were refused because the queue was full,
-// and how many Prepares were refused by the rate limit core.Limits.Prepares.
+// and how many Prepares were refused by the rate limit maxPreparesPerSecond.
 func (e *Engine) Refused() (full, prepares uint64) {
 	return e.refused.Load(), e.prepares.refused.Load()
 }
@@ -338,21 +337,8 @@ func (e *Engine) SaveMemory(on bool) { e.give(&core.SaveMemory{On: on}) }
 // Throttle tells the core whether the compactions of the store are behind.
 func (e *Engine) Throttle(on bool) { e.give(&core.Throttle{On: on}) }
 
-// SetLimits replaces the limits of the core and of its queue.
-func (e *Engine) SetLimits(l core.Limits) {
-	e.limit(l)
-	e.give(&core.SetLimits{Limits: l})
-}
-
-// limit applies the limits that the engine enforces in front of the cores: Prepares and Pulls.
-func (e *Engine) limit(l core.Limits) {
-	l = l.WithDefaults()
-	e.prepares.maximum.Store(int64(l.Prepares))
-	for _, w := range e.workers {
-		w.in.limit(l.Pulls)
-		w.transfers.limit(l.Pulls)
-	}
-}
+// SetLimits replaces the limits of the cores.
+func (e *Engine) SetLimits(l core.Limits) { e.give(&core.SetLimits{Limits: l}) }
 
 // Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or
 // the engine stops before f has begun, Do returns ctx.Err() or ErrClosed and does not run f. It also

@@ -21,6 +21,10 @@ type item struct {
 const (
 	maxQueue = 128 << 10
 	maxData  = 256 << 20 // bytes of pages and of callers' messages
+	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a core
+	// much longer than other messages. It is twice what a peer has in flight: one pull and one fetch
+	// for a step, and the same for a refill. The peer retries those that get no answer.
+	maxQueuedPulls = 8
 	// Below fewItems and fewData, per-sender accounting is skipped to save time.
 	fewItems = 1 << 10
 	fewData  = 4 << 20
@@ -49,14 +53,7 @@ type load struct{ messages, data, pulls int }
 
 func (q *inbox) init(workers int) {
 	q.wake, q.from, q.workers = make(chan struct{}, 1), map[string]load{}, workers
-}
-
-// limit sets the maximum number of queued pulls and fetches per sender. pulls is the limit for one
-// shard, and is multiplied by the number of shards per worker.
-func (q *inbox) limit(pulls int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.pulls = pulls * core.Shards / q.workers
+	q.pulls = maxQueuedPulls * core.Shards / workers
 }
 
 func (q *inbox) put(it item) {

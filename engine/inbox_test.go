@@ -14,7 +14,6 @@ func sent(by string, body core.Body) item {
 func newInbox() *inbox {
 	q := &inbox{}
 	q.init(1)
-	q.limit(core.DefaultLimits.Pulls)
 	return q
 }
 

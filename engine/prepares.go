@@ -9,6 +9,11 @@ import (
 	"chainmail/engine/core"
 )
 
+// maxPreparesPerSecond limits the Prepares of one peer for one key. An owner prepares a key once per
+// activation. If a handler stops its activation after each message, a caller in a tight loop causes
+// 850 Prepares per second. The limit leaves headroom for faster machines.
+const maxPreparesPerSecond = 5000
+
 // prepareCounters is the number of counters that (sender, key) pairs are hashed to. A million
 // Prepares per second put only about 15 on each, so hash collisions do not throttle a member that
 // takes over many keys.
@@ -19,7 +24,6 @@ const prepareCounters = 1 << 16
 // tight loop.
 type prepares struct {
 	seed    maphash.Seed // secret, so that nobody can craft collisions with chosen keys
-	maximum atomic.Int64 // core.Limits.Prepares
 	refused atomic.Uint64
 
 	mu     sync.Mutex
@@ -42,7 +46,7 @@ func (p *prepares) take(member string, k core.Key, now core.Time) bool {
 		clear(p.counts[:])
 		p.until = now.Add(time.Second)
 	}
-	if int64(*n) >= p.maximum.Load() {
+	if *n >= maxPreparesPerSecond {
 		p.refused.Add(1)
 		return false
 	}

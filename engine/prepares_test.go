@@ -15,7 +15,7 @@ func TestPreparesOfOneKey(t *testing.T) {
 	prepare := func(by, key string) bool {
 		return len(e.Deliver([]core.Message{{From: by, To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: key}}}}, false)) == 0
 	}
-	maximum := core.DefaultLimits.Prepares
+	maximum := maxPreparesPerSecond
 	taken := 0
 	for ; prepare("b", "k"); taken++ {
 		if taken > 100*maximum {
@@ -44,7 +44,6 @@ func TestPreparesOfOneKey(t *testing.T) {
 // The new owner of a million keys may prepare all of them in the same second.
 func TestPreparesOfManyKeys(t *testing.T) {
 	p := newPrepares()
-	p.maximum.Store(int64(core.DefaultLimits.Prepares))
 	for i := range 1_000_000 {
 		if !p.take("b", core.Key{Type: "t", Name: fmt.Sprint(i)}, 0) {
 			t.Fatalf("the Prepare of key %d is refused", i)

@@ -130,8 +130,7 @@ func (t *connTable) admit(c net.Conn) error {
 		t.stats.refuse(ErrLimit)
 		oldest.Close()
 	case total >= limits.Members:
-		return fmt.Errorf("members have %d connections here, and at most %d are allowed; raise limits.connections: %w",
-			total, limits.Members, ErrLimit)
+		return fmt.Errorf("members have %d connections here, and at most %d are allowed: %w", total, limits.Members, ErrLimit)
 	}
 	me.admitted = true
 	t.pending.remove(c)

@@ -70,7 +70,7 @@ type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
 	Active  bool          // activations do background work, so their commits set ActivePage
 	Local   bool          // the runner serves local reads: it gets GrantLease and RevokeLeases effects
-	All     bool          // a commit needs every replica, not a majority
+	All     bool          // a commit needs every replica, not a majority; only tests set it
 	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
 
@@ -92,15 +92,11 @@ type Limits struct {
 	Name  int // bytes of a key's name
 
 	Starts int // activations per second that one peer's messages may start
-	// Prepares and Pulls are enforced by the caller of the Core, because they limit what enters
-	// its input queue.
-	Prepares int // Prepares per second for one key from one peer
-	Pulls    int // pulls and fetches from one peer that may be queued for one Core
 }
 
 // DefaultLimits holds the default value of each field of Limits.
 var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
-	State: DefaultState, Name: DefaultName, Starts: othersStarts, Prepares: othersPrepares, Pulls: othersPulls}
+	State: DefaultState, Name: DefaultName, Starts: othersStarts}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
 func (l Limits) WithDefaults() Limits {
@@ -113,8 +109,6 @@ func (l Limits) WithDefaults() Limits {
 	l.State = min(l.State, MaxStateBytes)
 	setDefault(&l.Name, d.Name)
 	setDefault(&l.Starts, d.Starts)
-	setDefault(&l.Prepares, d.Prepares)
-	setDefault(&l.Pulls, d.Pulls)
 	return l
 }
 

@@ -61,22 +61,10 @@ func (o *owner) start(k Key, method string) {
 	o.tell(s.act, method)
 }
 
-// Default limits on the load that one peer may put on this member (see Limits). Correctly working
-// members stay below them.
-const (
-	// othersStarts is the default of Limits.Starts. It is about half of the activations that a
-	// member can start per second. For comparison, a cluster of three handles about 13,000 writes
-	// to new keys per second in total.
-	othersStarts = 20_000
-	// othersPrepares is the default of Limits.Prepares. An owner prepares a key once per
-	// activation. If a handler stops its activation after each message, a caller in a tight loop
-	// causes 850 Prepares per second. The limit leaves headroom for faster machines.
-	othersPrepares = 5000
-	// othersPulls is the default of Limits.Pulls. It is twice what one peer has in flight per
-	// shard: one pull and one fetch for a step, and the same for a refill. These requests take the
-	// Core much longer than other messages. The peer retries those that get no answer.
-	othersPulls = 8
-)
+// othersStarts is the default of Limits.Starts. It is about half of the activations that a member
+// can start per second. For comparison, a cluster of three handles about 13,000 writes to new keys
+// per second in total.
+const othersStarts = 20_000
 
 // remoteStartLimiter is a per-peer rate limiter for the activations that messages from other
 // members start here. It counts in fixed one-second windows.

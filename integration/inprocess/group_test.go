@@ -49,7 +49,8 @@ func (g *group) start(id, at string, set func(*chainmail.Config)) *chainmail.Nod
 	cfg := chainmail.Config{NodeID: id, ClusterName: "group", BindAddr: chainmailtest.Address(at), Network: h,
 		DataDir: filepath.Join(g.dir, at),
 		Store:   chainmail.StoreMemory,
-		Raft:    chainmail.Raft{CommitTimeout: 250 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure}}
+		TLS:     chainmail.TLS{Mode: chainmail.TLSInsecure}}
+	coordinator.SetCommitTimeout(&cfg.Raft, 250*time.Millisecond)
 	set(&cfg)
 	n, err := chainmail.Start(g.t.Context(), cfg)
 	if err != nil {

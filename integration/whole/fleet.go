@@ -117,9 +117,10 @@ func (f *fleet) tryStart(p *process) error {
 		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit,
 			accounts[p.schema].typ, trips[p.schema]),
 		Dependencies: []any{&f.stepIDs},
-		Raft:         chainmail.Raft{CommitTimeout: 200 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
-		Logger: logging.Slog(f.log.Named(filepath.Base(p.disk))),
+		TLS:          chainmail.TLS{Mode: chainmail.TLSInsecure},
+		Logger:       logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
+	coordinator.SetCommitTimeout(&c.Raft, 200*time.Millisecond)
 	if p == f.other {
 		c.BootstrapExpect, c.RetryJoin = 1, nil
 	}

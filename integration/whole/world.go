@@ -15,6 +15,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
 	"chainmail/internal/logging"
 	"chainmail/internal/testenv"
 )
@@ -109,10 +110,11 @@ func (w *world) config(i int, m *member) chainmail.Config {
 		DataDir: filepath.Join(w.dir, m.id), Store: chainmail.StoreMemory,
 		RetryJoin: w.seedAddresses(i), Limits: w.script.Limits, Transfer: w.script.Transfer, Replicas: w.script.Replicas,
 		Logger: logging.Slog(w.log.Named(m.id)),
-		// With the default, Raft sends more messages just because time passes. Each of them makes a
-		// virtual hour take longer.
-		Raft: chainmail.Raft{CommitTimeout: 250 * time.Millisecond}, TLS: chainmail.TLS{Mode: chainmail.TLSInsecure},
+		TLS:    chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
+	// With the default, Raft sends more messages just because time passes. Each of them makes a
+	// virtual hour take longer.
+	coordinator.SetCommitTimeout(&c.Raft, 250*time.Millisecond)
 	if i < w.script.Founders && !w.script.ByHand {
 		c.BootstrapExpect = w.script.Founders
 	}

@@ -27,9 +27,9 @@ type Type struct {
 	Errors    map[uint16]error
 	OnFailure Failure
 
-	Replicas, Mailbox, Pipeline, SchemaVersion    int
-	Pinned, WriteAll, LocalReads, Durable, Inline bool
-	Idle, TTL                                     time.Duration
+	Replicas, Mailbox, Pipeline, SchemaVersion int
+	Pinned, LocalReads, Durable, Inline        bool
+	Idle, TTL                                  time.Duration
 
 	Migrate      func(old *Migration, state any) error
 	OnActivate   func(ctx context.Context, state any) error
@@ -204,7 +204,7 @@ func CoreTypes(types []*Type) map[string]core.TypeConfig {
 		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, All: d.WriteAll, Large: d.IsLarge,
+		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, Large: d.IsLarge,
 			Mailbox: d.Mailbox, Pipeline: d.Pipeline}
 	}
 	return out

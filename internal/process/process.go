@@ -128,8 +128,7 @@ func (m *Member) Configure(s Settings) error {
 		b.WriteString(s.Extra)
 		return os.WriteFile(m.Config(), b.Bytes(), 0o600)
 	}
-	fmt.Fprintf(&b, "server {\n  bootstrap_expect = %d\n  retry_join       = [%s]\n  retry_interval   = \"200ms\"\n}\n",
-		s.Expect, strings.Join(quoted, ", "))
+	fmt.Fprintf(&b, "server {\n  bootstrap_expect = %d\n  retry_join       = [%s]\n}\n", s.Expect, strings.Join(quoted, ", "))
 	fmt.Fprintf(&b, "raft {\n  performance_multiplier = %v\n}\n", s.Multiplier)
 	fmt.Fprintf(&b, "store {\n  backend = %q\n  dsn     = %q\n}\n", s.Store, s.DSN)
 	if !strings.Contains(s.Extra, "membership {") {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -48,24 +49,19 @@ func (f *File) Agent() (Agent, error) {
 			NodeID: f.NodeID, ClusterName: f.ClusterName, DataDir: f.DataDir, Zone: f.Zone, Weight: f.Weight,
 			BindAddr: net.JoinHostPort(f.bindHost(), strconv.Itoa(f.Ports.Cluster)), Advertise: f.Advertise,
 			BootstrapExpect: f.Server.BootstrapExpect, RetryJoin: f.Server.RetryJoin, NonVoter: f.Server.NonVoter,
-			RetryInterval:        p.duration("server.retry_interval", f.Server.RetryInterval),
 			IdempotencyRetention: p.duration("idempotency_retention", f.IdempotencyRetention),
-			VirtualNodes:         f.Ring.VNodes, Replicas: f.Ring.Replicas,
+			Replicas:             f.Ring.Replicas,
 			Membership: chainmail.Membership{
 				DownAfter:       p.duration("membership.down_after", f.Membership.DownAfter),
 				RemoveDownAfter: p.duration("membership.remove_down_after", f.Membership.RemoveDownAfter),
 				MaxVoters:       f.Membership.MaxVoters,
 			},
-			Raft: chainmail.Raft{Heartbeat: time.Duration(f.Raft.PerformanceMultiplier * float64(heartbeat)),
-				SnapshotThreshold: f.Raft.SnapshotThreshold, TrailingLogs: f.Raft.TrailingLogs, SkipEntries: f.Raft.SkipEntries},
+			Raft: chainmail.Raft{Heartbeat: time.Duration(f.Raft.PerformanceMultiplier * float64(heartbeat)), SkipEntries: f.Raft.SkipEntries},
 			Limits: chainmail.Limits{Queued: f.Limits.QueuedMessages, QueuedBytes: int(p.size("limits.queued_bytes", f.Limits.QueuedBytes)),
 				Mailbox: f.Limits.Mailbox, State: int(p.size("limits.max_message", f.Limits.MaxMessage)),
-				Connections: f.Limits.Connections, MemberConnections: f.Limits.MemberConnections,
-				PendingHandshakes: f.Limits.PendingHandshakes, PendingPerAddress: f.Limits.PendingPerAddress,
+				PendingPerAddress: f.Limits.PendingPerAddress, ActivationRate: f.Limits.ActivationRate,
 				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls,
-				ClientBytes:    int(p.size("limits.client_bytes", f.Limits.ClientBytes)),
-				ActivationRate: f.Limits.ActivationRate, PrepareRate: f.Limits.PrepareRate,
-				Pulls: f.Limits.Pulls, ProposalRate: f.Limits.ProposalRate},
+				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes))},
 			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), MaxConcurrent: f.Transfer.MaxConcurrent},
 			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
 			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
@@ -131,8 +127,6 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("ports.http is %d and ports.cluster %d; 0 to 65535 are allowed", f.Ports.HTTP, f.Ports.Cluster)
 	case f.Ports.HTTP != 0 && f.Ports.HTTP == f.Ports.Cluster:
 		return fmt.Errorf("ports.http and ports.cluster are both %d; they need to differ", f.Ports.HTTP)
-	case f.Ring.VNodes < 1 || f.Ring.VNodes > ring.MaxVNodes:
-		return fmt.Errorf("ring.vnodes is %d; 1 to %d are allowed", f.Ring.VNodes, ring.MaxVNodes)
 	case f.Ring.Replicas < 1:
 		return fmt.Errorf("ring.replicas is %d; 1 to %d are allowed", f.Ring.Replicas, ring.MaxReplicas)
 	case f.Membership.MaxVoters < 1:
@@ -141,15 +135,13 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("limits.http_connections is %d; it needs at least 1", f.Limits.HTTPConnections)
 	case a.Node.Limits.State < 1<<10 || a.Node.Limits.State > maxMessageLimit:
 		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
-	case a.Node.Limits.Unset() != "":
-		return fmt.Errorf("limits.%s is 0; it needs at least 1", a.Node.Limits.Unset())
+	case zeroLimit(a.Node.Limits) != "":
+		return fmt.Errorf("limits.%s is 0; it needs at least 1", zeroLimit(a.Node.Limits))
 	case a.Memory > 0 && a.Memory < minMemory:
 		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(minMemory))
 	case a.Node.Membership.DownAfter < minDownAfter:
 		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys",
 			a.Node.Membership.DownAfter, minDownAfter)
-	case a.Node.RetryInterval <= 0:
-		return fmt.Errorf("server.retry_interval is %s; it has to be above 0", f.Server.RetryInterval)
 	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it
 		return fmt.Errorf("membership.leave_timeout is %s; it has to be above 0", f.Membership.LeaveTimeout)
 	}
@@ -162,6 +154,18 @@ func (f *File) check(a Agent) error {
 		return err
 	}
 	return f.checkAddresses()
+}
+
+// zeroLimit returns the key of a limit that is 0, or "". A Node would silently use its default.
+func zeroLimit(l chainmail.Limits) string {
+	keys := []string{"queued_messages", "queued_bytes", "mailbox", "pending_per_address", "activation_rate",
+		"client_connections", "client_calls", "client_bytes"}
+	values := []int{l.Queued, l.QueuedBytes, l.Mailbox, l.PendingPerAddress, l.ActivationRate,
+		l.ClientConnections, l.ClientCalls, l.ClientBytes}
+	if i := slices.Index(values, 0); i >= 0 {
+		return keys[i]
+	}
+	return ""
 }
 
 func (f *File) checkAddresses() error {

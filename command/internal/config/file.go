@@ -47,21 +47,17 @@ type Ports struct {
 type Server struct {
 	BootstrapExpect int      `hcl:"bootstrap_expect,optional"`
 	RetryJoin       []string `hcl:"retry_join,optional"`
-	RetryInterval   string   `hcl:"retry_interval,optional"`
 	NonVoter        bool     `hcl:"non_voter,optional"`
 }
 
-// Raft configures Raft's snapshots, log retention and timeouts.
+// Raft configures Raft's timeouts, and the log entries to skip.
 type Raft struct {
-	SnapshotThreshold     uint64   `hcl:"snapshot_threshold,optional"`
-	TrailingLogs          uint64   `hcl:"trailing_logs,optional"`
 	SkipEntries           []uint64 `hcl:"skip_entries,optional"`
 	PerformanceMultiplier float64  `hcl:"performance_multiplier,optional"`
 }
 
 // Ring configures the ring of a new cluster.
 type Ring struct {
-	VNodes   int `hcl:"vnodes,optional"`
 	Replicas int `hcl:"replicas,optional"`
 }
 
@@ -119,19 +115,12 @@ type Limits struct {
 	Memory         string `hcl:"memory,optional"`
 
 	HTTPConnections   int `hcl:"http_connections,optional"`
-	Connections       int `hcl:"connections,optional"`
-	MemberConnections int `hcl:"member_connections,optional"`
-	PendingHandshakes int `hcl:"pending_handshakes,optional"`
 	PendingPerAddress int `hcl:"pending_per_address,optional"`
+	ActivationRate    int `hcl:"activation_rate,optional"`
 
 	ClientConnections int    `hcl:"client_connections,optional"`
 	ClientCalls       int    `hcl:"client_calls,optional"`
 	ClientBytes       string `hcl:"client_bytes,optional"`
-
-	ActivationRate int `hcl:"activation_rate,optional"`
-	PrepareRate    int `hcl:"prepare_rate,optional"`
-	Pulls          int `hcl:"pulls,optional"`
-	ProposalRate   int `hcl:"proposal_rate,optional"`
 }
 
 func defaultLimits() *Limits {
@@ -139,10 +128,8 @@ func defaultLimits() *Limits {
 	return &Limits{
 		MaxMessage: FormatSize(int64(l.State)), QueuedMessages: l.Queued, QueuedBytes: FormatSize(int64(l.QueuedBytes)),
 		Mailbox: l.Mailbox, Memory: "0",
-		HTTPConnections: 4096, Connections: l.Connections, MemberConnections: l.MemberConnections,
-		PendingHandshakes: l.PendingHandshakes, PendingPerAddress: l.PendingPerAddress,
+		HTTPConnections: 4096, PendingPerAddress: l.PendingPerAddress, ActivationRate: l.ActivationRate,
 		ClientConnections: l.ClientConnections, ClientCalls: l.ClientCalls, ClientBytes: FormatSize(int64(l.ClientBytes)),
-		ActivationRate: l.ActivationRate, PrepareRate: l.PrepareRate, Pulls: l.Pulls, ProposalRate: l.ProposalRate,
 	}
 }
 
@@ -151,9 +138,9 @@ func Default() *File {
 	return &File{
 		ClusterName: transport.DefaultCluster, DataDir: "/var/lib/cluster", LogLevel: "info", Weight: 1, IdempotencyRetention: "24h",
 		Ports:      &Ports{HTTP: 8620, Cluster: 8621},
-		Server:     &Server{RetryJoin: []string{}, RetryInterval: "5s"},
-		Raft:       &Raft{SnapshotThreshold: 8192, TrailingLogs: 10240, SkipEntries: []uint64{}, PerformanceMultiplier: 1},
-		Ring:       &Ring{VNodes: 256, Replicas: 3},
+		Server:     &Server{RetryJoin: []string{}},
+		Raft:       &Raft{SkipEntries: []uint64{}, PerformanceMultiplier: 1},
+		Ring:       &Ring{Replicas: 3},
 		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "30s"},
 		Transfer:   &Transfer{RateLimit: "0", MaxConcurrent: 16},
 		Store:      &Store{Backend: "pebble"},
