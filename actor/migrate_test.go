@@ -165,7 +165,7 @@ func (a *accounts) converted(typ actor.Registered, key string, cents int) {
 	pages := a.state(key)
 	show, err := host.TypeOf(typ).ShowState(pages)
 	if want := fmt.Sprintf(`{"Balance":"%d","Name":"ada","Notes":{"pages":2}}`, cents); err != nil ||
-		string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(maps.All(pages)) {
+		string(show) != want || pages["Owner"] != nil || host.TypeOf(typ).IsOld(pages) {
 		a.t.Errorf("%s is %s with the pages %q, %v; %s is right", key, show, pages, err, want)
 	}
 	if b := pages["Notes/converted"]; !strings.HasSuffix(string(b), "x") || strings.HasSuffix(string(b), "xx") {

@@ -64,7 +64,7 @@ func (c *leader) removeDeadMembers(p *membership.Placement) {
 	if !ok || p.Revision == c.refusedAt {
 		return
 	}
-	q.Key, q.By = randomID(), c.cfg.Self.ID
+	q.Key, q.By = NewKey(), c.cfg.Self.ID
 	r, err := c.tryPropose(fmt.Sprintf("go on without %v", q.Remove), membership.Command{Change: &q})
 	if errors.Is(err, ErrRefused) {
 		c.refusedAt = p.Revision // do not retry until the placement has changed

@@ -89,7 +89,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 		return nil, err
 	}
 	l := &local{
-		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: randomID(),
+		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: NewKey(),
 		fsm: newFSM(cfg.Self.Supports), addresses: addressBook{self: cfg.Self}, rpcs: make(chan raft.RPC),
 		opened: make(chan struct{}), ended: make(chan struct{}), changing: make(chan struct{}, 1),
 	}

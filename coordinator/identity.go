@@ -127,7 +127,7 @@ func (c *local) foundersDigest() string {
 
 // newClusterID returns a random ID that ends with foundersDigest. The suffix lets a founder that
 // has not learned the ID yet tell its own cluster from one with other founders.
-func (c *local) newClusterID() string { return randomID()[:24] + c.foundersDigest() }
+func (c *local) newClusterID() string { return NewKey()[:24] + c.foundersDigest() }
 
 // knownCluster returns the ID of the cluster that this member is bound to or has chosen, or "".
 func (c *local) knownCluster() string {

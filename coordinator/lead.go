@@ -146,7 +146,7 @@ func (c *leader) releaseKept(p *membership.Placement) {
 	if !p.Releasable() {
 		return
 	}
-	q := membership.ChangeCommand{Release: true, ExpectVersion: p.Version, Key: randomID(), By: c.cfg.Self.ID}
+	q := membership.ChangeCommand{Release: true, ExpectVersion: p.Version, Key: NewKey(), By: c.cfg.Self.ID}
 	q.Why = "member " + p.Kept[len(p.Kept)-1].Member + " is back with the only copies of keys"
 	c.tryPropose("move keys with one replica", membership.Command{Change: &q})
 }

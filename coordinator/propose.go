@@ -196,7 +196,7 @@ func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 // idempotency key returns the same change. If the change is rejected, the error is a *Refusal.
 func (c *Coordinator) Submit(ctx context.Context, q admin.ChangeRequest) (membership.Change, error) {
 	if q.Key == "" {
-		q.Key = randomID()
+		q.Key = NewKey()
 	}
 	r, err := c.propose(ctx, membership.Command{Change: changeCommand(q)})
 	if err != nil {
@@ -295,10 +295,8 @@ func findChange(p *membership.Placement, id string) (membership.Change, bool) {
 	return membership.Change{}, false
 }
 
-// NewKey returns a new random idempotency key.
-func NewKey() string { return randomID() }
-
-func randomID() string {
+// NewKey returns a new random ID, such as an idempotency key.
+func NewKey() string {
 	var b [16]byte
 	rand.Read(b[:])
 	return hex.EncodeToString(b[:])

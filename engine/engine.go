@@ -327,10 +327,6 @@ func (e *Engine) SetReach(r core.Reach) { e.give(&core.ReachChanged{Reach: r}) }
 // Behind tells the core that member has a newer placement than the local Raft log.
 func (e *Engine) Behind(member string) { e.give(&core.Behind{Member: member}) }
 
-// Drain stops the sweep from starting activations on this member, before a shutdown. Calls still
-// start them.
-func (e *Engine) Drain() { e.give(&core.Drain{}) }
-
 // SaveMemory tells the core whether this member has too little memory for more copies.
 func (e *Engine) SaveMemory(on bool) { e.give(&core.SaveMemory{On: on}) }
 

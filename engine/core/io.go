@@ -106,8 +106,8 @@ type ReachChanged struct{ Reach Reach }
 // Core asks Member for it.
 type Behind struct{ Member string }
 
-// Drain stops the sweep from starting activations here, except to deliver durable messages, because this member
-// is about to stop. Messages of callers still start them while this member owns their keys.
+// Drain stops the sweep from starting activations here, except to deliver durable messages. Messages
+// of callers still start them while this member owns their keys. Only the simulator sends it.
 type Drain struct{}
 
 // SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk
@@ -291,7 +291,7 @@ const (
 
 // WantPlacement asks the caller for the newest placement in the local Raft log, because a message
 // showed that a newer one exists.
-type WantPlacement struct{ Version uint64 }
+type WantPlacement struct{}
 
 // Note is a diagnostic event for log output and traces. It needs no other action.
 type Note struct {

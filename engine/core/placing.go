@@ -204,7 +204,7 @@ func (c *cluster) wantNewer(peer string, version uint64) {
 		return
 	}
 	c.wantAt, c.wantV = c.env.now, version
-	c.env.emit(&WantPlacement{Version: version})
+	c.env.emit(&WantPlacement{})
 	c.send(peer, &WantNewPlacement{Revision: c.revision()})
 }
 

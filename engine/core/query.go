@@ -94,13 +94,11 @@ func (c *Core) Underway() (n int) {
 
 // Explanation describes where a key is, and what it waits for.
 type Explanation struct {
-	Key         Key
 	Version     uint64
 	Stage       Stage
 	Owner       string   // "" if no replica on Base is eligible
 	Destination string   // the member that will own the key on Next
 	Base, Next  []string // replica sets
-	Fence       uint64   // last version at which the key's quorums changed; older requests are rejected
 	Copy        CopyMeta // what this member stores, without the pages
 	Pages       int
 	Stays       bool   // this member is a replica now, or will be one in the running change
@@ -113,7 +111,7 @@ type Explanation struct {
 
 // Explain returns this member's view of a key, for diagnostics.
 func (c *Core) Explain(k Key) Explanation {
-	e := Explanation{Key: k}
+	var e Explanation
 	if c.cluster.placement == nil {
 		e.Why = "no placement is known yet"
 		return e
@@ -121,7 +119,7 @@ func (c *Core) Explain(k Key) Explanation {
 	s := c.copies.peek(k)
 	p := c.cluster.place(s)
 	e.Version, e.Stage = c.cluster.placement.Version, c.cluster.placement.Stage
-	e.Owner, e.Base, e.Next, e.Fence, e.Stays = p.owner, p.s, p.coming, p.fence, p.stays
+	e.Owner, e.Base, e.Next, e.Stays = p.owner, p.s, p.coming, p.stays
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
 	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)

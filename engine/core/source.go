@@ -58,7 +58,7 @@ func (src *source) answer(m *Message, b *Pull) {
 	case ans.Code != CodeOK:
 		ans.Empty = !src.receiver.refill.any
 	case b.One:
-		src.pullOne(m.From, b, ans)
+		src.pullOne(b, ans)
 	case len(b.Ranges) > 0:
 		src.pullBulk(b, ans)
 		src.credit.charge(ans.Entries)
@@ -93,7 +93,7 @@ func (src *source) pullable(m *Message, b *Pull) Code {
 	return CodeOK
 }
 
-func (src *source) pullOne(to string, b *Pull, ans *Pulled) {
+func (src *source) pullOne(b *Pull, ans *Pulled) {
 	s := src.copies.slot(b.Key)
 	switch {
 	case !src.cluster.place(s).inBase:

@@ -107,7 +107,7 @@ func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
 	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
 	for _, it := range p.Items {
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
-		if t != nil && t.IsOld(maps.All(it.Pages)) {
+		if t != nil && t.IsOld(it.Pages) {
 			x.Old = true
 		} else if t != nil && t.IsNewer(it.Pages) {
 			x.Newer = true

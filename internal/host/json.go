@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"reflect"
 	"strings"
 
@@ -84,7 +83,7 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
 			"knows only schema version %d; ask a member with the later program", pages[schemaPage], d.Name, d.SchemaVersion)
 	}
-	if d.IsOld(maps.All(pages)) {
+	if d.IsOld(pages) {
 		if converted, err := d.migratedPages(pages); err == nil { // if Migrate fails, show the old state to help debug it
 			pages = converted
 		}

@@ -2,7 +2,6 @@ package host
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -72,19 +71,14 @@ func (d *Type) IsNewer(pages map[string][]byte) bool {
 	return schemaVersion > d.SchemaVersion
 }
 
-// IsOld reports whether a state exists and has an earlier schema version than d. pages yields the
-// name and content of each of its pages.
-func (d *Type) IsOld(pages iter.Seq2[string, []byte]) bool {
-	schemaVersion, exists := 0, false
-	for name, data := range pages {
-		if name == schemaPage {
-			schemaVersion, _ = strconv.Atoi(string(data))
-		}
-		if exists = exists || core.IsStatePage(name); schemaVersion >= d.SchemaVersion {
-			return false
-		}
-	}
-	return exists
+// IsOld is like isOld, for a state that is given as its pages by name.
+func (d *Type) IsOld(pages map[string][]byte) bool {
+	return d.SchemaVersion > 0 && d.isOld(pagesFrom(pages))
+}
+
+// isOld reports whether a state exists and has an earlier schema version than d.
+func (d *Type) isOld(pages core.Pages) bool {
+	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
 }
 
 // loadAndMigrate is like load, but first migrates a state of an earlier schema version. It returns

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
 )
 
@@ -78,10 +77,6 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 		h.log.Warn("states keep their earlier schema version: see cluster actors list --old, "+
 			"and ask one of the keys for the reason", "type", typ, "keys", n)
 	}
-}
-
-func (d *Type) isOld(pages core.Pages) bool {
-	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
 }
 
 // convertAll sends convertMethod to the keys that eachOwned finds, and calls ended with each outcome. It
