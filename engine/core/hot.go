@@ -3,7 +3,6 @@ package core
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // hot estimates which keys get the most messages. It uses the Space-Saving algorithm (Metwally,
@@ -113,7 +112,7 @@ func (c *Core) Hot() []HotKey {
 	seconds := max(float64(c.env.now-h.last.began)/float64(1000*ms), 1)
 	var out []HotKey
 	for k, p := range sum {
-		if p.seen >= hotSeen && !strings.HasPrefix(k.Type, "@") {
+		if p.seen >= hotSeen && !IsInternal(k.Type) {
 			out = append(out, HotKey{k, p.count / seconds})
 		}
 	}

@@ -111,6 +111,10 @@ type Page struct {
 	Data  []byte
 }
 
+// IsInternal reports whether the name of an actor type, a method or a page is reserved for the
+// library. Such names begin with "@", which those of applications must not.
+func IsInternal(name string) bool { return name != "" && name[0] == '@' }
+
 // ActivePage is the name of the marker page of a key whose activation has background work, and so
 // must run even without calls. The sweep restarts such an activation on whichever member owns the
 // key.

@@ -54,7 +54,7 @@ const (
 var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix}
 
 func isTimed(page string) bool {
-	return page != "" && page[0] == '@' &&
+	return core.IsInternal(page) &&
 		slices.ContainsFunc(timedPrefixes[:], func(prefix string) bool { return strings.HasPrefix(page, prefix) })
 }
 

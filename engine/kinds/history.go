@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"chainmail/engine/core"
 	"chainmail/internal/binenc"
@@ -93,7 +92,7 @@ func SchemaVersion(state core.Pages) int {
 }
 
 // IsWatchedPage reports whether a page belongs to the state that watchers see.
-func IsWatchedPage(page string) bool { return !strings.HasPrefix(page, "@") || page == SchemaPage }
+func IsWatchedPage(page string) bool { return !core.IsInternal(page) || page == SchemaPage }
 
 // Record adds the changes of a message to the key's history, if it has one.
 func Record(e *core.Execute, x *core.Executed) {

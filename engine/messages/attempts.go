@@ -3,7 +3,6 @@ package messages
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"chainmail/engine/core"
@@ -79,7 +78,7 @@ func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failur
 	if a.Running != 0 && a.Process == process { // the last attempt was interrupted, but did not kill its process
 		a.Count--
 	}
-	if a.Count >= MaxAttempts && !strings.HasPrefix(method, "@") {
+	if a.Count >= MaxAttempts && !core.IsInternal(method) {
 		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
 	}
 	a.Count, a.Running, a.Process = a.Count+1, e.Next.Epoch.Number, process

@@ -2,7 +2,6 @@ package messages
 
 import (
 	"fmt"
-	"strings"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
@@ -92,7 +91,7 @@ func control(e *core.Execute, env Env) *core.Executed {
 		}
 	case opDiscardQueue:
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
-			if m, _ := Parse(page.Name, page.Data); strings.HasPrefix(m.OnFailure, "@") { // a step of a workflow waits for it
+			if m, _ := Parse(page.Name, page.Data); core.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
 				out.finish(page.Name, &m, &discarded)
 			} else {
 				out.remove(page.Name)

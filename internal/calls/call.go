@@ -3,7 +3,6 @@ package calls
 import (
 	"bytes"
 	"context"
-	"strings"
 	"time"
 
 	"chainmail/engine/core"
@@ -86,7 +85,7 @@ func (h Handle) Tell(ctx context.Context, r rpc.Request) error {
 // FromRequest converts an application's request, and copies its body. It rejects the names that are
 // reserved for the engine.
 func FromRequest(r *rpc.Request) (Call, error) {
-	if strings.HasPrefix(r.Type, "@") || strings.HasPrefix(r.Method, "@") {
+	if core.IsInternal(r.Type) || core.IsInternal(r.Method) {
 		return Call{}, &rpc.Error{Class: rpc.ErrRejected, Type: r.Type, Key: r.Key, Method: r.Method,
 			Text: "types and methods that begin with @ are the engine's own"}
 	}

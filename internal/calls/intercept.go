@@ -39,7 +39,7 @@ func Called(q *core.Request) rpc.Message {
 // one is the outermost. Internal messages bypass the interceptors.
 func Intercept(ctx context.Context, all []rpc.Interceptor, q *core.Request, f func(context.Context) error) error {
 	m := Called(q)
-	if m.Method == "" || strings.HasPrefix(m.Method, "@") {
+	if m.Method == "" || core.IsInternal(m.Method) {
 		return f(ctx)
 	}
 	return nest(ctx, all, m, f)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
@@ -59,7 +58,7 @@ func (x *Caller) Validate(c *Call) error {
 		maximum = core.MaxKeyBytes
 	case IsScan(c.Method):
 		maximum = maxScanBytes
-	case !strings.HasPrefix(c.Method, "@"): // the chunks of a stream have limits of their own
+	case !core.IsInternal(c.Method): // the chunks of a stream have limits of their own
 		maximum = x.MaxState()
 	}
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)

@@ -67,7 +67,7 @@ func (d *Type) DefineInternal(name string, handle func(ctx context.Context, stat
 	return d.methods[name]
 }
 
-func (m *Method) isInternal() bool { return strings.HasPrefix(m.Name, "@") }
+func (m *Method) isInternal() bool { return core.IsInternal(m.Name) }
 
 // MethodRef is to actor.Method what Ref is to actor.Type.
 type MethodRef struct{ m *Method }

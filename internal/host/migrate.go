@@ -190,7 +190,7 @@ func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []cor
 	hasField := false
 	for _, ch := range changes {
 		has = has || ch.Name == schemaPage
-		if !hasField && !strings.HasPrefix(ch.Name, "@") {
+		if !hasField && !core.IsInternal(ch.Name) {
 			_, hasField = s.page(ch.Name) // a later change may have deleted it again
 		}
 	}
@@ -209,7 +209,7 @@ func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []cor
 // empty reports whether the state has no pages of fields.
 func (s *state) empty() bool {
 	for p := range s.base.Each() {
-		if data, changed := s.recent.get(p.Name); !strings.HasPrefix(p.Name, "@") && (!changed || data != nil) {
+		if data, changed := s.recent.get(p.Name); !core.IsInternal(p.Name) && (!changed || data != nil) {
 			return false
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -138,7 +137,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	call := &calls.Call{Request: a.Request}
 	asked := call // what the client wants to run
-	if inner, ok := messages.UnwrapCall(&a.Request); ok && !strings.HasPrefix(inner.Method, "@") {
+	if inner, ok := messages.UnwrapCall(&a.Request); ok && !core.IsInternal(inner.Method) {
 		inner.Path = a.Path
 		asked = &calls.Call{Request: inner}
 	}
@@ -225,9 +224,9 @@ func validateClientRequest(a *core.Request) error {
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
 	case a.Key.Type == "" || a.Method == "": // the permission check would treat these as wildcards
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
-	case strings.HasPrefix(a.Key.Type, "@"):
+	case core.IsInternal(a.Key.Type):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case strings.HasPrefix(a.Method, "@") && !calls.IsStream(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
+	case core.IsInternal(a.Method) && !calls.IsStream(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil
