@@ -342,7 +342,9 @@ func TestIndexAfterRestore(t *testing.T) {
 		setUser(t, c, "ada", user{Mail: "n", Age: 2}, nil)
 		setUser(t, c, "bob", user{Mail: "m", Age: 3}, nil)
 		for typ, x := range saved {
-			must(n.Admin().Restore(ctx, typ, x.Key, x.Pages, true))
+			if got := must(n.Admin().Restore(ctx, typ, x.Key, x.Pages, true)); (got == admin.RestoreSkipped) != (typ == "user.unique") {
+				t.Errorf("restore of %s: got result %d, want only the claim to be skipped", typ, got)
+			}
 		}
 		wantHits(t, users.byAge.Range(ctx, c, 0, 9), "ada=1 bob=3")
 		setUser(t, c, "ada", user{Mail: "m", Age: 4}, rpc.ErrDuplicate)

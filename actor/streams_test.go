@@ -479,7 +479,7 @@ func TestErrorsNameTheMethod(t *testing.T) {
 			var last error
 			for _, last = range count.Ask(ctx, c, "k", how) {
 			}
-			names(what, last, "count flow/k at version")
+			names(what, last, "count flow/k: ")
 			if how == 1 || how == 3 {
 				names(what, last, "count of flow/k")
 			}
@@ -491,7 +491,7 @@ func TestErrorsNameTheMethod(t *testing.T) {
 				}
 				yield(100+how, nil)
 			})
-			names(what, err, "sum flow/k at version")
+			names(what, err, "sum flow/k: ")
 			if how == 1 || how == 3 {
 				names(what, err, "sum of flow/k")
 			}

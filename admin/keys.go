@@ -84,4 +84,5 @@ const (
 	RestoreWritten Restored = iota + 1 // the key has the given state now
 	RestoreSame                        // it had that state already
 	RestoreKept                        // it has a different state, which was kept because overwrite is false
+	RestoreSkipped                     // it is a claim of a unique index, which is rebuilt from the indexed keys
 )

@@ -58,6 +58,17 @@ func TestSnapshotOfFrozenMember(t *testing.T) {
 	}
 }
 
+func TestWaitReadySuggestsBootstrap(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"member": "a", "checks": [{"name": "cluster", "why": "no cluster is known"}]}`)
+	}))
+	defer web.Close()
+	code, out := ask(t, "status", "--wait-ready", "--timeout=1s", "--http-addr", web.URL)
+	if !strings.Contains(out, noClusterHint) || code != exitGaveUp {
+		t.Errorf("got code %d and %q, want %d and the hint to join or bootstrap", code, out, exitGaveUp)
+	}
+}
+
 // fullDisk is an output that cannot be written.
 type fullDisk struct{}
 

@@ -118,18 +118,24 @@ func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, e
 // leader, so a stale placement cannot make it look ready.
 func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error {
 	var failed error
-	waits := ""
+	waits, hint := "", "cluster status"
 	err := poll(ctx, func() (bool, error) {
 		q, done := context.WithTimeout(ctx, pollTimeout)
 		defer done()
-		why, err := whyNotReady(q, cl, zone)
+		why := ""
+		s, err := cl.CurrentStatus(q)
+		if err == nil {
+			why, err = whyNotReady(q, cl, s, zone)
+		}
 		if err != nil && ctx.Err() != nil {
 			return false, nil // keep the previous error, which is more useful than the timeout
 		}
 		if failed = err; isTransient(err) {
 			return false, nil
 		}
-		waits = why
+		if waits, hint = why, "cluster status"; s.ClusterID == "" && s.NotJoined == "" {
+			hint = noClusterHint
+		}
 		return why == "", err
 	})
 	if !errors.Is(err, context.DeadlineExceeded) {
@@ -142,15 +148,14 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 	case errors.As(failed, &p):
 		return fail(exitGaveUp, "cluster status", "not ready after %s: %w", c.timeout, failed)
 	}
-	return fail(exitGaveUp, "cluster status", "not ready after %s: %s", c.timeout, waits)
+	return fail(exitGaveUp, hint, "not ready after %s: %s", c.timeout, waits)
 }
 
 // whyNotReady returns the reason why waitReady must keep waiting, or "" if there is none. Unless zone
 // is "", that includes the reasons why its members may not stop.
-func whyNotReady(ctx context.Context, cl *api.Client, zone string) (string, error) {
-	s, err := cl.CurrentStatus(ctx)
-	if err != nil || !s.Ready {
-		return firstFailed(s.Checks), err
+func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string) (string, error) {
+	if !s.Ready {
+		return firstFailed(s.Checks), nil
 	}
 	members, err := cl.Members(ctx)
 	if err != nil {

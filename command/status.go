@@ -21,6 +21,9 @@ import (
 	"chainmail/internal/plural"
 )
 
+// noClusterHint is the next step for a member that knows no cluster.
+const noClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
+
 func statusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
 	wait := cmd.Flags().Bool("wait-ready", false,
@@ -46,8 +49,7 @@ func statusCmd(c *cli) *cobra.Command {
 		case s.NotJoined != "":
 			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
 		case s.ClusterID == "":
-			return fail(exitNoLeader, "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ...",
-				"member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
+			return fail(exitNoLeader, noClusterHint, "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
 		case s.Split() != nil:
 			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
 		case s.Leader == "":

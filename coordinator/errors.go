@@ -39,7 +39,10 @@ type Refusal struct{ membership.Result }
 
 // Error returns the result's code, version, change and text.
 func (r *Refusal) Error() string {
-	s := fmt.Sprintf("%s at version %d", r.Code, r.Version)
+	s := r.Code.String()
+	if r.Version != 0 {
+		s += fmt.Sprintf(" at placement version %d", r.Version)
+	}
 	if r.ID != "" {
 		s += ", change " + r.ID
 	}

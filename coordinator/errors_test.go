@@ -56,7 +56,7 @@ func TestRefusal(t *testing.T) {
 		if err != nil && (!errors.Is(err, ErrRefused) || !errors.As(fmt.Errorf("submit: %w", err), &r) || r.Code != code) {
 			t.Errorf("%s is no refusal", code)
 		}
-		if err != nil && err.Error() != code.String()+" at version 9, change c-7: because" {
+		if err != nil && err.Error() != code.String()+" at placement version 9, change c-7: because" {
 			t.Error(err)
 		}
 	}

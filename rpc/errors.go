@@ -112,14 +112,19 @@ type Error struct {
 	// answer came. It may also be ErrKeyReused. Otherwise it is nil.
 	Cause             error
 	Type, Key, Method string // what was called
-	Version           uint64 // placement version when the call failed
+	Version           uint64 // placement version when the call failed; 0: not known
 	AppCode           uint16 // wire code of the error in the actor's answer; 0: the actor did not answer
 	Text              string // the reason, such as the text of the handler's error
 }
 
-// Error returns the method, the type and key, the placement version, the class and the text.
+// Error returns the method, the type and key, the class and the text. For a Transient class, it
+// also has the placement version, if that is known.
 func (e *Error) Error() string {
-	return fmt.Sprintf("%s %s/%s at version %d: %v: %s", e.Method, e.Type, e.Key, e.Version, e.Class, e.Text)
+	s := fmt.Sprintf("%s %s/%s: %v: %s", e.Method, e.Type, e.Key, e.Class, e.Text)
+	if e.Version != 0 && e.Class.Transient() {
+		s += fmt.Sprintf(" (placement version %d)", e.Version)
+	}
+	return s
 }
 
 // Unwrap returns the class and the cause.

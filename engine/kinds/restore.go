@@ -24,6 +24,7 @@ const (
 	Written Restored = iota + 1 // the key has the state of the snapshot now
 	Same                        // it had that state already
 	Kept                        // it has a different state, and overwrite was not set
+	Skipped                     // it is derived from other keys, and is rebuilt when they are restored
 )
 
 // AppendRestore encodes the body of a RestoreMethod message. Unless overwrite is set, the key is

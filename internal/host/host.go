@@ -352,7 +352,7 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	version := 0
 	if d != nil {
 		if version = d.SchemaVersion; d.isDerived {
-			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Same)}}
+			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
 	var w *kinds.DedupTable

@@ -8,13 +8,14 @@ import (
 	"strings"
 
 	"chainmail/engine/core"
+	"chainmail/rpc"
 )
 
 // keyPatterns holds the patterns that find keys in the texts of errors and panics, so that log output
 // can show hashes instead. Key names may be personal data. The errors themselves must name keys
 // for their callers, and handlers often return the error of a call that they made.
 type keyPatterns struct {
-	called *regexp.Regexp // matches "TYPE/NAME at version N" in errors of calls; NAME may contain spaces
+	called *regexp.Regexp // matches "TYPE/NAME: CLASS: " in errors of calls; NAME may contain spaces
 	any    *regexp.Regexp // matches "TYPE/NAME" anywhere; NAME ends at a space or delimiter
 }
 
@@ -31,7 +32,12 @@ func newKeyPatterns(types []string) keyPatterns {
 		types[i] = regexp.QuoteMeta(t)
 	}
 	of := `(?s)\b(` + strings.Join(types, "|") + `)/`
-	return keyPatterns{regexp.MustCompile(of + `((?:[^:]|:[^ ])+?) at version `), regexp.MustCompile(of + `([^\s,;:)\]]+)`)}
+	var classes []string
+	for _, c := range rpc.Classes() {
+		classes = append(classes, c.Error())
+	}
+	called := of + `((?:[^:]|:[^ ])+?): (?:` + strings.Join(classes, "|") + `): `
+	return keyPatterns{regexp.MustCompile(called), regexp.MustCompile(of + `([^\s,;:)\]]+)`)}
 }
 
 var hashed = regexp.MustCompile(`^#[0-9a-f]{16}$`)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/rpc"
 )
 
 func TestHiddenTexts(t *testing.T) {
@@ -17,8 +18,8 @@ func TestHiddenTexts(t *testing.T) {
 	}{
 		{alice, "no account of Alice B.", "no account of " + hash("book", "Alice B.")[len("book/"):]},
 		{alice, "add of book/Alice B. panicked: x", "add of " + hash("book", "Alice B.") + " panicked: x"},
-		{alice, "pay: add a.b/Bob D. at version 7: unavailable: no answer",
-			"pay: add " + hash("a.b", "Bob D.") + " at version 7: unavailable: no answer"},
+		{alice, (&rpc.Error{Class: rpc.ErrUnavailable, Method: "pay: add", Type: "a.b", Key: "Bob D.", Version: 7, Text: "late"}).Error(),
+			"pay: add " + hash("a.b", "Bob D.") + ": unavailable: late (placement version 7)"},
 		{alice, "ask cycle: book/a asks book/b, which waits ([book/b a.b/c])",
 			"ask cycle: " + hash("book", "a") + " asks " + hash("book", "b") +
 				", which waits ([" + hash("book", "b") + " " + hash("a.b", "c") + "])"},
