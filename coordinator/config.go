@@ -95,16 +95,17 @@ type Raft struct {
 // unexported alias, so that they are not part of its API.
 type Tuning struct {
 	commitTimeout time.Duration // default 50 ms, at most 1/10 of Heartbeat
-	// snapshotThreshold is the number of entries between two snapshots, and trailingLogs the number
-	// that is kept after one. If trailingLogs is lower, a follower can livelock: it needs a snapshot,
-	// but the leader has already compacted the entries that follow it (hashicorp/raft#697).
+	// snapshotThreshold is the number of entries between two snapshots, and trailingLogs the
+	// number that is kept after one. If trailingLogs is lower, a follower can livelock: it needs a
+	// snapshot, but the leader has already compacted the entries that follow it
+	// (hashicorp/raft#697).
 	snapshotThreshold, trailingLogs uint64
 }
 
 func (t *Tuning) tuning() *Tuning { return t }
 
-// SetCommitTimeout sets the time after which an idle leader announces commits, in a *chainmail.Raft.
-// Tests in virtual time raise it, because fewer messages are faster to simulate.
+// SetCommitTimeout sets the time after which an idle leader announces commits, in a
+// *chainmail.Raft. Tests in virtual time raise it, because fewer messages are faster to simulate.
 func SetCommitTimeout(r interface{ tuning() *Tuning }, d time.Duration) { r.tuning().commitTimeout = d }
 
 const (

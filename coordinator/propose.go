@@ -100,7 +100,7 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 	return c.appendIfEffective(ctx, b)
 }
 
-// appendIfEffective is like appendToLog, but saves the entry if it can, see resultWithoutEntry.
+// appendIfEffective is like appendToLog, but appends nothing for a command without effect.
 func (c *proposer) appendIfEffective(ctx context.Context, b []byte) (membership.Result, error) {
 	if r, ok := c.resultWithoutEntry(ctx, b); ok {
 		return r, nil
@@ -184,7 +184,7 @@ func (c *proposer) leads(ctx context.Context, term uint64) bool {
 	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
-// command converts the request to a ChangeCommand, with its replica counts sorted by type.
+// changeCommand converts the request to a ChangeCommand, with its replica counts sorted by type.
 func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release,

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// commandsPerSecond limits the requests that each other member may send for the Raft log. A member
-	// normally sends a few in a second. A broken one could keep the Raft log busy.
+	// commandsPerSecond limits the requests that each other member may send for the Raft log. A
+	// member normally sends a few in a second. A broken one could keep the Raft log busy.
 	commandsPerSecond = 20
 	// commandBurst is how many commands a member can send at once.
 	commandBurst = 500

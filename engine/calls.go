@@ -112,7 +112,7 @@ func (e *Engine) Tell(ctx context.Context, q *core.Request, first time.Time, r *
 	}
 	in := e.input(q, first, e.deadline(ctx))
 	w, shards := e.workerOf(in)
-	in.ID = w.calls.number()
+	in.ID = w.calls.nextID()
 	if !w.in.offer(item{in: in, shards: shards}) {
 		*r = e.full()
 		return nil
@@ -226,8 +226,8 @@ func (c *calls) begin(x openCall) (id uint64, n int) {
 	return c.last, len(c.open)
 }
 
-// number returns an id for a message that nobody waits for.
-func (c *calls) number() uint64 {
+// nextID returns an id for a message that nobody waits for.
+func (c *calls) nextID() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last++

@@ -21,9 +21,9 @@ type item struct {
 const (
 	maxQueue = 128 << 10
 	maxData  = 256 << 20 // bytes of pages and of callers' messages
-	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a core
-	// much longer than other messages. It is twice what a peer has in flight: one pull and one fetch
-	// for a step, and the same for a refill. The peer retries those that get no answer.
+	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a
+	// core much longer than other messages. It is twice what a peer has in flight: one pull and
+	// one fetch for a step, and the same for a refill. The peer retries those that get no answer.
 	maxQueuedPulls = 8
 	// Below fewItems and fewData, per-sender accounting is skipped to save time.
 	fewItems = 1 << 10

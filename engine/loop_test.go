@@ -169,7 +169,7 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
 			Deadline: e.deadline(t.Context())}
 		w, shards := e.workerOf(in)
-		in.ID = w.calls.number()
+		in.ID = w.calls.nextID()
 		return item{shards: shards, in: in}
 	}
 	for who, run := range map[string]func([]item){

@@ -33,7 +33,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 				t.Fatalf("call %x is one of %d, want one of %d", id, n, len(open))
 			}
 		case x < 55:
-			ids = append(ids, c.number())
+			ids = append(ids, c.nextID())
 		case x < 99:
 			id := ids[max(0, len(ids)-1-r.IntN(50)-r.IntN(2)*512)]
 			c.answer(id, core.Result{Version: id})

@@ -9,9 +9,9 @@ import (
 	"chainmail/engine/core"
 )
 
-// maxPreparesPerSecond limits the Prepares of one peer for one key. An owner prepares a key once per
-// activation. If a handler stops its activation after each message, a caller in a tight loop causes
-// 850 Prepares per second. The limit leaves headroom for faster machines.
+// maxPreparesPerSecond limits the Prepares of one peer for one key. An owner prepares a key once
+// per activation. If a handler stops its activation after each message, a caller in a tight loop
+// causes 850 Prepares per second. The limit leaves headroom for faster machines.
 const maxPreparesPerSecond = 5000
 
 // prepareCounters is the number of counters that (sender, key) pairs are hashed to. A million

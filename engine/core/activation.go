@@ -132,7 +132,7 @@ func (a *activation) mayRun(e *env) bool {
 		n += len(a.round.batch.answers)
 	}
 	maximum := e.configOf(a.slot.id.Type).Pipeline
-	return !a.batch.fullUp(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
+	return !a.batch.isFull(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
 }
 
 // advance assigns the stamp for a new write. Each write has its own stamp, even if one commit

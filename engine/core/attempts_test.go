@@ -93,7 +93,7 @@ func TestAnsweredCallsLeaveNoTimers(t *testing.T) {
 		s.finish()
 		s.deliver("a")
 	}
-	for end := s.now + 2*watchEvery; s.now < end; s.now += 100 * ms {
+	for end := s.now + 2*maxTimerDelay; s.now < end; s.now += 100 * ms {
 		s.step("a", &Tick{})
 		s.step("b", &Tick{})
 	}

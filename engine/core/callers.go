@@ -42,25 +42,25 @@ type progress struct {
 	asked   Time   // when it was first sent to another member
 	again   uint64 // ID of a second attempt at the same member, see answersLost; 0: none
 	waiting bool
-	// left reports that an earlier execution, which ended without an answer, may have had side
-	// effects. See Executed.HasSideEffects.
-	left     bool
-	attempts int32
-	why      string // why the last attempt failed
-	listNode listNode[Call]
-	gen      uint64 // value of cluster.gen when it was last routed
+	// hasSideEffects reports that an earlier execution, which ended without an answer, may have
+	// had side effects. See Executed.HasSideEffects.
+	hasSideEffects bool
+	attempts       int32
+	why            string // why the last attempt failed
+	listNode       listNode[Call]
+	gen            uint64 // value of cluster.gen when it was last routed
 
 	held  held // the mailbox entry if this member owns the key; held.came is set when the call first waits
 	reply Reply
 }
 
-// watchEvery is how far ahead a call's timer is set at most. Timers cannot be cancelled, so a
+// maxTimerDelay is how far ahead a call's timer is set at most. Timers cannot be cancelled, so a
 // timer uses memory until it fires, even if the call is answered earlier.
-const watchEvery = 10000 * ms
+const maxTimerDelay = 10000 * ms
 
-// watchStep is the granularity to which distant call timers are rounded down. Timers take less
+// Distant call timers are rounded down to a multiple of timerGranularity. Timers take less
 // memory if many of them share a firing time.
-const watchStep = 250 * ms
+const timerGranularity = 250 * ms
 
 // add registers a new call, and starts to watch its deadline.
 func (c *callers) add(p *Call) {
@@ -82,9 +82,9 @@ func (c *callers) newAttempt(p *Call, replaced uint64) uint64 {
 // watchCall sets a timer for the call's deadline. If the deadline is distant, the timer fires
 // earlier and is set again, which is rare: most calls finish long before their deadline.
 func (c *callers) watchCall(p *Call) {
-	at := min(p.Deadline, c.env.now+watchEvery)
-	if at > c.env.now+2*watchStep {
-		at -= at % watchStep
+	at := min(p.Deadline, c.env.now+maxTimerDelay)
+	if at > c.env.now+2*timerGranularity {
+		at -= at % timerGranularity
 	}
 	c.env.timers.set(at, timer{kind: timerCall, id: p.ID})
 }
@@ -115,7 +115,7 @@ func (c *callers) wait(p *Call, why string) {
 // it otherwise.
 func (c *callers) finish(p *Call, r Result) {
 	if r.Code == CodeRedirect {
-		p.left = p.left || r.HasSideEffects
+		p.hasSideEffects = p.hasSideEffects || r.HasSideEffects
 		// The member names another owner, so it has a newer placement. Ask for that placement, not
 		// for the key again.
 		if r.Owner != "" && r.Owner != p.sentTo {
@@ -130,7 +130,7 @@ func (c *callers) finish(p *Call, r Result) {
 // done completes a call and emits its Reply. If an earlier execution may have had side effects, a
 // result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
-	if p.left {
+	if p.hasSideEffects {
 		r.HasSideEffects = true
 		switch r.Code {
 		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:

@@ -114,7 +114,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	case *ReachChanged:
 		c.learnReach(in.Reach)
 	case *Again:
-		c.receiver.takeTurns()
+		c.receiver.usePermits()
 	case *Drain:
 		c.sweep.drained = true
 	case *SaveMemory:
@@ -241,7 +241,7 @@ func (c *Core) adopt(p *Placement) {
 		return
 	}
 	if old != nil {
-		c.handover.returned(old.Placement, p)
+		c.handover.noteOutages(old.Placement, p)
 	}
 	c.copies.assumeFloor(Epoch{Version: p.Lost})
 	c.receiver.review(old)

@@ -96,7 +96,7 @@ type Limits struct {
 
 // DefaultLimits holds the default value of each field of Limits.
 var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
-	State: DefaultState, Name: DefaultName, Starts: othersStarts}
+	State: DefaultState, Name: DefaultName, Starts: defaultPeerStarts}
 
 // WithDefaults returns the limits with DefaultLimits in place of zeros.
 func (l Limits) WithDefaults() Limits {

@@ -82,8 +82,8 @@ func (o *owner) tellIfFree(a *activation, method string) {
 	}
 }
 
-// pump runs the next message if none is running, and sends the executed batch if no round is in
-// flight.
+// pump executes the next message if none is running, and starts a round for the executed messages
+// if none is in flight.
 func (o *owner) pump(a *activation) {
 	if a.state != active {
 		return

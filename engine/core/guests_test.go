@@ -30,14 +30,14 @@ func TestStartsOfOneMember(t *testing.T) {
 		s.step(from, 0, &Call{ID: calls, Request: Request{Key: Key{"t", key}, Method: "m"}, Deadline: 5000 * ms})
 	}
 	const more = 10
-	for i := range othersStarts + more {
+	for i := range defaultPeerStarts + more {
 		call("b", fmt.Sprint(i))
 	}
 	call("b", "0")
 	call("c", "x")
 	s.each = func() {
-		if b, c := answers["b"][CodeOK], answers["c"][CodeOK]; s.now == 900*ms && (b != othersStarts+1 || c != 1) {
-			t.Errorf("in the first second, %d messages of b and %d of c were run, want %d and 1", b, c, othersStarts+1)
+		if b, c := answers["b"][CodeOK], answers["c"][CodeOK]; s.now == 900*ms && (b != defaultPeerStarts+1 || c != 1) {
+			t.Errorf("in the first second, %d messages of b and %d of c were run, want %d and 1", b, c, defaultPeerStarts+1)
 		}
 	}
 	s.run(1200*ms, nil)

@@ -24,23 +24,22 @@ type handover struct {
 	gone     map[string]bool
 	resumed  bool // this member was down or refilling, so others may lack copies that it holds
 	deferred bool // a repair was under way during the running change
-	// mute lists members whose repairs were postponed. The next sweep treats them like the members
-	// in back.
-	mute map[string]bool
+	// postponed lists members whose repairs were postponed. The next sweep treats them like the
+	// members in back.
+	postponed map[string]bool
 }
 
 func newHandover(e *env, view *cluster, store *copies) *handover {
 	return &handover{
 		env: e, cluster: view, copies: store,
-		streams: map[string]*offerStream{}, back: map[string]bool{}, gone: map[string]bool{}, mute: map[string]bool{},
+		streams: map[string]*offerStream{}, back: map[string]bool{}, gone: map[string]bool{}, postponed: map[string]bool{},
 	}
 }
 
-// remind is called when a sweep begins. It makes the sweep offer copies again to the members in
-// mute.
-func (h *handover) remind() {
-	maps.Copy(h.back, h.mute)
-	clear(h.mute)
+// resumePostponed makes the sweep that is beginning repeat the postponed repairs.
+func (h *handover) resumePostponed() {
+	maps.Copy(h.back, h.postponed)
+	clear(h.postponed)
 }
 
 // done clears the record of lost and returned members. It is called once every copy that they may
@@ -74,14 +73,14 @@ type offerStream struct {
 	timeout retry         // deadline and backoff of that Offer; zero once it is answered
 }
 
-// returned records which members were lost between placements old and p, and which came back or
+// noteOutages records which members were lost between placements old and p, and which came back or
 // finished refilling. It compares MemberInfo.Marked, so it also detects an outage that began and
 // ended in placements that this member skipped. The next sweep repairs copies accordingly.
 // That reads all copies, so it ignores standbys, and joining members before the switch stage.
 //
 // A repair leaves out the copies that this member keeps only for a later step, because the digests of the
 // replicas do not cover them. So another one follows when the change has ended.
-func (h *handover) returned(old, p *Placement) {
+func (h *handover) noteOutages(old, p *Placement) {
 	for _, m := range p.Members {
 		o, ok := old.Member(m.ID)
 		if !ok || m.Marked == o.Marked || !h.cluster.hasCounted(m.ID) {
@@ -165,9 +164,9 @@ func (h *handover) isBelow(multiple int) bool {
 
 // postpone leaves a repair to the next sweep, which compares all copies with its live recipients.
 func (h *handover) postpone(o *offer) {
-	for id := range h.takers(o) {
+	for id := range h.recipients(o) {
 		if h.awaits(o, id) {
-			h.mute[id] = true
+			h.postponed[id] = true
 		}
 	}
 }
@@ -206,15 +205,15 @@ func (h *handover) drop(s *slot) {
 // sendOffer offers a copy to the members that have not confirmed that they hold it.
 func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
-	for id := range h.takers(s.offer) {
+	for id := range h.recipients(s.offer) {
 		if h.awaits(s.offer, id) {
 			h.queueOffer(id, s.offer, false)
 		}
 	}
 }
 
-// takers returns the other members that should hold the offered copy.
-func (h *handover) takers(o *offer) iter.Seq[string] {
+// recipients returns the other members that should hold the offered copy.
+func (h *handover) recipients(o *offer) iter.Seq[string] {
 	p := h.cluster.place(o.slot)
 	ids := p.s
 	if o.repair {
@@ -379,7 +378,7 @@ func (h *handover) check(s *slot) {
 		return
 	}
 	some := false
-	for id := range h.takers(o) {
+	for id := range h.recipients(o) {
 		if h.awaits(o, id) {
 			return
 		}

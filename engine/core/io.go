@@ -106,8 +106,9 @@ type ReachChanged struct{ Reach Reach }
 // Core asks Member for it.
 type Behind struct{ Member string }
 
-// Drain stops the sweep from starting activations here, except to deliver durable messages. Messages
-// of callers still start them while this member owns their keys. Only the simulator sends it.
+// Drain stops the sweep from starting activations here, except to deliver durable messages.
+// Messages of callers still start them while this member owns their keys. Only the simulator sends
+// it.
 type Drain struct{}
 
 // SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk

@@ -43,7 +43,7 @@ func TestTimersOfLongCalls(t *testing.T) {
 		c.callers.done(c.callers.calls[uint64(i)], Result{})
 	}
 	c.env.out = nil
-	for c.Step(2*watchEvery, &Tick{}, nil); c.Overdue(); c.Step(2*watchEvery, &Again{}, nil) {
+	for c.Step(2*maxTimerDelay, &Tick{}, nil); c.Overdue(); c.Step(2*maxTimerDelay, &Again{}, nil) {
 	}
 	left := 0
 	for _, q := range c.env.timers.slots {

@@ -168,9 +168,9 @@ func (a *activation) crowded(h *held, maximum int) bool {
 }
 
 // watchDeadline ensures that expireHeld runs for the activation no later than at. One timer serves
-// all of its messages. Timers cannot be cancelled, so none is set more than watchEvery ahead.
+// all of its messages. Timers cannot be cancelled, so none is set more than maxTimerDelay ahead.
 func (m *mailboxes) watchDeadline(a *activation, at Time) {
-	if at = min(at, m.env.now+watchEvery); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
+	if at = min(at, m.env.now+maxTimerDelay); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
 		a.watched = max(at, 1)
 		m.env.timers.set(at, timer{kind: timerHeld, id: a.id})
 	}

@@ -38,7 +38,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		readLeases: newReadLeases(e),
 
 		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, histories: histories{},
-		starts:             startLimiter{wave: 1, fewest: e.each(fewestStarts), maximum: maxStarts, allowed: maxStarts},
+		starts:             startLimiter{wave: 1, fewest: e.each(minSweepStarts), maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
 }
@@ -135,14 +135,14 @@ func (o *owner) release(m *Message, b *Release) {
 }
 
 func (o *owner) released(_ *Message, b *Released) {
-	if a := o.waitsFor(b.Op); a != nil && a.state == releasing {
+	if a := o.activationByOp(b.Op); a != nil && a.state == releasing {
 		o.proposer.startPrepare(a)
 	}
 }
 
 // promised handles one replica's answer to a Prepare.
 func (o *owner) promised(m *Message, b *Promise) {
-	a := o.waitsFor(b.Op)
+	a := o.activationByOp(b.Op)
 	if a == nil || a.state != preparing {
 		return
 	}
@@ -220,7 +220,7 @@ func (o *owner) resumeWork(a *activation) {
 // again handles the retry timer of an activation's operation. Depending on the state, it resends
 // the request, moves on without an answer, or repairs lagging replicas.
 func (o *owner) again(op uint64) {
-	a := o.waitsFor(op)
+	a := o.activationByOp(op)
 	if a == nil || a.due == 0 || a.due > o.env.now {
 		return // the timer is stale
 	}

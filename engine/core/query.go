@@ -43,7 +43,7 @@ func (c *Core) Stats() Stats {
 	s := Stats{
 		Activations: len(c.owner.acts), Calls: len(c.callers.calls),
 		Queued: c.owner.mailboxes.queued(), QueuedBytes: c.owner.mailboxes.heldBytes,
-		Orphans: max(c.sweep.left, c.sweep.orphans), Swept: c.sweep.swept, HandingOver: c.handover.offers,
+		Orphans: max(c.sweep.lastOrphans, c.sweep.orphans), Swept: c.sweep.swept, HandingOver: c.handover.offers,
 		CacheBytes: c.copies.cache.bytes, CacheHits: c.copies.cache.hits, CacheMisses: c.copies.cache.misses,
 		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked, Postponed: c.owner.remoteStartLimiter.refused,
@@ -270,7 +270,7 @@ func (c *Core) Left(maximum int) []string {
 		}
 		out = append(out, fmt.Sprintf("%s (%s)", a.slot.id.Hashed(), what))
 	}
-	for _, k := range c.sweep.some {
+	for _, k := range c.sweep.sample {
 		if s := c.copies.peek(k); len(out) < maximum && s.hasCopy() && s.act == nil && !c.cluster.place(s).stays {
 			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).s))
 		}

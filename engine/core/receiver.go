@@ -31,23 +31,23 @@ type receiver struct {
 	throttled    bool   // see Throttle
 	busy         bool   // Tick.Busy of the last tick
 
-	stepTurn, refillTurn turn // pull permits of the step and refill sessions
+	stepPermits, refillPermits shardPermits // pull permits of the step and refill sessions
 }
 
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
 		env: e, cluster: view, copies: store, handover: h, mark: store.readMark(filledMark).Version,
-		credit:     credit{env: e, surplus: &e.total.received},
-		stepTurn:   turn{turns: &e.total.steps, shard: e.shard},
-		refillTurn: turn{turns: &e.total.refills, shard: e.shard},
+		credit:        credit{env: e, surplus: &e.total.received},
+		stepPermits:   shardPermits{permitPool: &e.total.steps, shard: e.shard},
+		refillPermits: shardPermits{permitPool: &e.total.refills, shard: e.shard},
 	}
 }
 
-func (r *receiver) turnOf(f *session) *turn {
+func (r *receiver) permitsOf(f *session) *shardPermits {
 	if f == &r.refill {
-		return &r.refillTurn
+		return &r.refillPermits
 	}
-	return &r.stepTurn
+	return &r.stepPermits
 }
 
 // review starts, restarts or ends the step and refill sessions to match a new placement.
@@ -112,18 +112,18 @@ func (r *receiver) tick() {
 	r.tickSession(&r.refill)
 }
 
-// hasTurn reports whether a session is waiting for a pull permit that is now available.
-func (r *receiver) hasTurn(f *session) bool {
-	t := r.turnOf(f)
+// canGetPermit reports whether a session is waiting for a pull permit that is now available.
+func (r *receiver) canGetPermit(f *session) bool {
+	t := r.permitsOf(f)
 	return t.queued && t.due(r.maxPulls())
 }
 
-// takeTurns advances the sessions that can now get a pull permit, without waiting for the next
+// usePermits advances the sessions that can now get a pull permit, without waiting for the next
 // tick.
-func (r *receiver) takeTurns() {
+func (r *receiver) usePermits() {
 	for _, f := range []*session{&r.step, &r.refill} {
-		if r.hasTurn(f) {
-			r.turnOf(f).denied = false // it leaves the queue unless it is refused again
+		if r.canGetPermit(f) {
+			r.permitsOf(f).denied = false // it leaves the queue unless it is refused again
 			r.tickSession(f)
 		}
 	}
@@ -135,7 +135,7 @@ func (r *receiver) maxPulls() int { return cmp.Or(max(r.cluster.placement.Stream
 
 func (r *receiver) tickSession(f *session) {
 	r.advance(f)
-	r.turnOf(f).tick(f.pulls())
+	r.permitsOf(f).tick(f.pulls())
 }
 
 // advance does the next part of a session's work.
@@ -200,8 +200,8 @@ func (r *receiver) askSources(f *session) {
 			idle = append(idle, src)
 		}
 	}
-	t, open := r.turnOf(f), f.pulls()
-	if r.env.now-t.since > maxPullSlotTime {
+	t, open := r.permitsOf(f), f.pulls()
+	if r.env.now-t.since > maxPermitTime {
 		t.keep(open)
 	}
 	// Ask the least recently asked source first, so that none starves. Begin at another source in each
@@ -212,7 +212,7 @@ func (r *receiver) askSources(f *session) {
 		slices.SortStableFunc(idle, func(a, b *reading) int { return cmp.Compare(a.late, b.late) })
 	}
 	for _, src := range idle {
-		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() || open == t.places && !t.take(r.env.now, r.maxPulls()) {
+		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() || open == t.held && !t.take(r.env.now, r.maxPulls()) {
 			return
 		}
 		if r.askSource(f, src, phase); src.seq != 0 {
@@ -267,7 +267,7 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	}
 	src.seq, src.late = 0, lateAfter(src.late, r.env.now-src.sent)
 	r.credit.charge(b.Entries)
-	defer func() { r.turnOf(f).keep(f.pulls()) }()
+	defer func() { r.permitsOf(f).keep(f.pulls()) }()
 	src.empty = src.empty || b.Code == CodeReceiving && b.Empty
 	if b.Code != CodeOK || !r.absorbAll(f, m.From, b.Entries) {
 		src.next = r.env.now + pullAgain

@@ -19,7 +19,7 @@ type relay struct {
 // scanned incrementally, because there may be as many as Limits.Queued.
 type relays struct {
 	open    map[uint64]*relay // by op
-	permits *places           // member-wide semaphore; each open relay holds one permit
+	permits *semaphore        // member-wide semaphore; each open relay holds one permit
 	order   linkedList[relay]
 	lost    map[string]uint64 // by lost member, the last op issued before its connection was lost
 }
@@ -55,7 +55,7 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 		x.ID = r.env.nextOp()
 		to, _ := r.cluster.placement.Member(owner)
 		r.relays.add(&relay{origin: m.From, id: b.ID, to: owner, inc: to.Incarnation, op: x.ID, until: b.Deadline})
-		r.env.timers.set(min(b.Deadline, r.env.now+watchEvery), timer{kind: timerRelay, id: x.ID})
+		r.env.timers.set(min(b.Deadline, r.env.now+maxTimerDelay), timer{kind: timerRelay, id: x.ID})
 	}
 	r.cluster.send(owner, &x)
 }
@@ -63,7 +63,7 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 // expireRelay removes a relay whose deadline has passed. Otherwise it sets the timer again.
 func (r *router) expireRelay(op uint64) {
 	if x := r.relays.open[op]; x != nil && x.until > r.env.now {
-		r.env.timers.set(min(x.until, r.env.now+watchEvery), timer{kind: timerRelay, id: op})
+		r.env.timers.set(min(x.until, r.env.now+maxTimerDelay), timer{kind: timerRelay, id: op})
 		return
 	}
 	r.relays.remove(op)

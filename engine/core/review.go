@@ -32,9 +32,9 @@ func (o *owner) renewAt(s *slot) {
 // activation does not exist or has just ended.
 func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) }
 
-// waitsFor calls renew on the activation that is waiting for operation op, and returns it. It
-// returns nil if no activation is waiting for op afterwards.
-func (o *owner) waitsFor(op uint64) *activation { return o.renewedIn(o.proposer.byOp, op) }
+// activationByOp calls renew on the activation that is waiting for operation op, and returns it.
+// It returns nil if no activation is waiting for op afterwards.
+func (o *owner) activationByOp(op uint64) *activation { return o.renewedIn(o.proposer.byOp, op) }
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
 	a := acts[number]

@@ -33,7 +33,7 @@ const (
 
 func (b *batch) empty() bool { return len(b.answers) == 0 }
 
-func (b *batch) fullUp(z *Sizes) bool {
+func (b *batch) isFull(z *Sizes) bool {
 	return len(b.answers) >= z.BatchMessages || b.bytes >= z.BatchBytes
 }
 
@@ -157,7 +157,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
 		o.proposer.sendWhole(from, b.Key, b.Op)
 	}
-	a := o.waitsFor(b.Op)
+	a := o.activationByOp(b.Op)
 	if a == nil || a.state != active {
 		return
 	}
@@ -167,7 +167,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		return
 	}
 	if b.Code == CodeCollected {
-		o.outlived(a, from)
+		o.endAfterCollected(a, from)
 		return
 	}
 	known := a.agrees(from)
@@ -192,12 +192,12 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	}
 }
 
-// outlived ends an activation after a replica has answered CodeCollected. That replica has
-// garbage-collected the key, and cannot tell whether this epoch predates the collection. The round
-// in flight continues without the replica, and succeeds if the others form a quorum. If the round
-// has already been resent, the activation ends immediately. The next activation gets an epoch high
-// enough for the replica to accept.
-func (o *owner) outlived(a *activation, from string) {
+// endAfterCollected ends an activation after a replica has answered CodeCollected. That replica
+// has garbage-collected the key, and cannot tell whether this epoch predates the collection. The
+// round in flight continues without the replica, and succeeds if the others form a quorum. If the
+// round has already been resent, the activation ends immediately. The next activation gets an
+// epoch high enough for the replica to accept.
+func (o *owner) endAfterCollected(a *activation, from string) {
 	if a.round != nil && a.tries > 1 {
 		o.end(a, "fenced")
 		return

@@ -14,8 +14,8 @@ type router struct {
 
 	relays relays
 	// lost maps each member whose connection broke to the highest attempt ID that may have been
-	// lost with it. doubted does the same for members whose answers may have been lost.
-	lost, doubted map[string]uint64
+	// lost with it. answersLostAt does the same for members whose answers may have been lost.
+	lost, answersLostAt map[string]uint64
 }
 
 // callsPerWalkStep multiplies the usual scan budget, Sizes.Walk, for the scan of pending calls.
@@ -133,7 +133,7 @@ func (r *router) peerLost(member string) {
 // lost. The first attempt may still be answered too. Calls without an idempotency key are not
 // resent and keep waiting, because the member would run them twice. Calls also keep waiting if the
 // answer was lost between the owner and a forwarding member.
-func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.doubted) }
+func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.answersLostAt) }
 
 func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
 	if member == r.env.cfg.Self {
@@ -166,7 +166,7 @@ func (r *router) reviewSomeCalls() {
 	for n := 0; n < r.env.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()
 		if p == nil {
-			r.lost, r.doubted = nil, nil
+			r.lost, r.answersLostAt = nil, nil
 			return
 		}
 		r.reviewCall(p)
@@ -185,9 +185,9 @@ func (r *router) reviewCall(p *Call) {
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.doubted[p.sentTo]:
+	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.answersLostAt[p.sentTo]:
 		p.again = r.callers.newAttempt(p, p.again)
-		p.left = true // a refusal of one attempt says nothing about the other
+		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
 		r.sendAsk(p, p.again, p.ask, true)
 	}

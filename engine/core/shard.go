@@ -84,19 +84,19 @@ func MarkOf(k Key, shard int) Key { return Key{k.Type, fmt.Sprintf("%s/%d", k.Na
 type total struct {
 	messages, bytes atomic.Int64
 	cached          atomic.Int64 // bytes in the caches
-	parked          places       // messages that wait for a newer placement
-	loading         places       // messages that wait for a Load
+	parked          semaphore    // messages that wait for a newer placement
+	loading         semaphore    // messages that wait for a Load
 	loads           atomic.Int64 // Loads that have not been answered
-	relays          places       // forwarded messages
-	steps, refills  turns        // pull permits for steps and for refills
+	relays          semaphore    // forwarded messages
+	steps, refills  permitPool   // pull permits for steps and for refills
 	received, sent  surplus      // unused credit of the transfer rate limit
 }
 
-// places is a non-blocking counting semaphore that the shards of a member share.
-type places struct{ taken atomic.Int64 }
+// semaphore is a non-blocking counting semaphore that the shards of a member share.
+type semaphore struct{ taken atomic.Int64 }
 
 // take acquires one of maximum permits. It reports false if none is available.
-func (p *places) take(maximum int) bool {
+func (p *semaphore) take(maximum int) bool {
 	if p.taken.Add(1) <= int64(maximum) {
 		return true
 	}
@@ -104,7 +104,7 @@ func (p *places) take(maximum int) bool {
 	return false
 }
 
-func (p *places) leave(n int) { p.taken.Add(-int64(n)) }
+func (p *semaphore) leave(n int) { p.taken.Add(-int64(n)) }
 
 // take reserves capacity for one message of the given size. It reports false if that would exceed
 // maxMessages or maxBytes.

@@ -7,16 +7,16 @@ const (
 	sweepStarts = 32
 	startsWait  = 500 * ms
 	// The limit adapts to load (additive increase, multiplicative decrease). A tick that comes
-	// more than tickLate after the previous one halves it, down to fewestStarts. Each punctual
+	// more than tickLate after the previous one halves it, down to minSweepStarts. Each punctual
 	// tick raises it by one, up to sweepStarts.
-	fewestStarts = 4
-	tickLate     = 20 * ms
+	minSweepStarts = 4
+	tickLate       = 20 * ms
 )
 
 // startLimiter limits how many activations the sweep may be starting at once. It does not apply to
 // activations that callers trigger.
 type startLimiter struct {
-	fewest  int    // this shard's part of fewestStarts
+	fewest  int    // this shard's part of minSweepStarts
 	maximum int    // this shard's part of sweepStarts
 	allowed int    // current limit, between fewest and maximum
 	started int    // activations of this wave that have not committed yet
@@ -61,10 +61,10 @@ func (o *owner) start(k Key, method string) {
 	o.tell(s.act, method)
 }
 
-// othersStarts is the default of Limits.Starts. It is about half of the activations that a member
-// can start per second. For comparison, a cluster of three handles about 13,000 writes to new keys
-// per second in total.
-const othersStarts = 20_000
+// defaultPeerStarts is the default of Limits.Starts. It is about half of the activations that a
+// member can start per second. For comparison, a cluster of three handles about 13,000 writes to
+// new keys per second in total.
+const defaultPeerStarts = 20_000
 
 // remoteStartLimiter is a per-peer rate limiter for the activations that messages from other
 // members start here. It counts in fixed one-second windows.

@@ -50,13 +50,13 @@ type sweep struct {
 	drained                                      bool // see Drain
 
 	// The scan of the copies:
-	comparison comparison
-	next       ring.Token
-	swept      bool  // it has ended
-	again      Time  // when it is repeated if work is left
-	orphans    int   // orphans found so far
-	left       int   // orphans found by the last complete scan
-	some       []Key // a sample of the orphans, for Core.Left
+	comparison  comparison
+	next        ring.Token
+	swept       bool  // it has ended
+	again       Time  // when it is repeated if work is left
+	orphans     int   // orphans found so far
+	lastOrphans int   // orphans found by the last complete scan
+	sample      []Key // a sample of the orphans, for Core.Left
 }
 
 // restartPasses begins the passes that start activations again, because keys may have other owners.
@@ -66,8 +66,8 @@ func (w *sweep) restartPasses() {
 
 // rescan begins the scan of the copies again.
 func (w *sweep) rescan() {
-	w.next, w.swept, w.orphans, w.some = 0, false, 0, nil
-	w.handover.remind()
+	w.next, w.swept, w.orphans, w.sample = 0, false, 0, nil
+	w.handover.resumePostponed()
 	w.comparison.reset()
 }
 
@@ -90,7 +90,7 @@ func (w *sweep) tick(busy bool) {
 	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
 		w.owner.histories.prune()
 	}
-	if w.swept && (w.left > 0 && w.handover.offers == 0 || now >= w.again && w.left+len(w.handover.mute) > 0) {
+	if w.swept && (w.lastOrphans > 0 && w.handover.offers == 0 || now >= w.again && w.lastOrphans+len(w.handover.postponed) > 0) {
 		w.rescan()
 	}
 	if !w.swept && (!busy || w.urgent()) && w.mayOffer() {
@@ -152,12 +152,12 @@ func (w *sweep) scanCopies() {
 		w.next = covered + 1
 		return
 	}
-	w.swept, w.left, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
+	w.swept, w.lastOrphans, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
 	w.handover.done()
 }
 
-// someOrphans is the maximum size of sweep.some.
-const someOrphans = 16
+// maxSampledOrphans is the maximum size of sweep.sample.
+const maxSampledOrphans = 16
 
 // sweepCopy drops, hands over or repairs one copy. It reports whether more offers may be opened.
 func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
@@ -168,8 +168,8 @@ func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 		}
 		return w.mayOffer()
 	}
-	if w.orphans++; len(w.some) < someOrphans {
-		w.some = append(w.some, e.Key)
+	if w.orphans++; len(w.sample) < maxSampledOrphans {
+		w.sample = append(w.sample, e.Key)
 	}
 	if s := w.copies.slotOf(e); s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
 		w.handover.drop(s)

@@ -157,7 +157,7 @@ func TestNewerRepair(t *testing.T) {
 	}
 	k.offer.acked = []string{"b"}
 	c.handover.startRepair(k, []string{"b"})
-	if to := slices.Collect(c.handover.takers(k.offer)); len(to) != 2 || len(k.offer.acked) != 0 {
+	if to := slices.Collect(c.handover.recipients(k.offer)); len(to) != 2 || len(k.offer.acked) != 0 {
 		t.Errorf("c has not taken an offer that is made again because b is back, and it goes to %v", to)
 	}
 }

@@ -88,7 +88,7 @@ func (c *Core) fireTimers() {
 // The caller should handle other pending inputs first, and then step the Core with Again.
 func (c *Core) Overdue() bool {
 	r := c.receiver
-	return c.env.fatal == nil && (c.env.timers.due(c.env.now) || r.hasTurn(&r.step) || r.hasTurn(&r.refill))
+	return c.env.fatal == nil && (c.env.timers.due(c.env.now) || r.canGetPermit(&r.step) || r.canGetPermit(&r.refill))
 }
 
 func (c *Core) fire(t timer) {

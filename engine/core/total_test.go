@@ -30,8 +30,8 @@ func asked(c *Core, id uint64, version uint64, pass bool) (code Code, answered b
 }
 
 // TestBusyKeyHasTheRoomOfItsMember sends messages for one key, which must wait for a placement or
-// are passed on. The key may have all places of the member, and the other shards then have none.
-// When the messages are over, the places are free again.
+// are passed on. The key may have all capacity of the member, and the other shards then have none.
+// When the messages are over, the capacity is free again.
 func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 	const held = 100
 	for _, x := range []struct {
@@ -57,7 +57,7 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 			}
 		}
 		if a, b := cores[0].env.total.parked.taken.Load(), cores[0].env.total.relays.taken.Load(); a != 0 || b != 0 {
-			t.Errorf("%d and %d places are still taken", a, b)
+			t.Errorf("%d and %d permits are still taken", a, b)
 		}
 	}
 }

@@ -255,7 +255,7 @@ func TestLogHasNoKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, what := range []string{"handler panicked", "body failed", "timer message failed"} {
+	for _, what := range []string{"handler panicked", "background work failed", "timer message failed"} {
 		until(t, "the log has: "+what, func() bool { return strings.Contains(text.String(), what) })
 	}
 	for _, n := range nodes {

@@ -374,8 +374,9 @@ func (i *instance) undo() {
 	}
 }
 
-// updateActiveMarker adds or removes the @active marker, so that it is present while the actor has an unfinished
-// Run function. It also starts Run if that has not happened yet.
+// updateActiveMarker adds or removes the @active marker, so that it is present while Run has work,
+// and starts Run if necessary. Without Type.RunWhile, Run has work until it returns nil, which
+// ends the activation. With it, the state decides, and Run may start many times in one activation.
 func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	if kinds.Deletes(x.Changes) {
 		return

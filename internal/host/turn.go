@@ -322,7 +322,7 @@ func (i *instance) superviseRun() {
 		case time.Since(began) > maxRunPause:
 			pause = minRunPause
 		}
-		i.h.log.Warn("body failed and will run again", "key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
+		i.h.log.Warn("background work failed and will be restarted", "key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
 		if !calls.Sleep(&i.ctx, pause) {
 			return
 		}

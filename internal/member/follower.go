@@ -26,8 +26,8 @@ func (f *follower) run() {
 	w := f.Coordinator.Watch()
 	defer w.Close()
 	var last *membership.Placement
-	// placed records that this member has been on the ring, and leaves that Leave was called.
-	placed, leaves := false, false
+	placed := false    // this member has been on the ring
+	isLeaving := false // Leave was called
 	note := func(p *membership.Placement) {
 		m, _ := p.Member(f.ID) // an old placement may list another incarnation, or none
 		if !placed && p.Places(f.ID) && m.Incarnation == f.Incarnation {
@@ -53,7 +53,7 @@ func (f *follower) run() {
 				note(p) // by the time the Raft log catches up, a change may have removed the member again
 			}
 		case <-f.leaver.leaves:
-			leaves = true
+			isLeaving = true
 		case <-f.ctx.Done():
 			return
 		}
@@ -64,7 +64,7 @@ func (f *follower) run() {
 		// that revision.
 		placedAt := f.placedAt.Load()
 		wasPlaced := placed || placedAt != 0 && placedAt <= last.Revision
-		if f.leaver.shouldDepart(last, wasPlaced, leaves) && f.leaver.departing.CompareAndSwap(false, true) {
+		if f.leaver.shouldDepart(last, wasPlaced, isLeaving) && f.leaver.departing.CompareAndSwap(false, true) {
 			f.wg.Go(f.leaver.depart)
 		}
 	}

@@ -5,34 +5,33 @@ import (
 	"sync"
 )
 
-// turns is a FIFO semaphore that limits the concurrent pulls of a member across all its shards.
-// Each pull needs one permit (a "place" in the identifiers). Waiting shards get permits in the
-// order in which they asked, so the shards that pull from an unresponsive source cannot keep all
-// permits.
-type turns struct {
+// permitPool is a FIFO semaphore that limits the concurrent pulls of a member across all its
+// shards. Each pull needs one permit. Waiting shards get permits in the order in which they asked,
+// so the shards that pull from an unresponsive source cannot keep all permits.
+type permitPool struct {
 	mu    sync.Mutex
 	taken int
 	queue []int // shards that wait for a permit, oldest first
 }
 
-// maxPullSlotTime is how long a shard may reuse its permits for further pulls. After that it must
+// maxPermitTime is how long a shard may reuse its permits for further pulls. After that it must
 // release its idle permits and queue again.
-const maxPullSlotTime = 100 * ms
+const maxPermitTime = 100 * ms
 
-// turn is one shard's handle on the turns semaphore.
-type turn struct {
-	*turns
+// shardPermits is one shard's handle on the permitPool semaphore.
+type shardPermits struct {
+	*permitPool
 	shard  int
-	places int  // permits that this shard holds
+	held   int  // permits that this shard holds
 	since  Time // when it last acquired a permit
-	queued bool // it is in turns.queue
+	queued bool // it is in permitPool.queue
 	denied bool // it was denied a permit since its last tick
 }
 
 // take tries to acquire one of maximum permits, and reports whether it succeeded. If not, the
 // shard is queued. It must call take again on each tick to stay in the queue, and should do so as
 // soon as due reports true.
-func (t *turn) take(now Time, maximum int) bool {
+func (t *shardPermits) take(now Time, maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.shard)
@@ -40,42 +39,42 @@ func (t *turn) take(now Time, maximum int) bool {
 		i = len(t.queue)
 		t.queue = append(t.queue, t.shard)
 	}
-	if !t.hasPlace(i, maximum) {
+	if !t.isAvailable(i, maximum) {
 		t.queued, t.denied = true, true
 		return false
 	}
 	t.queue = slices.Delete(t.queue, i, i+1)
 	t.taken++
-	t.places, t.since, t.queued = t.places+1, now, false
+	t.held, t.since, t.queued = t.held+1, now, false
 	return true
 }
 
 // due reports whether the shard is queued and take would now succeed.
-func (t *turn) due(maximum int) bool {
+func (t *shardPermits) due(maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.shard)
-	return i >= 0 && t.hasPlace(i, maximum)
+	return i >= 0 && t.isAvailable(i, maximum)
 }
 
-// hasPlace reports whether a permit is available for the shard at the given queue position, after
-// those ahead of it have been served. The caller must hold mu.
-func (t *turns) hasPlace(position, maximum int) bool { return t.taken+position < maximum }
+// isAvailable reports whether a permit is available for the shard at the given queue position,
+// after those ahead of it have been served. The caller must hold mu.
+func (t *permitPool) isAvailable(position, maximum int) bool { return t.taken+position < maximum }
 
 // keep releases the shard's idle permits. It keeps open permits, one for each pull in flight.
-func (t *turn) keep(open int) {
-	if t.places == open {
+func (t *shardPermits) keep(open int) {
+	if t.held == open {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.taken -= t.places - open
-	t.places = open
+	t.taken -= t.held - open
+	t.held = open
 }
 
 // tick is called at the end of each of the shard's ticks. It releases idle permits, and removes
 // the shard from the queue unless it was denied a permit since the last tick.
-func (t *turn) tick(open int) {
+func (t *shardPermits) tick(open int) {
 	t.keep(open)
 	if t.queued && !t.denied {
 		t.mu.Lock()

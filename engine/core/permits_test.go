@@ -11,7 +11,7 @@ func TestCompleteShardKeepsNoPlace(t *testing.T) {
 	s.drop = func(m Message) bool { return m.To == "e" }
 	s.run(5000*ms, map[Time]*Placement{0: v})
 	if a := s.cores["a"]; !a.Stats().Complete || a.env.total.refills.taken > 0 {
-		t.Errorf("complete is %v, and %d places are taken", a.Stats().Complete, a.env.total.refills.taken)
+		t.Errorf("complete is %v, and %d permits are taken", a.Stats().Complete, a.env.total.refills.taken)
 	}
 }
 
