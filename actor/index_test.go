@@ -385,3 +385,17 @@ func TestIndexDefinitionErrors(t *testing.T) {
 		}
 	}
 }
+
+// A call with an idempotency key runs as a durable message, so its key has saved the pre-image.
+func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
+	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, n := t.Context(), c.Any()
+		q := admin.ListQuery{Type: "user", Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+		if _, err := users.set.Ask(ctx, c, "ada", user{Mail: "m"}, rpc.WithIdempotencyKey("id")); err != nil {
+			t.Fatalf("got %v, want no error", err)
+		}
+		if got := must(n.List(ctx, q)).Items; len(got) > 0 {
+			t.Errorf("got %v in the snapshot, want no key", got)
+		}
+	})
+}

@@ -90,7 +90,9 @@ func claimName(index, value string) string { return index + "/" + value }
 // claim claims a value for the instance's key, and returns the token.
 func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byte, error) {
 	t, isSaved := Current(ctx), true
-	if t.Received() == nil && len(t.e.Delivery.Snapshots) > 0 { // the delivery of a message has saved them
+	// The delivery of a message has saved the pre-images, and holds the endpoint's lock. That includes
+	// a call with an idempotency key, for which Received returns nil.
+	if t.received == nil && len(t.e.Delivery.Snapshots) > 0 {
 		i.h.withEndpoint(t.e, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
 	}
 	if !isSaved {
