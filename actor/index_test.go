@@ -399,3 +399,23 @@ func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
 		}
 	})
 }
+
+// The placement gets a new version while a handler runs, as it does in each change of members. The
+// write cannot claim its value then, and the library repeats it.
+func TestUniqueValueIsClaimedAfterNewVersion(t *testing.T) {
+	p := newUserProgram(true)
+	var meanwhile func()
+	set := actor.Handle(p.typ, "slow", func(_ context.Context, u *user, mail string) (actor.None, error) {
+		meanwhile()
+		u.Mail = mail
+		return actor.None{}, nil
+	})
+	bubble(t, 1, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for key, opts := range map[string][]rpc.Option{"plain": nil, "with an idempotency key": {rpc.WithIdempotencyKey("id")}} {
+			meanwhile = sync.OnceFunc(func() { must(c.Any().Admin().BeginSnapshot(t.Context())) })
+			if _, err := set.Ask(t.Context(), c, key, key, opts...); err != nil {
+				t.Errorf("%s: got %v, want no error", key, err)
+			}
+		}
+	})
+}

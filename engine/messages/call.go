@@ -25,7 +25,7 @@ type callBody struct {
 	Key            core.Key
 	Method         string
 	IdempotencyKey string
-	Attempt        string // differs for each call, but not for its automatic retries
+	Attempt        string // differs for each call and after core.AppRetry, but not for other retries
 	TTL            time.Duration
 	Body           []byte
 }

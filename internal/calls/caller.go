@@ -182,6 +182,9 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			}
 			return e.final(call, ranBefore)
 		}
+		if e.wrapped != nil && e.result.AppCode == core.AppRetry { // the same attempt would get the stored refusal again
+			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text()))
+		}
 	}
 }
 
