@@ -15,6 +15,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -147,9 +148,11 @@ func TestRetentionAfterWrongClock(t *testing.T) {
 		offset = 0
 		c.Restart(0)
 		publish(t, log, c, 21, 1, 0)
-		time.Sleep(5 * time.Minute)
-		if p := must(log.Describe(t.Context(), c)).Partitions[0]; p.First != 22 {
-			t.Errorf("got %+v, want no events", p)
+		var p topic.PartitionInfo
+		for ctx := within(t, 5*time.Minute); p.First != 22; p = must(log.Describe(t.Context(), c)).Partitions[0] {
+			if !calls.Sleep(ctx, time.Second) {
+				t.Fatalf("got %+v, want no events", p)
+			}
 		}
 	})
 }

@@ -127,6 +127,25 @@ func wantStatus(t *testing.T, c cluster, w *flow, id string, status workflow.Sta
 	return h
 }
 
+// eventually waits until a condition holds.
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("not within a minute: %s", what)
+		}
+	}
+}
+
+// awaitSteps waits until a run has the given status, and that many steps that have not ended.
+func awaitSteps(t *testing.T, c cluster, w *flow, id string, status workflow.Status, open int) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("run %s is %s with %d open steps", id, status, open), func() bool {
+		h, _ := w.Describe(t.Context(), c, id) // a child may not exist yet
+		return h.Status == status && len(h.WaitsFor) == open
+	})
+}
+
 // result is Result with a timeout.
 func result(t *testing.T, c cluster, w *flow, id string) (string, error) {
 	ctx, done := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -468,7 +487,10 @@ func TestInterruptedBranchesAreCompensated(t *testing.T) {
 	run(t, three, func(t *testing.T, c cluster, world *world) {
 		ctx := t.Context()
 		must(0, errors.Join(w.Start(ctx, c, "fail", "fail"), w.Start(ctx, c, "cancel", "cancel"), w.Start(ctx, c, "end", "end")))
-		time.Sleep(time.Second)
+		for _, id := range []string{"fail", "cancel", "end"} {
+			awaitSteps(t, c, w, id, workflow.Running, 3)
+			awaitSteps(t, c, child, id, workflow.Waiting, 1)
+		}
 		must(0, errors.Join(w.Cancel(ctx, c, "cancel"), w.Terminate(ctx, c, "end")))
 		for id, status := range map[string]workflow.Status{"fail": workflow.Failed, "cancel": workflow.Canceled,
 			"end": workflow.Terminated} {
@@ -509,8 +531,9 @@ func TestLimitBoundsAttempts(t *testing.T) {
 		for i := range 20 {
 			must(0, w.Start(ctx, c, fmt.Sprint(i), ""))
 		}
-		time.Sleep(100 * time.Millisecond)
-		want(t, "usage", must(limit.Usage(ctx, c)), workflow.Usage{Slots: 3, Used: 3, Waiting: 17})
+		eventually(t, "3 runs have a slot, and 17 wait", func() bool {
+			return must(limit.Usage(ctx, c)) == workflow.Usage{Slots: 3, Used: 3, Waiting: 17}
+		})
 		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "service", Backup: true})).Items[0]
 		must(0, errors.Join(w.Terminate(ctx, c, "0"), w.Cancel(ctx, c, "10"), w.Resume(ctx, c, "11")))
 		c.Restart(c.Owner("service", "all"))
@@ -631,7 +654,9 @@ func TestRenamedStepFreesItsSlot(t *testing.T) {
 		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{w, limit} }}
 	run(t, o, func(t *testing.T, c cluster, _ *world) {
 		must(0, w.Start(t.Context(), c, "1", ""))
-		time.Sleep(time.Second)
+		eventually(t, "the old step has its slot", func() bool {
+			return slices.Contains(must(w.Describe(t.Context(), c, "1")).WaitsFor, `step "old" is in attempt 1`)
+		})
 		w = program("new")
 		c.Restart(0)
 		want(t, "output", must(result(t, c, w, "1")), "new")
@@ -693,7 +718,7 @@ func TestSharedChild(t *testing.T) {
 		c.Skip(0)
 		must(0, c.Any().Admin().Messages().Pause(t.Context()))
 		must(0, w.Start(t.Context(), c, "other", "another input"))
-		time.Sleep(time.Second)
+		awaitSteps(t, c, w, "other", workflow.Waiting, 1)
 		must(0, c.Any().Admin().Messages().Resume(t.Context()))
 		c.Skip(2 * time.Hour)
 		for i := range 12 {
@@ -714,7 +739,8 @@ func TestRunsEndAfterDiscardAndCancel(t *testing.T) {
 	run(t, one, func(t *testing.T, c cluster, _ *world) {
 		ctx, messages := t.Context(), c.Any().Admin().Messages()
 		must(0, errors.Join(messages.Pause(ctx), w.Start(ctx, c, "1", "a"), w.Start(ctx, c, "2", "b")))
-		time.Sleep(time.Second)
+		awaitSteps(t, c, w, "1", workflow.Waiting, 1)
+		awaitSteps(t, c, w, "2", workflow.Waiting, 1)
 		must(0, messages.DiscardQueue(ctx, admin.Address{Type: "loop", Key: "1"}, admin.Address{Type: "diary", Key: "a"}))
 		must(0, errors.Join(w.Cancel(ctx, c, "2"), messages.Resume(ctx)))
 		wantStatus(t, c, w, "1", workflow.Failed, "discarded")
