@@ -358,6 +358,46 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 	})
 }
 
+// A delivery begins before a snapshot, and reads its events after the snapshot has read the
+// partition. It must leave out the later events, or the restored subscriber would be ahead of it.
+func TestSubscriberCannotPassSnapshot(t *testing.T) {
+	log := topic.New[item]("log", topic.Options{Partitions: 1})
+	tallies, handler := newTallies(log)
+	o, _ := poisoned(chainmailtest.Options{Members: 1, Types: []actor.Registered{log, tallies}}, -1)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, restored := t.Context(), chainmailtest.New(t, o)
+		begun, released := make(chan struct{}), make(chan struct{})
+		hold := sync.OnceFunc(func() { close(begun); <-released })
+		o.Config = func(_ int, c *chainmail.Config) {
+			c.Incoming = []rpc.Interceptor{func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+				if m.Method == "topic:log" {
+					hold()
+				}
+				return next(ctx)
+			}}
+		}
+		c := chainmailtest.New(t, o)
+		publish(t, log, c, 0, 2, 0)
+		wantError(t, handler.Subscribe(ctx, c, "t"), nil)
+		<-begun
+		snapshot := must(c.Any().Admin().BeginSnapshot(ctx))
+		wantError(t, restored.Any().Admin().Messages().Pause(ctx), nil)
+		copyKey := func(typ string) {
+			x := must(c.Any().List(ctx, admin.ListQuery{Type: typ, Snapshot: snapshot})).Items[0]
+			must(restored.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, false))
+		}
+		copyKey("log")
+		publish(t, log, c, 2, 3, 0)
+		close(released)
+		wantTally(t, c, tallies, 5)
+		copyKey("tally")
+		wantError(t, restored.Any().Admin().Messages().Resume(ctx), nil)
+		wantTally(t, restored, tallies, 2)
+		publish(t, log, restored, 2, 3, 0)
+		wantTally(t, restored, tallies, 5)
+	})
+}
+
 func FuzzParseOffsets(f *testing.F) {
 	f.Add("0:17,1:4")
 	f.Fuzz(func(t *testing.T, text string) {
