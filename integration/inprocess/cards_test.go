@@ -1,0 +1,293 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/topic"
+	"chainmail/workflow"
+)
+
+// This file has the fixture of the tests that docs/interactions.md cites.
+
+// card is the state of an actor type that uses all features.
+type card struct {
+	Sum  int
+	Mail string // unique
+}
+
+// edit is a change of a card. A zero field changes nothing.
+type edit struct {
+	Add     int
+	Mail    string
+	TTL     time.Duration
+	Deletes bool
+}
+
+func (e edit) apply(ctx context.Context, c *card) (int, error) {
+	if c.Sum += e.Add; e.Mail != "" {
+		c.Mail = e.Mail
+	}
+	if e.Deletes {
+		actor.Current(ctx).Delete()
+	} else if e.TTL > 0 {
+		actor.ExpireAt(ctx, actor.Now(ctx).Add(e.TTL))
+	}
+	return c.Sum, nil
+}
+
+// order has edits that another card sends, or that a run calls.
+type order struct {
+	To    string
+	Edits []edit
+	Delay time.Duration // of the messages
+}
+
+// cardTTL is the time after its last write at which a card expires.
+const cardTTL = 2 * time.Hour
+
+var proceed = workflow.NewSignal[actor.None]("proceed")
+
+// cardProgram has the types of one schema version. Version 1 multiplies each sum by 100.
+type cardProgram struct {
+	cards  *actor.Type[card]
+	edit   *actor.Method[edit, int]
+	send   *actor.Method[order, actor.None]
+	get    *actor.Method[actor.None, int]
+	byMail *actor.SecondaryIndex[card, string]
+	bySum  *actor.SecondaryIndex[card, int]
+	feed   *topic.Topic[topic.Change[*card]]
+	log    *topic.Topic[edit]
+	onLog  *topic.Handler                 // a card applies the events that have its key
+	job    *workflow.Workflow[order, int] // awaits the signal proceed between two edits; -1: a duplicate
+}
+
+func migrateCard(_ *actor.PreviousState, c *card) error { c.Sum *= 100; return nil }
+
+func newCardProgram(schema int) *cardProgram {
+	p, o := new(cardProgram), actor.Options[card]{TTL: cardTTL, SchemaVersion: schema}
+	if schema > 0 {
+		o.Migrate = migrateCard
+	}
+	p.cards = actor.NewType("card", o)
+	p.edit = actor.Handle(p.cards, "edit", func(ctx context.Context, c *card, e edit) (int, error) { return e.apply(ctx, c) })
+	p.get = actor.Query(p.cards, "get", func(_ context.Context, c *card, _ actor.None) (int, error) { return c.Sum, nil })
+	p.send = actor.Handle(p.cards, "send", func(ctx context.Context, _ *card, o order) (_ actor.None, err error) {
+		for _, e := range o.Edits {
+			err = errors.Join(err, actor.Send(ctx, p.edit, o.To, e, actor.Delay(o.Delay)))
+		}
+		return actor.None{}, err
+	})
+	p.byMail = actor.Unique(p.cards, "mail", func(c *card) []string { return []string{c.Mail} })
+	p.bySum = actor.Index(p.cards, "sum", func(c *card) []int { return []int{c.Sum} })
+	p.feed, p.log = topic.NewFeed("feed", p.cards, topic.Options{Partitions: 1}), topic.New[edit]("log", topic.Options{Partitions: 1})
+	p.onLog = topic.Handle(p.log, p.cards, func(ctx context.Context, c *card, e topic.Event[edit]) (err error) {
+		if e.Key == actor.Current(ctx).Key() {
+			_, err = e.Value.apply(ctx, c)
+		}
+		return err
+	})
+	p.job = workflow.New("job", func(ctx workflow.Context, o order) (sum int, err error) {
+		for i := 0; i < len(o.Edits) && err == nil; i++ {
+			if i > 0 {
+				workflow.Await(ctx, fmt.Sprint("await ", i), proceed, 0)
+			}
+			sum, err = workflow.Call(ctx, fmt.Sprint("edit ", i), p.edit, o.To, o.Edits[i])
+		}
+		if errors.Is(err, rpc.ErrDuplicate) {
+			return -1, nil
+		}
+		return sum, err
+	}, workflow.Options{Signals: []workflow.AnySignal{proceed}})
+	return p
+}
+
+func (p *cardProgram) types() []actor.Registered {
+	return []actor.Registered{p.cards, p.feed, p.log, p.job}
+}
+
+var cardsV0, cardsV1 = newCardProgram(0), newCardProgram(1)
+
+// pair is the test of one pair of features. It calls with the latest program.
+type pair struct {
+	*chainmailtest.Cluster
+	*cardProgram
+	t    *testing.T
+	ctx  context.Context
+	name string // also the prefix of its keys
+	next func() // waits for the next event; see acrossEvents
+}
+
+func newPair(t *testing.T, o chainmailtest.Options) *pair {
+	o.Types = append(cardsV1.types(), o.Types...)
+	return &pair{Cluster: chainmailtest.New(t, o), cardProgram: cardsV1, t: t, ctx: withTimeout(t, 10*time.Minute), name: "k"}
+}
+
+// eachPair runs each case as a subtest, on a member of its own.
+func eachPair(t *testing.T, cases map[string]func(p *pair, key string)) {
+	for name, f := range cases {
+		t.Run(name, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) { f(newPair(t, chainmailtest.Options{Members: 1}), "k") })
+		})
+	}
+}
+
+// acrossEvents runs cases that share a cluster, because the events are expensive. The cases take
+// turns, and each event happens when all have called pair.next or have returned.
+func (p *pair) acrossEvents(cases map[string]func(p *pair, key string), events ...func()) {
+	var turns []func() (actor.None, bool)
+	for _, name := range slices.Sorted(maps.Keys(cases)) {
+		turn, _ := iter.Pull(func(yield func(actor.None) bool) {
+			own := *p
+			own.name, own.next = name, func() { yield(actor.None{}) }
+			cases[name](&own, name)
+		})
+		turns = append(turns, turn)
+	}
+	for _, event := range append(events, nil) {
+		for _, turn := range turns {
+			if _, waits := turn(); waits && event == nil {
+				p.t.Fatalf("a case waits for more than %d events", len(events))
+			}
+		}
+		if event != nil {
+			event()
+		}
+	}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (p *pair) want(what string, got, want any) {
+	p.t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		p.t.Errorf("%s: %s: got %v, want %v", p.name, what, got, want)
+	}
+}
+
+func (p *pair) wantError(what string, got, want error) {
+	p.t.Helper()
+	if !errors.Is(got, want) {
+		p.t.Errorf("%s: %s: got the error %v, want %v", p.name, what, got, want)
+	}
+}
+
+// write edits a card, and returns its sum.
+func (p *pair) write(key string, e edit, opts ...rpc.Option) int {
+	p.t.Helper()
+	sum, err := p.edit.Ask(p.t.Context(), p, key, e, opts...)
+	p.wantError("write "+key, err, nil)
+	return sum
+}
+
+func (p *pair) wantDuplicate(key string, e edit, opts ...rpc.Option) {
+	p.t.Helper()
+	_, err := p.edit.Ask(p.t.Context(), p, key, e, opts...)
+	p.wantError("write "+key, err, rpc.ErrDuplicate)
+}
+
+// wantSum waits until all messages are delivered, and checks a card. -1 stands for no card.
+func (p *pair) wantSum(key string, want int) {
+	p.t.Helper()
+	p.Skip(0)
+	got := -1
+	if e := must(testenv.First(p.cards.List(p.ctx, p, key))); e.Key == key {
+		got = e.State.Sum
+	}
+	p.want("the sum of "+key, got, want)
+}
+
+func (p *pair) post(from string, o order, opts ...rpc.Option) {
+	must(p.send.Ask(p.ctx, p, from, o, opts...))
+}
+
+func (p *pair) publish(key string, edits ...edit) {
+	var records []topic.Record[edit]
+	for _, e := range edits {
+		records = append(records, topic.Record[edit]{Key: key, Value: e})
+	}
+	must(0, p.log.PublishBatch(p.ctx, p, records))
+}
+
+// startJob starts a run, and waits until it has ended or awaits its signal.
+func (p *pair) startJob(id, to string, edits ...edit) {
+	must(0, p.job.Start(p.ctx, p, id, order{To: to, Edits: edits}))
+	p.Skip(0)
+}
+
+// finishJob signals a run, and returns its output.
+func (p *pair) finishJob(id string) int {
+	must(0, proceed.Send(p.ctx, p, p.job, id, actor.None{}))
+	return must(p.job.Result(p.ctx, p, id))
+}
+
+// watch begins the history of a card, and returns a function that returns the sums since then. -1
+// stands for a delete.
+func (p *pair) watch(key string) (sums func() []int) {
+	token := must(testenv.First(p.cards.Watch(p.ctx, p, key, ""))).Token
+	return func() (sums []int) {
+		for e, err := range p.cards.Watch(withTimeout(p.t, time.Second), p, key, token) {
+			if err != nil {
+				p.wantError("the end of the watch", err, context.DeadlineExceeded)
+			} else {
+				sums = append(sums, sumOf(e.State))
+			}
+		}
+		return sums
+	}
+}
+
+// changes returns the sums of a card in the change feed, like watch.
+func (p *pair) changes(key string) (sums []int) {
+	p.Skip(0)
+	for e, err := range p.feed.ReadBackward(p.ctx, p, nil) {
+		if must(e, err).Key == key {
+			sums = slices.Insert(sums, 0, sumOf(e.Value.State))
+		}
+	}
+	return sums
+}
+
+func sumOf(c *card) int {
+	if c == nil {
+		return -1
+	}
+	return c.Sum
+}
+
+// withSum returns the keys of this test that the index finds for a sum.
+func (p *pair) withSum(sum int) string {
+	var keys []string
+	for h, err := range p.bySum.Find(p.ctx, p, sum) {
+		if strings.HasPrefix(must(h, err).Key, p.name) {
+			keys = append(keys, h.Key)
+		}
+	}
+	return strings.Join(keys, " ")
+}
+
+// backup returns the pages of a key. snapshot may be 0.
+func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
+	return must(p.Any().List(p.ctx, admin.ListQuery{Type: typ, Prefix: key, Backup: true, Snapshot: snapshot})).Items[0].Pages
+}
+
+func (p *pair) restore(typ, key string, pages map[string][]byte) {
+	must(p.Any().Admin().Restore(p.ctx, typ, key, pages, true))
+}

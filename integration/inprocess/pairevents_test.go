@@ -1,0 +1,324 @@
+package inprocess
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/engine/core"
+	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/topic"
+)
+
+// rolloutPairs are the cases of TestSchemaRolloutPairs. The events are: half of cardTTL passes and
+// one member is upgraded; the others are upgraded; the other half passes.
+var rolloutPairs = map[string]func(*pair, string){
+	"delete": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.next()
+		p.write(key, edit{Deletes: true}) // converts and deletes in one commit
+		p.wantSum(key, -1)
+		p.write(key, edit{Add: 2})
+		p.wantSum(key, 2)
+	},
+	"TTL": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.next()
+		p.want("the converted sum", must(p.get.Ask(p.ctx, p, key, actor.None{})), 100)
+		p.next()
+		p.wantSum(key, -1)
+	},
+	"watch": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		p.next()
+		sums := p.watch(key)
+		p.write(key, edit{Add: 1})
+		p.next()
+		must(p.get.Ask(p.ctx, p, key, actor.None{}))
+		p.write(key, edit{Add: 1})
+		p.want("changes", sums(), []int{200, 200, 201})
+		_, err := testenv.First(cardsV0.cards.Watch(p.ctx, p, key, ""))
+		p.want("a watcher with the earlier program fails", err != nil, true)
+	},
+	"index": func(p *pair, key string) {
+		p.write(key, edit{Add: 1, Mail: key})
+		p.next()
+		p.wantDuplicate("rival", edit{Mail: key})
+		p.want("hits during the rollout", p.withSum(1), key)
+		p.next()
+		p.wantDuplicate("rival", edit{Mail: key}) // asking the holder converts it
+		p.want("hits for the earlier and the converted sum", []string{p.withSum(1), p.withSum(100)}, []string{"", key})
+	},
+	"idempotency key": func(p *pair, key string) {
+		for range 2 {
+			p.want("the first outcome", p.write(key, edit{Add: 1}, once), 1)
+			p.next()
+		}
+		p.want("the first outcome", p.write(key, edit{Add: 1}, once), 1)
+		p.want("a new call", p.write(key, edit{Add: 1}, rpc.WithIdempotencyKey("other")), 101)
+	},
+	"message": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		p.post("sender", order{To: key, Edits: []edit{{Add: 2}}, Delay: cardTTL * 3 / 4})
+		p.next()
+		p.next()
+		must(p.get.Ask(p.ctx, p, "sender", actor.None{})) // converts the sender
+		p.next()
+		p.wantSum(key, 102)
+	},
+	"workflow": func(p *pair, key string) {
+		p.startJob(key, key, edit{Add: 1}, edit{Add: 2})
+		p.next()
+		p.next()
+		p.want("output", p.finishJob(key), 102)
+	},
+	"topic": func(p *pair, key string) {
+		must(0, p.onLog.Subscribe(p.ctx, p, key))
+		p.publish(key, edit{Add: 1})
+		p.next()
+		p.next()
+		must(p.get.Ask(p.ctx, p, key, actor.None{}))
+		p.publish(key, edit{Add: 2})
+		p.want("the feed", p.changes(key), []int{100, 100, 102})
+	},
+	"restore": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		saved, newer := p.backup("card", key, 0), map[string][]byte{kinds.SchemaPage: []byte("1")}
+		p.next()
+		_, err := p.Node(0).Admin().Restore(p.ctx, "card", key, newer, true)
+		p.wantError("a restore of the later version during the rollout", err, rpc.ErrRejected)
+		p.next()
+		p.write(key, edit{Add: 2})
+		p.restore("card", key, saved)
+		p.want("the sum after the restore", p.write(key, edit{Add: 4}), 104)
+	},
+}
+
+func TestSchemaRolloutPairs(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		programs := []*cardProgram{cardsV0, cardsV0, cardsV0}
+		p := newPair(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) { c.Types = programs[i].types() }})
+		upgrade := func(members ...int) {
+			for _, i := range members {
+				p.Stop(i)
+				programs[i] = cardsV1
+				p.Restart(i)
+				p.Settle()
+			}
+		}
+		p.acrossEvents(rolloutPairs, func() { p.Skip(cardTTL / 2); upgrade(0) }, func() { upgrade(1, 2) }, func() { p.Skip(cardTTL / 2) })
+	})
+}
+
+// changePairs are the cases of TestChangeOfMembersPairs. The events are: all members are replaced by
+// ones with the later schema version; an hour passes.
+var changePairs = map[string]func(*pair, string){
+	"TTL": func(p *pair, key string) {
+		p.write(key, edit{Add: 1, TTL: time.Hour})
+		p.next()
+		p.wantSum(key, 100)
+		p.next()
+		p.want("the feed has the expiry, without a read of the key", slices.Contains(p.changes(key), -1), true)
+	},
+	"idempotency key": func(p *pair, key string) {
+		p.write(key, edit{Add: 1}, once)
+		p.next()
+		p.want("a repeat", p.write(key, edit{Add: 1}, once), 1)
+		p.wantSum(key, 100)
+	},
+	"workflow": func(p *pair, key string) {
+		p.startJob(key, key, edit{Add: 1}, edit{Add: 2})
+		p.next()
+		p.want("output", p.finishJob(key), 102)
+	},
+	"schema rollout": func(p *pair, key string) {
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.want("the converted sum", p.write(key, edit{Add: 2}), 102)
+	},
+	"restore": func(p *pair, key string) { // the pre-image moves with the other keys
+		p.write(key, edit{Add: 1})
+		p.Skip(0)
+		snapshot := must(p.Any().Admin().BeginSnapshot(p.ctx))
+		p.post("sender", order{To: key, Edits: []edit{{Add: 2}}})
+		p.wantSum(key, 300)
+		p.next()
+		p.restore("card", key, p.backup("card", key, snapshot))
+		must(0, p.Any().Admin().EndSnapshot(p.ctx, snapshot))
+		p.wantSum(key, 100)
+	},
+}
+
+func TestChangeOfMembersPairs(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		p := newPair(t, chainmailtest.Options{Config: func(i int, c *chainmail.Config) {
+			if i < 3 {
+				c.Types = cardsV0.types()
+			}
+		}})
+		p.acrossEvents(changePairs, func() { p.Change(3, 0, 1, 2) }, func() { p.Skip(time.Hour) })
+	})
+}
+
+// legacyCards has no index, so a restore does not convert its keys.
+var (
+	legacyCards = actor.NewType("legacy", actor.Options[card]{SchemaVersion: 1, Migrate: migrateCard})
+	editLegacy  = actor.Handle(legacyCards, "edit", func(ctx context.Context, c *card, e edit) (int, error) { return e.apply(ctx, c) })
+)
+
+func (p *pair) replicas(k core.Key) []string {
+	return slices.Sorted(slices.Values(must(p.Any().Admin().Locate(k.Type, k.Name)).Replicas))
+}
+
+// lossReplicas returns the replicas of the keys that TestDeclaredLossPairs sets back.
+func (p *pair) lossReplicas() []string { return p.replicas(core.Key{Type: "log", Name: "0"}) }
+
+// pick returns a name for which the loss sets a key back, or for which it does not.
+func (p *pair) pick(goesBack bool, key func(name string) core.Key) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint(p.name, i); slices.Equal(p.replicas(key(name)), p.lossReplicas()) == goesBack {
+			return name
+		}
+	}
+}
+
+func (p *pair) lost(typ string) string {
+	return p.pick(true, func(name string) core.Key { return core.Key{Type: typ, Name: name} })
+}
+
+func (p *pair) kept(typ string) string {
+	return p.pick(false, func(name string) core.Key { return core.Key{Type: typ, Name: name} })
+}
+
+// lossPairs are the cases of TestDeclaredLossPairs. The events are: one replica stops; a minute
+// passes, and the other two are declared lost; an hour passes.
+var lossPairs = map[string]func(*pair, string){
+	"delete": func(p *pair, _ string) {
+		key := p.lost("card")
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.write(key, edit{Deletes: true})
+		p.next()
+		p.wantSum(key, 1)
+	},
+	"TTL": func(p *pair, _ string) {
+		key := p.lost("card")
+		p.write(key, edit{Add: 1, TTL: time.Hour})
+		p.next()
+		p.write(key, edit{Add: 1, TTL: 9 * time.Hour})
+		p.next()
+		p.wantSum(key, 1)
+		p.next()
+		p.wantSum(key, -1)
+	},
+	"index": func(p *pair, _ string) { // the claim survives the write that it was made for
+		key := p.lost("card")
+		mail := p.pick(false, func(name string) core.Key { return core.Key{Type: "card.unique", Name: "mail/" + name} })
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.write(key, edit{Add: 1, Mail: mail})
+		p.next()
+		p.want("hits for the earlier and the lost sum", []string{p.withSum(1), p.withSum(2)}, []string{key, ""})
+		p.write("rival", edit{Mail: mail})
+		p.wantDuplicate(key, edit{Mail: mail})
+	},
+	"idempotency key": func(p *pair, _ string) {
+		record := func(key string, goesBack bool) rpc.Option {
+			q := core.Request{Key: core.Key{Type: "card", Name: key}}
+			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) core.Key { return messages.WrapCall(&q, id, "").Key }))
+		}
+		lost, kept := p.lost("card"), p.kept("card")
+		keptRecord, lostRecord := record(lost, false), record(kept, true)
+		for _, want := range []int{1, 2} {
+			p.next()
+			p.want("a call whose effect is lost", p.write(lost, edit{Add: 1}, keptRecord), 1)
+			p.want("a call whose outcome is lost", p.write(kept, edit{Add: 1}, lostRecord), want)
+		}
+		p.wantSum(lost, -1)
+	},
+	"message": func(p *pair, _ string) {
+		lost, kept := p.lost("card"), p.kept("card")
+		p.post(lost, order{To: kept, Edits: []edit{{Add: 1}}, Delay: time.Minute})
+		p.next()
+		p.post(kept, order{To: lost, Edits: []edit{{Add: 1}}})
+		p.next()
+		p.post(kept, order{To: lost, Edits: []edit{{Add: 4}}})
+		p.wantSum(kept, 2)
+		p.wantSum(lost, 4)
+	},
+	"workflow": func(p *pair, _ string) {
+		id, key := p.lost("job"), p.kept("card")
+		p.startJob(id, key, edit{Add: 1}, edit{Add: 2})
+		for _, want := range []int{3, 5} {
+			p.next()
+			p.want("output", p.finishJob(id), want)
+		}
+	},
+	"topic": func(p *pair, _ string) {
+		key := p.kept("card")
+		must(0, p.onLog.Subscribe(p.ctx, p, key))
+		p.publish(key, edit{Add: 1})
+		p.next()
+		p.publish(key, edit{Add: 2}, edit{Add: 4})
+		p.next()
+		_, err := testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 3}))
+		p.wantError("a reader after the lost events", err, rpc.ErrCompacted)
+		p.publish(key, edit{Add: 8})
+		p.want("the event at the first lost offset", must(testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 1}))).Value.Add, 8)
+		p.wantSum(key, 15)
+	},
+	"schema rollout": func(p *pair, _ string) {
+		key := p.lost("legacy")
+		p.restore("legacy", key, map[string][]byte{"Sum": must(actor.CBOR.Marshal(1))})
+		for range 2 {
+			p.next()
+			p.want("the converted sum", must(editLegacy.Ask(p.ctx, p, key, edit{Add: 2})), 102)
+		}
+	},
+	"restore": func(p *pair, _ string) {
+		key := p.lost("card")
+		p.write(key, edit{Add: 1})
+		p.next()
+		p.write(key, edit{Add: 2})
+		saved := p.backup("card", key, 0)
+		p.next()
+		p.want("a restore without overwrite", must(p.Any().Admin().Restore(p.ctx, "card", key, saved, false)), admin.RestoreKept)
+		p.restore("card", key, saved)
+		p.wantSum(key, 3)
+	},
+}
+
+// The loss sets back the keys of one replica set, and no others. So keys disagree afterwards.
+func TestDeclaredLossPairs(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		p := newPair(t, chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{legacyCards}})
+		ids := p.lossReplicas()
+		index := func(i int) int { return must(strconv.Atoi(ids[i][1:])) }
+		p.acrossEvents(lossPairs, func() { p.Skip(0); p.Stop(index(2)); p.Settle() }, func() {
+			p.Skip(time.Minute)
+			p.Kill(index(0), index(1))
+			p.Restart(index(2))
+			n := p.Node(index(2))
+			until(t, "only the lost members are down", func() bool {
+				isDown := func(id string) bool { m, _ := coordinator.Of(n).Placement().Member(id); return m.Down }
+				return isDown(ids[0]) && isDown(ids[1]) && !isDown(ids[2])
+			})
+			must(n.Admin().DeclareLost(p.ctx, admin.LossRequest{Members: ids[:2], Why: "fire"}))
+			p.Remove(index(0), index(1))
+		}, func() { p.Skip(time.Hour) })
+	})
+}
