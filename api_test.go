@@ -25,25 +25,25 @@ import (
 	"chainmail/internal/testenv"
 )
 
-var update = flag.Bool("update", false, "write docs/api.txt")
+var update = flag.Bool("update", false, "add new names to docs/api.txt")
 
-// TestAPI compares the exported API of the stable packages with docs/api.txt.
+// TestAPI compares the exported API of the stable packages with docs/api.txt. That file only grows,
+// so it has everything that a release has promised.
 func TestAPI(t *testing.T) {
 	testenv.SkipIfRace(t)
 	t.Parallel()
-	now := stableAPI(t)
-	if *update {
+	now, promised := stableAPI(t), strings.Split(strings.TrimSpace(readFile(t, "docs/api.txt")), "\n")
+	switch d := difference(promised, now); {
+	case d == "":
+	case strings.HasPrefix(d, "removed"):
+		t.Errorf("this breaks programs that use the stable API:\n%s"+
+			"Keep what was released. Delete other lines from docs/api.txt by hand.", d)
+	case !*update:
+		t.Errorf("the stable API has grown:\n%sAdd that to CHANGELOG.md, then run: go test -run 'TestAPI$' -update .", d)
+	default:
 		if err := os.WriteFile("docs/api.txt", []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	}
-	text, err := os.ReadFile("docs/api.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := difference(strings.Split(strings.TrimSpace(string(text)), "\n"), now); d != "" {
-		t.Errorf("the API of the stable packages has changed:\n%s"+
-			"Write into CHANGELOG.md what callers notice, then run: go test -run 'TestAPI$' -update .", d)
 	}
 }
 

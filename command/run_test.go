@@ -123,7 +123,7 @@ func TestOnReadyIsRetried(t *testing.T) {
 		}
 		return err
 	}
-	a := &agent{node: node, log: hclog.NewNullLogger(), program: Program{OnReady: onReady}}
+	a := &agent{node: node, log: hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard}), program: Program{OnReady: onReady}}
 	a.callOnReady(t.Context())
 	if got, err := node.Counter().Add(t.Context(), "calls", 0); got != 2 || err != nil {
 		t.Errorf("got %d calls, %v, want 2", got, err)

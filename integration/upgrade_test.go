@@ -1,9 +1,11 @@
 package integration
 
 import (
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -19,7 +21,8 @@ import (
 func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	older, newer := buildOlder(t), buildLater(t)
+	// The newer program supports one more cluster version.
+	older, newer := build(t, checkOutRelease(t), "./integration/member"), build(t, "..", "./integration/member/later")
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
@@ -55,25 +58,65 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// buildOlder builds integration/member from the sources of the older build.
-func buildOlder(t *testing.T) string {
-	t.Helper()
+// The example tickets stores workflows, topics, indexes, messages, reminders and times of expiry.
+// What its released build has written, to disks or to a snapshot, still adds up for the present build.
+func TestReleasedDataIsRead(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
+	released, present := build(t, checkOutRelease(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
 	dir := t.TempDir()
-	if err := process.CheckOutOlder(dir); err != nil {
-		t.Fatal(err)
+	tickets := func(binary string, c *cluster, line string) string {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), binary, strings.Fields(line)...)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "CLUSTER_TIMEOUT=1m",
+			"CLUSTER_HTTP_ADDR="+c.members[0].HTTP, "CLUSTER_MEMBERS="+c.members[0].Cluster)
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("tickets %s: %v\n%s", line, err, out)
+		}
+		return string(out)
 	}
-	if out, err := exec.Command("go", "build", "-C", dir, "-trimpath", "-o", "older", "./integration/member").CombinedOutput(); err != nil {
-		t.Fatalf("build the older program: %v\n%s", err, out)
+	upgraded := startClusterWith(t, released, 3, process.Settings{Store: chainmail.StorePebble}, nil)
+	tickets(released, upgraded, "load --rate 20 --duration 3s")
+	tickets(released, upgraded, "snapshot save released.snap")
+	const listRuns = "workflow list purchase --status succeeded --format ndjson"
+	runs := tickets(released, upgraded, listRuns)
+	for _, m := range upgraded.members {
+		upgraded.must(m.Signal(syscall.SIGTERM))
+		upgraded.awaitExit(m)
+		m.Replace(present)
+		upgraded.must(m.Start())
+		upgraded.awaitReady(upgraded.members...)
 	}
-	return filepath.Join(dir, "older")
+	restored := startClusterWith(t, present, 1, process.Settings{}, nil)
+	tickets(present, restored, "snapshot restore released.snap --overwrite")
+
+	for _, c := range []*cluster{upgraded, restored} {
+		tickets(present, c, "audit")
+		if got := tickets(present, c, listRuns); got != runs || !strings.Contains(got, "{") {
+			t.Errorf("got the runs\n%s\nwant\n%s", got, runs)
+		}
+	}
+	tickets(present, upgraded, "load --rate 20 --duration 1s") // continues the topic and its subscriber
+	tickets(present, upgraded, "audit")
 }
 
-// buildLater builds integration/member as a version that supports one more cluster version.
-func buildLater(t *testing.T) string {
+// checkOutRelease returns a directory with the sources of the latest release.
+func checkOutRelease(t *testing.T) string {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), "newer")
-	if out, err := exec.Command("go", "build", "-o", binary, "./member/later").CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
+	dir := t.TempDir()
+	if err := process.CheckOutRelease(dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// build builds the program pkg of the module in dir, and returns its path.
+func build(t *testing.T, dir, pkg string) string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
+	if out, err := exec.Command("go", "build", "-C", dir, "-trimpath", "-o", binary, pkg).CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", pkg, err, out)
 	}
 	return binary
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Class is the class of a call's error. It tells the caller what to do next. Test for it with
@@ -120,7 +121,11 @@ type Error struct {
 // Error returns the method, the type and key, the class and the text. For a Transient class, it
 // also has the placement version, if that is known.
 func (e *Error) Error() string {
-	s := fmt.Sprintf("%s %s/%s: %v: %s", e.Method, e.Type, e.Key, e.Class, e.Text)
+	s := fmt.Sprintf("%s %s/%s: ", e.Method, e.Type, e.Key)
+	if !strings.HasPrefix(e.Text+":", e.Class.Error()+":") { // a handler may have returned the class itself
+		s += e.Class.Error() + ": "
+	}
+	s += e.Text
 	if e.Version != 0 && e.Class.Transient() {
 		s += fmt.Sprintf(" (placement version %d)", e.Version)
 	}

@@ -15,7 +15,7 @@ import (
 // can show hashes instead. Key names may be personal data. The errors themselves must name keys
 // for their callers, and handlers often return the error of a call that they made.
 type keyPatterns struct {
-	called *regexp.Regexp // matches "TYPE/NAME: CLASS: " in errors of calls; NAME may contain spaces
+	called *regexp.Regexp // matches "TYPE/NAME: CLASS" in errors of calls; NAME may contain spaces
 	any    *regexp.Regexp // matches "TYPE/NAME" anywhere; NAME ends at a space or delimiter
 }
 
@@ -36,7 +36,7 @@ func newKeyPatterns(types []string) keyPatterns {
 	for _, c := range rpc.Classes() {
 		classes = append(classes, c.Error())
 	}
-	called := of + `((?:[^:]|:[^ ])+?): (?:` + strings.Join(classes, "|") + `): `
+	called := of + `((?:[^:]|:[^ ])+?): (?:` + strings.Join(classes, "|") + `)`
 	return keyPatterns{regexp.MustCompile(called), regexp.MustCompile(of + `([^\s,;:)\]]+)`)}
 }
 

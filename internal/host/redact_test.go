@@ -18,6 +18,8 @@ func TestHiddenTexts(t *testing.T) {
 	}{
 		{alice, "no account of Alice B.", "no account of " + hash("book", "Alice B.")[len("book/"):]},
 		{alice, "add of book/Alice B. panicked: x", "add of " + hash("book", "Alice B.") + " panicked: x"},
+		{alice, (&rpc.Error{Class: rpc.ErrNotFound, Method: "get", Type: "a.b", Key: "Bob D.", Text: "not found"}).Error(),
+			"get " + hash("a.b", "Bob D.") + ": not found"},
 		{alice, (&rpc.Error{Class: rpc.ErrUnavailable, Method: "pay: add", Type: "a.b", Key: "Bob D.", Version: 7, Text: "late"}).Error(),
 			"pay: add " + hash("a.b", "Bob D.") + ": unavailable: late (placement version 7)"},
 		{alice, "ask cycle: book/a asks book/b, which waits ([book/b a.b/c])",
