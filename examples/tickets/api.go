@@ -44,7 +44,7 @@ func (a api) cancel(r *http.Request, _ None) (None, error) {
 }
 
 func (a api) tickets(r *http.Request, _ None) (any, error) {
-	page, next, err := search(r.Context(), a.cluster, r.PathValue("key"), r.FormValue("after"))
+	page, next, err := search(r.Context(), a.cluster, r.PathValue("key"), r.URL.Query().Get("after"))
 	return map[string]any{"tickets": page, "next": next}, err
 }
 

@@ -20,20 +20,20 @@ import (
 func audit(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("audit", flag.ExitOnError)
 	wait := flags.Duration("wait", time.Minute, "how long to try again while the books do not add up")
-	name := flags.String("journal", "journal.txt", "`file` that load has written")
+	name := flags.String("receipts", "receipts.txt", "`file` that load has written")
 	flags.Parse(args)
 	cluster, err := client.Dial(ctx, client.ConfigFromEnv())
 	if err != nil {
 		return err
 	}
 	defer cluster.Close()
-	journal, err := os.ReadFile(*name)
+	receipts, err := os.ReadFile(*name)
 	if err != nil {
 		return err
 	}
 	deadline := time.Now().Add(*wait)
 	for retry := time.Tick(5 * time.Second); ; <-retry {
-		total, err := checkBooks(ctx, cluster, string(journal))
+		total, err := checkBooks(ctx, cluster, string(receipts))
 		if err == nil {
 			fmt.Printf("ok: %d cents sold, %d refunded\n", total.Sold, total.Refunded)
 		}
@@ -44,8 +44,8 @@ func audit(ctx context.Context, args []string) error {
 	}
 }
 
-// checkBooks compares the tickets with the seats, the documents, the ledger and the journal, and returns their sum.
-func checkBooks(ctx context.Context, a actor.Asker, journal string) (total Takings, _ error) {
+// checkBooks compares the tickets with the seats, the documents, the ledger and the receipts, and returns their sum.
+func checkBooks(ctx context.Context, a actor.Asker, receipts string) (total Takings, _ error) {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok && len(errs) < 20 {
@@ -73,7 +73,7 @@ func checkBooks(ctx context.Context, a actor.Asker, journal string) (total Takin
 		paid := seatKey(t.Event, t.Seat) == key && !t.Refunded
 		check(s.Status == Held || paid, "seat %s is %s without a paid ticket", key, s.Status)
 	}
-	for line := range strings.Lines(journal) {
+	for line := range strings.Lines(receipts) {
 		what, id, _ := strings.Cut(strings.TrimSpace(line), " ")
 		t, ok := tickets[id]
 		check(ok && (what == "paid" || t.Refunded), "lost: %s %s", what, id)

@@ -27,9 +27,9 @@ const (
 
 // A crowd is a stream of visitors.
 type crowd struct {
-	cluster actor.Asker
-	journal *os.File
-	pdfSize int
+	cluster  actor.Asker
+	receipts *os.File
+	pdfSize  int
 
 	mu     sync.Mutex
 	counts map[string]int // by outcome
@@ -41,7 +41,7 @@ func load(ctx context.Context, args []string) error {
 	rate := flags.Float64("rate", 20, "visitors per second")
 	duration := flags.Duration("duration", time.Minute, "how long to run")
 	pdfSize := flags.Int("pdf-size", defaultPDFSize, "size of each ticket's document in `bytes`")
-	name := flags.String("journal", "journal.txt", "`file` to append the acknowledged purchases and refunds to")
+	name := flags.String("receipts", "receipts.txt", "`file` to append the acknowledged purchases and refunds to")
 	flags.Parse(args)
 	if *rate <= 0 {
 		return errors.New("the rate must be positive")
@@ -51,16 +51,16 @@ func load(ctx context.Context, args []string) error {
 		return err
 	}
 	defer cluster.Close()
-	journal, err := os.OpenFile(*name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	receipts, err := os.OpenFile(*name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, *duration)
 	defer cancel()
 
-	c := &crowd{cluster: cluster, journal: journal, pdfSize: *pdfSize, counts: map[string]int{}}
+	c := &crowd{cluster: cluster, receipts: receipts, pdfSize: *pdfSize, counts: map[string]int{}}
 	c.run(ctx, time.Duration(float64(time.Second) / *rate))
-	return journal.Close()
+	return receipts.Close()
 }
 
 // run starts a visitor at each interval until ctx ends, and then waits for the visitors.
@@ -124,10 +124,10 @@ func (c *crowd) visit(event, id string) (string, error) {
 
 func chance(p float64) bool { return mathrand.Float64() < p }
 
-// record appends a line to the journal if err is nil. It returns err.
+// record appends a line to the receipts if err is nil. It returns err.
 func (c *crowd) record(what, ticket string, err error) error {
 	if err == nil {
-		if _, err := fmt.Fprintln(c.journal, what, ticket); err != nil {
+		if _, err := fmt.Fprintln(c.receipts, what, ticket); err != nil {
 			log.Fatal(err)
 		}
 	}
