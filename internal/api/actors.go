@@ -149,16 +149,10 @@ type Page struct {
 	More  bool   `json:"more"` // there are more keys; use after=LAST KEY to get them
 }
 
-const defaultLimit, maxLimit = 100, 1000
-
 // list serves one page of the keys of ?type= that start with ?prefix= and sort after ?after=. The
 // page has no gaps: it never skips a key.
 func (h *actorHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	limit, err := uintParam(r, "limit", defaultLimit)
-	if err != nil {
-		return err
-	}
 	member := q.Get("member")
 	if _, ok := coordinator.Of(h.node).Placement().Member(member); member != "" && !ok {
 		return problem("unknown-member", "no member %s", member)
@@ -167,8 +161,7 @@ func (h *actorHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if !h.types.has(typ) {
 		return problem("bad-request", "list needs a type: %s, not %q", strings.Join(h.types.typeNames(), ", "), typ)
 	}
-	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"),
-		Limit: int(min(max(limit, 1), maxLimit))}
+	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
 	return respond(w, r, func(ctx context.Context) (any, error) {
 		p, err := h.node.List(ctx, query)
 		if err != nil {

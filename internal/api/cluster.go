@@ -67,7 +67,7 @@ func (s Status) Split() error {
 }
 
 func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
-	if r.URL.Query().Get("current") == "true" {
+	if boolParam(r, "current", false) {
 		if err := h.catchUp(r); err != nil {
 			return err
 		}
@@ -259,7 +259,7 @@ func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
 	if len(p.Target) == 1 && membership.In(p.Target, h.node.ID()) {
 		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrLastMember)
 	}
-	drop := r.URL.Query().Get("drop_pinned") == "true"
+	drop := boolParam(r, "drop_pinned", false)
 	for _, x := range p.Pins {
 		if x.Member == h.node.ID() && !drop {
 			return problem("pinned", "member %s holds %s of type %s, which no other member has",

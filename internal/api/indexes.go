@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -53,11 +52,7 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	counts, badCount := boolParam(r, "count")
-	limit, err := uintParam(r, "limit", defaultLimit)
-	if err = cmp.Or(err, badCount); err != nil {
-		return err
-	}
+	counts, limit := boolParam(r, "count", false), limitParam(r)
 	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {
 		if page.Hits = []Hit{}; counts {
 			n, err := t.Count(ctx, h.node, q)
@@ -69,7 +64,7 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 			if err != nil {
 				return page, findHints.apply(err)
 			}
-			if len(page.Hits) == int(min(max(limit, 1), maxLimit)) || size > maxHitBytes {
+			if len(page.Hits) == limit || size > maxHitBytes {
 				page.Next = last
 				break
 			}

@@ -15,13 +15,9 @@ type MessageRef struct {
 }
 
 func (h *actorHandlers) listMessages(w http.ResponseWriter, r *http.Request) error {
-	limit, err := uintParam(r, "limit", defaultLimit)
-	if err != nil {
-		return err
-	}
 	v := r.URL.Query()
-	q := admin.MessageQuery{Dead: v.Get("dead") == "true", Type: v.Get("type"), Key: v.Get("key"), After: v.Get("after"),
-		Limit: int(min(limit, maxLimit))}
+	q := admin.MessageQuery{Dead: boolParam(r, "dead", false), Type: v.Get("type"), Key: v.Get("key"), After: v.Get("after"),
+		Limit: limitParam(r)}
 	return respond(w, r, func(ctx context.Context) (admin.MessagePage, error) {
 		page, err := h.node.Admin().Messages().List(ctx, q)
 		return page, listHints.apply(err)

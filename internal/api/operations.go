@@ -9,7 +9,7 @@ import (
 	"chainmail/topic"
 )
 
-// operation describes a route for the OpenAPI document.
+// operation describes a route, for the OpenAPI document and for validateQuery.
 type operation struct {
 	name, summary   string
 	query, headers  []parameter
@@ -50,9 +50,12 @@ var (
 	ttlParameter = parameter{"ttl", "string", "The value expires after this time, for example 30m. The default is never.", false}
 )
 
-// operations describes the routes, keyed by pattern. Routes that call actors are not listed;
-// addCalls generates their descriptions from the methods of the actor types.
+// operations describes the routes, keyed by pattern. The routes that call actors have only their
+// parameters here; addCalls describes them from the methods of the actor types.
 var operations = map[string]operation{
+	"POST /v1/actors/{type}/{key}/{method}": {query: []parameter{timeoutParameter, ttlParameter}},
+	"GET /v1/actors/{type}/{key}/{method}":  {query: timeoutOnly},
+
 	"GET /livez": {name: "livez", summary: "Check that the member has not failed"},
 	"GET /readyz": {name: "readyz", summary: "Check that the member is ready; 503 with the reasons if not",
 		query: []parameter{{"verbose", "string", "List all checks.", false}}},

@@ -6,10 +6,13 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"reflect"
+	"slices"
 	"strconv"
 	"time"
 
+	"chainmail/internal/calls"
 	"chainmail/internal/schema"
 )
 
@@ -90,22 +93,52 @@ func uncappedDurationParam(r *http.Request, name string, fallback time.Duration)
 	return d, nil
 }
 
-func boolParam(r *http.Request, name string) (bool, error) {
-	text := r.URL.Query().Get(name)
-	if text != "" && text != "true" && text != "false" {
-		return false, problem("bad-request", "%s=%q is neither true nor false", name, text)
+// validateQuery returns an error unless the query of r has only parameters of o, each at most once
+// and of its kind. An empty value stands for the default. Client adds a timeout to each request, so
+// all routes except streams accept one.
+func (o operation) validateQuery(r *http.Request) error {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return problem("bad-request", "the query is malformed: %v; percent-encode its values", err)
 	}
-	return text == "true", nil
+	for name, values := range query {
+		i := slices.IndexFunc(o.query, func(p parameter) bool { return p.name == name })
+		text := values[0]
+		_, notInteger := strconv.ParseUint(text, 10, 64)
+		switch {
+		case i < 0 && (name != timeoutParameter.name || o.media == "text/event-stream"):
+			return problem("bad-request", "%s has no parameter %.64q; it has %q", requestLine(r), name,
+				mapSlice(o.query, func(p parameter) string { return p.name }))
+		case len(values) > 1:
+			return problem("bad-request", "the parameter %s is given %d times; give it once", name, len(values))
+		case i < 0 || text == "":
+		case o.query[i].kind == "boolean" && text != "true" && text != "false":
+			return problem("bad-request", "%s=%.64q is neither true nor false", name, text)
+		case o.query[i].kind == "integer" && notInteger != nil:
+			return problem("bad-request", "%s=%.64q is not a number", name, text)
+		}
+	}
+	return nil
 }
 
-func uintParam(r *http.Request, name string, fallback uint64) (uint64, error) {
-	text := r.URL.Query().Get(name)
-	if text == "" {
-		return fallback, nil
+// boolParam returns a parameter that validateQuery has checked, or fallback if it is absent.
+func boolParam(r *http.Request, name string, fallback bool) bool {
+	if b, err := strconv.ParseBool(r.URL.Query().Get(name)); err == nil {
+		return b
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		return 0, problem("bad-request", "%s=%q is not a number", name, text)
+	return fallback
+}
+
+// uintParam is like boolParam, for an integer.
+func uintParam(r *http.Request, name string, fallback uint64) uint64 {
+	if n, err := strconv.ParseUint(r.URL.Query().Get(name), 10, 64); err == nil {
+		return n
 	}
-	return n, nil
+	return fallback
+}
+
+// limitParam returns the number of items that a page may have.
+func limitParam(r *http.Request) int {
+	const defaultLimit = 100
+	return int(min(max(uintParam(r, "limit", defaultLimit), 1), calls.MaxListItems))
 }

@@ -237,6 +237,12 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	if err := s.auth.authorize(r, to); err != nil {
 		return err
 	}
+	// Probes, scrapers and browsers add parameters of their own to the routes outside /v1/.
+	if strings.Contains(to.pattern, " /v1/") {
+		if err := operations[to.pattern].validateQuery(r); err != nil {
+			return err
+		}
+	}
 	held := &reservation{budget: &s.budget}
 	defer held.release()
 	if !held.admit(w, r, to.maxBodyBytes()) {

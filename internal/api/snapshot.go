@@ -65,10 +65,7 @@ func (h *actorHandlers) endSnapshot(w http.ResponseWriter, r *http.Request) erro
 // save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
 func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	id, err := uintParam(r, "snapshot", 0)
-	if err != nil {
-		return err
-	}
+	id := uintParam(r, "snapshot", 0)
 	query := admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true, Snapshot: id}
 	return respond(w, r, func(ctx context.Context) (any, error) {
 		list, err := h.node.List(ctx, query)

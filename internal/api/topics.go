@@ -140,10 +140,7 @@ const heartbeatInterval = 5 * time.Second
 func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Request) error {
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
-	isBackward, err := boolParam(r, "backward")
-	if err != nil {
-		return err
-	}
+	isBackward := boolParam(r, "backward", false)
 	at, err := h.startOffsets(ctx, t, resumeToken(r), isBackward)
 	if err != nil {
 		return err

@@ -146,15 +146,11 @@ const indexHeader = "X-Cluster-Index"
 // block implements blocking queries (long polling). If ?index= is set, it waits until the
 // placement's revision exceeds it, or until ?wait= has elapsed. Then it sets indexHeader.
 func (l *longRequests) block(w http.ResponseWriter, r *http.Request) error {
-	index, err := uintParam(r, "index", 0)
-	if err != nil {
-		return err
-	}
 	wait, err := durationParam(r, "wait", defaultTimeout)
 	if err != nil {
 		return err
 	}
-	if index > 0 {
+	if index := uintParam(r, "index", 0); index > 0 {
 		if err := l.await(r, index, wait); err != nil {
 			return err
 		}
@@ -194,11 +190,8 @@ func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) 
 // events sends the stored events after ?after= as server-sent events, and then new ones. With
 // ?follow=false it ends after the stored ones.
 func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
-	after, err := uintParam(r, "after", 0)
-	if err != nil {
-		return err
-	}
-	follow := r.URL.Query().Get("follow") != "false" && r.Method != http.MethodHead
+	after := uintParam(r, "after", 0)
+	follow := boolParam(r, "follow", true) && r.Method != http.MethodHead
 	if follow {
 		exit, err := h.long.enterClusterWait(r)
 		if err != nil {

@@ -60,9 +60,6 @@ func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
 
 // watchAll streams the current state of all keys that begin with ?prefix=.
 func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
-	if r.URL.Query().Has("from") {
-		return problem("bad-request", "the watch of a prefix has no resume tokens; to get every change, read a change feed")
-	}
 	memory := &reservation{budget: &h.long.views}
 	defer memory.release()
 	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"chainmail/admin"
+	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/workflow"
 )
@@ -40,14 +41,10 @@ type runQuery struct {
 }
 
 // listRuns serves one page of the runs of ?workflow= with ?status= and ?prefix=. No index has the statuses, so a
-// page covers at most maxLimit runs of one workflow.
+// page covers at most calls.MaxListItems runs of one workflow.
 func (h *actorHandlers) listRuns(w http.ResponseWriter, r *http.Request) error {
-	limit, err := uintParam(r, "limit", defaultLimit)
-	if err != nil {
-		return err
-	}
 	v, all := r.URL.Query(), h.types.workflows()
-	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: maxLimit}, nil, int(min(max(limit, 1), maxLimit))}
+	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: calls.MaxListItems}, nil, limitParam(r)}
 	for status := range strings.FieldsFuncSeq(v.Get("status"), func(r rune) bool { return r == ',' }) {
 		if q.statuses = append(q.statuses, status); !slices.Contains(RunStatuses, status) {
 			return problem("bad-request", "status=%q is none of %s", status, strings.Join(RunStatuses, ", "))
