@@ -36,9 +36,6 @@ func (h *actorHandlers) listIndexes(w http.ResponseWriter, r *http.Request) erro
 	return respond(w, r, func(ctx context.Context) ([]admin.IndexStatus, error) { return h.node.Admin().Indexes(ctx), nil })
 }
 
-// maxHitBytes is the size of the states at which a page of hits ends.
-const maxHitBytes = 8 << 20
-
 // find serves one page of the keys with ?value=, or with a value between ?from= and ?to=.
 func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	typ, name := r.PathValue("type"), r.PathValue("index")
@@ -64,7 +61,7 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 			if err != nil {
 				return page, findHints.apply(err)
 			}
-			if len(page.Hits) == limit || size > maxHitBytes {
+			if len(page.Hits) == limit || size > calls.MaxPageBytes {
 				page.Next = last
 				break
 			}

@@ -72,8 +72,9 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	return q, in.Whole() && (!isFind || index != "")
 }
 
-// maxPageBytes is the size at which an encoded page ends. With one more state, it fits into a frame.
-const maxPageBytes = 4 << 20
+// MaxPageBytes is the size of the states at which a page of any listing ends. With one more state,
+// an encoded page fits into a frame.
+const MaxPageBytes = 4 << 20
 
 // AppendPage encodes the answer to a ListQuery. It omits the owners of the keys, and deletes from page the
 // internal pages, such as reminders.
@@ -81,7 +82,7 @@ func AppendPage(dst []byte, page admin.ListPage) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
 	for _, x := range page.Items {
-		if len(dst) > maxPageBytes {
+		if len(dst) > MaxPageBytes {
 			page.More = true
 			break
 		}

@@ -24,9 +24,6 @@ import (
 )
 
 const (
-	// maxPageBytes is a soft limit on the total size of the states in a ListPage. Once it is reached,
-	// the remaining keys are left for the next page.
-	maxPageBytes = 8 << 20
 	// maxAnswerBytes is the maximum size of one member's answer, because package transport limits
 	// answers to 1 MiB. A larger state is fetched in chunks.
 	maxAnswerBytes = 768 << 10
@@ -138,7 +135,7 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	}
 	names, after, more := c.names()
 	size := 0
-	for len(names) > 0 && len(out.Items) < q.Limit && size < maxPageBytes {
+	for len(names) > 0 && len(out.Items) < q.Limit && size < calls.MaxPageBytes {
 		some := names[:min(len(names), maxConcurrentFetches, q.Limit-len(out.Items))]
 		names = names[len(some):]
 		items, err := r.items(ctx, c, q, some)
@@ -255,7 +252,7 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 	ids, skipped := r.membersToAsk(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
-	ask = binary.AppendUvarint(ask, uint64(min(max(maxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
+	ask = binary.AppendUvarint(ask, uint64(min(max(calls.MaxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
 	ask = append(appendBool(ask, q.Backup), byte(q.index))
 	for _, id := range skipped {
 		ask = binenc.Append(ask, id)

@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
 
@@ -49,7 +50,7 @@ func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, pag
 		if page.More && name > after || len(x.Pages) == 0 || !strings.HasPrefix(name, q.Prefix) {
 			continue
 		}
-		if n := len(page.Items); n == q.Limit || size >= maxPageBytes {
+		if n := len(page.Items); n == q.Limit || size >= calls.MaxPageBytes {
 			page.More = true
 			return page.Items[n-1].Key, nil
 		}
