@@ -15,11 +15,18 @@ type MessageRef struct {
 }
 
 func (h *actorHandlers) listMessages(w http.ResponseWriter, r *http.Request) error {
+	after, err := cursorParam(r)
+	if err != nil {
+		return err
+	}
 	v := r.URL.Query()
-	q := admin.MessageQuery{Dead: boolParam(r, "dead", false), Type: v.Get("type"), Key: v.Get("key"), After: v.Get("after"),
-		Limit: limitParam(r)}
+	q := admin.MessageQuery{Dead: boolParam(r, "dead", false), Type: v.Get("type"), Key: v.Get("key"), After: after, Limit: limitParam(r)}
+	if q.Key != "" && q.Type == "" {
+		return problem("bad-request", "key needs the parameter type too")
+	}
 	return respond(w, r, func(ctx context.Context) (admin.MessagePage, error) {
 		page, err := h.node.Admin().Messages().List(ctx, q)
+		page.Next = encodeCursor(page.Next)
 		return page, listHints.apply(err)
 	})
 }

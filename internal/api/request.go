@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
@@ -135,6 +136,19 @@ func uintParam(r *http.Request, name string, fallback uint64) uint64 {
 		return n
 	}
 	return fallback
+}
+
+// encodeCursor returns the field next of a page. A cursor contains a key, and JSON would replace
+// the bytes of that key that are not UTF-8.
+func encodeCursor(cursor string) string { return base64.RawURLEncoding.EncodeToString([]byte(cursor)) }
+
+// cursorParam decodes a result of encodeCursor in ?after=.
+func cursorParam(r *http.Request) (string, error) {
+	cursor, err := base64.RawURLEncoding.DecodeString(r.URL.Query().Get("after"))
+	if err != nil {
+		return "", problem("bad-request", "after is not a cursor; pass the field next of the previous page")
+	}
+	return string(cursor), nil
 }
 
 // limitParam returns the number of items that a page may have.

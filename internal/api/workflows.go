@@ -56,7 +56,11 @@ func (h *actorHandlers) listRuns(w http.ResponseWriter, r *http.Request) error {
 			return problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
 		}
 	}
-	afterName, afterID, _ := strings.Cut(v.Get("after"), "/")
+	after, err := cursorParam(r)
+	if err != nil {
+		return err
+	}
+	afterName, afterID, _ := strings.Cut(after, "/")
 	return respond(w, r, func(ctx context.Context) (RunPage, error) {
 		page := RunPage{Workflows: all, Runs: []workflow.Info{}}
 		for _, name := range names {
@@ -87,7 +91,7 @@ func (h *actorHandlers) appendRuns(ctx context.Context, page *RunPage, t *host.T
 			page.Runs = append(page.Runs, run)
 		}
 		if len(page.Runs) == q.limit || keys.More && i == len(keys.Items)-1 {
-			page.Next = t.Name + "/" + x.Key
+			page.Next = encodeCursor(t.Name + "/" + x.Key)
 			break
 		}
 	}
