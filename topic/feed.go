@@ -52,16 +52,19 @@ func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
 }
 
 func newFeed[T any](name, source string, o Options, read func(pages map[string][]byte) (T, error)) *Topic[Change[T]] {
-	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (c Change[T], err error) {
-		if c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}); !c.Deleted && !c.Omitted {
-			c.State, err = read(raw.State)
-		}
-		return c, err
-	}))
+	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (Change[T], error) { return readChange(raw, read) }))
 	d := t.d
 	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange])}, &host.Feed{Source: source, Message: d.changeMessage}
 	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
 	return t
+}
+
+// readChange converts a stored change. read decodes its state, if it has one.
+func readChange[T any](raw rawChange, read func(pages map[string][]byte) (T, error)) (c Change[T], err error) {
+	if c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}); !c.Deleted && !c.Omitted {
+		c.State, err = read(raw.State)
+	}
+	return c, err
 }
 
 func (d *definition) changeMessage(key, stamp string, pages map[string][]byte) messages.Message {

@@ -337,10 +337,14 @@ func readSegment(s *state, q readRequest) (c chunk, _ error) {
 }
 
 func (p *partition) read(q readRequest) (c chunk, _ error) {
-	switch h := p.Head; {
-	case q.Offset < h.First || q.Offset > h.Next || q.Offset == h.Next && q.Backward:
-		return c, p.errNotRetained(q.Offset)
-	case q.Offset == h.Next:
+	h := p.Head
+	if q.Backward && q.Offset >= h.Next { // the reader has asked for the events before q.Offset+1
+		return c, errBeyondEnd(q.Offset+1, h.Next)
+	}
+	if err := checkOffset(q.Offset, h.First, h.Next); err != nil {
+		return c, err
+	}
+	if q.Offset == h.Next {
 		if q.Waits {
 			p.turn.WaitForChange()
 		}
@@ -368,9 +372,22 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 	return c, nil
 }
 
-func (p *partition) errNotRetained(offset uint64) error {
-	return core.Errorf(core.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
-		offset, p.Head.First, p.Head.Next)
+// checkOffset returns an error unless a reader can begin at an offset. first and next are those of
+// its partition.
+func checkOffset(offset, first, next uint64) error {
+	switch {
+	case offset < first:
+		return core.Errorf(core.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
+			offset, first, next)
+	case offset > next:
+		return errBeyondEnd(offset, next)
+	}
+	return nil
+}
+
+func errBeyondEnd(offset, next uint64) error {
+	return core.Errorf(core.AppInvalid, "offset %d is beyond the end of the partition, whose next offset is %d; "+
+		"it is wrong, or a restore has set the partition back; see: cluster topic show", offset, next)
 }
 
 // search returns the number of the first element for which f is true, or l.Next().

@@ -70,7 +70,7 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 //
 // The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
 // for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
-// It holds about 1 MiB for each partition.
+// An offset beyond the end of its partition is rpc.ErrRejected. Read holds about 1 MiB for each partition.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }
@@ -264,7 +264,7 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 // batchesBefore returns some batches up to the event before an offset, or none if the partition retains none.
 func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
 	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
-	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless the offset is too high or a segment was lost
+	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless a segment was lost
 		if info, err := r.describe.Ask(ctx, r.asker, strconv.Itoa(partition), actor.None{}); err != nil || offset <= info.First {
 			return nil, err
 		}

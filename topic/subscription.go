@@ -121,7 +121,7 @@ func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) erro
 
 // Seek is like Subscribe, but makes the actor continue at the offsets in to. For example, Info.End skips all
 // earlier events. Events that are being delivered may still come first. It fails with rpc.ErrCompacted if an offset
-// is not retained.
+// is not retained, and with rpc.ErrRejected if it is beyond the end of its partition.
 func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
 }
@@ -210,17 +210,18 @@ func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
 
 func (p *partition) subscribe(q subscribeRequest) error {
 	s, exists := p.Subscribers.Get(q.name())
-	switch {
+	offset := *cmp.Or(q.Offset, &p.Head.First)
+	switch err := checkOffset(offset, p.Head.First, p.Head.Next); {
 	case q.Key == "" || len(q.Key) > maxSubscriberKey:
 		return core.Errorf(core.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
 	case !p.turn.KnowsMethod(q.Type, handlerPrefix+p.d.typ.Name):
 		return core.Errorf(core.AppInvalid, "no member has a type %.64q that handles this topic; define that with topic.Handle", q.Type)
 	case !exists && p.Subscribers.Len() >= maxSubscribers:
 		return core.Errorf(core.AppInvalid, "the topic has %d subscribers, which is the limit; remove one, or use Read", maxSubscribers)
-	case q.Offset != nil && (*q.Offset < p.Head.First || *q.Offset > p.Head.Next):
-		return p.errNotRetained(*q.Offset)
+	case err != nil:
+		return err
 	case !exists || q.Offset != nil:
-		p.notify(subscription{Subscriber: q.Subscriber, Offset: *cmp.Or(q.Offset, &p.Head.First), Count: maxDeliveryEvents})
+		p.notify(subscription{Subscriber: q.Subscriber, Offset: offset, Count: maxDeliveryEvents})
 	case s.IsPaused: // a new program may have fixed the handler
 		p.notify(s)
 	}

@@ -151,11 +151,11 @@ func TestReadFromAnyOffset(t *testing.T) {
 				}
 			}
 		}
-		for want, at := range map[error]topic.Offsets{rpc.ErrCompacted: {0: count + 1}, rpc.ErrRejected: {1: 0}} {
+		for _, at := range []topic.Offsets{{0: count + 1}, {1: 0}} {
 			_, err := testenv.First(log.Read(ctx, x, at))
-			wantError(t, err, want)
+			wantError(t, err, rpc.ErrRejected)
 			_, err = testenv.First(log.ReadBackward(ctx, x, at))
-			wantError(t, err, want)
+			wantError(t, err, rpc.ErrRejected)
 		}
 	})
 }

@@ -3,9 +3,13 @@ package topic
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"iter"
+	"strconv"
 
 	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
 
@@ -26,6 +30,47 @@ func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Recor
 		text, _ := json.Marshal(part) // cannot fail for JSON that was decoded
 		return u.publish.FromJSON(text)
 	}, opts)
+}
+
+// StartOffsets parses from, which may also be "oldest", "end" or "", and checks the offsets. If a
+// partition does not answer, they are accepted, because a reader waits for it.
+func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (Offsets, error) {
+	info, notDescribed := u.Describe(ctx, a)
+	switch {
+	case from == "end" || from == "" && isBackward:
+		return info.End(), notDescribed
+	case from == "oldest" || from == "":
+		return info.Oldest(), notDescribed
+	}
+	at, err := ParseOffsets(from)
+	if err != nil {
+		return nil, core.Errorf(core.AppBadBody, "%v", err)
+	}
+	if err := u.checkOffsets("read", at); err != nil || notDescribed != nil {
+		return at, err
+	}
+	for n, offset := range at {
+		p := info.Partitions[n]
+		if isBackward { // it just ends before the oldest event
+			p.First = 0
+		}
+		if e, ok := errors.AsType[*core.AppError](checkOffset(offset, p.First, p.Next)); ok {
+			refusal := core.Result{Code: core.CodeApp, AppCode: e.Code, Text: e.Text, Version: calls.Of(a).Placement().Version}
+			return nil, calls.ResultError(core.Key{Type: u.typ.Name, Name: strconv.Itoa(n)}, "read", &refusal)
+		}
+	}
+	return at, nil
+}
+
+// ValueJSON converts the value of an event to JSON. showState converts the state in a change.
+func (u untyped) ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) (_ []byte, err error) {
+	if u.typ.Feed != nil {
+		show := func(pages map[string][]byte) (json.RawMessage, error) { return showState(u.typ.Feed.Source, pages) }
+		if value, err = readChange(value.(rawChange), show); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(value)
 }
 
 // Read is like Topic.Read, or Topic.ReadBackward.

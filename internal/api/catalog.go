@@ -82,11 +82,14 @@ func (c *catalog) typeNames() []string {
 }
 
 // itemValue returns the state of a key as JSON.
-func (c *catalog) itemValue(typ string, it admin.Item) (json.RawMessage, error) {
+func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessage, error) {
 	if t := c.custom[typ]; t != nil {
-		return t.ShowState(it.Pages)
+		return t.ShowState(pages)
 	}
-	for name, data := range it.Pages {
+	if !c.has(typ) {
+		return nil, c.unknownType(typ)
+	}
+	for name, data := range pages {
 		if strings.HasPrefix(name, "@") { // internal to the engine
 			continue
 		}
@@ -111,7 +114,7 @@ func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
 			x.Old = true
 		} else if t != nil && t.IsNewer(it.Pages) {
 			x.Newer = true
-		} else if x.Value, err = c.itemValue(typ, it); err != nil {
+		} else if x.Value, err = c.itemValue(typ, it.Pages); err != nil {
 			return Page{}, err
 		}
 		out.Items = append(out.Items, x)

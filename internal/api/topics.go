@@ -14,10 +14,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/internal/calls"
-	"chainmail/internal/host"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -27,8 +25,10 @@ type anyTopic interface {
 	Describe(ctx context.Context, a actor.Asker) (topic.Info, error)
 	PublishJSON(ctx context.Context, a actor.Asker, records []TopicRecord, opts ...rpc.Option) error
 	Read(ctx context.Context, a actor.Asker, at topic.Offsets, isBackward bool) iter.Seq2[topic.Event[any], error]
+	StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (topic.Offsets, error)
 	Subscribe(ctx context.Context, a actor.Asker, s topic.Subscriber, to topic.Offsets) error
 	Unsubscribe(ctx context.Context, a actor.Asker, s topic.Subscriber) error
+	ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) ([]byte, error)
 }
 
 // TopicRecord is an event to publish.
@@ -113,7 +113,7 @@ func (h *actorHandlers) subscribe(t anyTopic, w http.ResponseWriter, r *http.Req
 	return perform(w, r, func(ctx context.Context, s Subscription) (err error) {
 		var to topic.Offsets
 		if s.Offsets != "" {
-			if to, err = h.startOffsets(ctx, t, s.Offsets, false); err != nil {
+			if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
 				return err
 			}
 		}
@@ -141,7 +141,9 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
 	isBackward := boolParam(r, "backward", false)
-	at, err := h.startOffsets(ctx, t, resumeToken(r), isBackward)
+	// Check the offsets first. An error status stops a browser's EventSource, but an error inside the
+	// stream makes it reconnect.
+	at, err := t.StartOffsets(ctx, h.node, resumeToken(r), isBackward)
 	if err != nil {
 		return err
 	}
@@ -154,7 +156,7 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 				if at[e.Partition] = e.Offset + 1; isBackward {
 					at[e.Partition] = e.Offset
 				}
-				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(r.PathValue("type"), e))
+				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(t, e))
 			}
 			if !yield(fmt.Sprintf("id: %s\n%s\n", at, text), cmp.Or(context.Cause(ctx), err)) {
 				return
@@ -194,59 +196,15 @@ func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.
 	}
 }
 
-// startOffsets parses the parameter from, which may also be "oldest" or "end". It checks the offsets before
-// the stream begins. An error status stops a browser's EventSource. An error inside the stream makes it reconnect.
-func (h *actorHandlers) startOffsets(ctx context.Context, t anyTopic, from string, isBackward bool) (topic.Offsets, error) {
-	info, err := t.Describe(ctx, h.node)
-	switch {
-	case from == "end" || from == "" && isBackward:
-		return info.End(), err
-	case from == "oldest" || from == "":
-		return info.Oldest(), err
-	}
-	isDescribed := err == nil // otherwise the stream waits for the partitions
-	at, err := topic.ParseOffsets(from)
-	if err != nil {
-		return nil, problem("bad-request", "%v", err)
-	}
-	for n, offset := range at {
-		if n >= len(info.Partitions) {
-			return nil, problem("bad-request", "topic %s has the partitions 0 to %d, not %d", info.Name, len(info.Partitions)-1, n)
-		}
-		if p := info.Partitions[n]; isDescribed && (offset < p.First && !isBackward || offset > p.Next) {
-			return nil, problem("compacted", "offset %d of topic %s is not retained; partition %d begins at %d, and its next offset is %d",
-				offset, info.Name, n, p.First, p.Next)
-		}
-	}
-	return at, nil
-}
-
 // eventJSON formats an event. A value that cannot be shown must not end a stream, which would resume before it.
-func (c *catalog) eventJSON(typ string, e *topic.Event[any]) []byte {
+func (c *catalog) eventJSON(t anyTopic, e *topic.Event[any]) []byte {
 	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
 	var err error
-	if out.Value, err = c.eventValue(c.custom[typ].Feed, e.Value); err != nil {
+	if out.Value, err = t.ValueJSON(e.Value, c.itemValue); err != nil {
 		out.Error = err.Error()
 	}
 	text, _ := json.Marshal(out) // cannot fail
 	return text
-}
-
-func (c *catalog) eventValue(feed *host.Feed, value any) (_ json.RawMessage, err error) {
-	if feed == nil {
-		return json.Marshal(value)
-	}
-	raw := value.(topic.Change[map[string][]byte])
-	change := topic.Change[json.RawMessage]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}
-	if !c.has(feed.Source) {
-		return nil, c.unknownType(feed.Source)
-	}
-	if len(raw.State) > 0 {
-		if change.State, err = c.itemValue(feed.Source, admin.Item{Pages: raw.State}); err != nil {
-			return nil, err
-		}
-	}
-	return json.Marshal(change)
 }
 
 // TopicPath returns the path of a method of a topic.

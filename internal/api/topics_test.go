@@ -43,7 +43,9 @@ func TestTopicStreamResumes(t *testing.T) {
 			t.Fatalf("got %+v, want %s", e, want)
 		}
 	}
-	for id, want := range map[string]int{"0:4": http.StatusGone, "1:0": http.StatusBadRequest, "0:1,0:2": http.StatusBadRequest} {
+	for id, want := range map[string]int{
+		"0:4": http.StatusUnprocessableEntity, "1:0": http.StatusUnprocessableEntity, "0:1,0:2": http.StatusBadRequest,
+	} {
 		r := get(id)
 		if r.Body.Close(); r.StatusCode != want {
 			t.Errorf("from %s: got status %d, want %d", id, r.StatusCode, want)

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"time"
 
-	"chainmail/admin"
 	"chainmail/internal/calls"
 )
 
@@ -80,7 +79,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 		for e, err := range events(ctx, typ) {
 			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
 			if err == nil && len(e.State) > 0 {
-				out.Value, err = h.types.itemValue(typ, admin.Item{Pages: e.State})
+				out.Value, err = h.types.itemValue(typ, e.State)
 			}
 			if !yield(out.event(), cmp.Or(context.Cause(ctx), err)) {
 				return
