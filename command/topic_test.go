@@ -57,7 +57,7 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"topic publish births k 13 --idempotency-key a", exitOK, ""},
 		{"topic publish births k 13 --idempotency-key a", exitOK, ""},
 		{"topic publish births k 14", exitOK, ""},
-		{`topic publish births k "x"`, exitFailed, "does not fit"},
+		{`topic publish births k "x"`, exitFailed, "does not fit; write integer"},
 		{"topic publish births k 1 --token limited", exitFailed, "forbidden"},
 		{"topic read people --token limited", exitFailed, "forbidden"},
 		{"topic read births --from 0:1 --limit 1 --token limited", exitOK, "k  14"},

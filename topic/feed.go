@@ -54,7 +54,7 @@ func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
 func newFeed[T any](name, source string, o Options, read func(pages map[string][]byte) (T, error)) *Topic[Change[T]] {
 	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (Change[T], error) { return readChange(raw, read) }))
 	d := t.d
-	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange])}, &host.Feed{Source: source, Message: d.changeMessage}
+	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange]), nil}, &host.Feed{Source: source, Message: d.changeMessage}
 	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
 	return t
 }

@@ -107,7 +107,7 @@ func New[T any](name string, o Options) *Topic[T] {
 			}
 			return d.typ.Encode(&first)
 		}}, true)
-	d.typ.Topic = untyped{d, boxed(t.decode)}
+	d.typ.Topic = untyped{d, boxed(t.decode), t.publishJSON}
 	return t
 }
 
@@ -174,12 +174,8 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 //
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
-func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
-	return publishAll(ctx, t.d, a, records, func(part []Record[T]) ([]byte, error) { return t.d.typ.Encode(&part) }, opts)
-}
-
-func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, records []Record[T],
-	encode func([]Record[T]) ([]byte, error), opts []rpc.Option) (err error) {
+func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) (err error) {
+	d := t.d
 	if d.publish == nil {
 		return d.errIsFeed()
 	}
@@ -189,9 +185,8 @@ func publishAll[T any](ctx context.Context, d *definition, a actor.Asker, record
 	}
 	bodies := make([][]byte, d.Partitions)
 	for n, part := range parts {
-		if bodies[n], err = encode(part); err != nil {
-			return err
-		} else if err := checkBatch(bodies[n], len(part)); err != nil {
+		bodies[n], err = d.typ.Encode(&part)
+		if err = cmp.Or(err, checkBatch(bodies[n], len(part))); err != nil {
 			return d.rejected("publish", err.Error())
 		}
 	}

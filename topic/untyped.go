@@ -1,15 +1,18 @@
 package topic
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"iter"
+	"reflect"
 	"strconv"
 
 	"chainmail/actor"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
+	"chainmail/internal/schema"
 	"chainmail/rpc"
 )
 
@@ -17,7 +20,8 @@ import (
 // rawChanges.
 type untyped struct {
 	*definition
-	decode decoder[any]
+	decode      decoder[any]
+	publishJSON func(context.Context, actor.Asker, []Record[json.RawMessage], []rpc.Option) error // nil for a change feed
 }
 
 func boxed[T any](decode decoder[T]) decoder[any] {
@@ -26,10 +30,24 @@ func boxed[T any](decode decoder[T]) decoder[any] {
 
 // PublishJSON is like Topic.PublishBatch.
 func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts ...rpc.Option) error {
-	return publishAll(ctx, u.definition, a, records, func(part []Record[json.RawMessage]) ([]byte, error) {
-		text, _ := json.Marshal(part) // cannot fail for JSON that was decoded
-		return u.publish.FromJSON(text)
-	}, opts)
+	if u.publishJSON == nil {
+		return u.errIsFeed()
+	}
+	return u.publishJSON(ctx, a, records, opts)
+}
+
+// publishJSON decodes each value separately, so that an error describes a value and not the list.
+func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts []rpc.Option) error {
+	var typed []Record[T]
+	for i, r := range records {
+		typed = append(typed, Record[T]{Key: r.Key})
+		in := json.NewDecoder(bytes.NewReader(r.Value))
+		in.DisallowUnknownFields()
+		if err := in.Decode(&typed[i].Value); err != nil {
+			return core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v", t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
+		}
+	}
+	return t.PublishBatch(ctx, a, typed, opts...)
 }
 
 // StartOffsets parses from, which may also be "oldest", "end" or "", and checks the offsets. If a
