@@ -27,7 +27,11 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 			return nil, core.Errorf(core.AppBadBody, "type %s: %v", m.d.Name, err)
 		}
 	}
-	return m.d.Encode(v)
+	body, err := m.d.Encode(v)
+	if err != nil { // for example, it is nested too deeply
+		return nil, core.Errorf(core.AppBadBody, "%v", err)
+	}
+	return body, nil
 }
 
 // ToJSON converts an answer of m, or an element of its stream, to JSON.
