@@ -81,7 +81,8 @@ func marshalJSON(v any) ([]byte, error) {
 }
 
 // ShowState renders a key's pages as human-readable JSON: fields with their values, and containers
-// with the number of their pages. Values that JSON cannot represent are shown as text.
+// with the number of their pages. Values that JSON cannot represent are shown as text. The
+// tag json renames or hides a field; its options do not apply.
 func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 	if d.IsNewer(pages) {
 		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
@@ -95,8 +96,11 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 	out := map[string]any{}
 	state := reflect.New(d.State).Elem()
 	for _, f := range d.plan {
+		if f.jsonName == "" {
+			continue
+		}
 		if f.isContainer {
-			out[f.name] = map[string]int{"pages": countPages(pages, f.name+"/")}
+			out[f.jsonName] = map[string]int{"pages": countPages(pages, f.name+"/")}
 			continue
 		}
 		v := state.FieldByIndex(f.index)
@@ -107,10 +111,10 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 		}
 		b, err := marshalJSON(v.Addr().Interface())
 		if err != nil { // not every value can be JSON
-			out[f.name] = fmt.Sprintf("%+v", v.Interface())
+			out[f.jsonName] = fmt.Sprintf("%+v", v.Interface())
 			continue
 		}
-		out[f.name] = json.RawMessage(b)
+		out[f.jsonName] = json.RawMessage(b)
 	}
 	return json.Marshal(out)
 }

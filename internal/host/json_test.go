@@ -56,12 +56,17 @@ func TestAskJSON(t *testing.T) {
 	}
 }
 
-// A field that JSON cannot represent does not prevent the others from being shown.
+// A field that JSON cannot represent does not prevent the others from being shown. Tags apply.
 func TestShowState(t *testing.T) {
 	type state struct {
 		F float64
 		V *structpb.Value
 		M actor.Map[string, int]
+
+		Named  int                         `json:"named,omitempty"`
+		Secret int                         `json:"-"`
+		Group  struct{ L actor.List[int] } `json:"group"`
+		Hidden struct{ L actor.List[int] } `json:"-"`
 	}
 	pages := program(t, actor.Protobuf, map[string]core.Page{}, func(s *state) {
 		s.F, s.V = math.Inf(1), structpb.NewBoolValue(true)
@@ -72,7 +77,7 @@ func TestShowState(t *testing.T) {
 		kept[name] = p.Data
 	}
 	got, err := host.TypeOf(actor.NewType("typ", actor.Options[state]{Codec: actor.Protobuf})).ShowState(kept)
-	if want := `{"F":"+Inf","M":{"pages":1},"V":true}`; err != nil || string(got) != want {
+	if want := `{"F":"+Inf","M":{"pages":1},"V":true,"group.L":{"pages":0},"named":0}`; err != nil || string(got) != want {
 		t.Errorf("%s, %v; %s is wanted", got, err, want)
 	}
 }

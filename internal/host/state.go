@@ -2,6 +2,7 @@ package host
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
@@ -15,6 +16,7 @@ import (
 // field describes a persisted field of a state. It has one page, or several if it is a container.
 type field struct {
 	name         string // of its page; the pages of a container begin with this name and "/"
+	jsonName     string // in ShowState; "" if the tag json:"-" hides it
 	index        []int  // see reflect.Value.FieldByIndex
 	isContainer  bool
 	isComparable bool         // comparing with == detects every change, see isComparable
@@ -60,6 +62,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		if parent.name != "" {
 			x.name = parent.name + "." + tag
 		}
+		x.jsonName = jsonName(f, tag, parent)
 		if tag == "" || len(x.name) > maxPageName || strings.ContainsAny(tag, "/@") {
 			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q", f.Name, t, maxPageName, x.name)
 		}
@@ -91,6 +94,18 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		d.plan = append(d.plan, x)
 	}
 	return nil
+}
+
+// jsonName returns field.jsonName for a field f of parent. page is its name if it has none in JSON.
+func jsonName(f reflect.StructField, page string, parent field) string {
+	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	switch isNested := parent.name != ""; {
+	case f.Tag.Get("json") == "-" || isNested && parent.jsonName == "":
+		return ""
+	case isNested:
+		return parent.jsonName + "." + cmp.Or(name, page)
+	}
+	return cmp.Or(name, page)
 }
 
 // promotes reports whether an embedded type has exported fields.
