@@ -78,6 +78,7 @@ func (l *longRequests) sendEvents(w http.ResponseWriter, r *http.Request, events
 			setEventStreamHeaders(w)
 			began = true
 		}
+		defer l.limitStall(w, r)()
 		return flush(w, text)
 	}
 	sendProblem := func(err error) {

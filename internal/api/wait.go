@@ -23,6 +23,10 @@ const (
 	totalWaitsFactor = 4
 	// eventWriteTimeout is the write timeout for each server-sent event.
 	eventWriteTimeout = 30 * time.Second
+	// A stream whose write takes longer than stallTimeout is stalled. It holds a page of several
+	// megabytes meanwhile, so a caller may have only maxStalls of them.
+	stallTimeout = 2 * time.Second
+	maxStalls    = 8
 )
 
 // longRequests runs the requests that stay open for minutes: event streams and blocking queries. It
@@ -32,6 +36,7 @@ type longRequests struct {
 	coord                  *coordinator.Coordinator // of node
 	auth                   *authorizer
 	clusterWaits, keyWaits waiters
+	stalls                 waiters       // see limitStall
 	views                  budget        // for the keys that prefix watchers remember
 	closed                 chan struct{} // closed by Server.Close
 }
@@ -131,6 +136,25 @@ func flush(w http.ResponseWriter, text string) bool {
 	defer c.SetWriteDeadline(time.Time{})
 	_, err := io.WriteString(w, text)
 	return err == nil && c.Flush() == nil
+}
+
+// limitStall aborts the write that follows if it stalls, and too many others have. Call done after
+// the write.
+func (l *longRequests) limitStall(w http.ResponseWriter, r *http.Request) (done func()) {
+	exits := make(chan func(), 1)
+	timer := time.AfterFunc(stallTimeout, func() {
+		exit, ok := l.stalls.enter(l.auth.callerOf(r), maxStalls)
+		if !ok {
+			exit = func() {}
+			http.NewResponseController(w).SetWriteDeadline(time.Now())
+		}
+		exits <- exit
+	})
+	return func() {
+		if !timer.Stop() {
+			(<-exits)()
+		}
+	}
 }
 
 // limitWrites sets the write deadline to eventWriteTimeout from now. It ignores errors, because the
