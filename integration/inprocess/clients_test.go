@@ -9,6 +9,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/transport"
@@ -60,6 +61,10 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		return wire.Append(nil, ms, 0)
 	}
 	plain := func(*core.Ask) {}
+	// wrapped is a call with a caller's idempotency key, which is changed before and after it is wrapped.
+	wrapped := func(inner, outer func(*core.Ask)) []byte {
+		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", ""); outer(a) }))
+	}
 
 	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != core.CodeOK {
 		t.Fatalf("a message to a key: %+v, %v", r, err)
@@ -90,6 +95,15 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"a reminder":  frame(add(func(a *core.Ask) { a.Method = "@remind" })),
 		"an idle key": frame(add(func(a *core.Ask) { a.Method = core.IdleMethod })),
 		"a touch":     frame(add(func(a *core.Ask) { a.Method = core.TouchMethod })),
+
+		"a delivery":        frame(add(func(a *core.Ask) { a.Method = core.DeliverMethod })),
+		"a fetch":           frame(add(func(a *core.Ask) { a.Method = core.FetchMethod })),
+		"a list of calls":   frame(add(func(a *core.Ask) { a.Key.Type, a.Method = core.CallType, calls.ListMethod })),
+		"a wrapped restore": wrapped(func(a *core.Ask) { a.Method = kinds.RestoreMethod }, plain),
+		"a wrapped list":    wrapped(func(a *core.Ask) { a.Method = calls.ListMethod }, plain),
+		"a wrapped mark":    wrapped(func(a *core.Ask) { a.Key.Type = core.MarkType }, plain),
+		"a wrapped path":    wrapped(plain, func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} }),
+		"another's record":  wrapped(plain, func(a *core.Ask) { a.Key.Name = "other" }),
 	} {
 		if r, err := send(calls.KindCall, b); !errors.Is(err, bad) {
 			t.Errorf("%s: %+v, %v", what, r, err)

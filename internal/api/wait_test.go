@@ -38,11 +38,7 @@ func TestWaitsAreBounded(t *testing.T) {
 	defer s.Close()
 	paths := []string{"/v1/events", "/v1/placement?index=1000000000&wait=5m", "/v1/changes?index=1000000000&wait=5m"}
 	answers := make(chan int, maxClusterWaits)
-	waiting := func() int {
-		s.long.clusterWaits.mu.Lock()
-		defer s.long.clusterWaits.mu.Unlock()
-		return s.long.clusterWaits.total
-	}
+	waiting := s.long.clusterWaits.count
 	get := func(path string) int {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
