@@ -108,3 +108,21 @@ func FuzzParse(f *testing.F) {
 		ParseInt(b)
 	})
 }
+
+// FuzzWatch parses a resume token, the request of a watcher, and the answer to it.
+func FuzzWatch(f *testing.F) {
+	f.Add([]byte("1.2.3@m"))
+	f.Add(AppendWatch(nil, core.Stamp{Seq: 1}, true))
+	f.Add((&Event{Whole: true, Pages: map[string][]byte{"N": {1}, "gone": nil}}).append(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if stamp, err := ParseStamp(string(b)); err == nil {
+			if x := RunWatch(&core.Execute{Request: core.Request{Body: AppendWatch(nil, stamp, false)}}); x.AppCode == core.AppInvalid {
+				t.Errorf("the request for the token %q is refused: %s", b, x.Text)
+			}
+		}
+		RunWatch(&core.Execute{Request: core.Request{Body: b}})
+		if events, _ := ParseEvents(b); len(events) > len(b) {
+			t.Errorf("%d bytes have %d events", len(b), len(events))
+		}
+	})
+}

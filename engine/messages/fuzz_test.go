@@ -19,7 +19,7 @@ func FuzzFormats(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		formats := func() []format {
 			return []format{new(Message), new(batch), new(fetch), new(cursor), new(callBody),
-				new(controlBody), new(Outcome), new(stepRequest)}
+				new(controlBody), new(Outcome), new(stepRequest), new(request), new(peer)}
 		}
 		again := formats()
 		for i, v := range formats() {

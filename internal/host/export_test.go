@@ -42,3 +42,5 @@ func (h *Host) RunNow(e *core.Execute) (x *core.Executed, streams int) {
 	defer i.mu.Unlock()
 	return h.dispatch(e, i), len(i.streams)
 }
+
+var ParseClaim = parseClaim

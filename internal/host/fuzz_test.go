@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"reflect"
 	"testing"
@@ -227,5 +228,39 @@ func FuzzShow(f *testing.F) {
 			}()
 			st.Undo()
 		}
+	})
+}
+
+func FuzzNextTick(f *testing.F) {
+	for _, expression := range []string{"0 7 * * MON", "*/20 * 2 1-31/2 JAN,oct ?", "@daily", "@every 1s", "TZ=UTC", "0 0 30 2 *"} {
+		f.Add(expression, "Europe/Oslo", uint32(1824942600))
+	}
+	f.Fuzz(func(t *testing.T, expression, zone string, seconds uint32) {
+		after := time.Unix(int64(seconds), 0)
+		if next, err := host.NextTick(expression, zone, after); err == nil && (!next.After(after) || next.After(after.AddDate(11, 0, 0))) {
+			t.Errorf("%q in %q: got %s after %s", expression, zone, next, after)
+		}
+	})
+}
+
+// FuzzIndexQuery parses a text as a value of an index, as a cursor, and as the claim of a unique value.
+func FuzzIndexQuery(f *testing.F) {
+	typ := actor.NewType("fuzzed", actor.Options[sample]{})
+	actor.Unique(typ, "n", func(*sample) []int8 { return nil })
+	d := host.TypeOf(typ)
+	f.Add("-128")
+	f.Add("bi8AAWs")
+	f.Add("\x01k\x01t")
+	f.Fuzz(func(t *testing.T, text string) {
+		index := d.Index("n")
+		if value, err := index.Parse(text); err == nil {
+			if again, err := index.Parse(fmt.Sprint(index.Show(value))); again != value || err != nil {
+				t.Errorf("%q is shown as %v: %v", text, index.Show(value), err)
+			}
+		}
+		if _, err := d.Count(t.Context(), calls.Via(nobody{}), host.FindQuery{Index: index, Cursor: text}); err == nil {
+			t.Errorf("the cursor %q ends a query without asking a member", text)
+		}
+		host.ParseClaim([]byte(text))
 	})
 }

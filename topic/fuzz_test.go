@@ -1,0 +1,23 @@
+package topic
+
+import (
+	"testing"
+
+	"chainmail/actor"
+)
+
+// FuzzSegment reads arbitrary bytes as a segment of a change feed. No event may precede the offset.
+func FuzzSegment(f *testing.F) {
+	feed := NewCounterFeed("feed", Options{})
+	records := feed.d.changeMessage("k", "1.1.1@m", map[string][]byte{"n": {1}}).Body
+	segment, _ := actor.CBOR.Marshal([]batch{{Offset: 4, Count: 1, Records: records}, {Offset: 5, Count: 1, Records: records}})
+	f.Add(segment, uint64(5))
+	f.Fuzz(func(t *testing.T, data []byte, offset uint64) {
+		c, _ := readSegment(&state{Batches: data}, readRequest{Offset: offset})
+		for e, err := range (reader[Change[int64]]{definition: feed.d, decode: feed.decode}).events(0, c.Batches, offset, noEnd) {
+			if err == nil && e.Offset < offset {
+				t.Errorf("got offset %d, want at least %d", e.Offset, offset)
+			}
+		}
+	})
+}
