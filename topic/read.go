@@ -70,7 +70,8 @@ func (i Info) offsets(of func(PartitionInfo) uint64) Offsets {
 //
 // The events of a partition come in order, without gaps or repeats. While a partition is unavailable, Read waits
 // for it. It ends with an error when ctx ends, and with rpc.ErrCompacted if the next event is no longer retained.
-// An offset beyond the end of its partition is rpc.ErrRejected. Read holds about 1 MiB for each partition.
+// An offset beyond the end of its partition is rpc.ErrRejected.
+// Read holds about 1 MiB for each partition.
 func (t *Topic[T]) Read(ctx context.Context, a actor.Asker, from Offsets) iter.Seq2[Event[T], error] {
 	return reader[T]{t.d, t.decode, a}.forward(ctx, from)
 }

@@ -174,7 +174,7 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 //
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
-func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) (err error) {
+func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
 	d := t.d
 	if d.publish == nil {
 		return d.errIsFeed()
@@ -184,6 +184,7 @@ func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Re
 		parts[d.partitionOf(r.Key)] = append(parts[d.partitionOf(r.Key)], r)
 	}
 	bodies := make([][]byte, d.Partitions)
+	var err error
 	for n, part := range parts {
 		bodies[n], err = d.typ.Encode(&part)
 		if err = cmp.Or(err, checkBatch(bodies[n], len(part))); err != nil {

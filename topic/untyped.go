@@ -44,7 +44,8 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 		in := json.NewDecoder(bytes.NewReader(r.Value))
 		in.DisallowUnknownFields()
 		if err := in.Decode(&typed[i].Value); err != nil {
-			return core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v", t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
+			return core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v",
+				t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
 		}
 	}
 	return t.PublishBatch(ctx, a, typed, opts...)

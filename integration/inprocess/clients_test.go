@@ -61,7 +61,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		return wire.Append(nil, ms, 0)
 	}
 	plain := func(*core.Ask) {}
-	// wrapped is a call with a caller's idempotency key, which is changed before and after it is wrapped.
+	// wrapped returns a call with a caller's idempotency key, changed before and after wrapping.
 	wrapped := func(inner, outer func(*core.Ask)) []byte {
 		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", ""); outer(a) }))
 	}

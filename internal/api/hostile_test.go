@@ -27,7 +27,7 @@ import (
 // secret is stored in a key of the type person, and therefore in its index and its change feed.
 const secret = "s3cret"
 
-// featureServer is the server of a member with an index, a topic, a change feed, a workflow and cron.
+// featureServer serves a member with an index, a topic, a change feed, a workflow and cron.
 type featureServer struct {
 	*Server
 	t *testing.T

@@ -141,7 +141,7 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
 	isBackward := boolParam(r, "backward", false)
-	// Check the offsets first. An error status stops a browser's EventSource, but an error inside the
+	// Check the offsets first. An error status stops a browser's EventSource, but one inside the
 	// stream makes it reconnect.
 	at, err := t.StartOffsets(ctx, h.node, resumeToken(r), isBackward)
 	if err != nil {

@@ -243,7 +243,7 @@ func FuzzNextTick(f *testing.F) {
 	})
 }
 
-// FuzzIndexQuery parses a text as a value of an index, as a cursor, and as the claim of a unique value.
+// FuzzIndexQuery parses a text as a value of an index, as a cursor, and as a claim.
 func FuzzIndexQuery(f *testing.F) {
 	typ := actor.NewType("fuzzed", actor.Options[sample]{})
 	actor.Unique(typ, "n", func(*sample) []int8 { return nil })
