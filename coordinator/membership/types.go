@@ -24,8 +24,8 @@ type Type struct {
 	Methods  []string `json:"methods,omitempty"` // sorted
 }
 
-// TypeSet is the list of types of one or more members. Members with identical types refer to the
-// same set.
+// TypeSet is a list of actor types that the placement stores once for all members whose binaries
+// have exactly these types.
 type TypeSet struct {
 	ID    uint64 `json:"id"` // the revision that added the set; 0 means no set
 	Types []Type `json:"types"`
@@ -159,8 +159,8 @@ func (p *draft) declareTypes(types []Type) (moves bool) {
 	return moves
 }
 
-// typeSet returns the ID of the TypeSet with exactly these types, and adds one if necessary. It
-// returns 0 if types is nil.
+// typeSet returns the ID under which the placement stores this list of actor types, and adds the
+// list if it is new. It returns 0 if types is nil.
 func (p *draft) typeSet(types []Type) uint64 {
 	if types == nil {
 		return 0
@@ -175,7 +175,7 @@ func (p *draft) typeSet(types []Type) uint64 {
 	return id
 }
 
-// pruneTypes removes the sets that no member has any more.
+// pruneTypes removes from the placement the lists of actor types that no member has any more.
 func (p *draft) pruneTypes() {
 	unused := func(s TypeSet) bool {
 		return !slices.ContainsFunc(p.Members, func(m Member) bool { return m.Types == s.ID })
@@ -197,7 +197,7 @@ type Missing struct {
 func (m Missing) String() string {
 	what := "type " + m.Type
 	if schemaVersion, ok := strings.CutPrefix(m.Method, SchemaPrefix); ok {
-		what = "form " + schemaVersion + " of the states of type " + m.Type
+		what = "schema version " + schemaVersion + " of type " + m.Type
 	} else if m.Method != "" {
 		what = "method " + m.Method + " of " + what
 	}

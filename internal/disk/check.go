@@ -20,8 +20,8 @@ var (
 	ErrDamaged = errors.New("store is damaged")
 )
 
-// Visit is called with each entry of a bucket. It must not keep key and value. If it returns an
-// error, the file counts as damaged.
+// Visit is a callback with which the check of a bbolt file validates each entry of a bucket. It
+// must not keep key and value. If it returns an error, the file counts as damaged.
 type Visit func(bucket string, key, value []byte) error
 
 // LockTimeout is how long to wait for another process to release the file lock. lockPoll is the
@@ -31,9 +31,9 @@ const (
 	lockPoll    = 20 * time.Millisecond
 )
 
-// CheckBolt runs InspectBolt on a file while holding bbolt's file lock, because a file that
-// another process is writing would look damaged. If the lock is not released within LockTimeout,
-// it returns bbolt's ErrTimeout.
+// CheckBolt checks a bbolt file for corruption; see InspectBolt. It holds bbolt's file lock
+// meanwhile, because a file that another process is writing would look damaged. If it cannot get
+// the lock within LockTimeout, it returns bbolt's ErrTimeout.
 func CheckBolt(path string, visit Visit) (info os.FileInfo, buckets []string, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -66,7 +66,8 @@ func lock(f *os.File) error {
 	}
 }
 
-// BoltOptions returns the options for opening a checked file. Each caller gets its own copy.
+// BoltOptions returns the options with which to open a bbolt file, so that it stays in the format
+// that CheckBolt accepts. Each caller gets its own copy.
 func BoltOptions() *bbolt.Options {
 	return &bbolt.Options{Timeout: LockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 }
@@ -85,12 +86,5 @@ func Create(path string, fill func(path string) error) error {
 	if err := fill(fresh); err != nil {
 		return err
 	}
-	if err := os.Rename(fresh, path); err != nil {
-		return err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return Rename(fresh, path)
 }

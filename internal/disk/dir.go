@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// syncFile is replaced in tests, which cannot otherwise observe whether a directory was synced.
+// syncFile fsyncs an open directory. It is a variable so that tests can observe the calls.
 var syncFile = (*os.File).Sync
 
 // SyncDir fsyncs a directory, which makes its entries durable. It does nothing if the file system

@@ -71,7 +71,7 @@ const (
 
 var order = binary.NativeEndian
 
-// boltMeta is the content of a meta page.
+// boltMeta is the content of a bbolt meta page, which locates the root of the file's B+tree.
 type boltMeta struct {
 	pageSize, root, freelist, pages, txid uint64
 }
@@ -133,7 +133,7 @@ type walk struct {
 	free []*frame // reusable buffers
 }
 
-// frame holds the bytes and parsed elements of a page that is being walked.
+// frame holds the bytes and parsed elements of a bbolt page while it is being checked.
 type frame struct {
 	page []byte
 	es   []element
@@ -145,8 +145,8 @@ type element struct {
 	page       uint64 // child page, for an element of a branch page
 }
 
-// bucket walks the tree of a bucket. A small bucket is stored inline: its only page follows its
-// header.
+// bucket checks the B+tree of a bbolt bucket, and calls visit for each entry. A small bucket is
+// stored inline: its only page follows its header.
 func (w *walk) bucket(name string, value []byte, visit Visit) error {
 	entry := func(e *element) error {
 		if e.flags != 0 {
@@ -170,8 +170,8 @@ func (w *walk) bucket(name string, value []byte, visit Visit) error {
 	return err
 }
 
-// tree walks a page and all pages below it. Their keys must be at least lo and below hi. nil means
-// no limit.
+// tree checks a bbolt page and all pages below it, and calls the function leaf for each entry.
+// Their keys must be at least lo and below hi. nil means no limit.
 func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	f := new(frame)
 	if n := len(w.free); n > 0 {
@@ -204,7 +204,7 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	return w.children(es, hi, leaf)
 }
 
-// children walks the trees below the elements of a branch.
+// children checks the subtrees below the elements of a bbolt branch page.
 func (w *walk) children(es []element, hi []byte, leaf func(*element) error) error {
 	for i := range es {
 		end := hi
@@ -218,7 +218,7 @@ func (w *walk) children(es []element, hi []byte, leaf func(*element) error) erro
 	return nil
 }
 
-// page reads a page together with its overflow pages.
+// page reads a bbolt page and its overflow pages into f, and validates its header.
 func (w *walk) page(id uint64, f *frame) error {
 	if id >= w.m.pages {
 		return fmt.Errorf("page %d is beyond the end", id)
@@ -252,9 +252,9 @@ func (w *walk) page(id uint64, f *frame) error {
 	return nil
 }
 
-// elements parses the elements of a page into es, which must be empty, and returns it. The keys
-// must be ascending and the data contiguous, as bbolt writes them. This is checked because bbolt
-// has no page checksums, so a corrupt count or size would silently hide elements.
+// elements parses the elements of a bbolt page into es, which must be empty, and returns it. The
+// keys must be ascending and the data contiguous, as bbolt writes them. This is checked because
+// bbolt has no page checksums, so a corrupt count or size would silently hide elements.
 func elements(page []byte, es []element) ([]element, error) {
 	branch, count := order.Uint16(page[8:]) == branchFlag, int(order.Uint16(page[10:]))
 	if count > (len(page)-pageHeader)/elemSize {

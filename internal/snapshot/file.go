@@ -101,7 +101,8 @@ func blockChecksum(head, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
 }
 
-// Write appends a part. Its keys must sort after all keys that were written before.
+// Write appends a batch of keys to the snapshot file. They must sort after all keys that were
+// written before.
 func (w *Writer) Write(p *Part) error {
 	b, err := p.Append(nil)
 	if err != nil {
@@ -180,8 +181,8 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	return kind, body, nil
 }
 
-// Next returns the next part. After the last one it verifies the trailer, and returns io.EOF if
-// the whole file is intact.
+// Next returns the next batch of keys in the snapshot file. After the last one it verifies the
+// trailer, and returns io.EOF if the whole file is intact.
 func (r *Reader) Next() (*Part, error) {
 	sum := r.sum.Sum(nil)
 	kind, b, err := r.block()
@@ -206,8 +207,9 @@ func (r *Reader) Next() (*Part, error) {
 	return p, nil
 }
 
-// mayFollow reports whether next may be the part after prev: it continues the keys of prev's type
-// if prev announces more, and begins a later type otherwise.
+// mayFollow reports whether two consecutive batches of keys in a snapshot file are in order. The
+// second must continue the keys of the same type if prev.More is set, and begin a later type
+// otherwise.
 func mayFollow(prev, next *Part) bool {
 	if !prev.More {
 		return prev.Type < next.Type
@@ -221,7 +223,7 @@ func mayFollow(prev, next *Part) bool {
 func (r *Reader) end(b, sum []byte) error {
 	var e End
 	if json.Unmarshal(b, &e) != nil || string(e.SHA256) != string(sum) || e.Keys != r.keys || r.last != nil && r.last.More {
-		return fmt.Errorf("%w: its end does not belong to it", ErrDamaged)
+		return fmt.Errorf("%w: the trailer does not match the content (checksum or key count)", ErrDamaged)
 	}
 	if _, err := r.r.ReadByte(); err != io.EOF {
 		return fmt.Errorf("%w: there are more data after its end", ErrDamaged)
