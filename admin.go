@@ -39,7 +39,8 @@ type Coordinator interface {
 	Abort(ctx context.Context, id string) (admin.Change, error)
 }
 
-// memberChanges implements Coordinator.
+// memberChanges is the Coordinator that applications use to change the members of the cluster. It
+// adds estimates and progress reports to the internal coordinator.
 type memberChanges struct {
 	*coordinator.Coordinator
 	reporter *report.Reporter
@@ -125,7 +126,8 @@ type Admin interface {
 	Crash() error
 }
 
-// operator implements Admin.
+// operator is the Admin of a Node, through which operators inspect and repair the cluster. It
+// forwards each call to a component of the member.
 type operator struct {
 	*report.Reporter
 	n *parts

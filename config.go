@@ -160,7 +160,7 @@ type Disk interface {
 // member calls Usage ten times a second, and refuses new calls while usage is 90% of the limit or more.
 type Memory interface{ Usage() (used, limit uint64) }
 
-// tcp is the default Network.
+// tcp is the default Network, which connects members over the operating system's TCP.
 type tcp struct{}
 
 func (tcp) Listen(ctx context.Context, addr string) (net.Listener, error) {
@@ -227,7 +227,7 @@ const (
 	nodeIDFile  = "node-id"
 )
 
-// complete fills in the defaults, then calls Check.
+// complete fills in the defaults of unset settings, and then validates the configuration.
 func (c *Config) complete() error {
 	if c.Dev {
 		if c.DataDir != "" || len(c.RetryJoin) > 0 || c.BootstrapExpect > 0 {

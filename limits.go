@@ -31,10 +31,11 @@ type Limits struct {
 	ClientBytes       int // total size of these calls
 }
 
-// DefaultLimits returns the defaults of Limits.
+// DefaultLimits returns the resource limits that a member has unless others are configured.
 func DefaultLimits() Limits { return Limits{}.complete() }
 
-// namedLimit is a field of Limits with its name in config.hcl and its default.
+// namedLimit describes one resource limit, so that code can loop over all fields of Limits: its
+// name in config.hcl, a pointer to the field, and its default.
 type namedLimit struct {
 	name      string
 	value     *int

@@ -36,7 +36,8 @@ type Messages interface {
 
 func (o operator) Messages() Messages { return delivery{o.n} }
 
-// delivery implements Messages.
+// delivery is the Messages of a Node, through which operators list, retry, discard and pause
+// durable messages.
 type delivery struct{ n *parts }
 
 func (d delivery) List(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
@@ -81,7 +82,8 @@ func (d delivery) Resume(ctx context.Context) error {
 	return err
 }
 
-// control commits a command, and returns a placement of this member that reflects it.
+// control pauses or resumes the delivery of durable messages, or begins or ends a snapshot, as cmd
+// says. It waits until this member's placement reflects that, and returns the placement.
 func (d delivery) control(ctx context.Context, cmd membership.DeliveryCommand) (*membership.Placement, error) {
 	version, err := d.n.coord.ControlDelivery(ctx, cmd)
 	if err == nil {

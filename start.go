@@ -128,7 +128,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	return nil
 }
 
-// run starts the goroutines.
+// run starts the member's background goroutines, which are listed at the type parts.
 func (n *parts) run() {
 	n.self.Start(n.ctx, member.Parts{Coordinator: n.coord, Engine: n.engine, Host: n.host, Caller: n.caller, Reporter: n.reporter,
 		Watch: &n.watch, Store: n.store, Changes: &n.changes, AllowClient: n.cfg.AllowClient, OnRemoved: n.cfg.OnRemoved})
@@ -270,7 +270,8 @@ const (
 	assumedMemory = 1 << 30
 )
 
-// memoryLimit returns the memory limit of the process in bytes, or assumedMemory.
+// memoryLimit returns the memory limit of the process in bytes, from which the caches are sized.
+// If there is no limit, it returns assumedMemory.
 func (n *parts) memoryLimit() int64 {
 	limit := debug.SetMemoryLimit(-1)
 	if n.cfg.Memory != nil {
@@ -283,7 +284,8 @@ func (n *parts) memoryLimit() int64 {
 	return limit
 }
 
-// coreLimits returns the current limits of the engine.
+// coreLimits returns the current resource limits of the engine's cores, including the size of
+// their key cache.
 func (n *parts) coreLimits() core.Limits {
 	l := n.limits.Load().core()
 	l.CacheBytes = int(n.memoryLimit()/keyCacheDivisor) + 1

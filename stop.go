@@ -9,9 +9,10 @@ import (
 // closeTimeout is how long Close waits for an operation that hangs.
 const closeTimeout = 10 * time.Second
 
-// close stops the member; orderly selects Node.Close rather than Admin.Crash. Only the first call does the
-// work, and later calls wait for it on a channel. It does not use sync.Once, because a goroutine
-// blocked on one keeps the virtual clock of a synctest bubble from advancing.
+// close stops the member. If orderly is true, other replicas first take over its keys; otherwise
+// it stops as in a crash. Only the first call does the work, and later calls wait for it on a
+// channel. It does not use sync.Once, because a goroutine blocked on one keeps the virtual clock
+// of a synctest bubble from advancing.
 func (n *parts) close(orderly bool) error {
 	if n.caller.Drain() {
 		<-n.closed

@@ -16,15 +16,16 @@ import (
 // chainmail.Limits.State in a state, and to 1 GiB elsewhere.
 type Blob struct{ container[host.BlobKey, byte] }
 
-// blockSize is a trade-off. Smaller blocks have more per-page overhead (name and stamp). Larger
-// blocks replicate more bytes for a small change.
+// blockSize is the number of bytes of a Blob that one page stores. Smaller blocks have more
+// per-page overhead (name and stamp). Larger blocks replicate more bytes for a small change.
 const blockSize = 4 << 10
 
 // maximum returns the size up to which the Blob may be written: the limit, or the current size if
 // the Blob grew beyond that under an earlier, higher limit.
 func (b *Blob) maximum() int64 { return max(b.pages().MaxBytes(), b.Size()) }
 
-// writable returns the pages for writing. It panics if b is a copy of a state's container.
+// writable returns the pages that store the blob, for modification. It panics if b is a by-value
+// copy of a Blob in an actor's state.
 func (b *Blob) writable() *host.Pages {
 	host.Write(&b.container)
 	return b.pages()

@@ -35,9 +35,10 @@ func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) 
 	return defineIndex(t, &host.Index{Name: name}, values)
 }
 
-// Unique is like Index, but no two keys have the same value. A write that would give its key the value of
-// another one fails with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed
-// another one, or is deleted. Two keys that swap their values at the same time may both fail.
+// Unique defines a secondary index with a uniqueness constraint: no two keys have the same value.
+// The arguments are as for Index. A write that would give its key the value of another one fails
+// with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed another
+// one, or is deleted. Two keys that swap their values at the same time may both fail.
 //
 // The constraint holds from the time when chainmail.Admin.Indexes shows no unindexed key. After the index was added
 // or keys were restored, duplicates may exist or arise until then. The status names such a key, and its writes fail
@@ -78,14 +79,16 @@ type Hit[S any, V MapKey] struct {
 	Cursor string // for StartAfter; it is safe in a URL, and reveals the key and the value
 }
 
-// FindOption is an option of Find and Range. StartAfter returns one.
+// FindOption is an option for a query of a secondary index (Find and Range). StartAfter returns
+// one.
 type FindOption struct{ cursor string }
 
-// StartAfter makes a query continue after the hit with this Cursor. The cursor "" starts at the beginning.
+// StartAfter makes an index query continue after the result with this Hit.Cursor, for pagination.
+// The cursor "" starts at the beginning.
 func StartAfter(cursor string) FindOption { return FindOption{cursor} }
 
-// Page returns the first n of the hits of a query, and the cursor with which StartAfter continues
-// behind them. The cursor is "" if there are no more hits. n must be at least 1.
+// Page collects the first n results of an index query, for pagination. next is the cursor to pass
+// to StartAfter for the following ones, or "" if there are none. n must be at least 1.
 func Page[S any, V MapKey](hits iter.Seq2[Hit[S, V], error], n int) (page []Hit[S, V], next string, _ error) {
 	for hit, err := range hits {
 		if err != nil {
@@ -99,13 +102,14 @@ func Page[S any, V MapKey](hits iter.Seq2[Hit[S, V], error], n int) (page []Hit[
 	return page, "", nil
 }
 
-// Find yields the keys that have a value, sorted by key.
+// Find yields the keys that are indexed under the given value, with their states, sorted by key.
 func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	return x.Range(ctx, a, value, value, opts...)
 }
 
-// Range yields the keys that have a value between from and to, both included. They are sorted by value, and then
-// by key. A key comes once for each such value. If its value changes meanwhile, it may come twice, or be missed.
+// Range yields the keys with an indexed value in [from, to]. They are sorted by value, and then by
+// key. A key comes once for each such value. If its value changes meanwhile, it may come twice, or
+// be missed.
 func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
 	for _, o := range opts {
@@ -125,7 +129,8 @@ func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, o
 	}
 }
 
-// Count returns the number of keys that Find would yield. It takes about as long.
+// Count returns the number of keys that are indexed under the given value. It takes about as long
+// as Find.
 func (x *SecondaryIndex[S, V]) Count(ctx context.Context, a Asker, value V) (int, error) {
 	return x.t.d.Count(ctx, a, host.FindQuery{Index: x.x, From: nameOf(value), To: nameOf(value)})
 }

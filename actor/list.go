@@ -7,24 +7,26 @@ import (
 	"chainmail/internal/host"
 )
 
-// List is a list with a page for each element. Only added or replaced elements are replicated.
-// Each element has a number, its index, which stays the same when earlier elements are removed.
-// PopFront and Trim remove elements from the front, so a List can serve as a log or a queue. It is
-// persisted if it is a field of an actor's state, and is in memory only otherwise. At and All
-// return copies of the values. To change a value, call Set.
+// List is a list for an actor's state, with a page for each element, so that only added or
+// replaced elements are replicated. Each element has an index, which stays the same when earlier
+// elements are removed. PopFront and Trim remove elements from the front, so a List can serve as a
+// log or a queue. It is persisted if it is a field of an actor's state, and is in memory only
+// otherwise. At and All return copies of the values. To change a value, call Set.
 type List[T any] struct{ container[host.ListKey, T] }
 
-// writable returns the pages for writing. It panics if l is a copy of a state's container.
+// writable returns the pages that store the list, for modification. It panics if l is a by-value
+// copy of a List in an actor's state.
 func (l *List[T]) writable() *host.Pages {
 	host.Write(&l.container)
 	return l.pages()
 }
 
-// indexName returns the page name of an element or a block. The names sort like the numbers.
+// indexName returns the name of the page that stores element i of a List or block i of a Blob. The
+// names sort in numeric order.
 func indexName(i uint64) string { return string(binary.BigEndian.AppendUint64(nil, i)) }
 
-// pages returns the list's pages. On first use it decodes the bounds from the header
-// page, whose name is empty.
+// pages returns the pages that store the list. On first use it decodes the range of its indexes
+// from the header page, whose name is empty.
 func (l *List[T]) pages() *host.Pages {
 	p := host.Read(&l.container)
 	if !p.Decoded {
@@ -51,11 +53,11 @@ func setBounds(p *host.Pages, lo, hi uint64) {
 // Len returns the number of elements.
 func (l *List[T]) Len() int { return int(l.Next() - l.First()) }
 
-// First returns the number of the first element, which equals how many elements have been removed
+// First returns the index of the first element, which equals how many elements have been removed
 // from the front.
 func (l *List[T]) First() uint64 { return l.pages().Lo }
 
-// Next returns the number of the next element to be appended.
+// Next returns the index that the next appended element will get.
 func (l *List[T]) Next() uint64 { return l.pages().Hi }
 
 // Append adds elements at the end.
@@ -69,7 +71,7 @@ func (l *List[T]) Append(vs ...T) {
 	}
 }
 
-// At returns the element with number i. ok is false if there is none.
+// At returns the element with index i. ok is false if there is none.
 func (l *List[T]) At(i uint64) (v T, ok bool) {
 	p := l.pages()
 	if i < p.Lo || i >= p.Hi {
@@ -82,7 +84,7 @@ func (l *List[T]) At(i uint64) (v T, ok bool) {
 	return v, ok
 }
 
-// Set replaces the element with number i, and reports whether it exists.
+// Set replaces the element with index i, and reports whether it exists.
 func (l *List[T]) Set(i uint64, v T) bool {
 	p := l.writable()
 	if i < p.Lo || i >= p.Hi {
@@ -110,7 +112,7 @@ func (l *List[T]) PopBack() (v T, ok bool) {
 	return v, ok
 }
 
-// Trim removes all elements whose number is less than before.
+// Trim removes the elements from the front of the list up to, but not including, the given index.
 func (l *List[T]) Trim(before uint64) {
 	p := l.writable()
 	before = min(before, p.Hi)
@@ -123,11 +125,11 @@ func (l *List[T]) Trim(before uint64) {
 	setBounds(p, before, p.Hi)
 }
 
-// All iterates over the elements and their numbers, including elements that are appended during
+// All iterates over the elements and their indexes, including elements that are appended during
 // the iteration.
 func (l *List[T]) All() iter.Seq2[uint64, T] { return l.From(0) }
 
-// From iterates over the elements and their numbers, starting at number first.
+// From iterates over the elements and their indexes, starting at the given index.
 func (l *List[T]) From(first uint64) iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
 		for i := max(first, l.First()); i < l.Next(); i++ {
@@ -138,7 +140,7 @@ func (l *List[T]) From(first uint64) iter.Seq2[uint64, T] {
 	}
 }
 
-// Backward iterates over the elements and their numbers, from the last to the first.
+// Backward iterates over the elements and their indexes, from the last to the first.
 func (l *List[T]) Backward() iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
 		for i := l.Next(); i > l.First(); i-- {

@@ -13,10 +13,11 @@ type MapKey interface {
 	~string | ~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
 
-// Map is a map with a page for each entry. A change of one entry replicates only that entry. It is
-// persisted if it is a field of an actor's state, and is in memory only otherwise. Get and All
-// return copies of the values. To change a value, call Set. Entries are sorted by key. A string
-// key has at most about 1,000 bytes, because it is part of a page's name.
+// Map is a map for an actor's state, with a page for each entry, so that a change of one entry
+// replicates only that entry. It is persisted if it is a field of an actor's state, and is in
+// memory only otherwise. Get and All return copies of the values. To change a value, call Set.
+// Entries are sorted by key. A string key has at most about 1,000 bytes, because it is part of a
+// page's name.
 type Map[K MapKey, V any] struct{ container[K, V] }
 
 type container[K, V any] = host.Container[K, V]
@@ -78,8 +79,9 @@ func (m *Map[K, V]) from(first string) iter.Seq2[K, V] {
 		func(all *host.Names, name string) (string, bool) { return all.From(name, true) })
 }
 
-// entries iterates over the entries that first and next select. It looks each name up in the index,
-// because entries may be added or removed during the iteration.
+// entries iterates over the map in the order that two functions define: one returns the first page
+// name, the other the name after a given one. It looks each name up anew, because entries may be
+// added or removed during the iteration.
 func (m *Map[K, V]) entries(first func(*host.Names) (string, bool), next func(*host.Names, string) (string, bool)) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		p := host.Read(&m.container)
@@ -103,7 +105,8 @@ func (m *Map[K, V]) Clear() {
 	}
 }
 
-// nameOf encodes a key as a page name. The encoding preserves the order of the keys.
+// nameOf encodes a Map key as the name of its page, or an indexed value as its term. The encoding
+// preserves the order.
 func nameOf[K MapKey](k K) string {
 	v := reflect.ValueOf(k)
 	switch {

@@ -155,7 +155,8 @@ func (m *Method[Req, Resp]) Tell(ctx context.Context, a Asker, key string, req R
 	return err
 }
 
-// Request encodes the message without sending it. Asker.Invoke and Asker.Tell take the result.
+// Request builds the encoded call of this method for a key, without sending it. Send the result
+// with Asker.Invoke or Asker.Tell.
 func (m *Method[Req, Resp]) Request(key string, req Req) (rpc.Request, error) {
 	body, err := m.m.Type().Encode(&req)
 	c := m.m.Call(key, body)

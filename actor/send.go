@@ -34,28 +34,31 @@ func Send[Req, Resp any](ctx context.Context, m *Method[Req, Resp], key string, 
 	return m.m.SendDurably(ctx, key, &req, o)
 }
 
-// SendOption is an option of Send. Delay, ReplyTo and OnFailure return one.
+// SendOption is an option for sending a durable message with Send. Delay, ReplyTo and OnFailure
+// return one.
 type SendOption struct{ apply func(*host.SendOptions) }
 
-// Delay makes a message wait for d, on the clock of the sender's owner. It then runs after the messages that
-// were sent until then. A delayed message cannot be cancelled; use Remind for that.
+// Delay postpones a durable message by d, on the clock of the sender's owner. It then runs after
+// the messages that were sent until then. A delayed message cannot be cancelled; use Remind for
+// that.
 func Delay(d time.Duration) SendOption {
 	return SendOption{func(o *host.SendOptions) { o.Delay = d }}
 }
 
-// ReplyTo has the answer of a message sent to the method m of its sender, as a durable message. m must take
-// the type of that answer, which may have up to 1 MiB.
+// ReplyTo asks for the answer to a durable message: the sender receives it in its method m, also
+// as a durable message. m must take the type of that answer, which may have up to 1 MiB.
 func ReplyTo[Req, Resp any](m *Method[Req, Resp]) SendOption {
 	return SendOption{func(o *host.SendOptions) { o.ReplyTo = m.m }}
 }
 
-// OnFailure has a message that has failed sent to the method m of its sender, as a durable message. m must
-// take the same type. Received returns the error.
+// OnFailure lets the sender handle the failure of a durable message: the message is then sent back
+// durably to the sender's method m, which must take the same type. In m, Received returns the
+// error.
 func OnFailure[Req, Resp any](m *Method[Req, Resp]) SendOption {
 	return SendOption{func(o *host.SendOptions) { o.OnFailure = m.m }}
 }
 
-// Envelope describes a durable message to its handler.
+// Envelope tells a handler the sender and the ID of the durable message that it is running.
 type Envelope struct {
 	// Type and Key are the sender. In a handler of ReplyTo or OnFailure, they are the receiver of the
 	// original message.

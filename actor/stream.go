@@ -90,7 +90,7 @@ func encodeAll[T any](d *host.Type, in iter.Seq2[T, error]) host.Elements {
 	}
 }
 
-// decodeAll is the inverse of encodeAll.
+// decodeAll decodes the elements of a stream as values of type T. It ends after the first error.
 func decodeAll[T any](d *host.Type, in host.Elements) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for b, err := range in {

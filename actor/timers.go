@@ -31,22 +31,25 @@ func Every[Req, Resp any](ctx context.Context, name string, d time.Duration, m *
 // query it makes the query fail.
 func StopTimer(ctx context.Context, name string) { host.StopTimer(ctx, name) }
 
-// Remind sets a durable timer that sends req to the actor's own method m at time at, and then at
-// intervals of every. If every is 0, the message is sent once. The reminder is stored with the
-// state, so it survives crashes, moves and deactivation. It replaces a reminder with the same name.
+// Remind sets a reminder, a durable timer that sends req to the actor's own method m at the given
+// time, and then repeatedly at the given interval. If the interval is 0, the message is sent once.
+// The reminder is stored with the state, so it survives crashes, moves and deactivation. It
+// replaces a reminder with the same name.
 //
 // Each message takes effect once. It is never early on the owner's clock, but it is late if the actor
 // could not run. Times that were missed meanwhile cause only one message. A message that fails is retried
 // as with Send, and then becomes a dead letter; later times are not affected.
 //
-// Remind returns an error if every is negative, in a query, or if the handler of ctx has already returned.
+// Remind returns an error if the interval is negative, in a query, or if the handler of ctx has
+// already returned.
 func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every time.Duration, m *Method[Req, Resp], req Req) error {
 	return m.m.SetReminder(ctx, name, at, every, &req)
 }
 
-// Cron is like Remind, for the times that a cron expression matches in a time zone. The expression has the
-// five fields of crontab(5), such as "0 7 * * MON", or six with the seconds first, or is a name such as
-// "@daily". zone is a name of the IANA database, such as "Europe/Oslo"; "" means UTC.
+// Cron sets a reminder that sends req to the actor's own method m whenever a cron expression
+// matches in a time zone. Otherwise it is like Remind. The expression has the five fields of
+// crontab(5), such as "0 7 * * MON", or six with the seconds first, or is a name such as "@daily".
+// zone is a name of the IANA database, such as "Europe/Oslo"; "" means UTC.
 //
 // A time that daylight saving time skips fires at the end of the gap, and a time that it repeats fires once.
 // An expression that matches every hour is not affected by either. Calling Cron again with the same

@@ -86,12 +86,13 @@ func (t *Turn) Stop() { t.t.Stop() }
 // In a query, NextToken makes the query fail.
 func (t *Turn) NextToken() uint64 { return t.t.NextToken() }
 
-// LastToken returns the last result of NextToken for this key, or 0. After a restore, it may be higher
-// than the tokens in the state. In a query, LastToken makes the query fail.
+// LastToken returns the last fencing token that NextToken has issued for this key, or 0. After a
+// restore, it may be higher than the tokens in the state. In a query, LastToken makes the query
+// fail.
 func (t *Turn) LastToken() uint64 { return t.t.LastToken() }
 
-// Self is the handle through which an Options.Run function accesses its actor. It is safe for
-// concurrent use.
+// Self is the handle through which an actor's background work (Options.Run) accesses the actor and
+// its state. It is safe for concurrent use.
 type Self[S any] struct{ t *host.Turn }
 
 // Key returns the actor's key.
@@ -100,9 +101,10 @@ func (s *Self[S]) Key() string { return s.t.Key() }
 // Node returns the member on which the actor is running, so that it can ask other actors.
 func (s *Self[S]) Node() Asker { return s.t.Node().(Asker) }
 
-// Do runs f in the actor's turn, like a handler, and returns after its changes are committed. If f
-// returns an error, its changes are undone and Do returns the error. If the activation or ctx ends,
-// f may not run at all. f never runs after Do has returned, so it may use the caller's variables.
+// Do lets an actor's background work read or change the state. It runs f in the actor's turn, like
+// a handler, and returns after its changes are committed. If f returns an error, its changes are
+// undone and Do returns the error. If the activation or ctx ends, f may not run at all. f never
+// runs after Do has returned, so it may use the caller's variables.
 func (s *Self[S]) Do(ctx context.Context, f func(ctx context.Context, state *S) error) error {
 	return s.t.Do(ctx, func(ctx context.Context, state any) error { return f(ctx, state.(*S)) })
 }

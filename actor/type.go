@@ -80,7 +80,7 @@ type Options[S any] struct {
 // Failure is what happens to the state when a handler returns an error or panics. See Options.OnFailure.
 type Failure uint8
 
-// The values of Failure.
+// The choices for what happens to an actor's state when its handler fails.
 const (
 	// Undo, the default, rolls back the changes to persisted fields. Other fields keep their changes.
 	Undo Failure = iota
@@ -103,8 +103,8 @@ type (
 	definer = host.Definer
 )
 
-// Registered is implemented by every *Type[S], whatever S is. chainmail.Config.Types lists the
-// types of a member.
+// Registered is an actor type of any state type: every *Type[S] implements it. It lets
+// chainmail.Config.Types list the different types that a member runs.
 type Registered interface {
 	Name() string
 	definer

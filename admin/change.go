@@ -61,7 +61,7 @@ type Change struct {
 	EndedAt   int64 `json:"ended_at,omitempty"`
 }
 
-// Outcome is the state of a change.
+// Outcome tells whether a change is still running, or how it has ended.
 type Outcome uint8
 
 // The outcomes of a change.
@@ -77,10 +77,10 @@ var outcomeNames = binenc.Names{"running", "done", "aborted", "retargeted"}
 // String returns the value's name in lower case.
 func (o Outcome) String() string { return outcomeNames.Name(uint8(o)) }
 
-// MarshalText implements encoding.TextMarshaler.
+// MarshalText encodes the outcome as its name in lower case.
 func (o Outcome) MarshalText() ([]byte, error) { return []byte(o.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText parses the name of an outcome.
 func (o *Outcome) UnmarshalText(b []byte) error { return outcomeNames.Parse(b, (*uint8)(o)) }
 
 // TransferLimits limit the transfer of copies during handoff, for each member. A Rate of 0 means
@@ -112,7 +112,9 @@ func (p ChangeProgress) String() string {
 		p.ID, p.Outcome, p.StepDone+1, p.Steps, p.Step, p.Stage, plural.List(p.Chain, ", "))
 }
 
-// EstimateTimeLeft sets TimeLeft from Filling and Chain.
+// EstimateTimeLeft sets TimeLeft to an estimate of how long the change will still take, from the
+// slowest transfer and the number of remaining steps. It leaves TimeLeft unchanged if there is no
+// basis for an estimate.
 func (p *ChangeProgress) EstimateTimeLeft() {
 	var longest time.Duration
 	isUnknown := p.Paused || slices.ContainsFunc(p.Waiting, func(w Wait) bool { return w.Down })

@@ -1,6 +1,7 @@
 package admin
 
-// ListQuery selects the keys of a listing.
+// ListQuery selects the keys of an actor type that chainmail.Node.List returns, one page at a
+// time.
 type ListQuery struct {
 	Type   string // the actor type
 	Prefix string // only keys that begin with it
@@ -30,7 +31,8 @@ type Item struct {
 	Pages  map[string][]byte `json:"pages"`  // the key's state, by page name
 }
 
-// IndexStatus is the progress of a secondary index. It counts copies, so a key counts once for each replica.
+// IndexStatus reports how far a secondary index has been built. It counts copies, so a key counts
+// once for each replica.
 type IndexStatus struct {
 	Type      string   `json:"type"`
 	Index     string   `json:"index"`
@@ -76,7 +78,8 @@ type Explanation struct {
 	Why         string   `json:"why"`             // what the key waits for; "" for nothing
 }
 
-// Restored is the result of restoring one key.
+// Restored tells what restoring one key from a backup did: whether its state was written, and if
+// not, why.
 type Restored byte
 
 // The values of Restored.

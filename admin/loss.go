@@ -14,8 +14,9 @@ type LossRequest struct {
 	Why           string   `json:"why,omitempty"`  // the reason given
 }
 
-// LossPlan is the result of a dry run of chainmail.Admin.DeclareLost. It is valid for one version of
-// the placement.
+// LossPlan shows what data would be lost if the copies of some members were declared lost. It is
+// the result of a dry run of chainmail.Admin.DeclareLost. It is valid for one version of the
+// placement.
 type LossPlan struct {
 	Version uint64       `json:"version"` // the value for LossRequest.ExpectVersion
 	Members []LossMember `json:"members"`
@@ -34,8 +35,8 @@ type LossMember struct {
 	Pinned      int    `json:"pinned"`   // number of its pinned keys, which no other member has
 }
 
-// LossOfType estimates what one actor type would lose, as fractions of the token space and as
-// numbers of keys.
+// LossOfType estimates how many keys of one actor type would lose data if some members' copies
+// were declared lost, as fractions of the token space and as numbers of keys.
 type LossOfType struct {
 	Type       string  `json:"type"`        // "" for all types with the default count
 	Replicas   int     `json:"replicas"`    // the type's replica count
@@ -54,21 +55,22 @@ type Loss struct {
 	Why     string `json:"why,omitempty"` // the reason given
 }
 
-// Ban names an incarnation whose messages are refused forever.
+// Ban names an incarnation whose messages are refused. The placement keeps the latest 128 bans.
 type Ban struct {
 	Member      string `json:"member"`
 	Incarnation uint64 `json:"incarnation"`
 }
 
-// RecoveryRequest asks to carry out the RecoveryPlan whose ID is Plan.
+// RecoveryRequest asks to start a new Raft log after a majority of the voters was lost. Plan is
+// the ID of the RecoveryPlan that the operator has reviewed.
 type RecoveryRequest struct {
 	Plan string `json:"plan"`
 	By   string `json:"by,omitempty"`  // who asked for it; informational only
 	Why  string `json:"why,omitempty"` // the reason given
 }
 
-// RecoveryPlan is the result of a dry run of chainmail.Admin.Recover: what it would do, and what may
-// be lost.
+// RecoveryPlan shows how a new Raft log would be started after a majority of the voters was lost,
+// and what data may be lost. It is the result of a dry run of chainmail.Admin.Recover.
 type RecoveryPlan struct {
 	ID          string    `json:"id"`                    // the value for RecoveryRequest.Plan
 	Version     uint64    `json:"version"`               // of the newest surviving placement
@@ -92,9 +94,9 @@ type Recovery struct {
 	Forgot  []Gap    `json:"forgot,omitempty"` // versions skipped by all recoveries, oldest first
 }
 
-// IsInLostLog reports whether a placement version can have existed only in a lost Raft log. A
-// member that has seen such a version may have dropped keys that moved to other members at that
-// version, so its copies cannot be relied on. It returns false if r is nil.
+// IsInLostLog reports whether a placement version can have existed only in an old Raft log that a
+// recovery has replaced. A member that has seen such a version may have dropped keys that moved to
+// other members at that version, so its copies cannot be relied on. It returns false if r is nil.
 func (r *Recovery) IsInLostLog(version uint64) bool {
 	return r != nil && slices.ContainsFunc(r.Forgot, func(g Gap) bool { return g.After < version && version < g.Before })
 }
@@ -107,8 +109,9 @@ func (r *Recovery) Began() uint64 {
 	return r.Version
 }
 
-// Gap is the range of placement versions strictly between After and Before, which a recovery
-// skipped. Such versions can have existed only in a lost Raft log.
+// Gap is the range of placement versions, strictly between After and Before, that was skipped when
+// a new Raft log was started after the loss of a majority. Such versions can have existed only in
+// the lost log.
 type Gap struct {
 	After  uint64 `json:"after"`
 	Before uint64 `json:"before"`

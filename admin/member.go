@@ -64,10 +64,10 @@ var stateNames = binenc.Names{"standby", "active", "leaving"}
 // String returns the value's name in lower case.
 func (s State) String() string { return stateNames.Name(uint8(s)) }
 
-// MarshalText implements encoding.TextMarshaler.
+// MarshalText encodes the state as its name in lower case.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText parses the name of a state.
 func (s *State) UnmarshalText(b []byte) error { return stateNames.Parse(b, (*uint8)(s)) }
 
 // Phase is the lifecycle phase of a member's process, from its registration to its shutdown. The
@@ -92,10 +92,10 @@ var phaseNames = binenc.Names{"serving", "starting", "stopping", "stopped"}
 // String returns the value's name in lower case.
 func (p Phase) String() string { return phaseNames.Name(uint8(p)) }
 
-// MarshalText implements encoding.TextMarshaler.
+// MarshalText encodes the phase as its name in lower case.
 func (p Phase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText parses the name of a phase.
 func (p *Phase) UnmarshalText(b []byte) error { return phaseNames.Parse(b, (*uint8)(p)) }
 
 // Versions is the inclusive range of cluster versions that a binary supports. The zero value
@@ -117,7 +117,7 @@ func (v Versions) String() string {
 	return fmt.Sprintf("versions %d to %d", first, last)
 }
 
-// Check is one of the conditions under which a member is ready.
+// Check is the result of one readiness check of a member.
 type Check struct {
 	Name string `json:"name"` // for example "leader", "disk" or "memory"
 	OK   bool   `json:"ok"`
@@ -214,5 +214,5 @@ type Conflict struct {
 // IsSplit reports whether the peer belongs to the same cluster, but follows another Raft log.
 func (c Conflict) IsSplit() bool { return c.ClusterID == c.Own }
 
-// Error returns the text.
+// Error returns the description of the conflict, with its remedy.
 func (c Conflict) Error() string { return c.Text }

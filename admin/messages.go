@@ -15,13 +15,14 @@ type MessageQuery struct {
 	Limit int    // maximum number of senders on a page; a value below 1 means 1
 }
 
-// MessagePage is one page of a list of messages, sorted by sender.
+// MessagePage is one batch of results from a paginated listing of undelivered durable messages,
+// sorted by sender.
 type MessagePage struct {
 	Messages []Message `json:"messages"`
 	Next     string    `json:"next,omitempty"` // MessageQuery.After for the next page; "" if there is none
 }
 
-// Address names a key.
+// Address identifies the actor that sends or receives a durable message.
 type Address struct {
 	Type string `json:"type"`
 	Key  string `json:"key"`
@@ -30,7 +31,8 @@ type Address struct {
 // String returns type/key.
 func (a Address) String() string { return a.Type + "/" + a.Key }
 
-// Message is a dead letter, a delayed message, or the first message of a queue.
+// Message describes an undelivered durable message to an operator: a dead letter, a delayed
+// message, or the first message of a queue.
 type Message struct {
 	ID     string    `json:"id"` // unique for its sender
 	From   Address   `json:"from"`

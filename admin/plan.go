@@ -21,7 +21,8 @@ type ChangePlan struct {
 	Estimate      *PlanEstimate      `json:"estimate,omitempty"` // nil if no member has reported what it holds
 }
 
-// OK reports whether no check forbids the change.
+// OK reports whether the change may proceed: each check of the plan has passed or is only a
+// warning.
 func (p ChangePlan) OK() bool {
 	return !slices.ContainsFunc(p.Checks, func(c PlanCheck) bool { return !c.OK && !c.Warning })
 }
@@ -45,7 +46,7 @@ func (p ChangePlan) DurationAt(bytesPerSecond int64) time.Duration {
 	return time.Duration(seconds*float64(time.Second)) + time.Duration(len(p.Steps))*stepDuration
 }
 
-// PlannedTransfer is what one member sends and receives in all steps together.
+// PlannedTransfer estimates how much data one member would send and receive during a change.
 type PlannedTransfer struct {
 	Member        string `json:"member"`
 	SendsBytes    int64  `json:"sends_bytes"`    // estimated; see PlanEstimate
@@ -54,14 +55,15 @@ type PlannedTransfer struct {
 	SendsByType, ReceivesByType map[string]float64 `json:"-"`
 }
 
-// PlannedStep is one step of the chain.
+// PlannedStep describes one step of a planned change, and the data that would move in it.
 type PlannedStep struct {
 	Step   string         `json:"step"`   // +id: a member joins; -id: it leaves; TYPE=N: a new replica count
 	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`
 }
 
-// PlannedMoves is what one member gains from another in a step.
+// PlannedMoves estimates how much data one member would take over from another in a step of a
+// planned change.
 type PlannedMoves struct {
 	From string `json:"from"` // "" if no member leaves the replica sets, because there were fewer members than replicas
 	To   string `json:"to"`   // "" if no member takes the keys

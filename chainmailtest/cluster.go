@@ -52,23 +52,25 @@ const (
 	pollInterval = 10 * time.Millisecond
 )
 
-// timing holds the settings that depend on whether the clock is virtual.
+// timing holds the timeouts and the worker count of a test cluster. They depend on whether the
+// test runs in real or in virtual time.
 type timing struct {
 	heartbeat, commit, downAfter time.Duration
 	waitTimeout                  time.Duration // limit for any wait; the test fails after it
 	workers                      int           // workers per engine; 0: as in production
 }
 
-// virtualTiming, which is used in a synctest bubble, has the production timeouts. It uses a longer
-// Raft commit timeout and only one worker. The extra commit messages would only reduce latency,
-// and both they and each worker's ticks make virtual time slower to simulate.
+// realTiming and virtualTiming configure a test cluster for real time and for a synctest bubble.
+// virtualTiming has the production timeouts, but a longer Raft commit timeout and only one worker:
+// extra commit messages and each worker's ticks make virtual time slower to simulate.
 var (
 	realTiming    = timing{heartbeat: 200 * time.Millisecond, downAfter: time.Second, waitTimeout: 2 * time.Minute}
 	virtualTiming = timing{heartbeat: 2 * time.Second, commit: 250 * time.Millisecond, downAfter: time.Second,
 		waitTimeout: 5 * time.Minute, workers: 1}
 )
 
-// currentTiming recognises a synctest bubble by its clock, which starts in the year 2000.
+// currentTiming returns the cluster timeouts for the running test: those for virtual time in a
+// synctest bubble, and those for real time otherwise. A bubble's clock starts in the year 2000.
 func currentTiming() timing {
 	if time.Now().Year() < 2010 {
 		return virtualTiming
@@ -256,18 +258,18 @@ func (c *Cluster) Any() *chainmail.Node {
 	panic("chainmailtest: no member runs")
 }
 
-// Invoke sends a message through Any and waits for the answer. A Cluster is an actor.Asker, so typed
-// methods take it in place of a member.
+// Invoke sends a message to an actor through any running member, and waits for the answer. So a
+// Cluster is an actor.Asker, and typed methods take it in place of a member.
 func (c *Cluster) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
 	return c.handle.Invoke(ctx, r)
 }
 
-// Tell sends a message through Any and does not wait for the answer.
+// Tell sends a message to an actor through any running member, and does not wait for the answer.
 func (c *Cluster) Tell(ctx context.Context, r rpc.Request) error { return c.handle.Tell(ctx, r) }
 
 type handle = calls.Handle
 
-// anyMember makes each call through Cluster.Any.
+// anyMember sends each call of a test through the next running member, in round-robin order.
 type anyMember struct{ c *Cluster }
 
 func (a anyMember) Do(ctx context.Context, c calls.Call) (core.Result, error) {
@@ -309,9 +311,9 @@ func (c *Cluster) Add(k int) []int { c.t.Helper(); return c.Change(k) }
 // also removes killed members.
 func (c *Cluster) Remove(which ...int) { c.t.Helper(); c.Change(0, which...) }
 
-// Change starts add new members and removes the given ones, in a single change. It waits until the
-// change is done and the members agree on key ownership, and returns the indexes of the new
-// members.
+// Change adds and removes members in a single change. The argument add is the number of members to
+// start, and remove has the indexes of those to remove. It waits until the change is done and the
+// members agree on key ownership, and returns the indexes of the new members.
 func (c *Cluster) Change(add int, remove ...int) []int {
 	c.t.Helper()
 	c.checkIndexes("Change", remove...)

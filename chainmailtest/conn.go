@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// conn is one end of a connection.
+// conn is one end of an in-memory connection between two hosts of a Network.
 type conn struct {
 	host          *host
 	in, out       *pipe
 	local, remote netAddr
 }
 
-// Read implements net.Conn, like the methods below.
+// Read reads what the other end has sent. With the methods below, it implements net.Conn.
 func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
 func (c *conn) LocalAddr() net.Addr         { return c.local }
@@ -72,7 +72,8 @@ type pipe struct {
 	changed       chan struct{} // nil while nobody waits
 }
 
-// chunk is the data of one Write. A chunk without data marks EOF.
+// chunk is the data of one Write, buffered in a pipe until it is delivered. A chunk without data
+// marks EOF.
 type chunk struct {
 	due  time.Time // delivery time; zero means immediately
 	data []byte
@@ -108,7 +109,8 @@ func (l *pipe) wake() {
 	}
 }
 
-// setDeadline sets a deadline. A waiting goroutine notices a later one when the old one has passed.
+// setDeadline sets *end, the pipe's read or write deadline, to t. It wakes blocked goroutines only
+// if the deadline moves earlier; they notice a later one when the old one has passed.
 func (l *pipe) setDeadline(end *time.Time, t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,9 +17,10 @@ import (
 	"chainmail/rpc"
 )
 
-// Model is the sequential specification of an actor. A history is linearizable if some sequential
-// order of its messages, consistent with real time, produces all observed replies. S is the type
-// of the state, I that of a message and O that of a reply.
+// Model is the sequential specification of an actor, against which a History checks recorded
+// calls. They are linearizable if some sequential order of the messages, consistent with real
+// time, produces all observed replies. S is the type of the state, I that of a message and O that
+// of a reply.
 type Model[S, I, O any] struct {
 	// Step returns the state after a message, and the reply. It must not modify the given state.
 	// The initial state is the zero value.
@@ -56,7 +57,8 @@ type output[O any] struct {
 	err   error
 }
 
-// NewHistory returns an empty history.
+// NewHistory returns an empty History, which records calls to check that they are linearizable
+// with respect to the model m.
 func NewHistory[S, I, O any](t TB, m Model[S, I, O]) *History[I, O] {
 	h := &History[I, O]{t: t, reads: m.Reads}
 	h.model = porcupine.Model{
@@ -86,7 +88,8 @@ func describe[O any](in any, o output[O]) string {
 	return fmt.Sprintf("%+v: %+v", in, o.value)
 }
 
-// partition splits a history by key, in the order of first use.
+// partition groups recorded calls by their actor's key, so that each key is checked for
+// linearizability separately. The groups are in the order of first use.
 func partition[I any](ops []porcupine.Operation, key func(I) string) (out [][]porcupine.Operation) {
 	at := map[string]int{}
 	for _, o := range ops {
@@ -102,9 +105,9 @@ func partition[I any](ops []porcupine.Operation, key func(I) string) (out [][]po
 	return out
 }
 
-// Do calls f, which must send the message in and return its reply. Do records the result and
-// returns it. client is the index of the calling client, starting at 0. It is shown in the
-// visualization that Check writes.
+// Do makes one call and records it for the linearizability check. f must send the message given as
+// in, and return its reply, which Do returns too. client is the index of the calling client,
+// starting at 0. It is shown in the visualization that Check writes.
 //
 // A message that fails with rpc.ErrUnavailable, ErrOverloaded, ErrRejected or ErrClosed is
 // treated as not executed. After any other error, the message may have taken effect, or may still
@@ -198,7 +201,8 @@ func separateUnknown(ops []porcupine.Operation) []porcupine.Operation {
 	return out
 }
 
-// maxShown is the maximum number of messages in each list of a failure message.
+// maxShown is the maximum number of calls in each list of the report of a failed linearizability
+// check.
 const maxShown = 8
 
 // describeFailure describes the first key whose history is not linearizable. It lists the end of the longest

@@ -9,16 +9,16 @@ func Counter() Model[int64, int64, int64] {
 	}
 }
 
-// RegisterOp is a message of Register.
+// RegisterOp is a read or a write of the register that the model Register specifies.
 type RegisterOp[V any] struct {
 	Writes bool
 	Value  V
 }
 
-// Write returns the message that sets the value of a Register.
+// Write returns the message that sets the value to v in the model Register.
 func Write[V any](v V) RegisterOp[V] { return RegisterOp[V]{true, v} }
 
-// Read returns the message that reads the value of a Register.
+// Read returns the message that reads the value in the model Register.
 func Read[V any]() RegisterOp[V] { return RegisterOp[V]{} }
 
 // Register returns the model of a read/write register. The reply to Write is the written value.
@@ -41,7 +41,7 @@ type Keyed[I any] struct {
 	In  I
 }
 
-// At returns the message in, addressed to the actor with the given key.
+// At addresses a message to the actor with the given key, for a model made by ByKey.
 func At[I any](key string, in I) Keyed[I] { return Keyed[I]{key, in} }
 
 // ByKey returns the model of many independent actors that each follow the model m. Each key is
@@ -62,8 +62,8 @@ func ByKey[S, I, O any](m Model[S, I, O]) Model[S, Keyed[I], O] {
 // the value.
 func KeyValue() Model[string, Keyed[RegisterOp[string]], string] { return ByKey(Register[string]()) }
 
-// Put returns the message that sets a value of KeyValue.
+// Put returns the message that sets the value of a key in the model KeyValue.
 func Put(key, value string) Keyed[RegisterOp[string]] { return At(key, Write(value)) }
 
-// Get returns the message that reads a value of KeyValue.
+// Get returns the message that reads the value of a key in the model KeyValue.
 func Get(key string) Keyed[RegisterOp[string]] { return At(key, Read[string]()) }

@@ -77,7 +77,8 @@ func (n *Network) cardOf(name string) *card {
 	return n.cards[name]
 }
 
-// direction is a FIFO queue for all data that a host sends, or all that it receives.
+// direction simulates a host's bandwidth limit and counts its traffic. It is a FIFO queue for all
+// data that the host sends, or for all that it receives.
 type direction struct {
 	mu             sync.Mutex
 	bytesPerSecond int64     // 0: unlimited
@@ -85,7 +86,7 @@ type direction struct {
 	bytes          int64     // that were ever queued
 }
 
-// pass queues n bytes, and returns how long they take to pass.
+// pass counts n bytes of traffic, and returns how long the bandwidth limit delays them.
 func (d *direction) pass(n int) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -97,7 +98,7 @@ func (d *direction) pass(n int) time.Duration {
 	return wait
 }
 
-// port is the port of every host.
+// port is the port number in the address of every simulated host.
 const port = "1"
 
 // Address returns the listen address of the host with the given name.
@@ -114,7 +115,8 @@ func (n *Network) Host(name string) *Host { return &Host{n.host(name)} }
 // node afterwards.
 func (h *Host) Kill() { h.kill() }
 
-// host is the chainmail.Network of one member, from its start until it is killed.
+// host is one member's access to the in-memory network, from its start until it is killed. It
+// implements chainmail.Network.
 type host struct {
 	n    *Network
 	name string
@@ -144,7 +146,7 @@ func (h *host) kill() {
 	}
 }
 
-// Listen implements chainmail.Network.
+// Listen opens a listener at addr on the in-memory network.
 func (h *host) Listen(_ context.Context, addr string) (net.Listener, error) {
 	l := &listener{host: h, addr: netAddr(addr), conns: make(chan net.Conn), closed: make(chan struct{})}
 	h.n.mu.Lock()
@@ -156,8 +158,8 @@ func (h *host) Listen(_ context.Context, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial implements chainmail.Network. It blocks while the link is cut or paused in either
-// direction, as if the SYN had been lost.
+// Dial connects to addr over the in-memory network. It blocks while the link is cut or paused in
+// either direction, as if the SYN had been lost.
 func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -268,7 +270,8 @@ func (l *listener) isClosed() bool {
 	return true
 }
 
-// Accept implements net.Listener, like the methods below.
+// Accept waits for the next in-memory connection. With the methods below, it implements
+// net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.conns:

@@ -44,7 +44,8 @@ func (c *Cluster) Settle() {
 	})
 }
 
-// checkSettled returns an error while m is not ready, or while placement p does not reflect m's state.
+// checkSettled returns an error until the running member m is ready and has placement p. If m is
+// not running, it returns an error until p shows m as down or removed.
 func (m *member) checkSettled(ctx context.Context, p *membership.Placement) error {
 	listed, ok := p.Member(m.id)
 	switch {

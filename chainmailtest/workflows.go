@@ -20,7 +20,8 @@ import (
 	"chainmail/internal/report"
 )
 
-// clock is the chainmail.Clock of all members.
+// clock is the clock that all members of a test cluster share. Cluster.Skip moves its time of day
+// forward.
 type clock struct{ skipped atomic.Int64 }
 
 func (*clock) Now() time.Time    { return time.Now() }
@@ -52,8 +53,9 @@ func (c *Cluster) Skip(d time.Duration) {
 // Now returns the members' time of day.
 func (c *Cluster) Now() time.Time { return c.clock.Wall() }
 
-// awaitIdle waits until nothing happens unless time passes, and returns the next due time, or the zero time.
-// A listing is not atomic, so it needs two equal ones.
+// awaitIdle waits until no workflow is running and all durable messages are delivered. It returns
+// the next time at which work is due, or the zero time. A listing of keys is not atomic, so it
+// waits for two equal ones.
 func (c *Cluster) awaitIdle() (next time.Time) {
 	c.t.Helper()
 	var before map[core.Key]string
@@ -70,8 +72,9 @@ func (c *Cluster) awaitIdle() (next time.Time) {
 	return next
 }
 
-// listIdleKeys returns the stamps of the keys that have a due time or are runs, and the first due time. It fails
-// if a key has work to do.
+// listIdleKeys fails if any key has work to do now. Otherwise it returns the earliest time at
+// which work is due, and the stamps of all workflow runs and keys with scheduled work, so that the
+// caller can tell whether they still change.
 func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string, next time.Time, _ error) {
 	n, now, stamps := c.Any(), c.Now(), map[core.Key]string{}
 	for _, typ := range report.StoredTypes(coordinator.Of(n).Placement()) {
@@ -104,7 +107,8 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string,
 	return stamps, next, nil
 }
 
-// crasher implements Options.CrashAfterEachStep.
+// crasher kills and restarts the owner of a workflow run after each step, to test that the
+// workflow survives crashes. See Options.CrashAfterEachStep.
 type crasher struct {
 	c *Cluster
 	// lock is held until a member is back. Waiting for a sync.Mutex would stop virtual time.
@@ -113,7 +117,8 @@ type crasher struct {
 	isClosed bool
 }
 
-// AfterStep implements host.StepObserver.
+// AfterStep restarts the member that has just run a workflow step, and waits until the cluster is
+// stable again. It does so only once for each step ID.
 func (k *crasher) AfterStep(owner, id string) {
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()

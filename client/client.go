@@ -58,9 +58,10 @@ func ConfigFromEnv() Config {
 	}
 }
 
-// TLS names the PEM files of a certificate with the role "client". They are reloaded when they
-// change. With a Token, only CAFile is needed. If TLS is the zero value, the client uses plain
-// TCP, which members with certificates refuse.
+// TLS configures a client's encrypted connections: it names the PEM files of the CA and of a
+// certificate with the role "client". They are reloaded when they change. With a Token, only
+// CAFile is needed. If TLS is the zero value, the client uses plain TCP, which members with
+// certificates refuse.
 type TLS struct {
 	CAFile, CertFile, KeyFile string
 	AnyRole                   bool // as on members: accept certificates of the CA that name no role

@@ -63,13 +63,14 @@ type members struct {
 	avoided map[string]bool // unresponsive members; messages go to others instead
 }
 
-// hint names a member that has a newer placement.
+// hint tells the client that a member has a newer placement, so that it fetches it from there.
 type hint struct {
 	member  string
 	version uint64
 }
 
-// connect creates the members value and its transport. Connections are opened on demand.
+// connect creates a client's message router and its transport. It does not dial: connections are
+// opened on demand.
 func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 	m := &members{name: name, token: calls.AppendToken(nil, cfg.Token), startID: rand.Uint64(), began: time.Now(),
 		seeds: cfg.Members, want: cfg.ClusterID, newer: make(chan hint, 1), avoided: map[string]bool{}}
@@ -105,7 +106,7 @@ func (m *members) close() error {
 	return err
 }
 
-// Placement implements calls.Placements.
+// Placement returns the newest placement that the client knows.
 func (m *members) Placement() *membership.Placement { return m.view.Load().Placement }
 
 // find asks the seeds for the placement, and then starts the goroutines that keep it up to date.
@@ -220,7 +221,9 @@ func (m *members) fetch(ctx context.Context, member, addr string) error {
 	return m.fetchAfter(ctx, seen, member, addr)
 }
 
-// fetchAfter is like fetch, for a placement newer than seen.
+// fetchAfter long-polls the member at addr for a placement newer than the argument seen, and
+// adopts it. With a zero seen, any placement will do. member may be "" if only the address is
+// known.
 func (m *members) fetchAfter(ctx context.Context, seen calls.Seen, member, addr string) error {
 	ctx, done := context.WithTimeout(ctx, followTimeout)
 	defer done()
@@ -289,9 +292,9 @@ func (m *members) follow(at int) {
 	}
 }
 
-// pollTarget returns the target of the poll with the number n. Each round visits all members and
-// then one seed address, which has no ID. The seeds let the client find the cluster again when all
-// members that it knows are gone.
+// pollTarget returns the member to ask in the client's nth long poll for a newer placement. Each
+// cycle visits all members and then one seed address, which has no ID. The seeds let the client
+// find the cluster again when all members that it knows are gone.
 func pollTarget(n int, members []membership.Member, seeds []string) membership.Member {
 	round, i := n/(len(members)+1), n%(len(members)+1)
 	if i < len(members) {
@@ -315,13 +318,14 @@ func (m *members) catchUp() {
 	}
 }
 
-// Exchange implements calls.Router. It sends a message to the owner of its key and waits for the answer.
-// If the owner is unreachable, it sends the message to another member, which forwards it.
+// Exchange sends a message to the owner of its key and waits for the answer. If the owner is
+// unreachable, it sends the message to another member, which forwards it.
 func (m *members) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
 	return m.route(ctx, &call{Request: q, first: first, result: r, id: m.id.Add(1)})
 }
 
-// Tell is like Exchange, but waits only until a member has accepted the message.
+// Tell sends a one-way message towards the owner of its key, and waits only until a member has
+// accepted it.
 func (m *members) Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
 	err := m.route(ctx, &call{Request: q, first: first, result: r})
 	if r.Code == core.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
@@ -330,7 +334,7 @@ func (m *members) Tell(ctx context.Context, q *core.Request, first time.Time, r 
 	return err
 }
 
-// call is a message in flight.
+// call is a client's message to an actor while it is being sent, with its deadline and result.
 type call struct {
 	*core.Request
 	first    time.Time    // see calls.Call.First
@@ -345,7 +349,8 @@ func (c *call) expired(ctx context.Context) bool {
 	return ctx.Err() != nil || time.Until(c.deadline) <= 0
 }
 
-// route offers a message to each member at most once. If none accepts it, c.result has CodeRedirect.
+// route delivers a client's message to the cluster, and stores the outcome in c.result. It tries
+// each member at most once. If none accepts the message, the outcome is CodeRedirect.
 func (m *members) route(ctx context.Context, c *call) error {
 	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
 		c.deadline = time.Now().Add(core.DefaultTimeout)
@@ -375,9 +380,9 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	return m.explainConflicts(v, c.result)
 }
 
-// explainConflicts is called when no member accepted a message. If some address answers for a
-// different cluster, it says so in r. If all addresses that this client knows do, it rejects the
-// message and returns true.
+// explainConflicts detects whether a message found no member because addresses now belong to a
+// different cluster, and if so says that in r. If all addresses that this client knows do, it
+// rejects the message and returns true.
 func (m *members) explainConflicts(v *view, r *core.Result) bool {
 	others := m.t.Conflicts()
 	if len(others) == 0 {
@@ -419,8 +424,8 @@ func (m *members) avoid(id string) {
 	}
 }
 
-// probe probes an avoided member until it answers or leaves the placement, and then clears the
-// mark.
+// probe polls a member that is marked as unresponsive until it answers or leaves the placement. It
+// then clears the mark, so that the member gets messages again.
 func (m *members) probe(id string) {
 	for pause := minRetryPause; m.ctx.Err() == nil; pause = min(2*pause, maxRetryPause) {
 		x, listed := m.view.Load().Member(id)
@@ -469,8 +474,9 @@ func (m *members) encode(dst []byte, c *call) []byte {
 	return wire.Append(append(dst, m.token...), []core.Message{{Sent: now, Body: a}}, 0)
 }
 
-// failed returns the results of send for a request that failed with err. late means that the call
-// was canceled or timed out. The member may be healthy then, so it is not marked as unresponsive.
+// failed converts the error of a request to a member into the call's result. accepted is false if
+// another member should be tried. The argument late means that the call was canceled or timed out.
+// The member may be healthy then, so it is not marked as unresponsive.
 func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, accepted bool) {
 	r.Version = m.view.Load().Version
 	var remote *transport.RemoteError
@@ -503,8 +509,8 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 // to travel back.
 func margin(left time.Duration) time.Duration { return left - min(left/8, 20*time.Millisecond) }
 
-// answer decodes a member's answer into r. If it carries a newer placement version, answer wakes
-// catchUp.
+// answer decodes a member's answer into r. If it shows that the member has a newer placement, the
+// client fetches that in the background.
 func (m *members) answer(from string, b []byte, r *core.Result) error {
 	_, a, err := wire.ParseOne[*core.Answer](b)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"chainmail/ring"
 )
 
-// view is an immutable placement, together with the rings computed from it.
+// view is what a client needs to find the owner of a key: an immutable placement, and the rings
+// computed from it.
 type view struct {
 	*membership.Placement
 	seen    calls.Seen

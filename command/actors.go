@@ -246,7 +246,8 @@ func kvExportCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// addCallFlags adds the flags of a command that writes to an actor, and applies them to its context.
+// addCallFlags adds --idempotency-key, and optionally --ttl, to a command that writes to an actor.
+// Their values reach the API client through the command's context.
 func addCallFlags(cmd *cobra.Command, withTTL bool) *cobra.Command {
 	var o api.CallOptions
 	cmd.Flags().StringVar(&o.IdempotencyKey, "idempotency-key", "", "calls with the same key take effect only once")

@@ -174,10 +174,12 @@ func (a *agent) run(ctx context.Context) error {
 	}
 }
 
-// onReadyRetryInterval is the pause after Program.OnReady has failed.
+// onReadyRetryInterval is the pause before the application's OnReady hook is retried after an
+// error.
 const onReadyRetryInterval = time.Second
 
-// callOnReady calls Program.OnReady until it succeeds, or ctx ends.
+// callOnReady waits until the member is ready, and then calls the application's OnReady hook. It
+// retries until the hook succeeds or ctx ends.
 func (a *agent) callOnReady(ctx context.Context) {
 	for a.program.OnReady != nil && a.node.WaitReady(ctx) == nil {
 		err := a.program.OnReady(ctx, a.node)
@@ -193,8 +195,8 @@ func (a *agent) callOnReady(ctx context.Context) {
 	}
 }
 
-// exitResult returns the result of the agent after its member has stopped being part of the
-// cluster.
+// exitResult returns the error with which the agent exits after its member has stopped by itself.
+// It is nil if the member was removed in an orderly way.
 func (a *agent) exitResult() error {
 	switch err := a.node.Err(); {
 	case errors.Is(err, chainmail.ErrRemoved):
@@ -231,7 +233,8 @@ func (a *agent) leaveCluster(ctx context.Context, signals <-chan os.Signal, drop
 	return nil
 }
 
-// handOver calls Node.Leave and waits for it. The member keeps serving meanwhile, so handOver
+// handOver makes the member hand over its keys and leave the cluster, and waits until that is
+// done, times out, or is interrupted by a signal. The member keeps serving meanwhile, so handOver
 // still reloads the configuration and the token file.
 func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []chainmail.ChangeOption) error {
 	ctx, done := context.WithTimeout(ctx, a.cfg.LeaveTimeout)
@@ -386,8 +389,8 @@ func (a *agent) reload(ctx context.Context) {
 	a.log.Info("configuration read again", "log_level", next.LogLevel.String())
 }
 
-// copyChanged copies to *to each field of after that differs from the same field of before. T must
-// be a struct.
+// copyChanged applies the differences between two structs to a third. Each field in which before
+// and after differ is set in *to to the value from after.
 func copyChanged[T comparable](to *T, before, after T) {
 	b, a := reflect.ValueOf(before), reflect.ValueOf(after)
 	for i := range a.NumField() {

@@ -29,7 +29,8 @@ func changeCmd(c *cli) *cobra.Command {
 		steerCmd(c, "abort", "End a change; finished steps are kept"))
 }
 
-// changeFlags are the flags that describe a change.
+// changeFlags are the command-line flags that describe a membership change, such as --add and
+// --remove.
 type changeFlags struct {
 	add, remove, replace []string
 	replicas             []string
@@ -192,7 +193,7 @@ func changeStatusCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// changeID returns the optional argument ID, or "".
+// changeID returns the change ID given on the command line, or "" for the running change.
 func changeID(args []string) string {
 	if len(args) == 0 {
 		return ""
@@ -327,8 +328,9 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 	}
 }
 
-// watchLine returns the progress line of a change in two parts. line is the state; watch prints a
-// new line when it changes. rest has the waiting time, which changes constantly, and a hint.
+// watchLine returns the text that "change watch" shows for a change's progress, in two parts. The
+// first has the state, and is printed anew when it differs. The second has a hint and the times,
+// which change constantly.
 func watchLine(p admin.ChangeProgress) (line, rest string) {
 	line = p.String()
 	if len(p.Waiting) > 0 {
@@ -376,7 +378,7 @@ func changeListCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// steerCmd returns the command pause, resume or abort.
+// steerCmd returns the subcommand that pauses, resumes or aborts a membership change.
 func steerCmd(c *cli, what, short string) *cobra.Command {
 	cmd := newCommand(what+" [ID]", cobra.MaximumNArgs(1), short)
 	if what == "abort" {

@@ -26,8 +26,8 @@ import (
 	"chainmail/internal/upgrade"
 )
 
-// version is the latest release in CHANGELOG.md. An application can report its own version
-// instead: go build -ldflags "-X chainmail/command.version=1.2.3".
+// version is the version that the binary reports, by default the latest release in CHANGELOG.md.
+// An application can set its own: go build -ldflags "-X chainmail/command.version=1.2.3".
 var version = "0.1.0"
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
@@ -54,12 +54,13 @@ type input struct {
 	isTerminal bool
 }
 
-// network creates the HTTP transport of each API client. The TLS configuration may be nil.
+// network creates the HTTP transport of each API client, so that tests can replace TCP. The TLS
+// configuration may be nil.
 type network interface {
 	newTransport(*tls.Config) *http.Transport
 }
 
-// tcpNetwork is the network of the operating system.
+// tcpNetwork connects API clients over real TCP. Tests use an in-process network instead.
 type tcpNetwork struct{}
 
 func (tcpNetwork) newTransport(c *tls.Config) *http.Transport {
@@ -129,7 +130,8 @@ func newGroup(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// client returns a client of the API.
+// client returns a client of the members' HTTP API, configured from the address, token and TLS
+// flags.
 func (c *cli) client() (*api.Client, error) {
 	switch {
 	case c.cert != "" && c.keyFile == "":
@@ -184,15 +186,17 @@ func (c *cli) ask(ctx context.Context, f func(ctx context.Context, cl *api.Clien
 	return f(ctx, cl)
 }
 
-// withClient returns the RunE of a command that consists of one call of ask.
+// withClient turns f into a cobra RunE function. f gets an API client, and a context that expires
+// after --timeout.
 func (c *cli) withClient(f func(ctx context.Context, cl *api.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error { return f(ctx, cl, args) })
 	}
 }
 
-// askOne is like ask, for commands that act on the queried agent itself. It requires exactly one
-// --http-addr, because failover to another address would act on the wrong agent.
+// askOne calls f with an API client for exactly one agent, for commands such as "leave" that act
+// on that agent itself. It refuses several --http-addr, because failover would act on the wrong
+// agent.
 func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Client) error) error {
 	if len(c.addrs) != 1 {
 		return usage("%s acts on one agent, but --http-addr (or CLUSTER_HTTP_ADDR) has %d addresses: name only that agent",
@@ -201,8 +205,8 @@ func (c *cli) askOne(cmd *cobra.Command, f func(ctx context.Context, cl *api.Cli
 	return c.ask(cmd.Context(), f)
 }
 
-// askUntilSignal is like ask, for long-running commands. The context that f gets has no timeout,
-// but is canceled by SIGINT or SIGTERM.
+// askUntilSignal calls f with an API client, for long-running commands. The context that f gets
+// has no timeout, but is canceled by SIGINT or SIGTERM.
 func (c *cli) askUntilSignal(ctx context.Context, f func(ctx context.Context, cl *api.Client) error) error {
 	cl, err := c.client()
 	if err != nil {
@@ -220,10 +224,10 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
 
-// Stderr implements subcommand.CLI.
+// Stderr returns the stream for messages to the user, and whether it is a terminal.
 func (c *cli) Stderr() (io.Writer, bool) { return c.stderr, isTTY(c.stderr) }
 
-// UsageError implements subcommand.CLI.
+// UsageError returns an error that ends the program with the exit code for wrong usage.
 func (c *cli) UsageError(format string, args ...any) error { return usage(format, args...) }
 
 // Print writes a result in the chosen format: the API's JSON object, or a table.
@@ -279,8 +283,8 @@ func (c *cli) addYesFlag(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "do not ask for confirmation; needed in scripts")
 }
 
-// confirm prints what and requires the user to type word, usually a member's ID. --yes skips the
-// prompt, and is required if stdin is not a terminal.
+// confirm asks the user to confirm a dangerous action by typing the given word, usually a member's
+// ID. --yes skips the prompt, and is required if stdin is not a terminal.
 func (c *cli) confirm(what, word string) error {
 	if c.yes {
 		return nil

@@ -48,8 +48,8 @@ func (c *connLimiter) limit() int {
 	return c.maximum
 }
 
-// setLimit sets the maximum number of connections. It lowers the value if descriptors, the
-// process's file descriptor limit, is too small for it.
+// setLimit sets the maximum number of API connections. It uses a lower one if the process's file
+// descriptor limit is too small for it.
 func (c *connLimiter) setLimit(maximum int, descriptors int64) {
 	if descriptors/connDivisor < int64(maximum) {
 		c.log.Warn("few file descriptors, so the API accepts fewer connections; "+
@@ -61,8 +61,8 @@ func (c *connLimiter) setLimit(maximum int, descriptors int64) {
 	c.maximum = maximum
 }
 
-// trackState is the http.Server.ConnState hook. It closes connections that exceed a limit; their
-// clients then try another member.
+// trackState counts the open connections, as the http.Server.ConnState hook. It closes those that
+// exceed a limit; their clients then try another member.
 func (c *connLimiter) trackState(conn net.Conn, s http.ConnState) {
 	from := transport.Origin(conn.RemoteAddr())
 	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok && a.IP.IsLoopback() {
@@ -105,7 +105,8 @@ func (c *connLimiter) add(conn net.Conn, from netip.Prefix) (out net.Conn, limit
 	return out, limit
 }
 
-// markActive removes conn from c.silent. The caller must hold c.mu.
+// markActive removes conn from the connections that have not sent a request yet, so that it is no
+// longer a candidate for eviction. The caller must hold c.mu.
 func (c *connLimiter) markActive(conn net.Conn) {
 	if i := slices.Index(c.silent, conn); i >= 0 {
 		c.silent = slices.Delete(c.silent, i, i+1)

@@ -29,7 +29,7 @@ const (
 	idleGrace       = 500 * time.Millisecond
 )
 
-// httpServer returns the server of the API.
+// httpServer returns the HTTP server for the member's API, with timeouts and a connection limit.
 func (a *agent) httpServer(h http.Handler) *http.Server {
 	a.callers = newConnLimiter(a.log)
 	a.callers.setLimit(a.cfg.HTTPConnections, descriptors())
@@ -39,8 +39,9 @@ func (a *agent) httpServer(h http.Handler) *http.Server {
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
 }
 
-// withRoutes returns a handler that passes requests to the application's routes, unless none matches or
-// the path belongs to the API. Event streams end with running, because they would delay the shutdown.
+// withRoutes serves the application's own routes and the API from one handler. The API gets its
+// reserved paths and all unmatched requests. The application's event streams are canceled with the
+// given context, because they would delay the shutdown.
 func withRoutes(running context.Context, api http.Handler, routes *http.ServeMux) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first, _, _ := strings.Cut(strings.TrimLeft(r.URL.Path, "/"), "/")
@@ -80,7 +81,8 @@ func (a *agent) stopHTTP() {
 }
 
 // advertisedAddr returns the API address to advertise to other members. That is the bound address,
-// unless its host is a wildcard. Then the host is taken from advertise, or else from os.Hostname.
+// unless its host is a wildcard. Then the host comes from the setting "advertise", or else from
+// os.Hostname.
 func advertisedAddr(bound net.Addr, advertise string) string {
 	host, port, err := net.SplitHostPort(bound.String())
 	if err != nil {

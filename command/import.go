@@ -18,14 +18,15 @@ import (
 // bulkTimeout is the default timeout of commands that may move much data.
 const bulkTimeout = 10 * time.Minute
 
-// defaultTimeout sets the timeout to d. It does nothing if the user has passed --timeout.
+// defaultTimeout gives a command its own default timeout d. It does nothing if the user has passed
+// --timeout.
 func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
 	if !cmd.Flags().Changed("timeout") {
 		c.timeout = d
 	}
 }
 
-// imported is the result of an import.
+// imported is the output of "kv import": the number of rows stored, and the time taken.
 type imported struct {
 	Imported int     `json:"imported"`
 	Seconds  float64 `json:"seconds"`

@@ -58,8 +58,8 @@ func userName() string {
 	return ""
 }
 
-// declareLost shows the plan, asks for confirmation, and declares the members lost. It does
-// nothing if all of them have already been declared lost.
+// declareLost permanently gives up the copies on the members in q, after it has shown the
+// estimated loss and asked for confirmation. It does nothing if all were already declared lost.
 func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossRequest, p admin.LossPlan) error {
 	if err := writeTable(c.stderr, func(w io.Writer) { lossTable(w, p) }); err != nil {
 		return err

@@ -95,8 +95,9 @@ func usage(format string, args ...any) error { return fail(exitUsage, "", format
 // given actor types in addition to the built-in types kv and counter.
 func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 
-// Program is what an application adds to the command. The functions may be nil. Configure, Setup and
-// OnReady are called only by the subcommand agent.
+// Program is what an application adds to the server and command-line tool: its actor types,
+// startup hooks and subcommands. The functions may be nil. Configure, Setup and OnReady are called
+// only by the subcommand "agent".
 type Program struct {
 	// Types are the actor types of the members, in addition to kv and counter.
 	Types []actor.Registered
@@ -138,7 +139,8 @@ func (own Command) cobra() *cobra.Command {
 		}}
 }
 
-// Run is like Main, but takes a Program and returns the exit code.
+// Run runs the command given by os.Args, with the application's actor types, hooks and subcommands
+// in p. Unlike Main, it returns the exit code instead of exiting.
 func Run(p Program) int {
 	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
 	return newCLI(name, p, os.Stdin, os.Stdout, os.Stderr).run(context.Background(), os.Args[1:])

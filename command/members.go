@@ -151,8 +151,9 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 	return fail(exitGaveUp, hint, "not ready after %s: %s", c.timeout, waits)
 }
 
-// whyNotReady returns the reason why waitReady must keep waiting, or "" if there is none. Unless zone
-// is "", that includes the reasons why its members may not stop.
+// whyNotReady returns why the queried member is not ready or the members disagree on the owners of
+// keys, or "" if all is well. If a zone is given, it also checks that all members of that zone may
+// stop together.
 func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string) (string, error) {
 	if !s.Ready {
 		return firstFailed(s.Checks), nil
@@ -179,7 +180,7 @@ func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string)
 	return "", nil
 }
 
-// pollTimeout is the timeout of each poll in waitReady.
+// pollTimeout is the timeout of each status check while a command waits for a member to be ready.
 const pollTimeout = 2 * time.Second
 
 // isTransient reports whether a later attempt may succeed after err.
@@ -191,7 +192,7 @@ func isTransient(err error) bool {
 	return errors.Is(err, api.ErrNoEndpoint)
 }
 
-// firstFailed describes the first check that failed, or returns "".
+// firstFailed returns the name and the reason of a member's first failed readiness check, or "".
 func firstFailed(checks []admin.Check) string {
 	for _, x := range checks {
 		if !x.OK {
@@ -235,8 +236,8 @@ func leaveCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// waitGone polls the other members until the placement no longer lists member id. If none of them
-// has an HTTP API, it returns without waiting.
+// waitGone waits until a leaving member is gone, by polling the other members until the placement
+// no longer lists it. If none of them has an HTTP API, it returns without waiting.
 func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p membership.Placement) error {
 	var others []string
 	for _, m := range p.Members {

@@ -54,7 +54,8 @@ func changePlanCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// preflight returns an error for the first check of the plan that failed and is not only a warning.
+// preflight returns an error if a membership change must not start, because one of the checks in
+// its plan has failed. Warnings do not count.
 func preflight(p admin.ChangePlan) error {
 	for _, x := range p.Checks {
 		if !x.OK && !x.Warning {
@@ -113,7 +114,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 	fmt.Fprintf(w, "checks ok\t%s\n", plural.List(passed, ", "))
 }
 
-// summarize returns the moves of a step, or their sum if there are many.
+// summarize keeps the table of a change's plan short. It returns the data transfers of one step,
+// or a single entry with their sum if there are many.
 func summarize(moves []admin.PlannedMoves) []admin.PlannedMoves {
 	if len(moves) <= plural.MaxListed {
 		return moves
@@ -130,7 +132,8 @@ func summarize(moves []admin.PlannedMoves) []admin.PlannedMoves {
 	return []admin.PlannedMoves{sum}
 }
 
-// estimated formats an estimate of the plan as a table cell.
+// estimated formats an estimated key count or size in a change's plan as "~value", or as "?" if
+// the plan has no estimate.
 func estimated(p admin.ChangePlan, value any) string {
 	if p.Estimate == nil {
 		return "?"

@@ -21,7 +21,7 @@ import (
 	"chainmail/internal/snapshot"
 )
 
-// restored is the result of a restore.
+// restored is the output of "snapshot restore": the key counts by outcome, and the time taken.
 type restored struct {
 	api.Restored
 	Seconds float64 `json:"seconds"`
@@ -105,7 +105,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	return nil
 }
 
-// repeatHint returns the hint on how to complete a restore that ended early.
+// repeatHint returns the advice to the user on how to complete a restore that ended early.
 func repeatHint(overwrite bool) string {
 	if overwrite {
 		return "run the same command again, but stop the writers first: it starts over, and replaces what was written since"
@@ -132,8 +132,8 @@ type restorer struct {
 	done api.Restored
 }
 
-// restoreAll restores the wanted keys of a file. With pause, no durable message runs until the last key is
-// there. Otherwise a message could reach a key that has not been restored yet.
+// restoreAll restores the keys of a snapshot file that want selects. If pause is true, it pauses
+// the delivery of durable messages meanwhile, so that none reaches a key that is not restored yet.
 func (r *restorer) restoreAll(ctx context.Context, path string, want func(string, *snapshot.Key) bool, pause bool) (api.Restored, error) {
 	control := func(action string) error {
 		ctx, done := context.WithTimeout(ctx, r.timeout)

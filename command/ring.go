@@ -146,7 +146,7 @@ func diffRows(p *membership.Placement, from, to string) ([]diffRow, error) {
 	return rows, nil
 }
 
-// without returns the members of a that are not in b, sorted and separated by spaces.
+// without returns the IDs in a that are not in b, sorted and separated by spaces.
 func without(a, b []string) string {
 	rest := slices.DeleteFunc(slices.Clone(a), func(id string) bool { return slices.Contains(b, id) })
 	slices.Sort(rest)

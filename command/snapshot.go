@@ -154,15 +154,15 @@ func replaceFile(path string, write func(f *os.File) error) error {
 	return err
 }
 
-// placement fetches the placement, limited by --timeout. The snapshot commands have no overall
-// timeout, so without this limit they would wait forever for a frozen member.
+// placement fetches the placement from a member within --timeout. The snapshot commands have no
+// overall timeout, so without this limit they would wait forever for a frozen member.
 func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
 	ctx, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
 	return cl.Placement(ctx)
 }
 
-// saver writes a snapshot.
+// saver reads the keys of a cluster and writes them to a snapshot file, for "snapshot save".
 type saver struct {
 	*cli
 	client  *api.Client
@@ -233,7 +233,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	return w.Close()
 }
 
-// begin has the cluster coordinate the snapshot. If it cannot, the snapshot is still better than none.
+// begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
+// messages. Without a leader it only warns, because such a snapshot is still better than none.
 func (s *saver) begin(ctx context.Context) error {
 	ctx, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
@@ -247,7 +248,8 @@ func (s *saver) begin(ctx context.Context) error {
 
 const uncoordinatedWarning = "the snapshot is taken without a leader, so a restore may lose or repeat durable messages"
 
-// end ends the snapshot, also after an interrupt. If that fails, the leader ends it a day later.
+// end tells the cluster that the snapshot is over, so that it frees the data kept for it. It works
+// even after an interrupt. If it fails, the leader ends the snapshot a day later.
 func (s *saver) end(ctx context.Context) {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), s.timeout)
 	defer done()
@@ -286,8 +288,8 @@ func (s *saver) saveType(ctx context.Context, w *snapshot.Writer, typ string) er
 	return nil
 }
 
-// unchanged reports whether k has the same state in the base snapshot. It advances the cursor in
-// the base, so keys must be passed in order.
+// unchanged reports whether k has the same state in the base snapshot, so that an incremental
+// snapshot can omit its pages. It reads the base sequentially, so keys must be passed in order.
 func (s *saver) unchanged(typ string, k *snapshot.Key) (bool, error) {
 	for s.key.Name != "" && (s.typ < typ || s.typ == typ && s.key.Name < k.Name) {
 		if err := s.advanceBase(); err != nil {

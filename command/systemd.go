@@ -12,8 +12,8 @@ import (
 // than half of WatchdogSec in the unit.
 const watchdogInterval = time.Second
 
-// notify sends a state to systemd, in the format of sd_notify(3). It does nothing if systemd did
-// not start this process.
+// notify sends a service status such as "READY=1" to systemd, as sd_notify(3) does. It does
+// nothing if systemd did not start this process.
 func (a *agent) notify(state string) {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {

@@ -11,7 +11,8 @@ import (
 
 // Keys and errors are printed escaped, because they may contain terminal control sequences.
 
-// oneLine escapes every character that is not printable, including line breaks and tabs.
+// oneLine makes s safe to print on one line of a terminal. It escapes every character that is not
+// printable, including line breaks and tabs.
 func oneLine(s string) string { return escaped(s, "") }
 
 // truncate shortens s to at most width characters, and marks the cut with an ellipsis.
@@ -42,8 +43,8 @@ func escaped(s, keep string) string {
 	return b.String()
 }
 
-// printable escapes what is written to it, except for the line breaks and tabs that separate the
-// cells of a table.
+// printable is a writer that keeps terminal control sequences out of tables. It escapes
+// unprintable characters, except for the line breaks and tabs that separate the cells.
 type printable struct{ io.Writer }
 
 func (p printable) Write(b []byte) (int, error) {
@@ -53,7 +54,7 @@ func (p printable) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// writeTable aligns the columns that f writes, separated by tabs.
+// writeTable prints the tab-separated rows that f writes as a table with aligned columns.
 func writeTable(out io.Writer, f func(w io.Writer)) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	f(printable{w})

@@ -23,11 +23,12 @@ import (
 
 const day = 24 * time.Hour
 
-// maxDays is the longest lifetime that fits in a time.Duration, about 292 years.
+// maxDays is the longest lifetime of a certificate in days: the most that fits in a time.Duration,
+// about 292 years.
 const maxDays = int(math.MaxInt64 / day)
 
-// lifetime validates the value of --days and returns it as a duration. The argument what ("a CA"
-// or "a certificate") is used in the error message.
+// lifetime validates --days and returns it as the validity period of a certificate. The first
+// argument ("a CA" or "a certificate") is used in the error message.
 func lifetime(what string, days int) (time.Duration, error) {
 	if days < 1 || days > maxDays {
 		return 0, usage("--days=%d: %s is valid for 1 to %d days", days, what, maxDays)
@@ -156,9 +157,9 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// createInstallDir implements --install. It creates a directory named after the member, with the CA
-// certificate, the member's certificate and key, and a configuration. The configuration expects
-// these files in the directory target on the member's host.
+// createInstallDir creates a directory to copy to a member's host, for "tls cert --install". It is
+// named after the member, and has the CA certificate, the member's certificate and key, and a
+// configuration. target is the path at which that configuration expects the files on the host.
 func (c *cli) createInstallDir(r certs.Request, caDir, target string, join []string) (err error) {
 	ca, err := os.ReadFile(certs.CA(caDir).Cert)
 	if err != nil {
@@ -213,9 +214,9 @@ func (c *cli) createLocalConfig(file string, x issued, hosts []string) error {
 	return nil
 }
 
-// writeConfig creates a member's configuration file, including the additional lines in more. If
-// one of hosts is an IP address, the member binds to it. Otherwise it advertises the first host
-// name.
+// writeConfig creates the configuration file of a member that uses the certificate x, with the
+// given extra lines. If one of hosts is an IP address, the member binds to it. Otherwise it
+// advertises the first host name.
 func writeConfig(file string, x issued, hosts []string, more string) error {
 	var b bytes.Buffer
 	x.configuration(&b)

@@ -54,8 +54,8 @@ func tokenCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// tokenFile is the access control file (acl.token_file), which grants rights to tokens and
-// certificates. An empty path means that none is configured.
+// tokenFile reads the API's access control file (acl.token_file), which grants rights to bearer
+// tokens and certificates, and detects its changes. An empty path means that none is configured.
 type tokenFile struct {
 	path string
 	seen string // content or error text of the last read, to detect changes
@@ -146,9 +146,9 @@ func certificateName(name string) (string, error) {
 	return name, nil
 }
 
-// unusedGrants returns a warning for each grant that has no effect on this member. Such a grant may
-// be a mistake, but it may also be meant for an actor type that is deployed later. certificates is
-// true if client certificates identify callers.
+// unusedGrants returns a warning for each line of the API's token file that has no effect on this
+// member. Such a line may be a mistake, but it may also be meant for an actor type that is
+// deployed later. certificates is true if client certificates identify callers.
 func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []string) {
 	known := api.Signatures(types)
 	for typ := range known { // every type also has the pseudo-method watch
@@ -229,7 +229,8 @@ func (a *agent) readTokens(force bool) {
 	}
 }
 
-// warnUnusedGrants logs a warning for each grant that has no effect; see unusedGrants.
+// warnUnusedGrants logs a warning for each line of the API's token file that has no effect, such
+// as a permission for an unknown method.
 func (a *agent) warnUnusedGrants(g api.Grants) {
 	for _, why := range unusedGrants(g, member.Of(a.node).Host.Types(), certificateCluster(a.cfg.Node) != "") {
 		a.log.Warn("a line of the token file has no effect", "error", why)

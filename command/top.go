@@ -162,9 +162,9 @@ func unhealthyFirst(all []admin.MemberStatus) (out []admin.MemberStatus) {
 	return out
 }
 
-// fit appends the parts (tables) to lines, with an empty line before each. It skips parts that
-// have only a header line. If height is positive, it truncates the parts to fit: earlier parts
-// take priority, but leave space for up to three lines of each later one.
+// fit lays out tables on a screen of the given height: it appends them to lines, with an empty
+// line before each, and skips those with only a header. If height is positive, it truncates them
+// to fit. Earlier tables take priority, but leave space for up to three lines of each later one.
 func fit(lines []string, height int, parts ...[]string) []string {
 	for i, p := range parts {
 		left := len(p)

@@ -41,7 +41,8 @@ func topicListCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// sumPartitions adds up the numbers of some partitions, and those of each subscriber.
+// sumPartitions totals a topic's partitions for display: their offsets and bytes, and the lag of
+// each subscriber.
 func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo) {
 	byName := map[string]topic.SubscriberInfo{}
 	for _, p := range all {

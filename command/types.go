@@ -18,7 +18,8 @@ import (
 	"chainmail/internal/schema"
 )
 
-// signature returns the signature of a method, and whether this binary knows the method.
+// signature looks up the message and answer types of an actor method. ok is false if this binary
+// does not know the method.
 func (c *cli) signature(typ, method string) (s *host.Method, ok bool) {
 	all := api.Signatures(c.types)[typ]
 	i := slices.IndexFunc(all, func(s *host.Method) bool { return s.Name == method })
@@ -54,9 +55,9 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	return nil
 }
 
-// clusterTypes returns the sorted names of the actor types in replicas, the replica counts of a
-// placement. It fails if one of the needed types is missing. A type stays in the placement even
-// when no member runs it any more, because its keys may still exist.
+// clusterTypes returns the sorted names of the cluster's actor types, taken from the placement's
+// replica counts. It fails if one of the needed types is missing. A type stays in the placement
+// even when no member runs it any more, because its keys may still exist.
 func clusterTypes(replicas map[string]int, needed ...string) ([]string, error) {
 	types := slices.DeleteFunc(slices.Sorted(maps.Keys(replicas)), func(typ string) bool { return typ == "" })
 	for _, typ := range needed {

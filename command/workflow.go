@@ -27,7 +27,8 @@ func workflowCmd(c *cli) *cobra.Command {
 		workflowResumeCmd(c))
 }
 
-// askRun calls a method of a run, whose workflow and ID are args[0] and args[1]. message has at most one JSON text.
+// askRun calls a method of the workflow run whose workflow name and ID are args[0] and args[1].
+// message is empty, or holds the JSON to send as its only element.
 func (c *cli) askRun(ctx context.Context, args []string, method string, message []string, answer any) error {
 	var in any
 	if len(message) > 0 {
@@ -45,7 +46,8 @@ func showCommand(args []string) string {
 	return fmt.Sprintf("cluster workflow show %s %q", args[0], args[1])
 }
 
-// withRunHint replaces the hints that are meant for actors in general.
+// withRunHint makes an API error about a workflow run suggest a workflow command as the next step,
+// instead of the default advice for actors.
 func withRunHint(args []string, err error) error {
 	if p, ok := errors.AsType[*api.Problem](err); ok {
 		hints := map[string]string{"not-found": "cluster workflow list " + args[0], "handler-failed": showCommand(args)}
@@ -129,7 +131,8 @@ func workflowAwaitCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// awaitRun waits without limit, unless --timeout is given.
+// awaitRun waits for a workflow run to end and prints its output, or fails if the run did not
+// succeed. It waits without limit, unless --timeout is given.
 func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
 	var end *struct {
 		Status workflow.Status `json:"status"`

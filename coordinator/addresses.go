@@ -50,7 +50,8 @@ func (p *addressBook) remove(id string) {
 	delete(p.found, id)
 }
 
-// addHint records the address that a server reports for itself.
+// addHint records the address that a Raft server reports for itself, unverified, as a place to
+// look for it later.
 func (p *addressBook) addHint(id, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -60,14 +61,16 @@ func (p *addressBook) addHint(id, addr string) {
 	p.told[id] = addr
 }
 
-// hints returns the addresses that servers have reported for themselves.
+// hints returns the unverified addresses that Raft servers have reported for themselves, as places
+// to look for them.
 func (p *addressBook) hints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.told))
 }
 
-// apply replaces the addresses in servers with their overrides, in place, and returns servers.
+// apply updates servers in place with the new addresses of those that have moved, and returns
+// servers.
 func (p *addressBook) apply(servers []raft.Server) []raft.Server {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,8 +149,9 @@ func (c *discovery) recordNewAddress(id, addr string) {
 	}
 }
 
-// search requests the status at all known addresses and, recursively, at the addresses in the
-// responses. It records servers that have moved, and returns the addresses that responded.
+// search looks for members that have moved to new addresses. It requests the status at all known
+// addresses and, recursively, at the addresses in the responses. It records servers that have
+// moved, and returns the addresses that responded.
 func (c *discovery) search(ctx context.Context) (answer []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()

@@ -24,8 +24,8 @@ import (
 // Config.RetryJoin is part of a cluster, or does not respond and so might be. The gate then
 // decides which RPCs reach Raft.
 
-// authorizationTTL is how long a confirmation from other members is cached. By then, this member's
-// own Raft log has usually caught up.
+// authorizationTTL is how long a peer may keep sending Raft RPCs after other members have
+// confirmed that it is a voter. By then, this member's own Raft log has usually caught up.
 const authorizationTTL = 10 * time.Second
 
 var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; if it leads the cluster, " +

@@ -42,8 +42,9 @@ func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
 }
 
-// removeDeadMembers automatically removes members that are gone. Each call does at most one thing:
-// it retargets the running change, removes a member from the ring, or unregisters a standby.
+// removeDeadMembers removes members that have been down for too long. Each call does at most one
+// thing: it takes them out of the running change, removes a member from the ring, or unregisters a
+// standby.
 func (c *leader) removeDeadMembers(p *membership.Placement) {
 	q, ok := membership.WithoutGone(p, c.gone)
 	for _, m := range p.Members {

@@ -45,8 +45,9 @@ func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
 	return c.bootstrap(voters, ifNeeded)
 }
 
-// formedAt returns the address of another member that belongs to an existing cluster, or "". It
-// asks the voters and the members in Config.RetryJoin.
+// formedAt looks for an existing cluster, so that Bootstrap does not form a second one. It returns
+// the address of one of its members, or "". It asks the voters and the members in
+// Config.RetryJoin.
 //
 // A cluster with exactly these voters does not count while it is still bootstrapping. It does
 // count once it has a ring, because this member must then have been part of it and lost its Raft
@@ -403,7 +404,8 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	return c.bootstrap(founders, true)
 }
 
-// waitingFor returns an error with the reason for waiting and the results of the seed lookups.
+// waitingFor returns the error that explains why this member has not joined or formed a cluster
+// yet: the given reason, followed by the results of the DNS lookups of the seed addresses.
 func waitingFor(reason string, s seeds) error {
 	if len(s.names) == 0 {
 		return errors.New(reason)
@@ -411,7 +413,8 @@ func waitingFor(reason string, s seeds) error {
 	return fmt.Errorf("%s: %s", reason, strings.Join(s.names, "; "))
 }
 
-// noteNotJoined records the result of joinOrBootstrap for NotJoined, and logs it when it changes.
+// noteNotJoined records why the last attempt to join or form a cluster failed, and logs the reason
+// when it changes. A nil err clears it.
 func (c *Coordinator) noteNotJoined(err error) {
 	if err == nil {
 		c.notJoined.Store(nil)

@@ -35,8 +35,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// logSum returns the SHA-256 of the parts of an entry that Raft uses: index (8 bytes), term (8),
-// type (1) and data.
+// logSum returns the checksum that is stored with a Raft log entry to detect corruption: the
+// SHA-256 of its index (8 bytes), term (8), type (1) and data.
 func logSum(l *raft.Log) []byte {
 	h := sha256.New()
 	head := binary.BigEndian.AppendUint64(nil, l.Index)
@@ -95,7 +95,7 @@ func withSum(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(bytes.Clone(value), sum)
 }
 
-// valueOf checks and removes the checksum that withSum has appended.
+// valueOf verifies the checksum at the end of a stored value, and returns the value without it.
 func valueOf(key, b []byte) ([]byte, error) {
 	n := len(b) - sumSize
 	if n < 0 || !bytes.Equal(withSum(key, b[:n]), b) {
@@ -116,9 +116,10 @@ func (s checkedStore) Get(key []byte) ([]byte, error) {
 	return valueOf(key, b)
 }
 
-// SetUint64 calls runtime.Goexit if it cannot write the current term. Given an error, Raft would
-// panic and crash the whole process. This way only the calling goroutine ends, which is Raft's
-// main loop or the goroutine in startRaft.
+// SetUint64 stores a number, such as Raft's current term, with a checksum. If it cannot write the
+// current term, it calls runtime.Goexit. Given an error, Raft would panic and crash the whole
+// process. This way only the calling goroutine ends, which is Raft's main loop or the goroutine in
+// startRaft.
 func (s checkedStore) SetUint64(key []byte, v uint64) error {
 	err := s.Set(key, binary.BigEndian.AppendUint64(nil, v))
 	if err != nil && string(key) == currentTerm {

@@ -12,7 +12,8 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// claimRequest asks whether a process may run under a member ID.
+// claimRequest asks the leader whether a starting process may use a member ID, so that no two
+// processes run as the same member.
 type claimRequest struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
@@ -26,8 +27,8 @@ type claimRequest struct {
 	Supports admin.Versions `json:"supports"`
 }
 
-// Listed is the response to a ListedRequest. It says which incarnation of a member the responder's
-// placement lists.
+// Listed tells a starting process which incarnation of its member another member's placement
+// lists, so that it can detect that it was removed. It is the response to a ListedRequest.
 type Listed struct {
 	Revision    uint64 `json:"revision"`
 	Incarnation uint64 `json:"incarnation"` // 0: the member is not listed
@@ -92,8 +93,8 @@ func (c *requestHandler) checkAdvertisedAddress(ctx context.Context, id, addr st
 	return nil
 }
 
-// defaultIDReservation is how long the ID of an unreachable member stays reserved if
-// Config.RemoveDownAfter is 0.
+// defaultIDReservation is how long a process without Raft state must wait before it can take over
+// the ID of an unreachable member, if automatic removal is disabled.
 const defaultIDReservation = 150 * time.Second
 
 // checkClusterVersion returns ErrClusterVersion if the requester's binary does not support the

@@ -41,7 +41,8 @@ type Requester interface {
 	RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error)
 }
 
-// Node is the rest of the member, as its Coordinator sees it.
+// Node is the interface through which a Coordinator calls the rest of its member, to announce the
+// cluster ID and to get placements and their digests.
 type Node interface {
 	// SetClusterID is called when the member is bound to a cluster. See Coordinator.Bind.
 	SetClusterID(id string)
@@ -104,8 +105,9 @@ type Tuning struct {
 
 func (t *Tuning) tuning() *Tuning { return t }
 
-// SetCommitTimeout sets the time after which an idle leader announces commits, in a
-// *chainmail.Raft. Tests in virtual time raise it, because fewer messages are faster to simulate.
+// SetCommitTimeout sets how long an idle Raft leader waits before it tells followers of new
+// commits. r is a *chainmail.Raft. Tests in virtual time raise the timeout, because fewer messages
+// are faster to simulate.
 func SetCommitTimeout(r interface{ tuning() *Tuning }, d time.Duration) { r.tuning().commitTimeout = d }
 
 const (

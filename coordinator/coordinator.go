@@ -185,11 +185,13 @@ func (c *local) handOverLeadership(ctx context.Context) {
 	}
 }
 
-// servers returns the servers of the Raft group, with the address overrides of c.addresses applied.
+// servers returns the servers of the Raft group. Those that are known to have moved have their new
+// addresses.
 func (c *local) servers() []raft.Server { return c.addresses.apply(c.configured()) }
 
-// configured returns the servers in Raft's configuration, without address overrides. It returns a
-// copy, because Raft hands the same slice to all callers.
+// configured returns the servers exactly as Raft's configuration lists them, even if they have
+// moved to other addresses since. It returns a copy, because Raft hands the same slice to all
+// callers.
 func (c *local) configured() []raft.Server {
 	f := c.raft.GetConfiguration()
 	if f.Error() != nil {
@@ -198,7 +200,7 @@ func (c *local) configured() []raft.Server {
 	return slices.Clone(f.Configuration().Servers)
 }
 
-// server returns a member's entry in servers, and whether it has one.
+// server returns the Raft server with the given member ID, and whether there is one.
 func (c *local) server(id string) (raft.Server, bool) {
 	servers := c.servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id })
@@ -208,7 +210,7 @@ func (c *local) server(id string) (raft.Server, bool) {
 	return servers[i], true
 }
 
-// otherVoters returns the voters in servers, except this member.
+// otherVoters returns all Raft voters except this member.
 func (c *local) otherVoters() []raft.Server {
 	return slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID })
 }
@@ -344,15 +346,17 @@ func (c *local) transferLeadership(ctx context.Context) error {
 	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
 }
 
-// Handle lets chainmail.Node carry its Coordinator without showing it in its API. It embeds the Handle
-// under an unexported alias.
+// Handle is an opaque reference to a Coordinator. chainmail.Node embeds it under an unexported
+// alias, so that other packages of this module can get the Coordinator (see Of) although it is not
+// part of the Node's API.
 type Handle struct{ c *Coordinator }
 
-// Handle returns a Handle for c.
+// Handle returns an opaque reference to c, which chainmail.Node embeds to keep c out of its API.
 func (c *Coordinator) Handle() Handle { return Handle{c} }
 
 func (h Handle) coordinator() *Coordinator { return h.c }
 
-// Of returns the Coordinator of a *chainmail.Node. It can do more than Node.Coordinator, such as pause a
-// change, finalize an upgrade or read the placement, but it is not a stable API.
+// Of returns the internal Coordinator of a *chainmail.Node, for operations that the public API
+// lacks, such as pausing a change, finalizing an upgrade or reading the placement. It is not a
+// stable API.
 func Of(node interface{ coordinator() *Coordinator }) *Coordinator { return node.coordinator() }

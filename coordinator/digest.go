@@ -29,11 +29,12 @@ type comparison struct {
 	end      func() error // closes the Coordinator
 }
 
-// compareInterval returns the interval between two comparisons: 5 seconds with the default
-// heartbeat.
+// compareInterval returns how often this member compares the digest of its placement with the
+// leader's: every 5 seconds with the default heartbeat.
 func (c *comparison) compareInterval() time.Duration { return c.cfg.Heartbeat * 5 / 2 }
 
-// digestRequest asks for a member's digest at a revision.
+// digestRequest asks a member for the digest of its placement at a revision, to detect whether the
+// two members have diverged.
 type digestRequest struct {
 	Member    string `json:"member"`
 	ClusterID string `json:"cluster_id"`
@@ -42,8 +43,9 @@ type digestRequest struct {
 	Counting  bool   `json:"counting,omitempty"`
 }
 
-// digestAnswer has a member's digest at the requested revision. If the member has not reached it
-// yet, the digest is that of its newest placement.
+// digestAnswer is a member's response to a check for divergence: the digest of its placement at
+// the requested revision. If the member has not reached it yet, the digest is that of its newest
+// placement.
 type digestAnswer struct {
 	Member   string `json:"member"`
 	Known    bool   `json:"known"` // false: the revision is no longer kept, or belongs to another cluster
@@ -52,8 +54,8 @@ type digestAnswer struct {
 	Digest   uint64 `json:"digest"`
 }
 
-// digestHere returns this member's digest at a revision, or at its newest one if it has not reached
-// that revision yet.
+// digestHere returns the digest of this member's placement and rings at a revision, for comparison
+// with other members. If it has not reached that revision yet, it uses its newest one.
 func (c *comparison) digestHere(revision uint64) digestAnswer {
 	out := digestAnswer{Member: c.cfg.Self.ID}
 	if p := c.fsm.at(revision); p != nil {
@@ -65,8 +67,9 @@ func (c *comparison) digestHere(revision uint64) digestAnswer {
 	return out
 }
 
-// answerDigest answers another member's digestRequest. If the digests differ, this member
-// investigates too, because it may be the broken one.
+// answerDigest returns the digest of this member's placement to another member that checks for
+// divergence. If the digests differ, this member investigates too, because it may be the broken
+// one.
 func (c *comparison) answerDigest(q digestRequest) digestAnswer {
 	if q.ClusterID != c.Placement().ClusterID {
 		return digestAnswer{Member: c.cfg.Self.ID}
@@ -90,8 +93,9 @@ func (c *comparison) requestDigestCount(revision uint64) {
 // coordinator compares digests in the background, and stops this member if it is in the minority.
 func (c *comparison) Suspect() { c.requestDigestCount(c.Placement().Revision) }
 
-// compare is the loop that compares this member's digest with the leader's. After a mismatch, it
-// collects the digests of all members. It also stops a member whose Raft log is outdated.
+// compare is the loop that detects whether this member's placement has diverged, by comparing its
+// digest with the leader's. After a mismatch, it collects the digests of all members. It also
+// stops a member whose Raft log was replaced by a recovery.
 func (c *comparison) compare() {
 	tick := time.NewTicker(c.compareInterval())
 	defer tick.Stop()
@@ -146,8 +150,8 @@ func (c *comparison) askDigest(addr string, mine digestAnswer, counting bool) (d
 	return decodeJSON[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, q))
 }
 
-// countDigests asks all members for their digest at a revision. It returns ErrDiverged if this
-// member is in the minority.
+// countDigests finds out who is wrong after placements were found to differ at a revision. It asks
+// all members for their digests, and returns ErrDiverged if this member is in the minority.
 func (c *comparison) countDigests(revision uint64) error {
 	mine := c.digestHere(revision)
 	if !mine.Known || mine.Revision != revision {
@@ -180,17 +184,18 @@ func (c *comparison) countDigests(revision uint64) error {
 		"If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
 }
 
-// verdict is the result of comparing digests: whether this member must stop, and who has which
-// digest.
+// verdict is the result of comparing the members' placement digests: whether this member has
+// diverged and must stop, and who has which digest.
 type verdict struct {
 	differ   bool // some member has a different digest
 	diverged bool
 	text     string
 }
 
-// judge decides whether the member self has diverged, and sets diverged if so. have holds the
-// digests that were collected, and n is the total number of members. self has diverged if more than
-// half of all members agree on a different digest, or exactly half including the leader.
+// judge decides by majority whether the placement of one member (self) has diverged from the
+// others'. The map has the digests that were collected, by member, and n is the total number of
+// members. The member has diverged if more than half of all members agree on a different digest,
+// or exactly half including the leader.
 func judge(self, leader string, n int, have map[string]uint64) verdict {
 	who := map[uint64][]string{}
 	for m, d := range have {

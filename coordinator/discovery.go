@@ -113,11 +113,12 @@ func (c *discovery) statusOf(ctx context.Context, addrs []string) (map[string]St
 	return statuses, errs
 }
 
-// straggleTimeout is how long statusOf waits for more responses after one has named a leader. They
-// may reveal that the first response came from another cluster.
+// straggleTimeout is how long a search for a cluster waits for the remaining status responses,
+// after one has named a leader. They may reveal that the first response came from another cluster.
 const straggleTimeout = 250 * time.Millisecond
 
-// statusWithTimeout is like statusAt, but times out after half a heartbeat timeout.
+// statusWithTimeout returns the status of the member at an address, and gives up after half a
+// heartbeat timeout.
 func (c *discovery) statusWithTimeout(ctx context.Context, addr string) (Status, error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()

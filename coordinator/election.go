@@ -30,8 +30,9 @@ const (
 	electionTime = 300 * time.Millisecond
 )
 
-// earlyElection is a follower's state for starting an election early; see campaignIfLeaderGone.
-// Only the leader loop uses it.
+// earlyElection is what a follower tracks to start an election as soon as the failure detector
+// reports the leader gone, ahead of Raft's timeout. See campaignIfLeaderGone. Only the leader loop
+// uses it.
 type earlyElection struct {
 	leader string
 	lost   time.Time // when the leader was first seen to be gone; zero: it is not gone
@@ -40,7 +41,7 @@ type earlyElection struct {
 	other  time.Time // when that term was first seen; a new term implies an election
 }
 
-// Nudge makes the leader loop check Config.Peers immediately.
+// Nudge wakes the leader loop, so that it reacts at once to news from the failure detector.
 func (c *leader) Nudge() {
 	select {
 	case c.nudge <- struct{}{}:

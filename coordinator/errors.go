@@ -74,7 +74,8 @@ func ErrorCode(err error) uint16 {
 	return 0
 }
 
-// ErrorOf is the inverse of ErrorCode. It returns nil for an unknown code.
+// ErrorOf returns the error for a wire code that another member has sent; see ErrorCode. It
+// returns nil for an unknown code.
 func ErrorOf(code uint16) error {
 	for _, c := range codes {
 		if c.code == code {

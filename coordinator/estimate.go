@@ -13,9 +13,10 @@ import (
 // copyOverheadBytes estimates the size of a copy without its pages, in a transfer or on disk.
 const copyOverheadBytes = 128
 
-// transferModel follows the replica sets of one actor type through the steps of a change. A member copies
-// each range once, even if it loses it and gains it again. It asks all members that hold any of its ranges in
-// turn, so each of them sends about the same.
+// transferModel estimates how much each member sends and receives during a change, for the plan
+// shown to operators. It follows the replica sets of one actor type through the steps. A member
+// copies each range once, even if it loses it and gains it again. It asks all members that hold
+// any of its ranges in turn, so each of them sends about the same.
 type transferModel struct {
 	arcs    []ring.Range // no ring of the change divides them
 	holders [][]string   // by arc: the members that have its copies, first the replicas before the change
@@ -67,10 +68,12 @@ func (m *transferModel) sends(p *membership.Placement) map[string]float64 {
 // replicaCounts are the replica counts of a type before and after a step or a change.
 type replicaCounts struct{ before, after int }
 
-// transferModels has a model for each group of types with the same counts.
+// transferModels estimates what members send and receive during a change. It has one model for
+// each group of actor types with the same replica counts before and after the change.
 type transferModels map[replicaCounts]*transferModel
 
-// newTransferModels returns the models for a change from the ring base. after are the replica counts at its end.
+// newTransferModels prepares the estimate of what members send and receive in a change from the
+// base ring to the target. The map has the replica counts at the end of the change.
 func newTransferModels(p *membership.Placement, base *ring.Ring, target []ring.Member, after map[string]int) (transferModels, error) {
 	joining := slices.DeleteFunc(slices.Clone(target), func(m ring.Member) bool { return base.Has(m.ID) })
 	all, err := ring.New(p.Ring, append(joining, p.Base...))
@@ -134,7 +137,8 @@ func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rat
 	e.Duration = p.DurationAt(rate)
 }
 
-// weigh returns the keys and bytes in some fractions of the token space, which are given by type.
+// weigh estimates how many keys and bytes lie in a part of the token space, given the totals of
+// each actor type and the fraction that applies to it.
 func weigh(types []admin.TypeTotal, fractions map[string]float64) (int, int64) {
 	keys, bytes := 0.0, 0.0
 	for _, t := range types {

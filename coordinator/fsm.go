@@ -29,8 +29,8 @@ type fsm struct {
 	recent   []*membership.Placement // newest last; other members may still be at an older one
 }
 
-// keepRecent is how many placements are kept for comparison with other members, which may have
-// applied fewer or more entries, and for PlacementsAfter.
+// keepRecent is how many recent placements a member keeps, to compare them with members that have
+// applied fewer or more Raft entries, and to serve PlacementsAfter.
 const keepRecent = 64
 
 func newFSM(supports admin.Versions) *fsm {
@@ -118,8 +118,9 @@ func (f *fsm) after(revision uint64) []*membership.Placement {
 	return slices.Clone(f.recent[i:])
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. Without it, Raft could not take a
-// snapshot after a configuration change until another command is applied.
+// StoreConfiguration records the index of a Raft configuration entry as applied. Without this
+// method of raft.ConfigurationStore, Raft could not take a snapshot after a configuration change
+// until another command is applied.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.index.Store(index) }
 
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {

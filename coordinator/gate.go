@@ -34,8 +34,8 @@ func (g *gate) isOpen() bool { return g.opened.Load() }
 
 var errNotAdmitted = errors.New("this member's Raft state is empty and no leader has let it in yet")
 
-// formedLog is the index of a cluster's initial configuration entry. A candidate whose Raft log
-// ends there is bootstrapping the cluster.
+// formedLog is the index of the first entry of a cluster's Raft log, which lists the initial
+// voters. A candidate whose Raft log ends there is bootstrapping the cluster.
 const formedLog = 1
 
 // passes reports whether an RPC may reach Raft. A vote request from a bootstrapping candidate

@@ -82,7 +82,8 @@ func (h *health) observe(o raft.Observation) {
 	}
 }
 
-// removedTTL is how long after a member's removal a heartbeat to it may still fail.
+// removedTTL is how long the leader remembers that a member was removed from Raft, in order to
+// ignore late failures of heartbeats to it.
 const removedTTL = time.Minute
 
 // pruneRemoved deletes the records of members that were removed more than removedTTL ago.

@@ -59,7 +59,8 @@ func (c *local) ClusterID() string {
 	return c.identity.bound
 }
 
-// Bind durably binds this member to a cluster. It returns ErrWrongCluster if the member is bound to
+// Bind durably records the ID of the cluster that this member belongs to. From then on, the member
+// rejects peers of other clusters. Bind returns ErrWrongCluster if the member already belongs to
 // another one. An empty ID has no effect.
 func (c *local) Bind(id string) error {
 	c.bindMu.Lock()
@@ -82,7 +83,8 @@ func (c *local) Bind(id string) error {
 	return nil
 }
 
-// loadClusterID binds this member to the cluster of its data directory or of Config.ClusterID.
+// loadClusterID restores at startup which cluster this member belongs to, from its data directory
+// or from Config.ClusterID.
 func (c *local) loadClusterID() (err error) {
 	if c.identity.bound, err = SavedClusterID(c.cfg.DataDir); err != nil {
 		return err
@@ -108,15 +110,16 @@ func (c *local) saveClusterID(id string) error {
 	return nil
 }
 
-// choose sets the cluster that an unbound member tries to join.
+// choose records which cluster this member is trying to join, while it belongs to none.
 func (c *local) choose(id string) {
 	c.identity.mu.Lock()
 	defer c.identity.mu.Unlock()
 	c.identity.chosen = id
 }
 
-// foundersDigest returns a digest of the first entry of the Raft log, which lists the IDs and
-// addresses of the founders. It returns "" if this member does not have that entry.
+// foundersDigest returns a digest of the cluster's initial voters, which tells clusters apart
+// before their IDs are known. It hashes the first entry of the Raft log, which lists their IDs and
+// addresses. It returns "" if this member does not have that entry.
 func (c *local) foundersDigest() string {
 	var first raft.Log
 	if c.stores.log.GetLog(formedLog, &first) != nil {
@@ -125,11 +128,12 @@ func (c *local) foundersDigest() string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(first.Data))
 }
 
-// newClusterID returns a random ID that ends with foundersDigest. The suffix lets a founder that
-// has not learned the ID yet tell its own cluster from one with other founders.
+// newClusterID returns a random ID for a new cluster. It ends with a digest of the initial voters,
+// so that one of them that has not learned the ID yet can tell its own cluster from others.
 func (c *local) newClusterID() string { return NewKey()[:24] + c.foundersDigest() }
 
-// knownCluster returns the ID of the cluster that this member is bound to or has chosen, or "".
+// knownCluster returns the ID of the cluster that this member belongs to or is trying to join, or
+// "".
 func (c *local) knownCluster() string {
 	c.identity.mu.Lock()
 	defer c.identity.mu.Unlock()
@@ -193,11 +197,13 @@ func (c *local) Generation() uint64 {
 	return membership.Generation(c.raft.CurrentTerm())
 }
 
-// probeInterval is the time between two probes of the addresses in Config.RetryJoin.
+// probeInterval is how often a member checks whether another cluster answers at its seed
+// addresses, Config.RetryJoin.
 const probeInterval = 20 * time.Second
 
-// probeSeeds periodically connects to the addresses in Config.RetryJoin that belong to no listed
-// member. If another cluster answers at one of them, the transport reports the conflict.
+// probeSeeds detects seed addresses that lead to another cluster. It periodically connects to
+// those in Config.RetryJoin that belong to no listed member, and the transport reports any
+// conflict.
 func (c *discovery) probeSeeds() {
 	for c.sleep(c.ctx, probeInterval) == nil {
 		ctx, done := context.WithTimeout(c.ctx, joinTimeout)

@@ -35,8 +35,9 @@ type leader struct {
 	warnedPinned map[string]uint64
 }
 
-// lead is the leader loop. Its actions depend only on the placement and on current observations,
-// so a new leader continues the same work.
+// lead is the loop that performs the Raft leader's duties, such as advancing changes, marking
+// members down and promoting voters. Its actions depend only on the placement and on current
+// observations, so a new leader continues the same work.
 func (c *leader) lead() {
 	w := c.Watch()
 	defer w.Close()
@@ -115,8 +116,9 @@ func (c *leader) reconcile(since time.Time) {
 	}
 }
 
-// tryPropose proposes a command, and gives up after a heartbeat timeout. It logs a failure, with
-// what as the description. The leader loop tries again in a later round.
+// tryPropose proposes a command on behalf of the leader loop, and gives up after a heartbeat
+// timeout. It logs a failure under the given description. The leader loop tries again in a later
+// round.
 func (c *leader) tryPropose(what string, cmd membership.Command) (membership.Result, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
@@ -125,7 +127,8 @@ func (c *leader) tryPropose(what string, cmd membership.Command) (membership.Res
 	return r, err
 }
 
-// tryRemove is like tryPropose, for removeMember. It reports whether the member was removed.
+// tryRemove removes a member from Raft and from the placement, and reports whether it succeeded.
+// It gives up after a heartbeat timeout, and logs a failure.
 func (c *leader) tryRemove(what string, m membership.Member) bool {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
@@ -140,8 +143,8 @@ func (c *leader) warn(what string, err error) {
 	}
 }
 
-// releaseKept submits a change that moves the single-replica keys of a kept member to where the
-// ring places them, once that member is back. See membership.Kept.
+// releaseKept submits a change that moves single-replica keys to where the ring places them, once
+// the member that kept them while it was down is back. See membership.Kept.
 func (c *leader) releaseKept(p *membership.Placement) {
 	if !p.Releasable() {
 		return

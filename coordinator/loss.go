@@ -10,8 +10,9 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// PlanLoss computes from the leader's placement what DeclareLost would lose. If the request would
-// be rejected, the error is a *Refusal.
+// PlanLoss is a dry run of declaring the copies of some members lost. It computes from the
+// leader's placement which parts of the token space would lose data. If the request would be
+// rejected, the error is a *Refusal.
 func (c *Coordinator) PlanLoss(ctx context.Context, q admin.LossRequest) (admin.LossPlan, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -57,8 +58,9 @@ func planLoss(p *membership.Placement, ids []string) (admin.LossPlan, error) {
 	return out, nil
 }
 
-// EstimateLoss fills in the estimated numbers of keys, given the totals per type. Types without an
-// entry in p.Types count towards the default type "".
+// EstimateLoss adds to a loss plan the estimated numbers of keys that would start empty or miss
+// recent writes, given the key totals of each actor type. Types without an entry in p.Types count
+// towards the default type "".
 func EstimateLoss(p *admin.LossPlan, types []admin.TypeTotal) {
 	for i := range p.Types {
 		x := &p.Types[i]
@@ -74,9 +76,9 @@ func EstimateLoss(p *admin.LossPlan, types []admin.TypeTotal) {
 	}
 }
 
-// addRange accounts for one range, given its fraction of the token space, its replica set, and the
-// members to be declared lost. If a majority of the set is lost, acknowledged writes may be
-// missing, because a write needs only a majority.
+// addRange adds one range to the estimate of what is lost if the named members are declared lost,
+// given the range's fraction of the token space and its replica set. If a majority of the set is
+// lost, acknowledged writes may be missing, because a write needs only a majority.
 func addRange(x *admin.LossOfType, fraction float64, set, named []string) {
 	n := 0
 	for _, id := range set {

@@ -12,8 +12,8 @@ const (
 	noLeaderWarnInterval = time.Minute
 )
 
-// noLeader tracks how long this member has been without a leader. Only the leader loop uses it,
-// except that Alone reads the field why.
+// noLeader tracks how long this member has been without a leader, in order to warn operators. Only
+// the leader loop uses it, except that Alone reads the stored explanation.
 type noLeader struct {
 	since, told time.Time
 	why         atomic.Pointer[string]

@@ -8,10 +8,11 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// allow authorizes a request from the member from. Members that the placement lists may make any
-// request, except that they may join only under their own ID, and only voters may send KindRecover
-// to a voter. An unlisted process may also hold a valid member certificate. It may only join,
-// register or depart under its own ID, and read what a joining member needs to know.
+// allow returns an error unless the sending member is authorized to make a request. Members that
+// the placement lists may make any request, except that they may join only under their own ID, and
+// only voters may send KindRecover to a voter. An unlisted process may also hold a valid member
+// certificate. It may only join, register or depart under its own ID, and read what a joining
+// member needs to know.
 func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	// Check a relayed request here, because the leader sees only the relaying member as the
 	// sender.
@@ -54,8 +55,8 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	return fmt.Errorf("request of member %s, which version %d does not list: %w", from, p.Version, ErrUnlisted)
 }
 
-// registers returns the member ID in an encoded Register command, or "" if b is anything other
-// than a plain Register command.
+// registers returns the ID of the member that an encoded command registers, or "" if the command
+// does anything else.
 func registers(b []byte) string {
 	cmd, err := membership.Decode(b)
 	plain := membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}

@@ -36,7 +36,8 @@ func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 	return out, nil
 }
 
-// planMoves computes what moves in the steps to a target, and in the changes of replica counts that follow.
+// planMoves computes which ranges move between which members in each step of a planned change:
+// first the ring steps to the target, then the changes of replica counts.
 func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step, shifts []membership.Shift) (admin.ChangePlan, error) {
 	out := admin.ChangePlan{Version: p.Version, Steps: []admin.PlannedStep{}}
 	for _, m := range target {
@@ -73,8 +74,9 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	return out, nil
 }
 
-// planStep computes what moves from the ring base with the counts replicas to the ring next with
-// the counts then. Ranges and Fraction in the result refer to the type typ.
+// planStep computes which ranges move between which members in one step of a planned change. The
+// step leads from the base ring to the next one, and from the first map of replica counts to the
+// second. Ranges and Fraction in the result refer to the actor type typ.
 func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) admin.PlannedStep {
 	out := admin.PlannedStep{Step: name, Moves: []admin.PlannedMoves{}}
 	fractions := map[string]map[pair]float64{} // of the token space, by type

@@ -18,12 +18,14 @@ import (
 // voters whether they have applied it. It takes the voters and their addresses from its own Raft
 // configuration, never from the sender.
 
-// proofRequest asks for the digest of the committed placement at a revision.
+// proofRequest asks a voter for the digest of its placement at a revision, to verify that a
+// placement received outside Raft was committed.
 type proofRequest struct {
 	Revision uint64 `json:"revision"`
 }
 
-// proofAnswer is the response to a proofRequest. Digest is empty if the member does not have that
+// proofAnswer has the digest of a voter's committed placement, with which the requester verifies a
+// placement that it received outside Raft. Digest is empty if the member does not have that
 // revision.
 type proofAnswer struct {
 	Digest []byte `json:"digest,omitempty"`
@@ -36,9 +38,9 @@ type prover struct {
 	*discovery
 }
 
-// proofWait returns how long answerProof waits for the requested revision to be applied locally.
-// An idle leader tells its followers of a commit after one to two times commitTimeout. With a
-// shorter wait, they would deny a placement that is committed.
+// proofWait returns how long a member that is asked to confirm a placement waits to apply that
+// revision itself, before it denies it. An idle leader tells its followers of a commit after one
+// to two times commitTimeout. With a shorter wait, they would deny a placement that is committed.
 func (c *prover) proofWait() time.Duration { return 2*c.cfg.commitTimeout + 100*time.Millisecond }
 
 // proofTimeout returns the timeout of a request to confirm a placement. It exceeds proofWait, because
@@ -109,9 +111,9 @@ func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) boo
 	return yes > no
 }
 
-// serversToAsk returns the servers in this member's Raft configuration. If that is empty, because
-// the Raft state was only in memory, it asks the members in Config.RetryJoin and uses the response
-// with the highest applied index.
+// serversToAsk returns the servers that can confirm that a placement was committed: those in this
+// member's Raft configuration. If that is empty, because the Raft state was only in memory, it
+// asks the members in Config.RetryJoin and uses the response with the highest applied index.
 func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 	if own := c.servers(); len(own) > 0 {
 		return own

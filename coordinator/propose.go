@@ -100,7 +100,8 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 	return c.appendIfEffective(ctx, b)
 }
 
-// appendIfEffective is like appendToLog, but appends nothing for a command without effect.
+// appendIfEffective commits an encoded command through Raft and returns its result. It skips the
+// Raft log if it can tell that the command would be rejected or have no effect.
 func (c *proposer) appendIfEffective(ctx context.Context, b []byte) (membership.Result, error) {
 	if r, ok := c.resultWithoutEntry(ctx, b); ok {
 		return r, nil
@@ -170,10 +171,10 @@ func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement,
 	return c.Placement(), err
 }
 
-// appliedAll returns the current term, and reports whether this member has applied a command of
-// that term and all entries up to its commit index. If it is also the leader in that term, no
-// member had applied more at the time of the call: a follower may apply an entry before the leader
-// does, but not before the leader commits it.
+// appliedAll returns the current term, and reports whether this member's placement is up to date:
+// it has applied a command of that term and all entries up to its commit index. If it is also the
+// leader in that term, no member had applied more at the time of the call: a follower may apply an
+// entry before the leader does, but not before the leader commits it.
 func (c *proposer) appliedAll() (term uint64, ok bool) {
 	term, committed := c.raft.CurrentTerm(), c.raft.CommitIndex()
 	return term, c.fsm.term.Load() == term && c.fsm.index.Load() >= committed
@@ -270,7 +271,8 @@ func (c *Coordinator) CatchUp(ctx context.Context) {
 	}
 }
 
-// changeAtLeader is like Change, but always reads the leader's placement.
+// changeAtLeader returns a change by ID, or the running one if id is "". It reads the leader's
+// placement, because this member's may lag.
 func (c *Coordinator) changeAtLeader(ctx context.Context, id string) (membership.Change, error) {
 	p, err := c.LeaderPlacement(ctx)
 	if err != nil {
@@ -309,9 +311,9 @@ func (c *Coordinator) commit(ctx context.Context, what string, cmd membership.Co
 	return nil
 }
 
-// controlChange proposes cmd, an Abort, Pause or Resume command, and returns the change from the
-// leader's placement, because this member's may lag. If the command's ID is "", controlChange first
-// sets it to that of the running change, so that a retry cannot affect the next change.
+// controlChange aborts, pauses or resumes a change, as cmd says, and returns the change from the
+// leader's placement, because this member's may lag. If the command's ID is "", controlChange
+// first sets it to that of the running change, so that a retry cannot affect the next change.
 func (c *Coordinator) controlChange(ctx context.Context, what string, cmd membership.Command) (membership.Change, error) {
 	ref := cmp.Or(cmd.Abort, cmd.Pause, cmd.Resume)
 	if ref.ID == "" {
@@ -343,7 +345,7 @@ func (c *Coordinator) Resume(ctx context.Context, id string) (membership.Change,
 	return c.controlChange(ctx, "resume change", membership.Command{Resume: &membership.ChangeRef{ID: id}})
 }
 
-// SetLimits sets the transfer limits of all members.
+// SetLimits sets the limits on the rate and concurrency of handoff transfers, for all members.
 func (c *Coordinator) SetLimits(ctx context.Context, l membership.Limits) error {
 	return c.commit(ctx, "set limits", membership.Command{Limits: &membership.LimitsCommand{Limits: l}})
 }
@@ -387,12 +389,14 @@ func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error
 	return c.commit(ctx, "report pinned keys", membership.Command{Pins: ps})
 }
 
-// Report commits the engine's progress reports through Raft.
+// Report commits through Raft a member's progress in copying or filling ranges, which the steps of
+// a change wait for.
 func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error {
 	return c.commit(ctx, "report", membership.Command{Report: rs})
 }
 
-// SetPhase moves this member's process, identified by incarnation and start, to a later phase. It
+// SetPhase records in the placement that this member's process has reached a later lifecycle
+// phase, such as serving or stopping. The incarnation and the start ID identify the process. It
 // returns once the command is committed.
 func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p membership.Phase) error {
 	return c.commit(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),

@@ -71,7 +71,8 @@ const (
 	inFlight = 1
 )
 
-// filteredTransport returns the transport whose incoming RPCs have passed the rpcFilter.
+// filteredTransport returns the transport for Raft. It delivers only incoming RPCs that have been
+// authorized and validated.
 func (c *local) filteredTransport() raft.Transport {
 	return redialing{serialTransport{c.netTransport, c.rpcs}, c}
 }

@@ -27,7 +27,8 @@ type commandLimiter struct {
 	byMember map[string]*rate.Limiter
 }
 
-// RefusedCommands returns how many requests were refused because of commandsPerSecond.
+// RefusedCommands returns how many requests of other members were refused because they exceeded
+// the rate limit.
 func (c *requestHandler) RefusedCommands() uint64 { return c.limiter.refused.Load() }
 
 // allow counts a command, and reports whether its sender may send it now.

@@ -35,10 +35,11 @@ import (
 // that comes back detects that it is not part of the new log, and stops. See outdated.
 
 // leaderlessFactor is how many heartbeat timeouts a member must have been without a leader before
-// it accepts a recovered Raft log. An election takes one or two.
+// it lets a recovery replace its Raft log. An election takes one or two.
 const leaderlessFactor = 5
 
-// survivor is the Raft state that a surviving member reports for a recovery.
+// survivor is what a surviving member reports of its Raft state, so that a new Raft log can be
+// started after a majority of the voters was lost.
 type survivor struct {
 	Member    string                `json:"member"`
 	Address   string                `json:"address"`
@@ -53,7 +54,8 @@ type survivor struct {
 	Seen *membership.Placement `json:"seen,omitempty"`
 }
 
-// newLog is the initial state of a recovered Raft log.
+// newLog is the initial state of the Raft log that replaces the old one after a majority of the
+// voters was lost. Each surviving member installs it.
 type newLog struct {
 	Term     uint64   `json:"term"`
 	Index    uint64   `json:"index"`
@@ -61,8 +63,9 @@ type newLog struct {
 	Snapshot []byte   `json:"snapshot"`
 }
 
-// replayLog replays this member's snapshot and all its Raft log entries, committed or not. It
-// returns the resulting placement and the last entry.
+// replayLog computes the newest placement that this member can contribute to a recovery, by
+// replaying its snapshot and all its Raft log entries, committed or not. It returns the resulting
+// placement and the last entry.
 func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err error) {
 	list, err := c.stores.snaps.List()
 	if err != nil {
@@ -167,8 +170,9 @@ func newestLog(have []survivor) survivor {
 	})
 }
 
-// planRecovery plans a recovery from the survivors' Raft states. It returns the plan, the newest
-// placement, and the servers of the new Raft log.
+// planRecovery plans how to start a new Raft log from the surviving members' states, after a
+// majority of the voters was lost. It returns the plan, the newest placement, and the servers of
+// the new Raft log.
 func planRecovery(have []survivor) (plan admin.RecoveryPlan, p membership.Placement, servers []Server, err error) {
 	best := newestLog(have)
 	p = *best.Placement
@@ -236,8 +240,8 @@ func planRecovery(have []survivor) (plan admin.RecoveryPlan, p membership.Placem
 	return plan, p, servers, nil
 }
 
-// planID returns a short hash of the survivors' log positions and of the missing members. Recover
-// uses it to detect that a plan is out of date.
+// planID returns the ID of a recovery plan: a short hash of the survivors' log positions and of
+// the missing members. Recover uses it to detect that a plan is out of date.
 func planID(have []survivor, gone []string) string {
 	h := sha256.New()
 	for _, r := range have {
@@ -247,8 +251,9 @@ func planID(have []survivor, gone []string) string {
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// PlanRecovery returns what Recover would do with the members that respond now. The error is a
-// *Refusal if recovery is unnecessary or not possible yet.
+// PlanRecovery is a dry run of Recover. It returns how a new Raft log would be started from the
+// members that respond now, after a majority of the voters was lost. The error is a *Refusal if
+// recovery is unnecessary or not possible yet.
 func (c *Coordinator) PlanRecovery(ctx context.Context) (admin.RecoveryPlan, error) {
 	have, err := c.collectSurvivors(ctx)
 	if err != nil {
@@ -320,7 +325,8 @@ func (c *local) leaderless() bool {
 	return !c.Led() && time.Since(c.raft.LastContact()) >= leaderlessFactor*c.cfg.Heartbeat
 }
 
-// installNewLog installs the initial state of a recovered Raft log, an encoded newLog.
+// installNewLog replaces this member's Raft log with the one that a recovery has started. The
+// payload is an encoded newLog.
 //
 // The survivors that have the new log already do not wait for the others. This member may
 // therefore have learned the new term from them, or they may have elected a leader, which sends
@@ -356,7 +362,8 @@ func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) erro
 	}
 }
 
-// installSnapshot passes a newLog to this member's Raft node as an InstallSnapshot RPC.
+// installSnapshot hands the initial state of a recovered Raft log to this member's Raft node, as
+// if a leader had sent it in an InstallSnapshot RPC.
 func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 	servers := raft.EncodeConfiguration(raft.Configuration{Servers: raftServers(n.Servers)})
 	if err := readableConfiguration(servers); err != nil {
@@ -424,9 +431,9 @@ func (c *comparison) outdated() error {
 // hadLeader reports whether this process has led, or has heard from a leader.
 func (c *comparison) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 
-// laterLog inspects the statuses of the other voters. later is a recovery that is newer than mine
-// and left out the member self, or nil. led reports whether a voter that has not seen a newer
-// recovery knows a leader.
+// laterLog detects from the other voters' statuses whether the cluster was recovered without this
+// member. It returns a recovery that is newer than the one this member knows and that left it out,
+// or nil. It also reports whether a voter that is still on the old Raft log knows a leader.
 func laterLog(self string, mine *membership.Recovery, voters map[string]Status) (later *membership.Recovery, led bool) {
 	for _, s := range voters {
 		if s.Recovered.Began() <= mine.Began() {

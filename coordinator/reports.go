@@ -9,12 +9,15 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// The leader collects progress reports for one Raft entry. It waits reportDelayPerMember for each member, but at
-// most a quarter of the heartbeat timeout. Nearly all members report in each step, and each entry costs every member
-// work in proportion to their number. With an entry for each report, the cost for each member would be quadratic.
+// reportDelayPerMember, multiplied by the number of members, is how long the leader collects
+// progress reports to commit them in one Raft entry. It waits at most a quarter of the heartbeat
+// timeout. Nearly all members report in each step, and each entry costs every member work in
+// proportion to their number. With an entry for each report, the cost for each member would be
+// quadratic.
 const reportDelayPerMember = 500 * time.Microsecond
 
-// reportBatcher holds the batch that is open for more reports.
+// reportBatcher collects the members' progress reports, so that the leader can commit many in one
+// Raft entry.
 type reportBatcher struct {
 	mu   sync.Mutex
 	open *reportBatch
@@ -27,7 +30,8 @@ type reportBatch struct {
 	err     error
 }
 
-// add adds reports to the open batch. isFirst reports that the caller has opened it, and must call seal.
+// add adds progress reports to the batch for the next Raft entry, and returns that batch. isFirst
+// is true if this call started the batch; the caller must then close it with seal.
 func (r *reportBatcher) add(reports []membership.Report) (b *reportBatch, isFirst bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,8 +48,8 @@ func (r *reportBatcher) seal() {
 	r.open = nil
 }
 
-// commitReports commits the reports of cmd together with those that arrive shortly before or after it. The
-// caller is the leader.
+// commitReports commits the progress reports of cmd in one Raft entry with those that arrive
+// shortly before or after them. Only the leader calls it.
 func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	b, isFirst := c.reports.add(cmd.Report)
 	if !isFirst {

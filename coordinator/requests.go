@@ -69,9 +69,9 @@ type requestHandler struct {
 	limiter commandLimiter
 }
 
-// HandleRequest authorizes, rate-limits and handles a request from the coordinator of the member
-// from. It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds
-// commandsPerSecond.
+// HandleRequest authorizes, rate-limits and handles a request from another member's coordinator.
+// It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds its
+// rate limit.
 func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
 	if err := c.allow(from, kind, payload); err != nil {
 		return nil, err
@@ -220,7 +220,8 @@ func (c *local) callRaft(ctx context.Context, f func() error) error {
 	}
 }
 
-// unlessHalted returns the result of f, or ErrUnknownOutcome if Raft's main loop ends first.
+// unlessHalted runs f, which waits for Raft, and returns its result. If a failed disk write ends
+// Raft's main loop first, it returns ErrUnknownOutcome instead of blocking forever.
 func (c *local) unlessHalted(f func() error) error {
 	answer := make(chan error, 1)
 	go func() { answer <- f() }()
@@ -232,8 +233,8 @@ func (c *local) unlessHalted(f func() error) error {
 	}
 }
 
-// drainRaftCalls cancels c.ctx, which stops all loops and makes callRaft reject new calls. It then
-// waits up to drainTimeout for the pending calls.
+// drainRaftCalls prepares Raft's shutdown by waiting up to drainTimeout for the pending Raft
+// calls. It first cancels c.ctx, which stops all loops and makes callRaft reject new calls.
 func (c *local) drainRaftCalls() {
 	c.callsMu.Lock()
 	c.stop()

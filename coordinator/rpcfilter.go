@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxReceived is the maximum number of bytes that a peer may send between two responses. It bounds
-// the size of an RPC, the largest of which is a snapshot.
+// maxReceived limits the size of an incoming Raft RPC, the largest of which is a snapshot. It
+// counts the bytes that a peer sends between two responses.
 const maxReceived = maxSnapshot + 1<<20
 
 var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxReceived)
@@ -119,7 +119,8 @@ func (c *rpcFilter) logRefusal(member string, err error) {
 	c.log.Warn("refused what a member sent to Raft", "peer", member, "error", err)
 }
 
-// singleConnLayer is a raft.StreamLayer with exactly one connection.
+// singleConnLayer is a raft.StreamLayer with exactly one incoming connection. It lets each
+// connection have its own Raft transport, so that the sender of every RPC is known.
 type singleConnLayer struct {
 	*inboundConn
 	first, last sync.Once

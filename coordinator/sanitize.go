@@ -35,9 +35,9 @@ func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) saniti
 
 func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs first deletes all existing entries if there is a gap between them and the new ones.
-// That happens after Raft has installed a snapshot, which covers the gap. At the next start,
-// verifyEntries would mistake the gap for corruption.
+// StoreLogs appends entries to the Raft log. It first deletes all existing entries if there is a
+// gap between them and the new ones. That happens after Raft has installed a snapshot, which
+// covers the gap. At the next start, verifyEntries would mistake the gap for corruption.
 //
 // Raft could delete the old entries itself when it installs a snapshot (raft.MonotonicLogStore).
 // But it would also delete those after the snapshot, which this member may have acknowledged.

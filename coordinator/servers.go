@@ -10,9 +10,9 @@ import (
 
 var errServersChanged = errors.New("the servers of the Raft group have changed meanwhile")
 
-// changeServers makes one change to Raft's configuration, provided that the configuration still
-// equals seen. A nil seen skips the check. Without it, two voters could depart at the same time,
-// each on the assumption that the other stays.
+// changeServers makes one change to Raft's configuration, provided that the configuration is still
+// the one that the caller has seen. A nil list skips that check. Without the check, two voters
+// could depart at the same time, each on the assumption that the other stays.
 //
 // Raft's own prevIndex check cannot be used, because GetConfiguration always returns index 0. A
 // change that is still in Raft's queue fails when this member loses the leadership.

@@ -126,9 +126,9 @@ const (
 
 var confKeys = []string{currentTerm, "LastVoteTerm", "LastVoteCand"}
 
-// checkLog verifies the file before bbolt maps it, and returns the indexes of its entries. If a
-// meta page is corrupt, bbolt falls back to the older one, and the member would forget a vote or
-// an acknowledged entry.
+// checkLog checks the Raft log file for corruption before bbolt maps it, and returns the indexes
+// of its entries. If a meta page is corrupt, bbolt falls back to the older one, and the member
+// would forget a vote or an acknowledged entry.
 func checkLog(path string) (indexes []uint64, err error) {
 	_, buckets, err := disk.CheckBolt(path, func(bucket string, key, value []byte) error {
 		switch {

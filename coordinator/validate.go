@@ -108,7 +108,7 @@ func (c *rpcFilter) snapshotEndsAt(index, term uint64) bool {
 	return stats["last_snapshot_index"] == fmt.Sprint(index) && stats["last_snapshot_term"] == fmt.Sprint(term)
 }
 
-// readable returns why an entry cannot be read, or nil.
+// readable returns an error if this member could not decode a Raft log entry.
 func readable(e *raft.Log) error {
 	switch e.Type {
 	case raft.LogNoop, raft.LogBarrier:

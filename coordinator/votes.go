@@ -155,9 +155,9 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 	return false
 }
 
-// promoteVoter promotes at most one member to voter, and reports whether it did. The member leaving
-// and members marked as removed do not count as voters, so that their replacements are promoted
-// before they go.
+// promoteVoter promotes at most one member to voter, and reports whether it did. The member whose
+// ID is given and members marked as removed are about to leave. They do not count as voters, so
+// that their replacements are promoted before they go.
 func (c *leader) promoteVoter(p *membership.Placement, leaving string) (given bool, err error) {
 	servers := c.configured()
 	next := nextVoter(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
@@ -206,9 +206,9 @@ func nextVoter(p *membership.Placement, servers []raft.Server, leaving string, m
 	return nil
 }
 
-// wantedVotes returns the desired number of voters, given the current number have, the number of
-// eligible non-voters more, and a limit. It is never less than have. It grows only to an odd
-// number, because an even number tolerates no additional failure.
+// wantedVotes returns how many voters Raft should have, given the numbers of current voters and of
+// eligible non-voters, and an upper limit. The result is never below the current number. It grows
+// only to an odd number, because an even number tolerates no additional failure.
 func wantedVotes(have, more, limit int) int {
 	want := min(limit, have+more)
 	if want%2 == 0 && want > have {
@@ -217,10 +217,10 @@ func wantedVotes(have, more, limit int) int {
 	return max(want, have)
 }
 
-// dropAbsent removes at most one server from Raft that the placement does not list, and reports
-// whether it did. An unlisted voter is a founder that the first change left out, and is removed at
-// once. An unlisted non-voter has joined and gets departGrace to register. If it stayed, Raft
-// would try to reach it forever.
+// dropAbsent removes from Raft at most one server that the placement does not list, and reports
+// whether it did. An unlisted voter is an initial voter that the first change left out, and is
+// removed at once. An unlisted non-voter has joined, and is given time (departGrace) to register.
+// If it stayed, Raft would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
 	servers, absent := c.configured(), map[string]time.Time{}
 	if c.raft.CurrentTerm() != c.appliedTerm { // another leader may have added members since p was read

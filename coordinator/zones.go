@@ -52,7 +52,8 @@ func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string)
 	return move, votes(move)+2 <= votes(fullest)
 }
 
-// spreadVotes promotes or demotes at most one member, see nextZoneMove. It waits until no change is running.
+// spreadVotes promotes or demotes at most one member, to spread the Raft voters evenly over the
+// zones; see nextZoneMove. It does nothing while a change is running.
 func (c *leader) spreadVotes(p *membership.Placement) error {
 	servers := c.configured()
 	s, ok := nextZoneMove(p, servers, c.cfg.Self.ID)

@@ -7,15 +7,17 @@ import (
 	"chainmail/internal/rings"
 )
 
-// assignments computes this member's core.Assignment of each placement. Doing that in the cores would block
-// all other inputs, and repeat the work for each shard.
+// assignments computes, once for all shards, the rings of each placement and the token ranges that
+// they assign to this member. Doing that in the cores would block all other inputs, and repeat the
+// work for each shard.
 type assignments struct {
 	mu   sync.Mutex
 	last *core.Assignment
 }
 
-// prebuild returns a copy of a placement with Prebuilt set. If a ring cannot be built, the core tries
-// again and reports the error.
+// prebuild returns a copy of a placement with its rings and this member's ranges already computed,
+// so that no core has to do it. If a ring cannot be built, the core tries again and reports the
+// error.
 func (a *assignments) prebuild(given *core.Placement, member string) *core.Placement {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -25,8 +25,9 @@ func (e *Engine) Ask(ctx context.Context, q core.Request) (r core.Result, err er
 	return r, err
 }
 
-// Exchange is like Ask, but stores the result in *r. It retains neither pointer. first is the time
-// of the first attempt with q's idempotency key; see core.Call.First.
+// Exchange sends a message to its actor, waits for the answer and stores it in *r. It fails as Ask
+// does, and retains neither pointer. The argument first is the time of the first attempt with q's
+// idempotency key; see core.Call.First.
 func (e *Engine) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
@@ -61,10 +62,11 @@ func (e *Engine) full() core.Result {
 	return core.Result{Code: core.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
 }
 
-// Start is the asynchronous form of Exchange, for calls from remote clients. answer is called once with
-// the result, possibly before Start returns, and must not block. left is the timeout. cancel
-// abandons the call, whose outcome is then unknown; it is nil if the call was refused immediately.
-// If Start returns an error (ErrClosed), answer is not called.
+// Start sends a message to its actor and reports the result through a callback, so that a remote
+// client's call needs no goroutine. The callback, answer, is called once, possibly before Start
+// returns, and must not block. The argument left is the timeout. Calling cancel abandons the call,
+// whose outcome is then unknown; cancel is nil if the call was refused immediately. If Start
+// returns an error (ErrClosed), answer is not called.
 //
 // The call is only queued. Call Flush when no more calls are about to follow.
 func (e *Engine) Start(q *core.Request, first time.Time, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
@@ -128,11 +130,12 @@ func (e *Engine) deadline(ctx context.Context) core.Time {
 	return e.Now().Add(core.DefaultTimeout)
 }
 
-// inputs is a pool of core.Call values.
+// inputs is a pool of the structs that carry callers' messages to a core. It saves an allocation
+// for each call.
 var inputs = sync.Pool{New: func() any { return new(core.Call) }}
 
-// reuse returns an answered call to the pool. The core is certain to have released it only if code
-// is CodeOK.
+// reuse returns an answered call to the inputs pool if it has succeeded. After a failure, the core
+// may still refer to it.
 func reuse(in *core.Call, code core.Code) {
 	if code == core.CodeOK {
 		*in = core.Call{}
@@ -214,7 +217,8 @@ func (x openCall) end(r core.Result) {
 	}
 }
 
-// begin registers a call and returns how many are open. The id is 0 if the engine has ended.
+// begin registers a call that waits for its answer. It returns the call's id and the number of
+// pending calls. The id is 0 if the engine has stopped.
 func (c *calls) begin(x openCall) (id uint64, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,7 +238,8 @@ func (c *calls) nextID() uint64 {
 	return c.last
 }
 
-// channel returns an answer channel from the pool. free puts it back.
+// channel returns an empty channel on which a caller can wait for its answer. The channel comes
+// from a pool, to which the free method returns it.
 func (c *calls) channel() chan core.Result {
 	if answer, ok := c.spare.Get().(chan core.Result); ok {
 		return answer
@@ -244,7 +249,8 @@ func (c *calls) channel() chan core.Result {
 
 func (c *calls) free(answer chan core.Result) { c.spare.Put(answer) }
 
-// take removes a call. It reports whether the call was still open.
+// take removes a pending call from the table, so that nobody else can answer it. It reports
+// whether the call was still pending.
 func (c *calls) take(id uint64) (x openCall, open bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -259,8 +265,9 @@ func (c *calls) answer(id uint64, r core.Result) {
 	}
 }
 
-// abandon moves the deadline of a call to now, so that watch soon fails it. The delay keeps a client
-// that cancels all its calls from flooding the core with them.
+// abandon gives up a call whose caller no longer waits. It moves the deadline to now, so that the
+// next expiry scan (Engine.watch) fails the call. The delay keeps a client that cancels all its
+// calls from flooding the core with them.
 func (c *calls) abandon(id uint64, now core.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -281,7 +288,8 @@ func (c *calls) expire(now core.Time, r core.Result) {
 	}
 }
 
-// end answers all open calls. After it, begin accepts no new ones.
+// end answers all pending calls with r when the engine stops. No new calls are accepted
+// afterwards.
 func (c *calls) end(r core.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

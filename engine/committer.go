@@ -39,7 +39,8 @@ type durable struct {
 	memberWide []core.Effect // placements and reports, which concern all shards
 }
 
-// add appends an effect to the batch. Member-wide effects are kept whole. Of the others, only the
+// add adds a core's effect to the batch: records to write, or something that must wait for the
+// write. Effects that concern the whole member are kept as they are. Of the others, only the
 // message or the records are copied.
 func (d *durable) add(x core.Effect) {
 	if core.Concerns(x) {
@@ -82,19 +83,20 @@ func (d *durable) reset() {
 	*d = durable{puts: d.puts[:0], messages: d.messages[:0]}
 }
 
-// behind reports whether the backlog exceeds maxEffects or maxBytes.
+// behind reports whether too many effects or bytes are waiting to be written (maxEffects,
+// maxBytes), so that the workers should not add more.
 func (c *committer) behind() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.full()
 }
 
-// full is like behind, but the caller holds mu.
+// full reports whether the backlog of unwritten effects exceeds its limits. The caller holds mu.
 func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
-// take moves a worker's effects from d into the backlog. If wait is true, it first blocks until
-// the backlog is within its limits. With a store in memory no reply waits for a write, so records are
-// batched until a tick, or until there are many.
+// take hands a worker's records, and the effects that wait for them, to the committer for writing.
+// If wait is true, it first blocks until the backlog is within its limits. With a store in memory
+// no reply waits for a write, so records stay in d until a tick, or until there are many.
 func (c *committer) take(d *durable, wait, ticked bool) {
 	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/core.Shards {
 		return

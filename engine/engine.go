@@ -18,7 +18,8 @@ import (
 	"chainmail/internal/watchdog"
 )
 
-// Store holds the copies of a member. *store.Store implements it.
+// Store persists the copies of a member, and reads them back for the cores. *store.Store
+// implements it.
 type Store interface {
 	core.Storage
 	// Apply writes puts, and placement unless it is nil. It may be slow, but must return when ctx is
@@ -129,13 +130,16 @@ type Engine struct {
 	failure  error
 }
 
-// aggregator guards this member's core.Aggregator with a mutex.
+// aggregator merges the reports and placements that each shard's core produces, so that the member
+// submits, saves or sends them only once. Its mutex lets all workers share it.
 type aggregator struct {
 	mu sync.Mutex
 	*core.Aggregator
 }
 
-// passes reports whether an effect must be carried out, see core.Aggregator.
+// passes reports whether an effect should be carried out or dropped. Only effects for the whole
+// member are dropped: one that another shard has already produced, or a report that not all shards
+// have made yet.
 func (e *Engine) passes(x core.Effect) bool {
 	if !core.Concerns(x) {
 		return true
@@ -146,8 +150,8 @@ func (e *Engine) passes(x core.Effect) bool {
 }
 
 // Start creates the cores and starts the engine's goroutines. The engine serves other members as
-// soon as a placement lists this incarnation and start. Start returns an error if cfg.Store, cfg.Runner
-// or cfg.Cluster is nil.
+// soon as a placement lists this member's incarnation and current process start. Start returns an
+// error if cfg.Store, cfg.Runner or cfg.Cluster is nil.
 func Start(cfg Config) (*Engine, error) {
 	if cfg.Store == nil || cfg.Runner == nil || cfg.Cluster == nil {
 		return nil, errors.New("engine: a Store, a Runner and a Cluster are needed")
@@ -185,7 +189,8 @@ func (e *Engine) Now() core.Time {
 	return core.Time(e.cfg.Clock.Now().Sub(e.start))
 }
 
-// Wall returns the time of Config.Clock, as Unix time in nanoseconds.
+// Wall returns this member's wall-clock time, as Unix time in nanoseconds. It reads Config.Clock
+// if that is set.
 func (e *Engine) Wall() uint64 {
 	if c, ok := e.cfg.Clock.(interface{ Wall() time.Time }); ok {
 		return uint64(max(c.Wall().UnixNano(), 0))
@@ -303,8 +308,9 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 	return taken
 }
 
-// admit prebuilds the Assignment of a NewPlacement, and applies the rate limit to a Prepare. It returns
-// false if the message must be dropped.
+// admit checks and prepares a message from another member before it is queued. It returns false
+// for a Prepare that exceeds the rate limit. For a new placement it computes the rings, so that
+// the cores do not have to.
 func (e *Engine) admit(m *core.Message) bool {
 	switch b := m.Body.(type) {
 	case *core.NewPlacement:
@@ -324,16 +330,20 @@ func (e *Engine) AnswersLost(member string) { e.give(&core.AnswersLost{Member: m
 // SetReach tells the core which members can reach each other, as far as this member knows.
 func (e *Engine) SetReach(r core.Reach) { e.give(&core.ReachChanged{Reach: r}) }
 
-// Behind tells the core that member has a newer placement than the local Raft log.
+// Behind tells the cores that the named member has a newer placement than the local Raft log, so
+// that they ask that member for it.
 func (e *Engine) Behind(member string) { e.give(&core.Behind{Member: member}) }
 
-// SaveMemory tells the core whether this member has too little memory for more copies.
+// SaveMemory tells the cores whether this member is short of memory. While it is, they pause the
+// bulk copy of newly gained ranges.
 func (e *Engine) SaveMemory(on bool) { e.give(&core.SaveMemory{On: on}) }
 
-// Throttle tells the core whether the compactions of the store are behind.
+// Throttle tells the cores whether the store's compactions are behind. While they are, the cores
+// pull ranges only slowly, so that the store does not stall all writes.
 func (e *Engine) Throttle(on bool) { e.give(&core.Throttle{On: on}) }
 
-// SetLimits replaces the limits of the cores.
+// SetLimits changes the running cores' limits on queued messages, cache memory, the size of keys
+// and the load from one peer.
 func (e *Engine) SetLimits(l core.Limits) { e.give(&core.SetLimits{Limits: l}) }
 
 // Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or
@@ -375,7 +385,8 @@ func (e *Engine) Each(ctx context.Context, f func(*core.Core)) error {
 	return nil
 }
 
-// With runs f for the core that is responsible for a key. See Do.
+// With lets f inspect the core of the shard that holds key k, between two steps. It fails as Do
+// does.
 func (e *Engine) With(ctx context.Context, k core.Key, f func(*core.Core)) error {
 	return e.Do(ctx, core.ShardOf(k, core.Shards), f)
 }
@@ -393,7 +404,8 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 	return s, err
 }
 
-// Copies lists copies of all shards, as core.Core.Copies does for one.
+// Copies returns one batch of a paginated list of the copies that this member stores. It merges
+// the copies that match q from all shards, sorted by name.
 func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing, err error) {
 	// Each copy is a read from the store, so ask each shard for only slightly more than limit/Shards. If
 	// the keys are distributed unevenly, the result is short and has More set.
@@ -479,8 +491,8 @@ func (w *worker) carryOut(x core.Effect) {
 	}
 }
 
-// report submits a shard's report once the aggregator lets it pass. The caller must have made all
-// earlier effects durable.
+// report queues a core's report for submission to Raft, once all shards have made the same report.
+// The caller must have made all earlier effects durable.
 func (e *Engine) report(x *core.Report) {
 	if e.passes(x) {
 		e.reports.put(*x)

@@ -7,7 +7,8 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// item is an input for the core, or a query.
+// item is an element of a worker's input queue: an input to step cores with, or a function that
+// inspects a core.
 type item struct {
 	in     core.Input
 	do     func(*core.Core)
@@ -48,7 +49,8 @@ type inbox struct {
 	workers  int             // number of workers that the limits are divided among
 }
 
-// load is what one sender has in the queue.
+// load counts the messages, bytes and pulls that one sender has in a worker's queue, so that no
+// sender can fill it.
 type load struct{ messages, data, pulls int }
 
 func (q *inbox) init(workers int) {
@@ -81,8 +83,8 @@ func (q *inbox) offer(it item) bool {
 	return true
 }
 
-// count adds the items that were queued since its last call to the loads of their senders. The
-// caller holds mu.
+// count brings the per-sender usage of the queue up to date, by adding the items that were queued
+// since its last call. The caller holds mu.
 func (q *inbox) count() {
 	for ; q.counted < len(q.items); q.counted++ {
 		sender, l := loadOf(q.items[q.counted].in)
@@ -91,7 +93,8 @@ func (q *inbox) count() {
 	}
 }
 
-// loadOf returns the sender of an input, and the load that the input adds to the queue.
+// loadOf returns the sender of an input, and the messages, bytes and pulls that the input counts
+// against that sender's queue limits.
 func loadOf(in core.Input) (sender string, l load) {
 	switch in := in.(type) {
 	case *core.Call:
@@ -152,7 +155,7 @@ func pageData(pages []core.Page) (n int) {
 	return n
 }
 
-// wakeLoop wakes the loop.
+// wakeLoop wakes the worker's goroutine, so that it processes the queued inputs.
 func (q *inbox) wakeLoop() { syncx.Signal(q.wake) }
 
 // clearWake discards a pending wake-up. The loop calls it just before it drains its queues.
@@ -170,8 +173,9 @@ func (q *inbox) take() []item {
 	return q.swap()
 }
 
-// takeOne returns the only queued item, or none if the queue is empty. If several are queued, it
-// leaves them and returns false.
+// takeOne removes and returns the only queued item, for a caller that steps the core inline. It
+// returns no item if the queue is empty. If several are queued, it leaves them to the worker's
+// loop and returns false.
 func (q *inbox) takeOne() (out []item, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,8 +10,9 @@ import (
 // loaders is the number of concurrent reads for cache misses. A disk needs several to reach its rate.
 const loaders = 16
 
-// loader carries out core.Load effects on its own goroutines. Its queue needs no limit, because the cores
-// limit their unanswered Loads.
+// loader reads from the store the keys that are missing in a core's cache. It uses its own
+// goroutines, so that cores do not wait for the disk. Its queue needs no limit, because the cores
+// limit their unanswered core.Load effects.
 type loader struct {
 	mu       sync.Mutex
 	notEmpty sync.Cond

@@ -36,8 +36,8 @@ func (w *worker) loop() {
 	}
 }
 
-// round is one iteration of the loop. It steps the cores with all queued inputs, then with any
-// tick or overdue work, and then with at most one transfer message.
+// round is one iteration of the worker's loop. It steps the cores with all queued inputs, then
+// with any tick or overdue work, and then with at most one bulk transfer message.
 func (w *worker) round(ticked bool) {
 	w.lock.Lock()
 	defer w.unlock()
@@ -66,9 +66,9 @@ func (w *worker) enqueue(it item) {
 	w.in.wakeLoop()
 }
 
-// schedule ensures that the input that the caller has just queued is processed. If self is true
-// and nothing else is queued, it tries to step the core on the calling goroutine. Otherwise it
-// wakes the loop.
+// schedule ensures that the input that the caller has just queued is processed. If the argument
+// self is true and nothing else is queued, it tries to step the core on the calling goroutine.
+// Otherwise it wakes the worker's loop.
 //
 // Stepping the core may run the handler of an Inline actor type. So a caller that may hold a lock
 // that such a handler takes must pass false for self. slow reports that the input was queued in
@@ -128,9 +128,9 @@ func (w *worker) work(batch []item) {
 	w.finish()
 }
 
-// finish completes the work recorded in w.unfinished, and flushes the outgoing messages. Work is
-// left over from an earlier holder of the lock only if a handler exited that goroutine. The caller
-// holds lock.
+// finish steps the cores and carries out their effects until the current batch of inputs
+// (w.unfinished) is done, and then flushes the outgoing messages. Work is left over from an
+// earlier holder of w.lock only if a handler exited that goroutine. The caller holds w.lock.
 //
 // It carries out the effects of the last step first, then processes the inputs that those effects
 // produced, then the next item of the batch. If w.alone is set, messages to other members are
@@ -179,7 +179,8 @@ func (w *worker) step(shard int, in core.Input) {
 	w.out, w.outDone = w.cores[shard].Step(now, in, w.out[:0]), 0
 }
 
-// overdue returns the shards whose cores are Overdue. The caller holds lock.
+// overdue returns a bit mask of this worker's shards that have work that should not wait for the
+// next tick, such as due timers. The caller holds w.lock.
 func (w *worker) overdue() (shards uint64) {
 	for shard, c := range w.cores {
 		if w.shards>>shard&1 != 0 && c.Overdue() {

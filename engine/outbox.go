@@ -70,7 +70,8 @@ func (o *outbox) batchFor(to string, lane wire.Lane) *messageBatch {
 	return p
 }
 
-// flush sends everything. alone reports that no other message is about to follow.
+// flush sends all buffered messages. The argument alone is a hint that no other message is about
+// to follow.
 func (o *outbox) flush(alone bool) {
 	for i := range o.batches {
 		if p := &o.batches[i]; len(p.messages) > 0 {

@@ -14,9 +14,9 @@ import (
 // causes 850 Prepares per second. The limit leaves headroom for faster machines.
 const maxPreparesPerSecond = 5000
 
-// prepareCounters is the number of counters that (sender, key) pairs are hashed to. A million
-// Prepares per second put only about 15 on each, so hash collisions do not throttle a member that
-// takes over many keys.
+// prepareCounters is the size of the hash table that counts Prepares per sender and key, for their
+// rate limit. A million Prepares per second put only about 15 on each counter, so hash collisions
+// do not throttle a member that takes over many keys.
 const prepareCounters = 1 << 16
 
 // prepares rate-limits the Prepares of other members, per sender and key, in windows of one
@@ -33,7 +33,8 @@ type prepares struct {
 
 func newPrepares() *prepares { return &prepares{seed: maphash.MakeSeed()} }
 
-// take reports whether a member may prepare a key now, and counts it.
+// take counts a member's Prepare for a key against the rate limit, and reports whether it is
+// allowed.
 func (p *prepares) take(member string, k core.Key, now core.Time) bool {
 	type pair struct {
 		member string

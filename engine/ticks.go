@@ -2,15 +2,16 @@ package engine
 
 import "chainmail/engine/core"
 
-// ticks decides which of a worker's shards get a Busy tick. It is guarded by worker.lock.
+// ticks keeps handovers from slowing down calls. While the member serves calls, it lets only one
+// of a worker's shards start handovers in each tick. It is guarded by worker.lock.
 type ticks struct {
 	busy    bool   // the member has done foreground work since the last tick
 	waiting uint64 // shards still due a non-Busy tick in this rotation, as a bit mask
 }
 
-// next returns the Ticks for the shards of a worker. While the member serves calls, only one shard
-// per tick, in round-robin order, gets a non-Busy Tick and may start handovers. If all did so
-// after a change, they would saturate the CPUs for seconds.
+// next returns the timer ticks to step a worker's shards with. While the member serves calls, only
+// one shard per tick, in round-robin order, may start handovers; the ticks of the others are
+// marked Busy. If all did so after a change, they would saturate the CPUs for seconds.
 func (t *ticks) next(shards, wall uint64) []item {
 	if t.waiting == 0 {
 		t.waiting = shards

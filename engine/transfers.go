@@ -50,8 +50,9 @@ func isTransfer(b core.Body) bool {
 	return false
 }
 
-// throttleAfter returns the length of the pause after a transfer message, as a multiple of the time
-// that the message took. fragile is the result of core.Core.Fragile.
+// throttleAfter returns how long to pause bulk transfers after a transfer message, as a multiple
+// of the time that the message took. The pause is shorter if fragile is true, which means that
+// some keys may not tolerate the loss of another replica.
 func throttleAfter(b core.Body, fragile bool) time.Duration {
 	mode := core.PullRefill // offers also repair copies, and tombstone GC has to keep up with the calls
 	switch b := b.(type) {
@@ -71,8 +72,9 @@ func throttleAfter(b core.Body, fragile bool) time.Duration {
 	return throttleFactor
 }
 
-// noteForeground marks the worker as busy if batch contains foreground work, or if another worker has had
-// some since the last call. All workers compete for the same CPUs. The caller holds lock.
+// noteForeground makes the worker throttle transfers and handovers if the member is serving calls:
+// if batch contains foreground work, or if another worker has had some since the last check. All
+// workers compete for the same CPUs. The caller holds w.lock.
 func (w *worker) noteForeground(batch []item) {
 	if hasForeground(batch) {
 		w.served.Add(1)
@@ -100,8 +102,8 @@ func hasForeground(batch []item) bool {
 	return false
 }
 
-// transfer steps the core with the next transfer message, unless there is none or transfers are
-// paused. The caller holds lock.
+// transfer steps a core with the next queued bulk transfer message, unless there is none or
+// transfers are paused to leave the CPU to calls. The caller holds w.lock.
 func (w *worker) transfer() {
 	t := &w.transfers
 	if len(t.batch) == 0 {

@@ -27,8 +27,9 @@ type worker struct {
 	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
-// unfinished is the work that the holder of worker.lock has left to do, see finish. It is guarded
-// by that lock.
+// unfinished holds the inputs and effects that a worker has yet to process in its current batch.
+// With it, another goroutine can continue if a handler calls runtime.Goexit. It is guarded by
+// worker.lock.
 type unfinished struct {
 	batch     []item
 	local     []core.Input  // inputs produced by the effects of the current item
@@ -56,7 +57,7 @@ func newWorker(e *Engine, i, n int) *worker {
 	return w
 }
 
-// give queues an input for each worker that has a shard that must process it.
+// give passes an input to the cores that must process it, by queuing it for their workers.
 func (e *Engine) give(in core.Input) {
 	takers := core.Takers(in, core.Shards)
 	for _, w := range e.workers {

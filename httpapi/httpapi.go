@@ -38,7 +38,7 @@ const (
 	Operate              // change the cluster
 )
 
-// rights maps each Right to that of package api.
+// rights converts the public access levels of this package to those of the internal API server.
 var rights = map[Right]api.Right{Open: api.Open, Read: api.Read, Write: api.Write, Operate: api.Operate}
 
 // Options configure a Handler. Only Allow is required.

@@ -8,13 +8,13 @@ import (
 	"chainmail/rpc"
 )
 
-// Method returns a handler for one of the application's own routes, which calls the method m. The
-// route's pattern must have the wildcard {key} or {key...}, which is the actor's key:
+// Method returns an HTTP handler that calls the actor method m, for one of the application's own
+// routes. The route's pattern must have the wildcard {key} or {key...}, which is the actor's key:
 //
 //	mux.Handle("POST /accounts/{key}/deposit", httpapi.Method(node, Deposit))
 //
-// The body is the message, as for JSON. The header Idempotency-Key is passed on to the call. The
-// handler authorizes nobody.
+// The body is the message as JSON; see [JSON]. The header Idempotency-Key is passed on to the
+// call. The handler does no authorization.
 func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
 	return JSON(func(r *http.Request, req Req) (Resp, error) {
 		var opts []rpc.Option

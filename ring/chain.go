@@ -114,9 +114,10 @@ func Chain(previous, target []Member, down func(id string) bool) ([]Step, error)
 	return steps, nil
 }
 
-// Peaks returns the member sets of a chain on which a member holds the most. Whatever it holds after any of
-// the steps, it also holds on one of these sets or before the first step. That is so because a member gains
-// ranges only when it joins or another one leaves, and loses ranges only in the other steps.
+// Peaks returns the member sets along a chain on which the given member holds the most ranges.
+// Every range that it holds after any step, it also holds on one of these sets or before the first
+// step. That is so because a member gains ranges only when it joins or another one leaves, and
+// loses ranges only in the other steps.
 func Peaks(steps []Step, id string) (out [][]Member) {
 	gains := func(s Step) bool {
 		_, isMember := find(s.Next, id)

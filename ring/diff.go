@@ -51,7 +51,8 @@ func joinEnds(out []Move) []Move {
 	return out
 }
 
-// meets reports whether x begins where m ends and has the same sets.
+// meets reports whether two moves can be merged: the range of x begins where that of m ends, and
+// they have the same replica sets.
 func (m Move) meets(x Move) bool {
 	return m.Range.Hi == x.Range.Lo && slices.Equal(m.From, x.From) && slices.Equal(m.To, x.To)
 }

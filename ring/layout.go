@@ -10,7 +10,8 @@ type Layout struct {
 	Kept []Kept // if several entries cover a token, the first one wins
 }
 
-// Kept is a member that keeps the single-replica keys that it owned on an earlier ring, Ring.
+// Kept records a member that was down when the ring changed. The single-replica keys that it owned
+// on the earlier ring, Ring, stay on it, because no other member has a copy.
 type Kept struct {
 	Member string
 	Ring   *Ring

@@ -9,7 +9,7 @@ import (
 	"sort"
 )
 
-// Member is what a ring needs to know about a member.
+// Member holds the properties of a member that decide its tokens and replica sets on a ring.
 type Member struct {
 	ID     string `json:"id"`
 	Zone   string `json:"zone,omitempty"`
@@ -206,8 +206,8 @@ func (r *Ring) Has(id string) bool {
 	return i < len(r.members) && r.members[i].ID == id
 }
 
-// Arc returns the arc of the table that contains a token. All tokens of an arc have the same
-// replica set, for every n.
+// Arc returns the range between two adjacent tokens of the ring that contains t. All tokens of an
+// arc have the same replica set, for every n.
 func (r *Ring) Arc(t Token) Range {
 	if len(r.tokens) == 0 {
 		return Range{}
@@ -216,7 +216,7 @@ func (r *Ring) Arc(t Token) Range {
 	return Range{r.tokens[(i+len(r.tokens)-1)%len(r.tokens)], r.tokens[i]}
 }
 
-// Len returns the number of arcs in the table.
+// Len returns the number of ranges into which the members' tokens divide the ring.
 func (r *Ring) Len() int { return len(r.tokens) }
 
 // Arcs returns every arc of the table once, by ascending Hi. The first arc may wrap around zero.

@@ -33,8 +33,9 @@ func (r *Ring) tabulate() {
 	}
 }
 
-// table returns the sets of n replicas, with the same limits on n as Replicas. Sets larger than
-// tabled are computed on each call.
+// table returns the replica sets of all ranges of the ring for a replica count of n, which is
+// capped at MaxReplicas and at the number of members. Sets larger than tabled are computed on each
+// call.
 func (r *Ring) table(n int) table {
 	n = max(0, min(n, len(r.members), MaxReplicas))
 	if n <= tabled {
@@ -51,9 +52,9 @@ func (r *Ring) compute(n int) table {
 	return t
 }
 
-// appendSet appends the n replicas of table entry i to dst. n must be at most MaxReplicas and at
-// most the number of members. It need not track skipped members: a member that was skipped once is
-// skipped again for the same reason.
+// appendSet computes the replica set of the ring's i-th token, and appends its n member IDs to
+// dst. n must be at most MaxReplicas and at most the number of members. It need not track skipped
+// members: a member that was skipped once is skipped again for the same reason.
 func (r *Ring) appendSet(dst []string, i, n int) []string {
 	var taken [MaxReplicas]uint32
 	others := max(0, n-r.nzones) // slots for further members of zones already in the set

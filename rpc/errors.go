@@ -54,7 +54,8 @@ type classInfo struct {
 	noEffect, transient bool
 }
 
-// classes describes each class. If an error matches several, the first one counts.
+// classes lists the error classes, each with its text, whether it guarantees that the call had no
+// effect, and whether it is transient. If an error matches several, the first one counts.
 var classes = []classInfo{
 	{ErrUnknownOutcome, "unknown outcome", false, true},
 	{ErrClosed, "node is closed", true, true},

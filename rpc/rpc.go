@@ -100,12 +100,12 @@ type Event[T any] struct {
 	Progress bool
 }
 
-// WatchOption is an option of the methods Watch and WatchAll of actor.Type, kv.Client and
-// counter.Client. WithProgress returns one.
+// WatchOption is an option for watching keys, for the methods Watch and WatchAll of actor.Type,
+// kv.Client and counter.Client. WithProgress returns one.
 type WatchOption struct{ progress bool }
 
-// WithProgress requests an Event with Progress set about every 5 seconds while nothing changes.
-// Like a progress notification of etcd, it confirms that the watcher has seen all changes. A
-// longer silence means that the watcher is disconnected or the key is unavailable, so the last
-// state may be stale. For WatchAll, the first notification follows the initial states.
+// WithProgress makes a watch yield a progress notification, an Event with Progress set, about
+// every 5 seconds while nothing changes. As in etcd, it confirms that the watcher has seen all
+// changes. A longer silence means that the watcher is disconnected or the key is unavailable, so
+// the last state may be stale. For WatchAll, the first notification follows the initial states.
 func WithProgress() WatchOption { return WatchOption{progress: true} }

@@ -22,7 +22,8 @@ type Change[T any] struct {
 // rawChange is a Change as it is stored. Its state is the raw pages, which each reader decodes and migrates.
 type rawChange = Change[map[string][]byte]
 
-// changeMethod appends one rawChange to a partition.
+// changeMethod is the internal method that appends one change of a key to a partition of a change
+// feed. Its body is a batch with one rawChange.
 const changeMethod = "@change"
 
 // NewFeed defines a topic that is the change feed of source. Each committed change of a state becomes one event,
@@ -41,12 +42,14 @@ func NewFeed[S any](name string, source *actor.Type[S], o Options) *Topic[Change
 	})
 }
 
-// NewKVFeed is like NewFeed, for the built-in type kv. No value is omitted.
+// NewKVFeed defines a topic that is the change feed of the built-in type kv; see NewFeed. No value
+// is omitted for its size.
 func NewKVFeed(name string, o Options) *Topic[Change[[]byte]] {
 	return newFeed(name, kinds.KV, o, func(pages map[string][]byte) ([]byte, error) { return kinds.ValueIn(pages), nil })
 }
 
-// NewCounterFeed is like NewFeed, for the built-in type counter.
+// NewCounterFeed defines a topic that is the change feed of the built-in type counter; see
+// NewFeed.
 func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
 	return newFeed(name, kinds.Counter, o, kinds.SumIn)
 }
@@ -59,7 +62,8 @@ func newFeed[T any](name, source string, o Options, read func(pages map[string][
 	return t
 }
 
-// readChange converts a stored change. read decodes its state, if it has one.
+// readChange converts a stored event of a change feed into a typed Change. The function read
+// decodes its state, if it has one.
 func readChange[T any](raw rawChange, read func(pages map[string][]byte) (T, error)) (c Change[T], err error) {
 	if c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}); !c.Deleted && !c.Omitted {
 		c.State, err = read(raw.State)

@@ -17,7 +17,8 @@ import (
 	"chainmail/internal/host"
 )
 
-// state is the state of a partition, or of a segment. A segment has only Batches.
+// state is the actor state of a topic's key, which is a partition or a segment. A segment has only
+// Batches.
 type state struct {
 	Head        head
 	Segments    actor.List[segment] // the number of an element is part of the segment's key
@@ -27,7 +28,8 @@ type state struct {
 	Batches []byte // an encoded []batch
 }
 
-// head has the fields that most writes of a partition change.
+// head holds a partition's offsets, sizes and maintenance times. They share one page, because most
+// writes change them.
 type head struct {
 	Partitions  int    // Options.Partitions of the program that has created the partition
 	First, Next uint64 // see PartitionInfo
@@ -40,7 +42,8 @@ type head struct {
 	RemindAt    int64  // 0 if there is no reminder
 }
 
-// batch has the records of one call of publish.
+// batch is a group of events that were published to a partition together, and have consecutive
+// offsets.
 type batch struct {
 	Offset  uint64 // of the first record
 	Count   int
@@ -53,7 +56,8 @@ func (b *batch) end() uint64 { return b.Offset + uint64(b.Count) }
 // size estimates the bytes that b takes in a state.
 func (b *batch) size() int { return len(b.Records) + 96 }
 
-// segment describes a key with the batches before the offset End.
+// segment is a partition's index entry for one of its segments: the offset at which it ends, its
+// last time and its size.
 type segment struct {
 	End   uint64
 	Time  int64 // of the last batch
@@ -80,7 +84,8 @@ const (
 	ownReadMethod = "@read"
 )
 
-// partition is the state of a partition during one turn.
+// partition gives a handler the state of its partition, with the topic's definition and the
+// running turn. It is valid for one turn.
 type partition struct {
 	*state
 	d      *definition
@@ -99,7 +104,8 @@ func (d *definition) partition(ctx context.Context, s *state) (*partition, error
 	return &partition{s, d, ctx, t, n}, nil
 }
 
-// internal defines an internal method of partitions.
+// internal defines a method that only the library calls on a topic's partitions, with f as its
+// handler.
 func (d *definition) internal(name string, f func(p *partition, body []byte) error) *host.Method {
 	return d.typ.DefineInternal(name, func(ctx context.Context, s any, body []byte) error {
 		p, err := d.partition(ctx, s.(*state))
@@ -134,7 +140,7 @@ func (d *definition) definePartition(typ *actor.Type[state]) {
 	})
 }
 
-// checkKey returns an error unless the events with a key belong to p.
+// checkKey returns an error unless an event's key hashes to the partition p.
 func (p *partition) checkKey(key string) error {
 	if n := p.d.partitionOf(key); n != p.number {
 		return core.Errorf(core.AppInvalid, "a record belongs to partition %d of %d, not to %d; "+
@@ -151,7 +157,7 @@ func checkBatch(records []byte, count int) error {
 	return nil
 }
 
-// append adds a batch to the tail.
+// append adds a batch of events to the end of the partition, and notifies the subscribers.
 func (p *partition) append(records []byte, count int) error {
 	h := &p.Head
 	b := batch{h.Next, count, p.turn.Now().UnixNano(), records}
@@ -177,11 +183,12 @@ func (p *partition) append(records []byte, count int) error {
 	return p.maintain()
 }
 
-// retentionSteps is the number of segments into which a partition with few events divides its retention.
+// retentionSteps sets how precisely a quiet partition deletes old events: it starts a new segment
+// after Retention/retentionSteps, even if the segment is small.
 const retentionSteps = 16
 
-// maintain deletes and seals segments as far as that is due, and sets a reminder for the next time. Each write of a
-// partition ends with it.
+// maintain deletes expired segments and moves the partition's latest events into a new segment, if
+// either is due. It sets a reminder for the next time. Each write of a partition ends with it.
 func (p *partition) maintain() error {
 	h := &p.Head
 	at := earliest(p.dropSegments(), p.sealIfDue())
@@ -201,7 +208,8 @@ func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 // after returns t+d in Unix nanoseconds, without an overflow.
 func after(t int64, d time.Duration) int64 { return int64(kinds.Wall(t).Add(d)) }
 
-// sealIfDue seals the tail if it is large. It also seals an old tail, because the retention deletes only segments. It
+// sealIfDue starts moving the events that the partition holds itself into a new segment, once they
+// are large enough. It also moves old ones, because the retention deletes only segments. It
 // returns when to check again, or 0.
 func (p *partition) sealIfDue() (next int64) {
 	h, now := &p.Head, p.turn.Now().UnixNano()
@@ -227,8 +235,8 @@ func (p *partition) segmentKey(n uint64) core.Key {
 	return core.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
 }
 
-// seal sends the oldest batches of the tail to the next segment. They stay in the tail until it has replied, so
-// that readers always find them.
+// seal sends the oldest events that the partition holds itself to a new segment. The partition
+// keeps them until the segment has replied, so that readers always find them.
 func (p *partition) seal() {
 	var all []batch
 	size := 0
@@ -244,7 +252,8 @@ func (p *partition) seal() {
 		ReplyTo: storedMethod, Tag: p.Head.SealTag})
 }
 
-// onStored replaces the batches that a segment has stored by its description.
+// onStored handles a segment's confirmation that it has stored its events. The partition drops its
+// own copy of them, and adds the segment to its list.
 func (p *partition) onStored([]byte) error {
 	h := &p.Head
 	if p.turn.Received().Tag != h.SealTag {
@@ -294,7 +303,7 @@ func (p *partition) isNeeded(s segment) bool {
 	return slices.ContainsFunc(p.subscribers(), func(x SubscriberInfo) bool { return x.Offset < s.End })
 }
 
-// readRequest asks a partition or a segment for the batch with an offset, and for its neighbours.
+// readRequest asks a partition or a segment for the events at and around an offset.
 type readRequest struct {
 	Offset   uint64 `json:"offset"`
 	Backward bool   `json:"backward"` // prefer the batches before that one to those after it
@@ -302,7 +311,8 @@ type readRequest struct {
 	End      uint64 `json:"end"`      // chunk.End, for a segment
 }
 
-// chunk is the answer to a readRequest. It is empty if there is no event at the offset yet.
+// chunk is the answer to a read of a partition or a segment: some events, or the segment to ask
+// instead. It is empty if there is no event at the offset yet.
 type chunk struct {
 	Batches []batch `json:"batches"`
 	Segment string  `json:"segment"` // the key to ask instead
@@ -372,8 +382,8 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 	return c, nil
 }
 
-// checkOffset returns an error unless a reader can begin at an offset. first and next are those of
-// its partition.
+// checkOffset returns an error unless a reader can begin at an offset. first is the oldest offset
+// that the partition retains, and next is that of its next event.
 func checkOffset(offset, first, next uint64) error {
 	switch {
 	case offset < first:
@@ -390,7 +400,8 @@ func errBeyondEnd(offset, next uint64) error {
 		"it is wrong, or a restore has set the partition back; see: cluster topic show", offset, next)
 }
 
-// search returns the number of the first element for which f is true, or l.Next().
+// search does a binary search of l. It returns the number of the first element for which f is
+// true, or l.Next() if there is none.
 func search[T any](l *actor.List[T], f func(T) bool) uint64 {
 	return l.First() + uint64(sort.Search(l.Len(), func(i int) bool {
 		v, _ := l.At(l.First() + uint64(i))

@@ -17,7 +17,8 @@ import (
 	"chainmail/rpc"
 )
 
-// Offsets has an offset for some partitions of a topic.
+// Offsets is a position in a topic: an offset by partition number. It need not have all
+// partitions.
 type Offsets map[int]uint64
 
 // String formats the offsets as PARTITION:OFFSET, separated by commas.
@@ -90,7 +91,8 @@ type reader[T any] struct {
 	asker  actor.Asker
 }
 
-// start returns a copy of valid offsets. If they are nil, it applies otherwise to the result of Describe.
+// start returns the offsets at which a read begins: a validated copy of the given ones. If they
+// are nil, the function otherwise picks them from the topic's current Info.
 func (r reader[T]) start(ctx context.Context, at Offsets, otherwise func(Info) Offsets) (Offsets, error) {
 	if at != nil {
 		return maps.Clone(at), r.checkOffsets("read", at)
@@ -111,7 +113,8 @@ func (d *definition) checkOffsets(method string, at Offsets) error {
 	return nil
 }
 
-// fetch returns the batches for a request, from the partition or from its segment. send makes a call.
+// fetch reads the events at an offset of a partition, and follows a redirect to the segment that
+// holds them. The function send makes each call.
 func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) ([]byte, error)) ([]batch, error) {
 	for key := strconv.Itoa(partition); ; {
 		var c chunk
@@ -130,7 +133,7 @@ func (r reader[T]) poll(ctx context.Context, partition int, q readRequest) ([]ba
 	return r.fetch(partition, q, func(c calls.Call) ([]byte, error) { return calls.Poll(ctx, calls.Of(r.asker), c) })
 }
 
-// events yields the events in batches whose offsets are at least from and less than to.
+// events decodes batches, and yields their events with offsets in the range [from, to).
 func (r reader[T]) events(partition int, batches []batch, from, to uint64) iter.Seq2[Event[T], error] {
 	return func(yield func(Event[T], error) bool) {
 		for _, b := range batches {
@@ -186,7 +189,8 @@ func (r reader[T]) forward(ctx context.Context, from Offsets) iter.Seq2[Event[T]
 	}
 }
 
-// follow sends the events of one partition to out, until ctx ends.
+// follow long-polls one partition from an offset on, and sends its events to out until ctx ends or
+// a read fails.
 func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out chan<- iter.Seq2[Event[T], error]) {
 	for {
 		batches, err := r.poll(ctx, partition, readRequest{Offset: offset, Waits: true})
@@ -207,7 +211,8 @@ func (r reader[T]) follow(ctx context.Context, partition int, offset uint64, out
 	}
 }
 
-// backwardCursor is the position of a reader in one partition.
+// backwardCursor is the position in one partition of a reader that goes from newer to older
+// events, with the events that it has fetched ahead.
 type backwardCursor[T any] struct {
 	before  uint64     // the next event is the one before this offset
 	batches []batch    // fetched, oldest first
@@ -241,7 +246,8 @@ func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event
 	}
 }
 
-// refill decodes the next batch if c.events is empty. c.events stays empty if the partition has no older event.
+// refill loads the next older batch of events for a backward read, if c.events is empty. c.events
+// stays empty if the partition has no older event.
 func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[T]) (err error) {
 	for len(c.events) == 0 && c.before > 0 {
 		if len(c.batches) == 0 {
@@ -262,7 +268,8 @@ func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[
 	return nil
 }
 
-// batchesBefore returns some batches up to the event before an offset, or none if the partition retains none.
+// batchesBefore fetches the events that precede an offset, for a backward read. It returns no
+// batches if the partition retains no older event.
 func (r reader[T]) batchesBefore(ctx context.Context, partition int, offset uint64) ([]batch, error) {
 	batches, err := r.poll(ctx, partition, readRequest{Offset: offset - 1, Backward: true})
 	if errors.Is(err, rpc.ErrCompacted) { // the regular end, unless a segment was lost

@@ -31,8 +31,8 @@ type SubscriberInfo struct {
 	Error  string `json:"error,omitempty"` // why its last attempt has failed
 }
 
-// Handler is the handler of an actor type for the events of a topic. Handle creates it. It is safe for
-// concurrent use.
+// Handler subscribes the actors of one type to a topic, and moves or ends their subscriptions.
+// Handle creates it. It is safe for concurrent use.
 type Handler struct {
 	d   *definition
 	typ string
@@ -77,7 +77,8 @@ func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Contex
 	return &Handler{t.d, typ.Name()}
 }
 
-// deliver is the method of a subscriber. It reads some events, and calls handle for each.
+// deliver runs in a subscriber when a partition tells it of new events. It reads some of them,
+// calls handle for each, and returns the encoded offset that follows the last one handled.
 func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T]) error) ([]byte, error) {
 	turn, in := host.Current(ctx), binenc.NewReader(body)
 	partition, next, count := int(in.Number()), in.Number(), in.Number()
@@ -119,9 +120,10 @@ func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) erro
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, nil)
 }
 
-// Seek is like Subscribe, but makes the actor continue at the offsets in to. For example, Info.End skips all
-// earlier events. Events that are being delivered may still come first. It fails with rpc.ErrCompacted if an offset
-// is not retained, and with rpc.ErrRejected if it is beyond the end of its partition.
+// Seek makes the actor with a key continue at the given offsets, and subscribes it if necessary.
+// For example, Info.End skips all earlier events. Events that are being delivered may still come
+// first. It fails with rpc.ErrCompacted if an offset is not retained, and with rpc.ErrRejected if
+// it is beyond the end of its partition.
 func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
 }
@@ -136,7 +138,8 @@ type subscribeRequest struct {
 	Offset *uint64 `json:"offset,omitempty"`
 }
 
-// Subscribe implements Handler.Seek.
+// Subscribe subscribes an actor to all partitions, at the given offsets. In a partition without
+// one, a new subscriber begins with the oldest event, and an existing one continues.
 func (d *definition) Subscribe(ctx context.Context, a actor.Asker, s Subscriber, to Offsets) error {
 	if err := d.checkOffsets("subscribe", to); err != nil {
 		return err
@@ -151,7 +154,7 @@ func (d *definition) Subscribe(ctx context.Context, a actor.Asker, s Subscriber,
 	})
 }
 
-// Unsubscribe implements Handler.Unsubscribe.
+// Unsubscribe removes an actor's subscription from all partitions.
 func (d *definition) Unsubscribe(ctx context.Context, a actor.Asker, s Subscriber) error {
 	return d.forEach(func(_ int, key string) error {
 		_, err := d.remove.Ask(ctx, a, key, s)
@@ -159,7 +162,8 @@ func (d *definition) Unsubscribe(ctx context.Context, a actor.Asker, s Subscribe
 	})
 }
 
-// subscription is what a partition stores for a subscriber.
+// subscription is a partition's record of one subscriber: its offset, and the state of its
+// delivery and retries.
 type subscription struct {
 	Subscriber
 	Offset      uint64
@@ -174,7 +178,8 @@ type subscription struct {
 // name returns the key of a subscription in state.Subscribers.
 func (s Subscriber) name() string { return s.Type + "/" + s.Key }
 
-// maxSubscriberKey keeps the name of a subscription below the limit for the names of pages.
+// maxSubscriberKey is the maximum length of a subscriber's key, in bytes. The key becomes part of
+// a page's name, whose length is limited.
 const maxSubscriberKey = 512
 
 func (s *state) subscribers() []SubscriberInfo {
@@ -228,7 +233,7 @@ func (p *partition) subscribe(q subscribeRequest) error {
 	return nil
 }
 
-// notifyAll sends a delivery to each subscriber that has none in flight.
+// notifyAll tells each subscriber that has no message in flight about the partition's new events.
 func (p *partition) notifyAll() {
 	for _, s := range p.Subscribers.All() {
 		if s.Token == 0 {
@@ -237,8 +242,8 @@ func (p *partition) notifyAll() {
 	}
 }
 
-// notify stores a subscription, and sends it a delivery if there are events. The outcomes of earlier deliveries
-// are then ignored.
+// notify tells a subscriber to handle the events from its offset on, if there are any, and stores
+// its subscription. Replies to earlier notifications are then ignored.
 func (p *partition) notify(s subscription) {
 	if s.Token, s.IsPaused = 0, false; s.Offset < p.Head.Next {
 		count := min(s.Count, p.Head.Next-s.Offset) // a snapshot with this message may lack later events
@@ -249,14 +254,16 @@ func (p *partition) notify(s subscription) {
 	p.Subscribers.Set(s.name(), s)
 }
 
-// post sends a message whose tag names a subscription and its new token.
+// post sends a durable message for a subscription. It tags the message with the subscription's
+// name and a new fencing token, so that the outcomes of earlier messages are recognized as stale.
 func (p *partition) post(s *subscription, m messages.Message) {
 	s.Token = p.turn.NextToken()
 	m.Tag = strconv.FormatUint(s.Token, 10) + " " + s.name()
 	p.turn.Post(m)
 }
 
-// onCurrent returns a handler that calls f with the subscription of its message, unless that has been replaced.
+// onCurrent wraps a handler of the replies and retries of subscriptions, so that it ignores stale
+// ones. f is called only if the message has the latest fencing token of its subscription.
 func onCurrent(f func(p *partition, s subscription, body []byte)) func(*partition, []byte) error {
 	return func(p *partition, body []byte) error {
 		token, name, _ := strings.Cut(p.turn.Received().Tag, " ")
@@ -267,7 +274,8 @@ func onCurrent(f func(p *partition, s subscription, body []byte)) func(*partitio
 	}
 }
 
-// onHandled processes the outcome of a delivery.
+// onHandled processes a subscriber's reply to a delivery of events: it advances the subscriber's
+// offset, or arranges a retry after a failure.
 func (p *partition) onHandled(s subscription, answer []byte) {
 	m := p.turn.Received()
 	if m.CauseCode == 0 {

@@ -37,13 +37,14 @@ const (
 	defaultRetention  = 7 * 24 * time.Hour
 )
 
-// Record is an event before it is published.
+// Record is the key and the value of an event that is to be published to a topic.
 type Record[T any] struct {
 	Key   string `json:"key"`
 	Value T      `json:"value"`
 }
 
-// Event is a published record.
+// Event is an entry of a topic as consumers get it: a published key and value, with its partition,
+// offset and time.
 type Event[T any] struct {
 	Partition int       `json:"partition"`
 	Offset    uint64    `json:"offset"`
@@ -65,7 +66,7 @@ type Topic[T any] struct {
 
 type typeRef = host.Ref
 
-// A decoder decodes the records of a batch.
+// A decoder decodes a stored batch of events into their keys and typed values.
 type decoder[T any] func(records []byte) ([]Record[T], error)
 
 // definition is the part of a Topic that does not depend on the type of its values.
@@ -154,9 +155,10 @@ func (d *definition) partitionOf(key string) int {
 	return int(crc32.ChecksumIEEE([]byte(key)) % uint32(d.Partitions))
 }
 
-// Publish publishes an event from a handler, whose context ctx is. The event is committed with the handler's
-// changes, or not at all, and is then appended exactly once. The events that one actor publishes with one key keep
-// their order. The limits and the errors are those of actor.Send.
+// Publish publishes an event from an actor's handler. ctx must be the handler's context. The event
+// is committed with the handler's changes, or not at all, and is then appended exactly once. The
+// events that one actor publishes with one key keep their order. The limits and the errors are
+// those of actor.Send.
 func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 	if t.d.publish == nil {
 		return t.d.errIsFeed()
@@ -211,7 +213,8 @@ func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Re
 	return err
 }
 
-// append calls publish of one partition. It slows the caller down while the partition is overloaded.
+// append sends a batch of events to one partition. It retries with backoff while the partition is
+// overloaded, which slows the publisher down.
 func (d *definition) append(ctx context.Context, a actor.Asker, c calls.Call) error {
 	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
 		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
@@ -260,7 +263,7 @@ func (t *Topic[T]) Describe(ctx context.Context, a actor.Asker) (Info, error) {
 	return t.d.Describe(ctx, a)
 }
 
-// Describe implements Topic.Describe.
+// Describe asks all partitions for their offsets and subscribers.
 func (d *definition) Describe(ctx context.Context, a actor.Asker) (Info, error) {
 	info := Info{Name: d.typ.Name, Partitions: make([]PartitionInfo, d.Partitions)}
 	if d.typ.Feed != nil {

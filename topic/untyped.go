@@ -16,8 +16,8 @@ import (
 	"chainmail/rpc"
 )
 
-// untyped is a topic for the HTTP API, which finds it in host.Type.Topic. The values of a change feed are
-// rawChanges.
+// untyped lets the HTTP API publish to and read a topic without knowing the Go type of its values.
+// The API finds it in host.Type.Topic. The values of a change feed are rawChanges.
 type untyped struct {
 	*definition
 	decode      decoder[any]
@@ -28,7 +28,8 @@ func boxed[T any](decode decoder[T]) decoder[any] {
 	return converted(decode, func(v T) (any, error) { return v, nil })
 }
 
-// PublishJSON is like Topic.PublishBatch.
+// PublishJSON publishes events whose values are given as JSON, with the guarantees of
+// Topic.PublishBatch. It fails for a change feed.
 func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts ...rpc.Option) error {
 	if u.publishJSON == nil {
 		return u.errIsFeed()
@@ -36,7 +37,8 @@ func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Recor
 	return u.publishJSON(ctx, a, records, opts)
 }
 
-// publishJSON decodes each value separately, so that an error describes a value and not the list.
+// publishJSON decodes the JSON values of records as T, and publishes them. It decodes each value
+// separately, so that an error describes a value and not the list.
 func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts []rpc.Option) error {
 	var typed []Record[T]
 	for i, r := range records {
@@ -51,8 +53,9 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 	return t.PublishBatch(ctx, a, typed, opts...)
 }
 
-// StartOffsets parses from, which may also be "oldest", "end" or "", and checks the offsets. If a
-// partition does not answer, they are accepted, because a reader waits for it.
+// StartOffsets returns the offsets at which a read through the HTTP API begins. The text from is a
+// list of offsets, "oldest", "end" or "". Listed offsets are checked, but are accepted if a
+// partition does not answer, because a reader waits for it.
 func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, isBackward bool) (Offsets, error) {
 	info, notDescribed := u.Describe(ctx, a)
 	switch {
@@ -92,7 +95,8 @@ func (u untyped) ValueJSON(value any, showState func(typ string, pages map[strin
 	return json.Marshal(value)
 }
 
-// Read is like Topic.Read, or Topic.ReadBackward.
+// Read yields the topic's events from the given offsets on, or those before them if isBackward is
+// set; see Topic.Read and Topic.ReadBackward.
 func (u untyped) Read(ctx context.Context, a actor.Asker, at Offsets, isBackward bool) iter.Seq2[Event[any], error] {
 	r := reader[any]{u.definition, u.decode, a}
 	if isBackward {

@@ -107,7 +107,7 @@ func (t *Tracer) span(s chainmail.Span) {
 	span.End(trace.WithTimestamp(s.Ended))
 }
 
-// caller extracts the caller's span context from the metadata sent and adds it to ctx. It reports
+// caller extracts the caller's span context from a call's metadata and adds it to ctx. It reports
 // whether the metadata had a valid one.
 func caller(ctx context.Context, sent map[string]string) (context.Context, bool) {
 	from := trace.SpanContextFromContext(w3c.Extract(context.Background(), propagation.MapCarrier(sent)))

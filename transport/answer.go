@@ -70,7 +70,7 @@ type controlServer struct {
 	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready; nil for a member
 }
 
-// served is a request that is being answered.
+// served tracks one inbound request from its arrival until its answer is sent.
 type served struct {
 	answer   frame
 	size     int
@@ -256,8 +256,9 @@ func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
 
 func (s *controlServer) isMember() bool { return s.wake == nil }
 
-// start calls Service.Start on the connection's reader goroutine. If that
-// panics, start returns an error. That closes the connection, so the client is not left waiting.
+// start passes a non-blocking request to the service, on the connection's reader goroutine. If the
+// service panics, start returns an error. That closes the connection, so the client is not left
+// waiting.
 func (s *controlServer) start(r *served, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -272,7 +273,7 @@ func (s *controlServer) start(r *served, payload []byte) (err error) {
 	return nil
 }
 
-// sendCalls sends the answers of Service.Start as they become ready, until ctx
+// sendCalls sends the answers to a client's non-blocking requests as they become ready, until ctx
 // ends.
 func (s *controlServer) sendCalls(ctx context.Context) {
 	for {
@@ -352,14 +353,16 @@ func withTimeout(ctx context.Context, left time.Duration) (context.Context, cont
 	return context.WithTimeout(ctx, left)
 }
 
-// watchesPerCall times Limits.ClientCalls is the maximum number of watch requests per connection.
+// watchesPerCall limits the watch requests (long polls) on a client's connection, as a multiple of
+// its limit on ordinary requests, Limits.ClientCalls.
 const watchesPerCall = 4
 
-// maxMemberWatches is that limit for the connection of a member, which polls on behalf of all its watchers.
+// maxMemberWatches is the maximum number of concurrent watch requests (long polls) on a connection
+// from another member. It is high because a member polls on behalf of all its watchers.
 const maxMemberWatches = 1 << 16
 
-// addRunning adds r to running. It returns ErrBusy if that would exceed a limit, and ErrFrame if
-// the correlation ID is in use.
+// addRunning registers a request as in progress on the connection. It returns ErrBusy if that
+// would exceed a limit, and ErrFrame if the correlation ID is in use.
 func (s *controlServer) addRunning(r *served) error {
 	id, size := r.answer.correlation, r.size
 	requests, bytes := s.capacity()
@@ -395,7 +398,8 @@ func (s *controlServer) write(f frame) error {
 	return s.send(appendFrame(nil, f))
 }
 
-// send writes frames. The caller holds writeLock.
+// send writes encoded frames to the connection, and closes it if that fails. The caller holds
+// writeLock.
 func (s *controlServer) send(frames []byte) error {
 	err := writeAll(s.conn, frames)
 	if err != nil {
@@ -414,8 +418,8 @@ func (s *controlServer) handle(ctx context.Context, kind uint8, payload []byte) 
 	return s.Answer(ctx, kind, payload)
 }
 
-// cancel cancels the request with the given correlation ID. The request stays in running until its
-// handler has answered.
+// cancel cancels the request with the given correlation ID. The request counts as in progress
+// until its handler has answered.
 func (s *controlServer) cancel(id uint64) {
 	s.mu.Lock()
 	r := s.running[id]
@@ -435,7 +439,8 @@ func (s *controlServer) cancelAll() {
 	}
 }
 
-// removeRunning removes answered requests from running, and releases their part of the limits.
+// removeRunning unregisters requests that have been answered, so that they no longer count against
+// the connection's limits.
 func (s *controlServer) removeRunning(answered []*served) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -30,7 +30,8 @@ func (c Conflict) Error() string {
 	return fmt.Sprintf("member %s at %s belongs to cluster %s, not to %s", c.Member, c.Address, c.ClusterID, c.Own)
 }
 
-// Is makes every Conflict match ErrWrongCluster.
+// Is makes errors.Is(c, ErrWrongCluster) true, so that callers can test for a peer of another
+// cluster or Raft log.
 func (c Conflict) Is(target error) bool { return target == ErrWrongCluster }
 
 // conflictsWith reports whether id and peer belong to different clusters, or to different Raft
@@ -50,7 +51,8 @@ const (
 	maxConflicts = 16
 )
 
-// conflicts holds the recent conflicts, the oldest first.
+// conflicts remembers the peers of another cluster or Raft log that handshakes have recently met,
+// oldest first, so that they can be reported.
 type conflicts struct {
 	mu   sync.Mutex
 	seen []seenConflict
@@ -61,7 +63,8 @@ type seenConflict struct {
 	at time.Time
 }
 
-// add records a conflict. It replaces an earlier one with the same member at the same address.
+// add remembers a peer that belongs to another cluster or Raft log. It replaces an earlier entry
+// for the same member at the same address.
 func (cs *conflicts) add(c Conflict) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -70,14 +73,16 @@ func (cs *conflicts) add(c Conflict) {
 	cs.seen = slices.Delete(cs.seen, 0, max(len(cs.seen)-maxConflicts, 0))
 }
 
-// resolve removes the conflicts recorded for addr.
+// resolve removes the conflicts recorded for addr, after a handshake has found that the peer there
+// belongs to this cluster.
 func (cs *conflicts) resolve(addr string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.seen = slices.DeleteFunc(cs.seen, func(s seenConflict) bool { return s.Address == addr })
 }
 
-// Conflicts returns the conflicts that handshakes have detected in the last minute, oldest first.
+// Conflicts returns the peers of another cluster or Raft log that handshakes have met in the last
+// minute, oldest first.
 func (t *Transport) Conflicts() []Conflict {
 	t.conflicts.mu.Lock()
 	defer t.conflicts.mu.Unlock()

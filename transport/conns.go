@@ -84,8 +84,8 @@ func (t *connTable) remove(c net.Conn) {
 	t.pending.remove(c)
 }
 
-// identify records the HELLO and the certificate chain of c's peer, and returns all that is known
-// about c.
+// identify records who c's peer is, from its handshake message and its certificate chain, and
+// returns all that is known about c.
 func (t *connTable) identify(c net.Conn, h hello, chain []*x509.Certificate) connInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,8 +94,8 @@ func (t *connTable) identify(c net.Conn, h hello, chain []*x509.Certificate) con
 	return *info
 }
 
-// admit marks c as identified, and counts it against the limit for members or for clients. It
-// returns ErrLimit if that limit is reached.
+// admit counts c, an inbound connection whose peer has identified itself, against the connection
+// limit for members or for clients. It returns ErrLimit if that limit is reached.
 //
 // If c's member is at Limits.OneMember, admit instead evicts that member's oldest connection in the
 // class in which it has the most. A member that lost power leaves many dead connections behind,
@@ -157,8 +157,8 @@ func (t *connTable) refuseAll(reason error) {
 	}
 }
 
-// drop closes every connection whose peer has sent a HELLO and that matches the predicate which.
-// The predicate runs with mu held, so it must not call the Transport.
+// drop closes every connection that matches the given predicate, among those whose peer has
+// identified itself. The predicate runs with mu held, so it must not call the Transport.
 func (t *connTable) drop(which func(net.Conn, connInfo) bool) {
 	t.mu.Lock()
 	var drop []net.Conn
@@ -178,8 +178,9 @@ func (t *connTable) drop(which func(net.Conn, connInfo) bool) {
 // has reconnected, it is assumed to run a newer version, and its connections stay open.
 const maxSkipped = 3
 
-// countSkipped counts a frame of an unknown kind on the inbound connection of from. It reports
-// whether the connection has reached maxSkipped, but does so only once per member.
+// countSkipped counts a frame of an unknown kind on a peer's inbound connection. It reports
+// whether the connection has had so many (maxSkipped) that it should be closed, but does so only
+// once per member.
 func (t *connTable) countSkipped(from Peer) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -207,21 +208,23 @@ func (t *Transport) checkRevoked(info connInfo) error {
 	return t.cfg.Revoked(info.member, info.chain)
 }
 
-// DropRevoked closes the connections to all members that Config.Revoked now refuses.
+// DropRevoked closes the connections of all peers whose member ID or certificate is now revoked,
+// according to Config.Revoked.
 func (t *Transport) DropRevoked() {
 	t.conns.drop(func(_ net.Conn, info connInfo) bool { return t.checkRevoked(info) != nil })
 }
 
-// DropUnlisted closes the connections of members for which unlisted returns true. It keeps raft
-// and control connections, which a member needs to join, and connections from clients.
+// DropUnlisted disconnects the members that the placement does not list, as reported by the given
+// function. It keeps raft and control connections, which a member needs to join, and connections
+// from clients.
 func (t *Transport) DropUnlisted(unlisted func(member string) bool) {
 	t.conns.drop(func(_ net.Conn, info connInfo) bool {
 		return info.class != ClassRaft && info.class != ClassControl && !info.isClient() && unlisted(info.member)
 	})
 }
 
-// Reject closes the inbound connection of from, and counts it in Stats.BadFrames. The handler
-// calls it when it has received an invalid frame.
+// Reject closes the inbound connection of a peer that has sent an invalid frame, and counts it in
+// Stats.BadFrames. The Handler calls it.
 func (t *Transport) Reject(from Peer) {
 	t.stats.bad.Add(1)
 	t.conns.drop(func(c net.Conn, info connInfo) bool { return info.isFrom(c, from) })

@@ -48,9 +48,9 @@ func (t *Transport) Request(ctx context.Context, addr string, kind uint8, payloa
 	return t.request(ctx, time.Time{}, addr, "", kind, appendPayload(payload))
 }
 
-// RequestMember is like Request, but resolves the address from the member's id. It returns
-// ErrUnknownMember if there is no address. If a different member listens there, it sends nothing
-// and returns ErrWrongMember.
+// RequestMember sends a request to the member with the given id and waits for the response. It
+// returns ErrUnknownMember if the member's address is unknown. If a different member listens
+// there, it sends nothing and returns ErrWrongMember. Other errors are as for Request.
 func (t *Transport) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
 	addr, err := t.resolve(member)
 	if err != nil {
@@ -59,14 +59,16 @@ func (t *Transport) RequestMember(ctx context.Context, member string, kind uint8
 	return t.RequestAt(ctx, addr, member, kind, payload)
 }
 
-// RequestAt is like RequestMember, with an address that the caller knows.
+// RequestAt sends a request to a member at an address that the caller knows, and waits for the
+// response. If a different member listens there, it sends nothing and returns ErrWrongMember.
 func (t *Transport) RequestAt(ctx context.Context, addr, member string, kind uint8, payload []byte) ([]byte, error) {
 	return t.RequestUntil(ctx, time.Time{}, addr, member, kind, appendPayload(payload))
 }
 
-// RequestUntil is like RequestAt, but also gives up at the deadline until. A zero until means no
-// deadline. Unlike the deadline of ctx, until is not sent to the peer: when it passes, the request
-// is cancelled. add appends the payload, as for SendFunc.
+// RequestUntil sends a request to a member at addr and waits for the response, but no longer than
+// the given deadline, unless that is zero. Unlike the deadline of ctx, this one is not sent to the
+// peer: when it passes, the request is cancelled. The function add appends the payload to the send
+// queue.
 func (t *Transport) RequestUntil(ctx context.Context, until time.Time,
 	addr, member string, kind uint8, add func(dst []byte) []byte) ([]byte, error) {
 	b, _, err := t.request(ctx, until, addr, member, kind, add)
@@ -261,7 +263,8 @@ func (h readTracker) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// pingState is the ping state with which a client's writer goroutine detects a hung member.
+// pingState tracks a client's last ping to a member, so that the client can detect that the member
+// hangs.
 type pingState struct {
 	pinged time.Duration // when the last ping was sent, relative to control.began
 	wrote  int           // bytes written since that ping

@@ -28,8 +28,9 @@ func (p *pipe) writeNow() {
 	p.sleep = true
 }
 
-// takeRest removes and returns the bytes that writeNow could not write. They may begin in the
-// middle of a frame, so they must be sent before anything else.
+// takeRest removes and returns the bytes that are left over from a sender's partial write to the
+// socket (see writeNow). They may begin in the middle of a frame, so they must be sent before
+// anything else.
 func (p *pipe) takeRest() []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -33,13 +33,14 @@ var (
 	ErrCertificate = errors.New("certificate is not accepted")
 )
 
-// refusals maps the codes of a REFUSED message to their errors.
+// refusals maps the wire codes with which a listener refuses a handshake to their errors.
 var refusals = map[uint16]error{
 	1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember,
 	7: ErrLimit, 8: ErrFrame, 9: ErrRevoked, 10: ErrUnlisted, 11: ErrClusterKey,
 }
 
-// codeOf returns the code of err in refusals, or 0 if it has none.
+// codeOf returns the wire code with which a handshake is refused because of err, or 0 if err has
+// none.
 func codeOf(err error) uint16 {
 	for c, e := range refusals {
 		if errors.Is(err, e) {

@@ -54,8 +54,8 @@ type frame struct {
 	payload     []byte
 }
 
-// beginFrame appends a header. The caller then appends the payload and calls endFrame, which
-// completes the header.
+// beginFrame starts a frame by appending its header to dst. The caller then appends the payload
+// and calls endFrame, which fills in the length and the checksum.
 func beginFrame(dst []byte, kind uint8, typ frameType, correlation uint64) []byte {
 	dst = append(dst, kind, uint8(typ), 0, 0, 0, 0, 0, 0)
 	dst = binary.BigEndian.AppendUint64(dst, correlation)

@@ -145,7 +145,8 @@ func (h *handshake) checkProtocolAndCertificate(self Identity) error {
 	return nil
 }
 
-// checkCluster records who the peer is, and returns a Conflict if it belongs to another cluster.
+// checkCluster returns an error (a Conflict) if the peer belongs to another cluster or follows
+// another Raft log. It also records who the peer is.
 func (h *handshake) checkCluster() error {
 	// Record the peer's cluster ID before reading our own. If ours is set concurrently, then
 	// either the check below sees it, or DropOtherClusters sees this connection. The same holds

@@ -8,7 +8,8 @@ import (
 	"io"
 )
 
-// Class is the purpose of a connection.
+// Class tells what a connection carries: Raft, requests between members, one lane of one-way
+// frames, heartbeats or a client's requests.
 type Class uint8
 
 const (
@@ -45,7 +46,8 @@ type Identity struct {
 	Start, Clock uint64
 }
 
-// numbers returns the integer fields in their order on the wire.
+// numbers returns pointers to the integer fields of id in their order on the wire, for encoding
+// and decoding the handshake.
 func (id *Identity) numbers() []*uint64 {
 	return []*uint64{&id.Incarnation, &id.Version, &id.RingDigest, &id.Generation, &id.Start, &id.Clock}
 }
@@ -85,7 +87,8 @@ func (h hello) append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// parseHello parses a complete HELLO.
+// parseHello decodes and verifies a complete HELLO, the handshake message in which a peer
+// identifies itself.
 func parseHello(b []byte) (hello, error) {
 	var h hello
 	bad := func(why string) (hello, error) { return h, fmt.Errorf("hello: %s: %w", why, ErrFrame) }

@@ -12,8 +12,9 @@ import (
 	"slices"
 )
 
-// MinClusterKey is the minimum length of a cluster key, in bytes. A shorter key could be
-// brute-forced from a proof seen in a handshake.
+// MinClusterKey is the minimum length in bytes of a cluster key, the shared secret with which
+// members authenticate each other. A shorter key could be brute-forced from a proof seen in a
+// handshake.
 const MinClusterKey = 32
 
 const (
@@ -88,16 +89,17 @@ const (
 	dialerProves   = "dialer"
 )
 
-// proofOf returns the HMAC-SHA256 of the role label and both nonces under key.
+// proofOf returns the proof that one side of a handshake knows the cluster key: the HMAC-SHA256 of
+// its role label and both nonces.
 func proofOf(key []byte, role string, dialer, listener []byte) []byte {
 	m := hmac.New(sha256.New, key)
 	m.Write(slices.Concat([]byte(role), dialer, listener))
 	return m.Sum(nil)
 }
 
-// readChallenge reads the dialer's nonce. If the dialer sent a HELLO instead, readChallenge
-// consumes all of it and returns ErrClusterKey. Closing with unread data would reset the
-// connection, and the dialer might not receive the refusal.
+// readChallenge reads the nonce with which the dialer opens the cluster key exchange. If the
+// dialer sent a HELLO instead, readChallenge consumes all of it and returns ErrClusterKey. Closing
+// with unread data would reset the connection, and the dialer might not receive the refusal.
 func readChallenge(r io.Reader) ([]byte, error) {
 	head, err := readHead(r)
 	if err != nil {
@@ -118,9 +120,9 @@ func readChallenge(r io.Reader) ([]byte, error) {
 	return b[len(keyMagic):], nil
 }
 
-// readProof reads the listener's nonce and proof. The listener may send a refusal instead. It is
-// not authenticated at that point, so any reason other than ErrClusterKey or ErrProtocol is not
-// trusted, and is reported as ErrClusterKey.
+// readProof reads the listener's nonce and its proof that it knows the cluster key. The listener
+// may send a refusal instead. It is not authenticated at that point, so any reason other than
+// ErrClusterKey or ErrProtocol is not trusted, and is reported as ErrClusterKey.
 func readProof(r io.Reader) (nonce, proof []byte, err error) {
 	head, err := readHead(r)
 	if err != nil {

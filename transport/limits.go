@@ -40,7 +40,8 @@ func (l Limits) withDefaults() Limits {
 	}
 }
 
-// SetLimits replaces the limits. It does not close existing connections.
+// SetLimits replaces the limits on inbound connections and their requests. It does not close
+// existing connections.
 func (t *Transport) SetLimits(l Limits) { t.conns.limits.Store(new(l.withDefaults())) }
 
 // evictAfter is how long a connection may stay unidentified before a new one from the same address
@@ -73,8 +74,8 @@ func isLocalHost(c net.Conn) bool {
 	return ok && (from.IP.Equal(to.IP) || from.IP.Equal(net.IPv4(127, 0, 0, 1)))
 }
 
-// pendingConns tracks the unidentified inbound connections (see Limits.Silent), oldest first. It is
-// guarded by connTable.mu.
+// pendingConns tracks the inbound connections whose peers have not identified themselves yet,
+// oldest first, in order to limit their number (see Limits.Silent). It is guarded by connTable.mu.
 type pendingConns struct {
 	conns      []pendingConn
 	from       map[netip.Prefix]int // number of connections by origin
@@ -87,7 +88,8 @@ type pendingConn struct {
 	since time.Time
 }
 
-// add adds c. If the total limit or the limit of c's origin is reached, add evicts the oldest
+// add starts to track c, a new inbound connection whose peer has not identified itself yet. If the
+// total limit or the limit for c's origin (its remote host) is reached, add evicts the oldest
 // connection that meets one of these conditions, or returns ErrLimit if there is none:
 //   - It has the same origin as c and has been unidentified for evictAfter.
 //   - Its origin has the most connections, and c's origin has fewer and is below its limit.
@@ -120,7 +122,7 @@ func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
 	return nil
 }
 
-// remove removes c if it is present.
+// remove stops counting c as an unidentified connection. It does nothing if c is not one.
 func (s *pendingConns) remove(c net.Conn) {
 	i := slices.IndexFunc(s.conns, func(x pendingConn) bool { return x.c == c })
 	if i < 0 {

@@ -104,9 +104,10 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	return nil
 }
 
-// take waits for data to send, and returns it. It returns no data if a ping is due (tick) or the
-// connection has ended (dead). closed reports that the Transport was closed or the member removed.
-// A due ping has priority, so that a queue that never empties cannot starve pings.
+// take waits until frames are queued, and returns them for the writer goroutine to send. It
+// returns no data if a ping is due (tick) or the connection has ended (dead). The result closed
+// reports that the Transport was closed or the member removed. A due ping has priority, so that a
+// queue that never empties cannot starve pings.
 func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, closed bool) {
 	select {
 	case <-tick:
@@ -146,9 +147,10 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 	}
 }
 
-// clearSleep clears sleep when the writer has woken for a reason other than a signal on wake. If a
-// sender cleared sleep first, clearSleep consumes that sender's signal, which may mean waiting for
-// writeNow to finish. It returns false if the transport is closed first.
+// clearSleep takes back the right to write to the socket, when the writer goroutine has woken for
+// a reason other than a sender's signal. If a sender cleared p.sleep first, clearSleep consumes
+// that sender's signal, which may mean waiting for its direct write to finish. It returns false if
+// the transport is closed first.
 func (p *pipe) clearSleep() bool {
 	p.mu.Lock()
 	pending := !p.sleep
@@ -252,7 +254,7 @@ func (t *Transport) clearBackoff(member string) {
 	}
 }
 
-// pipesTo returns the pipes to a member that exist.
+// pipesTo returns the send queues that exist for a member, at most one for each lane.
 func (t *Transport) pipesTo(member string) (pipes []*pipe) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,9 +266,9 @@ func (t *Transport) pipesTo(member string) (pipes []*pipe) {
 	return pipes
 }
 
-// isBack reports whether clearBackoff was called for the member within the last firstDialTimeout.
-// If so, a failed dial or a closed connection is attributed to the member's previous process. The
-// caller holds mu.
+// isBack reports whether the member has just become reachable again: a connection to or from it
+// was opened within the last firstDialTimeout. If so, a failed dial or a closed connection is
+// attributed to the member's previous process. The caller holds mu.
 func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
 
 // connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member
@@ -393,8 +395,9 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 // errRenewed means that a connection was closed gracefully for TLS renewal. No frames were lost.
 var errRenewed = errors.New("connection needs a new handshake")
 
-// finish closes a TLS connection gracefully. It writes rest, closes the write side, and waits
-// until the peer has handled all frames and closed its side. It returns errRenewed on success.
+// finish closes a TLS connection gracefully, so that it can be renewed without losing frames. It
+// writes the remaining bytes, closes the write side, and waits until the peer has handled all
+// frames and closed its side. It returns errRenewed on success.
 func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err

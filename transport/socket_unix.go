@@ -38,8 +38,8 @@ type transfer struct {
 	err error
 }
 
-// begin locks x and sets its buffer. It uses at most writeStep bytes of data, because the garbage
-// collector cannot stop a goroutine during a raw system call.
+// begin prepares one raw read or write: it locks x and sets its buffer. It uses at most writeStep
+// bytes of data, because the garbage collector cannot stop a goroutine during a raw system call.
 func (x *transfer) begin(data []byte) {
 	x.mu.Lock()
 	x.data, x.moved, x.err = data[:min(len(data), writeStep)], 0, nil
@@ -50,7 +50,8 @@ func (x *transfer) end() {
 	x.mu.Unlock()
 }
 
-// newSocket wraps a TCP connection in a socket. It returns other connections unchanged.
+// newSocket wraps a TCP connection so that it reads and writes with raw system calls, which are
+// faster. It returns other connections unchanged.
 func newSocket(c net.Conn, t *wakeup) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 )
 
-// LaneStats counts the frames and bytes of one lane.
+// LaneStats counts the frames and bytes received and sent in one lane (traffic class).
 type LaneStats struct{ FramesIn, FramesOut, BytesIn, BytesOut uint64 }
 
-// Stats holds the counters of a Transport since it was created.
+// Stats holds the traffic, connection and error counters of a Transport since it was created.
 type Stats struct {
 	Lanes map[string]LaneStats
 	// Refused counts the inbound handshakes that failed, by the text of their error. The key
@@ -55,14 +55,15 @@ func (c *counters) refuse(err error) {
 	}
 }
 
-// lost counts a closed connection in BadFrames if err shows that an invalid frame ended it.
+// lost counts a connection that has ended in Stats.BadFrames, if err shows that an invalid frame
+// was the cause.
 func (c *counters) lost(err error) {
 	if errors.Is(err, ErrFrame) && !isAny(err, io.EOF, net.ErrClosed) {
 		c.bad.Add(1)
 	}
 }
 
-// Stats returns a snapshot of the counters.
+// Stats returns a snapshot of the traffic, connection and error counters.
 func (t *Transport) Stats() Stats {
 	s := Stats{Lanes: map[string]LaneStats{}, BadFrames: t.stats.bad.Load(), Busy: t.stats.busy.Load(),
 		Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}

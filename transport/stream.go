@@ -16,11 +16,12 @@ type StreamLayer struct {
 	stop context.CancelFunc
 }
 
-// RaftLayer returns the Transport's only StreamLayer.
+// RaftLayer returns the listener and dialer through which Raft uses this Transport. Every call
+// returns the same one.
 func (t *Transport) RaftLayer() *StreamLayer { return t.raft }
 
-// deliver passes an inbound connection to Accept, and reports whether Accept took it. It gives up
-// after helloTimeout, for example if Raft has not started yet.
+// deliver hands an inbound connection to Raft, through Accept, and reports whether Raft took it.
+// It gives up after helloTimeout, for example if Raft has not started yet.
 func (l *StreamLayer) deliver(c net.Conn) bool {
 	select {
 	case l.in <- c:
@@ -62,8 +63,8 @@ func (l *StreamLayer) dial(ctx context.Context, addr, member string) (*streamCon
 	return &streamConn{Conn: conn, raw: raw, t: l.t, peer: h.id}, nil
 }
 
-// Close makes Accept return net.ErrClosed. It leaves the connections open; Transport.Close closes
-// them.
+// Close stops accepting connections for Raft, so that Accept returns net.ErrClosed. It leaves the
+// existing ones open; Transport.Close closes them.
 func (l *StreamLayer) Close() error {
 	l.stop()
 	return nil

@@ -34,14 +34,15 @@ type TLS struct {
 
 const alpn = "chainmail/1"
 
-// Roles of certificates.
+// The roles that a certificate can give its holder: a member of the cluster, a user of the HTTP
+// admin API, or a client.
 const (
 	RoleMember = "member"
 	RoleAdmin  = "admin"
 	RoleClient = "client"
 )
 
-// Roles returns all roles.
+// Roles returns all roles that a certificate can give its holder.
 func Roles() []string { return []string{RoleMember, RoleAdmin, RoleClient} }
 
 // Name returns the URI that identifies the given cluster, role and id in a certificate. It returns

@@ -61,7 +61,7 @@ type Handler interface {
 	ErrorCode(err error) uint16
 }
 
-// Service answers the requests of one connection.
+// Service answers the requests that arrive on one connection from a client or a member.
 type Service interface {
 	// Mode returns how the requests of a kind are served.
 	Mode(kind uint8) Mode
@@ -77,7 +77,8 @@ type Service interface {
 	Pause()
 }
 
-// Mode is the way in which a Service serves a kind of request.
+// Mode tells how a kind of request is served: on a goroutine of its own, asynchronously, or as a
+// long poll.
 type Mode uint8
 
 const (
@@ -198,7 +199,8 @@ type pipeKey struct {
 	lane   Lane
 }
 
-// inbound is the connection on which another member sends in one lane.
+// inbound is the current connection on which another member sends one lane's frames. It is tracked
+// so that a replacement can wait for its last frame, which preserves the order.
 type inbound struct {
 	raw  net.Conn
 	done chan struct{} // closed once its last frame has been handled
@@ -374,8 +376,8 @@ func (t *Transport) serve(c net.Conn) {
 	}
 }
 
-// noteBroken records that the inbound Messages connection from member has broken, and calls
-// Handler.OnMissed.
+// noteBroken records that a member's inbound connection for callers' messages has broken, and
+// tells the Handler that frames may have been lost.
 func (t *Transport) noteBroken(member string) {
 	t.mu.Lock()
 	t.broken[member] = true
@@ -383,8 +385,8 @@ func (t *Transport) noteBroken(member string) {
 	t.cfg.Handler.OnMissed(member)
 }
 
-// noteReconnected records that member has opened a new Messages connection. If the previous one had
-// broken, it calls Handler.OnMissed again.
+// noteReconnected records that a member has opened a new connection for callers' messages. If the
+// previous one had broken, it tells the Handler again that frames may have been lost.
 func (t *Transport) noteReconnected(member string) {
 	t.mu.Lock()
 	was := t.broken[member]
@@ -448,9 +450,10 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	return hs.conn, raw, hs.peer, nil
 }
 
-// untilReturn runs read in a new goroutine and returns its result. If the goroutine exits before
-// read returns, it starts read again. That can happen because read may run an actor's handler,
-// which may call runtime.Goexit. A panic is logged and returned as an error.
+// untilReturn runs a connection's read loop in a new goroutine, and restarts it if that goroutine
+// exits before the loop returns. That can happen because the loop may run an actor's handler,
+// which may call runtime.Goexit. untilReturn returns the loop's error. A panic is logged and
+// returned as an error.
 func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
 	for returned := false; !returned; {
 		ended := make(chan struct{})

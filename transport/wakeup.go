@@ -14,7 +14,7 @@ import (
 // starve the others.
 type wakeup struct{ state atomic.Int32 }
 
-// States of a wakeup.
+// States of the timer that keeps the Go runtime preempting goroutines while sockets are read.
 const (
 	noTimer = iota
 	notRead // the timer is pending, and there was no read since it was set
@@ -24,8 +24,8 @@ const (
 // timeSlice is how long the Go scheduler lets a goroutine run before it preempts it.
 const timeSlice = 10 * time.Millisecond
 
-// keep records a read, and starts the timer if necessary. It reports whether the timer was already
-// pending, in which case the read may use a raw system call.
+// keep reports whether a socket read may use a raw system call, which is safe only if the wakeup
+// timer is already pending. It records the read, and starts the timer if necessary.
 func (t *wakeup) keep() bool {
 	if t.state.Load() == wasRead || t.state.Swap(wasRead) != noTimer {
 		return true

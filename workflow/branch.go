@@ -9,7 +9,8 @@ import (
 
 // This file has the methods of execution that run on the goroutine of a branch.
 
-// spawn adds a branch that runs f. f must call enter before it returns.
+// spawn starts f as a new branch of the run: a goroutine that runs only when the scheduler lets
+// it. f must call x.enter before it returns.
 func (x *execution) spawn(f func()) {
 	b := make(branch, 1)
 	x.branches, x.ready = x.branches+1, append(x.ready, b)
@@ -39,7 +40,8 @@ func (x *execution) protect(what string, f func()) {
 	hasReturned = true
 }
 
-// pause aborts the execution with a fault, and ends the calling goroutine.
+// pause pauses the run because of a mistake in its program, with the formatted reason. It aborts
+// the execution, and ends the calling goroutine.
 func (x *execution) pause(format string, args ...any) {
 	x.abort(faultf(format, args...))
 	runtime.Goexit()
@@ -53,8 +55,10 @@ func (x *execution) encodeOrPause(what string, v any) string {
 	return encoded
 }
 
-// enter must be called before a branch uses the fields of x, and leave afterwards. enter ends the goroutine if
-// the execution is over. A returned error would not do, because the function could mistake it for a failed step.
+// enter marks the passage from the application's workflow code into this package, and x.leave the
+// way back. A branch may use the fields of x only in between. enter ends the goroutine if the
+// execution is over. A returned error would not do, because the function could mistake it for a
+// failed step.
 func (x *execution) enter() {
 	if x.ctx.Err() != nil {
 		runtime.Goexit()
@@ -66,7 +70,8 @@ func (x *execution) enter() {
 
 func (x *execution) leave() { x.inFunction.Store(true) }
 
-// block lets the scheduler continue, and returns when the current branch is ready again.
+// block suspends the running branch of the workflow function, so that others can run. It returns
+// when the scheduler resumes the branch.
 func (x *execution) block() {
 	b := x.current
 	x.yielded <- struct{}{}
@@ -81,7 +86,8 @@ func (x *execution) waitForTurn(b branch) {
 	}
 }
 
-// lookUp checks the name of a request, and returns its entry in the history.
+// lookUp returns a step's entry in the run's history, if it has one. It pauses the run if the
+// step's name is invalid, is used twice, or was recorded for another kind of step.
 func (x *execution) lookUp(r *request) (s step, isRecorded bool) {
 	switch s, isRecorded = x.history[r.name]; {
 	case r.name == "" || len(r.name) > maxNameBytes:

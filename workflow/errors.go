@@ -23,7 +23,8 @@ var (
 	ErrEnded = errors.New("the run has ended")
 )
 
-// These are the codes of the errors above, as keys of actor.Options.Errors.
+// The numeric codes under which this package's errors, such as ErrCanceled, are stored and sent.
+// They are keys of actor.Options.Errors.
 const (
 	codeCanceled uint16 = 64500 + iota
 	codeTimeout
@@ -45,10 +46,11 @@ type Error struct {
 	cause error
 }
 
-// Error returns Of and Text.
+// Error returns what has failed, followed by the text of the original error.
 func (e *Error) Error() string { return e.Of + ": " + e.Text }
 
-// Unwrap returns the error that the stored code stands for.
+// Unwrap returns the error that errors.Is matches: the one that the failure's stored code stands
+// for.
 func (e *Error) Unwrap() error { return e.cause }
 
 // result is the stored outcome of a step or of a workflow function.
@@ -63,12 +65,14 @@ const maxErrorBytes = 2 << 10
 
 func shortened(text string) string { return text[:min(len(text), maxErrorBytes)] }
 
-// failure returns the result for an error of code that belongs to the type d.
+// failure converts an error into the form in which a run stores it: its text, and its code in the
+// actor type d.
 func failure(d *host.Type, err error) result {
 	return result{Error: shortened(err.Error()), Code: d.CodeOf(err)}
 }
 
-// err is the inverse of failure. It returns nil for a success.
+// err rebuilds the error of a step or a run from its stored result, or returns nil for a success.
+// d is the actor type that defines the code, and the argument of names what has failed.
 func (r *result) err(d *host.Type, of string) error {
 	if r.Code == 0 {
 		return nil
@@ -85,7 +89,8 @@ func (r *result) err(d *host.Type, of string) error {
 	return e
 }
 
-// fault is a mistake in the program, which pauses the run.
+// fault is a mistake in a workflow's program, such as a panic or a duplicate step name. It pauses
+// the run instead of failing it.
 type fault struct {
 	reason string
 	isFull bool // the history has no room

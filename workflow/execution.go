@@ -55,7 +55,8 @@ type execution struct {
 	recordsBytes int
 }
 
-// branch is the channel on which a branch is told to continue.
+// branch identifies one goroutine of a workflow function: the main one, or one that Go has
+// started. It is the channel on which the scheduler resumes that goroutine.
 type branch chan struct{}
 
 // attempt is the outcome of calling the function of a Step.
@@ -79,7 +80,8 @@ const (
 	commitPause   = 200 * time.Millisecond
 )
 
-// execute is the Run function of the workflow's actor type.
+// execute replays a run's workflow function and continues it, until the run waits, ends or is
+// paused. It is the background Run function of the workflow's actor type.
 func (d *definition) execute(ctx context.Context) error {
 	x := &execution{def: d, turn: host.Current(ctx), names: map[string]bool{},
 		yielded: make(chan struct{}, 1), attempts: make(chan attempt)}
@@ -122,7 +124,8 @@ func (d *definition) execute(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// load reads the history, or pauses the run if it must not be executed.
+// load copies the run's history into x for a replay. It pauses the run instead if it was
+// interrupted too often, or was started by a later version of the workflow.
 func (x *execution) load(t *turn) {
 	if t.Run.Status == Running && !t.isWoken && x.observer == nil {
 		t.noteInterruption()
@@ -144,8 +147,9 @@ func (x *execution) load(t *turn) {
 	x.run = t.Run
 }
 
-// noteInterruption records that this process restarts the run. Each process counts once, because two members
-// that disagree on the owner of a key interrupt each other many times a second.
+// noteInterruption counts a restart of the run by this process, so that a run that keeps killing
+// its process can be paused. Each process counts once, because two members that disagree on the
+// owner of a key interrupt each other many times a second.
 func (t *turn) noteInterruption() {
 	if t.now-t.Run.LastRestart > int64(interruptionWindow) {
 		t.Run.Restarts = ""
@@ -155,8 +159,8 @@ func (t *turn) noteInterruption() {
 	}
 }
 
-// commit calls f in a turn, and returns after the commit. It repeats that while the key is unavailable or
-// overloaded, so f must be idempotent.
+// commit changes the run's state: it calls f in a turn of the run's actor, and returns after the
+// commit. It repeats that while the key is unavailable or overloaded, so f must be idempotent.
 func (x *execution) commit(ctx context.Context, f func(*turn) error) error {
 	for {
 		bounded, done := context.WithTimeout(ctx, commitTimeout)
@@ -176,14 +180,15 @@ func (x *execution) isCurrent(t *turn) bool {
 	return t.Run.Nonce == x.run.Nonce && t.Run.Started == x.run.Started && t.Run.Status == Running
 }
 
-// record queues a change of about n bytes for the next commit.
+// record queues a change of the run's state, of about n bytes, for the next commit.
 func (x *execution) record(n int, change func(*turn)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.records, x.recordsBytes = append(x.records, change), x.recordsBytes+n+stepOverhead
 }
 
-// applyRecords makes the queued changes if there is room for them.
+// applyRecords applies the queued changes to the run's state. It returns a fault instead if they
+// would exceed the state's size limit.
 func (x *execution) applyRecords(t *turn) *fault {
 	x.mu.Lock()
 	records, n := x.records, x.recordsBytes
@@ -197,8 +202,9 @@ func (x *execution) applyRecords(t *turn) *fault {
 	return nil
 }
 
-// schedule runs the branches and commits their steps, until the run waits or ends. A *fault means that the run
-// must be paused.
+// schedule is the main loop of an execution. It runs the branches of the workflow function one at
+// a time and commits their steps, until the run waits or ends. A *fault means that the run must be
+// paused.
 func (x *execution) schedule() error {
 	for {
 		for len(x.ready) > 0 {
@@ -222,8 +228,9 @@ func (x *execution) schedule() error {
 	}
 }
 
-// commitSteps commits the queued records and advances the blocked steps. It returns their entries, in the
-// order of x.blocked, or nil if the execution is over.
+// commitSteps commits the queued changes of the run, and begins or continues the steps that its
+// branches wait for. It returns their entries in the history, in the order of x.blocked, or nil if
+// the execution is over.
 func (x *execution) commitSteps() (steps []step, _ error) {
 	err := x.commit(x.ctx, func(t *turn) (err error) {
 		steps, err = x.advanceAll(t)
@@ -235,7 +242,9 @@ func (x *execution) commitSteps() (steps []step, _ error) {
 	return steps, cmp.Or(context.Cause(x.ctx), err)
 }
 
-// advanceAll is the body of the commit that commitSteps makes.
+// advanceAll applies the queued changes of the run, and begins or continues each step that a
+// branch waits for, all in one turn. It returns the steps' entries in the history, or nil if the
+// execution is over.
 func (x *execution) advanceAll(t *turn) ([]step, error) {
 	select {
 	case <-x.turn.Changed(): // this turn sees those changes
@@ -273,7 +282,9 @@ func (x *execution) advanceAll(t *turn) ([]step, error) {
 	return steps, nil
 }
 
-// dispatch acts on a result of commitSteps. It reports whether a step waits for room in the outbox.
+// dispatch acts on the steps that were just committed: it resumes the branches whose steps have
+// ended, and starts the functions of the steps that may run. It reports whether a step waits
+// because the outbox is full.
 func (x *execution) dispatch(steps []step) (mustPoll bool) {
 	x.mu.Lock()
 	x.records, x.recordsBytes = nil, 0
@@ -296,7 +307,9 @@ func (x *execution) dispatch(steps []step) (mustPoll bool) {
 	return mustPoll
 }
 
-// collect takes the attempts that have ended. If no branch is ready, it first waits until something happens.
+// collect gathers the outcomes of the step functions that have returned. If no branch can run, it
+// first waits for such an outcome, for a change of the run's state, or, with mustPoll, for a short
+// time.
 func (x *execution) collect(mustPoll bool) {
 	var poll <-chan time.Time
 	if mustPoll {

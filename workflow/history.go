@@ -15,7 +15,7 @@ import (
 
 // This file has the methods of turn that move single steps from Waiting and Running to their end.
 
-// request is a step that a branch has asked for.
+// request describes a step that the workflow function wants to take, and receives its result.
 type request struct {
 	name  string
 	step  step          // its entry in the history, before it begins
@@ -33,8 +33,9 @@ type request struct {
 // size estimates the bytes of the names that the step stores.
 func (r *request) size() int { return 4*len(r.name) + len(r.step.Key) + len(r.step.Method) }
 
-// advance begins or continues the step of r, and returns its entry. If that is Running, the caller must make
-// an attempt. If it is Pending, the step cannot begin yet because the outbox is full.
+// advance begins or continues the step that r asks for, and returns its entry in the history. If
+// its status is Running, the caller must call the step's function. If it is Pending, the step
+// cannot begin yet because the outbox is full.
 func (t *turn) advance(r *request) (step, *fault) {
 	s, exists := t.Steps.Get(r.name)
 	isStopping, before := t.Run.IsCanceled || t.Run.HasReturned, s
@@ -84,7 +85,8 @@ func (t *turn) open(s *step) {
 	t.Run.OpenSteps++
 }
 
-// endStep stores the result of an open step.
+// endStep ends a step: it stores the result in the history, and releases the step's reminder and
+// its slot of a Limit.
 func (t *turn) endStep(name string, s *step, r result) {
 	switch s.Status = Failed; r.Code {
 	case 0:
@@ -104,7 +106,8 @@ func (t *turn) endStep(name string, s *step, r result) {
 	t.Run.OpenSteps, t.Run.Pauses, t.Run.Restarts = t.Run.OpenSteps-1, 0, ""
 }
 
-// endWait ends an Await that has a signal, and a Sleep or an Await that is due. It reports whether it did.
+// endWait ends a step that waits for a signal or a time, if the signal has come or isDue says that
+// the time is up. It reports whether it did.
 func (t *turn) endWait(name string, s *step, isDue bool) bool {
 	var r result
 	if s.Kind == KindAwait {
@@ -131,8 +134,8 @@ func (t *turn) eachOpenStep(f func(name string, s *step)) {
 	}
 }
 
-// closeSteps cancels the steps that no branch waits for: those of a terminated run, and those that a new
-// program has removed.
+// closeSteps cancels all unfinished steps once the workflow function no longer waits for them:
+// those of a terminated run, and those that a new program has removed.
 func (t *turn) closeSteps() {
 	t.eachOpenStep(func(name string, s *step) {
 		t.cancelChild(s)
@@ -170,7 +173,8 @@ func (t *turn) onTimer(body []byte) error {
 	return nil
 }
 
-// newTag returns a tag for a request of a step: an ID that is never used again, a slash, and the step's name.
+// newTag returns a correlation ID for a message that a step sends, by which the answer finds the
+// step. It consists of an ID that is never used again, a slash, and the step's name.
 func (t *turn) newTag(name string) string {
 	return fmt.Sprintf("%x.%d/%s", t.Run.Nonce, t.nextNumber(), name)
 }
@@ -183,12 +187,13 @@ func (t *turn) tagged() (name string, s step, ok bool) {
 	return name, s, tag != "" && s.Tag == tag
 }
 
-// withMetadata returns a context in which the metadata of a run is both received and to be sent.
+// withMetadata returns a context that carries the metadata of the call that started a run, so that
+// steps can read it and their calls pass it on.
 func withMetadata(ctx context.Context, metadata string) context.Context {
 	return context.WithValue(context.WithValue(ctx, calls.ReceivedMetadata, metadata), calls.SentMetadata, metadata)
 }
 
-// send sends the message of a Call or a Child.
+// send sends the durable message with which a step calls an actor or starts a child run.
 func (t *turn) send(name string, s *step) error {
 	s.Tag = t.newTag(name)
 	o := host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}
@@ -198,14 +203,16 @@ func (t *turn) send(name string, s *step) error {
 	return host.Send(withMetadata(t.ctx, t.Origin.Metadata), s.call(), o)
 }
 
-// nameChild generates the ID of a child that has none.
+// nameChild generates the ID of the child run that a step starts, unless the workflow has chosen
+// one.
 func (t *turn) nameChild(s *step) {
 	if s.Kind == KindChild && s.Key == "" {
 		s.Key = fmt.Sprintf("%.200s/%x.%d", t.host.Key(), t.Run.Nonce, s.Number)
 	}
 }
 
-// onReply ends a Call or a Child. For a Step, the message means that its Limit has refused the request.
+// onReply ends a step with the answer of the actor or the child run that it waits for. For a Step,
+// the message means that its Limit has refused the request for a slot, which is repeated later.
 func (t *turn) onReply(body []byte) error {
 	name, s, ok := t.tagged()
 	if !ok {
@@ -233,7 +240,8 @@ func (t *turn) onReply(body []byte) error {
 	return nil
 }
 
-// admit begins an attempt of a Step, or asks its Limit for a slot first.
+// admit marks a step as running, so that its function is called. If the step has a concurrency
+// Limit and no slot yet, admit asks for one instead.
 func (t *turn) admit(r *request, s *step) error {
 	if r.limit == nil || s.HasSlot {
 		s.Status, s.Attempts, s.IsInterrupted = Running, s.Attempts+1, false
@@ -247,8 +255,9 @@ func (t *turn) admit(r *request, s *step) error {
 	return host.Send(t.ctx, calls.Call{Request: q}, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true})
 }
 
-// onGrant records that a step has got its slot. A grant that no step waits for is released. A Limit
-// repeats its grants, so this also frees the slots of runs that were lost or restored.
+// onGrant records that a concurrency Limit has granted a slot to a step. A grant that no step
+// waits for is released. A Limit repeats its grants, so this also frees the slots of runs that
+// were lost or restored.
 func (t *turn) onGrant([]byte) error {
 	name, s, ok := t.tagged()
 	switch m := t.host.Received(); {
@@ -262,7 +271,8 @@ func (t *turn) onGrant([]byte) error {
 	return nil
 }
 
-// releaseSlot frees the slot that a Step holds, or cancels its request for one.
+// releaseSlot frees the slot of a concurrency Limit that a step holds, or cancels its request for
+// one.
 func (t *turn) releaseSlot(s *step) {
 	if s.HasSlot {
 		t.host.Post(messages.Message{To: limitKey(s.Type), Method: releaseMethod, Tag: s.Tag})
@@ -272,7 +282,8 @@ func (t *turn) releaseSlot(s *step) {
 	}
 }
 
-// releaseSlots calls releaseSlot for all open steps whose names are not in except.
+// releaseSlots gives up the slots of concurrency limits that the run's unfinished steps hold or
+// wait for. It skips the steps whose names are in the set except.
 func (t *turn) releaseSlots(except map[string]bool) {
 	t.eachOpenStep(func(name string, s *step) {
 		if s.Kind == KindStep && s.Tag != "" && !except[name] {
@@ -282,7 +293,8 @@ func (t *turn) releaseSlots(except map[string]bool) {
 	})
 }
 
-// endAttempt records the outcome of an attempt. If pause is not 0, the step is retried after it.
+// endAttempt records the outcome of one call of a step's function. If pause is not 0, the step is
+// retried after it. Otherwise the step ends.
 func (t *turn) endAttempt(name string, r result, pause time.Duration) {
 	s, _ := t.Steps.Get(name)
 	if s.Status != Running { // this commit is being repeated

@@ -25,14 +25,17 @@ type Limit struct {
 	usage *actor.Method[actor.None, Usage]
 }
 
-// Usage is the state of a Limit.
+// Usage tells how many slots a concurrency Limit has, how many are used, and how many steps wait
+// for one.
 type Usage struct {
 	Slots   int `json:"slots"`
 	Used    int `json:"used"`
 	Waiting int `json:"waiting"`
 }
 
-// semaphore is the state of a Limit. A canceled request stays queued. Its run releases the slot when it is granted.
+// semaphore is the actor state of a concurrency Limit: the steps that hold its slots, and those
+// that wait for one. A canceled request stays queued. Its run releases the slot when it is
+// granted.
 type semaphore struct {
 	Holders    actor.Map[string, sender] // by the ID in the tag
 	Waiters    actor.List[sender]
@@ -46,13 +49,15 @@ const (
 	checkInterval = time.Minute
 )
 
-// limitRetry is the pause before a run repeats a request that a Limit had no room for.
+// limitRetry sets the pause before a step asks a concurrency Limit for a slot again, after the
+// Limit's queue was full.
 var limitRetry = Retry{FirstPause: 10 * time.Second}
 
 func limitKey(typ string) core.Key { return core.Key{Type: typ, Name: "all"} }
 
-// NewLimit defines a limit of slots attempts, which must be at least 1. The name is that of its actor type; see
-// actor.NewType. A new program may change the number.
+// NewLimit defines a concurrency limit that lets the given number of step attempts run at once.
+// slots must be at least 1. The name is that of its actor type; see actor.NewType. A new program
+// may change the number.
 func NewLimit(name string, slots int) *Limit {
 	typ := actor.NewType(name, actor.Options[semaphore]{})
 	d := host.TypeOf(typ)
@@ -97,14 +102,15 @@ func (l *Limit) Usage(ctx context.Context, a actor.Asker) (Usage, error) {
 
 func (l *Limit) apply(r *request) { r.limit = l }
 
-// tagID returns the unique part of a tag; see turn.newTag.
+// tagID returns the unique ID in the tag of a step's message, without the step's name; see
+// turn.newTag.
 func tagID(tag string) string {
 	id, _, _ := strings.Cut(tag, "/")
 	return id
 }
 
-// acquire queues a request. If the state is full, it fails instead of waiting, because the releases of the
-// same run would wait behind it.
+// acquire queues a step's request for a slot of a concurrency Limit. If the Limit's state is full,
+// it fails instead of waiting, because the releases of the same run would wait behind it.
 func acquire(t *host.Turn, s *semaphore) error {
 	if t.FreeBytes() < reserveBytes+64*s.Holders.Len() { // a holder takes more room than a waiter
 		return core.Errorf(core.AppInvalid, "%d steps wait for the limit %s already", s.Waiters.Len(), t.Type().Name)
@@ -114,7 +120,8 @@ func acquire(t *host.Turn, s *semaphore) error {
 	return nil
 }
 
-// grant assigns the free slots to the first waiters. The reminder for l.check runs while any slot is used.
+// grant assigns the free slots to the steps that have waited longest. While any slot is used, it
+// keeps a reminder that repeats the grants, which frees the slots of lost runs.
 func (l *Limit) grant(ctx context.Context, s *semaphore) error {
 	t := host.Current(ctx)
 	for s.Holders.Len() < l.slots && s.Waiters.Len() > 0 {

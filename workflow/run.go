@@ -14,7 +14,8 @@ import (
 	"chainmail/rpc"
 )
 
-// The methods that runs and limits call by name.
+// The internal methods of a run's actor, which its reminders, other runs and concurrency limits
+// call.
 const (
 	timerMethod = "@due"   // a reminder; the body is the name of its step, or "" for one of the whole run
 	replyMethod = "@reply" // the answer or the failure of a message with a tag
@@ -26,7 +27,8 @@ const (
 	restartMethod = "@restart" // the child is a compensation that has failed
 )
 
-// The events that a workflow counts, in addition to the statuses in which a run stops.
+// The names of a workflow's metrics counters. There is also one for each status in which a run
+// stops.
 const (
 	eventStarted       = "started"
 	eventStepSucceeded = "step_succeeded"
@@ -37,8 +39,8 @@ const (
 var events = []string{eventStarted, eventStepSucceeded, eventStepRetried, eventStepFailed,
 	string(Paused), string(Succeeded), string(Failed), string(Canceled), string(Terminated)}
 
-// turn is one message of a run's actor. Its methods make all changes to the state, and run no code of the
-// application.
+// turn gives access to a run's state while its actor handles one message. Its methods make all
+// changes to the state, and run no code of the application.
 type turn struct {
 	*state
 	def  *definition
@@ -52,14 +54,16 @@ func (d *definition) newTurn(ctx context.Context, s *state) *turn {
 	return &turn{s, d, ctx, h, h.Now().UnixNano()}
 }
 
-// control calls f in a turn, and returns the run's summary afterwards.
+// control applies an operation f, such as start or cancel, to a run's state, and returns the run's
+// summary afterwards.
 func (d *definition) control(ctx context.Context, s *state, f func(*turn) error) (Info, error) {
 	t := d.newTurn(ctx, s)
 	err := f(t)
 	return t.info(), err
 }
 
-// internal defines an internal method. Its messages may come after the run was deleted, and must not create it.
+// internal defines a method that only the library calls on a run, with f as its handler. Its
+// messages may come after the run was deleted, and must not create it.
 func (d *definition) internal(name string, f func(t *turn, body []byte) error) *host.Method {
 	return d.typ.DefineInternal(name, func(ctx context.Context, s any, body []byte) error {
 		t := d.newTurn(ctx, s.(*state))
@@ -84,7 +88,8 @@ func (t *turn) nextNumber() uint64 {
 	return t.Run.Sequence
 }
 
-// start starts the run unless it exists. If the message comes from Child, its sender is told the outcome.
+// start starts the run unless it exists. If the message comes from a parent run's Child step, that
+// parent is told the outcome when the run ends.
 func (t *turn) start(input string) error {
 	switch {
 	case t.Run.Started != 0:
@@ -108,7 +113,8 @@ func (t *turn) start(input string) error {
 	return nil
 }
 
-// onJoin sends the outcome to the sender now if the run has ended, and otherwise registers it as a parent.
+// onJoin handles a parent run's request for the outcome of this run. It answers now if the run has
+// ended, and otherwise registers the parent for an answer at the end.
 func (t *turn) onJoin([]byte) error {
 	if err := t.checkExists(); err != nil {
 		return err
@@ -123,7 +129,8 @@ func (t *turn) onJoin([]byte) error {
 	return nil
 }
 
-// onLeave cancels the run, unless the sender's start has failed.
+// onLeave cancels this run because a parent run has stopped waiting for it. It ignores a sender
+// that is not registered as a parent, such as one whose start of this run has failed.
 func (t *turn) onLeave([]byte) error {
 	if t.Parents.Has(tagID(t.host.Received().Tag)) && !t.Run.Status.HasEnded() {
 		t.cancel()
@@ -131,7 +138,8 @@ func (t *turn) onLeave([]byte) error {
 	return nil
 }
 
-// onRestart starts a run again that has not succeeded. Its steps keep their IDs.
+// onRestart starts a run again that has ended without success, so that a parent can retry it as a
+// compensation. Its steps keep their IDs.
 func (t *turn) onRestart([]byte) error {
 	if nonce := t.Run.Nonce; t.Run.Status.HasEnded() && t.Run.Status != Succeeded && t.Run.Started != 0 {
 		t.host.ExpireAt(time.Time{})
@@ -141,7 +149,8 @@ func (t *turn) onRestart([]byte) error {
 	return nil
 }
 
-// begin makes the function start with an empty history.
+// begin resets the run, so that its workflow function starts with the given input and an empty
+// history.
 func (t *turn) begin(input string) {
 	if t.Run.Started != 0 {
 		t.Origin.Input = cmp.Or(t.Origin.Input, t.Input)
@@ -212,7 +221,8 @@ func (t *turn) terminate() {
 	t.end(Terminated)
 }
 
-// resume also repeats the requests to children and limits, which a restore or a declared loss may have undone.
+// resume makes a paused or waiting run continue now. It also repeats the requests to child runs
+// and limits, which a restore or a declared loss may have undone.
 func (t *turn) resume() {
 	t.Run.Pauses, t.Run.Restarts = 0, ""
 	t.eachOpenStep(func(name string, s *step) {
@@ -238,7 +248,8 @@ func (t *turn) pause(reason string) {
 	t.host.Count(string(Paused))
 }
 
-// proceed is like wake, but also ends a pause.
+// proceed makes a waiting or paused run continue, by replaying its function or by retrying its
+// compensation.
 func (t *turn) proceed() {
 	if t.Run.Status == Paused {
 		host.StopReminder(t.ctx, "")
@@ -249,20 +260,23 @@ func (t *turn) proceed() {
 	t.wake()
 }
 
-// ending is how a workflow function has returned.
+// ending is the outcome of a workflow function: an output, an error, or a request to start again
+// with a new input.
 type ending struct {
 	result
 	continuesAsNew bool // the value is the next input
 }
 
-// noteReturn records how the function has returned. A replay cannot change that.
+// noteReturn stores the output or the error of the workflow function. Only the first one counts,
+// so a replay cannot change it.
 func (t *turn) noteReturn(e ending) {
 	if !t.Run.HasReturned {
 		t.Result, t.Run.HasReturned, t.Run.ContinuesAsNew = e.result, true, e.continuesAsNew
 	}
 }
 
-// finish is called when all branches have ended.
+// finish concludes a run whose function and parallel branches have all returned: it succeeds,
+// starts again with a new input, or begins its compensations.
 func (t *turn) finish() {
 	t.closeSteps()
 	if t.Run.ContinuesAsNew && t.Run.IsCanceled {
@@ -333,7 +347,8 @@ func (t *turn) end(status Status) {
 
 func (t *turn) expireAfterRetention() { t.host.ExpireAt(timeOf(t.now).Add(t.def.Retention)) }
 
-// answerParents sends the outcome of the run to its parents. If the outbox fills up, the rest follows later.
+// answerParents sends the outcome of the run to the parent runs that wait for it. If the outbox
+// fills up, the rest follows later.
 func (t *turn) answerParents() {
 	for id, parent := range t.Parents.All() {
 		if t.host.OutboxIsFull() {
@@ -346,10 +361,12 @@ func (t *turn) answerParents() {
 	}
 }
 
-// reserveBytes is the room for pausing a run.
+// reserveBytes is the space in a run's state that is kept free, so that the reason for a pause can
+// always be stored.
 const reserveBytes = 3 * maxErrorBytes
 
-// reservedBytes returns the room that the run keeps free, so that it can always be paused and compensated.
+// reservedBytes returns how many bytes of its state's size limit the run keeps free, so that it
+// can always be paused and compensated.
 func (t *turn) reservedBytes() int { return reserveBytes + 64*t.Compensations.Len() }
 
 // checkCapacity returns an error unless the state may grow by n bytes.
@@ -361,7 +378,7 @@ func (t *turn) checkCapacity(n int) *fault {
 	return nil
 }
 
-// cancelChild cancels the child of a step, once.
+// cancelChild asks the child run that a step has started to cancel, unless it has asked before.
 func (t *turn) cancelChild(s *step) {
 	if s.Kind == KindChild && !s.IsCanceled {
 		t.host.Post(messages.Message{To: s.target(), Method: leaveMethod, Tag: s.Tag})

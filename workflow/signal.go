@@ -13,12 +13,12 @@ import (
 // must list it in Options.Signals.
 type Signal[T any] struct{ name string }
 
-// AnySignal is implemented by every Signal[T], whatever T is.
+// AnySignal is a Signal with any type of value, so that Options.Signals can list different ones.
 type AnySignal interface {
 	define(d *definition, typ *actor.Type[state])
 }
 
-// AnyWorkflow is implemented by every *Workflow[In, Out], whatever In and Out are.
+// AnyWorkflow is a *Workflow with any input and output types, such as the receiver of a signal.
 type AnyWorkflow interface {
 	actor.Registered
 	workflow() *definition
@@ -26,7 +26,8 @@ type AnyWorkflow interface {
 
 func (w *Workflow[In, Out]) workflow() *definition { return w.def }
 
-// NewSignal defines a signal. The name has 1 to 121 bytes, without blanks, / and @.
+// NewSignal defines a signal: a named message that runs can wait for. The name has 1 to 121 bytes,
+// without blanks, / and @.
 func NewSignal[T any](name string) Signal[T] { return Signal[T]{name} }
 
 func (s Signal[T]) define(d *definition, typ *actor.Type[state]) {

@@ -33,10 +33,10 @@ func (s Status) HasEnded() bool {
 	return s == Succeeded || s == Failed || s == Canceled || s == Terminated
 }
 
-// Kind tells which function has taken a step.
+// Kind is the kind of a step in a run's history: Step, Sleep, Await, Call or Child.
 type Kind string
 
-// The values of Kind.
+// The kinds of steps, named after the functions of this package that take them.
 const (
 	KindStep  Kind = "step"
 	KindSleep Kind = "sleep"
@@ -60,7 +60,7 @@ type state struct {
 	isWoken bool // this activation has made the run Running, so load counts no interruption
 }
 
-// header has the fields of a run that change often.
+// header holds a run's status, counters and flags. They share one page, because they change often.
 type header struct {
 	Status         Status // "" if the key does not exist
 	Nonce          uint64 // random; it changes with ContinueAsNew
@@ -83,18 +83,19 @@ type header struct {
 	LastRestart int64  `json:",omitempty"`
 }
 
-// origin describes the call that has started a run.
+// origin keeps the original input and the metadata of the call that has started a run.
 type origin struct {
 	Input    string // set when state.Input is replaced
 	Metadata string
 }
 
-// sender is a step of another key that waits for an answer.
+// sender is the return address of a step in another run that waits for an answer: the outcome of a
+// child run, or a slot of a Limit.
 type sender struct{ Type, Key, Tag string }
 
 func (s sender) key() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
 
-// step is an entry of the history.
+// step is the stored record of one step in a run's history: its kind, its progress and its result.
 type step struct {
 	Kind           Kind
 	Status         Status
@@ -121,7 +122,7 @@ func (s *step) isOpen() bool { return s.Status == Running || s.Status == Waiting
 
 func (s *step) target() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
 
-// call returns the message of a Call or a Child.
+// call returns the message with which the step calls an actor or starts a child run.
 func (s *step) call() calls.Call {
 	return calls.Call{Request: core.Request{Key: s.target(), Method: s.Method, Body: []byte(s.Body)}}
 }
@@ -189,7 +190,8 @@ func (s *state) Summarize(workflow, id string) Info {
 	return x
 }
 
-// activity says what an open step is doing.
+// activity describes what an unfinished step is doing or waiting for, as text for the summary of a
+// run.
 func (s *step) activity() string {
 	due := timeOf(s.Due).Format(time.RFC3339)
 	switch {

@@ -19,12 +19,15 @@ type Context struct{ x *execution }
 // ID returns the ID of the run.
 func ID(ctx Context) string { return ctx.x.turn.Key() }
 
-// Version returns the Options.Version of the program that has started the run, or has last continued it as new.
+// Version returns the Options.Version of the program that has started the run, or has last
+// continued it as new. A workflow function checks it to skip new steps in old runs.
 func Version(ctx Context) int { return ctx.x.run.Version }
 
-// Step calls f, commits its result, and returns it. f may do I/O, and may use actor.Dependency and actor.Node.
-// It runs at least once: again after an error, and after a crash before the commit. StepID is the same each
-// time. The context of f is canceled if the run moves to another member, is paused or is terminated.
+// Step runs f as a durable step: it commits the result and returns it, and a replay returns that
+// result without calling f. f may do I/O, and may use actor.Dependency and actor.Node. It runs at
+// least once: again after an error, and after a crash before the commit. StepID is the same each
+// time. The context of f is canceled if the run moves to another member, is paused or is
+// terminated.
 //
 // An error is retried as a Retry option says, by default without limit. The step fails with an *Error after
 // the last attempt, or at once if the error is in Options.Errors. A panic pauses the run.
@@ -54,7 +57,8 @@ func StepID(ctx context.Context) string {
 	return id
 }
 
-// StepIDOf returns the StepID of the step with a name, also before it begins. Pass it to the step's compensation.
+// StepIDOf returns the idempotency key (see StepID) of the named step, also before it begins. Pass
+// it to the step's compensation.
 func StepIDOf(ctx Context, name string) string { return ctx.x.stepID(name) }
 
 // StepOption is an option of Step: a Retry, or a *Limit.
@@ -74,7 +78,8 @@ func (p Retry) apply(r *request) { r.retry = p }
 // allows reports whether another attempt follows the given number of failures.
 func (p Retry) allows(failures int) bool { return p.MaxAttempts == 0 || failures < p.MaxAttempts }
 
-// pause returns the pause after the given number of failures, which is at least 1.
+// pause returns the backoff before a retry, with jitter. failures is the number of failed attempts
+// so far, and is at least 1.
 func (p Retry) pause(failures int) time.Duration {
 	d := cmp.Or(p.FirstPause, time.Second)
 	for longest := cmp.Or(p.MaxPause, max(time.Minute, d)); failures > 1 && d < longest; failures-- {
@@ -105,7 +110,8 @@ func Child[In, Out any](ctx Context, name string, w *Workflow[In, Out], id strin
 	return perform[Out](ctx.x, w.def.typ, messageRequest(ctx.x, name, w, id, input))
 }
 
-// Target is what Compensate can call with a Req: an *actor.Method or a *Workflow.
+// Target is what a compensation can call with a message of type Req: an *actor.Method or a
+// *Workflow.
 type Target[Req any] interface {
 	Request(key string, req Req) (rpc.Request, error)
 }
@@ -134,7 +140,8 @@ func Compensate[Req any](ctx Context, name string, target Target[Req], key strin
 	ctx.x.record(r.size()+len(c.Key.Name)+len(c.Body), func(t *turn) { t.addCompensation(r) })
 }
 
-// messageRequest returns the request for a Call or a Child.
+// messageRequest builds a step that calls an actor method or starts a child run, with req as its
+// encoded message.
 func messageRequest[Req any](x *execution, name string, target Target[Req], key string, req Req) *request {
 	q, err := target.Request(key, req)
 	if err != nil {
@@ -147,7 +154,8 @@ func messageRequest[Req any](x *execution, name string, target Target[Req], key 
 	return &request{name: name, step: s}
 }
 
-// perform takes a step, and decodes its result with the codec and the errors of d.
+// perform runs a step, or replays it from the history, and returns its result as a T. The actor
+// type d supplies the codec and the error codes.
 func perform[T any](x *execution, d *host.Type, r *request) (v T, _ error) {
 	x.enter()
 	defer x.leave()
@@ -161,7 +169,7 @@ func perform[T any](x *execution, d *host.Type, r *request) (v T, _ error) {
 	return v, nil
 }
 
-// Future is the result of a function that Go has started.
+// Future is the pending result of a function that workflow.Go runs in parallel.
 type Future[T any] struct {
 	x       *execution
 	value   T
@@ -200,13 +208,14 @@ func (f *Future[T]) Wait() (T, error) {
 	return f.value, f.err
 }
 
-// continuation is the error of ContinueAsNew.
+// continuation is the error with which a workflow function asks to start again with a new input;
+// see ContinueAsNew.
 type continuation struct{ input any }
 
 func (*continuation) Error() string { return "the run continues as new" }
 
-// ContinueAsNew returns an error for the workflow function to return. The function then starts again with
-// input, which must have its input type, and with an empty history and no compensations. The ID and the
-// signals that were not awaited stay. Use it in a run that loops, because a history has the size limit of a
-// state, by default 4 MiB.
+// ContinueAsNew restarts a run with an empty history: the workflow function must return this
+// error. The function then starts again with input, which must have its input type, and with no
+// compensations. The ID and the signals that were not awaited stay. Use it in a run that loops,
+// because a history has the size limit of a state, by default 4 MiB.
 func ContinueAsNew[In any](input In) error { return &continuation{&input} }

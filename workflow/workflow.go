@@ -73,7 +73,8 @@ type definition struct {
 	timer, reply *host.Method
 }
 
-// outcome is the answer of the method "result".
+// outcome is the final status of a run with its output or its error, as the method "result"
+// returns it.
 type outcome[Out any] struct {
 	Status    Status  `json:"status"`
 	Output    Out     `json:"output"` // the zero value unless Status is Succeeded
@@ -139,8 +140,8 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 	return w
 }
 
-// handleEncoded is like actor.Handle, but f gets the message as it was sent. So a member stores the fields that
-// only a later program knows.
+// handleEncoded defines a method of a run whose handler f gets the message still encoded, as it
+// was sent. So a member also stores the fields that only a later program knows.
 func handleEncoded[Req, Resp any](typ *actor.Type[state], name string,
 	f func(context.Context, *state, string) (Resp, error)) *actor.Method[Req, Resp] {
 	type bodyKey struct{}
@@ -164,7 +165,8 @@ func isSame[T any](a, b string) bool {
 	return a == b || actor.CBOR.Unmarshal([]byte(a), &x) == nil && actor.CBOR.Unmarshal([]byte(b), &y) == nil && reflect.DeepEqual(x, y)
 }
 
-// adapt returns a function that calls f with an encoded input, and encodes its outcome.
+// adapt turns a typed workflow function into one that takes an encoded input and returns an
+// encoded outcome.
 func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) ending {
 	return func(ctx Context, input string) ending {
 		var in In
@@ -216,12 +218,13 @@ func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string,
 	return err
 }
 
-// Request encodes a start without sending it. It lets Compensate take a workflow.
+// Request returns the request that starts a run, without sending it. It lets Compensate take a
+// workflow.
 func (w *Workflow[In, Out]) Request(id string, input In) (rpc.Request, error) {
 	return w.Starter.Request(id, input)
 }
 
-// Run calls Start, and then Result.
+// Run starts a run, waits until it has ended, and returns its output. See Start and Result.
 func (w *Workflow[In, Out]) Run(ctx context.Context, a actor.Asker, id string, input In) (out Out, err error) {
 	if err := w.Start(ctx, a, id, input); err != nil {
 		return out, err
@@ -302,10 +305,12 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 	}
 }
 
-// maxValueBytes is the maximum size of an encoded value. Each must fit into a durable message.
+// maxValueBytes is the maximum size of an encoded input, output, signal or step result. Each must
+// fit into a durable message.
 const maxValueBytes = messages.MaxBodyBytes
 
-// encodeValue encodes the value that v points to.
+// encodeValue encodes the value that v points to, such as a step's result, for storing it in a
+// run. It fails if the encoding is too large.
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
 	return string(b), cmp.Or(err, checkSize(b))
@@ -318,7 +323,8 @@ func checkSize(value []byte) error {
 	return nil
 }
 
-// maxShownBytes is the size above which a History omits a value.
+// maxShownBytes is the size above which the description of a run omits an input, an output or a
+// step's result.
 const maxShownBytes = 4 << 10
 
 // showValue converts an encoded value to JSON. It returns nil if the value is large, or if that fails.

@@ -35,7 +35,7 @@ type Job struct {
 	Body    []byte          `json:"body,omitempty"` // the message in the codec of Type
 }
 
-// State is the state of a job.
+// State is the stored state of a cron job: its definition, and how many messages it has sent.
 type State struct {
 	Job  Job
 	Runs uint64 // messages sent
@@ -56,7 +56,8 @@ var (
 	})
 )
 
-// Schedule calls Set for the job with the given name, which sends req to the method m of a key.
+// Schedule creates or replaces the named cluster-wide job, which sends req to the method m of a
+// key at each time that the cron expression matches in the time zone.
 func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expression, zone string,
 	m *actor.Method[Req, Resp], key string, req Req) error {
 	r, err := m.Request(key, req)

@@ -22,7 +22,8 @@ type Entry struct {
 	Value string `json:"value"`
 }
 
-// Range is the request of List. It selects up to Max entries whose keys sort after After.
+// Range selects one page of a map's entries for the method List: up to Max entries whose keys sort
+// after the key After.
 type Range struct {
 	After string `json:"after"`
 	Max   int    `json:"max"`

@@ -43,7 +43,8 @@ var (
 	ErrTTL    = errors.New("a lease needs a holder and lasts 1 ms to 24 h")
 )
 
-// maxLease prevents a mistyped duration from locking everybody out permanently.
+// maxLease is the longest lease of a lock. It prevents a mistyped duration from locking everybody
+// out permanently.
 const maxLease = 24 * time.Hour
 
 // Type is the actor type "lock". The other variables in this block are its methods.

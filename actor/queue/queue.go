@@ -31,21 +31,23 @@ type taken struct {
 	Token uint64 // identifies this delivery
 }
 
-// Delivery is an item that Pull has returned. Acknowledge it with AckDelivery within PullRequest.Within
-// milliseconds, or it is delivered again.
+// Delivery is an item that a consumer has taken from the queue with Pull. Acknowledge it with
+// AckDelivery within PullRequest.Within milliseconds, or it is delivered again.
 type Delivery struct {
 	ID    uint64 `json:"id"`
 	Item  Item   `json:"item"`
 	Token uint64 `json:"token"` // differs for each delivery of the item
 }
 
-// Receipt names one delivery of an item: the ID and the Token of its Delivery.
+// Receipt identifies one delivery of a queue item, so that a consumer can acknowledge or return
+// exactly that delivery. It has the ID and the Token of the Delivery.
 type Receipt struct {
 	ID    uint64 `json:"id"`
 	Token uint64 `json:"token"`
 }
 
-// Receipt returns the message for AckDelivery and NackDelivery.
+// Receipt returns the receipt with which to acknowledge this delivery (AckDelivery) or return its
+// item to the queue (NackDelivery).
 func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Token} }
 
 // PullRequest is the request of Pull. It asks for up to Max items (default 1). The receiver has Within
@@ -55,7 +57,8 @@ type PullRequest struct {
 	Max    int   `json:"max"`
 }
 
-// Lengths are the numbers of items in a queue.
+// Lengths are the numbers of items in a queue that are waiting, and that are taken but not yet
+// acknowledged.
 type Lengths struct {
 	Waiting int `json:"waiting"`
 	Taken   int `json:"taken"`
@@ -165,7 +168,7 @@ var (
 	})
 )
 
-// giveBack puts expired items back into the queue.
+// giveBack puts the taken items whose acknowledgement deadline has passed back into the queue.
 func (q *State) giveBack(now int64) {
 	for id, t := range q.Taken.All() {
 		if t.Until <= now {
@@ -179,8 +182,8 @@ func (q *State) putBack(id uint64, t taken) {
 	q.Waiting.Set(id, t.Item)
 }
 
-// held returns the taken item that r refers to, or ErrNotTaken unless r is for its latest
-// delivery.
+// held returns the unacknowledged item that the receipt r refers to. It returns ErrNotTaken unless
+// r is for the item's latest delivery.
 func (q *State) held(r Receipt) (taken, error) {
 	t, ok := q.Taken.Get(r.ID)
 	if !ok || t.Token != r.Token {

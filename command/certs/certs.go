@@ -59,7 +59,7 @@ func CreateCA(dir string, lifetime time.Duration) (Pair, error) {
 	return create(c, CA(dir), nil)
 }
 
-// Request describes a certificate.
+// Request describes the certificate to issue for a member, an admin or a client.
 type Request struct {
 	Cluster  string // the cluster's name
 	Role     string // one of transport.Roles

@@ -72,7 +72,8 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 	return cmd
 }
 
-// runAgent runs a member of the demo: the command agent, with the actor types of the demo.
+// runAgent runs one member of the demo's cluster in this process. It runs the subcommand "agent"
+// with the demo's actor types.
 func runAgent(_ *cobra.Command, args []string) {
 	os.Args = append([]string{os.Args[0], "agent"}, args...)
 	command.Main(accounts, transfer)

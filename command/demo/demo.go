@@ -317,9 +317,10 @@ func (d *demo) registered(ctx context.Context, ids []string) error {
 	})
 }
 
-// event runs do and records an Event: its duration, the data moved and the callers' latency
-// meanwhile. do changes the membership or restarts a member, and returns the ID of its change, if
-// any. planned marks events that should not delay callers, in contrast to crashes.
+// event measures one disruption of the cluster for the verdict: its duration, the data moved and
+// the callers' latency. The function do changes the membership or restarts a member, and returns
+// the ID of its change, if any. planned is true if callers should not be delayed, unlike in a
+// crash.
 func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx context.Context) (id string, err error)) error {
 	ctx, done := context.WithTimeout(ctx, changeTimeout)
 	defer done()
@@ -355,7 +356,8 @@ func (d *demo) change(ctx context.Context, q admin.ChangeRequest) (id string, er
 	return ch.ID, d.follow(ctx, ch.ID)
 }
 
-// follow waits until a change has ended.
+// follow waits until a membership change has ended, and shows its progress. It fails unless the
+// change was completed.
 func (d *demo) follow(ctx context.Context, id string) error {
 	var outcome membership.Outcome
 	err := until(ctx, "change "+id+" ends", func() bool {

@@ -30,7 +30,7 @@ func (d *demo) enter(i int) {
 	d.phase.Load().note.Store("")
 }
 
-// left estimates the remaining time.
+// left estimates the time until the demo ends, for the progress display.
 func (d *demo) left() time.Duration {
 	r := d.phase.Load()
 	s := max(0, r.seconds-time.Since(r.since).Seconds())
@@ -112,7 +112,8 @@ func (m *moved) note(id string, keys, bytes uint64) {
 	m.latest[id] = [2]uint64{max(old[0], keys), max(old[1], bytes)}
 }
 
-// lost moves the counts of member id into m.before after its process has exited.
+// lost keeps a member's handoff counts in the total after its process has exited, because the
+// counters of its next process start at zero.
 func (m *moved) lost(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

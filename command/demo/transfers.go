@@ -39,11 +39,11 @@ var _ = actor.Query(accounts, "balance", func(_ context.Context, a *account, _ a
 	return a.Balance, nil
 })
 
-// order is the input of a transfer. From and To are numbers of accounts.
+// order is the input of the demo's money transfer workflow. From and To are account numbers.
 type order struct{ From, To, Amount int }
 
-// orderOf returns the input of run n. The amount is unique, so a lost booking and a repeated one
-// do not cancel out.
+// orderOf returns the accounts and the amount of the demo's nth money transfer. The amount is
+// unique, so a lost booking and a repeated one do not cancel out.
 func orderOf(n int) order {
 	return order{From: 1 + n%(accountCount-1), To: n * 7 % accountCount, Amount: n + 1}
 }
@@ -59,7 +59,7 @@ var transfer = workflow.New("transfer", func(ctx workflow.Context, o order) (int
 	return workflow.Call(ctx, "deposit", book, strconv.Itoa(o.To), o.Amount)
 }, workflow.Options{})
 
-// Transfers is the result of the demo's workflows.
+// Transfers counts the outcomes of the demo's money transfer workflows, and the wrong balances.
 type Transfers struct {
 	Started       int `json:"started"`
 	Succeeded     int `json:"succeeded"`
@@ -67,7 +67,8 @@ type Transfers struct {
 	WrongBalances int `json:"wrong_balances"` // accounts whose balance differs from the sum of their transfers
 }
 
-// transferLoad starts runs of transfer at a steady rate. Run n has the ID n.
+// transferLoad is a load generator that starts money transfer workflows at a steady rate. Run n
+// has the ID n.
 type transferLoad struct {
 	client  *api.Client
 	started atomic.Int64 // number of acknowledged starts
@@ -104,14 +105,14 @@ func (l *transferLoad) startNext(ctx context.Context) error {
 	return err
 }
 
-// Stop starts no further runs.
+// Stop stops starting new transfers. Those already started continue.
 func (l *transferLoad) Stop() {
 	l.stop()
 	l.wg.Wait()
 }
 
-// Verify waits for the end of all runs, and compares each balance with their outcomes. Call it
-// after Stop.
+// Verify waits for all money transfers to end, and checks each account's balance against their
+// outcomes. Call it after Stop.
 func (l *transferLoad) Verify(ctx context.Context) (Transfers, error) {
 	if err := l.startNext(ctx); err != nil { // Stop may have interrupted this start
 		return Transfers{}, err

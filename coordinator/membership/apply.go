@@ -118,7 +118,8 @@ func (p *draft) editMember(i int) *Member {
 	return &p.Members[i]
 }
 
-// ban adds an incarnation to Banned, and evicts a ban if there are more than MaxBanned.
+// ban bans an incarnation of a member, so that it cannot register again. If there are then more
+// than MaxBanned bans, it evicts one.
 func (p *draft) ban(id string, inc uint64) {
 	if inc == 0 || slices.Contains(p.Banned, Ban{Member: id, Incarnation: inc}) {
 		return
@@ -272,8 +273,8 @@ func (p *draft) mark(c Mark) Result {
 	return Result{}
 }
 
-// setPhase moves a member's current process to a later phase. A delayed or duplicate command has no
-// effect.
+// setPhase records that a member's process has reached a later lifecycle phase, such as serving or
+// stopping. A delayed or duplicate command has no effect.
 func (p *draft) setPhase(c PhaseCommand) Result {
 	i, ok := p.find(c.Member)
 	if !ok {

@@ -114,7 +114,8 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 	return Result{}, false
 }
 
-// targetOf validates the members that a change adds and removes, and returns the target member set.
+// targetOf returns the member set that a change leads to. It rejects a change that names members
+// that cannot be added or removed.
 func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	if len(c.Add)+len(c.Remove)+len(c.Replicas) == 0 && !(c.Release && p.Releasable()) {
 		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
@@ -196,8 +197,9 @@ func checkRemovable(p *Placement, id string) Result {
 	return Result{}
 }
 
-// start begins the first of the given steps. If there is none, it begins the next shift (see
-// Shift), or else ends the change. It does not increment the version.
+// start begins the next step of the running change: the first of the given ring steps or, if there
+// is none, a step that leaves the ring unchanged (see Shift). If no step remains, it ends the
+// change. It does not increment the version.
 func (p *draft) start(steps []ring.Step) {
 	p.Reports = nil
 	p.StageBegan, p.StepBegan = p.Version, p.Version
@@ -225,9 +227,10 @@ func (p *draft) start(steps []ring.Step) {
 	p.updateStates()
 }
 
-// endChange ends the running change with the given outcome and moves it to the history. because
-// gives the reason if no operator asked for this outcome. The text becomes part of the replicated
-// state, so every version of the binary must produce exactly the same text.
+// endChange ends the running change with the given outcome, and adds it to the list of past
+// changes. The argument because is the reason, if no operator asked for this outcome. The text
+// becomes part of the replicated state, so every version of the binary must produce exactly the
+// same text.
 func (p *draft) endChange(o Outcome, because string) {
 	if p.Running == nil {
 		return
@@ -261,8 +264,9 @@ func (p *Placement) Changes() []Change {
 	return out
 }
 
-// ChangeBegan returns the version since which a change has been running and no copies were declared lost,
-// or 0 if no change is running. A retarget does not alter it.
+// ChangeBegan returns the placement version at which the running change began, or 0 if there is
+// none. A change that replaced another one counts as its continuation. If copies were declared
+// lost in the meantime, it returns the version of that declaration instead.
 func (p *Placement) ChangeBegan() uint64 {
 	if p.Running == nil {
 		return 0
@@ -274,13 +278,16 @@ func (p *Placement) ChangeBegan() uint64 {
 	return max(began, p.LostAt())
 }
 
-// withRest returns list, followed by the IDs in older that are not in named.
+// withRest appends to the members that a change adds or removes (list) those that it inherits from
+// the change that it replaced (older). It skips the members that the new change names itself
+// (named).
 func withRest(list, older, named []string) []string {
 	rest := slices.DeleteFunc(slices.Clone(older), func(id string) bool { return slices.Contains(named, id) })
 	return slices.Concat(list, rest)
 }
 
-// updateStates recomputes the State of every member from Base, Next and Target.
+// updateStates recomputes whether each member is active, leaving or a standby, from the rings that
+// it is on.
 func (p *draft) updateStates() {
 	p.Members = slices.Clone(p.Members)
 	for i := range p.Members {

@@ -73,9 +73,10 @@ func Decode(b []byte) (Command, error) {
 	return c, nil
 }
 
-// Meaningless reports whether no version of this software, past or future, could have written b as
-// a command. Every command starts with a format byte, and its JSON repeats that number. Future
-// versions must keep this layout, so that all versions agree on which entries are meaningless.
+// Meaningless reports whether a Raft log entry is garbage that all members can safely skip,
+// because no version of this software, past or future, could have written it as a command. Every
+// command starts with a format byte, and its JSON repeats that number. Future versions must keep
+// this layout, so that all versions agree on which entries are meaningless.
 func Meaningless(b []byte) bool {
 	if _, err := Decode(b); err == nil {
 		return false
@@ -96,9 +97,9 @@ func decodeStrict(b []byte, v any) error {
 	return nil
 }
 
-// Snapshot encodes a placement. The parts are the magic "CMSN", a version byte, the cluster version,
-// two zero bytes, the length of the body (8 bytes, big-endian), the body (JSON), and the SHA-256 of
-// everything before it.
+// Snapshot encodes a placement as a Raft snapshot. The parts are the magic "CMSN", a version byte,
+// the cluster version, two zero bytes, the length of the body (8 bytes, big-endian), the body
+// (JSON), and the SHA-256 of everything before it.
 func Snapshot(p *Placement) ([]byte, error) {
 	body, err := json.Marshal(p)
 	if err != nil {
@@ -111,7 +112,8 @@ func Snapshot(p *Placement) ([]byte, error) {
 	return append(out, sum[:]...), nil
 }
 
-// Restore parses the output of Snapshot. An error matches ErrShort, ErrVersion or ErrCorrupt.
+// Restore decodes a placement from a Raft snapshot, as written by Snapshot. An error matches
+// ErrShort, ErrVersion or ErrCorrupt.
 func Restore(b []byte) (*Placement, error) {
 	if len(b) < snapshotHead+sha256.Size {
 		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), ErrShort)
@@ -143,9 +145,9 @@ func Restore(b []byte) (*Placement, error) {
 	return p, nil
 }
 
-// Digest returns a hash of a placement. Equal placements have equal digests on every member.
-// Members that run different versions also compare digests, so a new field must be omitted from
-// the JSON while it is unset.
+// Digest returns a hash of a placement, which members compare to detect that one has diverged.
+// Equal placements have equal digests on every member. Members that run different versions also
+// compare digests, so a new field must be omitted from the JSON while it is unset.
 func Digest(p *Placement) uint64 {
 	b, err := json.Marshal(p) // deterministic: fields are in struct order, map keys are sorted
 	if err != nil {

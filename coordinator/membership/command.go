@@ -2,8 +2,8 @@ package membership
 
 import "chainmail/ring"
 
-// Command is the content of one Raft log entry. Format is the version of its encoding. Apart from
-// Format and At, exactly one field is set.
+// Command is a request to modify the placement, and the content of one Raft log entry. Format is
+// the version of its encoding. Apart from Format and At, exactly one field is set.
 type Command struct {
 	Format uint8
 	At     int64 // Unix milliseconds on the proposer's clock; no guarantee depends on it
@@ -67,8 +67,9 @@ type Register struct {
 	Types []Type
 }
 
-// ChangeCommand submits a change. With Retarget, it replaces the running change. A command that
-// names no member and no replica count is rejected, unless it releases a kept member.
+// ChangeCommand submits a change of the members or the replica counts. With Retarget, it replaces
+// the running change. It must name a member or a replica count, unless it only moves
+// single-replica keys off a member that is back (Release).
 type ChangeCommand struct {
 	Add, Remove []string
 	Replicas    []Count `json:",omitempty"` // new replica counts, sorted by type
@@ -93,22 +94,23 @@ type Advance struct {
 // ChangeRef identifies a change. An empty ID means the running change.
 type ChangeRef struct{ ID string }
 
-// Mark records whether a member is down. It applies only to the incarnation that was observed.
+// Mark is the command that marks a member as down, or as up again. It applies only to the
+// incarnation that was observed.
 type Mark struct {
 	Member      string
 	Incarnation uint64
 	Down        bool
 }
 
-// PhaseCommand moves a member's process, identified by Incarnation and Start, to a later phase.
-// Only the member itself proposes it.
+// PhaseCommand records that a member's process, identified by Incarnation and Start, has reached a
+// later lifecycle phase, such as serving or stopping. Only the member itself proposes it.
 type PhaseCommand struct {
 	Member             string
 	Incarnation, Start uint64
 	Phase              Phase
 }
 
-// LimitsCommand sets the transfer limits.
+// LimitsCommand sets the limits on the rate and concurrency of transfers during handoff.
 type LimitsCommand struct{ Limits Limits }
 
 // DeclareLost declares the copies of the named incarnations permanently lost. The other members

@@ -16,7 +16,9 @@ import (
 //
 // Restarting a step is always safe, because every write also reached a quorum in Base.
 
-// mayNeedReplan reports whether the command has changed something that the active step depends on.
+// mayNeedReplan reports whether the remaining steps of the running change may have to be
+// recomputed, because the command being applied has changed something that the active step depends
+// on.
 func (p *draft) mayNeedReplan() bool {
 	if p.Stage != p.old.Stage || p.Stage == StageStable {
 		return false
@@ -40,7 +42,8 @@ func (p *draft) memberCameBack() bool {
 		slices.ContainsFunc(p.Base, func(m ring.Member) bool { return p.old.isDown(m.ID) && !p.isDown(m.ID) })
 }
 
-// replan recomputes the chain from Base and restarts it in these cases:
+// replan keeps the running change from stalling when members fail or return. It recomputes the
+// remaining steps from the base ring, and starts over with the first of them, in these cases:
 //   - The step would now move different single-replica keys, or take them from a member that is
 //     down.
 //   - In the switch stage, the step needs an unavailable member, or the joining member has lost
@@ -72,10 +75,10 @@ func (p *draft) joinerLostData() bool {
 	})
 }
 
-// WithoutGone returns a command that retargets the running change to exclude members that are
-// gone. The callback gone reports whether the cluster should give up on a member that is down;
-// joins is true if the member is not in Base yet. WithoutGone returns false if no change is
-// running, the change is paused, or no member of the target is gone.
+// WithoutGone returns a command that replaces the running change with one that leaves out dead
+// members, so that it can finish. The callback gone reports whether the cluster should give up on
+// a member that is down; joins is true if the member is not in Base yet. WithoutGone returns false
+// if no change is running, the change is paused, or no member of the target is gone.
 //
 // For each member that died while joining, one member that was about to leave stays instead, so
 // that the cluster does not shrink. One also stays if all members of the target are gone.
@@ -116,8 +119,8 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 	return c, true
 }
 
-// lastToLeave returns up to n members that are up and were about to leave. It chooses those that
-// would leave last.
+// lastToLeave chooses up to n members that the running change would remove, to stay on the ring in
+// place of dead ones. They must be up. It chooses those that would leave last.
 func lastToLeave(p *Placement, n int) (out []string) {
 	for _, x := range slices.Backward(p.Base) {
 		if len(out) < n && !In(p.Target, x.ID) && p.isAvailable(x.ID) {

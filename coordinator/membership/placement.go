@@ -140,14 +140,16 @@ func (p *Placement) isDown(id string) bool {
 	return m.Down
 }
 
-// Pin is the number of pinned keys of one type that a member holds, according to its last report.
+// Pin records how many pinned keys of one type a member last reported, so that no change removes
+// the member and loses them by accident.
 type Pin struct {
 	Member string `json:"member"`
 	Type   string `json:"type"`
 	Keys   int    `json:"keys"`
 }
 
-// What is the kind of a Report.
+// What is the kind of progress that a member announces in a Report, such as having filled its
+// ranges.
 type What uint8
 
 const (
@@ -175,9 +177,10 @@ type Report struct {
 }
 
 // MaxHistory is the maximum number of ended changes that a placement keeps. The idempotency key of
-// a change expires when the change drops out of the history.
+// a change expires when the change is dropped from that list.
 const MaxHistory = 64
 
-// MaxBanned is the maximum number of bans that a placement keeps. The oldest ban is evicted first,
-// but bans of incarnations whose copies were declared lost are evicted last.
+// MaxBanned is the maximum number of removed or replaced incarnations that a placement remembers
+// in order to reject them. The oldest ban is evicted first, but bans of incarnations whose copies
+// were declared lost are evicted last.
 const MaxBanned = 128

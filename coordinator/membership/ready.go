@@ -55,7 +55,9 @@ func Ready(p *Placement) bool {
 	return p.Stage != StageStable && !p.Running.Paused && len(Waiting(p)) == 0
 }
 
-// awaited returns the members that the active step is still waiting for:
+// awaited returns the members that keep the active step from advancing. The callback done reports
+// whether a member is ready with the ranges that it gains, and holds whether it counts towards the
+// majority of a new replica set. The result has:
 //   - members that gain ranges and for which done is false
 //   - members for which holds is false, in each changed replica set where holds is true for less
 //     than a majority
@@ -96,7 +98,8 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 	return out
 }
 
-// memoize memoizes f. It saves work because each member appears in many replica sets.
+// memoize returns a function that caches the result of f for each member ID. It saves work because
+// each member appears in many replica sets.
 func memoize(f func(id string) bool) func(id string) bool {
 	known := map[string]bool{}
 	return func(id string) bool {
@@ -109,8 +112,9 @@ func memoize(f func(id string) bool) func(id string) bool {
 	}
 }
 
-// majority returns how many members of a replica set must hold its copies: more than half. A vacant
-// member has no copies until it has refilled, so the result never exceeds the number of the others.
+// majority returns how many members of a replica set must hold its copies before a step can end:
+// more than half. Members whose copies were declared lost (vacant) hold none, so the result never
+// exceeds the number of the others.
 func majority(set []string, vacant func(id string) bool) int {
 	n := 0
 	for _, id := range set {

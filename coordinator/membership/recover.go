@@ -2,21 +2,21 @@ package membership
 
 import "slices"
 
-// recoveryGap separates the versions, revisions, terms and indexes of a recovered Raft log from
-// those of the old one, of which lost members may have seen more. The new log starts at the next
-// multiple of recoveryGap, which operators can recognise easily.
+// recoveryGap is the unit by which versions, revisions, terms and indexes jump when a new Raft log
+// is started after the loss of a majority. The jump keeps them above any that a lost member has
+// seen. The new log starts at the next multiple, which operators can recognise easily.
 const recoveryGap = 1_000_000
 
 // Beyond returns the version, revision, term or index at which a recovered Raft log starts, given
 // the last known value n of the old log. It is the next multiple of one million above n.
 func Beyond(n uint64) uint64 { return (n/recoveryGap + 1) * recoveryGap }
 
-// Generation returns which Raft log a version, revision, term or index belongs to: 1 for the
-// original log, 2 for the log after the first recovery, and so on.
-func Generation(n uint64) uint64 { return n/recoveryGap + 1 }
+// Generation returns which Raft log a term belongs to: 1 for the original log, 2 for the log after
+// the first recovery, and so on. It assumes fewer than a million elections in each log.
+func Generation(term uint64) uint64 { return term/recoveryGap + 1 }
 
-// Recover returns the initial placement of a recovered Raft log. p is the newest placement that
-// survived.
+// Recover returns the placement with which a new Raft log starts, after a majority of the voters
+// was lost permanently. p is the newest placement that survived.
 //
 // The new version is higher than any that a member has seen, so replicas reject messages from
 // members that still use the old log. A running change is aborted at its base ring, which has

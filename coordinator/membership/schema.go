@@ -13,8 +13,8 @@ import (
 //   - A rollout finishes when a majority of the ring has the version and no running member of the
 //     ring lacks it, or when an operator finalizes it. This cannot be undone.
 
-// SchemaPrefix is the prefix of the pseudo-methods in Type.Methods that encode the schema version.
-// There is one such entry for each version above 0.
+// SchemaPrefix begins the fake method names through which a member reports the schema version of
+// an actor type. Type.Methods has one such name for each version above 0.
 const SchemaPrefix = "@schema"
 
 // Schema returns the schema version in which the member's binary writes the state of the type.
@@ -27,8 +27,8 @@ func (t Type) Schema() (version int) {
 	return version
 }
 
-// Rollout describes an actor type for which some members have a different schema version from the
-// one that the cluster may write.
+// Rollout describes a schema upgrade of an actor type that is in progress: some members have a
+// different schema version from the one that the cluster may write.
 type Rollout struct {
 	Type    string   `json:"type"`
 	Version int      `json:"version"`          // the schema version that may be written
@@ -65,8 +65,8 @@ func (p *Placement) versionedTypes() []string {
 	return slices.Compact(names)
 }
 
-// Rollouts returns a Rollout for each type for which some member on the ring has a different
-// schema version from the cluster, sorted by type.
+// Rollouts returns the schema upgrades in progress, sorted by type: one for each type for which a
+// member on the ring has a different schema version from the cluster.
 func (p *Placement) Rollouts() (out []Rollout) {
 	for _, typ := range p.versionedTypes() {
 		r, versions := Rollout{Type: typ, Version: p.Schemas[typ]}, p.schemasOnRing(typ)
@@ -85,9 +85,9 @@ func (p *Placement) Rollouts() (out []Rollout) {
 	return out
 }
 
-// finishRollouts raises the cluster's schema version of each type whose rollout is finished. A
-// stopping member does not count as running. Otherwise the last member with the old version could
-// not pass its keys to anybody.
+// finishRollouts lets the cluster write a newer schema version of an actor type, once a majority
+// of the ring has that version and no running member lacks it. A stopping member does not count as
+// running. Otherwise the last member with the old version could not pass its keys to anybody.
 func (p *draft) finishRollouts() {
 	for _, r := range p.Rollouts() {
 		versions, lowest := p.schemasOnRing(r.Type), r.Newest
@@ -108,7 +108,8 @@ func (p *draft) finishRollouts() {
 	}
 }
 
-// finalizeSchema finishes the rollout of a type at an operator's request.
+// finalizeSchema lets the cluster write the newest schema version of an actor type at an
+// operator's request, without waiting for all members to have it.
 func (p *draft) finalizeSchema(typ string) Result {
 	if len(p.Knowing(typ, "")) == 0 {
 		return invalid("no member has the actor type %q", typ)
@@ -129,8 +130,9 @@ func (p *draft) setSchema(typ string, version int) {
 	p.Schemas = schemas
 }
 
-// MayOwn reports whether a member whose binary defines a type as t may own keys of that type. It
-// may if its schema version equals the cluster's, and may not if its version is higher.
+// MayOwn reports whether a member's schema version of an actor type, given in t, allows it to own
+// keys of that type. It may if its schema version equals the cluster's, and may not if its version
+// is higher.
 //
 // A member with a lower version cannot read keys that were already converted. It may own keys only
 // if so many members are behind that a replica set could consist of them alone.

@@ -18,15 +18,16 @@ type Kept struct {
 	Ring   []ring.Member `json:"ring"` // Base when the step began; selects the kept keys
 }
 
-// Shift is a step that leaves the ring unchanged. It either raises or lowers a replica count by
-// one, or releases a kept member that is back, by moving its single-replica keys to where the ring
-// places them. Exactly one field is set.
+// Shift is a step that changes replica sets but leaves the ring unchanged. It either raises or
+// lowers a replica count by one, or releases a member that missed ring changes while it was down
+// (see Kept), by moving its single-replica keys to where the ring places them. Exactly one field
+// is set.
 type Shift struct {
 	Count   *Count `json:"count,omitempty"`
 	Release string `json:"release,omitempty"` // ID of the member to release, the last in Kept
 }
 
-// String returns "release" and the member, or the new replica count.
+// String describes the step for operators, in the form "release ID" or "TYPE=N".
 func (s Shift) String() string {
 	if s.Count == nil {
 		return "release " + s.Release
@@ -34,7 +35,7 @@ func (s Shift) String() string {
 	return s.Count.String()
 }
 
-// CountTexts returns the String of each count.
+// CountTexts formats replica counts for display, each in the form cart=3.
 func CountTexts(counts []Count) (out []string) {
 	for _, c := range counts {
 		out = append(out, c.String())
@@ -53,7 +54,8 @@ func (p *Placement) NextReplicas() map[string]int {
 	return out
 }
 
-// NextKept returns the kept members after the active step.
+// NextKept returns the members that still keep their single-replica keys after the active step,
+// whatever the ring says. See Kept.
 func (p *Placement) NextKept() []Kept {
 	if p.Shift == nil || p.Shift.Release == "" {
 		return p.Kept
@@ -65,8 +67,8 @@ func without(kept []Kept, id string) []Kept {
 	return slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Member == id })
 }
 
-// Keeps reports whether a member is in Kept. If so, its single-replica keys stay assigned to it,
-// whatever the ring says, until a change moves them.
+// Keeps reports whether a member keeps its single-replica keys, whatever the ring says, because it
+// was down when a step began. They stay assigned to it until a change moves them.
 func (p *Placement) Keeps(id string) bool {
 	return slices.ContainsFunc(p.Kept, func(k Kept) bool { return k.Member == id })
 }
@@ -114,9 +116,9 @@ func (p *Placement) countPairs() []countPair {
 	return out
 }
 
-// keepDownMembers runs when a step begins. If single-replica keys may exist, it adds the members of
-// Base that are down to Kept. It skips members whose copies were declared lost, because there is
-// nothing to wait for.
+// keepDownMembers records in Kept the members of the base ring that are down when a step begins,
+// so that their single-replica keys, which nobody else has, stay assigned to them. It skips
+// members whose copies were declared lost, because there is nothing to wait for.
 func (p *draft) keepDownMembers() {
 	if p.Running == nil || !slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base == 1 }) {
 		return
@@ -128,12 +130,12 @@ func (p *draft) keepDownMembers() {
 	}
 }
 
-// dropKept removes a member from Kept because its copies are lost. Its single-replica keys start
-// empty on the members that the ring assigns them to.
+// dropKept stops assigning single-replica keys to a member that kept them while it was down,
+// because its copies are lost. The keys start empty on the members that the ring assigns them to.
 func (p *draft) dropKept(id string) { p.Kept = without(p.Kept, id) }
 
-// trimKept drops trailing entries of Kept whose ring equals Base. Their keys are already where the
-// ring places them.
+// trimKept drops the newest records of members that keep single-replica keys (see Kept) if they
+// have no effect: their ring equals Base, so the keys are already where the ring places them.
 func (p *draft) trimKept() {
 	for n := len(p.Kept); n > 0 && slices.Equal(p.Kept[n-1].Ring, p.Base); n-- {
 		p.Kept = slices.Clip(p.Kept[:n-1])
@@ -144,9 +146,9 @@ func (p *draft) trimKept() {
 }
 
 // Shifts returns the steps of the running change that come after all ring changes: one for each
-// kept member that is back, and one for each increment or decrement of a replica count. Kept
-// members are released newest first, because the keys of older entries do not depend on newer
-// ones.
+// member that is back and still keeps single-replica keys (see Kept), and one for each increment
+// or decrement of a replica count. Kept members are released newest first, because the keys of
+// older entries do not depend on newer ones.
 func (p *Placement) Shifts() (out []Shift) {
 	if p.Running == nil {
 		return nil
@@ -177,8 +179,8 @@ func CountSteps(p *Placement, counts []Count) (out []Shift) {
 // running one inherits its counts for the types that it does not name itself.
 func (p *Placement) CountsAfter(c ChangeCommand) []Count { return countsWith(c.Replicas, p.Counts) }
 
-// countsWith merges two lists of counts and sorts the result by type. For a type that is in both,
-// counts overrides older.
+// countsWith merges two lists of replica counts and sorts the result by type. For a type that is
+// in both, counts overrides older.
 func countsWith(counts, older []Count) []Count {
 	out := slices.Clone(counts)
 	for _, x := range older {
@@ -212,8 +214,8 @@ func (p *Placement) isBack(id string) bool {
 	return ok && !m.Down && !m.Refilling && m.Incarnation != 0
 }
 
-// Releasable reports whether a kept member is back, so that a change with Release can move its keys
-// to where the ring places them.
+// Releasable reports whether a member that kept its single-replica keys while it was down is back,
+// so that a change can now move them to where the ring places them.
 func (p *Placement) Releasable() bool {
 	return p.Running == nil && len(p.Kept) > 0 && p.isBack(p.Kept[len(p.Kept)-1].Member)
 }
@@ -234,8 +236,8 @@ func (p *draft) copiesFromDownMember() bool {
 	return false
 }
 
-// recordFormerCounts records in Former the replica counts that a change is about to replace. The
-// binaries of members may still ask for those counts until they are redeployed.
+// recordFormerCounts remembers the replica counts that a change is about to replace, so that
+// members whose binaries still ask for those counts can register until they are redeployed.
 func (p *draft) recordFormerCounts(counts []Count) {
 	for _, c := range counts {
 		if old := (Count{Type: c.Type, Replicas: p.Count(c.Type)}); !slices.Contains(p.Former, old) {

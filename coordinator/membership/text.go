@@ -25,7 +25,7 @@ func (w *What) UnmarshalText(b []byte) error { return whatNames.Parse(b, (*uint8
 
 func (c Code) String() string { return codeNames.Name(uint8(c)) }
 
-// SetString returns a member set in the form {a,b,c}.
+// SetString formats a member set as {a,b,c}.
 func SetString(ms []ring.Member) string {
 	ids := make([]string, len(ms))
 	for i, m := range ms {

@@ -17,8 +17,8 @@ import (
 //
 // Encode, Apply and TestVersions use the tag.
 
-// Readable returns an error that matches ErrVersion if the given cluster version is too new for a
-// binary that supports the versions s.
+// Readable checks that a binary that supports the cluster versions s can read data of the given
+// cluster version. If the data is too new, the error matches ErrVersion.
 func Readable(s admin.Versions, version int) error {
 	if version > s.Newest {
 		return fmt.Errorf("version %d of the cluster is needed, but this program supports %s: %w", version, s, ErrVersion)
@@ -26,8 +26,9 @@ func Readable(s admin.Versions, version int) error {
 	return nil
 }
 
-// needs returns the lowest cluster version that allows v: the highest "since" tag among the fields
-// that are set, at any depth, and at least 1.
+// needs returns the lowest cluster version at which the command v, or a part of one, may enter the
+// Raft log. That is the highest "since" tag among the fields that are set, at any depth, and at
+// least 1.
 func needs(v reflect.Value) int {
 	n := 1
 	switch v.Kind() {
@@ -50,7 +51,8 @@ func needs(v reflect.Value) int {
 	return n
 }
 
-// Cluster returns the cluster version, which is at least 1.
+// Cluster returns the cluster version, which decides what commands may appear in the Raft log. It
+// is at least 1.
 func (p *Placement) Cluster() int { return max(p.ClusterVersion, 1) }
 
 // newestVersion returns the highest cluster version that a listed member supports.

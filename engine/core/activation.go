@@ -60,7 +60,7 @@ func (s actState) String() string {
 	return [...]string{"fetching", "releasing", "preparing", "active"}[s]
 }
 
-// replicaAnswer is the last answer of a replica to an operation.
+// replicaAnswer is the latest answer of one replica to an activation's outstanding request.
 type replicaAnswer struct {
 	from    string
 	code    Code
@@ -77,7 +77,7 @@ func (o *operation) answer(from string) *replicaAnswer {
 	return nil
 }
 
-// agrees reports whether a replica has answered CodeOK.
+// agrees reports whether the replica with the given ID has acknowledged the request with CodeOK.
 func (o *operation) agrees(id string) bool {
 	x := o.answer(id)
 	return x != nil && x.code == CodeOK
@@ -91,16 +91,16 @@ func (o *operation) answered(x replicaAnswer) {
 	o.answers = append(o.answers, x)
 }
 
-// resendAfter counts an attempt, and returns the pause before the next: exponential backoff with
-// jitter.
+// resendAfter returns how long to wait before the request is sent again, and counts the attempt.
+// It uses exponential backoff with jitter.
 func (o *operation) resendAfter() Time {
 	d := min(resendFirst<<min(o.tries, 6), maxResendDelay)
 	o.tries++
 	return d + Time(mix(o.op)%uint64(d/4))
 }
 
-// has reports whether the activation of k holds the unanswered message id from member origin, in any
-// stage of processing.
+// has reports whether the activation of k has a given message and has not answered it yet, whether
+// it is queued, running or being committed. The message is identified by its sender and its ID.
 func (o *owner) has(k Key, origin string, id uint64) bool {
 	a := o.activationOf(k)
 	if a == nil {
@@ -112,8 +112,8 @@ func (o *owner) has(k Key, origin string, id uint64) bool {
 		slices.ContainsFunc(a.batch.answers, sent) || a.round != nil && slices.ContainsFunc(a.round.batch.answers, sent)
 }
 
-// awaited reports whether a handler is running, or a caller waits for the round in flight or for the
-// next one.
+// awaited reports whether anyone still needs the activation's work: a handler is running, or a
+// caller waits for the round in flight or for the next one.
 func (a *activation) awaited(now Time) bool {
 	waits := func(x pendingAnswer) bool { return x.held.id != 0 && x.held.until > now }
 	return a.executing != nil || slices.ContainsFunc(a.round.batch.answers, waits) || slices.ContainsFunc(a.batch.answers, waits)

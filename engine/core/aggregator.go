@@ -11,7 +11,8 @@ type Aggregator struct {
 	reports [ReportSingle + 1]joined
 }
 
-// joined records which shards have made the same report.
+// joined records which shards have made the same report to Raft, so that it is submitted only once
+// all of them have.
 type joined struct {
 	began uint64 // StageBegan of the report
 	by    uint64 // a bit for each shard
@@ -22,8 +23,9 @@ func NewAggregator(shards int) *Aggregator {
 	return &Aggregator{shards: shards, pushed: map[string]Time{}}
 }
 
-// Concerns reports whether x is a member-wide effect, which the caller must check with
-// Aggregator.Passes. All other effects are carried out unconditionally.
+// Concerns reports whether x is a member-wide effect, which several shards may emit: saving or
+// sending a placement, or a report to Raft. The caller must filter these with Aggregator.Passes.
+// All other effects are carried out unconditionally.
 func Concerns(x Effect) bool {
 	switch x := x.(type) {
 	case *Send:
@@ -36,8 +38,9 @@ func Concerns(x Effect) bool {
 	return false
 }
 
-// Passes reports whether the caller should carry out x at time now, or drop it. Call it only after
-// all writes that x must wait for are durable.
+// Passes reports whether the caller should carry out the member-wide effect x at time now. It
+// reports false if x duplicates the effect of another shard, or is a report that other shards have
+// yet to make. Call it only after all writes that x must wait for are durable.
 func (j *Aggregator) Passes(now Time, x Effect) bool {
 	switch x := x.(type) {
 	case *Report:

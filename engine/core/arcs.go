@@ -2,8 +2,8 @@ package core
 
 import "chainmail/ring"
 
-// arc caches the replica sets of the tokens from first to last, inclusive. These tokens have the
-// same replica sets as each other in every placement in cluster.hist.
+// arc caches the replica sets of the tokens from first to last, inclusive. These tokens share
+// their replica sets in every recent placement (cluster.hist).
 type arc struct {
 	first, last ring.Token
 	width       width
@@ -12,7 +12,7 @@ type arc struct {
 
 func (a *arc) has(t ring.Token, w width) bool { return a.first <= t && t <= a.last && a.width == w }
 
-// narrow intersects the arc with the range of r that contains t.
+// narrow shrinks the arc so that it lies within the range of ring r that contains token t.
 func (a *arc) narrow(r *ring.Ring, t ring.Token) {
 	x := r.Arc(t)
 	if x.Lo < t {
@@ -31,11 +31,13 @@ type arcs struct {
 	last    arc   // most recently used; a scan looks up many consecutive tokens of one arc
 }
 
-// maxArcs is the maximum number of cache entries. It is enough for 16 members with 256 virtual
-// nodes each. In a larger ring, several arcs share an entry and evict each other.
+// maxArcs is the maximum number of token ranges whose replica sets are cached. It is enough for 16
+// members with 256 virtual nodes each. In a larger ring, several arcs share an entry and evict
+// each other.
 const maxArcs = 4096
 
-// divideBy sets the ring whose ranges index the cache. The cache must be empty.
+// divideBy sizes the cache of replica sets to have one entry for each range of ring r. The cache
+// must be empty.
 func (c *arcs) divideBy(r *ring.Ring) {
 	c.ring = r
 	if n := min(max(r.Len(), 1), maxArcs); n != len(c.entries) {

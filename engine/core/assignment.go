@@ -29,7 +29,8 @@ type Assignment struct {
 // TokenRange is the tokens from First to Last, inclusive. It never wraps around.
 type TokenRange struct{ First, Last ring.Token }
 
-// assignedRange is a range in which a member holds the keys of one width, now or later in the change.
+// assignedRange is a token range that a member holds, now or later in the change. It applies to
+// the actor types with one pair of replica counts (width).
 type assignedRange struct {
 	TokenRange
 	width          width
@@ -41,12 +42,13 @@ type assignedRange struct {
 // isEarly reports whether the member gains the range only in a later step.
 func (x *assignedRange) isEarly() bool { return !x.inBase && !x.inNext }
 
-// RingBuilder is ring.New, or a function that returns the same rings from a cache.
+// RingBuilder returns the ring for a list of members. It is ring.New, or a function that returns
+// the same rings from a cache.
 type RingBuilder func(ring.Params, []ring.Member) (*ring.Ring, error)
 
-// Assign returns the Assignment of a member under placement v. previous is an earlier result for the same
-// member, or nil. Assign reuses its rings, and returns it if it is still valid. It returns an error if a
-// ring cannot be built.
+// Assign computes the rings of placement v, and the token ranges that they assign to a member. The
+// argument previous is an earlier result for the same member, or nil. Assign reuses its rings, and
+// returns it if it is still valid. It returns an error if a ring cannot be built.
 func Assign(v *Placement, member string, previous *Assignment, build RingBuilder) (*Assignment, error) {
 	if previous != nil && sameRings(previous.source, v) {
 		return previous, nil
@@ -77,7 +79,8 @@ func sameRings(a, b *Placement) bool {
 		a.NoSingles == b.NoSingles && sameLayout(a, b)
 }
 
-// layoutBuilder builds each ring only once, and records the first error.
+// layoutBuilder builds the rings of a placement. It builds each ring only once, and records the
+// first error.
 type layoutBuilder struct {
 	params ring.Params
 	build  RingBuilder
@@ -106,7 +109,7 @@ func (b *layoutBuilder) layout(members []ring.Member, kept []Kept) ring.Layout {
 	return l
 }
 
-// rings returns the rings of all layouts, possibly with duplicates.
+// rings returns every ring that the assignment uses, possibly with duplicates.
 func (a *Assignment) rings() []*ring.Ring {
 	out := []*ring.Ring{a.base, a.next, a.target}
 	for _, l := range a.later {
@@ -123,7 +126,8 @@ func (a *Assignment) holdsLater(t ring.Token, w width) bool {
 	return slices.ContainsFunc(a.later, func(l ring.Layout) bool { return slices.Contains(l.Replicas(t, w.next), a.holder) })
 }
 
-// addRanges adds the member's ranges for the keys of one width. In the switch stage the member must fill
+// addRanges computes the ranges that the member holds for the actor types with the replica counts
+// w, and the replica sets from which it must fill them. In the switch stage the member must fill
 // the ranges that it gains, and those that it keeps while their replica set shrinks.
 func (a *Assignment) addRanges(w width) {
 	rings, mayHaveKeys := distinctRings(a.rings()), w.base != 1 || !a.source.NoSingles
@@ -172,7 +176,9 @@ func distinctSets(sets [][]string) [][]string {
 	return slices.CompactFunc(sets, slices.Equal)
 }
 
-// compare returns -1 if the range is before the token t of width w, 0 if it contains t, and 1 if it is after t.
+// compare orders a range against a token, for binary search: by the replica counts w first, then
+// by t. It returns -1 if the range comes before, 0 if it contains the token, and 1 if it comes
+// after.
 func (x *assignedRange) compare(w width, t ring.Token) int {
 	return cmp.Or(x.width.compare(w), cmp.Compare(min(max(t, x.First), x.Last), t))
 }
@@ -199,7 +205,7 @@ func subtract(a, b []assignedRange) (out []assignedRange) {
 	return out
 }
 
-// sizeOf returns the total size of ranges. The whole ring has size 1.
+// sizeOf returns the fraction of the ring that the ranges cover together.
 func sizeOf(ranges []assignedRange) (size float64) {
 	for i := range ranges {
 		size += (float64(ranges[i].Last-ranges[i].First) + 1) / float64(lastToken)

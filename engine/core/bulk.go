@@ -25,7 +25,8 @@ const (
 	slowDiscardDivisor = 16
 )
 
-// bulkCopy is the state of the bulk copy of a session. All lists are sorted like Assignment.ranges.
+// bulkCopy tracks a bulk copy: which ranges are still missing, and how much to ask for next. All
+// lists are sorted like Assignment.ranges.
 type bulkCopy struct {
 	change    uint64          // Placement.ChangeBegan
 	planned   *Assignment     // when the session began
@@ -40,15 +41,17 @@ type bulkCopy struct {
 	discarded ring.Token
 }
 
-// bulkProgress counts what has arrived. It continues across steps while ranges are missing.
+// bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
+// reports. It continues across steps while ranges are missing.
 type bulkProgress struct {
 	began       Time
 	done        float64 // size of the ranges, see sizeOf
 	keys, bytes int     // of the states, including those that were fetched later
 }
 
-// planBulkCopy returns the bulk copy of the wanted ranges. If the previous one was in the same change, it leaves
-// out the ranges that were copied then, or of which this member was a replica.
+// planBulkCopy plans which of the wanted ranges a new bulk copy must transfer. If the previous
+// bulk copy was in the same change, it leaves out the ranges that were copied then, or of which
+// this member was a replica.
 func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkCopy {
 	p := r.cluster.placement
 	b := bulkCopy{change: p.ChangeBegan, planned: p.Assignment, missing: wanted, leftovers: slices.Clone(wanted),
@@ -103,8 +106,9 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	return covered == lastToken
 }
 
-// isCopying reports whether early ranges are missing, or other ranges if early is false. It ignores ranges of
-// which no replica is available.
+// isCopying reports whether the bulk copy b still has ranges to transfer: those of later steps if
+// early is true, and otherwise those that are needed now. It ignores ranges of which no replica is
+// available.
 func (c *cluster) isCopying(b *bulkCopy, early bool) bool {
 	for i := range b.missing {
 		if x := &b.missing[i]; x.isEarly() == early && slices.ContainsFunc(x.from, c.mayAnswer) {
@@ -114,8 +118,10 @@ func (c *cluster) isCopying(b *bulkCopy, early bool) bool {
 	return false
 }
 
-// askForRanges adds to a Pull the missing ranges of one width that the source holds, unless another Pull
-// in flight asks for them. early is as for isCopying. It reports whether there are any.
+// askForRanges chooses the ranges that a pull of the bulk copy asks for, and reports whether there
+// are any. It takes missing ranges that the source holds, that no other pull in flight asks for,
+// and that have the same replica counts. If early is true it takes ranges of later steps, and
+// otherwise those that are needed now.
 func (f *session) askForRanges(source string, pull *Pull, early bool) bool {
 	pull.MaxBytes = f.bulk.maxBytes
 	for i := 0; i < len(f.bulk.missing) && len(pull.Ranges) < f.bulk.maxRanges; i++ {
@@ -133,7 +139,8 @@ func (f *session) askForRanges(source string, pull *Pull, early bool) bool {
 	return len(pull.Ranges) > 0
 }
 
-// copied records the answer to a Pull of ranges, which has taken the given time.
+// copied marks the ranges that an answer covers as copied, and adapts the size of the next pull to
+// how long this one took.
 func (b *bulkCopy) copied(answer *Pulled, took Time) {
 	size, count := sizeOf(b.missing), len(b.missing)
 	b.missing = slices.DeleteFunc(b.missing, func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To })

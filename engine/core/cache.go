@@ -37,7 +37,7 @@ func (s *slot) hasCopy() bool { return s.summary.Exists }
 
 func (s *slot) meta() CopyMeta { return CopyMeta{s.promised, s.stamp} }
 
-// ReadPages implements PageReader.
+// ReadPages returns the pages of the cached copy, in name order. It implements PageReader.
 func (s *slot) ReadPages() ([]Page, error) { return s.pages.All(), nil }
 
 // cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and until
@@ -77,7 +77,8 @@ func (c *cache) entry(k Key) *slot {
 	return s
 }
 
-// use is like entry, but also retains the slot, because the key will probably be used again.
+// use returns the slot of k, creating it if needed, and marks it as recently used so that it stays
+// in the cache. Its copy may not be loaded.
 func (c *cache) use(k Key) *slot {
 	s := c.entry(k)
 	if s.lru == nil {
@@ -88,8 +89,8 @@ func (c *cache) use(k Key) *slot {
 	return s
 }
 
-// reweigh updates the weight of a slot after its pages or its activation have changed. With an
-// activation the pages count twice, because the runner holds the decoded state.
+// reweigh updates the estimate of a slot's memory use after its pages or its activation have
+// changed. With an activation the pages count twice, because the runner holds the decoded state.
 func (c *cache) reweigh(s *slot) {
 	pages := s.summary.Bytes + s.summary.Pages*cachedPageOverhead
 	weight := slotOverhead + len(s.id.Name) + pages
@@ -123,14 +124,15 @@ func (c *cache) evict(s *slot) bool {
 	return true
 }
 
-// evictTransient removes the transient slots that are not pinned.
+// evictTransient removes the slots that only background work has used, unless they are pinned by
+// work in progress or by an unwritten change.
 func (c *cache) evictTransient() {
 	c.transient = slices.DeleteFunc(c.transient, func(s *slot) bool { return s.lru != nil || c.evict(s) })
 }
 
-// overBudget reports whether this shard should evict retained slots. All shards share one budget,
-// because a single key may be larger than a shard's part. A shard that uses less than half of its part
-// never evicts.
+// overBudget reports whether the cache uses too much memory, so that this shard should evict
+// slots. All shards share one budget, because a single key may be larger than a shard's part. A
+// shard that uses less than half of its part never evicts.
 func (c *cache) overBudget() bool {
 	if n := c.env.cfg.Sizes.CacheEntries; n > 0 {
 		return c.lru.Len() > n
@@ -139,11 +141,13 @@ func (c *cache) overBudget() bool {
 	return c.bytes > c.env.each(budget/2) && c.env.total.cached.Load() > int64(budget)
 }
 
-// evictionsPerStep is the number of slots that a Step other than a Tick may try to evict.
+// evictionsPerStep is the maximum number of cache slots that one call of Step tries to evict. A
+// tick may evict more.
 const evictionsPerStep = 16
 
-// shrinkCache tries to evict at most maximum slots, while the cache is over its budget. It ends idle
-// activations in order to evict their slots. A pinned slot moves to the back of the list.
+// shrinkCache evicts the least recently used slots while the cache is over its memory budget. The
+// argument limits how many it tries. It ends idle activations in order to evict their slots. A
+// pinned slot moves to the back of the list.
 func (c *Core) shrinkCache(maximum int) {
 	cache := &c.copies.cache
 	for n := min(maximum, cache.lru.Len()); n > 0 && cache.overBudget(); n-- {

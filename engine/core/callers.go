@@ -54,12 +54,13 @@ type progress struct {
 	reply Reply
 }
 
-// maxTimerDelay is how far ahead a call's timer is set at most. Timers cannot be cancelled, so a
-// timer uses memory until it fires, even if the call is answered earlier.
+// maxTimerDelay is the furthest in the future that the timer for a call's deadline is set. Timers
+// cannot be cancelled, so a timer uses memory until it fires, even if the call is answered
+// earlier.
 const maxTimerDelay = 10000 * ms
 
-// Distant call timers are rounded down to a multiple of timerGranularity. Timers take less
-// memory if many of them share a firing time.
+// timerGranularity is the unit to which the timers for distant call deadlines are rounded down.
+// Timers take less memory if many of them share a firing time.
 const timerGranularity = 250 * ms
 
 // add registers a new call, and starts to watch its deadline.
@@ -70,8 +71,8 @@ func (c *callers) add(p *Call) {
 	c.watchCall(p)
 }
 
-// newAttempt returns the ID for a new attempt of a call at another member. Answers to the attempt
-// replaced, which may be 0, are ignored from now on.
+// newAttempt returns the ID for a new attempt to send a call to another member. The argument
+// replaced is the ID of an earlier attempt, or 0. Answers to that one are ignored from now on.
 func (c *callers) newAttempt(p *Call, replaced uint64) uint64 {
 	delete(c.asks, replaced)
 	id := c.env.nextOp()
@@ -100,8 +101,8 @@ func (c *callers) recall(p *Call) {
 	p.ask, p.again = 0, 0
 }
 
-// wait schedules the call to be routed again, with exponential backoff. why is the error text to
-// use if the call expires first.
+// wait schedules the call to be routed again, with exponential backoff. If the call expires first,
+// it fails with the given text.
 func (c *callers) wait(p *Call, why string) {
 	c.recall(p)
 	p.waiting, p.sentTo, p.why = true, "", why
@@ -127,8 +128,8 @@ func (c *callers) finish(p *Call, r Result) {
 	c.done(p, r)
 }
 
-// done completes a call and emits its Reply. If an earlier execution may have had side effects, a
-// result that means "not executed" becomes CodeUnknownOutcome.
+// done completes a call and gives the result to its local caller. If an earlier execution may have
+// had side effects, a result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
 	if p.hasSideEffects {
 		r.HasSideEffects = true
@@ -190,5 +191,6 @@ func (p *Call) tried(now Time) time.Duration {
 	return min(time.Duration(max(now-p.First, 1)), MaxWait)
 }
 
-// margin returns when the owner should answer: a little before the caller's deadline.
+// margin returns the deadline for the owner's answer. It is a little before the caller's deadline,
+// so that the answer arrives in time.
 func margin(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }

@@ -6,9 +6,10 @@ import (
 	"chainmail/ring"
 )
 
-// comparison is the first part of a repair (anti-entropy). It compares the range digests of some copies
-// with those of their other replicas. The sweep then offers only the copies in ranges that differ.
-// Most copies need no offer, and a digest saves reading their pages and sending their keys.
+// comparison finds the ranges in which replicas have different copies, as the first part of a
+// repair (anti-entropy). It compares this member's range digests with those of the other replicas.
+// The sweep then offers them only the copies in ranges that differ. Most copies need no offer, and
+// a digest saves reading their pages and sending their keys.
 type comparison struct {
 	env     *env
 	cluster *cluster
@@ -28,9 +29,10 @@ type comparedRange struct {
 
 func (c *comparison) reset() { c.ranges, c.waiting, c.late = nil, nil, 0 }
 
-// next returns the end of the range that begins at from, and whether another replica may have different
-// copies in it. If that is not known yet, ok is false, and next must be called again later. from must not
-// decrease between two calls of reset.
+// next tells the sweep whether the range that begins at the given token may need repair, because
+// another replica may have different copies in it, and where that range ends. If that is not known
+// yet, ok is false, and next must be called again later. The token must not decrease between two
+// calls of reset.
 func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 	for len(c.ranges) > 0 && c.ranges[0].to < from {
 		c.ranges = c.ranges[1:]
@@ -50,8 +52,9 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 	return c.ranges[0], true
 }
 
-// begin divides the next copies into ranges. It sends each live member the digests of the copies that
-// both should hold.
+// begin starts to compare the next copies, from the given token on, with the other replicas. It
+// divides them into ranges, and sends each live member the digests of the copies that both should
+// hold.
 func (c *comparison) begin(from ring.Token) {
 	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
 	c.ranges = []comparedRange{{to: from}}
@@ -79,8 +82,9 @@ func (c *comparison) begin(from ring.Token) {
 	}
 }
 
-// walk visits about budget of the copies that have a stamp and for which this member counts, between two tokens.
-// It returns the last token that it has covered.
+// walk calls visit with the hash of each copy between two tokens, to build range digests. It skips
+// keys that were never written, and those in whose quorums this member does not count. It stops
+// after about budget copies, and returns the last token that it has covered.
 func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
 	return rangeWalk{
 		from: from, to: to, budget: budget,
@@ -94,7 +98,8 @@ func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Tok
 	}.run(c.cluster, c.copies)
 }
 
-// compare handles a Compare.
+// compare checks another replica's range digests against this member's copies, and answers which
+// ranges differ.
 func (c *comparison) compare(m *Message, b *Compare) {
 	if len(b.Digests) == 0 {
 		return
@@ -115,7 +120,8 @@ func (c *comparison) compare(m *Message, b *Compare) {
 	c.cluster.send(m.From, ans)
 }
 
-// compared handles the answer to a Compare.
+// compared records the ranges in which a replica has reported that its copies differ from this
+// member's.
 func (c *comparison) compared(m *Message, b *Compared) {
 	at := slices.Index(c.waiting, m.From)
 	if b.Seq != c.seq || at < 0 || len(b.Differs) > len(c.ranges) {

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// MarkType is the reserved actor type under which this package stores its own metadata records
-// (marks). A mark is only a CopyMeta, and is in no index. Each shard has its own, see MarkOf.
+// MarkType is the reserved actor type under which a Core stores its own bookkeeping records
+// (marks), such as the last step that it has filled. A mark is only a CopyMeta, and is in no
+// index. Each shard has its own, see MarkOf.
 const MarkType = "@core"
 
 var (
@@ -32,7 +33,7 @@ type copies struct {
 	lowest    [Indexes]uint64 // no entry of an index has a lower At
 }
 
-// change identifies one Put.
+// change identifies one write of a slot's copy that may not have reached the store yet.
 type change struct {
 	slot *slot
 	seq  uint64
@@ -56,7 +57,8 @@ func (c *copies) uptime() Uptime { return Uptime(c.env.now - c.origin) }
 // changedAt returns a time at or after the last change of a slot's copy.
 func (c *copies) changedAt(s *slot) Time { return c.origin + Time(s.summary.Changed) }
 
-// noteWritten unpins the slots whose changes have reached the store.
+// noteWritten finds out which changes have reached the store, so that their slots may be evicted
+// from the cache.
 func (c *copies) noteWritten() {
 	if c.unwritten.len() == 0 {
 		return
@@ -80,7 +82,8 @@ func (c *copies) slot(k Key) *slot {
 	return s
 }
 
-// slotOf is like slot for the current entry of a scan of ByToken, which saves a seek.
+// slotOf returns the slot, with its copy loaded, for the current entry of a scan in token order.
+// It reads the pages through the scan, which saves a seek.
 func (c *copies) slotOf(e *Entry) *slot {
 	s := c.cache.entry(e.Key)
 	if !s.loaded {
@@ -94,7 +97,8 @@ func (c *copies) slotOf(e *Entry) *slot {
 // in progress, because such work pins its slot.
 func (c *copies) cached(k Key) *slot { return c.cache.slots[k] }
 
-// peek is like slot, but leaves the cache unchanged. The result must not be modified.
+// peek returns a key's copy, from the cache or the store, without changing the cache. The result
+// must not be modified.
 func (c *copies) peek(k Key) *slot {
 	s := slot{id: k, token: k.Token()}
 	if cached := c.cached(k); cached != nil {
@@ -123,7 +127,7 @@ func (c *copies) unloadLarge(s *slot) {
 	}
 }
 
-// fill puts the result of a read into a slot.
+// fill loads a copy that was read from the store into its slot. A read error stops the Core.
 func (c *copies) fill(s *slot, stored StoredCopy, err error) {
 	c.env.checkRead(s.id, err)
 	s.set(stored)
@@ -135,8 +139,8 @@ func (s *slot) set(stored StoredCopy) {
 	s.summary, s.terms = Summarize(stored.Meta, stored.Changed, s.pages), Terms(s.pages)
 }
 
-// save emits the Put for a slot whose copy has changed. changed and removed are the difference to its
-// previous pages.
+// save asks for a slot's changed copy to be written to the store. The arguments list the pages
+// that were written and removed since the last save.
 func (c *copies) save(s *slot, changed []Page, removed []string) {
 	c.seq++
 	p := Put{Key: s.id, Shard: c.env.shard, Seq: c.seq, Meta: s.meta(), Pages: changed, Removed: removed}
@@ -168,7 +172,8 @@ func (c *copies) promise(s *slot, e Epoch) {
 	}
 }
 
-// commit applies a delta to a copy. result is the list of pages that the delta leads to.
+// commit applies an owner's write, a delta of pages, to the local copy and saves it. The argument
+// result is the copy's pages after the write.
 func (c *copies) commit(s *slot, b *Accept, result Pages) {
 	s.promised, s.stamp, s.pages = higher(s.promised, b.Stamp.Epoch), b.Stamp, result
 	c.save(s, b.Pages, b.Removed)
@@ -198,7 +203,8 @@ func (c *copies) replacePages(s *slot, pages []Page) {
 	c.save(s, changed, removed)
 }
 
-// diffPages returns the pages of now that are not in old, and the names of those that are gone.
+// diffPages compares two sorted lists of pages. It returns the pages that are new or changed in
+// the second, and the names of those that only the first has.
 func diffPages(old, now []Page) (changed []Page, removed []string) {
 	for len(old) > 0 && len(now) > 0 {
 		switch order := strings.Compare(old[0].Name, now[0].Name); {
@@ -223,9 +229,9 @@ func pageNames(pages []Page) (names []string) {
 	return names
 }
 
-// effective returns the promise that applies to a slot's key: the higher of its own promise and
-// the floor. For a key without a copy it is at least c.collected, because the key's promise may
-// have been garbage-collected.
+// effective returns the promise that this member must honor for a slot's key: the key's own, or
+// the floor that applies to all keys if that is higher. For a key without a copy it is at least
+// c.collected, because the key's promise may have been garbage-collected.
 func (c *copies) effective(s *slot) Epoch {
 	if !s.hasCopy() && c.floor.Less(c.collected) {
 		return c.collected
@@ -233,7 +239,8 @@ func (c *copies) effective(s *slot) Epoch {
 	return c.ownPromise(s)
 }
 
-// ownPromise returns a slot's promise, or the member's floor if that is higher.
+// ownPromise returns the epoch promised for a slot's key, or the floor that applies to all keys if
+// that is higher. It ignores the promises of garbage-collected keys.
 func (c *copies) ownPromise(s *slot) Epoch {
 	return higher(s.promised, c.floor)
 }
@@ -257,10 +264,12 @@ func (c *copies) raiseFloor(e Epoch) {
 	c.writeMark(floorMark, e)
 }
 
-// assumeFloor is like raiseFloor for an epoch that is already durable, so it writes no record.
+// assumeFloor makes every key's promise here at least e. Unlike raiseFloor it writes no record,
+// because e is already durable.
 func (c *copies) assumeFloor(e Epoch) { c.floor = higher(c.floor, e) }
 
-// assumeCollected is like raiseCollected for an epoch that is already durable.
+// assumeCollected makes the promise of all keys without a copy here at least e. Unlike
+// raiseCollected it writes no record, because e is already durable.
 func (c *copies) assumeCollected(e Epoch) {
 	c.collected = higher(c.collected, e)
 	c.env.observe(c.collected) // or the next epoch would be refused
@@ -274,8 +283,9 @@ func (c *copies) raiseCollected(e Epoch) {
 	}
 }
 
-// floors returns the non-zero ones of c.floor and c.collected, as pseudo-entries for the answer to
-// a Pull. They stand for this member's promises for keys without a copy.
+// floors returns the promises that this member has made for many keys at once, as pseudo-entries
+// for the answer to a pull. One applies to all keys (c.floor), and one to all keys without a copy
+// (c.collected). Zero epochs are left out.
 func (c *copies) floors() (out []SentCopy) {
 	for _, e := range [...]SentCopy{{Meta: CopyMeta{Promised: c.floor}}, {Key: collectedMark, Meta: CopyMeta{Promised: c.collected}}} {
 		if !e.Meta.Promised.IsZero() {
@@ -285,7 +295,8 @@ func (c *copies) floors() (out []SentCopy) {
 	return out
 }
 
-// sent returns the slot's copy for a message, with its pages if withPages is true.
+// sent returns a slot's copy in the form that is sent to other members, with its pages if
+// withPages is true.
 func (c *copies) sent(s *slot, withPages bool) SentCopy {
 	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: withPages}
 	if withPages {
@@ -294,7 +305,8 @@ func (c *copies) sent(s *slot, withPages bool) SentCopy {
 	return e
 }
 
-// listed is like sent without pages, for an entry of the index ByToken.
+// listed returns the key, promise and stamp of a scanned copy, without its pages, in the form that
+// is sent to other members. e must be an entry of the index ByToken.
 func (c *copies) listed(e *Entry) SentCopy {
 	return SentCopy{Key: e.Key, Meta: CopyMeta{higher(e.Meta.Promised, c.floor), e.Meta.Stamp}}
 }
@@ -309,7 +321,8 @@ func (c *copies) give(s *slot) []Page {
 	return pages
 }
 
-// pagesOf is like give for an entry of the index ByToken. The store verifies the pages that it reads.
+// pagesOf returns the pages of a scanned copy, from the cache or the store, with their checksums
+// verified. e must be an entry of the index ByToken.
 func (c *copies) pagesOf(e *Entry) []Page {
 	if s := c.cached(e.Key); s != nil && s.loaded {
 		return c.give(s)

@@ -25,9 +25,9 @@ type Core struct {
 	scrub       *scrub
 }
 
-// NewShards returns the Cores of a member, one for each shard of the keys. They read their copies from
-// storage, which had saved when it was opened. The Cores do not serve other members until a placement
-// lists this process, that is, cfg.Incarnation and cfg.Start.
+// NewShards returns the Cores of a member, one for each shard of the keys. They read their copies
+// from storage. The argument saved is what the store held at startup. The Cores do not serve other
+// members until a placement lists this process, that is, cfg.Incarnation and cfg.Start.
 func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) []*Core {
 	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
 	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
@@ -45,7 +45,7 @@ func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) [
 	return cores
 }
 
-// newCore creates the roles, and gives each the collaborators that it uses.
+// newCore creates the Core of one shard, and wires its components (roles) to each other.
 func newCore(e *env, store *copies) *Core {
 	view := newCluster(e)
 	c := &Core{env: e, cluster: view, copies: store}
@@ -160,7 +160,8 @@ func (c *Core) tick(in *Tick) {
 	c.shrinkCache(c.env.walkAlone())
 }
 
-// stop appends the fatal effect to out, unless an earlier Step has returned it.
+// stop appends to out the effect that reports the Core's fatal error, a corrupt page or a failed
+// read, unless an earlier Step has returned it.
 func (c *Core) stop(out []Effect) []Effect {
 	if c.env.stopped {
 		return out
@@ -209,9 +210,10 @@ func (c *Core) learn(in *PlacementChanged) {
 	}
 }
 
-// urgent reports whether calls may stall until all members have moved from placement old to p.
-// That is the case when a change enters a new stage, when members start, stop or go down, when a
-// key with one replica is about to be used for the first time, and when Delivery changes.
+// urgent reports whether the new placement p should be pushed to all members at once, because
+// calls may stall while some still use the old one. That is the case when a change enters a new
+// stage, when members start, stop or go down, when a key with one replica is about to be used for
+// the first time, and when the settings for durable messages change.
 func urgent(old, p *Placement) bool {
 	switch {
 	case old.NoSingles && !p.NoSingles, !old.Delivery.equal(&p.Delivery):
@@ -234,7 +236,8 @@ func (c *Core) learnReach(r Reach) {
 	c.sweep.restartPasses()
 }
 
-// adopt makes p the current placement if it is newer, and updates all roles to match it.
+// adopt makes p the current placement if it is newer, and adapts the Core's transfers,
+// activations, pending calls and sweep to it.
 func (c *Core) adopt(p *Placement) {
 	old := c.cluster.placement
 	if !c.cluster.enter(p) {

@@ -15,7 +15,7 @@ const (
 	DeadLetterPrefix = MessagePrefix + "dead/"
 )
 
-// Methods of the delivery of durable messages.
+// Names of the internal methods that deliver durable messages.
 const (
 	// ResumeMethod is sent about once per second to a key that has pages under PendingPrefix.
 	ResumeMethod = "@msg.resume"
@@ -31,21 +31,23 @@ const (
 	CallMethod = "@msg.call"
 )
 
-// Types of the keys that package messages uses. All members can run them. The sizes of their states
-// follow from those of other keys and of messages, so Limits.State does not apply.
+// Internal actor types for the keys that support durable messages. All members can run them. The
+// sizes of their states follow from those of other keys and of messages, so Limits.State does not
+// apply.
 const (
 	CallType     = "@call"     // records a call with a caller's idempotency key, and its outcome
 	PreImageType = "@preimage" // holds the state that another key has in a running snapshot
 )
 
-// maxPreImagePrefix is by how many bytes the name of a pre-image may exceed Limits.Name.
+// maxPreImagePrefix is the number of bytes by which the key name of a pre-image may exceed the
+// limit for key names, to allow for its prefix.
 const maxPreImagePrefix = 128
 
-// resumeInterval is the pause between two passes over the index Pending.
+// resumeInterval is the pause between two scans for keys with undelivered durable messages.
 const resumeInterval = 1000 * ms
 
-// An activation is not evicted for fetchWait after NotifyMethod, FetchMethod or DeliverMethod, because it may
-// be waiting for an answer that only it can use.
+// fetchWait is how long an activation is safe from eviction after it has taken part in the
+// delivery of durable messages. It may be waiting for an answer that only it can use.
 const fetchWait = 1000 * ms
 
 // Delivery is the part of a placement that controls durable messages. Each change of it comes with a new
@@ -60,9 +62,10 @@ func (d *Delivery) equal(o *Delivery) bool {
 	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots)
 }
 
-// IsMessagePage reports whether the named page is a page of durable messages, or DuePage. Such pages are
-// not part of the actor's state, and remain when it is deleted. Unlike auxiliary pages, they keep a
-// key from being garbage-collected, and snapshots have them.
+// IsMessagePage reports whether the named page holds durable messages or the key's next wake-up
+// time (DuePage). Such pages are not part of the actor's state, and remain when it is deleted.
+// Unlike dedup and history pages, they keep a key from being garbage-collected, and snapshots have
+// them.
 func IsMessagePage(page string) bool {
 	return strings.HasPrefix(page, MessagePrefix) || page == DuePage
 }
@@ -77,8 +80,9 @@ func BypassesActor(method string) bool {
 
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
 
-// resumeDelivery visits a key that has pages under PendingPrefix. A draining member still delivers the
-// messages of the keys that it owns.
+// resumeDelivery prompts a key with undelivered durable messages to continue their delivery, and
+// activates it if needed. It reports false if the scan must try the key again later. A draining
+// member still delivers the messages of the keys that it owns.
 func (w *sweep) resumeDelivery(e *Entry) bool {
 	a := w.owner.activationOf(e.Key)
 	switch {

@@ -18,11 +18,13 @@ type Digest struct {
 	Sum uint64     // total of the hashes of its copies; 0 if there are none
 }
 
-// copiesPerDigest returns the number of copies that a digest covers. One changed key makes the source list
-// that many entries. Calls change a few percent of the keys during a pass, so most larger ranges would differ.
+// copiesPerDigest returns the number of copies that one range digest covers. One changed key makes
+// the source list that many entries. Calls change a few percent of the keys during a pass, so most
+// larger ranges would differ.
 func (z *Sizes) copiesPerDigest() int { return min(8, z.PullEntries) }
 
-// hashCopy returns what an entry of the index ByToken adds to a range digest.
+// hashCopy returns the hash of a copy's token, promise and stamp. A range digest is the sum of
+// these hashes.
 func (c *copies) hashCopy(e *Entry) uint64 {
 	h := sumEpoch(mix(e.At+1), higher(e.Meta.Promised, c.floor))
 	if !e.Meta.Stamp.IsZero() {
@@ -42,8 +44,8 @@ func sumText(h uint64, text string) uint64 {
 	return h
 }
 
-// needs reports whether the member to must pull the keys placed at p from source, in a pull of the
-// given mode.
+// needs reports whether a receiver must pull the keys with the replica sets p from a given source,
+// in a pull of the given mode. The argument to names the receiver.
 func needs(p *placed, source, to string, mode PullMode) bool {
 	if !slices.Contains(p.s, source) {
 		return false
@@ -54,8 +56,9 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 	return slices.Contains(p.coming, to) && (!slices.Contains(p.s, to) || len(p.coming) < len(p.s))
 }
 
-// digests returns the range digests for the next Pull to src. They begin at src.from, and the Pull asks
-// for no more than they cover.
+// digests hashes this member's copies for the next pull from src, so that the source can skip the
+// ranges that are equal. The range digests begin at src.from, and the pull asks for no more than
+// they cover.
 func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 	sizes := &r.env.cfg.Sizes
 	perDigest, n := sizes.copiesPerDigest(), 0

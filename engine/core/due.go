@@ -9,8 +9,9 @@ import (
 // time in DuePage, and the store indexes it. The sweep activates the key when that time has come. An
 // activation that exists already gets a timer.
 
-// DuePage is the name of the page that holds the time at which a key is sent DueMethod: Unix time in
-// nanoseconds, as 8 bytes in big-endian order. A ninth byte means that the key has nothing to do but to expire.
+// DuePage is the name of the page that holds a key's next wake-up time, at which it is sent
+// DueMethod. The time is Unix time in nanoseconds, as 8 bytes in big-endian order. A ninth byte
+// means that the key has nothing to do but to expire.
 const DuePage = "@due"
 
 const (
@@ -27,7 +28,8 @@ const (
 	maxExpiryDelay = 3600 * 1000 * ms
 )
 
-// DueTime decodes the DuePage of a key. The time is 0 if it has none.
+// DueTime returns the time at which a key must be woken, in Unix nanoseconds, or 0 if there is
+// none. onlyExpires reports that the key has nothing to do then but to expire.
 func DueTime(pages Pages) (at uint64, onlyExpires bool) {
 	if data, _ := pages.Data(DuePage); len(data) >= 8 {
 		return binary.BigEndian.Uint64(data), len(data) > 8
@@ -39,8 +41,9 @@ func changesDueTime(changes []Change) bool {
 	return slices.ContainsFunc(changes, func(ch Change) bool { return ch.Name == DuePage })
 }
 
-// checkDue queues DueMethod for an activation whose time has come, or sets a timer if it comes soon. The
-// caller must call pump afterwards.
+// checkDue queues a wake-up message for an activation whose wake-up time (see DuePage) has come,
+// or sets a timer if that time is near. The caller must call owner.pump afterwards to run the
+// message.
 func (m *mailboxes) checkDue(a *activation) {
 	due, _ := DueTime(a.pages)
 	switch now := m.env.wallTime(); {
@@ -52,7 +55,8 @@ func (m *mailboxes) checkDue(a *activation) {
 	}
 }
 
-// wakeIfDue is checkDue for the activation with the given ID, if it still exists.
+// wakeIfDue sends a wake-up message to the activation with the given ID if its wake-up time has
+// come, or sets a timer if that time is near. It does nothing if the activation has ended.
 func (w *sweep) wakeIfDue(id uint64) {
 	if a := w.owner.renewed(id); a != nil && a.state == active {
 		a.begin(w.env)
@@ -61,7 +65,8 @@ func (w *sweep) wakeIfDue(id uint64) {
 	}
 }
 
-// scanDue continues the pass over the keys that are due. The next pass begins when the next key is due.
+// scanDue continues the scan that wakes the keys whose wake-up time has come. The next scan begins
+// when the next key is due.
 func (w *sweep) scanDue() {
 	now := w.env.wallTime()
 	if !w.due.advance(w.copies, ByDueTime, now, dueInterval, w.startDue) {
@@ -73,7 +78,8 @@ func (w *sweep) scanDue() {
 	})
 }
 
-// startDue visits a key whose due time has come.
+// startDue wakes a key whose wake-up time has come, and activates it if needed. It reports false
+// if the scan must try the key again later.
 func (w *sweep) startDue(e *Entry) bool {
 	if a := w.owner.activationOf(e.Key); a != nil {
 		w.wakeIfDue(a.id)
@@ -82,7 +88,8 @@ func (w *sweep) startDue(e *Entry) bool {
 	return w.drained || !w.canRun(e.Key) || w.start(e.Key, DueMethod)
 }
 
-// scanExpired continues the pass over the keys that have expired.
+// scanExpired continues the scan for keys that have expired, and wakes them at a limited rate so
+// that they are deleted.
 func (w *sweep) scanExpired() {
 	now := w.env.wallTime()
 	w.expired.advance(w.copies, ByExpiry, now, dueInterval, func(e *Entry) bool {

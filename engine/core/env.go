@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// env holds the state that all roles share: the configuration, the time of the current step, the
-// effects produced so far, and the timers.
+// env holds what all components of a Core share: the configuration, the time of the current Step,
+// the effects produced so far, and the timers.
 type env struct {
 	cfg        Config
 	portion           // the shard of this Core
@@ -35,8 +35,9 @@ func newEnv(cfg Config, now Time, p portion) *env {
 	return e
 }
 
-// opShift gives each process a range of 2^40 operation numbers. The shards interleave their
-// numbers, so the lowest bits of a number identify its shard.
+// opShift gives each process its own range of 2^40 operation numbers, the IDs that match answers
+// to requests. The shards interleave their numbers, so the lowest bits of a number identify its
+// shard.
 const opShift = 40
 
 // Config holds the parameters of a Core.
@@ -118,8 +119,9 @@ func setDefault(p *int, d int) {
 	}
 }
 
-// Sizes bound single messages, and the work done for one message. Zero fields take the defaults.
-// Only tests set other values, so that messages are split often.
+// Sizes limits the size of single protocol messages, such as pulls and commits, and the work that
+// one scan does at a time. Zero fields take the defaults. Only tests set other values, so that
+// messages are split often.
 type Sizes struct {
 	PullBytes, PullEntries, PullScan int
 	FetchKeys                        int
@@ -142,17 +144,17 @@ func (z Sizes) withDefaults() Sizes {
 	return z
 }
 
-// divide scales the sizes down for a member with several shards. Together the shards then do as
-// much background work per tick as a single shard would, so messages are not delayed any longer.
-// Fetches get smaller too, because many shards may fetch at the same time.
+// divide returns the sizes for one of a member's shards, with a smaller scan budget. Together the
+// shards then do as much background work per tick as a single shard would, so messages are not
+// delayed any longer. Fetches get smaller too, because many shards may fetch at the same time.
 func (z Sizes) divide(shards int) Sizes {
 	z.Walk = max(1, z.Walk/shards)
 	z.FetchKeys = max(1, z.FetchKeys/max(1, shards/4))
 	return z
 }
 
-// walkAlone returns the scan budget of the whole member for one call of Step. Scans use it instead
-// of Sizes.Walk, the budget of one shard, if all their work may fall on one shard.
+// walkAlone returns how many elements a scan may visit in one Step if all its work may fall on one
+// shard. That is the budget of the whole member; Sizes.Walk is that of one shard.
 func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
 
 // configOf returns the configuration of an actor type. It caches the last result, because
@@ -183,7 +185,8 @@ func (e *env) checkRead(k Key, err error) {
 	}
 }
 
-// put adds a record to the current step's Persist effect, and emits a new Persist if none is open.
+// put asks for a record to be written to the store. It adds the record to the Persist effect of
+// the current Step, and emits one if none is open.
 func (e *env) put(x Put) {
 	if e.saves == nil {
 		e.saves = new(Persist)
@@ -192,16 +195,16 @@ func (e *env) put(x Put) {
 	e.saves.Puts = append(e.saves.Puts, x)
 }
 
-// putPlacement emits a Persist for a placement. Later records go into a new Persist, so that they
-// are written after it.
+// putPlacement asks for a placement to be saved in the store, in a Persist effect of its own.
+// Later records go into a new Persist, so that they are written after it.
 func (e *env) putPlacement(p *Placement) {
 	e.emit(&Persist{Placement: p})
 	e.saves = nil
 }
 
-// keepPersists discards all pending effects except Persists, which the first Step then returns. It
-// is called after a saved placement is adopted at startup. Nothing may be sent to other members
-// before a placement from Raft lists this process.
+// keepPersists discards all pending effects except writes to the store, which the first Step then
+// returns. It is called after a saved placement is adopted at startup. Nothing may be sent to
+// other members before a placement from Raft lists this process.
 func (e *env) keepPersists() {
 	e.out = slices.DeleteFunc(e.out, func(x Effect) bool { _, ok := x.(*Persist); return !ok })
 }
@@ -214,8 +217,8 @@ func (e *env) nextNumber() uint64 {
 	return e.number
 }
 
-// observe records an epoch that another member uses or has promised, so that nextNumber exceeds its
-// number.
+// observe records an epoch that another member uses or has promised, so that this member's next
+// epoch gets a higher number.
 func (e *env) observe(other Epoch) { e.number = max(e.number, other.Number) }
 
 func (e *env) nextOp() uint64 {
@@ -226,9 +229,10 @@ func (e *env) nextOp() uint64 {
 // processID returns a non-zero process ID that differs for each start of a member.
 func processID(c Config) uint64 { return mix(mix(c.Incarnation)^mix(c.Start)) | 1 }
 
-// firstOp returns the first operation number for the process with the ID run. Each process starts
-// at a different number, so that it does not mistake answers to an earlier process for its own.
-// Two processes start at least 2^opShift apart, except with probability 2^-24.
+// firstOp returns the number at which a process begins to count its requests to other members,
+// given its process ID. Each process starts at a different number, so that it does not mistake
+// answers to an earlier process for its own. Two processes start at least 2^opShift apart, except
+// with probability 2^-24.
 func firstOp(run uint64) uint64 { return run >> opShift << opShift }
 
 // mix hashes x (it is the MurmurHash3 finalizer). It also serves as a source of jitter, because

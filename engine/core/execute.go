@@ -39,8 +39,9 @@ func (o *owner) enqueue(h *held) {
 	}
 }
 
-// admit reserves capacity for a message for the slot's key. If the message cannot be queued, it
-// returns the answer to it instead, whose code is not CodeOK.
+// admit decides whether a message may enter the mailbox of the slot's key, and reserves capacity
+// for it. If the message cannot be queued, it returns the answer to it instead, whose code is not
+// CodeOK.
 func (o *owner) admit(s *slot, h *held) Result {
 	a, limits := s.act, &o.env.cfg.Limits
 	switch {
@@ -68,22 +69,23 @@ func (o *owner) admit(s *slot, h *held) Result {
 	return Result{}
 }
 
-// tell puts one of the engine's own messages into an activation's mailbox.
+// tell sends an activation an internal message for which no caller waits, such as a wake-up. It
+// runs the message at once if it can.
 func (o *owner) tell(a *activation, method string) {
 	o.mailboxes.addOwn(a, method)
 	o.pump(a)
 }
 
-// tellIfFree is like tell for a message that the sweep will repeat. It does nothing if the activation is
-// ending or has messages, or if the member's queue is full.
+// tellIfFree sends an activation an internal message, unless the activation is ending or has
+// queued messages, or the member's queue is full. It is for messages that the sweep will repeat.
 func (o *owner) tellIfFree(a *activation, method string) {
 	if a = o.renewed(a.id); a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Queued) {
 		o.tell(a, method)
 	}
 }
 
-// pump executes the next message if none is running, and starts a round for the executed messages
-// if none is in flight.
+// pump drives an activation forward. It executes the next message if none is running, and starts a
+// round for the executed messages if none is in flight.
 func (o *owner) pump(a *activation) {
 	if a.state != active {
 		return

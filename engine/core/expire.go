@@ -16,29 +16,34 @@ const (
 	expireMethod = "@expire"
 )
 
-// history tracks the expiry of one key's history.
+// history records when a key was last watched, so that the recent changes that it keeps for
+// watchers can expire.
 type history struct {
 	lastWatched Time
 	found       bool // the current pass over the index Histories has visited the key
 }
 
-// histories tracks the histories of the keys that this member owns.
+// histories tracks when the recent changes that are kept for watchers expire, for each key that
+// this member owns.
 type histories map[Key]*history
 
-// noteWatcher keeps the history of a key for another historyTTL.
+// noteWatcher records that a key is being watched, so that its recent changes are kept for another
+// historyTTL.
 func (hs histories) noteWatcher(k Key, now Time) {
 	if h := hs[k]; h != nil {
 		h.lastWatched = now
 	}
 }
 
-// expired reports whether a key has a history that nobody has watched for historyTTL.
+// expired reports whether the recent changes that a key keeps for watchers may be removed, because
+// nobody has watched it for historyTTL.
 func (hs histories) expired(k Key, now Time) bool {
 	h := hs[k]
 	return h != nil && now >= h.lastWatched.Add(historyTTL)
 }
 
-// prune stops tracking the keys that the last pass of the sweep has not found.
+// prune forgets the keys that the sweep's last scan has not visited, because they keep no changes
+// for watchers any more, or this member no longer runs them.
 func (hs histories) prune() {
 	for k, h := range hs {
 		if !h.found {
@@ -48,8 +53,9 @@ func (hs histories) prune() {
 	}
 }
 
-// checkHistory starts the removal of a key's history if it has expired. The sweep calls it for each
-// key with a history that this member owns. A deleted key needs no check, because its history is
+// checkHistory starts the removal of the recent changes that a key keeps for watchers (its
+// history), if nobody has watched it for historyTTL. The sweep calls it for each key with a
+// history that this member owns. A deleted key needs no check, because its history is
 // garbage-collected with its tombstone.
 func (o *owner) checkHistory(k Key) {
 	if o.histories[k] == nil {
@@ -66,7 +72,8 @@ func (o *owner) checkHistory(k Key) {
 	o.tellIfFree(s.act, expireMethod)
 }
 
-// expireHistory handles expireMethod: it removes the history pages in a write of its own.
+// expireHistory removes the recent changes that a key keeps for watchers, in a write of its own,
+// unless a watcher has come back. It handles expireMethod.
 func (o *owner) expireHistory(a *activation, h *held) {
 	if !o.histories.expired(a.slot.id, o.env.now) {
 		return // a watcher has come in the meantime

@@ -61,8 +61,8 @@ func (s *slot) hasPendingFetch() bool {
 	return s.want != nil && slices.ContainsFunc(s.want.named, func(n naming) bool { return s.stamp.Less(n.stamp) })
 }
 
-// absorbAll applies the entries of a source's answer. If any page fails its checksum, it applies
-// none of them and returns false.
+// absorbAll merges the copies in a source's answer into the local ones. If any page fails its
+// checksum, it merges none of them and returns false.
 func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	for i := range entries {
 		if e := &entries[i]; !SoundPages(e.Pages) {
@@ -77,7 +77,8 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	return true
 }
 
-// absorb merges one entry from a source into the local copy.
+// absorb merges one copy from a source into the local one. It keeps the higher promise and the
+// newer state, and schedules a fetch if that state came without its pages.
 func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	if e.Key == (Key{}) {
 		r.copies.raiseFloor(e.Meta.Promised)
@@ -110,7 +111,8 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	}
 }
 
-// noteWant records that the source from has a newer state of the key, which session f must fetch.
+// noteWant records that a source has a newer state of the slot's key, so that the fill f fetches
+// it.
 func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
 		s.want = &want{}
@@ -122,17 +124,18 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	s.want.name(from, stamp)
 }
 
-// maxFetchBacklog is the limit of pending fetches, in multiples of Sizes.PullEntries.
+// maxFetchBacklog limits how many keys may wait to be fetched before a fill stops pulling. It
+// counts full answers to a pull, of Sizes.PullEntries keys each.
 const maxFetchBacklog = 4
 
-// backlogged reports whether a session has too many pending fetches, each of which pins a slot. It then
-// sends no Pulls.
+// backlogged reports whether a fill must stop pulling, because too many keys wait to have their
+// states fetched. Each of them keeps a slot in the cache.
 func (r *receiver) backlogged(f *session) bool {
 	return f.pendingFetches.len() >= maxFetchBacklog*r.env.cfg.Sizes.PullEntries
 }
 
-// fetchPending sends Fetches for advertised states that have not arrived. Each call checks a bounded number
-// of keys, in round-robin order.
+// fetchPending asks sources for the newer states that they have listed but not sent yet. Each call
+// checks a bounded number of keys, in round-robin order.
 func (r *receiver) fetchPending(f *session) {
 	if f.pendingFetches.len() == 0 {
 		return
@@ -235,8 +238,9 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	}
 }
 
-// lostSource reports whether any member that may have advertised copies is down or removed. It is
-// a cheap test that usually saves calling addLost for each of the many pending fetches.
+// lostSource reports whether any member from which this one may have to fetch states is down or
+// removed. It is a cheap test that usually saves calling addLost for each of the many pending
+// fetches.
 func (r *receiver) lostSource() bool {
 	for _, m := range r.cluster.placement.Members {
 		if m.Down {
@@ -253,9 +257,9 @@ func (r *receiver) lostSource() bool {
 	return false
 }
 
-// addLost adds the slot's key to lost, under each source that advertised its newest state and is
-// now down or removed. Giving up on such a source is safe: if the state was committed, enough
-// other members have it.
+// addLost finds the sources from which a key's newest state can no longer be fetched, because they
+// are down or removed. It adds the key to the map lost under each of them. Giving up on such a
+// source is safe: if the state was committed, enough other members have it.
 func (r *receiver) addLost(lost map[string][]Key, s *slot) {
 	for id := range s.want.newest() {
 		if r.cluster.isDown(id) {

@@ -2,7 +2,8 @@ package core
 
 import "slices"
 
-// complete reports whether this member holds every key of its ranges in Base.
+// complete reports whether this member holds every key of its ranges on the base ring, that is,
+// whether it has no refill left to do.
 func (r *receiver) complete() bool {
 	return !r.cluster.placement.self.Refilling || r.refill.on && r.refill.done
 }
@@ -31,7 +32,8 @@ func (r *receiver) covered(f *session, s *slot) bool {
 	return r.answers(f, s) >= r.enough(f, r.cluster.place(s).s)
 }
 
-// answers returns how many members of S have answered completely for a key.
+// answers returns how many members of a key's replica set on the base ring have told the fill f
+// what they hold of that key.
 func (r *receiver) answers(f *session, s *slot) int {
 	n := r.own(f, r.cluster.place(s).s)
 	for _, id := range r.cluster.place(s).s {
@@ -43,10 +45,10 @@ func (r *receiver) answers(f *session, s *slot) int {
 	return n
 }
 
-// own returns 1 if this member counts as one of the sources in set that have answered, and 0
-// otherwise. It counts in the switch stage for keys that it keeps, unless it must refill them
-// first. Without this, a set could not shrink after a member is permanently lost: a set of three
-// needs R(S) = 2 answers, but only one other member is left.
+// own returns 1 if this member's own copies count toward the read quorum of a fill from the given
+// replica set, and 0 otherwise. They count in the switch stage for keys that it keeps, unless it
+// must refill them first. Without this, a set could not shrink after a member is permanently lost:
+// a set of three needs R(S) = 2 answers, but only one other member is left.
 func (r *receiver) own(f *session, set []string) int {
 	if f.mode == PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
 		return 1
@@ -54,9 +56,9 @@ func (r *receiver) own(f *session, set []string) int {
 	return 0
 }
 
-// enough returns how many members of set must answer before a key is filled. That is normally
-// R(len(set)), however many members are missing. If an operator has declared members of the set
-// lost, it is at most the number of remaining members.
+// enough returns how many members of a replica set must answer before its keys are filled. That is
+// normally a read quorum, however many members are missing. If an operator has declared members of
+// the set lost, it is at most the number of remaining members.
 func (r *receiver) enough(f *session, set []string) int {
 	minimum := R(len(set))
 	if r.cluster.placement.Lost == 0 {
@@ -76,8 +78,8 @@ func (r *receiver) enough(f *session, set []string) int {
 	return min(minimum, left)
 }
 
-// checkSession marks a session as done once enough sources have answered. From then on it repeats
-// the report to Raft until the placement reflects it.
+// checkSession marks a fill as done once enough sources have answered, and reports that to Raft.
+// It repeats the report until the placement reflects it.
 func (r *receiver) checkSession(f *session) {
 	switch {
 	// States that are advertised after the session is done do not delay its report.
@@ -111,7 +113,8 @@ func (r *receiver) checkSession(f *session) {
 	}
 }
 
-// satisfied reports whether enough members of a set have answered completely.
+// satisfied reports whether the keys of a replica set are filled: enough of its members have
+// answered for all of them or, in a refill, all have lost their data.
 func (r *receiver) satisfied(f *session, set []string) bool {
 	n := r.own(f, set)
 	for _, id := range set {

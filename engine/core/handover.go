@@ -36,14 +36,14 @@ func newHandover(e *env, view *cluster, store *copies) *handover {
 	}
 }
 
-// resumePostponed makes the sweep that is beginning repeat the postponed repairs.
+// resumePostponed hands the postponed repairs of replicas to the sweep that is beginning.
 func (h *handover) resumePostponed() {
 	maps.Copy(h.back, h.postponed)
 	clear(h.postponed)
 }
 
-// done clears the record of lost and returned members. It is called once every copy that they may
-// have missed has been offered.
+// done records that the repair of replicas has finished, by forgetting which members were lost or
+// came back. It is called once every copy that they may have missed has been offered.
 func (h *handover) done() {
 	clear(h.back)
 	clear(h.gone)
@@ -64,9 +64,9 @@ type offer struct {
 	bytes  int             // size of the copy
 }
 
-// offerStream holds the offers that wait to be sent to one member. One Offer is in flight at a time, until
-// it is answered or times out. Without this backpressure, resends would fill the transfer queue of a busy
-// member and delay its pulls.
+// offerStream queues the copies that wait to be offered to one member, for a handover or a repair.
+// One Offer is in flight at a time, until it is answered or times out. Without this backpressure,
+// resends would fill the transfer queue of a busy member and delay its pulls.
 type offerStream struct {
 	pending queue[*offer] // may contain closed offers
 	seq     uint64        // of the last Offer
@@ -74,9 +74,10 @@ type offerStream struct {
 }
 
 // noteOutages records which members were lost between placements old and p, and which came back or
-// finished refilling. It compares MemberInfo.Marked, so it also detects an outage that began and
-// ended in placements that this member skipped. The next sweep repairs copies accordingly.
-// That reads all copies, so it ignores standbys, and joining members before the switch stage.
+// finished refilling, so that the next sweep repairs the copies that they affect. It compares
+// MemberInfo.Marked, so it also detects an outage that began and ended in placements that this
+// member skipped. A repair reads all copies, so noteOutages ignores standbys, and joining members
+// before the switch stage.
 //
 // A repair leaves out the copies that this member keeps only for a later step, because the digests of the
 // replicas do not cover them. So another one follows when the change has ended.
@@ -122,7 +123,8 @@ func (h *handover) owed(stamp Stamp) bool { return h.resumed || h.gone[stamp.Epo
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.back) > 0 || len(h.gone) > 0 || h.resumed }
 
-// missed returns the members that may lack a copy, or nil, which means all replicas.
+// missed returns the replicas that may lack a copy, and so should be offered it. A nil result
+// means all replicas.
 func (h *handover) missed(s *slot, p *placed) (ids []string) {
 	if h.owed(s.stamp) {
 		return nil
@@ -135,9 +137,10 @@ func (h *handover) missed(s *slot, p *placed) (ids []string) {
 	return ids
 }
 
-// startRepair offers a copy to the members in to, or to all other members of S and S' if to is
-// nil. If an open offer already covers all members, it is left alone. Otherwise the new offer
-// replaces it and inherits its recipients. If too many offers are open, the repair is left to the sweep.
+// startRepair offers a copy to replicas that may have missed it: the listed members, or all other
+// replicas if the list is nil. If an open offer already covers all members, it is left alone.
+// Otherwise the new offer replaces it and inherits its recipients. If too many offers are open,
+// the repair is left to the sweep.
 func (h *handover) startRepair(s *slot, to []string) {
 	o, fence := s.offer, h.cluster.place(s).fence
 	// A lost member may also have lost copies that it had acknowledged.
@@ -157,12 +160,14 @@ func (h *handover) startRepair(s *slot, to []string) {
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, repair: true, to: to, fence: fence})
 }
 
-// isBelow reports whether the open offers are below the given multiple of maxOffers and maxOfferedBytes.
+// isBelow reports whether more copies may be offered to other members: the number and size of the
+// open offers are below the given multiple of their limits.
 func (h *handover) isBelow(multiple int) bool {
 	return h.offers < multiple*h.env.each(maxOffers) && h.bytes < multiple*h.env.each(maxOfferedBytes)
 }
 
-// postpone leaves a repair to the next sweep, which compares all copies with its live recipients.
+// postpone leaves the repair of a copy to the next sweep. It records the live recipients that have
+// not acknowledged the offer, and the sweep compares all copies with them.
 func (h *handover) postpone(o *offer) {
 	for id := range h.recipients(o) {
 		if h.awaits(o, id) {
@@ -178,7 +183,8 @@ func (h *handover) startOffer(s *slot) {
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, fence: h.cluster.place(s).fence})
 }
 
-// open registers and sends an offer. It replaces any open offer of the same slot.
+// open begins to offer a copy to other members, and tracks the offer until it is closed. It
+// replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
 	h.close(o.slot)
 	o.slot.offer, o.bytes, o.queued = o, o.slot.summary.Bytes, map[string]bool{}
@@ -196,7 +202,7 @@ func (h *handover) close(s *slot) {
 	}
 }
 
-// drop removes a copy, and closes its offer if it has one.
+// drop removes a local copy, and stops offering it to other members.
 func (h *handover) drop(s *slot) {
 	h.close(s)
 	h.copies.drop(s)
@@ -228,12 +234,14 @@ func (h *handover) recipients(o *offer) iter.Seq[string] {
 	}
 }
 
-// awaits reports whether a recipient of an offer is up and has not acknowledged it.
+// awaits reports whether an offered copy still needs the acknowledgement of the given recipient:
+// that member is up, and has not acknowledged it.
 func (h *handover) awaits(o *offer, id string) bool {
 	return !h.cluster.isDown(id) && !slices.Contains(o.acked, id)
 }
 
-// queueOffer adds an offer to the stream of a member, unless it waits there already.
+// queueOffer queues a copy to be offered to a member, unless it is queued already. If pages is
+// true, its pages are sent too.
 func (h *handover) queueOffer(to string, o *offer, pages bool) {
 	if h.streams[to] == nil {
 		h.streams[to] = &offerStream{}
@@ -244,7 +252,7 @@ func (h *handover) queueOffer(to string, o *offer, pages bool) {
 	}
 }
 
-// flush sends the next Offer of each stream that has none in flight.
+// flush sends the next batch of offered copies to each member that has no batch in flight.
 func (h *handover) flush() {
 	if len(h.streams) == 0 {
 		return // most ticks have none
@@ -277,7 +285,8 @@ func (h *handover) flushStream(to string) {
 	h.cluster.send(to, &Offer{Seq: stream.seq, Entries: entries})
 }
 
-// reoffer resends unanswered offers, and closes those that are obsolete.
+// reoffer offers copies again to the members that have not acknowledged them, and closes the
+// offers that are obsolete.
 func (h *handover) reoffer() {
 	for n := min(h.offered.len(), h.env.cfg.Sizes.Walk); n > 0; n-- {
 		o := h.offered.pop()
@@ -298,8 +307,8 @@ func (h *handover) reoffer() {
 	}
 }
 
-// repairLimit is how long a repair is retried for members that do not acknowledge it. It is then
-// abandoned, so that it does not hold up other offers.
+// repairLimit is how long a copy is offered to replicas that may have missed it, if they do not
+// acknowledge it. The repair is then abandoned, so that it does not hold up other offers.
 const repairLimit = 10000 * ms
 
 // stale reports whether an offer is obsolete: it is a repair older than repairLimit, or its copy
@@ -328,8 +337,9 @@ func (h *handover) abandon(s *slot) {
 	h.close(s)
 }
 
-// answered processes a member's answers to an Offer. It ignores answers about a stamp other than
-// the one currently offered.
+// answered processes a member's answers to offered copies. It records acknowledgements, sends the
+// pages that the member asks for, and has the owner rewrite a key on which they conflict. It
+// ignores answers about a stamp other than the one currently offered.
 func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
@@ -368,9 +378,9 @@ func (h *handover) touchOwner(s *slot) {
 	}
 }
 
-// check closes an offer once every live recipient has acknowledged it. It then drops the copy if
-// the current placement no longer puts it on this member. In that case at least one recipient must
-// have acknowledged.
+// check completes the handover or repair of a copy once every live recipient has acknowledged it.
+// It then drops the copy if the current placement no longer puts it on this member. In that case
+// at least one recipient must have acknowledged.
 func (h *handover) check(s *slot) {
 	p := h.cluster.place(s)
 	o := s.offer

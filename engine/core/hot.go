@@ -24,7 +24,8 @@ type window struct {
 	places []place
 }
 
-// place is one Space-Saving counter.
+// place counts the messages for one candidate hot key. It is a counter of the Space-Saving
+// algorithm.
 type place struct {
 	key    Key
 	count  float64 // estimated messages, including those of keys evicted from this counter
@@ -60,7 +61,7 @@ func (h *hot) take(k *Key, now Time) {
 	h.skip = 1 + int(h.random>>33)%(2*h.weight-1)
 }
 
-// turn starts a new window if the current one has ended.
+// turn starts a new interval of counting messages per key, if the current one has ended.
 func (h *hot) turn(now Time) {
 	if h.weight != 0 && now-h.now.began < hotWindow {
 		return

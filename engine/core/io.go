@@ -14,12 +14,12 @@ type PlacementChanged struct {
 	Lead bool
 }
 
-// Recv delivers a message from another member. It also delivers a message of this member to itself
-// that had to wait for a write to the store.
+// Recv is the input that delivers a message from another member to a Core. It also delivers a
+// message of this member to itself that had to wait for a write to the store.
 type Recv struct{ Msg Message }
 
-// Group delivers several messages that arrived together from one member. They are processed in
-// order, in one step.
+// Group is the input that delivers several messages that arrived together from one member. They
+// are processed in order, in one call of Step.
 type Group struct{ Msgs []Message }
 
 // Call is a request that enters the cluster at this member. It is answered by exactly one Reply
@@ -37,7 +37,8 @@ type Call struct {
 	progress
 }
 
-// Executed reports the outcome of an Execute effect. Each Execute needs exactly one Executed.
+// Executed is the input that reports the outcome of a handler: its answer and its changes to the
+// state. Each Execute effect needs exactly one Executed.
 type Executed struct {
 	Activation uint64
 	Seq        uint64 // of the Execute
@@ -73,7 +74,8 @@ type Change struct {
 	Delete bool
 }
 
-// Loaded answers a Load. Copy.Key is set even if the read has failed.
+// Loaded is the input that delivers a key's copy, read from the store for a Load effect. Copy.Key
+// is set even if the read has failed.
 type Loaded struct {
 	Copy StoredCopy
 	Err  error
@@ -90,25 +92,28 @@ type Tick struct {
 	Wall uint64
 }
 
-// Again makes a Core do the pending work that Core.Overdue has reported.
+// Again is the input that makes a Core continue work that should not wait for the next tick, such
+// as due timers. Send it when Core.Overdue reports true.
 type Again struct{}
 
-// PeerLost is a hint that messages to a member may have been lost.
+// PeerLost tells a Core that the connection to a member broke, so messages to it may have been
+// lost. The calls pending there fail with an unknown outcome.
 type PeerLost struct{ Member string }
 
-// AnswersLost is a hint that answers from a member may have been lost.
+// AnswersLost tells a Core that answers from a member may have been lost. The calls pending there
+// are sent again if they have an idempotency key.
 type AnswersLost struct{ Member string }
 
 // ReachChanged delivers this member's current view of which members can reach each other.
 type ReachChanged struct{ Reach Reach }
 
-// Behind reports that Member has had a newer placement than the local Raft log for some time. The
-// Core asks Member for it.
+// Behind tells a Core that this member lags: another member has had a newer placement than the
+// local Raft log for some time. The Core asks that member for it.
 type Behind struct{ Member string }
 
-// Drain stops the sweep from starting activations here, except to deliver durable messages.
-// Messages of callers still start them while this member owns their keys. Only the simulator sends
-// it.
+// Drain tells a Core to start no more activations for background work, except to deliver durable
+// messages. Messages of callers still start them while this member owns their keys. Only the
+// simulator sends it.
 type Drain struct{}
 
 // SaveMemory tells the Core whether this member is short of memory. While On is true, the bulk
@@ -120,8 +125,8 @@ type SaveMemory struct{ On bool }
 // ranges only slowly. Otherwise the store would stall all writes, and the member would count as failed.
 type Throttle struct{ On bool }
 
-// SetLimits replaces Config.Limits. Messages and states that exceed the new limits are not
-// evicted.
+// SetLimits changes the memory and load limits of a running Core. Messages and states that exceed
+// the new limits are not evicted.
 type SetLimits struct{ Limits Limits }
 
 func (*PlacementChanged) input() {}
@@ -178,8 +183,8 @@ type Persist struct {
 	Puts      []Put
 }
 
-// Load asks the caller to read a key with Storage.Get, without blocking the Core, and to pass the
-// result to it as a Loaded. Each Load needs exactly one Loaded.
+// Load asks the caller to read a key's copy from the store, without blocking the Core, and to pass
+// the result back as a Loaded input. Each Load needs exactly one Loaded.
 type Load struct{ Key Key }
 
 // Send asks the caller to deliver Msg to the member Msg.To. A message to this member itself is
@@ -187,7 +192,7 @@ type Load struct{ Key Key }
 // best effort, and ordered within a lane (see wire.Lane).
 type Send struct{ Msg Message }
 
-// Reply answers a Call.
+// Reply is the effect that delivers the result of a call to the local caller that made it.
 type Reply struct {
 	ID     uint64
 	Result Result
@@ -227,19 +232,19 @@ func (e *Execute) Outcome() *Executed {
 	return &e.outcome
 }
 
-// GrantLease grants the runner a read lease for an activation: everything that the activation has
-// executed is committed. The runner may serve reads from the state without consulting the
-// replicas, until the activation's next Execute or until a RevokeLeases revokes the lease.
-// GrantLease is emitted only for types with TypeConfig.Local, before the replies to the committed
-// messages.
+// GrantLease grants the runner a read lease for an activation, so that it may serve reads without
+// consulting the replicas. Everything that the activation has executed is committed. The lease
+// lasts until the activation's next Execute, or until a RevokeLeases revokes it. GrantLease is
+// emitted only for types with TypeConfig.Local, before the replies to the committed messages.
 type GrantLease struct {
 	Activation uint64
 	Stamp      Stamp // of the state
 	Since      Time  // the replicas confirmed the epoch at or after this time; see RevokeLeases
 }
 
-// RevokeLeases revokes all read leases whose GrantLease.Since is at or before Until, because other
-// members may have taken over those keys. It is emitted only if some type has TypeConfig.Local.
+// RevokeLeases tells the runner to stop serving reads under old read leases, because other members
+// may have taken over those keys. It revokes the leases whose GrantLease.Since is at or before
+// Until. It is emitted only if some type has TypeConfig.Local.
 type RevokeLeases struct{ Until Time }
 
 // DefaultTimeout is the timeout of a call whose context has no deadline.
@@ -267,15 +272,15 @@ type Committed struct {
 	HasPages bool   // false if the key has many pages, because copying the list would slow each write
 }
 
-// Report asks the caller to submit What to Raft. The Core repeats it until a placement reflects
-// it.
+// Report asks the caller to record a fact about this member in Raft, for example that it has
+// finished copying its new ranges. The Core repeats it until a placement reflects it.
 type Report struct {
 	What       Reported
 	StageBegan uint64 // as in the placement
 	Shard      int    // the shard that has made it; see Aggregator
 }
 
-// Reported is the subject of a Report.
+// Reported is the kind of fact that a member reports to Raft, such as the end of its bulk copy.
 type Reported uint8
 
 const (

@@ -47,16 +47,17 @@ func (t *readLeases) covers(a *activation) bool {
 	return a.round == nil && a.batch.empty() && !a.full && a.sure > t.since()
 }
 
-// grant emits a GrantLease, which lets the runner serve local reads, for a type with
-// TypeConfig.Local. It does so only if a lease covers the activation, no handler is running, and
-// the runner's state contains no rejected changes.
+// grant gives the runner a read lease for an activation, so that it can serve reads without the
+// replicas. It does so only if the type has local reads, everything is committed and recently
+// confirmed, no handler is running, and the runner's state contains no rejected changes.
 func (t *readLeases) grant(a *activation) {
 	if t.env.configOf(a.slot.id.Type).Local && a.loaded && a.executing == nil && t.covers(a) {
 		t.env.emit(&GrantLease{a.id, a.committed, a.sure})
 	}
 }
 
-// tell emits a RevokeLeases if the cutoff has advanced by more than step since the last one.
+// tell tells the runner to drop the read leases that are no longer valid. To limit how often, it
+// does so only if their cutoff time has advanced by more than step since the last time.
 func (t *readLeases) tell(step Time) {
 	if since := t.since(); t.locals && since > t.told+step {
 		t.told = since

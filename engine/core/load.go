@@ -4,7 +4,7 @@ package core
 // the Core emits a Load effect, and continues with that key when the Loaded input arrives. Background
 // work reads the Storage directly instead, a bounded amount in each Step.
 
-// loading is a Load that has not been answered.
+// loading tracks a pending read of a key's copy from the store, and the requests that wait for it.
 type loading struct {
 	requests []Message // replication requests that wait for it, in arrival order
 }
@@ -12,7 +12,8 @@ type loading struct {
 // isReady reports whether the slot has its copy, and no earlier request is still waiting for it.
 func (s *slot) isReady() bool { return s.loaded && s.loading == nil }
 
-// startLoad reports whether the slot's copy is ready for use. If not, a Loaded input will follow.
+// startLoad begins to read the slot's copy from the store, unless it is cached. It reports whether
+// the copy is ready for use now. If not, a Loaded input will follow.
 func (c *copies) startLoad(s *slot) (ready bool) {
 	if s.isReady() {
 		c.cache.hits++
@@ -32,9 +33,9 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 	return false
 }
 
-// await returns the slot of k if its copy is ready for request m. Otherwise it returns nil, and m is
-// handled again after the copy is loaded. If too many messages are waiting, m is dropped, and its
-// sender will repeat it.
+// await returns the slot of k for the replication request m, if its copy is in memory. Otherwise
+// it starts to read the copy from the store and returns nil, and m is handled again afterwards. If
+// too many messages are waiting, m is dropped, and its sender will repeat it.
 func (c *copies) await(m *Message, k Key) *slot {
 	if s := c.cached(k); c.env.cfg.Durable && (s == nil || !s.isReady()) && !c.env.total.loading.take(maxParked) {
 		return nil
@@ -47,8 +48,9 @@ func (c *copies) await(m *Message, k Key) *slot {
 	return nil
 }
 
-// loaded handles the answer to a Load, and resumes what has waited for it. If background work has
-// loaded the copy meanwhile, the answer may be outdated and is ignored.
+// loaded caches a copy that was read from the store, and resumes the requests and the activation
+// that have waited for it. If background work has loaded the copy meanwhile, the answer may be
+// outdated and is ignored.
 func (c *Core) loaded(in *Loaded) {
 	s := c.copies.cache.slots[in.Copy.Key]
 	if !s.loaded {

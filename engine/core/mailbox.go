@@ -35,11 +35,11 @@ type held struct {
 	until  Time // deadline for answering, executed or not; just before the caller's deadline
 }
 
-// age returns the value for Execute.Tried: how long ago the request was first made, or 0 for a
-// first attempt. A first attempt also gets an age if it waited longer than freshWaiting before the
-// activation became active at time opened, because the caller may have retried it elsewhere
-// meanwhile. Waiting after opened is harmless, because a later commit elsewhere fences this
-// activation.
+// age returns how long ago the request was first made, or 0 for a first attempt (see
+// Execute.Tried). The argument opened is when the activation became active. A first attempt also
+// gets an age if it waited longer than freshWaiting before then, because the caller may have
+// retried it elsewhere meanwhile. Waiting after that is harmless, because a later commit elsewhere
+// fences this activation.
 func (h *held) age(opened, now Time) time.Duration {
 	waited := time.Duration(now - h.came)
 	if h.tried <= 0 && (h.IdempotencyKey == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
@@ -59,11 +59,12 @@ type mailboxes struct {
 	waiting         int // how many of them wait for a state change
 }
 
-// ownDeadline is the timeout for the engine's own messages. It is long because no caller waits for
-// them.
+// ownDeadline is the timeout for the internal messages that the engine sends to activations, such
+// as wake-ups. It is long because no caller waits for them.
 const ownDeadline = 1000 * 1000 * ms
 
-// addOwn queues one of the engine's own messages. No limit applies to them.
+// addOwn queues an internal message, such as a wake-up, in an activation's mailbox. No capacity
+// limit applies to it.
 func (m *mailboxes) addOwn(a *activation, method string) {
 	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod || method == DueMethod || method == ResumeMethod}
 	a.begin(m.env)
@@ -75,8 +76,8 @@ func (m *mailboxes) addOwn(a *activation, method string) {
 	m.env.total.add(1, 0)
 }
 
-// putBack returns an executed message to the front of its mailbox, see Executed.Again. Nobody waits for the
-// write that it has made.
+// putBack returns an executed message to the front of its mailbox, so that it runs again (see
+// Executed.Again). Nobody waits for the write that it has made.
 func (m *mailboxes) putBack(a *activation, h *held) {
 	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
 	m.hold(h, math.MaxInt, math.MaxInt)
@@ -86,8 +87,8 @@ func (m *mailboxes) putBack(a *activation, h *held) {
 	}
 }
 
-// hold adds h to the counts of queued messages and bytes. It reports false, and counts nothing, if
-// the member would exceed maxMessages or maxBytes.
+// hold reserves queue capacity for the message h. It reports false, and counts nothing, if the
+// member would exceed maxMessages or maxBytes.
 func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
 	if !m.env.total.take(h.size(), maxMessages, maxBytes) {
 		return false
@@ -97,7 +98,7 @@ func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
 	return true
 }
 
-// unhold removes h from the counts of queued messages and bytes.
+// unhold releases the queue capacity of the message h.
 func (m *mailboxes) unhold(h *held) {
 	m.held--
 	m.heldBytes -= h.size()
@@ -107,7 +108,7 @@ func (m *mailboxes) unhold(h *held) {
 // queued returns the number of queued messages, excluding those that wait for a state change.
 func (m *mailboxes) queued() int { return m.held - m.waiting }
 
-// full returns the answer to a message that hold has refused.
+// full returns the overload error for a message that does not fit into the member's queues.
 func (m *mailboxes) full() Result {
 	return overloaded("member %s holds %d messages", m.env.cfg.Self, m.env.total.messages.Load())
 }
@@ -116,13 +117,14 @@ func overloaded(format string, args ...any) Result {
 	return Result{Code: CodeOverloaded, Text: fmt.Sprintf(format, args...)}
 }
 
-// reserveFraction is the divisor for two limits on queued messages. One key may use at most
-// 1/reserveFraction of the byte budget. The same fraction of the total capacity is reserved for
-// keys that are not busy, so that slow keys cannot starve the others.
+// reserveFraction keeps busy keys from starving the others of queue capacity. One key may use at
+// most 1/reserveFraction of the member's limit on queued bytes. The same fraction of the total
+// capacity is reserved for keys that are not busy.
 const reserveFraction = 4
 
-// limitsFor returns the member-wide limits on queued messages that apply to a new message for a,
-// which may be nil. A busy activation may not use the reserved capacity.
+// limitsFor returns the member-wide limits on queued messages and bytes that apply to a new
+// message for an activation, which may be nil. They are lower for a busy activation, so that some
+// capacity remains for the others.
 func (m *mailboxes) limitsFor(a *activation) (messages, bytes int) {
 	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
 	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
@@ -167,8 +169,9 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	return n >= maximum
 }
 
-// watchDeadline ensures that expireHeld runs for the activation no later than at. One timer serves
-// all of its messages. Timers cannot be cancelled, so none is set more than maxTimerDelay ahead.
+// watchDeadline sets a timer so that the activation's messages are checked for expiry no later
+// than the given time. One timer serves all of its messages. Timers cannot be cancelled, so none
+// is set more than maxTimerDelay ahead.
 func (m *mailboxes) watchDeadline(a *activation, at Time) {
 	if at = min(at, m.env.now+maxTimerDelay); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
 		a.watched = max(at, 1)

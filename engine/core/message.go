@@ -18,7 +18,7 @@ type Message struct {
 	came     Time // when it was parked to wait for a placement; 0: it was not
 }
 
-// Body is one of the message kinds below.
+// Body is the payload of a message between members. Each kind of message has its own type.
 type Body interface{ Kind() Kind }
 
 // Kind identifies the type of a Body on the wire.
@@ -50,7 +50,7 @@ const (
 	KindCompared
 )
 
-// Ask carries a caller's message to the owner.
+// Ask carries a call from the member at which it was made to the owner of its key.
 type Ask struct {
 	ID uint64 // the sender's ID for this attempt; 0: nobody waits for an answer
 	Request
@@ -60,25 +60,26 @@ type Ask struct {
 	Deadline Time          // encoded on the wire as the time remaining
 }
 
-// A first attempt may spend up to freshOnWay in transit and freshWaiting in queues before it is
-// treated as a possible retry. This leaves one gap, see docs/guarantees.md: the caller retries
-// sooner than that, and the key drops the request from its dedup table sooner still.
+// These delays decide whether a request still counts as a first attempt. After more than
+// freshOnWay in transit or freshWaiting in queues, its caller may have retried it elsewhere, so it
+// is treated as a possible duplicate. This leaves one gap, see docs/guarantees.md: the caller
+// retries sooner than that, and the key drops the request from its dedup table sooner still.
 const (
 	freshOnWay   = 200 * time.Millisecond
 	freshWaiting = 500 * time.Millisecond
 )
 
-// Delayed records that the message spent d longer in transit than usual, by adding d to Tried. It
-// affects only messages with an idempotency key, and ignores a short delay of a first attempt.
-// During a long delay, a retry may have been executed elsewhere and already dropped from the dedup
-// table.
+// Delayed adds d, an unusual delay in transit, to the age of the request (Tried). During a long
+// delay, a retry may have been executed elsewhere and already dropped from the dedup table.
+// Delayed affects only messages with an idempotency key, and ignores a short delay of a first
+// attempt.
 func (a *Ask) Delayed(d time.Duration) {
 	if a.IdempotencyKey != "" && (a.Tried > 0 || d > freshOnWay) {
 		a.Tried = longer(a.Tried, d)
 	}
 }
 
-// Answer answers an Ask.
+// Answer carries the result of a call back to the member that sent it in an Ask.
 type Answer struct {
 	ID     uint64
 	Result Result
@@ -93,8 +94,9 @@ type Prepare struct {
 	Have  Stamp
 }
 
-// Promise answers a Prepare with CodeOK, CodeRefused (Promised is higher), CodeReceiving, CodeMoved
-// or CodeStale.
+// Promise is a replica's answer to a request to promise an epoch (Prepare). It includes the
+// replica's state if that is newer than the owner's. Code is CodeOK, CodeRefused (a higher epoch
+// is promised), CodeReceiving, CodeMoved or CodeStale.
 type Promise struct {
 	Op       uint64
 	Key      Key
@@ -116,8 +118,8 @@ type Accept struct {
 	Removed []string // names of removed pages
 }
 
-// Accepted answers an Accept with CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving,
-// CodeMoved or CodeStale.
+// Accepted tells the owner whether a replica has stored a commit. It answers an Accept with
+// CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving, CodeMoved or CodeStale.
 type Accepted struct {
 	Op       uint64
 	Key      Key // Key and Promised may be zero with CodeOK
@@ -125,18 +127,19 @@ type Accepted struct {
 	Promised Epoch
 }
 
-// Confirm asks replicas whether an epoch still holds: they must not have promised a higher one.
+// Confirm asks replicas whether the owner's epoch still holds, so that it may answer reads. They
+// must not have promised a higher one.
 type Confirm struct {
 	Op    uint64
 	Key   Key
 	Epoch Epoch
 }
 
-// Confirmed answers a Confirm with CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or
-// CodeStale.
+// Confirmed tells the owner whether a replica still accepts its epoch. It answers a Confirm with
+// CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or CodeStale.
 type Confirmed Accepted
 
-// PullMode is the purpose of a Pull.
+// PullMode says what a pull is for: a bulk copy, the switch stage, or a refill.
 type PullMode uint8
 
 const (
@@ -172,7 +175,8 @@ type Pull struct {
 
 func (b *Pull) width() width { return width{b.Replicas, b.NextReplicas} }
 
-// SentCopy is a copy in a message, with its pages if Has is true.
+// SentCopy is a key's copy as it is sent to another member: its promise and stamp, and its pages
+// if Has is true.
 type SentCopy struct {
 	Key   Key
 	Meta  CopyMeta
@@ -180,9 +184,9 @@ type SentCopy struct {
 	Pages []Page
 }
 
-// Pulled answers a Pull for the tokens From to To, inclusive. This range never wraps around. If
-// Done is true, it ends at the highest token. For a bulk copy, only To counts: the answer covers the
-// Ranges of the Pull up to that token.
+// Pulled is a source's answer to a pull: its copies for the tokens From to To, inclusive. This
+// range never wraps around. If Done is true, it ends at the highest token. For a bulk copy, only
+// To counts: the answer covers the Ranges of the Pull up to that token.
 //
 // CodeReceiving means that the source is refilling itself; Empty then reports that it has filled
 // nothing yet. CodeStale means that the source is at a different version or step. CodeMoved means
@@ -201,14 +205,16 @@ type Pulled struct {
 	Entries []SentCopy
 }
 
-// Fetch asks for whole copies of some keys.
+// Fetch asks a source for the whole copies of some keys, after a pull has shown that the source's
+// are newer than the receiver's.
 type Fetch struct {
 	Session uint64
 	Seq     uint64
 	Keys    []Key
 }
 
-// Fetched answers a Fetch. Rest lists the keys whose copies did not fit.
+// Fetched carries the whole copies that a receiver has asked for in a Fetch. Rest lists the keys
+// whose copies did not fit.
 type Fetched struct {
 	Session uint64
 	Seq     uint64
@@ -224,7 +230,8 @@ type Compare struct {
 	Digests []Digest
 }
 
-// Compared answers a Compare, digest by digest.
+// Compared answers a Compare: it tells for each range whether the replica's copies differ from the
+// sender's.
 type Compared struct {
 	Seq     uint64
 	Differs []bool
@@ -238,9 +245,10 @@ type Offer struct {
 	Entries []SentCopy
 }
 
-// Offered answers an Offer, entry by entry. CodeOK means that the replica's copy is not older than
-// the offered one. CodeNeedFull asks for the pages. CodeRefused means that a higher epoch is
-// promised. CodeReceiving, CodeMoved and CodeStale mean the same as in other answers.
+// Offered tells the sender of an Offer, for each copy, whether the replica holds it now. CodeOK
+// means that the replica's copy is not older than the offered one. CodeNeedFull asks for the
+// pages. CodeRefused means that a higher epoch is promised. CodeReceiving, CodeMoved and CodeStale
+// mean the same as in other answers.
 type Offered struct {
 	Seq     uint64
 	Answers []OfferAnswer
@@ -261,7 +269,8 @@ type Release struct {
 	Revision uint64 // of the placement that makes the sender the owner
 }
 
-// Released answers a Release: the key has no activation at the former owner any more.
+// Released tells the new owner of a key that the former owner has no activation of it any more. It
+// answers a Release.
 type Released struct {
 	Op  uint64
 	Key Key
@@ -275,8 +284,8 @@ type Empty struct {
 	Copies []SentCopy // without pages
 }
 
-// Emptied answers an Empty. Kept lists the keys that cannot be garbage-collected yet, each with
-// the answering member's own metadata.
+// Emptied is a replica's answer to the question whether some tombstones may be garbage-collected
+// (Empty). Kept lists those that may not be yet, each with the replica's own promise and stamp.
 type Emptied struct {
 	Seq  uint64
 	Kept []SentCopy // without pages

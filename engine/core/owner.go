@@ -57,15 +57,17 @@ const (
 	receivingWait = 12 * ms
 )
 
-// tick expires old read leases and counts of hot keys, and continues the scan that review started.
+// tick expires old read leases and counts of hot keys, and continues to adapt the activations to a
+// new placement.
 func (o *owner) tick() {
 	o.readLeases.tell(revokeInterval)
 	o.hot.turn(o.env.now)
 	o.reviewSome()
 }
 
-// doubtOwnership is called when other members may have owned this member's keys until now. It
-// revokes the read leases, and restarts the expiry of histories.
+// doubtOwnership discards what relies on this member having owned its keys without interruption,
+// because others may have owned them. It revokes the read leases, and restarts the expiry of the
+// changes that are kept for watchers.
 func (o *owner) doubtOwnership() {
 	o.readLeases.doubt()
 	clear(o.histories)
@@ -92,8 +94,8 @@ func (o *owner) activationOf(k Key) *activation {
 	return nil
 }
 
-// acquire continues an activation whose copy has been loaded. It asks the former owner to release the
-// key, or asks the replicas for promises at once.
+// acquire begins to take over a key for a new activation, once its copy is loaded. It asks the
+// former owner to release the key, or asks the replicas for promises at once.
 func (o *owner) acquire(a *activation) {
 	former := o.cluster.formerOwner(a.slot)
 	if !o.cluster.canRelease(former) {
@@ -205,9 +207,9 @@ func (o *owner) opened(a *activation) {
 	o.resumeWork(a)
 }
 
-// resumeWork restarts the background work that a key's ActivePage calls for. Nothing
-// else would: the sweep skips keys that have an activation, and the message that started this
-// activation may never reach the actor.
+// resumeWork restarts the background work of a new activation whose key has the @active marker.
+// Nothing else would: the sweep skips keys that have an activation, and the message that started
+// this activation may never reach the actor.
 func (o *owner) resumeWork(a *activation) {
 	if a.ending != "" {
 		return
@@ -278,8 +280,8 @@ func (o *owner) windDown(a *activation, reason string) {
 	o.settle(a)
 }
 
-// settle ends an activation that is winding down, once it has no work in progress. For any other
-// idle activation it frees the work struct.
+// settle cleans up once an activation has no work in progress. It ends the activation if that is
+// winding down, and otherwise frees the memory that only a busy one needs.
 func (o *owner) settle(a *activation) {
 	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
 		o.end(a, a.ending)
@@ -350,8 +352,8 @@ func (o *owner) idleTimeout(a *activation) time.Duration {
 	return d
 }
 
-// idle ends an activation that has had no messages for its idle timeout. If the key has an
-// ActivePage, the runner is asked first.
+// idle ends an activation that has had no messages for its idle timeout. If the key has background
+// work, the runner is asked first.
 func (o *owner) idle(a *activation) {
 	d := o.idleTimeout(a)
 	if d == 0 {
@@ -385,14 +387,16 @@ func (o *owner) evict(s *slot) {
 	}
 }
 
-// maxIdleCheckInterval bounds the time for which the idle timer of an evicted activation takes memory.
+// maxIdleCheckInterval is the longest time between two checks whether an activation is idle. It
+// bounds how long the timer of an evicted activation takes memory.
 const maxIdleCheckInterval = 30 * time.Second
 
 // idleSteps sets the granularity of idle timers: they are rounded up to a multiple of 1/idleSteps
 // of the timeout. They are long-lived, and take less memory if many share a firing time.
 const idleSteps = 128
 
-// watchIdle schedules the next idle check of an activation that may become idle after d.
+// watchIdle sets a timer to check whether an activation has reached its idle timeout, after d or
+// after maxIdleCheckInterval if that is shorter.
 func (o *owner) watchIdle(a *activation, d time.Duration) {
 	d = min(d, maxIdleCheckInterval)
 	step := max(Time(d)/idleSteps, 1)

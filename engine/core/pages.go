@@ -274,7 +274,8 @@ func sameNames(a, b []Page) bool {
 	return true
 }
 
-// mergeBlock merges changes into one block.
+// mergeBlock adds, replaces and removes pages in block b. It splits the block if it grows too
+// large, and joins it with the previous one if it gets small.
 func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	block := m.blocks[b]
 	n, size := len(block), pageBytes(block)
@@ -297,7 +298,8 @@ func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	}
 }
 
-// editPages is like mergePages, but modifies ps in place. It is used when there are few changes.
+// editPages adds, replaces and removes pages in the sorted slice ps, in place, and returns the
+// result. It is used instead of mergePages when there are few changes.
 func editPages(ps, changed []Page, removed []string) []Page {
 	for _, name := range removed {
 		if i, ok := searchPages(ps, name); ok {
@@ -355,7 +357,8 @@ func mergePages(old, changed []Page, removed []string) []Page {
 // Smaller pages of one message share blocks of memory.
 const LargeData = 4 << 10
 
-// clonePages returns a copy of decoded pages that does not keep their message's blocks alive.
+// clonePages copies pages that were decoded from a message, so that keeping them does not keep the
+// memory of the whole message alive.
 func clonePages(ps []Page) []Page {
 	ps = slices.Clone(ps)
 	for i := range ps {

@@ -16,8 +16,8 @@ type parked struct {
 	ready    queue[Message] // messages whose placement has arrived
 }
 
-// release moves all parked messages to the ready queue. It is called when a newer placement has
-// been adopted.
+// release queues the requests that were waiting for a newer placement to be handled again. It is
+// called when one has been adopted.
 func (p *parked) release() {
 	rest := p.ready // these arrived after the parked messages, so they stay behind them
 	p.ready = queue[Message]{}
@@ -31,12 +31,13 @@ func (p *parked) release() {
 	p.messages = nil
 }
 
-// maxParked is the maximum number of parked messages on a member, across all shards.
+// maxParked is the maximum number of messages that may wait for a newer placement on a member,
+// across all shards.
 const maxParked = 8192
 
-// add parks a request until this member has caught up. If the buffer is full, the request is
-// dropped. An Ask is then answered with CodeOverloaded, so that its sender knows that it did not
-// run. Requests to replicas get no answer, because their senders retry them.
+// add buffers a request until this member has the sender's placement. If the buffer is full, the
+// request is dropped. A call (Ask) is then answered with CodeOverloaded, so that its sender knows
+// that it did not run. Requests to replicas get no answer, because their senders retry them.
 func (p *parked) add(m Message) {
 	b, ask := m.Body.(*Ask)
 	switch {
@@ -51,14 +52,14 @@ func (p *parked) add(m Message) {
 	}
 }
 
-// kept returns m with the current time recorded as the start of its wait.
+// kept returns m stamped with the current time, as the start of its wait for a newer placement.
 func (p *parked) kept(m Message) Message {
 	m.came = max(p.env.now, 1)
 	return m
 }
 
-// watch sets the expiry timer to deadline, unless it is already set to fire sooner. One timer
-// serves all parked messages.
+// watch sets the timer that expires the calls waiting for a newer placement, unless it already
+// fires before deadline. One timer serves all of them.
 func (p *parked) watch(deadline Time) {
 	if p.expires == 0 || deadline < p.expires {
 		p.expires = max(deadline, 1)
@@ -66,8 +67,9 @@ func (p *parked) watch(deadline Time) {
 	}
 }
 
-// expire answers parked Asks whose deadline has passed with CodeUnavailable. Many may have the
-// same deadline, so one call handles a bounded number and sets the timer again for the others.
+// expire fails the calls whose deadline has passed while they waited for a newer placement, with
+// CodeUnavailable. Many may have the same deadline, so it handles a bounded number and sets the
+// timer again for the others.
 func (p *parked) expire() {
 	if p.expires == 0 || p.expires > p.env.now {
 		return // stale timer: its deadline is no longer the earliest one

@@ -14,11 +14,12 @@ type permitPool struct {
 	queue []int // shards that wait for a permit, oldest first
 }
 
-// maxPermitTime is how long a shard may reuse its permits for further pulls. After that it must
-// release its idle permits and queue again.
+// maxPermitTime is how long a shard may reuse its permits for concurrent pulls. After that it must
+// release the idle ones and queue again, so that other shards get their turn.
 const maxPermitTime = 100 * ms
 
-// shardPermits is one shard's handle on the permitPool semaphore.
+// shardPermits is one shard's handle on the semaphore that limits the concurrent pulls of a
+// member.
 type shardPermits struct {
 	*permitPool
 	shard  int
@@ -28,9 +29,9 @@ type shardPermits struct {
 	denied bool // it was denied a permit since its last tick
 }
 
-// take tries to acquire one of maximum permits, and reports whether it succeeded. If not, the
-// shard is queued. It must call take again on each tick to stay in the queue, and should do so as
-// soon as due reports true.
+// take tries to acquire a permit for one pull, of which the member has the given maximum, and
+// reports whether it succeeded. If not, the shard is queued. It must call take again on each tick
+// to stay in the queue, and should do so as soon as due reports true.
 func (t *shardPermits) take(now Time, maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,7 +50,7 @@ func (t *shardPermits) take(now Time, maximum int) bool {
 	return true
 }
 
-// due reports whether the shard is queued and take would now succeed.
+// due reports whether the shard is waiting for a pull permit and could get one now.
 func (t *shardPermits) due(maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,7 +62,8 @@ func (t *shardPermits) due(maximum int) bool {
 // after those ahead of it have been served. The caller must hold mu.
 func (t *permitPool) isAvailable(position, maximum int) bool { return t.taken+position < maximum }
 
-// keep releases the shard's idle permits. It keeps open permits, one for each pull in flight.
+// keep releases the shard's idle pull permits. The argument is the number of pulls in flight, each
+// of which keeps its permit.
 func (t *shardPermits) keep(open int) {
 	if t.held == open {
 		return
@@ -72,8 +74,8 @@ func (t *shardPermits) keep(open int) {
 	t.held = open
 }
 
-// tick is called at the end of each of the shard's ticks. It releases idle permits, and removes
-// the shard from the queue unless it was denied a permit since the last tick.
+// tick gives up what the shard no longer needs, at the end of each tick: its idle pull permits,
+// and its place in the queue unless it was denied a permit since the last tick.
 func (t *shardPermits) tick(open int) {
 	t.keep(open)
 	if t.queued && !t.denied {

@@ -8,7 +8,8 @@ import (
 	"chainmail/ring"
 )
 
-// placement is a Placement together with this member's Assignment and other derived data.
+// placement is a Placement together with what this member derives from it: its rings, the member's
+// token ranges, and how it differs from the previous one.
 type placement struct {
 	*Placement
 	*Assignment
@@ -36,14 +37,16 @@ type placement struct {
 	lastListed *MemberInfo // cache for lists; consecutive messages mostly have the same sender
 }
 
-// width holds the number of replicas that the keys of a type have on Base and on Next.
+// width holds the number of replicas that the keys of a type have on the base ring and on the next
+// ring.
 type width struct{ base, next int }
 
 func (w width) compare(o width) int {
 	return cmp.Or(cmp.Compare(w.base, o.base), cmp.Compare(w.next, o.next))
 }
 
-// newPlacement returns the placement that follows old, which may be nil.
+// newPlacement derives this member's rings and token ranges from v, and notes how v differs from
+// the previous placement, old, which may be nil.
 func newPlacement(v *Placement, old *placement, self string) (p *placement, err error) {
 	p = &placement{Placement: v}
 	var previous *Assignment
@@ -85,7 +88,8 @@ func (p *placement) where() string {
 	return p.named
 }
 
-// sameLayout reports whether two placements have the same replica counts and Kept lists.
+// sameLayout reports whether two placements derive replica sets from a ring in the same way: they
+// have the same replica counts, and the same members retain their single-replica keys (see Kept).
 func sameLayout(a, b *Placement) bool {
 	return slices.EqualFunc(a.Kept, b.Kept, Kept.equal) && slices.EqualFunc(a.NextKept, b.NextKept, Kept.equal) && sameCounts(a, b)
 }
@@ -165,8 +169,8 @@ func (p *placement) sets(t ring.Token, w width) (s, sn []string) {
 }
 
 // owner selects the owner from the replica set s. Candidates are the members that are neither down
-// nor refilling and can run the type. It returns the first candidate without MemberInfo.Yields, or
-// else the first candidate, or "" if there is none.
+// nor refilling and can run the type. It returns the first candidate that is not starting or
+// stopping, or else the first candidate, or "" if there is none.
 func (p *placement) owner(s []string, typ string) string {
 	owner := ""
 	for _, id := range s {
@@ -221,9 +225,9 @@ func equalSets(a, b []string) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) || slices.Equal(a, b)
 }
 
-// quiet reports whether two placements are equal in every field that this member acts on. That is
-// true for most new revisions, for example when one only records a progress report, or a submitted
-// change that has not begun.
+// quiet reports whether the new placement p needs no action, because it equals the old one in
+// every field that this member acts on. That is true for most new revisions, for example when one
+// only records a progress report, or a submitted change that has not begun.
 func quiet(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
@@ -246,8 +250,9 @@ func (p *placement) sameOwners(old *placement) bool {
 		sameTypes(p.Placement, old.Placement)
 }
 
-// sameQuorums reports whether every key has the same owner, the same quorums and the same fence
-// (see placed.fence) as in old, the previous placement.
+// sameQuorums reports whether activations can continue unchanged after old, the previous
+// placement. Every key must have the same owner, the same quorums, and the same oldest placement
+// version that its replicas accept (placed.fence).
 func (p *placement) sameQuorums(old *placement) bool {
 	return !p.trimmed && !p.fencesAll && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
 }

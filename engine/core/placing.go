@@ -69,16 +69,16 @@ func (c *cluster) enter(v *Placement) bool {
 	return true
 }
 
-// placeAgain starts a new generation and invalidates all cached key locations. It is called
-// whenever keys may have moved.
+// placeAgain invalidates the cached replica sets and owners of all keys, by starting a new
+// generation. It is called whenever keys may have moved.
 func (c *cluster) placeAgain() {
 	c.gen++
 	c.arcs.clear()
 	clear(c.known)
 }
 
-// placed is the location of the keys of one token range (an arc) in one generation: their replica
-// sets and their owner. It is immutable and shared by many keys.
+// placed says where the keys of one token range are located: their replica sets and their owner.
+// It is immutable, shared by many keys, and valid until keys may have moved.
 type placed struct {
 	// s is the replica set on Base. sn is the set on Next in the switch stage, and otherwise the
 	// same slice as s. A quorum is needed in both.
@@ -95,18 +95,20 @@ type placed struct {
 	gen   uint64 // value of cluster.gen for which this location is valid
 }
 
-// sameSets reports whether two locations of token ranges are equal. The fields that it does not
-// compare are derived from those that it does.
+// sameSets reports whether two token ranges have the same replica sets and everything else that
+// locates their keys, so that they can share one value. The fields that it does not compare are
+// derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
 	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
-// recentPlaces is the size of the cache that lets arcs share equal locations. Each shard of a
-// member has about a thousand arcs, but a small cluster has only a few distinct locations.
+// recentPlaces is the size of the cache that lets token ranges with equal replica sets share one
+// placed value. Each shard of a member has about a thousand ranges, but a small cluster has only a
+// few distinct values.
 const recentPlaces = 256
 
-// shared interns p. It returns a shared location with the replica sets of p and with the derived
-// fields set (see derive).
+// shared interns p, so that token ranges with equal replica sets share one value. The result also
+// has the owner and the other derived fields set.
 func (c *cluster) shared(p placed) *placed {
 	h := p.fence
 	for _, set := range [...][]string{p.s, p.coming} {
@@ -123,8 +125,8 @@ func (c *cluster) shared(p placed) *placed {
 	return *recent
 }
 
-// derive sets the fields of p that are computed from its replica sets: inBase, counts, up and
-// owner.
+// derive computes from the replica sets of p which replicas are up, which one is the owner, and
+// whether this member is among them.
 func (c *cluster) derive(p *placed, typ string) {
 	p.inBase = slices.Contains(p.s, c.env.cfg.Self)
 	p.counts = p.inBase || slices.Contains(p.sn, c.env.cfg.Self)
@@ -132,8 +134,8 @@ func (c *cluster) derive(p *placed, typ string) {
 	p.owner, _ = c.ownerBy(&c.links, p, typ)
 }
 
-// listRings recomputes c.rings. The list is short, because consecutive placements mostly share
-// their rings.
+// listRings collects the distinct rings of the current and recent placements in c.rings. The list
+// is short, because consecutive placements mostly share their rings.
 func (c *cluster) listRings() {
 	all := c.placement.rings()
 	for _, h := range c.hist {
@@ -145,10 +147,10 @@ func (c *cluster) listRings() {
 	c.rings = distinctRings(all)
 }
 
-// maxHist is the maximum number of adopted placements that are kept to compute fences and former
-// owners. Every key is assumed to have changed at the oldest one. The history is trimmed by half
-// at a time, because each trim may raise the fences of all keys, and all operations in flight are
-// then resent.
+// maxHist is the maximum number of recent placements that are kept, to find a key's former owner
+// and the version at which its replica sets last changed (its fence). Every key is assumed to have
+// changed at the oldest one. The history is trimmed by half at a time, because each trim may raise
+// the fences of all keys, and all operations in flight are then resent.
 const maxHist = 24
 
 type pushMark struct {
@@ -156,11 +158,12 @@ type pushMark struct {
 	at       Time
 }
 
-// registered reports whether the placement lists the incarnation and the start ID (Config.Start)
-// of this process. Until it does, the member answers no replication messages, because its store
-// may have been restored from an older state that lacks later promises and writes. The Raft state
-// machine refuses to register such a start. If a crash only kept some writes from reaching the
-// store, the other members offer them once they see that this member has restarted.
+// registered reports whether the placement lists this very process of the member: its incarnation
+// and its start ID (Config.Start). Until it does, the member answers no replication messages,
+// because its store may have been restored from an older state that lacks later promises and
+// writes. The Raft state machine refuses to register such a start. If a crash only kept some
+// writes from reaching the store, the other members offer them once they see that this member has
+// restarted.
 func (c *cluster) registered() bool {
 	if c.placement == nil {
 		return false
@@ -177,7 +180,8 @@ func (c *cluster) result(code Code, text string) Result {
 	return r
 }
 
-// refuse answers the Ask that member to has sent as id with an error.
+// refuse sends an error as the answer to a call from another member. id is that member's ID for
+// the call.
 func (c *cluster) refuse(to string, id uint64, code Code, text string) {
 	c.send(to, &Answer{ID: id, Result: c.result(code, text)})
 }
@@ -232,7 +236,8 @@ func (c *cluster) send(to string, b Body) {
 	}
 }
 
-// place returns the current location of a slot's key. The result is cached in the slot.
+// place returns the current replica sets and owner of a slot's key. The result is cached in the
+// slot.
 func (c *cluster) place(s *slot) *placed {
 	if s.placed == nil || s.placed.gen != c.gen {
 		s.placed = c.placeKey(s.token, s.id)
@@ -240,7 +245,7 @@ func (c *cluster) place(s *slot) *placed {
 	return s.placed
 }
 
-// placeKey returns the current location of the key k, whose token is t.
+// placeKey returns the current replica sets and owner of the key k, whose token is t.
 func (c *cluster) placeKey(t ring.Token, k Key) *placed {
 	w := c.placement.width(k.Type)
 	if w.base == Pinned {
@@ -249,16 +254,17 @@ func (c *cluster) placeKey(t ring.Token, k Key) *placed {
 	return c.placeKnown(c.placeToken(t, w), k.Type)
 }
 
-// Pinned is the value in Placement.Replicas for a type with pinned keys. A pinned key is named
-// "key@member" and has a single copy, on that member. Its token does not affect its location.
+// Pinned is the special replica count that marks an actor type as having pinned keys. A pinned key
+// is named "key@member" and has a single copy, on that member. Its token does not affect its
+// location.
 const Pinned = -1
 
 // PinnedTo returns the member that a pinned key names. That is the part of the key's name after the
 // last "@", or the whole name if it has no "@".
 func PinnedTo(k Key) string { return k.Name[strings.LastIndexByte(k.Name, '@')+1:] }
 
-// placePinned returns the location of a pinned key. All keys of a type that are pinned to the same
-// member share one location.
+// placePinned returns the replica set and owner of a pinned key. All keys of a type that are
+// pinned to the same member share one cached result.
 func (c *cluster) placePinned(k Key) *placed {
 	at := knownPlace{typ: k.Type, member: PinnedTo(k)}
 	if p := c.known[at]; p != nil {
@@ -271,8 +277,8 @@ func (c *cluster) placePinned(k Key) *placed {
 	return p
 }
 
-// pinnedTo computes the location of the keys that are pinned to member id. The member holds them
-// as long as it is on Base, Next or Target.
+// pinnedTo computes the replica set and owner of the keys that are pinned to the given member. The
+// member holds them as long as it is on the base, next or target ring.
 func (c *cluster) pinnedTo(id, typ string) *placed {
 	v := c.placement
 	p := &placed{fence: c.hist[0].Version, gen: c.gen}
@@ -310,12 +316,13 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	return a.placed
 }
 
-// hasCounted reports whether a member was part of quorums in some placement of the history.
+// hasCounted reports whether a member was part of quorums in the current or a recent placement.
 func (c *cluster) hasCounted(id string) bool {
 	return slices.ContainsFunc(c.hist, func(h *placement) bool { return h.base.Has(id) || h.Stage == Switch && h.next.Has(id) })
 }
 
-// fence computes placed.fence for token t from the history of placements.
+// fence returns the last placement version at which the replica sets of token t changed, or may
+// have. Replicas reject requests that were sent under an older version.
 func (c *cluster) fence(t ring.Token, w width) uint64 {
 	i := len(c.hist) - 1
 	for ; i > 0; i-- {

@@ -30,21 +30,22 @@ const (
 	maxRepairDelay = 8000 * ms
 )
 
-// newOp begins a new operation of an activation, in place of the one that it may have.
+// newOp prepares an activation to send a new request to other members. It discards the answers to
+// the previous request, and assigns a new operation number.
 func (pr *proposer) newOp(a *activation) {
 	clear(a.answers)
 	a.answers = a.answers[:0]
 	pr.renumber(a)
 }
 
-// closeOp stops waiting for answers to the activation's operation.
+// closeOp stops waiting for answers to the activation's outstanding request.
 func (pr *proposer) closeOp(a *activation) {
 	delete(pr.byOp, a.op)
 	a.op = 0
 }
 
-// renumber gives the activation's operation a new number. Late answers name the old number and are
-// ignored.
+// renumber gives the activation's outstanding request a new operation number, so that late answers
+// to the old one are ignored.
 func (pr *proposer) renumber(a *activation) {
 	pr.closeOp(a)
 	a.op = pr.env.nextOp()
@@ -52,8 +53,8 @@ func (pr *proposer) renumber(a *activation) {
 	a.due = 0
 }
 
-// wake schedules a call of owner.again for the activation's operation after d, unless an earlier one is
-// already scheduled. So several answers that ask for a retry cause only one resend.
+// wake sets the timer that retries the activation's outstanding request after d, unless it already
+// fires sooner. So several answers that ask for a retry cause only one resend.
 func (pr *proposer) wake(a *activation, d Time) {
 	if a.due != 0 && a.due <= pr.env.now+d {
 		return
@@ -92,7 +93,8 @@ func (pr *proposer) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
 	}
 }
 
-// pause abandons the current Prepare, and schedules one with a new epoch after d, with jitter.
+// pause backs off after a replica has refused to promise an epoch. It abandons the current
+// Prepare, and schedules one with a new epoch after about d.
 func (pr *proposer) pause(a *activation, d Time) {
 	pr.renumber(a)
 	a.state = preparing
@@ -182,8 +184,8 @@ func (pr *proposer) caughtUp(a *activation, from string, code Code) bool {
 	return true
 }
 
-// agreed records a late answer to the last round. Once all replicas have acknowledged the round,
-// it clears a.missed, because no repair is needed.
+// agreed records a replica's answer that arrives after its round has reached a quorum. Once all
+// replicas have acknowledged the round, none needs a repair any more.
 func (pr *proposer) agreed(a *activation, from string, code Code) {
 	if pr.caughtUp(a, from, code) {
 		a.missed = false
@@ -206,8 +208,8 @@ func (pr *proposer) repair(a *activation) {
 	a.tries++
 }
 
-// reviewRound resends the operation in flight under a new number if the key's quorums have
-// changed. Answers given under different quorum configurations must not be counted together.
+// reviewRound restarts the activation's request in flight if the key's quorums have changed.
+// Answers given under different quorum configurations must not be counted together.
 func (pr *proposer) reviewRound(a *activation, p *placed) {
 	if a.version == p.fence || a.round == nil && a.op == 0 {
 		return

@@ -38,7 +38,7 @@ func (c *Core) Fragile() bool {
 	return p == nil || slices.ContainsFunc(p.widths, few) || slices.ContainsFunc(p.Members, lost)
 }
 
-// Stats returns the current counts.
+// Stats returns a snapshot of the Core's counters and status.
 func (c *Core) Stats() Stats {
 	s := Stats{
 		Activations: len(c.owner.acts), Calls: len(c.callers.calls),
@@ -70,9 +70,10 @@ func (s *Stats) Add(o Stats) {
 	s.CacheHits, s.CacheMisses = s.CacheHits+o.CacheHits, s.CacheMisses+o.CacheMisses
 }
 
-// Busy returns the number of messages that are queued or running at activations here, plus the
-// rounds in flight. It adds 1 while the activations are still being checked against a new
-// placement, because some may have to end. Watchers that wait for a change are not counted.
+// Busy returns how much work the activations here have in progress: the messages that are queued
+// or running, plus the rounds in flight. It adds 1 while the activations are still being checked
+// against a new placement, because some may have to end. Watchers that wait for a change are not
+// counted.
 func (c *Core) Busy() int {
 	n := c.owner.mailboxes.queued() + len(c.owner.running) + c.owner.rounds
 	if c.owner.order.next != nil {
@@ -168,8 +169,9 @@ type Standing struct {
 	Gained  bool   // it has all keys that it gains in the active step
 }
 
-// And combines the Standing of two shards of a member. A flag is true if it is true in both. If
-// the versions differ, the result is the zero Standing.
+// And merges two shards' reports of which keys they have complete data for, into one for the
+// member. A flag is true if it is true in both. If the versions differ, the result is the zero
+// Standing.
 func (s Standing) And(o Standing) Standing {
 	if s.Version != o.Version {
 		return Standing{}
@@ -177,7 +179,8 @@ func (s Standing) And(o Standing) Standing {
 	return Standing{s.Version, s.Holds && o.Holds, s.Gained && o.Gained}
 }
 
-// Standing returns this shard's Standing, or the zero value if the member is not registered.
+// Standing reports for which keys this shard has complete data. It returns the zero value if the
+// placement does not list this process yet.
 func (c *Core) Standing() Standing {
 	if !c.cluster.registered() {
 		return Standing{}
@@ -186,11 +189,12 @@ func (c *Core) Standing() Standing {
 	return Standing{c.cluster.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
 }
 
-// bytesPerCopy converts the size of pages into work budget: reading this many bytes takes about as long
-// as finding one copy.
+// bytesPerCopy is how many bytes of pages count as one more copy against the work budget of a
+// listing. Reading that many takes about as long as finding one copy.
 const bytesPerCopy = 2 << 10
 
-// CopyQuery selects the copies of a Listing.
+// CopyQuery selects which of a member's copies Core.Copies lists: by index, actor type and range
+// of names.
 type CopyQuery struct {
 	Index  Index // ByName, Pending, DeadLetters or ByTerm
 	Type   string
@@ -339,8 +343,9 @@ func (r *receiver) progress(f *session) FillProgress {
 	return p
 }
 
-// TimeLeft extrapolates how long the bulk copy or the comparison will still take. It returns 0 if that is
-// unknown. Use it on a result of JoinProgress, because the shards of a member advance unevenly.
+// TimeLeft estimates how long the current phase of a fill will still take: the bulk copy, or the
+// comparison of range digests after it. It returns 0 if that is unknown. Use it on a result of
+// JoinProgress, because the shards of a member advance unevenly.
 func (p FillProgress) TimeLeft() time.Duration {
 	extrapolate := func(elapsed time.Duration, fraction float64) time.Duration {
 		if fraction <= 0 {

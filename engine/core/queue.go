@@ -12,7 +12,8 @@ type queue[T any] struct {
 
 const queueBlock = 1024
 
-// queueKept is the maximum capacity of a block that an empty queue keeps for reuse.
+// queueKept is the capacity, in elements, of the largest block of memory that an empty queue keeps
+// for reuse.
 const queueKept = 64
 
 func (q *queue[T]) len() int { return q.n }

@@ -8,8 +8,8 @@ import (
 // rateBurst is the burst size of the transfer rate limit, in bytes, for all shards together.
 const rateBurst = 1 << 20
 
-// throttledBytesPerSecond is the transfer rate limit during a Throttle. It is not zero, because the writes
-// of callers alone may keep a store behind.
+// throttledBytesPerSecond limits the rate of pulls while the store's compactions are behind. It is
+// not zero, because the writes of callers alone may keep a store behind.
 const throttledBytesPerSecond = 1 << 20
 
 // credit is a shard's token bucket for the transfer rate limit in one direction: how many bytes it may
@@ -23,19 +23,20 @@ type credit struct {
 	isOn    bool // there was a limit at the last call of earn
 }
 
-// surplus collects the credit that overflows from full buckets. Shards with negative credit draw
-// on it, so that a few large keys can still use the member's whole rate.
+// surplus pools the transfer rate that a member's shards leave unused. Shards that have overdrawn
+// their token buckets draw on it, so that a few large keys can still use the member's whole rate.
 type surplus struct {
 	mu    sync.Mutex
 	bytes float64
 }
 
-// surplusSeconds caps the surplus, in seconds' worth of the rate. It must be enough to cover the
-// time until the next tick.
+// surplusSeconds caps how much unused transfer rate the shards may pool, in seconds' worth of the
+// rate. It must be enough to cover the time until the next tick.
 const surplusSeconds = 0.1
 
-// earn adds the credit that has accrued since the last call, and reports whether a transfer may begin.
-// Overflow goes to the surplus, and negative credit is paid off from the surplus. A rate of 0 is no limit.
+// earn refills the token bucket for the time since the last call, and reports whether the rate
+// limit lets a transfer begin. Overflow goes to the pool that the shards share, and debt is paid
+// off from that pool. A rate of 0 is no limit.
 func (c *credit) earn(bytesPerSecond int64) bool {
 	if c.isOn = bytesPerSecond > 0; !c.isOn {
 		c.forgive()
@@ -54,12 +55,12 @@ func (c *credit) earn(bytesPerSecond int64) bool {
 	return c.bytes >= 0
 }
 
-// forgive resets negative credit to zero.
+// forgive cancels the token bucket's debt, so that earlier transfers do not delay the next one.
 func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
 
-// charge deducts the size of entries from the credit. It is not called for pulls of single keys,
-// which callers wait for. Those bypass the rate limit, so they could otherwise use up all credit
-// and stall the session.
+// charge counts the size of transferred copies against the rate limit. It is not called for pulls
+// of single keys, which callers wait for. Those bypass the rate limit, so they could otherwise use
+// up all credit and stall the fill.
 func (c *credit) charge(entries []SentCopy) {
 	for i := 0; c.isOn && i < len(entries); i++ {
 		c.bytes -= float64(entries[i].Size())

@@ -17,8 +17,9 @@ type Reach struct {
 	Full     []string // members that are low on disk space; the keys that they hold must not grow
 }
 
-// links is a Reach indexed for fast lookups. It is immutable. The zero value means that all
-// members reach each other.
+// links records which members cannot reach each other, and which prefer not to own keys. It is a
+// Reach indexed for fast lookups. It is immutable. The zero value means that all members reach
+// each other.
 type links struct {
 	apart    map[[2]string]bool
 	yielding map[string]bool
@@ -37,7 +38,8 @@ func newLinks(r Reach) links {
 
 func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
-// whole reports whether all members reach each other and none is yielding.
+// whole reports whether the cluster is fully connected, and no member has asked to avoid owning
+// keys.
 func (l *links) whole() bool { return len(l.apart)+len(l.yielding) == 0 }
 
 func (l *links) equal(o *links) bool {
@@ -142,9 +144,9 @@ func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fi
 	return owner, how
 }
 
-// way returns the next hop for a message to member to. That is to itself if it is directly
-// reachable, and otherwise a member that can forward the message. Members in first are preferred,
-// because they know the key. It returns "" if there is no route.
+// way returns the next hop for a message to the given member: that member if it is directly
+// reachable, and otherwise one that can forward the message. The members listed in the last
+// argument are preferred, because they know the key. It returns "" if there is no route.
 func (c *cluster) way(l *links, to string, first []string) string {
 	self := c.env.cfg.Self
 	if l.join(self, to) {
@@ -165,8 +167,9 @@ func (c *cluster) way(l *links, to string, first []string) string {
 	return ""
 }
 
-// canRelease reports whether a member is likely to answer a Release. This is only a guess: a
-// stopping member may be gone before the new owner has asked it.
+// canRelease reports whether it is worth asking a former owner to release a key: it is up and
+// reachable. This is only a guess: a stopping member may be gone before the new owner has asked
+// it.
 func (c *cluster) canRelease(id string) bool {
 	return !c.isDown(id) && c.links.join(c.env.cfg.Self, id)
 }

@@ -1,9 +1,8 @@
 package core
 
-// receive dispatches one message to the role that handles it. A request from a sender with a newer
-// placement version is parked until this member has that placement. Replication messages are
-// dropped if this member is not registered, or if the placement does not list the sender's
-// incarnation.
+// receive dispatches a message from a member to the component that handles it. A request from a
+// sender with a newer placement version waits until this member has that placement. Replication
+// messages are dropped if the placement does not list this process or the sender's incarnation.
 func (c *Core) receive(m *Message) {
 	switch b := m.Body.(type) {
 	case *NewPlacement:
@@ -92,8 +91,9 @@ func isAnswer(b Body) bool {
 	return false
 }
 
-// take handles an incoming message, or queues it if it is a request and previously parked requests
-// are still waiting to be handled. That keeps each member's requests in arrival order.
+// take handles an incoming message. A request is queued instead if earlier requests, which had to
+// wait for a placement, have not been handled yet. That keeps each member's requests in arrival
+// order.
 func (c *Core) take(m *Message) {
 	if _, placement := m.Body.(*NewPlacement); c.parked.ready.len() == 0 || placement || isAnswer(m.Body) {
 		c.receive(m)
@@ -102,7 +102,8 @@ func (c *Core) take(m *Message) {
 	c.parked.ready.push(c.parked.kept(*m))
 }
 
-// receiveParked handles a bounded number of the parked messages whose placement has arrived.
+// receiveParked handles a bounded number of the requests that had to wait for a newer placement,
+// now that it has arrived.
 func (c *Core) receiveParked() {
 	for n := min(c.parked.ready.len(), c.env.walkAlone()/4+1); n > 0; n-- {
 		m := c.parked.ready.pop()

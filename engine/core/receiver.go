@@ -50,7 +50,8 @@ func (r *receiver) permitsOf(f *session) *shardPermits {
 	return &r.stepPermits
 }
 
-// review starts, restarts or ends the step and refill sessions to match a new placement.
+// review starts, restarts or ends this member's fills to match a new placement: the one for the
+// active step, and the refill.
 func (r *receiver) review(old *placement) {
 	r.reviewStep()
 	r.reviewRefill(old)
@@ -102,7 +103,8 @@ func (r *receiver) reviewRefill(old *placement) {
 	f.need(v.refillNeeds, r.env.cfg.Self)
 }
 
-// tick sends the pulls that are due, repeats reports, and checks whether a session is complete.
+// tick drives this member's fills. It sends the pulls that are due, checks whether a fill is
+// complete, and repeats reports to Raft.
 func (r *receiver) tick() {
 	if r.cluster.placement == nil {
 		return
@@ -112,14 +114,15 @@ func (r *receiver) tick() {
 	r.tickSession(&r.refill)
 }
 
-// canGetPermit reports whether a session is waiting for a pull permit that is now available.
+// canGetPermit reports whether a fill that was held back by the limit on concurrent pulls may now
+// send one.
 func (r *receiver) canGetPermit(f *session) bool {
 	t := r.permitsOf(f)
 	return t.queued && t.due(r.maxPulls())
 }
 
-// usePermits advances the sessions that can now get a pull permit, without waiting for the next
-// tick.
+// usePermits resumes the fills that were held back by the limit on concurrent pulls and may now
+// send one, without waiting for the next tick.
 func (r *receiver) usePermits() {
 	for _, f := range []*session{&r.step, &r.refill} {
 		if r.canGetPermit(f) {
@@ -138,7 +141,8 @@ func (r *receiver) tickSession(f *session) {
 	r.permitsOf(f).tick(f.pulls())
 }
 
-// advance does the next part of a session's work.
+// advance does the next part of a fill: it drops outdated local copies, sends pulls and fetches,
+// and checks whether the fill is complete.
 func (r *receiver) advance(f *session) {
 	if !f.on {
 		return
@@ -153,7 +157,8 @@ func (r *receiver) advance(f *session) {
 // isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
 func (r *receiver) isShort() bool { return r.saving || slices.Contains(r.cluster.full, r.env.cfg.Self) }
 
-// phase is what a session asks its sources for. The phases are in order of priority.
+// phase is the part of a fill that is under way, which determines what it asks its sources for.
+// The phases are in order of priority.
 type phase int
 
 const (
@@ -175,13 +180,14 @@ func (r *receiver) phaseOf(f *session) phase {
 	return finished
 }
 
-// waits reports whether a session is paused because of isShort. What a refill or the switch stage needs does
-// not pause, because requests may be waiting for it.
+// waits reports whether a fill is paused because this member is low on memory or disk space. What
+// a refill or the switch stage needs does not pause, because requests may be waiting for it.
 func (r *receiver) waits(f *session, p phase) bool {
 	return r.isShort() && (f.mode == PullCopy || p == copyingEarly)
 }
 
-// askSources sends Pulls to the idle sources.
+// askSources sends a fill's next pulls to the sources that have none in flight, as far as the
+// limits on rate and concurrency allow.
 func (r *receiver) askSources(f *session) {
 	phase := r.phaseOf(f)
 	if phase == finished {

@@ -31,7 +31,7 @@ func (r *relays) add(x *relay) {
 	r.order.add(&x.listNode, x)
 }
 
-// remove removes and returns the relay for op. It returns nil if there is none.
+// remove stops tracking the forwarded call op, and returns it. It returns nil if there is none.
 func (r *relays) remove(op uint64) *relay {
 	x := r.open[op]
 	if x != nil {
@@ -42,7 +42,7 @@ func (r *relays) remove(op uint64) *relay {
 	return x
 }
 
-// passOn forwards an Ask to the key's owner on behalf of its sender.
+// passOn forwards a call to the key's owner, on behalf of a member that cannot reach the owner.
 func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false
@@ -60,7 +60,8 @@ func (r *router) passOn(m *Message, b *Ask, owner string) {
 	r.cluster.send(owner, &x)
 }
 
-// expireRelay removes a relay whose deadline has passed. Otherwise it sets the timer again.
+// expireRelay stops waiting for the answer to a forwarded call once its deadline has passed.
+// Before that, it sets the timer again.
 func (r *router) expireRelay(op uint64) {
 	if x := r.relays.open[op]; x != nil && x.until > r.env.now {
 		r.env.timers.set(min(x.until, r.env.now+maxTimerDelay), timer{kind: timerRelay, id: op})
@@ -69,7 +70,8 @@ func (r *router) expireRelay(op uint64) {
 	r.relays.remove(op)
 }
 
-// relayed removes the relay for op and sends result back to the original sender.
+// relayed sends the result of the forwarded call op back to its original sender, and stops
+// tracking the call.
 func (r *router) relayed(op uint64, result Result) {
 	x := r.relays.remove(op)
 	r.cluster.send(x.origin, &Answer{ID: x.id, Result: result})
@@ -92,7 +94,8 @@ func (r *router) reviewRelays() {
 	r.reviewSomeRelays()
 }
 
-// reviewSomeRelays continues that scan for a bounded number of relays.
+// reviewSomeRelays fails the forwarded calls that can no longer be answered, because the
+// connection to the owner is lost. It checks a bounded number at a time.
 func (r *router) reviewSomeRelays() {
 	for n := 0; n < r.env.walkAlone(); n++ {
 		x := r.relays.order.take()

@@ -53,7 +53,8 @@ func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
 	r.cluster.send(m.From, ans)
 }
 
-// accept handles an Accept: it verifies the page checksums, applies the commit and answers.
+// accept handles an owner's request to store a commit. It verifies the page checksums, applies the
+// commit and answers.
 func (r *replica) accept(m *Message, s *slot, b *Accept) {
 	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
@@ -105,8 +106,8 @@ func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 	return CodeOK
 }
 
-// confirm handles a Confirm. It answers CodeOK, and promises the epoch, unless a higher epoch has
-// been promised.
+// confirm tells an owner whether its epoch still holds, so that it may answer reads. It answers
+// CodeOK, and promises the epoch, unless a higher epoch has been promised.
 func (r *replica) confirm(m *Message, s *slot, b *Confirm) {
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {

@@ -21,19 +21,20 @@ func (o *owner) renew(a *activation) {
 	}
 }
 
-// renewAt calls renew for the activation of a slot. The slot may be nil, or have no activation.
+// renewAt updates a slot's activation for the current placement and reachability, which may end
+// it. The slot may be nil, or have no activation.
 func (o *owner) renewAt(s *slot) {
 	if s != nil {
 		o.renew(s.act)
 	}
 }
 
-// renewed calls renew on the activation with the given ID and returns it. It returns nil if the
-// activation does not exist or has just ended.
+// renewed returns the activation with the given ID, updated for the current placement and
+// reachability. It returns nil if the activation does not exist or has just ended.
 func (o *owner) renewed(id uint64) *activation { return o.renewedIn(o.acts, id) }
 
-// activationByOp calls renew on the activation that is waiting for operation op, and returns it.
-// It returns nil if no activation is waiting for op afterwards.
+// activationByOp returns the activation that waits for answers to the request numbered op, or nil.
+// It first updates the activation for the current placement, which may end that wait.
 func (o *owner) activationByOp(op uint64) *activation { return o.renewedIn(o.proposer.byOp, op) }
 
 func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activation {
@@ -45,14 +46,15 @@ func (o *owner) renewedIn(acts map[uint64]*activation, number uint64) *activatio
 	return acts[number]
 }
 
-// review starts a scan that renews all activations. It is called when keys may have moved.
+// review starts a scan that updates all activations for the current placement and reachability. It
+// is called when keys may have moved.
 func (o *owner) review() {
 	o.order.begin()
 	o.reviewSome()
 }
 
-// reviewSome continues that scan for a bounded number of activations. It stops early once it has
-// produced many messages.
+// reviewSome updates a bounded number of activations for the current placement and reachability,
+// continuing the scan that review started. It stops early once it has produced many messages.
 func (o *owner) reviewSome() {
 	had := len(o.env.out)
 	for n := 0; n < o.env.cfg.Sizes.Walk && len(o.env.out)-had+2*len(o.proposer.unsent) < 2*o.env.cfg.Sizes.Walk; n++ {

@@ -39,7 +39,8 @@ func (b *batch) isFull(z *Sizes) bool {
 
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
-// change applies a handler's changes to the speculative state. The caller has already advanced
+// change applies a handler's changes to the activation's state, before they are committed. If
+// marked is true, a non-empty state also gets the @active marker. The caller has already advanced
 // a.stamp to the stamp of this write.
 func (a *activation) change(changes []Change, marked bool) {
 	a.batch.writes, a.batch.due = true, a.batch.due || changesDueTime(changes)
@@ -69,8 +70,8 @@ func (a *activation) change(changes []Change, marked bool) {
 	}
 }
 
-// putPages writes pages to the speculative state. If a name occurs several times, the last put
-// wins.
+// putPages writes pages to the activation's uncommitted state, and records them for the next
+// commit. If a name occurs several times, the last put wins.
 func (a *activation) putPages(puts ...Change) {
 	if len(puts) == 0 {
 		return
@@ -111,7 +112,8 @@ type round struct {
 	followed []string // see Span: metadata of the messages in the batch
 }
 
-// flush starts a round for the current batch, unless the batch is empty or a round is in flight.
+// flush starts a round that commits or confirms the messages executed since the last one. It does
+// nothing if there are none, or if a round is in flight.
 func (o *owner) flush(a *activation) {
 	if a.state != active || a.round != nil || a.batch.empty() {
 		return
@@ -132,7 +134,8 @@ func (o *owner) flush(a *activation) {
 	o.proposer.wake(a, a.resendAfter())
 }
 
-// listChanges sets r.pages and r.removed for a commit. state is the state after the commit.
+// listChanges works out which pages a commit sends to the replicas, and which it removes. The
+// argument is the state after the commit.
 func (r *round) listChanges(state Pages) {
 	b := &r.batch
 	slices.Sort(b.changed)
@@ -192,11 +195,11 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	}
 }
 
-// endAfterCollected ends an activation after a replica has answered CodeCollected. That replica
-// has garbage-collected the key, and cannot tell whether this epoch predates the collection. The
-// round in flight continues without the replica, and succeeds if the others form a quorum. If the
-// round has already been resent, the activation ends immediately. The next activation gets an
-// epoch high enough for the replica to accept.
+// endAfterCollected ends an activation because a replica has garbage-collected its key
+// (CodeCollected). That replica cannot tell whether this epoch predates the collection. The round
+// in flight continues without the replica, and succeeds if the others form a quorum. If the round
+// has already been resent, the activation ends immediately. The next activation gets an epoch high
+// enough for the replica to accept.
 func (o *owner) endAfterCollected(a *activation, from string) {
 	if a.round != nil && a.tries > 1 {
 		o.end(a, "fenced")
@@ -254,7 +257,8 @@ func (o *owner) committed(a *activation) {
 	}
 }
 
-// publish emits Committed. It omits the pages if the local copy has another stamp, such as that of a newer owner.
+// publish announces a committed change of a key's state, with a Committed effect. It omits the
+// pages if the local copy has another stamp, such as that of a newer owner.
 func (o *owner) publish(s *slot, stamp Stamp) {
 	c := &Committed{Key: s.id, Stamp: stamp, HasPages: s.stamp == stamp && s.pages.many == nil}
 	if c.HasPages {

@@ -18,8 +18,8 @@ type router struct {
 	lost, answersLostAt map[string]uint64
 }
 
-// callsPerWalkStep multiplies the usual scan budget, Sizes.Walk, for the scan of pending calls.
-// That scan gets a larger budget because callers are waiting.
+// callsPerWalkStep is the factor by which the scan of pending calls may visit more elements per
+// tick than other scans (Sizes.Walk). It gets a larger budget because callers are waiting.
 const callsPerWalkStep = 4
 
 // call validates, registers and routes a call from a local caller.
@@ -75,7 +75,8 @@ func (r *router) route(p *Call) {
 	r.sendAsk(p, p.ask, 0, to != pl.owner)
 }
 
-// sendAsk sends an attempt of a call to p.sentTo. The other arguments are fields of the Ask.
+// sendAsk sends one attempt of a call to the member that it was routed to. The other arguments are
+// fields of the Ask.
 func (r *router) sendAsk(p *Call, id, again uint64, pass bool) {
 	tried, deadline := p.tried(r.env.now), margin(r.env.now, p.Deadline)
 	r.cluster.send(p.sentTo, &Ask{ID: id, Again: again, Request: p.Request, Tried: tried, Pass: pass, Deadline: deadline})
@@ -147,21 +148,23 @@ func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
 	r.reviewSomeCalls()
 }
 
-// review starts scans of the pending calls and of the forwarded messages. It is called when the
-// placement or reachability has changed.
+// review starts to check all pending and forwarded calls after the placement or reachability has
+// changed. Waiting calls are routed again, and those sent to a lost member fail.
 func (r *router) review() {
 	r.callers.order.begin()
 	r.reviewSomeCalls()
 	r.reviewRelays()
 }
 
-// reviewSome continues the scans that review, peerLost or answersLost started.
+// reviewSome continues to check the pending and forwarded calls after a change of placement or
+// connectivity, a bounded number at a time.
 func (r *router) reviewSome() {
 	r.reviewSomeCalls()
 	r.reviewSomeRelays()
 }
 
-// reviewSomeCalls continues the scan of pending calls for a bounded number of calls.
+// reviewSomeCalls checks a bounded number of pending calls after a change of placement or
+// connectivity. It routes them again, resends them or fails them as needed.
 func (r *router) reviewSomeCalls() {
 	for n := 0; n < r.env.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()

@@ -7,8 +7,9 @@ import (
 	"chainmail/ring"
 )
 
-// scan is Storage.Scan for this shard, but it also reflects the changes that the store does not have
-// yet. It reports whether it reached the end. visit may change only the copy that it is given.
+// scan visits the entries of this shard's index x in order, between two bounds. Unlike
+// Storage.Scan, it also reflects the changes that the store does not have yet. It reports whether
+// it reached the end. visit may change only the copy that it is given.
 func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool) (done bool) {
 	// Begin at c.lowest[x]. Below it there are only deleted entries, which Pebble would have to step over.
 	fromStart := from.Compare(Position{At: c.lowest[x]}) <= 0
@@ -43,7 +44,8 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 	return more
 }
 
-// dirtyEntries returns the sorted entries that the dirty slots have in a range of an index.
+// dirtyEntries returns the sorted entries, in a range of an index, of the copies whose latest
+// change may not have reached the store.
 func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 	for change := range c.unwritten.all() {
 		s := change.slot
@@ -63,9 +65,10 @@ func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 	return out
 }
 
-// prefetch loads the slots for the entries of a Pulled or an Offer with one scan. If they are
-// neighbours in token order, as in a bulk copy, that takes a third of the time of a seek for each.
-// It leaves out large copies, and stops when the scan becomes more expensive than the seeks.
+// prefetch loads the local copies of the keys that another member has sent into the cache, with
+// one scan of the store. If they are neighbours in token order, as in a bulk copy, that takes a
+// third of the time of a seek for each. It leaves out large copies, and stops when the scan
+// becomes more expensive than the seeks.
 func (c *copies) prefetch(entries []SentCopy) {
 	var wanted []Position
 	for i := range entries {
@@ -113,9 +116,9 @@ type pass struct {
 // isDue reports whether the pass is under way, or the next one may begin.
 func (p *pass) isDue(now Time) bool { return !p.done || now >= p.again }
 
-// advance continues a pass that is due over the entries of index x, for at most Sizes.Walk entries. If
-// visit returns false, the pass pauses and visits the same entry again. The next pass is due interval
-// after this one has ended. advance reports whether it has.
+// advance does the next part of a periodic scan of index x, for at most Sizes.Walk entries, and
+// reports whether the pass has ended. If visit returns false, the pass pauses and later visits the
+// same entry again. The argument interval is the pause before the next pass.
 //
 // A pass keeps the upper bound to with which it began. If the bound followed a clock, a pass with a
 // backlog would never end, and the entries that it has passed would not be visited again.
@@ -134,7 +137,8 @@ func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(
 	return p.done
 }
 
-// rangeWalk describes one part of a scan of the copies in token order.
+// rangeWalk is a scan of the copies in a token range that stops when its budget is used up, so
+// that a long scan can be done in parts.
 type rangeWalk struct {
 	from, to ring.Token           // inclusive
 	budget   int                  // number of copies after which the part ends
@@ -146,9 +150,9 @@ type rangeWalk struct {
 // seekCost is the number of copies that can be read in the time of one seek.
 const seekCost = 8
 
-// run visits the copies, and returns the last token that it has covered. That is w.to if the scan is
-// complete, and at least w.from. It seeks past the arcs that have no selected keys. It never ends between
-// two copies with the same token.
+// run visits the selected copies in token order, and returns the last token that it has covered.
+// That is w.to if the scan is complete, and at least w.from. It seeks past the arcs that have no
+// selected keys. It never ends between two copies with the same token.
 func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 	next, last := w.from, w.from
 	for {
@@ -178,8 +182,8 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 	}
 }
 
-// skip reports whether the arc of t has no selected keys of any type. If so, it returns the last token
-// of that arc.
+// skip reports whether the scan can seek past the ring range that contains t, because it selects
+// no key of any type there. If so, it returns the last token of that range.
 func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
 	last = lastToken
 	for _, width := range view.placement.widths {

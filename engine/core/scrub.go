@@ -27,7 +27,7 @@ func newScrub(e *env, store *copies) *scrub {
 	return &scrub{env: e, copies: store, pass: pass{done: true, again: e.now.Add(scrubEvery)}}
 }
 
-// tick checks the next copies.
+// tick verifies the checksums of the next few copies, within the rate limit.
 func (b *scrub) tick() {
 	if b.env.now < b.resume || !b.pass.isDue(b.env.now) {
 		return

@@ -23,27 +23,32 @@ const (
 // termEnd ends a term. A zero byte in a value is escaped, so terms sort like their values.
 const termEnd, escapedZero = "\x00\x01", "\x00\xff"
 
-// Term returns the term for one value of an index. The name of the index has no slash and no zero byte.
+// Term encodes one value of a secondary index as the string under which it is stored. The name of
+// the index has no slash and no zero byte.
 func Term(index, value string) string {
 	return index + "/" + strings.ReplaceAll(value, "\x00", escapedZero) + termEnd
 }
 
-// TermEnd returns the lowest name in ByTerm that follows all entries with a term.
+// TermEnd returns the exclusive upper bound for a scan of all secondary index entries with the
+// given term.
 func TermEnd(term string) string { return term[:len(term)-1] + "\x02" }
 
-// ParseTerm is the inverse of Term.
+// ParseTerm returns the name of the secondary index and the value that a term encodes. It is the
+// inverse of Term.
 func ParseTerm(term string) (index, value string) {
 	index, value, _ = strings.Cut(strings.TrimSuffix(term, termEnd), "/")
 	return index, strings.ReplaceAll(value, escapedZero, "\x00")
 }
 
-// SplitEntry splits the name of an entry of ByTerm into its term and the name of its key.
+// SplitEntry splits the name of a secondary index entry into its term and the name of the key that
+// has the term.
 func SplitEntry(name string) (term, key string) {
 	_, key, _ = strings.Cut(name, termEnd)
 	return name[:len(name)-len(key)], key
 }
 
-// KeyOf returns the key of the copy that an entry of x stands for.
+// KeyOf returns the key of the copy that an entry of index x refers to. Only in a secondary index
+// does that differ from the entry's own key, whose name begins with a term.
 func (x Index) KeyOf(entry Key) Key {
 	if x == ByTerm {
 		_, entry.Name = SplitEntry(entry.Name)
@@ -51,10 +56,11 @@ func (x Index) KeyOf(entry Key) Key {
 	return entry
 }
 
-// TermPosition returns the position in ByTerm of one term of a key.
+// TermPosition returns where the entry for one term of a key is in the index of all secondary
+// index terms (ByTerm).
 func TermPosition(k Key, term string) Position { return Position{Key: Key{k.Type, term + k.Name}} }
 
-// Terms returns the sorted terms of a copy.
+// Terms returns the sorted secondary index terms that a copy's pages hold.
 func Terms(pages Pages) (terms []string) {
 	for p := range pages.Under(TermPrefix, "") {
 		if term, rest := SplitEntry(p.Name[len(TermPrefix):]); rest == "" && strings.HasSuffix(term, termEnd) {
@@ -74,11 +80,12 @@ func subtractSorted(a, b []string) (out []string) {
 	return out
 }
 
-// IndexSet is the name of a key's page under IndexSetPrefix. It is IndexSetPrefix if a state has no such
-// page, and "" for a key without a state.
+// IndexSet names the secondary indexes in which a key's state has been indexed. It is the name of
+// the key's page under IndexSetPrefix, just that prefix if the state has no such page, and "" for
+// a key without a state.
 type IndexSet string
 
-// IndexSetOf returns the IndexSet of a copy.
+// IndexSetOf returns the secondary indexes in which a copy with these pages has been indexed.
 func IndexSetOf(pages Pages) IndexSet {
 	for p := range pages.Under(IndexSetPrefix, "") {
 		return IndexSet(p.Name)
@@ -89,13 +96,13 @@ func IndexSetOf(pages Pages) IndexSet {
 	return ""
 }
 
-// IsMissing reports whether the key has a state that may be missing in an index.
+// IsMissing reports whether the key has a state that may not be in the named secondary index yet.
 func (s IndexSet) IsMissing(index string) bool {
 	return s != "" && !strings.Contains(string(s), "/"+index+"/")
 }
 
-// hasUnindexed reports whether some copy of a type may be missing in an index. It covers the stored copies
-// of all shards, and the unwritten changes of this one.
+// hasUnindexed reports whether some copy of a type may not be in the named secondary index yet. It
+// covers the stored copies of all shards, and the unwritten changes of this one.
 func (c *copies) hasUnindexed(typ, index string) bool {
 	for change := range c.unwritten.all() {
 		if s := change.slot; s.id.Type == typ && s.summary.IndexSet.IsMissing(index) {

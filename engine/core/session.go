@@ -32,7 +32,8 @@ func newSession(e *env, id uint64, mode PullMode, started uint64) session {
 	return session{on: true, serial: e.nextOp(), id: id, mode: mode, started: started, sources: map[string]*reading{}}
 }
 
-// need sets the replica sets that the session must fill from, and adds the sources that it lacks.
+// need sets the replica sets from which a fill needs a read quorum. It adds their members as
+// sources, and also those that hold ranges for the bulk copy.
 func (f *session) need(sets [][]string, self string) {
 	add := func(set []string, isNeeded bool) {
 		for _, id := range set {
@@ -54,8 +55,8 @@ func (f *session) need(sets [][]string, self string) {
 	}
 }
 
-// replace ends the session and begins next. The states that only this session wanted are forgotten,
-// which unpins their slots.
+// replace abandons this fill and begins the given one in its place. It cancels the pending fetches
+// that only the old fill needed, so that their slots can be evicted.
 func (f *session) replace(next session) {
 	for s := range f.pendingFetches.all() {
 		if s.want == nil {
@@ -68,16 +69,16 @@ func (f *session) replace(next session) {
 	*f = next
 }
 
-// answered lists the sources that have answered a pull for one key. If its slot is evicted, they are
-// asked again.
+// answered lists the sources that have answered a pull for a single key, so that the key can count
+// as filled before its range is. If its slot is evicted, they are asked again.
 type answered struct {
 	session uint64 // serial of the session in which they answered
 	by      []string
 	until   Time // the slot is pinned until then, so that the request that waits can be repeated
 }
 
-// answered reports whether a source has answered for this key alone in the session with this
-// serial.
+// answered reports whether a source has answered a single-key pull for the slot's key, during the
+// fill with the given serial number.
 func (s *slot) answered(session uint64, source string) bool {
 	return s.one != nil && s.one.session == session && slices.Contains(s.one.by, source)
 }
@@ -139,15 +140,17 @@ type reading struct {
 	failedAt  Time
 }
 
-// transferTimeout returns how long to wait for the response to a Pull, Fetch, Compare or Empty after late
-// timeouts. It doubles with each. A response may carry a large copy or wait behind throttled messages, so
-// a fixed timeout could keep expiring before the response arrives.
+// transferTimeout returns how long to wait for the response to a background request, such as a
+// pull. It doubles with each earlier timeout, which the argument counts. A response may carry a
+// large copy or wait behind throttled messages, so a fixed timeout could keep expiring before the
+// response arrives.
 func transferTimeout(late int) Time { return pullTimeout << min(late, maxTimeoutDoublings) }
 
 const maxTimeoutDoublings = 5
 
-// lateAfter returns the argument of transferTimeout after a response that took the given time. It is one
-// less if that was well within the timeout.
+// lateAfter lets the timeout of background requests shrink again after a quick response. It
+// returns the new count of timeouts for transferTimeout, which is one less if the response took
+// well under the timeout.
 func lateAfter(late int, took Time) int {
 	if took < transferTimeout(late)/4 {
 		return max(min(late, maxTimeoutDoublings)-1, 0)
@@ -155,8 +158,8 @@ func lateAfter(late int, took Time) int {
 	return late
 }
 
-// mayFetch reports whether the source may be sent a Fetch: its pause is over, and no Fetch is in
-// flight that may still be answered.
+// mayFetch reports whether the source may be asked for more whole copies now: its backoff is over,
+// and no Fetch is in flight that may still be answered.
 func (s *reading) mayFetch(now Time) bool {
 	return now >= s.next && (s.fetch == 0 || now-s.fetchT > transferTimeout(s.late))
 }
@@ -166,7 +169,8 @@ func (s *reading) fail(why string, now Time) {
 	s.why, s.lastError, s.failedAt = why, why, now
 }
 
-// restart discards the source's answers, and what is in flight.
+// restart makes the pull from this source begin again, by discarding its answers and the requests
+// in flight.
 func (s *reading) restart() { *s = reading{id: s.id, isNeeded: s.isNeeded, sent: s.sent} }
 
 // pulls returns how many pulls are in progress.
@@ -179,15 +183,15 @@ func (f *session) pulls() (n int) {
 	return n
 }
 
-// abandonPulls stops waiting for responses that the session no longer needs, so that other shards
-// can use the pull permits.
+// abandonPulls stops waiting for the pulls that a fill no longer needs, so that they do not count
+// against the member's limit on concurrent pulls.
 func (f *session) abandonPulls() {
 	for _, src := range f.sources {
 		src.seq = 0
 	}
 }
 
-// missing describes the sources that the session still waits for, and why, for diagnostics.
+// missing describes the sources that a fill still waits for, and why, for diagnostics.
 func (f *session) missing() string {
 	var out []string
 	for _, id := range sortedKeys(f.sources) {

@@ -30,10 +30,11 @@ func (h *hashed) of(k *Key) ring.Token {
 	return ring.Token(*h)
 }
 
-// ShardOfToken is like ShardOf, for the token of a key.
+// ShardOfToken returns the shard of the key with token t, given the number of shards (a power of
+// two).
 func ShardOfToken(t ring.Token, shards int) int { return int(t) & (shards - 1) }
 
-// Takers returns a bitmask of the shards that must be stepped with an input. Most inputs go to one
+// Takers returns the shards that an input must be passed to, as a bitmask. Most inputs go to one
 // shard. Placements, ticks and connectivity events go to all. A Group goes to every shard that has
 // a message in it, and each Core skips the messages of other shards. Takers caches the key's token
 // in a Call, so the Call must not be used concurrently.
@@ -72,15 +73,17 @@ type portion struct {
 // keys are spread evenly over the shards.
 func (p *portion) each(limit int) int { return max(1, limit/p.shards) }
 
-// ownMark returns MarkOf(k) for this shard.
+// ownMark returns the store key of this shard's instance of the bookkeeping record k.
 func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard) }
 
-// MarkOf returns the store key under which a shard keeps the mark k, see MarkType.
+// MarkOf returns the store key under which a shard keeps its instance of the bookkeeping record k.
+// See MarkType.
 func MarkOf(k Key, shard int) Key { return Key{k.Type, fmt.Sprintf("%s/%d", k.Name, shard)} }
 
-// total is the state that all shards of a member share. messages and bytes count the queued
-// messages and their size. Their limits are not divided among the shards, because a single message
-// may be larger than one shard's part, and all messages for a hot key go to the same shard.
+// total holds the member-wide counters and semaphores through which the shards share their limits.
+// The fields messages and bytes count the queued messages and their size. Their limits are not
+// divided among the shards, because a single message may be larger than one shard's part, and all
+// messages for a hot key go to the same shard.
 type total struct {
 	messages, bytes atomic.Int64
 	cached          atomic.Int64 // bytes in the caches
@@ -106,8 +109,8 @@ func (p *semaphore) take(maximum int) bool {
 
 func (p *semaphore) leave(n int) { p.taken.Add(-int64(n)) }
 
-// take reserves capacity for one message of the given size. It reports false if that would exceed
-// maxMessages or maxBytes.
+// take reserves capacity in the member's queues for one message of the given size. It reports
+// false if that would exceed maxMessages or maxBytes.
 func (t *total) take(bytes, maxMessages, maxBytes int) bool {
 	t.add(1, bytes)
 	if t.messages.Load() <= int64(maxMessages) && t.bytes.Load() <= int64(maxBytes) {
@@ -117,7 +120,7 @@ func (t *total) take(bytes, maxMessages, maxBytes int) bool {
 	return false
 }
 
-// below reports whether fewer than maxMessages are queued.
+// below reports whether fewer than maxMessages messages are queued on the whole member.
 func (t *total) below(maxMessages int) bool { return t.messages.Load() < int64(maxMessages) }
 
 func (t *total) add(messages, bytes int) {

@@ -5,8 +5,8 @@ import "reflect"
 // This file has the accessors that package engine/simtest uses to compare a Core's state with the
 // expected state.
 
-// SharedPartsAreEmpty reports whether the work that idle activations share (env.noWork) still has its
-// zero value, as it always must.
+// SharedPartsAreEmpty lets the simulator check an invariant: it reports whether the placeholder
+// struct that all idle activations share (env.noWork) is still unmodified.
 func (c *Core) SharedPartsAreEmpty() bool { return reflect.ValueOf(c.env.noWork).IsZero() }
 
 // Snapshot returns all copies in token order, including tombstones and copies that hold only a

@@ -6,10 +6,12 @@ import (
 	"slices"
 )
 
-// copySize has the sizes of a key's pages in bytes, see PageSize. Auxiliary pages do not count.
+// copySize holds the sizes in bytes of a key's state and of its durable messages, to check them
+// against their limits. Dedup and history pages do not count.
 type copySize struct{ state, messages int32 }
 
-// add adds n to the size of the class that the named page belongs to.
+// add adds n bytes to the size of the state or to that of the durable messages, whichever the
+// named page belongs to.
 func (s *copySize) add(page string, n int) {
 	switch {
 	case IsMessagePage(page):
@@ -24,17 +26,19 @@ func (s copySize) total() int { return int(s.state) + int(s.messages) }
 // FreeBytes returns by how many bytes the actor's state may grow.
 func (e *Execute) FreeBytes() int { return max(e.maxStateBytes-int(e.size.state), 0) }
 
-// MessageBytes returns the size of the key's message pages, see IsMessagePage.
+// MessageBytes returns the size of the pages that hold the key's durable messages, see
+// IsMessagePage.
 func (e *Execute) MessageBytes() int { return int(e.size.messages) }
 
-// Check returns the answer with which the Core will refuse an Executed with these changes, because they
-// exceed a limit or a disk is full. Its code is CodeOK if the Core will accept them.
+// Check tells the runner in advance whether the Core will accept a handler's changes. It returns
+// CodeOK, or the error that the caller would get because they exceed a limit or a disk is full.
 func (e *Execute) Check(changes []Change) Result {
 	_, refusal := e.checkChanges(changes)
 	return refusal
 }
 
-// checkChanges is like Check, and also returns the size that the key would have after changes.
+// checkChanges returns the size that the key would have after a handler's changes, or a refusal if
+// they exceed a limit or a disk is full.
 func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result) {
 	refuse := func(code Code, format string, args ...any) (copySize, Result) {
 		return copySize{}, Result{Code: code, Text: fmt.Sprintf(format, args...)}

@@ -10,12 +10,13 @@ type SlowKey struct {
 	Why   string        // why that call could not be routed; "" if it was delivered or sent
 }
 
-// lateWalk is the maximum number of calls that Late examines. It is more than a member usually has
-// pending, and takes about a millisecond to scan.
+// lateWalk is the maximum number of pending calls that the search for slow keys (Core.Late)
+// examines. It is more than a member usually has pending, and takes about a millisecond to scan.
 const lateWalk = 1 << 14
 
-// Late returns up to maximum keys with calls that have been pending for more than the duration
-// longer, oldest first. Watchers are excluded, because they normally wait for a long time.
+// Late returns the keys whose calls have been pending for more than the given duration, oldest
+// first, and no more than the given maximum. Watchers are excluded, because they normally wait for
+// a long time.
 func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 	at := map[Key]int{}
 	looked := 0

@@ -6,7 +6,8 @@ import (
 	"chainmail/ring"
 )
 
-// source serves Pull and Fetch requests from other members. It does not track their progress.
+// source sends this member's copies to the members that pull or fetch them. It does not track
+// their progress.
 type source struct {
 	env      *env
 	cluster  *cluster
@@ -28,7 +29,8 @@ const (
 	lastToken = ^ring.Token(0)
 )
 
-// pull handles a Pull. Only bulk copies wait for the rate limit, because calls may depend on the others.
+// pull answers another member's request for copies. Only bulk copies wait for the rate limit,
+// because calls may depend on the other pulls.
 func (src *source) pull(m *Message, b *Pull) {
 	if len(b.Ranges) == 0 {
 		src.answer(m, b)
@@ -42,7 +44,7 @@ func (src *source) pull(m *Message, b *Pull) {
 	src.answerWaiting()
 }
 
-// answerWaiting answers as many Pulls as the rate limit allows.
+// answerWaiting answers as many of the queued pulls of bulk copies as the rate limit allows.
 func (src *source) answerWaiting() {
 	for src.cluster.registered() && src.credit.earn(src.cluster.placement.Rate) && len(src.waiting) > 0 {
 		m := src.waiting[0]
@@ -68,9 +70,9 @@ func (src *source) answer(m *Message, b *Pull) {
 	src.cluster.send(m.From, ans)
 }
 
-// pullable returns CodeOK if this member can serve a Pull. It returns CodeStale if the request's
-// session does not match the current placement, and CodeReceiving if a range is requested while
-// this member is itself still refilling.
+// pullable returns CodeOK if this member can serve a pull. It returns CodeStale if the pull is for
+// a step or refill that does not match the current placement, and CodeReceiving if a range is
+// requested while this member is itself still refilling.
 func (src *source) pullable(m *Message, b *Pull) Code {
 	v := src.cluster.placement.Placement
 	var stale bool
@@ -135,8 +137,9 @@ func (src *source) pullBulk(b *Pull, ans *Pulled) {
 	}
 }
 
-// rangeAnswer builds the response to one range Pull. It appends every copy, and then removes the entries
-// of a range if its digest matches the receiver's.
+// rangeAnswer builds the answer to a pull with range digests, which lists only the copies in
+// ranges that differ. It appends every copy, and then removes those of a range whose digest
+// matches the receiver's.
 type rangeAnswer struct {
 	*Pulled
 	bytes   int      // size of Entries
@@ -173,7 +176,8 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	ans.Done = ans.To == lastToken
 }
 
-// compareUpTo compares the digests of the ranges that end at or before token last.
+// compareUpTo removes from the answer the copies of each range whose digest matches the
+// receiver's. It checks the ranges that end at or before the given token.
 func (a *rangeAnswer) compareUpTo(last ring.Token) {
 	for ; len(a.digests) > 0 && a.digests[0].To <= last; a.digests = a.digests[1:] {
 		if a.sum == a.digests[0].Sum {
@@ -183,7 +187,7 @@ func (a *rangeAnswer) compareUpTo(last ring.Token) {
 	}
 }
 
-// fetch handles a Fetch. It responds with as many whole copies as fit into one message.
+// fetch answers a request for the whole copies of some keys, with as many as fit into one message.
 func (src *source) fetch(m *Message, b *Fetch) {
 	ans := &Fetched{Session: b.Session, Seq: b.Seq}
 	bytes := 0

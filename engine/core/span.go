@@ -11,7 +11,7 @@ type Span struct {
 	Began, Ended Time
 }
 
-// Names of Spans.
+// Names of the tracing spans, one for each phase of handling a message.
 const (
 	SpanWaiting    = "waiting"    // on the caller's member, until the message could be routed
 	SpanHeld       = "held"       // queued at the owner, from arrival until the handler could run
@@ -20,15 +20,16 @@ const (
 	SpanConfirm    = "confirm"    // until one replica confirmed the epoch for a read
 )
 
-// beforeSending emits SpanWaiting for a call that had to wait and is about to be sent to its
-// owner.
+// beforeSending emits a tracing span for the time that a call had to wait before it could be sent
+// to its owner.
 func (c *callers) beforeSending(p *Call) {
 	if c.env.cfg.Spans && p.Metadata != "" && p.held.came != 0 {
 		c.env.emit(&Span{SpanWaiting, c.env.cfg.Self, p.Key, p.Metadata, p.held.came, c.env.now})
 	}
 }
 
-// beforeRun emits SpanHeld, and SpanActivation if it applies, for a message that is about to run.
+// beforeRun emits a tracing span for the time that a message was queued at its owner, and another
+// for the part of it spent waiting for the activation to start.
 func (o *owner) beforeRun(a *activation, h *held) {
 	if !o.env.cfg.Spans || h.Metadata == "" {
 		return
@@ -39,7 +40,8 @@ func (o *owner) beforeRun(a *activation, h *held) {
 	}
 }
 
-// follow records the metadata of the messages in a round that is about to be sent, for agreedSpan.
+// follow saves the trace metadata of the messages in a round, so that each replica's
+// acknowledgement can be reported as a span.
 func (o *owner) follow(r *round) {
 	if !o.env.cfg.Spans {
 		return
@@ -51,8 +53,8 @@ func (o *owner) follow(r *round) {
 	}
 }
 
-// agreedSpan emits SpanCommit or SpanConfirm with the time that a replica took to acknowledge the
-// latest round, even if the round has already reached a quorum without that replica.
+// agreedSpan emits tracing spans for the time that a replica took to acknowledge the latest round,
+// even if the round has already reached a quorum without that replica.
 func (o *owner) agreedSpan(a *activation, from string) {
 	name := SpanConfirm
 	if a.sent.commit {

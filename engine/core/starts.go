@@ -25,8 +25,9 @@ type startLimiter struct {
 	ticked  Time
 }
 
-// adapt adjusts the limit on each tick. If the limit is reached and nothing has been started for
-// startsWait, it begins a new wave, so that the slow activations no longer count.
+// adapt adjusts how many activations the sweep may be starting at once: it halves the limit after
+// a late tick, and otherwise raises it by one. If the limit is reached and nothing has been
+// started for startsWait, the slow activations stop counting against it.
 func (l *startLimiter) adapt(now Time) {
 	if l.ticked != 0 && now-l.ticked > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
@@ -42,8 +43,8 @@ func (l *startLimiter) adapt(now Time) {
 
 func (l *startLimiter) hasCapacity() bool { return l.started < l.allowed }
 
-// begun stops counting an activation against the limit. It is called when the activation completes
-// a round or ends.
+// begun stops counting an activation against the sweep's limit on concurrent starts. It is called
+// when the activation completes a round or ends.
 func (l *startLimiter) begun(a *activation) {
 	if a.wave == l.wave {
 		l.started--
@@ -61,9 +62,10 @@ func (o *owner) start(k Key, method string) {
 	o.tell(s.act, method)
 }
 
-// defaultPeerStarts is the default of Limits.Starts. It is about half of the activations that a
-// member can start per second. For comparison, a cluster of three handles about 13,000 writes to
-// new keys per second in total.
+// defaultPeerStarts is the default limit on the activations per second that one peer's messages
+// may start (Limits.Starts). It is about half of the activations that a member can start per
+// second. For comparison, a cluster of three handles about 13,000 writes to new keys per second in
+// total.
 const defaultPeerStarts = 20_000
 
 // remoteStartLimiter is a per-peer rate limiter for the activations that messages from other

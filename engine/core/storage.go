@@ -33,8 +33,9 @@ type Saved struct {
 	HasCopies bool
 }
 
-// Uptime is the time in nanoseconds for which members have been running on a store. Unlike Time, it
-// continues across restarts. It never advances faster than real time.
+// Uptime is the total time in nanoseconds for which a store has been in use, and dates the changes
+// of its copies. Unlike Time, it continues across restarts. It never advances faster than real
+// time.
 type Uptime uint64
 
 // CopyMeta is the metadata of a copy: the highest epoch promised, and the stamp of its state.
@@ -128,8 +129,8 @@ const (
 	Indexes                  // the number of indexes
 )
 
-// At returns Position.At of the copy in index x, and whether the index contains the copy. It
-// does not cover ByTerm.
+// At returns the number by which index x sorts the copy, such as its token or its due time, and
+// whether the index contains the copy at all. It does not cover ByTerm.
 func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 	switch x {
 	case ByName:
@@ -158,7 +159,7 @@ type Position struct {
 	Key Key
 }
 
-// lastAt is the highest Position.At.
+// lastAt is the upper bound that makes a scan run to the end of an index: the highest Position.At.
 const lastAt = math.MaxUint64
 
 // Compare returns -1, 0 or 1 if p is before, equal to or after o.
@@ -166,7 +167,8 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.At, o.At), strings.Compare(p.Key.Type, o.Key.Type), strings.Compare(p.Key.Name, o.Key.Name))
 }
 
-// Entry is one entry of an index. Only the entries of ByToken have more than a Position.
+// Entry is what a scan of a store's index yields for one copy. Only the entries of ByToken, the
+// index of all copies, have more than a Position.
 type Entry struct {
 	Position
 	Meta    CopyMeta

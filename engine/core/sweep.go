@@ -59,19 +59,21 @@ type sweep struct {
 	sample      []Key // a sample of the orphans, for Core.Left
 }
 
-// restartPasses begins the passes that start activations again, because keys may have other owners.
+// restartPasses restarts the scans for keys that need an activation without a call, because keys
+// may have other owners now.
 func (w *sweep) restartPasses() {
 	w.background, w.due, w.expired, w.pending = pass{}, pass{}, pass{}, pass{}
 }
 
-// rescan begins the scan of the copies again.
+// rescan restarts the scan for copies that must be handed over or repaired.
 func (w *sweep) rescan() {
 	w.next, w.swept, w.orphans, w.sample = 0, false, 0, nil
 	w.handover.resumePostponed()
 	w.comparison.reset()
 }
 
-// tick does a bounded part of each scan. busy is Tick.Busy.
+// tick does a bounded part of each of the sweep's scans. If the member is busy with calls, only
+// urgent handovers and repairs are started.
 func (w *sweep) tick(busy bool) {
 	now, every := w.env.now, Time(w.env.cfg.SweepEvery)
 	w.owner.starts.adapt(now)
@@ -106,7 +108,8 @@ func (w *sweep) canRun(k Key) bool {
 	return p.owner == w.env.cfg.Self && w.cluster.quorum(p, W, w.cluster.mayAnswer)
 }
 
-// start activates a key unless the startLimiter or Limits.Queued forbids it, and reports whether it did.
+// start activates a key for background work, and reports whether it did. It does not if too many
+// activations are starting or the member's queues are full.
 func (w *sweep) start(k Key, method string) bool {
 	if !w.owner.starts.hasCapacity() || !w.env.total.below(w.env.cfg.Limits.Queued) {
 		return false
@@ -115,7 +118,8 @@ func (w *sweep) start(k Key, method string) bool {
 	return true
 }
 
-// startBackground visits a key that has an ActivePage.
+// startBackground activates a key that has background work, if this member owns it and it is not
+// running. It reports false if the scan must try the key again later.
 func (w *sweep) startBackground(e *Entry) bool {
 	return w.owner.activationOf(e.Key) != nil || w.drained || !w.canRun(e.Key) || w.start(e.Key, TouchMethod)
 }
@@ -127,15 +131,17 @@ func (w *sweep) checkHistory(e *Entry) bool {
 	return true
 }
 
-// urgent reports whether offers must be sent even when this member is busy: other members may lack
-// copies, this member is low on memory or disk space, or it is not on Base and may be leaving.
+// urgent reports whether handovers and repairs must go on even while this member is busy: other
+// members may lack copies, this member is low on memory or disk space, or it is not on the base
+// ring and may be leaving.
 func (w *sweep) urgent() bool {
 	return w.handover.repairing() || w.receiver.isShort() || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
 func (w *sweep) mayOffer() bool { return w.handover.isBelow(1) }
 
-// scanCopies continues the scan for orphans and for copies to repair.
+// scanCopies continues the scan for copies that no longer belong on this member, and for those
+// that other replicas may have missed.
 func (w *sweep) scanCopies() {
 	part, ok := comparedRange{to: lastToken}, true
 	if w.handover.repairing() {
@@ -156,10 +162,13 @@ func (w *sweep) scanCopies() {
 	w.handover.done()
 }
 
-// maxSampledOrphans is the maximum size of sweep.sample.
+// maxSampledOrphans is how many keys the sweep remembers, for diagnostics, of the copies that no
+// longer belong on this member.
 const maxSampledOrphans = 16
 
-// sweepCopy drops, hands over or repairs one copy. It reports whether more offers may be opened.
+// sweepCopy hands over or drops a copy that no longer belongs on this member, or offers one that
+// stays to the replicas that may lack it. It reports whether the scan may go on to offer more
+// copies.
 func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 	if p.stays {
 		if w.handover.repairs(e.Meta.Stamp, p) {

@@ -20,7 +20,8 @@ const (
 	timerIdle                    // idle timeout of an activation; id is the activation's
 )
 
-// tickShift makes the wheel's slots about 4 ms wide.
+// tickShift sets the resolution of the timer wheel: each of its time slots is 2^22 ns wide, about
+// 4 ms.
 const tickShift = 22
 
 // wheel is a timer wheel: it groups timers into fixed-width time slots. The timers of one slot
@@ -44,7 +45,8 @@ func (w *wheel) set(at Time, t timer) {
 	q.push(t)
 }
 
-// due reports whether a slot has begun that has not fired.
+// due reports whether timers may be due: a time slot of the wheel has begun that has not been
+// fired.
 func (w *wheel) due(now Time) bool { return w.done < int64(now)>>tickShift }
 
 // run fires the timers that are due until their total cost reaches maximum. The next call fires the

@@ -30,8 +30,8 @@ type tombstoneGC struct {
 	asked *gcPoll // the poll in progress, or nil
 }
 
-// gcPoll is one GC poll. It asks the other replicas whether they hold the same tombstones and
-// have no activation for those keys.
+// gcPoll is one poll that decides whether some tombstones may be garbage-collected. It asks the
+// other replicas whether they hold the same tombstones and have no activation for those keys.
 type gcPoll struct {
 	seq     uint64
 	version uint64
@@ -46,9 +46,10 @@ type tombstone struct {
 	kept bool // some member does not agree
 }
 
-// tick abandons a poll that has timed out or whose placement version is outdated. It then starts a
-// new poll for the next tombstones that are old enough. Each pass over the index polls again for those
-// that could not be collected.
+// tick drives the garbage collection of tombstones: it polls the other replicas about the next
+// ones that are old enough. It first abandons a poll that has timed out or whose placement version
+// is outdated. Each pass over the index polls again for the tombstones that could not be
+// collected.
 func (f *tombstoneGC) tick() {
 	switch {
 	case f.asked == nil:
@@ -115,7 +116,8 @@ func (f *tombstoneGC) ask(due []*slot) {
 	f.end()
 }
 
-// byMember groups the poll's tombstones that satisfy which by the members that replicate them.
+// byMember groups the tombstones of a poll by the members that replicate them. It includes only
+// those that pass the given filter.
 func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[string][]SentCopy {
 	out := map[string][]SentCopy{}
 	for _, x := range a.copies {
@@ -128,9 +130,9 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 	return out
 }
 
-// isEmpty handles a GC poll from another member, and answers with the tombstones that must be
-// kept. It first adopts the sender's promises where they are higher, because a tombstone may be
-// collected only when all replicas hold the same one.
+// isEmpty answers another member's question whether some tombstones may be garbage-collected, by
+// listing those that must be kept. It first adopts the sender's promises where they are higher,
+// because a tombstone may be collected only when all replicas hold the same one.
 func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
@@ -164,8 +166,8 @@ func (f *tombstoneGC) repair(s *slot, theirs Stamp, member string) {
 	}
 }
 
-// answered handles a member's answer to the current poll. It adopts higher promises from the
-// answer, so that the next poll includes them.
+// answered records which tombstones a replica does not agree to garbage-collect yet. It adopts
+// higher promises from the answer, so that the next poll includes them.
 func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	a := f.asked
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
@@ -184,8 +186,8 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 	f.end()
 }
 
-// end finishes the poll if all members have answered. It sends a Purge to every replica for the
-// tombstones on which all agree.
+// end finishes a poll about tombstones once all members have answered. It tells every replica to
+// drop those on which all agree.
 func (f *tombstoneGC) end() {
 	a := f.asked
 	if len(a.wait) > 0 {
@@ -204,8 +206,8 @@ func (f *tombstoneGC) end() {
 	}
 }
 
-// purge handles a Purge. It drops the listed tombstones, provided that they and the placement
-// version have not changed since the poll.
+// purge drops the tombstones that all replicas have agreed to garbage-collect, provided that they
+// and the placement version have not changed since the poll.
 func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	if m.Version != f.cluster.placement.Version {
 		return
@@ -218,7 +220,8 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	}
 }
 
-// beyond returns an epoch just above both the promise and the stamp's epoch of a tombstone.
+// beyond returns the epoch that replaces a tombstone's promise once it is garbage-collected: one
+// just above both that promise and the epoch of its stamp.
 func (m CopyMeta) beyond() Epoch {
 	e := higher(m.Promised, m.Stamp.Epoch)
 	return Epoch{Version: e.Version, Number: e.Number + 1}

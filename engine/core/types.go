@@ -27,27 +27,29 @@ func (k Key) Token() ring.Token { return ring.KeyToken(ring.HashV1, k.Type, k.Na
 // contain personal data. `cluster ring locate` shows the token of a key.
 func (k Key) Hashed() string { return fmt.Sprintf("%s/#%016x", k.Type, uint64(k.Token())) }
 
-// Epoch identifies one activation of a key. Version is the placement version when its Prepare was
-// first sent. Number is a number that the owner never uses again. Member is the owner. Epochs are
-// ordered by these fields from left to right. The zero Epoch is below all others.
+// Epoch identifies one activation of a key, like a Paxos ballot. Version is the placement version
+// when the activation first asked for promises (Prepare). Member is the owner, and Number is a
+// number that it never uses again. Epochs are ordered by Version, then Number, then Member. The
+// zero Epoch is below all others.
 type Epoch struct {
 	Version, Number uint64
 	Member          string
 }
 
-// bootBits is the number of low bits of Epoch.Number that hold the member's boot number,
-// Config.Boot. The higher bits hold a counter.
+// bootBits is the number of low bits of an epoch's number that hold the member's boot number
+// (Config.Boot), so that a restarted member does not reuse an epoch. The higher bits hold a
+// counter.
 const bootBits = 20
 
-// EpochNumber builds an Epoch.Number from a counter and run, the member's boot number
-// (Config.Boot). CountOf and BootOf extract the two parts.
+// EpochNumber builds the Number of an epoch from a counter and from the member's boot number (the
+// argument run), which grows with each restart. CountOf and BootOf extract the two parts.
 func EpochNumber(count, run uint64) uint64 { return count<<bootBits | run&(1<<bootBits-1) }
 
-// CountOf returns the counter in a number made by EpochNumber.
+// CountOf returns the counter part of an epoch's number, without the boot number. See EpochNumber.
 func CountOf(number uint64) uint64 { return number >> bootBits }
 
-// BootOf returns the boot number in a number made by EpochNumber. Only its low 20 bits are
-// preserved.
+// BootOf returns the low 20 bits of the boot number (Config.Boot) of the process that chose an
+// epoch's number. See EpochNumber.
 func BootOf(number uint64) uint64 { return number & (1<<bootBits - 1) }
 
 // Less reports whether e is lower than o.
@@ -102,8 +104,8 @@ func (s Stamp) String() string {
 	return string(append(b, s.Epoch.Member...))
 }
 
-// Page is a named part of a key's state and the unit of replication deltas. Data never changes once
-// it is in a Page.
+// Page is a named part of a key's state. A write replicates only the pages that it has changed.
+// Data never changes once it is in a Page.
 type Page struct {
 	Name  string
 	Stamp Stamp  // of the commit that last changed it
@@ -120,7 +122,8 @@ func IsInternal(name string) bool { return name != "" && name[0] == '@' }
 // key.
 const ActivePage = "@active"
 
-// Prefixes of pages that are not part of a key's state, see IsAuxiliaryPage.
+// Name prefixes of the bookkeeping pages that a key stores beside the actor's state. See
+// IsAuxiliaryPage.
 const (
 	RequestPrefix = "@req"  // pages of the key's dedup table
 	HistoryPrefix = "@past" // pages with the recent changes of a watched key
@@ -137,8 +140,9 @@ func isActive(pages Pages) bool {
 	return active
 }
 
-// IsAuxiliaryPage reports whether the named page is a dedup or history page, and so not part of the actor's
-// state. Such pages have their own size limits, and they remain when the state is deleted.
+// IsAuxiliaryPage reports whether the named page holds bookkeeping instead of the actor's state:
+// the dedup table, or the recent changes that are kept for watchers. Such pages have their own
+// size limits, and they remain when the state is deleted.
 func IsAuxiliaryPage(page string) bool {
 	return strings.HasPrefix(page, RequestPrefix) || strings.HasPrefix(page, HistoryPrefix)
 }
@@ -208,8 +212,9 @@ type Placement struct {
 	Prebuilt *Assignment `json:"-"` // the result of Assign for the member that gets the placement; may be nil
 }
 
-// Kept records that a member which went down retains its single-replica keys, whatever the current
-// ring says. Ring is the ring at the time it went down, and determines which keys these are.
+// Kept records that a member which went down remains the holder of its single-replica keys,
+// whatever the current ring says, because no other member has a copy. Ring is the ring at the time
+// it went down, and determines which keys these are.
 type Kept struct {
 	Member string
 	Ring   []ring.Member
@@ -275,7 +280,8 @@ type Request struct {
 	Metadata  string        // see package calls; at most MaxMetadataBytes bytes
 }
 
-// size returns the number of bytes that a message counts against Limits.QueuedBytes.
+// size returns the number of bytes that the message counts against the member's limit on queued
+// bytes.
 func (r *Request) size() int { return len(r.Body) + len(r.Metadata) }
 
 // Code is the outcome of a call or of a request to a replica.

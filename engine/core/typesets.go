@@ -6,21 +6,22 @@ import (
 	"strings"
 )
 
-// TypeSet is a set of actor types. A member that refers to it in MemberInfo.Types may own keys of
-// these types. It changes when the rollout of a schema version finishes.
+// TypeSet is a set of actor types that a member can run, and whose keys it may therefore own.
+// Members refer to it in MemberInfo.Types. It changes when the rollout of a schema version
+// finishes.
 type TypeSet struct {
 	ID    uint64
 	Names []string // sorted
 }
 
-// sameTypes reports whether two placements have the same TypeSets.
+// sameTypes reports whether two placements list the same sets of actor types that members can run.
 func sameTypes(a, b *Placement) bool {
 	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
 }
 
-// knowing has an entry for each actor type that some potential owner cannot run. It maps the type
-// to the IDs of the TypeSets that include it. In the usual case all members can run all types, and
-// it is nil and costs nothing.
+// knowing records the actor types that only some members can run, so that the others do not become
+// their owners. It maps each such type to the IDs of the TypeSets that include it. In the usual
+// case all members can run all types, and it is nil and costs nothing.
 type knowing map[string][]uint64
 
 func knowingOf(p *placement) knowing {
@@ -64,17 +65,17 @@ func (p *placement) runs(m MemberInfo, typ string) bool {
 	return !partly || m.Types == 0 || slices.Contains(ids, m.Types)
 }
 
-// knownPlace is the key of the cache cluster.known. It identifies the keys of one type, either in
-// one arc or pinned to one member.
+// knownPlace is the key for caching owners that depend on the actor type (cluster.known). It
+// identifies the keys of one type, either in one token range or pinned to one member.
 type knownPlace struct {
 	arc    *placed
 	typ    string
 	member string
 }
 
-// placeKnown adjusts the location p for a type that only some members can run. For other types it
-// returns p. Any member may hold copies, but the owner must be a replica that can run the type.
-// The result is cached, so that the keys of an arc share it.
+// placeKnown returns p with an owner that can run the given type, if only some members can. For
+// other types it returns p unchanged. Any member may hold copies. The result is cached, so that
+// the keys of a token range share it.
 func (c *cluster) placeKnown(p *placed, typ string) *placed {
 	if _, partly := c.placement.knowing[typ]; !partly {
 		return p

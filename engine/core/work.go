@@ -17,15 +17,15 @@ type work struct {
 	sent      round
 
 	committed Stamp  // of the last commit
-	opened    Time   // when the activation became active, or was prepared again
+	opened    Time   // when the activation became active
 	wave      uint64 // startLimiter.wave if the sweep started it, until its first commit; else 0
 	ending    string // if not "", it ends for this reason once its work is finished
 	releasers []releaser
 	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }
 
-// begin allocates a.work if the activation is idle. It must be called before any field of work is
-// modified.
+// begin gives an idle activation its own struct for work in progress, in place of the empty one
+// that idle activations share. It must be called before any field of work is modified.
 func (a *activation) begin(e *env) {
 	if a.work != &e.noWork {
 		return
@@ -35,8 +35,8 @@ func (a *activation) begin(e *env) {
 	a.committed = a.stamp
 }
 
-// rest releases a.work if the activation is idle. Only the actor's state remains, which all
-// replicas have by then.
+// rest frees an activation's struct for work in progress if it is idle, to save memory. Only the
+// actor's state remains, which all replicas have by then.
 func (a *activation) rest(e *env) {
 	w := a.work
 	if w == &e.noWork || a.state != active || a.full || len(w.mailbox)+len(w.waiting) > 0 || w.executing != nil || !w.batch.empty() ||

@@ -14,12 +14,14 @@ import (
 	"chainmail/engine/core"
 )
 
-// DedupAnswers is the number of recent answers that a key's dedup table keeps at least.
+// DedupAnswers is the minimum number of recent answers that a key keeps in its dedup table, so
+// that retries get them without running again.
 const DedupAnswers = 16
 
 // DedupTable records the requests that have changed a key, by their generated idempotency keys
-// ("id" in this file), so that an automatic retry is answered without running again. The table is stored in pages of the key and
-// moves with it. When the key is deleted, these pages stay for at least core.MaxRetryAge.
+// ("id" in this file), so that an automatic retry is answered without running again. The table is
+// stored in pages of the key and moves with it. When the key is deleted, these pages stay for at
+// least core.MaxRetryAge.
 //
 // A DedupTable value is one activation's view of these pages. Create one with LoadDedupTable for each
 // message, unless the previous one reports Big. Always create a new one after the state was
@@ -45,7 +47,8 @@ type DedupTable struct {
 	newest     []record      // cached records of the newest page; empty: not cached
 }
 
-// requestPage describes a page of requests with their answers.
+// requestPage summarizes one page of a key's dedup table. Such a page stores several requests with
+// their answers.
 type requestPage struct {
 	name     string
 	first    uint64 // index of its first request, counted since the key was first used
@@ -54,7 +57,8 @@ type requestPage struct {
 	last     core.Time // when its newest request was run
 }
 
-// sessionAck is the acknowledged sequence number of one ClientSession.
+// sessionAck records up to which sequence number the requests of one client session have ended, so
+// that the dedup table can drop them.
 type sessionAck struct {
 	id    uint64    // session ID
 	below uint64    // all requests with lower numbers have ended
@@ -94,10 +98,10 @@ const (
 // Compile-time assertion that the dedup table fits into core.MaxDedupBytes.
 const _ = uint(core.MaxDedupBytes - maxDedupPageBytes)
 
-// Found is the result of looking up a request in a DedupTable.
+// Found tells whether a request has run before, according to a key's dedup table.
 type Found uint8
 
-// Results of DedupTable.Find.
+// The possible results of looking up a request in a dedup table.
 const (
 	New       Found = iota // it was never run
 	Ran                    // it was run, and its answer is known
@@ -105,7 +109,8 @@ const (
 	Unknown                // it may have been run, and evicted since
 )
 
-// LoadDedupTable loads the DedupTable from e.State. It will keep at least the given number of answers.
+// LoadDedupTable reads a key's table of recent requests from its pages, so that retries can be
+// detected. The table will keep at least the given number of answers.
 func LoadDedupTable(e *core.Execute, answers int) *DedupTable {
 	w := tables.Get().(*DedupTable)
 	*w = DedupTable{answers: answers, recent: hashes{list: w.recent.list[:0]}, sessions: w.sessions[:0],
@@ -149,7 +154,8 @@ func (w *DedupTable) dropNewest() {
 	w.newest = w.newest[:0]
 }
 
-// noteAck updates the acknowledged sequence number of the session that r belongs to, if any.
+// noteAck records which earlier requests of its client session r acknowledges as ended, so that
+// the table can drop them.
 func (w *DedupTable) noteAck(r *record) {
 	if r.acked == 0 {
 		return
@@ -164,12 +170,13 @@ func (w *DedupTable) noteAck(r *record) {
 	x.below, x.at = max(x.below, r.acked), max(x.at, r.at)
 }
 
-// isAcked reports whether the client session has acknowledged the request with this number.
+// isAcked reports whether a client session has acknowledged that its request with this sequence
+// number has ended, and so will not be retried.
 func (w *DedupTable) isAcked(session, number uint64) bool {
 	return slices.ContainsFunc(w.sessions, func(x sessionAck) bool { return x.id == session && number < x.below })
 }
 
-// pageName returns the name of the request page whose first request has the given index.
+// pageName returns the name of the dedup table page whose first request has the given index.
 func pageName(first uint64) string {
 	if first == 0 {
 		return core.FirstRequestPage
@@ -177,7 +184,7 @@ func pageName(first uint64) string {
 	return fmt.Sprintf("%s%012x", requestPrefix, first)
 }
 
-// pageNumber is the inverse of pageName.
+// pageNumber parses the name of a dedup table page, and returns the index of its first request.
 func pageNumber(name string) (first uint64, ok bool) {
 	if name == core.FirstRequestPage {
 		return 0, true
@@ -194,7 +201,8 @@ func pageNumber(name string) (first uint64, ok bool) {
 // table is cheap to load again, and not caching it saves memory for most keys.
 func (w *DedupTable) Big() bool { return len(w.pages) > 1 }
 
-// parseRequests decodes a request page, and appends its records to buf.
+// parseRequests decodes a page of the dedup table. It returns a summary of the page, and buf with
+// the page's requests appended.
 func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
 	if p.first, ok = pageNumber(name); !ok {
 		return p, nil, false
@@ -211,18 +219,19 @@ func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []
 
 const ms = core.Time(time.Millisecond)
 
-// maxMillis is the maximum stored time, in milliseconds. Decoded times are clamped to it, so that
-// arithmetic cannot overflow whatever a page holds. With millisecond precision, the leading bytes
-// of a time are the same in many pages, which makes transfers smaller.
+// maxMillis is the highest timestamp of a dedup record, in milliseconds. Decoded times are clamped
+// to it, so that arithmetic cannot overflow whatever a page holds. With millisecond precision, the
+// leading bytes of a time are the same in many pages, which makes transfers smaller.
 const maxMillis = 1 << 41
 
 func timeFrom(written uint64) core.Time { return core.Time(min(written, maxMillis)) * ms }
 
-// now returns the time on the key's clock.
+// now returns the current time on the clock by which the dedup table ages its requests. Each key
+// has its own, which continues from one owner to the next.
 func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.offset }
 
-// Find looks up the idempotency key of message e. If the result is Ran, it also returns the stored
-// outcome.
+// Find checks by its idempotency key whether message e has run before. If the result is Ran, it
+// also returns the stored outcome, with which to answer the retry.
 func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
 	if r, ok := w.find(e.State, e.IdempotencyKey); ok {
 		return answerOf(e, r)
@@ -241,7 +250,8 @@ func dataOf(state core.Pages, name string) []byte {
 	return data
 }
 
-// find returns the record for id from the request pages, if it is still there.
+// find returns the stored request with the given idempotency key, and reports whether the table
+// still has it.
 func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	hash := maphash.String(seed, id)
 	if !w.recent.has(hash) {
@@ -261,7 +271,8 @@ func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	return record{}, false
 }
 
-// answerOf rebuilds the outcome of message e from the record with the same id.
+// answerOf builds the answer to e, a retry, from the record of its first run. It returns nil and
+// RanBefore if the answer was too long to be kept.
 func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	if r.flags&flagTooLong != 0 {
 		return nil, RanBefore
@@ -277,11 +288,12 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	return x, Ran
 }
 
-// seed is the seed of the hashes in DedupTable.recent.
+// seed is the seed for hashing idempotency keys, for fast lookups in dedup tables.
 var seed = maphash.MakeSeed()
 
-// Note records message e and its outcome x in the table. It appends to x.Changes the page changes
-// that store the request, and those that evict expired requests.
+// Note records message e and its outcome x in the table, so that a retry gets the same answer. It
+// appends to x.Changes the page changes that store the request, and those that evict expired
+// requests.
 func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	now := w.now(e)
 	var parts [2 * MaxIdempotencyKeyBytes]byte
@@ -330,9 +342,9 @@ func (w *DedupTable) nextPage(state core.Pages) (p *requestPage, data, epoch []b
 	return &w.pages[len(w.pages)-1], nil, nil
 }
 
-// unacked returns the records of a page that their sessions have not acknowledged. If earlier pages
-// were evicted, the first record always stays, because LoadDedupTable derives DedupTable.dropped from
-// its time.
+// unacked returns the records of a dedup table page that must be kept, because their clients may
+// still retry them. If earlier pages were evicted, the first record always stays, because
+// LoadDedupTable derives DedupTable.dropped from its time.
 func (w *DedupTable) unacked(p *requestPage, rs []record) []record {
 	stay := 0
 	if p.first > 0 {
@@ -342,7 +354,8 @@ func (w *DedupTable) unacked(p *requestPage, rs []record) []record {
 	return rs[:stay+len(open)]
 }
 
-// reindex updates w.recent and p, the newest page, after its records were reduced to rs.
+// reindex updates the table's lookup hashes and the request count of p, its newest page, after
+// acknowledged requests were dropped from p. rs holds the remaining ones.
 func (w *DedupTable) reindex(p *requestPage, rs []record) {
 	if len(rs) == p.requests {
 		return
@@ -354,7 +367,8 @@ func (w *DedupTable) reindex(p *requestPage, rs []record) {
 	p.requests = len(rs)
 }
 
-// evict appends to out the changes that remove what is past its retention.
+// evict drops the oldest pages of the dedup table once they exceed its limits on age, number or
+// size, and any page that cannot be parsed. It appends the page deletions to out.
 func (w *DedupTable) evict(now core.Time, out []core.Change) []core.Change {
 	for _, name := range w.unparsable {
 		out = append(out, core.Change{Name: name, Delete: true})

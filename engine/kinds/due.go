@@ -12,10 +12,11 @@ import (
 	"chainmail/engine/core"
 )
 
-// Wall is a time on the clock of a key's owner, as Unix time in nanoseconds. 0 stands for no time.
+// Wall is a wall-clock time on a key's owner, as Unix time in nanoseconds. It is used for expiry,
+// reminders and delayed messages. 0 stands for no time.
 type Wall uint64
 
-// WallOf converts a time. Times before 1970 and after 2262 are clamped.
+// WallOf converts t to Unix time in nanoseconds. Times before 1970 and after 2262 are clamped.
 func WallOf(t time.Time) Wall {
 	if t.After(time.Unix(0, math.MaxInt64)) {
 		return math.MaxInt64
@@ -29,13 +30,14 @@ func WallOf(t time.Time) Wall {
 // Time converts w to a time in the local time zone.
 func (w Wall) Time() time.Time { return time.Unix(0, int64(w)) }
 
-// Add returns w+d, clamped as by WallOf.
+// Add returns the time w+d, clamped to the years 1970 to 2262.
 func (w Wall) Add(d time.Duration) Wall { return WallOf(w.Time().Add(d)) }
 
 // Append appends w as 8 bytes in big-endian order.
 func (w Wall) Append(dst []byte) []byte { return binary.BigEndian.AppendUint64(dst, uint64(w)) }
 
-// WallIn returns the time with which data begins, or 0 if it is too short.
+// WallIn decodes the wall-clock time in the first 8 bytes of data. It returns 0 if data is too
+// short.
 func WallIn(data []byte) Wall {
 	if len(data) < 8 {
 		return 0
@@ -43,8 +45,9 @@ func WallIn(data []byte) Wall {
 	return Wall(binary.BigEndian.Uint64(data))
 }
 
-// The timed pages. Each begins with the time at which the key has to act on it. core.DuePage is never
-// later than any of them.
+// Names of the pages that schedule work for a key: its expiry, reminders and delayed messages. The
+// data of each begins with the time at which it is due. The key's wake-up time, in core.DuePage,
+// is never later than any of them.
 const (
 	ExpiryPage     = "@expiry"                       // the key is deleted at that time
 	ReminderPrefix = "@remind/"                      // followed by the name of a reminder
@@ -58,27 +61,27 @@ func isTimed(page string) bool {
 		slices.ContainsFunc(timedPrefixes[:], func(prefix string) bool { return strings.HasPrefix(page, prefix) })
 }
 
-// IsExpired reports whether the time in a key's ExpiryPage has come. The state must then be deleted
-// before any message sees it. That delete is a write, so a member with a slower clock cannot bring the
-// state back.
+// IsExpired reports whether a key's TTL has run out. The state must then be deleted before any
+// message sees it. That delete is a write, so a member with a slower clock cannot bring the state
+// back.
 func IsExpired(state core.Pages, now func() Wall) bool {
 	data, ok := state.Data(ExpiryPage)
 	return ok && WallIn(data) <= now()
 }
 
-// Expiry is the content of an ExpiryPage.
+// Expiry tells when a key's state is deleted automatically. It is stored in the key's ExpiryPage.
 type Expiry struct {
 	At      Wall // 0: never
 	IsFixed bool // a handler has chosen At, so writes do not renew it
 }
 
-// ExpiryOf returns the expiry of a key.
+// ExpiryOf returns when the key with these pages expires. The result is zero if it never does.
 func ExpiryOf(state core.Pages) Expiry {
 	data, _ := state.Data(ExpiryPage)
 	return Expiry{WallIn(data), len(data) > 8 && data[8] == 1}
 }
 
-// Change returns the change that sets the expiry of a key.
+// Change returns the page change that makes a key expire at x.At, or never if that is 0.
 func (x Expiry) Change() core.Change {
 	if x.At == 0 {
 		return core.Change{Name: ExpiryPage, Delete: true}
@@ -86,7 +89,8 @@ func (x Expiry) Change() core.Change {
 	return core.Change{Name: ExpiryPage, Data: appendBool(x.At.Append(nil), x.IsFixed)}
 }
 
-// RenewExpiry appends to the changes of a write what makes the key expire after ttl, or never if ttl is 0.
+// RenewExpiry restarts a key's TTL as part of a write. It appends to changes the page change that
+// makes the key expire after ttl, or never if ttl is 0.
 func RenewExpiry(changes []core.Change, state core.Pages, ttl time.Duration, now func() Wall) []core.Change {
 	switch {
 	case Deletes(changes):
@@ -98,14 +102,15 @@ func RenewExpiry(changes []core.Change, state core.Pages, ttl time.Duration, now
 	return changes
 }
 
-// Deletes reports whether changes delete the whole state.
+// Deletes reports whether the page changes of a write delete the key's whole state.
 func Deletes(changes []core.Change) bool {
 	return slices.ContainsFunc(changes, func(c core.Change) bool { return c.Delete && c.Name == "" })
 }
 
-// UpdateDueTime extends x.Changes so that core.DuePage is no later than the earliest timed page. Normal writes
-// only move it earlier, so renewing a TTL does not write the store's index. Deletes and core.DueMethod compute
-// the exact time.
+// UpdateDueTime makes sure that a key is woken in time for its earliest expiry, reminder or
+// delayed message. If necessary, it adds a new wake-up time (core.DuePage) to x.Changes. Normal
+// writes only move that time earlier, so renewing a TTL does not write the store's index. Deletes
+// and wake-ups compute the exact time.
 func UpdateDueTime(e *core.Execute, x *core.Executed) {
 	isExact := e.Method == core.DueMethod || Deletes(x.Changes)
 	if !isExact && !slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return isTimed(ch.Name) }) {
@@ -148,8 +153,8 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// Expire returns the outcome that deletes an expired key. The next activation then executes e again,
-// unless e is core.DueMethod.
+// Expire returns the outcome that deletes an expired key instead of running message e. The next
+// activation then runs e, unless e is only a wake-up (core.DueMethod).
 func Expire(e *core.Execute) *core.Executed {
 	x := e.Outcome()
 	x.Changes, x.Again, x.Stop, x.Reason = []core.Change{{Delete: true}}, e.Method != core.DueMethod, true, "expired"

@@ -10,7 +10,7 @@ type hashes struct {
 	count map[uint64]int // occurrences of each hash in list; nil while the list is short
 }
 
-// countFrom is the list length at which the count map is built.
+// countFrom is the number of hashes at which lookups switch from a linear search to a map.
 const countFrom = 64
 
 func (h *hashes) add(x uint64) {
@@ -41,7 +41,8 @@ func (h *hashes) cut(n int) {
 	h.gone(gone)
 }
 
-// gone updates the counts after hashes were removed.
+// gone updates the lookup map after xs were removed from the list. It frees the map once the list
+// is short.
 func (h *hashes) gone(xs []uint64) {
 	if len(h.list) < countFrom/2 {
 		h.count = nil

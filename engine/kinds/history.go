@@ -36,7 +36,8 @@ const (
 	eventsBytes = 256 << 10
 )
 
-// history is the header of a key's undo log.
+// history is the header of a key's undo log, from which watchers get the changes that they have
+// missed. It tells which changes the log still holds.
 type history struct {
 	since core.Stamp // every change after this one is kept
 	alias core.Stamp // a later stamp for the same state as since; also valid as a resume token
@@ -54,7 +55,8 @@ func (h *history) page() core.Change {
 	return core.Change{Name: core.HistoryPrefix, Data: b}
 }
 
-// historyOf returns the history of a key. ok is false if it has none.
+// historyOf decodes the header of the undo log that a key keeps for its watchers. ok is false if
+// the key has no such log.
 func historyOf(state core.Pages) (h history, ok bool) {
 	data, ok := state.Data(core.HistoryPrefix)
 	if !ok {
@@ -67,7 +69,7 @@ func historyOf(state core.Pages) (h history, ok bool) {
 
 func changeName(n uint64) string { return fmt.Sprintf("%s/%012x", core.HistoryPrefix, n) }
 
-// changes returns the pages that hold the changes after from, newest first.
+// changes returns the pages of the undo log for all writes after the given stamp, newest first.
 func (h *history) changes(state core.Pages, from core.Stamp) (out []core.Page) {
 	for n := h.next; n > h.first; n-- {
 		p, _ := state.Get(changeName(n - 1))
@@ -91,10 +93,12 @@ func SchemaVersion(state core.Pages) int {
 	return n
 }
 
-// IsWatchedPage reports whether a page belongs to the state that watchers see.
+// IsWatchedPage reports whether watchers of a key see the named page. They see the actor's own
+// pages and its schema version, but no other internal page.
 func IsWatchedPage(page string) bool { return !core.IsInternal(page) || page == SchemaPage }
 
-// Record adds the changes of a message to the key's history, if it has one.
+// Record logs the changes that a message has made to a key, so that watchers can get them later.
+// It adds an undo record to x.Changes, if the key keeps an undo log.
 func Record(e *core.Execute, x *core.Executed) {
 	if len(x.Changes) == 0 {
 		return
@@ -106,7 +110,8 @@ func Record(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// WatchedAfter returns the state that watchers see after a message, unless the message has not changed it.
+// WatchedAfter returns the pages of a key that are visible to watchers, as they are after the
+// changes in x. It returns nil and false if x changes none of them.
 func WatchedAfter(e *core.Execute, x *core.Executed) (pages map[string][]byte, hasChanged bool) {
 	if len(changedPages(e, x)) == 0 {
 		return nil, false
@@ -174,7 +179,8 @@ func (h *history) record(e *core.Execute, x *core.Executed, names []string) {
 	x.Changes = append(x.Changes, core.Change{Name: name, Data: data}, h.page())
 }
 
-// drop removes the oldest entry from h, and returns the page change that deletes it.
+// drop evicts the oldest change from the undo log, and returns the page change that deletes its
+// record.
 func (h *history) drop(state core.Pages) core.Change {
 	name := changeName(h.first)
 	p, _ := state.Get(name)
@@ -198,7 +204,8 @@ func undoRecord(state core.Pages, names []string) []byte {
 	return b
 }
 
-// appendPage encodes a page. If there is false, it encodes that the page does not exist.
+// appendPage encodes a page's name and data, for an undo record or a watch event. If its last
+// argument is false, it encodes that the page does not exist.
 func appendPage(b []byte, name string, data []byte, there bool) []byte {
 	b = binenc.Append(b, name)
 	if !there {
@@ -215,8 +222,8 @@ func (r *reader) page() (name string, data []byte, there bool) {
 	return name, nil, false
 }
 
-// Event describes one change of a key: either the whole state after it, or the difference from the
-// previous event.
+// Event tells a watcher of one change of a key. It holds either the whole state after the change,
+// or the difference from the previous event.
 type Event struct {
 	Stamp core.Stamp
 	Whole bool              // Pages are the whole state
@@ -234,15 +241,15 @@ func (x *Event) Apply(state map[string][]byte) map[string][]byte {
 	return out
 }
 
-// AppendWatch encodes the body of a core.WatchMethod message, which asks for the changes after
-// from. A zero from starts a watch and asks for the current state. have means that the caller has
-// the state at from, so the first event may be a difference.
+// AppendWatch encodes a watcher's request for the changes of a key after the given stamp. A zero
+// stamp starts a watch and asks for the current state. If the argument have is true, the watcher
+// has the state at that stamp, so the first event may be a difference.
 func AppendWatch(b []byte, from core.Stamp, have bool) []byte {
 	return appendStamp(appendBool(b, have), from)
 }
 
-// ParseEvents decodes the answer to core.WatchMethod. It returns no events if the request timed
-// out without a change.
+// ParseEvents decodes the changes of a key from the answer to a watch request. It returns no
+// events if the request timed out without a change.
 func ParseEvents(b []byte) (out []Event, err error) {
 	r := newReader(b)
 	for r.More() {
@@ -349,7 +356,8 @@ func RunWatch(e *core.Execute) *core.Executed {
 	return x
 }
 
-// newest returns the stamp of the last change, or h.since if the history has no changes.
+// newest returns the stamp of the last change in the undo log. If the log is empty, it returns the
+// stamp at which the log begins.
 func (h *history) newest(state core.Pages) core.Stamp {
 	if p, ok := state.Get(changeName(h.next - 1)); ok && h.next > h.first {
 		return p.Stamp
@@ -379,16 +387,17 @@ func (h *history) includes(e *core.Execute, stamp core.Stamp) bool {
 }
 
 // lastWrite reports whether stamp belongs to the write that set the current value of a kv or
-// counter key. The key itself may have a later stamp, for example from a new activation. For other
-// types it returns false: they have several pages, and a removed page leaves no stamp.
+// counter key, so that a watcher at that stamp has missed nothing. The key itself may have a later
+// stamp, for example from a new activation. For other types it returns false: they have several
+// pages, and a removed page leaves no stamp.
 func lastWrite(e *core.Execute, stamp core.Stamp) bool {
 	page, builtin := map[string]string{KV: valuePage, Counter: countPage}[e.Key.Type]
 	p, ok := e.State.Get(page)
 	return builtin && ok && p.Stamp == stamp
 }
 
-// recordWatcher records a watch request, so that the history is not deleted while it still has all
-// changes from now on.
+// recordWatcher notes that a watcher is still active, so that the key's undo log is not deleted as
+// long as that watcher can resume from it.
 func (h *history) recordWatcher(x *core.Executed) {
 	if h.next > h.asked {
 		h.asked = h.next + (h.next-h.first)/2 // overestimate, so that few watch requests cause a write
@@ -396,7 +405,8 @@ func (h *history) recordWatcher(x *core.Executed) {
 	}
 }
 
-// compacted sets x to the error for a watch whose changes after from were compacted.
+// compacted fails a watch request because the key no longer has all changes after the watcher's
+// stamp. It sets the error in x, and returns x.
 func compacted(e *core.Execute, x *core.Executed, from core.Stamp) *core.Executed {
 	x.AppCode = core.AppCompacted
 	x.Text = fmt.Sprintf("%s does not know all of its changes after %s: it keeps only the last ones, none from before its first "+
@@ -404,9 +414,10 @@ func compacted(e *core.Execute, x *core.Executed, from core.Stamp) *core.Execute
 	return x
 }
 
-// after returns the events after from, oldest first. It rebuilds them by undoing changes, starting
-// from the current state. ok is false if an undo record was too large to be kept, so that the
-// states before it are lost. For have, see AppendWatch.
+// after returns the events that a watcher at the given stamp has missed, oldest first. It rebuilds
+// them by undoing changes, starting from the current state. Unless the argument have is true, the
+// first event holds the whole state. ok is false if an undo record was too large to be kept, so
+// that the states before it are lost.
 func (h *history) after(state core.Pages, from core.Stamp, have bool) (out []Event, ok bool) {
 	changes := h.changes(state, from)
 	at := pastState{state: state, undo: map[string][]byte{}}

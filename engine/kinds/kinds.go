@@ -23,7 +23,7 @@ type Handler func(state core.Pages, method string, body []byte) ([]byte, []core.
 // MaxValue is the maximum size of a kv value, in bytes.
 const MaxValue = 1 << 20
 
-// Names of the types, their methods and their pages.
+// Names of the built-in actor types, their methods and their pages.
 const (
 	KV      = "kv"
 	Counter = "counter"
@@ -43,9 +43,10 @@ func Builtin() map[string]Handler {
 	return map[string]Handler{KV: kv, Counter: counter}
 }
 
-// kv is the Handler of type kv. get and delete have no body. The body of put is the value, and
-// that of cas is encoded by AppendCAS. The answer to get is encoded by AppendValue. The answer to
-// delete is one byte, 1 if there was a value.
+// kv runs a message of the built-in key-value type, whose methods are "get", "put", "cas" and
+// "delete". The body of "put" is the value, that of "cas" is encoded by AppendCAS, and the others
+// have none. The answer to "get" is encoded by AppendValue. The answer to "delete" is one byte, 1
+// if there was a value.
 func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
 	if method == Put {
 		return kvPut(body)
@@ -87,8 +88,8 @@ func kvPut(value []byte) ([]byte, []core.Change, error) {
 	return nil, changed(valuePage, value), nil // not copied, because bodies never change
 }
 
-// counter is the Handler of type counter. The body of add is the signed amount, and get has no
-// body. Both return the current sum. Numbers are encoded by AppendInt.
+// counter runs a message of the built-in counter type. The body of method "add" is the signed
+// amount, and "get" has no body. Both return the current sum. Numbers are encoded by AppendInt.
 func counter(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
 	var n int64
 	if p, ok := state.Get(countPage); ok {
@@ -123,7 +124,7 @@ func changed(page string, data []byte) []core.Change {
 // AppendInt encodes a counter's number in 8 bytes, big-endian.
 func AppendInt(dst []byte, n int64) []byte { return binary.BigEndian.AppendUint64(dst, uint64(n)) }
 
-// ParseInt decodes a number that AppendInt has encoded.
+// ParseInt decodes a counter's sum or increment from 8 big-endian bytes.
 func ParseInt(b []byte) (int64, error) {
 	if len(b) != 8 {
 		return 0, core.Errorf(core.AppInvalid, "the number has %d bytes; 8 are needed", len(b))
@@ -137,7 +138,7 @@ func AppendCAS(dst []byte, expect string, value []byte) []byte {
 	return append(binenc.Append(dst, expect), value...)
 }
 
-// ParseCAS decodes a body that AppendCAS has encoded.
+// ParseCAS decodes the body of a compare-and-swap request: the expected stamp and the new value.
 func ParseCAS(b []byte) (expect string, value []byte, err error) {
 	r := newReader(b)
 	if expect = r.Text(); r.Bad() {
@@ -146,21 +147,23 @@ func ParseCAS(b []byte) (expect string, value []byte, err error) {
 	return expect, r.Rest(), nil
 }
 
-// AppendValue encodes a value and the stamp of the write that made it.
+// AppendValue encodes the answer to a read of a kv key: its value, and the stamp of the write that
+// set it.
 func AppendValue(dst []byte, s core.Stamp, value []byte) []byte {
 	return AppendCAS(dst, s.String(), value)
 }
 
-// ParseValue decodes a value and its stamp that AppendValue has encoded.
+// ParseValue decodes the answer to a read of a kv key: its value, and the stamp of the write that
+// set it.
 func ParseValue(b []byte) (stamp string, value []byte, err error) { return ParseCAS(b) }
 
 // ValueIn returns the value in the pages of a kv key.
 func ValueIn(pages map[string][]byte) []byte { return pages[valuePage] }
 
-// SumIn returns the sum in the pages of a counter.
+// SumIn returns the current value of a counter, given the pages of its key.
 func SumIn(pages map[string][]byte) (int64, error) { return ParseInt(pages[countPage]) }
 
-// ParseStamp parses the output of Stamp.String.
+// ParseStamp parses a stamp from its text form, version.number.sequence@member.
 func ParseStamp(text string) (s core.Stamp, err error) {
 	numbers, member, _ := strings.Cut(text, "@")
 	parts := strings.Split(numbers, ".")

@@ -63,8 +63,8 @@ func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) reco
 	return r
 }
 
-// appendRecord encodes a record. last is the epoch of the previous record, or nil if there is
-// none.
+// appendRecord appends the encoding of one request to a page of the dedup table. The epoch is
+// omitted if it equals last, which is the epoch of the previous record or nil.
 func appendRecord(dst []byte, r *record, last []byte) []byte {
 	r.flags &^= flagEpoch
 	if !bytes.Equal(r.epoch, last) {
@@ -100,8 +100,8 @@ func appendStamp(dst []byte, s core.Stamp) []byte {
 	return binary.AppendUvarint(appendEpoch(dst, s.Epoch), s.Seq)
 }
 
-// parseRecords appends the records of a page to rs, oldest first. It reports whether the page is
-// well-formed and has at least one record.
+// parseRecords decodes the requests in a page of the dedup table, and appends them to rs, oldest
+// first. It reports whether the page is well-formed and has at least one record.
 func parseRecords(rs []record, data []byte) ([]record, bool) {
 	var epoch []byte
 	r := newReader(data)

@@ -12,14 +12,14 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// RestoreMethod sets a key to the state and the message pages that it had in a snapshot. All types have
-// this method.
+// RestoreMethod is the method that restores a key from a snapshot: its state, and its durable
+// messages and cursors. All actor types have this method.
 const RestoreMethod = "@restore"
 
-// Restored is the result of RestoreMethod for one key.
+// Restored tells what a restore from a snapshot has done with one key.
 type Restored byte
 
-// Results of RestoreMethod.
+// The possible results of restoring one key from a snapshot.
 const (
 	Written Restored = iota + 1 // the key has the state of the snapshot now
 	Same                        // it had that state already
@@ -27,8 +27,8 @@ const (
 	Skipped                     // it is derived from other keys, and is rebuilt when they are restored
 )
 
-// AppendRestore encodes the body of a RestoreMethod message. Unless overwrite is set, the key is
-// restored only if it has no state.
+// AppendRestore encodes the request that restores a key to the pages that it had in a snapshot.
+// Unless overwrite is set, the key is restored only if it has no state.
 func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	b = appendBool(b, overwrite)
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
@@ -37,7 +37,8 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 	return b
 }
 
-// RunRestore handles a RestoreMethod message. maxVersion is the highest schema version that may be written.
+// RunRestore restores a key to the pages from a snapshot, which the message of e carries. It
+// rejects pages with a schema version above maxVersion.
 //
 // The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
@@ -106,9 +107,10 @@ func IsIndexPage(page string) bool {
 	return strings.HasPrefix(page, core.TermPrefix) || strings.HasPrefix(page, core.IndexSetPrefix)
 }
 
-// isEqual reports whether a key has the given pages and no others. It ignores tokenPage, core.DuePage, and
-// the index and auxiliary pages (see core.IsAuxiliaryPage). Unless isExact is set, the key may have more
-// messages, such as the one with which a change feed learns of an earlier restore.
+// isEqual reports whether a key already has the given pages from a snapshot and no others, so that
+// it needs no restore. It ignores tokenPage, core.DuePage, and the pages of indexes, dedup and
+// change history. Unless isExact is set, the key may have more messages, such as the one with
+// which a change feed learns of an earlier restore.
 func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
 	compared := func(name string) bool {
 		return !core.IsAuxiliaryPage(name) && !IsIndexPage(name) && name != tokenPage && name != core.DuePage
@@ -134,17 +136,19 @@ func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
 	return now == then
 }
 
-// tokenPage holds the last number that actor.Turn.NextToken has returned. A restore never lowers it.
+// tokenPage names the page that holds the last fencing token that an actor has issued (see
+// actor.Turn.NextToken). A restore never lowers it.
 const tokenPage = "@token"
 
-// LastToken returns the last token that a key has issued, or 0.
+// LastToken returns the last fencing token that an actor has issued, or 0.
 func LastToken(state core.Pages) uint64 {
 	data, _ := state.Data(tokenPage)
 	token, _ := binary.Uvarint(data)
 	return token
 }
 
-// TokenChange returns the change that records the last token of a key.
+// TokenChange returns the page change that stores token as the last fencing token that an actor
+// has issued.
 func TokenChange(token uint64) core.Change {
 	return core.Change{Name: tokenPage, Data: binary.AppendUvarint(nil, token)}
 }

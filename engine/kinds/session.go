@@ -71,8 +71,8 @@ func (s *ClientSession) End(id string) {
 	}
 }
 
-// numberOf returns the session ID and the sequence number of an idempotency key from Begin. For
-// any other id, the result is meaningless.
+// numberOf returns the session ID and the sequence number in an idempotency key that a
+// ClientSession has generated. For any other id, the result is meaningless.
 func numberOf[T string | []byte](id T) (session, number uint64) {
 	if len(id) != sessionKeyBytes {
 		return 0, 0

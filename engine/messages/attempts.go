@@ -9,17 +9,19 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Verdict classifies the result of a handler that a durable message or a reminder has run.
+// Verdict classifies the result of handling a durable message or a reminder, to decide whether it
+// is retried.
 type Verdict uint8
 
-// The values of Verdict.
+// The classes of a handler's result. Only a Final one is never retried.
 const (
 	Final     Verdict = iota // it has succeeded, or has failed in a way that another attempt would not change
 	Failed                   // it has panicked, or has returned an error that its type does not declare
 	Transient                // something is unavailable or overloaded; this does not count as an attempt
 )
 
-// Actor runs the handlers of one key.
+// Actor is the interface through which durable messages and reminders call the handlers of the key
+// that receives them.
 type Actor interface {
 	// Handle runs e's request. m is the message that it comes from, or nil for a reminder.
 	Handle(e *core.Execute, m *Message) (*core.Executed, Verdict)
@@ -30,7 +32,8 @@ type Actor interface {
 // MaxAttempts is the number of attempts after which a message or a reminder is not retried.
 const MaxAttempts = 3
 
-// Crashed ends the error of a message whose handler seems to kill its process.
+// Crashed is the suffix of the error text for a message that was given up because its handler
+// seems to kill the process. Callers match it to recognize that case.
 const Crashed = "the process ended or the key moved during the last one"
 
 // The pause before a retry doubles from firstBackoff to maxBackoff.
@@ -39,7 +42,8 @@ const (
 	maxBackoff   = 16 * time.Second
 )
 
-// Attempts records the attempts to run a message or a reminder.
+// Attempts is the stored retry state of a durable message or a reminder: how often it was tried,
+// its last error, and when to try again.
 type Attempts struct {
 	RetryAt kinds.Wall
 	ID      string // of the message
@@ -52,7 +56,8 @@ type Attempts struct {
 	Error   string // of the last attempt
 }
 
-// code encodes the numbers with a fixed size, so that counting an attempt does not grow a full key.
+// code encodes or decodes the retry state. The numbers have a fixed size, so that counting an
+// attempt does not grow a key that is at its size limit.
 func (a *Attempts) code(c *coder) {
 	fixed(c, &a.RetryAt)
 	fixed(c, &a.Running)
@@ -67,12 +72,14 @@ func (a *Attempts) isBackingOff(now kinds.Wall) bool {
 	return now < a.RetryAt && a.RetryAt <= now.Add(maxBackoff)
 }
 
-// hasBegun reports whether the activation of e has recorded the beginning of an attempt.
+// hasBegun reports whether the current activation has already recorded that an attempt begins, so
+// that it may now call the handler.
 func (a *Attempts) hasBegun(e *core.Execute) bool {
 	return a.Running != 0 && a.Running == e.Next.Epoch.Number
 }
 
-// begin records the beginning of an attempt. If there were too many, it returns the final failure instead.
+// begin counts an attempt before its handler is called, so that a handler that kills its process
+// is not retried for ever. If there were too many attempts, it returns the final failure instead.
 // Internal methods have no limit, because they run no code of the application.
 func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failure *core.Executed) {
 	if a.Running != 0 && a.Process == process { // the last attempt was interrupted, but did not kill its process
@@ -85,7 +92,8 @@ func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failur
 	return nil
 }
 
-// end records the end of an attempt, and reports whether another one follows.
+// end records the result of an attempt to run a message, and reports whether the message must be
+// retried. If so, it sets the time of the retry, with exponential backoff.
 func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool) {
 	if a.Retries == 0 { // earlier attempts were interrupted, and may not have reached the handler
 		a.Count = 1
@@ -101,8 +109,10 @@ func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool)
 	return true
 }
 
-// attempt runs a request in place of that of e. If the core would refuse the changes, attempt discards them
-// and returns a failure. If maxAnswerBytes is not 0, the answer needs room in the key too.
+// attempt calls the actor's handler once for q, a durable message or a reminder, as part of the
+// write for e. If the core would refuse the handler's changes, attempt discards them and returns a
+// failure. If maxAnswerBytes is not 0, the answer will be stored, so it must fit that limit and
+// the key's size limit.
 func attempt(e *core.Execute, actor Actor, q core.Request, m *Message, maxAnswerBytes int) (*core.Executed, Verdict) {
 	inner := *e
 	inner.Request = q

@@ -8,19 +8,22 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// DefaultRetention is how long the outcome of a call is kept by default.
+// DefaultRetention is how long the outcome of a call with an idempotency key is kept by default,
+// so that a repeated call gets the same outcome.
 const DefaultRetention = 24 * time.Hour
 
-// maxAttemptBytes bounds callBody.Attempt, which a client chooses.
+// maxAttemptBytes is the maximum length of the random ID with which a client tells its attempts of
+// a call apart (callBody.Attempt).
 const maxAttemptBytes = 32
 
-// Pages of a key of core.CallType.
+// Page names of the internal key that records a call with an idempotency key, and its outcome.
 const (
 	requestPage = "request"
 	outcomePage = "outcome"
 )
 
-// callBody is the body of core.CallMethod.
+// callBody is a call with a caller's idempotency key, as it is sent to the internal key that makes
+// it take effect at most once.
 type callBody struct {
 	Key            core.Key
 	Method         string
@@ -40,21 +43,22 @@ func (b *callBody) recordKey() core.Key {
 	return core.Key{Type: core.CallType, Name: hash(b.Key.Type, b.Key.Name, b.IdempotencyKey)}
 }
 
-// request is the content of requestPage.
+// request is what is stored of a call with an idempotency key: a hash, to detect reuse of the key
+// for another request, and the ID of the attempt that sent it.
 type request struct{ Hash, Attempt string }
 
 func (r *request) code(c *coder) { c.text(&r.Hash, &r.Attempt) }
 
-// WrapCall returns the request that makes q take effect at most once for a caller's idempotency key.
-// attempt must be random, and have at most 32 bytes.
-// The result may be sent any number of times. UnwrapAnswer decodes its answer.
+// WrapCall wraps q in a request that may be sent any number of times, but takes effect at most
+// once for the caller's idempotency key. The argument attempt is a random ID of at most 32 bytes.
+// UnwrapAnswer decodes the answer.
 func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
 	b := callBody{q.Key, q.Method, idempotencyKey, attempt, q.TTL, q.Body}
 	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata, Path: q.Path}
 }
 
-// UnwrapCall is the inverse of WrapCall. The idempotency key is in the result. ok is false if q is not a
-// result of WrapCall.
+// UnwrapCall extracts the original request, with its idempotency key, from one that WrapCall has
+// wrapped to take effect at most once. ok is false if q is not such a request.
 func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 	var b callBody
 	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() || len(b.Attempt) > maxAttemptBytes {
@@ -64,8 +68,9 @@ func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 		Metadata: q.Metadata}, true
 }
 
-// UnwrapAnswer replaces a successful answer to a result of WrapCall with the outcome of the original
-// request. That is core.CodeUnknownOutcome if the request has not run yet.
+// UnwrapAnswer turns the answer to a call with an idempotency key (see WrapCall) into the result
+// of the original request, in place. That is core.CodeUnknownOutcome if the request has not run
+// yet. If r is a failure, it stays as it is.
 func UnwrapAnswer(r *core.Result) {
 	var o Outcome
 	if r.Code != core.CodeOK {
@@ -81,9 +86,11 @@ func UnwrapAnswer(r *core.Result) {
 	}
 }
 
-// RunCall handles core.CallMethod. The first call commits a hash of the request together with a durable
-// message. That call and all repeats then wait for the outcome, which expires after the retention period. An
-// outcome with NotRun is returned only to the call that caused it. A later call sends the request again.
+// RunCall makes a call with an idempotency key take effect at most once. It runs on an internal
+// key that records the call. The first call commits a hash of the request, and a durable message
+// that carries the request to its actor. That call and all repeats then wait for the outcome,
+// which expires after the retention period. An outcome with NotRun is returned only to the call
+// that caused it. A later call sends the request again.
 //
 // The receiver's interceptors see only the first attempt. So the runner must intercept the request
 // if isRepeat is true, before it returns x.
@@ -121,7 +128,8 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 	return x, isRepeat
 }
 
-// recordOutcome stores the outcome of the call that the key stands for.
+// recordOutcome stores the outcome of a call with an idempotency key, so that repeats of the call
+// get it until the retention period ends.
 func (o *Outbox) recordOutcome(result *Outcome) {
 	o.put(outcomePage, result)
 	o.changes = append(o.changes, kinds.Expiry{At: o.now.Add(o.retention)}.Change())

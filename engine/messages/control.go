@@ -7,7 +7,8 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// controlBody is the body of core.ControlMethod.
+// controlBody is a maintenance request to a key: to read its pages for a snapshot, to explain why
+// a message has not run, or to retry or discard messages.
 type controlBody struct {
 	Op      int
 	ID      string
@@ -40,7 +41,8 @@ func Retry(sender core.Key, id string) core.Request {
 	return controlRequest(sender, &controlBody{Op: opRetry, ID: id})
 }
 
-// Discard is like Retry, but deletes the dead letter.
+// Discard returns the request that deletes a dead letter. It fails with core.AppNotFound if the
+// sender has no such dead letter.
 func Discard(sender core.Key, id string) core.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
 }
@@ -59,7 +61,8 @@ func Explain(sender, receiver core.Key, id string) core.Request {
 
 var discarded = Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
 
-// control handles core.ControlMethod.
+// control handles a maintenance request to a key. It reads the key's pages for a snapshot,
+// explains why a message has not run, retries a dead letter, or discards messages.
 func control(e *core.Execute, env Env) *core.Executed {
 	var b controlBody
 	if !decode(e.Body, &b) {

@@ -7,8 +7,9 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Endpoint is the part of the delivery that one activation keeps in memory. The runner passes it the
-// requests for which Handles is true. After each Run and each Answered, it makes the calls that TakeCalls
+// Endpoint delivers durable messages for one activation: it hands out the key's outgoing messages,
+// and fetches and runs its incoming ones. The runner passes it the requests for which Handles is
+// true. After each call of Run or Call.Answered, the runner sends the requests that TakeCalls
 // returns. The zero value is ready to use. An Endpoint is not safe for concurrent use.
 type Endpoint struct {
 	key       core.Key
@@ -18,19 +19,22 @@ type Endpoint struct {
 	preImages preImages
 }
 
-// Call is a request that an Endpoint wants to have sent, once.
+// Call is a request of the delivery protocol, such as a notification or a fetch, that the runner
+// must send once on behalf of an Endpoint.
 type Call struct {
 	core.Request
 	then func(*core.Result) // nil: nobody waits for the answer
 }
 
-// IsOneWay reports whether the call needs no Answered.
+// IsOneWay reports whether nobody waits for the call's answer, so that the runner need not pass it
+// back.
 func (c *Call) IsOneWay() bool { return c.then == nil }
 
 // Answered passes the result of a call, whatever it is, to the Endpoint that has asked for the call.
 func (c *Call) Answered(r *core.Result) { c.then(r) }
 
-// Env has what Run needs from the runner.
+// Env holds what the runner provides for the delivery of messages and reminders: the time,
+// settings, the key's handlers and the counters for metrics.
 type Env struct {
 	Now       kinds.Wall
 	Retention time.Duration // see RunCall
@@ -39,7 +43,8 @@ type Env struct {
 	Stats     *Stats
 }
 
-// Handles reports whether Endpoint.Run handles a method.
+// Handles reports whether a method belongs to the delivery protocol of durable messages, so that
+// its requests go to Endpoint.Run instead of the actor.
 func Handles(method string) bool {
 	switch method {
 	case core.ResumeMethod, core.NotifyMethod, core.FetchMethod, core.DeliverMethod, core.ControlMethod:
@@ -48,7 +53,8 @@ func Handles(method string) bool {
 	return false
 }
 
-// Run handles a request.
+// Run handles one request of the delivery protocol of durable messages, such as a notification or
+// a fetch, and returns its answer and page changes.
 func (p *Endpoint) Run(e *core.Execute, env Env) *core.Executed {
 	p.key = e.Key
 	switch e.Method {
@@ -69,7 +75,7 @@ func (p *Endpoint) Run(e *core.Execute, env Env) *core.Executed {
 	return answer(e, nil)
 }
 
-// TakeCalls returns the calls that the runner has to make.
+// TakeCalls removes and returns the requests that the Endpoint has queued, for the runner to send.
 func (p *Endpoint) TakeCalls() (calls []Call) {
 	calls, p.calls = p.calls, nil
 	return calls
@@ -79,8 +85,9 @@ func (p *Endpoint) call(q core.Request, then func(*core.Result)) {
 	p.calls = append(p.calls, Call{q, then})
 }
 
-// resume notifies all receivers again, and continues with all senders for which the key has a cursor. This is
-// the only retry that delivery has: any call that fails just ends its session.
+// resume restarts the stalled deliveries of a key. It notifies all receivers with queued messages
+// again, and fetches again from all senders for which the key has a cursor. This is the only retry
+// that delivery has: any call that fails just ends its session.
 func (p *Endpoint) resume(e *core.Execute, env Env) {
 	last := ""
 	for page := range e.State.Under(queuePrefix, "") {
@@ -98,8 +105,9 @@ func (p *Endpoint) resume(e *core.Execute, env Env) {
 	}
 }
 
-// mayStep reports whether a key may take a step after an answer of the other key with the given placement
-// version. It must have saved its pre-images too. The package comment has the reasons.
+// mayStep reports whether a key may run or remove a message, or drop a cursor, without making a
+// snapshot or a restore inconsistent. version is the placement version at which the other key has
+// answered. The key must have saved its pre-images too. The package comment has the reasons.
 func mayStep(e *core.Execute, version uint64) bool {
 	return !e.Delivery.Paused && e.Delivery.Resumed <= version && version <= e.Version
 }

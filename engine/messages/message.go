@@ -47,7 +47,8 @@ func (m *Message) code(c *coder) {
 	c.bytes(&m.Body)
 }
 
-// Outcome is the result of a message at its receiver.
+// Outcome is the answer or error with which a receiver has handled a durable message. It is
+// reported back to the sender.
 type Outcome struct {
 	ID             string // of the message
 	AppCode        uint16 // as in core.Result; 0 means success
@@ -68,7 +69,8 @@ func (o *Outcome) code(c *coder) {
 	c.flag(&o.NotRun)
 }
 
-// cursor is what a receiver stores for one sender.
+// cursor is a receiver's stored progress through the messages of one sender. It is committed with
+// the effect of each message, so that none takes effect twice.
 type cursor struct {
 	From     core.Key
 	Last     string    // ID of the last message that has run or failed; "" if there is none
@@ -102,24 +104,27 @@ func cursorPage(from core.Key) string { return cursorPrefix + hash(from.Type, fr
 
 func queuePage(queue string, position uint64) string { return fmt.Sprintf("%s%012x", queue, position) }
 
-// splitQueuePage is the inverse of queuePage.
+// splitQueuePage splits the page name of a queued message into the prefix of its queue and its
+// position in that queue.
 func splitQueuePage(page string) (queue string, position uint64) {
 	i := strings.LastIndexByte(page, '/') + 1
 	position, _ = strconv.ParseUint(page[i:], 16, 64)
 	return page[:i], position
 }
 
-// Status is the state of a stored message.
+// Status tells whether a stored durable message is queued, delayed or a dead letter.
 type Status string
 
-// The values of Status.
+// The states of a stored durable message: waiting for its receiver, waiting for its time, or
+// failed for good.
 const (
 	Queued  Status = "waiting"
 	Delayed Status = "delayed"
 	Dead    Status = "dead"
 )
 
-// Parse decodes a page. The Status is "" if the page holds no message.
+// Parse decodes the durable message in a page of its sender, and tells whether it is queued,
+// delayed or a dead letter. The Status is "" if the page holds no message.
 func Parse(page string, data []byte) (m Message, s Status) {
 	switch {
 	case strings.HasPrefix(page, queuePrefix):
@@ -151,7 +156,8 @@ func encode(v format) []byte {
 	return c.out
 }
 
-// decode reports whether data is well-formed. The byte slices of v refer to data afterwards.
+// decode decodes data into v, and reports whether data is well-formed. The byte slices of v refer
+// to data afterwards.
 func decode(data []byte, v format) bool {
 	c := coder{decodes: true, in: binenc.NewReader(data)}
 	v.code(&c)
@@ -176,7 +182,8 @@ func (c *coder) flag(v *bool) {
 	}
 }
 
-// fixed codes a number as 8 bytes in big-endian order, as kinds.WallIn reads it.
+// fixed encodes or decodes a number as 8 big-endian bytes, for times and for fields whose size
+// must not change.
 func fixed[T ~uint64 | ~int](c *coder, v *T) {
 	if c.decodes {
 		*v = T(kinds.WallIn(c.in.Take(8)))

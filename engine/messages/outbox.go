@@ -18,7 +18,8 @@ const (
 	MaxOutboxBytes = 1 << 20
 )
 
-// Outbox collects the changes that one write makes to the messages of a key.
+// Outbox collects the page changes with which one write queues or removes a key's outgoing durable
+// messages, so that they are committed together with its state.
 type Outbox struct {
 	e         *core.Execute
 	now       kinds.Wall
@@ -28,13 +29,15 @@ type Outbox struct {
 	last      map[string]uint64 // by queue: the last position
 }
 
-// NewOutbox returns an Outbox for the write that handles e.
+// NewOutbox returns an empty Outbox, to collect the durable messages that a key sends or removes
+// while it handles e.
 func NewOutbox(e *core.Execute, env Env) *Outbox {
 	return &Outbox{e: e, now: env.Now, retention: env.Retention}
 }
 
-// AppendSent appends the changes that queue some messages to the other changes of the write that handles e.
-// Those may include messages of another Outbox, or of a snapshot.
+// AppendSent adds outgoing durable messages to the write that handles e, and returns its extended
+// page changes. The new messages are queued after any that changes already holds, for example from
+// a restored snapshot.
 func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) []core.Change {
 	o := NewOutbox(e, env)
 	o.changes, o.sent, o.last = changes, len(changes), map[string]uint64{} // above the numbers of all earlier message IDs
@@ -50,7 +53,7 @@ func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) 
 	return o.Take()
 }
 
-// Take returns the changes since its last call.
+// Take returns the page changes collected since its last call, for the caller to commit.
 func (o *Outbox) Take() (changes []core.Change) {
 	changes, o.changes = o.changes, nil
 	return changes
@@ -96,7 +99,8 @@ func (o *Outbox) keepDeadLetter(m Message, why string) {
 	o.put(core.DeadLetterPrefix+m.ID, &m)
 }
 
-// finish removes a message from its queue, and acts on its outcome.
+// finish removes a message that has run or failed from its sender's queue, and passes its outcome
+// on: to the waiting caller, to the sender's ReplyTo or OnFailure method, or as a dead letter.
 func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	o.remove(page)
 	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To, Tag: m.Tag}
@@ -128,9 +132,10 @@ func (o *Outbox) releaseDelayed() {
 	}
 }
 
-// Notifications returns the requests that tell receivers of the messages that changes add. Sending them
-// before the commit is safe, because the answer to a fetch waits for it. No request is needed if the
-// queue had messages before, because the receiver fetches until it is empty.
+// Notifications returns the requests that tell receivers to fetch the messages that a write has
+// queued for them. Sending them before the commit is safe, because the answer to a fetch waits for
+// it. No request is needed if the queue had messages before, because the receiver fetches until it
+// is empty.
 func Notifications(e *core.Execute, changes []core.Change) (all []core.Request) {
 	for _, ch := range changes {
 		if ch.Delete || !strings.HasPrefix(ch.Name, queuePrefix) {
@@ -148,7 +153,8 @@ func notification(from, to core.Key) core.Request {
 	return core.Request{Key: to, Method: core.NotifyMethod, Body: encode(&peer{from}), ReadLocal: true}
 }
 
-// peer is the body of a request that only names the other key.
+// peer identifies the other end of a message queue, its sender or its receiver, in the body of a
+// request.
 type peer struct{ core.Key }
 
 func (p *peer) code(c *coder) { c.text(&p.Type, &p.Name) }

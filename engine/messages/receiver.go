@@ -19,15 +19,16 @@ const (
 	maxBatchTime = core.Time(100 * time.Millisecond)
 )
 
-// inbox has the sessions of a receiver.
+// inbox tracks the senders from which a key is currently fetching durable messages, with one
+// session for each.
 type inbox struct {
 	sessions map[core.Key]*session // by sender
 	waiting  []*session            // those without a call in flight
 }
 
-// session alternates between fetching a batch from one sender and running it. It runs the batch by calling
-// core.DeliverMethod of its own key, which is answered after the commit. For an empty batch, that call drops
-// the cursor.
+// session receives the durable messages of one sender. It alternates between fetching a batch and
+// running it. It runs the batch by calling core.DeliverMethod of its own key, which is answered
+// after the commit. For an empty batch, that call drops the cursor.
 type session struct {
 	from core.Key
 	id   string // unique for all time
@@ -44,7 +45,8 @@ type session struct {
 	step  *step // the one in flight, or nil
 }
 
-// step is the progress of one call of core.DeliverMethod.
+// step tracks one call that a receiver makes to itself in order to run a fetched batch of
+// messages, or to read or drop its cursor.
 type step struct {
 	batch             // what is left of it
 	token   string    // the body of the call
@@ -54,7 +56,8 @@ type step struct {
 	next    afterStep
 }
 
-// afterStep is what a session does when its step has been answered.
+// afterStep tells what a receiver does next after its call to run a batch of messages: fetch more,
+// repeat the call, save pre-images first, or stop.
 type afterStep uint8
 
 const (
@@ -64,7 +67,8 @@ const (
 	thenEnd
 )
 
-// notified starts a session for a sender, unless there is one.
+// notified handles a sender's notification that messages are waiting. It starts to fetch from that
+// sender, unless the key is already doing so.
 func (p *Endpoint) notified(e *core.Execute, from core.Key) {
 	in := &p.inbox
 	if s := in.sessions[from]; s != nil {
@@ -84,7 +88,8 @@ func (p *Endpoint) notified(e *core.Execute, from core.Key) {
 	p.schedule(s)
 }
 
-// schedule lets s make its next fetch after the sessions that are waiting. s may be nil.
+// schedule queues s, unless it is nil, for its next fetch. It then starts waiting sessions in
+// order, so that the key fetches from at most maxSessions senders at a time.
 func (p *Endpoint) schedule(s *session) {
 	in := &p.inbox
 	if s != nil {
@@ -129,7 +134,8 @@ func (p *Endpoint) fetch(s *session) {
 	})
 }
 
-// stepRequest is the body of core.DeliverMethod.
+// stepRequest is the request with which a receiver tells itself to run the messages that it has
+// fetched from a sender. Token ties it to the activation that fetched them.
 type stepRequest struct {
 	peer
 	Token string
@@ -167,7 +173,8 @@ func (p *Endpoint) takeStep(s *session, t *step) {
 	})
 }
 
-// deliver executes a step, or its next part: each message is a write of its own.
+// deliver runs the next message of a fetched batch, and advances the cursor in the same write. It
+// also handles the receiver's requests to itself that only read or drop the cursor.
 func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	var q stepRequest
 	decode(e.Body, &q)
@@ -213,8 +220,9 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	return out
 }
 
-// runNext makes an attempt to run the first message of the batch, or prepares one. It updates c, and
-// returns the changes to the actor.
+// runNext tries to run the first message of the batch. For a retry, it first only records that an
+// attempt begins, so that a crash is counted. It updates the cursor c, and returns the changes to
+// the actor.
 func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 	m, a := &t.Messages[0], &c.Next
 	isFirst := a.ID != m.ID && !t.IsRedelivery

@@ -9,8 +9,9 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Reminder is the content of a page under kinds.ReminderPrefix: a message of a key to itself that is not
-// queued. So it can be replaced or stopped until it runs. It is retried like any other message.
+// Reminder is the stored form of a reminder: a message that a key has scheduled for itself, once
+// or repeatedly. It has a page under kinds.ReminderPrefix and is not queued, so it can be replaced
+// or stopped until it runs. It is retried like any other message.
 type Reminder struct {
 	Planned    kinds.Wall
 	Every      time.Duration // 0 unless it repeats at an interval
@@ -30,7 +31,8 @@ func (r *Reminder) code(c *coder) {
 	r.attempts.code(c)
 }
 
-// Change returns the change that stores r under a name.
+// Change returns the page change that stores the reminder under the given name, replacing any
+// other with that name.
 func (r *Reminder) Change(name string) core.Change {
 	return core.Change{Name: kinds.ReminderPrefix + name, Data: encode(r)}
 }
@@ -41,12 +43,14 @@ func ParseReminder(data []byte) (r Reminder, ok bool) {
 	return r, ok
 }
 
-// message returns what the reminder with a name sends to its key. Error is that of its last attempt.
+// message returns the named reminder as a message to its own key, for listings and dead letters.
+// Its Error is that of the last attempt.
 func (r *Reminder) message(key core.Key, name string) Message {
 	return Message{At: r.Planned, ID: "reminder:" + name, To: key, Method: r.Method, Body: r.Body, Error: r.attempts.Error}
 }
 
-// ReminderIn returns the message of the reminder in a page of a key. ok is false if the page holds none.
+// ReminderIn decodes the reminder in a page of a key, and returns it as the message that the key
+// will get. ok is false if the page holds no reminder.
 func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
 	name, ok := strings.CutPrefix(page, kinds.ReminderPrefix)
 	var r Reminder
@@ -59,8 +63,9 @@ func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
 // Schedule returns the next time of a reminder after now, or 0 if there is none.
 type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
 
-// RunDue handles core.DueMethod for a key that has not expired. It queues delayed messages, or takes
-// care of one reminder. The core sends the method again if more is due.
+// RunDue does the scheduled work of a key that has been woken and has not expired. It queues the
+// delayed messages that are due, or else runs one due reminder. The core wakes the key again if
+// more is due.
 func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	out := NewOutbox(e, env)
 	if out.releaseDelayed(); len(out.changes) > 0 {

@@ -7,14 +7,16 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// A batch has at most maxBatchMessages messages, and ends with the one that reaches maxBatchBytes. All
-// members must agree on maxBatchMessages, because a sender looks only that far for an acknowledged message.
+// Limits on the batch of durable messages that a receiver gets with one fetch. It has at most
+// maxBatchMessages messages, and ends with the one that reaches maxBatchBytes. All members must
+// agree on maxBatchMessages, because a sender looks only that far for an acknowledged message.
 const (
 	maxBatchMessages = 64
 	maxBatchBytes    = 64 << 10
 )
 
-// fetch is the body of core.FetchMethod.
+// fetch is a receiver's request to a sender for its next durable messages. It also acknowledges
+// those that the receiver has run.
 type fetch struct {
 	Receiver core.Key
 	Ack      string    // cursor.Last, which is committed
@@ -34,7 +36,7 @@ func (f *fetch) code(c *coder) {
 	c.flag(&f.OnlyOne)
 }
 
-// batch is the answer to a fetch.
+// batch holds the next queued messages that a sender returns to a receiver's fetch.
 type batch struct {
 	Messages []Message
 	// IsRedelivery reports that the receiver may have tried the message before without leaving a trace,
@@ -47,13 +49,15 @@ func (b *batch) code(c *coder) {
 	c.flag(&b.IsRedelivery)
 }
 
-// handedOut records up to which position the messages of a queue were in batches.
+// handedOut records how far a sender has handed out its queue to one receiver, so that a message
+// that is sent again can be marked as a redelivery.
 type handedOut struct {
 	last uint64 // in the last batch
 	lost uint64 // in a batch whose fate is unknown
 }
 
-// serveFetch removes the acknowledged messages in a write of its own, and then answers with the next ones.
+// serveFetch answers a receiver's fetch with the next messages of its queue. It first removes the
+// messages that the fetch acknowledges, in a separate write.
 func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 	var f fetch
 	if !decode(e.Body, &f) {
@@ -106,7 +110,8 @@ func idOf(page *core.Page) string {
 	return m.ID
 }
 
-// nextBatch returns the first messages of head, which are the first pages of a queue.
+// nextBatch selects the messages with which to answer a fetch, from the first pages of the
+// receiver's queue. A message that may have been tried before is sent alone.
 func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batch {
 	b := new(batch)
 	if len(head) == 0 {
@@ -133,8 +138,9 @@ func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batc
 	return b
 }
 
-// handedOutTo returns the record for a receiver. A new one treats the messages of earlier activations as
-// possibly delivered.
+// handedOutTo returns the record of which queued messages a receiver has already been given, and
+// creates it if necessary. A new record treats the messages of earlier activations as possibly
+// delivered.
 func (p *Endpoint) handedOutTo(e *core.Execute, receiver core.Key, head []*core.Page) *handedOut {
 	h := p.handedOut[receiver]
 	if h != nil {

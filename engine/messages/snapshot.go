@@ -12,8 +12,9 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// A pre-image is a key of core.PreImageType. Its name is PreImagePrefix followed by the name of the original
-// key. It is written once, and deletes itself after its snapshot has ended.
+// Page names and the check interval of the internal keys (core.PreImageType) that store
+// pre-images. Such a key is named PreImagePrefix followed by the name of the original key. It is
+// written once, and deletes itself after its snapshot has ended.
 
 const (
 	preImagePage = "pages"
@@ -23,10 +24,11 @@ const (
 	minPreImageCheck = time.Minute
 )
 
-// PreImagePrefix returns the prefix of the pre-images for a type, in the snapshot that began at a version.
+// PreImagePrefix returns the name prefix of the keys that store the pre-images of one actor type
+// for a snapshot. The snapshot is identified by the placement version at which it began.
 func PreImagePrefix(snapshot uint64, typ string) string { return fmt.Sprintf("%d/%s/", snapshot, typ) }
 
-// PagesIn returns the pages of the original key, given those of its pre-image. There are none if the
+// PagesIn decodes the pages that a pre-image has saved of its original key. There are none if that
 // key did not exist.
 func PagesIn(preImage map[string][]byte) map[string][]byte {
 	r := binenc.NewReader(preImage[preImagePage])
@@ -43,8 +45,9 @@ func appendPages(dst []byte, state core.Pages) []byte {
 	return dst
 }
 
-// RunPreImage handles a request to a key of core.PreImageType. The body of core.ControlMethod is the
-// encoded pages. Only the first one is kept, because the key may have taken a step since.
+// RunPreImage is the handler of the internal keys that store pre-images. It saves the pages that a
+// request carries, and deletes them after the snapshot has ended. Only the first request counts,
+// because the original key may have run or removed a message since.
 func RunPreImage(e *core.Execute, now kinds.Wall) *core.Executed {
 	text, _, _ := strings.Cut(e.Key.Name, "/")
 	snapshot, _ := strconv.ParseUint(text, 10, 64)
@@ -79,8 +82,9 @@ func (p *Endpoint) hasPreImages(e *core.Execute) bool {
 	return len(x.saved) == len(running)
 }
 
-// RequirePreImages is for a write that follows a commit of another key, as a delivery step does. It reports whether
-// the key has a pre-image in every running snapshot. If not, it begins to save one, and the write has to be retried.
+// RequirePreImages reports whether the key has saved its pre-image for every running snapshot. If
+// not, it begins to save one, and the caller must retry its write later. Call it before a write
+// that depends on another key's commit, so that snapshots stay consistent across keys.
 func (p *Endpoint) RequirePreImages(e *core.Execute) bool {
 	p.key = e.Key
 	has := p.hasPreImages(e)
@@ -118,7 +122,8 @@ func (p *Endpoint) savePreImages(e *core.Execute) {
 	})
 }
 
-// afterSaving calls f when no pre-image is being saved. ok is false if the saving has failed.
+// afterSaving calls f once the pre-image that is being saved is stored, or immediately if none is
+// being saved. ok is false if the saving has failed.
 func (p *Endpoint) afterSaving(f func(ok bool)) {
 	if x := &p.preImages; x.isSaving {
 		x.waiting = append(x.waiting, f)

@@ -7,8 +7,9 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Stats counts what the keys of a member have done. It includes writes that were not committed in the
-// end. It is safe for concurrent use.
+// Stats counts the deliveries, retries and failures of durable messages and reminders on one
+// member, for metrics. It includes writes that were not committed in the end. It is safe for
+// concurrent use.
 type Stats struct {
 	Delivered atomic.Uint64 // messages and reminders that have run successfully
 	Retried   atomic.Uint64 // their attempts that have failed and will be repeated
@@ -17,10 +18,12 @@ type Stats struct {
 	waiting, lateness recentMaximum
 }
 
-// LongestWait returns the age of the oldest queued message of the last seconds.
+// LongestWait returns the longest time that a durable message was seen waiting in its sender's
+// queue, within about the last 30 seconds.
 func (s *Stats) LongestWait(now kinds.Wall) time.Duration { return s.waiting.get(now) }
 
-// Lateness returns by how much a due time was missed at most, in the last seconds.
+// Lateness returns the longest delay between the planned time of a reminder and its run, within
+// about the last 30 seconds.
 func (s *Stats) Lateness(now kinds.Wall) time.Duration { return s.lateness.get(now) }
 
 func (s *Stats) noteAttempt(appCode uint16, again bool) {
@@ -34,10 +37,12 @@ func (s *Stats) noteAttempt(appCode uint16, again bool) {
 	}
 }
 
-// recentMaximum keeps the longest of the durations that were noted recently.
+// recentMaximum is a gauge for the longest delay that was observed recently. Its value expires
+// after maximumTTL.
 type recentMaximum struct{ value, until atomic.Uint64 }
 
-// maximumTTL is how long a maximum is kept. It is longer than the usual interval of Prometheus.
+// maximumTTL is how long a gauge keeps reporting the longest delay that it has observed. It is
+// longer than the usual scrape interval of Prometheus, so that no peak is missed.
 const maximumTTL = 30 * time.Second
 
 func (m *recentMaximum) note(since, now kinds.Wall) {

@@ -42,14 +42,16 @@ type Usage struct {
 	Retries             uint64 // attempts to reach a database that were followed by another
 }
 
-// Space describes the file system of a backend. It is zero if the backend has none or cannot measure it.
+// Space describes the free and total disk space of a backend's file system. It is zero if the
+// backend has none or cannot measure it.
 type Space struct {
 	FreeBytes, CapacityBytes uint64
 	// ReserveBytes is the free space that the backend needs for deletions and compactions.
 	ReserveBytes uint64
 }
 
-// IsFull reports whether only the reserve is left, so that the stored data must not grow.
+// IsFull reports whether the disk has only the space left that is reserved for deletions and
+// compactions, so that the stored data must not grow.
 func (s Space) IsFull() bool { return s.FreeBytes < s.ReserveBytes }
 
 // Postgres opens backends in a PostgreSQL database. It is nil in a binary that does not import package
@@ -61,7 +63,7 @@ var Postgres interface {
 	Open(ctx, lifetime context.Context, dsn string, owner Owner, log hclog.Logger) (Backend, error)
 }
 
-// Batch is a list of changes, to be applied in order.
+// Batch is a list of sets and deletes that a backend applies atomically, in order.
 type Batch struct {
 	Ops []Op
 	// LiveBytes estimates the size of all records after the batch. It tells a backend when deletions
@@ -90,7 +92,8 @@ func (b *Batch) reset() {
 
 func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }
 
-// keep sets b.buf to grown, and returns the bytes that were appended to it.
+// keep adopts grown, which is b.buf with one key or value appended, as the batch's buffer, and
+// returns that key or value. So the keys and values of a batch need no allocations of their own.
 func (b *Batch) keep(grown []byte) []byte {
 	added := grown[len(b.buf):len(grown):len(grown)]
 	b.buf = grown

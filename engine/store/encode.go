@@ -22,13 +22,15 @@ var (
 	totalsKey    = []byte("\x00totals")
 )
 
-// Flags of a copy.
+// Flags in the stored record of a copy: its promise equals the epoch of its stamp, or its pages
+// are stored as separate records.
 const (
 	promisedOwnEpoch = 1 << iota
 	largeCopy
 )
 
-// address holds the parts of a copy's record keys.
+// address holds what is needed to build the backend keys of a copy's records: the actor's key, its
+// shard and its token.
 type address struct {
 	core.Key
 	shard int
@@ -48,7 +50,8 @@ func (a *address) appendCopyKey(dst []byte) []byte {
 	return appendIndexKey(dst, core.ByToken, a.shard, core.Position{At: a.token, Key: a.Key})
 }
 
-// appendPageKey appends the key of one page of a large copy.
+// appendPageKey appends the backend key of one page of a large copy, whose pages are stored as
+// separate records.
 func (a *address) appendPageKey(dst []byte, page string) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, pageRecord, byte(a.shard)), a.token)
 	return append(binenc.Append(binenc.Append(dst, a.Type), a.Name), page...)
@@ -61,7 +64,8 @@ const (
 	escapedZero = "\x00\xff"
 )
 
-// indexPrefixBytes is the length of an index entry's key without the type and the name.
+// indexPrefixBytes is the length of the fixed part with which the key of an index entry begins:
+// index, shard and position. The type and the name follow.
 const indexPrefixBytes = 10
 
 func appendIndexKey(dst []byte, x core.Index, shard int, p core.Position) []byte {
@@ -90,7 +94,8 @@ func prefixEnd(prefix []byte) []byte {
 	return append(bytes.Clone(prefix[:n-1]), prefix[n-1]+1)
 }
 
-// encode adds the changes of a put to s.batch.
+// encode adds to s.batch the sets and deletes that update one stored copy, its pages and its index
+// entries.
 func (s *Store) encode(p *core.Put) {
 	a, b := s.addressOf(p.Key), &s.batch
 	for _, name := range p.Removed {
@@ -112,7 +117,8 @@ func (s *Store) encode(p *core.Put) {
 	}
 }
 
-// updateIndexes adds the changes that a put makes to the indexes other than core.ByToken.
+// updateIndexes adds to the batch the sets and deletes that keep the indexes in step with an
+// update of one copy. It skips the index by token, whose entry is the copy itself.
 func (b *Batch) updateIndexes(a *address, p *core.Put) {
 	for _, term := range p.RemovedTerms {
 		b.set(b.keep(appendIndexKey(b.buf, core.ByTerm, a.shard, core.TermPosition(p.Key, term))), nil)
@@ -153,7 +159,8 @@ func appendCopy(dst []byte, p *core.Put) []byte {
 	return dst
 }
 
-// appendPage appends a page without its name. It omits the stamp if that is implied.
+// appendPage appends the stored form of a page: its stamp, checksum and data, but not its name. To
+// save space, it omits a stamp that equals the argument implied.
 func appendPage(dst []byte, p *core.Page, implied core.Stamp) []byte {
 	if p.Stamp == implied {
 		dst = append(dst, 0)
@@ -171,7 +178,7 @@ func appendStamp(dst []byte, s core.Stamp) []byte {
 	return binary.AppendUvarint(appendEpoch(dst, s.Epoch), s.Seq)
 }
 
-// reader decodes the output of the functions above.
+// reader decodes the epochs, stamps and pages in stored records.
 type reader struct{ binenc.Reader }
 
 func (r *reader) epoch() core.Epoch {

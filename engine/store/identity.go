@@ -11,7 +11,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// format is the version of the records. A store with another version is refused.
+// format is the version of the encoding of the stored records. A store with another version is
+// refused.
 //
 // An older binary must be able to open the store until an upgrade is finalized. So write a new format
 // only when the saved placement has a new cluster version.
@@ -62,7 +63,8 @@ func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
 	return id, nil
 }
 
-// writeIdentity makes id the identity of the store. The caller holds mu, or is Open.
+// writeIdentity durably stores the record that tells which member, cluster and incarnation the
+// store belongs to. The caller holds mu, or is Open.
 func (s *Store) writeIdentity(ctx context.Context, id Identity) error {
 	value, _ := json.Marshal(id)
 	s.batch.reset()
@@ -94,18 +96,18 @@ func NewIncarnation() uint64 {
 	return binary.BigEndian.Uint64(b[:]) | 1<<56
 }
 
-// NewStart returns a random number for a start. It is never zero.
+// NewStart returns a random ID for one start of a member's process. It is never zero.
 func NewStart() uint64 { return NewIncarnation() }
 
-// maxStartsKept is the maximum number of starts kept. A member that cannot register and is
-// restarted again and again exceeds it. Then the first number stays, because the Raft log may list
-// it, and so do the newest ones.
+// maxStartsKept is the maximum number of IDs of process starts that a store remembers; see
+// NextStarts. A member that cannot register and is restarted again and again exceeds it. Then the
+// first ID stays, because the Raft log may list it, and so do the newest ones.
 const maxStartsKept = 4096
 
-// NextStarts returns the numbers of the starts that a store has to keep, with that of the new
-// start at the end. The Raft log may list any start from the one in the saved placement on. It
-// refuses a start whose store does not know the listed one: this detects a store that was restored
-// from an older state.
+// NextStarts returns the IDs of the process starts that a store has to remember, ending with
+// fresh, the ID of this start. They serve to detect a store that was restored from an older state:
+// a member is refused if its store does not know the start that the Raft log lists. That may be
+// any start from the one in the saved placement v on, so earlier ones are dropped.
 func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *core.Placement) []uint64 {
 	if v != nil {
 		if m, ok := v.Member(member); ok && m.Incarnation == incarnation {

@@ -29,7 +29,7 @@ func (m *Memory) Clone() *Memory {
 	return &Memory{tree: m.tree.Clone()}
 }
 
-// Get implements Backend.
+// Get returns the value of a key, or nil if there is none.
 func (m *Memory) Get(key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -40,7 +40,8 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 	return found.Value, nil
 }
 
-// Scan implements Backend.
+// Scan calls visit for the records in the key range [from, to), in order, until visit returns
+// false.
 func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	return ScanInParts(from, visit, func(from []byte, limit int) (part []Op, err error) {
 		m.mu.RLock()
@@ -56,9 +57,10 @@ func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) bool) error
 	})
 }
 
-// ScanInParts implements Backend.Scan for a backend that cannot call visit while it reads. read returns
-// the next records at or after from: limit of them, or fewer at the end. The parts begin small, because
-// many scans end early.
+// ScanInParts scans a key range by reading records in batches and calling visit between the reads.
+// It is for backends that cannot call visit while they read. The function read returns the next
+// records from a given key on: limit of them, or fewer at the end. The batches begin small,
+// because many scans end early.
 func ScanInParts(from []byte, visit func(key, value []byte) bool, read func(from []byte, limit int) ([]Op, error)) error {
 	const firstLimit, maxLimit = 8, 256
 	for limit := firstLimit; ; limit = min(4*limit, maxLimit) {
@@ -78,7 +80,7 @@ func ScanInParts(from []byte, visit func(key, value []byte) bool, read func(from
 	}
 }
 
-// Write implements Backend.
+// Write applies the sets and deletes of a batch atomically.
 func (m *Memory) Write(_ context.Context, b *Batch) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,21 +99,22 @@ func (m *Memory) Write(_ context.Context, b *Batch) error {
 	return nil
 }
 
-// Usage implements Backend.
+// Usage returns zeros, because a store in memory has no files, compactions or cache to report on.
 func (*Memory) Usage() Usage { return Usage{} }
 
-// Space implements Backend.
+// Space returns zeros, because a store in memory has no disk whose free space could run out.
 func (*Memory) Space() Space { return Space{} }
 
-// Explain implements Backend.
+// Explain adds to an error which operation has failed, and that the store is in memory.
 func (*Memory) Explain(verb string, err error) error {
 	return fmt.Errorf("%s store in memory: %w", verb, err)
 }
 
-// Archive implements Backend. It discards the records.
+// Archive closes the store and discards its records, because there is no place to keep them for
+// inspection.
 func (m *Memory) Archive(context.Context) error { return m.Close() }
 
-// Close implements Backend. It discards the records.
+// Close discards the records. Later reads and writes return ErrClosed.
 func (m *Memory) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// record is the record of a copy, decoded up to its pages.
+// record is a stored copy as it was read from the backend. Its metadata is decoded, and its pages
+// are decoded only on demand.
 type record struct {
 	store *Store
 	core.StoredCopy
@@ -35,14 +36,16 @@ func (r *record) damaged(format string, args ...any) error {
 	return fmt.Errorf("key %s: %s: %w", r.Key.Hashed(), fmt.Sprintf(format, args...), ErrDamaged)
 }
 
-// ReadPages implements core.PageReader for the current entry of a scan.
+// ReadPages reads and verifies the pages of the copy that a scan is visiting. They remain valid
+// after the scan has moved on.
 func (r *record) ReadPages() ([]core.Page, error) {
 	pages, err := r.readPages(bytes.Clone(r.inline))
 	return pages, r.store.explain("read", err)
 }
 
-// readPages returns the pages of the copy, and verifies that they are complete and intact. inline is
-// r.inline or a copy of it. The pages refer to it.
+// readPages returns the pages of the copy, and verifies that they are complete and intact. The
+// argument must be r.inline, the encoded pages of a small copy, or a clone of it. The result
+// refers to that memory.
 func (r *record) readPages(inline []byte) (pages []core.Page, err error) {
 	if r.large {
 		pages, err = r.readPageRecords()
@@ -77,8 +80,9 @@ func (r *record) readPageRecords() (pages []core.Page, err error) {
 	return pages, err
 }
 
-// Get implements core.Storage. It returns ErrDamaged if the copy is incomplete or corrupt. The result is
-// undefined while a change of the same key is being applied.
+// Get reads the stored copy of a key. If there is none, only the Key of the result is set. Get
+// returns ErrDamaged if the copy is incomplete or corrupt. The result is undefined while a change
+// of the same key is being applied.
 func (s *Store) Get(k core.Key) (core.StoredCopy, error) {
 	a, r := s.addressOf(k), record{store: s, StoredCopy: core.StoredCopy{Key: k}}
 	value, err := s.backend.Get(a.appendCopyKey(nil))
@@ -93,7 +97,8 @@ func (s *Store) Get(k core.Key) (core.StoredCopy, error) {
 	return r.StoredCopy, nil
 }
 
-// Scan implements core.Storage.
+// Scan calls visit for the entries of one index of a shard, in order, until visit returns false.
+// It covers the positions in [from, to]. An entry is valid only during the call of visit.
 func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, visit func(*core.Entry) bool) error {
 	end := prefixEnd(appendIndexKey(nil, x, shard, core.Position{At: to})[:indexPrefixBytes])
 	var e core.Entry

@@ -12,7 +12,8 @@ import (
 	"chainmail/internal/disk"
 )
 
-// Errors of stores. The text around them says what to do next.
+// Errors that a store or its backend can fail with. They are wrapped in a text that tells the
+// operator what to do next.
 var (
 	ErrInUse       = errors.New("store is in use")
 	ErrIdentity    = errors.New("store belongs to another member")
@@ -118,7 +119,8 @@ func (s *Store) Apply(ctx context.Context, puts []core.Put, placement *core.Plac
 	return nil
 }
 
-// write writes s.batch and the totals that hold after it.
+// write commits s.batch to the backend, together with the store's updated counts of keys and
+// bytes.
 func (s *Store) write(ctx context.Context, totals *Totals) error {
 	s.batch.set(totalsKey, totals.append(nil))
 	s.batch.LiveBytes = totals.Bytes
@@ -129,16 +131,19 @@ func (s *Store) write(ctx context.Context, totals *Totals) error {
 	return nil
 }
 
-// Written implements core.Storage.
+// Written returns the sequence number (core.Put.Seq) of a shard's latest stored write, so that its
+// core knows which writes Get and Scan reflect.
 func (s *Store) Written(shard int) uint64 { return s.written[shard].Load() }
 
-// Unindexed implements core.Storage.
+// Unindexed returns the number of stored keys of a type that are not yet in the named secondary
+// index.
 func (s *Store) Unindexed(typ, index string) int {
 	_, n := s.Totals().Indexed(typ, index)
 	return n
 }
 
-// Totals returns the counts as of the last Apply. The caller must not modify them.
+// Totals returns the counts of the stored keys and bytes, as of the last write. The caller must
+// not modify them.
 func (s *Store) Totals() *Totals { return s.totals.Load() }
 
 // Usage returns the resources that the backend uses.
@@ -153,7 +158,7 @@ func (s *Store) Archive(ctx context.Context) error {
 	return s.explain("archive", s.backend.Archive(ctx))
 }
 
-// Close closes the backend. Later calls return ErrClosed.
+// Close closes the backend. Later reads and writes return ErrClosed.
 func (s *Store) Close() error { return s.explain("close", s.backend.Close()) }
 
 func (s *Store) explain(verb string, err error) error {

@@ -33,7 +33,8 @@ type TypeCount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// Estimates of the bytes that are stored in addition to names and data.
+// Estimates of the bytes that each copy and each page take in the store, in addition to names and
+// data. They are used to compute Totals.Bytes.
 const (
 	copyOverhead = 64
 	pageOverhead = 12
@@ -63,7 +64,8 @@ func (t *Totals) countIndexSet(k indexSetKey, n int) {
 	}
 }
 
-// Indexed returns the number of states of a type that are in a secondary index, and of those that are not.
+// Indexed returns how many stored keys of a type are in the named secondary index, and how many
+// are not in it yet. It counts only keys with a state.
 func (t *Totals) Indexed(typ, index string) (indexed, unindexed int) {
 	for k, n := range t.indexSets {
 		switch {

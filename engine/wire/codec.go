@@ -21,7 +21,8 @@ const (
 	Bulk                    // transfers of copies, and tombstone garbage collection
 )
 
-// LaneOf returns the lane of a kind of message.
+// LaneOf returns the traffic class in which a kind of message is sent: callers' messages,
+// replication or bulk transfers.
 func LaneOf(k core.Kind) Lane {
 	switch k {
 	case core.KindAsk, core.KindAnswer, core.KindRelease, core.KindReleased:
@@ -139,7 +140,7 @@ func (c *coder) head(m *core.Message) {
 	}
 }
 
-// bodies has a constructor for the body of each kind.
+// bodies maps each kind of message to a function that allocates an empty body to decode into.
 var bodies = [...]func() core.Body{
 	core.KindAsk:              func() core.Body { return new(core.Ask) },
 	core.KindAnswer:           func() core.Body { return new(core.Answer) },
@@ -321,7 +322,8 @@ func (c *coder) bulk(b core.Body) {
 	}
 }
 
-// ranges encodes or decodes the fields of a bulk copy.
+// ranges encodes or decodes the fields with which a pull asks for a bulk copy: the token ranges,
+// the replica counts and the size limit.
 func (c *coder) ranges(b *core.Pull) {
 	list(c, &b.Ranges, 16, maxSet, func(r *core.TokenRange) {
 		c.u64((*uint64)(&r.First))

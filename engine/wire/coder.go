@@ -188,7 +188,7 @@ func (c *coder) flag(v *bool) {
 	}
 }
 
-// num codes a number from 0 to maximum.
+// num encodes or decodes an integer from 0 to maximum, as a varint. Any other value is an error.
 func (c *coder) num(v *int, maximum int) {
 	x := uint64(*v)
 	c.uv(&x)
@@ -201,9 +201,9 @@ func (c *coder) num(v *int, maximum int) {
 	}
 }
 
-// size codes the length of a list and returns it. have is the length to encode, and minimum is the
-// minimum encoded size of an element. Decoding fails if the remaining input is too short for that
-// many elements, so that a corrupt length cannot cause a large allocation.
+// size encodes or decodes the length of a list, and returns it. The arguments are the length to
+// encode and the minimum encoded size of an element. Decoding fails if the remaining input is too
+// short for that many elements, so that a corrupt length cannot cause a large allocation.
 func (c *coder) size(have, minimum int) int {
 	if !c.dec {
 		c.b = binary.AppendUvarint(c.b, uint64(have))
@@ -217,10 +217,11 @@ func (c *coder) size(have, minimum int) int {
 	return int(x)
 }
 
-// unlimited is the maxItems of a list that only the size of the frame bounds.
+// unlimited is the length limit for a list that may be as long as fits into the frame.
 const unlimited = math.MaxInt
 
-// list codes a list of at most maxItems items. minBytes is the minimum encoded size of an item.
+// list encodes or decodes a list of at most maxItems items. minBytes is the minimum encoded size
+// of an item.
 func list[T any](c *coder, items *[]T, minBytes, maxItems int, item func(*T)) {
 	n := c.size(len(*items), minBytes)
 	if n > maxItems {
@@ -243,7 +244,7 @@ func (c *coder) bytes(v *[]byte) {
 	}
 }
 
-// span codes a duration, clamped to the range from 0 to maxSpan.
+// span encodes or decodes a time.Duration as a varint, clamped to the range from 0 to maxSpan.
 func (c *coder) span(v *time.Duration) {
 	x := uint64(min(max(*v, 0), maxSpan))
 	c.uv(&x)
@@ -262,7 +263,8 @@ func (c *coder) str(v *string, maximum int) {
 	}
 }
 
-// text codes a human-readable text, truncated to maxText bytes.
+// text encodes or decodes a human-readable string, such as an error message. It truncates it to
+// maxText bytes.
 func (c *coder) text(v *string) {
 	s := (*v)[:min(len(*v), maxText)]
 	if c.str(&s, maxText); c.dec {
@@ -270,8 +272,8 @@ func (c *coder) text(v *string) {
 	}
 }
 
-// word codes a string as an index into the frame's string table. On its first occurrence, the
-// string itself follows the index.
+// word encodes or decodes a string that is likely to repeat, such as a member ID, as an index into
+// the frame's string table. On its first occurrence, the string itself follows the index.
 func (c *coder) word(v *string) {
 	if c.dec {
 		*v = c.readWord()
@@ -295,7 +297,7 @@ func (c *coder) readWord() string {
 	return c.words[i]
 }
 
-// names is a direct-mapped cache that interns recently decoded words. It saves allocations,
+// names is a direct-mapped cache that interns recently decoded strings. It saves allocations,
 // because the same member IDs, types and methods occur in every message.
 var names [512]atomic.Pointer[string]
 
@@ -343,7 +345,8 @@ func (c *coder) names(ss *[]string) {
 	list(c, ss, 1, unlimited, func(s *string) { c.str(s, maxName) })
 }
 
-// deadline codes a deadline as the time remaining, in microseconds.
+// deadline encodes or decodes a deadline as the time remaining, in microseconds, because the
+// clocks of members cannot be compared.
 func (c *coder) deadline(t *core.Time) {
 	left := uint64(min(max(*t-c.now, 0), core.Time(core.MaxWait))) / 1000
 	c.uv(&left)

@@ -28,7 +28,7 @@
 //	         8 epoch is abbreviated
 //	digest = last token (8), sum (8)
 //	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
-//	         bool left
+//	         bool has side effects
 //
 // An entry is one copy (core.SentCopy). A page's name is a string and its data is a byte string. In
 // a list of entries, a page may be prefix-compressed against the page at the same index in the last

@@ -10,7 +10,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Bits of a page's flags.
+// Bits of the flags byte of an encoded page. They tell which of its parts are omitted or
+// compressed.
 const (
 	pageStamp uint8 = 1 << iota // stamp omitted: it equals that of the enclosing commit or copy
 	pageLike                    // prefix-compressed against the page at the same index in the previous copy
@@ -29,8 +30,9 @@ const (
 	maxCompareBytes = 64
 )
 
-// pages codes the pages of a commit or copy whose stamp is around. A page with that same stamp
-// omits its own. last holds the pages of the previous copy, if any, for prefix compression.
+// pages encodes or decodes the pages of a commit or a copy. A page omits its stamp if that equals
+// *around, the stamp of the commit or copy. The argument last holds the pages of the previous
+// copy, if any, for prefix compression.
 func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	n := c.size(len(*ps), minPageBytes)
 	if c.dec && n > 0 {
@@ -102,8 +104,8 @@ func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
 	}
 }
 
-// readCommon decodes the length of a prefix shared with the previous page's name or data, which is
-// length bytes long.
+// readCommon decodes how many leading bytes a prefix-compressed page name or data shares with that
+// of the previous copy. The result is at most length.
 func (c *coder) readCommon(length int) int {
 	n := int(c.readByte())
 	if n > min(length, maxCompareBytes) {
@@ -113,8 +115,8 @@ func (c *coder) readCommon(length int) int {
 	return n
 }
 
-// readPageName decodes the suffix of a page name and returns it appended to the shared prefix
-// begin. Most actors of a type use the same page names, so short names are interned like words.
+// readPageName decodes a page name, given the prefix that it shares with the page of the previous
+// copy. Most actors of a type use the same page names, so short names are interned.
 func (c *coder) readPageName(begin string) string {
 	switch b := c.readBytes(maxName - len(begin)); {
 	case len(b) == 0:
@@ -131,8 +133,9 @@ func (c *coder) readPageName(begin string) string {
 // commonPrefix holds the lengths of the common prefixes of two pages' names and data.
 type commonPrefix struct{ name, data int }
 
-// shared returns the prefix lengths that p shares with like. It returns zeros if like is nil or if
-// they total less than minCommonBytes.
+// shared returns the lengths of the name and data prefixes that two pages have in common, for
+// prefix compression. It returns zeros if the second page is nil or if they total less than
+// minCommonBytes.
 func shared(p, like *core.Page) (s commonPrefix) {
 	if like == nil {
 		return s
@@ -163,7 +166,7 @@ func common[T string | []byte](a, b T) int {
 
 // pieces is an arena from which decoded strings, data and pages are allocated in blocks. It saves
 // several allocations per copy. Any value that is retained keeps its whole block alive, so blocks
-// are small, and sized by the remaining input, which the methods get as left.
+// are small. The methods also limit them by their argument left, the bytes of remaining input.
 type pieces struct {
 	// If cut is set (for the Bulk lane), all values are allocated from shared blocks. Otherwise
 	// each byte slice gets its own allocation, because it may long outlive the rest of the frame
@@ -200,7 +203,8 @@ func (p *pieces) cutText(a string, b []byte, left int) string {
 	return p.letters.String()[at:]
 }
 
-// keepData returns a copy of a followed by b, or nil if both are empty.
+// keepData copies decoded bytes out of the input buffer, which will be reused. It returns the
+// concatenation of a and b, or nil if both are empty.
 func (p *pieces) keepData(a, b []byte, left int) []byte {
 	switch {
 	case len(a)+len(b) == 0:
@@ -213,8 +217,8 @@ func (p *pieces) keepData(a, b []byte, left int) []byte {
 	return own
 }
 
-// cutData returns the concatenation of a and b. It is allocated from the arena if it is smaller
-// than core.LargeData.
+// cutData returns a copy of the decoded bytes a and b, concatenated. To save an allocation, it
+// takes the memory from the arena if the result is smaller than core.LargeData.
 func (p *pieces) cutData(a, b []byte, left int) []byte {
 	n := len(a) + len(b)
 	if n >= core.LargeData {
@@ -242,7 +246,8 @@ func (p *pieces) newPages(n, left int) []core.Page {
 	return out
 }
 
-// Bits of an entry's flags.
+// Bits of the flags byte of an encoded copy (an entry). They tell which of its fields are omitted
+// or abbreviated.
 const (
 	entryPromised uint8 = 1 << iota // the promise is the stamp's epoch
 	entryNoStamp                    // the key was never written: only the promise follows
@@ -251,7 +256,8 @@ const (
 	entryBits     = 1<<iota - 1
 )
 
-// entryFlags returns the flags of an entry. prev is the epoch of the previous entry.
+// entryFlags returns the flags that tell which fields of a copy are omitted or abbreviated on the
+// wire. prev is the epoch of the previous copy in the list.
 func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	var f uint8
 	first := &e.Meta.Stamp.Epoch
@@ -269,9 +275,9 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	return f
 }
 
-// entry codes one copy. Its epoch is abbreviated if only the counter differs from the previous
-// entry's epoch. That is common, because most copies of a range were written by a few members
-// under the same version.
+// entry encodes or decodes one copy in a list of copies. Its epoch is abbreviated if only the
+// counter differs from the previous copy's epoch. That is common, because most copies of a range
+// were written by a few members under the same version.
 func (c *coder) entry(e *core.SentCopy, last *before) {
 	prev := &last.epoch
 	c.key(&e.Key)
@@ -316,14 +322,15 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 	}
 }
 
-// before is the compression context of an entry: the epoch of the previous entry, and the pages of
-// the last entry that had pages.
+// before holds what the next copy in a list is compressed against: the epoch of the previous copy,
+// and the pages of the last copy that had pages.
 type before struct {
 	epoch core.Epoch
 	pages []core.Page
 }
 
-// about estimates the encoded size of es in bytes. It tends to overestimate.
+// about estimates the encoded size of a list of copies in bytes, so that the buffer can be grown
+// once. It tends to overestimate.
 func about(es []core.SentCopy) (n int) {
 	for i := range es {
 		n += es[i].Size()
@@ -331,7 +338,8 @@ func about(es []core.SentCopy) (n int) {
 	return n
 }
 
-// minEntryBytes is the minimum encoded size of an entry.
+// minEntryBytes is the minimum encoded size of one copy in a list. It lets the decoder reject a
+// corrupt list length before it allocates.
 const minEntryBytes = 4
 
 func (c *coder) entries(es *[]core.SentCopy) {

@@ -22,7 +22,7 @@ type actorHandlers struct {
 	long  *longRequests
 }
 
-// ask calls a method of an actor.
+// ask serves an HTTP request that calls a method of an actor, and replies with the answer.
 func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	typ, key, name := r.PathValue("type"), r.PathValue("key"), r.PathValue("method")
 	m, err := h.types.method(typ, name)
@@ -58,7 +58,8 @@ const (
 	attemptHeader = "Chainmail-Attempt"
 )
 
-// readCallOptions copies the TTL and the idempotency key of r to c.
+// readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
+// headers of r.
 func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if c.TTL, err = uncappedDurationParam(r, "ttl", 0); err != nil {
 		return err
@@ -82,7 +83,8 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	return nil
 }
 
-// askBuiltin calls a method of kv or counter, and returns its answer as a value for JSON.
+// askBuiltin calls a method of the built-in actor type kv or counter, and returns its answer ready
+// for JSON encoding.
 func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m method) (_ any, err error) {
 	q := core.Request{Key: core.Key{Type: r.PathValue("type"), Name: r.PathValue("key")}, Method: r.PathValue("method")}
 	c := calls.Call{Request: q, ReadOnly: m.reads, Idempotent: !m.reads}
@@ -111,7 +113,7 @@ func (h *actorHandlers) explain(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, e)
 }
 
-// Name is the name of a key in JSON.
+// Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.
 type Name struct {
 	Key string `json:"key"`
 	Raw []byte `json:"key_base64,omitempty"` // set only if the key is not valid UTF-8; Key then has U+FFFD for the invalid bytes
@@ -125,7 +127,7 @@ func MakeName(key string) Name {
 	return Name{strings.ToValidUTF8(key, string(utf8.RuneError)), []byte(key)}
 }
 
-// String returns the key itself.
+// String returns the original name of the key, including any bytes that are not valid UTF-8.
 func (n Name) String() string {
 	if n.Raw != nil {
 		return string(n.Raw)
@@ -133,7 +135,8 @@ func (n Name) String() string {
 	return n.Key
 }
 
-// Item is one key in a listing. The format of Value depends on the actor type.
+// Item is one key in a listing of an actor type, with its owner and its state as JSON. The format
+// of Value depends on the actor type.
 type Item struct {
 	Name
 	Member string          `json:"member"` // the owner of the key
@@ -171,5 +174,6 @@ func (h *actorHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	})
 }
 
-// listHints apply to a failed listing, whose cause is unavailable members and not one particular key.
+// listHints replaces the advice in the error of a failed listing. It points to the members,
+// because the cause is unavailable members and not one particular key.
 var listHints = hints{"unavailable": "cluster members"}

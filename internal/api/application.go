@@ -12,7 +12,8 @@ import (
 // maxApplicationBodyBytes limits the body of a request to an application's own route.
 const maxApplicationBodyBytes = 1 << 20
 
-// ServeJSON implements httpapi.JSON.
+// ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
+// body, calls f, and replies with the result or the error.
 func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
 	var req Req
 	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes)
@@ -25,7 +26,8 @@ func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*ht
 	}
 }
 
-// WriteError implements httpapi.Error.
+// WriteError sends err as the error response of an application's own route, for httpapi.Error. It
+// uses the API's format (RFC 9457), without the hints for operators.
 func WriteError(w http.ResponseWriter, err error) {
 	p := problemOf(err)
 	if run, ok := errors.AsType[*workflow.Error](err); ok {

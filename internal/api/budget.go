@@ -14,7 +14,7 @@ type budget struct {
 	used    atomic.Int64
 }
 
-// reservation is the part of the budget that one request holds.
+// reservation is the number of bytes that one HTTP request holds of the API's memory budget.
 type reservation struct {
 	budget   *budget
 	reserved int64
@@ -32,7 +32,8 @@ func (p *reservation) reserve(n int64) bool {
 	return true
 }
 
-// reserveFairly is like reserve, but leaves as many bytes free as p holds. So large reservations fail first.
+// reserveFairly claims n more bytes of the memory budget, but only if at least as many stay free
+// as p would then hold. So large reservations fail first, and one cannot use up the budget.
 func (p *reservation) reserveFairly(n int64) bool {
 	return p.budget.used.Load()+p.reserved+2*n <= p.budget.maximum() && p.reserve(n)
 }

@@ -14,21 +14,23 @@ import (
 	"chainmail/rpc"
 )
 
-// Content is the content of a kv value in JSON. It is text if it is valid UTF-8, and base64
-// otherwise.
+// Content carries the bytes that the built-in type kv stores under a key, in JSON: as text if they
+// are valid UTF-8, and as base64 otherwise.
 type Content struct {
 	Text   *string `json:"value,omitempty"`
 	Base64 *string `json:"value_base64,omitempty"`
 }
 
-// Value is a kv value in JSON.
+// Value is the JSON body of requests and answers of the built-in type kv: the stored bytes, their
+// stamp, and the stamp that a compare-and-swap expects.
 type Value struct {
 	Content
 	Stamp  string  `json:"stamp,omitempty"`
 	Expect *string `json:"expect,omitempty"` // for a compare-and-swap: the expected stamp; "": no value
 }
 
-// MakeValue returns the JSON form of a value.
+// MakeValue wraps the bytes of a kv value for JSON: as text if they are valid UTF-8, and as base64
+// otherwise.
 func MakeValue(b []byte) Value {
 	if utf8.Valid(b) {
 		s := string(b)
@@ -37,8 +39,9 @@ func MakeValue(b []byte) Value {
 	return base64Value(b)
 }
 
-// MakeMessage is like MakeValue, for request bodies. It always encodes large values in base64,
-// because JSON escaping can expand a byte of text to 6 bytes and exceed the body size limit.
+// MakeMessage returns the JSON request body that writes b as a kv value. Unlike MakeValue, it
+// always encodes large values in base64, because JSON escaping can expand a byte of text to 6
+// bytes and exceed the body size limit.
 func MakeMessage(b []byte) Value {
 	if len(b) <= maxBody/8 {
 		return MakeValue(b)
@@ -51,7 +54,7 @@ func base64Value(b []byte) Value {
 	return Value{Content: Content{Base64: &s}}
 }
 
-// Bytes returns the decoded value. It fails unless exactly one of Text and Base64 is set.
+// Bytes decodes the bytes of the kv value. It fails unless exactly one of Text and Base64 is set.
 func (v Content) Bytes() ([]byte, error) {
 	switch {
 	case v.Text != nil && v.Base64 == nil:
@@ -67,19 +70,19 @@ type Deleted struct {
 	Deleted bool `json:"deleted"` // there was a value
 }
 
-// Delta is the body of a counter's add.
+// Delta is the JSON body of a request that adds an amount to a counter.
 type Delta struct {
 	Delta int64 `json:"delta"`
 }
 
-// Sum is the answer to a counter's add and get.
+// Sum is a counter's current value, as the JSON answer of its methods "add" and "get".
 type Sum struct {
 	Sum int64 `json:"sum"`
 }
 
-// method describes a method of a built-in type. in converts the JSON request body to the handler's
-// binary message, and out converts the handler's answer to a value for JSON. Read-only methods can
-// be called with GET.
+// method adapts a method of the built-in actor types kv and counter to HTTP. Its functions convert
+// the JSON request body to the handler's binary message, and the answer back to JSON. Read-only
+// methods can be called with GET.
 type method struct {
 	reads           bool
 	message, answer reflect.Type // JSON shapes for schemas, with only the fields that the method uses
@@ -87,7 +90,8 @@ type method struct {
 	out             func(a rpc.Result) (any, error)
 }
 
-// These types describe the kv messages and answers that use only some fields of Value.
+// These types give the exact JSON schemas of the kv requests and answers that use only some fields
+// of Value.
 type (
 	justStamp struct {
 		Stamp string `json:"stamp"`
@@ -138,7 +142,8 @@ func cas(r *http.Request) ([]byte, error) {
 	return kinds.AppendCAS(nil, *v.Expect, b), nil
 }
 
-// methods are the methods of the built-in types.
+// methods holds the HTTP adapters of the methods of the built-in actor types kv and counter, by
+// type and method name.
 var methods = map[string]map[string]method{
 	kinds.KV: {
 		kinds.Get: {true, reflect.TypeFor[actor.None](), reflect.TypeFor[stampedValue](), none, func(a rpc.Result) (any, error) {

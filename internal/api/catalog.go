@@ -34,8 +34,8 @@ func (c *catalog) has(typ string) bool { return methods[typ] != nil || c.custom[
 
 func (c *catalog) customTypes() []*host.Type { return slices.Collect(maps.Values(c.custom)) }
 
-// reads reports whether this binary has the method and the method is read-only. Methods that answer with
-// a stream count as read-only.
+// reads reports whether the named method of an actor type is read-only. It is false for an unknown
+// method. Methods that answer with a stream count as read-only.
 func (c *catalog) reads(typ, name string) bool {
 	if t := c.custom[typ]; t != nil {
 		return t.Method(name) != nil && t.Method(name).ReadOnly
@@ -43,8 +43,8 @@ func (c *catalog) reads(typ, name string) bool {
 	return methods[typ][name].reads
 }
 
-// method returns a method that can be called over HTTP. For a method of kv or counter, it returns nil
-// without an error.
+// method looks up an actor method for a call over HTTP, and fails if there is none that can be
+// called that way. For a method of the built-in types kv and counter, it returns nil, nil.
 func (c *catalog) method(typ, name string) (*host.Method, error) {
 	if t := c.custom[typ]; t != nil {
 		if m := t.Method(name); m != nil && m.Collect == nil {
@@ -61,9 +61,9 @@ func (c *catalog) method(typ, name string) (*host.Method, error) {
 	return nil, nil
 }
 
-// missing returns the error for a method that this member's binary does not have. Normally it
-// returns unknown. But if other members have the method, the call is valid and this member
-// has not been upgraded yet, so missing returns a retryable "unavailable" problem.
+// missing chooses the error for a call of an actor method that this member's binary lacks. If
+// other members have the method, this one is only not upgraded yet, so the error is a retryable
+// "unavailable". Otherwise it is the error passed in.
 func (c *catalog) missing(typ, name string, unknown error) error {
 	t, ids := c.custom[typ], coordinator.Of(c.node).Placement().Knowing(typ, name)
 	if len(ids) == 0 || slices.Contains(ids, c.node.ID()) || t != nil && t.Method(name) != nil { // it takes a stream, or is an index

@@ -148,7 +148,8 @@ func (c *Client) SkipSilent(ctx context.Context) {
 	}
 }
 
-// demote moves an endpoint to the end of the list, if it is still the first.
+// demote moves a failed endpoint to the end of the list, so that the next attempt goes to another
+// member. It does nothing unless the endpoint is still the first.
 func (c *Client) demote(base string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -166,8 +167,8 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any, idemp
 	return c.do(ctx, method, path, "", in, out, idempotent)
 }
 
-// do is like Do, with an optional generated idempotency key id. With a key, the request takes effect at most
-// once, however often it is sent.
+// do sends a JSON request with failover and retries, as Do does. id is a generated idempotency
+// key, or "". With a key, the request takes effect at most once, however often it is sent.
 func (c *Client) do(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
 	err := c.doWithRetries(ctx, method, path, id, in, out, idempotent)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
@@ -183,8 +184,8 @@ type contextError struct{ err, cause error }
 func (e *contextError) Error() string   { return e.err.Error() }
 func (e *contextError) Unwrap() []error { return []error{e.err, e.cause} }
 
-// doWithRetries is the retry loop of do. It sends the request until it succeeds, fails with an
-// error that is not retryable, or runs out of time.
+// doWithRetries sends a request to the endpoints in turn until it succeeds, fails with an error
+// that is not retryable, or runs out of time.
 func (c *Client) doWithRetries(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
 	began, uncertain := time.Now(), false // uncertain: an attempt may have taken effect
 	var payload []byte
@@ -247,9 +248,9 @@ func (c *Client) doWithRetries(ctx context.Context, method, path, id string, in,
 	}
 }
 
-// unknownIf returns the final error of a request whose last attempt failed with err. If uncertain
-// is set, an earlier attempt may have taken effect, so the outcome is unknown even if the last
-// attempt was not executed. Only an error from the actor's handler makes the outcome certain.
+// unknownIf turns err, the error of a request's last attempt, into an unknown-outcome error if an
+// earlier attempt may have taken effect (uncertain is true). An error from the actor's handler is
+// kept, because it makes the outcome certain.
 func unknownIf(uncertain bool, err error) error {
 	var p *Problem
 	if !uncertain || errors.As(err, &p) && (p.UnknownOutcome || slices.Contains(handlerCodes, p.Code)) {
@@ -258,7 +259,8 @@ func unknownIf(uncertain bool, err error) error {
 	return problem("unknown-outcome", "repeated: %v", err)
 }
 
-// handlerCodes are the problem codes that only an actor's handler produces.
+// handlerCodes are the API error codes that only an actor's handler produces. They prove that a
+// call has run, so its outcome is known.
 var handlerCodes = []string{"handler-failed", "not-found", "stamp-mismatch", "duplicate", "compacted"}
 
 // errNotSent wraps a transport error after which the request certainly had no effect: the endpoint
@@ -358,7 +360,8 @@ func problemIn(base, status string, body []byte, modifies bool) *Problem {
 	return problem("internal", "%s answered %s: %.200s", base, status, bytes.TrimSpace(body))
 }
 
-// send sends one request with the token to one endpoint. The caller closes the response body.
+// send sends one HTTP request to one endpoint, with the client's bearer token and without retries.
+// The caller closes the response body.
 func (c *Client) send(ctx context.Context, method, base, target string, h http.Header, payload []byte) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(payload))
 	if err != nil {
@@ -395,8 +398,8 @@ func sendError(method, path, base string, err error) error {
 }
 
 // withGrowingTimeout calls f, and retries at the next endpoint while f times out or fails with
-// rpc.ErrUnavailable. The first attempt has the timeout wait. The timeout doubles with each
-// retry, so that slow members eventually succeed. All attempts together are limited to maximum.
+// rpc.ErrUnavailable. The timeout of an attempt starts at the duration wait and doubles with each
+// retry, so that slow members eventually succeed. maximum limits the total time.
 func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Duration, f func(ctx context.Context) error) error {
 	ctx, done := context.WithTimeout(ctx, maximum)
 	defer done()

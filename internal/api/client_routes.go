@@ -43,8 +43,8 @@ func (c *Client) CurrentStatus(ctx context.Context) (s Status, err error) {
 	return s, c.Do(ctx, http.MethodGet, "/v1/status?current=true", nil, &s, true)
 }
 
-// Submit starts a change. If q has no idempotency key, Submit generates one, so that retries are
-// safe.
+// Submit starts a membership change. If q has no idempotency key, Submit generates one, so that
+// retries are safe.
 func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (ch membership.Change, err error) {
 	if q.Key == "" {
 		q.Key = coordinator.NewKey()
@@ -52,7 +52,7 @@ func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (ch membersh
 	return ch, c.Do(ctx, http.MethodPost, "/v1/changes", q, &ch, true)
 }
 
-// Plan returns what a change would do.
+// Plan returns what a membership change would do, without starting it.
 func (c *Client) Plan(ctx context.Context, q admin.ChangeRequest) (p admin.ChangePlan, err error) {
 	return p, c.Do(ctx, http.MethodPost, "/v1/changes:plan", q, &p, true)
 }
@@ -67,7 +67,8 @@ func (c *Client) FinalizeSchema(ctx context.Context, typ string) (u membership.U
 	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize?type="+url.QueryEscape(typ), nil, &u, true)
 }
 
-// FinalizeUpgrade raises the version of the cluster.
+// FinalizeUpgrade ends a rolling upgrade by raising the cluster version to the newest one that the
+// members support. Older binaries cannot be started afterwards.
 func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
 	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize", nil, &u, true)
 }
@@ -104,13 +105,14 @@ func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress,
 	return p.plain(), err
 }
 
-// Steer applies the action what ("pause", "resume" or "abort") to a change, and returns the
-// change's new state. An empty id means the running change.
+// Steer pauses, resumes or aborts a membership change, and returns its new state. The last
+// argument is "pause", "resume" or "abort". An empty id means the running change.
 func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Change, err error) {
 	return ch, c.Do(ctx, http.MethodPost, "/v1/changes/"+escapeSegment(cmp.Or(id, "running"))+":"+what, nil, &ch, true)
 }
 
-// CallOptions are the options of a Client's writes to actors. The zero value has none.
+// CallOptions set the idempotency key and the TTL of a Client's writes to actors. The zero value
+// sets neither.
 type CallOptions struct {
 	IdempotencyKey string
 	TTL            time.Duration
@@ -118,7 +120,8 @@ type CallOptions struct {
 
 type callOptionsKey struct{}
 
-// In returns a context whose calls have the options.
+// In attaches o to ctx, so that a Client's writes with the returned context use its idempotency
+// key and TTL.
 func (o CallOptions) In(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
@@ -128,9 +131,9 @@ func optionsOf(ctx context.Context) CallOptions {
 	return o
 }
 
-// Ask calls a method of an actor with the message in, and decodes the answer into out. Set read if
-// the method is read-only. Other calls get an idempotency key, so they take effect at most once
-// even if they are retried at other members.
+// Ask calls a method of an actor. It sends the argument in as JSON, and decodes the answer into
+// out. read must be true only for a read-only method. Other calls get an idempotency key, so they
+// take effect at most once even if they are retried at other members.
 func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in, out any) error {
 	if key == "" { // no route matches an empty key
 		return problem("rejected", "%s %s: the key is empty", method, typ)
@@ -192,8 +195,8 @@ func (c *Client) Count(ctx context.Context, key string) (int64, error) {
 	return s.Sum, err
 }
 
-// List returns one page of at most limit keys of a type. The keys begin with prefix and sort after
-// the key after.
+// List returns one page of at most limit keys of a type, with their states. The keys begin with
+// prefix, and continue after the given last key of the previous page.
 func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int) (p Page, err error) {
 	q := url.Values{"type": {typ}, "prefix": {prefix}, "after": {after}, "limit": {fmt.Sprint(limit)}}
 	return p, c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
@@ -223,7 +226,7 @@ func (c *Client) Stream(ctx context.Context, path string) (io.ReadCloser, error)
 	return resp.Body, nil
 }
 
-// pageSize is the number of keys that Each fetches with one request.
+// pageSize is the number of keys that Client.Each fetches per request when it lists a type.
 const pageSize = 500
 
 // Each calls f for every key of a type that begins with prefix, in key order. It fails if some

@@ -10,7 +10,8 @@ import (
 // using the types below. The Raft log and messages between members encode them as numbers, using
 // the types of package membership.
 
-// Placement is a membership.Placement in the JSON of the API.
+// Placement is the JSON form of the cluster's placement. It encodes random 64-bit IDs as strings,
+// because JavaScript would round them.
 type Placement struct {
 	membership.Placement
 	Members []Member `json:"members"`
@@ -19,20 +20,23 @@ type Placement struct {
 	Lost    []Loss   `json:"lost,omitempty"`
 }
 
-// Member is a membership.Member in the JSON of the API.
+// Member is the JSON form of a member in the placement. It encodes random 64-bit IDs as strings,
+// because JavaScript would round them.
 type Member struct {
 	membership.Member
 	Incarnation uint64 `json:"incarnation,string"`
 	Start       uint64 `json:"start,omitempty,string"`
 }
 
-// Ban is a membership.Ban in the JSON of the API.
+// Ban is the JSON form of a ban: an incarnation whose messages are refused forever. The
+// incarnation is a string, because JavaScript would round the number.
 type Ban struct {
 	Member      string `json:"member"`
 	Incarnation uint64 `json:"incarnation,string"`
 }
 
-// Report is a membership.Report in the JSON of the API.
+// Report is the JSON form of a member's progress report on a step or on its refilling. The
+// incarnation is a string, because JavaScript would round the number.
 type Report struct {
 	Member      string          `json:"member"`
 	Incarnation uint64          `json:"incarnation,string"`
@@ -40,27 +44,30 @@ type Report struct {
 	What        membership.What `json:"what"`
 }
 
-// Loss is a membership.Loss in the JSON of the API.
+// Loss is the JSON form of an operator's declaration that the copies of some incarnations are
+// lost. The incarnations are strings, because JavaScript would round the numbers.
 type Loss struct {
 	membership.Loss
 	Bans []Ban `json:"bans"`
 }
 
-// MemberStatus is an admin.MemberStatus in the JSON of the API.
+// MemberStatus is the JSON form of a member's status. It encodes random 64-bit IDs as strings,
+// because JavaScript would round them.
 type MemberStatus struct {
 	admin.MemberStatus
 	Incarnation uint64 `json:"incarnation,string"`
 	Start       uint64 `json:"start,omitempty,string"`
 }
 
-// ChangeProgress is an admin.ChangeProgress in the JSON of the API.
+// ChangeProgress is the JSON form of a membership change's progress. It encodes random 64-bit IDs
+// as strings, because JavaScript would round them.
 type ChangeProgress struct {
 	admin.ChangeProgress
 	Filling []MemberStatus `json:"filling,omitempty"`
 }
 
-// Exact prepares v for JSON encoding without loss of precision. If v has a counterpart above that
-// encodes 64-bit IDs as strings, Exact converts it. Otherwise it returns v.
+// Exact prepares v for JSON encoding without loss of precision. It converts a value with random
+// 64-bit IDs to its counterpart that encodes them as strings. Other values are returned as is.
 func Exact(v any) any {
 	switch v := v.(type) {
 	case *membership.Placement:
@@ -87,7 +94,8 @@ func exactProgress(p admin.ChangeProgress) ChangeProgress {
 	return ChangeProgress{p, mapSlice(p.Filling, exactStatus)}
 }
 
-// The plain methods undo Exact.
+// plain converts the JSON form of a placement back to the type that the rest of the code uses. The
+// other plain methods do the same for their types.
 
 func (p Placement) plain() membership.Placement {
 	p.Placement.Members, p.Placement.Banned = mapSlice(p.Members, Member.plain), mapSlice(p.Banned, Ban.plain)

@@ -20,7 +20,8 @@ type Hit struct {
 	Value   json.RawMessage `json:"value"`
 }
 
-// HitPage is one page of the hits of a query, or their number.
+// HitPage is one page of the keys that a query of a secondary index has found, or only their
+// count.
 type HitPage struct {
 	Hits  []Hit  `json:"hits"`
 	Next  string `json:"next,omitempty"` // the value of ?after= for the next page; "" after the last
@@ -36,7 +37,8 @@ func (h *actorHandlers) listIndexes(w http.ResponseWriter, r *http.Request) erro
 	return respond(w, r, func(ctx context.Context) ([]admin.IndexStatus, error) { return h.node.Admin().Indexes(ctx), nil })
 }
 
-// find serves one page of the keys with ?value=, or with a value between ?from= and ?to=.
+// find serves a query of a secondary index: one page of the keys whose indexed value equals
+// ?value=, or lies between ?from= and ?to=.
 func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	typ, name := r.PathValue("type"), r.PathValue("index")
 	t := h.types.custom[typ]

@@ -6,9 +6,11 @@ import (
 	"strings"
 )
 
+// actorsPath is the path prefix of the routes that call actors.
+//
 // A key may contain any text, even "/" and "..", which http.ServeMux would clean from the path.
-// Routes that contain a key are therefore matched here. Slashes in a key may be literal or escaped
-// as %2F. This is unambiguous, because type and method names contain no slashes.
+// Routes that contain a key are therefore matched in this file. Slashes in a key may be literal or
+// escaped as %2F. This is unambiguous, because type and method names contain no slashes.
 
 const actorsPath = "/v1/actors/"
 
@@ -16,7 +18,8 @@ const actorsPath = "/v1/actors/"
 // name follows the key.
 var keyedPaths = map[string]bool{actorsPath: true, "/v1/copies/": false, "/v1/watch/": false}
 
-// keyedPath returns the entry of keyedPaths that a path or pattern begins with, or "".
+// keyedPath recognizes the routes whose URL contains an actor's key. It returns the prefix of such
+// a route that path begins with, such as "/v1/actors/", or "".
 func keyedPath(path string) string {
 	for prefix := range keyedPaths {
 		if strings.HasPrefix(path, prefix) {
@@ -26,8 +29,8 @@ func keyedPath(path string) string {
 	return ""
 }
 
-// byKey returns the handler of a request whose path contains a key, and sets its path values. It
-// returns nil for other requests.
+// byKey routes the requests whose path contains an actor's key, which http.ServeMux could alter.
+// It sets the path values of r and returns its handler, or nil for other requests.
 func (s *Server) byKey(r *http.Request) http.Handler {
 	path := r.URL.EscapedPath()
 	prefix := keyedPath(path)
@@ -69,7 +72,7 @@ func CopiesPath(typ, key string) string {
 	return "/v1/copies/" + escapeSegment(typ) + "/" + escapeSegment(key)
 }
 
-// WatchPath returns the path that watches a key.
+// WatchPath returns the URL path that watches a key. from is a resume token, or "".
 func WatchPath(typ, key, from string) string {
 	return "/v1/watch/" + escapeSegment(typ) + "/" + escapeSegment(key) + "?" + url.Values{"from": {from}}.Encode()
 }

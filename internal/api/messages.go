@@ -7,7 +7,8 @@ import (
 	"chainmail/admin"
 )
 
-// MessageRef names a dead letter by its ID, or a queue by its receiver.
+// MessageRef selects the durable messages of one sender that an operator retries or discards: a
+// dead letter by its ID, or all messages queued for one receiver.
 type MessageRef struct {
 	From admin.Address  `json:"from"`
 	ID   string         `json:"id,omitempty"`
@@ -31,7 +32,8 @@ func (h *actorHandlers) listMessages(w http.ResponseWriter, r *http.Request) err
 	})
 }
 
-// perform reads a request of type T, calls f with it, and replies with an empty object.
+// perform serves a route that has no result. It decodes the JSON body as a T, calls f with it, and
+// replies with an empty object.
 func perform[T any](w http.ResponseWriter, r *http.Request, f func(context.Context, T) error) error {
 	var q T
 	if err := readBody(r, &q); err != nil {

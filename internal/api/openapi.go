@@ -17,7 +17,7 @@ import (
 	"chainmail/internal/schema"
 )
 
-// object is an object of the OpenAPI document.
+// object is a JSON object in the generated OpenAPI document.
 type object = map[string]any
 
 // document is an OpenAPI document under construction.
@@ -70,8 +70,9 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, out)
 }
 
-// addCalls adds an operation for each actor method that is called with verb. Only read-only
-// methods without a message use GET, because browsers cannot send a body with GET.
+// addCalls adds an operation to the OpenAPI document for each actor method that is called with the
+// given HTTP verb. Only read-only methods without a message use GET, because browsers cannot send
+// a body with GET.
 func (d *document) addCalls(to route, verb string, types map[string][]*host.Method) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) { // sorted, because schema names depend on the order
 		for _, m := range types[typ] {
@@ -100,10 +101,11 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 	}
 }
 
-// pathParameter finds the parameters of a path.
+// pathParameter matches the placeholders in a route's path, such as {key}.
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
-// add adds one operation of a route.
+// add adds one operation (an HTTP verb and a path) to the OpenAPI document, with its parameters,
+// bodies and security requirements.
 func (d *document) add(to route, verb, path string, o operation) {
 	given := []object{}
 	for _, p := range pathParameter.FindAllStringSubmatch(path, -1) {

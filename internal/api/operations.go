@@ -9,7 +9,8 @@ import (
 	"chainmail/topic"
 )
 
-// operation describes a route, for the OpenAPI document and for validateQuery.
+// operation describes the parameters and bodies of an HTTP route. It is used to generate the
+// OpenAPI document and to validate query parameters.
 type operation struct {
 	name, summary   string
 	query, headers  []parameter
@@ -27,7 +28,8 @@ type parameter struct {
 
 const indexAbout = "Answer when the index is above this one. Send the " + indexHeader + " of your last answer."
 
-// These parameters are shared by several routes.
+// Descriptions of the query parameters that several routes share, for the OpenAPI document and for
+// validation.
 var (
 	timeoutParameter = parameter{"timeout", "string",
 		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
@@ -50,8 +52,9 @@ var (
 	ttlParameter = parameter{"ttl", "string", "The value expires after this time, for example 30m. The default is never.", false}
 )
 
-// operations describes the routes, keyed by pattern. The routes that call actors have only their
-// parameters here; addCalls describes them from the methods of the actor types.
+// operations describes each route, keyed by pattern, for the OpenAPI document and for validating
+// queries. The routes that call actors have only their parameters here; addCalls describes them
+// from the methods of the actor types.
 var operations = map[string]operation{
 	"POST /v1/actors/{type}/{key}/{method}": {query: []parameter{timeoutParameter, ttlParameter}},
 	"GET /v1/actors/{type}/{key}/{method}":  {query: timeoutOnly},

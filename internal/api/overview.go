@@ -9,8 +9,8 @@ import (
 	"chainmail/admin"
 )
 
-// Overview describes the current activity of a cluster's members. It includes the caller's right,
-// which determines the actions available to the caller.
+// Overview describes the health and current activity of a cluster, for the web console and the
+// command "top". It includes the caller's access level, which determines the actions on offer.
 type Overview struct {
 	Health Health `json:"health"`
 	Status Status `json:"status"`
@@ -27,7 +27,8 @@ const (
 	overviewTimeout = 5 * time.Second
 )
 
-// overviews caches the latest overview. Concurrent requests share one computation.
+// overviews caches the latest overview of the cluster's activity, so that many viewers cause no
+// more load than one. Concurrent requests share one computation.
 type overviews struct {
 	mu   sync.Mutex
 	last *overviewResult
@@ -40,8 +41,8 @@ type overviewResult struct {
 	err error
 }
 
-// get returns the cached overview if it is fresh or still being computed. Otherwise it starts
-// create in the background. The caller must wait for the result's channel ready.
+// get returns the cached cluster overview if it is fresh or still being computed. Otherwise it
+// computes a new one in the background. Wait for the result's ready channel before reading it.
 func (o *overviews) get(create func(context.Context) (Overview, error)) *overviewResult {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 // Permission allows calls to a method of an actor type.
 type Permission struct{ Type, Method string } // "*" matches every type or every method
 
-// Grant is one line of the token file. It gives a right or a permission to the holder of a token
-// or certificate.
+// Grant gives an access level, or the permission to call certain actor methods, to the holder of
+// an API token or client certificate. It is one line of the token file (acl.token_file).
 type Grant struct {
 	Token       TokenHash
 	Certificate string // ROLE/ID; "": the grant is for the token
@@ -22,8 +22,8 @@ type Grant struct {
 	Permission  Permission
 }
 
-// Grants are the lines of the token file. If there is at least one, callers have only the rights
-// granted here; the role in a certificate alone gives none.
+// Grants is the access control list of the API, as read from the token file. If it is not empty,
+// callers have only the rights granted here; the role in a certificate alone gives none.
 type Grants []Grant
 
 // Caller holds the credentials that a request presents.
@@ -32,10 +32,10 @@ type Caller struct {
 	Certificate string // ROLE/ID in a valid certificate of the cluster; "": there is none
 }
 
-// TokenHash is the SHA-256 of a token.
+// TokenHash is the SHA-256 hash of an API bearer token.
 type TokenHash [sha256.Size]byte
 
-// HashToken returns the hash of a token.
+// HashToken returns the SHA-256 hash of an API bearer token, the form in which grants store it.
 func HashToken(token string) TokenHash { return sha256.Sum256([]byte(token)) }
 
 const wildcard = "*"

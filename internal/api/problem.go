@@ -42,7 +42,8 @@ func (p *Problem) Is(target error) bool {
 	return target == rpc.Class(p.Code)
 }
 
-// codeInfo describes an error code.
+// codeInfo holds the HTTP status, the title and the default hint (what to do next) of an API error
+// code.
 type codeInfo struct {
 	status      int
 	title, hint string
@@ -93,14 +94,15 @@ var codes = map[string]codeInfo{
 	"internal": {http.StatusInternalServerError, "Error", "look at the member's log"},
 }
 
-// problem returns a Problem with the given code and a formatted detail.
+// problem returns an API error with the given error code and a formatted message. The code
+// determines its HTTP status, title and hint.
 func problem(code, format string, args ...any) *Problem {
 	info := codes[code]
 	return &Problem{Type: "urn:chainmail:problem:" + code, Title: info.title, Status: info.status, Code: code, Hint: info.hint,
 		Detail: fmt.Sprintf(format, args...), UnknownOutcome: code == "unknown-outcome"}
 }
 
-// sentinelCodes gives sentinel errors their problem codes. The first match wins.
+// sentinelCodes maps Go sentinel errors to the error codes of the HTTP API. The first match wins.
 var sentinelCodes = []struct {
 	err  error
 	code string
@@ -114,7 +116,8 @@ var sentinelCodes = []struct {
 	{context.DeadlineExceeded, "no-leader"}, {context.Canceled, "closed"},
 }
 
-// problemOf converts an error to a problem.
+// problemOf converts any error to the API error (RFC 9457 problem details) that is sent to the
+// caller. An unrecognized error gets the code "internal".
 func problemOf(err error) *Problem {
 	var p *Problem
 	var call *rpc.Error
@@ -149,10 +152,12 @@ func problemOf(err error) *Problem {
 	return problem("internal", "%v", err)
 }
 
-// hints maps problem codes to hints that suit one route better than the defaults in codes.
+// hints maps API error codes to advice on what to do next, usually a command to run. A route uses
+// it to override default advice that does not suit the route.
 type hints map[string]string
 
-// apply converts err to a problem, and replaces its hint if h has one. It returns nil if err is nil.
+// apply converts err to an API error, and replaces its advice on what to do next if h has an entry
+// for its code. It returns nil if err is nil.
 func (h hints) apply(err error) error {
 	if err == nil {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"chainmail/admin"
 )
 
-// These hints replace the default ones, which are written for membership changes.
+// The advice (commands to run next) in the errors of declaring members lost and of recovering
+// Raft. It replaces the default advice, which is written for membership changes.
 var (
 	lossHints     = hints{"stale": "cluster operator declare-lost ID... --plan", "invalid": "cluster members --detailed"}
 	recoveryHints = hints{"stale": "cluster operator recover --plan", "invalid": "cluster status"}
@@ -21,8 +22,9 @@ func (h *clusterHandlers) planLoss(w http.ResponseWriter, r *http.Request) error
 	return lossHints.apply(respond(w, r, func(ctx context.Context) (any, error) { return h.node.Admin().PlanLoss(ctx, q) }))
 }
 
-// declareLost declares members lost. The request must carry the placement version from a plan, so
-// that the operator has seen what will be lost.
+// declareLost serves an operator's request to give up the copies on some members permanently. The
+// request must carry the placement version from a plan, so that the operator has seen what will be
+// lost.
 func (h *clusterHandlers) declareLost(w http.ResponseWriter, r *http.Request) error {
 	var q admin.LossRequest
 	if err := readBody(r, &q); err != nil {

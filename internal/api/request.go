@@ -24,7 +24,8 @@ func reply(w http.ResponseWriter, status int, v any) error {
 	return json.NewEncoder(w).Encode(Exact(v))
 }
 
-// respond calls f with the timeout of the request, and replies with its result.
+// respond calls f with the request's timeout, and sends its result as the JSON response. If f
+// fails, it sends nothing and returns the error.
 func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Context) (T, error)) error {
 	ctx, done, err := requestContext(r)
 	if err != nil {
@@ -41,7 +42,8 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 // readBody parses a JSON body. Unknown fields are an error.
 func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.TypeOf(v).Elem()) }
 
-// readBodyAs is like readBody, but its error messages describe the type shown instead of v's type.
+// readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
+// describe the expected body by the type in the last argument, which may differ from that of v.
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
@@ -94,9 +96,9 @@ func uncappedDurationParam(r *http.Request, name string, fallback time.Duration)
 	return d, nil
 }
 
-// validateQuery returns an error unless the query of r has only parameters of o, each at most once
-// and of its kind. An empty value stands for the default. Client adds a timeout to each request, so
-// all routes except streams accept one.
+// validateQuery checks the query parameters of r against the route's description o. It rejects
+// unknown, repeated and wrongly typed ones. An empty value stands for the default. Client adds a
+// timeout to each request, so all routes except streams accept one.
 func (o operation) validateQuery(r *http.Request) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -122,7 +124,8 @@ func (o operation) validateQuery(r *http.Request) error {
 	return nil
 }
 
-// boolParam returns a parameter that validateQuery has checked, or fallback if it is absent.
+// boolParam returns the named query parameter as a boolean, or fallback if it is absent.
+// validateQuery has already rejected malformed values.
 func boolParam(r *http.Request, name string, fallback bool) bool {
 	if b, err := strconv.ParseBool(r.URL.Query().Get(name)); err == nil {
 		return b
@@ -130,7 +133,7 @@ func boolParam(r *http.Request, name string, fallback bool) bool {
 	return fallback
 }
 
-// uintParam is like boolParam, for an integer.
+// uintParam returns the named query parameter as an unsigned integer, or fallback if it is absent.
 func uintParam(r *http.Request, name string, fallback uint64) uint64 {
 	if n, err := strconv.ParseUint(r.URL.Query().Get(name), 10, 64); err == nil {
 		return n
@@ -138,11 +141,11 @@ func uintParam(r *http.Request, name string, fallback uint64) uint64 {
 	return fallback
 }
 
-// encodeCursor returns the field next of a page. A cursor contains a key, and JSON would replace
-// the bytes of that key that are not UTF-8.
+// encodeCursor encodes a pagination cursor in base64, for the JSON field "next" of a listing. A
+// cursor contains a key, and JSON would replace the bytes of that key that are not UTF-8.
 func encodeCursor(cursor string) string { return base64.RawURLEncoding.EncodeToString([]byte(cursor)) }
 
-// cursorParam decodes a result of encodeCursor in ?after=.
+// cursorParam returns the decoded pagination cursor from ?after=, at which a listing continues.
 func cursorParam(r *http.Request) (string, error) {
 	cursor, err := base64.RawURLEncoding.DecodeString(r.URL.Query().Get("after"))
 	if err != nil {
@@ -151,7 +154,7 @@ func cursorParam(r *http.Request) (string, error) {
 	return string(cursor), nil
 }
 
-// limitParam returns the number of items that a page may have.
+// limitParam returns the page size of a listing from ?limit=, clamped to the allowed range.
 func limitParam(r *http.Request) int {
 	const defaultLimit = 100
 	return int(min(max(uintParam(r, "limit", defaultLimit), 1), calls.MaxListItems))

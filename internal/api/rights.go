@@ -28,9 +28,9 @@ const (
 
 func (r Right) String() string { return [...]string{"open", "read", "write", "operate"}[r] }
 
-// roleRights maps the role in a client certificate to its right. A member has the same right as an
-// admin, because it can do the same things over the cluster port. That applies only while it is
-// listed in the placement; see certificateIdentity.
+// roleRights maps the role in a client certificate to its access level. A member has the same
+// level as an admin, because it can do the same things over the cluster port. That applies only
+// while it is listed in the placement; see certificateIdentity.
 var roleRights = map[string]Right{transport.RoleClient: Write, transport.RoleAdmin: Operate, transport.RoleMember: Operate}
 
 // authorizer decides which requests a member accepts: by their Host and Origin headers (hosts.go),
@@ -43,8 +43,8 @@ type authorizer struct {
 	running sync.Map // request in flight -> function that authorizes it again; see withReauthorization
 }
 
-// authorize returns an error if the caller lacks the right that the route needs. For a route that
-// stands for a method of an actor type, a permission for the method also suffices.
+// authorize returns an error if the caller lacks the access level that the route needs. For a
+// route that calls, watches or queries actors, a permission for that actor method also suffices.
 func (a *authorizer) authorize(r *http.Request, to route) error {
 	has, may, err := a.rights(r)
 	if err != nil {
@@ -113,7 +113,8 @@ func (a *authorizer) credentials(r *http.Request) (c Caller) {
 	return c
 }
 
-// setGrants replaces the grants, and authorizes all requests in flight again.
+// setGrants replaces the access control list, and cancels the requests in flight that it no longer
+// allows.
 func (a *authorizer) setGrants(g Grants) {
 	a.grants.Store(&g)
 	a.running.Range(func(_, reauthorize any) bool { reauthorize.(func())(); return true })
@@ -145,7 +146,7 @@ func (a *authorizer) withReauthorization(r *http.Request, to route) (_ *http.Req
 	return r, func() { a.running.Delete(r); end() }
 }
 
-// every calls f after each period, until ctx ends.
+// every calls f repeatedly, with a pause of period before each call, until ctx ends.
 func every(ctx context.Context, period time.Duration, f func()) {
 	for {
 		select {

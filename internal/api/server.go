@@ -62,7 +62,8 @@ const (
 
 type handle func(s *Server, w http.ResponseWriter, r *http.Request) error
 
-// onCluster and onActors bind a handler method to the part of the Server that it belongs to.
+// onCluster adapts a method of clusterHandlers to the handler type of the route table. onActors
+// does the same for actorHandlers.
 func onCluster(f func(*clusterHandlers, http.ResponseWriter, *http.Request) error) handle {
 	return func(s *Server, w http.ResponseWriter, r *http.Request) error { return f(s.cluster, w, r) }
 }
@@ -77,8 +78,8 @@ type route struct {
 	handle  handle
 }
 
-// calledMethod returns the method of an actor type that a request for the route stands for in permissions. ok
-// is false if no permission allows the route.
+// calledMethod returns the actor method for which a caller needs a permission to make request q,
+// such as "watch" for a watch. ok is false if per-method permissions do not apply to the route.
 func (r route) calledMethod(q *http.Request) (method string, ok bool) {
 	_, method, isTopic := strings.Cut(r.pattern, " /v1/topics/{type}/")
 	switch {

@@ -28,14 +28,15 @@ type RestoreRequest struct {
 	Overwrite bool `json:"overwrite,omitempty"` // also replace keys whose current state differs
 }
 
-// Restored counts the keys of a restore by outcome.
+// Restored is the result of restoring keys from a snapshot: how many were written, already had the
+// same state, or kept a different one.
 type Restored struct {
 	Written int `json:"written"` // set to the state in the snapshot
 	Same    int `json:"same"`    // already had that state
 	Kept    int `json:"kept"`    // had a different state, and were kept because Overwrite was not set
 }
 
-// Add adds the counts of another part.
+// Add adds the key counts of o to r, to total the results of several restore requests.
 func (r *Restored) Add(o Restored) {
 	r.Written, r.Same, r.Kept = r.Written+o.Written, r.Same+o.Same, r.Kept+o.Kept
 }
@@ -46,7 +47,8 @@ func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
 // restoreConcurrency is the number of keys that one restore request writes concurrently.
 const restoreConcurrency = 16
 
-// SnapshotRef names a snapshot that has begun.
+// SnapshotRef holds the ID of a snapshot (backup) in progress, with which a client reads its keys
+// and ends it.
 type SnapshotRef struct {
 	Snapshot uint64 `json:"snapshot"`
 }

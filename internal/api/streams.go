@@ -113,7 +113,7 @@ func (l *longRequests) stopping() error {
 	return problem("closed", "member %s is stopping; start the stream again at another one", l.node.ID())
 }
 
-// sentEvent is a server-sent event, as sendEvents writes it.
+// sentEvent is a server-sent event that the client has read from a stream.
 type sentEvent struct {
 	id, kind, data string
 	isFirst        bool // of its connection
@@ -123,7 +123,7 @@ func (e sentEvent) problem() *Problem {
 	return problemIn("the member", "an event", []byte(e.data), false)
 }
 
-// readEvent returns the next event. It skips comments.
+// readEvent parses the next server-sent event of a stream. It skips comments.
 func readEvent(in *bufio.Reader) (e sentEvent, err error) {
 	fields, begun := map[string]*string{"id": &e.id, "event": &e.kind, "data": &e.data}, false
 	for {
@@ -137,8 +137,8 @@ func readEvent(in *bufio.Reader) (e sentEvent, err error) {
 	}
 }
 
-// Lines can be passed as the argument out of [Client.Ask]. It writes the answer to To as one line
-// of JSON, or one line per element if the answer is a stream.
+// Lines prints an actor's answer instead of decoding it: as one line of JSON, or one line per
+// element of a stream. Pass it to [Client.Ask] as the destination of the answer.
 type Lines struct{ To io.Writer }
 
 // UnmarshalJSON copies a JSON value to l.To as one line, instead of decoding it.
@@ -151,7 +151,8 @@ func (l *Lines) UnmarshalJSON(b []byte) error {
 // because that would write elements twice.
 var errStreamBroken = errors.New("the stream ended early")
 
-// stream writes the elements as they come.
+// stream reads an actor's streamed answer from the server-sent events in body, and prints each
+// element as one line of JSON when it arrives.
 func (l *Lines) stream(body io.Reader) error {
 	for in, n := bufio.NewReader(body), 0; ; n++ {
 		e, err := readEvent(in)

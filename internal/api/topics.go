@@ -20,7 +20,8 @@ import (
 	"chainmail/topic"
 )
 
-// anyTopic is the value of host.Type.Topic.
+// anyTopic lets the HTTP handlers use a topic without knowing the Go type of its events.
+// host.Type.Topic holds one.
 type anyTopic interface {
 	Describe(ctx context.Context, a actor.Asker) (topic.Info, error)
 	PublishJSON(ctx context.Context, a actor.Asker, records []TopicRecord, opts ...rpc.Option) error
@@ -31,11 +32,11 @@ type anyTopic interface {
 	ValueJSON(value any, showState func(typ string, pages map[string][]byte) (json.RawMessage, error)) ([]byte, error)
 }
 
-// TopicRecord is an event to publish.
+// TopicRecord is an event to publish to a topic over HTTP, with its value as JSON.
 type TopicRecord = topic.Record[json.RawMessage]
 
-// TopicEvent is an event of a topic. In a change feed, Value is a topic.Change whose state has the format of
-// Item.Value.
+// TopicEvent is an event read from a topic, as the HTTP API sends it. In a change feed, Value is a
+// topic.Change whose state has the format of Item.Value.
 type TopicEvent struct {
 	Partition int       `json:"partition"`
 	Offset    uint64    `json:"offset"`
@@ -45,7 +46,8 @@ type TopicEvent struct {
 	Error string          `json:"error,omitempty"` // why the value cannot be shown, and is null
 }
 
-// TopicStatus is an element of the list of topics.
+// TopicStatus describes one topic in the listing of topics: its partitions, offsets and
+// subscribers.
 type TopicStatus struct {
 	topic.Info
 	Error string `json:"error,omitempty"` // why some partitions are missing, and shown as empty
@@ -62,7 +64,7 @@ func (c *catalog) topics() []string {
 	return slices.DeleteFunc(c.typeNames(), func(name string) bool { return c.custom[name] == nil || c.custom[name].Topic == nil })
 }
 
-// onTopic binds a handler to the topic in the path of its request.
+// onTopic adapts f to a route handler that first looks up the topic named in the request's path.
 func onTopic(f func(*actorHandlers, anyTopic, http.ResponseWriter, *http.Request) error) handle {
 	return func(s *Server, w http.ResponseWriter, r *http.Request) error {
 		h, name := s.actors, r.PathValue("type")
@@ -133,7 +135,8 @@ func (h *actorHandlers) unsubscribe(t anyTopic, w http.ResponseWriter, r *http.R
 	})
 }
 
-// heartbeatInterval is the interval at which the stream of a topic repeats its offsets.
+// heartbeatInterval is how often the HTTP stream of a topic sends its current offsets as a
+// heartbeat, so that the client can tell an idle stream from a dead one.
 const heartbeatInterval = 5 * time.Second
 
 // readTopic streams the events of a topic. The ID of each server-sent event has the offsets at which to resume.
@@ -165,7 +168,8 @@ func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Req
 	})
 }
 
-// withHeartbeats yields the events of read. It also yields nil, first and then after each heartbeatInterval.
+// withHeartbeats adds heartbeats to the stream of events that the given function opens. A
+// heartbeat is a nil event, yielded at the start and then every heartbeatInterval.
 func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.Seq2[E, error]) iter.Seq2[*E, error] {
 	type result struct {
 		event *E
@@ -196,7 +200,8 @@ func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.
 	}
 }
 
-// eventJSON formats an event. A value that cannot be shown must not end a stream, which would resume before it.
+// eventJSON encodes a topic's event as JSON. If its value cannot be converted, the error goes into
+// the event. Ending the stream instead would make the client resume at the same event forever.
 func (c *catalog) eventJSON(t anyTopic, e *topic.Event[any]) []byte {
 	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
 	var err error
@@ -215,8 +220,9 @@ func (c *Client) Publish(ctx context.Context, name string, records []TopicRecord
 	return c.do(ctx, http.MethodPost, TopicPath(name, "publish"), coordinator.NewKey(), records, nil, true)
 }
 
-// ReadTopic yields the events of a topic. from is a parameter of the route. If the member stops or becomes
-// unreachable, the stream resumes at another one.
+// ReadTopic yields the events of a topic. The argument from is the starting point: "oldest",
+// "end", or offsets such as "0:17,1:4". If the member stops or becomes unreachable, the stream
+// resumes at another one.
 func (c *Client) ReadTopic(ctx context.Context, name, from string, isBackward bool) iter.Seq2[TopicEvent, error] {
 	return decodeEvents[TopicEvent](c.follow(ctx, from, func(from string) string {
 		return TopicPath(name, "read") + "?" + url.Values{"from": {from}, "backward": {fmt.Sprint(isBackward)}}.Encode()

@@ -23,8 +23,8 @@ type TypeMethod struct {
 	StreamsAnswer  bool   `json:"streams_answer,omitempty"`
 }
 
-// Signatures returns the methods of kv, counter and the given types, by type and sorted by name. Those of
-// kv and counter have no handlers.
+// Signatures returns the methods of the given actor types and of the built-in kv and counter,
+// keyed by type and sorted by name. The built-in ones have only signatures, and no handlers.
 func Signatures(types []*host.Type) map[string][]*host.Method {
 	out := map[string][]*host.Method{}
 	for typ, all := range methods {
@@ -39,7 +39,8 @@ func Signatures(types []*host.Type) map[string][]*host.Method {
 	return out
 }
 
-// TypeMethods returns the methods of kv, counter and the given types, sorted by type and name.
+// TypeMethods describes the methods of the given actor types and of the built-in kv and counter,
+// with their JSON schemas. The result is sorted by type and name.
 func TypeMethods(types []*host.Type) (out []TypeMethod) {
 	all := Signatures(types)
 	for _, typ := range slices.Sorted(maps.Keys(all)) {

@@ -18,9 +18,9 @@ var consoleFiles embed.FS
 
 var console, consolePolicy = buildConsole()
 
-// buildConsole inlines the CSS and JavaScript into the page. It also returns a
-// Content-Security-Policy that allows only that style and script, and connections only to the
-// page's own origin.
+// buildConsole builds the web console as one HTML page, with its CSS and JavaScript inlined. It
+// also returns a Content-Security-Policy that allows only that style and script, and connections
+// only to the page's own origin.
 func buildConsole() (page, policy string) {
 	read := func(name string) string {
 		b, err := consoleFiles.ReadFile("ui/" + name)

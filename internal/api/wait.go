@@ -41,14 +41,15 @@ type longRequests struct {
 	closed                 chan struct{} // closed by Server.Close
 }
 
-// waiters counts long-lived requests, in total and per caller, in order to limit them.
+// waiters counts open long-lived requests, such as event streams, in total and per caller, in
+// order to limit their number.
 type waiters struct {
 	mu       sync.Mutex
 	total    int
 	byCaller map[caller]int
 }
 
-// caller identifies who has sent a request, as far as the member can tell.
+// caller identifies who has sent a request, for the per-caller limits on long-lived requests.
 type caller struct{ host, certificate, authorization string }
 
 // callerOf identifies the caller of an authorized request. It uses the Authorization header only
@@ -64,8 +65,8 @@ func (a *authorizer) callerOf(r *http.Request) (c caller) {
 	return c
 }
 
-// enter reserves a slot for caller c, who may have at most limit of them. ok is false if c or all
-// callers together are at their limit. exit releases the slot.
+// enter admits one more long-lived request of caller c, who may have at most limit of them. ok is
+// false if c or all callers together are at their limit. Call exit when the request ends.
 func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -87,7 +88,8 @@ func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 	}, true
 }
 
-// enterClusterWait reserves a slot for a stream of cluster events or a blocking query.
+// enterClusterWait counts a stream of cluster events or a blocking query (long poll) against its
+// caller's limit, and fails if that is reached. Call exit when the request ends.
 func (l *longRequests) enterClusterWait(r *http.Request) (exit func(), err error) {
 	exit, ok := l.clusterWaits.enter(l.auth.callerOf(r), maxClusterWaits)
 	if !ok {
@@ -97,8 +99,9 @@ func (l *longRequests) enterClusterWait(r *http.Request) (exit func(), err error
 	return exit, nil
 }
 
-// enterKeyWait reserves a slot for a key watch or an actor's streamed answer. These have a
-// separate pool, so that they cannot use up the slots of enterClusterWait, which operators need.
+// enterKeyWait counts a watch or another stream from actors against its caller's limit, and fails
+// if that is reached. Call exit when the request ends. These streams are counted separately, so
+// that they cannot crowd out the cluster events and blocking queries that operators need.
 func (l *longRequests) enterKeyWait(r *http.Request) (exit func(), err error) {
 	limit := l.node.Admin().Limits().ClientCalls
 	exit, ok := l.keyWaits.enter(l.auth.callerOf(r), limit)
@@ -109,7 +112,8 @@ func (l *longRequests) enterKeyWait(r *http.Request) (exit func(), err error) {
 	return exit, nil
 }
 
-// untilClosed returns a context that also ends when the server closes, with that as its cause.
+// untilClosed returns a context that is also canceled when the server closes, so that streams end
+// at shutdown. Its cause is then the error "member is stopping".
 func (l *longRequests) untilClosed(ctx context.Context) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
@@ -138,8 +142,8 @@ func flush(w http.ResponseWriter, text string) bool {
 	return err == nil && c.Flush() == nil
 }
 
-// limitStall aborts the write that follows if it stalls, and too many others have. Call done after
-// the write.
+// limitStall keeps slow readers of event streams from tying up memory. It aborts the next write to
+// w if that stalls while too many other writes are stalled. Call done after the write.
 func (l *longRequests) limitStall(w http.ResponseWriter, r *http.Request) (done func()) {
 	exits := make(chan func(), 1)
 	timer := time.AfterFunc(stallTimeout, func() {
@@ -211,8 +215,8 @@ func (l *longRequests) await(r *http.Request, index uint64, wait time.Duration) 
 	}
 }
 
-// events sends the stored events after ?after= as server-sent events, and then new ones. With
-// ?follow=false it ends after the stored ones.
+// events streams the cluster events that this member has seen, as server-sent events: the stored
+// ones after ?after=, and then new ones. With ?follow=false it ends after the stored ones.
 func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	after := uintParam(r, "after", 0)
 	follow := boolParam(r, "follow", true) && r.Method != http.MethodHead

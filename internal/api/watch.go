@@ -26,7 +26,8 @@ type Watched struct {
 	Value json.RawMessage `json:"value"`
 }
 
-// progressEvent is the type of a prefix watch's progress notifications. The first follows the existing keys.
+// progressEvent is the server-sent event type with which a watch of a key prefix reports that it
+// is up to date. The first such event marks the end of the keys that already existed.
 const progressEvent = "progress"
 
 // event formats w as a server-sent event. The progress notification of a single key has no data, so
@@ -45,7 +46,8 @@ func (w Watched) event() (text string) {
 	return text + "\n"
 }
 
-// resumeToken returns the Last-Event-ID header, or else ?from=.
+// resumeToken returns the position at which the client wants to resume a stream: the Last-Event-ID
+// header, or else ?from=.
 func resumeToken(r *http.Request) string {
 	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
 }
@@ -91,13 +93,13 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 // watchResumeTimeout is how long a client tries to resume a watch after losing its connection.
 const watchResumeTimeout = 10 * time.Second
 
-// minHealthyWatch is how long a connection must last to count as successful even without events. A
-// successful connection restarts watchResumeTimeout.
+// minHealthyWatch is how long a watch connection must last to count as healthy even without
+// events. After a healthy connection, the client gets the full watchResumeTimeout to reconnect.
 const minHealthyWatch = time.Second
 
-// Watch yields the current state of a key, and then its state after each change. If from is a
-// resume token, it starts after that change instead. If the member stops or becomes unreachable,
-// the watch resumes at another one.
+// Watch yields the current state of a key, and then its state after each change. Given a resume
+// token (the argument from), it starts after that change instead. If the member stops or becomes
+// unreachable, the watch resumes at another one.
 func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
 	return decodeEvents[Watched](c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) }))
 }
@@ -149,8 +151,8 @@ func decodeEvents[T any](events iter.Seq2[sentEvent, error]) iter.Seq2[T, error]
 	}
 }
 
-// follow yields the events of a stream until it ends. If the connection fails, it continues at another member,
-// with the path for the ID of the last event.
+// follow yields the server-sent events of a stream until it ends, and resumes at another member if
+// the connection fails. The function path returns the URL path that resumes after an event ID.
 func (c *Client) follow(ctx context.Context, from string, path func(from string) string) iter.Seq2[sentEvent, error] {
 	return func(yield func(sentEvent, error) bool) {
 		lastHealthy, fresh := time.Now(), true
@@ -186,8 +188,8 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 // token every 5 s as a heartbeat.
 const watchIdleTimeout = 15 * time.Second
 
-// idleTimeoutReader is a reader that runs the idle timer only during Read, so that the time the
-// consumer spends on events does not count toward watchIdleTimeout.
+// idleTimeoutReader detects a watch connection that has gone silent. It runs the idle timer only
+// during Read, so that the time the consumer spends on events does not count.
 type idleTimeoutReader struct {
 	io.Reader
 	idle *time.Timer

@@ -20,7 +20,7 @@ type RunPage struct {
 	Next string `json:"next,omitempty"`
 }
 
-// runState is the state of a workflow's actor type.
+// runState is the stored state of a workflow run, as far as a listing of runs needs it.
 type runState interface {
 	Summarize(workflow, id string) workflow.Info
 }
@@ -33,15 +33,16 @@ func (c *catalog) workflows() (names []string) {
 // RunStatuses are the statuses that a run can have.
 var RunStatuses = []string{"pending", "running", "waiting", "compensating", "paused", "succeeded", "failed", "canceled", "terminated"}
 
-// runQuery selects runs. Empty fields select all.
+// runQuery selects the workflow runs for one page of a listing. Empty filters select all.
 type runQuery struct {
 	admin.ListQuery
 	statuses []string
 	limit    int
 }
 
-// listRuns serves one page of the runs of ?workflow= with ?status= and ?prefix=. No index has the statuses, so a
-// page covers at most calls.MaxListItems runs of one workflow.
+// listRuns serves one page of a listing of workflow runs, filtered by ?workflow=, ?status= and
+// ?prefix=. Statuses are not indexed, so a page scans at most calls.MaxListItems runs of one
+// workflow.
 func (h *actorHandlers) listRuns(w http.ResponseWriter, r *http.Request) error {
 	v, all := r.URL.Query(), h.types.workflows()
 	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: calls.MaxListItems}, nil, limitParam(r)}

@@ -104,7 +104,7 @@ func (r *Reader) Pages() map[string][]byte {
 	return out
 }
 
-// Names has the names of the values of an enumeration, for its text encoding.
+// Names converts the values of an enumeration to and from text. Element i is the name of value i.
 type Names []string
 
 // Name returns the name of the value i.

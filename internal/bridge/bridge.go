@@ -55,7 +55,8 @@ func kept(in []membership.Kept) (out []core.Kept) {
 	return out
 }
 
-// What converts the kind of an engine progress report to its membership equivalent.
+// What converts the kind of a handoff progress report, such as "copied" or "filled", from the
+// engine's type to that of the membership state machine.
 func What(r core.Reported) membership.What {
 	return map[core.Reported]membership.What{
 		core.ReportCopied: membership.Copied, core.ReportFilled: membership.Filled,
@@ -63,9 +64,9 @@ func What(r core.Reported) membership.What {
 	}[r]
 }
 
-// Seen reconstructs a membership placement from the engine's placement v, for recovery after Raft
-// log entries were lost. p is the newest surviving membership placement, and v is newer than p. A
-// running change is ended at v's base ring, because only the Raft log had the rest of its state.
+// Seen rebuilds the membership state from the engine's placement v, for recovery after Raft log
+// entries were lost. p is the newest surviving membership state, and v is newer than p. A running
+// change is ended at v's base ring, because only the Raft log had the rest of its state.
 func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 	if p.Running != nil {
 		p, _ = membership.Apply(p, membership.Command{Abort: &membership.ChangeRef{}})

@@ -10,8 +10,9 @@ import (
 	"chainmail/rpc"
 )
 
-// Call is a message for an actor, with the properties that only its caller needs. Its Body must not
-// be modified afterwards, because the message may still be queued after the call has returned.
+// Call is a message for an actor, plus what the caller needs to retry it and to report its errors.
+// Its Body must not be modified afterwards, because the message may still be queued after the call
+// has returned.
 type Call struct {
 	core.Request
 	Shown string    // the method's name in errors; "": Method
@@ -26,7 +27,8 @@ type Call struct {
 	Continues  bool // an earlier chunk of its stream was accepted, so an error must not claim that nothing ran
 }
 
-// Apply sets the options of a call.
+// Apply applies the caller's options to c: the idempotency key, the TTL and whether a read may be
+// local.
 func (c *Call) Apply(opts []rpc.Option) {
 	if len(opts) == 0 {
 		return
@@ -38,7 +40,8 @@ func (c *Call) Apply(opts []rpc.Option) {
 	c.CallerKey, c.TTL, c.ReadLocal = r.IdempotencyKey, r.TTL, r.ReadLocal
 }
 
-// Sender makes calls. *Caller implements it, and so do the types that wrap one, such as member.Self.
+// Sender makes calls to actors. *Caller implements it, and so do the types that wrap one, such as
+// member.Self.
 type Sender interface {
 	// Do sends a message to its actor, and waits for the answer unless the call is OneWay. It waits
 	// until ctx ends, or for 5 seconds if ctx has no deadline. The error is an *rpc.Error or
@@ -47,23 +50,24 @@ type Sender interface {
 	Placements
 }
 
-// Handle gives a public type, such as chainmail.Node, a Sender without showing it in its API. The
-// type embeds the Handle under an unexported alias, which makes it an actor.Asker. Of returns the
-// Sender.
+// Handle lets a public type, such as chainmail.Node, make calls to actors without showing the
+// internal Sender in its API. The type embeds the Handle under an unexported alias, which makes it
+// an actor.Asker. Of returns the Sender.
 type Handle struct{ s Sender }
 
-// Holder is implemented by Handle and by the types that embed it.
+// Holder is a value through which internal packages can call actors: a Handle, or a public type
+// that embeds one.
 type Holder interface{ sender() Sender }
 
-// Via returns a Handle for s.
+// Via wraps s in a Handle, which a public type embeds to make its calls through s.
 func Via(s Sender) Handle { return Handle{s} }
 
-// Of returns the Sender behind h.
+// Of returns the Sender through which h makes its calls to actors.
 func Of(h Holder) Sender { return h.sender() }
 
 func (h Handle) sender() Sender { return h.s }
 
-// Invoke implements actor.Asker.
+// Invoke sends an application's request to its actor, and waits for the answer.
 func (h Handle) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
 	c, err := FromRequest(&r)
 	if err != nil {
@@ -72,7 +76,7 @@ func (h Handle) Invoke(ctx context.Context, r rpc.Request) (rpc.Result, error) {
 	return Public(h.s.Do(ctx, c))
 }
 
-// Tell implements actor.Asker.
+// Tell sends an application's request to its actor at most once, without waiting for an answer.
 func (h Handle) Tell(ctx context.Context, r rpc.Request) error {
 	c, err := FromRequest(&r)
 	if err == nil {
@@ -82,8 +86,8 @@ func (h Handle) Tell(ctx context.Context, r rpc.Request) error {
 	return err
 }
 
-// FromRequest converts an application's request, and copies its body. It rejects the names that are
-// reserved for the engine.
+// FromRequest converts an application's request into a Call, and copies its body. It rejects the
+// type and method names that are reserved for the engine.
 func FromRequest(r *rpc.Request) (Call, error) {
 	if core.IsInternal(r.Type) || core.IsInternal(r.Method) {
 		return Call{}, &rpc.Error{Class: rpc.ErrRejected, Type: r.Type, Key: r.Key, Method: r.Method,
@@ -94,7 +98,7 @@ func FromRequest(r *rpc.Request) (Call, error) {
 	return Call{Request: q, CallerKey: r.IdempotencyKey, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
 }
 
-// Public converts the results of Sender.Do for applications.
+// Public converts the internal result of a call into the rpc.Result that applications get.
 func Public(r core.Result, err error) (rpc.Result, error) {
 	if err != nil {
 		return rpc.Result{Version: r.Version}, err
@@ -102,7 +106,8 @@ func Public(r core.Result, err error) (rpc.Result, error) {
 	return rpc.Result{Body: r.Body, Stamp: r.Stamp.String(), Version: r.Version}, nil
 }
 
-// Builtin calls a method of kv or counter. The caller must not change body afterwards.
+// Builtin calls a method of the built-in actor type kv or counter. The caller must not change body
+// afterwards.
 func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte, opts []rpc.Option) (core.Result, error) {
 	c := Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: method, Body: body}}
 	c.ReadOnly, c.Idempotent = method == kinds.Get, method != kinds.Get
@@ -110,8 +115,9 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 	return Of(h).Do(ctx, c)
 }
 
-// Restore sets the pages of c's key to those from a snapshot. Unless overwrite is set, a key that has
-// a state is left unchanged. c has only the key and, for a retry, its generated idempotency key.
+// Restore restores one key from a snapshot, by replacing its state with pages. Unless overwrite is
+// set, a key that has a state is left unchanged. c has only the key and, for a retry, its
+// generated idempotency key.
 func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, overwrite bool) (kinds.Restored, error) {
 	c.Method, c.Shown, c.Body, c.Idempotent = kinds.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
 	r, err := s.Do(ctx, c)
@@ -121,8 +127,8 @@ func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, ove
 	return kinds.Restored(r.Body[0]), nil
 }
 
-// Handler is the running actor handler that makes a call. The handler's context holds it under
-// HandlerKey.
+// Handler represents a running actor handler to the calls that it makes, so that they can detect
+// deadlocks and record side effects. The handler's context holds it under HandlerKey.
 type Handler interface {
 	// CallChain returns the keys that will wait for the answer of a call to the given key. It fails
 	// if the handler must not make that call.
@@ -131,5 +137,5 @@ type Handler interface {
 	NoteSideEffect()
 }
 
-// HandlerKey is the context key of a Handler.
+// HandlerKey is the context key under which a call finds the actor handler that is making it.
 type HandlerKey struct{}

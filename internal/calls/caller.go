@@ -30,8 +30,8 @@ type Router interface {
 // Placements provides the newest placement that a process knows.
 type Placements interface{ Placement() *membership.Placement }
 
-// Caller makes the calls of one process. Its exported fields are set before the first call. It may
-// then be used from any goroutine.
+// Caller sends the actor calls of one member or client, and validates and retries them. Its
+// exported fields are set before the first call. It may then be used from any goroutine.
 type Caller struct {
 	Self       string // ID of this member or client
 	Router     Router
@@ -49,13 +49,15 @@ type Caller struct {
 	sessions [64]kinds.ClientSession
 }
 
-// Placement implements Sender.
+// Placement returns the newest placement that this process knows.
 func (x *Caller) Placement() *membership.Placement { return x.Placements.Placement() }
 
-// SetLimits replaces the limits, which must have their defaults filled in.
+// SetLimits replaces the member's resource limits, such as the maximum size of a state. l must
+// have its defaults filled in.
 func (x *Caller) SetLimits(l core.Limits) { x.limits.Store(&l) }
 
-// Limits returns the limits. Only a member has any.
+// Limits returns the member's resource limits, such as the maximum size of a state. It must not be
+// called on a client, which has none.
 func (x *Caller) Limits() core.Limits { return *x.limits.Load() }
 
 // MaxState returns the maximum size of a key's state, and of a message, in bytes.
@@ -86,7 +88,8 @@ var (
 	seed      = maphash.MakeSeed()
 )
 
-// Do implements Sender.
+// Do sends a call to its actor through the outgoing interceptors, and retries it where that is
+// safe. Unless the call is one-way, Do waits for the answer.
 func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	e := exchanges.Get().(*exchange)
 	defer func() { *e = exchange{}; exchanges.Put(e) }()
@@ -113,9 +116,10 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	return own.result, err
 }
 
-// send makes and measures a call. If a handler made it and the callee may have changed, send records
-// that side effect. That includes ErrFailed, because some types keep the changes of a failed handler. It also
-// includes a one-way query, which may itself send messages.
+// send makes a call, with retries, and records its metrics. If a handler made it and the callee
+// may have changed, send records that side effect. That includes ErrFailed, because some types
+// keep the changes of a failed handler. It also includes a one-way query, which may itself send
+// messages.
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
@@ -251,7 +255,8 @@ func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 // caller in time. Such an error counts as a timeout.
 const answerMargin = 50 * time.Millisecond
 
-// setCause sets the Cause of a call's error if the call ended before the actor answered.
+// setCause records in a call's error why the call ended before the actor answered: ctx has ended,
+// or this process has closed. errors.Is then matches that cause.
 func (x *Caller) setCause(ctx context.Context, err error) {
 	call, ok := errors.AsType[*rpc.Error](err)
 	if !ok || call.AppCode != 0 || call.Cause != nil {

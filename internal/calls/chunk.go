@@ -16,7 +16,8 @@ const (
 // IsStream reports whether method carries a chunk of a stream.
 func IsStream(method string) bool { return method == NextMethod || method == PushMethod }
 
-// Chunk is a part of a stream on the wire.
+// Chunk is one message of a stream between a caller and an actor: a batch of elements, or the end
+// of the stream.
 type Chunk struct {
 	ID    string
 	Seq   uint64 `codec:",omitempty"` // sequence number from 1, so that a retry gets the same answer; 0: unnumbered

@@ -33,7 +33,8 @@ var outcomes = map[outcome]meaning{
 	{app: core.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
 }
 
-// outcome is the AppCode of a result if it has one, and otherwise its Code.
+// outcome identifies how a call has failed, for looking up its error class: by the actor's error
+// code if there is one, and otherwise by the engine's.
 type outcome struct {
 	code core.Code
 	app  uint16
@@ -45,8 +46,9 @@ type meaning struct {
 	beforeHandler bool // the message was refused before its handler ran
 }
 
-// handlerCode returns app if the error came from the handler itself. Otherwise it returns 0, which
-// allows the message to be retried.
+// handlerCode returns the error code to report for a call whose outcome is unknown. That is app if
+// the handler itself returned the error. If the message was refused before its handler ran, it is
+// 0, which allows a retry.
 func handlerCode(app uint16) uint16 {
 	if outcomes[outcome{app: app}].beforeHandler {
 		return 0
@@ -84,8 +86,8 @@ func hadNoEffect(err error) bool {
 	return rpc.ClassOf(err).NoEffect() && !errors.Is(err, rpc.ErrKeyReused)
 }
 
-// PassOn returns the result body for a handler that has failed with err. If err came from a nested
-// call, the body is the error class for the handler's caller. Otherwise it is empty, and the class is
+// PassOn passes the error class of a nested call on to the caller of the handler that has failed
+// with it. It returns the class as the body of the handler's result, or nil, which stands for
 // ErrFailed. sideEffects means that some effect of the handler remains.
 func PassOn(err error, sideEffects bool) []byte {
 	switch class := rpc.ClassOf(err); {
@@ -98,7 +100,8 @@ func PassOn(err error, sideEffects bool) []byte {
 	}
 }
 
-// AppCode returns the code with which the actor has answered a failed call, or 0.
+// AppCode returns the error code with which an actor has answered a failed call, or 0 if err is
+// not an actor's answer.
 func AppCode(err error) uint16 {
 	if call, ok := errors.AsType[*rpc.Error](err); ok {
 		return call.AppCode
@@ -106,7 +109,8 @@ func AppCode(err error) uint16 {
 	return 0
 }
 
-// Refusal converts an error of Admit into a result for a client.
+// Refusal returns the answer that tells a client why this member has refused its call. err comes
+// from Admit.
 func (x *Caller) Refusal(err error) core.Result {
 	r := core.Result{Code: core.CodeClosing, Text: "member " + x.Self + " is closing"}
 	if call, ok := errors.AsType[*rpc.Error](err); ok {

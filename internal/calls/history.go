@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Load summarizes the calls of one minute, over all methods.
+// Load is the number, the latencies and the failures of the actor calls in one minute, over all
+// methods.
 type Load struct {
 	Seconds float64                 `json:"seconds"` // how many of the 60 seconds were measured
 	Failed  uint64                  `json:"failed"`  // calls that the cluster did not serve, see rpc.Class.Transient
@@ -22,7 +23,7 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// minus returns l minus an earlier reading o.
+// minus returns the calls that were counted between the earlier totals o and the totals l.
 func (l Load) minus(o Load) Load {
 	l.Failed -= o.Failed
 	for i, n := range o.Within {
@@ -62,8 +63,8 @@ const (
 	KeptMinutes = 60
 )
 
-// history holds the call counts of the last hour, in intervals ("steps") of loadStep. It needs no
-// goroutine, because the first call after the end of a step closes that step.
+// history holds the call counts and latencies of the last hour, in intervals of length loadStep.
+// It needs no goroutine, because the first call after the end of an interval closes it.
 type history struct {
 	ends  atomic.Int64 // when the current step ends, in nanoseconds since 1970; 0: nothing is measured
 	mu    sync.Mutex
@@ -78,8 +79,8 @@ type step struct {
 	Load
 }
 
-// advance closes the current step and starts a new one, if the step has ended by now.
-// total returns the cumulative counts of all calls.
+// advance stores the call counts of the current interval and starts a new one, if the interval has
+// ended by now. total returns the cumulative counts of all calls.
 func (h *history) advance(now time.Time, total func() Load) {
 	if now.UnixNano() < h.ends.Load() {
 		return
@@ -103,7 +104,7 @@ func (h *history) advance(now time.Time, total func() Load) {
 	h.ends.Store(h.began.Add(loadStep).UnixNano())
 }
 
-// minutes returns the calls of the last hour by minute, the last minute first.
+// minutes returns the call counts and latencies for each minute of the last hour, newest first.
 func (h *history) minutes() []Load {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -122,8 +123,9 @@ func (h *history) minutes() []Load {
 	return out
 }
 
-// Minutes returns the calls of the last hour by minute, newest first. Calls of the last few
-// seconds are not included yet. Measuring starts with the first call of Minutes or Read.
+// Minutes returns the call counts and latencies for each minute of the last hour, newest first.
+// Calls of the last few seconds are not included yet. Measuring starts with the first call of
+// Minutes or Read.
 func (m *Measures) Minutes() []Load {
 	m.on.Store(true)
 	m.history.advance(time.Now(), m.total)

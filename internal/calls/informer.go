@@ -37,9 +37,10 @@ const (
 	seenOverhead = 128
 )
 
-// informer follows the keys with a prefix, like the informer of a Kubernetes client. Listings are its
-// source of truth. Between them, it polls each member for the states that it has committed as an owner.
-// One goroutine runs the informer and the consumer. It starts a poller for each member, and waits for them.
+// informer watches all keys with a prefix, like the informer of a Kubernetes client. Periodic
+// listings of the keys are its source of truth. Between them, it polls each member for the states
+// that it has committed as an owner. One goroutine runs the informer and the consumer. It starts a
+// poller for each member, and waits for them.
 type informer struct {
 	s       Sender
 	prefix  core.Key
@@ -56,7 +57,8 @@ type informer struct {
 	resync
 }
 
-// resync is the progress of an informer's listings.
+// resync schedules and tracks the full listings of the watched keys, with which an informer
+// catches up on changes that its polls have missed.
 type resync struct {
 	timer     *time.Timer // for the next page
 	count     uint32      // listings begun
@@ -69,7 +71,8 @@ type resync struct {
 	hasSynced bool
 }
 
-// seen is what an informer remembers of a key.
+// seen identifies the last state of a key that a prefix watcher has seen, so that it can skip
+// stale and repeated changes.
 type seen struct {
 	stamp   core.Stamp // zero if a listing has found the key missing
 	sum     uint64     // of the state; 0 for a tombstone
@@ -77,7 +80,7 @@ type seen struct {
 	isOld   bool       // a tombstone that the next prune removes
 }
 
-// polled is a poller's report.
+// polled is the result of one long poll of a member for changes of the watched keys.
 type polled struct {
 	changes.Batch
 	member string
@@ -88,8 +91,9 @@ type polled struct {
 
 var errStopped = errors.New("the consumer has stopped")
 
-// WatchAll implements actor.Type.WatchAll for raw pages. An event without a key is a progress
-// notification. If reserve is not nil, it is asked for the memory that the watcher needs for each key.
+// WatchAll yields the states of all keys of a type that begin with prefix, and then their changes,
+// as undecoded pages. An event without a key is a progress notification. If reserve is not nil, it
+// is asked for the memory that the watcher needs for each key.
 func WatchAll(ctx context.Context, s Sender, typ, prefix string, reserve func(bytes int64) bool) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
 		w := &informer{s: s, prefix: core.Key{Type: typ, Name: prefix}, yield: yield, reserve: reserve,
@@ -135,7 +139,8 @@ func (w *informer) run(ctx context.Context) (err error) {
 
 func mayOwn(p *membership.Placement, id string) bool { return membership.In(p.Base, id) || p.Keeps(id) }
 
-// poll reports the changes of one member until it no longer owns keys.
+// poll long-polls one member for changes of the watched keys and sends the results to w.answers,
+// until that member no longer owns keys.
 func (w *informer) poll(ctx context.Context, id string) {
 	var after changes.Cursor
 	for wasDown := false; ; {
@@ -164,7 +169,8 @@ func (w *informer) poll(ctx context.Context, id string) {
 	}
 }
 
-// apply passes on the changes of a poll that are newer than the view.
+// apply yields to the watch's consumer those changes in a poll result that are newer than what it
+// has seen.
 func (w *informer) apply(ctx context.Context, p *polled) error {
 	if w.pollers[p.member] = true; p.isLast {
 		delete(w.pollers, p.member)
@@ -194,7 +200,8 @@ func (w *informer) apply(ctx context.Context, p *polled) error {
 	return p.err
 }
 
-// noteGap schedules a listing, because changes may be missing.
+// noteGap records that the watcher may have missed changes, and schedules a listing of all watched
+// keys to catch up.
 func (w *informer) noteGap() {
 	w.hasGap, w.isStale = true, true
 	for _, hasReported := range w.pollers {
@@ -207,7 +214,8 @@ func (w *informer) noteGap() {
 	}
 }
 
-// read gets the current state of one key.
+// read fetches the current state of one key, and yields it to the watch's consumer if it has
+// changed.
 func (w *informer) read(ctx context.Context, key string) error {
 	page, err := w.list(ctx, ListQuery{Prefix: key, Limit: 1})
 	switch {
@@ -226,7 +234,8 @@ func (w *informer) list(ctx context.Context, q ListQuery) (admin.ListPage, error
 	return ListPage(ctx, w.s, q)
 }
 
-// listPage begins or continues a listing. At its end, the keys that it has not seen are deleted.
+// listPage fetches the next page of a listing of the watched keys, and yields those that have
+// changed. After the last page, known keys that the listing lacked are reported as deleted.
 func (w *informer) listPage(ctx context.Context) error {
 	if !w.isListing {
 		w.count++
@@ -270,8 +279,9 @@ func (w *informer) endListing() error {
 	return w.emit(PageEvent{})
 }
 
-// setListed passes on the state of a listing, whatever its stamp is. It was read after everything in the
-// view, so it is older only if writes were declared lost.
+// setListed records a state that a listing has returned and yields it if it has changed, even if
+// its stamp is older than the known one. It was read after everything in w.view, so it is older
+// only if writes were declared lost.
 func (w *informer) setListed(x *admin.Item) error {
 	stamp, err := kinds.ParseStamp(x.Stamp)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"chainmail/rpc"
 )
 
-// Called returns a request as authorization and interceptors see it. The method of a watcher's
-// message or of a listing is "watch". For the first chunk of a stream to an actor, it is the name in the chunk. For
-// later chunks of any stream, it is "". Those need no check, because the caller must know the stream's
-// random ID.
+// Called returns the type, key and method of a request as authorization and interceptors see them.
+// The method of a watcher's message or of a listing is "watch". For the first chunk of a stream to
+// an actor, it is the name in the chunk. For later chunks of any stream, it is "". Those need no
+// check, because the caller must know the stream's random ID.
 func Called(q *core.Request) rpc.Message {
 	if inner, ok := messages.UnwrapCall(q); ok {
 		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}

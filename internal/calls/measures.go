@@ -45,7 +45,8 @@ var Bounds = [...]time.Duration{
 
 const outcomeOK = "ok"
 
-// NewMeasures returns Measures for the built-in types and the given ones.
+// NewMeasures returns a recorder of call metrics for the methods of the built-in actor types and
+// the given ones.
 func NewMeasures(types []membership.Type) *Measures {
 	m := &Measures{methods: map[method]*measure{}}
 	add := func(typ string, names ...string) {
@@ -65,7 +66,8 @@ func NewMeasures(types []membership.Type) *Measures {
 	return m
 }
 
-// Skip leaves a method out, because it is a long poll. It must be called before the first call.
+// Skip excludes a method from the call metrics. It is for long polls, and must be called before
+// the first call is measured.
 func (m *Measures) Skip(typ, name string) { delete(m.methods, method{typ, name}) }
 
 // Begin returns the start time of a call, or the zero time if measuring is off.
@@ -76,7 +78,7 @@ func (m *Measures) Begin() (t time.Time) {
 	return t
 }
 
-// End records a finished call. began is the result of Begin.
+// End records the latency and the outcome of a finished call. began is the result of Begin.
 func (m *Measures) End(typ, name string, began time.Time, err error) {
 	if began.IsZero() {
 		return
@@ -103,7 +105,7 @@ func outcomeOf(err error) rpc.Class {
 	return rpc.ErrClosed
 }
 
-// Measured is a snapshot of the measurements of one method.
+// Measured is a snapshot of the call counts and latencies of one actor method.
 type Measured struct {
 	Type, Method string
 	Outcomes     map[string]uint64 // calls by error class, or "ok"; zero counts are omitted

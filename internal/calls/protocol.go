@@ -41,25 +41,26 @@ import (
 //   - The client gives up on a member that has not answered a ping for 1.5 seconds, and retries
 //     its calls on another one.
 
-// Kinds of requests.
+// The kinds of requests that a client sends to a member.
 const (
 	KindCall uint8 = 1 + iota
 	KindPlacement
 	KindWatch // like KindCall, for core.WatchMethod and ChangesMethod; these long polls have a separate limit
 )
 
-// IsWatch reports whether a client sends a method as KindWatch.
+// IsWatch reports whether a method is a watcher's long poll, which a client sends as KindWatch.
 func IsWatch(method string) bool { return method == core.WatchMethod || method == ChangesMethod }
 
 // MaxToken is the maximum length of an authentication token, in bytes.
 const MaxToken = 255
 
-// AppendToken appends the length-prefixed token with which every request begins.
+// AppendToken appends the length-prefixed authentication token with which every request of a
+// client begins.
 func AppendToken(dst []byte, token string) []byte {
 	return append(append(dst, uint8(len(token))), token...)
 }
 
-// CutToken returns the token of a request, and the rest.
+// CutToken splits a client's request into its authentication token and the rest.
 func CutToken(b []byte) (token string, rest []byte, err error) {
 	if len(b) == 0 || len(b) < 1+int(b[0]) {
 		return "", nil, fmt.Errorf("request of %d bytes: its token is not complete", len(b))
@@ -68,21 +69,22 @@ func CutToken(b []byte) (token string, rest []byte, err error) {
 	return string(b[1:n]), b[n:], nil
 }
 
-// PlacementWait is how long a member waits for a newer placement before it answers that there is none.
+// PlacementWait is how long a member holds a client's long poll for a newer placement before it
+// answers that there is none.
 const PlacementWait = 2 * time.Second
 
-// Seen identifies the placement that a client has.
+// Seen identifies the placement that a client has, so that a member sends it only a newer one.
 type Seen struct {
 	Revision uint64
 	Sum      uint64 // digest of the client-visible fields, excluding the revision
 }
 
-// Append appends the encoding.
+// Append appends the encoding of s, which is a client's request for a newer placement.
 func (s Seen) Append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, s.Revision), s.Sum)
 }
 
-// ParseSeen parses the output of Append.
+// ParseSeen decodes a client's request for a newer placement, which names the one that it has.
 func ParseSeen(b []byte) (Seen, error) {
 	if len(b) != 16 {
 		return Seen{}, fmt.Errorf("placement request is %d bytes, want 16", len(b))
@@ -97,8 +99,9 @@ type View struct {
 	Body []byte                // the client-visible fields, as JSON
 }
 
-// NewView returns the View of a placement: where keys are now, and which actor types the members
-// have. It omits the members' reports, and who changed the cluster and why.
+// NewView returns the part of a placement that clients may see: where keys are now, and which
+// actor types the members have. It omits the members' reports, and who changed the cluster and
+// why.
 func NewView(p *membership.Placement) (*View, error) {
 	q := &membership.Placement{ClusterID: p.ClusterID, Version: p.Version, Base: p.Base, Ring: p.Ring,
 		Replicas: p.Replicas, Kept: p.Kept, TypeSets: p.TypeSets, Schemas: p.Schemas}
@@ -113,7 +116,7 @@ func NewView(p *membership.Placement) (*View, error) {
 	return v, err
 }
 
-// ParseView returns the placement in a response. Fields of later versions are ignored.
+// ParseView decodes the placement that a member has sent to a client. Unknown fields are ignored.
 func ParseView(b []byte) (*membership.Placement, Seen, error) {
 	p := new(membership.Placement)
 	if err := json.Unmarshal(b, p); err != nil {

@@ -18,26 +18,30 @@ import (
 // it: the member that gets it asks the other members. It is validated, authorized and intercepted like any
 // other call.
 
-// The methods of scans.
+// The internal methods of scans, which are calls that list or watch many keys of a type.
 const (
 	ListMethod    = "@list"          // the body is a ListQuery
 	ChangesMethod = "@changes"       // the body is a member and a changes.Cursor; the answer is a changes.Batch
 	findMethod    = "@" + FindPrefix // followed by the name of an index; otherwise like ListMethod
 )
 
-// FindPrefix followed by the name of an index is the method that permissions and interceptors see for a
-// query of that index. Members register it with the methods of the type.
+// FindPrefix begins the method name under which permissions and interceptors see a query of a
+// secondary index. The name of the index follows it. Members register that method with the others
+// of the type.
 const FindPrefix = "find:"
 
-// maxScanBytes limits the request of a scan. It has room for two indexed values and a cursor.
+// maxScanBytes is the maximum size of a request that lists or watches many keys. It is enough for
+// two indexed values and a position to continue from.
 const maxScanBytes = 8 << 10
 
-// IsScan reports whether a method is that of a scan.
+// IsScan reports whether a method is about many keys of a type: a listing, an index query or a
+// poll for changes under a prefix.
 func IsScan(method string) bool {
 	return method == ListMethod || method == ChangesMethod || strings.HasPrefix(method, findMethod)
 }
 
-// ListQuery selects one page of keys, in the order of their names or of a secondary index.
+// ListQuery requests one batch of a paginated listing of keys, in the order of their names or of a
+// secondary index.
 type ListQuery struct {
 	Type, Prefix string
 	// Index is the name of a secondary index, or "". With an index, Prefix is ignored, and From and To are
@@ -48,7 +52,7 @@ type ListQuery struct {
 	Limit           int
 }
 
-// MaxListItems is the maximum of ListQuery.Limit.
+// MaxListItems is the maximum number of keys that one listing request returns.
 const MaxListItems = 1000
 
 func (q *ListQuery) call() Call {
@@ -60,7 +64,7 @@ func (q *ListQuery) call() Call {
 	return c
 }
 
-// ParseListQuery decodes a scan other than ChangesMethod.
+// ParseListQuery decodes a request to list keys, by prefix or by a secondary index.
 func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	in := binenc.NewReader(r.Body)
 	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
@@ -72,12 +76,12 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	return q, in.Whole() && (!isFind || index != "")
 }
 
-// MaxPageBytes is the size of the states at which a page of any listing ends. With one more state,
-// an encoded page fits into a frame.
+// MaxPageBytes limits the size of one response of a paginated listing: it ends once its states
+// reach this size. With one more state, it still fits into a transport frame.
 const MaxPageBytes = 4 << 20
 
-// AppendPage encodes the answer to a ListQuery. It omits the owners of the keys, and deletes from page the
-// internal pages, such as reminders.
+// AppendPage encodes one response of a paginated listing of keys. It omits the owners of the keys.
+// It also deletes their internal state pages, such as reminders, from the argument.
 func AppendPage(dst []byte, page admin.ListPage) []byte {
 	at := len(dst)
 	dst = append(dst, 0)
@@ -98,7 +102,7 @@ func AppendPage(dst []byte, page admin.ListPage) []byte {
 	return dst
 }
 
-// ListPage returns one page of a listing.
+// ListPage fetches one batch of a paginated listing of keys, with their states.
 func ListPage(ctx context.Context, s Sender, q ListQuery) (page admin.ListPage, _ error) {
 	r, err := s.Do(ctx, q.call())
 	if err != nil {
@@ -114,7 +118,8 @@ func ListPage(ctx context.Context, s Sender, q ListQuery) (page admin.ListPage, 
 	return page, nil
 }
 
-// List yields the items of all pages of a listing. The pages begin small, because many callers stop early.
+// List yields all keys that q selects, with their states. It fetches them in batches that begin
+// small, because many callers stop early.
 func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, error] {
 	const firstLimit = 100
 	return func(yield func(admin.Item, error) bool) {
@@ -141,7 +146,8 @@ func changesCall(prefix core.Key, member string, after changes.Cursor) Call {
 	return Call{Request: core.Request{Key: prefix, Method: ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
 }
 
-// ParseChangesQuery decodes the body of ChangesMethod.
+// ParseChangesQuery decodes a prefix watcher's poll for changes: the member to ask, and the
+// position after which to continue.
 func ParseChangesQuery(body []byte) (member string, after changes.Cursor, ok bool) {
 	in := binenc.NewReader(body)
 	member, after = in.Text(), changes.ReadCursor(&in)

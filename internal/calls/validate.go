@@ -115,8 +115,9 @@ func (x *Caller) ownType(name string) *membership.Type {
 	return nil
 }
 
-// MembersWith is called when a key's owner lacks a method, and returns the members that have it. The
-// result is empty if all members have the method, or if none has, which means that the call is wrong.
+// MembersWith returns the members that have a method which other members lack, as during a rolling
+// upgrade. It is called when a key's owner lacks the method. The result is empty if all members
+// have it, or if none has, which means that the call is wrong.
 func (x *Caller) MembersWith(typ, method string) []string {
 	p := x.Placements.Placement()
 	ids := p.Knowing(typ, method)

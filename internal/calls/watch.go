@@ -21,7 +21,8 @@ type PageEvent = rpc.Event[map[string][]byte]
 // been replaced.
 const watchTimeout = 5 * time.Second
 
-// Watch implements actor.Type.Watch for raw pages.
+// Watch yields the states of one key as it changes, as undecoded pages. token is the resume token
+// of an earlier event, or "".
 func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
 		at, err := parseToken(token)
@@ -49,8 +50,9 @@ func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[Page
 	}
 }
 
-// Decode converts raw events to typed events, using read to decode each state. Raw events without a
-// key become progress notifications if opts ask for them, and are dropped otherwise.
+// Decode converts watch events with raw pages to typed events, using the function read to decode
+// each state. Raw events without a key become progress notifications if opts ask for them, and are
+// dropped otherwise.
 func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]byte) (T, error),
 	opts []rpc.WatchOption) iter.Seq2[rpc.Event[T], error] {
 	progress := slices.Contains(opts, rpc.WithProgress())
@@ -82,8 +84,8 @@ func parseToken(token string) (core.Stamp, error) {
 	return at, nil
 }
 
-// Poll makes a read that may be a long poll. While the cluster does not serve it, Poll makes a new one, until
-// ctx ends or the caller is closed.
+// Poll makes a read-only call, which may be a long poll, and returns the answer. It retries after
+// transient errors until ctx ends or s is closed.
 func Poll(ctx context.Context, s Sender, c Call) ([]byte, error) {
 	for {
 		wait, done := context.WithTimeout(ctx, watchTimeout)
@@ -102,7 +104,7 @@ func Poll(ctx context.Context, s Sender, c Call) ([]byte, error) {
 	}
 }
 
-// mayRepeat reports whether err is that of a call which may succeed later through the same Sender.
+// mayRepeat reports whether a call has failed with a transient error, so that a retry may succeed.
 func mayRepeat(err error) bool {
 	call, ok := errors.AsType[*rpc.Error](err)
 	return ok && call.Class.Transient()

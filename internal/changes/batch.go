@@ -8,7 +8,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Cursor is a position in the changes of one prefix on one member. The zero Cursor starts at their end.
+// Cursor is where a watcher resumes polling: a position in one member's recent commits to the keys
+// with one name prefix. The zero Cursor starts after the newest commit.
 type Cursor struct{ log, seq uint64 }
 
 // Append appends the encoding of c.
@@ -16,25 +17,26 @@ func (c Cursor) Append(dst []byte) []byte {
 	return binenc.AppendNumber(binenc.AppendNumber(dst, c.log), c.seq)
 }
 
-// ReadCursor decodes the output of Append.
+// ReadCursor decodes a watcher's position that Cursor.Append has encoded.
 func ReadCursor(r *binenc.Reader) Cursor { return Cursor{r.Number(), r.Number()} }
 
-// Batch is the answer to a poll.
+// Batch is the answer to a watcher's poll: the commits since its cursor, and the next cursor.
 type Batch struct {
 	Next    Cursor
 	HasGap  bool // changes between the cursor of the poll and Next are missing
 	Changes []Change
 }
 
-// Change is a committed state of a key.
+// Change tells a watcher that a write to a key has been committed, and has the key's new state.
 type Change struct {
 	Key   string
 	Stamp core.Stamp
 	Pages map[string][]byte // those that watchers see; empty after a delete; nil if the state is large
 }
 
-// maxStateBytes is the size above which a change has no pages. Watchers read such a state from its
-// replicas, so that one key cannot push all others out of a log.
+// maxStateBytes is the size of the largest state that is included in a notification for watchers.
+// They read a larger one from its replicas, so that one key cannot push all others out of the
+// buffer of recent commits.
 const maxStateBytes = 64 << 10
 
 func encode(c *core.Committed) []byte {
@@ -62,7 +64,7 @@ func encode(c *core.Committed) []byte {
 	return b
 }
 
-// Parse decodes the result of Hub.Poll. The pages refer to data.
+// Parse decodes the answer to a watcher's poll, as Hub.Poll returns it. The pages alias data.
 func Parse(data []byte) (Batch, error) {
 	r := binenc.NewReader(data)
 	b := Batch{Next: ReadCursor(&r), HasGap: r.Byte() == 1}

@@ -29,8 +29,8 @@ const (
 	entryOverhead  = 160
 )
 
-// Hub keeps the recent commits of one member for the watchers of prefixes. It is safe for concurrent use.
-// The zero value is ready to use.
+// Hub buffers the recent commits of one member for watchers, each of which polls for the keys with
+// some name prefix. It is safe for concurrent use. The zero value is ready to use.
 type Hub struct {
 	isInUse atomic.Bool // there are logs; lets Publish skip the lock
 
@@ -41,7 +41,7 @@ type Hub struct {
 	swept   time.Time
 }
 
-// log has the latest change of each key with one prefix, oldest first.
+// log buffers the latest commit of each key with one watched name prefix, oldest first.
 type log struct {
 	id      uint64 // random, so that a cursor of an earlier log does not match
 	last    uint64 // sequence number of the newest change
@@ -62,7 +62,8 @@ type entry struct {
 	data []byte // the encoded Change
 }
 
-// Publish adds a commit to the logs of the prefixes of its key. It does not wait for any watcher.
+// Publish makes a commit available to those who watch a prefix of its key. It does not wait for
+// any watcher.
 func (h *Hub) Publish(c *core.Committed) {
 	if !h.isInUse.Load() {
 		return
@@ -102,7 +103,8 @@ func (h *Hub) add(l *log, e *entry) {
 	}
 }
 
-// shrink frees a quarter of maxTotalBytes. It begins with old changes, which have probably been polled.
+// shrink drops buffered commits until the Hub uses at most three quarters of its memory limit. It
+// begins with old ones, which watchers have probably polled already.
 func (h *Hub) shrink(now time.Time) {
 	for age := MaxAge / 2; h.bytes > maxTotalBytes*3/4; age /= 2 {
 		for _, l := range h.logs {
@@ -127,7 +129,8 @@ func (h *Hub) trim(l *log, mustGo func(*entry) bool) {
 	}
 }
 
-// sweep removes the changes and the logs that are older than MaxAge, at most once a second.
+// sweep drops the buffered commits that are older than MaxAge, and the logs that no watcher has
+// polled for that long. It runs at most once a second.
 func (h *Hub) sweep(now time.Time) {
 	if now.Sub(h.swept) < time.Second {
 		return
@@ -155,7 +158,7 @@ func (h *Hub) closeLog(prefix core.Key) {
 	delete(h.logs, prefix)
 }
 
-// openLog returns the log of a prefix, and creates it if necessary.
+// openLog returns the log of recent commits for a watched key prefix, and creates it if necessary.
 func (h *Hub) openLog(prefix core.Key) *log {
 	if l := h.logs[prefix]; l != nil {
 		return l
@@ -195,8 +198,9 @@ func (h *Hub) Poll(ctx context.Context, prefix core.Key, after Cursor) []byte {
 	return slices.Concat(parts...)
 }
 
-// collect returns the parts of the answer to a poll. If there is nothing new and mayWait is true, it counts
-// the poll in l.waiting, and returns a channel to wait for instead.
+// collect gathers the encoded commits after a watcher's cursor, as the parts of the answer to its
+// poll. If there are none and mayWait is true, it counts the poll in l.waiting, and returns a
+// channel that the next commit closes.
 func (h *Hub) collect(prefix core.Key, after Cursor, mayWait bool) (parts [][]byte, l *log, changed chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

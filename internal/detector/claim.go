@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// claim tracks whether the other members route this member's keys to it. A claim is opened when
-// the member starts or comes back, and is confirmed once all reachable members do so. It then
-// stays confirmed, so that the start or failure of another member does not affect the readiness of
-// this one.
+// claim tracks whether the other members route this member's keys to it, which it awaits before it
+// reports ready. A claim is opened when the member starts or comes back, and is confirmed once all
+// reachable members do so. It then stays confirmed, so that the start or failure of another member
+// does not affect the readiness of this one.
 type claim struct {
 	eligible  bool      // the placement lets this member own keys
 	revision  uint64    // placement revision that the other members must have seen
@@ -25,8 +25,8 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 }
 
 // Unconfirmed returns the reachable members that may still route this member's keys to another
-// replica. Once all have confirmed, it returns nil until this member is yielding or ineligible
-// again.
+// replica. Once there are none, it returns nil until this member gives up its keys again, or the
+// placement no longer lets it own any.
 //
 // After 8 times Config.Timeout, it treats all members as having confirmed. Otherwise one faulty
 // member, for example behind a firewall that allows connections in one direction only, would keep

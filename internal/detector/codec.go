@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// ErrReport is the error for bytes that are not a valid report.
+// ErrReport is the error for a heartbeat whose payload is not a valid Report.
 var ErrReport = errors.New("report of a heartbeat cannot be read")
 
 const (
@@ -17,7 +17,7 @@ const (
 	flagFull  = 2
 )
 
-// Append appends an encoded report to dst:
+// Append appends the encoding of r, which is the payload of a heartbeat, to dst:
 //
 //	revision (8)
 //	flags (1): 1 Hangs, 2 Full
@@ -56,7 +56,7 @@ func appendList(dst []byte, ids []string) []byte {
 	return dst
 }
 
-// Parse decodes a report. Trailing bytes are an error.
+// Parse decodes the payload of a heartbeat. Trailing bytes are an error.
 func Parse(b []byte) (r Report, err error) {
 	if len(b) < 9 || b[8] > flagHangs|flagFull {
 		return r, fmt.Errorf("%d bytes that begin with %x: %w", len(b), b[:min(len(b), 9)], ErrReport)

@@ -45,7 +45,8 @@ type Report struct {
 	Degraded []string
 }
 
-// sameView reports whether two reports are equal, except for their revisions and numbers.
+// sameView reports whether two heartbeat reports say the same about the health and reachability of
+// members. It ignores their placement revisions, process IDs and sequence numbers.
 func (r *Report) sameView(o *Report) bool {
 	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding) &&
 		slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
@@ -119,11 +120,12 @@ func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 	}
 }
 
-// Generation returns a number that grows whenever the results of the Detector's queries may have changed.
-// A heartbeat without news leaves it unchanged, so the caller need not query again.
+// Generation returns a number that grows whenever the Detector's view of reachability may have
+// changed. While it stays the same, as after most heartbeats, the caller need not query again.
 func (d *Detector) Generation() uint64 { return d.gen }
 
-// set changes a flag on which the view depends.
+// set sets one of the Detector's flags, and invalidates the cached view of reachability if the
+// flag has changed.
 func (d *Detector) set(flag *bool, value bool) {
 	if *flag != value {
 		*flag = value
@@ -141,7 +143,8 @@ func (d *Detector) SetHangs(hangs bool) { d.set(&d.hangs, hangs) }
 // SetFull sets whether this member is low on disk space.
 func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }
 
-// Asked records that a heartbeat was sent.
+// Asked records that a heartbeat was sent to a member. That starts the timeout for its answer,
+// unless one is running already.
 func (d *Detector) Asked(now time.Time, id string) {
 	d.discountPause(now)
 	if p := d.byID[id]; p != nil && p.due.IsZero() {
@@ -149,7 +152,8 @@ func (d *Detector) Asked(now time.Time, id string) {
 	}
 }
 
-// Answered records the answer to a heartbeat.
+// Answered records a member's answer to a heartbeat. The member then counts as reachable, unless
+// it reports that it is stalled.
 func (d *Detector) Answered(now time.Time, id string, r Report) {
 	d.discountPause(now)
 	p := d.byID[id]
@@ -190,7 +194,7 @@ func (d *Detector) Told(now time.Time, id string, r Report) {
 	}
 }
 
-// record stores a report of p, unless a newer one has arrived already.
+// record stores a heartbeat report from peer p, unless a newer one has arrived already.
 func (d *Detector) record(p *peer, r Report) {
 	if r.Start == p.told.Start && r.Seq < p.told.Seq {
 		return
@@ -201,8 +205,9 @@ func (d *Detector) record(p *peer, r Report) {
 	p.told, p.heard = r, true
 }
 
-// awaitsRevisions reports whether the view depends on the placement revisions of the peers. Usually it does
-// not, which matters because all of them change with each placement.
+// awaitsRevisions reports whether the Detector must recompute its results when a peer reports a
+// new placement revision. That is so only while a peer is unreachable, or until the peers route
+// this member's keys to it. Otherwise each placement would cost one recomputation per peer.
 func (d *Detector) awaitsRevisions() bool {
 	return !d.claim.confirmed || len(d.current().own.Apart) > 0
 }
@@ -280,9 +285,9 @@ func (d *Detector) answerTimeout(p *peer) time.Duration {
 	return min(max(d.cfg.Timeout, slow), maxTimeoutFactor*d.cfg.Timeout)
 }
 
-// isLostByAll reports whether no reachable peer is known to reach p, which this member has lost. A
-// peer's report counts only if it covers p: a peer that has just started may not have heard from p
-// yet, or may have an old placement that does not list p.
+// isLostByAll reports whether p, which this member cannot reach, is not known to be reached by any
+// reachable peer either. A peer's report counts only if it covers p: a peer that has just started
+// may not have heard from p yet, or may have an old placement that does not list p.
 func (d *Detector) isLostByAll(p *peer) bool {
 	return !slices.ContainsFunc(d.peers, func(q *peer) bool {
 		covers := q.heard && q.told.Revision >= p.listed && !slices.Contains(q.told.Unsure, p.id)
@@ -331,7 +336,8 @@ func (d *Detector) Unsure(id string, start uint64) bool {
 
 func (p *peer) unsure() bool { return !p.lost && !p.sure }
 
-// Report returns the report for the next heartbeats. The caller must not modify its lists.
+// Report returns the payload for this member's next heartbeats: its own state and which members it
+// reaches. The caller must not modify its lists.
 func (d *Detector) Report(revision uint64) Report {
 	r := d.current().own
 	d.seq++
@@ -339,6 +345,7 @@ func (d *Detector) Report(revision uint64) Report {
 	return r
 }
 
-// Links combines this member's own observations with the last reports of the members that it
-// reaches. The caller must not modify its lists.
+// Links returns the connectivity of the cluster, such as which members cannot reach each other. It
+// combines this member's observations with the last reports of the members that it reaches. The
+// caller must not modify its lists.
 func (d *Detector) Links() Links { return d.current().links }

@@ -2,8 +2,9 @@ package detector
 
 import "slices"
 
-// view is what a Detector derives from all peers together. It is computed once for each generation, so
-// that the cost of a heartbeat does not grow with the number of members.
+// view caches the cluster's connectivity, as a Detector derives it from all peers' reports. It is
+// recomputed only after a change, so that the cost of a heartbeat does not grow with the number of
+// members.
 type view struct {
 	gen   uint64
 	own   Report // without the revision and the numbers
@@ -11,7 +12,7 @@ type view struct {
 	gone  map[string]bool // see Detector.Gone
 }
 
-// current returns the view of the current generation.
+// current returns the cached view of the cluster's connectivity, and recomputes it if it is stale.
 func (d *Detector) current() *view {
 	v := &d.view
 	if v.gen == d.gen {
@@ -28,8 +29,8 @@ func (d *Detector) current() *view {
 	return v
 }
 
-// degraded returns the members that are yielding or have a broken link. Links to a member that is gone
-// do not count.
+// degraded returns the members whose keys may be routed to other replicas: those that are yielding
+// their keys or have a broken link. Links to a member that nobody reaches do not count.
 func (v *view) degraded() []string {
 	ids := slices.Clone(v.links.Yielding)
 	for _, pair := range v.links.Apart {
@@ -41,7 +42,8 @@ func (v *view) degraded() []string {
 	return slices.Compact(ids)
 }
 
-// observed returns the part of the report that comes from this member's direct observations.
+// observed returns the part of this member's heartbeat report that it observes directly, such as
+// which peers it cannot reach.
 func (d *Detector) observed() Report {
 	r := Report{Hangs: d.hangs, Full: d.full}
 	if d.yielding {
@@ -61,7 +63,8 @@ func (d *Detector) observed() Report {
 	return r
 }
 
-// combine returns the links according to own and the last reports of the reachable members.
+// combine merges this member's own report with the last reports of the reachable members, into the
+// connectivity of the whole cluster.
 func (d *Detector) combine(own Report) Links {
 	var l Links
 	add := func(from string, r Report) {

@@ -9,8 +9,8 @@ import (
 	"chainmail/internal/calls"
 )
 
-// runBuiltin runs a message of a type that has no instances. If an interceptor calls runtime.Goexit,
-// runBuiltin does not return and passes a failure to done instead.
+// runBuiltin runs a message for a built-in actor type, such as kv or counter. If an interceptor
+// calls runtime.Goexit, runBuiltin does not return and passes a failure to done instead.
 func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
 		if p := recover(); p != nil {

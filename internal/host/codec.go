@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Codec is actor.Codec.
+// Codec encodes and decodes the messages and the state pages of an actor type; see actor.Codec.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
 }
 
-// The codecs that package actor exports and documents.
+// The built-in encodings for messages and states. Package actor exports and documents them.
 var (
 	CBOR     Codec = cborCodec{}
 	JSON     Codec = jsonCodec{}
@@ -25,8 +25,9 @@ var (
 	Binary   Codec = binaryCodec{}
 )
 
-// These options make the encoding deterministic, and let every Go string, float and slice survive a
-// round trip. EncMode and DecMode fail only for invalid options, so their errors are ignored.
+// The CBOR encoder and decoder for messages and states. Their options make the encoding
+// deterministic, and let every Go string, float and slice survive a round trip. EncMode and
+// DecMode fail only for invalid options, so their errors are ignored.
 var (
 	cborEncoder, _ = cbor.EncOptions{
 		Sort:       cbor.SortBytewiseLexical,
@@ -52,7 +53,8 @@ type cborCodec struct{}
 
 func (c cborCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, cborEncoder.Marshal, v) }
 
-// Unmarshal copies data, because an UnmarshalBinary or UnmarshalCBOR may keep it.
+// Unmarshal decodes CBOR into v. It copies data first, because an UnmarshalBinary or UnmarshalCBOR
+// method may keep it.
 func (cborCodec) Unmarshal(data []byte, v any) error {
 	return cborDecoder.Unmarshal(bytes.Clone(data), v)
 }
@@ -61,7 +63,8 @@ type jsonCodec struct{}
 
 func (c jsonCodec) Marshal(v any) ([]byte, error) { return marshalChecked(c, json.Marshal, v) }
 
-// Unmarshal copies data, because an UnmarshalJSON may keep it.
+// Unmarshal decodes JSON into v. It copies data first, because an UnmarshalJSON method may keep
+// it.
 func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(bytes.Clone(data), v) }
 
 type protobuf struct{}
@@ -96,9 +99,9 @@ func (binaryCodec) Unmarshal(data []byte, v any) error {
 	return CBOR.Unmarshal(data, v)
 }
 
-// pointee removes one level of indirection if v is a **T, as for a field of type *T, and returns
-// the *T. Otherwise it returns v. If the *T is nil, pointee allocates a T, and stores the new
-// pointer through v if fill is true.
+// pointee returns the pointer on which to look for marshaling methods: the *T if v is a **T, as
+// for a field of type *T, and otherwise v. If the *T is nil, pointee allocates a T, and stores the
+// new pointer through v if fill is true.
 func pointee(v any, fill bool) any {
 	p := reflect.ValueOf(v)
 	if p.Kind() != reflect.Pointer || p.Elem().Kind() != reflect.Pointer {

@@ -7,22 +7,25 @@ import (
 	"chainmail/engine/core"
 )
 
-// Container links an actor.Map, actor.List or actor.Blob to its pages. These types embed it under an
-// unexported alias, which lets this package find them in a state by reflection. K is the type of a Map's
-// keys, or ListKey or BlobKey. V is the type of the values.
+// Container links a collection in an actor's state (an actor.Map, List or Blob) to the pages that
+// store its entries. These types embed it under an unexported alias, which lets this package find
+// them in a state by reflection. K is the type of a Map's keys, or ListKey or BlobKey. V is the
+// type of the values.
 type Container[K, V any] struct{ p *Pages }
 
-// ListKey and BlobKey stand for the keys of a List and a Blob. Both have a header page, whose name is
-// empty.
+// ListKey and BlobKey are marker types: as the key type of a Container, they make it an actor.List
+// or an actor.Blob. Both kinds have a header page, whose name is empty.
 type (
 	ListKey struct{}
 	BlobKey struct{}
 )
 
-// MaxBlob is the maximum size of a Blob outside a state. It bounds what Blob.Bytes allocates.
+// MaxBlob is the maximum size of an actor.Blob that is not part of an actor's state. It bounds
+// what Blob.Bytes allocates.
 const MaxBlob = 1 << 30
 
-// anyContainer is the interface of all Containers: state fields that span several pages.
+// anyContainer is a state field that spans several pages (an actor.Map, List or Blob), whatever
+// its type parameters are.
 type anyContainer interface {
 	// slot returns the field that points to the container's pages. It also identifies the container.
 	slot() **Pages
@@ -56,7 +59,8 @@ func (c *Container[K, V]) layout() string {
 	return "map of string"
 }
 
-// Read returns the pages of c. A container that belongs to no state gets pages in memory.
+// Read returns the pages that store the entries of a Map, List or Blob, for reading. A container
+// that belongs to no state gets pages in memory.
 func Read[K, V any](c *Container[K, V]) *Pages {
 	if c.p == nil {
 		c.p = detachedPages(c.elem())
@@ -64,8 +68,9 @@ func Read[K, V any](c *Container[K, V]) *Pages {
 	return c.p
 }
 
-// Write is like Read, for changing the pages. It panics, which fails the handler, if c is a copy of a
-// state's container. Only the original may write.
+// Write returns the pages that store the entries of a Map, List or Blob, for changing them. It
+// panics, which fails the handler, if c is a copy of a state's container. Only the original may
+// write.
 func Write[K, V any](c *Container[K, V]) *Pages {
 	p := Read(c)
 	if p.read != nil && p.owner != c.slot() {
@@ -74,8 +79,8 @@ func Write[K, V any](c *Container[K, V]) *Pages {
 	return p
 }
 
-// attach makes c use the pages p. If c has entries, they are written there. If that panics, c is not
-// attached.
+// attach makes the Map, List or Blob c store its entries in the pages p, and copies its existing
+// entries there. If that panics, c is not attached.
 func attach(c anyContainer, p *Pages) {
 	p.Header = Header{}
 	if old := *c.slot(); old != nil {

@@ -9,12 +9,13 @@ import (
 	"github.com/netresearch/go-cron"
 )
 
-// cronParser accepts five fields, six with seconds first, and names such as @daily. As in crontab(5), a
-// day matches if the day of the month or the day of the week does.
+// cronParser parses the cron expressions of reminders: five fields, six with seconds first, or a
+// name such as @daily. As in crontab(5), a day matches if the day of the month or the day of the
+// week does.
 var cronParser = cron.MustNewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow |
 	cron.DowOrDom | cron.Descriptor)
 
-// allHours is the bit set of an hour field that matches every hour.
+// allHours is the bit set of a cron expression's hour field that matches every hour.
 const allHours = 1<<24 - 1
 
 // NextTick returns the first time after the given one that a cron expression matches in a time zone. The
@@ -59,7 +60,8 @@ func localTime(t time.Time, zone *time.Location) time.Time {
 	return t.UTC().Add(time.Duration(offset) * time.Second)
 }
 
-// firstInstant returns when the clocks of a zone first show local or a later time. See localTime.
+// firstInstant converts a wall-clock time of a zone, written as a time in UTC, to the first
+// instant at which the zone's clocks show that time or a later one.
 func firstInstant(local time.Time, zone *time.Location) time.Time {
 	for t := local.Add(-24 * time.Hour); ; { // no zone is that far ahead of UTC
 		_, end := t.In(zone).ZoneBounds()

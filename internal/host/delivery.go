@@ -14,13 +14,15 @@ import (
 	"chainmail/rpc"
 )
 
-// actor runs the handlers of one activation: an *instance, or a builtinActor.
+// actor runs the handlers of one activation, whether its type is defined by the application
+// (*instance) or built in (builtinActor).
 type actor interface {
 	messages.Actor
 	run(e *core.Execute) *core.Executed
 }
 
-// dispatch runs a call, or the durable messages or the reminder that e stands for.
+// dispatch routes a request of the engine by its kind: it delivers durable messages, fires a due
+// reminder, or runs an ordinary call.
 func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 	switch e.Method {
 	case core.DeliverMethod:
@@ -35,8 +37,9 @@ func (h *Host) env(a messages.Actor) messages.Env {
 	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats}
 }
 
-// finish adds to a write what follows from its changes, for keys of all types. It also notifies the
-// receivers of new messages.
+// finish adds to a handler's write the bookkeeping that is committed with it, such as the key's
+// next due time, its watch history and its change feed messages. It also notifies the receivers of
+// new durable messages.
 func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 	kinds.UpdateDueTime(e, x)
 	h.record(e, x)
@@ -51,7 +54,8 @@ func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 	return x
 }
 
-// verdict classifies the outcome of a handler that a durable message or a reminder has run.
+// verdict decides whether a durable message or a reminder is retried, from the outcome of its
+// handler: the outcome is final, a transient error, or a failed attempt.
 func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
 	if x.AppCode == 0 || x.AppCode >= core.AppListed {
 		return messages.Final
@@ -74,7 +78,8 @@ func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
 	return messages.Final
 }
 
-// endpoint is the messages.Endpoint of an activation.
+// endpoint is the state with which one activation sends and receives durable messages, with a
+// lock.
 type endpoint struct {
 	ended atomic.Bool // the activation has ended
 	// mu is held while a handler runs. That cannot block the engine, which sends an activation one request
@@ -83,7 +88,8 @@ type endpoint struct {
 	messages.Endpoint
 }
 
-// locked calls f under p.mu, and returns the calls that it has caused.
+// locked calls f under p.mu, and returns the requests to other keys that the endpoint must now
+// send.
 func (p *endpoint) locked(f func()) []messages.Call {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,13 +97,15 @@ func (p *endpoint) locked(f func()) []messages.Call {
 	return p.TakeCalls()
 }
 
-// runEndpoint passes a request to the endpoint of its activation. a may be nil if the request runs no handler.
+// runEndpoint handles a request of the protocol for durable messages, such as a delivery, for e's
+// activation. The argument a may be nil if the request runs no handler.
 func (h *Host) runEndpoint(e *core.Execute, a messages.Actor) (x *core.Executed) {
 	h.withEndpoint(e, func(p *endpoint) { x = p.Run(e, h.env(a)) })
 	return x
 }
 
-// withEndpoint calls f with the endpoint of e's activation, and starts the calls that result.
+// withEndpoint calls f with the locked endpoint that sends and receives the durable messages of
+// e's activation. It then starts the requests to other keys that f has queued.
 func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	h.mu.Lock()
 	p := h.endpoints[e.Activation]
@@ -118,7 +126,8 @@ func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	}
 }
 
-// continueCalls makes a call for an endpoint, and those that follow from its answer.
+// continueCalls sends a request of the protocol for durable messages, passes the answer to the
+// endpoint p, and sends the requests that follow from it, until none is left.
 func (h *Host) continueCalls(p *endpoint, c messages.Call) {
 	for !p.ended.Load() && h.ctx.Err() == nil {
 		r := h.makeCall(&c)
@@ -136,8 +145,8 @@ func (h *Host) continueCalls(p *endpoint, c messages.Call) {
 	}
 }
 
-// makeCall sends a request once. It bypasses the Caller, whose retries, interceptors and limits are for the
-// calls of applications.
+// makeCall sends a request of the protocol for durable messages once. It bypasses the Caller,
+// whose retries, interceptors and limits are for the calls of applications.
 func (h *Host) makeCall(c *messages.Call) *core.Result {
 	ctx, r, send := h.ctx, new(core.Result), h.cfg.Caller.Router.Exchange
 	if c.IsOneWay() {

@@ -33,7 +33,8 @@ func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, 
 	return b, nil
 }
 
-// checkDepth returns an error if v is nested more than left levels deep.
+// checkDepth returns an error if v is nested too deeply to encode. left is the number of levels
+// that are still allowed.
 func checkDepth(c Codec, v reflect.Value, left int) error {
 	if !v.IsValid() || !mayBeDeep(c, v.Type()) {
 		return nil

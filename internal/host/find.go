@@ -12,20 +12,23 @@ import (
 	"chainmail/rpc"
 )
 
-// FindQuery selects the keys with a value between From and To, both included.
+// FindQuery selects the keys whose value in a secondary index is between From and To, both
+// included.
 type FindQuery struct {
 	Index    *Index
 	From, To string
 	Cursor   string // of the hit after which it continues, or ""
 }
 
-// Hit is a result of Type.Find.
+// Hit is a key that a query of a secondary index has found, with its state, its indexed value and
+// the position from which to continue the query.
 type Hit struct {
 	admin.Item
 	Value, Cursor string
 }
 
-// Find implements actor.SecondaryIndex.Range for raw pages.
+// Find yields the keys whose value in a secondary index is in the range of q, with their undecoded
+// pages. They are sorted by value, and then by key.
 func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[Hit, error] {
 	return func(yield func(Hit, error) bool) {
 		after, err := base64.RawURLEncoding.DecodeString(q.Cursor)
@@ -46,7 +49,7 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 	}
 }
 
-// Count returns the number of hits that Find yields.
+// Count returns the number of entries of a secondary index whose values are in the range of q.
 func (d *Type) Count(ctx context.Context, a calls.Holder, q FindQuery) (n int, _ error) {
 	for _, err := range d.Find(ctx, a, q) {
 		if err != nil {

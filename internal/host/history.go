@@ -9,15 +9,15 @@ import (
 	"chainmail/internal/calls"
 )
 
-// Feed is the part of a change feed that its source needs.
+// Feed tells a Host how to publish each change of an actor type to a change feed.
 type Feed struct {
 	Source string // the name of the actor type whose changes it has
 	// Message returns the message for one change. pages is the state after it, and is empty after a delete.
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
 }
 
-// record adds to a write the entry of the key's watch history, and the messages that follow from its
-// changes: those for change feeds, and the releases of unique values.
+// record adds to a write what tells others about it: an entry in the key's log of changes for
+// watchers, and durable messages for change feeds and for releasing values of unique indexes.
 func (h *Host) record(e *core.Execute, x *core.Executed) {
 	if len(x.Changes) == 0 {
 		return
@@ -44,8 +44,9 @@ func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed)
 	return x
 }
 
-// Intercept calls f, which answers a scan, wrapped in the Incoming interceptors. The result describes their
-// error, and is the zero value if there is none.
+// Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
+// listing of keys. f answers the request. The result describes the error, and is the zero value if
+// there is none.
 func (h *Host) Intercept(q *core.Request, f func() error) core.Result {
 	e := &core.Execute{Request: *q}
 	if err := h.intercept(h.incomingContext(e), q, f); err != nil {

@@ -91,10 +91,12 @@ type Stats struct {
 	Events map[Event]*atomic.Uint64 // see Turn.Count; the map itself never changes
 }
 
-// Event is one of the Events of a type.
+// Event identifies a counter that an actor type defines for its own metrics, such as the started
+// runs of a workflow.
 type Event struct{ Type, Name string }
 
-// StepObserver is an optional value in Config.Dependencies, with which package chainmailtest crashes workflows.
+// StepObserver is a test hook that is called after each step of a workflow, so that package
+// chainmailtest can crash the run there. It is an optional value in Config.Dependencies.
 type StepObserver interface {
 	// AfterStep is called before a run continues after a step, also in a replay. id is unique for the step.
 	// If the step has just run a function, its result is not committed yet.
@@ -104,7 +106,7 @@ type StepObserver interface {
 // builtin has the handlers of the built-in types, which are pure functions.
 var builtin = kinds.Builtin()
 
-// New returns a Host.
+// New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
 		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
@@ -125,10 +127,10 @@ func New(cfg Config) *Host {
 	return h
 }
 
-// Types returns Config.Types.
+// Types returns the application's actor types that this member runs.
 func (h *Host) Types() []*Type { return h.cfg.Types }
 
-// Stats returns the counters of the Host.
+// Stats returns the counters of what this member's actors have done, such as panics and expiries.
 func (h *Host) Stats() *Stats { return &h.stats }
 
 // Now returns the time on the member's clock.
@@ -139,8 +141,8 @@ func (h *Host) Now() kinds.Wall {
 	return kinds.Wall(h.cfg.Clock.Wall())
 }
 
-// Run runs one message. It either returns the outcome, or returns nil and passes the outcome to
-// done later.
+// Run runs one message for its actor, on behalf of the engine. It either returns the outcome, or
+// returns nil and passes the outcome to done later.
 func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
 	switch {
@@ -210,8 +212,8 @@ func (h *Host) exited(e *core.Execute, method string) *core.Executed {
 	return x
 }
 
-// instance returns the instance of an activation, creating it if necessary. It returns nil if the
-// Host is closed.
+// instance returns the in-memory object of e's activation, creating it if necessary. It returns
+// nil if the Host is closed.
 func (h *Host) instance(d *Type, e *core.Execute) *instance {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -231,8 +233,8 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 	return i
 }
 
-// Ended ends the instance of an activation. It cancels its context, and calls OnDeactivate after
-// the handler has returned.
+// Ended releases what the Host holds for an activation that the engine has ended. It cancels the
+// activation's context, and calls OnDeactivate after the running handler has returned.
 func (h *Host) Ended(e *core.Ended) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -255,8 +257,9 @@ func (h *Host) Ended(e *core.Ended) {
 	}
 }
 
-// Interrupt cancels the contexts of the handlers and Run functions that are currently running.
-// Later messages run normally. The result of an interrupted handler is processed as usual.
+// Interrupt cancels the contexts of the handlers and of the actors' background Run functions that
+// are currently running. Later messages run normally. The result of an interrupted handler is
+// processed as usual.
 func (h *Host) Interrupt() {
 	h.mu.Lock()
 	instances := slices.Collect(maps.Values(h.instances))
@@ -293,8 +296,8 @@ func (h *Host) Close() error {
 	}
 }
 
-// incomingContext returns a context with e's metadata, for intercepting a message that has no instance
-// and therefore no handler context.
+// incomingContext returns the context for the interceptors of a message that has no handler
+// context, such as one for a built-in type. It carries the message's metadata.
 func (h *Host) incomingContext(e *core.Execute) context.Context {
 	return context.WithValue(h.ctx, calls.ReceivedMetadata, e.Metadata)
 }
@@ -346,8 +349,8 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 	return nil
 }
 
-// restore replaces a key's state with one from a backup, and ends the instance that holds the old
-// state. d is nil for a built-in type.
+// restore replaces a key's state with one from a backup, and ends the activation that holds the
+// old state. d is nil for a built-in type.
 func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	version := 0
 	if d != nil {

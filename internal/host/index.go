@@ -33,7 +33,8 @@ const (
 	maxIndexes = 12
 )
 
-// DefineIndex adds an index to d. A mistake is an error in the definition of d.
+// DefineIndex adds a secondary index to the actor type d. An invalid index is recorded as an error
+// in the definition of d.
 func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 	switch {
 	case x.Name == "" || len(x.Name) > maxTypeName || strings.ContainsAny(x.Name, "/@ \t\n\x00"):
@@ -56,8 +57,9 @@ func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 	slices.SortFunc(d.indexes, func(a, b *Index) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Mark returns what the core.IndexSet of a key has once x is complete for it. A key can be found under the
-// values of a unique index before it has claimed them.
+// Mark returns the label that a key stores in its core.IndexSet to record that it is fully indexed
+// by x. For a unique index, it differs from the name, because a key can be found under its values
+// before it has claimed them.
 func (x *Index) Mark() string {
 	if x.IsUnique {
 		return x.Name + "/@"
@@ -65,10 +67,10 @@ func (x *Index) Mark() string {
 	return x.Name
 }
 
-// Indexes returns the indexes of d, sorted by name.
+// Indexes returns the secondary indexes of d, sorted by name.
 func (d *Type) Indexes() []*Index { return d.indexes }
 
-// Index returns the index with the given name, or nil.
+// Index returns the secondary index with the given name, or nil.
 func (d *Type) Index(name string) *Index {
 	if i := slices.IndexFunc(d.indexes, func(x *Index) bool { return x.Name == name }); i >= 0 {
 		return d.indexes[i]
@@ -76,7 +78,8 @@ func (d *Type) Index(name string) *Index {
 	return nil
 }
 
-// indexPages is the common prefix of core.TermPrefix and core.IndexSetPrefix.
+// indexPages begins the names of all pages in which a key stores its secondary index data. It is
+// the common prefix of core.TermPrefix and core.IndexSetPrefix.
 const indexPages = "@index"
 
 // updateIndexes appends to x.Changes what makes the key's index pages match its state. That includes removing
@@ -113,7 +116,8 @@ func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.E
 	return nil
 }
 
-// addTerms appends the missing pages of one index to x.Changes, and removes those that stay from obsolete. It
+// addTerms brings a key's entries in one secondary index up to date, and claims new unique values.
+// It appends the missing pages to x.Changes, and removes those that stay from the set obsolete. It
 // returns the key's entry for the index in its core.IndexSet, or "".
 func (i *instance) addTerms(ctx context.Context, e *core.Execute, index *Index, obsolete map[string]bool,
 	x *core.Executed) (mark string, _ error) {
@@ -142,19 +146,22 @@ func (i *instance) addTerms(ctx context.Context, e *core.Execute, index *Index, 
 	return mark, err
 }
 
-// allHave reports whether all running members with a type have one of its indexes.
+// allHave reports whether every running member that has the actor type d also defines its index x.
+// That may be false during a rolling upgrade.
 func (h *Host) allHave(d *Type, x *Index) bool {
 	return len(h.cfg.Caller.MembersWithout(d.Name, calls.FindPrefix+x.Name)) == 0
 }
 
-// IndexProblem returns why the last key of this member could not be added to an index, or "".
+// IndexProblem returns the reason for this member's latest failure to add a key to a secondary
+// index, or "".
 func (h *Host) IndexProblem(typ, index string) string {
 	problem, _ := h.indexProblems.Load(typ + "/" + index)
 	text, _ := problem.(string)
 	return text
 }
 
-// valuesOf returns the distinct values that the state has in an index, sorted.
+// valuesOf returns the distinct values under which a secondary index must list the actor's current
+// state, sorted.
 func (i *instance) valuesOf(index *Index) (values []string, err error) {
 	if i.st == nil {
 		return nil, fmt.Errorf("the state of %s was discarded after a failure", i.key)
@@ -175,7 +182,8 @@ func (i *instance) valuesOf(index *Index) (values []string, err error) {
 	return values, err
 }
 
-// IndexCounter counts the copies that are not in an index. *store.Store implements it.
+// IndexCounter counts the copies that a secondary index does not cover yet, which tells a member
+// whether it must backfill the index. *store.Store implements it.
 type IndexCounter interface {
 	Unindexed(typ, index string) int
 }

@@ -16,7 +16,8 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// instance is one activation of a key.
+// instance is the in-memory object of one activation: the actor's decoded state, its timers, its
+// streams and its background work.
 type instance struct {
 	h   *Host
 	d   *Type
@@ -60,7 +61,8 @@ const (
 // run runs a call, and returns its changes and its answer. The caller holds mu.
 func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil) }
 
-// Handle implements messages.Actor.
+// Handle runs the handler for the durable message m, or for a reminder if m is nil. It returns the
+// outcome, and a verdict on whether to retry.
 func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
 	inner := *e
 	if inner.Deadline = e.Now.Add(internalTimeout); m == nil {
@@ -75,10 +77,13 @@ func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed,
 	return x, v
 }
 
-// Discard implements messages.Actor.
+// Discard drops the in-memory state, because the last handler's changes will not be committed. The
+// next message loads it again.
 func (i *instance) Discard() { i.st = nil }
 
-// runTurn runs a request on the state. m is the durable message that it comes from, or nil.
+// runTurn runs one turn of the actor: it loads the state, calls the handler, and returns the
+// answer and the changes to commit, including those of indexes and expiry. m is the durable
+// message that the request comes from, or nil.
 func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed {
 	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
@@ -129,7 +134,8 @@ func (d *Type) reads(method string) bool {
 	return method == calls.NextMethod || method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
 }
 
-// isWrite reports whether a method counts as a write if it succeeds, whatever it changes.
+// isWrite reports whether a successful call of a method creates the key and renews its TTL, even
+// if it changes nothing.
 func (d *Type) isWrite(method string) bool {
 	m := d.methods[method]
 	return m != nil && !m.ReadOnly || method == calls.PushMethod
@@ -187,7 +193,8 @@ func (i *instance) protected(what string, f func() error) (err error) {
 	return f()
 }
 
-// message runs the handler of a message on the loaded state.
+// message runs the handler of a message on the loaded state, unless the dedup table shows that it
+// has run before. It returns the answer and the changed pages.
 func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.d.reads(e.Method)
@@ -273,7 +280,7 @@ func (i *instance) query(t *Turn, method string, f func() error) error {
 	return err
 }
 
-// intercepted is like call, with the interceptors around it.
+// intercepted dispatches a message to its handler through the member's incoming interceptors.
 func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (body []byte, err error) {
 	err = calls.Intercept(ctx, i.h.cfg.Incoming, &e.Request, func(ctx context.Context) (err error) {
 		body, err = i.call(ctx, t, e)
@@ -346,8 +353,8 @@ func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.
 	return x
 }
 
-// failure applies Options.OnFailure after a handler has failed, and returns the outcome. Changes
-// made by a query are never kept.
+// failure keeps or rolls back the changes of a failed handler, as the type's OnFailure option
+// says, and returns the outcome. Changes made by a query are never kept.
 func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *core.Executed {
 	x := i.failed(t, e, err, false)
 	if i.d.OnFailure == Keep && !reads {
@@ -374,9 +381,10 @@ func (i *instance) undo() {
 	}
 }
 
-// updateActiveMarker adds or removes the @active marker, so that it is present while Run has work,
-// and starts Run if necessary. Without Type.RunWhile, Run has work until it returns nil, which
-// ends the activation. With it, the state decides, and Run may start many times in one activation.
+// updateActiveMarker adds or removes the @active marker, which makes a new owner restart the
+// actor's background Run function, so that it is present while Run has work. It also starts Run if
+// necessary. Without Type.RunWhile, Run has work until it returns nil, which ends the activation.
+// With it, the state decides, and Run may start many times in one activation.
 func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	if kinds.Deletes(x.Changes) {
 		return
@@ -399,7 +407,7 @@ func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
 	}
 }
 
-// startRun starts the type's Run function, unless it has none or it was started.
+// startRun starts the actor's background function, Type.Run, unless it has none or it was started.
 func (i *instance) startRun() {
 	if i.d.Run != nil && !i.runStarted && !i.ended {
 		i.runStarted, i.changed = true, make(chan struct{}, 1)
@@ -419,8 +427,8 @@ func (i *instance) work() context.Context {
 	return i.workCtx
 }
 
-// interrupt cancels the contexts of the running handler and of the current work. Later work is not
-// affected.
+// interrupt cancels the contexts of the actor's running handler, background Run function, streams
+// and local queries. What starts later is not affected.
 func (i *instance) interrupt() {
 	i.interrupts.Add(1)
 	if ctx := i.running.Load(); ctx != nil {

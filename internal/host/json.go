@@ -43,7 +43,7 @@ func (m *Method) ToJSON(body []byte) ([]byte, error) {
 	return marshalJSON(v)
 }
 
-// AskJSON is like Ask, but the body of c and the answer are JSON.
+// AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
 func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
 	if c.Body, err = m.FromJSON(c.Body); err != nil {
 		return nil, err

@@ -8,8 +8,9 @@ import (
 	"chainmail/internal/calls"
 )
 
-// GrantLease stores a read lease for an activation. The lease states that all its executed
-// messages are committed, and when the replicas last confirmed its epoch.
+// GrantLease stores a read lease, which lets an activation answer queries without the engine. The
+// lease states that all its executed messages are committed, and when the replicas last confirmed
+// its epoch.
 func (h *Host) GrantLease(e *core.GrantLease) {
 	h.mu.RLock()
 	i := h.instances[e.Activation]
@@ -30,7 +31,8 @@ func (h *Host) RevokeLeases(e *core.RevokeLeases) {
 	}
 }
 
-// Local is a calls.Sender that runs actors itself.
+// Local is implemented by a calls.Sender that is a member, not a client. It gives queries direct
+// access to the member's actors, for local reads.
 type Local interface{ Actors() *Host }
 
 // ReadLocal is the fast path for a query of a type with LocalReads: it runs the handler f on the
@@ -146,10 +148,10 @@ func (c *localCtx) Value(k any) any {
 	return c.Context.Value(k)
 }
 
-// lockForRead returns a key's instance, locked, and the stamp of its state. It returns nil unless the
-// instance is idle, is loaded and has a valid read lease. Callers must use the returned stamp and
-// not reload instance.lease, which the engine clears for the next message without holding the
-// lock.
+// lockForRead locks a key's activation for a query that bypasses the engine, and returns it with
+// the stamp of its state. It returns nil unless the activation is idle, is loaded and has a valid
+// read lease. Callers must use the returned stamp and not reload instance.lease, which the engine
+// clears for the next message without holding the lock.
 func (h *Host) lockForRead(k core.Key) (*instance, core.Stamp) {
 	h.mu.RLock()
 	i := h.byKey[k]
@@ -172,9 +174,9 @@ func (h *Host) isLeaseValid(s *core.GrantLease) bool {
 	return int64(s.Since) > h.revokedUntil.Load() && (h.cfg.Clock == nil || h.cfg.Clock.Now() < s.Since.Add(core.LocalFor))
 }
 
-// runLocal runs a query on the fast path and reports whether it succeeded. If it fails, it rolls
-// back its changes before another message can see them. The caller then falls back to the regular
-// path, which runs the query again and reports the error.
+// runLocal runs a query under a read lease, without the engine, and reports whether it succeeded.
+// If it fails, it rolls back its changes before another message can see them. The caller then
+// falls back to the regular path, which runs the query again and reports the error.
 func (i *instance) runLocal(ctx *localCtx, method string, f func() error) bool {
 	returned := false
 	defer func() {

@@ -58,8 +58,8 @@ func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	return m
 }
 
-// DefineInternal adds a method whose name begins with @. Only durable messages and reminders can reach it.
-// Listings omit it, and interceptors do not see it.
+// DefineInternal adds a method for the library's own use, whose name begins with @. Applications
+// cannot call it, listings omit it, and interceptors do not see it.
 func (d *Type) DefineInternal(name string, handle func(ctx context.Context, state any, body []byte) error) *Method {
 	d.methods[name] = &Method{Name: name, d: d, Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
 		return nil, handle(ctx, state, body)
@@ -69,18 +69,20 @@ func (d *Type) DefineInternal(name string, handle func(ctx context.Context, stat
 
 func (m *Method) isInternal() bool { return core.IsInternal(m.Name) }
 
-// MethodRef is to actor.Method what Ref is to actor.Type.
+// MethodRef lets the public actor.Method carry its internal definition without showing it in its
+// API. MethodOf returns the definition.
 type MethodRef struct{ m *Method }
 
-// MethodDefiner is implemented by the types that embed a MethodRef.
+// MethodDefiner is a public handle of an actor method, from which MethodOf gets the internal
+// definition. A type implements it by embedding a MethodRef.
 type MethodDefiner interface{ method() *Method }
 
 func (r MethodRef) method() *Method { return r.m }
 
-// Ref returns a reference to m.
+// Ref returns an opaque reference to m, for the public actor.Method to embed.
 func (m *Method) Ref() MethodRef { return MethodRef{m} }
 
-// MethodOf returns the definition of m.
+// MethodOf returns the internal definition behind the public handle of an actor method.
 func MethodOf(m MethodDefiner) *Method { return m.method() }
 
 func (d *Type) checkSent(name, what string, t reflect.Type) {
@@ -121,7 +123,7 @@ func (d *Type) NoMethod(name string) error {
 // Type returns the actor type that m belongs to.
 func (m *Method) Type() *Type { return m.d }
 
-// Call returns a call of m with an encoded message.
+// Call builds, but does not send, a call of m on the given key. body is the encoded message.
 func (m *Method) Call(key string, body []byte) calls.Call {
 	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body, ReadLocal: m.ReadOnly && m.d.LocalReads}
 	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly}

@@ -15,11 +15,13 @@ import (
 // schemaPage is the name of the page that holds a state's schema version.
 const schemaPage = kinds.SchemaPage
 
-// convertMethod is an internal method without a body. It loads the state, which migrates it, and
-// updates its indexes. If the key was activated only for this message, the activation then ends.
+// convertMethod is the internal method that brings a key's schema version and indexes up to date,
+// by loading its state. It has no body. If the key was activated only for this message, the
+// activation then ends.
 const convertMethod = "@convert"
 
-// Migration implements actor.PreviousState.
+// Migration gives an actor type's Migrate function access to a state that was stored in an earlier
+// schema version; see actor.PreviousState.
 type Migration struct {
 	From int // the schema version of the stored state
 
@@ -29,7 +31,8 @@ type Migration struct {
 	read []field // fields of the structs that Read was called with
 }
 
-// Read implements actor.PreviousState.Read.
+// Read decodes the stored state into the struct that state points to, which has the fields of the
+// earlier schema version.
 func (o *Migration) Read(state any) error {
 	v := reflect.ValueOf(state)
 	if v.Kind() != reflect.Pointer || v.IsNil() {
@@ -47,8 +50,9 @@ func (o *Migration) Read(state any) error {
 	return err
 }
 
-// dropIncompatible removes the old pages of each container whose layout differs from that of the same
-// field in was. Pages that Migrate has already written stay.
+// dropIncompatible removes the old pages of each Map, List or Blob field that a migration has
+// changed to another kind or key type, because it could not read them. was is the state in the old
+// schema. Pages that Migrate has already written stay.
 func (s *state) dropIncompatible(was *state) {
 	for i, f := range s.d.plan {
 		j := slices.IndexFunc(was.d.plan, func(x field) bool { return x.isContainer && x.name == f.name })
@@ -71,7 +75,8 @@ func (d *Type) IsNewer(pages map[string][]byte) bool {
 	return schemaVersion > d.SchemaVersion
 }
 
-// IsOld is like isOld, for a state that is given as its pages by name.
+// IsOld reports whether a state, given as its pages by name, exists and has an earlier schema
+// version than d.
 func (d *Type) IsOld(pages map[string][]byte) bool {
 	return d.SchemaVersion > 0 && d.isOld(pagesFrom(pages))
 }
@@ -81,9 +86,9 @@ func (d *Type) isOld(pages core.Pages) bool {
 	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
 }
 
-// loadAndMigrate is like load, but first migrates a state of an earlier schema version. It returns
-// the page changes of the migration, or nil if none was needed. A later schema version is an
-// error.
+// loadAndMigrate decodes a state from its pages, and migrates it if it has an earlier schema
+// version. It returns the page changes of the migration, or nil if none was needed. A later schema
+// version is an error.
 func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Change, error) {
 	have := kinds.SchemaVersion(base)
 	switch {
@@ -116,7 +121,8 @@ func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error)
 	return pages, err
 }
 
-// convert builds a state from pages of an earlier schema version.
+// convert migrates a state from an earlier schema version with the type's Migrate function. It
+// returns the new state and the page changes that store it.
 func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Change, error) {
 	var gone []string // pages that the new state does not have
 	s, err := d.loadInto(reflect.New(d.State), base, &gone)
@@ -153,7 +159,8 @@ func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Chang
 	return s, append(changes, d.schemaChange()), nil
 }
 
-// keepUnknown sets whether an entry of a container keeps its unknown fields when it is replaced.
+// keepUnknown sets whether replacing an entry of a Map or List preserves the stored struct fields
+// that this program does not know. A migration turns that off.
 func (s *state) keepUnknown(keep bool) {
 	for i, p := range s.containers {
 		switch {
@@ -166,7 +173,7 @@ func (s *state) keepUnknown(keep bool) {
 	}
 }
 
-// has reports whether a page belongs to a field.
+// has reports whether the named page stores the state field f, or a part of it.
 func (f *field) has(page string) bool {
 	if f.isContainer {
 		return strings.HasPrefix(page, f.name+"/")

@@ -58,8 +58,9 @@ func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 	}
 }
 
-// migrateType records that found keys of type d have an old schema version. It migrates them if the
-// rollout of the new schema version is finished.
+// migrateType migrates this member's keys of type d to the current schema version, if the rollout
+// of that version is finished. found is the number of keys that need it, which it records for
+// OldStates.
 func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, found int64) {
 	typ := d.Name
 	v, _ := h.old.LoadOrStore(typ, new(atomic.Int64))
@@ -79,8 +80,9 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	}
 }
 
-// convertAll sends convertMethod to the keys that eachOwned finds, and calls ended with each outcome. It
-// returns the time that it has spent on finding them.
+// convertAll updates the schema version and the indexes of each key of type d that this member
+// owns and whose pages pass the filter selects. It calls the function ended with each outcome, and
+// returns the time that it has spent on finding the keys.
 func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool,
 	ended func(key string, err error)) time.Duration {
 	var wg sync.WaitGroup
@@ -100,7 +102,8 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 	return time.Since(began) - waited
 }
 
-// eachOwned calls f for each key of type d that this member owns and whose pages selects accepts.
+// eachOwned calls f for each key of type d that this member owns and whose pages pass the filter
+// selects.
 func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, f func(key string)) error {
 	var others []string // Copies returns a key's pages only on its first replica that is not one of these
 	p := h.cfg.Caller.Placements.Placement()

@@ -5,14 +5,14 @@ import (
 	"strings"
 )
 
-// Names is a sorted set of names, stored in blocks. Adding or removing a name moves only the names
-// of its block.
+// Names is a sorted set of page names, with which a Map iterates over its entries in order. It is
+// stored in blocks, so adding or removing a name moves only the names of its block.
 type Names struct {
 	n      int
 	blocks [][]string // no block is empty
 }
 
-// maxBlockNames is the largest number of names in a block.
+// maxBlockNames is the number of names above which a block of the sorted set Names is split.
 const maxBlockNames = 256
 
 func namesOf(all []string) *Names {

@@ -7,8 +7,9 @@ import (
 	"sync"
 )
 
-// Pages gives a container access to its part of a key's pages: those whose names begin with the
-// name of its field. Changes are collected until they are committed or undone.
+// Pages is the storage of one Map, List or Blob in an actor's state: those pages of the key whose
+// names begin with the name of its field. Changes are collected until they are committed or
+// undone.
 type Pages struct {
 	read          func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
 	each          func(prefix string) []string     // returns the names of the pages that read can return, unsorted
@@ -26,17 +27,17 @@ type Pages struct {
 	Header
 }
 
-// Header is the decoded header page of a List or a Blob, which is the page with the empty name. It
-// is stored in Pages rather than in the container, so that a copy of the container sees later
-// changes.
+// Header holds the bounds of a List or the size of a Blob, decoded from its page with the empty
+// name. It is stored in Pages rather than in the container, so that a copy of the container sees
+// later changes.
 type Header struct {
 	Decoded bool   // the other fields are valid
 	Lo, Hi  uint64 // numbers of the elements of a List: Lo to Hi-1
 	Size    int64  // of a Blob
 }
 
-// detachedPages returns the pages of a container that does not belong to an actor. elem is the type of its
-// values, or nil for bytes.
+// detachedPages returns in-memory storage for a Map, List or Blob that does not belong to an
+// actor. elem is the type of its values, or nil for bytes.
 func detachedPages(elem reflect.Type) *Pages {
 	c, ok := losslessCodecs.Load(elem)
 	if !ok {
@@ -63,7 +64,7 @@ func losslessCodec(elem reflect.Type) Codec {
 	return CBOR
 }
 
-// Field returns the page name of the state's field that p belongs to.
+// Field returns the stored name of the state field whose entries p holds.
 func (p *Pages) Field() string { return strings.TrimSuffix(p.prefix, "/") }
 
 // MaxBytes returns the limit for the size of a Blob.
@@ -93,7 +94,8 @@ func (p *Pages) Put(name string, b []byte) {
 	p.dirty[p.prefix+name] = b
 }
 
-// Replace writes a value. If the entry exists, its unknown fields are kept.
+// Replace writes the encoded value of a Map or List entry. It preserves those struct fields of the
+// old value that this program does not know.
 func (p *Pages) Replace(name string, b []byte) {
 	if p.merger != nil {
 		if old, ok := p.Get(name); ok {
@@ -103,7 +105,8 @@ func (p *Pages) Replace(name string, b []byte) {
 	p.Put(name, b)
 }
 
-// updateIndex updates the index p.names, if it exists, after an entry was added or removed.
+// updateIndex keeps the sorted set of entry names, if it was built, up to date after an entry was
+// added or removed.
 func (p *Pages) updateIndex(name string, exists bool) {
 	switch {
 	case p.names == nil:
@@ -114,7 +117,8 @@ func (p *Pages) updateIndex(name string, exists bool) {
 	}
 }
 
-// Names returns the sorted index of the entries' names, which it builds on first use.
+// Names returns the sorted names of the entries of the Map, List or Blob. It builds the set on
+// first use.
 func (p *Pages) Names() *Names {
 	if p.names != nil {
 		return p.names
@@ -146,8 +150,9 @@ func (p *Pages) undo() {
 	p.writtenFrozen, p.Header = false, Header{}
 }
 
-// Encode encodes a value. It panics if that fails, which stops the handler and undoes its changes. The
-// types of the values were checked when the actor type was defined.
+// Encode encodes the value of a Map or List entry. It panics if that fails, which stops the
+// handler and undoes its changes. The types of the values were checked when the actor type was
+// defined.
 func (p *Pages) Encode(v any) []byte {
 	b, err := p.codec.Marshal(v)
 	if err != nil {

@@ -12,7 +12,9 @@ import (
 	"chainmail/engine/messages"
 )
 
-// SetReminder implements actor.Remind. message points to the message.
+// SetReminder sets a reminder that calls m on the running actor at the given time, and then
+// repeatedly if the interval every is not 0. message points to the method's argument. See
+// actor.Remind.
 func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, every time.Duration, message any) error {
 	switch {
 	case every < 0:
@@ -27,7 +29,8 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 	return t.setReminder(name, messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
 }
 
-// SetCron implements actor.Cron. message points to the message.
+// SetCron sets a reminder that calls m on the running actor whenever a cron expression matches.
+// message points to the method's argument. See actor.Cron.
 func (m *Method) SetCron(ctx context.Context, name, expression, zone string, message any) error {
 	t, body, err := m.scheduled(ctx, message)
 	if err != nil {
@@ -55,7 +58,7 @@ func (t *Turn) setReminder(name string, r messages.Reminder) error {
 	}))
 }
 
-// StopReminder implements actor.StopReminder.
+// StopReminder removes the running actor's reminder with the given name, if the handler succeeds.
 func StopReminder(ctx context.Context, name string) {
 	t, page := Current(ctx), kinds.ReminderPrefix+name
 	if t == nil {
@@ -70,8 +73,8 @@ func StopReminder(ctx context.Context, name string) {
 	}))
 }
 
-// nextTime is the messages.Schedule of reminders. It counts from the planned time, so that they do not
-// drift, and skips the times that were missed.
+// nextTime returns when a reminder fires next, or 0 if it does not repeat. It counts from the
+// planned time, so that reminders do not drift, and skips the times that were missed.
 func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
 	now = max(now, r.Planned)
 	if r.Every > 0 {
@@ -85,7 +88,8 @@ func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
 	return 0
 }
 
-// ExpireAt implements actor.ExpireAt.
+// ExpireAt makes the key expire at the given time, if the handler succeeds. With the zero time,
+// the type's TTL applies again.
 func (t *Turn) ExpireAt(at time.Time) {
 	t.must("ExpireAt", t.thenLater(func() []core.Change {
 		x := kinds.Expiry{At: kinds.WallOf(at), IsFixed: true}
@@ -99,7 +103,8 @@ func (t *Turn) ExpireAt(at time.Time) {
 	}))
 }
 
-// renewExpiry applies Type.TTL to a write, unless a handler has chosen when the key expires.
+// renewExpiry restarts the key's TTL after a write, unless a handler has chosen when the key
+// expires.
 func (i *instance) renewExpiry(t *Turn, e *core.Execute, x *core.Executed) {
 	isWrite := x.AppCode == 0 && i.d.isWrite(e.Method) || changesState(x.Changes)
 	if isWrite && !t.changedExpiry && !kinds.ExpiryOf(e.State).IsFixed {

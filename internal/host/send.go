@@ -13,7 +13,8 @@ import (
 	"chainmail/rpc"
 )
 
-// SendOptions are the options of actor.Send.
+// SendOptions are the options of a durable message, such as its delay and the sender's methods
+// that get its answer or its failure.
 type SendOptions struct {
 	Delay              time.Duration
 	ReplyTo, OnFailure *Method
@@ -21,7 +22,8 @@ type SendOptions struct {
 	IsExempt           bool   // messages.MaxOutboxBytes does not apply
 }
 
-// SendDurably implements actor.Send. message points to the message.
+// SendDurably sends a durable message from the running handler to the method m of a key. message
+// points to the method's argument. See actor.Send.
 func (m *Method) SendDurably(ctx context.Context, key string, message any, o SendOptions) error {
 	body, err := m.d.Encode(message)
 	if err != nil {
@@ -39,8 +41,9 @@ func (m *Method) SendDurably(ctx context.Context, key string, message any, o Sen
 	return Send(ctx, c, o)
 }
 
-// checkCallback returns an error unless callback is nil, or is a method of this actor that can decode what
-// it will be sent: a value of type sent, in the codec of the method to.
+// checkCallback validates a callback that gets the answer or the failure of a durable message. It
+// must be nil, or a method of this actor that can decode a value of the type sent, in the codec of
+// the message's target method.
 func (t *Turn) checkCallback(option string, callback, to *Method, sent reflect.Type) error {
 	switch {
 	case callback == nil:
@@ -58,7 +61,8 @@ func rejected(c *calls.Call, format string, args ...any) error {
 	return &rpc.Error{Class: rpc.ErrRejected, Type: c.Key.Type, Key: c.Key.Name, Method: c.Method, Text: fmt.Sprintf(format, args...)}
 }
 
-// Send is like actor.Send, for an encoded message. It does not check the callbacks.
+// Send sends an encoded durable message from the running handler, to be committed with its
+// changes. It does not check the callbacks in o.
 func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	t := Current(ctx)
 	switch {
@@ -88,10 +92,12 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	return t.send(m, o.IsExempt)
 }
 
-// Post sends a message to an internal method, without validation, interceptors or messages.MaxOutboxBytes.
+// Post sends a durable message to an internal method. It skips validation, interceptors and the
+// size limit of the outbox.
 func (t *Turn) Post(m messages.Message) { t.must("Post", func() { t.addMessage(m) }) }
 
-// OutboxIsFull reports whether the key's messages have reached messages.MaxOutboxBytes.
+// OutboxIsFull reports whether the durable messages that the key stores, with those of this turn,
+// have reached the size limit of its outbox.
 func (t *Turn) OutboxIsFull() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +112,7 @@ func (t *Turn) ShouldEnd() bool {
 	return t.deleted || t.sentBytes() >= messages.MaxOutboxBytes/2
 }
 
-// outgoing has the durable messages of a turn.
+// outgoing collects the durable messages that a handler sends, until they are added to its write.
 type outgoing struct {
 	messages []messages.Message // not in outbox yet
 	bytes    int
@@ -116,7 +122,8 @@ type outgoing struct {
 // messageOverhead estimates the bytes that a stored message takes apart from its body and its metadata.
 const messageOverhead = 160
 
-// send adds a message to those that are sent if the handler succeeds.
+// send queues a durable message, to be sent if the handler succeeds. It fails if the outbox is
+// full, unless isExempt is set.
 func (t *Turn) send(m messages.Message, isExempt bool) (err error) {
 	refuse := func(class rpc.Class, format string, args ...any) {
 		err = &rpc.Error{Class: class, Type: m.To.Type, Key: m.To.Name, Method: m.Method, Version: t.e.Version,
@@ -144,7 +151,8 @@ func (t *Turn) sentBytes() int {
 	return t.outgoing.bytes
 }
 
-// addMessage is send without the checks. The caller holds t.mu.
+// addMessage queues a durable message for the turn's commit, without checking any limit. The
+// caller holds t.mu.
 func (t *Turn) addMessage(m messages.Message) {
 	if t.outgoing == nil {
 		t.outgoing = &outgoing{outbox: messages.NewOutbox(t.e, t.i.h.env(nil))}
@@ -153,7 +161,8 @@ func (t *Turn) addMessage(m messages.Message) {
 	t.outgoing.bytes += len(m.Body) + len(m.Metadata) + messageOverhead
 }
 
-// takeMessages returns the changes that store the messages sent so far.
+// takeMessages moves the durable messages that the handler has sent so far into the key's outbox,
+// and returns the page changes that store them.
 func (t *Turn) takeMessages() []core.Change {
 	t.mu.Lock()
 	defer t.mu.Unlock()

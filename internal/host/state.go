@@ -13,7 +13,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// field describes a persisted field of a state. It has one page, or several if it is a container.
+// field describes a persisted field of an actor's state struct. It has one page, or several if it
+// is a container (a Map, List or Blob).
 type field struct {
 	name         string // of its page; the pages of a container begin with this name and "/"
 	jsonName     string // in ShowState; "" if the tag json:"-" hides it
@@ -28,7 +29,8 @@ type field struct {
 // container's page names, whose total length is limited.
 const maxPageName = 128
 
-// makePlan validates d.State and lists its persisted fields in d.plan.
+// makePlan works out how the actor type's state struct maps to pages: it validates the struct, and
+// lists its persisted fields in d.plan.
 func (d *Type) makePlan() error {
 	if d.State.Kind() != reflect.Struct {
 		return fmt.Errorf("the state %s is not a struct", d.State)
@@ -36,9 +38,10 @@ func (d *Type) makePlan() error {
 	return d.addFields(d.State, field{}, map[string]string{})
 }
 
-// addFields adds the fields of the struct t to the plan. t is the state, or the type of its field parent.
-// A nested struct that holds a container is not one page. Each of its fields has a page whose name
-// begins with that of the struct and a dot. seen maps the page names in use to their fields.
+// addFields validates the persisted fields of the struct t, names their pages, and adds them to
+// d.plan. t is the state, or the type of the nested field that parent describes. A nested struct
+// that holds a container is not one page. Each of its fields has a page whose name begins with
+// that of the struct and a dot. seen maps the page names in use to their fields.
 func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) error {
 	for f := range t.Fields() {
 		tag, named := f.Tag.Lookup("page")
@@ -96,7 +99,8 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 	return nil
 }
 
-// jsonName returns field.jsonName for a field f of parent. page is its name if it has none in JSON.
+// jsonName returns the name under which a state field is shown as JSON, or "" if its tag hides it.
+// page is the name to use if the tag has none. parent is the field that contains f.
 func jsonName(f reflect.StructField, page string, parent field) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	switch isNested := parent.name != ""; {
@@ -115,7 +119,8 @@ func promotes(t reflect.Type) bool {
 
 var containerType = reflect.TypeFor[anyContainer]()
 
-// isOnlyContainer reports whether t, which is a container or embeds one, has no other field to persist.
+// isOnlyContainer reports whether t can be stored as a plain Map, List or Blob: it is one, or it
+// embeds one and has no other field to persist.
 func isOnlyContainer(t reflect.Type) bool {
 	return !slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
 		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
@@ -123,7 +128,7 @@ func isOnlyContainer(t reflect.Type) bool {
 	})
 }
 
-// hasContainer reports whether a type is a container or contains one.
+// hasContainer reports whether a type is, or contains, an actor.Map, List or Blob.
 func hasContainer(t reflect.Type, above []reflect.Type) bool {
 	if slices.Contains(above, t) {
 		return false
@@ -246,14 +251,14 @@ func (t *changeSet) clear() {
 	*t = changeSet{few: t.few[:0]}
 }
 
-// load builds the state from its pages. Pages of unknown fields stay as they are.
+// load decodes an actor's state from its pages. Pages of unknown fields stay as they are.
 func (d *Type) load(base core.Pages) (*state, error) {
 	return d.loadInto(reflect.New(d.State), base, nil)
 }
 
-// loadInto is like load, for the struct that ptr points to. If gone is nil, a page that cannot be
-// decoded is an error. A migration passes a non-nil gone: such a page is then removed, its name is
-// added to gone, and its field stays zero.
+// loadInto decodes an actor's state from its pages into the struct that ptr points to. If the list
+// gone is nil, a page that cannot be decoded is an error. A migration passes a list: such a page
+// is then removed, its name is added to the list, and its field stays zero.
 func (d *Type) loadInto(ptr reflect.Value, base core.Pages, gone *[]string) (*state, error) {
 	s := &state{d: d, ptr: ptr, base: base, containers: make([]*Pages, len(d.plan))}
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
@@ -283,7 +288,8 @@ func (d *Type) loadInto(ptr reflect.Value, base core.Pages, gone *[]string) (*st
 	return s, nil
 }
 
-// bound passes the maximum size of the state, in bytes, to the containers.
+// bound tells the state's containers the maximum size of a state, in bytes, which limits how large
+// a Blob may grow.
 func (s *state) bound(maximum int64) {
 	for _, p := range s.containers {
 		if p != nil {
@@ -296,7 +302,7 @@ func (s *state) container(i int) anyContainer {
 	return s.ptr.Elem().FieldByIndex(s.d.plan[i].index).Addr().Interface().(anyContainer)
 }
 
-// read decodes a field's page.
+// read sets a field of the state to the value in its page, or to zero if it has no page.
 func (s *state) read(f field) error {
 	v := s.ptr.Elem().FieldByIndex(f.index)
 	v.SetZero()
@@ -310,7 +316,8 @@ func (s *state) read(f field) error {
 	return nil
 }
 
-// rebase makes base the stored pages of the state. They must include all changes taken so far.
+// rebase replaces the pages behind the in-memory state with the engine's current ones, without
+// decoding them again. They must include all changes that state.take has returned.
 func (s *state) rebase(base core.Pages) {
 	s.base = base
 	s.recent.clear()
@@ -350,8 +357,9 @@ func (s *state) names(prefix string) []string {
 	return out
 }
 
-// take collects the page changes since its last call and appends them to out, which must be empty.
-// A field with its zero value has no page. If take fails, all changes remain pending.
+// take returns the page changes that store what was modified in the state since its last call. It
+// appends them to out, which must be empty. A field with its zero value has no page. If take
+// fails, all changes remain pending.
 func (s *state) take(out []core.Change) ([]core.Change, error) {
 	s.rewriteReplaced() // first, because it may panic
 	for _, f := range s.d.plan {
@@ -426,7 +434,8 @@ func (s *state) rewriteReplaced() {
 	}
 }
 
-// takeContainer appends the changes of the container in field i to out, and clears its dirty pages.
+// takeContainer appends the pending page changes of the Map, List or Blob in field i to out, and
+// clears them.
 func (s *state) takeContainer(out []core.Change, i int) []core.Change {
 	p := s.containers[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
@@ -441,7 +450,8 @@ func (s *state) takeContainer(out []core.Change, i int) []core.Change {
 	return out
 }
 
-// undo resets the state to its pages.
+// undo rolls back a handler's changes to the in-memory state, by restoring its fields from the
+// pages.
 func (s *state) undo() error {
 	for i, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
@@ -464,7 +474,8 @@ func (s *state) undo() error {
 	return nil
 }
 
-// freeze marks the beginning (on) and the end of a query. Containers record any write in between.
+// freeze turns the detection of writes to Map, List and Blob fields on or off. It is on during a
+// query, which must not change the state.
 func (s *state) freeze(on bool) {
 	for _, p := range s.containers {
 		if p != nil {

@@ -72,7 +72,8 @@ func (i *instance) closeIdleStreams() {
 	}
 }
 
-// keepStream keeps a stream open for its next chunk, unless the actor has too many.
+// keepStream keeps a stream open for its next chunk. It fails if the actor has too many open
+// streams.
 func (i *instance) keepStream(id string, s *stream) error {
 	n := 0
 	for _, s := range i.streams {
@@ -109,7 +110,8 @@ func (i *instance) errStreamGone(id string) error {
 		"the stream was idle for %s, or its last answer was lost", id, i.key, i.h.cfg.Caller.Self, streamIdle)
 }
 
-// streamNext returns the next elements of a stream, or ends it.
+// streamNext handles a caller's request for the next chunk of a stream that the actor sends, or
+// for closing it.
 func (i *instance) streamNext(body []byte) ([]byte, error) {
 	c, err := calls.ParseChunk(body)
 	if err != nil {
@@ -175,8 +177,8 @@ func (i *instance) streamRead(id string, s *stream) ([]byte, error) {
 	return s.last, err
 }
 
-// collect runs the handler of m as a coroutine. It pauses whenever the handler has used all elements
-// that have arrived.
+// collect starts a stream that the actor receives. It runs the handler of m as a coroutine, which
+// pauses whenever it has used all elements that have arrived.
 func collect(ctx context.Context, m *Method, state any) *stream {
 	var in *calls.Chunk
 	var answer []byte
@@ -211,7 +213,8 @@ func collect(ctx context.Context, m *Method, state any) *stream {
 	}}
 }
 
-// streamPush passes new elements to a handler.
+// streamPush passes a caller's chunk to the handler that receives the stream. The first chunk
+// starts that handler.
 func (i *instance) streamPush(ctx context.Context, state any, body []byte) ([]byte, error) {
 	c, err := calls.ParseChunk(body)
 	if err != nil {

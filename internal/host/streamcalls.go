@@ -9,10 +9,12 @@ import (
 	"chainmail/internal/calls"
 )
 
-// ErrStreamGone is actor.ErrStreamGone.
+// ErrStreamGone means that a stream ended early because its key moved, its activation ended, or
+// its last answer was lost. Package actor exports it.
 var ErrStreamGone = errors.New("stream is gone")
 
-// Receive opens the stream of m with an encoded message, and returns its elements.
+// Receive calls a method whose answer is a stream, and yields the encoded elements. body is the
+// encoded message.
 func (m *Method) Receive(ctx context.Context, s calls.Sender, key string, body []byte) Elements {
 	return func(yield func([]byte, error) bool) {
 		c, open := m.Call(key, body), "" // open is the stream's ID while the actor keeps it
@@ -92,7 +94,8 @@ func (m *Method) abandon(ctx context.Context, s calls.Sender, key, method string
 	s.Do(context.WithoutCancel(ctx), c)
 }
 
-// askChunk makes a call whose answer is a chunk.
+// askChunk makes one call of a stream between a caller and an actor, and decodes the chunk in the
+// answer.
 func (m *Method) askChunk(ctx context.Context, s calls.Sender, c calls.Call) (calls.Chunk, error) {
 	r, err := s.Do(ctx, c)
 	if calls.AppCode(err) == core.AppGone {

@@ -10,7 +10,9 @@ import (
 	"chainmail/internal/calls"
 )
 
-// SetTimer implements actor.After, and actor.Every if every is not 0. message points to the message.
+// SetTimer sets a timer that calls m on the running actor after the delay first, and then
+// repeatedly if the interval every is not 0. message points to the method's argument. See
+// actor.After.
 func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Duration, message any) error {
 	t, body, err := m.scheduled(ctx, message)
 	if err != nil {
@@ -25,8 +27,9 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 	}))
 }
 
-// thenTimer is like thenLater, but defers f further, to settleTimers. Timers are not persisted, so
-// a change to one could not be rolled back if the write were then rejected.
+// thenTimer returns a function for Turn.mutate that defers the timer change f until the handler
+// has succeeded and its write is known to be acceptable. Timers are not persisted, so a change to
+// one could not be rolled back if the write were then rejected.
 func (t *Turn) thenTimer(f func()) func() {
 	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
 }
@@ -41,8 +44,8 @@ func settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
 	}
 }
 
-// scheduled returns the current turn, whose actor must have the method m, and the encoded message of a
-// timer or reminder.
+// scheduled prepares a timer or a reminder for m: it checks that ctx belongs to a handler of m's
+// actor type, and returns that handler's turn and the encoded message.
 func (m *Method) scheduled(ctx context.Context, message any) (*Turn, []byte, error) {
 	t := Current(ctx)
 	if t == nil {
@@ -55,7 +58,7 @@ func (m *Method) scheduled(ctx context.Context, message any) (*Turn, []byte, err
 	return t, body, err
 }
 
-// StopTimer implements actor.StopTimer.
+// StopTimer stops the running actor's timer with the given name, if the handler succeeds.
 func StopTimer(ctx context.Context, name string) {
 	if t := Current(ctx); t != nil {
 		t.must(fmt.Sprintf("StopTimer %q", name), t.thenTimer(func() { disarm(t.i.timers, name) }))
@@ -84,8 +87,8 @@ func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) 
 // timer sends its actor a message after some time.
 type timer struct{ t *time.Timer }
 
-// arm sets a timer that makes the call c after first, and then every after each answer, unless that is 0.
-// The caller holds mu.
+// arm starts the named timer, which makes the call c after the delay first. If the interval every
+// is not 0, it repeats that long after each answer. The caller holds mu.
 func (i *instance) arm(name string, first, every time.Duration, c calls.Call) {
 	if i.timers == nil {
 		i.timers = map[string]*timer{}
@@ -124,8 +127,8 @@ func disarmAll(in map[string]*timer) {
 	}
 }
 
-// begin adds a goroutine that the engine did not start to h.wg. It returns false, and adds
-// nothing, if the Host is closed.
+// begin registers a goroutine that the engine did not start, so that Close waits for it. It
+// returns false, and registers nothing, if the Host is closed.
 func (h *Host) begin() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -7,7 +7,8 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// NextToken implements actor.Turn.NextToken.
+// NextToken issues a fencing token: a number above all earlier ones of this key. It is stored if
+// the handler succeeds. See actor.Turn.NextToken.
 func (t *Turn) NextToken() (token uint64) {
 	t.must("NextToken", func() {
 		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
@@ -17,7 +18,7 @@ func (t *Turn) NextToken() (token uint64) {
 	return token
 }
 
-// LastToken implements actor.Turn.LastToken.
+// LastToken returns the last fencing token that this key has issued, or 0.
 func (t *Turn) LastToken() (token uint64) {
 	t.must("LastToken", func() { token = t.lastToken() })
 	return token

@@ -43,7 +43,7 @@ type Turn struct {
 	timers           []func() // timer changes, applied unless the message's write is rejected
 }
 
-// Current implements actor.Current.
+// Current returns the turn of the handler or hook that got ctx, or nil if ctx belongs to no actor.
 func Current(ctx context.Context) *Turn {
 	t, _ := ctx.Value(calls.HandlerKey{}).(*Turn)
 	return t
@@ -52,35 +52,38 @@ func Current(ctx context.Context) *Turn {
 // Type returns the actor's type.
 func (t *Turn) Type() *Type { return t.i.d }
 
-// Node returns Config.Node.
+// Node returns the member that runs the actor, through which a handler calls other actors.
 func (t *Turn) Node() calls.Holder { return t.i.h.cfg.Node }
 
-// Dependencies returns Config.Dependencies.
+// Dependencies returns the values that the application has injected for its handlers, such as a
+// database client.
 func (t *Turn) Dependencies() []any { return t.i.h.cfg.Dependencies }
 
-// Key implements actor.Turn.Key.
+// Key returns the name of the actor's key, without its type.
 func (t *Turn) Key() string { return t.i.key.Name }
 
 // KeyExists reports whether the key had a state when the message began.
 func (t *Turn) KeyExists() bool { return t.i.st.exists }
 
-// Member implements actor.Turn.Member.
+// Member returns the ID of the member on which the actor is running.
 func (t *Turn) Member() string { return t.i.h.cfg.Caller.Self }
 
-// Now implements actor.Now.
+// Now returns the time on the clock of the member that runs the actor.
 func (t *Turn) Now() time.Time { return t.i.h.Now().Time() }
 
-// WaitForChange makes a query of a method with IsLongPoll run again after the next change, instead of answering.
+// WaitForChange makes a long-polling query wait instead of answering: it runs again after the
+// key's next change. The method must have IsLongPoll set.
 func (t *Turn) WaitForChange() { t.waits = true }
 
 // Changed returns a channel that receives a value after a handler has changed the state. Only the Run
 // function of a type with RunWhile may call it.
 func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
 
-// Count adds 1 to the counter for one of Type.Events.
+// Count adds 1 to a metric that the actor's type defines. event must be listed in Type.Events.
 func (t *Turn) Count(event string) { t.i.h.stats.Events[Event{t.i.d.Name, event}].Add(1) }
 
-// Warn logs a constant message with its reason, unless the type has just logged the same message.
+// Warn logs a warning about the actor, with the key names in reason redacted. message must be
+// constant, because the log is rate-limited for each actor type and message.
 func (t *Turn) Warn(message, reason string) {
 	if i := t.i; i.h.mayLog(i.d.Name + " " + message) {
 		i.h.log.Warn(message, "key", i.key.Hashed(), "error", i.redact(reason))
@@ -103,16 +106,16 @@ func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Cont
 	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &core.Request{Key: t.i.key, Method: method}, f)
 }
 
-// FreeBytes implements actor.Turn.FreeBytes.
+// FreeBytes returns by how many bytes the actor's state may grow, measured when the message began.
 func (t *Turn) FreeBytes() int { return t.freeBytes }
 
-// Delete implements actor.Turn.Delete.
+// Delete removes the key, with its state, timers and reminders, if the handler succeeds.
 func (t *Turn) Delete() { t.must("Delete", func() { t.deleted = true }) }
 
 // stopped is the reason that OnDeactivate gets after Turn.Stop or a failure.
 const stopped = "stopped"
 
-// Stop implements actor.Turn.Stop.
+// Stop ends the activation after the handler has succeeded and its changes are committed.
 func (t *Turn) Stop() { t.must("Stop", func() { t.stop, t.reason = true, stopped }) }
 
 // mutate calls f under t.mu if the turn may still make changes. It returns an error in a query,
@@ -132,8 +135,9 @@ func (t *Turn) mutate(what string, f func()) error {
 	return nil
 }
 
-// must is like mutate, for operations that cannot return an error. In a query, the error makes the
-// query fail later. Outside a message, or after the handler has returned, it is only logged.
+// must calls f if the turn may still make changes, for operations that cannot return an error. In
+// a query, it makes the query fail later instead. Outside a message, or after the handler has
+// returned, it only logs a warning.
 func (t *Turn) must(what string, f func()) {
 	err := t.mutate(what, f)
 	if err == nil {
@@ -150,20 +154,21 @@ func (t *Turn) must(what string, f func()) {
 	}
 }
 
-// thenLater returns a function for mutate that defers f until the handler has succeeded.
+// thenLater returns a function that queues f to run once the handler has succeeded. The page
+// changes that f returns join the handler's write. Pass the result to Turn.mutate.
 func (t *Turn) thenLater(f func() []core.Change) func() {
 	return func() { t.later = append(t.later, f) }
 }
 
-// end is called when the handler has returned.
+// end marks the handler as returned, so that later attempts to make changes through the turn fail.
 func (t *Turn) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
 }
 
-// query marks the beginning and the end of a query. At the end, it returns an error if the query
-// asked for a change.
+// query turns the read-only mode of a turn on or off, at the beginning and the end of a query. At
+// the end, it returns an error if the query asked for a change.
 func (t *Turn) query(on bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -186,7 +191,8 @@ func (i *instance) apply(t *Turn) []core.Change {
 	return t.doLater()
 }
 
-// doLater runs the deferred actions, and returns their page changes and those of the messages sent.
+// doLater runs the actions that were deferred until the handler's success, such as setting
+// reminders. It returns their page changes and those of the durable messages sent.
 func (t *Turn) doLater() (out []core.Change) {
 	t.mu.Lock()
 	later := t.later
@@ -198,8 +204,8 @@ func (t *Turn) doLater() (out []core.Change) {
 	return append(out, t.takeMessages()...)
 }
 
-// NoteSideEffect implements calls.Handler. The change of the other actor stays even if this handler
-// fails or its answer is lost.
+// NoteSideEffect records that the handler has changed another actor, or may have. That change
+// stays even if this handler fails or its answer is lost.
 func (t *Turn) NoteSideEffect() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -215,9 +221,9 @@ func (t *Turn) hasSideEffects() bool {
 // maxPath is the maximum depth of a chain of nested calls between actors.
 const maxPath = 32
 
-// CallChain implements calls.Handler. The chain ends with the key of this turn, and is empty outside a
-// message. CallChain fails if to is already in the chain, which would deadlock, or if the chain is too
-// long. It also fails in Inline handlers, which must not block.
+// CallChain returns the keys that would wait if this handler called the given key: its callers and
+// then its own key, or none outside a message. It fails if the target is among them, which would
+// deadlock, or if there are too many. It also fails in Inline handlers, which must not block.
 func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
 	if t.isBackground {
 		return nil, nil
@@ -236,7 +242,8 @@ func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
 	return path, nil
 }
 
-// job is a pending Self.Do call: a function that waits to run in its actor's turn.
+// job is a function that background code has submitted with Self.Do, and that waits to run in a
+// turn of its actor.
 type job struct {
 	i     *instance
 	f     func(ctx context.Context, state any) error
@@ -246,10 +253,11 @@ type job struct {
 	err   error // error of f; valid after ended is closed
 }
 
-// doShown is the name of a Self.Do in errors.
+// doShown is the method name that error messages show for a function run by actor.Self.Do.
 const doShown = "Do"
 
-// Do implements actor.Self.Do.
+// Do runs f on the actor's state in a new turn, like a handler, and returns after its changes are
+// committed. It is how background code changes the state; see actor.Self.Do.
 func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error {
 	i, h := t.i, t.i.h
 	j := &job{i: i, f: f, ended: make(chan struct{})}
@@ -272,8 +280,8 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 	return err
 }
 
-// do runs the job whose ID is in body. It rejects jobs of an earlier activation, whose Run
-// function has been cancelled.
+// do runs a function that the actor's background code has submitted with Turn.Do. body has the ID
+// of that job. It rejects jobs of an earlier activation, whose Run function has been cancelled.
 func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) error {
 	var j *job
 	if len(body) == 8 {
@@ -298,9 +306,10 @@ const (
 	maxRunPause = 30 * time.Second
 )
 
-// superviseRun calls the actor's Run function, with exponential backoff, until it returns nil or the
-// activation ends. After an interrupt, even a nil result may only be due to the cancellation. Run
-// is then restarted after maxRunPause, if the activation still exists.
+// superviseRun calls the actor's background Run function, and restarts it with exponential backoff
+// until it returns nil or the activation ends. After an interrupt, even a nil result may only be
+// due to the cancellation. Run is then restarted after maxRunPause, if the activation still
+// exists.
 func (i *instance) superviseRun() {
 	for pause := minRunPause; ; pause = min(2*pause, maxRunPause) {
 		began, ctx := time.Now(), i.work()
@@ -329,8 +338,9 @@ func (i *instance) superviseRun() {
 	}
 }
 
-// keepsRunning reports whether a message has brought new work while Run was returning. If not, the next one
-// that does starts Run again.
+// keepsRunning reports whether the actor's background Run function must be called again, because a
+// message has brought new work while it was returning. If not, the next message with work starts
+// it.
 func (i *instance) keepsRunning() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

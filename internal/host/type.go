@@ -56,10 +56,11 @@ type Type struct {
 	err       error // the first error in the definition
 }
 
-// Failure is actor.Failure.
+// Failure selects what happens to an actor's state when a handler returns an error or panics.
 type Failure uint8
 
-// The values of Failure, as in package actor.
+// After a failed handler, Undo rolls its changes back, Reset reloads the state, Keep commits the
+// changes, and Stop rolls them back and ends the activation. See actor.Failure.
 const (
 	Undo Failure = iota
 	Reset
@@ -75,7 +76,8 @@ const (
 	maxTypeName  = 64
 )
 
-// Init fills in the defaults and validates the definition. TypesOf reports an error in it.
+// Init fills in the defaults of an actor type and validates its definition. An error is recorded
+// in d, and TypesOf reports it later.
 func (d *Type) Init() Ref {
 	d.Codec, d.methods = owned(d.Codec), map[string]*Method{}
 	if d.Idle == 0 && d.Run == nil {
@@ -124,29 +126,32 @@ func (d *Type) checkErrors() {
 	}
 }
 
-// Fail records an error in the definition, unless there is one already.
+// Fail records an error in the definition of the actor type, for TypesOf to report. Only the first
+// error is kept.
 func (d *Type) Fail(format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.Name}, args...)...)
 	}
 }
 
-// IsWorkflow reports whether package workflow has defined d.
+// IsWorkflow reports whether the actor type is a workflow.
 func (d *Type) IsWorkflow() bool { return d.RunWhile != nil }
 
-// Ref returns a reference to d.
+// Ref returns an opaque reference to d, for a public type such as actor.Type to embed.
 func (d *Type) Ref() Ref { return Ref{d} }
 
-// Ref lets actor.Type carry its definition without showing it in its API. It embeds the Ref under an
-// unexported alias, which makes it a Definer.
+// Ref lets the public actor.Type carry its internal definition without showing it in its API.
+// actor.Type embeds the Ref under an unexported alias, which makes it a Definer.
 type Ref struct{ d *Type }
 
-// Definer is implemented by the types that embed a Ref.
+// Definer is a public handle of an actor type, from which TypeOf gets the internal definition. A
+// type implements it by embedding a Ref.
 type Definer interface{ definition() *Type }
 
 func (r Ref) definition() *Type { return r.d }
 
-// TypeOf returns the definition of t, which must be valid.
+// TypeOf returns the internal definition behind the public handle of an actor type. t must be
+// valid.
 func TypeOf(t Definer) *Type { return t.definition() }
 
 // TypesOf returns the definitions of an application's types, and those for the claims of their unique
@@ -172,9 +177,9 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 	return out, nil
 }
 
-// Describe returns the built-in types and the given ones as the Raft log records them, sorted by name.
-// Each schema version above 0 is listed as a pseudo method, whose name no real method can have. So is
-// each index.
+// Describe returns the list of actor types and methods that a member announces through the Raft
+// log: the built-in types and the given ones, sorted by name. Each schema version above 0 is
+// listed as a pseudo method, whose name no real method can have. So is each index.
 func Describe(types []*Type) []membership.Type {
 	out := []membership.Type{{Name: kinds.KV}, {Name: kinds.Counter}}
 	for _, d := range types {
@@ -227,7 +232,7 @@ func (d *Type) Decode(body []byte, v any) error {
 	return nil
 }
 
-// CodeOf returns the code under which a handler's error is sent.
+// CodeOf returns the numeric code that represents a handler's error on the wire.
 func (d *Type) CodeOf(err error) uint16 {
 	if own, ok := errors.AsType[*core.AppError](err); ok {
 		return own.Code
@@ -240,8 +245,8 @@ func (d *Type) CodeOf(err error) uint16 {
 	return core.AppFailed
 }
 
-// withListed wraps the error of a call so that it also matches the entry of Errors with its code. If
-// there is no such entry, it returns err unchanged.
+// withListed wraps the error of a call so that errors.Is matches the application's error that the
+// handler returned, if the type lists it in Errors. Otherwise it returns err unchanged.
 func (d *Type) withListed(err error) error {
 	if listed := d.Listed(calls.AppCode(err)); listed != nil {
 		return &withCause{err, listed}
@@ -249,7 +254,8 @@ func (d *Type) withListed(err error) error {
 	return err
 }
 
-// Listed is the inverse of CodeOf for the entries of Errors. It returns nil for other codes.
+// Listed returns the application's error in d.Errors that an error code from the wire stands for,
+// or nil if there is none. It is the inverse of CodeOf.
 func (d *Type) Listed(code uint16) error {
 	if code < core.AppListed {
 		return nil
@@ -257,7 +263,8 @@ func (d *Type) Listed(code uint16) error {
 	return d.Errors[code-core.AppListed]
 }
 
-// withCause is an error that also matches cause, which is not part of its text.
+// withCause wraps an error so that errors.Is also matches a second error, which is not part of its
+// text.
 type withCause struct{ err, cause error }
 
 func (e *withCause) Error() string   { return e.err.Error() }

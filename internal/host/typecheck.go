@@ -142,8 +142,8 @@ func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 }
 
 // encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
-// shadows those that are embedded more deeply. twin is a name shared by two fields at the same
-// depth, or "". A codec would drop one or both of those fields.
+// shadows those that are embedded more deeply. duplicate is a name shared by two fields at the
+// same depth, or "". A codec would drop one or both of those fields.
 func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
 	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
 	for level := []reflect.Type{t}; len(level) > 0; {
@@ -198,7 +198,7 @@ func shadowedFields(c Codec, t reflect.Type) string {
 	return ""
 }
 
-// isEncoded reports whether a field is encoded.
+// isEncoded reports whether the codec c includes a struct field when it encodes the struct.
 func isEncoded(c Codec, f reflect.StructField) bool {
 	return (f.IsExported() || f.Anonymous) && tagOf(c, f) != "-"
 }

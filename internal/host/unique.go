@@ -28,8 +28,8 @@ import (
 //  5. Taking a value follows the commit with which another key gave it up. So it is treated like a delivery step
 //     of package messages, and no snapshot has a value twice.
 
-// claim is the state of a key of the type TYPE.unique. The name of the key is that of the index, a slash
-// and the value.
+// claim records which key holds one value of a unique index. It is the state of a key of the type
+// TYPE.unique, whose name is that of the index, a slash and the value.
 type claim struct{ Holder, Token string }
 
 const (
@@ -87,7 +87,8 @@ func parseClaim(b []byte) claim {
 
 func claimName(index, value string) string { return index + "/" + value }
 
-// claim claims a value for the instance's key, and returns the token.
+// claim reserves a value of a unique index for this actor's key, and fails if another key has it.
+// It returns the random ID (claim.Token) with which the claim is later released.
 func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byte, error) {
 	t, isSaved := Current(ctx), true
 	// The delivery of a message has saved the pre-images, and holds the endpoint's lock. That includes
@@ -120,7 +121,8 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 	}
 }
 
-// askHolder reports whether a key has the value of the claim with the given name.
+// askHolder asks the key that a claim names whether it still has the claimed value of a unique
+// index. name is the name of the claim.
 func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) (bool, error) {
 	ctx, done := context.WithTimeout(ctx, minHoldsTimeout+rand.N(minHoldsTimeout))
 	defer done()
@@ -128,8 +130,9 @@ func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) 
 	return len(b) != 1 || b[0] == 1, err
 }
 
-// askInternal makes a call during a turn. The call does not count as a side effect of the handler. If it fails,
-// the error is core.AppUnavailable.
+// askInternal calls another key during a turn, to claim or check a value of a unique index. The
+// call does not count as a side effect of the handler. If it fails, the error is
+// core.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
 	if err != nil {
@@ -142,7 +145,8 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 	return r.Body, nil
 }
 
-// holds handles holdsMethod. If the key is not indexed yet, its state decides.
+// holds answers whether this key has a given value of a unique index, so that a stale claim can be
+// replaced or deleted. If the key is not indexed yet, its state decides.
 func (i *instance) holds(e *core.Execute) ([]byte, error) {
 	name, value, _ := strings.Cut(string(e.Body), "/")
 	_, holds := e.State.Get(core.TermPrefix + core.Term(name, value))
@@ -156,7 +160,8 @@ func (i *instance) holds(e *core.Execute) ([]byte, error) {
 	return []byte{0}, nil
 }
 
-// releases returns the messages for the unique values whose pages a write removes.
+// releases returns the durable messages that release the claims on those values of unique indexes
+// that a write removes from its key.
 func (h *Host) releases(e *core.Execute, changes []core.Change) (all []messages.Message) {
 	if !e.State.HasPrefix(core.TermPrefix) || !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Delete }) {
 		return nil

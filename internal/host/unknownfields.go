@@ -19,7 +19,8 @@ import (
 // and the match is unambiguous. A changed element loses them, because it cannot be told apart from
 // a new element. To always preserve them, use a Map, a List or a map.
 
-// fieldMerger copies unknown fields from the old encoding of a value to its new encoding.
+// fieldMerger preserves struct fields that only a newer program knows when this one rewrites a
+// value. It copies them from the old encoding of the value to the new one.
 type fieldMerger struct {
 	codec Codec // CBOR or JSON
 	// These split an encoded struct, map or list into raw parts, and join the parts again.
@@ -32,7 +33,8 @@ var (
 	jsonMerger = &fieldMerger{JSON, json.Unmarshal, json.Marshal}
 )
 
-// rawKey is a field name or a map key. With CBOR, it is the encoding of a key of any type.
+// rawKey is an undecoded field name or map key, by which the parts of two encodings are matched.
+// With CBOR, it is the encoding of a key of any type.
 type rawKey string
 
 func (k rawKey) MarshalCBOR() ([]byte, error)  { return []byte(k), nil }
@@ -46,8 +48,9 @@ func (v rawValue) MarshalJSON() ([]byte, error)  { return v, nil }
 func (v *rawValue) UnmarshalCBOR(b []byte) error { *v = bytes.Clone(b); return nil }
 func (v *rawValue) UnmarshalJSON(b []byte) error { *v = bytes.Clone(b); return nil }
 
-// uniqueKeysDecoder refuses a map in which a key occurs twice, as NaN may. Its entries could not be
-// matched with those of another map.
+// uniqueKeysDecoder splits CBOR values into parts for preserving unknown fields. It refuses a map
+// in which a key occurs twice, as NaN may, because its entries could not be matched with those of
+// another map.
 var uniqueKeysDecoder = func() cbor.DecMode {
 	options := cborOptions
 	options.DupMapKey = cbor.DupMapKeyEnforcedAPF
@@ -55,7 +58,8 @@ var uniqueKeysDecoder = func() cbor.DecMode {
 	return mode
 }()
 
-// fields splits an encoded struct or map. It returns nil if b is neither.
+// fields splits an encoded struct or map into its encoded values, by field name or key. It returns
+// nil if b is neither.
 func (f *fieldMerger) fields(b []byte) (m map[rawKey]rawValue) {
 	if f.split(b, &m) != nil {
 		return nil
@@ -63,7 +67,8 @@ func (f *fieldMerger) fields(b []byte) (m map[rawKey]rawValue) {
 	return m
 }
 
-// key returns the key under which fields returns the struct field with the given name.
+// key converts the name of a struct field into the form in which the codec stores it, for looking
+// the field up in a split encoding.
 func (f *fieldMerger) key(name string) rawKey {
 	if f.codec == JSON {
 		return rawKey(name)
@@ -72,7 +77,8 @@ func (f *fieldMerger) key(name string) rawKey {
 	return rawKey(b)
 }
 
-// rejoin returns the encoding of parts if they have changed, and otherwise their old encoding b.
+// rejoin encodes a struct, map or list again from its parts, after unknown fields were merged into
+// them. If no part has changed, it returns the old encoding b and false.
 func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 	if !changed {
 		return b, false
@@ -81,8 +87,8 @@ func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 	return out, out != nil
 }
 
-// mergerOf returns the fieldMerger for values of type t, or nil if they cannot have unknown
-// fields.
+// mergerOf returns the merger that preserves unknown struct fields when a value of type t is
+// rewritten, or nil if the type or the codec needs none.
 func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 	switch in := baseCodec(c); {
 	case in == nil || encodesNatively(c, t) || !hasFields(in, t, nil):
@@ -171,8 +177,8 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 	return f.rejoin(is, changed, b)
 }
 
-// mergeMap merges the values of keys that are in both maps. Keys with a different encoding are
-// different keys.
+// mergeMap restores the unknown fields of a map's values, for the keys that are in both the old
+// and the new encoding. Keys with a different encoding are different keys.
 func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
 	was, is, changed := f.fields(old), f.fields(b), false
 	for key, data := range is {
@@ -228,7 +234,8 @@ func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool)
 	return f.rejoin(is, changed, b)
 }
 
-// has reports whether m has a field. JSON compares the names of fields without regard to case.
+// has reports whether the split encoding m of a struct has the named field. JSON compares the
+// names of fields without regard to case.
 func (f *fieldMerger) has(m map[rawKey]rawValue, name rawKey) bool {
 	if _, ok := m[name]; ok || f.codec != JSON {
 		return ok

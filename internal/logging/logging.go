@@ -66,8 +66,8 @@ func (l logger) enabled(level hclog.Level) bool {
 	return l.to.Enabled(context.Background(), slogLevel(level))
 }
 
-// write emits a record. It must be called directly by the logging methods, because caller skips a
-// fixed number of stack frames.
+// write passes a log line to the slog handler. The logging methods must call it directly, because
+// it skips a fixed number of stack frames to find the source line.
 func (l logger) write(level hclog.Level, msg string, args []any) {
 	if !l.enabled(level) {
 		return

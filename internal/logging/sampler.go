@@ -42,8 +42,9 @@ func (l sampledLogger) Log(level hclog.Level, msg string, args ...any) {
 // hashicorp/raft.
 var subjects = []string{"member", "peer", "key", "server-id", "candidate"}
 
-// limiterKey builds the rate-limiting key from a line's key/value pairs. subject holds the values
-// of the keys in subjects. text holds the other values, without digits and durations.
+// limiterKey derives from a log line's key/value pairs the key under which its repeats are
+// rate-limited. The result subject has the values that say what the line is about, such as a
+// member. The result text has the others, without digits and durations.
 func limiterKey(pairs []any) (text, subject string) {
 	for i := 0; i+1 < len(pairs); i += 2 {
 		value := fmt.Sprint(pairs[i+1])
@@ -81,7 +82,8 @@ func (l sampledLogger) ResetNamed(name string) hclog.Logger {
 	return sampledLogger{l.Logger.ResetNamed(name), l.sampler}
 }
 
-// Each distinct line may be logged burst times, and then once per interval.
+// These constants rate-limit repeated log lines. Each distinct line may be logged 5 times in a
+// burst, and then once per interval.
 const (
 	burst    = 5
 	interval = 10 * time.Minute
@@ -128,8 +130,8 @@ func (r *sampler) allow(text, subject string, now time.Time) (suppressed int, ok
 	return suppressed, true
 }
 
-// line returns the entry for name, creating it if necessary. It returns nil if the table still has
-// limit entries after idle ones were evicted.
+// line returns the rate limiter for the log line with the given name, and creates it if necessary.
+// It returns nil if the table is still at its limit after idle limiters were evicted.
 func (r *sampler) line(name string, limit int, now time.Time) *line {
 	if l := r.lines[name]; l != nil {
 		return l

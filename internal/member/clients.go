@@ -27,7 +27,7 @@ type clients struct {
 	view   *calls.View // cached view of the placement that was last sent to a client
 }
 
-// newService returns the Service for a new client connection. It implements transport.Config.Clients.
+// newService returns the handler for the requests on a new client connection.
 func (c *clients) newService(client transport.Identity, certificate string) transport.Service {
 	return &clientConn{c: c, certificate: certificate, began: time.Now(), clock: newClockOffset(client.Start, core.Time(client.Clock), 0),
 		lists: make(chan struct{}, maxClientLists)}
@@ -81,8 +81,9 @@ func (conn *clientConn) Answer(ctx context.Context, kind uint8, payload []byte) 
 	return conn.c.placement(ctx, rest)
 }
 
-// authenticate checks a request and strips its token. may reports whether the client may call a method.
-// It is nil if clients need no permission.
+// authenticate checks a client's token and certificate, and returns the request without the token.
+// The returned function reports whether the client may call a method. It is nil if clients need no
+// permission.
 func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ, method string) bool, err error) {
 	if !conn.c.isOpen() { // the client can use another member meanwhile
 		return nil, nil, fmt.Errorf("member %s: %w", conn.c.ID, transport.ErrStarting)
@@ -96,19 +97,20 @@ func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ,
 	return rest, may, err
 }
 
-// delay returns the extra delay of a message that the client has sent at the given time on its clock.
+// delay returns how much longer a client's message was in transit than its fastest recent one.
+// sent is the send time on the client's clock.
 func (conn *clientConn) delay(sent core.Time) time.Duration {
 	return conn.clock.measure(sent, core.Time(time.Since(conn.began)))
 }
 
-// tellFraction limits the Tells of one connection to 1/tellFraction of the engine's capacity for
-// queued messages. The transport's limits do not cover Tells, because the client does not wait for
-// them to run.
+// tellFraction limits the queued one-way messages (Tells) of one client connection to
+// 1/tellFraction of the engine's queue capacity. The transport's limits do not cover them, because
+// the client does not wait for them to run.
 const tellFraction = 4
 
-// reserveTell reserves capacity for a Tell of the given size, and returns the function that
-// releases it. It returns nil if the connection is over its limit. A connection with no pending
-// Tell may always send one.
+// reserveTell reserves queue capacity for a client's one-way message (Tell) of the given size, and
+// returns the function that releases it. It returns nil if the connection is over its limit. A
+// connection with no pending Tell may always send one.
 func (conn *clientConn) reserveTell(size int, l core.Limits) (release func()) {
 	release = func() { conn.tells.Add(-1); conn.tellBytes.Add(-int64(size)) }
 	n, bytes := conn.tells.Add(1), conn.tellBytes.Add(int64(size))
@@ -260,8 +262,8 @@ func (c *clients) placement(ctx context.Context, payload []byte) ([]byte, error)
 	}
 }
 
-// viewOf returns the clients' view of p. It caches the last view, because many clients ask for the
-// same one.
+// viewOf returns placement p in the encoded form that is sent to clients. It caches the last
+// result, because many clients ask for the same one.
 func (c *clients) viewOf(p *membership.Placement) (*calls.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

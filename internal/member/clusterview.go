@@ -43,7 +43,8 @@ func (k *clusterView) Identity() transport.Identity {
 	return id
 }
 
-// SetClusterID makes the transport refuse other clusters. See coordinator.Node.
+// SetClusterID sets the ID of this member's cluster, so that the transport refuses connections
+// with other clusters and closes existing ones.
 func (k *clusterView) SetClusterID(id string) {
 	k.cluster.Store(&id)
 	k.Transport.DropOtherClusters()
@@ -90,16 +91,17 @@ func (k *clusterView) Seen(ctx context.Context, p *membership.Placement) *member
 	return newest
 }
 
-// raiseRevision raises k.revision to the revision of a placement that this member has received.
+// raiseRevision records that this member has received the placement with the given revision. It
+// keeps the highest one, which heartbeats report.
 func (k *clusterView) raiseRevision(revision uint64) {
 	for old := k.revision.Load(); old < revision && !k.revision.CompareAndSwap(old, revision); {
 		old = k.revision.Load()
 	}
 }
 
-// updateAddresses applies change to a copy of the address table and swaps the copy in. change may be called
-// more than once. Members that have left stay in the table for a while (see pruneRemovedMembers),
-// because they may still wait for answers.
+// updateAddresses atomically updates the table of member addresses, by calling the given function
+// on a copy, possibly more than once. Members that have left stay in the table for a while (see
+// pruneRemovedMembers), because they may still wait for answers.
 func (k *clusterView) updateAddresses(change func(addresses map[string]string)) {
 	for {
 		old := k.addresses.Load()
@@ -111,9 +113,9 @@ func (k *clusterView) updateAddresses(change func(addresses map[string]string)) 
 	}
 }
 
-// addAddresses adds the unknown addresses from a placement that another member has sent. The engine uses
-// that placement immediately. Without the addresses, its messages to new members would be lost
-// until the local Raft log lists them.
+// addAddresses learns the addresses of new members from a placement that another member has sent.
+// The engine uses that placement immediately. Without the addresses, its messages to new members
+// would be lost until the local Raft log lists them.
 func (k *clusterView) addAddresses(v *core.Placement) {
 	addresses := *k.addresses.Load()
 	unknown := func(m core.MemberInfo) bool { return m.Address != "" && addresses[m.ID] == "" }
@@ -129,21 +131,23 @@ func (k *clusterView) addAddresses(v *core.Placement) {
 	})
 }
 
-// serves reports whether this member may own keys. It answers no calls until the latest placement
-// lists its current start.
+// serves reports whether this member may own keys and answer calls. It may once the latest
+// placement lists its current process.
 func (k *clusterView) serves() bool { return k.listedBy(k.latest()) }
 
-// listedBy reports whether p lists this member with its current incarnation and start.
+// listedBy reports whether placement p lists this very process: this member, with its current
+// incarnation and start ID.
 func (k *clusterView) listedBy(p *membership.Placement) bool {
 	m, ok := p.Member(k.ID)
 	return ok && k.isSelf(m)
 }
 
-// lists reports whether member id is in the latest placement, or in a newer one that another
-// member has sent. Before this member has any placement it cannot tell, and lists returns true.
+// lists reports whether the given member is in the latest placement, or in a newer one that
+// another member has sent. It returns true while this member has no placement and cannot tell.
 func (k *clusterView) lists(id string) bool { return k.listsAt(k.latest(), id) }
 
-// listsAt is like lists, for a placement that latest has returned.
+// listsAt reports whether the given member is in placement p, or in a newer one that another
+// member has sent. It returns true if p belongs to no cluster yet. p must come from latest.
 func (k *clusterView) listsAt(p *membership.Placement, id string) bool {
 	if _, ok := p.Member(id); ok || p.ClusterID == "" {
 		return true
@@ -164,8 +168,8 @@ func (k *clusterView) joined(p *membership.Placement) bool {
 	return m.Incarnation == k.Incarnation
 }
 
-// registered reports whether the local Raft log lists this member's current start. Until then the
-// Raft log may still be catching up, and its member list must not be trusted; see joined.
+// registered reports whether the local Raft log lists this member's current process. Until then
+// the Raft log may still be catching up, and may list members that were removed long ago.
 func (k *clusterView) registered() bool { return k.listedBy(k.Coordinator.Placement()) }
 
 // Trusts reports whether this member is certain that another member is part of the cluster now.

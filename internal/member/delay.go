@@ -22,7 +22,8 @@ type delayMeter struct {
 	peers map[string]*clockOffset
 }
 
-// clockOffset tracks the minimum offset (receive time minus send time) of one sender's messages.
+// clockOffset is the baseline against which one sender's messages count as delayed: their smallest
+// recent difference between receive time and send time.
 type clockOffset struct {
 	start   uint64       // identifies the sender's process; each process has its own clock
 	minimum [2]core.Time // smallest offset in the current and in the previous period
@@ -44,16 +45,16 @@ const (
 	unknownOffset = core.Time(math.MaxInt64 / 2)
 )
 
-// remove deletes the clock state for member.
+// remove deletes the baseline for measuring message delays from a member that has left.
 func (l *delayMeter) remove(member string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.peers, member)
 }
 
-// measure records a message from member and returns its extra delay. start identifies the sender's
-// process, sent is the send time on the sender's clock, and now is the time on this member's
-// clock.
+// measure returns how much longer a message was in transit than the fastest recent one from the
+// same member, and updates that baseline. start identifies the sender's process, sent is the send
+// time on the sender's clock, and now is the time on this member's clock.
 func (l *delayMeter) measure(member string, start uint64, sent, now core.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,12 +69,14 @@ func (l *delayMeter) measure(member string, start uint64, sent, now core.Time) t
 	return p.measure(sent, now)
 }
 
-// newClockOffset returns a clockOffset whose baseline is the first message from a sender.
+// newClockOffset starts measuring the transit delays of a sender's messages, with its first
+// message as the baseline.
 func newClockOffset(start uint64, sent, now core.Time) *clockOffset {
 	return &clockOffset{start, [2]core.Time{now - sent, unknownOffset}, now, now}
 }
 
-// measure records another message and returns its extra delay.
+// measure returns how much longer a message was in transit than the sender's fastest recent one,
+// and updates that baseline.
 func (p *clockOffset) measure(sent, now core.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
 	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
@@ -85,8 +88,8 @@ func (p *clockOffset) measure(sent, now core.Time) time.Duration {
 	return time.Duration(max(late, 0))
 }
 
-// applyDelay adjusts a call that was delayed in transit by late. It moves the deadline earlier and
-// increases the age of the request.
+// applyDelay accounts for the extra time that a call has spent in transit: it increases the age of
+// the request and, unless the delay is small, moves its deadline earlier.
 func applyDelay(a *core.Ask, late time.Duration) {
 	if late > maxIgnoredDelay {
 		a.Deadline -= core.Time(late)

@@ -19,7 +19,8 @@ type RingDigester interface {
 	RingDigest(p *membership.Placement) uint64
 }
 
-// RingDigests is a RingDigester. It caches the last result, because building a ring takes several
+// RingDigests computes the digest of a placement's rings, which members compare to detect one that
+// builds them wrongly. It caches the last result, because building a ring takes several
 // milliseconds.
 type RingDigests struct {
 	mu   sync.Mutex
@@ -27,10 +28,12 @@ type RingDigests struct {
 	sum  uint64
 }
 
-// RingDigest implements coordinator.Node.
+// RingDigest returns the digest of p's rings, which members compare to detect one that builds them
+// wrongly.
 func (e *env) RingDigest(p *membership.Placement) uint64 { return e.Rings.RingDigest(p) }
 
-// RingDigest implements RingDigester.
+// RingDigest returns the digest of all rings of p, or 0 if it has none. It recomputes the digest
+// only if the rings have changed since the last call.
 func (d *RingDigests) RingDigest(p *membership.Placement) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -34,7 +34,8 @@ type Config struct {
 	Logger      hclog.Logger
 }
 
-// StartNumber returns the random ID of the current start of the member.
+// StartNumber returns the random ID that distinguishes this process from earlier starts of the
+// same member.
 func (c *Config) StartNumber() uint64 { return c.Starts[len(c.Starts)-1] }
 
 // Parts holds the components that the rest of the node provides to this package.
@@ -68,7 +69,8 @@ type env struct {
 	err     error // set before done is closed
 }
 
-// end closes the channel of Done. err is nil if the member has left in the normal way.
+// end announces that this member is no longer part of the cluster, by closing the channel that
+// Done returns. err is the reason, or nil if the member has left in the normal way.
 func (e *env) end(err error) {
 	e.endOnce.Do(func() {
 		e.err = err
@@ -76,10 +78,12 @@ func (e *env) end(err error) {
 	})
 }
 
-// Done implements chainmail.Node.Done.
+// Done returns a channel that is closed when this member has left the cluster, was removed, or has
+// failed.
 func (e *env) Done() <-chan struct{} { return e.done }
 
-// Err implements chainmail.Node.Err.
+// Err returns why this member was removed or has failed. It returns nil while the member is part
+// of the cluster, and after it has left in the normal way.
 func (e *env) Err() error {
 	if !isClosed(e.done) {
 		return nil
@@ -99,7 +103,8 @@ func isClosed(ch <-chan struct{}) bool {
 	}
 }
 
-// isSelf reports whether the placement entry m has this member's current incarnation and start.
+// isSelf reports whether the placement entry m describes this very process, that is, has this
+// member's current incarnation and start ID.
 func (e *env) isSelf(m membership.Member) bool {
 	return m.Incarnation == e.Incarnation && m.Start == e.StartNumber()
 }

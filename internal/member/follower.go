@@ -9,7 +9,8 @@ import (
 	"chainmail/transport"
 )
 
-// follower passes every new placement to the parts that need it.
+// follower passes every new placement to the parts of this member that need it, such as the
+// engine, the transport and the failure detector.
 type follower struct {
 	*clusterView
 	registrar    *registrar
@@ -95,8 +96,8 @@ func (f *follower) apply(last, p *membership.Placement) {
 	f.raiseRevision(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
 }
 
-// bind binds the coordinator and the store to the given cluster ID, and reports whether it
-// succeeded. On failure it stops the member, before the member has answered any call.
+// bind records in the coordinator and the store which cluster their data belongs to, and reports
+// whether it succeeded. On failure it stops the member, before the member has answered any call.
 func (f *follower) bind(cluster string) bool {
 	if cluster == "" || f.bound == cluster {
 		return true
@@ -115,7 +116,8 @@ func (f *follower) bind(cluster string) bool {
 	return true
 }
 
-// WantPlacement passes the newest placement in the local Raft log to the engine again.
+// WantPlacement gives the engine the newest placement in the local Raft log. The engine calls it
+// when a message shows that its own placement is outdated.
 func (f *follower) WantPlacement() {
 	f.Engine.SetPlacement(bridge.Placement(f.Coordinator.Placement()), f.Coordinator.IsLeader())
 }

@@ -14,7 +14,7 @@ import (
 	"chainmail/transport"
 )
 
-// handler implements transport.Handler. It receives the messages and requests of other members.
+// handler receives the messages and requests of other members from the transport.
 type handler struct {
 	*sender
 	verifier *verifier
@@ -94,9 +94,9 @@ func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Durati
 	return x.all[:rest]
 }
 
-// intercept handles m if it should not go straight to the engine, and reports whether it did. That
-// applies to a placement that needs verification, a local read, and a call refused because of
-// overload. Answers are appended to x.answers.
+// intercept handles an incoming message that should not go straight to the engine, and reports
+// whether m was one: a placement that needs verification, a read that can be answered at once, or
+// a call refused because of overload. Answers are appended to x.answers.
 func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, x *frameBuffers) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok {
@@ -130,7 +130,7 @@ func (h *handler) refuse(m *core.Message, why string, x *frameBuffers) {
 	}
 }
 
-// reply adds an answer to x.
+// reply queues the answer to the call m in x, to be sent once the whole frame has been handled.
 func (h *handler) reply(m *core.Message, a *core.Answer, x *frameBuffers) {
 	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Shard: m.Shard, Body: a})
 }

@@ -60,8 +60,8 @@ type joinAttempt struct {
 	refused *coordinator.Refusal // why the change was refused; the member may be on the ring already
 }
 
-// failed returns why the member did not get on the ring. It returns nil if the member is on the
-// ring, or if the placement is too old to tell.
+// failed returns why the attempt to join the ring has failed. It returns nil if the member is on
+// the ring, or if the placement is too old to tell.
 func (e joinAttempt) failed(p *membership.Placement, id string) error {
 	if p.Places(id) {
 		return nil

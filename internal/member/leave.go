@@ -27,10 +27,10 @@ type leaver struct {
 	departing atomic.Bool
 }
 
-// shouldDepart reports whether this member should depart from the cluster now. placed is whether it has
-// been on the ring, and leaves whether Leave was called. A member that a change has removed from
-// the ring departs automatically. A standby departs only after Leave. So does a member whose join
-// was aborted.
+// shouldDepart reports whether this member should leave the cluster now. A member that a change
+// has removed from the ring does so automatically. A standby, or a member whose join was aborted,
+// does so only on request. The argument placed says whether the member has been on the ring, and
+// the argument leaves whether Leave was called.
 func (l *leaver) shouldDepart(p *membership.Placement, placed, leaves bool) bool {
 	if p.Places(l.ID) || p.Running != nil {
 		return false
@@ -68,7 +68,8 @@ const (
 	maxLinger = 3 * time.Second
 )
 
-// linger waits until no call has arrived for lingerQuiet, but no longer than maxLinger.
+// linger keeps a removed member running while others still send it calls, which it has to
+// redirect. It waits until none has arrived for lingerQuiet, but no longer than maxLinger.
 func (l *leaver) linger() {
 	began := l.Engine.Now()
 	for now := began; now < began.Add(maxLinger); now = l.Engine.Now() {

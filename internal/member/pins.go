@@ -39,7 +39,8 @@ func (r *registrar) countPins() {
 	}
 }
 
-// newPins returns the counts to report: those that differ enough from the counts in the placement.
+// newPins returns this member's counts of pinned keys, by type, that have to be recorded in the
+// Raft log: those that differ enough from the counts in the placement.
 func (r *registrar) newPins(have map[string]int) (out []membership.Pin) {
 	p := r.Coordinator.Placement()
 	if _, listed := p.Member(r.ID); !listed {

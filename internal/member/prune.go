@@ -41,8 +41,8 @@ func (f *follower) pruneRemovedMembers() {
 }
 
 // dropUnlisted closes the connections of members that have left, so that they cannot send copies
-// of keys any more. It skips the members in since, which left recently and may still wait for
-// answers.
+// of keys any more. It skips the members in the given map, which left recently and may still wait
+// for answers.
 func (f *follower) dropUnlisted(since map[string]time.Time) {
 	f.Transport.DropUnlisted(func(id string) bool { return since[id].IsZero() && !f.lists(id) })
 }

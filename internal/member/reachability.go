@@ -54,7 +54,8 @@ func newReachability(k *clusterView) *reachability {
 	return r
 }
 
-// run regularly checks for members that do not answer, and reviews the reports of the others.
+// run drives the failure detector until the member stops. It regularly checks for members that do
+// not answer, and acts on changes in the others' heartbeat reports.
 func (r *reachability) run() {
 	tick := time.NewTicker(r.every / 2)
 	defer tick.Stop()
@@ -155,8 +156,9 @@ func (r *reachability) do(f func(now time.Time)) {
 	}
 }
 
-// review compares the detector's state with the state that was last reported, and passes changes
-// to the engine. dropped lists the members that have just become unreachable. The caller holds mu.
+// review passes changes in reachability from the failure detector to the engine, and reports
+// whether there were any. dropped lists the members that have just become unreachable. The caller
+// holds mu.
 func (r *reachability) review() (dropped []string, changed bool) {
 	if !r.isOpen() {
 		return nil, false // the first review after the node is open reports everything
@@ -185,8 +187,8 @@ func (r *reachability) review() (dropped []string, changed bool) {
 	return dropped, changed
 }
 
-// Tell returns the report that heartbeats carry. Tell, Asked, Answered, Told and Ended implement
-// transport.HeartbeatHandler.
+// Tell returns the payload of this member's heartbeats: its own state and which members it
+// reaches. Tell, Asked, Answered, Told and Ended implement transport.HeartbeatHandler.
 func (r *reachability) Tell() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,9 +233,9 @@ func (r *reachability) onReport(member string, told []byte, note func(*detector.
 // Usually Raft delivers the placement sooner.
 const catchUpDelay = 500 * time.Millisecond
 
-// catchUpWith checks the placement revision in a member's heartbeat. If that member has been ahead of
-// this one for catchUpDelay, it makes the engine fetch its placement. That is needed when the
-// Raft leader cannot reach this member. The caller holds mu.
+// catchUpWith makes the engine fetch the placement from another member whose heartbeats have shown
+// a newer revision for catchUpDelay. That is needed when the Raft leader cannot reach this member.
+// The caller holds mu.
 func (r *reachability) catchUpWith(now time.Time, member string, revision uint64) {
 	if revision <= r.revision.Load() || !r.isOpen() {
 		delete(r.ahead, member)
@@ -268,9 +270,9 @@ func (r *reachability) Reached(member string) (since time.Time, reached bool) {
 	return r.d.Reached(member)
 }
 
-// Unsure reports whether it is still unknown if this member reaches the process that the placement
-// lists for member. This keeps a restarted member marked as down until its new process has
-// registered. Otherwise its keys would be given back to the process that has exited.
+// Unsure reports whether the failure detector has no verdict yet on the process that the placement
+// lists for the given member. This keeps a restarted member marked as down until its new process
+// has registered. Otherwise its keys would be given back to the process that has exited.
 func (r *reachability) Unsure(member string) bool {
 	m, _ := r.latest().Member(member)
 	r.mu.Lock()
@@ -278,16 +280,16 @@ func (r *reachability) Unsure(member string) bool {
 	return r.d.Unsure(member, m.Start)
 }
 
-// Apart reports whether the failure detector has found member unreachable from this member. It
-// returns false while that is still unknown.
+// Apart reports whether the failure detector has found that this member cannot reach the given
+// one. It returns false while that is still unknown.
 func (r *reachability) Apart(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unreachable[member]
 }
 
-// Counts returns the number of members that are gone now, and the number of times that a member
-// was found gone.
+// Counts returns, for metrics, the number of members that no member reaches now, and the total
+// number of times that a member became unreachable in this way.
 func (r *reachability) Counts() (gone int, lost uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -66,7 +66,8 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	}
 }
 
-// unfilledText returns the reason to report when the "filled" check fails.
+// unfilledText explains, for the readiness check "filled", why this member does not hold its
+// ranges yet.
 func unfilledText(p *membership.Placement) string {
 	for _, id := range p.Founders {
 		if _, registered := p.Member(id); !registered {
@@ -88,9 +89,9 @@ func (c *checks) unknownText(hasState bool, refused string) string {
 	return "no cluster is known; " + cmp.Or(refused, "join one, or bootstrap a new one")
 }
 
-// minority returns a message that names the unreachable voters if Raft has no quorum without them,
-// and "" otherwise. It uses the failure detector, because Raft takes a few seconds to notice that
-// there is no leader.
+// minority explains, for the readiness checks, that Raft has lost its quorum and which voters are
+// unreachable. It returns "" if there is a quorum. It uses the failure detector, because Raft
+// takes a few seconds to notice that there is no leader.
 func (c *checks) minority(servers []coordinator.Server) string {
 	voters, lost := 0, []string(nil)
 	for _, s := range servers {

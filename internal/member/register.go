@@ -17,7 +17,7 @@ import (
 )
 
 // registrar records this member's lifecycle in the Raft log: that it has started, serves or stops.
-// It also submits the engine's reports.
+// It also submits the engine's reports of handoff progress.
 type registrar struct {
 	*clusterView
 	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
@@ -43,7 +43,8 @@ const (
 	minServePoll = 20 * time.Millisecond
 )
 
-// fatalRefusals has the errors for the refusals of a registration that every later attempt would get too.
+// fatalRefusals maps the codes with which Raft permanently refuses to register this member to the
+// errors with which the member then stops. Retrying would not help.
 var fatalRefusals = map[membership.Code]error{
 	membership.CodeSuperseded: ErrSuperseded, membership.CodeVersion: coordinator.ErrClusterVersion, membership.CodeTypes: ErrTypes,
 }
@@ -179,7 +180,7 @@ func (r *registrar) markRemoved(err error) {
 // isRemoved reports whether markRemoved was called.
 func (r *registrar) isRemoved() bool { return isClosed(r.removed) }
 
-// Report submits a report of the engine to the Raft log.
+// Report submits the engine's handoff progress, such as having filled its ranges, to the Raft log.
 func (r *registrar) Report(ctx context.Context, x core.Report) error {
 	select {
 	case <-r.opened:

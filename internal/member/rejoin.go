@@ -33,8 +33,8 @@ const (
 )
 
 // WasRemoved asks other members whether this member has left the cluster or was removed since its
-// last start. It returns false if none answers in time. saved is the content of the member's
-// store, and join lists further addresses to ask. Call it before Start.
+// last start. It returns false if none answers in time. It asks the members of the saved placement
+// from the store, and the addresses in join. Call it before Start.
 func (e *env) WasRemoved(ctx context.Context, join []string, saved *core.Placement) bool {
 	if e.ClusterID == "" || saved == nil { // without the ID, any cluster could answer
 		return false

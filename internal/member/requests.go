@@ -24,7 +24,8 @@ func (r Requests) RequestAt(ctx context.Context, addr, member string, kind uint8
 	return b, decodeError(err)
 }
 
-// RequestMember implements report.Member.
+// RequestMember sends a request to the member with the given ID and returns its answer. Remote
+// errors are converted back, so that errors.Is matches them.
 func (s *Self) RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error) {
 	b, err := s.Transport.RequestMember(ctx, member, kind, payload)
 	return b, decodeError(err)

@@ -13,17 +13,19 @@ import (
 	"chainmail/rpc"
 )
 
-// kindChanges is the request with which a member polls the changes.Hub of another one. It has a type, a
-// prefix and a changes.Cursor.
+// kindChanges is the kind of the request with which a member polls another one for recent commits,
+// on behalf of a watcher. It carries an actor type, a key prefix and a changes.Cursor.
 const kindChanges uint8 = 0x60
 
-// router implements calls.Router. It serves scans itself, and passes all other calls to the engine.
+// router dispatches the calls that are made on this member. It serves scans, which list or watch
+// many keys of a type, and passes all other calls to the engine.
 type router struct {
 	*engine.Engine
 	env *env
 }
 
-// Router returns the calls.Router of a member with the given engine. Scans work after Start.
+// Router returns the dispatcher for the calls that are made on this member. It passes calls to
+// single keys to e. Scans, which list or watch many keys, work only after Start.
 func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.env} }
 
 func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, result *core.Result) error {
@@ -36,7 +38,8 @@ func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, 
 	return nil
 }
 
-// scan answers a scan, wrapped in the Incoming interceptors.
+// scan serves a call that lists or watches many keys of a type. It runs the application's
+// interceptors for incoming calls around it.
 func (e *env) scan(ctx context.Context, q *core.Request) core.Result {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
@@ -79,7 +82,7 @@ func (e *env) pollMember(ctx context.Context, member string, prefix core.Key, af
 	return b, nil
 }
 
-// answerPoll handles kindChanges.
+// answerPoll answers another member's long poll for the recent commits to keys with a prefix.
 func (e *env) answerPoll(ctx context.Context, payload []byte) ([]byte, error) {
 	r := binenc.NewReader(payload)
 	prefix, after := core.Key{Type: r.Text(), Name: r.Text()}, changes.ReadCursor(&r)
@@ -89,11 +92,12 @@ func (e *env) answerPoll(ctx context.Context, payload []byte) ([]byte, error) {
 	return e.Changes.Poll(ctx, prefix, after), nil
 }
 
-// maxClientLists is the number of listings that run at once for one client connection. Each may take several
-// megabytes.
+// maxClientLists is the maximum number of key listings that run at once for one client connection.
+// Each may take several megabytes.
 const maxClientLists = 8
 
-// startScan serves a client's scan on a goroutine of its own. answer is called once.
+// startScan serves a client's request to list or watch keys, on a goroutine of its own. It calls
+// answer once.
 func (conn *clientConn) startScan(q *core.Request, left time.Duration, answer func(core.Result)) (cancel func()) {
 	c := conn.c
 	ctx, cancel := context.WithTimeout(c.ctx, left)

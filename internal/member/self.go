@@ -19,7 +19,8 @@ import (
 	"chainmail/transport"
 )
 
-// Errors of a member. Package chainmail exports them, and describes there what they mean.
+// These errors say why a member cannot leave its cluster, or cannot remain part of it. Package
+// chainmail exports and documents them.
 var (
 	ErrLastMember = errors.New("the last member cannot leave")
 	ErrNoCluster  = errors.New("member is part of no cluster")
@@ -112,21 +113,21 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 // Of returns the member behind a *chainmail.Node.
 func Of(node calls.Holder) *Self { return calls.Of(node).(*Self) }
 
-// Do implements calls.Sender.
+// Do makes a call to an actor from this member, and returns its result.
 func (s *Self) Do(ctx context.Context, c calls.Call) (core.Result, error) { return s.Caller.Do(ctx, c) }
 
-// Placement implements calls.Sender.
+// Placement returns the newest placement that this member knows, as its calls use it.
 func (s *Self) Placement() *membership.Placement { return s.Caller.Placement() }
 
-// Actors implements host.Local.
+// Actors returns the Host that runs the actors of this member.
 func (s *Self) Actors() *host.Host { return s.Host }
 
-// Now implements host.Clock.
+// Now returns this member's monotonic time, which the engine and the deadlines of messages use.
 func (s *Self) Now() core.Time { return s.Engine.Now() }
 
 // Wait waits for all goroutines of the member to exit. The engine, the coordinator and the
 // transport must be closed first, or be closing.
 func (s *Self) Wait() { s.wg.Wait() }
 
-// Wall implements host.Clock.
+// Wall returns this member's wall-clock time, as Unix time in nanoseconds.
 func (s *Self) Wall() uint64 { return s.Engine.Wall() }

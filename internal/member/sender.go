@@ -33,8 +33,9 @@ func (c *sender) dropMessage(from transport.Peer, err error) {
 
 var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replication: transport.Replication, wire.Bulk: transport.Bulk}
 
-// Send sends ms in one frame. They must have the same recipient and lane. If the frame is too big,
-// they are sent one by one. alone is as for transport.Transport.SendFunc.
+// Send sends the engine's messages to another member in one frame, or one by one if that is too
+// big. They must have the same recipient and transport lane. The argument alone is a hint that no
+// other frame is about to follow, so this one may be written at once.
 func (c *sender) Send(ms []core.Message, now core.Time, alone bool) {
 	o := outgoing.Get().(*envelope)
 	o.ms, o.now = ms, now
@@ -84,8 +85,9 @@ func (c *sender) handleSendError(m core.Message, now core.Time, err error) {
 // frameKind is the kind of the frames that carry the engine's messages.
 const frameKind = 1
 
-// envelope holds the arguments for add, the encoding callback of one frame. Envelopes are pooled,
-// because allocating a closure for each frame would cost more than the rest of sending it.
+// envelope holds the messages of one outgoing frame, and the callback that encodes them. Envelopes
+// are pooled, because allocating a closure for each frame would cost more than the rest of sending
+// it.
 type envelope struct {
 	ms  []core.Message
 	now core.Time
@@ -111,7 +113,8 @@ type earlyAnswers struct {
 	list []core.Message
 }
 
-// maxEarlyAnswers is the capacity of earlyAnswers. Beyond it, the oldest answers are dropped.
+// maxEarlyAnswers is the maximum number of answers that are queued for new members whose addresses
+// are not known yet. Beyond it, the oldest are dropped.
 const maxEarlyAnswers = 1024
 
 func (e *earlyAnswers) put(m core.Message) {
@@ -123,7 +126,8 @@ func (e *earlyAnswers) put(m core.Message) {
 	}
 }
 
-// take removes and returns the answers whose recipient satisfies listed.
+// take removes and returns the queued answers that can be sent now, because the given function
+// reports that their recipient's address is known.
 func (e *earlyAnswers) take(listed func(id string) bool) (out []core.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -19,8 +19,8 @@ type verifier struct {
 // maxVerifications is the maximum number of senders whose placements are verified concurrently.
 const maxVerifications = 64
 
-// take reports whether m carries a placement. If so, it consumes m and starts to verify the
-// placement in the background, unless it is outdated or maxVerifications is reached.
+// take intercepts a placement that another member has sent, and reports whether m carries one. It
+// verifies the placement in the background, unless it is outdated or maxVerifications is reached.
 func (u *verifier) take(m *core.Message) bool {
 	b, ok := m.Body.(*core.NewPlacement)
 	if !ok {

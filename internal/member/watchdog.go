@@ -32,7 +32,7 @@ const (
 	handOverTimeout = time.Second
 )
 
-// CopiesWrite describes a write to the store for the watchdog.
+// CopiesWrite is the text with which the watchdog names a write to the store if it hangs.
 const CopiesWrite = "a write to the store of copies"
 
 // supervisor runs the watchdog. It stops this member after a fatal error, and tells the other members

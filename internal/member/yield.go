@@ -46,7 +46,8 @@ func (l *leaver) Yield() {
 	l.registrar.stopped(ctx)
 }
 
-// replaceable reports whether this member is on the ring together with another member that is up.
+// replaceable reports whether another member could take over this member's keys: both are on the
+// ring, and the other one is up.
 func (l *leaver) replaceable(p *membership.Placement) bool {
 	return membership.In(p.Base, l.ID) && othersUp(p, l.ID)
 }
@@ -68,8 +69,8 @@ func allStopped(p *membership.Placement) bool {
 	})
 }
 
-// drain waits until no call is in progress and none has arrived for
-// yieldQuiet, or until ctx ends.
+// drain lets calls finish before this member stops. It waits until none is in progress and none
+// has arrived for yieldQuiet, or until ctx ends.
 func (l *leaver) drain(ctx context.Context) {
 	began := l.Engine.Now()
 	for {

@@ -31,8 +31,8 @@ type revoked struct {
 	serials map[string]bool // hexadecimal
 }
 
-// ReadRevoked reads a file with lines of `member ID` or `serial HEX`, and comments that begin with
-// #. If path is "", nobody is revoked.
+// ReadRevoked loads the revocation list from a file with lines of `member ID` or `serial HEX`, and
+// comments that begin with #. If path is "", nobody is revoked.
 func ReadRevoked(path string, log hclog.Logger) (*Revoked, error) {
 	r := &Revoked{path: path, log: log}
 	l, err := r.read()
@@ -72,8 +72,8 @@ func (r *Revoked) read() (*revoked, error) {
 	return l, nil
 }
 
-// Check returns an error if a member or a certificate of its chain is revoked. An intermediate CA
-// may be revoked too. For a caller that is not a member, pass "" as the member.
+// Check returns an error if a member, or any certificate in its TLS certificate chain, is revoked.
+// That includes intermediate CAs. For a caller that is not a member, pass "" as the member.
 func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 	l := r.now.Load()
 	names := []string{member}
@@ -96,7 +96,7 @@ func (r *Revoked) Check(member string, chain []*x509.Certificate) error {
 	return nil
 }
 
-// pollInterval is how often Follow reads the file.
+// pollInterval is how often the revocation file is checked for changes.
 const pollInterval = 2 * time.Second
 
 // Follow polls the revocation file until ctx is done, and calls changed after each change.

@@ -27,9 +27,10 @@ type Set struct {
 // expiresSoon is how long before a certificate expires the member starts to warn.
 const expiresSoon = 7 * 24 * time.Hour
 
-// Load reads the files. If f names no certificate and key, it reads only the CA. It returns an
-// error if the files cannot be used, or if check rejects the certificate. check may be nil. It is
-// also called for each certificate that is reloaded later.
+// Load reads a TLS certificate, its key and the trusted CAs from the files in f, or only the CAs
+// if f names no certificate and key. It returns an error if the files cannot be used, or if the
+// function check rejects the certificate. check may be nil. It is also called for each certificate
+// that is reloaded later.
 //
 // Load accepts a certificate that Verify would reject, because the clock may be wrong at startup.
 func Load(f Files, check func(*x509.Certificate) error, log hclog.Logger) (*Set, error) {
@@ -81,7 +82,8 @@ func (c *Set) Roots() *x509.CertPool {
 	return pool
 }
 
-// Certificate returns the certificate.
+// Certificate reloads and returns the TLS certificate. If its files cannot be used, it logs a
+// warning and returns the last good one.
 func (c *Set) Certificate() *tls.Certificate {
 	cert, err := c.cert.get()
 	if err != nil && c.cert.isNew(err.Error()) {
@@ -137,15 +139,16 @@ func Verify(cert *tls.Certificate, roots *x509.CertPool, at time.Time) error {
 	return err
 }
 
-// reloader reloads a value from its file at each use, and caches the last one that loaded
-// successfully.
+// reloader reloads a certificate or a CA pool from its file at each use, and caches the last one
+// that loaded successfully.
 type reloader[T any] struct {
 	read   func() (*T, error)
 	last   atomic.Pointer[T]
 	logged atomic.Pointer[string] // the last text that was logged
 }
 
-// get reads the file. If that fails, it returns the last good value together with the error.
+// get reloads the certificate or CA pool from its file. If that fails, it returns the last good
+// one together with the error.
 func (r *reloader[T]) get() (*T, error) {
 	v, err := r.read()
 	if err != nil {
@@ -155,8 +158,8 @@ func (r *reloader[T]) get() (*T, error) {
 	return v, nil
 }
 
-// isNew records text as the last logged message, and reports whether it differs from the previous
-// one.
+// isNew reports whether a warning differs from the previous one, so that it is not logged at each
+// reload. It records text for the next call.
 func (r *reloader[T]) isNew(text string) bool {
 	old := r.logged.Swap(&text)
 	return old == nil || *old != text

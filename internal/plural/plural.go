@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Of returns n followed by the singular form one if n is 1, and by the plural form many otherwise:
+// Of formats n with the singular form of a phrase if n is 1, and with the plural form otherwise:
 // "1 key is", "2 keys are".
 func Of[N int | int64 | uint64](n N, one, many string) string {
 	if n == 1 {

@@ -45,8 +45,9 @@ func Addresses(n int) ([]string, error) {
 
 func address(port int) string { return fmt.Sprintf("%s:%d", host, port) }
 
-// takeBlock reserves a free block and adds its ports to own.free. It skips ports that are in use,
-// because the members of a process that has exited may still listen for a moment.
+// takeBlock reserves a block of ports for this process, and adds them to reserved.free. It skips
+// ports that are in use, because the members of a process that has exited may still listen for a
+// moment.
 func takeBlock() error {
 	const blocks = (highPort - lowPort + 1) / blockSize
 	var last error

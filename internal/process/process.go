@@ -19,7 +19,8 @@ import (
 	"time"
 )
 
-// Settings are the parts of a configuration that differ between members.
+// Settings are the options from which the configuration file and the command line of a member's
+// process are generated.
 type Settings struct {
 	Defaults   bool     // use the defaults, like a new user; Multiplier and Expect have no effect then
 	Store      string   // memory, pebble or postgres
@@ -98,7 +99,7 @@ func (m *Member) Log() string { return filepath.Join(m.dir, "log") }
 // Data returns the path of the member's data directory.
 func (m *Member) Data() string { return filepath.Join(m.dir, "data") }
 
-// Configure writes the configuration.
+// Configure writes the member's configuration file from s, for its next start.
 func (m *Member) Configure(s Settings) error {
 	var b bytes.Buffer
 	_, http, _ := net.SplitHostPort(m.HTTP)

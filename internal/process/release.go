@@ -5,12 +5,12 @@ import (
 	"os/exec"
 )
 
-// releaseCommit is the code of the latest release, v0.1.0. Upgrade tests start from it, because
-// members are upgraded from one release to the next.
+// releaseCommit is the git commit of the latest release, v0.1.0. Upgrade tests start from it,
+// because members are upgraded from one release to the next.
 const releaseCommit = "4fe5fb27083f"
 
-// CheckOutRelease extracts the given paths of releaseCommit into dir, or the whole tree if there are
-// none.
+// CheckOutRelease extracts the source of the latest release into dir, for upgrade tests: the given
+// paths, or the whole tree if there are none.
 func CheckOutRelease(dir string, paths ...string) error {
 	script := `git -C "$(git rev-parse --show-toplevel)" archive "$@" | tar -x -C "$0"`
 	out, err := exec.Command("bash", append([]string{"-o", "pipefail", "-c", script, dir, releaseCommit}, paths...)...).CombinedOutput()

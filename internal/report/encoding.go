@@ -8,7 +8,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// appendPages encodes those pages of a copy that belong in a listing, see isListedPage.
+// appendPages encodes the pages of a copy for a listing of keys: those of the actor's state and,
+// in a backup, those that store durable messages.
 func appendPages(dst []byte, ps []core.Page, isBackup bool) []byte {
 	n := 0
 	for _, p := range ps {

@@ -12,7 +12,8 @@ import (
 	"chainmail/internal/plural"
 )
 
-// maxEvents is the number of events that are kept. Older ones are dropped.
+// maxEvents is the number of cluster events, such as a member going down, that a member keeps for
+// operators. Older ones are dropped.
 const maxEvents = 256
 
 type events struct {
@@ -39,7 +40,8 @@ func (e *events) add(at time.Time, version uint64, text string) {
 	}
 }
 
-// Happened records an event of this member.
+// Happened adds an event of this member, such as a memory shortage, to the recent events that
+// operators see.
 func (r *Reporter) Happened(text string) { r.events.add(time.Now(), r.Log.Placement().Version, text) }
 
 // Close closes the channel that Events returns, so that nobody waits for further events.
@@ -166,8 +168,8 @@ func describeStart(ch membership.Change) string {
 	return text
 }
 
-// Events returns the kept events after a sequence number, and a channel that is closed at the next
-// event.
+// Events returns the recent cluster events, such as a member going down, that follow the given
+// sequence number. The channel is closed at the next event.
 func (r *Reporter) Events(after uint64) ([]admin.Event, <-chan struct{}) {
 	r.events.mu.Lock()
 	defer r.events.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// Explain asks every member of a key's replica sets what it knows about the key. If the key is
-// unavailable, the field Why of its owner has the reason.
+// Explain helps to diagnose a key: it asks every member of the key's replica sets what it knows
+// about it. If the key is unavailable, Explanation.Why in the owner's answer has the reason.
 func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error) {
 	payload, err := json.Marshal(explainRequest{typ, []byte(key)})
 	if err != nil {
@@ -35,7 +35,8 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	}), nil
 }
 
-// explainRequest has the key as bytes, because a JSON string cannot hold keys that are not UTF-8.
+// explainRequest asks a member what it knows about a key, for diagnosis. The key is in bytes,
+// because a JSON string cannot hold keys that are not UTF-8.
 type explainRequest struct {
 	Type string
 	Key  []byte

@@ -13,8 +13,9 @@ import (
 	"chainmail/rpc"
 )
 
-// checkIndex returns an error unless all running members with the type of a query have its secondary index.
-// The writes of the others remove keys from it.
+// checkIndex returns an error unless every running member with the query's actor type defines the
+// secondary index that the query uses. A member without the index removes the keys that it writes
+// from it, so the query would miss them.
 func checkIndex(c *calls.Caller, q listQuery) error {
 	if q.secondary == "" {
 		return nil
@@ -30,7 +31,8 @@ func checkIndex(c *calls.Caller, q listQuery) error {
 	return retryLater("the program of %s does not have the index yet; upgrade it", strings.Join(without, ", "))
 }
 
-// Indexes returns the progress of this member's secondary indexes, on the members that answer in time.
+// Indexes returns how far each secondary index that this member defines has been built, summed
+// over the members that answer in time.
 func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
@@ -56,7 +58,8 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	})
 }
 
-// localIndexStatus handles kindIndexed. name is a type, a slash and a host.Index.Mark.
+// localIndexStatus returns how many of this member's copies are in a secondary index, and how many
+// are not yet. name is an actor type, a slash and the result of host.Index.Mark.
 func localIndexStatus(r *Reporter, name string) (s admin.IndexStatus) {
 	typ, mark, _ := strings.Cut(name, "/")
 	if s.Indexed, s.Unindexed = r.Store.Totals().Indexed(typ, mark); s.Unindexed > 0 {

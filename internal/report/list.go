@@ -48,8 +48,9 @@ func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage,
 	return r.list(ctx, listQuery{ListQuery: q, index: core.ByName})
 }
 
-// Scan is like List, but may use a secondary index. It then has every key that has a value in the range
-// throughout the call. It is unavailable until a majority of every key's replicas has built the index.
+// Scan returns one page of the keys of a type, by name as List does, or by a range of values in a
+// secondary index. It then has every key that has a value in the range throughout the call. It is
+// unavailable until a majority of every key's replicas has built the index.
 func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: core.ByName}
 	if q.Index != "" {
@@ -59,7 +60,8 @@ func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage,
 	return r.list(ctx, list)
 }
 
-// listQuery selects keys from an index whose entries are in name order.
+// listQuery says which keys to list, and from which of the store's indexes. The entries of that
+// index must be in name order.
 type listQuery struct {
 	admin.ListQuery
 	index     core.Index
@@ -105,7 +107,8 @@ func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error
 	}
 }
 
-// retryError is a retryable error: the members have to be asked again.
+// retryError means that an attempt to list keys has failed, and the members have to be asked
+// again.
 type retryError struct {
 	why         string
 	immediately bool // retry immediately
@@ -117,7 +120,8 @@ func retryLater(format string, args ...any) error {
 	return &retryError{why: fmt.Sprintf(format, args...)}
 }
 
-// page makes one attempt to build a ListPage. after is the last key name that it examined.
+// page makes one attempt to list the next batch of keys from the members' copies. It also returns
+// the last key name that it examined.
 func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
 	c, err := r.newListAttempt(q.Type)
 	if err != nil {
@@ -156,7 +160,8 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	return out, after, nil
 }
 
-// matches reports whether an item belongs in the listing. It does not if only stale replicas have listed it.
+// matches reports whether a key belongs in the listing: it exists or, in a query of a secondary
+// index, still has the indexed value. Stale replicas may list keys that do not.
 func (q *listQuery) matches(x *admin.Item) bool {
 	if q.index != core.ByTerm {
 		return len(x.Pages) > 0
@@ -177,7 +182,8 @@ func itemSize(x *admin.Item) (n int) {
 // separate fetch if it is large or its replicas disagree. Each may take more than 8 MiB.
 const maxConcurrentFetches = 4
 
-// items returns an Item for each name. Its Pages is empty if the key does not exist.
+// items returns the committed state of each named key for a listing, and fetches it if the
+// members' answers did not have it. Item.Pages is empty if the key does not exist.
 func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
 	out, errs := make([]admin.Item, len(names)), make([]error, len(names))
 	var wg sync.WaitGroup
@@ -218,7 +224,7 @@ type listAttempt struct {
 	why     map[string]string // by member ID: why it has no entry in answers
 }
 
-// copyList is one member's answer to kindCopies.
+// copyList is one member's contribution to a listing of keys: the matching copies that it stores.
 type copyList struct {
 	core.Standing
 	now       kinds.Wall
@@ -234,7 +240,7 @@ type replicaCopy struct {
 	pages map[string][]byte // nil if another member is to send them, or they are too large
 }
 
-// newListAttempt starts an attempt with the current placement.
+// newListAttempt starts an attempt to list the keys of a type, based on the current placement.
 func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 	p := r.Log.Placement()
 	if len(p.Base) == 0 { // this member may still be replaying its Raft log while others serve the keys
@@ -247,7 +253,8 @@ func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 	return &listAttempt{layouts: rs, typ: typ, answers: map[string]*copyList{}, why: map[string]string{}}, nil
 }
 
-// askAll asks the members for their copies. It fails if too few of them have answered.
+// askAll asks the members for their copies of the keys to list, and stores the answers in c. It
+// fails if too few members have answered.
 func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) error {
 	ids, skipped := r.membersToAsk(c)
 	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
@@ -307,9 +314,8 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 	return nil
 }
 
-// membersToAsk splits the members that hold keys into those to ask and those to skip. It skips
-// members that are down. It also skips those that recently failed to answer, if the rest still form
-// majorities.
+// membersToAsk chooses the members to ask for a listing of keys. It skips members that are down.
+// It also skips those that recently failed to answer, if the rest still form majorities.
 func (r *Reporter) membersToAsk(c *listAttempt) (ids, skipped []string) {
 	var slow []string
 	for _, m := range c.placement.Members {
@@ -331,9 +337,9 @@ func (r *Reporter) membersToAsk(c *listAttempt) (ids, skipped []string) {
 	return ids, append(skipped, slow...)
 }
 
-// countsInQuorum reports whether a member counts toward a majority: it has answered, and has filled
-// its ranges. gains means that it becomes a replica only through the active step, so it must also
-// have filled the ranges that it gains.
+// countsInQuorum reports whether a member counts toward the majority that a listing needs: it has
+// answered, and has filled its ranges. If the argument gains is true, it becomes a replica only
+// through the active step, so it must also have filled its new ranges.
 func (c *listAttempt) countsInQuorum(id string, gains bool) bool {
 	x := c.answers[id]
 	return x != nil && x.Holds && !x.isPartial && (!gains || x.Gained)
@@ -356,7 +362,8 @@ func (c *listAttempt) replicaSetsAt(t ring.Token) [][]string {
 	return sets
 }
 
-// majority reports whether agrees is true for a majority of each set.
+// majority reports whether a majority of the members of each replica set satisfies the given
+// predicate.
 func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	for _, set := range sets {
 		n := 0
@@ -372,8 +379,8 @@ func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 	return true
 }
 
-// checkMajorities returns an error unless counts is true for a majority of the replicas of every
-// possible key of the type. Otherwise the listing could miss keys.
+// checkMajorities returns an error if a listing could miss keys. For every possible key of the
+// type, a majority of the replicas must satisfy the given predicate, such as having answered.
 func (c *listAttempt) checkMajorities(counts func(id string, gains bool) bool) error {
 	var silent []string
 	pinned := c.placement.Count(c.typ) == membership.Pinned
@@ -393,7 +400,8 @@ func (c *listAttempt) checkMajorities(counts func(id string, gains bool) bool) e
 		strings.Join(silent, ", "))
 }
 
-// covered reports whether counts is true for a majority of the replicas of every range.
+// covered reports whether, for every range of the base and the next ring, a majority of the
+// replicas satisfies the given predicate.
 func (c *listAttempt) covered(counts func(id string, gains bool) bool) bool {
 	for _, l := range []ring.Layout{c.base, c.next} {
 		for _, a := range l.Arcs() {
@@ -439,7 +447,8 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 	return have, member
 }
 
-// localCopies handles kindCopies. It lists this member's copies. The answer has these parts:
+// localCopies lists this member's copies, as its contribution to a cluster-wide listing of keys.
+// The answer has these parts:
 //
 //	standing   version, then 1 or 0 for Holds, for Gained and for core.Listing.IsPartial
 //	now        the time on its clock

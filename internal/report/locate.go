@@ -12,7 +12,8 @@ import (
 	"chainmail/ring"
 )
 
-// Locate computes where a key is, from this member's placement.
+// Locate returns the token, the replicas and the owner of a key, according to this member's
+// placement.
 func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	p := r.Log.Placement()
 	if p.ClusterID == "" {

@@ -16,10 +16,12 @@ import (
 	"chainmail/rpc"
 )
 
-// applyPreImages replaces the keys of a page by their pre-images in q.Snapshot; see package messages. after
-// is the last name that the page covers. The page may get shorter, and applyPreImages returns its new end.
+// applyPreImages makes a batch of listed keys consistent with snapshot q.Snapshot, by replacing
+// their states with their pre-images; see package messages. The argument after is the last key
+// name that the batch covers. The batch may get shorter, and applyPreImages returns its new end.
 //
-// The pre-images are read after the keys. So a key without one had taken no step when it was read.
+// The pre-images are read after the keys. So a key without one had not run or removed a message
+// since the snapshot began when it was read.
 func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, page *admin.ListPage, after string) (string, error) {
 	prefix := messages.PreImagePrefix(q.Snapshot, q.Type)
 	saved, savedAfter, err := r.page(ctx, listQuery{index: core.ByName,
@@ -66,7 +68,8 @@ func StoredTypes(p *membership.Placement) []string {
 	return slices.DeleteFunc(types, func(typ string) bool { return typ == "" })
 }
 
-// ListMessages lists dead letters, or the queues that have messages. It has the guarantees and the errors of List.
+// ListMessages lists dead letters, or the queues of undelivered durable messages. Like List, it
+// fails rather than return an incomplete result.
 func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	index, status := core.Pending, messages.Queued
@@ -104,8 +107,8 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 	return out, nil
 }
 
-// messagesOf is ListMessages for one sender. Only this listing has delayed messages and reminders, because
-// no index has them.
+// messagesOf lists the dead letters or the undelivered messages of one sending key. Only this
+// listing has delayed messages and reminders, because no index has them.
 func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status messages.Status) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	page, err := r.List(ctx, admin.ListQuery{Type: q.Type, Prefix: q.Key, Backup: true})
@@ -120,7 +123,9 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 	return out, nil
 }
 
-// appendMessages appends a key's messages that have a status. Of a queue, it appends only the first one.
+// appendMessages decodes the durable messages and reminders in a key's pages, and appends those
+// with the wanted status to out. Of each queue, it appends only the first message, with the
+// queue's length.
 func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
@@ -146,10 +151,12 @@ func appendMessages(out []admin.Message, from admin.Address, pages map[string][]
 	return out
 }
 
-// maxExplained is the number of receivers that one listing asks why a message waits.
+// maxExplained limits how many receivers are asked, in one listing of message queues, why a
+// durable message is still waiting.
 const maxExplained = 256
 
-// explainQueues sets Why for the first messages of queues.
+// explainQueues asks the receivers why the first message of each queue is still waiting, and
+// stores the reason in Message.Why.
 func explainQueues(ctx context.Context, r *Reporter, heads []admin.Message) {
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()

@@ -25,7 +25,8 @@ const (
 	slowCallThreshold = 500 * time.Millisecond
 )
 
-// activity is what one member contributes to an Overview, besides its status.
+// activity is one member's recent load, for the cluster overview: its calls per minute, and its
+// busiest and slowest keys.
 type activity struct {
 	Minutes []calls.Load
 	Hot     []core.HotKey
@@ -49,8 +50,8 @@ func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
 	return a, err
 }
 
-// Overview asks every member what it is doing. Members that do not answer within a second are left
-// out of the totals.
+// Overview summarizes the cluster for operators: members, load, hot and slow keys, the running
+// change and recent events. Members that do not answer within a second are left out of the totals.
 func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	p := r.Log.Placement()
 	out := admin.Overview{At: time.Now(), Hot: []admin.HotKey{}, Events: []admin.Event{}}
@@ -82,8 +83,8 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	return out, nil
 }
 
-// activities fetches the activity of each member, in the order of p.Members. It is empty for a
-// member that does not answer.
+// activities fetches the recent load and the hot and slow keys of each member, in the order of
+// p.Members. The entry of a member that does not answer is empty.
 func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []activity {
 	ctx, done := context.WithTimeout(ctx, fanOutTimeout)
 	defer done()
@@ -155,7 +156,8 @@ func (r *Reporter) blockReason(ctx context.Context, typ, key string) string {
 	return why
 }
 
-// ownership returns the Ownership for actor types that use the default replica count.
+// ownership returns which member owns each of a set of evenly spaced tokens, now and after the
+// running change. It applies to actor types with the default replica count.
 func (r *Reporter) ownership(p *membership.Placement) (c admin.Ownership, err error) {
 	c = admin.Ownership{Members: []string{}, Owners: []int{}}
 	if len(p.Base) == 0 {

@@ -74,8 +74,8 @@ func (r *Reporter) PlanRecovery(ctx context.Context) (admin.RecoveryPlan, error)
 	return plan, r.setTotals(ctx, &plan.Loss)
 }
 
-// setTotals estimates the key counts of a plan from the counts of plan.Others, the members that
-// are up and have all their copies.
+// setTotals adds to a plan for declaring members lost an estimate of how many keys would be lost.
+// It uses the key counts of plan.Others, the members that are up and have all their copies.
 func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 	p := r.Log.Placement()
 	if len(plan.Others) == 0 || len(p.Base) == 0 {
@@ -94,8 +94,8 @@ func (r *Reporter) setTotals(ctx context.Context, plan *admin.LossPlan) error {
 // countTimeout is how long members have to send the counts of their keys.
 const countTimeout = 3 * time.Second
 
-// countAll asks the members of the ring for their counts. silent has the members that did not
-// answer.
+// countAll asks the members of the ring how many keys and bytes they store of each type. It also
+// returns the members that did not answer.
 func (r *Reporter) countAll(ctx context.Context, p *membership.Placement) (counts map[string]map[string]store.TypeCount, silent []string) {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()

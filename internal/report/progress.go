@@ -14,7 +14,8 @@ func (r *Reporter) Progress(ctx context.Context, id string) (admin.ChangeProgres
 	return r.progress(ctx, id, nil)
 }
 
-// progress implements Progress. members is the result of Members, or nil to fetch it when needed.
+// progress returns how far a membership change is, and what it waits for. members has the status
+// of all members, or is nil to fetch that when needed.
 func (r *Reporter) progress(ctx context.Context, id string, members []admin.MemberStatus) (admin.ChangeProgress, error) {
 	ch, err := r.Log.Change(ctx, id)
 	if err != nil {

@@ -27,7 +27,8 @@ import (
 	"chainmail/transport"
 )
 
-// Reporter reports for one member. It may be used from any goroutine.
+// Reporter answers questions about one member and its cluster: status, events, metrics and
+// listings of keys. It may be used from any goroutine.
 type Reporter struct {
 	Config
 	events       events
@@ -54,7 +55,8 @@ type Config struct {
 	TLS    *transport.TLS // nil: without TLS
 }
 
-// Member is what a Reporter needs from package member.
+// Member gives a Reporter requests to other members, and this member's view of their reachability
+// and of its own health. Package member implements it.
 type Member interface {
 	// RequestMember sends a request to the Reporter of another member.
 	RequestMember(ctx context.Context, member string, kind uint8, payload []byte) ([]byte, error)
@@ -69,7 +71,8 @@ type Member interface {
 	Counts() (now int, ever uint64)
 }
 
-// ShowLimits sets the limits that Metrics reports, by name.
+// ShowLimits sets the member's configured limits, by name, that are exported as metrics. It does
+// not enforce them.
 func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 
 // New returns a member's Reporter.
@@ -98,7 +101,8 @@ func (r *Reporter) request(ctx context.Context, member string, kind uint8, paylo
 	return r.Member.RequestMember(ctx, member, kind, payload)
 }
 
-// requestJSON is like request, and decodes the answer into out.
+// requestJSON sends a request to a member, which may be this one, and decodes its JSON answer into
+// out.
 func (r *Reporter) requestJSON(ctx context.Context, member string, kind uint8, payload []byte, out any) error {
 	b, err := r.request(ctx, member, kind, payload)
 	if err != nil {

@@ -14,9 +14,10 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// fetch returns the stamp and the pages of a key whose pages were missing from a listing. If the
-// replicas agreed on a stamp, fetch reads that copy from member. If stamp is "" or the copy has
-// changed since, it calls settle. If isBackup is set, the pages include the message pages.
+// fetch returns the committed stamp and pages of a listed key whose pages the members' answers did
+// not have. If the replicas agreed on a stamp, it reads that copy from the given member. If stamp
+// is "" or the copy has changed since, it asks the owner. With isBackup, it includes the pages
+// that store durable messages.
 func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 	isBackup bool, stamp, member string,
 ) (string, map[string][]byte, error) {
@@ -28,12 +29,12 @@ func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 	return r.settle(ctx, c, k, isBackup)
 }
 
-// settle returns the stamp and the pages of a key whose replicas disagree, usually because it is
-// being written. The pages are nil if the key has no state.
+// settle returns the committed stamp and pages of a key whose replicas disagree, usually because
+// it is being written. The pages are nil if the key has no state.
 //
-// settle asks the owner for the committed stamp, and fetches a copy with that stamp or a newer
-// one, see source. A newer one may not be committed yet, so the owner is then asked again. Within
-// an epoch, a commit implies all earlier ones.
+// It asks the owner for the committed stamp, and fetches a copy with that stamp or a newer one. A
+// newer one may not be committed yet, so the owner is then asked again. Within an epoch, a commit
+// implies all earlier ones.
 func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
 	committed, err := committedStamp(ctx, r.Engine, k)
 	for try := 0; err == nil && !committed.IsZero(); try++ {
@@ -69,14 +70,16 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBac
 	return "", nil, nil
 }
 
-// mayHaveExpired reports whether a state has expired on the clock of some member.
+// mayHaveExpired reports whether the TTL of the key with these pages has ended on the clock of
+// some member.
 func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
 	at := kinds.WallIn(pages[kinds.ExpiryPage])
 	return at != 0 && at <= c.now
 }
 
-// settleExpiry is like settle, but first has the owner delete the key if it has expired. Only the owner may
-// decide that. Otherwise a read could find a key that a list has omitted.
+// settleExpiry returns the committed stamp and pages of a key whose TTL may have ended. It first
+// has the owner delete the key if so. Only the owner may decide that. Otherwise a read could find
+// a key that a listing has omitted.
 func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
 	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
 	if err != nil || x.Code != core.CodeOK && x.Code != core.CodeApp {
@@ -85,10 +88,10 @@ func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key,
 	return r.settle(ctx, c, k, isBackup)
 }
 
-// source returns the member from which settle fetches a copy. That is the owner, unless it did not
-// answer the request for its copies. Calls may still reach such an owner through other members, but
-// requests for copies are not forwarded. In that case, source rotates through the replicas that
-// answered. They are a majority, so one of them has each committed state.
+// source returns the member from which to fetch a key whose replicas disagree. That is the owner,
+// unless it did not answer the request for its copies. Calls may still reach such an owner through
+// other members, but requests for copies are not forwarded. In that case, each try picks another
+// of the replicas that answered. They are a majority, so one of them has each committed state.
 func (c *listAttempt) source(k core.Key, owner string, try int) string {
 	answered := slices.DeleteFunc(slices.Concat(c.replicaSets(k)...), func(id string) bool { return c.answers[id] == nil })
 	if c.answers[owner] != nil || len(answered) == 0 {
@@ -134,7 +137,8 @@ func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, isB
 	}
 }
 
-// localCopy handles kindCopy. It returns one chunk of this member's copy of a key.
+// localCopy answers a member that fetches a key for a listing. It returns one chunk of this
+// member's copy of the key.
 func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
 	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
@@ -188,7 +192,8 @@ func (l *largeCopies) get(id largeCopy) []byte {
 	return l.of[id]
 }
 
-// keep caches a copy if more chunks remain to be sent, and removes it otherwise.
+// keep caches an encoded copy while another member has more chunks of it to fetch, and removes it
+// from the cache otherwise.
 func (l *largeCopies) keep(id largeCopy, all []byte, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -57,10 +57,12 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 	return out, err
 }
 
-// maxListedSources bounds a member's status, because the overview of a cluster has that of each member.
+// maxListedSources is the maximum number of handoff sources that a member's status lists for one
+// fill. It keeps the cluster overview small, which has the status of every member.
 const maxListedSources = 8
 
-// byRelevance orders sources: first those that are sending, the slowest first, then the stalled, then the finished.
+// byRelevance orders the sources of a handoff for display: first those that are sending, the
+// slowest first, then the stalled ones, then the finished ones.
 func byRelevance(a, b core.SourceProgress) int {
 	rank := func(s core.SourceProgress) int {
 		switch {

@@ -12,14 +12,16 @@ import (
 	"chainmail/internal/plural"
 )
 
-// ages records when this member first observed each current condition in the cluster (see
-// conditions). Each member uses its own clock, and clocks of different members are never compared.
+// ages tracks how long each condition that can block a change has lasted, such as a member being
+// down. It records when this member first observed it. Clocks of different members are never
+// compared.
 type ages struct {
 	mu    sync.Mutex
 	since map[string]time.Time
 }
 
-// update records the conditions of a new placement. Those that still hold keep their start times.
+// update records which conditions that can block a change hold in a new placement. Those that held
+// before keep their start times.
 func (a *ages) update(p *membership.Placement) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -42,7 +44,8 @@ func (a *ages) get() map[string]time.Duration {
 	return out
 }
 
-// Names of the conditions. Those that end in a space are followed by a member ID.
+// Names of the conditions that can block a change. Those that end in a space are followed by a
+// member ID.
 const (
 	leaderless  = "no leader"
 	paused      = "paused"
@@ -97,7 +100,8 @@ func (r *Reporter) view(p *membership.Placement, members []admin.MemberStatus) *
 	return v
 }
 
-// conditionAges returns how long this member has observed each current condition.
+// conditionAges returns how long this member has observed each condition that can block a change,
+// such as a member being down or Raft having no leader.
 func (r *Reporter) conditionAges() map[string]time.Duration {
 	out := r.ages.get()
 	if st := r.Log.Status(); st.LeaderID == "" {
@@ -137,8 +141,8 @@ func (v *view) waits() (out []admin.Wait) {
 	return out
 }
 
-// leaderWaits explains a missing Raft leader. It returns a Wait for each unreachable voter, or a
-// general one if all are reachable.
+// leaderWaits explains to an operator why there is no Raft leader. It returns one reason for each
+// unreachable voter, or a general one if all are reachable.
 func (v *view) leaderWaits() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if s.Voter && !v.members[s.ID].Reachable {
@@ -204,8 +208,9 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 
 const progressHint = "to see how far it is: cluster change status"
 
-// declareLostCommand returns the declare-lost command for all members that are down or refilling.
-// It has to name them all, because each may have the only copies of some keys.
+// declareLostCommand returns the command line with which an operator gives up the data of all
+// members that are down or refilling. It has to name them all, because each may have the only
+// copies of some keys.
 func (v *view) declareLostCommand() string {
 	out := "cluster operator declare-lost"
 	for _, m := range v.p.Members {
@@ -230,8 +235,8 @@ func pendingSources(f admin.Filling) (out []admin.FillSource) {
 	return out
 }
 
-// withRemovalHint appends to help the command that removes member id from the running change, if the
-// change could then continue without it.
+// withRemovalHint extends advice for an operator with the command that removes the given member,
+// if the running change could then continue without it.
 func (v *view) withRemovalHint(id, help string) string {
 	q := admin.ChangeRequest{Remove: []string{id}, Retarget: true}
 	plan, err := v.plan(q)
@@ -246,8 +251,8 @@ func (v *view) withRemovalHint(id, help string) string {
 	return help + "; or go on without it: cluster change apply --retarget --remove " + id
 }
 
-// promotionWaits returns a Wait for each member that has to be promoted to Raft voter before the
-// change ends.
+// promotionWaits explains to an operator which members have to be promoted to Raft voter before
+// the change ends.
 func (v *view) promotionWaits() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {

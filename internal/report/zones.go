@@ -11,7 +11,8 @@ import (
 	"chainmail/engine/core"
 )
 
-// ErrZoneCannotStop is wrapped by the result of CheckZoneStop if waiting does not help.
+// ErrZoneCannotStop means that the members of a zone may not stop together, and that waiting will
+// not change that. CheckZoneStop wraps it.
 var ErrZoneCannotStop = errors.New("the zone cannot be stopped as a whole")
 
 // CheckZoneStop returns nil if all members of a zone may stop together: no change is running, the other

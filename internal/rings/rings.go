@@ -15,8 +15,8 @@ var (
 	building sync.Mutex // many members may send the same new placement at once
 )
 
-// Get is like [ring.New], but caches the result: equal arguments yield the same ring as long as
-// that ring is still referenced.
+// Get returns the ring of the given members. It builds it with [ring.New] and caches it: equal
+// arguments yield the same ring as long as that ring is still referenced.
 func Get(p ring.Params, members []ring.Member) (*ring.Ring, error) {
 	key := cacheKey(p, members)
 	if r := lookup(key); r != nil { // fast path: do not wait while another ring is being built

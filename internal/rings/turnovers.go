@@ -23,12 +23,13 @@ type turnovers struct {
 	list []Turnover
 }
 
-// lastTurnovers caches the last result of Turnovers for each pair of replica counts. The
-// membership state machine needs the same result for every progress report of a step.
+// lastTurnovers caches how the latest step changes replica sets, for each pair of replica counts.
+// The membership state machine needs the same result for every progress report of a step.
 var lastTurnovers [ring.MaxReplicas + 1][ring.MaxReplicas + 1]atomic.Pointer[turnovers]
 
-// Turnovers returns what [ring.Moves] returns, without the ranges and without duplicates. The slice
-// is shared and must not be changed.
+// Turnovers returns how a step changes replica sets: each distinct new set, with the member that
+// joins it. Keys have n replicas on the base ring and m on the next. The slice is shared and must
+// not be changed.
 func Turnovers(base ring.Layout, n int, next ring.Layout, m int) []Turnover {
 	if (n == 1 || m == 1) && len(base.Kept)+len(next.Kept) > 0 { // depends on Kept, so it is not cached
 		return distinct(ring.Moves(base, n, next, m))

@@ -16,9 +16,9 @@ const (
 	putTimeout = 10 * time.Second
 )
 
-// Import stores all rows, several in parallel, and returns how many were acknowledged. It stops at
-// the first error. A put with an unknown outcome is repeated, which is safe because it writes the
-// same value.
+// Import writes each row to the kv actor with its key, several in parallel, and returns how many
+// were acknowledged. It stops at the first error. A put with an unknown outcome is repeated, which
+// is safe because it writes the same value.
 func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], progress func(n int)) (int, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -16,7 +16,7 @@ import (
 	"chainmail/engine/kinds"
 )
 
-// Row is one record of a file.
+// Row is a key and its value to import into a kv actor, with their line number in the file.
 type Row struct {
 	Line  int
 	Key   string
@@ -28,10 +28,10 @@ const (
 	byteOrderMark = "\ufeff"
 )
 
-// Read reads a whole CSV file. name is the file name for error messages, and key names the key
-// column. If any row is invalid, Read returns no rows, and an error that names the line. A file is
-// invalid if the key column is missing, a column occurs twice, or a record is not UTF-8 or has the
-// wrong number of fields. Keys must be unique, not empty and not too long.
+// Read reads a whole CSV file as rows to import. name is the file name for error messages, and key
+// names the key column. If any row is invalid, Read returns no rows, and an error that names the
+// line. A file is invalid if the key column is missing, a column occurs twice, or a record is not
+// UTF-8 or has the wrong number of fields. Keys must be unique, not empty and not too long.
 func Read(r io.Reader, name, key string) ([]Row, error) {
 	text := bufio.NewReader(r)
 	if b, _ := text.Peek(len(byteOrderMark)); string(b) == byteOrderMark {

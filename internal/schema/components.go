@@ -14,8 +14,8 @@ type Components struct {
 	names   map[reflect.Type]string
 }
 
-// NewComponents returns an empty Components. path is the prefix of references to them, for example
-// #/components/schemas/.
+// NewComponents returns an empty set of shared schemas for an OpenAPI document. path is the prefix
+// of references to them, for example #/components/schemas/.
 func NewComponents(path string) *Components {
 	return &Components{map[string]*Schema{}, path, map[reflect.Type]string{}}
 }

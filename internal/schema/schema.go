@@ -75,7 +75,7 @@ func (p Properties) MarshalJSON() ([]byte, error) {
 
 const defs = "#/$defs/"
 
-// Of returns the schema of a type.
+// Of returns the JSON Schema of a Go type, as encoding/json encodes it.
 func Of(t reflect.Type) *Schema {
 	w := walk{inside: map[reflect.Type]bool{}, defs: map[string]*Schema{}}
 	s := w.of(t)
@@ -85,7 +85,8 @@ func Of(t reflect.Type) *Schema {
 	return s
 }
 
-// walk holds the state of one call of Of.
+// walk is the traversal of a Go type that builds its JSON Schema. It detects recursive types and
+// collects their definitions.
 type walk struct {
 	inside map[reflect.Type]bool // enclosing named types; true if the type is recursive
 	defs   map[string]*Schema
@@ -112,8 +113,8 @@ func (w walk) of(t reflect.Type) *Schema {
 	return ref
 }
 
-// plain returns the schema of t itself, never a reference to t. It calls of for the types of
-// elements and fields.
+// plain returns the JSON Schema of t inline, never as a $ref. It gets the schemas of elements and
+// fields from the given function.
 func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 	if s := customSchema(t); s != nil {
 		return s

@@ -19,11 +19,13 @@ type Chain struct {
 	base *Chain // nil for a full snapshot
 }
 
-// Open opens a snapshot file and, recursively, its base files.
+// Open opens a snapshot file for reading and, if it is incremental, the earlier files that it is
+// based on.
 func Open(path string) (*Chain, error) { return open(path, "") }
 
-// open is like Open, but requires the snapshot to have the given ID, unless id is "". It checks
-// the ID before it opens the base, because a renamed file may name itself as its base.
+// open opens a snapshot file and its base files. The snapshot must have the given ID, unless that
+// is "". It checks the ID before it opens the base, because a renamed file may name itself as its
+// base.
 func open(path, id string) (*Chain, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -47,12 +49,13 @@ func open(path, id string) (*Chain, error) {
 	return c, nil
 }
 
-// Reads reports whether the chain includes a file with the given name, without directory.
+// Reads reports whether the snapshot or one of its base files has the given file name, without
+// directory.
 func (c *Chain) Reads(file string) bool {
 	return filepath.Base(c.path) == file || c.base != nil && c.base.Reads(file)
 }
 
-// Close closes the files.
+// Close closes the snapshot file and its base files.
 func (c *Chain) Close() {
 	c.file.Close()
 	if c.base != nil {
@@ -90,7 +93,8 @@ func (c *Chain) next() (string, Key, error) {
 	return c.part.Type, c.part.Keys[c.at-1], nil
 }
 
-// pagesFromBase looks up the pages of k in the base files.
+// pagesFromBase finds the pages of a key that an incremental snapshot omits as unchanged, in the
+// earlier snapshots that it is based on.
 func (c *Chain) pagesFromBase(typ string, k *Key) (map[string][]byte, error) {
 	for c.base != nil {
 		t, old, err := c.base.next()

@@ -14,7 +14,8 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// Part is a batch of keys of one actor type, sorted by key.
+// Part is a batch of keys of one actor type, sorted by key, that a snapshot file stores as one
+// block.
 type Part struct {
 	Type string
 	More bool // another part of the same type follows
@@ -29,7 +30,8 @@ type Key struct {
 	Pages map[string][]byte // nil: unchanged since the base snapshot
 }
 
-// Sum is a fingerprint of the pages of a key.
+// Sum is a fingerprint of the pages of a key, with which an incremental snapshot identifies a
+// state that has not changed.
 type Sum [16]byte
 
 // SumOf returns the fingerprint of pages.
@@ -90,7 +92,7 @@ func appendPages(dst []byte, pages map[string][]byte) []byte {
 	return dst
 }
 
-// ParsePart decodes what Append has encoded.
+// ParsePart decompresses and decodes a batch of a snapshot's keys that Part.Append has encoded.
 func ParsePart(b []byte) (*Part, error) {
 	packed := bytes.NewReader(b)
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), MaxPartBytes+1))

@@ -36,14 +36,16 @@ func First[T any](seq iter.Seq2[T, error]) (v T, err error) {
 	return v, err
 }
 
-// OffsetClock is a chainmail.Clock that is ahead of time.Now by its value.
+// OffsetClock simulates clock skew in tests. It is a chainmail.Clock that is ahead of time.Now by
+// this duration.
 type OffsetClock time.Duration
 
-// Now returns the time.
+// Now returns the current time plus the offset.
 func (c OffsetClock) Now() time.Time { return time.Now().Add(time.Duration(c)) }
 
-// TinyMemory is a chainmail.Config.Memory whose limit leaves room for only a few keys in the cache.
+// TinyMemory makes a member in a test cache only a few keys, by reporting a tiny memory limit. Use
+// it as chainmail.Config.Memory.
 type TinyMemory struct{}
 
-// Usage reports that none of the limit is used.
+// Usage reports a memory limit of 32 KiB, none of which is used.
 func (TinyMemory) Usage() (used, limit uint64) { return 0, 32 << 10 }

@@ -12,11 +12,12 @@ import (
 // Race reports whether the race detector is on.
 const Race = true
 
-// running serializes tests, because GOMAXPROCS is process-wide.
+// running serializes the tests that run in virtual time, because they change GOMAXPROCS, which is
+// process-wide.
 var running sync.Mutex
 
-// VirtualTime runs [synctest.Test] with GOMAXPROCS set to 1. In Go 1.26, the race detector crashes when
-// two timers of a bubble fire concurrently (golang/go#78156).
+// VirtualTime runs a test in virtual time, using [synctest.Test] with GOMAXPROCS set to 1. In Go
+// 1.26, the race detector crashes when two timers of a bubble fire concurrently (golang/go#78156).
 func VirtualTime(t *testing.T, f func(*testing.T)) {
 	running.Lock()
 	defer running.Unlock()

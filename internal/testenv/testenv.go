@@ -21,7 +21,8 @@ func SkipIfShort(t testing.TB) {
 	}
 }
 
-// SkipUnlessNightly skips a test that is too slow for the gate, needs root, or measures real time.
+// SkipUnlessNightly skips a test except in nightly and soak runs. Use it if the test is too slow
+// for the merge gate, needs root, or measures real time.
 func SkipUnlessNightly(t testing.TB) {
 	t.Helper()
 	if !Nightly {
@@ -61,8 +62,8 @@ func Seed(t testing.TB) uint64 {
 	return seed
 }
 
-// Program returns the path of a program that is not part of Go. A test that calls it belongs to the
-// nightly tier. See [MissingProgram] for a program that is not installed.
+// Program returns the path of an external program that a test needs. It skips the test except in
+// nightly and soak runs. See [MissingProgram] for a program that is not installed.
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	SkipUnlessNightly(t)

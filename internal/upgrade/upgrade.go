@@ -20,7 +20,8 @@ var Features = []string{
 // runs a lower one.
 const oldest = 1
 
-// Supported returns the cluster versions that this binary supports.
+// Supported returns the range of cluster versions that this binary supports. A cluster version
+// selects the features and formats that members may use during a rolling upgrade.
 func Supported() admin.Versions { return admin.Versions{Oldest: oldest, Newest: len(Features) - 1} }
 
 // Allows describes the features that a cluster version enables. It returns "" for a version that

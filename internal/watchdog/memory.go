@@ -22,8 +22,9 @@ const (
 	Scarce       // the member also stops fetching copies of the ranges that it gains
 )
 
-// thresholds holds the fraction of the limit at which each level is entered. A level is left when
-// usage falls more than hysteresis below that, which keeps the level from flapping.
+// thresholds holds the fraction of the memory limit at which each level of memory pressure is
+// entered. A level is left when usage falls more than hysteresis below that, which keeps the level
+// from flapping.
 var thresholds = [...]float64{Low: 0.90, Scarce: 0.95}
 
 const hysteresis = 0.05
@@ -77,10 +78,11 @@ type Gauge struct {
 	pause   int                   // minimum value of idle before the next forced collection
 }
 
-// Level returns the current level. It costs one atomic load.
+// Level returns the current level of memory pressure. It costs one atomic load.
 func (g *Gauge) Level() Level { return Level(g.level.Load()) }
 
-// Usage returns the latest sample. Its Used field is the minimum over the recent collections.
+// Usage returns the latest measurement of memory usage. Usage.Used is the minimum over the recent
+// garbage collections.
 func (g *Gauge) Usage() Usage {
 	if u := g.usage.Load(); u != nil {
 		return *u
@@ -88,7 +90,8 @@ func (g *Gauge) Usage() Usage {
 	return Usage{}
 }
 
-// Watch samples the memory usage until ctx ends. It calls changed after each change of the level.
+// Watch samples the memory usage until ctx ends. It calls the given function whenever the level of
+// memory pressure has changed.
 func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 	read := newReader()
 	if g.Source != nil {
@@ -116,7 +119,8 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 	}
 }
 
-// record stores the sample u and reports whether the level has changed.
+// record stores a measurement of memory usage, and reports whether the level of memory pressure
+// has changed.
 func (g *Gauge) record(u Usage) bool {
 	g.idle++
 	if old := g.Usage(); g.seen == 0 || u.Collections != old.Collections {
@@ -134,7 +138,8 @@ func (g *Gauge) record(u Usage) bool {
 	return next != now
 }
 
-// levelOf returns the new level, given the current level l and the used fraction of the limit.
+// levelOf returns the new level of memory pressure, given the current level l and the fraction of
+// the memory limit that is in use.
 func levelOf(l Level, fraction float64) Level {
 	for l < Scarce && fraction >= thresholds[l+1] {
 		l++
@@ -145,8 +150,9 @@ func levelOf(l Level, fraction float64) Level {
 	return l
 }
 
-// newReader returns a function that samples runtime/metrics. Used is the live heap after the last
-// collection, plus the runtime's non-heap memory that counts against the limit.
+// newReader returns a function that measures this process's memory usage with runtime/metrics: the
+// live heap after the last collection, plus the runtime's non-heap memory that counts against the
+// limit.
 func newReader() func() Usage {
 	limit := []metrics.Sample{{Name: "/gc/gomemlimit:bytes"}}
 	all := []metrics.Sample{{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"},

@@ -7,7 +7,8 @@ type Disk interface {
 	Write(file string, write func() error) error
 }
 
-// Watch tracks the running operations and the loops of one process.
+// Watch detects stalls in one process: it tracks how long each operation, such as a disk write,
+// has been running, and how long each event loop has made no progress.
 type Watch struct {
 	Disk Disk // wraps the writes of Write; may be nil; must be set before the first write
 
@@ -28,7 +29,8 @@ type loop struct {
 	age        int
 }
 
-// Begin records the beginning of an operation. The caller calls end when the operation has ended.
+// Begin starts to watch an operation that may hang. The argument describes it. The caller calls
+// the returned function when the operation has ended.
 func (w *Watch) Begin(what string) (end func()) {
 	if w == nil {
 		return func() {}
@@ -47,7 +49,8 @@ func (w *Watch) Begin(what string) (end func()) {
 	}
 }
 
-// Write calls write, which writes to the given file, and watches it. what describes the write.
+// Write runs a write to the given file, and watches it so that a hanging disk is detected. The
+// argument what describes the write.
 func (w *Watch) Write(file, what string, write func() error) error {
 	defer w.Begin(what)()
 	if w == nil || w.Disk == nil {
@@ -67,9 +70,10 @@ func (w *Watch) Loop(what string, iterations func() uint64) {
 	w.loops = append(w.loops, &loop{what: what, iterations: iterations, last: iterations()})
 }
 
-// Look adds one to the age of every running operation, and of every loop that has made no progress
-// since the last call. It returns the description and the age of the oldest of them, or "" and 0
-// if there is none. loop reports whether that is a loop, which may merely be short of CPU time.
+// Look finds the operation or loop that has been stalled longest, and returns its description and
+// its age, or "" and 0 if there is none. The age counts calls of Look since the operation began or
+// the loop made progress. The last result reports whether it is a loop, which may merely be short
+// of CPU time.
 func (w *Watch) Look() (what string, age int, loop bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

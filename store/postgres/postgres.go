@@ -4,7 +4,7 @@
 //	import _ "chainmail/store/postgres"
 //
 // Config.Store can then be chainmail.StorePostgres. Binaries without this import do not link the
-// database driver. Binaries that call command.Main already include it.
+// database driver. The cluster command includes it, but package command does not.
 package postgres
 
 import (

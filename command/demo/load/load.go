@@ -66,7 +66,8 @@ type Load struct {
 // between the two.
 type counter struct{ acked, tried atomic.Int64 }
 
-// row holds the acknowledged revision of a row, and a revision whose outcome is unknown (0: none).
+// row tracks the writes to one kv key of the test data, so that reads can be checked. Writes are
+// numbered; it holds the last acknowledged and attempted ones, and one with an unknown outcome.
 type row struct {
 	key            string
 	fields         map[string]string
@@ -116,7 +117,8 @@ func Start(cfg Config) *Load {
 	return l
 }
 
-// spread gives every worker a different first endpoint.
+// spread distributes the load over the members, by giving each worker's client the endpoints in a
+// rotated order.
 func (l *Load) spread(endpoints []string) {
 	for i, c := range l.clients {
 		k := i % len(endpoints)
@@ -232,7 +234,8 @@ func (l *Load) count(c *api.Client, k int) {
 	}
 }
 
-// revField is the field that writers add to a row.
+// revField is the JSON field in which writers store a row's revision, so that readers can detect
+// stale or lost writes.
 const revField = "_revision"
 
 func (l *Load) write(c *api.Client, k int) {
@@ -289,8 +292,8 @@ func (l *Load) read(c *api.Client, k int) {
 	}
 }
 
-// check returns what is wrong with a value, or "". before is the revision that was acknowledged
-// before the read began.
+// check verifies b, a value read for the row, and returns what is wrong with it, or "". Its
+// revision must be at least the one that was acknowledged before the read began.
 func (x *row) check(b []byte, before int64) string {
 	var got map[string]string
 	if err := json.Unmarshal(b, &got); err != nil {

@@ -12,7 +12,8 @@ type Window struct {
 	machine atomic.Int64   // nanoseconds: see Pauses
 }
 
-// Pauses holds percentiles, over all keys, of each key's maximum request latency.
+// Pauses summarizes how long callers had to wait: percentiles, over all keys, of each key's
+// maximum request latency.
 type Pauses struct {
 	P50 float64 `json:"p50"` // milliseconds
 	P99 float64 `json:"p99"`
@@ -23,15 +24,15 @@ type Pauses struct {
 	Machine float64 `json:"machine"`
 }
 
-// Open starts a measurement window. It covers the requests that begin or end between Open and
-// Shut.
+// Open starts measuring request latencies in a new window. It covers the requests that begin or
+// end before Shut is called.
 func (l *Load) Open() *Window {
 	w := &Window{longest: make([]atomic.Int64, len(l.counters)+len(l.rows))}
 	l.window.Store(w)
 	return w
 }
 
-// Shut ends the open window.
+// Shut ends the latency measurement that Open has started.
 func (l *Load) Shut() { l.window.Store(nil) }
 
 // note records the latency d of a request for key k, both in the window in which it began and in

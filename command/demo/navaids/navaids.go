@@ -6,7 +6,8 @@ package navaids
 
 import _ "embed"
 
-// CSV is the content of a CSV file with a header. The column id is unique.
+// CSV is the sample data, one radio navigation aid per row, with a header. The column "id" is
+// unique.
 //
 //go:embed navaids.csv
 var CSV []byte

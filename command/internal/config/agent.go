@@ -97,8 +97,8 @@ func (f *File) httpHost() string {
 	return "127.0.0.1"
 }
 
-// bindHost returns bind_addr or its default. That is all addresses if TLS is set up or explicitly
-// switched off, and loopback otherwise.
+// bindHost returns the host that the member listens on: bind_addr, or its default. The default is
+// all addresses if TLS is set up or explicitly switched off, and loopback otherwise.
 func (f *File) bindHost() string {
 	switch {
 	case f.BindAddr != "":
@@ -157,7 +157,8 @@ func (f *File) check(a Agent) error {
 	return f.checkAddresses()
 }
 
-// zeroLimit returns the key of a limit that is 0, or "". A Node would silently use its default.
+// zeroLimit returns the name of the first setting in the block "limits" that is 0, or "". Such a
+// setting is rejected, because a Node would silently use its default instead.
 func zeroLimit(l chainmail.Limits) string {
 	keys := []string{"queued_messages", "queued_bytes", "mailbox", "pending_per_address", "activation_rate",
 		"client_connections", "client_calls", "client_bytes"}
@@ -201,7 +202,8 @@ func (f *File) checkAddresses() error {
 	return nil
 }
 
-// parser parses values and keeps the first error.
+// parser parses the durations, sizes and other text settings of a configuration. It keeps the
+// first error, so that the caller checks only once.
 type parser struct{ err error }
 
 func (p *parser) duration(key, text string) time.Duration {

@@ -37,7 +37,7 @@ type File struct {
 	Limits     *Limits     `hcl:"limits,block"`
 }
 
-// Ports are the two ports of an agent. 0 selects a free port.
+// Ports are the ports of an agent's HTTP API and of its cluster traffic. 0 selects a free port.
 type Ports struct {
 	HTTP    int `hcl:"http,optional"`
 	Cluster int `hcl:"cluster,optional"`
@@ -56,7 +56,7 @@ type Raft struct {
 	PerformanceMultiplier float64  `hcl:"performance_multiplier,optional"`
 }
 
-// Ring configures the ring of a new cluster.
+// Ring configures the default number of replicas of a new cluster.
 type Ring struct {
 	Replicas int `hcl:"replicas,optional"`
 }
@@ -82,7 +82,7 @@ type Store struct {
 	DSN     string `hcl:"dsn,optional"`
 }
 
-// TLS configures certificates.
+// TLS configures the member's certificate, the CA, and how the certificates of peers are checked.
 type TLS struct {
 	Mode        string `hcl:"mode,optional"`
 	CAFile      string `hcl:"ca_file,optional"`

@@ -8,7 +8,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// CLI is what a subcommand needs from package command.
+// CLI lets an optional subcommand print results, messages and usage errors as the built-in
+// commands do.
 type CLI interface {
 	// Stderr returns the stream for messages, and whether it is a terminal.
 	Stderr() (w io.Writer, isTerminal bool)

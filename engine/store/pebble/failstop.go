@@ -8,9 +8,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStopFS is the file system that Pebble sees. If Pebble meets an error while it rotates its WAL, it ends
-// the process with a fatal error of the runtime, which nothing can recover. So errors go to fail instead,
-// and Pebble gets only those of tables, which it handles.
+// failStopFS wraps Pebble's file system so that a write error fails the store instead of crashing
+// the process. If Pebble meets an error while it rotates its WAL, it ends the process with a fatal
+// error of the runtime, which nothing can recover. So errors are reported to the Backend instead,
+// and Pebble gets only those of SSTables, which it handles.
 //
 // After the first error no file changes any more, as after a crash. Whatever Pebble reports from then on is
 // meaningless, so its callers must check Err.
@@ -20,7 +21,8 @@ type failStopFS struct {
 	err  atomic.Pointer[error]
 }
 
-// Err returns the first error.
+// Err returns the first error of an operation that changed a file, or nil. That error may have
+// been hidden from Pebble.
 func (f *failStopFS) Err() error {
 	if err := f.err.Load(); err != nil {
 		return *err
@@ -28,8 +30,8 @@ func (f *failStopFS) Err() error {
 	return nil
 }
 
-// change calls op, which changes the named file, unless there was an error before. It returns the error that
-// Pebble may see.
+// change runs op, which modifies the named file, and fails the store if op fails. After any
+// earlier error, it skips op. It hides errors from Pebble unless the file is an SSTable.
 func (f *failStopFS) change(name string, op func() error) error {
 	if f.Err() == nil {
 		if err := op(); err != nil {
@@ -43,7 +45,8 @@ func (f *failStopFS) change(name string, op func() error) error {
 	return nil
 }
 
-// create is change for an operation that opens a file. After an error, it opens one in memory instead.
+// create runs op to open a file for writing, and handles errors as the change method does. If an
+// error is hidden from Pebble, create returns a dummy file in memory.
 func (f *failStopFS) create(name string, op func() (vfs.File, error)) (vfs.File, error) {
 	var file vfs.File
 	err := f.change(name, func() error {
@@ -82,7 +85,8 @@ func (f *failStopFS) Rename(old, name string) error {
 	return f.change(name, func() error { return f.FS.Rename(old, name) })
 }
 
-// Remove leaves its errors to Pebble, which tolerates them.
+// Remove deletes a file, unless the store has failed. It returns its errors to Pebble, which
+// tolerates them.
 func (f *failStopFS) Remove(name string) error {
 	if f.Err() != nil {
 		return nil
@@ -90,7 +94,8 @@ func (f *failStopFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// failStopFile is a file or a directory that Pebble changes.
+// failStopFile wraps an open file or directory, so that its write and sync errors fail the store
+// instead of crashing Pebble.
 type failStopFile struct {
 	vfs.File
 	fs   *failStopFS

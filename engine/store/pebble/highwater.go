@@ -16,14 +16,16 @@ import (
 	"chainmail/engine/store"
 )
 
-// highWaterFile has the number of the latest write (8 bytes), 1 if a corrupt block was found or else 0
-// (1 byte), and the CRC-32 of both (4 bytes). It is the first file of a new directory.
+// Name and size of the file with which lost writes are detected. It has the number of the latest
+// write (8 bytes), 1 if a corrupt block was found or else 0 (1 byte), and the CRC-32 of both (4
+// bytes). It is the first file of a new directory.
 const (
 	highWaterFile  = "HIGH-WATER"
 	highWaterBytes = 13
 )
 
-// highWater detects writes that the database has lost. See the package comment.
+// highWater detects writes that the database has lost, by keeping the number of the latest write
+// in a separate file. See the package comment.
 type highWater struct {
 	file vfs.File
 
@@ -34,7 +36,8 @@ type highWater struct {
 	open    bool // the database has been opened for writing, so that file may be changed
 }
 
-// openHighWater opens the file in dir. It creates both if there is no database yet.
+// openHighWater opens the file in dir that records the number of the latest write. It creates the
+// directory and the file if there is no database yet.
 func openHighWater(files vfs.FS, dir string) (*highWater, error) {
 	names, err := files.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +61,8 @@ func openHighWater(files vfs.FS, dir string) (*highWater, error) {
 	return &highWater{file: file}, nil
 }
 
-// createHighWater creates the file under another name first, so that it is never incomplete.
+// createHighWater creates dir and, in it, the file that records the number of the latest write. It
+// writes the file under another name first, so that it is never incomplete.
 func createHighWater(files vfs.FS, dir string) error {
 	if err := files.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -100,7 +104,8 @@ func (h *highWater) read() error {
 	return nil
 }
 
-// write writes the file without syncing it. The caller holds mu.
+// write writes the number of the latest write and the damage flag to the high-water file, without
+// syncing it. The caller holds mu.
 func (h *highWater) write() error {
 	b := append(binary.BigEndian.AppendUint64(make([]byte, 0, highWaterBytes), h.latest), 0)
 	if h.damaged {
@@ -110,7 +115,8 @@ func (h *highWater) write() error {
 	return err
 }
 
-// isSet reports whether a write has been acknowledged. Otherwise the database may not exist yet.
+// isSet reports whether the high-water file records at least one write. Otherwise the database may
+// not exist yet.
 func (h *highWater) isSet() bool { return h.latest > 0 }
 
 // check returns store.ErrDamaged if db lacks a write.
@@ -127,14 +133,16 @@ func (h *highWater) check(db *pebble.DB) error {
 	return nil
 }
 
-// allowChanges is called before the database is opened for writing.
+// allowChanges permits updates of the high-water file, which must stay untouched while the
+// database is verified. It is called before the database is opened for writing.
 func (h *highWater) allowChanges() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.open = true
 }
 
-// catchUp continues the numbers of db, which may have a write that was not acknowledged.
+// catchUp raises the high-water mark to the latest write in db, so that no write number is used
+// twice. After a crash, db may be ahead of the file.
 func (h *highWater) catchUp(db *pebble.DB) error {
 	c, err := readWriteCount(db)
 	h.mu.Lock()
@@ -143,7 +151,8 @@ func (h *highWater) catchUp(db *pebble.DB) error {
 	return err
 }
 
-// addTo makes batch the next write, and returns its number.
+// addTo gives batch the next write number, and returns that number. The batch stores it in the
+// database's count of writes, so that a lost write can be detected.
 func (h *highWater) addTo(batch *pebble.Batch) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -151,7 +160,8 @@ func (h *highWater) addTo(batch *pebble.Batch) uint64 {
 	return h.latest + 1
 }
 
-// raise records that a write is durable. It syncs the file only for the first write of a process.
+// raise advances the high-water mark to the number of a write that has become durable. It syncs
+// the file only for the first write of a process.
 func (h *highWater) raise(number uint64) error {
 	h.mu.Lock()
 	h.latest = number
@@ -163,7 +173,7 @@ func (h *highWater) raise(number uint64) error {
 	return err
 }
 
-// sync makes the file durable if it has changed.
+// sync makes the high-water file durable if it has changed.
 func (h *highWater) sync() error {
 	h.mu.Lock()
 	changed := h.open && h.synced != h.latest
@@ -175,7 +185,8 @@ func (h *highWater) sync() error {
 	return h.file.SyncData()
 }
 
-// setDamaged records that a block is corrupt. If that fails, the next process finds the block again.
+// setDamaged records in the high-water file that the database has a corrupt block, so that it is
+// not opened again. If that fails, the next process finds the block again.
 func (h *highWater) setDamaged() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -191,7 +202,8 @@ func (h *highWater) close() error { return errors.Join(h.sync(), h.file.Close())
 // writeCountKey is the key of the record that counts the writes. No key of package store begins with 255.
 var writeCountKey = []byte("\xffwrites")
 
-// writeCount describes a set of writes. It implements pebble.ValueMerger.
+// writeCount holds how many writes the database has, and the highest write number among them. If
+// the two differ, a write was lost. It implements pebble.ValueMerger.
 type writeCount struct {
 	count  uint64
 	latest uint64 // highest number

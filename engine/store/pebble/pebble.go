@@ -27,7 +27,8 @@ type Config struct {
 	FS          vfs.FS // nil: the file system of the operating system
 }
 
-// Backend implements store.Backend.
+// Backend stores the records of one member in a Pebble database on the local disk, as a
+// store.Backend. It runs these goroutines:
 //
 //	goroutine   started by  ended by                 waited for by
 //	maintain    Open        Close, or a failure      Close
@@ -151,7 +152,8 @@ func (b *Backend) options() *pebble.Options {
 	return o
 }
 
-// backgroundError handles the failure of a flush or a compaction, which Pebble would repeat forever.
+// backgroundError fails the store after a failed flush or compaction, which Pebble would otherwise
+// repeat forever.
 func (b *Backend) backgroundError(err error) {
 	if pebble.IsCorruptionError(err) {
 		b.corrupt(err)
@@ -160,13 +162,15 @@ func (b *Backend) backgroundError(err error) {
 	}
 }
 
-// corrupt handles a corrupt block.
+// corrupt fails the store because Pebble has found a corrupt block. It also records the damage on
+// disk, so that the directory is not opened again.
 func (b *Backend) corrupt(err error) {
 	b.mark.setDamaged()
 	b.fail(fmt.Errorf("%w: %w", store.ErrDamaged, err))
 }
 
-// logger passes Pebble's log on.
+// logger forwards Pebble's log messages to the member's logger, and turns its fatal errors into a
+// failure of the store.
 type logger struct{ b *Backend }
 
 func (l logger) Infof(format string, args ...any) {
@@ -177,7 +181,8 @@ func (l logger) Errorf(format string, args ...any) {
 	l.b.cfg.Logger.Warn("pebble reports an error", "error", fmt.Sprintf(format, args...))
 }
 
-// Fatalf must not return, because Pebble would continue as if the operation had succeeded.
+// Fatalf fails the store after a fatal error of Pebble, and blocks forever. If it returned, Pebble
+// would continue as if the operation had succeeded.
 func (l logger) Fatalf(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
 	for _, arg := range args {
@@ -189,7 +194,8 @@ func (l logger) Fatalf(format string, args ...any) {
 	select {}
 }
 
-// enter begins an operation, which must end with users.Done unless enter returns an error.
+// enter registers a use of the database, so that Close waits for it. It returns an error if the
+// Backend is closed or has failed. Otherwise the caller must call b.users.Done.
 func (b *Backend) enter() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -201,8 +207,9 @@ func (b *Backend) enter() error {
 	return err
 }
 
-// run calls f on another goroutine, because Pebble may block or panic after a failure. It returns when f
-// does, when ctx ends, or when the Backend fails.
+// run calls f, a Pebble operation, on another goroutine. This protects the caller, because Pebble
+// may block or panic after a failure. run returns when f does, when ctx ends, or when the Backend
+// fails.
 func (b *Backend) run(ctx context.Context, f func() error) error {
 	if err := b.enter(); err != nil {
 		return err
@@ -237,7 +244,7 @@ func recovered(f func() error) (err error) {
 	return f()
 }
 
-// Get implements store.Backend.
+// Get returns the value of a key, or nil if there is none.
 func (b *Backend) Get(key []byte) (value []byte, err error) {
 	// Unlike DB.Get, an iterator can use the Bloom filters of the last level. Misses must be fast,
 	// because each write to a new key begins with one.
@@ -249,7 +256,8 @@ func (b *Backend) Get(key []byte) (value []byte, err error) {
 	return value, err
 }
 
-// Scan implements store.Backend.
+// Scan calls visit for the records in the key range [from, to), in order, until visit returns
+// false.
 func (b *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	return b.iterate(&pebble.IterOptions{LowerBound: from, UpperBound: to}, func(it *pebble.Iterator) {
 		for it.First(); it.Valid(); it.Next() {
@@ -260,8 +268,8 @@ func (b *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 	})
 }
 
-// iterate calls use with an iterator. An iterator that fails just appears to end, and only its Close
-// returns the error.
+// iterate opens a Pebble iterator, passes it to the given function, and returns any read error. An
+// iterator that fails just appears to end, and only its Close returns the error.
 func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) error {
 	if err := b.enter(); err != nil {
 		return err
@@ -279,7 +287,8 @@ func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) err
 	return err
 }
 
-// Write implements store.Backend.
+// Write applies a batch atomically, and waits until it is synced to disk. After a failed write,
+// all later reads and writes fail too.
 func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 	if err := b.enter(); err != nil {
 		return err
@@ -334,7 +343,8 @@ func (b *Backend) maintain() {
 	}
 }
 
-// isTrimDue reports whether there have been enough operations since it last returned true.
+// isTrimDue reports whether it is time to return the free memory of the C heap to the operating
+// system. That is due after every few hundred database operations.
 func (b *Backend) isTrimDue() bool {
 	const operationsPerTrim = 256
 	b.mu.Lock()
@@ -346,7 +356,8 @@ func (b *Backend) isTrimDue() bool {
 	return due
 }
 
-// Usage implements store.Backend.
+// Usage returns the database's size on disk, its compaction backlog and the hits and misses of its
+// block cache.
 func (b *Backend) Usage() store.Usage {
 	if b.enter() != nil {
 		return store.Usage{}
@@ -360,7 +371,8 @@ func (b *Backend) Usage() store.Usage {
 	}
 }
 
-// Space implements store.Backend.
+// Space returns the free, total and reserved bytes of the database's file system, or zeros if they
+// cannot be measured.
 func (b *Backend) Space() store.Space {
 	space, err := b.cfg.FS.GetDiskUsage(b.cfg.Dir)
 	if err != nil {
@@ -369,7 +381,8 @@ func (b *Backend) Space() store.Space {
 	return store.Space{FreeBytes: space.AvailBytes, CapacityBytes: space.TotalBytes, ReserveBytes: b.reserve}
 }
 
-// Explain implements store.Backend.
+// Explain adds to an error the operation that has failed, the directory and member that it is
+// about, and what the operator should do next.
 func (b *Backend) Explain(verb string, err error) error {
 	next := ""
 	switch {
@@ -394,8 +407,8 @@ func (b *Backend) Explain(verb string, err error) error {
 	return fmt.Errorf("%s store %s of member %s: %w%s", verb, b.cfg.Dir, b.cfg.Member, err, next)
 }
 
-// Archive implements store.Backend. It appends ".old" to the name of the directory, and replaces an
-// older archive.
+// Archive closes the database and sets it aside for inspection, so that the next Open creates an
+// empty one. It appends ".old" to the name of the directory, and replaces an older archive.
 func (b *Backend) Archive(context.Context) error {
 	files, old := b.cfg.FS, b.cfg.Dir+".old"
 	if err := errors.Join(b.Close(), files.RemoveAll(old)); err != nil {
@@ -407,7 +420,8 @@ func (b *Backend) Archive(context.Context) error {
 	return syncDir(files, files.PathDir(old))
 }
 
-// Close implements store.Backend. After a failure it returns no error, because that was reported before.
+// Close waits for running operations and closes the database. After a failure it returns no error,
+// because that was reported before.
 func (b *Backend) Close() error {
 	b.mu.Lock()
 	again := b.closed

@@ -17,12 +17,14 @@ type reclaimer struct {
 	peak    int64 // highest value of live since the last compaction began; used only by start
 }
 
-// minGarbageBytes is the garbage that is not worth a compaction.
+// minGarbageBytes is the minimum amount of deleted data for which a compaction is started to free
+// disk space.
 const minGarbageBytes = 256 << 10
 
-// start reports whether the caller should run reclaim: the live data has shrunk by a sixth since its
-// peak. So each deleted byte causes the rewriting of at most five others. On a full disk it starts
-// earlier, once an eighth of the reserve has been deleted.
+// start reports whether enough data was deleted that the caller should now compact the database to
+// free disk space. That is the case once the live data has shrunk by a sixth since its peak, so
+// each deleted byte causes the rewriting of at most five others. On a full disk, an eighth of the
+// reserved space is enough.
 func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	if r.peak == 0 {
 		// The peak before this start is unknown. Estimate it as 80% of the tables, so that old garbage is reclaimed.
@@ -40,8 +42,9 @@ func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	return true
 }
 
-// reclaim compacts the whole database, in parts of about partBytes, because each part needs that much
-// free space. Pebble reports a failure to the event listener.
+// reclaim frees the disk space of deleted records by compacting the whole database. It works in
+// parts of about partBytes, because each part needs that much free space. Pebble reports a failure
+// to the event listener.
 func (r *reclaimer) reclaim(ctx context.Context, db *pebble.DB, partBytes uint64) {
 	defer r.running.Store(false)
 	levels, err := db.SSTables()

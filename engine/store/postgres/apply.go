@@ -12,11 +12,12 @@ import (
 	"chainmail/engine/store"
 )
 
-// maxChunk is the maximum number of bytes of values in one statement. The server accepts messages of
-// less than 1 GiB.
+// maxChunk is the maximum total size, in bytes, of the record values that one SQL statement
+// writes. Larger batches are split, because the server accepts messages of less than 1 GiB.
 const maxChunk = 32 << 20
 
-// changes has what one Write does, in columns. No key occurs twice.
+// changes holds the deletes and sets of one batch, as arrays to pass to SQL statements. No key
+// occurs twice.
 type changes struct {
 	deleted [][]byte
 	chunks  []chunk
@@ -27,7 +28,8 @@ type chunk struct {
 	bytes        int
 }
 
-// fold keeps the last change of each key.
+// fold converts the operations of a batch to arrays for SQL statements. It keeps only the last
+// operation on each key.
 func fold(ops []store.Op) (c changes) {
 	seen := make(map[string]bool, len(ops))
 	for _, op := range slices.Backward(ops) {
@@ -47,14 +49,15 @@ func fold(ops []store.Op) (c changes) {
 	return c
 }
 
-// Write implements store.Backend.
+// Write applies a batch in one transaction. It retries after transient errors, for up to
+// Config.RetryTimeout.
 func (s *Backend) Write(ctx context.Context, b *store.Batch) error {
 	all := fold(b.Ops)
 	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error { return s.apply(ctx, c, all) })
 }
 
-// apply makes one attempt. Only a commit has an effect, because the connection is closed after any
-// error.
+// apply makes one attempt to write a batch in a transaction. A failed attempt leaves nothing half
+// done, because the connection is closed after any error.
 func (s *Backend) apply(ctx context.Context, c *pgx.Conn, all changes) error {
 	held, added := false, int64(0)
 	q := &pgx.Batch{}
@@ -96,8 +99,9 @@ func (s *Backend) apply(ctx context.Context, c *pgx.Conn, all changes) error {
 	return nil
 }
 
-// fenced handles a write that did not find the expected row in writer. It returns nil if the commit of
-// an earlier attempt has succeeded.
+// fenced finds out why a write failed its fencing check against the table "writer". It returns nil
+// if an earlier attempt of the same write has committed, and an error if another process has taken
+// over or the database has lost writes.
 func (s *Backend) fenced(ctx context.Context, c *pgx.Conn) error {
 	if _, err := c.Exec(ctx, "ROLLBACK"); err != nil {
 		return err
@@ -115,8 +119,9 @@ func (s *Backend) fenced(ctx context.Context, c *pgx.Conn) error {
 	return nil
 }
 
-// checkWriter returns an error unless the row of writer shows that this process is the last one that
-// has opened the schema, and that the schema has at least the given number of transactions.
+// checkWriter returns an error if another process has opened the schema since this one did, or if
+// the database has lost writes and has fewer than minApplied transactions. row is the only row of
+// the table "writer".
 func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 	var session, applied int64
 	switch err := row.Scan(&session, &applied); {
@@ -133,7 +138,7 @@ func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 	return nil
 }
 
-// Get implements store.Backend.
+// Get returns the value of a key, or nil if there is none.
 func (s *Backend) Get(key []byte) ([]byte, error) {
 	found, err := s.read(key, append(slices.Clone(key), 0), 1)
 	if len(found) == 0 {
@@ -142,13 +147,14 @@ func (s *Backend) Get(key []byte) ([]byte, error) {
 	return found[0].Value, err
 }
 
-// Scan implements store.Backend.
+// Scan calls visit for the records in the key range [from, to), in order, until visit returns
+// false.
 func (s *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	return store.ScanInParts(from, visit, func(from []byte, limit int) ([]store.Op, error) { return s.read(from, to, limit) })
 }
 
-// read returns the first limit records of a range. It checks the row in writer too, because the database
-// may have failed over to a standby that lacks records.
+// read returns up to limit records from the key range [from, to). It also checks that no write is
+// missing, because the database may have failed over to a standby that lacks records.
 func (s *Backend) read(from, to []byte, limit int) (found []store.Op, err error) {
 	applied := s.applied.Load()
 	err = s.do(s.cfg.Lifetime, s.readers, func(ctx context.Context, c *pgx.Conn) error {

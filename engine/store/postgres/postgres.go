@@ -27,7 +27,8 @@ type Config struct {
 	Logger   hclog.Logger
 }
 
-// Backend is the store.Backend of one member. It connects when it needs to, and again after an error.
+// Backend stores the records of one member in a PostgreSQL schema, as a store.Backend. It connects
+// when it needs to, and again after an error.
 type Backend struct {
 	cfg  Config
 	log  hclog.Logger
@@ -107,7 +108,8 @@ func (s *Backend) create(ctx context.Context, c *pgx.Conn) error {
 	})
 }
 
-// takeOver checks that no record is missing, and makes this process the writer.
+// takeOver makes this process the only one that may write the schema, which fences off earlier
+// ones. It also checks that no record is missing.
 func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 	return pgx.BeginTxFunc(ctx, c, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, s.sql.unhurried); err != nil {
@@ -127,8 +129,8 @@ func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 	})
 }
 
-// Archive implements store.Backend. It renames the table records to old_records, and drops an older
-// table with that name.
+// Archive sets the records aside for inspection, leaves the store empty, and closes it. It renames
+// the table "records" to "old_records", and drops an older table with that name.
 func (s *Backend) Archive(ctx context.Context) error {
 	err := s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
 		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
@@ -143,10 +145,10 @@ func (s *Backend) Archive(ctx context.Context) error {
 	return errors.Join(err, s.Close())
 }
 
-// Usage implements store.Backend.
+// Usage reports how many attempts to reach the database were retried. Its other fields are zero.
 func (s *Backend) Usage() store.Usage { return store.Usage{Retries: s.retries.Load()} }
 
-// Space implements store.Backend. The server does not tell its free space.
+// Space returns zeros, because the server does not report its free disk space.
 func (s *Backend) Space() store.Space { return store.Space{} }
 
 // Close ends running calls and closes the connections.

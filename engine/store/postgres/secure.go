@@ -19,8 +19,8 @@ func Check(dsn string) error {
 	return err
 }
 
-// parse reads a DSN. Connections to another machine need an sslmode. If it is not verify-full, the
-// log has a warning.
+// parse parses a DSN and checks that it is secure. For a server on another machine, it refuses a
+// DSN that leaves TLS optional, and logs a warning unless sslmode is verify-full.
 func parse(dsn string, log hclog.Logger) (*pgx.ConnConfig, error) {
 	if err := ambiguous(dsn); err != nil {
 		return nil, err
@@ -49,8 +49,8 @@ var (
 	hasPassword = regexp.MustCompile(`(?is)password|:.*@`)
 )
 
-// ambiguous returns an error if pgx would take a part of the password for a host, a database or
-// another setting. Errors and the log name those.
+// ambiguous rejects a DSN in which pgx would take a part of the password for a host, a database or
+// another setting. That part could otherwise leak into errors and the log.
 func ambiguous(dsn string) error {
 	switch {
 	case hasScheme.MatchString(dsn) && !isURL.MatchString(dsn):

@@ -36,7 +36,8 @@ func newPool(size int) pool {
 	return p
 }
 
-// do runs f with a connection of p, and repeats it after errors that may pass.
+// do runs f with a connection from the pool p. It retries after transient errors, with backoff,
+// for up to Config.RetryTimeout.
 func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.Conn) error) error {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
@@ -80,7 +81,8 @@ func (s *Backend) do(ctx context.Context, p pool, f func(context.Context, *pgx.C
 	}
 }
 
-// attempt runs f once. It first connects if *conn is nil, and takes the schema's lock if locks is true.
+// attempt runs f once on *conn, with a timeout, and closes the connection after an error. If *conn
+// is nil, it first connects, and takes the schema's lock if the argument locks is true.
 func (s *Backend) attempt(ctx context.Context, conn **pgx.Conn, locks bool, f func(context.Context, *pgx.Conn) error) (err error) {
 	ctx, done := context.WithTimeout(ctx, s.cfg.Attempt)
 	defer done()
@@ -121,7 +123,8 @@ func (s *Backend) connect(ctx context.Context, locks bool) (*pgx.Conn, error) {
 	return conn, err
 }
 
-// lock takes the schema's lock, and makes sure that the commits of conn are durable.
+// lock takes the advisory lock that keeps other processes from writing the schema. It also makes
+// sure that the commits of conn are durable.
 func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	var locked, standby, lax, unsynced bool
 	if err := conn.QueryRow(ctx, s.sql.session, lockOf(s.cfg.Schema)).Scan(&locked, &standby, &lax, &unsynced); err != nil {
@@ -142,7 +145,7 @@ func (s *Backend) lock(ctx context.Context, conn *pgx.Conn) (err error) {
 	return err
 }
 
-// passes reports whether the same attempt may succeed later.
+// passes reports whether a database error is transient, so that a retry may succeed.
 func passes(err error) bool {
 	for _, never := range []error{store.ErrForeign, store.ErrDamaged, errFenced} {
 		if errors.Is(err, never) {
@@ -165,7 +168,8 @@ func passes(err error) bool {
 	return pg.Code == "25006" // read only: a standby that is about to take over
 }
 
-// classOf returns the store's error for a database error that has not passed in time.
+// classOf maps a transient database error that has outlasted all retries to an error of package
+// store: ErrInUse, ErrNoSpace or ErrUnreachable.
 func classOf(err error) error {
 	var pg *pgconn.PgError
 	switch {
@@ -177,7 +181,8 @@ func classOf(err error) error {
 	return store.ErrUnreachable
 }
 
-// Explain implements store.Backend.
+// Explain adds to an error the operation that has failed, the schema, database and member that it
+// is about, and what the operator should do next.
 func (s *Backend) Explain(what string, err error) error {
 	next := ""
 	var pg *pgconn.PgError

@@ -37,12 +37,14 @@ type statements struct {
 	state, fence, remove, put, finish, scan                     string
 }
 
-// relations counts the schemas with a name, their tables named writer and all their relations.
+// relations is the query that tells whether a schema is missing, empty, a store or used for
+// something else. It counts the schemas with a name, their tables named "writer" and all their
+// relations.
 const relations = `SELECT count(DISTINCT n.oid), count(c.oid) FILTER (WHERE c.relname = 'writer'), count(c.oid)
 FROM pg_namespace n LEFT JOIN pg_class c ON n.oid = c.relnamespace WHERE n.nspname = $1`
 
-// sessionSettings is executed on each new connection, because PgBouncer refuses these settings as
-// connection parameters.
+// sessionSettings is the SQL that configures each new connection. It is a statement because
+// PgBouncer refuses these settings as connection parameters.
 //   - The timeout and the keepalives make the server release the advisory lock of a dead member.
 //   - Cached plans are disabled. A plan made for a small table would keep scanning the whole table
 //     after it has grown.

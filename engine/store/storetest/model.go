@@ -13,7 +13,8 @@ import (
 	"chainmail/engine/store"
 )
 
-// Model is what a store must hold. It is a plain map, so that it is easy to verify.
+// Model holds the copies that a store under test is expected to have. It is a plain map, so that
+// it is easy to verify.
 type Model map[core.Key]core.StoredCopy
 
 func summaryOf(c core.StoredCopy) core.Summary {
@@ -45,7 +46,8 @@ func (m Model) Put(c core.StoredCopy) core.Put {
 	return p
 }
 
-// RandomPuts makes one to four random changes of the model, and returns them. round must increase.
+// RandomPuts makes one to four random changes to the model, and returns the puts that make the
+// same changes to a store. The argument round must increase with each call.
 func (m Model) RandomPuts(r *rand.Rand, round uint64) (puts []core.Put) {
 	for n := range 1 + r.Uint64N(4) {
 		// Names that are prefixes of each other, and types that run into names, must not be mixed up.
@@ -111,7 +113,8 @@ func (m Model) Diff(s *store.Store) error {
 	return nil
 }
 
-// diffIndex compares a whole index, and a range in its middle. The store must have one shard.
+// diffIndex returns an error unless a scan of the store's index x finds the expected positions. It
+// scans the whole index, and then a range in its middle. The store must have one shard.
 func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) error {
 	from, to := core.Position{}, uint64(math.MaxUint64)
 	for range 2 {
@@ -143,7 +146,7 @@ func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) err
 	return nil
 }
 
-// Epoch returns an epoch of member a.
+// Epoch returns an epoch for tests, with placement version v, number n and the member "a".
 func Epoch(v, n uint64) core.Epoch { return core.Epoch{Version: v, Number: n, Member: "a"} }
 
 // Page returns a page with its checksum.
@@ -151,7 +154,8 @@ func Page(name, data string, s core.Stamp) core.Page {
 	return core.Page{Name: name, Stamp: s, Sum: core.PageSum(name, []byte(data)), Data: []byte(data)}
 }
 
-// Copy returns a copy of type kv with one page. round determines its stamp.
+// Copy returns test data: the stored copy of a kv key with the given name and one page. The
+// argument round is the sequence number of its stamp.
 func Copy(name, data string, round uint64) core.StoredCopy {
 	at := core.Stamp{Epoch: Epoch(1, 1), Seq: round}
 	meta := core.CopyMeta{Promised: at.Epoch, Stamp: at}

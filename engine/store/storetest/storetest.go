@@ -18,11 +18,12 @@ import (
 	"chainmail/ring"
 )
 
-// Open opens the backend at one place. It may be called again and again, and must return what was
-// stored there.
+// Open is a function that opens the backend under test. Each call must open the same directory or
+// database, so that tests can check what survives a restart.
 type Open func(o store.Owner) (store.Backend, error)
 
-// Store opens the store of a member, with one shard.
+// Store opens the backend under test, and returns a store with one shard on top of it, for the
+// member o.
 func (open Open) Store(o store.Owner) (*store.Store, store.Start, error) {
 	b, err := open(o)
 	if err != nil {
@@ -31,7 +32,8 @@ func (open Open) Store(o store.Owner) (*store.Store, store.Start, error) {
 	return store.Open(context.Background(), b, o, 1)
 }
 
-// Must opens the store of Owner, and closes it at the end of the test.
+// Must opens the store under test for the default test member, or fails the test. It closes the
+// store at the end of the test.
 func (open Open) Must(t testing.TB) (*store.Store, store.Start) {
 	t.Helper()
 	s, start, err := open.Store(Owner)
@@ -45,7 +47,8 @@ func (open Open) Must(t testing.TB) (*store.Store, store.Start) {
 // Owner is the member that the tests open stores for.
 var Owner = store.Owner{ClusterName: "test", Member: "a"}
 
-// Run tests the contract. fresh returns a new, empty place.
+// Run runs the tests that every store backend must pass. For each test it calls fresh, which
+// returns the opener of a new, empty backend.
 func Run(t *testing.T, fresh func(t *testing.T) Open) {
 	for _, c := range []struct {
 		name string
@@ -163,7 +166,7 @@ func placementIsKept(t *testing.T, open Open) {
 	}
 }
 
-// changes: any sequence of changes can be read at once, and when the store is opened again.
+// changes tests that random writes can be read back, both at once and after the store is reopened.
 func changes(t *testing.T, open Open) {
 	s, _ := open.Must(t)
 	want := Model{}
@@ -186,7 +189,8 @@ func changes(t *testing.T, open Open) {
 	}
 }
 
-// sizes: a batch of many keys, a page of 1 MiB, names and data of any bytes.
+// sizes tests that the store keeps extreme data intact: a batch of many keys, a page of 1 MiB, and
+// names and data with any bytes.
 func sizes(t *testing.T, open Open) {
 	s, _ := open.Must(t)
 	want := Model{}
@@ -205,8 +209,8 @@ func sizes(t *testing.T, open Open) {
 	}
 }
 
-// archive empties a store, twice: it begins a new incarnation and takes the copies that the old one
-// had.
+// archive tests, twice in a row, that an archived store reopens empty and as a new incarnation,
+// and accepts writes again.
 func archive(t *testing.T, open Open) {
 	s, start := open.Must(t)
 	for i := range uint64(2) {
