@@ -27,8 +27,8 @@ type health struct {
 	stale      map[string]int       // failed heartbeats that were ignored, by member; see isStale
 }
 
-// maxStaleHeartbeats is the maximum number of heartbeats that can still fail after Raft has stopped
-// replicating to a member: the one in flight, and one more.
+// maxStaleHeartbeats is how many failed heartbeats to a member are ignored after Raft has stopped
+// replicating to it. Raft can still report the one in flight, and one more.
 const maxStaleHeartbeats = 2
 
 func (h *health) init(c *local) {

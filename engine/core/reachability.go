@@ -167,9 +167,8 @@ func (c *cluster) way(l *links, to string, first []string) string {
 	return ""
 }
 
-// canRelease reports whether it is worth asking a former owner to release a key: it is up and
-// reachable. This is only a guess: a stopping member may be gone before the new owner has asked
-// it.
+// canRelease reports whether the former owner id is up and reachable, so that a new owner can ask
+// it to end its activation first. This is only a guess: a stopping member may be gone by then.
 func (c *cluster) canRelease(id string) bool {
 	return !c.isDown(id) && c.links.join(c.env.cfg.Self, id)
 }

@@ -157,8 +157,8 @@ func (r *receiver) advance(f *session) {
 // isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
 func (r *receiver) isShort() bool { return r.saving || slices.Contains(r.cluster.full, r.env.cfg.Self) }
 
-// phase is the part of a fill that is under way, which determines what it asks its sources for.
-// The phases are in order of priority.
+// phase is how far a fill has progressed, which determines what it asks its sources for. Earlier
+// phases are served first.
 type phase int
 
 const (

@@ -28,8 +28,8 @@ const (
 // for a snapshot. The snapshot is identified by the placement version at which it began.
 func PreImagePrefix(snapshot uint64, typ string) string { return fmt.Sprintf("%d/%s/", snapshot, typ) }
 
-// PagesIn decodes the pages that a pre-image has saved of its original key. There are none if that
-// key did not exist.
+// PagesIn returns the state that a key had when a snapshot began, given the pages of the key that
+// stores this pre-image. The result is empty if the key did not exist then.
 func PagesIn(preImage map[string][]byte) map[string][]byte {
 	r := binenc.NewReader(preImage[preImagePage])
 	return r.Pages()

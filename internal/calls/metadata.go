@@ -26,7 +26,8 @@ var (
 	ReceivedMetadata any = receivedKey{}
 )
 
-// MetadataOf returns the encoded metadata in ctx, or "". key is SentMetadata or ReceivedMetadata.
+// MetadataOf returns the encoded name-value pairs that travel with a call (see actor.WithMetadata),
+// or "". The context key is SentMetadata or ReceivedMetadata.
 func MetadataOf(ctx context.Context, key any) string {
 	s, _ := ctx.Value(key).(string)
 	return s

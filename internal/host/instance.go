@@ -134,8 +134,8 @@ func (d *Type) reads(method string) bool {
 	return method == calls.NextMethod || method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
 }
 
-// isWrite reports whether a successful call of a method creates the key and renews its TTL, even
-// if it changes nothing.
+// isWrite reports whether a method may change the state, in contrast to a query. A successful call
+// of such a method creates the key and renews its TTL.
 func (d *Type) isWrite(method string) bool {
 	m := d.methods[method]
 	return m != nil && !m.ReadOnly || method == calls.PushMethod

@@ -77,8 +77,8 @@ func (f *fieldMerger) key(name string) rawKey {
 	return rawKey(b)
 }
 
-// rejoin encodes a struct, map or list again from its parts, after unknown fields were merged into
-// them. If no part has changed, it returns the old encoding b and false.
+// rejoin encodes a struct, map or list from its encoded elements, parts, which now include the
+// fields that only a newer program knows. Unless changed is set, it returns the old encoding b and false.
 func (f *fieldMerger) rejoin(parts any, changed bool, b []byte) ([]byte, bool) {
 	if !changed {
 		return b, false
