@@ -26,9 +26,9 @@ func init() {
 	}
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{}, oldcore.Executed{}, oldcore.Tick{},
 		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
-		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.SetLimits{},
+		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
 		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.GrantLease{}, core.RevokeLeases{}, core.Ended{},
-		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}} {
+		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}, core.Committed{}, core.Span{}} {
 		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
 	}
 }
@@ -89,7 +89,11 @@ func convert(to, from reflect.Value) {
 	case from.CanConvert(to.Type()):
 		to.Set(from.Convert(to.Type()))
 	case from.Kind() == reflect.Interface:
-		to.Set(reflect.New(counterparts[from.Elem().Type().Elem().Name()]))
+		name := from.Elem().Type().Elem().Name()
+		if counterparts[name] == nil {
+			panic("add " + name + " to counterparts in testdata/older.go")
+		}
+		to.Set(reflect.New(counterparts[name]))
 		convert(to.Elem().Elem(), from.Elem().Elem())
 	case from.Kind() == reflect.Pointer:
 		to.Set(reflect.New(to.Type().Elem()))
