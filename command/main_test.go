@@ -14,7 +14,7 @@ func TestNameOfTheProgram(t *testing.T) {
 		args, says string
 	}{
 		{"config show nothing", "Next:  shop config example\n"},
-		{"version", "shop dev, "},
+		{"version", "shop " + version + ", "},
 		{"tls cert a --dir " + t.TempDir(), "create one with: shop tls ca\n"},
 		{"--help", "\n  shop [command]\n"},
 	} {

@@ -77,7 +77,7 @@ func show(ctx context.Context, h *host, method, path, body, key string) error {
 		return err
 	}
 	text := strings.TrimSpace(string(b))
-	if r.StatusCode == http.StatusBadRequest {
+	if r.StatusCode == http.StatusUnprocessableEntity {
 		text = "refused"
 	}
 	fmt.Println(strings.TrimSpace(fmt.Sprintf("%s: %s %s %s", h.node.ID(), method, path, key)), "->", r.StatusCode, text)

@@ -275,7 +275,7 @@ var lossPairs = map[string]func(*pair, string){
 		p.publish(key, edit{Add: 2}, edit{Add: 4})
 		p.next()
 		_, err := testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 3}))
-		p.wantError("a reader after the lost events", err, rpc.ErrCompacted)
+		p.wantError("a reader after the lost events", err, rpc.ErrRejected)
 		p.publish(key, edit{Add: 8})
 		p.want("the event at the first lost offset", must(testenv.First(p.log.Read(p.ctx, p, topic.Offsets{0: 1}))).Value.Add, 8)
 		p.wantSum(key, 15)
