@@ -49,6 +49,7 @@ func startZoned(t *testing.T, o chainmailtest.Options, zone func(int) string) *z
 	}
 	var load context.Context
 	load, c.stop = context.WithCancel(t.Context())
+	t.Cleanup(c.wg.Wait)
 	for client := range 4 {
 		r := rand.New(rand.NewPCG(1, uint64(client)))
 		c.wg.Go(func() {
@@ -128,7 +129,7 @@ func (c *zonedCluster) awaitZoneGate(zone string) (members []int) {
 }
 
 // TestDoubleHalveAndLoseZone doubles a cluster and halves it, with a kill in each change. Then it doubles it
-// again, and kills a whole zone. make hundred runs it with 50 to 100 members.
+// again, kills a whole zone, and removes it. make hundred runs it with 50 to 100 members.
 func TestDoubleHalveAndLoseZone(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -139,10 +140,42 @@ func TestDoubleHalveAndLoseZone(t *testing.T) {
 		c.withKill(1, func() { added = c.Add(members) })
 		c.withKill(2, func() { c.Remove(added...) })
 		c.Add(members)
-		c.Kill(c.awaitZoneGate(zoneOf(1))...)
+		lost := c.awaitZoneGate(zoneOf(1))
+		c.Kill(lost...)
 		c.Settle()
+		c.Remove(lost...)
 		c.verify()
 	})
+}
+
+// The members of a lost zone would gain each other's ranges if they left one by one. With five
+// replicas, two of them are in most replica sets.
+func TestLostZoneIsReplaced(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	for _, x := range []struct {
+		name, zoneByMember string
+		options            chainmailtest.Options
+	}{
+		{"by an operator", "abcbbb", chainmailtest.Options{Members: 4}},
+		{"five replicas", "abcabcabb", chainmailtest.Options{Members: 7, Replicas: 5}},
+		{"automatically", "abcabc", chainmailtest.Options{Members: 6, RemoveDownAfter: 10 * time.Second}},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
+				c := startZoned(t, x.options, func(i int) string { return x.zoneByMember[i : i+1] })
+				lost := c.awaitZoneGate("b")
+				c.Kill(lost...)
+				if c.Settle(); x.options.RemoveDownAfter == 0 {
+					c.Change(len(x.zoneByMember)-x.options.Members, lost...)
+				}
+				if p := coordinator.Of(c.Node(0)).Placement(); len(p.Base) != len(x.zoneByMember)-len(lost) || p.Running != nil {
+					t.Errorf("got %s, want a ring without the members %v", p, lost)
+				}
+				c.verify()
+			})
+		})
+	}
 }
 
 // TestZonesRestartTogether stops and starts all members of a zone at once. They lose their data, and no call

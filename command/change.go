@@ -336,7 +336,10 @@ func watchLine(p admin.ChangeProgress) (line, rest string) {
 	if len(p.Waiting) > 0 {
 		w := p.Waiting[0]
 		line += "; " + w.Cause()
-		rest = fmt.Sprintf(", for %s; %s", w.For.Round(time.Second), w.Help)
+		rest = fmt.Sprintf(", for %s; for advice: cluster change status", w.For.Round(time.Second))
+		if w.Down || w.Member == "" { // a member that is up may only be busy, so its advice would alarm
+			rest = fmt.Sprintf(", for %s; %s", w.For.Round(time.Second), w.Help)
+		}
 	}
 	if p.TimeLeft > 0 {
 		rest += fmt.Sprintf("; about %s left", p.TimeLeft.Round(time.Second))

@@ -68,6 +68,9 @@ cluster kv delete greeting
 kill -9 $(cat $hosts/host2/pid $hosts/host3/pid)
 ! cluster --timeout 5s kv put greeting hi
 `,
+	"A zone is lost": `kill -9 $(<$hosts/host3/pid)
+until cluster members | grep -q '^m3 .* down '; do sleep 0.1; done
+`,
 	"A disk is lost": `ssh host3 'kill -9 $(<pid); rm -r data/*'
 `,
 	"A disk is full": `

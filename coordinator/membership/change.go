@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chainmail/internal/plural"
+	"chainmail/internal/rings"
 	"chainmail/ring"
 )
 
@@ -214,7 +215,7 @@ func (p *draft) start(steps []ring.Step) {
 	}
 	switch {
 	case len(steps) > 0:
-		p.Next, p.Stage = steps[0].Next, StageCopy
+		p.Next, p.Stage = p.nextRing(steps), StageCopy
 	case len(shifts) > 0:
 		p.Next, p.Shift, p.Stage = p.Base, &shifts[0], StageCopy
 	default:
@@ -225,6 +226,45 @@ func (p *draft) start(steps []ring.Step) {
 		p.trimKept()
 	}
 	p.updateStates()
+}
+
+// nextRing returns the ring that the first step of a chain from Base leads to.
+//
+// Members that are down leave in one step if every replica set keeps a read quorum without them, as
+// after the loss of a zone. If they left one by one, the later ones would gain the ranges of the
+// first, and its step would wait for them.
+func (p *Placement) nextRing(steps []ring.Step) []ring.Member {
+	n := 0
+	for n < len(steps) && steps[n].Kind == ring.Leave && p.isDown(steps[n].Member.ID) {
+		n++
+	}
+	if n > 1 && p.keepsReadQuorums(steps[n-1].Next) {
+		return steps[n-1].Next
+	}
+	return steps[0].Next
+}
+
+// keepsReadQuorums reports whether each replica set of Base has a read quorum among the members
+// in next. It ignores single replicas, which stay with a member that is down; see Kept.
+func (p *Placement) keepsReadQuorums(next []ring.Member) bool {
+	from, err := rings.Get(p.Ring, p.Base)
+	if err != nil {
+		return false
+	}
+	for _, w := range p.countPairs() {
+		for arc := range from.Arcs() {
+			set, left := from.Replicas(arc.Hi, w.base), 0
+			for _, id := range set {
+				if In(next, id) {
+					left++
+				}
+			}
+			if w.base > 1 && left < len(set)-len(set)/2 {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // endChange ends the running change with the given outcome, and adds it to the list of past
@@ -319,29 +359,14 @@ func Steps(p *Placement) []ring.Step {
 	}
 	// The active step stays first, even if members were marked down or up since it began.
 	if len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next) {
-		rest, err := ring.Chain(p.Next, p.Target, p.isDown)
-		if err == nil {
-			return append([]ring.Step{stepTo(p.Base, p.Next)}, rest...)
+		active, _ := ring.Chain(p.Base, p.Next, nil) // several if members leave together; see nextRing
+		if rest, err := ring.Chain(p.Next, p.Target, p.isDown); err == nil {
+			return append(active, rest...)
 		}
 	}
 	return steps
 }
 
-// stepTo returns the step between two sets that differ by one member.
-func stepTo(base, next []ring.Member) ring.Step {
-	s := ring.Step{Base: base, Next: next}
-	for _, m := range next {
-		if !In(base, m.ID) {
-			s.Kind, s.Member = ring.Join, m
-		}
-	}
-	for _, m := range base {
-		if !In(next, m.ID) {
-			s.Kind, s.Member = ring.Leave, m
-		}
-	}
-	return s
-}
 
 // advance ends the current stage of the active step. The command must name the current version and
 // stage, and all required reports must have arrived.
@@ -363,7 +388,7 @@ func (p *draft) advance(c Advance) Result {
 		return Result{ID: id}
 	}
 	ch := *p.Running
-	ch.StepDone++
+	ch.StepDone += max(1, len(p.Base)-len(p.Next)) // each member that leaves counts as a step
 	p.Running = &ch
 	p.Base = p.Next
 	p.Replicas, p.Kept, p.Shift = p.NextReplicas(), p.NextKept(), nil

@@ -222,7 +222,8 @@ func reachable(t failer, p membership.Placement) {
 		}
 		at = s.Next
 	}
-	if !slices.Equal(steps[0].Next, p.Next) || !slices.Equal(at, p.Target) {
+	active := steps[max(1, len(p.Base)-len(p.Next))-1] // members that are down may leave together
+	if !slices.Equal(active.Next, p.Next) || !slices.Equal(at, p.Target) {
 		t.Fatalf("chain does not go over next to the target: %s", &p)
 	}
 }

@@ -54,7 +54,7 @@ func (p *draft) replan() {
 	switch stuck := len(p.awaited(0, p.isAvailable, p.isAvailable)) > 0; {
 	case p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember():
 	case p.Stage == StageSwitch && (stuck || p.joinerLostData()):
-	case p.Stage == StageCopy && stuck && len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next):
+	case p.Stage == StageCopy && stuck && len(steps) > 0 && !slices.Equal(p.nextRing(steps), p.Next):
 	default:
 		return
 	}
@@ -110,7 +110,7 @@ func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeComm
 		why = append(why, strings.Join(joined, ", ")+" died while joining")
 	}
 	if len(were) > 0 {
-		why = append(why, strings.Join(were, ", ")+" is down for too long")
+		why = append(why, strings.Join(were, ", ")+" stayed down for too long")
 	}
 	if len(c.Add) > 0 {
 		why = append(why, fmt.Sprintf("%s stays instead", strings.Join(c.Add, ", ")))

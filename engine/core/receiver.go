@@ -199,7 +199,7 @@ func (r *receiver) askSources(f *session) {
 		if src.seq != 0 && r.env.now-src.sent > transferTimeout(src.late) {
 			src.seq = 0
 			if src.late++; src.digests != nil || r.cluster.placement.Rate <= 0 { // otherwise it may wait for the source's rate limit
-				src.fail("no answer", r.env.now)
+				src.fail("no answer in time", r.env.now)
 			}
 		}
 		if src.seq == 0 && r.env.now >= src.next && (phase != comparing || src.isNeeded && !src.done) {

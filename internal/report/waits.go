@@ -206,7 +206,7 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	return one(stage, progressHint, "it fetches copies")
 }
 
-const progressHint = "to see how far it is: cluster change status"
+const progressHint = "wait; the lines \"filling\" of cluster change status show how far it is"
 
 // declareLostCommand returns the command line with which an operator gives up the data of all
 // members that are down or refilling. It has to name them all, because each may have the only
@@ -257,7 +257,7 @@ func (v *view) promotionWaits() (out []admin.Wait) {
 	for _, s := range v.log.Servers {
 		if m, ok := v.p.Member(s.ID); ok && !s.Voter && !m.NonVoter && membership.In(v.p.Next, s.ID) {
 			lag := plural.Of(v.members[s.ID].LogLag, "entry", "entries")
-			out = append(out, admin.Wait{Member: s.ID, Why: fmt.Sprintf("it is to get a vote, and its log is %s behind", lag),
+			out = append(out, admin.Wait{Member: s.ID, Why: fmt.Sprintf("it may get a Raft vote first; its log is %s behind", lag),
 				For: v.ages[fmt.Sprint(inStage, v.p.StageBegan)], Help: "the change ends in a few seconds in any case"})
 		}
 	}

@@ -22,7 +22,7 @@ func TestWaitsForALogThatIsBehind(t *testing.T) {
 	v := view{p: p, log: coordinator.Status{LeaderID: "a", Servers: []coordinator.Server{{ID: "a", Voter: true}, {ID: "b"}}},
 		members: map[string]admin.MemberStatus{"b": {Reachable: true, LogLag: 300}},
 		ages:    map[string]time.Duration{"stage7": 3 * time.Second}}
-	const want = "[waiting for b: it is to get a vote, and its log is 300 entries behind, for 3s; " +
+	const want = "[waiting for b: it may get a Raft vote first; its log is 300 entries behind, for 3s; " +
 		"the change ends in a few seconds in any case]"
 	if got := fmt.Sprint(v.waits()); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

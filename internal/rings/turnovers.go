@@ -27,8 +27,8 @@ type turnovers struct {
 // The membership state machine needs the same result for every progress report of a step.
 var lastTurnovers [ring.MaxReplicas + 1][ring.MaxReplicas + 1]atomic.Pointer[turnovers]
 
-// Turnovers returns how a step changes replica sets: each distinct new set, with the member that
-// joins it. Keys have n replicas on the base ring and m on the next. The slice is shared and must
+// Turnovers returns how a step changes replica sets: each distinct new set, once for each member
+// that joins it. Keys have n replicas on the base ring and m on the next. The slice is shared and must
 // not be changed.
 func Turnovers(base ring.Layout, n int, next ring.Layout, m int) []Turnover {
 	if (n == 1 || m == 1) && len(base.Kept)+len(next.Kept) > 0 { // depends on Kept, so it is not cached
@@ -51,13 +51,24 @@ func distinct(moves []ring.Move) (out []Turnover) {
 	}
 	seen := map[key]bool{}
 	for _, m := range moves {
-		k := key{gains: m.Gains}
-		copy(k.to[:], m.To)
-		if !seen[k] {
-			seen[k] = true
-			to := slices.Clone(m.To) // a subslice would keep the ring's whole table alive
-			out = append(out, Turnover{to, m.Gains})
+		for _, gains := range gainers(m) {
+			k := key{gains: gains}
+			copy(k.to[:], m.To)
+			if !seen[k] {
+				seen[k] = true
+				to := slices.Clone(m.To) // a subslice would keep the ring's whole table alive
+				out = append(out, Turnover{to, gains})
+			}
 		}
 	}
 	return out
+}
+
+// gainers returns the members that join a replica set, or only "" if none does. There are several
+// only if several members leave the ring in one step.
+func gainers(m ring.Move) []string {
+	if m.Gains == "" {
+		return []string{""}
+	}
+	return slices.DeleteFunc(slices.Clone(m.To), func(id string) bool { return slices.Contains(m.From, id) })
 }

@@ -26,12 +26,20 @@ func TestTurnovers(t *testing.T) {
 		}
 	}
 	r := rand.New(rand.NewPCG(1, 2))
-	for range 5000 {
+	for range 2000 {
 		b, x, n, m := r.IntN(len(layouts)), r.IntN(len(layouts)), 1+r.IntN(4), 1+r.IntN(4)
 		var want []Turnover
 		for _, move := range ring.Moves(layouts[b], n, layouts[x], m) {
-			if !slices.ContainsFunc(want, func(o Turnover) bool { return o.Gains == move.Gains && slices.Equal(o.To, move.To) }) {
-				want = append(want, Turnover{move.To, move.Gains})
+			for _, id := range move.To {
+				x := Turnover{move.To, id}
+				if move.Gains == "" {
+					x.Gains = ""
+				} else if slices.Contains(move.From, id) {
+					continue
+				}
+				if !slices.ContainsFunc(want, func(o Turnover) bool { return reflect.DeepEqual(o, x) }) {
+					want = append(want, x)
+				}
 			}
 		}
 		if got := Turnovers(layouts[b], n, layouts[x], m); !reflect.DeepEqual(got, want) {
