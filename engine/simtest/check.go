@@ -521,10 +521,13 @@ func weigh(ps []core.Page) (n int) {
 // placed checks that placement p is a valid successor of old, and that acknowledged writes and
 // promises are still safe under it.
 func (c *checks) placed(old, p *membership.Placement) {
-	diff := 0
+	diff, down := 0, 0 // down counts those that leave and were down when the step began
 	for _, m := range p.Base {
 		if !membership.In(p.Next, m.ID) {
 			diff++
+			if x, _ := p.Member(m.ID); x.Down || p.StepBegan == old.StepBegan {
+				down++
+			}
 		}
 	}
 	for _, m := range p.Next {
@@ -532,7 +535,7 @@ func (c *checks) placed(old, p *membership.Placement) {
 			diff++
 		}
 	}
-	badStep := diff > 1 || (diff == 0 && p.Shift == nil) != (p.Stage == membership.StageStable) || diff > 0 && p.Shift != nil
+	badStep := diff > max(1, down) || (diff == 0 && p.Shift == nil) != (p.Stage == membership.StageStable) || diff > 0 && p.Shift != nil
 	if badStep || p.Version < old.Version || p.Revision != old.Revision+1 || int(p.Revision) != len(c.s.log.placements) {
 		c.s.fail("placement %s after %s", p, old)
 	}
