@@ -167,6 +167,13 @@ func TestLostZoneIsReplaced(t *testing.T) {
 				lost := c.awaitZoneGate("b")
 				c.Kill(lost...)
 				if c.Settle(); x.options.RemoveDownAfter == 0 {
+					q := admin.ChangeRequest{}
+					for _, i := range lost {
+						q.Remove = append(q.Remove, fmt.Sprint("m", i))
+					}
+					if plan, err := c.Node(0).Coordinator().Plan(t.Context(), q); err != nil || !plan.OK() {
+						t.Errorf("got the checks %+v, %v, want all to pass", plan.Checks, err)
+					}
 					c.Change(len(x.zoneByMember)-x.options.Members, lost...)
 				}
 				if p := coordinator.Of(c.Node(0)).Placement(); len(p.Base) != len(x.zoneByMember)-len(lost) || p.Running != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
@@ -167,23 +168,21 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 		check("registered "+id, ok && m.Incarnation != 0, "member %s has not registered; start it first", id)
 		check("up "+id, !m.Down, "member %s is down; it could not fill its ranges", id)
 	}
-	down, refilling := 0, 0
+	var unavailable []string
 	for _, m := range p.Members {
-		switch {
-		case !membership.In(p.Base, m.ID) || m.GivenUp && slices.Contains(q.Remove, m.ID): // no step waits for its copies
-		case m.Down:
-			down++
-		case m.Refilling:
-			refilling++
+		isGivenUp := m.GivenUp && slices.Contains(q.Remove, m.ID) // no step waits for its copies
+		if membership.In(p.Base, m.ID) && (m.Down || m.Refilling) && !isGivenUp {
+			unavailable = append(unavailable, m.ID)
 		}
 	}
-	quorum := p.Replicas[""]/2 + 1
-	unavailable := fmt.Sprintf("%s down and %s refilling",
-		plural.Of(down, "member of the ring is", "members of the ring are"), plural.Of(refilling, "is", "are"))
-	check("quorums", down+refilling < quorum, "%s; keys with %s on them would wait", unavailable, plural.Of(quorum, "replica", "replicas"))
+	keepsQuorum := func(n int) bool {
+		return len(unavailable) <= n/2 || p.MaxInReplicaSet(n, func(id string) bool { return slices.Contains(unavailable, id) }) <= n/2
+	}
+	const noQuorum = "keys with %d replicas would wait, because too many of these are down or refilling: %s"
+	check("quorums", keepsQuorum(p.Replicas[""]), noQuorum, p.Replicas[""], strings.Join(unavailable, ", "))
 	for _, typ := range sortedKeys(p.Replicas) {
-		if n := p.Replicas[typ]; n > 1 && down+refilling > n/2 && down+refilling < quorum {
-			warn("quorums of "+typ, false, "%s; keys of type %s have %d replicas, so some would wait", unavailable, typ, n)
+		if n := p.Replicas[typ]; n > 1 && !keepsQuorum(n) && keepsQuorum(p.Replicas[""]) {
+			warn("quorums of "+typ, false, noQuorum, n, strings.Join(unavailable, ", "))
 		}
 	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {

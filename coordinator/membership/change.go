@@ -247,24 +247,30 @@ func (p *Placement) nextRing(steps []ring.Step) []ring.Member {
 // keepsReadQuorums reports whether each replica set of Base has a read quorum among the members
 // in next. It ignores single replicas, which stay with a member that is down; see Kept.
 func (p *Placement) keepsReadQuorums(next []ring.Member) bool {
-	from, err := rings.Get(p.Ring, p.Base)
+	leaves := func(id string) bool { return !In(next, id) }
+	return !slices.ContainsFunc(p.countPairs(), func(w countPair) bool {
+		return w.base > 1 && p.MaxInReplicaSet(w.base, leaves) > min(w.base, len(p.Base))/2
+	})
+}
+
+// MaxInReplicaSet returns the largest number of members for which f is true in one set of n replicas
+// on the base ring. It returns 0 before the cluster is formed.
+func (p *Placement) MaxInReplicaSet(n int, f func(id string) bool) (maximum int) {
+	base, err := rings.Get(p.Ring, p.Base)
 	if err != nil {
-		return false
+		return 0
 	}
-	for _, w := range p.countPairs() {
-		for arc := range from.Arcs() {
-			set, left := from.Replicas(arc.Hi, w.base), 0
-			for _, id := range set {
-				if In(next, id) {
-					left++
-				}
-			}
-			if w.base > 1 && left < len(set)-len(set)/2 {
-				return false
+	f = memoize(f)
+	for arc := range base.Arcs() {
+		k := 0
+		for _, id := range base.Replicas(arc.Hi, n) {
+			if f(id) {
+				k++
 			}
 		}
+		maximum = max(maximum, k)
 	}
-	return true
+	return maximum
 }
 
 // endChange ends the running change with the given outcome, and adds it to the list of past
