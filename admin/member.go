@@ -121,7 +121,7 @@ func (v Versions) String() string {
 type Check struct {
 	Name string `json:"name"` // for example "leader", "disk" or "memory"
 	OK   bool   `json:"ok"`
-	Why  string `json:"why,omitempty"` // why the condition is not met; empty if OK
+	Why  string `json:"why,omitempty"` // why the condition is not met; with OK, a warning or empty
 }
 
 // MemberStatus is the status of a member, as the member itself reports it. Its many fields are one

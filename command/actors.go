@@ -8,12 +8,14 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"chainmail/admin"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
 	"chainmail/internal/rows"
@@ -35,6 +37,11 @@ func actorsListCmd(c *cli) *cobra.Command {
 			c.defaultTimeout(cmd, bulkTimeout)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			if *old {
+				if err := checkRolloutEnded(ctx, cl, args[0]); err != nil {
+					return err
+				}
+			}
 			items := []api.Item{}
 			err := cl.Each(ctx, args[0], *prefix, func(it api.Item) error {
 				if *old && !it.Old {
@@ -66,6 +73,17 @@ func actorsListCmd(c *cli) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+// checkRolloutEnded returns an error while members have different schema versions of a type. Which
+// keys count as old would then depend on the member that is asked.
+func checkRolloutEnded(ctx context.Context, cl *api.Client, typ string) error {
+	u, err := cl.Upgrade(ctx)
+	if slices.ContainsFunc(u.Rollouts, func(r membership.Rollout) bool { return r.Type == typ }) {
+		return fail(exitConflict, "cluster upgrade status",
+			"the members have different schema versions of type %s; end the rollout first", typ)
+	}
+	return err
 }
 
 // errLimitReached ends a listing that has reached --limit.

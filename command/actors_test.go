@@ -1,7 +1,10 @@
 package command
 
 import (
+	"bytes"
 	"context"
+	"io"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -102,6 +105,21 @@ func TestValueWithDash(t *testing.T) {
 	for _, flag := range []string{"--prefix", "-prefix"} {
 		if _, out, msgs := cluster("kv", "export", flag, "-tmp"); !strings.Contains(out, "-tmp1") {
 			t.Errorf("%s: %s%s", flag, out, msgs)
+		}
+	}
+}
+
+// During a rollout, a member with the old program would report that no key is old.
+func TestOldKeysAreNotListedDuringRollout(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"rollouts": [{"type": "house", "version": 1, "behind": ["m1"]}], "items": []}`)
+	}))
+	defer web.Close()
+	for typ, want := range map[string]int{"house": exitConflict, "kv": exitOK} {
+		var out bytes.Buffer
+		args := []string{"actors", "list", typ, "--old", "--http-addr", web.URL}
+		if got := newCLI("cluster", Program{}, nil, &out, &out).run(t.Context(), args); got != want {
+			t.Errorf("%s: got exit code %d, want %d:\n%s", typ, got, want, &out)
 		}
 	}
 }

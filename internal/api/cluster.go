@@ -66,6 +66,14 @@ func (s Status) Split() error {
 	return nil
 }
 
+// Warning returns what a check reports although it has passed, such as a full disk, or "".
+func (s Status) Warning() string {
+	if i := slices.IndexFunc(s.Checks, func(c admin.Check) bool { return c.OK && c.Why != "" }); i >= 0 {
+		return s.Checks[i].Why
+	}
+	return ""
+}
+
 func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if boolParam(r, "current", false) {
 		if err := h.catchUp(r); err != nil {

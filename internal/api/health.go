@@ -38,10 +38,13 @@ func healthOf(o Overview) Health {
 		return Health{levelBad, "No leader: keys are served, but members cannot change",
 			"start more of the members that vote; cluster members lists them"}
 	case len(s.Down) > 0:
-		return Health{levelBad, subjectOf(s.Down) + " down", "start it again, or: cluster change apply --remove " + s.Down[0]}
+		return Health{levelBad, subjectOf(s.Down) + " down",
+			"start it again, or: cluster change apply --remove " + strings.Join(s.Down, " --remove ")}
 	case len(s.Keepers) > 0:
 		return Health{levelBad, subjectOf(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
+	case s.Warning() != "":
+		return Health{levelBad, strings.ToUpper(s.Warning()[:1]) + s.Warning()[1:], "see docs/operations.md#a-disk-is-full"}
 	case len(s.Conflicts) > 0:
 		return Health{levelWarning, "Another cluster answers: " + s.Conflicts[0].Error(), "check retry_join and DNS"}
 	case len(o.Late) > 0:

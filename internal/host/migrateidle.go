@@ -75,8 +75,8 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 		}
 	})
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
-		h.log.Warn("states keep their earlier schema version: see cluster actors list --old, "+
-			"and ask one of the keys for the reason", "type", typ, "keys", n)
+		h.log.Warn("some states are not converted to the new schema version yet; "+
+			"if cluster actors list --old keeps showing them, ask one of the keys for the reason", "type", typ, "keys", n)
 	}
 }
 

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"chainmail/engine/messages"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
+	"chainmail/rpc"
 )
 
 // Each value of a unique index has a claim: a key of its own, which names the only key that may have the value.
@@ -132,9 +134,13 @@ func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) 
 
 // askInternal calls another key during a turn, to claim or check a value of a unique index. The
 // call does not count as a side effect of the handler. If it fails, the error is
-// core.AppUnavailable.
+// core.AppOverloaded or core.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
+	if errors.Is(err, rpc.ErrOverloaded) {
+		return nil, core.Errorf(core.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
+			"see cluster status", i.key, c.Key.Hashed())
+	}
 	if err != nil {
 		return nil, core.Errorf(core.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
 			i.key, c.Key.Hashed())

@@ -308,6 +308,13 @@ func (r *reachability) Links() detector.Links {
 	return r.links // no copy needed: its slices are never modified
 }
 
+// FullDisks returns the members that report a full disk, including this one.
+func (r *reachability) FullDisks() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.links.Full // no copy needed: the slice is never modified
+}
+
 // UnconfirmedBy returns the reachable members that may still send this member's keys to another
 // replica, because this member has just started or returned.
 func (r *reachability) UnconfirmedBy() []string {

@@ -48,8 +48,12 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	minority := c.minority(st.Servers)
 	short := c.Caller.Overloaded(core.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
+	disk := check("disk", stalled == "", stalled+" hangs: look at the disk")
+	if full := c.reachability.FullDisks(); disk.OK && len(full) > 0 { // only a warning: reads and deletes continue
+		disk.Why = "the disk is full on " + strings.Join(full, ", ") + ", so writes that make keys larger are refused"
+	}
 	return []admin.Check{
-		check("disk", stalled == "", stalled+" hangs: look at the disk"),
+		disk,
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
 		check("registered", listed && c.isSelf(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
