@@ -361,9 +361,23 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 		setUser(t, c, "bob", user{Mail: "n"}, nil)
 		q := admin.ListQuery{Type: "user", Limit: 1, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
 		q.After, q.Limit = must(n.List(ctx, q)).Items[0].Key, 9
+		unavailable := func() (sum float64) { // the first call also starts the measuring
+			for i := range c.Len() {
+				for _, m := range c.Node(i).Admin().Metrics() {
+					if m.Name == "chainmail_requests_total" && m.Labels["outcome"] == "unavailable" {
+						sum += m.Value
+					}
+				}
+			}
+			return sum
+		}
+		unavailable()
 		for _, keys := range [][2]string{{"ada", "bob"}, {"bob", "cy"}} {
 			setUser(t, c, keys[0], user{Mail: keys[0]}, nil)
 			setUser(t, c.Client(), keys[1], user{Mail: "m"}, nil)
+		}
+		if got := unavailable(); got != 0 {
+			t.Errorf("got %v failed calls in the metrics, want none for the client's automatic retries", got)
 		}
 		if rest := must(n.List(ctx, q)).Items; len(rest) != 1 || rest[0].Pages[core.TermPrefix+core.Term("mail", "n")] == nil {
 			t.Errorf("got %v, want only bob, with his first value", rest)

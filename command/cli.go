@@ -46,6 +46,7 @@ type cli struct {
 	format                   string
 	timeout                  time.Duration
 	yes                      bool
+	lastProgress             time.Time // see progress
 }
 
 // input is the stream from which commands read data and answers to prompts.
@@ -264,6 +265,19 @@ func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
 	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.withProgramName(format)+"\n", args...), "\n"))
+}
+
+// progressInterval is the time between two messages about the progress of long work.
+const progressInterval = 5 * time.Second
+
+// progress is like say, but writes at most one message in each progressInterval, and none in the first.
+func (c *cli) progress(format string, args ...any) {
+	if c.lastProgress.IsZero() {
+		c.lastProgress = time.Now()
+	} else if time.Since(c.lastProgress) >= progressInterval {
+		c.lastProgress = time.Now()
+		c.say(format, args...)
+	}
 }
 
 // withProgramName replaces "cluster" with the name of this binary wherever text suggests a command

@@ -215,10 +215,7 @@ func (r *restorer) send(ctx context.Context, p *snapshot.Part) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := r.done.Sum()
 	r.done.Add(n)
-	if now := r.done.Sum(); before/10_000 < now/10_000 {
-		r.say("%d keys", now)
-	}
+	r.progress("%d keys so far, now of type %s", r.done.Sum(), p.Type)
 	return nil
 }

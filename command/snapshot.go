@@ -262,11 +262,13 @@ func (s *saver) end(ctx context.Context) {
 }
 
 func (s *saver) saveType(ctx context.Context, w *snapshot.Writer, typ string) error {
-	for after, more := "", true; more; {
+	for after, more, keys := "", true, 0; more; {
 		part, err := s.client.Snapshot(ctx, s.running.Snapshot, typ, after)
 		if err != nil {
 			return err
 		}
+		keys += len(part.Keys)
+		s.progress("%d keys of type %s so far", keys, typ)
 		for i := range part.Keys {
 			k := &part.Keys[i]
 			after = k.Name

@@ -114,9 +114,8 @@ func workflowResumeCmd(c *cli) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if n++; n%10_000 == 0 {
-					c.say("%d runs so far", n)
-				}
+				n++
+				c.progress("%d runs so far", n)
 				return nil
 			})
 	}

@@ -224,12 +224,14 @@ func TestEveryBlockIsTested(t *testing.T) {
 func TestReadmeCommands(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	if line := code(t, "../README.md", "Use it", "sh"); !strings.Contains(code(t, "../docs/actors.md", firstCluster, "sh"), line) {
+	line := strings.TrimSpace(code(t, "../README.md", "Use it", "sh"))
+	if !strings.Contains(code(t, "../docs/actors.md", firstCluster, "sh"), line) {
 		t.Errorf("the tutorial lacks the command %q", line)
 	}
 	script := code(t, "../docs/operations.md", oneMachine, "sh") + `
 for m in d:4 e:5; do
-  cluster tls cert ${m%:*} --host 127.0.0.${m#*:} --config $m.hcl --join 127.0.0.2:8621
+  cluster tls cert ${m%:*} --host 127.0.0.${m#*:} --config $m.hcl
+  echo 'server { retry_join = ["127.0.0.2:8621"] }' >>$m.hcl
   cluster agent --config $m.hcl 2>$m.log &
   cluster status --wait-ready --http-addr 127.0.0.${m#*:}:8620
 done

@@ -164,8 +164,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		call, _ := errors.AsType[*rpc.Error](err)
 		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0
-		isRefused := e.result.Code == core.CodeRedirect || e.result.AppCode == core.AppRetry && !e.result.HasSideEffects
-		if !unknown && !isRefused {
+		if !unknown && !AsksForRetry(&e.result) {
 			return e.final(err, ranBefore)
 		}
 		deadline, bound := ctx.Deadline()
@@ -190,6 +189,12 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text()))
 		}
 	}
+}
+
+// AsksForRetry reports whether a result only tells the caller to send the message again, because the
+// key has moved or is busy for a moment.
+func AsksForRetry(r *core.Result) bool {
+	return r.Code == core.CodeRedirect || r.AppCode == core.AppRetry && !r.HasSideEffects
 }
 
 // Sleep waits for d, or until ctx ends. It reports whether it has waited for all of d.

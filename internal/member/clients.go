@@ -183,7 +183,9 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 			if asked != call {
 				messages.UnwrapAnswer(&outcome)
 			}
-			c.Caller.Measures.End(asked.Key.Type, asked.Method, began, calls.ResultError(asked.Key, asked.Method, &outcome))
+			if !calls.AsksForRetry(&outcome) { // the client's call has not failed, and must not raise an alert
+				c.Caller.Measures.End(asked.Key.Type, asked.Method, began, calls.ResultError(asked.Key, asked.Method, &outcome))
+			}
 		}
 		reply(r)
 	}), nil
