@@ -111,6 +111,9 @@ func stablePackages(t *testing.T) []string {
 	return pkgs
 }
 
+// generatedName matches the name that the compiler gives a result of a function that ranges over an iterator.
+var generatedName = regexp.MustCompile(`#rv\d+ `)
+
 // stableAPI returns the sorted API of all stable packages.
 func stableAPI(t *testing.T) []string {
 	format := "{{.ImportPath}}={{.Export}}={{.DepOnly}}"
@@ -131,7 +134,9 @@ func stableAPI(t *testing.T) []string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lines = append(lines, api(pkg)...)
+		for _, line := range api(pkg) {
+			lines = append(lines, generatedName.ReplaceAllString(line, ""))
+		}
 	}
 	slices.Sort(lines)
 	return lines

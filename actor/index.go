@@ -89,7 +89,7 @@ func StartAfter(cursor string) FindOption { return FindOption{cursor} }
 
 // Page collects the first n results of an index query, for pagination. next is the cursor to pass
 // to StartAfter for the following ones, or "" if there are none. n must be at least 1.
-func Page[S any, V MapKey](hits iter.Seq2[Hit[S, V], error], n int) (page []Hit[S, V], next string, _ error) {
+func Page[S any, V MapKey](hits iter.Seq2[Hit[S, V], error], n int) (page []Hit[S, V], next string, err error) {
 	for hit, err := range hits {
 		if err != nil {
 			return nil, "", err

@@ -171,8 +171,8 @@ func TestLostZoneIsReplaced(t *testing.T) {
 					for _, i := range lost {
 						q.Remove = append(q.Remove, fmt.Sprint("m", i))
 					}
-					if plan, err := c.Node(0).Coordinator().Plan(t.Context(), q); err != nil || !plan.OK() {
-						t.Errorf("got the checks %+v, %v, want all to pass", plan.Checks, err)
+					if plan, err := c.Node(0).Coordinator().Plan(t.Context(), q); err != nil || !plan.OK() || len(plan.Steps) != 1 {
+						t.Errorf("got the plan %+v, %v, want one step, and all checks to pass", plan, err)
 					}
 					c.Change(len(x.zoneByMember)-x.options.Members, lost...)
 				}

@@ -48,10 +48,12 @@ type Config struct {
 // ConfigFromEnv returns the configuration in the environment. CLUSTER_MEMBERS has the seed addresses,
 // separated by commas; the default is 127.0.0.1:8621. CLUSTER_TOKEN, CLUSTER_CA_FILE, CLUSTER_CERT_FILE and
 // CLUSTER_KEY_FILE are those of the command line, but the certificate needs the role "client".
+// CLUSTER_CLUSTER_NAME sets ClusterName. All other fields are zero.
 func ConfigFromEnv() Config {
 	return Config{
-		Members: strings.Split(cmp.Or(os.Getenv("CLUSTER_MEMBERS"), "127.0.0.1:8621"), ","),
-		Token:   os.Getenv("CLUSTER_TOKEN"),
+		Members:     strings.Split(cmp.Or(os.Getenv("CLUSTER_MEMBERS"), "127.0.0.1:8621"), ","),
+		Token:       os.Getenv("CLUSTER_TOKEN"),
+		ClusterName: os.Getenv("CLUSTER_CLUSTER_NAME"),
 		TLS: TLS{
 			CAFile: os.Getenv("CLUSTER_CA_FILE"), CertFile: os.Getenv("CLUSTER_CERT_FILE"), KeyFile: os.Getenv("CLUSTER_KEY_FILE"),
 		},

@@ -133,12 +133,10 @@ func (a *agent) run(ctx context.Context) error {
 		stopping()
 		return fail(exitFailed, restartHint, "start: %w", err)
 	}
-	var background sync.WaitGroup
 	defer a.stop()
-	defer background.Wait()
 	defer stopping()
-	background.Go(func() { a.notifyReady(running) })
-	background.Go(func() { a.callOnReady(running) })
+	go a.notifyReady(running)
+	go a.callOnReady(running) // not waited for, so that the application cannot block the shutdown
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)

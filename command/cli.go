@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -109,11 +110,14 @@ func (c *cli) root() *cobra.Command {
 		root.AddCommand(optionalCmd(c))
 	}
 	for _, own := range c.program.Commands {
+		if i := slices.IndexFunc(root.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == own.Name }); i >= 0 {
+			root.RemoveCommand(root.Commands()[i])
+		}
 		root.AddCommand(own.cobra())
 	}
 	names := "--help"
 	for _, cmd := range root.Commands() {
-		names += "|" + cmd.Name()
+		names += "|" + regexp.QuoteMeta(cmd.Name())
 	}
 	c.hintPattern = regexp.MustCompile(`\bcluster (` + names + `)\b`)
 	return root

@@ -113,11 +113,12 @@ type Program struct {
 	// permission checks. The paths /v1, /ui, /livez, /readyz and /metrics stay with the API. The
 	// context of a request that accepts text/event-stream ends with ctx. Other requests may finish.
 	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
-	// OnReady is called at each start, once the member is ready. Use it for calls that the application
-	// needs before it works, such as subscriptions and cron schedules. Every member calls it, so it must
-	// be safe to repeat. After an error, which is logged, it is called again a second later.
+	// OnReady is called at each start, once the member is ready. Use it for calls that set the
+	// application up, such as subscriptions and cron schedules. Every member calls it, so it must be safe
+	// to repeat. After an error, which is logged, it is called again a second later. The member serves
+	// meanwhile. ctx ends when the member begins to stop, which does not wait for OnReady.
 	OnReady func(ctx context.Context, a actor.Asker) error
-	// Commands are the application's own subcommands.
+	// Commands are the application's own subcommands. They replace built-in ones with the same name.
 	Commands []Command
 }
 
@@ -126,7 +127,7 @@ type Command struct {
 	Name    string
 	Summary string // one line for the help
 	// Run gets the arguments after the name, including all flags. ctx ends at SIGINT or SIGTERM. An
-	// error is printed, and ends the program with the exit code 1.
+	// error is printed, and ends the program with the exit code 1, or 130 for context.Canceled.
 	Run func(ctx context.Context, args []string) error
 }
 
@@ -135,6 +136,7 @@ func (own Command) cobra() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, done := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer done()
+			context.AfterFunc(ctx, done) // a second signal ends the process
 			return own.Run(ctx, args)
 		}}
 }
@@ -152,6 +154,9 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	var err error
 	if c.types, err = host.TypesOf(c.program.Types); err != nil {
 		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
+	}
+	if slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == "" || own.Run == nil }) {
+		return c.explain(root, fail(exitFailed, "correct the program", "each of Program.Commands needs a Name and Run"))
 	}
 	improveErrors(root)
 	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {

@@ -54,12 +54,12 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	if err != nil {
 		return out, err
 	}
-	for _, s := range steps {
-		next, err := ring.New(p.Ring, s.Next)
+	for joint := p.JointSteps(steps); len(steps) > 0; steps, joint = steps[joint:], 1 {
+		next, err := ring.New(p.Ring, steps[joint-1].Next)
 		if err != nil {
 			return out, err
 		}
-		out.Steps = append(out.Steps, planStep(s.String(), "", now, next, p.Replicas, p.Replicas))
+		out.Steps = append(out.Steps, planStep(strings.Trim(fmt.Sprint(steps[:joint]), "[]"), "", now, next, p.Replicas, p.Replicas))
 		for n, m := range models {
 			m.step(next, n.before)
 		}
@@ -176,13 +176,18 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 		}
 	}
 	keepsQuorum := func(n int) bool {
-		return len(unavailable) <= n/2 || p.MaxInReplicaSet(n, func(id string) bool { return slices.Contains(unavailable, id) }) <= n/2
+		return len(unavailable) == 0 || p.HasReadQuorums(n, func(id string) bool { return slices.Contains(unavailable, id) })
 	}
 	const noQuorum = "keys with %d replicas would wait, because too many of these are down or refilling: %s"
 	check("quorums", keepsQuorum(p.Replicas[""]), noQuorum, p.Replicas[""], strings.Join(unavailable, ", "))
 	for _, typ := range sortedKeys(p.Replicas) {
 		if n := p.Replicas[typ]; n > 1 && !keepsQuorum(n) && keepsQuorum(p.Replicas[""]) {
 			warn("quorums of "+typ, false, noQuorum, n, strings.Join(unavailable, ", "))
+		}
+	}
+	for _, id := range unavailable {
+		if m, _ := p.Member(id); m.Down && !m.GivenUp && len(q.Remove) > 0 && membership.In(target, id) {
+			warn("up "+id, false, "member %s is down, and the change waits for it if it gains ranges; start it, or remove it too", id)
 		}
 	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {

@@ -27,13 +27,14 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 
 // JSON returns a handler that decodes the request's body, calls f, and answers with its result as
 // JSON, or with Error. An empty body is the zero value. Unknown fields and bodies above 1 MiB are
-// refused. The request's context ends after the duration in ?timeout=, by default 5 s.
+// refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
+// The request's context ends after the duration in ?timeout=, by default 5 s.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
 }
 
 // Error answers with err as the API does: with a problem details object (RFC 9457), whose status
 // follows from the error's rpc.Class. The error of a handler or a workflow has the status 422, and
-// its key in Options.Errors as error_code. An ended context counts as an unknown outcome (504). All
-// other errors have the status 500. The answer includes the text of err.
+// its key in Options.Errors as error_code. An ended context without a class counts as an unknown
+// outcome (504). An error that is not from Chainmail has the status 500. The answer includes the text of err.
 func Error(w http.ResponseWriter, err error) { api.WriteError(w, err) }

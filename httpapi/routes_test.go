@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -36,6 +37,17 @@ func TestMethod(t *testing.T) {
 		r.Header.Set("Idempotency-Key", x.idempotencyKey)
 		if mux.ServeHTTP(w, r); w.Code != x.status || !strings.Contains(w.Body.String(), x.want) {
 			t.Errorf("%.20q: got %d %s, want %d with %s", x.body, w.Code, w.Body, x.status, x.want)
+		}
+	}
+}
+
+func TestJSONRefusesOtherOriginsAndBadResults(t *testing.T) {
+	h := httpapi.JSON(func(*http.Request, struct{}) (float64, error) { return math.NaN(), nil })
+	for site, want := range map[string]int{"cross-site": 403, "same-origin": 500} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil)
+		r.Header.Set("Sec-Fetch-Site", site)
+		if h.ServeHTTP(w, r); w.Code != want {
+			t.Errorf("%s: got %d %s, want %d", site, w.Code, w.Body, want)
 		}
 	}
 }

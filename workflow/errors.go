@@ -41,7 +41,7 @@ var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTime
 type Error struct {
 	Of   string  // what has failed, such as `step "charge"` or `run checkout/order-17`
 	Text string  // the text of the original error
-	Code *uint16 // the key of the error in Options.Errors, or nil
+	Code *uint16 // its key in Options.Errors (see above), 64500 or more for this package, or nil
 
 	cause error
 }

@@ -228,49 +228,50 @@ func (p *draft) start(steps []ring.Step) {
 	p.updateStates()
 }
 
-// nextRing returns the ring that the first step of a chain from Base leads to.
+// JointSteps returns how many of the first steps of a chain from Base are taken at once. That is
+// normally 1.
 //
-// Members that are down leave in one step if every replica set keeps a read quorum without them, as
+// Members that are down leave together if every replica set keeps a read quorum without them, as
 // after the loss of a zone. If they left one by one, the later ones would gain the ranges of the
 // first, and its step would wait for them.
-func (p *Placement) nextRing(steps []ring.Step) []ring.Member {
+func (p *Placement) JointSteps(steps []ring.Step) int {
 	n := 0
 	for n < len(steps) && steps[n].Kind == ring.Leave && p.isDown(steps[n].Member.ID) {
 		n++
 	}
-	if n > 1 && p.keepsReadQuorums(steps[n-1].Next) {
-		return steps[n-1].Next
+	leaves := func(id string) bool { return !In(steps[n-1].Next, id) }
+	// Single replicas stay with a member that is down; see Kept.
+	if n < 2 || slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base > 1 && !p.HasReadQuorums(w.base, leaves) }) {
+		return 1
 	}
-	return steps[0].Next
+	return n
 }
 
-// keepsReadQuorums reports whether each replica set of Base has a read quorum among the members
-// in next. It ignores single replicas, which stay with a member that is down; see Kept.
-func (p *Placement) keepsReadQuorums(next []ring.Member) bool {
-	leaves := func(id string) bool { return !In(next, id) }
-	return !slices.ContainsFunc(p.countPairs(), func(w countPair) bool {
-		return w.base > 1 && p.MaxInReplicaSet(w.base, leaves) > min(w.base, len(p.Base))/2
-	})
+// nextRing returns the ring that the next step of a chain from Base leads to.
+func (p *Placement) nextRing(steps []ring.Step) []ring.Member {
+	return steps[p.JointSteps(steps)-1].Next
 }
 
-// MaxInReplicaSet returns the largest number of members for which f is true in one set of n replicas
-// on the base ring. It returns 0 before the cluster is formed.
-func (p *Placement) MaxInReplicaSet(n int, f func(id string) bool) (maximum int) {
+// HasReadQuorums reports whether each set of n replicas on the base ring keeps a read quorum
+// without the members for which isMissing is true.
+func (p *Placement) HasReadQuorums(n int, isMissing func(id string) bool) bool {
 	base, err := rings.Get(p.Ring, p.Base)
 	if err != nil {
-		return 0
+		return false
 	}
-	f = memoize(f)
+	isMissing = memoize(isMissing)
 	for arc := range base.Arcs() {
-		k := 0
-		for _, id := range base.Replicas(arc.Hi, n) {
-			if f(id) {
-				k++
+		set, missing := base.Replicas(arc.Hi, n), 0
+		for _, id := range set {
+			if isMissing(id) {
+				missing++
 			}
 		}
-		maximum = max(maximum, k)
+		if missing > len(set)/2 {
+			return false
+		}
 	}
-	return maximum
+	return true
 }
 
 // endChange ends the running change with the given outcome, and adds it to the list of past
@@ -365,14 +366,13 @@ func Steps(p *Placement) []ring.Step {
 	}
 	// The active step stays first, even if members were marked down or up since it began.
 	if len(steps) > 0 && !slices.Equal(steps[0].Next, p.Next) {
-		active, _ := ring.Chain(p.Base, p.Next, nil) // several if members leave together; see nextRing
+		active, _ := ring.Chain(p.Base, p.Next, nil) // several if members leave together; see JointSteps
 		if rest, err := ring.Chain(p.Next, p.Target, p.isDown); err == nil {
 			return append(active, rest...)
 		}
 	}
 	return steps
 }
-
 
 // advance ends the current stage of the active step. The command must name the current version and
 // stage, and all required reports must have arrived.

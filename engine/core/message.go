@@ -62,7 +62,7 @@ type Ask struct {
 
 // These delays decide whether a request still counts as a first attempt. After more than
 // freshOnWay in transit or freshWaiting in queues, its caller may have retried it elsewhere, so it
-// is treated as a possible duplicate. This leaves one gap, see docs/guarantees.md: the caller
+// is treated as a possible duplicate. This leaves one gap, see docs/limits.md: the caller
 // retries sooner than that, and the key drops the request from its dedup table sooner still.
 const (
 	freshOnWay   = 200 * time.Millisecond

@@ -15,7 +15,7 @@
 //	final.go    what must hold after the last fault, and after an idle period
 //
 // The run "features" uses deletes, watchers, locks, queues, reminders, durable messages, TTL, workflows, indexes,
-// topics and restores, beside a second cluster and the actions of an operator. It checks guarantees 12 to 23.
+// topics and restores, beside a second cluster and the actions of an operator.
 //
 //	features.go draws a script from a seed, and runs it
 //	fleet.go    the processes of both clusters

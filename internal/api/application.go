@@ -17,8 +17,10 @@ const maxApplicationBodyBytes = 1 << 20
 func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
 	var req Req
 	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes)
-	err := readBody(r, &req)
-	if err == nil {
+	err := new(http.CrossOriginProtection).Check(r)
+	if err != nil {
+		err = problem("wrong-origin", "%v", err)
+	} else if err = readBody(r, &req); err == nil {
 		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
 	}
 	if err != nil {

@@ -19,9 +19,14 @@ import (
 
 // reply sends v as a JSON response.
 func reply(w http.ResponseWriter, status int, v any) error {
+	body, err := json.Marshal(Exact(v))
+	if err != nil {
+		return err
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	return json.NewEncoder(w).Encode(Exact(v))
+	_, err = w.Write(append(body, '\n'))
+	return err
 }
 
 // respond calls f with the request's timeout, and sends its result as the JSON response. If f
