@@ -259,3 +259,30 @@ func TestJoinersCopyInParallel(t *testing.T) {
 		}
 	})
 }
+
+// A member that has left the ring early in a long change ends normally when the change ends. If the
+// leader dropped it before, it would fail, and a service manager would start it again.
+func TestRemovedMemberOutlastsLongChange(t *testing.T) {
+	testenv.SkipIfShort(t)
+	inBubble(t, chainmailtest.Options{Members: 3, Latency: time.Millisecond}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, co, first := t.Context(), coordinator.Of(c.Node(0)), c.Node(1)
+		check := func(_ any, err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		change, err := co.Submit(ctx, admin.ChangeRequest{Remove: []string{"m1", "m2"}})
+		check(change, err)
+		check(nil, co.Await(ctx, func(p *membership.Placement) bool { return len(p.Base) == 2 }))
+		check(co.Pause(ctx, change.ID))
+		time.Sleep(130 * time.Second) // longer than the leader waits for a member to depart
+		if p := co.Placement(); p.Running == nil || len(p.Members) != 3 {
+			t.Fatalf("got %s with %d members, want a paused change, and m1 still listed", p, len(p.Members))
+		}
+		check(co.Resume(ctx, change.ID))
+		if <-first.Done(); first.Err() != nil {
+			t.Errorf("m1 has ended with %v, want no error", first.Err())
+		}
+	})
+}

@@ -16,8 +16,8 @@ const (
 	// maxPromotionLag is the maximum number of entries by which a member may lag behind the leader
 	// and still be promoted to voter.
 	maxPromotionLag = 256
-	// departGrace is how long the leader waits for a removed member to report that it has handed
-	// everything over.
+	// departGrace is how long the leader waits after a change for a removed member to report that
+	// it has handed everything over.
 	departGrace = 2 * time.Minute
 	// promotionTimeout is how long the last step of a change waits for new voters to be promoted. A
 	// member that still lags by then is promoted later.
@@ -28,7 +28,7 @@ const (
 // it.
 type votes struct {
 	looked    time.Time
-	departed  map[string]time.Time // removed members, and when each was first seen
+	departed  map[string]time.Time // removed members, and since when each could have departed
 	absent    map[string]time.Time // servers that have not registered, and when each was first seen
 	waitingAt uint64               // version at which the last step began to wait for new voters
 	since     time.Time            // when that wait began
@@ -254,7 +254,7 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 			continue
 		}
 		since, ok := c.votes.departed[m.ID]
-		if !ok {
+		if !ok || p.Running != nil { // a member begins to depart only when the change has ended
 			since = time.Now()
 			c.votes.departed[m.ID] = since
 		}
