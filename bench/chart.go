@@ -31,7 +31,7 @@ const (
 	chartWidth    = 860
 	chartTop      = 64
 	lineHeight    = 26
-	peerX         = 220
+	peerX         = 245
 	axisX         = 520
 	doublingWidth = 80 // the scale is logarithmic, so twice as fast and half as fast look alike
 )
