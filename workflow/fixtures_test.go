@@ -1,0 +1,177 @@
+package workflow_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/workflow"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+type (
+	cluster = *chainmailtest.Cluster
+	none    = actor.None
+	flow    = workflow.Workflow[string, string]
+)
+
+const day = 24 * time.Hour
+
+var errDeclined = errors.New("declined")
+
+// A diary lists the texts that it was sent. It declines those that begin with "!".
+var (
+	diaries = actor.NewType("diary", actor.Options[struct{ Texts []string }]{Errors: map[uint16]error{7: errDeclined}})
+	note    = actor.Handle(diaries, "note", func(ctx context.Context, d *struct{ Texts []string }, text string) (int, error) {
+		if strings.HasPrefix(text, "!") && !actor.Dependency[*world](ctx).isFixed.Load() {
+			return 0, errDeclined
+		}
+		d.Texts = append(d.Texts, fmt.Sprintf("%.20s", text))
+		return len(d.Texts), nil
+	})
+	read = actor.Query(diaries, "read", func(_ context.Context, d *struct{ Texts []string }, _ none) ([]string, error) {
+		return d.Texts, nil
+	})
+	approved = workflow.NewSignal[string]("approved")
+	options  = workflow.Options{Signals: []workflow.AnySignal{approved}, Errors: map[uint16]error{1: errDeclined}}
+)
+
+// world is what steps change outside the cluster.
+type world struct {
+	mu      sync.Mutex
+	steps   []string
+	ids     map[string][]string // by step
+	isFixed atomic.Bool
+}
+
+// visit is a Step that notes its attempt, and returns its name.
+func visit(ctx workflow.Context, name string, opts ...workflow.StepOption) (string, error) {
+	return workflow.Step(ctx, name, func(ctx context.Context) (string, error) {
+		actor.Dependency[*world](ctx).add(ctx, name)
+		return name, nil
+	}, opts...)
+}
+
+func (w *world) add(ctx context.Context, name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.steps, w.ids[name] = append(w.steps, name), append(w.ids[name], workflow.StepID(ctx))
+}
+
+func (w *world) String() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return strings.Join(w.steps, " ")
+}
+
+func run(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c cluster, w *world), types ...actor.Registered) {
+	t.Helper()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		w := &world{ids: map[string][]string{}}
+		o.Types, o.Dependencies = append(types, diaries), []any{w}
+		f(t, chainmailtest.New(t, o), w)
+	})
+}
+
+var one, three = chainmailtest.Options{Members: 1}, chainmailtest.Options{}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func want[T comparable](t *testing.T, what string, got, want T) {
+	t.Helper()
+	if got != want {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func wantError(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("got the error %v, want %v", err, want)
+	}
+}
+
+func diary(t *testing.T, c cluster, key string) string {
+	return strings.Join(must(read.Ask(t.Context(), c, key, none{})), " ")
+}
+
+// wantStatus waits until the cluster is idle, and checks the status of a run and why it has that status.
+func wantStatus(t *testing.T, c cluster, w *flow, id string, status workflow.Status, why string) workflow.History {
+	t.Helper()
+	c.Skip(0)
+	h := must(w.Describe(t.Context(), c, id))
+	if got := h.Error + strings.Join(h.WaitsFor, "; "); h.Status != status || !strings.Contains(got, why) {
+		t.Errorf("run %s is %s (%s), want %s (%s)", id, h.Status, got, status, why)
+	}
+	return h
+}
+
+// eventually waits until a condition holds.
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("not within a minute: %s", what)
+		}
+	}
+}
+
+// awaitSteps waits until a run has the given status, and that many steps that have not ended.
+func awaitSteps(t *testing.T, c cluster, w *flow, id string, status workflow.Status, open int) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("run %s is %s with %d open steps", id, status, open), func() bool {
+		h, _ := w.Describe(t.Context(), c, id) // a child may not exist yet
+		return h.Status == status && len(h.WaitsFor) == open
+	})
+}
+
+// result is Result with a timeout.
+func result(t *testing.T, c cluster, w *flow, id string) (string, error) {
+	ctx, done := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer done()
+	return w.Result(ctx, c, id)
+}
+
+// order takes each kind of step. Its input says where it fails.
+var (
+	parcel = workflow.New("parcel", func(ctx workflow.Context, text string) (string, error) {
+		if text == "lost" {
+			return "", errDeclined
+		}
+		return visit(ctx, text)
+	}, options)
+	order = workflow.New("order", func(ctx workflow.Context, failAt string) (string, error) {
+		id := workflow.ID(ctx)
+		must(workflow.Call(ctx, "reserve", note, id, "reserve"))
+		workflow.Compensate(ctx, "release", note, id, "release")
+		charge := workflow.Go(ctx, func() (string, error) { return visit(ctx, "charge") })
+		must(visit(ctx, "mail"))
+		must(charge.Wait())
+		workflow.Compensate(ctx, "refund", parcel, "", "refund")
+		workflow.Compensate(ctx, "apologize", note, id, "apologize")
+		by, err := workflow.Await(ctx, "approval", approved, 2*day)
+		if err == nil {
+			err = workflow.Sleep(ctx, "pack", time.Second)
+		}
+		if err == nil {
+			_, err = workflow.Child(ctx, "ship", parcel, "", failAt)
+		}
+		return by, err
+	}, options)
+)
