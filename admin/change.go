@@ -97,7 +97,7 @@ type ChangeProgress struct {
 	Change
 	Version uint64   `json:"version"`         // the current placement version
 	Stage   string   `json:"stage"`           // of the active step: "stable", "copy" or "switch"
-	Step    string   `json:"step"`            // the active step: +id, -id, TYPE=N (replica count) or "release ID"
+	Step    string   `json:"step"`            // the active step, named as in PlannedStep, or "release ID"
 	Chain   []string `json:"chain,omitempty"` // the remaining steps, beginning with the active one
 	// TimeLeft estimates when the change ends, from the speed of the transfers so far. It is 0 if that is unknown.
 	TimeLeft time.Duration   `json:"time_left_ns,omitempty"`

@@ -57,7 +57,9 @@ type PlannedTransfer struct {
 
 // PlannedStep describes one step of a planned change, and the data that would move in it.
 type PlannedStep struct {
-	Step   string         `json:"step"`   // +id: a member joins; -id: it leaves; TYPE=N: a new replica count
+	// Step is +id if a member joins, -id if it leaves, and TYPE=N for a new replica count. Members that
+	// are down may leave together, as in "-a -b".
+	Step   string         `json:"step"`
 	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`
 }

@@ -177,8 +177,10 @@ func isSubmitted(ctx context.Context, cl *api.Client, key string) bool {
 func removedMembers(q admin.ChangeRequest, p admin.ChangePlan) []string {
 	ids := slices.Clone(q.Remove)
 	for _, s := range p.Steps {
-		if id, leaves := strings.CutPrefix(s.Step, "-"); leaves && !slices.Contains(ids, id) {
-			ids = append(ids, id)
+		for name := range strings.FieldsSeq(s.Step) {
+			if id, leaves := strings.CutPrefix(name, "-"); leaves && !slices.Contains(ids, id) {
+				ids = append(ids, id)
+			}
 		}
 	}
 	return ids
@@ -329,7 +331,7 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 }
 
 // watchLine returns the text that "change watch" shows for a change's progress, in two parts. The
-// first has the state, and is printed anew when it differs. The second has a hint and the times,
+// first has the state, and is printed on a new line when it changes. The second has a hint and the times,
 // which change constantly.
 func watchLine(p admin.ChangeProgress) (line, rest string) {
 	line = p.String()

@@ -381,6 +381,30 @@ func TestRetargetNamesAllThatLeave(t *testing.T) {
 	})
 }
 
+// Members that are down leave in one step. The question before the change and its status name each of them.
+func TestJointStepNamesEachMember(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 7, Replicas: 5})}
+		s.fill(100 << 10)
+		s.do("cluster limits --rate 1KiB")
+		for _, i := range []int{5, 6} {
+			s.kill(i)
+			s.down(i)
+		}
+		const apply = "change apply --remove m5 --remove m6"
+		var msgs bytes.Buffer
+		code := cliOver(s, &msgs, &msgs).run(t.Context(), strings.Fields(apply+" --http-addr inside://localhost"))
+		if code != exitUsage || !strings.Contains(msgs.String(), "Removes m5, m6 from") {
+			t.Errorf("got the code %d and %s, want a question about m5 and m6", code, &msgs)
+		}
+		s.do("cluster " + apply + " --yes --detach")
+		if got, want := s.do("cluster change status "+s.change), "copy of the step -m5 -m6"; !strings.Contains(got, want) {
+			t.Errorf("got %s, want %q", got, want)
+		}
+	})
+}
+
 // A removed member that has the only copies of keys is no standby. While it is down, these keys
 // cannot be used.
 func TestStatusOfRemovedMemberWithOnlyCopies(t *testing.T) {

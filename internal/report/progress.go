@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
@@ -45,6 +46,9 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 	}
 	if len(out.Chain) > 0 {
 		out.Step = out.Chain[0]
+	}
+	if leaving := len(p.Base) - len(p.Next); p.Stage != membership.StageStable && leaving > 1 {
+		out.Step = strings.Join(out.Chain[:leaving], " ")
 	}
 	// The first step of the chain is not always the active one: it may belong to a member that
 	// came back after the active step began.

@@ -76,7 +76,8 @@ function showChange(change) {
   const step = (text, state, note = "") => make("li", { class: state, "aria-current": state === "now" && "step" }, text.replace(/^-/, "−") + note);
   const stage = { copy: ", copying", switch: ", switching" }[change.stage] ?? "";
   const first = done.length > 3 ? [step(`${done.length} done`, "done")] : done.map(s => step(s, "done"));
-  $(".chain").replaceChildren(...first, ...few(chain, 5).map((s, i) => step(s, i ? "" : "now", i ? "" : stage)));
+  const active = (change.step ?? "").split(" "); // members that are down may leave together
+  $(".chain").replaceChildren(...first, ...few(chain, 5).map((s, i) => !i || active.includes(s) ? step(s, "now", stage) : step(s, "")));
   const fills = (change.filling ?? []).flatMap(m => m.filling.map(f => ({ ...f, id: m.id }))).filter(f => f.copied < 1).sort((a, b) => a.copied - b.copied)
     .map(f => `${f.id} has copied ${percent(f.copied)} of its ranges, ${short(f.keys)} keys` + (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
   const reasons = [
@@ -382,9 +383,9 @@ async function propose() {
   try {
     const p = await send("changes:plan", { add, remove, retarget: Boolean(all.change) });
     if (plan !== mine) return; // the choice has changed meanwhile
-    const leave = p.steps.filter(s => s.step.startsWith("-")).map(s => s.step.slice(1)); // also those of the running change
+    const leave = p.steps.flatMap(s => s.step.split(" ")).filter(s => s.startsWith("-")).map(s => s.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
-    say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${few(p.steps.map(s => s.step.replace(/^-/, "−")), 8).join(", ")}`),
+    say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${few(p.steps.map(s => s.step.replace(/(^| )-/g, "$1−")), 8).join(", ")}`),
       make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}${p.estimate.duration_ns ? ", in " + span(p.estimate.duration_ns) : ""}.` : "It is not known how much moves."),
       ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.length > 2 ? few(leave, 8).join(", ") : leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
