@@ -144,6 +144,17 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
+// Without TLS and tokens, the API listens only on loopback. Members on one machine each have their own address.
+func TestUnprotectedAPIBindsToLoopback(t *testing.T) {
+	for bind, want := range map[string]string{"127.0.0.2": "127.0.0.2:8620", "10.0.0.1": "127.0.0.1:8620", "0.0.0.0": "127.0.0.1:8620"} {
+		f := Default()
+		f.BindAddr, f.TLS.Mode = bind, "insecure"
+		if a, err := f.Agent(); err != nil || a.HTTPBind != want {
+			t.Errorf("bind_addr %s: got %s, %v, want %s", bind, a.HTTPBind, err, want)
+		}
+	}
+}
+
 func TestBindAddrFollowsTLS(t *testing.T) {
 	for src, want := range map[string]string{
 		"":                                 "127.0.0.1:8621",
