@@ -80,7 +80,7 @@ func (m *Map[K, V]) from(first string) iter.Seq2[K, V] {
 }
 
 // entries iterates over the map in the order that two functions define: one returns the first page
-// name, the other the name after a given one. It looks each name up anew, because entries may be
+// name, the other the name after a given one. It looks up the next name each time, because entries may be
 // added or removed during the iteration.
 func (m *Map[K, V]) entries(first func(*host.Names) (string, bool), next func(*host.Names, string) (string, bool)) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {

@@ -40,10 +40,10 @@ type LossMember struct {
 type LossOfType struct {
 	Type       string  `json:"type"`        // "" for all types with the default count
 	Replicas   int     `json:"replicas"`    // the type's replica count
-	Anew       float64 `json:"anew"`        // fraction that loses all replicas: these keys start empty
+	Empty      float64 `json:"empty"`       // fraction that loses all replicas: these keys start empty
 	Behind     float64 `json:"behind"`      // fraction that loses a majority: recent writes may be missing
 	Keys       int     `json:"keys"`        // number of keys, according to the other members; -1: unknown
-	KeysAnew   int     `json:"keys_anew"`   // Keys times Anew; -1: unknown
+	KeysEmpty  int     `json:"keys_empty"`  // Keys times Empty; -1: unknown
 	KeysBehind int     `json:"keys_behind"` // Keys times Behind; -1: unknown
 }
 

@@ -116,6 +116,14 @@ func actorsShowCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
+// checkJSON returns a usage error if an argument is not JSON.
+func checkJSON(arg []byte) error {
+	if !json.Valid(arg) {
+		return usage(`%s is not JSON; a string needs double quotes, as in '"text"'`, arg)
+	}
+	return nil
+}
+
 func actorsAskCmd(c *cli) *cobra.Command {
 	cmd := newCommand("ask TYPE KEY METHOD [JSON]", cobra.RangeArgs(3, 4), "Ask an actor")
 	cmd.ValidArgsFunction = c.complete(typeArg, otherArg, methodArg, messageArg)
@@ -123,8 +131,9 @@ func actorsAskCmd(c *cli) *cobra.Command {
 		var in any
 		var message json.RawMessage
 		if len(args) == 4 {
-			if message = json.RawMessage(args[3]); !json.Valid(message) {
-				return usage("%s is not JSON", args[3])
+			message = json.RawMessage(args[3])
+			if err := checkJSON(message); err != nil {
+				return err
 			}
 			in = message
 		}

@@ -21,16 +21,20 @@ func indexCmd(c *cli) *cobra.Command {
 func indexStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they have")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		var all []admin.IndexStatus
-		err := cl.Do(ctx, http.MethodGet, "/v1/indexes", nil, &all, true)
+		all, err := listIndexes(ctx, cl)
 		return c.printResult(all, err, func(w io.Writer) {
-			fmt.Fprintln(w, "TYPE\tINDEX\tUNIQUE\tINDEXED\tLEFT\tSTATE")
+			fmt.Fprintln(w, "TYPE\tINDEX\tUNIQUE\tCOPIES\tLEFT\tSTATE")
 			for _, x := range all {
 				fmt.Fprintf(w, "%s\t%s\t%t\t%d\t%d\t%s\n", x.Type, x.Index, x.Unique, x.Indexed, x.Unindexed, indexState(x))
 			}
 		})
 	})
 	return cmd
+}
+
+func listIndexes(ctx context.Context, cl *api.Client) (all []admin.IndexStatus, err error) {
+	err = cl.Do(ctx, http.MethodGet, "/v1/indexes", nil, &all, true)
+	return all, err
 }
 
 func indexState(x admin.IndexStatus) (text string) {

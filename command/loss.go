@@ -107,7 +107,7 @@ func lossTable(w io.Writer, p admin.LossPlan) {
 		dash(strings.Join(p.Others, " ")))
 	for _, x := range p.Types {
 		name := cmp.Or(x.Type, "all others")
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", name, x.Replicas, formatFraction(x.Anew, x.KeysAnew), formatFraction(x.Behind, x.KeysBehind))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", name, x.Replicas, formatFraction(x.Empty, x.KeysEmpty), formatFraction(x.Behind, x.KeysBehind))
 	}
 	if len(p.Silent) > 0 {
 		fmt.Fprintf(w, "\nno answer from %s: keys are estimated from the other members\n", strings.Join(p.Silent, ", "))

@@ -32,12 +32,10 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -134,9 +132,8 @@ type Command struct {
 func (own Command) cobra() *cobra.Command {
 	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, done := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
-			defer done()
-			context.AfterFunc(ctx, done) // a second signal ends the process
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
 			return own.Run(ctx, args)
 		}}
 }

@@ -44,7 +44,11 @@ func bootstrapCmd(c *cli) *cobra.Command {
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, *ifNeeded); err != nil {
 				return err
 			}
-			return c.waitReady(ctx, cl, "")
+			if err := c.waitReady(ctx, cl, ""); err != nil {
+				return err
+			}
+			c.say("the cluster is ready")
+			return nil
 		})
 	}
 	return cmd

@@ -76,7 +76,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryReque
 // is on the lost members.
 func hasUnavailableKeys(p admin.LossPlan) bool {
 	for _, x := range p.Types {
-		if x.Anew+x.Behind > 0 {
+		if x.Empty+x.Behind > 0 {
 			return true
 		}
 	}
@@ -107,10 +107,10 @@ func recoveryTable(w io.Writer, p admin.RecoveryPlan, now time.Time) {
 		}
 		name, rest, wait := cmp.Or(x.Type, "all others"), -1, -1
 		if x.Keys >= 0 {
-			wait = x.KeysAnew + x.KeysBehind
+			wait = x.KeysEmpty + x.KeysBehind
 			rest = x.Keys - wait
 		}
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", name, x.Replicas, formatFraction(max(0, 1-x.Anew-x.Behind), rest),
-			formatFraction(x.Anew+x.Behind, wait), formatFraction(x.Anew, x.KeysAnew))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", name, x.Replicas, formatFraction(max(0, 1-x.Empty-x.Behind), rest),
+			formatFraction(x.Empty+x.Behind, wait), formatFraction(x.Empty, x.KeysEmpty))
 	}
 }

@@ -84,6 +84,9 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	if p.Delivery.Paused {
 		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
 	}
+	if out.Written > 0 {
+		c.warnOfUniqueIndexes(ctx, cl)
+	}
 	out.Seconds = time.Since(began).Seconds()
 	err = c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
@@ -103,6 +106,16 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		c.say("add --overwrite to replace them")
 	}
 	return nil
+}
+
+// warnOfUniqueIndexes says what a restore means for unique indexes, if the cluster has any. It ignores
+// errors, because the keys are restored.
+func (c *cli) warnOfUniqueIndexes(ctx context.Context, cl *api.Client) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	if all, _ := listIndexes(ctx, cl); slices.ContainsFunc(all, func(x admin.IndexStatus) bool { return x.Unique }) {
+		c.say("unique indexes are rebuilt from the keys, and two keys may share a value until they are ready; see cluster index status")
+	}
 }
 
 // repeatHint returns the advice to the user on how to complete a restore that ended early.

@@ -63,8 +63,8 @@ func statusCmd(c *cli) *cobra.Command {
 			return fail(exitUnhealthy,
 				"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
 				"removed members are down, and have the only copies of some keys: %v", s.Keepers)
-		case s.Warning() != "":
-			return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.Warning())
+		case s.DiskWarning() != "":
+			return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.DiskWarning())
 		case s.MissingMembers > 0:
 			return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys",
 				plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)

@@ -88,12 +88,13 @@ const (
 
 // issued describes a new certificate and its files.
 type issued struct {
-	ID      string `json:"id"`
-	Role    string `json:"role"`
-	Cluster string `json:"cluster_name"`
-	CA      string `json:"ca_file"`
-	Cert    string `json:"cert_file"`
-	Key     string `json:"key_file"`
+	ID      string   `json:"id"`
+	Role    string   `json:"role"`
+	Cluster string   `json:"cluster_name"`
+	CA      string   `json:"ca_file"`
+	Cert    string   `json:"cert_file"`
+	Key     string   `json:"key_file"`
+	Join    []string `json:"retry_join,omitempty"`
 }
 
 func tlsCertCmd(c *cli) *cobra.Command {
@@ -111,7 +112,7 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	f.StringVar(&file, "config", "", "write a configuration for the member to this new file, instead of printing the lines")
 	f.StringVar(&target, "install", "",
 		"write a new folder ID with all files that the member needs; copy its content to this folder of the member's host")
-	f.StringSliceVar(&join, "join", nil, "with --install: cluster ports of other members, as HOST:PORT, for server.retry_join")
+	f.StringSliceVar(&join, "join", nil, "cluster ports of other members, as HOST:PORT, for server.retry_join")
 	f.StringVar(&caDir, "ca-dir", ".", caDirHelp)
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
 	cmd.MarkFlagsMutuallyExclusive("install", "config")
@@ -126,10 +127,10 @@ func tlsCertCmd(c *cli) *cobra.Command {
 				return usage("--host=%s: write only a host name or an IP address, without a port", h)
 			}
 		}
+		if (file != "" || len(join) > 0) && r.Role != transport.RoleMember {
+			return usage("--config and --join are for members, and the role is %s", r.Role)
+		}
 		if file != "" {
-			if r.Role != transport.RoleMember {
-				return usage("--config is for members, and the role is %s", r.Role)
-			}
 			if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) { // fail before the certificate is created
 				return fail(exitFailed, "", "%s exists and will not be overwritten", file)
 			}
@@ -142,7 +143,7 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		if err != nil {
 			return fail(exitFailed, "", "%w", err)
 		}
-		out := issued{ID: r.ID, Role: r.Role, Cluster: r.Cluster}
+		out := issued{ID: r.ID, Role: r.Role, Cluster: r.Cluster, Join: join}
 		for p, path := range map[*string]string{&out.CA: certs.CA(caDir).Cert, &out.Cert: files.Cert, &out.Key: files.Key} {
 			if *p, err = filepath.Abs(path); err != nil {
 				return err
@@ -181,13 +182,9 @@ func (c *cli) createInstallDir(r certs.Request, caDir, target string, join []str
 		return fail(exitFailed, "", "%w", err)
 	}
 	there := func(file string) string { return filepath.Join(target, filepath.Base(file)) }
-	x := issued{ID: r.ID, Cluster: r.Cluster, CA: there("ca.pem"), Cert: there(files.Cert), Key: there(files.Key)}
+	x := issued{ID: r.ID, Cluster: r.Cluster, CA: there("ca.pem"), Cert: there(files.Cert), Key: there(files.Key), Join: join}
 	config := filepath.Join(r.ID, "cluster.hcl")
-	server := ""
-	if len(join) > 0 {
-		server = fmt.Sprintf("server {\n  retry_join = [\"%s\"]\n}\n", strings.Join(join, `", "`))
-	}
-	if err := writeConfig(config, x, r.Hosts, server); err != nil {
+	if err := writeConfig(config, x, r.Hosts, ""); err != nil {
 		return err
 	}
 	// Make the files group-readable: on the member's host, the service reads them through the
@@ -241,6 +238,9 @@ func writeConfig(file string, x issued, hosts []string, more string) error {
 func (x issued) configuration(w io.Writer) {
 	fmt.Fprintf(w, "node_id      = %q\ncluster_name = %q\ntls {\n", x.ID, x.Cluster)
 	fmt.Fprintf(w, "  ca_file   = %q\n  cert_file = %q\n  key_file  = %q\n}\n", x.CA, x.Cert, x.Key)
+	if len(x.Join) > 0 {
+		fmt.Fprintf(w, "server {\n  retry_join = [\"%s\"]\n}\n", strings.Join(x.Join, `", "`))
+	}
 }
 
 // show returns a function that prints how to use the certificate: lines for a member's

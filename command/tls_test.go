@@ -101,13 +101,16 @@ func TestCertificateWithConfiguration(t *testing.T) {
 	path := filepath.Join(dir, "a.hcl")
 	command(t, "tls", "ca", "--dir", dir)
 	args := []string{"tls", "cert", "a", "--host", "a.example", "--host", "127.0.0.1", "--dir", dir, "--ca-dir", dir, "--config", path}
-	command(t, args...)
+	command(t, append(args, "--join", "b.example:8621")...)
 	_, cfg, err := readConfig(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c := cfg.Node; c.NodeID != "a" || c.DataDir != filepath.Join(dir, "data-a") || !strings.HasPrefix(c.BindAddr, "127.0.0.1:") {
 		t.Errorf("member %s, %s, %s", c.NodeID, c.DataDir, c.BindAddr)
+	}
+	if got := cfg.Node.RetryJoin; len(got) != 1 || got[0] != "b.example:8621" {
+		t.Errorf("got retry_join %q, want the address of --join", got)
 	}
 	had, _ := os.ReadFile(path)
 	args[2] = "b" // its certificate does not exist yet

@@ -80,8 +80,8 @@ func topicShowCmd(c *cli) *cobra.Command {
 func topicPublishCmd(c *cli) *cobra.Command {
 	cmd := newCommand("publish TOPIC KEY JSON", cobra.ExactArgs(3), "Publish an event")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		if !json.Valid([]byte(args[2])) {
-			return usage("%s is not JSON; a string needs double quotes", args[2])
+		if err := checkJSON([]byte(args[2])); err != nil {
+			return err
 		}
 		return cl.Publish(ctx, args[0], []api.TopicRecord{{Key: args[1], Value: json.RawMessage(args[2])}})
 	})

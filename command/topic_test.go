@@ -37,6 +37,7 @@ func TestTopicAndIndexCommands(t *testing.T) {
 	defer s.Close()
 	web := httptest.NewServer(s)
 	defer web.Close()
+	file := t.TempDir() + "/people.snap"
 	for _, x := range []struct {
 		command string
 		code    int
@@ -52,6 +53,9 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"index find person age 7x", exitFailed, "has the type int"},
 		{"index find person height 7", exitFailed, `with an index "height"`},
 		{"index status", exitOK, "ready"},
+		{"snapshot save " + file, exitOK, ""},
+		{"actors ask person bob set 8", exitOK, ""},
+		{"snapshot restore --overwrite " + file + " person", exitOK, "two keys may share a value"},
 		{"topic read people --limit 2 --format ndjson", exitOK, `"state":{"Age":7}`},
 		{"topic publish people k 1", exitFailed, "is a change feed"},
 		{"topic publish births k 13 --idempotency-key a", exitOK, ""},

@@ -33,9 +33,10 @@ func (c *cli) askRun(ctx context.Context, args []string, method string, message 
 	var in any
 	if len(message) > 0 {
 		text := json.RawMessage(message[0])
-		if in = text; !json.Valid(text) {
-			return usage("%s is not JSON; a string needs double quotes", text)
+		if err := checkJSON(text); err != nil {
+			return err
 		}
+		in = text
 	}
 	return withRunHint(args, c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
 		return cl.Ask(ctx, args[0], args[1], method, false, in, answer)

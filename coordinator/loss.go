@@ -48,7 +48,7 @@ func planLoss(p *membership.Placement, ids []string) (admin.LossPlan, error) {
 	}
 	for _, typ := range sortedKeys(p.Replicas) {
 		if n := p.Count(typ); n != membership.Pinned {
-			x := admin.LossOfType{Type: typ, Replicas: n, Keys: -1, KeysAnew: -1, KeysBehind: -1}
+			x := admin.LossOfType{Type: typ, Replicas: n, Keys: -1, KeysEmpty: -1, KeysBehind: -1}
 			for _, a := range l.Arcs() {
 				addRange(&x, a.Size(), l.Replicas(a.Hi, n), ids)
 			}
@@ -72,7 +72,7 @@ func EstimateLoss(p *admin.LossPlan, types []admin.TypeTotal) {
 			}
 		}
 		x.KeysBehind = int(math.Round(float64(x.Keys) * x.Behind))
-		x.KeysAnew = int(math.Round(float64(x.Keys) * x.Anew))
+		x.KeysEmpty = int(math.Round(float64(x.Keys) * x.Empty))
 	}
 }
 
@@ -88,7 +88,7 @@ func addRange(x *admin.LossOfType, fraction float64, set, named []string) {
 	}
 	switch {
 	case n == len(set):
-		x.Anew += fraction
+		x.Empty += fraction
 	case n > len(set)/2:
 		x.Behind += fraction
 	}

@@ -126,7 +126,7 @@ func TestRecover(t *testing.T) {
 			return err == nil
 		})
 		if fmt.Sprint(plan.Lost, plan.Voters) != "[a b c] [d e]" || plan.Change == "" || plan.Written.IsZero() ||
-			len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Anew+plan.Loss.Types[0].Behind == 0 {
+			len(plan.Loss.Types) != 1 || plan.Loss.Types[0].Empty+plan.Loss.Types[0].Behind == 0 {
 			t.Errorf("the plan is %+v", plan)
 		}
 		if _, err := d.Recover(c.ctx, admin.RecoveryRequest{Plan: "other"}); !errors.Is(err, ErrRefused) {

@@ -129,7 +129,7 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 		return false
 	}
 	r.copies.raiseFloor(Epoch{Version: r.cluster.placement.Version})
-	f.anew = true
+	f.startsEmpty = true
 	return true
 }
 
@@ -139,7 +139,7 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 // others would never detect it, and would wait for each other. So the flag stays until R members
 // of each set are complete. The remaining members can fill from those.
 func (r *receiver) vouched(f *session) bool {
-	if !f.anew {
+	if !f.startsEmpty {
 		return true
 	}
 	for _, set := range f.needs {

@@ -25,7 +25,7 @@ type session struct {
 	singles        map[single]retry // unanswered single-key pulls
 	done           bool
 	any            bool // this member has filled something
-	anew           bool // a whole replica set lost its data, so its keys start out empty
+	startsEmpty    bool // a whole replica set lost its data, so its keys start out empty
 }
 
 func newSession(e *env, id uint64, mode PullMode, started uint64) session {

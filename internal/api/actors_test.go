@@ -312,3 +312,17 @@ func TestAnswerWithoutJSON(t *testing.T) {
 		t.Errorf("the error is %#v", err)
 	}
 }
+
+// A request whose TLS handshake fails has had no effect.
+func TestFailedHandshakeHasKnownOutcome(t *testing.T) {
+	plain, untrusted := httptest.NewServer(nil), httptest.NewTLSServer(nil)
+	defer plain.Close()
+	defer untrusted.Close()
+	for _, s := range []*httptest.Server{plain, untrusted} {
+		c := NewClient([]string{"https://" + s.Listener.Addr().String()}, "", nil)
+		defer c.Close()
+		if _, err := c.Add(t.Context(), "c", 1); !errors.Is(err, ErrNoEndpoint) || errors.Is(err, rpc.ErrUnknownOutcome) {
+			t.Errorf("%s: got %v, want ErrNoEndpoint", s.URL, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -389,7 +390,9 @@ func CertificateRefused(err error) bool {
 // unknown.
 func sendError(method, path, base string, err error) error {
 	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "dial" || CertificateRefused(err) || !modifies(method, path) {
+	handshakeFailed := CertificateRefused(err) || errors.Is(err, http.ErrSchemeMismatch) ||
+		errors.As(err, new(*tls.CertificateVerificationError))
+	if errors.As(err, &op) && op.Op == "dial" || handshakeFailed || !modifies(method, path) {
 		return &errNotSent{fmt.Errorf("%s: %w", base, err)}
 	}
 	p := problem("unknown-outcome", "%s did not answer: %v", base, err)

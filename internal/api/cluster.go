@@ -66,9 +66,10 @@ func (s Status) Split() error {
 	return nil
 }
 
-// Warning returns what a check reports although it has passed, such as a full disk, or "".
-func (s Status) Warning() string {
-	if i := slices.IndexFunc(s.Checks, func(c admin.Check) bool { return c.OK && c.Why != "" }); i >= 0 {
+// DiskWarning returns the text that names the members whose disk is full, or "". A full disk does not
+// fail the check "disk", because reads and deletes continue.
+func (s Status) DiskWarning() string {
+	if i := slices.IndexFunc(s.Checks, func(c admin.Check) bool { return c.Name == "disk" && c.OK }); i >= 0 {
 		return s.Checks[i].Why
 	}
 	return ""

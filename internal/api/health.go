@@ -43,8 +43,8 @@ func healthOf(o Overview) Health {
 	case len(s.Keepers) > 0:
 		return Health{levelBad, subjectOf(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
-	case s.Warning() != "":
-		return Health{levelBad, strings.ToUpper(s.Warning()[:1]) + s.Warning()[1:], "see docs/operations.md#a-disk-is-full"}
+	case s.DiskWarning() != "":
+		return Health{levelBad, strings.ToUpper(s.DiskWarning()[:1]) + s.DiskWarning()[1:], "see docs/operations.md#a-disk-is-full"}
 	case len(s.Conflicts) > 0:
 		return Health{levelWarning, "Another cluster answers: " + s.Conflicts[0].Error(), "check retry_join and DNS"}
 	case len(o.Late) > 0:

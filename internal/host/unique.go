@@ -116,8 +116,8 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		case err != nil:
 			return nil, err
 		case holds: // the error names neither the value nor its holder, because the caller may not be allowed to know them
-			return nil, core.Errorf(core.AppDuplicate, "the unique index %s already has that value for a key other than %s",
-				index.Name, i.key)
+			return nil, core.Errorf(core.AppDuplicate, "%s cannot have this value of the unique index %s, because another key has it",
+				i.key, index.Name)
 		}
 		want.Token = have.Token
 	}
