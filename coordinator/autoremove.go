@@ -31,15 +31,19 @@ func (c *leader) gone(m membership.Member, joins bool) bool {
 	return !pinned
 }
 
+// downForLong reports whether a member has been down for the whole time after which the cluster goes on
+// without it. Only time under this leader counts: without a leader, a member cannot register, and after
+// an outage of the majority, the other members are probably about to start too.
 func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	down := c.health.down
 	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not monitor it
 		down = c.health.silentFor
 	}
+	d := c.cfg.RemoveDownAfter
 	if joins {
-		return down(m.ID, joinTimeoutFactor*c.cfg.DownAfter)
+		d = joinTimeoutFactor * c.cfg.DownAfter
 	}
-	return c.cfg.RemoveDownAfter > 0 && down(m.ID, c.cfg.RemoveDownAfter)
+	return d > 0 && time.Since(c.leadingSince) >= d && down(m.ID, d)
 }
 
 // removeDeadMembers removes members that have been down for too long. Each call does at most one

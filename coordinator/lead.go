@@ -25,6 +25,7 @@ type leader struct {
 	votes          votes
 	noLeader       noLeader
 	earlyElection  earlyElection
+	leadingSince   time.Time // zero if this member is not the leader
 	appliedTerm    uint64    // last term in which hasAppliedEarlierTerms succeeded
 	notReady       uint64    // last revision at which the active step was not ready
 	refusedAt      uint64    // last revision at which an automatic removal was rejected
@@ -44,7 +45,6 @@ func (c *leader) lead() {
 	tick := time.NewTicker(leaderInterval)
 	defer tick.Stop()
 	leading := c.raft.LeaderCh() // not Config.NotifyCh, which blocks Raft until it is read
-	var since time.Time          // when this member became leader; zero if it is not the leader
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -60,21 +60,21 @@ func (c *leader) lead() {
 		c.warnIfNoLeader(time.Now())
 		c.campaignIfLeaderGone(time.Now())
 		if !c.IsLeader() {
-			if !since.IsZero() {
-				since = time.Time{}
+			if !c.leadingSince.IsZero() {
+				c.leadingSince = time.Time{}
 				c.health.noteLeadershipLost()
 			}
 			continue
 		}
-		if since.IsZero() {
-			since = time.Now()
+		if c.leadingSince.IsZero() {
+			c.leadingSince = time.Now()
 			c.votes = votes{}
 			c.health.reset()
 			c.warnedPinned = map[string]uint64{}
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
 		if c.hasAppliedEarlierTerms() {
-			c.reconcile(since)
+			c.reconcile()
 		}
 	}
 }
@@ -93,7 +93,7 @@ func (c *leader) hasAppliedEarlierTerms() bool {
 	return true
 }
 
-func (c *leader) reconcile(since time.Time) {
+func (c *leader) reconcile() {
 	p := c.Placement()
 	if p.ClusterID == "" || len(p.Base) == 0 {
 		c.initCluster(p)
@@ -103,7 +103,7 @@ func (c *leader) reconcile(since time.Time) {
 		c.tryPropose("advance the change", membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
 	}
 	// Without a failure detector, wait until every member has answered or failed a heartbeat.
-	if c.cfg.Peers != nil || time.Since(since) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
+	if c.cfg.Peers != nil || time.Since(c.leadingSince) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
 		c.markMembers(p)
 		c.removeDeadMembers(p)
 		c.releaseKept(c.Placement())
