@@ -260,8 +260,8 @@ func TestJoinersCopyInParallel(t *testing.T) {
 	})
 }
 
-// A member that has left the ring early in a long change ends normally when the change ends. If the
-// leader dropped it before, it would fail, and a service manager would start it again.
+// A member that has left the ring early in a long change ends normally when the change ends, also if it
+// was down for a moment. If the leader dropped it before, it would fail, and a service manager would start it again.
 func TestRemovedMemberOutlastsLongChange(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 3, Latency: time.Millisecond}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -277,6 +277,11 @@ func TestRemovedMemberOutlastsLongChange(t *testing.T) {
 		check(nil, co.Await(ctx, func(p *membership.Placement) bool { return len(p.Base) == 2 }))
 		check(co.Pause(ctx, change.ID))
 		time.Sleep(130 * time.Second) // longer than the leader waits for a member to depart
+		c.Pause(1)
+		check(nil, co.Await(ctx, func(p *membership.Placement) bool { m, ok := p.Member("m1"); return m.Down || !ok }))
+		time.Sleep(5 * time.Second)
+		c.Resume(1)
+		check(nil, co.Await(ctx, func(p *membership.Placement) bool { m, _ := p.Member("m1"); return !m.Down }))
 		if p := co.Placement(); p.Running == nil || len(p.Members) != 3 {
 			t.Fatalf("got %s with %d members, want a paused change, and m1 still listed", p, len(p.Members))
 		}

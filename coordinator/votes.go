@@ -28,7 +28,7 @@ const (
 // it.
 type votes struct {
 	looked    time.Time
-	departed  map[string]time.Time // removed members, and since when each could have departed
+	departed  map[string]time.Time // removed members that were seen up, and when their departGrace began
 	absent    map[string]time.Time // servers that have not registered, and when each was first seen
 	waitingAt uint64               // version at which the last step began to wait for new voters
 	since     time.Time            // when that wait began
@@ -243,7 +243,9 @@ func (c *leader) dropAbsent(p *membership.Placement) bool {
 }
 
 // dropDeparted unregisters at most one member that a change has removed, and reports whether it
-// did. The member must be down, or have failed to call Depart within departGrace.
+// did. A member calls Depart itself when the change has ended. It is dropped if it is down by then, or
+// has not done so within departGrace. During the change, a member that goes down also gets departGrace:
+// if it came back to find itself dropped, it would join the ring again.
 func (c *leader) dropDeparted(p *membership.Placement) bool {
 	if c.votes.departed == nil {
 		c.votes.departed = map[string]time.Time{}
@@ -253,12 +255,11 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 			delete(c.votes.departed, m.ID)
 			continue
 		}
-		since, ok := c.votes.departed[m.ID]
-		if !ok || p.Running != nil { // a member begins to depart only when the change has ended
-			since = time.Now()
-			c.votes.departed[m.ID] = since
+		if !m.Down && (p.Running != nil || c.votes.departed[m.ID].IsZero()) {
+			c.votes.departed[m.ID] = time.Now()
 		}
-		if m.ID == c.cfg.Self.ID || p.Keeps(m.ID) || !m.Down && time.Since(since) < departGrace {
+		mayDepart := (!m.Down || p.Running != nil) && time.Since(c.votes.departed[m.ID]) < departGrace
+		if m.ID == c.cfg.Self.ID || p.Keeps(m.ID) || mayDepart {
 			continue
 		}
 		return c.tryRemove("let "+m.ID+" go", m)
