@@ -160,12 +160,12 @@ func (o *owner) executed(in *Executed) {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
-	r, writes, again := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false, false
+	r, writes, again, waits := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false, false, in.Waits
 	if in.AppCode != 0 {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
 	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
-		r, r.HasSideEffects = refusal, in.HasSideEffects
+		r, r.HasSideEffects, waits = refusal, in.HasSideEffects, false
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size
@@ -188,7 +188,7 @@ func (o *owner) executed(in *Executed) {
 		o.readLeases.grant(a)
 		o.callers.answer(h, r)
 	} else {
-		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: in.Waits})
+		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: waits})
 		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
 			o.mailboxes.watchDeadline(a, h.until)
 		}

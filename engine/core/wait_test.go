@@ -1,6 +1,9 @@
 package core
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // TestWaitingIsBounded has a watcher that would wait for a year. Its message is answered after
 // maxChangeWait, and no longer counts as held.
@@ -80,5 +83,25 @@ func TestNothingNewComesEarly(t *testing.T) {
 	s.run(2*deadline, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
 	if runs != 5 || answered < deadline*8/10 || answered > deadline*9/10 {
 		t.Errorf("answered at %v of %v, after %d runs", answered, deadline, runs)
+	}
+}
+
+// A long poll whose changes are refused has nothing to wait for. Its caller gets the refusal at once.
+func TestRefusedMessageDoesNotWait(t *testing.T) {
+	s := newScene(1, func(string) *contents { return nil })
+	var got Result
+	s.on = func(id string, x Effect) {
+		switch x := x.(type) {
+		case *Execute:
+			tooLong := Change{Name: strings.Repeat("x", 1<<16), Data: []byte{1}}
+			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Waits: true, Changes: []Change{tooLong}})
+		case *Reply:
+			got = x.Result
+		}
+	}
+	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod}, Deadline: Time(MaxWait)})
+	s.run(1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	if got.Code != CodeRejected {
+		t.Errorf("got %+v after a second, want %s", got, CodeRejected)
 	}
 }
