@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 
 	"chainmail/httpapi"
@@ -65,5 +67,34 @@ func TestError(t *testing.T) {
 		if httpapi.Error(w, err); w.Code != want || strings.Contains(w.Body.String(), "hint") {
 			t.Errorf("%v: got %d %s, want %d without a hint", err, w.Code, w.Body, want)
 		}
+	}
+}
+
+// Callers that withhold the ends of large bodies cannot fill the memory.
+func TestJSONLimitsAllBodiesTogether(t *testing.T) {
+	h := httpapi.JSON(func(*http.Request, string) (bool, error) { return true, nil })
+	send := func(body io.Reader) int {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/", body)
+		r.ContentLength = 1 << 20
+		h.ServeHTTP(w, r)
+		return w.Code
+	}
+	var slow sync.WaitGroup
+	var bodies []io.Closer
+	for range 32 {
+		r, w := io.Pipe()
+		bodies = append(bodies, w)
+		slow.Go(func() { send(r); r.Close() })
+		io.WriteString(w, " ") // returns when the handler reads
+	}
+	if got := send(strings.NewReader(`""`)); got != http.StatusTooManyRequests {
+		t.Errorf("beside 32 MiB of bodies: got the status %d, want 429", got)
+	}
+	for _, w := range bodies {
+		w.Close()
+	}
+	slow.Wait()
+	if got := send(strings.NewReader(`""`)); got != http.StatusOK {
+		t.Errorf("after these requests: got the status %d, want 200", got)
 	}
 }

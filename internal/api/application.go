@@ -12,14 +12,22 @@ import (
 // maxApplicationBodyBytes limits the body of a request to an application's own route.
 const maxApplicationBodyBytes = 1 << 20
 
+// applicationBudget limits the bodies of all such requests in this process together. It is separate from
+// the API's budget, which callers without a token must not be able to use up.
+var applicationBudget = budget{maximum: func() int64 { return 32 * maxApplicationBodyBytes }}
+
 // ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
 // body, calls f, and replies with the result or the error.
 func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*http.Request, Req) (Resp, error)) {
 	var req Req
-	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes)
+	held := &reservation{budget: &applicationBudget}
+	defer held.release()
 	err := new(http.CrossOriginProtection).Check(r)
 	if err != nil {
 		err = problem("wrong-origin", "%v", err)
+	} else if !held.admit(w, r, maxApplicationBodyBytes) {
+		w.Header().Set("Connection", "close") // the body is not read
+		err = problem("overloaded", "%v", errBodyBudget)
 	} else if err = readBody(r, &req); err == nil {
 		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
 	}
