@@ -46,6 +46,10 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	}
 	stalled := c.supervisor.Hangs()
 	minority := c.minority(st.Servers)
+	noLeader := cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")
+	if c.registrar.isRemoved() { // the others refuse its connections, so they only seem to be down
+		noLeader = c.unlistedText()
+	}
 	short := c.Caller.Overloaded(core.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
 	disk := check("disk", stalled == "", stalled+" hangs: look at the disk")
@@ -55,7 +59,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	return []admin.Check{
 		disk,
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
-		check("leader", st.LeaderID != "" && minority == "", cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")),
+		check("leader", st.LeaderID != "" && minority == "", noLeader),
 		check("registered", listed && c.isSelf(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The placement, too, must show that this member has finished refilling. Until the other

@@ -271,8 +271,11 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		return []admin.Wait{{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	if v.p.Keeps(m.ID) {
-		return one(restartHint+"; if its disk is lost, give its copies up: cluster operator declare-lost "+m.ID,
-			"it was removed, and has the only copies of keys with one replica")
+		help := "keep it running: its keys move once all removed members with such keys are up"
+		if m.Down {
+			help = restartHint + "; if its disk is lost, give its copies up: cluster operator declare-lost " + m.ID
+		}
+		return one(help, "it was removed, and has the only copies of keys with one replica")
 	}
 	votes, others, down := v.votes(m.ID)
 	switch up := others - len(down); {
