@@ -26,7 +26,7 @@ type Agent struct {
 	LogJSON          bool
 	LeaveOnTerminate bool // SIGTERM leaves the cluster
 	LeaveTimeout     time.Duration
-	Memory           int64 // soft limit of the process's memory, in bytes; 0: that of GOMEMLIMIT
+	Memory           int64 // soft memory limit of the Go runtime, in bytes; 0: that of GOMEMLIMIT
 	HTTPConnections  int
 	Prometheus       bool
 	TokenFile        string
