@@ -98,7 +98,7 @@ packages: ## all tests without real processes at full size, with PostgreSQL, Pyt
 integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration
 
-hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 7 GB of memory
+hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
 	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./chainmailtest -members 50
 
 SIMTEST := $(CURDIR)/bin/simtest
