@@ -283,7 +283,7 @@ func TestIndexIsBuiltForExistingKeys(t *testing.T) {
 func wantOneDuplicate(t *testing.T, c *chainmailtest.Cluster, indexed int) {
 	t.Helper()
 	var got admin.IndexStatus
-	for ctx := within(t, time.Minute); got.Indexed != 3*indexed || !strings.Contains(got.Problem, "has that value"); {
+	for ctx := within(t, time.Minute); got.Indexed != 3*indexed || !strings.Contains(got.Problem, "another key has it"); {
 		if !calls.Sleep(ctx, time.Second) {
 			t.Fatalf("with one duplicate, the status is %+v", got)
 		}
