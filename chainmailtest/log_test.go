@@ -38,7 +38,7 @@ func TestLogAndEventsReportSilentMember(t *testing.T) {
 	}}, func(t *testing.T, c *chainmailtest.Cluster) {
 		formed := time.Now()
 		c.Pause(3)
-		time.Sleep(20 * time.Minute)
+		time.Sleep(testenv.ByTier(0, 6*time.Minute, 20*time.Minute))
 		for i := range 3 {
 			if bad := append(logs[i].lines("level=WARN"), logs[i].lines("level=ERROR")...); len(bad) > 60 {
 				t.Errorf("m%d has logged %d warnings and errors: %s", i, len(bad), strings.Join(bad[:20], ""))

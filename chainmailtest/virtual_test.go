@@ -33,11 +33,12 @@ func TestReminderInVirtualTime(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		typ, set, rang := newAlarm()
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
-		ctx, due := t.Context(), time.Now().Add(time.Hour)
-		if _, err := set.Ask(ctx, c, "a", time.Hour); err != nil {
+		delay := testenv.ByTier(0, 5*time.Minute, time.Hour)
+		ctx, due := t.Context(), time.Now().Add(delay)
+		if _, err := set.Ask(ctx, c, "a", delay); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Hour - time.Second)
+		time.Sleep(delay - time.Second)
 		if at, err := rang.Ask(ctx, c, "a", actor.None{}); err != nil || !at.IsZero() {
 			t.Fatal(at, err)
 		}

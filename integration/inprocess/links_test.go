@@ -70,7 +70,7 @@ func TestStrayWhileCutOff(t *testing.T) {
 // first member in the meantime.
 func TestJoinWhileFounderIsDown(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, away := range []time.Duration{10 * time.Second, 10 * time.Minute} {
+	for _, away := range []time.Duration{10 * time.Second, testenv.ByTier(0, 6*time.Minute, 10*time.Minute)} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {
 			t.Run(fmt.Sprintf("%s,%s", away, store), func(t *testing.T) {
 				if away > time.Minute {
