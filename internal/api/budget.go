@@ -20,7 +20,7 @@ type reservation struct {
 	reserved int64
 }
 
-var errBodyBudget = errors.New("this member holds too many bytes of HTTP requests; try again later, or for the API raise limits.queued_bytes")
+var errBodyBudget = errors.New("too many bytes of HTTP requests wait; try again later, or for the API raise limits.queued_bytes")
 
 // reserve claims n more bytes. It returns false if that would exceed the budget.
 func (p *reservation) reserve(n int64) bool {
