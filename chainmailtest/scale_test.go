@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -260,8 +261,8 @@ func TestJoinersCopyInParallel(t *testing.T) {
 	})
 }
 
-// A member that has left the ring early in a long change ends normally when the change ends, also if it
-// was down for a moment. If the leader dropped it before, it would fail, and a service manager would start it again.
+// A member that has left the ring early in a long change ends normally after the change, even if
+// it was down for a moment. A member that the leader drops too early fails, and is then restarted.
 func TestRemovedMemberOutlastsLongChange(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 3, Latency: time.Millisecond}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -280,6 +281,9 @@ func TestRemovedMemberOutlastsLongChange(t *testing.T) {
 		c.Pause(1)
 		check(nil, co.Await(ctx, func(p *membership.Placement) bool { m, ok := p.Member("m1"); return m.Down || !ok }))
 		time.Sleep(5 * time.Second)
+		if slices.ContainsFunc(co.Status().Servers, func(s coordinator.Server) bool { return s.ID == "m1" && s.Voter }) {
+			t.Error("m1 is removed and down, and still has a vote")
+		}
 		c.Resume(1)
 		check(nil, co.Await(ctx, func(p *membership.Placement) bool { m, _ := p.Member("m1"); return !m.Down }))
 		if p := co.Placement(); p.Running == nil || len(p.Members) != 3 {

@@ -31,9 +31,9 @@ func (c *leader) gone(m membership.Member, joins bool) bool {
 	return !pinned
 }
 
-// downForLong reports whether a member has been down for the whole time after which the cluster goes on
-// without it. Only time under this leader counts: without a leader, a member cannot register, and after
-// an outage of the majority, the other members are probably about to start too.
+// downForLong reports whether a member has been down for Config.RemoveDownAfter, or for the join
+// timeout if joins is set. Only time under this leader counts. Without a leader, a member cannot
+// register, and after an outage of the majority, the other members are probably about to start.
 func (c *leader) downForLong(m membership.Member, joins bool) bool {
 	down := c.health.down
 	if m.Incarnation == 0 { // its copies were declared lost, so Config.Peers does not monitor it

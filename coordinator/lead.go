@@ -242,6 +242,26 @@ func (c *leader) removeMember(ctx context.Context, id string, incarnation uint64
 	return err
 }
 
+// takeVote demotes the voter s, which is leaving. It fails if Raft's configuration no longer equals
+// servers, or if the vote is still needed. The caller then tries again later.
+func (c *leader) takeVote(servers []raft.Server, s raft.Server) error {
+	id := string(s.ID)
+	// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
+	// failure could cost the majority.
+	if given, err := c.promoteVoter(c.Placement(), id); err != nil {
+		return fmt.Errorf("member %s has a vote that nobody could take over: %w", id, err)
+	} else if given {
+		return fmt.Errorf("member %s has a vote that another takes over now; try again", id)
+	}
+	if !c.canSpare(id) {
+		return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
+	}
+	if err := c.demote(servers, s); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+	}
+	return nil
+}
+
 // removeServer removes a server from Raft, demoting it first if it is a voter. It fails if Raft's
 // configuration no longer equals servers.
 func (c *leader) removeServer(id string, servers []raft.Server) error {
@@ -250,18 +270,8 @@ func (c *leader) removeServer(id string, servers []raft.Server) error {
 			continue
 		}
 		if s.Suffrage == raft.Voter {
-			// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
-			// failure could cost the majority.
-			if given, err := c.promoteVoter(c.Placement(), id); err != nil {
-				return fmt.Errorf("member %s has a vote that nobody could take over: %w", id, err)
-			} else if given {
-				return fmt.Errorf("member %s has a vote that another takes over now; try again", id)
-			}
-			if !c.canSpare(id) {
-				return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
-			}
-			if err := c.demote(servers, s); err != nil {
-				return fmt.Errorf("%w: %w", ErrNotLeader, err)
+			if err := c.takeVote(servers, s); err != nil {
+				return err
 			}
 			servers = slices.Clone(servers)
 			servers[i].Suffrage = raft.Nonvoter

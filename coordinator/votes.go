@@ -16,8 +16,8 @@ const (
 	// maxPromotionLag is the maximum number of entries by which a member may lag behind the leader
 	// and still be promoted to voter.
 	maxPromotionLag = 256
-	// departGrace is how long the leader waits after a change for a removed member to report that
-	// it has handed everything over.
+	// departGrace is how long the leader waits for a removed member: after its change, to report
+	// that it has handed everything over, and during the change, to come back if it goes down.
 	departGrace = 2 * time.Minute
 	// promotionTimeout is how long the last step of a change waits for new voters to be promoted. A
 	// member that still lags by then is promoted later.
@@ -28,7 +28,7 @@ const (
 // it.
 type votes struct {
 	looked    time.Time
-	departed  map[string]time.Time // removed members that were seen up, and when their departGrace began
+	departed  map[string]time.Time // removed members, and when their departGrace began
 	absent    map[string]time.Time // servers that have not registered, and when each was first seen
 	waitingAt uint64               // version at which the last step began to wait for new voters
 	since     time.Time            // when that wait began
@@ -242,10 +242,11 @@ func (c *leader) dropAbsent(p *membership.Placement) bool {
 	return false
 }
 
-// dropDeparted unregisters at most one member that a change has removed, and reports whether it
-// did. A member calls Depart itself when the change has ended. It is dropped if it is down by then, or
-// has not done so within departGrace. During the change, a member that goes down also gets departGrace:
-// if it came back to find itself dropped, it would join the ring again.
+// dropDeparted unregisters or demotes at most one member that a change has removed, and reports
+// whether it did. Such a member calls Depart after the change, and has departGrace for that. It is
+// unregistered at once if it is down, unless this leader has recently seen it up and the change still
+// runs. Then it only loses its vote. Otherwise a short pause would make it exit with an error, and its
+// restart would put it back on the ring.
 func (c *leader) dropDeparted(p *membership.Placement) bool {
 	if c.votes.departed == nil {
 		c.votes.departed = map[string]time.Time{}
@@ -259,12 +260,27 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 			c.votes.departed[m.ID] = time.Now()
 		}
 		mayDepart := (!m.Down || p.Running != nil) && time.Since(c.votes.departed[m.ID]) < departGrace
-		if m.ID == c.cfg.Self.ID || p.Keeps(m.ID) || mayDepart {
-			continue
+		switch {
+		case m.ID == c.cfg.Self.ID || p.Keeps(m.ID):
+		case !mayDepart:
+			return c.tryRemove("let "+m.ID+" go", m)
+		case m.Down && c.tryTakeVote(m.ID):
+			return true
 		}
-		return c.tryRemove("let "+m.ID+" go", m)
 	}
 	return false
+}
+
+// tryTakeVote demotes a leaving member if it is a voter, and reports whether it did.
+func (c *leader) tryTakeVote(id string) bool {
+	servers := c.configured()
+	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
+	if i < 0 {
+		return false
+	}
+	err := c.takeVote(servers, servers[i])
+	c.warn("take the vote of "+id, err)
+	return err == nil
 }
 
 // canSpare reports whether a majority of the remaining voters would be up if the voter id were
