@@ -28,7 +28,8 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 // JSON returns a handler that decodes the request's body, calls f, and answers with its result as
 // JSON, or with Error. An empty body is the zero value. Unknown fields and bodies above 1 MiB are
 // refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
-// While the bodies of all these handlers' requests add up to 32 MiB, further ones fail as overloaded.
+// All handlers in a process together hold at most 32 MiB of bodies that have more than 16 KiB or an
+// unknown length. Further such requests fail as overloaded, so give your server a ReadTimeout.
 // The request's context ends after the duration in ?timeout=, by default 5 s.
 func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })

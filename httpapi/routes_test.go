@@ -90,6 +90,10 @@ func TestJSONLimitsAllBodiesTogether(t *testing.T) {
 	if got := send(strings.NewReader(`""`)); got != http.StatusTooManyRequests {
 		t.Errorf("beside 32 MiB of bodies: got the status %d, want 429", got)
 	}
+	small := httptest.NewRecorder()
+	if h.ServeHTTP(small, httptest.NewRequest(http.MethodPut, "/", strings.NewReader(`""`))); small.Code != http.StatusOK {
+		t.Errorf("a small body beside them: got the status %d, want 200", small.Code)
+	}
 	for _, w := range bodies {
 		w.Close()
 	}

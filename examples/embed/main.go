@@ -66,7 +66,7 @@ type host struct {
 // start starts a host. Its HTTP server answers immediately, and /healthz reports when it accepts
 // requests.
 func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error) {
-	h := &host{closing: make(chan struct{}), http: &http.Server{ReadHeaderTimeout: 5 * time.Second}}
+	h := &host{closing: make(chan struct{}), http: &http.Server{ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 30 * time.Second}}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err

@@ -9,12 +9,17 @@ import (
 	"chainmail/workflow"
 )
 
-// maxApplicationBodyBytes limits the body of a request to an application's own route.
-const maxApplicationBodyBytes = 1 << 20
+const (
+	// maxApplicationBodyBytes limits the body of a request to an application's own route.
+	maxApplicationBodyBytes = 1 << 20
+	// A body of at most smallBodyBytes costs no more than its connection does. It needs no budget, so
+	// that a few callers who announce large bodies cannot block all requests.
+	smallBodyBytes = 16 << 10
+)
 
-// applicationBudget limits the bodies of all such requests in this process together. It is separate from
-// the API's budget, which callers without a token must not be able to use up.
-var applicationBudget = budget{maximum: func() int64 { return 32 * maxApplicationBodyBytes }}
+// applicationBudget limits the total size of the bodies that ServeJSON holds in this process. It is
+// separate from the API's budget, which callers without a token must not be able to use up.
+var applicationBudget = budget{name: "this server's limit", maximum: func() int64 { return 32 * maxApplicationBodyBytes }}
 
 // ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
 // body, calls f, and replies with the result or the error.
@@ -22,12 +27,13 @@ func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*ht
 	var req Req
 	held := &reservation{budget: &applicationBudget}
 	defer held.release()
+	isSmall := r.ContentLength >= 0 && r.ContentLength <= smallBodyBytes
 	err := new(http.CrossOriginProtection).Check(r)
 	if err != nil {
 		err = problem("wrong-origin", "%v", err)
-	} else if !held.admit(w, r, maxApplicationBodyBytes) {
+	} else if !isSmall && !held.admit(w, r, maxApplicationBodyBytes) {
 		w.Header().Set("Connection", "close") // the body is not read
-		err = problem("overloaded", "%v", errBodyBudget)
+		err = problem("overloaded", "%v", applicationBudget.exceeded())
 	} else if err = readBody(r, &req); err == nil {
 		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })
 	}

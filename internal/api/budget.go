@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 // budget limits the total size of the request bodies that the API holds. Without it, callers could
 // fill the memory before the node's own limits apply.
 type budget struct {
+	name    string // of the limit, for errors
 	maximum func() int64
 	used    atomic.Int64
 }
@@ -20,7 +22,10 @@ type reservation struct {
 	reserved int64
 }
 
-var errBodyBudget = errors.New("too many bytes of HTTP requests wait; try again later, or for the API raise limits.queued_bytes")
+var errBodyBudget = errors.New("the bodies of HTTP requests have reached")
+
+// exceeded returns the error for a body that does not fit. It matches errBodyBudget.
+func (b *budget) exceeded() error { return fmt.Errorf("%w %s; try again later", errBodyBudget, b.name) }
 
 // reserve claims n more bytes. It returns false if that would exceed the budget.
 func (p *reservation) reserve(n int64) bool {
@@ -51,7 +56,7 @@ type meteredBody struct {
 func (g *meteredBody) Read(b []byte) (int, error) {
 	n, err := g.ReadCloser.Read(b)
 	if !g.reservation.reserve(int64(n)) {
-		return 0, errBodyBudget
+		return 0, g.reservation.budget.exceeded()
 	}
 	return n, err
 }

@@ -170,6 +170,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		actors:  &actorHandlers{node: node, types: types, long: long},
 		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
 	}
+	s.budget.name = "limits.queued_bytes of this member"
 	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
 	long.views.maximum = s.budget.maximum
 	for _, r := range routes {
