@@ -224,12 +224,9 @@ func (c *cli) askUntilSignal(ctx context.Context, f func(ctx context.Context, cl
 	return f(ctx, cl)
 }
 
-// interruptible returns a context that is canceled by SIGINT or SIGTERM. A second signal ends the
-// process.
+// interruptible returns a context that is canceled by SIGINT or SIGTERM.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	return ctx, stop
+	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 }
 
 // Stderr returns the stream for messages to the user, and whether it is a terminal.

@@ -28,6 +28,7 @@ package command
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -134,6 +135,7 @@ func (own Command) cobra() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
+			context.AfterFunc(ctx, stop) // a second signal ends the process
 			return own.Run(ctx, args)
 		}}
 }
@@ -270,6 +272,10 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	case api.CertificateRefused(err):
 		code, why = exitNoLeader, "the API accepts only callers with a certificate of its CA"
 		next = "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		code, why, next = exitNoLeader, "the member's certificate is not accepted", "check --ca-file, and the host in --http-addr"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		code, why, next = exitNoLeader, "the API at this address has no TLS", "check --http-addr, or unset --ca-file"
 	case errors.Is(err, api.ErrNoEndpoint):
 		code, why, next = exitNoLeader, "no endpoint of "+strings.Join(c.addrs, ", ")+" answers", "start an agent, or set --http-addr"
 	case errors.As(err, new(runError)):

@@ -85,7 +85,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
 	}
 	if out.Written > 0 {
-		c.warnOfUniqueIndexes(ctx, cl)
+		c.warnOfUniqueIndexes(ctx, cl, args[1:])
 	}
 	out.Seconds = time.Since(began).Seconds()
 	err = c.Print(out, func(w io.Writer) {
@@ -108,12 +108,13 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	return nil
 }
 
-// warnOfUniqueIndexes says what a restore means for unique indexes, if the cluster has any. It ignores
-// errors, because the keys are restored.
-func (c *cli) warnOfUniqueIndexes(ctx context.Context, cl *api.Client) {
+// warnOfUniqueIndexes says what a restore means for unique indexes, if the restored types have any.
+// only has the arguments [TYPE [KEY]]. Errors are ignored, because the keys are restored.
+func (c *cli) warnOfUniqueIndexes(ctx context.Context, cl *api.Client, only []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	if all, _ := listIndexes(ctx, cl); slices.ContainsFunc(all, func(x admin.IndexStatus) bool { return x.Unique }) {
+	isAffected := func(x admin.IndexStatus) bool { return x.Unique && (len(only) == 0 || x.Type == only[0]) }
+	if all, _ := listIndexes(ctx, cl); slices.ContainsFunc(all, isAffected) {
 		c.say("unique indexes are rebuilt from the keys, and two keys may share a value until they are ready; see cluster index status")
 	}
 }

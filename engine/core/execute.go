@@ -165,7 +165,8 @@ func (o *owner) executed(in *Executed) {
 		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
 	}
 	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
-		r, r.HasSideEffects, waits = refusal, in.HasSideEffects, false
+		r, r.HasSideEffects = refusal, in.HasSideEffects
+		waits = false    // nothing was stored, so there is nothing to wait for
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size

@@ -47,7 +47,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	stalled := c.supervisor.Hangs()
 	minority := c.minority(st.Servers)
 	noLeader := cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")
-	if c.registrar.isRemoved() { // the others refuse its connections, so they only seem to be down
+	if c.registrar.isRemoved() { // the other members only seem to be down, because they refuse this one
 		noLeader = c.unlistedText()
 	}
 	short := c.Caller.Overloaded(core.Key{}, "")

@@ -47,6 +47,7 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 	if len(out.Chain) > 0 {
 		out.Step = out.Chain[0]
 	}
+	// Members that are down may leave together, see JointSteps.
 	if leaving := len(p.Base) - len(p.Next); p.Stage != membership.StageStable && leaving > 1 {
 		out.Step = strings.Join(out.Chain[:leaving], " ")
 	}

@@ -271,7 +271,7 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		return []admin.Wait{{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	if v.p.Keeps(m.ID) {
-		help := "keep it running: its keys move once all removed members with such keys are up"
+		help := "keep it running until its keys have moved; those of members that were down later move first"
 		if m.Down {
 			help = restartHint + "; if its disk is lost, give its copies up: cluster operator declare-lost " + m.ID
 		}

@@ -88,8 +88,8 @@ func (f *File) Agent() (Agent, error) {
 	return a, a.Node.Check()
 }
 
-// httpHost returns the host that the HTTP API binds to. That is the member's own, if it is a loopback
-// address or if TLS or tokens are configured. Otherwise it is 127.0.0.1.
+// httpHost returns the host that the HTTP API binds to. That is bindHost if bind_addr is a
+// loopback address, or if TLS or tokens are configured. Otherwise it is 127.0.0.1.
 func (f *File) httpHost() string {
 	if f.TLS.CAFile != "" || f.ACL.TokenFile != "" || net.ParseIP(f.BindAddr).IsLoopback() {
 		return f.bindHost()
