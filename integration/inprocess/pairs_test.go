@@ -81,6 +81,7 @@ func TestTTLPairs(t *testing.T) {
 		},
 		"restore": func(p *pair, key string) {
 			p.write(key, edit{Add: 1, TTL: time.Hour})
+			p.Skip(0) // otherwise the backup may have the feed's message, which the restore would send again
 			saved := p.backup("card", key, 0)
 			p.write(key, edit{Add: 1, TTL: 9 * time.Hour})
 			p.Skip(time.Hour - time.Minute)
