@@ -153,6 +153,7 @@ var changePairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 1})
 		p.Skip(0)
 		snapshot := must(p.Any().Admin().BeginSnapshot(p.ctx))
+		p.Settle() // until every engine knows of the snapshot
 		p.post("sender", order{To: key, Edits: []edit{{Add: 2}}})
 		p.wantSum(key, 300)
 		p.next()
