@@ -168,9 +168,11 @@ func (c *cluster) way(l *links, to string, first []string) string {
 }
 
 // canRelease reports whether the former owner id is up and reachable, so that a new owner can ask
-// it to end its activation first. This is only a guess: a stopping member may be gone by then.
+// it to end its activation first. This is only a guess: a stopping member may be gone by then. A
+// member that was declared lost has no incarnation, and may not be marked as down yet.
 func (c *cluster) canRelease(id string) bool {
-	return !c.isDown(id) && c.links.join(c.env.cfg.Self, id)
+	m, ok := c.placement.Member(id)
+	return ok && m.Incarnation != 0 && !m.Down && c.links.join(c.env.cfg.Self, id)
 }
 
 // unreachable reports whether an incarnation of a member can no longer answer this member.

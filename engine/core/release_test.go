@@ -4,10 +4,10 @@ import "testing"
 
 // TestFormerOwnerIsGone has the owner of a key stop before the next owner has asked it to release
 // the key. The next owner must take the key as soon as it knows that the process has ended. It
-// learns this from its connections or from the placement.
+// learns this from its connections, or the placement lists the member as down or as lost.
 func TestFormerOwnerIsGone(t *testing.T) {
 	const known, maximum = 100 * ms, releaseAgain + 20*ms // the scene ticks every 20 ms
-	for _, byPlacement := range []bool{true, false} {
+	for _, how := range []string{"connections", "down", "lost"} {
 		s, k, set := reachScene(t)
 		former, next := set[0], set[1]
 		answered := Time(0)
@@ -33,11 +33,15 @@ func TestFormerOwnerIsGone(t *testing.T) {
 			t.Fatalf("%s, the next owner, has %+v", next, x)
 		}
 		then := map[Time]*Placement{0: placement(2, "")}
-		if byPlacement {
+		switch how {
+		case "down":
 			then[known] = placement(3, former)
+		case "lost":
+			then[known] = placement(3, "")
+			then[known].member(former).Incarnation = 0
 		}
 		s.each = func() {
-			if s.now == known && !byPlacement {
+			if s.now == known && how == "connections" {
 				var gone Reach
 				for _, id := range s.ids {
 					if id != former {
@@ -49,7 +53,7 @@ func TestFormerOwnerIsGone(t *testing.T) {
 		}
 		s.run(2000*ms, then)
 		if answered < known || answered > known+maximum {
-			t.Errorf("by the placement %t: known at %v, and the call is answered at %v", byPlacement, known, answered)
+			t.Errorf("%s: known at %v, and the call is answered at %v", how, known, answered)
 		}
 	}
 }
