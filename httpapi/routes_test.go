@@ -70,6 +70,17 @@ func TestError(t *testing.T) {
 	}
 }
 
+// Behind middleware that decompresses it, a body is longer than the request announces.
+func TestJSONLimitsBodyLongerThanAnnounced(t *testing.T) {
+	h := httpapi.JSON(func(*http.Request, string) (bool, error) { return true, nil })
+	body := strings.NewReader(`"` + strings.Repeat("x", 1<<20) + `"`)
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/", body)
+	r.ContentLength = 1 << 10
+	if h.ServeHTTP(w, r); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "more than 1048576 bytes") {
+		t.Errorf("got %d %s, want 400 and the limit", w.Code, w.Body)
+	}
+}
+
 // Callers that withhold the ends of large bodies cannot fill the memory.
 func TestJSONLimitsAllBodiesTogether(t *testing.T) {
 	h := httpapi.JSON(func(*http.Request, string) (bool, error) { return true, nil })

@@ -27,6 +27,7 @@ func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*ht
 	var req Req
 	held := &reservation{budget: &applicationBudget}
 	defer held.release()
+	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes) // middleware may have made it longer than announced
 	isSmall := r.ContentLength >= 0 && r.ContentLength <= smallBodyBytes
 	err := new(http.CrossOriginProtection).Check(r)
 	if err != nil {
