@@ -20,17 +20,20 @@ import (
 // measured, because timers and the buffers of new connections vary. When a key takes less, lower them.
 func TestMemoryOfKeys(t *testing.T) {
 	testenv.SkipIfShort(t)
-	const keys, size, writers = 10_000, 64, 50
+	const size, writers = 64, 50
 	startAlone := func() *chainmail.Node { return start(t, chainmail.Config{Dev: true}) }
 	startThree := func() *chainmail.Node { return cluster(t, 3, nil)[0] }
 	for _, c := range []struct {
 		name    string
 		start   func() *chainmail.Node
+		keys    int
 		copies  int
 		ceiling int
 	}{
-		{"a single member", startAlone, 1, 1700},
-		{"three members", startThree, 3, 4200},
+		// A single member writes so fast that its group commit keeps up to 3 MB of buffers, depending on
+		// the scheduling. More keys make that a small share.
+		{"a single member", startAlone, 40_000, 1, 1650},
+		{"three members", startThree, 10_000, 3, 4200},
 	} {
 		node := c.start() // not earlier, or the connections of the three would count for the single member
 		value := make([]byte, size)
@@ -38,7 +41,7 @@ func TestMemoryOfKeys(t *testing.T) {
 		var wg sync.WaitGroup
 		for w := range writers {
 			wg.Go(func() {
-				for i := w; i < keys; i += writers {
+				for i := w; i < c.keys; i += writers {
 					if _, err := node.KV().Put(t.Context(), strconv.Itoa(i), value); err != nil {
 						t.Error(err)
 					}
@@ -46,7 +49,7 @@ func TestMemoryOfKeys(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if got := (inUse()-before)/keys - c.copies*size; got > c.ceiling {
+		if got := (inUse()-before)/c.keys - c.copies*size; got > c.ceiling {
 			t.Errorf("on %s a key takes %d bytes on top of its value; the ceiling is %d", c.name, got, c.ceiling)
 		} else {
 			t.Logf("on %s a key takes %d bytes on top of its value", c.name, got)
