@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -51,6 +52,7 @@ func TestCertificatesServe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		cfg.Node.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 		n, err := chainmail.Start(ctx, cfg.Node)
 		if err != nil {
 			t.Fatal(err)

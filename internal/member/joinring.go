@@ -48,6 +48,9 @@ func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 		case <-e.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():
+			if why := e.Coordinator.NotJoined(); why != nil {
+				return fmt.Errorf("enter as member %s: %w; it has not joined a cluster: %v", e.ID, ctx.Err(), why)
+			}
 			return fmt.Errorf("enter as member %s: %w; placement %s", e.ID, ctx.Err(), p)
 		}
 	}
