@@ -81,13 +81,13 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	if out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3 && !p.Delivery.Paused); err != nil {
 		return err
 	}
+	out.Seconds = time.Since(began).Seconds()
 	if p.Delivery.Paused {
 		c.say("durable messages were paused before, and still are; when all keys are restored, run: cluster messages resume")
 	}
 	if out.Written > 0 {
 		c.warnOfUniqueIndexes(ctx, cl, args[1:])
 	}
-	out.Seconds = time.Since(began).Seconds()
 	err = c.Print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "%s restored in %.1f s\n", plural.Of(out.Written, "key", "keys"), out.Seconds)
 		fmt.Fprintln(w, plural.Of(out.Same, "key", "keys"), "had the same state already")
