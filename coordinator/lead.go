@@ -242,10 +242,9 @@ func (c *leader) removeMember(ctx context.Context, id string, incarnation uint64
 	return err
 }
 
-// takeVote demotes the voter s, which is leaving. It fails if Raft's configuration no longer equals
+// takeVote demotes the voter id, which is leaving. It fails if Raft's configuration no longer equals
 // servers, or if the vote is still needed. The caller then tries again later.
-func (c *leader) takeVote(servers []raft.Server, s raft.Server) error {
-	id := string(s.ID)
+func (c *leader) takeVote(servers []raft.Server, id string) error {
 	// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
 	// failure could cost the majority.
 	if given, err := c.promoteVoter(c.Placement(), id); err != nil {
@@ -256,7 +255,7 @@ func (c *leader) takeVote(servers []raft.Server, s raft.Server) error {
 	if !c.canSpare(id) {
 		return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
 	}
-	if err := c.demote(servers, s); err != nil {
+	if err := c.demote(servers, raft.ServerID(id)); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	return nil
@@ -270,7 +269,7 @@ func (c *leader) removeServer(id string, servers []raft.Server) error {
 			continue
 		}
 		if s.Suffrage == raft.Voter {
-			if err := c.takeVote(servers, s); err != nil {
+			if err := c.takeVote(servers, id); err != nil {
 				return err
 			}
 			servers = slices.Clone(servers)

@@ -176,8 +176,8 @@ func (c *leader) promote(servers []raft.Server, s raft.Server) error {
 }
 
 // demote takes a server's vote away. It fails if Raft's configuration no longer equals servers.
-func (c *leader) demote(servers []raft.Server, s raft.Server) error {
-	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) })
+func (c *leader) demote(servers []raft.Server, id raft.ServerID) error {
+	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(id, 0, queueTimeout) })
 }
 
 // nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the zones
@@ -274,11 +274,10 @@ func (c *leader) dropDeparted(p *membership.Placement) bool {
 // tryTakeVote demotes a leaving member if it is a voter, and reports whether it did.
 func (c *leader) tryTakeVote(id string) bool {
 	servers := c.configured()
-	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
-	if i < 0 {
+	if !hasVote(servers, id) {
 		return false
 	}
-	err := c.takeVote(servers, servers[i])
+	err := c.takeVote(servers, id)
 	c.warn("take the vote of "+id, err)
 	return err == nil
 }

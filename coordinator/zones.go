@@ -62,7 +62,7 @@ func (c *leader) spreadVotes(p *membership.Placement) error {
 	}
 	switch {
 	case s.Suffrage == raft.Voter:
-		return c.demote(servers, s)
+		return c.demote(servers, s.ID)
 	case c.caughtUp(string(s.Address)):
 		return c.promote(servers, s)
 	}
