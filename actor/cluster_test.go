@@ -75,16 +75,6 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
-}
-
 // keyOwnedBy returns a key that a member owns.
 func keyOwnedBy(c *chainmailtest.Cluster, typ string, member int) string {
 	for i := 0; ; i++ {

@@ -262,7 +262,7 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 		options := chainmailtest.Options{Types: []actor.Registered{typ}, Latency: 2 * time.Millisecond}
 		ctx, c := t.Context(), chainmailtest.New(t, options)
 		check := func(what string, c *chainmailtest.Cluster) {
-			eventually(t, "all messages are delivered", func() bool { return len(messagesOf(t, c, false)) == 0 })
+			testenv.Eventually(t, "all messages are delivered", func() bool { return len(messagesOf(t, c, false)) == 0 })
 			sum, moved := 0, false
 			for x, err := range typ.List(ctx, c.Any(), "") {
 				sum, moved = sum+must(x, err).State.N, moved || x.State.N != 0
@@ -433,7 +433,7 @@ func TestCronJobRecovers(t *testing.T) {
 			Config: func(_ int, c *chainmail.Config) { c.Clock = offset }})
 		for range 2 {
 			must(0, cron.Schedule(t.Context(), c, "job", "* * * * * *", "", m.take, "k", "declined"))
-			eventually(t, "the job has run three times", func() bool { return m.attempts.len() >= 3 })
+			testenv.Eventually(t, "the job has run three times", func() bool { return m.attempts.len() >= 3 })
 			offset = 0
 			c.Restart(0)
 			c.Settle()

@@ -18,6 +18,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
 
@@ -84,7 +85,7 @@ func newFlow() *flow {
 // over waits until all handlers that began have ended.
 func (f *flow) over(t *testing.T) {
 	t.Helper()
-	eventually(t, "all streams are over", func() bool { return f.begun.Load() == f.ended.Load() })
+	testenv.Eventually(t, "all streams are over", func() bool { return f.begun.Load() == f.ended.Load() })
 }
 
 func upTo(n int, bad ...int) iter.Seq2[int, error] {

@@ -104,7 +104,7 @@ func TestBodyFollowsItsKey(t *testing.T) {
 		must(start.Ask(within(t, time.Minute), c, key, actor.None{}))
 		at := func(what string) {
 			t.Helper()
-			eventually(t, "the body runs at the owner after "+what, func() bool {
+			testenv.Eventually(t, "the body runs at the owner after "+what, func() bool {
 				return running.Load() == 1 && where.Load() == fmt.Sprintf("m%d", c.Owner("work", key))
 			})
 			time.Sleep(5 * time.Second)
@@ -366,7 +366,7 @@ func TestHandlersContextEnds(t *testing.T) {
 		// A restarted member owns its keys again only after the others have noticed it.
 		home := func() string {
 			key := keyOwnedBy(c, "waits", 0)
-			eventually(t, "the first member has its keys", func() bool {
+			testenv.Eventually(t, "the first member has its keys", func() bool {
 				return must(where.Ask(t.Context(), c.Node(1), key, actor.None{})) == "m0"
 			})
 			return key
@@ -374,7 +374,7 @@ func TestHandlersContextEnds(t *testing.T) {
 		key := home()
 		wait.Ask(within(t, 3*time.Second), c.Node(1), key, actor.None{})
 		var told []string
-		eventually(t, "the handler is told", func() bool { told = j.take(); return len(told) > 0 })
+		testenv.Eventually(t, "the handler is told", func() bool { told = j.take(); return len(told) > 0 })
 		if want := "context deadline exceeded after 3s"; !slices.Equal(told, []string{want}) {
 			t.Errorf("the caller's time: %q, want %q", told, want)
 		}
@@ -393,7 +393,7 @@ func TestHandlersContextEnds(t *testing.T) {
 			t.Errorf("a message whose owner went silent: %v", err)
 		}
 		c.Resume(0)
-		eventually(t, "the old owner's handler is told", func() bool { return len(j.take()) > 0 })
+		testenv.Eventually(t, "the old owner's handler is told", func() bool { return len(j.take()) > 0 })
 		c.Settle()
 		key = home()
 		go func() {
@@ -406,7 +406,7 @@ func TestHandlersContextEnds(t *testing.T) {
 		done()
 		t.Logf("leave: %v", err)
 		c.Kill(0)
-		eventually(t, "the handler of a member that stops is told", func() bool { return len(j.take()) > 0 })
+		testenv.Eventually(t, "the handler of a member that stops is told", func() bool { return len(j.take()) > 0 })
 		if err := <-answer; err != nil && !errors.Is(err, rpc.ErrUnknownOutcome) {
 			t.Errorf("a message whose owner stopped: %v", err)
 		}
@@ -490,7 +490,7 @@ func TestLeaveInterrupts(t *testing.T) {
 		}
 		j.want(t, "after a pause")
 		c.Resume(3)
-		eventually(t, "the change goes on", func() bool {
+		testenv.Eventually(t, "the change goes on", func() bool {
 			select {
 			case <-c.Node(0).Done():
 				return c.Owner("waits", key) != 0
@@ -498,7 +498,7 @@ func TestLeaveInterrupts(t *testing.T) {
 				return false
 			}
 		})
-		eventually(t, "the body runs at the new owner", func() bool { return bodies.Load() == 1 })
+		testenv.Eventually(t, "the body runs at the new owner", func() bool { return bodies.Load() == 1 })
 		c.Kill(0)
 	})
 }
@@ -581,7 +581,7 @@ func TestBodyTimersReminders(t *testing.T) {
 	if _, err := start.Ask(ctx, n, "w", actor.None{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the body has run twice, a timer often, a reminder once", func() bool {
+	testenv.Eventually(t, "the body has run twice, a timer often, a reminder once", func() bool {
 		w, err := look.Ask(ctx, n, "w", actor.None{})
 		return err == nil && w.Steps == 6 && w.Ticks > 3 && w.Reminded == 7
 	})

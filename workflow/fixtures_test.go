@@ -122,20 +122,10 @@ func wantStatus(t *testing.T, c cluster, w *flow, id string, status workflow.Sta
 	return h
 }
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
-}
-
 // awaitSteps waits until a run has the given status, and that many steps that have not ended.
 func awaitSteps(t *testing.T, c cluster, w *flow, id string, status workflow.Status, open int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("run %s is %s with %d open steps", id, status, open), func() bool {
+	testenv.Eventually(t, fmt.Sprintf("run %s is %s with %d open steps", id, status, open), func() bool {
 		h, _ := w.Describe(t.Context(), c, id) // a child may not exist yet
 		return h.Status == status && len(h.WaitsFor) == open
 	})

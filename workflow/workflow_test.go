@@ -371,7 +371,7 @@ func TestLimitBoundsAttempts(t *testing.T) {
 		for i := range 20 {
 			must(0, w.Start(ctx, c, fmt.Sprint(i), ""))
 		}
-		eventually(t, "3 runs have a slot, and 17 wait", func() bool {
+		testenv.Eventually(t, "3 runs have a slot, and 17 wait", func() bool {
 			return must(limit.Usage(ctx, c)) == workflow.Usage{Slots: 3, Used: 3, Waiting: 17}
 		})
 		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "service", Backup: true})).Items[0]
@@ -494,7 +494,7 @@ func TestRenamedStepFreesItsSlot(t *testing.T) {
 		Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{w, limit} }}
 	run(t, o, func(t *testing.T, c cluster, _ *world) {
 		must(0, w.Start(t.Context(), c, "1", ""))
-		eventually(t, "the old step has its slot", func() bool {
+		testenv.Eventually(t, "the old step has its slot", func() bool {
 			return slices.Contains(must(w.Describe(t.Context(), c, "1")).WaitsFor, `step "old" is in attempt 1`)
 		})
 		w = program("new")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"sync"
+	"testing"
 	"time"
 )
 
@@ -34,6 +35,17 @@ func First[T any](seq iter.Seq2[T, error]) (v T, err error) {
 		break
 	}
 	return v, err
+}
+
+// Eventually polls ok until it returns true, and fails the test after a minute. what names the
+// condition in that failure.
+func Eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("not within a minute: %s", what)
+		}
+	}
 }
 
 // OffsetClock simulates clock skew in tests. It is a chainmail.Clock that is ahead of time.Now by
