@@ -320,3 +320,27 @@ func TestIdempotencyKeyAfterNoOutcome(t *testing.T) {
 		}
 	})
 }
+
+// The answer to a call with an idempotency key, and the pre-image for a snapshot, travel in requests.
+// A limit on queued bytes that is below their size must not stop the delivery.
+func TestDeliveryAboveLimitOnQueuedBytes(t *testing.T) {
+	const limit = 2000
+	type blob struct{ Data []byte }
+	typ := actor.NewType("blob", actor.Options[blob]{})
+	grow := actor.Handle(typ, "grow", func(_ context.Context, s *blob, _ actor.None) ([]byte, error) {
+		s.Data = append(s.Data, make([]byte, 2*limit)...)
+		return s.Data, nil
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 3, Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = limit }})
+		for i, when := range []string{"without a snapshot", "during a snapshot"} {
+			got, err := grow.Ask(within(t, time.Minute), c, "k", actor.None{}, rpc.WithIdempotencyKey(when))
+			if want := (i + 1) * 2 * limit; err != nil || len(got) != want {
+				t.Errorf("%s: got %d bytes, %v, want %d", when, len(got), err, want)
+			}
+			must(c.Any().Admin().BeginSnapshot(t.Context()))
+			c.Settle()
+		}
+	})
+}

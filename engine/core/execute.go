@@ -63,7 +63,7 @@ func (o *owner) admit(s *slot, h *held) Result {
 	case o.mailboxes.exceedsKeyBytes(a, h):
 		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
 	}
-	if maxMessages, maxBytes := o.mailboxes.limitsFor(a); !o.mailboxes.hold(h, maxMessages, maxBytes) {
+	if maxMessages, maxBytes := o.mailboxes.limitsFor(a, h); !o.mailboxes.hold(h, maxMessages, maxBytes) {
 		return o.mailboxes.full()
 	}
 	return Result{}

@@ -125,12 +125,18 @@ const reserveFraction = 4
 // limitsFor returns the member-wide limits on queued messages and bytes that apply to a new
 // message for an activation, which may be nil. They are lower for a busy activation, so that some
 // capacity remains for the others.
-func (m *mailboxes) limitsFor(a *activation) (messages, bytes int) {
+//
+// The requests that deliver durable messages carry answers and pre-images that are already committed,
+// and no caller can make them smaller. So one of any size is admitted while the queue is within its limit.
+func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
 	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
-	if a == nil || a.executing == nil && len(a.mailbox) == 0 {
-		return messages, bytes
+	if a != nil && (a.executing != nil || len(a.mailbox) > 0) {
+		messages, bytes = messages-messages/reserveFraction, bytes-bytes/reserveFraction
 	}
-	return messages - messages/reserveFraction, bytes - bytes/reserveFraction
+	if h.Method == FetchMethod || h.Method == ControlMethod {
+		bytes += h.size()
+	}
+	return messages, bytes
 }
 
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
