@@ -128,6 +128,10 @@ func (a *agent) run(ctx context.Context) error {
 	defer signal.Stop(a.sighup)
 	limitMemory(a.cfg.Memory)
 	defer limitMemory(0)
+	if a.cfg.Prometheus {
+		a.bridgeRaftMetrics()
+		defer raftmetrics.Shutdown() // the sink is global, and must not outlive the agent
+	}
 	running, stopping := context.WithCancel(ctx)
 	if err := a.start(running); err != nil {
 		stopping()
@@ -299,7 +303,6 @@ func (a *agent) start(ctx context.Context) (err error) {
 		copyChanged(&c.Limits, read.Limits, chosen.Limits)
 		copyChanged(&c.Transfer, read.Transfer, chosen.Transfer)
 	}
-	a.bridgeRaftMetrics()
 	if a.node, err = chainmail.Start(ctx, a.cfg.Node); err != nil {
 		return err
 	}
@@ -401,9 +404,6 @@ func copyChanged[T comparable](to *T, before, after T) {
 // bridgeRaftMetrics exports the metrics of hashicorp/raft to Prometheus. Idle series never expire,
 // because a gap would look like a counter reset.
 func (a *agent) bridgeRaftMetrics() {
-	if !a.cfg.Prometheus {
-		return
-	}
 	a.raftSink = prometheus.NewRegistry()
 	s, err := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Expiration: 0, Registerer: a.raftSink})
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
+	raftmetrics "github.com/hashicorp/go-metrics/compat"
 
 	"chainmail"
 	"chainmail/actor"
@@ -40,6 +41,21 @@ func TestRunConfigures(t *testing.T) {
 	if code := c.run(t.Context(), []string{"agent", "--config", file, "--stop-on-stdin-eof"}); code != exitOK ||
 		!strings.Contains(msgs.String(), "member is running: member=chosen") {
 		t.Errorf("code %d\n%s", code, &msgs)
+	}
+}
+
+// Raft reports its metrics to a global sink. If an agent left its sink behind, tests in virtual time
+// would start summaries in the year 2000. A later member in real time would then hang for a minute,
+// while such a summary rotates its buckets up to the present.
+func TestAgentRemovesItsMetricsSink(t *testing.T) {
+	isInstalled := func() bool { return raftmetrics.Default().ServiceName == "cluster" }
+	t.Run("while it runs", func(t *testing.T) {
+		if agentOf(t, ""); !isInstalled() {
+			t.Error("the agent has installed no sink")
+		}
+	})
+	if isInstalled() {
+		t.Error("the sink is still installed after the agent has stopped")
 	}
 }
 
