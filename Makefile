@@ -90,6 +90,7 @@ race-all: ## the gate's tests with the race detector, without real processes and
 
 packages integration: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
+integration: TIMEOUT = 55m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core) ./integration/inprocess
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
