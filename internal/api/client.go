@@ -408,6 +408,7 @@ func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Dura
 	defer done()
 	var memberErr error // last error from a member; more useful than a timeout
 	for ; ; wait *= 2 {
+		bases := c.Endpoints() // read now: f may go on to other endpoints, with little time left for them
 		try, done := context.WithTimeout(ctx, wait)
 		err := f(try)
 		done()
@@ -420,7 +421,7 @@ func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Dura
 		if end, _ := ctx.Deadline(); time.Until(end) < responseMargin {
 			return cmp.Or(memberErr, err)
 		}
-		if bases := c.Endpoints(); len(bases) > 0 {
+		if len(bases) > 0 {
 			c.demote(bases[0])
 		}
 	}
