@@ -161,8 +161,8 @@ func (h *clusterHandlers) livez(w http.ResponseWriter, r *http.Request) error {
 	if err := h.node.Err(); err != nil {
 		return problem("internal", "member %s has failed: %v", h.node.ID(), err)
 	}
-	_, err := fmt.Fprintln(w, "ok")
-	return err
+	fmt.Fprintln(w, "ok")
+	return nil
 }
 
 func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
@@ -178,12 +178,11 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.WriteHeader(status)
-	if r.URL.Query().Has("verbose") || status != http.StatusOK {
-		_, err := fmt.Fprint(w, text)
-		return err
+	if status == http.StatusOK && !r.URL.Query().Has("verbose") {
+		text = "ok\n"
 	}
-	_, err := fmt.Fprintln(w, "ok")
-	return err
+	fmt.Fprint(w, text)
+	return nil
 }
 
 func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error {

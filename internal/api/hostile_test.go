@@ -66,6 +66,13 @@ type probe struct {
 
 // send sends a request, and hangs up if it waits.
 func (s featureServer) send(p probe) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	s.sendTo(w, p)
+	return w
+}
+
+// sendTo is like send, but writes the response to w.
+func (s featureServer) sendTo(w http.ResponseWriter, p probe) {
 	verb, target, _ := strings.Cut(strings.Replace(p.pattern, "...", "", 1), " ")
 	target = pathParameter.ReplaceAllStringFunc(target, func(name string) string { return escapeSegment(p.path[name[1:len(name)-1]]) })
 	query := url.Values{}
@@ -78,9 +85,7 @@ func (s featureServer) send(p probe) *httptest.ResponseRecorder {
 	for name, text := range p.header {
 		r.Header.Set(name, text)
 	}
-	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
-	return w
 }
 
 // probes returns a plausible request for each route, type and method, with the type of its body.
@@ -231,6 +236,35 @@ func TestEveryRouteValidatesItsQuery(t *testing.T) {
 			t.Errorf("%s is accepted", query)
 		}
 	}
+}
+
+// brokenWriter is the response writer of a caller who has hung up.
+type brokenWriter struct {
+	http.ResponseWriter
+	writes int
+}
+
+func (w *brokenWriter) Write([]byte) (int, error) {
+	w.writes++
+	return 0, net.ErrClosed
+}
+
+// No error response follows a response that could not be written.
+func TestFailedWriteEndsResponse(t *testing.T) {
+	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
+		check := func(p probe) {
+			w := &brokenWriter{ResponseWriter: httptest.NewRecorder()}
+			if s.sendTo(w, p); w.writes > 1 {
+				t.Errorf("%s: got %d writes, want none after the first has failed", p.pattern, w.writes)
+			}
+		}
+		for p := range s.probes {
+			check(p)
+		}
+		for _, pattern := range []string{"GET /livez", "GET /readyz", "GET /ui/"} {
+			check(probe{pattern: pattern})
+		}
+	})
 }
 
 // Neither a call nor a job of cron reaches an internal method. Only a topic calls its subscribers.

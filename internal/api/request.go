@@ -25,8 +25,8 @@ func reply(w http.ResponseWriter, status int, v any) error {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, err = w.Write(append(body, '\n'))
-	return err
+	w.Write(append(body, '\n')) // if this fails, an error response cannot reach the caller either
+	return nil
 }
 
 // respond calls f with the request's timeout, and sends its result as the JSON response. If f

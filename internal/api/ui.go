@@ -53,6 +53,6 @@ func (s *Server) ui(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-cache")
-	_, err := io.WriteString(w, console)
-	return err
+	io.WriteString(w, console)
+	return nil
 }
