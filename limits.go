@@ -12,9 +12,13 @@ import (
 // Fields with the zero value take the values of DefaultLimits. Admin.SetLimits replaces the limits
 // of a running member.
 type Limits struct {
-	Queued      int // queued messages, over all keys
-	QueuedBytes int // total size of queued messages; also limits HTTP request bodies, which are counted separately
-	Mailbox     int // queued messages per key
+	Queued int // queued messages, over all keys
+
+	// QueuedBytes is the total size of queued messages. One request that delivers durable messages
+	// may exceed it. The same limit applies to HTTP request bodies, which are counted separately.
+	QueuedBytes int
+
+	Mailbox int // queued messages per key
 	// State is the maximum size in bytes of a key's state, and of a message. Each page of a state
 	// (a field, entry or block) counts as its name and data plus 24 bytes of overhead. State must
 	// not exceed MaxMessage.

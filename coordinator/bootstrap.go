@@ -238,8 +238,7 @@ func (c *requestHandler) addServer(q joinRequest) error {
 			return nil
 		}
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
-		demote := func() raft.IndexFuture { return c.raft.DemoteVoter(s.ID, 0, queueTimeout) }
-		if err := c.changeServers(nil, demote); err != nil {
+		if err := c.demote(nil, s.ID); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,11 @@ const (
 
 // applicationBudget limits the total size of the bodies that ServeJSON holds in this process. It is
 // separate from the API's budget, which callers without a token must not be able to use up.
-var applicationBudget = budget{name: "this server's limit", maximum: func() int64 { return 32 * maxApplicationBodyBytes }}
+var applicationBudget = budget{
+	name:        "this server's limit",
+	maximum:     func() int64 { return 32 * maxApplicationBodyBytes },
+	exemptBytes: smallBodyBytes,
+}
 
 // ServeJSON serves a request to an application's own JSON route, for httpapi.JSON. It decodes the
 // body, calls f, and replies with the result or the error.
@@ -27,13 +31,10 @@ func ServeJSON[Req, Resp any](w http.ResponseWriter, r *http.Request, f func(*ht
 	var req Req
 	held := &reservation{budget: &applicationBudget}
 	defer held.release()
-	r.Body = http.MaxBytesReader(w, r.Body, maxApplicationBodyBytes) // middleware may have made it longer than announced
-	isSmall := r.ContentLength >= 0 && r.ContentLength <= smallBodyBytes
 	err := new(http.CrossOriginProtection).Check(r)
 	if err != nil {
 		err = problem("wrong-origin", "%v", err)
-	} else if !isSmall && !held.admit(w, r, maxApplicationBodyBytes) {
-		w.Header().Set("Connection", "close") // the body is not read
+	} else if !held.admit(w, r, maxApplicationBodyBytes) {
 		err = problem("overloaded", "%v", applicationBudget.exceeded())
 	} else if err = readBody(r, &req); err == nil {
 		err = respond(w, r, func(ctx context.Context) (Resp, error) { return f(r.WithContext(ctx), req) })

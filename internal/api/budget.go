@@ -11,9 +11,10 @@ import (
 // budget limits the total size of the request bodies that the API holds. Without it, callers could
 // fill the memory before the node's own limits apply.
 type budget struct {
-	name    string // of the limit, for errors
-	maximum func() int64
-	used    atomic.Int64
+	name        string // of the limit, for errors
+	maximum     func() int64
+	exemptBytes int64 // a body of at most this announced size is not counted
+	used        atomic.Int64
 }
 
 // reservation is the number of bytes that one HTTP request holds of the API's memory budget.
@@ -66,10 +67,12 @@ func (g *meteredBody) Read(b []byte) (int, error) {
 // is charged as it is read.
 func (p *reservation) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool {
 	r.Body = http.MaxBytesReader(w, r.Body, maximum)
-	if r.ContentLength >= 0 {
-		return p.reserve(min(r.ContentLength, maximum))
+	if r.ContentLength < 0 {
+		r.Body = &meteredBody{r.Body, p}
+	} else if r.ContentLength > p.budget.exemptBytes && !p.reserve(min(r.ContentLength, maximum)) {
+		w.Header().Set("Connection", "close") // the body is not read
+		return false
 	}
-	r.Body = &meteredBody{r.Body, p}
 	return true
 }
 

@@ -60,6 +60,8 @@ const (
 	defaultTimeout = 5 * time.Second
 )
 
+// handle serves a route. It returns an error only if it has written nothing, so that the server can
+// send that error as the response.
 type handle func(s *Server, w http.ResponseWriter, r *http.Request) error
 
 // onCluster adapts a method of clusterHandlers to the handler type of the route table. onActors
@@ -248,7 +250,6 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	held := &reservation{budget: &s.budget}
 	defer held.release()
 	if !held.admit(w, r, to.maxBodyBytes()) {
-		w.Header().Set("Connection", "close") // the body is not read
 		return s.overloaded()
 	}
 	return to.handle(s, w, r)
