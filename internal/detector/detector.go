@@ -48,8 +48,13 @@ type Report struct {
 // sameView reports whether two heartbeat reports say the same about the health and reachability of
 // members. It ignores their placement revisions, process IDs and sequence numbers.
 func (r *Report) sameView(o *Report) bool {
-	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding) &&
-		slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
+	return r.sameRouting(o) && slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
+}
+
+// sameRouting reports whether two reports agree in the fields from which a receiver derives its
+// Links, and thus the owners of keys.
+func (r *Report) sameRouting(o *Report) bool {
+	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding)
 }
 
 // Links is a member's view of the connectivity of the whole cluster.
@@ -80,8 +85,9 @@ type Detector struct {
 	seq      uint64 // sequence number of the last report
 	claim    claim
 
-	gen  uint64 // see Generation
-	view view
+	gen       uint64 // see Generation
+	hasUpdate bool   // see TakeUpdate
+	view      view
 }
 
 type peer struct {
@@ -343,6 +349,17 @@ func (d *Detector) Report(revision uint64) Report {
 	d.seq++
 	r.Revision, r.Start, r.Seq = revision, d.cfg.Start, d.seq
 	return r
+}
+
+// TakeUpdate reports whether this member must send its Report to all others now, because what they
+// derive their Links from has changed since the last call. Otherwise members would disagree about
+// the owners of keys until the next heartbeat. A change counts even if it was undone, because a
+// heartbeat may have carried it.
+func (d *Detector) TakeUpdate() bool {
+	d.current()
+	had := d.hasUpdate
+	d.hasUpdate = false
+	return had
 }
 
 // Links returns the connectivity of the cluster, such as which members cannot reach each other. It

@@ -453,3 +453,38 @@ func TestQuietHeartbeatsAreCheap(t *testing.T) {
 		t.Errorf("got generation %d, want %d", got, gen)
 	}
 }
+
+// TestUpdatesEndDisagreement interleaves changes, heartbeats and updates at random. All members
+// must agree once the updates have arrived, without another heartbeat.
+func TestUpdatesEndDisagreement(t *testing.T) {
+	for seed := range uint64(2000) {
+		r, g := rand.New(rand.NewPCG(seed, 0)), newGroup(4)
+		tell := func(from, to string) { g.of[to].Told(g.now, from, g.of[from].Report(revision)) }
+		update := func(from string) bool {
+			if !g.of[from].TakeUpdate() {
+				return false
+			}
+			for _, to := range g.ids {
+				tell(from, to)
+			}
+			return true
+		}
+		for range 20 {
+			a, b, flag := g.ids[r.IntN(4)], g.ids[r.IntN(4)], r.IntN(2) == 0
+			[]func(){
+				func() { g.of[a].SetYielding(flag) }, func() { g.of[a].SetFull(flag) },
+				func() { tell(a, b) }, func() { update(a) },
+			}[r.IntN(4)]()
+		}
+		for slices.ContainsFunc(g.ids, update) {
+		}
+		known := func(id string) string {
+			return fmt.Sprint(g.links(id), slices.Sorted(slices.Values(g.of[id].Links().Full)))
+		}
+		for _, id := range g.ids {
+			if got, want := known(id), known("a"); got != want {
+				t.Fatalf("seed %d: %s knows %s, but a knows %s", seed, id, got, want)
+			}
+		}
+	}
+}

@@ -18,7 +18,9 @@ func (d *Detector) current() *view {
 	if v.gen == d.gen {
 		return v
 	}
-	*v = view{gen: d.gen, own: d.observed(), gone: map[string]bool{}}
+	own := d.observed()
+	d.hasUpdate = d.hasUpdate || !own.sameRouting(&v.own)
+	*v = view{gen: d.gen, own: own, gone: map[string]bool{}}
 	v.links = d.combine(v.own)
 	for _, p := range d.peers {
 		if p.lost && d.isLostByAll(p) {

@@ -104,7 +104,6 @@ func (r *reachability) watchStore() {
 // setStalled tells the other members whether this member is stalled and cannot serve.
 func (r *reachability) setStalled(on bool) {
 	r.do(func(time.Time) { r.d.SetHangs(on) })
-	r.Transport.Tell()
 }
 
 // watch sets the members that get heartbeats: the other members of the placement.
@@ -146,12 +145,15 @@ func (r *reachability) do(f func(now time.Time)) {
 	r.reviewed = r.d.Generation()
 	r.unconfirmed = r.d.Unconfirmed(now)
 	dropped, changed := r.review()
+	hasUpdate := r.d.TakeUpdate()
 	r.mu.Unlock()
 	for _, id := range dropped {
 		r.Transport.Drop(id)
 	}
-	if changed {
+	if changed || hasUpdate {
 		r.Transport.Tell()
+	}
+	if changed {
 		r.Coordinator.Nudge()
 	}
 }
