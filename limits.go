@@ -14,8 +14,9 @@ import (
 type Limits struct {
 	Queued int // queued messages, over all keys
 
-	// QueuedBytes is the total size of queued messages. One request that delivers durable messages
-	// may exceed it. The same limit applies to HTTP request bodies, which are counted separately.
+	// QueuedBytes is the total size of queued messages. The same limit applies to HTTP request
+	// bodies, which are counted separately. A request that delivers durable messages is queued even
+	// if it is too large. The member then refuses all other messages until that request has run.
 	QueuedBytes int
 
 	Mailbox int // queued messages per key

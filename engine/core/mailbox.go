@@ -125,24 +125,28 @@ const reserveFraction = 4
 // limitsFor returns the member-wide limits on queued messages and bytes that apply to a new
 // message for an activation, which may be nil. They are lower for a busy activation, so that some
 // capacity remains for the others.
-//
-// The requests that deliver durable messages carry answers and pre-images that are already committed,
-// and no caller can make them smaller. So one of any size is admitted while the queue is within its limit.
 func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
 	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
 	if a != nil && (a.executing != nil || len(a.mailbox) > 0) {
 		messages, bytes = messages-messages/reserveFraction, bytes-bytes/reserveFraction
 	}
+	return messages, bytes + h.extraBytes()
+}
+
+// extraBytes returns by how much h may exceed each limit on queued bytes. The requests that deliver
+// durable messages carry committed answers and pre-images, which no caller can make smaller. So such
+// a request is admitted whatever its size, as long as the queue is within its limits.
+func (h *held) extraBytes() int {
 	if h.Method == FetchMethod || h.Method == ControlMethod {
-		bytes += h.size()
+		return h.size()
 	}
-	return messages, bytes
+	return 0
 }
 
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
 // Limits.QueuedBytes. An empty mailbox always accepts a message.
 func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
-	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction - h.size()
+	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.size()
 	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}

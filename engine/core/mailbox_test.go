@@ -1,0 +1,37 @@
+package core
+
+import (
+	"math"
+	"testing"
+)
+
+// A request that delivers durable messages is admitted whatever its size, also to a busy key. Other
+// requests of that size are refused, and so is a second one while the limit is exceeded.
+func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
+	const limit = 2000
+	for method, want := range map[string]bool{FetchMethod: true, ControlMethod: true, "put": false} {
+		for waiting := range 3 {
+			o := newShards(Config{Limits: Limits{QueuedBytes: limit}}, 1, 0, &contents{})[0].owner
+			s := &slot{id: Key{"t", "k"}, act: &activation{work: new(work)}}
+			queue := func(method string, size int) bool {
+				h := &held{Request: &Request{Key: s.id, Method: method, Body: make([]byte, size)}, until: math.MaxInt64}
+				if o.admit(s, h).Code == CodeOverloaded {
+					return false
+				}
+				s.act.mailbox = append(s.act.mailbox, h)
+				return true
+			}
+			for range waiting {
+				if !queue("put", 10) {
+					t.Fatal("a small request was refused")
+				}
+			}
+			if got := queue(method, 2*limit); got != want {
+				t.Errorf("%s behind %d messages: admitted = %t, want %t", method, waiting, got, want)
+			}
+			if queue(method, 2*limit) {
+				t.Errorf("%s behind %d messages: a second large request was admitted", method, waiting)
+			}
+		}
+	}
+}
