@@ -81,12 +81,19 @@ func TestJSONLimitsBodyLongerThanAnnounced(t *testing.T) {
 	}
 }
 
-// Callers that withhold the ends of large bodies cannot fill the memory.
+// Callers that withhold the ends of large bodies cannot fill the memory, whatever they announce.
 func TestJSONLimitsAllBodiesTogether(t *testing.T) {
+	for _, announced := range []int64{1 << 20, 1 << 19, 1 << 10, -1} {
+		t.Run(fmt.Sprint(announced), func(t *testing.T) { testBodiesTogether(t, announced) })
+	}
+}
+
+func testBodiesTogether(t *testing.T, announced int64) {
 	h := httpapi.JSON(func(*http.Request, string) (bool, error) { return true, nil })
+	spaces := strings.Repeat(" ", 1<<20-16)
 	send := func(body io.Reader) int {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/", body)
-		r.ContentLength = 1 << 20
+		r.ContentLength = announced
 		h.ServeHTTP(w, r)
 		return w.Code
 	}
@@ -96,9 +103,10 @@ func TestJSONLimitsAllBodiesTogether(t *testing.T) {
 		r, w := io.Pipe()
 		bodies = append(bodies, w)
 		slow.Go(func() { send(r); r.Close() })
-		io.WriteString(w, " ") // returns when the handler reads
+		io.WriteString(w, spaces)
+		io.WriteString(w, " ") // returns when the handler has counted the bytes before it
 	}
-	if got := send(strings.NewReader(`""`)); got != http.StatusTooManyRequests {
+	if got := send(strings.NewReader(spaces + `""`)); got != http.StatusTooManyRequests {
 		t.Errorf("beside 32 MiB of bodies: got the status %d, want 429", got)
 	}
 	small := httptest.NewRecorder()
@@ -109,7 +117,7 @@ func TestJSONLimitsAllBodiesTogether(t *testing.T) {
 		w.Close()
 	}
 	slow.Wait()
-	if got := send(strings.NewReader(`""`)); got != http.StatusOK {
+	if got := send(strings.NewReader(spaces + `""`)); got != http.StatusOK {
 		t.Errorf("after these requests: got the status %d, want 200", got)
 	}
 }

@@ -47,29 +47,29 @@ func (p *reservation) reserveFairly(n int64) bool {
 // release returns the reserved bytes to the budget.
 func (p *reservation) release() { p.budget.used.Add(-p.reserved) }
 
-// meteredBody wraps a request body of unknown length, and reserves budget for the bytes as they are
-// read.
+// meteredBody wraps a request body, and reserves budget for the bytes as they are read.
 type meteredBody struct {
 	io.ReadCloser
 	reservation *reservation
+	freeBytes   int64 // may still be read without a further reservation
 }
 
 func (g *meteredBody) Read(b []byte) (int, error) {
 	n, err := g.ReadCloser.Read(b)
-	if !g.reservation.reserve(int64(n)) {
+	free := min(int64(n), g.freeBytes)
+	g.freeBytes -= free
+	if !g.reservation.reserve(int64(n) - free) {
 		return 0, g.reservation.budget.exceeded()
 	}
 	return n, err
 }
 
 // admit limits r's body to maximum bytes and reserves budget for it. It returns false, without
-// reading the body, if the budget is exhausted. A body of unknown length is always admitted, and
-// is charged as it is read.
+// reading the body, if the announced length does not fit. Bytes that were not announced are charged
+// as they are read: the length may be unknown, or middleware may decompress the body.
 func (p *reservation) admit(w http.ResponseWriter, r *http.Request, maximum int64) bool {
-	r.Body = http.MaxBytesReader(w, r.Body, maximum)
-	if r.ContentLength < 0 {
-		r.Body = &meteredBody{r.Body, p}
-	} else if r.ContentLength > p.budget.exemptBytes && !p.reserve(min(r.ContentLength, maximum)) {
+	r.Body = &meteredBody{http.MaxBytesReader(w, r.Body, maximum), p, max(r.ContentLength, 0)}
+	if r.ContentLength > p.budget.exemptBytes && !p.reserve(min(r.ContentLength, maximum)) {
 		w.Header().Set("Connection", "close") // the body is not read
 		return false
 	}
