@@ -405,7 +405,7 @@ func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
 	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, n := t.Context(), c.Any()
 		q := admin.ListQuery{Type: "user", Snapshot: must(n.Admin().BeginSnapshot(ctx))}
-		c.Settle() // until the engine knows of the snapshot, a write may still be a part of it
+		c.Settle() // so that the write below is not part of the snapshot
 		if _, err := users.set.Ask(ctx, c, "ada", user{Mail: "m"}, rpc.WithIdempotencyKey("id")); err != nil {
 			t.Fatalf("got %v, want no error", err)
 		}

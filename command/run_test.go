@@ -45,8 +45,8 @@ func TestRunConfigures(t *testing.T) {
 }
 
 // Raft reports its metrics to a global sink. If an agent left its sink behind, tests in virtual time
-// would start summaries in the year 2000. A later member in real time would then hang for a minute,
-// while such a summary rotates its buckets up to the present.
+// would start Prometheus summaries in the year 2000. A later member in real time would then hang for
+// a minute, while such a summary rotates its buckets up to the present.
 func TestAgentRemovesItsMetricsSink(t *testing.T) {
 	isInstalled := func() bool { return raftmetrics.Default().ServiceName == "cluster" }
 	t.Run("while it runs", func(t *testing.T) {

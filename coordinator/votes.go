@@ -175,8 +175,8 @@ func (c *leader) promote(servers []raft.Server, s raft.Server) error {
 	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout) })
 }
 
-// demote takes a server's vote away. If servers is not nil, it fails if Raft's configuration no
-// longer equals servers.
+// demote takes a server's vote away. It fails if Raft's configuration no longer equals servers.
+// With nil servers, it skips that check.
 func (c *local) demote(servers []raft.Server, id raft.ServerID) error {
 	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(id, 0, queueTimeout) })
 }

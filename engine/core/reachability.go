@@ -169,7 +169,8 @@ func (c *cluster) way(l *links, to string, first []string) string {
 
 // canRelease reports whether the former owner id is up and reachable, so that a new owner can ask
 // it to end its activation first. This is only a guess: a stopping member may be gone by then. A
-// member that was declared lost has no incarnation, and may not be marked as down yet.
+// member that was declared lost cannot release a key, even before it is marked as down. Its
+// incarnation is 0.
 func (c *cluster) canRelease(id string) bool {
 	m, ok := c.placement.Member(id)
 	return ok && m.Incarnation != 0 && !m.Down && c.links.join(c.env.cfg.Self, id)

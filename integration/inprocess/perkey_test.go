@@ -31,7 +31,7 @@ func TestMemoryOfKeys(t *testing.T) {
 		ceiling int
 	}{
 		// A single member writes so fast that its group commit keeps up to 3 MB of buffers, depending on
-		// the scheduling. More keys make that a small share.
+		// the scheduling. With more keys, they add little to each key.
 		{"a single member", startAlone, 40_000, 1, 1650},
 		{"three members", startThree, 10_000, 3, 4200},
 	} {

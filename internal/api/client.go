@@ -408,7 +408,7 @@ func (c *Client) withGrowingTimeout(ctx context.Context, wait, maximum time.Dura
 	defer done()
 	var memberErr error // last error from a member; more useful than a timeout
 	for ; ; wait *= 2 {
-		bases := c.Endpoints() // read now: f may go on to other endpoints, with little time left for them
+		bases := c.Endpoints() // the first is demoted if the attempt fails, even if f went on to others
 		try, done := context.WithTimeout(ctx, wait)
 		err := f(try)
 		done()

@@ -51,8 +51,8 @@ func (r *Report) sameView(o *Report) bool {
 	return r.sameRouting(o) && slices.Equal(r.Unsure, o.Unsure) && slices.Equal(r.Degraded, o.Degraded)
 }
 
-// sameRouting reports whether two reports agree in the fields from which a receiver derives its
-// Links, and thus the owners of keys.
+// sameRouting reports whether two reports agree in the fields that affect a receiver's Links. The
+// Links decide which member owns a key.
 func (r *Report) sameRouting(o *Report) bool {
 	return r.Hangs == o.Hangs && r.Full == o.Full && slices.Equal(r.Apart, o.Apart) && slices.Equal(r.Yielding, o.Yielding)
 }
@@ -351,10 +351,10 @@ func (d *Detector) Report(revision uint64) Report {
 	return r
 }
 
-// TakeUpdate reports whether this member must send its Report to all others now, because what they
-// derive their Links from has changed since the last call. Otherwise members would disagree about
+// TakeUpdate reports whether this member must send its Report to all others now, because a field
+// that affects their Links has changed since the last call. Otherwise members would disagree about
 // the owners of keys until the next heartbeat. A change counts even if it was undone, because a
-// heartbeat may have carried it.
+// heartbeat may have carried the value in between.
 func (d *Detector) TakeUpdate() bool {
 	d.current()
 	had := d.hasUpdate

@@ -476,7 +476,10 @@ func TestUpdatesEndDisagreement(t *testing.T) {
 				func() { tell(a, b) }, func() { update(a) },
 			}[r.IntN(4)]()
 		}
-		for slices.ContainsFunc(g.ids, update) {
+		for n := 0; slices.ContainsFunc(g.ids, update); n++ {
+			if n == 100 {
+				t.Fatalf("seed %d: the updates do not end", seed)
+			}
 		}
 		known := func(id string) string {
 			return fmt.Sprint(g.links(id), slices.Sorted(slices.Values(g.of[id].Links().Full)))
