@@ -307,6 +307,8 @@ func (w *DedupTable) Note(e *core.Execute, x *core.Executed) {
 	w.bytes -= p.size
 	p.size = core.PageSize(p.name, data)
 	w.bytes += p.size
+	// If p replaces a page that could not be parsed, evict must not delete it.
+	w.unparsable = slices.DeleteFunc(w.unparsable, func(name string) bool { return name == p.name })
 	x.Changes = w.evict(now, append(x.Changes, core.Change{Name: p.name, Data: data}))
 }
 

@@ -311,9 +311,12 @@ func FuzzWindow(f *testing.F) {
 	f.Add("@req/0000000000ff", append(one, one...), "@reqs/00000001", make([]byte, 33), uint8(3))
 	f.Add("@req/00ffffffffff", bytes.Repeat(one, 20), "@req/00fffffffff0", bytes.Repeat(one, 20), uint8(1))
 	f.Add("@req/0000000000ff", append(one, one[:9]...), "@reqs/00000001", make([]byte, 8), uint8(3))
+	// The first request is written to a page whose name is taken by one that cannot be parsed.
+	f.Add("@req/000000000000", one[:9], "@reqs/b", []byte("short"), uint8(3))
+	f.Add("@req/000000000000", bytes.Repeat(one, pageRequests), pageName(pageRequests), one[:9], uint8(3))
 	f.Add("@req/", bytes.Repeat([]byte{0xff}, 30), "@reqs/\x00", bytes.Repeat([]byte{0xff}, 17), uint8(0))
 	f.Fuzz(func(t *testing.T, name1 string, page1 []byte, name2 string, page2 []byte, size uint8) {
-		if strings.HasPrefix(max(name1, name2), "@req/7") {
+		if strings.HasPrefix(name1, "@req/7") || strings.HasPrefix(name2, "@req/7") {
 			t.Skip("no key counts so far")
 		}
 		n := int(size%8) + 1
