@@ -135,7 +135,7 @@ search: ## a few members of the real core, one key, one change: all runs that di
 fuzz: ## every fuzz target for FUZZTIME
 	@failed=0; for found in $$(grep -ro --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //'); do \
 		echo "$$found"; \
-		out=$$($(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) "$$(dirname "$${found%:*}")" 2>&1) || \
+		out=$$($(GO) test -vet=off -run '^$$' -fuzz "^$${found#*:}\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$(dirname "$${found%:*}")" 2>&1) || \
 			echo "$$out" | grep -qx '    context deadline exceeded' || failed=1; \
 		echo "$$out"; \
 	done; exit $$failed
