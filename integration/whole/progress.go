@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,7 +82,7 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 	switch {
 	case err == nil && !late, answered(err), refused(err), ended, l.mayFail != "":
 		return
-	case w.limitModel.isUnpredictable():
+	case w.limitModel.isUnpredictable(), !late && w.limitRefusedRetry(typ, l, err):
 		return
 	case lost: // it may have waited until the fault ended
 		return
@@ -150,6 +151,13 @@ func answered(err error) bool {
 // such errors.
 func refused(err error) bool {
 	return errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrOverloaded)
+}
+
+// limitRefusedRetry reports whether a limit has rightly refused the automatic retry of a call. The
+// error's class is then ErrUnknownOutcome, because the first attempt may have taken effect.
+func (w *world) limitRefusedRetry(typ string, l expectation, err error) bool {
+	return errors.Is(err, rpc.ErrUnknownOutcome) && strings.Contains(err.Error(), string(rpc.ErrOverloaded)) &&
+		l.sent != nil && w.limitModel.full(typ, l.sent)
 }
 
 // reasonToFail returns why a call may fail now, or "" if it must succeed.
