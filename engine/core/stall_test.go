@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -21,28 +22,40 @@ import (
 
 var (
 	stallCopies = flag.Int("copies", 50_000, "copies of the member whose steps are timed")
-	maxStall    = flag.Duration("stall", 5*time.Millisecond, "fail if one step takes more processor time")
 	stallRuns   = flag.Int("runs", 5, "how often to repeat a run in which a step took too long; a step counts with its shortest time")
 )
 
 // TestNothingStalls times every step of a member with many copies, with the sizes of production. No
-// step may take longer than -stall, because everybody waits for the core meanwhile. After a change
-// to code that walks over copies, run it with -copies 5000000. That takes some minutes and 8 GiB.
+// step may take longer than five times the reference, because everybody waits for the core
+// meanwhile. After a change to code that walks over copies, run it with -copies 5000000. That takes
+// some minutes and 8 GiB.
 func TestNothingStalls(t *testing.T) {
-	repeat(t, *maxStall, func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
+	repeat(t, 5*reference(), func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
 }
 
 // TestNothingWalks fails if a step looks at all copies, calls, activations or ranges, however
 // quickly. Here each walk may do very little in one step. So a step that does more than its part
-// takes longer than all others.
+// takes longer than all others, and longer than the reference.
 func TestNothingWalks(t *testing.T) {
 	few := Sizes{Walk: 16, PullEntries: 16, PullScan: 64, FetchKeys: 16, OfferEntries: 16}
-	repeat(t, walkLimit, func(x *timings) { scenario(t, x, 60_000, few) })
+	repeat(t, reference(), func(x *timings) { scenario(t, x, 60_000, few) })
 }
 
-// walkLimit is shorter than the time for a look at 60,000 slots, one after the other. It is twice
-// the time of a normal step on a very busy machine.
-const walkLimit = 800 * time.Microsecond
+// reference returns the median processor time for sorting 16,000 numbers, which is 1 to 2 ms. The
+// limits are multiples of it, so that they do not depend on the speed of the machine.
+func reference() time.Duration {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	took := make([]time.Duration, 51)
+	for i := range took {
+		numbers := rand.New(rand.NewPCG(1, uint64(i))).Perm(16_000)
+		began := threadTime()
+		slices.Sort(numbers)
+		took[i] = threadTime() - began
+	}
+	slices.Sort(took)
+	return took[len(took)/2]
+}
 
 // repeat runs a scenario several times, until the shortest time of every step is within the limit.
 // Other processes, the kernel and neighbours of the machine delay different steps in each run. So
@@ -85,6 +98,7 @@ func (x *timings) add(what string, took time.Duration) {
 }
 
 func (x *timings) tell(t *testing.T, maximum time.Duration) {
+	t.Logf("the limit for a step is %v", maximum)
 	steps := map[string][]time.Duration{}
 	for i, what := range x.what {
 		steps[what] = append(steps[what], x.took[i])
