@@ -15,7 +15,6 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
-	"chainmail/coordinator/membership"
 	"chainmail/integration/member/types"
 	"chainmail/internal/api"
 	"chainmail/internal/process"
@@ -51,11 +50,9 @@ func (c *cluster) runFaults(network *netns, newer string, step func(), whileDead
 		c.must(m.Start())
 		c.awaitReady(c.members...)
 	}
-	cut := c.members[2]
-	network.setLinkUp(2, false)
-	c.awaitPlacement(cut.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(cut.ID); return x.Down })
+	heal := c.isolate(network, 2)
 	step()
-	network.setLinkUp(2, true)
+	heal()
 	for _, m := range c.members {
 		c.awaitReady(c.members...)
 		step()
@@ -65,7 +62,7 @@ func (c *cluster) runFaults(network *netns, newer string, step func(), whileDead
 		c.must(m.Start())
 	}
 	c.awaitReady(c.members...)
-	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{cut.ID}}))
+	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1)), Remove: []string{c.members[2].ID}}))
 }
 
 // Money is conserved exactly through kill -9, a partition, a rolling upgrade and the replacement of a member.

@@ -135,6 +135,22 @@ func (s *netns) dial(i int, addr string) (conn net.Conn, err error) {
 	return conn, err
 }
 
+// isolate cuts off the i-th member, and waits until it is marked as down. Until heal is called, the
+// client asks only the others, because that member still answers with the last placement it knows.
+func (c *cluster) isolate(network *netns, i int) (heal func()) {
+	c.t.Helper()
+	m := c.members[i]
+	network.setLinkUp(i, false)
+	c.client.SetEndpoints(c.endpointsBut(m))
+	c.awaitPlacement(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+	return func() {
+		c.t.Helper()
+		network.setLinkUp(i, true)
+		c.awaitPlacement(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
+		c.client.SetEndpoints(c.endpoints())
+	}
+}
+
 // The network cuts off one member after the other under load, for longer than it takes to be
 // detected as down. The majority goes on. The member that is cut off commits nothing and reads
 // nothing stale. After the heal all members agree.
@@ -159,22 +175,12 @@ func TestNetworkPartition(t *testing.T) {
 	}
 	for i, m := range cut {
 		key := c.ownedKey("ledger", m)
-		var rest []string
-		for _, x := range c.members {
-			if x != m {
-				rest = append(rest, x.HTTP)
-			}
-		}
 		c.must(c.client.Ask(waitContext(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 0}, nil))
-		s.setLinkUp(i, false)
-		c.client.SetEndpoints(rest)
-		c.awaitPlacement(m.ID+" is down", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return x.Down })
+		heal := c.isolate(s, i)
 		c.must(c.client.Ask(waitContext(t), "ledger", key, "post", false, types.Mail{From: "me", Seq: 1}, nil))
 		c.checkIsolated(m, key)
 		l.awaitMails(100)
-		s.setLinkUp(i, true)
-		c.client.SetEndpoints(c.endpoints())
-		c.awaitPlacement(m.ID+" is up", func(p *membership.Placement) bool { x, _ := p.Member(m.ID); return !x.Down })
+		heal()
 		c.awaitReady(c.members...)
 		log := c.ledger(key)
 		for k, x := range log {
