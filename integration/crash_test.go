@@ -334,12 +334,7 @@ func TestStoppedOwnerOfOwnTypes(t *testing.T) {
 	t.Parallel()
 	c := startActorCluster(t, 3, process.Settings{})
 	_, m := c.leader()
-	var rest []string
-	for _, x := range c.members {
-		if x != m {
-			rest = append(rest, x.HTTP)
-		}
-	}
+	rest := c.endpointsBut(m)
 	key := c.ownedKey("ledger", m)
 	l := c.mail(6, rest)
 	late := api.NewClient([]string{m.HTTP}, "", nil)

@@ -30,7 +30,7 @@ var (
 // meanwhile. After a change to code that walks over copies, run it with -copies 5000000. That takes
 // some minutes and 8 GiB.
 func TestNothingStalls(t *testing.T) {
-	repeat(t, 5*reference(), func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
+	repeat(t, 5, func(x *timings) { scenario(t, x, *stallCopies, Sizes{}) })
 }
 
 // TestNothingWalks fails if a step looks at all copies, calls, activations or ranges, however
@@ -38,14 +38,13 @@ func TestNothingStalls(t *testing.T) {
 // takes longer than all others, and longer than the reference.
 func TestNothingWalks(t *testing.T) {
 	few := Sizes{Walk: 16, PullEntries: 16, PullScan: 64, FetchKeys: 16, OfferEntries: 16}
-	repeat(t, reference(), func(x *timings) { scenario(t, x, 60_000, few) })
+	repeat(t, 1, func(x *timings) { scenario(t, x, 60_000, few) })
 }
 
 // reference returns the median processor time for sorting 16,000 numbers, which is 1 to 2 ms. The
-// limits are multiples of it, so that they do not depend on the speed of the machine.
+// limits are multiples of it, so that they do not depend on the speed of the machine. The
+// caller must be locked to its thread.
 func reference() time.Duration {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
 	took := make([]time.Duration, 51)
 	for i := range took {
 		numbers := rand.New(rand.NewPCG(1, uint64(i))).Perm(16_000)
@@ -57,10 +56,10 @@ func reference() time.Duration {
 	return took[len(took)/2]
 }
 
-// repeat runs a scenario several times, until the shortest time of every step is within the limit.
-// Other processes, the kernel and neighbours of the machine delay different steps in each run. So
-// the shortest time of a step is the step's own.
-func repeat(t *testing.T, maximum time.Duration, run func(*timings)) {
+// repeat runs a scenario several times, until the shortest time of every step is at most factor
+// times the reference. Other processes, the kernel and neighbours of the machine delay different
+// steps in each run. So the shortest time of a step is the step's own.
+func repeat(t *testing.T, factor int, run func(*timings)) {
 	if !testenv.CheckRealTime {
 		t.Skip("measures processor time; needs -tags nightly and no race detector")
 	}
@@ -68,6 +67,7 @@ func repeat(t *testing.T, maximum time.Duration, run func(*timings)) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	maximum := time.Duration(factor) * reference()
 	x := &timings{}
 	for range *stallRuns {
 		x.next = 0
