@@ -191,6 +191,24 @@ func (d *disk) put(p *core.Put) (before, after core.StoredCopy) {
 	return before, after
 }
 
+// origin is the view of a core when it emitted a Persist. The checks use it instead of the core,
+// which may have a later placement by the time that the disk has synced.
+type origin struct {
+	placement *core.Placement
+	drops     map[core.Key]core.Explanation // for each copy that the Persist removes
+}
+
+// originOf returns the origin of p, which the core of the given shard has just emitted.
+func (h *host) originOf(shard int, p *core.Persist) origin {
+	o := origin{h.cores[shard].Placement(), map[core.Key]core.Explanation{}}
+	for i := range p.Puts {
+		if put := &p.Puts[i]; !put.After.Exists {
+			o.drops[put.Key] = h.cores[shard].Explain(put.Key)
+		}
+	}
+	return o
+}
+
 // persist applies a Persist effect to the disk, and checks each change of a copy.
 func (h *host) persist(p *core.Persist) {
 	by := h.by[p]

@@ -34,9 +34,9 @@ type host struct {
 
 	disk        disk
 	storage     *storage
-	batches     []*envelope                       // batches of messages that are not sent yet
-	out         []core.Effect                     // effects that are not carried out yet
-	by          map[*core.Persist]*core.Placement // placement under which each Persist in out was made
+	batches     []*envelope              // batches of messages that are not sent yet
+	out         []core.Effect            // effects that are not carried out yet
+	by          map[*core.Persist]origin // for each Persist that is not durable yet
 	syncing     bool
 	unsynced    []core.Effect
 	synced      core.Time // when the last sync ends
@@ -129,7 +129,7 @@ func (h *host) start() {
 	h.seen, h.awake, h.stalled = 0, 0, 0
 	h.calls, h.endpoints = 0, map[core.Key]*endpoint{}
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
-	h.by = map[*core.Persist]*core.Placement{}
+	h.by = map[*core.Persist]origin{}
 	h.arrived, h.turns = map[uint32]arrival{}, map[fromTo]arrival{}
 	h.shown, h.revokedUntil, h.drained, h.again = map[core.Key]*shown{}, 0, false, false
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)
@@ -310,7 +310,7 @@ func (h *host) stepShard(i int, in core.Input) {
 	for _, e := range h.out[n:] {
 		switch e := e.(type) {
 		case *core.Persist:
-			h.by[e] = h.cores[i].Placement()
+			h.by[e] = h.originOf(i, e)
 		case *core.ReadFailed:
 			h.readFailed(e)
 			return

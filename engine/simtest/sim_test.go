@@ -164,6 +164,18 @@ func TestSim(t *testing.T) {
 func TestOverloadedWatchersFinish(t *testing.T) {
 	o := Draw(1798434550285)
 	o.Load.Watchers, o.Cluster.Limits.Queued = 6, 2
+	mustPass(t, o)
+}
+
+// A member discards its old copy of a key that it is about to gain, and its disk hangs until the
+// change has been aborted. The drop must be checked against the placement under which it was decided.
+func TestDropSyncedUnderLaterPlacement(t *testing.T) {
+	mustPass(t, Draw(1798706182273))
+}
+
+// mustPass runs one simulation, and fails the test if it finds a violation.
+func mustPass(t *testing.T, o Options) {
+	t.Helper()
 	s := New(o)
 	if err := s.Run(); err != nil {
 		t.Fatalf("%v\n%s", err, failure(s, o))

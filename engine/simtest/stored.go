@@ -55,9 +55,8 @@ func damaged(h *host, of []core.Key) bool {
 	})
 }
 
-// put checks one change of a copy on a member's disk. by is the placement under which the change
-// was made.
-func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after core.StoredCopy) {
+// put checks one change of a copy on a member's disk.
+func (c *checks) put(h *host, p *core.Put, by origin, before, after core.StoredCopy) {
 	if p.Key.Type == core.MarkType {
 		return
 	}
@@ -69,7 +68,8 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 			c.promised(k)
 		}
 	}
-	if before.Meta.Stamp.IsZero() && hasState(after.Pages) && by != nil && !membership.In(by.Base, h.id) && !membership.In(by.Next, h.id) {
+	outside := by.placement != nil && !membership.In(by.placement.Base, h.id) && !membership.In(by.placement.Next, h.id)
+	if outside && before.Meta.Stamp.IsZero() && hasState(after.Pages) {
 		c.s.reach("early-copy")
 	}
 	lower := after.Meta.Stamp.Less(before.Meta.Stamp)
@@ -108,18 +108,18 @@ func (c *checks) put(h *host, p *core.Put, by *core.Placement, before, after cor
 // dropped checks that a member drops a copy only if all live members of the key's replica set have
 // it, according to the dropping member's placement. Members are exempt if they have lost their
 // data since, or have dropped their own copy under a newer placement.
-func (c *checks) dropped(h *host, by *core.Placement, r core.StoredCopy) {
+func (c *checks) dropped(h *host, by origin, r core.StoredCopy) {
 	k := c.keys[r.Key]
-	if r.Meta.Stamp.IsZero() || k == nil || c.s.o.Faults.Loss || !h.up() || by == nil {
+	if r.Meta.Stamp.IsZero() || k == nil || c.s.o.Faults.Loss || by.placement == nil {
 		return
 	}
-	e := h.coreOf(r.Key).Explain(r.Key)
+	e := by.drops[r.Key]
 	if !slices.Contains(e.Base, h.id) && e.Stays {
 		return // it discards an old copy of a key that it will receive
 	}
 	h.gave[r.Key] = e.Version
 	for _, id := range e.Base {
-		m, ok := by.Member(id)
+		m, ok := by.placement.Member(id)
 		o := c.s.host(id)
 		if !ok || m.Down || m.Incarnation != o.inc || c.s.log.lostCopies(id) || o.gave[r.Key] > e.Version || !k.purged.Less(r.Meta.Stamp) {
 			continue
