@@ -22,11 +22,7 @@ func TestGone(t *testing.T) {
 		o.Cluster.Members = o.Cluster.Start + 1
 		o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 2+int(seed%3)/2, 0, 0
 		o.Load.Keys = 8 + int(seed%5)*10
-		s := New(o)
-		if err := s.Run(); err != nil {
-			t.Fatalf("seed %d: %v\n%s", seed, err, failure(s, o))
-		}
-		died += s.Faults["gone"]
+		died += mustPass(t, o).Faults["gone"]
 	}
 	if died < runs*2/3 {
 		t.Errorf("a member died in %d of %d runs", died, runs)

@@ -173,13 +173,14 @@ func TestDropSyncedUnderLaterPlacement(t *testing.T) {
 	mustPass(t, Draw(1798706182273))
 }
 
-// mustPass runs one simulation, and fails the test if it finds a violation.
-func mustPass(t *testing.T, o Options) {
+// mustPass runs one simulation and returns it. It fails the test if there is a violation.
+func mustPass(t *testing.T, o Options) *Sim {
 	t.Helper()
 	s := New(o)
 	if err := s.Run(); err != nil {
-		t.Fatalf("%v\n%s", err, failure(s, o))
+		t.Fatalf("seed %d: %v\n%s", o.Seed, err, failure(s, o))
 	}
+	return s
 }
 
 // failure returns everything that is needed to look into a failing run.

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
-	"strings"
 	"testing"
 
 	"chainmail/internal/process"
@@ -37,10 +36,7 @@ func TestUpgrades(t *testing.T) {
 		o := Draw(seed + 1)
 		o.Faults.Upgrades = true
 		o.Faults.Dead = false // a dead member with the older program prevents the upgrade
-		s := New(o)
-		if err := s.Run(); err != nil {
-			t.Fatalf("seed %d: %v\n%s", o.Seed, err, strings.Join(s.Trace(), "\n"))
-		}
+		s := mustPass(t, o)
 		starts += s.older
 		if s.log.p.Cluster() == upgrade.Supported().Newest {
 			raised++
