@@ -431,6 +431,11 @@ func TestRunThatKillsItsMembersIsPaused(t *testing.T) {
 	run(t, three, func(t *testing.T, c cluster, world *world) {
 		running = make(chan string)
 		must(0, w.Start(t.Context(), c, "1", ""))
+		// A commit needs only a majority. For a next owner that has missed it, see core.TestMarkOutlivesItsOwner.
+		testenv.Eventually(t, "all replicas have the run", func() bool {
+			replicas := must(c.Any().Admin().Explain(t.Context(), "fatal", "1"))
+			return !slices.ContainsFunc(replicas, func(x admin.Explanation) bool { return x.Pages == 0 })
+		})
 		for <-running; must(w.Describe(t.Context(), c, "1")).Status != workflow.Paused; c.Settle() {
 			owner := c.Owner("fatal", "1")
 			c.Kill(owner)

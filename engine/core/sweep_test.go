@@ -10,7 +10,7 @@ import (
 
 // TestMarkOutlivesItsOwner has the owner of a key die after only one of the two other replicas has
 // its mark. The other replica is the next owner and knows nothing of the mark. It must run the key
-// anyway.
+// anyway, within 500 ms after the dead owner is marked down.
 func TestMarkOutlivesItsOwner(t *testing.T) {
 	placement := func(revision uint64, down string) *Placement {
 		return (&scene{ids: []string{"a", "b", "c"}}).placement(revision, 5, 0, Stable, "abc", "abc", down, map[string]int{"": 3})
@@ -43,7 +43,7 @@ func TestMarkOutlivesItsOwner(t *testing.T) {
 				runs = runs || id == heir && x.Key == key
 			}
 		}
-		s.run(10000*ms, map[Time]*Placement{0: placement(2, dead)})
+		s.run(500*ms, map[Time]*Placement{0: placement(2, dead)})
 		if !runs {
 			t.Errorf("%s of %v is marked at %s and does not run at %s", key, set, other, heir)
 		}
