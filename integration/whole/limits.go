@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
 
@@ -84,18 +85,19 @@ func (l *limitModel) count(m *message, n int) {
 }
 
 // end records the answer. If the actor did not answer, the message may stay queued until its
-// deadline. With the timeout century, it stays that long only if its caller gave up. Otherwise the
-// member that had the message was lost, or its handler has ended.
+// deadline, because the owner does not know that its caller has given up, stopped or lost the
+// connection. If the handler has failed, only the message that it sent may still be queued.
 func (l *limitModel) end(m *message, deadline time.Time, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil || answered(err) || refused(err) {
+	notSent := rpc.ClassOf(err) == rpc.ErrClosed && time.Since(m.began) == 0
+	if err == nil || notSent || answered(err) || refused(err) {
 		l.count(m, -1)
 		delete(l.open, m)
 		return
 	}
 	m.until = deadline
-	if maximum := time.Now().Add(maxTimeout); time.Since(m.began) < waitTimeout && maximum.Before(deadline) {
+	if maximum := time.Now().Add(maxTimeout); calls.AppCode(err) != 0 && maximum.Before(deadline) {
 		m.until = maximum
 	}
 }
