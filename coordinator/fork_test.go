@@ -183,7 +183,7 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 // TimeoutNow arrives late. The third member then elects the other one while the old leader's lease
 // still lasts. The new leader's request for a vote and its first entries are still on their way to
 // the old leader when its heartbeat, on a separate connection, arrives.
-func (d *deposed) depose(rate int64) (old, next *member, written bool) {
+func (d *deposed) depose(rate int64) (old *member, written bool) {
 	d.t.Helper()
 	d.eventually("all members vote", func() bool { // a founder may get its vote after the first ring
 		for _, m := range d.members {
@@ -194,6 +194,7 @@ func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 		return true
 	})
 	old = d.leader()
+	var next *member
 	for _, m := range d.members {
 		if m != old {
 			next = m
@@ -203,7 +204,7 @@ func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 	to := raft.ServerAddress(addrOf(old.id))
 	for id, t := range d.taps {
 		t.set(func(target raft.ServerAddress, req any) bool {
-			return id == old.id || target == to && !(id == next.id && isHeartbeat(req))
+			return id == old.id || target == to && !isHeartbeat(req) // the third member may win the election
 		})
 	}
 	defer func() {
@@ -226,7 +227,7 @@ func (d *deposed) depose(rate int64) (old, next *member, written bool) {
 	}
 	var l raft.Log
 	written = old.stores.log.GetLog(last, &l) == nil && l.Term == term && l.Type == raft.LogCommand
-	return old, next, written
+	return old, written
 }
 
 // settle sends a last command to all members, and waits until they have applied it.
@@ -267,8 +268,8 @@ func TestDeposedLeader(t *testing.T) {
 	t.Parallel() // in real time, because it uses sockets
 	d := newDeposed(t, false)
 	for i := range int64(deposeRounds) {
-		if old, next, written := d.depose(1000 + i); written {
-			t.Fatalf("%s wrote a command with the term in which %s leads", old.id, next.id)
+		if old, written := d.depose(1000 + i); written {
+			t.Fatalf("%s wrote a command with the term of the new leader", old.id)
 		}
 		d.settle(2000 + i)
 		d.eventually("the state machines are equal", d.equal) // a later entry may be on its way
@@ -284,7 +285,7 @@ func TestFastPathForks(t *testing.T) {
 	for i := range int64(4 * deposeRounds) {
 		// The old leader may notice in time because its lease ends, and a further election may
 		// overwrite its entry. Then the next round has to show the fork.
-		_, _, written := d.depose(1000 + i)
+		_, written := d.depose(1000 + i)
 		if d.settle(2000 + i); written && !d.equal() {
 			return
 		}
