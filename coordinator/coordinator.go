@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -335,15 +336,43 @@ func (c *local) transferLeadership(ctx context.Context) error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
-	c.transferred.Store(c.raft.CurrentTerm())
 	// Raft may choose a member that is leaving. Two such members would pass the leadership back and forth.
 	p, voters := c.Placement(), c.otherVoters()
-	staying := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !mayVote(p, string(s.ID)) })
-	if len(staying) == 0 || len(staying) == len(voters) {
-		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	targets := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !mayVote(p, string(s.ID)) })
+	if len(targets) == 0 {
+		targets = voters
 	}
-	to := staying[rand.IntN(len(staying))]
-	return c.callRaft(ctx, func() error { return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
+	if len(targets) == 0 {
+		return fmt.Errorf("member %s is the only voter and keeps the leadership; add a member first", c.cfg.Self.ID)
+	}
+	to, term := targets[rand.IntN(len(targets))], c.raft.CurrentTerm()
+	switch {
+	case c.transferred.Swap(term) == term:
+		// Raft's transfer is safe only once per term. If it times out, its request stays in the
+		// replication queue of the target, and the next transfer blocks on that queue. From then
+		// on Raft may reject all entries on this member, even in later terms (hashicorp/raft#696).
+		return c.askToCampaign(ctx, to)
+	case len(targets) == len(voters):
+		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
+	default:
+		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
+	}
+}
+
+// askToCampaign tells a voter to start an election, and waits up to a heartbeat timeout for this
+// member to lose the leadership. Unlike Raft's transfer, it does not wait for the voter to catch
+// up. A voter that is behind loses its election, and an ordinary election follows.
+func (c *local) askToCampaign(ctx context.Context, to raft.Server) error {
+	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
+	defer done()
+	self := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.Self.ID), Addr: []byte(c.cfg.Self.Address)}
+	err := c.callRaft(ctx, func() error {
+		return c.netTransport.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: self}, &raft.TimeoutNowResponse{})
+	})
+	for err == nil && c.IsLeader() {
+		err = c.sleep(ctx, retryPause/10)
+	}
+	return err
 }
 
 // Handle is an opaque reference to a Coordinator. chainmail.Node embeds it under an unexported

@@ -42,11 +42,7 @@ func (t redialing) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 }
 
 // mayRetry reports whether Raft is still replicating to a member in the given term.
-//
-// After an attempt to transfer the leadership, it returns false for the rest of the term. Even a
-// transfer that has timed out may wait for AppendEntries to return, and Raft accepts no new
-// entries meanwhile.
 func (t redialing) mayRetry(id raft.ServerID, term uint64) bool {
 	_, listed := t.c.server(string(id))
-	return listed && t.c.IsLeader() && t.c.raft.CurrentTerm() == term && t.c.transferred.Load() != term
+	return listed && t.c.IsLeader() && t.c.raft.CurrentTerm() == term
 }

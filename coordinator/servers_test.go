@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -57,6 +58,45 @@ func TestVirtualLeadershipGoesToMemberThatStays(t *testing.T) {
 			if l := c.leader(); !slices.Contains(staying, l.id) {
 				c.t.Errorf("%s has made %s the leader", id, l.id)
 			}
+		}
+	})
+}
+
+// TestVirtualFailedTransfers transfers the leadership again and again to members that are cut off
+// and behind. The leader must accept commands after each attempt, and the transfer must succeed
+// once those members are back.
+func TestVirtualFailedTransfers(t *testing.T) {
+	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
+		// The leader would not choose a member that is marked down.
+		c.grownWith(func(cfg *Config) { cfg.DownAfter = time.Hour }, names(5)...)
+		leaving, staying := names(5)[:3], names(5)[3:]
+		c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
+		c.placed(staying...)
+		l := c.members[leaving[0]]
+		c.elect(l)
+		if r.IntN(2) == 0 {
+			c.net.setMute()
+		}
+		for _, id := range staying {
+			c.net.isolate(addrOf(id))
+		}
+		for attempt := range 20 {
+			if err := l.raft.Barrier(0).Error(); err != nil {
+				c.t.Fatalf("the leader accepts no entry after %d failed transfers: %v", attempt, err)
+			}
+			if l.TransferLeadership() == nil {
+				c.t.Fatal("the leadership went to a member that is cut off")
+			}
+			synctest.Wait() // Raft ends a transfer just after it has reported the result
+		}
+		for _, id := range staying {
+			c.net.heal(addrOf(id))
+		}
+		c.within(0, 2*defaultHeartbeat, "the members that stay catch up", func() bool {
+			return !slices.ContainsFunc(staying, func(id string) bool { return c.members[id].raft.LastIndex() < l.raft.LastIndex() })
+		})
+		if err := l.TransferLeadership(); err != nil || l.IsLeader() || !slices.Contains(staying, c.leader().id) {
+			c.t.Errorf("%s leads after the last transfer, which returned %v", c.leader().id, err)
 		}
 	})
 }

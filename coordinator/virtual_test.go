@@ -84,8 +84,13 @@ func (c *cluster) grown(ids ...string) { c.t.Helper(); c.grownRemoving(5*time.Mi
 
 func (c *cluster) grownRemoving(removeAfter time.Duration, ids ...string) {
 	c.t.Helper()
+	c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = removeAfter }, ids...)
+}
+
+func (c *cluster) grownWith(set func(*Config), ids ...string) {
+	c.t.Helper()
 	for _, id := range ids {
-		c.start(id, func(cfg *Config) { production(cfg); cfg.RemoveDownAfter = removeAfter })
+		c.start(id, func(cfg *Config) { production(cfg); set(cfg) })
 	}
 	if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
 		c.t.Fatal(err)
@@ -184,9 +189,8 @@ func TestVirtualDetector(t *testing.T) {
 // leader has a reason to give up, and must end then.
 func TestVirtualRedialEnds(t *testing.T) {
 	for name, reason := range map[string]func(c *cluster, leader *member, id string){
-		"removed":  func(_ *cluster, l *member, id string) { l.raft.RemoveServer(raft.ServerID(id), 0, 0) },
-		"deposed":  func(c *cluster, l *member, _ string) { c.net.isolate(addrOf(l.id)) },
-		"transfer": func(_ *cluster, l *member, _ string) { l.transferred.Store(l.raft.CurrentTerm()) },
+		"removed": func(_ *cluster, l *member, id string) { l.raft.RemoveServer(raft.ServerID(id), 0, 0) },
+		"deposed": func(c *cluster, l *member, _ string) { c.net.isolate(addrOf(l.id)) },
 	} {
 		virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 			c.grown(names(3)...)
