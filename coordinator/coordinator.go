@@ -66,7 +66,6 @@ type local struct {
 	ended        chan struct{} // closed when Raft has stopped, or was not started
 	hadState     bool
 	rpcs         chan raft.RPC            // RPCs for Raft: validated remote ones, and local ones
-	transferred  atomic.Uint64            // last term with a leadership transfer attempt
 	refused      atomic.Uint64            // number of connections and RPCs that rpcFilter rejected
 	sees         atomic.Pointer[[]string] // IDs of the founders that autoBootstrap last saw
 	notJoined    atomic.Pointer[error]    // why the last attempt to join a cluster failed
@@ -77,6 +76,9 @@ type local struct {
 	callsMu    sync.Mutex     // held while ctx is canceled, so that callRaft starts no call afterwards
 	calls      sync.WaitGroup // Raft calls started by callRaft that are still pending
 	unanswered atomic.Int32   // the number of those calls; incremented only under callsMu
+
+	transferMu   sync.Mutex // held during attemptTransfer
+	transferTerm uint64     // last term in which Raft's transfer was used; guarded by transferMu
 
 	changing chan struct{} // capacity 1: lock that serializes changeServers
 }
@@ -336,7 +338,20 @@ func (c *local) transferLeadership(ctx context.Context) error {
 	if !c.IsLeader() {
 		return ErrNotLeader
 	}
-	// Raft may choose a member that is leaving. Two such members would pass the leadership back and forth.
+	return c.callRaft(ctx, c.attemptTransfer)
+}
+
+// attemptTransfer makes one attempt to transfer the leadership. It fails if another is running.
+//
+// It uses Raft's transfer only once per term. A transfer that times out leaves its request in the
+// replication queue of the target, and the next transfer blocks on that queue. If this member is
+// deposed meanwhile, that transfer never ends, and Raft rejects all entries whenever this member
+// leads again (hashicorp/raft#696).
+func (c *local) attemptTransfer() error {
+	if !c.transferMu.TryLock() {
+		return raft.ErrLeadershipTransferInProgress
+	}
+	defer c.transferMu.Unlock()
 	p, voters := c.Placement(), c.otherVoters()
 	targets := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !mayVote(p, string(s.ID)) })
 	if len(targets) == 0 {
@@ -346,29 +361,25 @@ func (c *local) transferLeadership(ctx context.Context) error {
 		return fmt.Errorf("member %s is the only voter and keeps the leadership; add a member first", c.cfg.Self.ID)
 	}
 	to, term := targets[rand.IntN(len(targets))], c.raft.CurrentTerm()
-	switch {
-	case c.transferred.Swap(term) == term:
-		// Raft's transfer is safe only once per term. If it times out, its request stays in the
-		// replication queue of the target, and the next transfer blocks on that queue. From then
-		// on Raft may reject all entries on this member, even in later terms (hashicorp/raft#696).
-		return c.askToCampaign(ctx, to)
-	case len(targets) == len(voters):
-		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransfer().Error() })
-	default:
-		return c.callRaft(ctx, func() error { return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error() })
+	if term == c.transferTerm {
+		return c.askToCampaign(to)
 	}
+	c.transferTerm = term
+	if len(targets) == len(voters) {
+		return c.raft.LeadershipTransfer().Error()
+	}
+	// Raft may choose a member that is leaving. Two such members would pass the leadership back and forth.
+	return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error()
 }
 
 // askToCampaign tells a voter to start an election, and waits up to a heartbeat timeout for this
 // member to lose the leadership. Unlike Raft's transfer, it does not wait for the voter to catch
-// up. A voter that is behind loses its election, and an ordinary election follows.
-func (c *local) askToCampaign(ctx context.Context, to raft.Server) error {
-	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
-	defer done()
+// up. A voter that is behind loses, and there is no leader until Raft's next election timeout.
+func (c *local) askToCampaign(to raft.Server) error {
 	self := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.Self.ID), Addr: []byte(c.cfg.Self.Address)}
-	err := c.callRaft(ctx, func() error {
-		return c.netTransport.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: self}, &raft.TimeoutNowResponse{})
-	})
+	err := c.netTransport.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: self}, &raft.TimeoutNowResponse{})
+	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
+	defer done()
 	for err == nil && c.IsLeader() {
 		err = c.sleep(ctx, retryPause/10)
 	}

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -63,42 +64,55 @@ func TestVirtualLeadershipGoesToMemberThatStays(t *testing.T) {
 }
 
 // TestVirtualFailedTransfers transfers the leadership again and again to members that are cut off
-// and behind. The leader must accept commands after each attempt, and the transfer must succeed
+// and behind. The leader must accept entries after each attempt, and further attempts must succeed
 // once those members are back.
 func TestVirtualFailedTransfers(t *testing.T) {
-	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
-		// The leader would not choose a member that is marked down.
-		c.grownWith(func(cfg *Config) { cfg.DownAfter = time.Hour }, names(5)...)
-		leaving, staying := names(5)[:3], names(5)[3:]
-		c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
-		c.placed(staying...)
-		l := c.members[leaving[0]]
-		c.elect(l)
-		if r.IntN(2) == 0 {
-			c.net.setMute()
-		}
-		for _, id := range staying {
-			c.net.isolate(addrOf(id))
-		}
-		for attempt := range 20 {
-			if err := l.raft.Barrier(0).Error(); err != nil {
-				c.t.Fatalf("the leader accepts no entry after %d failed transfers: %v", attempt, err)
+	for _, mute := range []bool{false, true} {
+		virtual(t, *virtualRuns, func(c *cluster, _ *rand.Rand) {
+			// The members that are cut off remain the targets only while they are not marked down.
+			c.grownWith(func(cfg *Config) { cfg.DownAfter = time.Hour }, names(5)...)
+			leaving, staying := names(5)[:3], names(5)[3:]
+			c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
+			c.placed(staying...)
+			l := c.members[leaving[0]]
+			c.elect(l)
+			if mute {
+				c.net.setMute()
 			}
-			if l.TransferLeadership() == nil {
-				c.t.Fatal("the leadership went to a member that is cut off")
+			for _, id := range staying {
+				c.net.isolate(addrOf(id))
 			}
-			synctest.Wait() // Raft ends a transfer just after it has reported the result
-		}
-		for _, id := range staying {
-			c.net.heal(addrOf(id))
-		}
-		c.within(0, 2*defaultHeartbeat, "the members that stay catch up", func() bool {
-			return !slices.ContainsFunc(staying, func(id string) bool { return c.members[id].raft.LastIndex() < l.raft.LastIndex() })
+			for attempt := range 20 {
+				if err := l.raft.Barrier(0).Error(); err != nil {
+					c.t.Fatalf("the leader accepts no entry after %d failed transfers: %v", attempt, err)
+				}
+				result := make(chan error, 1)
+				go func() { result <- l.TransferLeadership() }()
+				if synctest.Wait(); len(result) == 0 {
+					if err := l.TransferLeadership(); !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+						c.t.Fatalf("an attempt during another one returned %v", err)
+					}
+				}
+				if <-result == nil {
+					c.t.Fatal("the leadership went to a member that is cut off")
+				}
+				synctest.Wait() // Raft accepts entries again only just after it has reported the result
+			}
+			for _, id := range staying {
+				c.net.heal(addrOf(id))
+			}
+			c.within(0, 2*defaultHeartbeat, "the members that stay catch up", func() bool {
+				return !slices.ContainsFunc(staying, func(id string) bool { return c.members[id].raft.LastIndex() < l.raft.LastIndex() })
+			})
+			c.eventually("a member that stays leads", func() bool {
+				now := c.leader()
+				if slices.Contains(leaving, now.id) {
+					now.handOverLeadership(c.ctx)
+				}
+				return slices.Contains(staying, now.id)
+			})
 		})
-		if err := l.TransferLeadership(); err != nil || l.IsLeader() || !slices.Contains(staying, c.leader().id) {
-			c.t.Errorf("%s leads after the last transfer, which returned %v", c.leader().id, err)
-		}
-	})
+	}
 }
 
 // slowLog calls wait for each message of level Info.
