@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -298,11 +299,12 @@ func changeWatchCmd(c *cli) *cobra.Command {
 func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 	last, tty := "", isTTY(c.stderr)
 	for {
-		q, cancel := context.WithTimeout(ctx, c.timeout)
-		p, err := cl.Progress(q, id)
-		cancel()
+		p, err := c.pollChange(ctx, cl, id)
 		if ctx.Err() != nil {
 			return fail(exitDetached, "cluster change watch "+id, "detached; the change continues")
+		}
+		if id != "" && isTransient(err) {
+			return fmt.Errorf("%w; this does not stop change %s", err, id)
 		}
 		if err != nil {
 			return err
@@ -326,6 +328,19 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 		select {
 		case <-time.After(2 * pollInterval):
 		case <-ctx.Done():
+		}
+	}
+}
+
+// pollChange returns the progress of a change. If a member does not answer within --timeout, it
+// asks the next one, until each has had its turn.
+func (c *cli) pollChange(ctx context.Context, cl *api.Client, id string) (admin.ChangeProgress, error) {
+	for left := len(cl.Endpoints()); ; left-- {
+		q, cancel := context.WithTimeout(ctx, c.timeout)
+		p, err := cl.Progress(q, id) // moves an endpoint that fails to the end of the list
+		cancel()
+		if left <= 1 || !errors.Is(err, context.DeadlineExceeded) {
+			return p, err
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -75,5 +76,43 @@ func TestSlowConfirmation(t *testing.T) {
 			return strings.TrimSpace(out.String())
 		}
 		confirm("change abort", confirm("change apply --remove m3 --detach", "m3"))
+	})
+}
+
+// hangingProgress is a network on which some hosts never answer a request for the progress of a change.
+type hangingProgress struct {
+	http.RoundTripper
+	hosts []string
+}
+
+func (n hangingProgress) RoundTrip(r *http.Request) (*http.Response, error) {
+	if slices.Contains(n.hosts, r.URL.Host) && strings.HasPrefix(r.URL.Path, "/v1/changes/") {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	return n.RoundTripper.RoundTrip(r)
+}
+
+// A command that follows a change asks the next member if one does not answer. If none answers, it
+// says that the change was not stopped.
+func TestChangeIsFollowedAtNextMember(t *testing.T) {
+	inScene(t, 4, func(t *testing.T, s *scene) {
+		s.remove(3)
+		watch := func(hanging ...string) error { // the whole command handles signals, which virtual time forbids
+			c := cliOver(hangingProgress{s, hanging}, io.Discard, io.Discard)
+			c.addrs, c.timeout = []string{"inside://a", "inside://b", "inside://c"}, 5*time.Second
+			cl, err := c.client()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer cl.Close()
+			return c.watch(t.Context(), cl, s.change)
+		}
+		if err := watch("a", "b"); err != nil {
+			t.Errorf("two of three members hang: %v", err)
+		}
+		if err := watch("a", "b", "c"); err == nil || !strings.Contains(err.Error(), "this does not stop change "+s.change) {
+			t.Errorf("all members hang: %v", err)
+		}
 	})
 }
