@@ -135,7 +135,7 @@ func (c *callers) done(p *Call, r Result) {
 		r.HasSideEffects = true
 		switch r.Code {
 		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:
-			r.Code, r.Text = CodeUnknownOutcome, "the handler was run before, and its answer was lost: "+r.Text
+			r.Code, r.Text = CodeUnknownOutcome, "an earlier attempt may have run the handler: "+r.Text
 		}
 	}
 	c.recall(p)
