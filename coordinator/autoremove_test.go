@@ -22,7 +22,7 @@ func (c *cluster) hasServer(id string) bool {
 func TestVirtualJoinerDies(t *testing.T) {
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
 		after := time.Minute
-		c.grownRemoving(after, "a", "b", "c")
+		c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = after }, "a", "b", "c")
 		c.join("d", "e")
 		stage := []membership.Stage{membership.StageCopy, membership.StageSwitch}[r.IntN(2)]
 		d := c.members["d"]

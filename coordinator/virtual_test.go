@@ -80,13 +80,12 @@ func production(cfg *Config) {
 }
 
 // grown starts a cluster of members on the ring, with production's timeouts.
-func (c *cluster) grown(ids ...string) { c.t.Helper(); c.grownRemoving(5*time.Minute, ids...) }
-
-func (c *cluster) grownRemoving(removeAfter time.Duration, ids ...string) {
+func (c *cluster) grown(ids ...string) {
 	c.t.Helper()
-	c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = removeAfter }, ids...)
+	c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = 5 * time.Minute }, ids...)
 }
 
+// grownWith is like grown, but set changes the configuration of each member.
 func (c *cluster) grownWith(set func(*Config), ids ...string) {
 	c.t.Helper()
 	for _, id := range ids {
@@ -467,7 +466,7 @@ func TestVirtualRemoveDown(t *testing.T) {
 		after = time.Minute
 	}
 	virtual(t, *virtualRuns, func(c *cluster, r *rand.Rand) {
-		c.grownRemoving(after, "a", "b", "c", "d")
+		c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = after }, "a", "b", "c", "d")
 		m := c.any(r)
 		c.net.isolate(addrOf(m.id))
 		c.pass(after - 10*time.Second)

@@ -41,8 +41,9 @@ func join(out []Move, m Move) []Move {
 	return append(out, m)
 }
 
-// joinEnds merges the last move into the first if they are adjacent across zero and have the same
-// replica sets.
+// joinEnds merges the last move of a sorted list into the first one, if their ranges are adjacent
+// and their replica sets are equal. The ring is a circle, so the last range can end where the first
+// one begins.
 func joinEnds(out []Move) []Move {
 	if k := len(out) - 1; k > 0 && out[k].meets(out[0]) {
 		out[0].Range.Lo = out[k].Range.Lo

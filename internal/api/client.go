@@ -61,7 +61,8 @@ func NewClient(endpoints []string, token string, transport *http.Transport) *Cli
 // Close closes the idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// SetEndpoints replaces the endpoints.
+// SetEndpoints sets the API addresses to which requests are sent, in the order in which they are
+// tried. Each is a URL, or host:port for plain HTTP.
 func (c *Client) SetEndpoints(endpoints []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +75,7 @@ func (c *Client) SetEndpoints(endpoints []string) {
 	}
 }
 
-// Endpoints returns the current endpoints.
+// Endpoints returns the URLs to which requests are sent, in the order in which they are tried.
 func (c *Client) Endpoints() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"chainmail/admin"
 )
 
-// The advice (commands to run next) in the errors of declaring members lost and of recovering
-// Raft. It replaces the default advice, which is written for membership changes.
+// These maps give, by error code, the command that an operator should run after a request in this
+// file has failed. They override the default hints, which suggest commands for membership changes.
 var (
 	lossHints     = hints{"stale": "cluster operator declare-lost ID... --plan", "invalid": "cluster members --detailed"}
 	recoveryHints = hints{"stale": "cluster operator recover --plan", "invalid": "cluster status"}

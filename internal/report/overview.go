@@ -114,8 +114,9 @@ func minutes(now time.Time, all []activity) []admin.Minute {
 	return out
 }
 
-// slowKeys merges the slow keys that the members report. If no member gave a reason for a key,
-// because its calls have reached the owner, it asks the owner.
+// slowKeys returns the keys whose calls have been pending longest on any member, at most
+// maxSlowKeys, each with the reason for the delay. A member knows that reason only until it has sent
+// the call to the key's owner. For the other keys, slowKeys asks the owner.
 func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey {
 	out, at := []admin.SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
