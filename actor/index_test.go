@@ -434,3 +434,40 @@ func TestUniqueValueIsClaimedAfterNewVersion(t *testing.T) {
 		}
 	})
 }
+
+// A member that stops lets its running handlers finish. That includes the calls with which the library
+// claims a unique value, and with which it asks the value's previous holder.
+func TestUniqueWritesSurviveRestarts(t *testing.T) {
+	const handlerTime = 20 * time.Millisecond
+	p := newUserProgram(true)
+	set := actor.Handle(p.typ, "slow", func(_ context.Context, u *user, mail string) (actor.None, error) {
+		time.Sleep(handlerTime) // virtual time
+		u.Mail = mail
+		return actor.None{}, nil
+	})
+	bubble(t, 3, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		must(set.Ask(t.Context(), c, "holder", "taken"))
+		for i := range c.Len() {
+			caller := c.Node((i + 1) % c.Len())
+			var writers sync.WaitGroup
+			write := func(key, mail string, want error, opts ...rpc.Option) {
+				writers.Go(func() {
+					if _, err := set.Ask(t.Context(), caller, key, mail, opts...); !errors.Is(err, want) {
+						t.Errorf("m%d stops, write of %s: got %v, want %v", i, key, err, want)
+					}
+				})
+			}
+			for k := range 16 { // so many that each member owns some
+				key := fmt.Sprint(i, "-", k)
+				write("plain"+key, "plain"+key, nil)
+				write("once"+key, "once"+key, nil, rpc.WithIdempotencyKey("id"))
+				write("duplicate"+key, "taken", rpc.ErrDuplicate)
+			}
+			time.Sleep(handlerTime / 2)
+			c.Stop(i)
+			writers.Wait()
+			c.Restart(i)
+			c.Settle()
+		}
+	})
+}

@@ -20,7 +20,7 @@ const MaxMethodBytes = 128
 // it, so nothing is ever stored for an invalid key. The calls of local actors are exempt from overload,
 // because letting them finish frees memory.
 func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
-	finishing := len(c.Path) > 0 || fromActor && c.OneWay // made by a handler that is already running
+	finishing := len(c.Path) > 0 || fromActor && c.OneWay || c.ForCommit // needed by a handler that is already running
 	if x.Draining() && !finishing {
 		return rpc.ErrClosed
 	}

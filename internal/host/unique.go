@@ -136,6 +136,7 @@ func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) 
 // call does not count as a side effect of the handler. If it fails, the error is
 // core.AppOverloaded or core.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
+	c.ForCommit = true
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
 	if errors.Is(err, rpc.ErrOverloaded) {
 		return nil, core.Errorf(core.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
