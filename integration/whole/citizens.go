@@ -90,6 +90,9 @@ type citizenLog struct {
 	written []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
 }
 
+// minSwapWait is how long two keys that swap unique values wait for each other at least, before one fails.
+const minSwapWait = 500 * time.Millisecond
+
 // rename writes, deletes, saves or restores the worker's citizen. After a write, the indexes must have it.
 func (w *worker) rename(n *chainmail.Node) {
 	ctx, p, log, began := context.Background(), &citizens[1], &w.citizen, w.f.phase()
@@ -114,9 +117,10 @@ func (w *worker) rename(n *chainmail.Node) {
 	}
 	to := citizen{pick(w.rnd, append(citizenNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
 	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
+		asked := time.Now()
 		_, err := p.set.Ask(ctx, a, w.key, to)
-		if call, ok := errors.AsType[*rpc.Error](err); ok && call.AppCode == core.AppUnavailable { // two keys have swapped
-			return rpc.ErrRejected
+		if call, ok := errors.AsType[*rpc.Error](err); ok && call.AppCode == core.AppUnavailable && time.Since(asked) >= minSwapWait {
+			return rpc.ErrRejected // two keys have swapped their names
 		}
 		return err
 	})

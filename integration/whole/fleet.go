@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,12 +22,14 @@ import (
 	"chainmail/client"
 	"chainmail/coordinator"
 	"chainmail/internal/logging"
+	"chainmail/rpc"
 )
 
 // fleet has the processes of a FeatureScript: the cluster under test, and the only member of another
 // cluster with the same name.
 type fleet struct {
 	script *FeatureScript
+	rnd    *rand.Rand // for the goroutine that carries out the steps
 	log    hclog.Logger
 	dir    string
 	net    *chainmailtest.Network
@@ -52,7 +56,31 @@ type process struct {
 	clockOffset  time.Duration
 	incarnation  uint64 // expected at its next start; 0: any
 	host         *chainmailtest.Host
-	node         *chainmail.Node // nil: it does not run
+	node         *chainmail.Node          // nil: it does not run
+	handlers     map[string]chan struct{} // by TYPE.METHOD; see delayHandler
+}
+
+// delayedMethods are the methods during which a planned stop may begin.
+var delayedMethods = []string{"citizen.set", "account.set", "account.remind", "purse.remit", "logbook.enter"}
+
+// delayHandler is an Incoming interceptor. If awaitHandler waits for the method, it wakes it up and delays the
+// handler. Otherwise no handler would be running when a member stops, because handlers take no virtual time.
+func (p *process) delayHandler(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+	select {
+	case p.handlers[m.Type+"."+m.Method] <- struct{}{}:
+		time.Sleep(20 * time.Millisecond)
+	default:
+	}
+	return next(ctx)
+}
+
+// awaitHandler waits until a handler of a method is running. It gives up after a while, because the process
+// may own no key of that type.
+func (p *process) awaitHandler(method string) {
+	select {
+	case <-p.handlers[method]:
+	case <-time.After(stepPause):
+	}
 }
 
 // jumpingClock is a clock whose time of day can jump forward.
@@ -64,7 +92,7 @@ type jumpingClock struct {
 func (c jumpingClock) Wall() time.Time { return c.Now().Add(time.Duration(c.skipped.Load())) }
 
 func newFleet(t testing.TB, s *FeatureScript, log hclog.Logger) *fleet {
-	f := &fleet{script: s, log: log, dir: fastDir(t), net: chainmailtest.NewNetwork()}
+	f := &fleet{script: s, rnd: rand.New(rand.NewPCG(s.Seed, 5)), log: log, dir: fastDir(t), net: chainmailtest.NewNetwork()}
 	f.found.began = time.Now()
 	for i := range s.Members {
 		f.members = append(f.members, f.newProcess(fmt.Sprint("m", i), fmt.Sprint("h", i)))
@@ -74,7 +102,11 @@ func newFleet(t testing.TB, s *FeatureScript, log hclog.Logger) *fleet {
 }
 
 func (f *fleet) newProcess(id, at string) *process {
-	return &process{id: id, disk: filepath.Join(f.dir, at), at: at}
+	p := &process{id: id, disk: filepath.Join(f.dir, at), at: at, handlers: map[string]chan struct{}{}}
+	for _, method := range delayedMethods {
+		p.handlers[method] = make(chan struct{})
+	}
+	return p
 }
 
 // addresses returns the present addresses of the cluster's members.
@@ -117,6 +149,7 @@ func (f *fleet) tryStart(p *process) error {
 		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit,
 			accounts[p.schema].typ, trips[p.schema]),
 		Dependencies: []any{&f.stepIDs},
+		Incoming:     []rpc.Interceptor{p.delayHandler},
 		TLS:          chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger:       logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
@@ -217,6 +250,13 @@ func (f *fleet) node(from int) *chainmail.Node {
 		}
 	}
 	return nil
+}
+
+// isRunning reports whether a member runs and has not begun to stop.
+func (f *fleet) isRunning(n *chainmail.Node) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(f.members, func(p *process) bool { return p.node == n })
 }
 
 // phase is a snapshot of the counters fleet.faults and fleet.losses.

@@ -48,8 +48,9 @@ func (f *fleet) runStep(s Step) bool {
 	return ok && f.awaitReady(f.members...) && f.checkIdentities()
 }
 
-// restart gracefully restarts a member with a schema version.
+// restart gracefully restarts a member with a schema version, while one of its handlers is running.
 func (f *fleet) restart(p *process, schema int) bool {
+	p.awaitHandler(pick(f.rnd, delayedMethods...))
 	f.end(p, true)
 	p.schema = schema
 	return f.start(p) && f.awaitReady(p)
@@ -80,9 +81,10 @@ func (f *fleet) rollOut(canary *process) bool {
 	if len(f.members) > 3 { // otherwise keys whose replicas all have the new version would wait
 		finalize := func(ctx context.Context) error {
 			_, err := coordinator.Of(canary.node).FinalizeSchema(ctx, accountType)
-			return err
+			_, err2 := coordinator.Of(canary.node).FinalizeSchema(ctx, citizens[1].typ.Name())
+			return errors.Join(err, err2)
 		}
-		if !f.until("finalize the schema", finalize) {
+		if !f.until("finalize the schemas", finalize) {
 			return false
 		}
 	}

@@ -102,7 +102,7 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 		w.f.found.add("schema", "%s %s: %v", what, w.key, err)
 	}
 	failed := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome)
-	if failed && through == actor.Asker(w.f.client) && w.f.noFaultSince(began) {
+	if failed && (through == actor.Asker(w.f.client) || w.f.isRunning(n)) && w.f.noFaultSince(began) {
 		w.f.found.add("progress", "%s %s has failed without a fault: %v", what, w.key, err)
 	}
 	if err != nil && !notRun(err) && !answered(err) {
