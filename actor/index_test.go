@@ -102,7 +102,7 @@ func TestIndexFollowsWrites(t *testing.T) {
 		}
 		setUser(t, x, "ada", user{Cities: []string{strings.Repeat("\x00", 400)}}, nil)
 		setUser(t, x, "bob", user{Deletes: true}, nil)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // cy expires, in virtual time
 		wantHits(t, users.byCity.Range(ctx, x, "A", "Z"), "")
 	})
 }

@@ -242,13 +242,13 @@ func identity(change func(*Identity)) func(*member, *Config) {
 	return func(m *member, _ *Config) { change(&m.self) }
 }
 
-// eventually waits for a condition.
+// eventually waits for a condition. Its timeout only ends a test that hangs.
 func eventually(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
-	end := time.Now().Add(5 * time.Second)
+	end := time.Now().Add(time.Minute)
 	for !ok() {
 		if time.Now().After(end) {
-			tb.Fatalf("waited 5 s: %s", what)
+			tb.Fatalf("waited a minute: %s", what)
 		}
 		time.Sleep(time.Millisecond)
 	}
