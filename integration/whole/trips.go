@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -62,6 +63,10 @@ var (
 	trips = [...]*workflow.Workflow[tripPlan, actor.None]{newTrip("a", "old", "pay", "b", "wait"), newTrip("new", "b", "wait", "a", "pay")}
 )
 
+// programMarker begins the name of a compensation without an effect. Each program registers its
+// own, so the history shows which programs have run a trip.
+const programMarker = "program "
+
 // newTrip returns a program that takes the given steps. Step a enters "a" into the logbook, and its
 // compensation "A". The same holds for b.
 func newTrip(steps ...string) *workflow.Workflow[tripPlan, actor.None] {
@@ -97,6 +102,7 @@ func newTrip(steps ...string) *workflow.Workflow[tripPlan, actor.None] {
 			p.Continues = false
 			return none, workflow.ContinueAsNew(p)
 		}
+		workflow.Compensate(ctx, programMarker+steps[0], enter, workflow.ID(ctx), "")
 		for _, name := range steps {
 			if err := take(ctx, name, p); err != nil {
 				return none, err
@@ -154,11 +160,22 @@ func (w *worker) travel(n *chainmail.Node) {
 	})
 }
 
-// validLogbooks matches what a trip may enter, by its final status.
-var validLogbooks = map[workflow.Status]*regexp.Regexp{
-	workflow.Succeeded: regexp.MustCompile(`^(ab|ba)$`),
-	workflow.Failed:    regexp.MustCompile(`^(abBA|baAB)$`),
-	workflow.Canceled:  regexp.MustCompile(`^(|aA|bB|abBA|baAB)$`),
+// isValidLogbook reports whether a trip that has ended may have entered a text.
+func isValidLogbook(h workflow.History, text string) bool {
+	programs := 0
+	for _, s := range h.Steps {
+		if strings.HasPrefix(s.Name, programMarker) {
+			programs++
+		}
+	}
+	failed, canceled := `abBA|baAB`, `|aA|bB|abBA|baAB`
+	// The program may have changed between a call and its Compensate. The next program then registers
+	// that compensation in its own order, or not at all if the run is canceled before that line.
+	if programs > 1 {
+		failed, canceled = `(ab|ba)(AB|BA)`, `|aA?|bB?|(ab|ba)(AB?|BA?)`
+	}
+	valid, ok := map[workflow.Status]string{workflow.Succeeded: `ab|ba`, workflow.Failed: failed, workflow.Canceled: canceled}[h.Status]
+	return ok && regexp.MustCompile(`^(`+valid+`)$`).MatchString(text)
 }
 
 // checkTrip waits until a run has ended, and checks its effects. A run whose history has gone back must end too,
@@ -188,7 +205,7 @@ func (w *worker) checkTrip(t *startedTrip) {
 	want := map[bool]workflow.Status{false: workflow.Succeeded, true: workflow.Failed}[t.plan.Fails]
 	switch ids := w.f.stepIDs.note(t.id, ""); {
 	case hasGoneBack || err != nil:
-	case h.Status != want && !(t.isCanceled && h.Status == workflow.Canceled) || !validLogbooks[h.Status].MatchString(text):
+	case h.Status != want && !(t.isCanceled && h.Status == workflow.Canceled) || !isValidLogbook(h, text):
 		w.f.found.add("workflow", "trip %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h.Info)
 	case ids > 1 || ids == 0 && h.Status != workflow.Canceled:
 		w.f.found.add("workflow", "the external step of trip %s has run with %d IDs", t.id, ids)
