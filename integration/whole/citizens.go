@@ -90,8 +90,9 @@ type citizenLog struct {
 	written []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
 }
 
-// minSwapWait is how long two keys that swap unique values wait for each other at least, before one fails.
-const minSwapWait = 500 * time.Millisecond
+// minSwapWait is the shortest time after which a write fails because two keys swap unique values.
+// It is below minHoldsTimeout of package host, because an owner answers a little before a deadline.
+const minSwapWait = 400 * time.Millisecond
 
 // rename writes, deletes, saves or restores the worker's citizen. After a write, the indexes must have it.
 func (w *worker) rename(n *chainmail.Node) {

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
+	"chainmail/actor"
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
@@ -44,7 +45,7 @@ type fleet struct {
 	stepIDs   stepIDs
 	restored  sync.Map // the keys of the citizens that were restored
 
-	mu     sync.Mutex // guards the next fields, and process.node
+	mu     sync.Mutex // guards the next fields, process.node and process.isReady
 	faults int        // odd while a step may make calls fail
 	losses int        // odd while a step may lose writes
 }
@@ -56,27 +57,35 @@ type process struct {
 	clockOffset  time.Duration
 	incarnation  uint64 // expected at its next start; 0: any
 	host         *chainmailtest.Host
-	node         *chainmail.Node          // nil: it does not run
-	handlers     map[string]chan struct{} // by TYPE.METHOD; see delayHandler
+	node         *chainmail.Node               // nil: it does not run
+	isReady      bool                          // node has become ready
+	handlers     map[rpc.Message]chan struct{} // for each of delayedMethods
 }
 
-// delayedMethods are the methods during which a planned stop may begin.
-var delayedMethods = []string{"citizen.set", "account.set", "account.remind", "purse.remit", "logbook.enter"}
+// delayedMethods are the methods that a restart may wait for, so that the member stops during a
+// handler. Handlers take no virtual time, so otherwise none would be running.
+var delayedMethods = []rpc.Message{
+	{Type: citizens[0].typ.Name(), Method: citizens[0].set.Name()},
+	{Type: accountType, Method: accounts[0].set.Name()},
+	{Type: accountType, Method: accounts[0].remind.Name()},
+	{Type: purses.Name(), Method: remit.Name()},
+	{Type: logbooks.Name(), Method: enter.Name()},
+}
 
-// delayHandler is an Incoming interceptor. If awaitHandler waits for the method, it wakes it up and delays the
-// handler. Otherwise no handler would be running when a member stops, because handlers take no virtual time.
+// delayHandler is an Incoming interceptor. If awaitHandler is waiting for the method, delayHandler
+// lets it return, and sleeps before it calls the handler.
 func (p *process) delayHandler(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
 	select {
-	case p.handlers[m.Type+"."+m.Method] <- struct{}{}:
+	case p.handlers[rpc.Message{Type: m.Type, Method: m.Method}] <- struct{}{}:
 		time.Sleep(20 * time.Millisecond)
 	default:
 	}
 	return next(ctx)
 }
 
-// awaitHandler waits until a handler of a method is running. It gives up after a while, because the process
-// may own no key of that type.
-func (p *process) awaitHandler(method string) {
+// awaitHandler waits until a handler of a method is running. It gives up after a while, because
+// the process may own no key of that type.
+func (p *process) awaitHandler(method rpc.Message) {
 	select {
 	case <-p.handlers[method]:
 	case <-time.After(stepPause):
@@ -102,7 +111,7 @@ func newFleet(t testing.TB, s *FeatureScript, log hclog.Logger) *fleet {
 }
 
 func (f *fleet) newProcess(id, at string) *process {
-	p := &process{id: id, disk: filepath.Join(f.dir, at), at: at, handlers: map[string]chan struct{}{}}
+	p := &process{id: id, disk: filepath.Join(f.dir, at), at: at, handlers: map[rpc.Message]chan struct{}{}}
 	for _, method := range delayedMethods {
 		p.handlers[method] = make(chan struct{})
 	}
@@ -187,7 +196,7 @@ func (f *fleet) start(ps ...*process) bool {
 func (f *fleet) end(p *process, orderly bool) {
 	f.mu.Lock()
 	node := p.node
-	p.node = nil
+	p.node, p.isReady = nil, false
 	f.mu.Unlock()
 	if node == nil {
 		return
@@ -222,6 +231,9 @@ func (f *fleet) awaitReady(ps ...*process) bool {
 			f.found.add("heal", "%s is not ready: %v", p.id, errors.Join(err, p.node.Err()))
 			return false
 		}
+		f.mu.Lock()
+		p.isReady = true
+		f.mu.Unlock()
 	}
 	return true
 }
@@ -252,11 +264,11 @@ func (f *fleet) node(from int) *chainmail.Node {
 	return nil
 }
 
-// isRunning reports whether a member runs and has not begun to stop.
-func (f *fleet) isRunning(n *chainmail.Node) bool {
+// serves reports whether a member or the client has become ready, and has not begun to stop.
+func (f *fleet) serves(a actor.Asker) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.members, func(p *process) bool { return p.node == n })
+	return a == f.client || slices.ContainsFunc(f.members, func(p *process) bool { return a == p.node && p.isReady })
 }
 
 // phase is a snapshot of the counters fleet.faults and fleet.losses.

@@ -48,7 +48,7 @@ func (f *fleet) runStep(s Step) bool {
 	return ok && f.awaitReady(f.members...) && f.checkIdentities()
 }
 
-// restart gracefully restarts a member with a schema version, while one of its handlers is running.
+// restart gracefully restarts a member with a schema version, if possible during a handler.
 func (f *fleet) restart(p *process, schema int) bool {
 	p.awaitHandler(pick(f.rnd, delayedMethods...))
 	f.end(p, true)

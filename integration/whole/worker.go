@@ -96,13 +96,14 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 	began, through := w.f.phase(), pick[actor.Asker](w.rnd, n, w.f.client)
 	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
+	served := w.f.serves(through)
 	err := f(ctx, through)
 	var call *rpc.Error
 	if errors.As(err, &call) && call.AppCode == core.AppNewerSchema {
 		w.f.found.add("schema", "%s %s: %v", what, w.key, err)
 	}
 	failed := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome)
-	if failed && (through == actor.Asker(w.f.client) || w.f.isRunning(n)) && w.f.noFaultSince(began) {
+	if failed && served && w.f.serves(through) && w.f.noFaultSince(began) {
 		w.f.found.add("progress", "%s %s has failed without a fault: %v", what, w.key, err)
 	}
 	if err != nil && !notRun(err) && !answered(err) {
