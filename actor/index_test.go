@@ -457,7 +457,7 @@ func TestUniqueWritesSurviveRestarts(t *testing.T) {
 					}
 				})
 			}
-			for k := range 16 { // so many that each member owns some
+			for k := range 16 { // enough keys that each member owns some
 				key := fmt.Sprint(i, "-", k)
 				write("plain"+key, "plain"+key, nil)
 				write("once"+key, "once"+key, nil, rpc.WithIdempotencyKey("id"))

@@ -337,7 +337,7 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 func (c *cli) pollChange(ctx context.Context, cl *api.Client, id string) (admin.ChangeProgress, error) {
 	for left := len(cl.Endpoints()); ; left-- {
 		q, cancel := context.WithTimeout(ctx, c.timeout)
-		p, err := cl.Progress(q, id) // moves an endpoint that fails to the end of the list
+		p, err := cl.Progress(q, id) // after a failure, the client begins with another endpoint
 		cancel()
 		if left <= 1 || !errors.Is(err, context.DeadlineExceeded) {
 			return p, err

@@ -98,7 +98,7 @@ func (n hangingProgress) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestChangeIsFollowedAtNextMember(t *testing.T) {
 	inScene(t, 4, func(t *testing.T, s *scene) {
 		s.remove(3)
-		watch := func(hanging ...string) error { // the whole command handles signals, which virtual time forbids
+		watch := func(hanging ...string) error { // not the command: synctest forbids its signal handler
 			c := cliOver(hangingProgress{s, hanging}, io.Discard, io.Discard)
 			c.addrs, c.timeout = []string{"inside://a", "inside://b", "inside://c"}, 5*time.Second
 			cl, err := c.client()

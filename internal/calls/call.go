@@ -25,7 +25,7 @@ type Call struct {
 	ReadOnly   bool // it changes nothing
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
 	Continues  bool // an earlier chunk of its stream was accepted, so an error must not claim that nothing ran
-	ForCommit  bool // it claims or checks a unique value for a running handler, so a stopping member admits it
+	ForCommit  bool // a running handler needs it to claim or check a unique value; a stopping member sends it
 }
 
 // Apply applies the caller's options to c: the idempotency key, the TTL and whether a read may be

@@ -133,8 +133,8 @@ func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) 
 }
 
 // askInternal calls another key during a turn, to claim or check a value of a unique index. The
-// call does not count as a side effect of the handler. If it fails, the error is
-// core.AppOverloaded or core.AppUnavailable.
+// call does not count as a side effect of the handler, and is sent even while this member stops.
+// If it fails, the error is core.AppOverloaded or core.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	c.ForCommit = true
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)

@@ -115,8 +115,8 @@ func minutes(now time.Time, all []activity) []admin.Minute {
 }
 
 // slowKeys returns the keys whose calls have been pending longest on any member, at most
-// maxSlowKeys, each with the reason for the delay. A member knows that reason only until it has sent
-// the call to the key's owner. For the other keys, slowKeys asks the owner.
+// maxSlowKeys, each with the reason for the delay. The calling member knows the reason only until
+// it has sent the call. If no member gives a reason, slowKeys asks the key's owner.
 func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey {
 	out, at := []admin.SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
