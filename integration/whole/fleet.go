@@ -83,8 +83,8 @@ func (p *process) delayHandler(ctx context.Context, m rpc.Message, next func(con
 	return next(ctx)
 }
 
-// awaitHandler waits until a handler of a method is running. It gives up after a while, because
-// the process may own no key of that type.
+// awaitHandler returns when the process starts to handle a call of the method, or after stepPause.
+// The timeout is needed because a process that owns no key of the type never gets such a call.
 func (p *process) awaitHandler(method rpc.Message) {
 	select {
 	case <-p.handlers[method]:

@@ -114,9 +114,9 @@ func minutes(now time.Time, all []activity) []admin.Minute {
 	return out
 }
 
-// slowKeys returns the keys whose calls have been pending longest on any member, at most
-// maxSlowKeys, each with the reason for the delay. The calling member knows the reason only until
-// it has sent the call. If no member gives a reason, slowKeys asks the key's owner.
+// slowKeys returns up to maxSlowKeys keys, ordered by the age of their oldest pending call. Each
+// has the reason for the delay. A member reports a reason only while the call is waiting to be
+// sent. If no member reports one, slowKeys asks the key's owner.
 func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey {
 	out, at := []admin.SlowKey{}, map[core.Key]int{}
 	for _, a := range all {
