@@ -94,7 +94,8 @@ func (n *Node) Admin() Admin { return operator{n.parts.reporter, n.parts} }
 func (n *Node) Coordinator() Coordinator { return memberChanges{n.parts.coord, n.parts.reporter} }
 
 // WaitReady waits until all checks of Admin.Ready are OK. If ctx ends earlier, the error names a check
-// that has failed.
+// that has failed. It returns ErrRemoved if the member has left or was removed, and rpc.ErrClosed if the
+// node is closed.
 func (n *Node) WaitReady(ctx context.Context) error { return n.parts.self.WaitReady(ctx) }
 
 // ChangeOption is an option for the change that JoinRing or Leave submits.
@@ -116,7 +117,7 @@ func AllowMissingTypes() ChangeOption {
 // JoinRing waits until other changes have ended, submits the change that adds this member, and returns
 // when the member holds its ranges and serves. If ctx ends earlier, a change that was submitted
 // continues. A member that lacks actor types of the other members is refused, unless AllowMissingTypes
-// allows it.
+// allows it. JoinRing returns ErrRemoved if the member has left or was removed.
 func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 	return n.parts.self.JoinRing(ctx, changeRequest(opts))
 }

@@ -14,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/admin"
+	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
@@ -74,29 +75,101 @@ func TestStandbyLeaves(t *testing.T) {
 	}
 }
 
+// startPair starts the member a, which forms a cluster, on a network in memory. It also returns the
+// configuration of a second member b, which has a data directory and joins a as a standby.
+func startPair(t *testing.T, network *chainmailtest.Network) (*chainmail.Node, chainmail.Config) {
+	config := func(id string) chainmail.Config {
+		c := testConfig(t, id)
+		c.BindAddr, c.Network, c.TLS.Mode = chainmailtest.Address(id), network.Host(id), chainmail.TLSInsecure
+		return c
+	}
+	a, b := config("a"), config("b")
+	a.BootstrapExpect = 1
+	b.DataDir, b.Store, b.RetryJoin = t.TempDir(), chainmail.StorePebble, []string{a.BindAddr}
+	first := start(t, a)
+	ready(t, first)
+	return first, b
+}
+
 // A standby that has left, or was removed while it was down, starts again with its data directory.
+// The test runs in virtual time, because a starting member waits only briefly to hear of its removal.
 func TestStandbyComesBack(t *testing.T) {
 	t.Parallel()
-	first := startFirst(t)
-	ready(t, first)
-	c := testConfig(t, "b")
-	c.DataDir, c.Store, c.RetryJoin = t.TempDir(), chainmail.StorePebble, []string{first.Addr()}
-	standby := start(t, c)
-	ready(t, standby)
-	c.RetryJoin = nil // its store knows the others
-	ctx := waitContext(t)
-	if err := errors.Join(standby.Leave(ctx), standby.Close()); err != nil {
-		t.Fatal(err)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		first, c := startPair(t, chainmailtest.NewNetwork())
+		standby := start(t, c)
+		ready(t, standby)
+		c.RetryJoin = nil // its store knows the others
+		ctx := waitContext(t)
+		if err := errors.Join(standby.Leave(ctx), standby.Close()); err != nil {
+			t.Fatal(err)
+		}
+		standby = start(t, c)
+		ready(t, standby)
+		standby.Close()
+		until(t, "b is down", func() bool { m, _ := coordinator.Of(first).Placement().Member("b"); return m.Down })
+		if _, err := first.Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{"b"}}); err != nil {
+			t.Fatal(err)
+		}
+		until(t, "b is removed", func() bool { _, ok := coordinator.Of(first).Placement().Member("b"); return !ok })
+		ready(t, start(t, c))
+	})
+}
+
+// WaitReady and JoinRing fail on a member that has left. They also fail if it starts again and reaches
+// nobody at first, because it then keeps its old incarnation. The next start succeeds.
+func TestRemovedMemberDoesNotWait(t *testing.T) {
+	t.Parallel()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		wantRemoved := func(when string, n *chainmail.Node) {
+			if err := n.WaitReady(waitContext(t)); !errors.Is(err, chainmail.ErrRemoved) {
+				t.Errorf("%s, WaitReady gives %v, want ErrRemoved", when, err)
+			}
+			if err := n.JoinRing(waitContext(t)); !errors.Is(err, chainmail.ErrRemoved) {
+				t.Errorf("%s, JoinRing gives %v, want ErrRemoved", when, err)
+			}
+			n.Close()
+		}
+		network := chainmailtest.NewNetwork()
+		_, c := startPair(t, network)
+		b := start(t, c)
+		ctx := waitContext(t)
+		if err := errors.Join(b.WaitReady(ctx), b.Leave(ctx)); err != nil {
+			t.Fatal(err)
+		}
+		wantRemoved("after Leave", b)
+		network.Cut("b", "a", true)
+		b = start(t, c)
+		network.Cut("b", "a", false)
+		wantRemoved("after a start without a connection", b)
+		ready(t, start(t, c))
+	})
+}
+
+// A member that leaves ends without an error, even if the leader's answer is lost. After 3 s
+// without a leader, the member also tries to register, and that refusal may arrive first.
+func TestLeaveEndsWithoutError(t *testing.T) {
+	t.Parallel()
+	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			network := chainmailtest.NewNetwork()
+			first, c := startPair(t, network)
+			b := start(t, c)
+			ready(t, b)
+			placements := coordinator.Of(first).Watch()
+			defer placements.Close()
+			left := make(chan error, 1)
+			go func() { left <- b.Leave(waitContext(t)) }()
+			for listed := true; listed; {
+				_, listed = (<-placements.C()).Member("b")
+			}
+			network.Cut("a", "b", true)
+			time.AfterFunc(outage, func() { network.Cut("a", "b", false) })
+			if err := errors.Join(<-left, b.Err()); err != nil {
+				t.Errorf("with an outage of %s, b ends with: %v", outage, err)
+			}
+		})
 	}
-	standby = start(t, c)
-	ready(t, standby)
-	standby.Close()
-	until(t, "b is down", func() bool { m, _ := coordinator.Of(first).Placement().Member("b"); return m.Down })
-	if _, err := first.Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{"b"}}); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "b is removed", func() bool { _, ok := coordinator.Of(first).Placement().Member("b"); return !ok })
-	ready(t, start(t, c))
 }
 
 // Leave fails without a cluster, and does not wait for one.

@@ -27,6 +27,9 @@ func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 	defer w.Close()
 	var sent joinAttempt
 	for {
+		if e.registrar.isRemoved() { // its last placement may still list it
+			return e.registrar.removalError()
+		}
 		p := e.Coordinator.Placement()
 		listed, err := false, sent.failed(p, e.ID)
 		if m, ok := p.Member(e.ID); ok && m.Incarnation == e.Incarnation { // otherwise the placement predates this incarnation
@@ -44,7 +47,6 @@ func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 		select {
 		case <-w.C(): // every event that JoinRing waits for produces a new placement
 		case <-e.registrar.removed:
-			return e.registrar.removedErr
 		case <-e.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():

@@ -129,8 +129,7 @@ func (c *checks) firstFailure(ctx context.Context) (name, why string) {
 	return "", ""
 }
 
-// WaitReady waits until all checks of Ready are OK. If ctx ends earlier, the error names a check
-// that has failed.
+// WaitReady waits until all checks of Ready are OK. See Node.WaitReady.
 func (c *checks) WaitReady(ctx context.Context) error {
 	for {
 		name, why := c.firstFailure(ctx)
@@ -139,6 +138,8 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		}
 		select {
 		case <-time.After(pollInterval):
+		case <-c.registrar.removed:
+			return c.registrar.removalError()
 		case <-c.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():

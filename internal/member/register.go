@@ -23,6 +23,7 @@ type registrar struct {
 	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
 	fetched chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
 
+	departed    atomic.Bool   // this member has handed everything over, and asked the leader to remove it
 	removed     chan struct{} // closed when this member is no longer part of the cluster
 	removedOnce sync.Once
 	removedErr  error // set before removed is closed; non-nil if this incarnation is banned
@@ -78,6 +79,10 @@ func (r *registrar) register() {
 			done()
 			var refusal *coordinator.Refusal
 			if errors.Is(err, coordinator.ErrRemoved) || errors.As(err, &refusal) && refusal.Code == membership.CodeBanned {
+				if r.departed.Load() { // the refusal confirms the removal that this member asked for
+					r.markRemoved(nil)
+					return
+				}
 				r.Logger.Error("this member was removed", "member", r.ID, "error", err)
 				r.markRemoved(fmt.Errorf("%w: %w", ErrRemoved, err))
 				return
@@ -175,6 +180,15 @@ func (r *registrar) markRemoved(err error) {
 		close(r.removed)
 		r.end(err)
 	})
+}
+
+// removalError returns the error for operations that cannot succeed after markRemoved. It wraps
+// ErrRemoved, even if the member has left normally.
+func (r *registrar) removalError() error {
+	if r.removedErr != nil {
+		return r.removedErr
+	}
+	return fmt.Errorf("%w: %s has left; start it again to join with a new incarnation", ErrRemoved, r.ID)
 }
 
 // isRemoved reports whether markRemoved was called.

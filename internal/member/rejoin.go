@@ -112,7 +112,7 @@ func (e *joiner) rejoin() {
 		if e.serves() {
 			// The restart may be an upgrade to a binary that lacks some type.
 			err := e.JoinRing(e.joining, admin.ChangeRequest{AllowMissingTypes: true})
-			if err == nil || e.joining.Err() != nil {
+			if err == nil || e.joining.Err() != nil || errors.Is(err, ErrRemoved) {
 				return
 			}
 			e.Logger.Warn("not on the ring again yet", "member", e.ID, "error", err)
