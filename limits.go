@@ -19,7 +19,7 @@ type Limits struct {
 	// if it is too large. The member then refuses all other messages until that request has run.
 	QueuedBytes int
 
-	Mailbox int // queued messages per key
+	Mailbox int // queued calls per key
 	// State is the maximum size in bytes of a key's state, and of a message. Each page of a state
 	// (a field, entry or block) counts as its name and data plus 24 bytes of overhead. State must
 	// not exceed MaxMessage.

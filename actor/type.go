@@ -28,7 +28,7 @@ type Options[S any] struct {
 	// explicit Idle also ends Run, which starts again only when the key gets a message. An activation
 	// without Run or timers may end earlier, if its key is evicted from the cache.
 	Idle     time.Duration
-	Mailbox  int // maximum number of queued messages per key; default: the member's limit
+	Mailbox  int // maximum number of queued calls per key; default: the member's limit
 	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512
 	// TTL makes a key expire that long after its last write: a successful call of a method defined with
 	// Handle, or any other change of its state. 0 means never. See ExpireAt.

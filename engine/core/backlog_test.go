@@ -38,11 +38,11 @@ func TestBacklogNeedsOneState(t *testing.T) {
 	}
 }
 
-// Notifications must not keep out the message that ends them.
+// Delivery requests are limited, but notifications must not keep out the message that ends them.
 func TestDeliveryPassesFullMailbox(t *testing.T) {
 	message := func(method string) *held { return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}} }
 	a := &activation{work: &work{mailbox: []*held{message(NotifyMethod)}}}
-	for method, want := range map[string]bool{NotifyMethod: true, DeliverMethod: false} {
+	for method, want := range map[string]bool{NotifyMethod: true, FetchMethod: true, ControlMethod: true, DeliverMethod: false} {
 		if got := a.crowded(message(method), 1); got != want {
 			t.Errorf("%s is refused: %v, want %v", method, got, want)
 		}

@@ -78,6 +78,11 @@ func BypassesActor(method string) bool {
 	return strings.HasPrefix(method, "@msg.") && method != DeliverMethod
 }
 
+// isDeliveryRequest reports whether keys use a method to deliver durable messages.
+func isDeliveryRequest(method string) bool {
+	return method == NotifyMethod || method == FetchMethod || method == ControlMethod || method == DeliverMethod
+}
+
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
 
 // resumeDelivery prompts a key with undelivered durable messages to continue their delivery, and

@@ -158,7 +158,8 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 
 // crowded reports whether the mailbox is full for h, that is, whether it already holds maximum
 // messages. Earlier attempts of the same request, watch requests and the engine's own messages are
-// not counted.
+// not counted. Delivery requests count only against other delivery requests, because they may be left
+// over from calls that have been answered.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod may fill only half of the mailbox.
@@ -172,7 +173,8 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	}
 	for _, x := range a.mailbox {
 		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
-		if own || x.Method == WatchMethod || h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey {
+		earlier := h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey
+		if own || earlier || x.Method == WatchMethod || isDeliveryRequest(x.Method) && !isDeliveryRequest(h.Method) {
 			n--
 		}
 	}

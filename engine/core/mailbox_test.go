@@ -5,6 +5,25 @@ import (
 	"testing"
 )
 
+// The requests that the runtime sends to a key do not take the places of calls in its mailbox.
+func TestMailboxLimitCountsOnlyCalls(t *testing.T) {
+	message := func(method string) *held { return &held{Request: &Request{Method: method}} }
+	internal := []string{TouchMethod, expireMethod, IdleMethod, DueMethod, WatchMethod,
+		ResumeMethod, NotifyMethod, FetchMethod, ControlMethod, DeliverMethod}
+	for _, waiting := range internal {
+		for _, call := range []string{"put", CallMethod} {
+			a := &activation{work: &work{mailbox: []*held{message(waiting)}}}
+			if a.crowded(message(call), 1) {
+				t.Errorf("%s is refused behind %s", call, waiting)
+			}
+			a.mailbox = append(a.mailbox, message(call))
+			if !a.crowded(message(call), 1) {
+				t.Errorf("a second %s is admitted behind %s", call, waiting)
+			}
+		}
+	}
+}
+
 // A request that delivers durable messages is admitted whatever its size, also to a busy key. Other
 // requests of that size are refused, and so is a second one while the limit is exceeded.
 func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
