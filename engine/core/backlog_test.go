@@ -38,7 +38,8 @@ func TestBacklogNeedsOneState(t *testing.T) {
 	}
 }
 
-// Delivery requests are limited, but notifications must not keep out the message that ends them.
+// A mailbox that is full of delivery requests refuses more of them. It admits DeliverMethod, because
+// senders keep notifying until that has run.
 func TestDeliveryPassesFullMailbox(t *testing.T) {
 	message := func(method string) *held { return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}} }
 	a := &activation{work: &work{mailbox: []*held{message(NotifyMethod)}}}

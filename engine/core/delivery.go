@@ -78,7 +78,8 @@ func BypassesActor(method string) bool {
 	return strings.HasPrefix(method, "@msg.") && method != DeliverMethod
 }
 
-// isDeliveryRequest reports whether keys use a method to deliver durable messages.
+// isDeliveryRequest reports whether a method is one of the requests that keys send to deliver durable
+// messages. ResumeMethod is not, because the engine sends it.
 func isDeliveryRequest(method string) bool {
 	return method == NotifyMethod || method == FetchMethod || method == ControlMethod || method == DeliverMethod
 }

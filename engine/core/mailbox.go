@@ -158,11 +158,11 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 
 // crowded reports whether the mailbox is full for h, that is, whether it already holds maximum
 // messages. Earlier attempts of the same request, watch requests and the engine's own messages are
-// not counted. Delivery requests count only against other delivery requests, because they may be left
-// over from calls that have been answered.
+// not counted. Calls and delivery requests are counted separately, so that neither keeps the other out.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
-// notifications could otherwise lock it out forever. NotifyMethod may fill only half of the mailbox.
+// notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
+// half full, with messages of any kind.
 func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
 	if h.Method == NotifyMethod {
@@ -174,7 +174,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	for _, x := range a.mailbox {
 		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
 		earlier := h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey
-		if own || earlier || x.Method == WatchMethod || isDeliveryRequest(x.Method) && !isDeliveryRequest(h.Method) {
+		if own || earlier || x.Method == WatchMethod || isDeliveryRequest(x.Method) != isDeliveryRequest(h.Method) {
 			n--
 		}
 	}

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// The requests that the runtime sends to a key do not take the places of calls in its mailbox.
-func TestMailboxLimitCountsOnlyCalls(t *testing.T) {
+// The requests that the runtime sends to a key do not take the places of calls in its mailbox. Calls do
+// not keep a key's outgoing messages from being fetched.
+func TestMailboxCountsCallsSeparately(t *testing.T) {
 	message := func(method string) *held { return &held{Request: &Request{Method: method}} }
 	internal := []string{TouchMethod, expireMethod, IdleMethod, DueMethod, WatchMethod,
 		ResumeMethod, NotifyMethod, FetchMethod, ControlMethod, DeliverMethod}
@@ -20,6 +21,12 @@ func TestMailboxLimitCountsOnlyCalls(t *testing.T) {
 			if !a.crowded(message(call), 1) {
 				t.Errorf("a second %s is admitted behind %s", call, waiting)
 			}
+		}
+	}
+	a := &activation{work: &work{mailbox: []*held{message("put")}}}
+	for _, method := range []string{FetchMethod, ControlMethod} {
+		if a.crowded(message(method), 1) {
+			t.Errorf("%s is refused behind a call", method)
 		}
 	}
 }
