@@ -83,7 +83,7 @@ func (c *caller) begin(m *member, typ, key string, l *expectation, size int, inn
 	if inner != "" {
 		keys = append(keys, typ+"/"+inner)
 	}
-	l.sent = c.w.limitModel.begin(size, keys...)
+	l.sent = c.w.limitModel.begin(m.node, size, keys...)
 	return now
 }
 
@@ -165,7 +165,7 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 	}
 	c.last[i] = stamp
 	if c.w.script.Keyed && c.rnd.IntN(4) == 0 { // repeat it, as after a lost answer
-		sent := c.w.limitModel.begin(x.size+valueOverhead, kinds.KV+"/"+r.key)
+		sent := c.w.limitModel.begin(m.node, x.size+valueOverhead, kinds.KV+"/"+r.key)
 		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), c.w.script.withKey(id))
 		c.w.limitModel.end(sent, began.Add(want.timeout), err)
 		clear(c.buf)

@@ -34,7 +34,7 @@ func (d *deleter) step(m *member) {
 	var p sentPut
 	switch k := d.rnd.IntN(4); {
 	case k == 0:
-		d.call(to, func(ctx context.Context) error { _, err := kv.Delete(ctx, to.key); return err })
+		d.call(m, to, func(ctx context.Context) error { _, err := kv.Delete(ctx, to.key); return err })
 		return
 	case k == 1 || len(d.old) == 0 || !d.w.script.Keyed:
 		p = sentPut{to, &write{name: fmt.Sprintf("d%d.%d", d.id, len(d.old))}}
@@ -51,7 +51,7 @@ func (d *deleter) step(m *member) {
 	}
 	get := func(ctx context.Context) (err error) { value, stamp, err = kv.Get(ctx, to.key); return err }
 	for _, f := range []func(context.Context) error{put, get} {
-		if d.call(to, f) == nil {
+		if d.call(m, to, f) == nil {
 			if err := to.read(core.Stamp{}, value, stamp, nil); err != nil {
 				d.w.found.add("repeated", "after deletes: %v", err)
 			}
@@ -60,10 +60,10 @@ func (d *deleter) step(m *member) {
 }
 
 // call makes a call and records it in the model of the limits. The call may fail.
-func (d *deleter) call(r *register, f func(ctx context.Context) error) error {
+func (d *deleter) call(m *member, r *register, f func(ctx context.Context) error) error {
 	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
-	sent, deadline := d.w.limitModel.begin(valueOverhead, kinds.KV+"/"+r.key), time.Now().Add(defaultTimeout)
+	sent, deadline := d.w.limitModel.begin(m.node, valueOverhead, kinds.KV+"/"+r.key), time.Now().Add(defaultTimeout)
 	err := f(ctx)
 	d.w.limitModel.end(sent, deadline, err)
 	return err

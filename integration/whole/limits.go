@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
@@ -26,8 +27,9 @@ const (
 type limitModel struct {
 	script *Script
 
-	mu   sync.Mutex
-	open map[*message]bool
+	mu       sync.Mutex
+	open     map[*message]bool
+	closedAt map[*chainmail.Node]time.Time // when a call first failed because the node was closed
 
 	messages, bytes int            // of open
 	at              map[string]int // messages by key
@@ -36,6 +38,7 @@ type limitModel struct {
 // message is a message of a caller, with the peak number of others that may have been queued at the
 // same time.
 type message struct {
+	from  *chainmail.Node
 	keys  []string // where it waits: its own key, and the key that its handler asks
 	size  int
 	began time.Time
@@ -46,11 +49,11 @@ type message struct {
 }
 
 func newLimitModel(s *Script) *limitModel {
-	return &limitModel{script: s, open: map[*message]bool{}, at: map[string]int{}}
+	return &limitModel{script: s, open: map[*message]bool{}, closedAt: map[*chainmail.Node]time.Time{}, at: map[string]int{}}
 }
 
 // begin notes a message that is about to be sent.
-func (l *limitModel) begin(size int, keys ...string) *message {
+func (l *limitModel) begin(from *chainmail.Node, size int, keys ...string) *message {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -60,7 +63,7 @@ func (l *limitModel) begin(size int, keys ...string) *message {
 			delete(l.open, m)
 		}
 	}
-	m := &message{keys: keys, size: size, began: now}
+	m := &message{from: from, keys: keys, size: size, began: now}
 	l.open[m] = true
 	l.count(m, 1)
 	for m := range l.open {
@@ -90,7 +93,12 @@ func (l *limitModel) count(m *message, n int) {
 func (l *limitModel) end(m *message, deadline time.Time, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	notSent := rpc.ClassOf(err) == rpc.ErrClosed && time.Since(m.began) == 0
+	closed := rpc.ClassOf(err) == rpc.ErrClosed
+	if closed && l.closedAt[m.from].IsZero() {
+		l.closedAt[m.from] = time.Now()
+	}
+	// The node must have been closed earlier. Within one instant of virtual time, it can send and then close.
+	notSent := closed && l.closedAt[m.from].Before(m.began)
 	if err == nil || notSent || answered(err) || refused(err) {
 		l.count(m, -1)
 		delete(l.open, m)

@@ -131,7 +131,7 @@ func (w *world) probe() {
 			wg.Go(func() {
 				began, l := time.Now(), expectation{timeout: defaultTimeout, mayFail: w.reasonToFail(m, kinds.KV, r.key)}
 				l.oldestVersion, _ = w.versions()
-				l.sent = w.limitModel.begin(0, kinds.KV+"/"+r.key)
+				l.sent = w.limitModel.begin(m.node, 0, kinds.KV+"/"+r.key)
 				_, _, err := m.node.KV().Get(context.Background(), r.key)
 				w.limitModel.end(l.sent, began.Add(defaultTimeout), err)
 				w.checkProgress(m, kinds.KV, r.key, began, l, err)

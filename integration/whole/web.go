@@ -14,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/engine/kinds"
 	"chainmail/internal/api"
+	"chainmail/rpc"
 )
 
 // escapedKeys are keys that need escaping in a URL.
@@ -22,12 +23,14 @@ var escapedKeys = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
 // putOverHTTP puts a value over HTTP, under a key that needs escaping.
 func (c *caller) putOverHTTP(m *member) {
 	name := pick(c.rnd, escapedKeys...)
-	sent := c.w.limitModel.begin(valueOverhead, kinds.KV+"/"+name)
+	sent := c.w.limitModel.begin(m.node, valueOverhead, kinds.KV+"/"+name)
 	a := serveHTTP(context.Background(), m.node, kinds.KV, name, "put", map[string]string{"value": fmt.Sprint(c.n)})
-	c.w.limitModel.end(sent, time.Now().Add(defaultTimeout), nil)
-	if a.Code < 200 || a.Code >= 500 { // faults may cause this
+	deadline := time.Now().Add(defaultTimeout)
+	if a.Code < 200 || a.Code >= 500 { // faults may cause this, and the message may still be queued
+		c.w.limitModel.end(sent, deadline, rpc.ErrUnknownOutcome)
 		return
 	}
+	c.w.limitModel.end(sent, deadline, nil)
 	if a.Code == http.StatusTooManyRequests && c.w.limitModel.full(kinds.KV, sent) {
 		return
 	}
