@@ -91,6 +91,25 @@ func startPair(t *testing.T, network *chainmailtest.Network) (*chainmail.Node, c
 	return first, b
 }
 
+// removeWhenDown waits until n regards the member id as down, and removes that member from the cluster.
+func removeWhenDown(t *testing.T, n *chainmail.Node, id string) {
+	t.Helper()
+	until(t, id+" is down", func() bool { m, _ := coordinator.Of(n).Placement().Member(id); return m.Down })
+	if _, err := n.Coordinator().Submit(waitContext(t), admin.ChangeRequest{Remove: []string{id}}); err != nil {
+		t.Fatal(err)
+	}
+	until(t, id+" is removed", func() bool { _, ok := coordinator.Of(n).Placement().Member(id); return !ok })
+}
+
+// removeUnnoticed has the member a remove the member b while they cannot reach each other.
+func removeUnnoticed(t *testing.T, network *chainmailtest.Network, a *chainmail.Node) {
+	t.Helper()
+	cut := func(broken bool) { network.Cut("a", "b", broken); network.Cut("b", "a", broken) }
+	cut(true)
+	removeWhenDown(t, a, "b")
+	cut(false)
+}
+
 // A standby that has left, or was removed while it was down, starts again with its data directory.
 // The test runs in virtual time, because a starting member waits only briefly to hear of its removal.
 func TestStandbyComesBack(t *testing.T) {
@@ -107,17 +126,13 @@ func TestStandbyComesBack(t *testing.T) {
 		standby = start(t, c)
 		ready(t, standby)
 		standby.Close()
-		until(t, "b is down", func() bool { m, _ := coordinator.Of(first).Placement().Member("b"); return m.Down })
-		if _, err := first.Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{"b"}}); err != nil {
-			t.Fatal(err)
-		}
-		until(t, "b is removed", func() bool { _, ok := coordinator.Of(first).Placement().Member("b"); return !ok })
+		removeWhenDown(t, first, "b")
 		ready(t, start(t, c))
 	})
 }
 
-// WaitReady and JoinRing fail on a member that has left. They also fail if it starts again and reaches
-// nobody at first, because it then keeps its old incarnation. The next start succeeds.
+// JoinRing and WaitReady return ErrRemoved after Leave. They also do after a restart that reaches no other
+// member in time, because the member then keeps its removed incarnation. The next start succeeds.
 func TestRemovedMemberDoesNotWait(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
@@ -146,8 +161,44 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 	})
 }
 
-// A member that leaves ends without an error, even if the leader's answer is lost. After 3 s
-// without a leader, the member also tries to register, and that refusal may arrive first.
+// JoinRing returns ErrRemoved if the member learns of its removal while it submits the change.
+func TestJoinRingLearnsOfRemoval(t *testing.T) {
+	t.Parallel()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		network := chainmailtest.NewNetwork()
+		first, c := startPair(t, network)
+		b := start(t, c)
+		ready(t, b)
+		removeUnnoticed(t, network, first)
+		ctx := waitContext(t)
+		if err := b.JoinRing(ctx); !errors.Is(err, chainmail.ErrRemoved) || ctx.Err() != nil {
+			t.Errorf("JoinRing gives %v, want ErrRemoved before its deadline", err)
+		}
+	})
+}
+
+// A member that has handed over its copies ends without an error, even if it is removed while OnRemoved runs.
+func TestRemovalDuringOnRemoved(t *testing.T) {
+	t.Parallel()
+	testenv.VirtualTime(t, func(t *testing.T) {
+		network := chainmailtest.NewNetwork()
+		first, c := startPair(t, network)
+		called := make(chan struct{})
+		c.OnRemoved = func(ctx context.Context) { close(called); <-ctx.Done() }
+		b := start(t, c)
+		ready(t, b)
+		left := make(chan error, 1)
+		go func() { left <- b.Leave(waitContext(t)) }()
+		<-called
+		removeUnnoticed(t, network, first)
+		if err := errors.Join(<-left, b.Err()); err != nil {
+			t.Errorf("b ends with: %v", err)
+		}
+	})
+}
+
+// A member that leaves ends without an error, even if the leader's answer is lost. After 3 s without a
+// leader, the member registers again. That is refused, possibly before its request to depart is answered.
 func TestLeaveEndsWithoutError(t *testing.T) {
 	t.Parallel()
 	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {

@@ -27,7 +27,7 @@ func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 	defer w.Close()
 	var sent joinAttempt
 	for {
-		if e.registrar.isRemoved() { // its last placement may still list it
+		if e.registrar.isRemoved() { // check this first: the last placement of a removed member may still list it
 			return e.registrar.removalError()
 		}
 		p := e.Coordinator.Placement()
@@ -84,9 +84,22 @@ func (e joinAttempt) failed(p *membership.Placement, id string) error {
 
 func (e *joiner) submitJoin(ctx context.Context, q admin.ChangeRequest) (joinAttempt, error) {
 	q.Add, q.By, q.Why = []string{e.ID}, e.ID, "enter"
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // a removed member may find no leader, and Submit would then wait until ctx ends
+		select {
+		case <-e.registrar.removed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	ch, err := e.Coordinator.Submit(ctx, q)
 	var r *coordinator.Refusal
 	switch {
+	case e.registrar.isRemoved():
+		return joinAttempt{}, e.registrar.removalError()
+	case errors.Is(err, coordinator.ErrRemoved):
+		return joinAttempt{}, fmt.Errorf("%w: %w", ErrRemoved, err)
 	case errors.As(err, &r) && (r.Code == membership.CodeRunning || r.Code == membership.CodeNotReady):
 		return joinAttempt{}, nil // JoinRing retries at the next placement
 	case errors.As(err, &r) && r.Code == membership.CodeInvalid:

@@ -50,11 +50,11 @@ func (l *leaver) depart() {
 		l.departing.Store(false)
 		return
 	}
+	l.registrar.handedOver.Store(true)
 	l.linger()
 	if l.OnRemoved != nil {
 		l.OnRemoved(l.ctx)
 	}
-	l.registrar.departed.Store(true)
 	if err := l.Coordinator.Depart(l.ctx, l.Incarnation); err != nil && l.ctx.Err() == nil {
 		l.Logger.Warn("the leader did not let this member go", "member", l.ID, "error", err)
 	}

@@ -23,7 +23,7 @@ type registrar struct {
 	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
 	fetched chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
 
-	departed    atomic.Bool   // this member has handed everything over, and asked the leader to remove it
+	handedOver  atomic.Bool   // this member is leaving, and has handed over all its copies
 	removed     chan struct{} // closed when this member is no longer part of the cluster
 	removedOnce sync.Once
 	removedErr  error // set before removed is closed; non-nil if this incarnation is banned
@@ -79,7 +79,7 @@ func (r *registrar) register() {
 			done()
 			var refusal *coordinator.Refusal
 			if errors.Is(err, coordinator.ErrRemoved) || errors.As(err, &refusal) && refusal.Code == membership.CodeBanned {
-				if r.departed.Load() { // the refusal confirms the removal that this member asked for
+				if r.handedOver.Load() { // the member was leaving anyway, and nothing is lost
 					r.markRemoved(nil)
 					return
 				}
@@ -182,8 +182,8 @@ func (r *registrar) markRemoved(err error) {
 	})
 }
 
-// removalError returns the error for operations that cannot succeed after markRemoved. It wraps
-// ErrRemoved, even if the member has left normally.
+// removalError returns the error for operations on a member that has left or was removed. It always
+// wraps ErrRemoved. Call it only after markRemoved.
 func (r *registrar) removalError() error {
 	if r.removedErr != nil {
 		return r.removedErr
