@@ -276,6 +276,9 @@ func (r *reachability) Reached(member string) (since time.Time, reached bool) {
 // lists for the given member. This keeps a restarted member marked as down until its new process
 // has registered. Otherwise its keys would be given back to the process that has exited.
 func (r *reachability) Unsure(member string) bool {
+	if !r.isOpen() { // the coordinator may become the leader before Start
+		return true
+	}
 	m, _ := r.latest().Member(member)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -31,10 +32,8 @@ import (
 // patience is how long a test waits at most. On a busy machine everything takes long.
 const patience = time.Minute
 
-// start starts a member in memory.
-func start(t *testing.T, id string) *Self { return startWith(t, id, new(RingDigests)) }
-
-func startWith(t *testing.T, id string, rings RingDigester) *Self {
+// create creates a member, but does not start it.
+func create(t *testing.T, id string, rings RingDigester) *Self {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,6 +45,17 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return s
+}
+
+// start starts a member in memory.
+func start(t *testing.T, id string) *Self { return startWith(t, id, new(RingDigests)) }
+
+func startWith(t *testing.T, id string, rings RingDigester) *Self {
+	t.Helper()
+	s := create(t, id, rings)
+	log := s.Logger
+	var err error
 	ctx, stop := context.WithCancel(context.Background())
 	p := Parts{Watch: new(watchdog.Watch), Caller: &calls.Caller{Self: id, Closed: ctx}}
 	p.Coordinator, err = coordinator.Open(coordinator.Config{Self: membership.Member{ID: id, Address: s.Address, Weight: 1},
@@ -89,6 +99,27 @@ func lead(t *testing.T) *Self {
 		t.Fatal(err)
 	}
 	return s
+}
+
+// The coordinator is opened first, and may become the leader before Start. So nothing that it calls
+// may need the other parts.
+func TestCoordinatorCallsBeforeStart(t *testing.T) {
+	s := create(t, "m1", new(RingDigests))
+	defer s.Transport.Close()
+	values := map[reflect.Type]any{reflect.TypeFor[string](): "m2", reflect.TypeFor[context.Context](): t.Context(),
+		reflect.TypeFor[*membership.Placement](): new(membership.Placement)}
+	for _, callbacks := range []reflect.Type{reflect.TypeFor[coordinator.Peers](), reflect.TypeFor[coordinator.Node]()} {
+		for m := range callbacks.Methods() {
+			var args []reflect.Value
+			for in := range m.Type.Ins() {
+				args = append(args, reflect.ValueOf(values[in]))
+			}
+			reflect.ValueOf(s).MethodByName(m.Name).Call(args) // must not panic
+		}
+	}
+	if !s.Unsure("m2") {
+		t.Error("the failure detector has a verdict before it runs")
+	}
 }
 
 // TestMeet passes a member the addresses in another member's placement. It uses them for members
