@@ -152,6 +152,10 @@ func (c *discovery) recordNewAddress(id, addr string) {
 // search looks for members that have moved to new addresses. It requests the status at all known
 // addresses and, recursively, at the addresses in the responses. It records servers that have
 // moved, and returns the addresses that responded.
+//
+// A process without Raft state may be a second one with the ID of a member that is only cut off.
+// The leader decides that, and the process cannot vote until then, so its address is not recorded.
+// Only the first election of a cluster needs the votes of such processes; see gate.
 func (c *discovery) search(ctx context.Context) (answer []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
@@ -180,7 +184,9 @@ func (c *discovery) search(ctx context.Context) (answer []string) {
 					others = append(others, x.Address)
 				}
 				ask(others)
-				c.recordNewAddress(s.Member, addr)
+				if s.HasState || c.raft.LastIndex() == formedLog {
+					c.recordNewAddress(s.Member, addr)
+				}
 			})
 		}
 	}

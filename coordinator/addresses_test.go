@@ -73,6 +73,22 @@ func TestAddressesExchanged(t *testing.T) {
 	}
 }
 
+// TestFoundersMovedBeforeFirstElection starts two of three founders at other addresses than the first
+// one has bootstrapped the cluster with. It needs their votes, although they have no Raft state yet.
+func TestFoundersMovedBeforeFirstElection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		if err := c.start("a", nil).Bootstrap(voters("a", "b", "c"), false); err != nil {
+			t.Fatal(err)
+		}
+		c.moved = map[string]string{"b": "y.test:1", "c": "z.test:1"}
+		for id := range c.moved {
+			c.start(id, func(cfg *Config) { cfg.RetryJoin = addrs("a") })
+		}
+		c.atHome("b", "c")
+	})
+}
+
 // TestOneVoteInATerm lets two members ask for a vote in the same term from the same address, which the
 // second one has got in the meantime. Only the first one may get the vote.
 func TestOneVoteInATerm(t *testing.T) {

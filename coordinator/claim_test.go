@@ -3,6 +3,7 @@ package coordinator
 import (
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,6 +49,25 @@ func TestStrayProcess(t *testing.T) {
 		}
 		if now := c.leader().servers(); !reflect.DeepEqual(now, before) || c.leaderPlacement().Revision != placement {
 			t.Errorf("Raft has %v, before %v; revision %d, before %d", now, before, c.leaderPlacement().Revision, placement)
+		}
+	})
+}
+
+// TestStrayProcessWithoutLeader starts a second process for a member that is cut off, while no leader
+// can refuse it. The member that it reaches must keep the address of the first process.
+func TestStrayProcessWithoutLeader(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		a := c.members["a"]
+		before := a.servers()
+		c.net.isolate(addrOf("b"))
+		c.net.isolate(addrOf("c"))
+		c.eventually("there is no leader", func() bool { return !a.Led() })
+		x := c.stray("b")
+		defer x.Close()
+		c.eventually("a finds the process", func() bool { return slices.Contains(a.search(c.ctx), x.cfg.Self.Address) })
+		if now := a.servers(); !reflect.DeepEqual(now, before) {
+			t.Errorf("Raft has %v, before %v", now, before)
 		}
 	})
 }
