@@ -227,12 +227,13 @@ func (w *world) noteSoleReplicas(m *member) {
 		return
 	}
 	for i := range w.script.Keys {
-		key := fmt.Sprint("l", i)
-		loc, err := n.Admin().Locate(ledgerType, key)
-		if only := []string{m.id}; err == nil && (slices.Equal(loc.Replicas, only) || slices.Equal(loc.Next, only)) {
-			w.mu.Lock()
-			w.soleReplica[key] = m
-			w.mu.Unlock()
+		for _, key := range []string{fmt.Sprint("l", i), fmt.Sprint("v", i)} {
+			loc, err := n.Admin().Locate(ledgerType, key)
+			if only := []string{m.id}; err == nil && (slices.Equal(loc.Replicas, only) || slices.Equal(loc.Next, only)) {
+				w.mu.Lock()
+				w.soleReplica[key] = m
+				w.mu.Unlock()
+			}
 		}
 	}
 }
