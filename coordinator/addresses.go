@@ -134,11 +134,19 @@ func (c *discovery) answersAt(id, addr string) bool {
 	return err == nil
 }
 
-// recordNewAddress records a new address for a server of the Raft group, if the server answers
-// there and no longer answers at its old address.
+// takesPartAt reports whether the process at an address has the given member ID and can take part
+// in Raft. A process whose gate is closed cannot, and may be a duplicate of a member that runs
+// elsewhere. During the first election of a cluster it counts, because a vote request opens its gate.
+func (c *discovery) takesPartAt(id, addr string) bool {
+	s, err := c.statusOfServer(c.ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(addr)})
+	return err == nil && (!s.Empty || c.raft.LastIndex() == formedLog)
+}
+
+// recordNewAddress records a new address for a server of the Raft group, if the server takes part
+// in Raft there and no longer at its old address.
 func (c *discovery) recordNewAddress(id, addr string) {
 	s, ok := c.server(id)
-	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr || c.answersAt(id, string(s.Address)) || !c.answersAt(id, addr) {
+	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr || c.takesPartAt(id, string(s.Address)) || !c.takesPartAt(id, addr) {
 		return
 	}
 	c.log.Info("found a member at another address", "member", id, "address", addr, "before", string(s.Address))
@@ -152,10 +160,6 @@ func (c *discovery) recordNewAddress(id, addr string) {
 // search looks for members that have moved to new addresses. It requests the status at all known
 // addresses and, recursively, at the addresses in the responses. It records servers that have
 // moved, and returns the addresses that responded.
-//
-// A process without Raft state may be a second one with the ID of a member that is only cut off.
-// The leader decides that, and the process cannot vote until then, so its address is not recorded.
-// Only the first election of a cluster needs the votes of such processes; see gate.
 func (c *discovery) search(ctx context.Context) (answer []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
@@ -184,9 +188,7 @@ func (c *discovery) search(ctx context.Context) (answer []string) {
 					others = append(others, x.Address)
 				}
 				ask(others)
-				if s.HasState || c.raft.LastIndex() == formedLog {
-					c.recordNewAddress(s.Member, addr)
-				}
+				c.recordNewAddress(s.Member, addr)
 			})
 		}
 	}

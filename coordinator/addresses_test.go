@@ -89,6 +89,18 @@ func TestFoundersMovedBeforeFirstElection(t *testing.T) {
 	})
 }
 
+// TestStrayProcessAtOldAddress restarts two of three voters at new addresses. Processes without data
+// run at their old addresses, and must not keep them from finding each other.
+func TestStrayProcessAtOldAddress(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := movedCluster(t, map[string]string{"a": "x.test:1", "b": "y.test:1"}, "a", "b")
+		for _, id := range []string{"a", "b"} {
+			defer c.strayAt(id, addrOf(id)).Close()
+		}
+		c.eventually("there is a leader", c.members["a"].Led)
+	})
+}
+
 // TestOneVoteInATerm lets two members ask for a vote in the same term from the same address, which the
 // second one has got in the meantime. Only the first one may get the vote.
 func TestOneVoteInATerm(t *testing.T) {

@@ -11,12 +11,14 @@ import (
 
 // stray starts a process with a member's id and configuration, at another address and without its
 // data.
-func (c *cluster) stray(id string) *Coordinator {
+func (c *cluster) stray(id string) *Coordinator { return c.strayAt(id, "stray.test:1") }
+
+func (c *cluster) strayAt(id, addr string) *Coordinator {
 	c.t.Helper()
-	const addr = "stray.test:1"
 	h := c.net.hostOf(addr, id)
 	cfg := c.members[id].cfg
 	cfg.Self.Address, cfg.Streams, cfg.Requests, cfg.RetryJoin = addr, h, h, addrs("a", "b", "c")
+	cfg.DataDir = ""
 	x, err := Open(cfg)
 	if err != nil {
 		c.t.Fatal(err)

@@ -279,6 +279,9 @@ type Status struct {
 	// Sees lists the reachable members with the same BootstrapExpect, including this one. It is
 	// set only while this member has no Raft state.
 	Sees []string `json:"sees,omitempty"`
+	// Empty is true while this member has no Raft state and refuses Raft's messages, because it
+	// has neither been admitted by a leader nor taken part in bootstrapping.
+	Empty bool `json:"empty,omitempty"`
 }
 
 // Status returns the present state of this member's Raft node.
@@ -291,7 +294,7 @@ func (c *local) Status() Status {
 		State: strings.ToLower(c.raft.State().String()), LeaderID: string(id), LeaderAddr: string(addr),
 		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0,
 		HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
-		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(),
+		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
 	}
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
