@@ -111,7 +111,7 @@ type Config struct {
 	// OnRemoved is called once, after this member has been removed from the ring and has handed
 	// over all its copies. The application should stop accepting requests before OnRemoved
 	// returns: the member then leaves the cluster, and calls made through it are no longer
-	// answered.
+	// answered. If the leader unregisters the member first, Node.Done does not wait for OnRemoved.
 	OnRemoved func(context.Context)
 
 	// Workers is the number of goroutines that run the replication protocol. The default is half of

@@ -45,8 +45,8 @@ func (e *joiner) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
 			return fmt.Errorf("enter as member %s: %w", e.ID, err)
 		}
 		select {
-		case <-w.C(): // every event that JoinRing waits for produces a new placement
-		case <-e.registrar.removed:
+		case <-w.C():
+		case <-e.registrar.memberCtx.Done():
 		case <-e.ctx.Done():
 			return rpc.ErrClosed
 		case <-ctx.Done():
@@ -86,13 +86,8 @@ func (e *joiner) submitJoin(ctx context.Context, q admin.ChangeRequest) (joinAtt
 	q.Add, q.By, q.Why = []string{e.ID}, e.ID, "enter"
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { // a removed member may find no leader, and Submit would then wait until ctx ends
-		select {
-		case <-e.registrar.removed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
+	// A removed member may find no leader, and Submit would then wait until ctx ends.
+	defer context.AfterFunc(e.registrar.memberCtx, cancel)()
 	ch, err := e.Coordinator.Submit(ctx, q)
 	var r *coordinator.Refusal
 	switch {

@@ -149,7 +149,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 			select {
 			case <-time.After(pollInterval):
 				continue
-			case <-l.registrar.removed:
+			case <-l.registrar.memberCtx.Done():
 				return nil
 			case <-ctx.Done():
 				l.Host.Interrupt()
@@ -186,7 +186,7 @@ func (l *leaver) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	defer w.Close()
 	for {
 		select {
-		case <-l.registrar.removed:
+		case <-l.registrar.memberCtx.Done():
 			return nil
 		case p := <-w.C():
 			// This happens when all members leave at the same time. The last member on the ring

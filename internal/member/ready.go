@@ -138,7 +138,7 @@ func (c *checks) WaitReady(ctx context.Context) error {
 		}
 		select {
 		case <-time.After(pollInterval):
-		case <-c.registrar.removed:
+		case <-c.registrar.memberCtx.Done():
 			return c.registrar.removalError()
 		case <-c.ctx.Done():
 			return rpc.ErrClosed

@@ -1,11 +1,11 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,14 +23,17 @@ type registrar struct {
 	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
 	fetched chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
 
-	handedOver  atomic.Bool   // this member is leaving, and has handed over all its copies
-	removed     chan struct{} // closed when this member is no longer part of the cluster
-	removedOnce sync.Once
-	removedErr  error // set before removed is closed; non-nil if this incarnation is banned
+	handedOver atomic.Bool // this member is leaving, and has handed over all its copies
+
+	// memberCtx ends when this member is no longer part of the cluster. Its cause wraps ErrRemoved.
+	memberCtx    context.Context
+	cancelMember context.CancelCauseFunc
 }
 
 func newRegistrar(k *clusterView) *registrar {
-	return &registrar{clusterView: k, fetched: make(chan *membership.Placement), removed: make(chan struct{})}
+	r := &registrar{clusterView: k, fetched: make(chan *membership.Placement)}
+	r.memberCtx, r.cancelMember = context.WithCancelCause(context.Background())
+	return r
 }
 
 const (
@@ -175,24 +178,16 @@ func (r *registrar) stopped(ctx context.Context) {
 // markRemoved records that this member is no longer part of the cluster. err is nil if the member has
 // left normally, and otherwise the reason why the cluster refused it.
 func (r *registrar) markRemoved(err error) {
-	r.removedOnce.Do(func() {
-		r.removedErr = err
-		close(r.removed)
-		r.end(err)
-	})
+	r.cancelMember(cmp.Or(err, fmt.Errorf("%w: %s has left; start it again to join with a new incarnation", ErrRemoved, r.ID)))
+	r.end(err)
 }
 
-// removalError returns the error for operations on a member that has left or was removed. It always
-// wraps ErrRemoved. Call it only after markRemoved.
-func (r *registrar) removalError() error {
-	if r.removedErr != nil {
-		return r.removedErr
-	}
-	return fmt.Errorf("%w: %s has left; start it again to join with a new incarnation", ErrRemoved, r.ID)
-}
+// removalError returns the error for operations on a member that has left or was removed, which
+// wraps ErrRemoved. It returns nil until markRemoved is called.
+func (r *registrar) removalError() error { return context.Cause(r.memberCtx) }
 
 // isRemoved reports whether markRemoved was called.
-func (r *registrar) isRemoved() bool { return isClosed(r.removed) }
+func (r *registrar) isRemoved() bool { return r.memberCtx.Err() != nil }
 
 // Report submits the engine's handoff progress, such as having filled its ranges, to the Raft log.
 func (r *registrar) Report(ctx context.Context, x core.Report) error {
