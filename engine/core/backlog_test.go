@@ -41,10 +41,9 @@ func TestBacklogNeedsOneState(t *testing.T) {
 // A mailbox that is full of delivery requests refuses more of them. It admits DeliverMethod, because
 // senders keep notifying until that has run.
 func TestDeliveryPassesFullMailbox(t *testing.T) {
-	message := func(method string) *held { return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}} }
-	a := &activation{work: &work{mailbox: []*held{message(NotifyMethod)}}}
+	a := &activation{work: &work{mailbox: []*held{heldCall(NotifyMethod)}}}
 	for method, want := range map[string]bool{NotifyMethod: true, FetchMethod: true, ControlMethod: true, DeliverMethod: false} {
-		if got := a.crowded(message(method), 1); got != want {
+		if got := a.crowded(heldCall(method), 1); got != want {
 			t.Errorf("%s is refused: %v, want %v", method, got, want)
 		}
 	}

@@ -78,10 +78,14 @@ func BypassesActor(method string) bool {
 	return strings.HasPrefix(method, "@msg.") && method != DeliverMethod
 }
 
-// isDeliveryRequest reports whether a method is one of the requests that keys send to deliver durable
-// messages. ResumeMethod is not, because the engine sends it.
-func isDeliveryRequest(method string) bool {
-	return method == NotifyMethod || method == FetchMethod || method == ControlMethod || method == DeliverMethod
+// IsDeliveryRequest reports whether a method belongs to the delivery protocol of durable messages.
+// Package messages handles such requests.
+func IsDeliveryRequest(method string) bool {
+	switch method {
+	case ResumeMethod, NotifyMethod, FetchMethod, DeliverMethod, ControlMethod:
+		return true
+	}
+	return false
 }
 
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }

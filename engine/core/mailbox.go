@@ -158,7 +158,7 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 
 // crowded reports whether the mailbox is full for h, that is, whether it already holds maximum
 // messages. Earlier attempts of the same request, watch requests and the engine's own messages are
-// not counted. Calls and delivery requests are counted separately, so that neither keeps the other out.
+// not counted. Calls and delivery requests are counted separately, so that each kind has room.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
@@ -174,7 +174,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	for _, x := range a.mailbox {
 		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
 		earlier := h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey
-		if own || earlier || x.Method == WatchMethod || isDeliveryRequest(x.Method) != isDeliveryRequest(h.Method) {
+		if own || earlier || x.Method == WatchMethod || IsDeliveryRequest(x.Method) != IsDeliveryRequest(h.Method) {
 			n--
 		}
 	}

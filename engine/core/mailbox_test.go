@@ -8,24 +8,23 @@ import (
 // The requests that the runtime sends to a key do not take the places of calls in its mailbox. Calls do
 // not keep a key's outgoing messages from being fetched.
 func TestMailboxCountsCallsSeparately(t *testing.T) {
-	message := func(method string) *held { return &held{Request: &Request{Method: method}} }
 	internal := []string{TouchMethod, expireMethod, IdleMethod, DueMethod, WatchMethod,
 		ResumeMethod, NotifyMethod, FetchMethod, ControlMethod, DeliverMethod}
 	for _, waiting := range internal {
 		for _, call := range []string{"put", CallMethod} {
-			a := &activation{work: &work{mailbox: []*held{message(waiting)}}}
-			if a.crowded(message(call), 1) {
+			a := &activation{work: &work{mailbox: []*held{heldCall(waiting)}}}
+			if a.crowded(heldCall(call), 1) {
 				t.Errorf("%s is refused behind %s", call, waiting)
 			}
-			a.mailbox = append(a.mailbox, message(call))
-			if !a.crowded(message(call), 1) {
+			a.mailbox = append(a.mailbox, heldCall(call))
+			if !a.crowded(heldCall(call), 1) {
 				t.Errorf("a second %s is admitted behind %s", call, waiting)
 			}
 		}
 	}
-	a := &activation{work: &work{mailbox: []*held{message("put")}}}
+	a := &activation{work: &work{mailbox: []*held{heldCall("put")}}}
 	for _, method := range []string{FetchMethod, ControlMethod} {
-		if a.crowded(message(method), 1) {
+		if a.crowded(heldCall(method), 1) {
 			t.Errorf("%s is refused behind a call", method)
 		}
 	}
@@ -60,4 +59,9 @@ func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
 			}
 		}
 	}
+}
+
+// heldCall returns a message for a mailbox, with the given method.
+func heldCall(method string) *held {
+	return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}}
 }

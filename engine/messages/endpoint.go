@@ -43,16 +43,6 @@ type Env struct {
 	Stats     *Stats
 }
 
-// Handles reports whether a method belongs to the delivery protocol of durable messages, so that
-// its requests go to Endpoint.Run instead of the actor.
-func Handles(method string) bool {
-	switch method {
-	case core.ResumeMethod, core.NotifyMethod, core.FetchMethod, core.DeliverMethod, core.ControlMethod:
-		return true
-	}
-	return false
-}
-
 // Run handles one request of the delivery protocol of durable messages, such as a notification or
 // a fetch, and returns its answer and page changes.
 func (p *Endpoint) Run(e *core.Execute, env Env) *core.Executed {

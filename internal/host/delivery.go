@@ -112,7 +112,7 @@ func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	if p == nil {
 		p = new(endpoint)
 		// A request that runs a handler may outlive its activation. An endpoint would then leak.
-		if h.instances[e.Activation] != nil || messages.Handles(e.Method) && e.Method != core.DeliverMethod {
+		if h.instances[e.Activation] != nil || core.IsDeliveryRequest(e.Method) && e.Method != core.DeliverMethod {
 			h.endpoints[e.Activation] = p
 		}
 	}

@@ -148,7 +148,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	switch {
 	case e.Key.Type == core.PreImageType:
 		return messages.RunPreImage(e, h.Now())
-	case messages.Handles(e.Method) && e.Method != core.DeliverMethod: // first, because an expiry may need room for messages
+	case core.IsDeliveryRequest(e.Method) && e.Method != core.DeliverMethod: // first, because an expiry may need room for messages
 		return h.finish(e, h.runEndpoint(e, nil))
 	case kinds.IsExpired(e.State, h.Now):
 		h.stats.Expired.Add(1)
