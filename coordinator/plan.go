@@ -37,6 +37,14 @@ func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 	return out, nil
 }
 
+// PassesChecks reports whether Plan would return a plan that is OK. It takes much less time than
+// Plan, because it does not compute the ranges that move.
+func (c *Coordinator) PassesChecks(q admin.ChangeRequest) bool {
+	p := c.Placement()
+	target, _, r := membership.Preview(p, *changeCommand(q))
+	return r.Code == membership.CodeOK && admin.ChangePlan{Checks: planChecks(p, c.Status(), q, target)}.OK()
+}
+
 // planMoves computes which ranges move between which members in each step of a planned change:
 // first the ring steps to the target, then the changes of replica counts.
 func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step, shifts []membership.Shift) (admin.ChangePlan, error) {

@@ -10,6 +10,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
 
@@ -123,6 +124,36 @@ func TestPlanVotes(t *testing.T) {
 			t.Errorf("add %v remove %v, at most %d votes: %q, not %q", x.add, x.remove, x.maximum, got, x.want)
 		}
 	}
+}
+
+// TestPassesChecks compares PassesChecks with Plan, for changes that pass, fail a check, and are
+// refused. Status reports call it once for each member, so it must do far less work.
+func TestPassesChecks(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) { // not in parallel, because it counts allocations
+		c := founded(t, "a", "b", "c")
+		c.join("d", "e", "f")
+		c.members["f"].kill()
+		c.forget("f")
+		c.eventually("f is down", func() bool { return c.isDown("f") })
+		l, replace := c.leader(), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{"a", "b"}}
+		for _, x := range []struct {
+			q    admin.ChangeRequest
+			want bool
+		}{
+			{replace, true},
+			{admin.ChangeRequest{Add: []string{"f"}}, false},
+			{admin.ChangeRequest{Remove: []string{"a", "b", "c"}}, false},
+		} {
+			plan, err := l.Plan(x.q)
+			if got, planned := l.PassesChecks(x.q), err == nil && plan.OK(); got != x.want || planned != x.want {
+				t.Errorf("%+v: passes %v, plan is OK %v, want %v", x.q, got, planned, x.want)
+			}
+		}
+		checks := testing.AllocsPerRun(3, func() { l.PassesChecks(replace) })
+		if plan := testing.AllocsPerRun(3, func() { l.Plan(replace) }); checks > plan/2 {
+			t.Errorf("the checks allocate %.0f times, and the whole plan %.0f times", checks, plan)
+		}
+	})
 }
 
 // TestPlan compares a plan with what the change then does.

@@ -86,11 +86,12 @@ type view struct {
 	log     coordinator.Status
 	members map[string]admin.MemberStatus
 	ages    map[string]time.Duration // for each condition, the longest time that any member has observed it
-	plan    func(admin.ChangeRequest) (admin.ChangePlan, error)
+
+	passesChecks func(admin.ChangeRequest) bool
 }
 
 func (r *Reporter) view(p *membership.Placement, members []admin.MemberStatus) *view {
-	v := &view{p, r.Log.Status(), map[string]admin.MemberStatus{}, r.conditionAges(), r.Log.Plan}
+	v := &view{p, r.Log.Status(), map[string]admin.MemberStatus{}, r.conditionAges(), r.Log.PassesChecks}
 	for _, m := range members {
 		v.members[m.ID] = m
 		for condition, age := range m.Seen {
@@ -236,11 +237,11 @@ func pendingSources(f admin.Filling) (out []admin.FillSource) {
 }
 
 // withRemovalHint extends advice for an operator with the command that removes the given member,
-// if the running change could then continue without it.
+// if the running change could then continue without it. One report may call it for every member of
+// an overloaded cluster, so it must be cheap.
 func (v *view) withRemovalHint(id, help string) string {
 	q := admin.ChangeRequest{Remove: []string{id}, Retarget: true}
-	plan, err := v.plan(q)
-	if err != nil || !plan.OK() {
+	if !v.passesChecks(q) {
 		return help
 	}
 	next, r := membership.Apply(*v.p, membership.Command{Change: &membership.ChangeCommand{Remove: q.Remove, Retarget: true}})
