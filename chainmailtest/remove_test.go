@@ -1,10 +1,13 @@
 package chainmailtest_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
 
+	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
@@ -36,6 +39,51 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 		}
 		for k := range keys {
 			if v, _, err := c.Any().KV().Get(t.Context(), fmt.Sprint("k", k)); err != nil || string(v) != "v" {
+				t.Errorf("key %d: %q, %v", k, v, err)
+			}
+		}
+	})
+}
+
+// A member that is added back to the ring while its OnRemoved runs does not leave the cluster. It
+// leaves after its next removal. With one replica, leaving too early would lose keys.
+func TestMemberAddedBackWhileLeaving(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		called, resume := make(chan struct{}), make(chan struct{})
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Replicas: 1, Config: func(_ int, cfg *chainmail.Config) {
+			cfg.OnRemoved = func(ctx context.Context) {
+				close(called)
+				select {
+				case <-resume:
+				case <-ctx.Done():
+				}
+			}
+		}})
+		submit := func(q admin.ChangeRequest) {
+			if _, err := c.Node(0).Coordinator().Submit(t.Context(), q); err != nil {
+				t.Fatal(err)
+			}
+		}
+		submit(admin.ChangeRequest{Remove: []string{"m3"}})
+		<-called
+		submit(admin.ChangeRequest{Add: []string{"m3"}})
+		c.Settle()
+		close(resume)
+
+		const keys = 50
+		for k := range keys {
+			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint("k", k), []byte("v")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		select {
+		case <-c.Node(3).Done():
+			t.Fatal("m3 has left the cluster while it was on the ring")
+		case <-time.After(5 * time.Second):
+		}
+		c.Remove(3)
+		for k := range keys {
+			if v, _, err := c.Node(0).KV().Get(t.Context(), fmt.Sprint("k", k)); err != nil || string(v) != "v" {
 				t.Errorf("key %d: %q, %v", k, v, err)
 			}
 		}
