@@ -14,18 +14,30 @@ import (
 	"chainmail/internal/testenv"
 )
 
+// putKeys writes 50 keys. The function that it returns checks that they all still have their value.
+func putKeys(t *testing.T, c *chainmailtest.Cluster) (checkKeys func()) {
+	const keys = 50
+	for k := range keys {
+		if _, err := c.Any().KV().Put(t.Context(), fmt.Sprint("k", k), []byte("v")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return func() {
+		for k := range keys {
+			if v, _, err := c.Any().KV().Get(t.Context(), fmt.Sprint("k", k)); err != nil || string(v) != "v" {
+				t.Errorf("key %d: %q, %v", k, v, err)
+			}
+		}
+	}
+}
+
 // A member that stays dead is removed from the ring, and its keys get all their replicas again. So
 // two more deaths lose nothing.
 func TestDeadMembersAreRemoved(t *testing.T) {
 	testenv.SkipIfShort(t)
 	after := testenv.ByTier(time.Minute, time.Minute, 10*time.Minute)
 	inBubble(t, chainmailtest.Options{Members: 5, RemoveDownAfter: after}, func(t *testing.T, c *chainmailtest.Cluster) {
-		const keys = 50
-		for k := range keys {
-			if _, err := c.Any().KV().Put(t.Context(), fmt.Sprint("k", k), []byte("v")); err != nil {
-				t.Fatal(err)
-			}
-		}
+		checkKeys := putKeys(t, c)
 		for dead := range 3 {
 			began := time.Now()
 			c.Kill(dead)
@@ -37,11 +49,7 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 				t.Errorf("after the death of member %d the placement is %s", dead, p)
 			}
 		}
-		for k := range keys {
-			if v, _, err := c.Any().KV().Get(t.Context(), fmt.Sprint("k", k)); err != nil || string(v) != "v" {
-				t.Errorf("key %d: %q, %v", k, v, err)
-			}
-		}
+		checkKeys()
 	})
 }
 
@@ -70,22 +78,13 @@ func TestMemberAddedBackWhileLeaving(t *testing.T) {
 		c.Settle()
 		close(resume)
 
-		const keys = 50
-		for k := range keys {
-			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint("k", k), []byte("v")); err != nil {
-				t.Fatal(err)
-			}
-		}
+		checkKeys := putKeys(t, c)
 		select {
 		case <-c.Node(3).Done():
 			t.Fatal("m3 has left the cluster while it was on the ring")
 		case <-time.After(5 * time.Second):
 		}
 		c.Remove(3)
-		for k := range keys {
-			if v, _, err := c.Node(0).KV().Get(t.Context(), fmt.Sprint("k", k)); err != nil || string(v) != "v" {
-				t.Errorf("key %d: %q, %v", k, v, err)
-			}
-		}
+		checkKeys()
 	})
 }
