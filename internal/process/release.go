@@ -7,7 +7,7 @@ import (
 
 // releaseCommit is the git commit of the latest release, v0.1.0. Upgrade tests start from it,
 // because members are upgraded from one release to the next.
-const releaseCommit = "7ebf341175a9"
+const releaseCommit = "b14cc177c7aa"
 
 // CheckOutRelease extracts the source of the latest release into dir, for upgrade tests: the given
 // paths, or the whole tree if there are none.
