@@ -56,7 +56,7 @@ func kvImportCmd(c *cli) *cobra.Command {
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			began := time.Now()
-			n, err := rows.Import(ctx, cl, list, func(n int) { c.progress("%d rows so far", n) })
+			n, err := rows.Import(ctx, cl, list, c.timeout, func(n int) { c.progress("%d rows so far", n) })
 			if errors.As(err, new(rows.BadLine)) {
 				return fail(exitFailed, "correct the file; if it is CSV, add --key COL",
 					"imported %s: %w", plural.Of(n, "row", "rows"), err)

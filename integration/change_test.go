@@ -464,7 +464,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 	c.load = nil
 	l.Stop()
 	others := slices.DeleteFunc(slices.Clone(c.members), func(x *process.Member) bool { return x == m })
-	r, err := l.Verify(waitContext(t), httpAddrs(others))
+	r, err := l.Verify(waitContext(t), httpAddrs(others), func(int) {})
 	c.must(err)
 	// Unanswered calls are allowed: a suspended member does not answer its own callers.
 	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 {

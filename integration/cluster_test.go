@@ -349,7 +349,7 @@ func (c *cluster) importRows(k int) {
 	all, err := rows.Read(bytes.NewReader(navaids.CSV), "navaids.csv", "id")
 	c.must(err)
 	c.rows = all[:k]
-	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), func(int) {})
+	n, err := rows.Import(waitContext(c.t), c.client, rows.Each(c.rows), callTimeout(), func(int) {})
 	if err != nil || n != k {
 		c.t.Fatalf("%d rows imported: %v", n, err)
 	}
@@ -360,7 +360,7 @@ func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout
 
 func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()
-	c.load = load.Start(load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
+	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
 		Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1, Deadline: timeout})
 	c.awaitLoad(500)
 }
@@ -381,7 +381,7 @@ func (c *cluster) verifyLoad(errorsAllowed bool) load.Report {
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(waitContext(c.t), c.endpoints())
+	r, err := l.Verify(waitContext(c.t), c.endpoints(), func(int) {})
 	c.must(err)
 	if r.Lost > 0 || r.WrongReads > 0 || r.Unanswered > 0 || r.Acknowledged == 0 || r.Verified != len(c.rows) {
 		c.t.Errorf("%+v", r)

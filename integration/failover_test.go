@@ -150,7 +150,8 @@ func TestOverload(t *testing.T) {
 		c.must(burn.Start())
 		t.Cleanup(func() { burn.Process.Kill(); burn.Wait() })
 	}
-	c.load = load.Start(load.Config{Endpoints: c.endpoints(), Counters: 200, Writers: 64, Readers: 64, Seed: 1, Deadline: waitTimeout})
+	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), Counters: 200, Writers: 64, Readers: 64,
+		Seed: 1, Deadline: waitTimeout})
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {
 		select {
 		case <-time.After(min(d, 10*time.Second)):

@@ -358,7 +358,7 @@ func TestStoppedOwnerComesBack(t *testing.T) {
 	l := c.load
 	c.load = nil
 	l.Stop()
-	r, err := l.Verify(waitContext(t), c.endpoints())
+	r, err := l.Verify(waitContext(t), c.endpoints(), func(int) {})
 	c.must(err)
 	// Unanswered calls are allowed: a suspended member does not answer its own callers.
 	if r.Lost > 0 || r.WrongReads > 0 || r.Acknowledged == 0 {

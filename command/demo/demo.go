@@ -51,8 +51,7 @@ const (
 	counters        = 2000
 	workers         = 8
 	requestInterval = 2 * time.Millisecond
-	startTimeout    = 2 * time.Minute // generous, because the machine may be busy
-	changeTimeout   = 3 * time.Minute
+	requestTimeout  = time.Minute // a request of the load that gets no answer for this long fails the demo
 	stopTimeout     = 5 * time.Second
 )
 
@@ -76,6 +75,7 @@ type demo struct {
 	plan      []phase
 	phase     atomic.Pointer[running]
 	moved     moved
+	watchdog  *watchdog
 }
 
 // Run runs the demo. The verdict is complete only if the error is nil.
@@ -90,12 +90,17 @@ func Run(ctx context.Context, opt Options) (Verdict, error) {
 		return d.verdict, err
 	}
 	defer d.cleanUp()
-	progress, stop := context.WithCancel(ctx)
+	ctx, done := context.WithTimeout(ctx, noTimeout) // the API client retries only if there is a deadline
+	defer done()
+	ctx, d.watchdog = startWatchdog(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { d.show(progress) })
-	wg.Go(func() { d.watchBytes(progress) })
+	wg.Go(func() { d.show(ctx) })
+	wg.Go(func() { d.watchHandoff(ctx) })
 	err = d.run(ctx)
-	stop()
+	if err != nil && context.Cause(ctx) == errStalled {
+		err = fmt.Errorf("%w: %v", errStalled, err) // not wrapped: context.Canceled means an interrupt
+	}
+	d.watchdog.stop()
 	wg.Wait()
 	if l := d.load.Load(); l != nil {
 		l.Stop()
@@ -193,8 +198,6 @@ func (d *demo) start(ctx context.Context, n int) error {
 		voters[m.ID] = m.Cluster
 	}
 	d.client = api.NewClient(d.endpoints(), "", nil)
-	ctx, done := context.WithTimeout(ctx, startTimeout)
-	defer done()
 	q := api.BootstrapRequest{Voters: voters, IfNeeded: true}
 	if err := d.client.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, true); err != nil {
 		return err
@@ -211,6 +214,7 @@ func (d *demo) start(ctx context.Context, n int) error {
 func (d *demo) startMember(join []string) (*process.Member, error) {
 	id := fmt.Sprintf("m%d", len(d.all)+1)
 	settings := process.Settings{Command: []string{"demo"}, Defaults: true, Store: d.opt.Store, Join: join}
+	settings.Extra = fmt.Sprintf("membership {\n  leave_timeout = %q\n}\n", noTimeout)
 	m, err := process.New(d.opt.Binary, d.dir, id, settings)
 	if err != nil {
 		return nil, err
@@ -229,7 +233,7 @@ func (d *demo) endpoints() (out []string) {
 const pollInterval = 30 * time.Millisecond
 
 // until calls f repeatedly until it returns true, or ctx ends.
-func until(ctx context.Context, what string, f func() bool) error {
+func (d *demo) until(ctx context.Context, what string, f func() bool) error {
 	for !f() {
 		select {
 		case <-time.After(pollInterval):
@@ -237,41 +241,49 @@ func until(ctx context.Context, what string, f func() bool) error {
 			return fmt.Errorf("waiting until %s: %w", what, ctx.Err())
 		}
 	}
+	d.watchdog.reset()
 	return nil
 }
 
-// ready waits until a member serves and has filled its ranges.
+// ready waits until a member serves and has filled its ranges. It fails if the member exits.
 func (d *demo) ready(ctx context.Context, m *process.Member) error {
 	c := api.NewClient([]string{m.HTTP}, "", nil)
+	c.FailFast = true
 	defer c.Close()
-	return until(ctx, m.ID+" is ready", func() bool {
-		q, done := context.WithTimeout(ctx, time.Second)
-		defer done()
-		s, err := c.Status(q)
-		return err == nil && s.Ready && len(s.Refilling)+len(s.Down) == 0
+	err := d.until(ctx, m.ID+" is ready", func() bool {
+		s, err := c.Status(ctx)
+		isReady := err == nil && s.Ready && len(s.Refilling)+len(s.Down) == 0
+		return isReady || !m.Running()
 	})
+	if !m.Running() {
+		return fmt.Errorf("member %s exited before it was ready: %s", m.ID, m.Tail(3))
+	}
+	return err
 }
 
 func (d *demo) importRows(ctx context.Context) error {
-	progress := func(n int) { d.phase.Load().note.Store(fmt.Sprintf("%d of %d", n, len(d.rows))) }
-	n, err := rows.Import(ctx, d.client, rows.Each(d.rows), progress)
+	n, err := rows.Import(ctx, d.client, rows.Each(d.rows), noTimeout, d.progressOf(len(d.rows), "rows"))
 	d.verdict.Imported = n
 	return err
 }
 
 func (d *demo) startLoad(ctx context.Context) error {
-	d.transfers = startTransfers(d.client)
-	d.load.Store(load.Start(load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows,
-		Writers: workers, Readers: workers, Interval: requestInterval, Seed: 1}))
+	d.transfers = startTransfers(ctx, d.client)
+	d.load.Store(load.Start(ctx, load.Config{Endpoints: d.endpoints(), Counters: counters, Rows: d.rows,
+		Writers: workers, Readers: workers, Interval: requestInterval, Deadline: requestTimeout, Seed: 1}))
 	return d.waitRequests(ctx, 1000)
 }
 
-// waitRequests waits until the load generator has completed n more requests.
+// waitRequests waits until n more requests of the load have succeeded.
 func (d *demo) waitRequests(ctx context.Context, n int64) error {
-	want := d.load.Load().Ops() + n
-	ctx, done := context.WithTimeout(ctx, startTimeout)
-	defer done()
-	return until(ctx, "requests are answered", func() bool { return d.load.Load().Ops() >= want })
+	l := d.load.Load()
+	for want := l.Succeeded() + n; l.Succeeded() < want; {
+		before := l.Succeeded()
+		if err := d.until(ctx, "a request succeeds", func() bool { return l.Succeeded() > before }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // replace adds two members and removes one in one change.
@@ -304,9 +316,7 @@ func clusterAddrs(ms []*process.Member) (out []string) {
 }
 
 func (d *demo) registered(ctx context.Context, ids []string) error {
-	ctx, done := context.WithTimeout(ctx, startTimeout)
-	defer done()
-	return until(ctx, fmt.Sprintf("%v are registered", ids), func() bool {
+	return d.until(ctx, fmt.Sprintf("%v are registered", ids), func() bool {
 		p, err := d.client.Placement(ctx)
 		for _, id := range ids {
 			if m, ok := p.Member(id); !ok || m.Incarnation == 0 {
@@ -322,8 +332,6 @@ func (d *demo) registered(ctx context.Context, ids []string) error {
 // the ID of its change, if any. planned is true if callers should not be delayed, unlike in a
 // crash.
 func (d *demo) event(ctx context.Context, kind string, planned bool, do func(ctx context.Context) (id string, err error)) error {
-	ctx, done := context.WithTimeout(ctx, changeTimeout)
-	defer done()
 	d.sampleMoved(ctx)
 	before, began := d.moved.sum(), time.Now()
 	w := d.load.Load().Open()
@@ -359,18 +367,21 @@ func (d *demo) change(ctx context.Context, q admin.ChangeRequest) (id string, er
 // follow waits until a membership change has ended, and shows its progress. It fails unless the
 // change was completed.
 func (d *demo) follow(ctx context.Context, id string) error {
-	var outcome membership.Outcome
-	err := until(ctx, "change "+id+" ends", func() bool {
+	var last admin.ChangeProgress
+	err := d.until(ctx, "change "+id+" ends", func() bool {
 		p, err := d.client.Progress(ctx, id)
 		if err != nil {
 			return false
 		}
 		d.phase.Load().note.Store(progressNote(p))
-		outcome = p.Outcome
-		return outcome != membership.Running
+		if p.StepDone != last.StepDone || p.Stage != last.Stage {
+			d.watchdog.reset()
+		}
+		last = p
+		return p.Outcome != membership.Running
 	})
-	if err == nil && outcome != membership.Done {
-		err = fmt.Errorf("change %s is %s", id, outcome)
+	if err == nil && last.Outcome != membership.Done {
+		err = fmt.Errorf("change %s is %s", id, last.Outcome)
 	}
 	return err
 }
@@ -457,9 +468,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 }
 
 func (d *demo) leader(ctx context.Context) (id string, err error) {
-	ctx, done := context.WithTimeout(ctx, startTimeout)
-	defer done()
-	err = until(ctx, "Raft has a leader", func() bool {
+	err = d.until(ctx, "Raft has a leader", func() bool {
 		s, err := d.client.Status(ctx)
 		id = s.Leader
 		return err == nil && id != ""
@@ -476,7 +485,7 @@ func (d *demo) removeDead(ctx context.Context, id string) error {
 		}
 		d.moved.lost(id)
 		d.untrack(m)
-		err := until(ctx, id+" is seen to be down", func() bool {
+		err := d.until(ctx, id+" is seen to be down", func() bool {
 			p, err := d.client.Placement(ctx)
 			x, ok := p.Member(id)
 			return err == nil && ok && x.Down
@@ -516,27 +525,23 @@ func (d *demo) leave(ctx context.Context, id string) error {
 
 // keepLoad keeps the load running until the requested duration is over.
 func (d *demo) keepLoad(ctx context.Context) error {
-	if err := d.waitRequests(ctx, 1000); err != nil {
-		return err
-	}
-	select {
-	case <-time.After(time.Until(d.began.Add(d.opt.Duration))):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	for {
+		err := d.waitRequests(ctx, 1000)
+		if err != nil || time.Since(d.began) >= d.opt.Duration {
+			return err
+		}
 	}
 }
 
 func (d *demo) verify(ctx context.Context) error {
 	d.load.Load().Stop()
 	d.transfers.Stop()
-	ctx, done := context.WithTimeout(ctx, changeTimeout)
-	defer done()
-	r, err := d.load.Load().Verify(ctx, d.endpoints())
+	r, err := d.load.Load().Verify(ctx, d.endpoints(), d.progressOf(counters+len(d.rows), "keys"))
 	if err != nil {
 		return err
 	}
-	if d.verdict.Transfers, err = d.transfers.Verify(ctx); err != nil {
+	d.verdict.Transfers, err = d.transfers.Verify(ctx, d.watchdog.reset)
+	if err != nil {
 		return err
 	}
 	for _, m := range d.live {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/internal/plural"
 )
 
@@ -26,38 +27,63 @@ type running struct {
 }
 
 func (d *demo) enter(i int) {
-	d.phase.Store(&running{phase: d.plan[i], index: i, since: time.Now()})
-	d.phase.Load().note.Store("")
+	r := &running{phase: d.plan[i], index: i, since: time.Now()}
+	r.note.Store("")
+	d.phase.Store(r)
+	d.watchdog.reset()
+}
+
+// progressOf returns a function that records that n of total items are done.
+func (d *demo) progressOf(total int, items string) func(n int) {
+	return func(n int) {
+		d.phase.Load().note.Store(fmt.Sprintf("%d of %d %s", n, total, items))
+		d.watchdog.reset()
+	}
 }
 
 // left estimates the time until the demo ends, for the progress display.
 func (d *demo) left() time.Duration {
 	r := d.phase.Load()
-	s := max(0, r.seconds-time.Since(r.since).Seconds())
-	for _, p := range d.plan[r.index+1:] {
-		s += p.seconds
+	var total, done float64 // typical seconds
+	for i, p := range d.plan {
+		total += p.seconds
+		if i < r.index {
+			done += p.seconds
+		}
 	}
-	return max(time.Duration(s*float64(time.Second)), time.Until(d.began.Add(d.opt.Duration))).Round(time.Second)
+	done += min(r.seconds, time.Since(r.since).Seconds())
+	slowdown := max(1, time.Since(d.began).Seconds()/max(1, done))
+	left := time.Duration((total - done) * slowdown * float64(time.Second))
+	return max(left, time.Until(d.began.Add(d.opt.Duration))).Round(time.Second)
 }
 
 const (
-	drawInterval = 200 * time.Millisecond
-	lineInterval = 5 * time.Second
+	drawInterval      = 200 * time.Millisecond
+	firstLineInterval = 10 * time.Second
+)
+
+// Control sequences of terminals.
+const (
+	clearLine = "\r\x1b[K"
+	wrapOff   = "\x1b[?7l"
+	wrapOn    = "\x1b[?7h"
 )
 
 // show displays progress until ctx is done. On a terminal it updates a single line. Otherwise it
-// prints a line for each new phase and every few seconds.
+// prints a line for each new phase and during long ones. The interval of those extra lines doubles
+// each time, so that the output stays short on a slow machine.
 func (d *demo) show(ctx context.Context) {
 	tick := time.NewTicker(drawInterval)
 	defer tick.Stop()
 	var lastOps int64
 	var rate float64
+	lineInterval := firstLineInterval
 	seen, printedAt, at := -1, time.Now(), time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			if d.opt.TTY {
-				fmt.Fprint(d.opt.Talk, "\r\x1b[K")
+				fmt.Fprint(d.opt.Talk, clearLine)
 			}
 			return
 		case <-tick.C:
@@ -79,10 +105,15 @@ func (d *demo) show(ctx context.Context) {
 			r.index+1, len(d.plan), r.name, comma(r.note.Load().(string)), callers, d.left())
 		switch {
 		case d.opt.TTY:
-			fmt.Fprint(d.opt.Talk, "\r\x1b[K", line)
-		case r.index != seen || time.Since(printedAt) > lineInterval:
+			fmt.Fprint(d.opt.Talk, clearLine, wrapOff, line, wrapOn) // a wrapped line could not be cleared
+		case r.index != seen:
 			fmt.Fprintln(d.opt.Talk, line)
-			seen, printedAt = r.index, time.Now()
+			seen = r.index
+			printedAt = time.Now()
+		case time.Since(printedAt) > lineInterval:
+			fmt.Fprintln(d.opt.Talk, line)
+			lineInterval *= 2
+			printedAt = time.Now()
 		}
 	}
 }
@@ -133,31 +164,40 @@ func (m *moved) sum() [2]uint64 {
 	return s
 }
 
-func (d *demo) watchBytes(ctx context.Context) {
+// watchHandoff samples the members until ctx ends. Keys that they fetch or hand over are progress.
+func (d *demo) watchHandoff(ctx context.Context) {
 	tick := time.NewTicker(5 * drawInterval)
 	defer tick.Stop()
+	last := map[string]admin.MemberStatus{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			if d.load.Load() != nil {
-				d.sampleMoved(ctx)
+		}
+		if d.load.Load() == nil {
+			continue
+		}
+		for _, m := range d.sampleMoved(ctx) {
+			if m.TakenKeys > last[m.ID].TakenKeys || m.Orphans < last[m.ID].Orphans {
+				d.watchdog.reset()
 			}
+			last[m.ID] = m
 		}
 	}
 }
 
-func (d *demo) sampleMoved(ctx context.Context) {
-	ctx, done := context.WithTimeout(ctx, 2*time.Second)
-	defer done()
-	ms, err := d.client.Members(ctx)
+// sampleMoved updates d.moved, and returns the status of each member that has answered.
+func (d *demo) sampleMoved(ctx context.Context) (reachable []admin.MemberStatus) {
+	members, err := d.client.Members(ctx)
 	if err != nil {
-		return
+		return nil
 	}
-	for _, m := range ms {
+	for _, m := range members {
 		if m.Reachable {
 			d.moved.note(m.ID, m.TakenKeys, m.BytesIn)
+			reachable = append(reachable, m)
 		}
 	}
+	return reachable
 }

@@ -76,8 +76,8 @@ type transferLoad struct {
 	wg      sync.WaitGroup
 }
 
-func startTransfers(c *api.Client) *transferLoad {
-	ctx, stop := context.WithCancel(context.Background())
+func startTransfers(ctx context.Context, c *api.Client) *transferLoad {
+	ctx, stop := context.WithCancel(ctx)
 	l := &transferLoad{client: c, stop: stop}
 	l.wg.Go(func() {
 		tick := time.NewTicker(transferInterval)
@@ -95,8 +95,6 @@ func startTransfers(c *api.Client) *transferLoad {
 }
 
 func (l *transferLoad) startNext(ctx context.Context) error {
-	ctx, done := context.WithTimeout(ctx, stopTimeout)
-	defer done()
 	n := int(l.started.Load())
 	err := l.client.Ask(ctx, "transfer", strconv.Itoa(n), "start", false, orderOf(n), nil)
 	if err == nil {
@@ -112,8 +110,8 @@ func (l *transferLoad) Stop() {
 }
 
 // Verify waits for all money transfers to end, and checks each account's balance against their
-// outcomes. Call it after Stop.
-func (l *transferLoad) Verify(ctx context.Context) (Transfers, error) {
+// outcomes. It calls progress after each transfer and each account. Call it after Stop.
+func (l *transferLoad) Verify(ctx context.Context, progress func()) (Transfers, error) {
 	if err := l.startNext(ctx); err != nil { // Stop may have interrupted this start
 		return Transfers{}, err
 	}
@@ -126,6 +124,7 @@ func (l *transferLoad) Verify(ctx context.Context) (Transfers, error) {
 				return t, fmt.Errorf("await transfer %d: %w", n, err)
 			}
 		}
+		progress()
 		switch o := orderOf(n); {
 		case o.To == closedAccount && end.Status == workflow.Failed:
 			t.Compensated++
@@ -140,6 +139,7 @@ func (l *transferLoad) Verify(ctx context.Context) (Transfers, error) {
 		if err := l.client.Ask(ctx, "account", strconv.Itoa(i), "balance", true, nil, &got); err != nil {
 			return t, fmt.Errorf("read account %d: %w", i, err)
 		}
+		progress()
 		if got != want[i] {
 			t.WrongBalances++
 		}

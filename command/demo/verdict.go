@@ -95,6 +95,9 @@ func (v *Verdict) Table(w io.Writer) {
 		fmt.Fprintf(w, "%s\t%.1f\t%d\t%s\t%.0f ms (p99)\t%.0f ms\t%.0f ms\n",
 			e.Kind, e.Seconds, e.Keys, config.FormatSize(int64(e.Bytes)), e.Waited.P99, e.Waited.Max, e.Waited.Machine)
 	}
+	if len(v.failures) == 0 {
+		return // the examples are then only errors, which are counted above
+	}
 	for _, x := range v.Examples {
 		fmt.Fprintf(w, "seen\t%s\n", x)
 	}

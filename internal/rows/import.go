@@ -11,15 +11,13 @@ import (
 	"chainmail/internal/api"
 )
 
-const (
-	workers    = 16
-	putTimeout = 10 * time.Second
-)
+const workers = 16
 
 // Import writes each row to the kv actor with its key, several in parallel, and returns how many
 // were acknowledged. It stops at the first error. A put with an unknown outcome is repeated, which
-// is safe because it writes the same value.
-func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], progress func(n int)) (int, error) {
+// is safe because it writes the same value. timeout limits each put, including its repetitions.
+func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], timeout time.Duration,
+	progress func(n int)) (int, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var mu sync.Mutex
@@ -29,7 +27,7 @@ func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], prog
 	for range workers {
 		wg.Go(func() {
 			for r := range rows {
-				if err := put(ctx, c, r); err != nil {
+				if err := put(ctx, c, r, timeout); err != nil {
 					cancel(fmt.Errorf("line %d, key %s: %w", r.Line, r.Key, err))
 					continue
 				}
@@ -54,8 +52,8 @@ func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], prog
 	return done, context.Cause(ctx)
 }
 
-func put(ctx context.Context, c *api.Client, r Row) error {
-	ctx, done := context.WithTimeout(ctx, putTimeout)
+func put(ctx context.Context, c *api.Client, r Row, timeout time.Duration) error {
+	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
 	return c.Do(ctx, http.MethodPost, api.ActorPath("kv", r.Key, "put"), api.MakeMessage(r.Value), nil, true)
 }

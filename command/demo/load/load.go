@@ -51,6 +51,7 @@ type Load struct {
 	clients  []*api.Client
 	counters []counter
 	rows     []row
+	requests context.Context // parent of each request; Stop does not end it
 	ctx      context.Context
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
@@ -91,12 +92,14 @@ func (c Config) client() *api.Client {
 	return api.NewClient(c.Endpoints, "", &http.Transport{TLSClientConfig: c.TLS})
 }
 
-// Start starts the workers of a load generator. They run until Stop is called.
-func Start(cfg Config) *Load {
+// Start starts the workers of a load generator. They run until Stop is called. The end of ctx
+// also stops them, and cancels their requests.
+func Start(ctx context.Context, cfg Config) *Load {
 	cfg.Deadline = cmp.Or(cfg.Deadline, defaultDeadline)
 	l := &Load{cfg: cfg, counters: make([]counter, cfg.Counters), rows: make([]row, len(cfg.Rows)),
 		report: Report{Errors: map[string]int64{}, Examples: []string{}}}
-	l.ctx, l.stop = context.WithCancel(context.Background())
+	l.requests = ctx
+	l.ctx, l.stop = context.WithCancel(ctx)
 	for i, r := range cfg.Rows {
 		l.rows[i].key = r.Key
 		if err := json.Unmarshal(r.Value, &l.rows[i].fields); err != nil {
@@ -182,6 +185,13 @@ func (l *Load) sleep(d time.Duration) {
 // Ops returns the number of completed requests, including failed ones.
 func (l *Load) Ops() int64 { return l.ops.Load() }
 
+// Succeeded returns the number of requests that were answered without an error.
+func (l *Load) Succeeded() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.report.Acknowledged + l.reads.Load()
+}
+
 // Errors returns the number of failed requests.
 func (l *Load) Errors() (n int64) {
 	l.mu.Lock()
@@ -193,7 +203,7 @@ func (l *Load) Errors() (n int64) {
 }
 
 func (l *Load) deadline() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), l.cfg.Deadline)
+	return context.WithTimeout(l.requests, l.cfg.Deadline)
 }
 
 func counterKey(k int) string { return fmt.Sprintf("counter-%04d", k) }

@@ -19,8 +19,8 @@ func (l *Load) Stop() {
 }
 
 // Verify reads every counter and every row back after Stop, and returns the report of the whole
-// load.
-func (l *Load) Verify(ctx context.Context, endpoints []string) (Report, error) {
+// load. It calls progress, concurrently, with the approximate number of keys read so far.
+func (l *Load) Verify(ctx context.Context, endpoints []string, progress func(n int)) (Report, error) {
 	c := l.cfg.client()
 	c.SetEndpoints(endpoints)
 	defer c.Close()
@@ -37,6 +37,7 @@ func (l *Load) Verify(ctx context.Context, endpoints []string) (Report, error) {
 				if err := l.verify(ctx, c, k, &verified); err != nil {
 					first.CompareAndSwap(nil, &err)
 				}
+				progress(k + 1)
 			}
 		})
 	}
