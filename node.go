@@ -41,7 +41,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err = n.parts.open(ctx, n); err != nil {
 		err = fmt.Errorf("start member %s: %w", id, err)
 	} else if cfg.Dev {
-		if err = n.parts.coord.Bootstrap(map[string]string{id: n.Addr()}, true); err == nil {
+		if err = n.parts.coord.Bootstrap(ctx, map[string]string{id: n.Addr()}, true); err == nil {
 			err = n.WaitReady(ctx)
 		}
 	}

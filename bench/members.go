@@ -49,7 +49,9 @@ func partMember(id, dir, join string) error {
 		if err := in.Decode(&voters); err != nil {
 			return err
 		}
-		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
+		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
+		defer done()
+		if err := coordinator.Of(n).Bootstrap(ctx, voters, true); err != nil {
 			return err
 		}
 	}
@@ -134,11 +136,11 @@ func (c *cluster) bootstrap(dir string) error {
 
 // bootstrapNodes bootstraps the members of this process with the given voters, and waits until they serve.
 func bootstrapNodes(voters map[string]string, nodes ...*chainmail.Node) (err error) {
-	for _, n := range nodes {
-		err = cmp.Or(err, coordinator.Of(n).Bootstrap(voters, true))
-	}
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
+	for _, n := range nodes {
+		err = cmp.Or(err, coordinator.Of(n).Bootstrap(ctx, voters, true))
+	}
 	for i := 0; i < len(nodes) && err == nil; i++ {
 		err = nodes[i].WaitReady(ctx)
 	}

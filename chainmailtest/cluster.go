@@ -135,8 +135,10 @@ func New(t TB, o Options) *Cluster {
 		m := c.start(i)
 		voters[m.id] = m.node.Addr()
 	}
+	ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
+	defer done()
 	for _, m := range c.all() {
-		if err := coordinator.Of(m.node).Bootstrap(voters, true); err != nil {
+		if err := coordinator.Of(m.node).Bootstrap(ctx, voters, true); err != nil {
 			t.Fatalf("chainmailtest: %v", err)
 		}
 	}

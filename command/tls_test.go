@@ -60,7 +60,7 @@ func TestCertificatesServe(t *testing.T) {
 		t.Cleanup(func() { n.Close() })
 		if first == nil {
 			first = n
-			if err := coordinator.Of(n).Bootstrap(map[string]string{id: n.Addr()}, true); err != nil {
+			if err := coordinator.Of(n).Bootstrap(ctx, map[string]string{id: n.Addr()}, true); err != nil {
 				t.Fatal(err)
 			}
 		}

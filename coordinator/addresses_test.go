@@ -26,7 +26,7 @@ func movedCluster(t *testing.T, to map[string]string, here ...string) *cluster {
 	for _, id := range names(3) {
 		c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
 	}
-	if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+	if err := c.members["a"].Bootstrap(c.ctx, voters("a", "b", "c"), false); err != nil {
 		t.Fatal(err)
 	}
 	c.placed("a", "b", "c")
@@ -78,7 +78,7 @@ func TestAddressesExchanged(t *testing.T) {
 func TestFoundersMovedBeforeFirstElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
-		if err := c.start("a", nil).Bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.start("a", nil).bootstrap(voters("a", "b", "c"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.moved = map[string]string{"b": "y.test:1", "c": "z.test:1"}

@@ -85,7 +85,7 @@ func TestVirtualRemovePastPinned(t *testing.T) {
 				cfg.RemoveDownAfter, cfg.Types = time.Minute, []membership.Type{{Name: "local", Replicas: membership.Pinned}}
 			})
 		}
-		if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters(names(5)...), false); err != nil {
 			c.t.Fatal(err)
 		}
 		c.placed(names(5)...)

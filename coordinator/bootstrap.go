@@ -32,43 +32,90 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Bootstrap forms a new cluster with the given voters, a map from ID to address that must include
-// this member. It is safe to call on several of the voters with the same map. If the cluster
-// already exists, Bootstrap returns ErrFormed, or nil if ifNeeded is set. It checks for an
-// existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
-func (c *Coordinator) Bootstrap(voters map[string]string, ifNeeded bool) error {
-	if addr := c.formedAt(voters); addr != "" && !ifNeeded {
-		return fmt.Errorf("bootstrap on member %s: %w: the member at %s belongs to it. Join it there. "+
-			"For another cluster, name other voters, and take the address out of retry_join", c.cfg.Self.ID, ErrFormed, addr)
-	} else if addr != "" {
-		return nil
+// this member. It is safe to call on several of the voters with the same map.
+//
+// It writes nothing until each voter has answered at its address with its ID. It returns
+// ErrWrongVoter for a mismatch. It waits for voters that do not answer, and returns ErrSilentVoter
+// when ctx ends. After either error, it may be called again with other voters.
+//
+// If the cluster already exists, Bootstrap returns ErrFormed, or nil if ifNeeded is set. It checks
+// for an existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
+func (c *Coordinator) Bootstrap(ctx context.Context, voters map[string]string, ifNeeded bool) error {
+	var silent error
+	for {
+		err := c.checkAndBootstrap(ctx, voters, ifNeeded)
+		if !errors.Is(err, ErrSilentVoter) {
+			return err
+		}
+		if silent == nil || ctx.Err() == nil { // an interrupted check may blame a voter that runs
+			silent = err
+		}
+		if err := c.sleep(ctx, retryPause); errors.Is(err, ErrClosed) {
+			return err
+		} else if err != nil {
+			return silent
+		}
 	}
-	return c.bootstrap(voters, ifNeeded)
+}
+
+// checkAndBootstrap makes one attempt of Bootstrap.
+func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, ifNeeded bool) error {
+	if c.raft.LastIndex() > 0 {
+		return c.bootstrap(voters, ifNeeded) // only reports that the cluster exists
+	}
+	if err := c.validateFounders(voters); err != nil {
+		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+	}
+	found := c.checkFounders(ctx, voters)
+	id, addr := c.formedAt(found)
+	switch {
+	case addr != "" && ifNeeded:
+		return nil
+	case addr != "":
+		return fmt.Errorf("bootstrap on member %s: %w: member %s at %s belongs to it. Join it there. "+
+			"For another cluster, name other voters, and take the address out of retry_join",
+			c.cfg.Self.ID, ErrFormed, id, addr)
+	case found.err != nil && c.ClusterID() == "": // with an ID, bootstrap reports that the cluster exists
+		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, found.err)
+	}
+	return c.bootstrap(found.advertised, ifNeeded)
 }
 
 // formedAt looks for an existing cluster, so that Bootstrap does not form a second one. It returns
-// the address of one of its members, or "". It asks the voters and the members in
-// Config.RetryJoin.
+// the ID and address of one of its members, or "". It considers the voters and, unless the check
+// of those has failed, the members in Config.RetryJoin.
 //
 // A cluster with exactly these voters does not count while it is still bootstrapping. It does
 // count once it has a ring, because this member must then have been part of it and lost its Raft
 // log. Such a member must not vote until the leader has readmitted it.
-func (c *discovery) formedAt(voters map[string]string) (formed string) {
-	seeds, _ := c.seeds(c.ctx) // ignore lookup errors: the voters are asked in any case
-	addrs := slices.AppendSeq(slices.Clone(seeds.addrs), maps.Values(voters))
-	fanOut(c.ctx, c.otherAddresses(addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
-		if err == nil && s.HasState && s.ClusterName == c.cfg.ClusterName && (s.HasRing || !maps.Equal(s.voters(), voters)) {
-			formed = cmp.Or(formed, addr)
+func (c *discovery) formedAt(found founders) (id, addr string) {
+	statuses := maps.Clone(found.statuses)
+	if found.err == nil {
+		seeds, _ := c.seeds(c.ctx) // ignore lookup errors: the voters have answered
+		fanOut(c.ctx, c.otherAddresses(seeds.addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
+			if err == nil && s.HasState {
+				statuses[addr] = s
+			}
+		})
+	}
+	for _, addr := range sortedKeys(statuses) {
+		s := statuses[addr]
+		if s.Process == c.process || s.ClusterName != c.cfg.ClusterName {
+			continue
 		}
-	})
-	return formed
+		hasCluster := s.HasState || s.ClusterID != "" // a voter with only the data of a cluster would not vote
+		if hasCluster && (s.HasRing || !maps.Equal(s.voters(), found.advertised)) {
+			return s.Member, addr
+		}
+	}
+	return "", ""
 }
 
+// bootstrap writes the first entry of the Raft log, unless this member belongs to a cluster. The
+// caller has checked the voters.
 func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 	c.bootstrapMu.Lock()
 	defer c.bootstrapMu.Unlock()
-	if voters[c.cfg.Self.ID] == "" {
-		return fmt.Errorf("bootstrap: member %s is not among the voters; run it on one that is", c.cfg.Self.ID)
-	}
 	if id := c.cfg.ClusterID; id != "" && c.raft.LastIndex() == 0 {
 		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
 	}

@@ -24,20 +24,20 @@ func TestBootstrap(t *testing.T) {
 		for _, id := range []string{"a", "b", "c"} {
 			c.start(id, nil)
 		}
-		if err := c.members["a"].Bootstrap(voters("b", "c"), false); err == nil || !strings.Contains(err.Error(), "not among the voters") {
+		if err := c.members["a"].Bootstrap(c.ctx, voters("b", "c"), false); !errors.Is(err, ErrWrongVoter) {
 			t.Errorf("bootstrap without the member itself: %v", err)
 		}
 		for _, id := range []string{"a", "b", "c"} { // the same on all of them
-			if err := c.members[id].Bootstrap(voters("a", "b", "c"), true); err != nil {
+			if err := c.members[id].Bootstrap(c.ctx, voters("a", "b", "c"), true); err != nil {
 				t.Errorf("bootstrap on %s: %v", id, err)
 			}
 		}
 		c.placed("a", "b", "c")
 		for _, m := range c.members {
-			if err := m.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
+			if err := m.Bootstrap(c.ctx, voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
 				t.Errorf("second bootstrap on %s: %v", m.id, err)
 			}
-			if err := m.Bootstrap(voters("a", "b", "c"), true); err != nil {
+			if err := m.Bootstrap(c.ctx, voters("a", "b", "c"), true); err != nil {
 				t.Errorf("bootstrap on %s if needed: %v", m.id, err)
 			}
 		}
@@ -61,10 +61,10 @@ func TestBootstrapWhenBound(t *testing.T) {
 		}
 		withData := c.start("b", func(cfg *Config) { cfg.ClusterID = "x" })
 		for m, ifNeeded := range map[*member]error{founder: nil, withData: ErrFormed} {
-			if err := m.Bootstrap(voters(m.id), false); !errors.Is(err, ErrFormed) {
+			if err := m.Bootstrap(c.ctx, voters(m.id), false); !errors.Is(err, ErrFormed) {
 				t.Errorf("bootstrap on %s: got %v, want %v", m.id, err, ErrFormed)
 			}
-			if err := m.Bootstrap(voters(m.id), true); !errors.Is(err, ifNeeded) {
+			if err := m.Bootstrap(c.ctx, voters(m.id), true); !errors.Is(err, ifNeeded) {
 				t.Errorf("bootstrap on %s if needed: got %v, want %v", m.id, err, ifNeeded)
 			}
 			if m.Status().HasState {
@@ -213,7 +213,7 @@ func TestRestart(t *testing.T) {
 		c := newCluster(t)
 		kept := func(cfg *Config) { cfg.DataDir = dir }
 		a := c.start("a", kept)
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")
@@ -225,7 +225,7 @@ func TestRestart(t *testing.T) {
 		a.close()
 
 		a = c.start("a", kept)
-		if err := a.Bootstrap(voters("a"), false); !errors.Is(err, ErrFormed) {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); !errors.Is(err, ErrFormed) {
 			t.Errorf("bootstrap after a restart: %v", err)
 		}
 		c.placed("a")
@@ -277,7 +277,7 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.members["a"].bootstrap(voters("a", "b", "c"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -302,7 +302,7 @@ func TestFounderLeftOut(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.members["a"].bootstrap(voters("a", "b", "c"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })

@@ -86,10 +86,10 @@ func TestNoSecondCluster(t *testing.T) {
 			return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf("b"))
 		})
 		first := map[string]string{"b": x.cfg.Self.Address}
-		if err := x.Bootstrap(first, false); !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
+		if err := x.Bootstrap(c.ctx, first, false); !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
 			t.Errorf("its bootstrap ends with %v", err)
 		}
-		if err := x.Bootstrap(first, true); err != nil {
+		if err := x.Bootstrap(c.ctx, first, true); err != nil {
 			t.Errorf("its bootstrap if needed ends with %v", err)
 		}
 		if x.Status().HasState {
@@ -98,7 +98,7 @@ func TestNoSecondCluster(t *testing.T) {
 		x.cfg.RetryJoin = nil // the voters are asked, too
 		for _, v := range []map[string]string{{"b": x.cfg.Self.Address, "c": addrOf("c")},
 			{"a": addrOf("a"), "b": x.cfg.Self.Address, "c": addrOf("c")}} {
-			if err := x.Bootstrap(v, false); !errors.Is(err, ErrFormed) || x.Status().HasState {
+			if err := x.Bootstrap(c.ctx, v, false); !errors.Is(err, ErrFormed) || x.Status().HasState {
 				t.Errorf("its bootstrap with the voters %v ends with %v", v, err)
 			}
 		}
@@ -111,7 +111,7 @@ func TestBootstrapWithoutLog(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		b := c.wipe(c.members["b"], func(cfg *Config) { cfg.RetryJoin = nil })
-		if err := b.Bootstrap(voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
+		if err := b.Bootstrap(c.ctx, voters("a", "b", "c"), false); !errors.Is(err, ErrFormed) {
 			t.Errorf("its bootstrap ends with %v", err)
 		}
 		c.eventually("the leader lets it in", func() bool { return b.Status().HasState })

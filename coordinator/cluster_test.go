@@ -190,7 +190,7 @@ func (c *cluster) found(ids ...string) {
 	for _, id := range ids {
 		c.start(id, nil)
 	}
-	if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
+	if err := c.members[ids[0]].Bootstrap(c.ctx, voters(ids...), false); err != nil {
 		c.t.Fatal(err)
 	}
 	c.placed(ids...)

@@ -34,7 +34,8 @@ type Peer interface {
 type Requester interface {
 	// Request sends a request to the member at an address and returns its answer. An error that the
 	// other side's HandleRequest returned must match the same error here under errors.Is. ErrorCode
-	// and ErrorOf make that possible.
+	// and ErrorOf make that possible. If the peer's protocol or credentials do not fit, the error
+	// must match ErrHandshake.
 	Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error)
 	// RequestAt is like Request, but fails without sending the request unless the peer at addr is
 	// the given member.

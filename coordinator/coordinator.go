@@ -255,6 +255,7 @@ func raftServers(servers []Server) (out []raft.Server) {
 // Status is the state of this member's Raft node.
 type Status struct {
 	Member      string        `json:"member"`
+	Address     string        `json:"address"` // as advertised
 	Process     string        `json:"process"`
 	ClusterName string        `json:"cluster_name"`
 	ClusterID   string        `json:"cluster_id"`
@@ -289,7 +290,7 @@ func (c *local) Status() Status {
 	addr, id := c.raft.LeaderWithID()
 	p := c.Placement()
 	s := Status{
-		Member: c.cfg.Self.ID, Process: c.process, Expects: c.cfg.BootstrapExpect,
+		Member: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Expects: c.cfg.BootstrapExpect,
 		ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID),
 		State: strings.ToLower(c.raft.State().String()), LeaderID: string(id), LeaderAddr: string(addr),
 		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0,

@@ -168,7 +168,7 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 			cfg.Heartbeat = 5 * testHeartbeat // the deposed leader's lease must outlast what the test does
 		})
 	}
-	if err := d.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+	if err := d.members["a"].Bootstrap(d.ctx, voters("a", "b", "c"), false); err != nil {
 		t.Fatal(err)
 	}
 	d.placed("a", "b", "c")

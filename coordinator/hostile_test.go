@@ -287,7 +287,7 @@ func TestEntriesThatMeanNothing(t *testing.T) {
 			}
 		}
 		start()
-		if err := c.members["a"].Bootstrap(voters(ids...), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters(ids...), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed(ids...)

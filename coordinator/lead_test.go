@@ -537,7 +537,7 @@ func TestDeadIsRemoved(t *testing.T) {
 		for _, id := range []string{"a", "b", "c", "d"} {
 			c.start(id, func(cfg *Config) { cfg.RemoveDownAfter = 5 * testHeartbeat })
 		}
-		if err := c.members["a"].Bootstrap(voters("a", "b", "c", "d"), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters("a", "b", "c", "d"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a", "b", "c", "d")

@@ -24,7 +24,7 @@ func TestFollowerConfirmsNewPlacement(t *testing.T) {
 				cfg.Node = revisionDigests{}
 			})
 		}
-		if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
+		if err := c.members[ids[0]].Bootstrap(c.ctx, voters(ids...), false); err != nil {
 			c.t.Fatal(err)
 		}
 		c.placed(ids...)

@@ -155,7 +155,7 @@ func TestRepairLog(t *testing.T) {
 		c := newCluster(t)
 		kept := func(cfg *Config) { cfg.DataDir = dir }
 		a := c.start("a", kept)
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")
@@ -466,7 +466,7 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 			a := c.start("a", func(cfg *Config) { cfg.DataDir = dir })
 			c.start("b", nil)
 			c.start("c", nil)
-			if err := a.Bootstrap(voters("a", "b", "c"), false); err != nil {
+			if err := a.Bootstrap(c.ctx, voters("a", "b", "c"), false); err != nil {
 				t.Fatal(err)
 			}
 			c.placed("a", "b", "c")

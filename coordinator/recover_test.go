@@ -97,7 +97,7 @@ func TestRecover(t *testing.T) {
 		for _, id := range names(5) {
 			c.start(id, func(cfg *Config) { cfg.DataDir = dirs[id] })
 		}
-		if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters(names(5)...), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed(names(5)...)
@@ -205,7 +205,7 @@ func TestSlowRecovery(t *testing.T) {
 						cfg.Requests = slowRecovery{cfg.Requests, time.Duration(heartbeats * float64(c.beat))}
 					})
 				}
-				if err := c.members["a"].Bootstrap(voters(names(5)...), false); err != nil {
+				if err := c.members["a"].Bootstrap(c.ctx, voters(names(5)...), false); err != nil {
 					t.Fatal(err)
 				}
 				c.placed(names(5)...)

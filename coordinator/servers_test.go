@@ -154,7 +154,7 @@ func TestVirtualElectedAgainWithOldPlacement(t *testing.T) {
 		})
 		b := c.start("b", production)
 		c.start("c", production)
-		if err := a.Bootstrap(voters(names(3)...), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters(names(3)...), false); err != nil {
 			c.t.Fatal(err)
 		}
 		c.placed(names(3)...)

@@ -48,7 +48,7 @@ func TestSnapshotReachesNewMember(t *testing.T) {
 		c := newCluster(t)
 		short := func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 }
 		a := c.start("a", short)
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")
@@ -82,7 +82,7 @@ func TestLogAfterSnapshot(t *testing.T) {
 		kept := func(cfg *Config) { cfg.DataDir = dir }
 		a, b := c.start("a", short), c.start("b", kept)
 		c.start("c", short)
-		if err := a.Bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a", "b", "c"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a", "b", "c")
@@ -120,7 +120,7 @@ func lateSnapshot(c *cluster, dir string) {
 	t := c.t
 	short := func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 }
 	a := c.start("a", short)
-	if err := a.Bootstrap(voters("a"), false); err != nil {
+	if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 		t.Fatal(err)
 	}
 	c.placed("a")
@@ -204,7 +204,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		c := newCluster(t)
 		kept := func(cfg *Config) { cfg.DataDir, cfg.snapshotThreshold, cfg.trailingLogs = dir, 1, 1 }
 		a := c.start("a", kept)
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")
@@ -276,7 +276,7 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
 		a := c.start("a", func(cfg *Config) { cfg.snapshotThreshold, cfg.trailingLogs = 1, 1 })
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")
@@ -313,7 +313,7 @@ func TestLeaderWithOldSnapshot(t *testing.T) {
 			}
 		}
 		start("a", "b", "c")
-		if err := c.members["a"].Bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters("a", "b", "c"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a", "b", "c")

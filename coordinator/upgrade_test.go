@@ -22,7 +22,7 @@ func TestUpgrade(t *testing.T) {
 		c := newCluster(t)
 		old := func(cfg *Config) { cfg.Self.Supports, cfg.Self.Program = older(), "1.4" }
 		a := c.start("a", old)
-		if err := a.Bootstrap(voters("a"), false); err != nil {
+		if err := a.Bootstrap(c.ctx, voters("a"), false); err != nil {
 			t.Fatal(err)
 		}
 		c.placed("a")

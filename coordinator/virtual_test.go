@@ -91,7 +91,7 @@ func (c *cluster) grownWith(set func(*Config), ids ...string) {
 	for _, id := range ids {
 		c.start(id, func(cfg *Config) { production(cfg); set(cfg) })
 	}
-	if err := c.members[ids[0]].Bootstrap(voters(ids...), false); err != nil {
+	if err := c.members[ids[0]].Bootstrap(c.ctx, voters(ids...), false); err != nil {
 		c.t.Fatal(err)
 	}
 	c.placed(ids...)
@@ -223,7 +223,7 @@ func TestVirtualComesBack(t *testing.T) {
 			dirs[id] = c.t.TempDir()
 			begin(id)
 		}
-		if err := c.members["a"].Bootstrap(voters(names(3)...), false); err != nil {
+		if err := c.members["a"].Bootstrap(c.ctx, voters(names(3)...), false); err != nil {
 			c.t.Fatal(err)
 		}
 		c.placed(names(3)...)
@@ -509,7 +509,7 @@ func TestVirtualClose(t *testing.T) {
 			c.start(id, func(cfg *Config) { production(cfg); cfg.BootstrapExpect, cfg.RetryJoin = expect, all })
 		}
 		if expect == 0 {
-			if err := c.members["a"].Bootstrap(voters(ids...), true); err != nil {
+			if err := c.members["a"].Bootstrap(c.ctx, voters(ids...), true); err != nil {
 				c.t.Fatal(err)
 			}
 		}

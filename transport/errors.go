@@ -33,6 +33,9 @@ var (
 	ErrCertificate = errors.New("certificate is not accepted")
 )
 
+// errBadMagic means that the peer is some other program.
+var errBadMagic = fmt.Errorf("%w: not the cluster protocol", ErrFrame)
+
 // refusals maps the wire codes with which a listener refuses a handshake to their errors.
 var refusals = map[uint16]error{
 	1: ErrProtocol, 2: ErrWrongCluster, 3: ErrNoCluster, 4: ErrRingDiverged, 5: ErrRemoved, 6: ErrWrongMember,

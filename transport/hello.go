@@ -199,7 +199,7 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 			"give all members the same cluster_key_file: %w", ErrClusterKey)
 	}
 	if string(head[:4]) != helloMagic {
-		return hello{}, fmt.Errorf("hello: first bytes %x: %w", head[:4], ErrFrame)
+		return hello{}, fmt.Errorf("hello: first bytes %q: %w", head[:4], errBadMagic)
 	}
 	b, err := readMore(r, head, helloFixed-headLen)
 	if err != nil {

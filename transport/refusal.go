@@ -8,6 +8,12 @@ func Lasting(err error) bool {
 	return isAny(err, ErrCertificate, ErrWrongMember, ErrWrongCluster, ErrProtocol, ErrClusterKey, ErrLimit)
 }
 
+// IsMismatch reports whether err means that the peer speaks another protocol, or that one side does
+// not accept the credentials of the other.
+func IsMismatch(err error) bool {
+	return isAny(err, ErrCertificate, ErrWrongMember, ErrProtocol, ErrClusterKey, ErrRevoked, errBadMagic)
+}
+
 // logRefusal logs a failed handshake: as a warning if an operator must fix it, otherwise at debug
 // level.
 func (t *Transport) logRefusal(message, peer string, err error) {

@@ -81,7 +81,7 @@ func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Nod
 		nodes = append(nodes, n)
 	}
 	for _, n := range nodes {
-		if err := coordinator.Of(n).Bootstrap(voters, true); err != nil {
+		if err := coordinator.Of(n).Bootstrap(waitContext(t), voters, true); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -117,7 +117,7 @@ func startJoining(t testing.TB, id string, other *chainmail.Node) *chainmail.Nod
 // bootstrap makes a member form a cluster of its own.
 func bootstrap(t *testing.T, n *chainmail.Node) {
 	t.Helper()
-	if err := coordinator.Of(n).Bootstrap(map[string]string{n.ID(): n.Addr()}, false); err != nil {
+	if err := coordinator.Of(n).Bootstrap(waitContext(t), map[string]string{n.ID(): n.Addr()}, false); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -193,7 +193,7 @@ func TestNoClusterFormsBesideSilentMembers(t *testing.T) {
 			w.cut(disk, false, "x1")
 		}
 
-		if err := coordinator.Of(w.nodes["y4"]).Bootstrap(voters, false); err != nil {
+		if err := coordinator.Of(w.nodes["y4"]).Bootstrap(waitContext(t), voters, false); err != nil {
 			t.Fatal(err)
 		}
 		for _, disk := range fresh {

@@ -207,7 +207,7 @@ func TestNewMemberWithoutLink(t *testing.T) {
 	})
 }
 
-// While one of the first members has not started, the others say that the ring waits for it.
+// While one of the first members has not registered, the others say that the ring waits for it.
 func TestReadyNamesMissingFounder(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		g := newGroup(t)
@@ -217,9 +217,13 @@ func TestReadyNamesMissingFounder(t *testing.T) {
 		}
 		first := g.start(founders[0], founders[0], joinFounders)
 		g.start(founders[1], founders[1], joinFounders)
-		if err := coordinator.Of(first).Bootstrap(voters, true); err != nil {
+		g.start(founders[2], founders[2], joinFounders)
+		g.net.Delay(founders[0], founders[2], 10*time.Millisecond) // it dies before it hears of the cluster
+		g.net.Delay(founders[0], founders[1], 10*time.Millisecond)
+		if err := coordinator.Of(first).Bootstrap(waitContext(t), voters, true); err != nil {
 			t.Fatal(err)
 		}
+		g.kill(founders[2])
 		g.until(time.Minute, "two members have registered", func() bool {
 			return len(coordinator.Of(first).Placement().Members) == 2
 		})

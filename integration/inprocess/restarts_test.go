@@ -76,7 +76,7 @@ func TestCloseAtAnyInstant(t *testing.T) {
 			t.Fatal(err)
 		}
 		var wg sync.WaitGroup
-		wg.Go(func() { coordinator.Of(n).Bootstrap(map[string]string{"m1": n.Addr()}, true) })
+		wg.Go(func() { coordinator.Of(n).Bootstrap(waitContext(t), map[string]string{"m1": n.Addr()}, true) })
 		for k := range 8 {
 			wg.Go(func() {
 				for j := range 20 {
@@ -375,7 +375,7 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			n = start(t, c)
-			err := coordinator.Of(n).Bootstrap(map[string]string{n.ID(): n.Addr()}, false)
+			err := coordinator.Of(n).Bootstrap(waitContext(t), map[string]string{n.ID(): n.Addr()}, false)
 			if !errors.Is(err, coordinator.ErrFormed) || !strings.Contains(err.Error(), id) {
 				t.Errorf("got %v, want ErrFormed with the ID of cluster %s", err, id)
 			}

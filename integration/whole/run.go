@@ -37,7 +37,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	return w.found.String()
 }
 
-// bootstrap starts the founders, the last one later than the others.
+// bootstrap starts the founders. If they discover each other, the last one starts later.
 func (w *world) bootstrap() {
 	for i := range w.script.Founders {
 		w.add(false)
@@ -52,9 +52,13 @@ func (w *world) bootstrap() {
 		for i, addr := range w.script.founderAddresses() {
 			voters[w.members[i].id] = addr
 		}
-		if err := coordinator.Of(w.members[0].node).Bootstrap(voters, false); err != nil {
+		w.start(last) // Bootstrap needs an answer from each founder
+		ctx, done := context.WithTimeout(context.Background(), time.Minute)
+		defer done()
+		if err := coordinator.Of(w.members[0].node).Bootstrap(ctx, voters, false); err != nil {
 			w.found.add("form", "the cluster cannot be formed by hand: %v", err)
 		}
+		return
 	}
 	w.wg.Go(func() {
 		time.Sleep(w.script.Late)

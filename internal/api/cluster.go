@@ -222,13 +222,11 @@ func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) erro
 	if len(q.Voters) == 0 {
 		return problem("bad-request", "a bootstrap needs voters: an object with the address of each id")
 	}
-	if _, ok := q.Voters[h.node.ID()]; !ok {
-		return problem("bad-request", "member %s is not one of the voters; send the request to a voter", h.node.ID())
-	}
-	if err := h.coord.Bootstrap(q.Voters, q.IfNeeded); err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, struct{}{})
+	err := respond(w, r, func(ctx context.Context) (any, error) {
+		return struct{}{}, h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
+	})
+	const again = "nothing was written; correct that, and run cluster bootstrap again"
+	return hints{"bad-request": again, "not-ready": again}.apply(err)
 }
 
 // JoinRequest asks the member to join a cluster.

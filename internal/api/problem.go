@@ -110,6 +110,7 @@ var sentinelCodes = []struct {
 	{chainmail.ErrLastMember, "last-member"}, {chainmail.ErrNoCluster, "no-cluster"},
 	{rpc.ErrClosed, "closed"}, {chainmail.ErrRemoved, "banned"},
 	{coordinator.ErrFormed, "formed"}, {coordinator.ErrWrongCluster, "wrong-cluster"},
+	{coordinator.ErrWrongVoter, "bad-request"}, {coordinator.ErrSilentVoter, "not-ready"},
 	{coordinator.ErrAddress, "invalid"}, {coordinator.ErrUnknownOutcome, "unknown-outcome"},
 	{coordinator.ErrNoLeader, "no-leader"}, {coordinator.ErrNotLeader, "no-leader"},
 	{coordinator.ErrClosed, "closed"}, {coordinator.ErrBusy, "overloaded"},

@@ -16,6 +16,9 @@ type Requests struct{ Transport *transport.Transport }
 
 func (r Requests) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
 	b, _, err := r.Transport.Request(ctx, addr, kind, payload)
+	if transport.IsMismatch(err) {
+		return nil, fmt.Errorf("%w: %w", coordinator.ErrHandshake, err)
+	}
 	return b, decodeError(err)
 }
 

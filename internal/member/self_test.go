@@ -90,7 +90,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 func lead(t *testing.T) *Self {
 	t.Helper()
 	s := start(t, "m1")
-	if err := s.Coordinator.Bootstrap(map[string]string{s.ID: s.Address}, true); err != nil {
+	if err := s.Coordinator.Bootstrap(t.Context(), map[string]string{s.ID: s.Address}, true); err != nil {
 		t.Fatal(err)
 	}
 	ctx, done := context.WithTimeout(t.Context(), patience)
@@ -259,7 +259,7 @@ func TestOddRings(t *testing.T) {
 	members := []*Self{start(t, "m1"), startWith(t, "m2", rings), start(t, "m3")}
 	voters := map[string]string{"m1": members[0].Address, "m2": members[1].Address, "m3": members[2].Address}
 	for _, s := range members {
-		if err := s.Coordinator.Bootstrap(voters, true); err != nil {
+		if err := s.Coordinator.Bootstrap(t.Context(), voters, true); err != nil {
 			t.Fatal(err)
 		}
 	}
