@@ -46,13 +46,12 @@ func (p ChangePlan) DurationAt(bytesPerSecond int64) time.Duration {
 	return time.Duration(seconds*float64(time.Second)) + time.Duration(len(p.Steps))*stepDuration
 }
 
-// PlannedTransfer estimates how much data one member would send and receive during a change.
+// PlannedTransfer estimates how much data one member would send and receive during a change. It
+// is the sum of the member's parts in all PlannedMoves.
 type PlannedTransfer struct {
 	Member        string `json:"member"`
 	SendsBytes    int64  `json:"sends_bytes"`    // estimated; see PlanEstimate
 	ReceivesBytes int64  `json:"receives_bytes"` // estimated; its store grows by at most about this much
-	// The same as fractions of the token space, like PlannedMoves.ByType.
-	SendsByType, ReceivesByType map[string]float64 `json:"-"`
 }
 
 // PlannedStep describes one step of a planned change, and the data that would move in it.
@@ -62,18 +61,20 @@ type PlannedStep struct {
 	Step   string         `json:"step"`
 	Ranges int            `json:"ranges"` // number of ranges whose replica set changes
 	Moves  []PlannedMoves `json:"moves"`
+	// DroppedByType is the number of copies by which each replica set shrinks, by actor type.
+	DroppedByType map[string]float64 `json:"-"`
 }
 
-// PlannedMoves estimates how much data one member would take over from another in a step of a
-// planned change.
+// PlannedMoves estimates how much data one member would receive for a step of a planned change. A
+// range that the member has held earlier in the change is not transferred again.
 type PlannedMoves struct {
-	From string `json:"from"` // "" if no member leaves the replica sets, because there were fewer members than replicas
-	To   string `json:"to"`   // "" if no member takes the keys
+	From []string `json:"from"` // the members that send the data, in equal parts
+	To   string   `json:"to"`
 	// Fraction is the fraction of the token space that moves. It applies to types with the default
 	// replica count, or to the type whose count changes in this step.
 	Fraction float64 `json:"fraction"`
 	Keys     int     `json:"keys"`  // estimated number of keys; see PlanEstimate
-	Bytes    int64   `json:"bytes"` // estimated size of their states
+	Bytes    int64   `json:"bytes"` // estimated size of their copies, with metadata
 	// ByType has Fraction for each actor type. The entry "" applies to types without an entry.
 	ByType map[string]float64 `json:"-"`
 }
@@ -92,8 +93,8 @@ type PlanCheck struct {
 // space.
 type PlanEstimate struct {
 	Types []TypeTotal `json:"types"`
-	Keys  int         `json:"keys"`  // number of copies that are transferred
-	Bytes int64       `json:"bytes"` // size of their states
+	Keys  int         `json:"keys"`  // number of copies that are transferred: the sum of all PlannedMoves
+	Bytes int64       `json:"bytes"` // size of these copies, with metadata
 	// Duration is ChangePlan.DurationAt for the transfer rate limit of the cluster, or 0 if there is none.
 	Duration time.Duration `json:"duration_ns,omitempty"`
 	// Dropped is the number of copies that a member deletes without a transfer, because no other

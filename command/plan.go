@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,11 +73,11 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		name, n := s.Step, fmt.Sprint(s.Ranges)
 		for _, m := range summarize(s.Moves) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\t%s\n",
-				name, n, dash(m.From), dash(m.To), 100*m.Fraction, estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
+				name, n, senderList(m.From), m.To, 100*m.Fraction, estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
 			name, n = "", ""
 		}
 		if name != "" {
-			fmt.Fprintf(w, "%s\t%s\n", name, n)
+			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t-\t-\n", name, n)
 		}
 	}
 	if e := p.Estimate; e != nil {
@@ -120,16 +121,27 @@ func summarize(moves []admin.PlannedMoves) []admin.PlannedMoves {
 	if len(moves) <= plural.MaxListed {
 		return moves
 	}
-	sum := admin.PlannedMoves{From: moves[0].From, To: moves[0].To}
+	sum := admin.PlannedMoves{To: fmt.Sprintf("%d members", len(moves))}
 	for _, m := range moves {
-		sum.Fraction, sum.Keys, sum.Bytes = sum.Fraction+m.Fraction, sum.Keys+m.Keys, sum.Bytes+m.Bytes
+		sum.From = append(sum.From, m.From...)
+		sum.Fraction += m.Fraction
+		sum.Keys += m.Keys
+		sum.Bytes += m.Bytes
 	}
-	if many := fmt.Sprintf("%d members", len(moves)); moves[0].From == moves[len(moves)-1].From {
-		sum.To = many
-	} else {
-		sum.From = many
-	}
+	slices.Sort(sum.From)
+	sum.From = slices.Compact(sum.From)
 	return []admin.PlannedMoves{sum}
+}
+
+// maxListedSenders keeps the column FROM narrow.
+const maxListedSenders = 5
+
+// senderList formats the senders of a move, or their number if there are many.
+func senderList(ids []string) string {
+	if len(ids) > maxListedSenders {
+		return fmt.Sprintf("%d members", len(ids))
+	}
+	return strings.Join(ids, ",")
 }
 
 // estimated formats an estimated key count or size in a change's plan as "~value", or as "?" if

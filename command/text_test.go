@@ -1,6 +1,7 @@
 package command
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -76,15 +77,29 @@ func TestManualSaysWhatAsks(t *testing.T) {
 	}
 }
 
-// The totals of a plan contain all keys that its steps show.
-func TestPlanShowsDroppedCopies(t *testing.T) {
-	moves := []admin.PlannedMoves{{From: "c", To: "a", Keys: 3}, {From: "c", Keys: 7}}
-	p := admin.ChangePlan{Steps: []admin.PlannedStep{{Step: "-c", Moves: moves}}, Estimate: &admin.PlanEstimate{Keys: 3, Dropped: 7}}
-	var b strings.Builder
-	planTable(&b, p)
-	for _, want := range []string{"~3\t", "~7\t", "total: 3 copies", "\n7 copies are dropped"} {
-		if !strings.Contains(b.String(), want) {
-			t.Errorf("the plan does not say %q:\n%s", want, b.String())
+// The rows of a plan's table add up to its total, also if a step is summarized or moves nothing.
+func TestPlanTableAddsUp(t *testing.T) {
+	for receivers := range 30 {
+		p := admin.ChangePlan{Steps: []admin.PlannedStep{{Step: "-c"}},
+			Estimate: &admin.PlanEstimate{Keys: 3 * receivers, Bytes: int64(20 * receivers), Dropped: 7}}
+		for i := range receivers {
+			move := admin.PlannedMoves{From: []string{"b", "c"}, To: fmt.Sprint("m", i), Keys: 3, Bytes: 20}
+			p.Steps[0].Moves = append(p.Steps[0].Moves, move)
+		}
+		var b strings.Builder
+		planTable(&b, p)
+		var keys, size int
+		for line := range strings.Lines(b.String()) {
+			var rowKeys, rowSize int
+			_, numbers, _ := strings.Cut(line, "%\t")
+			fmt.Sscanf(numbers, "~%d\t~%dB", &rowKeys, &rowSize)
+			keys += rowKeys
+			size += rowSize
+		}
+		for _, want := range []string{fmt.Sprintf("total: %d copies of keys move, %dB", keys, size), "\n7 copies are dropped"} {
+			if !strings.Contains(b.String(), want) {
+				t.Errorf("got a plan without %q:\n%s", want, &b)
+			}
 		}
 	}
 }

@@ -1,7 +1,7 @@
 package coordinator
 
 import (
-	"maps"
+	"fmt"
 	"math"
 	"slices"
 
@@ -13,126 +13,136 @@ import (
 // copyOverheadBytes estimates the size of a copy without its pages, in a transfer or on disk.
 const copyOverheadBytes = 128
 
-// transferModel estimates how much each member sends and receives during a change, for the plan
-// shown to operators. It follows the replica sets of one actor type through the steps. A member
-// copies each range once, even if it loses it and gains it again. It asks all members that hold
-// any of its ranges in turn, so each of them sends about the same.
+// transferModel estimates what each member receives during a change, and from whom, for the plan
+// shown to operators. It follows the replica sets through the steps. A member copies each range
+// once, even if it loses it and gains it again. It asks all members that hold any of its ranges in
+// turn, so each of them sends about the same.
 type transferModel struct {
-	arcs    []ring.Range // no ring of the change divides them
-	holders [][]string   // by arc: the members that have its copies, first the replicas before the change
-	before  int          // number of these replicas
-
-	receives map[string]float64         // fraction of the token space, by member
-	sources  map[string]map[string]bool // by receiver
+	placement *membership.Placement
+	receives  map[string]received        // by actor type
+	sources   map[string]map[string]bool // by receiver: the replicas of its new ranges before the change
 }
 
-func newTransferModel(arcs []ring.Range, base *ring.Ring, replicas int) *transferModel {
-	m := &transferModel{arcs: arcs, before: min(replicas, len(base.Members())),
-		receives: map[string]float64{}, sources: map[string]map[string]bool{}}
-	for _, a := range arcs {
-		m.holders = append(m.holders, base.Replicas(a.Hi, replicas))
-	}
-	return m
-}
+// received has, for each layout of a chain, the fraction of the token space that each member copies.
+type received []map[string]float64
 
-func (m *transferModel) step(next *ring.Ring, replicas int) {
-	for i, a := range m.arcs {
-		for _, id := range next.Replicas(a.Hi, replicas) {
-			if slices.Contains(m.holders[i], id) {
-				continue
-			}
-			if m.sources[id] == nil {
-				m.sources[id] = map[string]bool{}
-			}
-			for _, source := range m.holders[i][:m.before] {
-				m.sources[id][source] = true
-			}
-			m.holders[i] = append(m.holders[i], id)
-			m.receives[id] += a.Size()
-		}
-	}
-}
-
-// sends returns the fraction of the token space that each member sends.
-func (m *transferModel) sends(p *membership.Placement) map[string]float64 {
-	out := map[string]float64{}
-	for id, sources := range m.sources {
-		maps.DeleteFunc(sources, func(source string, _ bool) bool { x, _ := p.Member(source); return x.Down || x.Refilling })
-		for source := range sources {
-			out[source] += m.receives[id] / float64(len(sources))
-		}
-	}
-	return out
-}
-
-// replicaCounts are the replica counts of a type before and after a step or a change.
-type replicaCounts struct{ before, after int }
-
-// transferModels estimates what members send and receive during a change. It has one model for
-// each group of actor types with the same replica counts before and after the change.
-type transferModels map[replicaCounts]*transferModel
-
-// newTransferModels prepares the estimate of what members send and receive in a change from the
-// base ring to the target. The map has the replica counts at the end of the change.
-func newTransferModels(p *membership.Placement, base *ring.Ring, target []ring.Member, after map[string]int) (transferModels, error) {
-	joining := slices.DeleteFunc(slices.Clone(target), func(m ring.Member) bool { return base.Has(m.ID) })
+func newTransferModel(p *membership.Placement, chain []plannedLayout) (*transferModel, error) {
+	first, last := chain[0], chain[len(chain)-1]
+	joining := slices.DeleteFunc(slices.Clone(last.ring.Members()), func(m ring.Member) bool { return first.ring.Has(m.ID) })
 	all, err := ring.New(p.Ring, append(joining, p.Base...))
 	if err != nil {
 		return nil, err
 	}
-	models, arcs := transferModels{}, slices.Collect(all.Arcs())
-	for typ := range after {
-		if n := countsOf(p.Replicas, after, typ); n.before != membership.Pinned && models[n] == nil {
-			models[n] = newTransferModel(arcs, base, n.before)
+	arcs := slices.Collect(all.Arcs()) // no ring of the chain divides them
+	m := &transferModel{placement: p, receives: map[string]received{}, sources: map[string]map[string]bool{}}
+	byCopies := map[string]received{} // types with the same replica counts have the same moves
+	for typ := range last.counts {
+		var copies []int
+		for _, l := range chain {
+			copies = append(copies, l.copies(typ))
 		}
+		key := fmt.Sprint(copies)
+		if byCopies[key] == nil {
+			byCopies[key] = m.followReplicaSets(arcs, chain, copies)
+		}
+		m.receives[typ] = byCopies[key]
 	}
-	return models, nil
+	return m, nil
 }
 
-func countsOf(before, after map[string]int, typ string) replicaCounts {
-	return replicaCounts{membership.CountOf(before, typ), membership.CountOf(after, typ)}
-}
-
-// transfers returns what each member sends and receives. last is the ring at the end of the change.
-func (models transferModels) transfers(p *membership.Placement, last *ring.Ring, after map[string]int) (out []admin.PlannedTransfer) {
-	sends := map[*transferModel]map[string]float64{}
-	for n, m := range models {
-		m.step(last, n.after)
-		sends[m] = m.sends(p)
+// followReplicaSets returns what members receive of an actor type that has copies[i] replicas in
+// chain[i]. It also records their sources.
+func (m *transferModel) followReplicaSets(arcs []ring.Range, chain []plannedLayout, copies []int) received {
+	out := make(received, len(chain))
+	for i := range out {
+		out[i] = map[string]float64{}
 	}
-	for _, member := range p.Members {
-		x := admin.PlannedTransfer{Member: member.ID, SendsByType: map[string]float64{}, ReceivesByType: map[string]float64{}}
-		for typ := range after {
-			if m := models[countsOf(p.Replicas, after, typ)]; m != nil {
-				x.SendsByType[typ], x.ReceivesByType[typ] = sends[m][member.ID], m.receives[member.ID]
+	if copies[0] == 0 { // the keys are pinned, or the ring is empty
+		return out
+	}
+	for _, a := range arcs {
+		before := chain[0].ring.Replicas(a.Hi, copies[0])
+		holders := slices.Clip(before)
+		for i := 1; i < len(chain); i++ {
+			for _, id := range chain[i].ring.Replicas(a.Hi, copies[i]) {
+				if !slices.Contains(holders, id) {
+					holders = append(holders, id)
+					out[i][id] += a.Size()
+					m.addSources(id, before)
+				}
 			}
-		}
-		if membership.In(p.Base, member.ID) || last.Has(member.ID) {
-			out = append(out, x)
 		}
 	}
 	return out
 }
 
+func (m *transferModel) addSources(receiver string, sources []string) {
+	if m.sources[receiver] == nil {
+		m.sources[receiver] = map[string]bool{}
+	}
+	for _, id := range sources {
+		m.sources[receiver][id] = true
+	}
+}
+
+// moves returns what each member receives for layout i of the chain. Each Fraction refers to the
+// actor type typ.
+func (m *transferModel) moves(i int, typ string) []admin.PlannedMoves {
+	out := []admin.PlannedMoves{}
+	for _, id := range sortedKeys(m.sources) {
+		byType := map[string]float64{}
+		receivesAny := false
+		for t, r := range m.receives {
+			byType[t] = r[i][id]
+			receivesAny = receivesAny || byType[t] > 0
+		}
+		if receivesAny {
+			out = append(out, admin.PlannedMoves{From: m.senders(id), To: id, Fraction: byType[typ], ByType: byType})
+		}
+	}
+	return out
+}
+
+// senders returns the sources of a receiver that can send now. If none can, it returns all of them,
+// because the data has to come from them later.
+func (m *transferModel) senders(receiver string) []string {
+	all := sortedKeys(m.sources[receiver])
+	available := slices.DeleteFunc(slices.Clone(all), func(id string) bool {
+		x, _ := m.placement.Member(id)
+		return x.Down || x.Refilling
+	})
+	if len(available) == 0 {
+		return all
+	}
+	return available
+}
+
 // Estimate fills in the estimated numbers of keys and bytes that a change moves, and its duration at the
-// given transfer rate limit, in bytes per second.
+// given transfer rate limit, in bytes per second. Only the moves are estimated. The totals of the change
+// and of each member are their exact sums.
 func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rate int64) {
 	e := &admin.PlanEstimate{Types: types, Silent: silent}
 	p.Estimate = e
+	sends, receives := map[string]int64{}, map[string]int64{}
 	for _, s := range p.Steps {
+		dropped, _ := weigh(types, s.DroppedByType)
+		e.Dropped += dropped
 		for i := range s.Moves {
 			m := &s.Moves[i]
-			if m.Keys, m.Bytes = weigh(types, m.ByType); m.To == "" {
-				e.Dropped += m.Keys
+			m.Keys, m.Bytes = weigh(types, m.ByType)
+			m.Bytes += int64(m.Keys) * copyOverheadBytes
+			e.Keys += m.Keys
+			e.Bytes += m.Bytes
+			receives[m.To] += m.Bytes
+			for k, id := range m.From {
+				sends[id] += (m.Bytes + int64(k)) / int64(len(m.From)) // k spreads the remainder
 			}
 		}
 	}
 	for i := range p.Transfers {
 		x := &p.Transfers[i]
-		keys, bytes := weigh(types, x.ReceivesByType)
-		e.Keys, e.Bytes, x.ReceivesBytes = e.Keys+keys, e.Bytes+bytes, bytes+int64(keys)*copyOverheadBytes
-		keys, bytes = weigh(types, x.SendsByType)
-		x.SendsBytes = bytes + int64(keys)*copyOverheadBytes
+		x.SendsBytes = sends[x.Member]
+		x.ReceivesBytes = receives[x.Member]
 	}
 	e.Duration = p.DurationAt(rate)
 }
@@ -150,13 +160,4 @@ func weigh(types []admin.TypeTotal, fractions map[string]float64) (int, int64) {
 		bytes += fraction * float64(t.Bytes)
 	}
 	return int(math.Round(keys)), int64(math.Round(bytes))
-}
-
-// countsAfter returns the replica counts after some steps.
-func countsAfter(counts map[string]int, shifts ...membership.Shift) map[string]int {
-	counts = maps.Clone(counts)
-	for _, s := range shifts {
-		counts[s.Count.Type] = s.Count.Replicas
-	}
-	return counts
 }

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,8 +11,6 @@ import (
 	"chainmail/internal/plural"
 	"chainmail/ring"
 )
-
-type pair struct{ from, to string }
 
 // Plan computes from this member's placement what a change would do, without submitting it. If the
 // change would be rejected, the error is a *Refusal.
@@ -52,71 +49,76 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	for _, m := range target {
 		out.Target = append(out.Target, m.ID)
 	}
-	now, err := ring.New(p.Ring, p.Base)
+	chain, err := planChain(p, steps, shifts)
 	if err != nil {
 		return out, err
 	}
-	out.BalanceBefore = now.Owned()
-	after := countsAfter(p.Replicas, shifts...)
-	models, err := newTransferModels(p, now, target, after)
+	first, last := chain[0].ring, chain[len(chain)-1].ring
+	model, err := newTransferModel(p, chain)
 	if err != nil {
 		return out, err
 	}
-	for joint := p.JointSteps(steps); len(steps) > 0; steps, joint = steps[joint:], 1 {
-		next, err := ring.New(p.Ring, steps[joint-1].Next)
-		if err != nil {
-			return out, err
-		}
-		out.Steps = append(out.Steps, planStep(strings.Trim(fmt.Sprint(steps[:joint]), "[]"), "", now, next, p.Replicas, p.Replicas))
-		for n, m := range models {
-			m.step(next, n.before)
-		}
-		now = next
+	for i := 1; i < len(chain); i++ {
+		out.Steps = append(out.Steps, planStep(chain[i-1], chain[i], model.moves(i, chain[i].typ)))
 	}
-	counts := p.Replicas
-	for _, s := range shifts {
-		then := countsAfter(counts, s)
-		out.Steps = append(out.Steps, planStep(s.String(), s.Count.Type, now, now, counts, then))
-		counts = then
+	for _, m := range p.Members {
+		if first.Has(m.ID) || last.Has(m.ID) {
+			out.Transfers = append(out.Transfers, admin.PlannedTransfer{Member: m.ID})
+		}
 	}
-	out.BalanceAfter, out.Transfers = now.Owned(), models.transfers(p, now, after)
+	out.BalanceBefore = first.Owned()
+	out.BalanceAfter = last.Owned()
 	return out, nil
 }
 
-// planStep computes which ranges move between which members in one step of a planned change. The
-// step leads from the base ring to the next one, and from the first map of replica counts to the
-// second. Ranges and Fraction in the result refer to the actor type typ.
-func planStep(name, typ string, base, next *ring.Ring, replicas, then map[string]int) admin.PlannedStep {
-	out := admin.PlannedStep{Step: name, Moves: []admin.PlannedMoves{}}
-	fractions := map[string]map[pair]float64{} // of the token space, by type
-	pairs := map[pair]bool{}
-	same := map[replicaCounts]map[pair]float64{} // types with the same counts have the same moves
-	for t := range then {
-		n := countsOf(replicas, then, t)
-		if n.before == membership.Pinned { // pinned keys do not move
-			continue
-		}
-		if same[n] == nil {
-			same[n] = map[pair]float64{}
-			for _, m := range ring.Moves(ring.Layout{Ring: base}, n.before, ring.Layout{Ring: next}, n.after) {
-				k := pair{m.Loses, m.Gains}
-				same[n][k] += m.Range.Size()
-				pairs[k] = true
-				if n == countsOf(replicas, then, typ) {
-					out.Ranges++
-				}
-			}
-		}
-		fractions[t] = same[n]
+// plannedLayout is the ring and the replica counts after a step of a planned change.
+type plannedLayout struct {
+	step   string // see admin.PlannedStep
+	typ    string // the actor type whose replica count the step changes, or "" for the default
+	ring   *ring.Ring
+	counts map[string]int
+}
+
+// copies returns how many members hold each key of an actor type. It returns 0 for pinned keys,
+// because they do not move.
+func (l plannedLayout) copies(typ string) int {
+	n := membership.CountOf(l.counts, typ)
+	if n == membership.Pinned {
+		return 0
 	}
-	for _, k := range slices.SortedFunc(maps.Keys(pairs), func(a, b pair) int {
-		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
-	}) {
-		m := admin.PlannedMoves{From: k.from, To: k.to, Fraction: fractions[typ][k], ByType: map[string]float64{}}
-		for t, of := range fractions {
-			m.ByType[t] = of[k]
+	return min(n, len(l.ring.Members()))
+}
+
+// planChain returns the layout before a change, followed by the layout after each of its steps.
+func planChain(p *membership.Placement, steps []ring.Step, shifts []membership.Shift) ([]plannedLayout, error) {
+	now, err := ring.New(p.Ring, p.Base)
+	if err != nil {
+		return nil, err
+	}
+	counts := p.Replicas
+	chain := []plannedLayout{{ring: now, counts: counts}}
+	for joint := p.JointSteps(steps); len(steps) > 0; steps, joint = steps[joint:], 1 {
+		if now, err = ring.New(p.Ring, steps[joint-1].Next); err != nil {
+			return nil, err
 		}
-		out.Moves = append(out.Moves, m)
+		name := strings.Trim(fmt.Sprint(steps[:joint]), "[]")
+		chain = append(chain, plannedLayout{step: name, ring: now, counts: counts})
+	}
+	for _, s := range shifts {
+		counts = maps.Clone(counts)
+		counts[s.Count.Type] = s.Count.Replicas
+		chain = append(chain, plannedLayout{step: s.String(), typ: s.Count.Type, ring: now, counts: counts})
+	}
+	return chain, nil
+}
+
+// planStep describes the step from base to next. Its Ranges refer to the actor type next.typ.
+func planStep(base, next plannedLayout, moves []admin.PlannedMoves) admin.PlannedStep {
+	ranges := ring.Moves(ring.Layout{Ring: base.ring}, membership.CountOf(base.counts, next.typ),
+		ring.Layout{Ring: next.ring}, membership.CountOf(next.counts, next.typ))
+	out := admin.PlannedStep{Step: next.step, Ranges: len(ranges), Moves: moves, DroppedByType: map[string]float64{}}
+	for typ := range next.counts {
+		out.DroppedByType[typ] = float64(max(base.copies(typ)-next.copies(typ), 0))
 	}
 	return out
 }

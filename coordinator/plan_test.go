@@ -195,7 +195,7 @@ func TestPlan(t *testing.T) {
 		}
 		gained := 0.0
 		for _, m := range plan1.Steps[0].Moves {
-			if m.To != "d" || m.From == "" || m.From == "d" {
+			if m.To != "d" || !slices.Equal(m.From, []string{"a", "b", "c"}) {
 				t.Errorf("with one member more %s gains from %s", m.To, m.From)
 			}
 			gained += m.Fraction
@@ -285,15 +285,10 @@ func TestPlanTotals(t *testing.T) {
 		return plan
 	}
 	plan := planTo(next)
-	for _, m := range plan.Steps[0].Moves {
-		if m.From == "" && m.Fraction != 0 {
-			t.Errorf("with three replicas somebody gives its place up for d: %+v", m)
-		}
-	}
 	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000},
 		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}}, []string{"c"}, 0)
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
-	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70
+	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70 + math.Round(keys)*copyOverheadBytes
 	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
 		math.Abs(float64(e.Bytes)-bytes) > 5 || !slices.Equal(e.Silent, []string{"c"}) {
 		t.Errorf("estimated are %+v, not %v keys and %v bytes", *e, keys, bytes)
@@ -308,11 +303,13 @@ func TestPlanTotals(t *testing.T) {
 	// In a replacement only d receives anything, and the members that are up share the sending.
 	plan = planTo(set("a", "b", "d"))
 	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 1e6 - 1000*copyOverheadBytes}}, nil, 1e4)
+	isClose := func(a, b int64) bool { return max(a-b, b-a) <= 1 } // a move may have an odd size
 	var got []int64
 	for _, x := range plan.Transfers {
 		got = append(got, x.SendsBytes, x.ReceivesBytes)
 	}
-	if want := []int64{0, 0, 5e5, 0, 5e5, 0, 0, 1e6}; !slices.Equal(got, want) || int(plan.Estimate.Duration.Seconds()) != 100 {
+	if want := []int64{0, 0, 5e5, 0, 5e5, 0, 0, 1e6}; !slices.EqualFunc(got, want, isClose) ||
+		int(plan.Estimate.Duration.Seconds()) != 100 {
 		t.Errorf("got %v bytes in %s, want %v in 100 s", got, plan.Estimate.Duration, want)
 	}
 }
