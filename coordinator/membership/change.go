@@ -143,7 +143,8 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 		m, ok := p.Member(id)
 		switch {
 		case !ok:
-			return nil, Result{Code: CodeUnknownMember, Text: "no member " + id + " has joined; start it first"}
+			return nil, Result{Code: CodeUnknownMember, Text: "no member " + id + " has joined; " +
+				"start its agent with --join ADDR, or if it runs: cluster join ADDR --http-addr ITS_HTTP_ADDR"}
 		case slices.Contains(c.Remove, id) || slices.Contains(c.Add[:i], id):
 			return nil, invalid("member %s cannot be added: the change names it twice", id)
 		case In(out, id):
