@@ -48,8 +48,11 @@ func statusCmd(c *cli) *cobra.Command {
 		switch {
 		case s.NotJoined != "":
 			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
+		case s.Forming:
+			return fail(exitNoLeader, "start the other voters, then: cluster status --wait-ready",
+				"member %s waits for the first leader of its cluster", s.Member)
 		case s.ClusterID == "":
-			return fail(exitNoLeader, noClusterHint, "member %s knows no cluster: %s", s.Member, firstFailed(s.Checks))
+			return fail(exitNoLeader, noClusterHint, "member %s knows no cluster", s.Member)
 		case s.Split() != nil:
 			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
 		case s.Leader == "":
@@ -97,10 +100,18 @@ func healthCmd(c *cli) *cobra.Command {
 }
 
 func statusTable(w io.Writer, s api.Status) {
-	fmt.Fprintf(w, "cluster\t%s\n", s.ClusterID)
+	// The checks "cluster" and "leader" share their rows with the values that they are about.
+	why := map[string]string{}
+	for _, x := range s.Checks {
+		why[x.Name] = x.Why
+	}
+	fmt.Fprintf(w, "cluster\t%s\n", cmp.Or(why["cluster"], dash(s.ClusterID)))
 	fmt.Fprintf(w, "asked\t%s (program %s)\n", s.Member, dash(s.Program))
+	if s.ClusterID == "" { // the other rows describe a cluster
+		return
+	}
 	fmt.Fprintf(w, "placement\tversion %d, %s\n", s.Version, s.Stage)
-	fmt.Fprintf(w, "leader\t%s\n", dash(s.Leader))
+	fmt.Fprintf(w, "leader\t%s\n", cmp.Or(why["leader"], dash(s.Leader)))
 	if s.Leader == "" {
 		fmt.Fprintf(w, "members\t%d; without a leader, the log does not know who is up: see cluster members\n", s.Members)
 	} else {
@@ -120,7 +131,9 @@ func statusTable(w io.Writer, s api.Status) {
 			plural.Of(s.MissingMembers, "member", "members"))
 	}
 	for _, x := range s.Checks {
-		fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
+		if x.Name != "cluster" && x.Name != "leader" {
+			fmt.Fprintf(w, "%s\t%s\n", x.Name, cmp.Or(x.Why, "ok"))
+		}
 	}
 	for _, x := range s.Conflicts {
 		fmt.Fprintf(w, "conflict\t%v\n", x)

@@ -31,6 +31,7 @@ type Status struct {
 	ClusterID      string            `json:"cluster_id"`
 	Version        uint64            `json:"version"`
 	Stage          string            `json:"stage"`
+	Forming        bool              `json:"forming,omitempty"`    // the member has a Raft log, but no cluster ID yet
 	NotJoined      string            `json:"not_joined,omitempty"` // why the cluster refuses to admit this member
 	Leader         string            `json:"leader"`               // "" if none can be reached
 	Ready          bool              `json:"ready"`
@@ -76,7 +77,7 @@ func (s Status) DiskWarning() string {
 }
 
 func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
-	if boolParam(r, "current", false) {
+	if boolParam(r, "current", false) && h.coord.Joined() { // without a cluster, there is no leader to wait for
 		if err := h.catchUp(r); err != nil {
 			return err
 		}
@@ -91,6 +92,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 		Leader: raft.LeaderID, Checks: h.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
 		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{},
 		Conflicts: h.node.Admin().Conflicts()}
+	out.Forming = raft.HasState && raft.ClusterID == ""
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
 	if p.Running != nil {

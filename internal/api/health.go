@@ -29,6 +29,8 @@ func healthOf(o Overview) Health {
 	switch {
 	case s.NotJoined != "":
 		return Health{levelBad, s.Member + " is not let into its cluster: " + s.NotJoined, "cluster members, on another member"}
+	case s.Forming:
+		return Health{levelBad, s.Member + " waits for the first leader of its cluster", "start the other voters"}
 	case s.ClusterID == "":
 		return Health{levelBad, s.Member + " knows no cluster",
 			"cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."}

@@ -89,7 +89,7 @@ func unfilledText(p *membership.Placement) string {
 // unknownText returns the reason to report when this member does not know its cluster.
 func (c *checks) unknownText(hasState bool, refused string) string {
 	if hasState {
-		return "this member has not read the log yet; " + cmp.Or(refused, "wait a moment")
+		return "this member has a Raft log, and waits for a leader; " + cmp.Or(refused, "a majority of the voters must run")
 	}
 	if err := c.Coordinator.NotJoined(); err != nil {
 		return err.Error()
