@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -72,13 +71,7 @@ func (s *scene) RoundTrip(r *http.Request) (*http.Response, error) {
 	for _, hangs := s.write.Load(n.ID()); hangs || n.Err() != nil; _, hangs = s.write.Load(n.ID()) {
 		n = s.Any()
 	}
-	a := api.NewServer(n, api.Options{})
-	defer a.Close()
-	in := httptest.NewRequestWithContext(r.Context(), r.Method, "http://localhost"+r.URL.RequestURI(), r.Body)
-	in.Header = r.Header
-	out := httptest.NewRecorder()
-	a.ServeHTTP(out, in)
-	return out.Result(), nil
+	return serveAPI(n, r), nil
 }
 
 // inProcess is a network on which a RoundTripper answers the requests to inside://HOST.
