@@ -36,8 +36,8 @@ import (
 // agent is one running member with its HTTP API.
 type agent struct {
 	cfg      config.Agent
-	path     string       // configuration file or directory; "" with --dev
-	file     *config.File // the configuration with which the agent was started
+	flags    *agentFlags
+	file     *config.File // the configuration with which the agent was started, including its flags
 	log      hclog.InterceptLogger
 	node     *chainmail.Node
 	api      *api.Server
@@ -59,24 +59,20 @@ type agent struct {
 
 func agentCmd(c *cli) *cobra.Command {
 	cmd := newCommand("agent", cobra.NoArgs, "Run a member")
-	path := cmd.Flags().String("config", "", "configuration file, or directory of *.hcl files")
-	dev := cmd.Flags().Bool("dev", false, "run a cluster of one member, in memory, on loopback")
+	flags := &agentFlags{}
+	flags.register(cmd.Flags())
 	lifeline := cmd.Flags().Bool("stop-on-stdin-eof", false, "stop when standard input ends")
 	cmd.Flags().MarkHidden("stop-on-stdin-eof")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if *dev == (*path != "") {
-			return usage("use either --config FILE|DIR or --dev")
+		if err := flags.validate(cmd.Flags()); err != nil {
+			return err
 		}
-		a := &agent{path: *path, leave: make(chan bool, 1)}
+		a := &agent{flags: flags, leave: make(chan bool, 1)}
 		if *lifeline {
 			a.lifeline = c.stdin.Reader
 		}
 		var err error
-		if *dev {
-			a.cfg, err = devConfig()
-		} else {
-			a.file, a.cfg, err = readConfig(*path)
-		}
+		a.file, a.cfg, err = flags.load()
 		if err != nil {
 			return err
 		}
@@ -88,33 +84,6 @@ func agentCmd(c *cli) *cobra.Command {
 	}
 	return cmd
 }
-
-// devConfig returns the configuration of a single member, in memory, on loopback.
-func devConfig() (config.Agent, error) {
-	f := config.Default()
-	f.NodeID, f.DataDir, f.Store.Backend, f.BindAddr = "dev", "", chainmail.StoreMemory, "127.0.0.1"
-	f.Membership.LeaveOnTerminate = "false"
-	a, err := f.Agent()
-	a.Node.Dev = true
-	a.Node.Raft.Heartbeat, a.Node.Replicas = 0, 0
-	return a, err
-}
-
-func readConfig(path string) (*config.File, config.Agent, error) {
-	f, err := config.Read(path)
-	if err != nil {
-		return nil, config.Agent{}, fail(exitUsage, seeExample, "%w", err)
-	}
-	a, err := f.Agent()
-	if err != nil {
-		return nil, a, fail(exitUsage, seeExample, "%s: %w", path, err)
-	}
-	return f, a, nil
-}
-
-// seeExample is the hint for configuration errors: the command that prints every setting with its
-// default.
-const seeExample = "cluster config example"
 
 // restartHint is the "Next:" hint for errors that already name their remedy.
 const restartHint = "do what the error says, then start the member again"
@@ -135,7 +104,7 @@ func (a *agent) run(ctx context.Context) error {
 	running, stopping := context.WithCancel(ctx)
 	if err := a.start(running); err != nil {
 		stopping()
-		return fail(exitFailed, restartHint, "start: %w", err)
+		return fail(exitFailed, startHint(a.file, err), "start: %w", err)
 	}
 	defer a.stop()
 	defer stopping()
@@ -355,10 +324,10 @@ func (a *agent) stop() {
 // reload reads the configuration again and applies the log level, the limits and the transfer
 // limits. Certificates need no reload, because they are read at each handshake.
 func (a *agent) reload(ctx context.Context) {
-	if a.path == "" {
+	if a.flags.isDev {
 		return
 	}
-	file, next, err := readConfig(a.path)
+	file, next, err := a.flags.load()
 	if err != nil {
 		a.log.Error("configuration is not taken", "error", err)
 		return

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -383,6 +384,8 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 		if errors.Is(errs[addr], ErrWrongCluster) {
 			seeds.names = append(slices.Clip(seeds.names), errs[addr].Error())
 			delete(errs, addr) // so the address does not count as unresponsive below
+		} else if len(members) == 0 && !nobodyListens(errs[addr]) {
+			seeds.names = append(slices.Clip(seeds.names), describeBadSeed(addr, errs[addr]))
 		}
 	}
 	if id != "" {
@@ -448,6 +451,14 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 		return nil
 	}
 	return c.bootstrap(founders, true)
+}
+
+// describeBadSeed explains why a seed address that did not refuse the connection gave no status.
+func describeBadSeed(addr string, err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err // without the local port, which would make each attempt a new reason to log
+	}
+	return fmt.Sprintf("no member answers at %s (%v); --join and retry_join take the cluster port, not the HTTP port", addr, err)
 }
 
 // waitingFor returns the error that explains why this member has not joined or formed a cluster

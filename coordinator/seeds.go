@@ -77,7 +77,7 @@ func Resolve(ctx context.Context, seeds []string) (addrs []string, err error) {
 // seeds is the result of resolving Config.RetryJoin.
 type seeds struct {
 	addrs []string
-	names []string // the result of each DNS lookup, for error messages
+	names []string // the result of each DNS lookup, and what is wrong with an address, for error messages
 	at    time.Time
 }
 

@@ -157,6 +157,8 @@ func (m *Member) Start() error {
 		args = append(slices.Clone(m.place.Wrap), args...)
 	}
 	cmd := exec.Command(args[0], args[1:]...)
+	// Variables such as CLUSTER_JOIN would override the file, and lead the member into the user's own cluster.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CLUSTER_") })
 	cmd.Stdout, cmd.Stderr = log, log
 	// In its own process group, the member does not get the terminal's interrupts.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

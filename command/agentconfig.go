@@ -1,0 +1,171 @@
+package command
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/pflag"
+
+	"chainmail"
+	"chainmail/command/internal/config"
+	"chainmail/engine/store"
+)
+
+// agentFlags are the flags from which an agent gets its configuration, at the start and at each
+// reload. The zero value with a path reads that file and overrides nothing.
+type agentFlags struct {
+	path  string // configuration file or directory; "" with --dev
+	isDev bool
+
+	nodeID, dataDir       string
+	httpPort, clusterPort int
+	join                  []string
+	given                 []*pflag.Flag // on the command line or in the environment
+}
+
+func (o *agentFlags) register(f *pflag.FlagSet) {
+	f.StringVar(&o.path, "config", "", "configuration file, or directory of *.hcl files")
+	f.BoolVar(&o.isDev, "dev", false, "run a cluster of one member, in memory, on loopback")
+	// Not --id, which would be read from CLUSTER_ID. Other software sets that variable, to the same
+	// value on all machines.
+	f.StringVar(&o.nodeID, "node-id", "", "`ID` of this member; overrides node_id")
+	f.StringVar(&o.dataDir, "data-dir", "", "`DIR` for this member's data; overrides data_dir")
+	f.IntVar(&o.httpPort, "http-port", 0, "`PORT` of the HTTP API; overrides ports.http")
+	f.IntVar(&o.clusterPort, "cluster-port", 0, "`PORT` for other members and Go clients; overrides ports.cluster")
+	f.StringSliceVar(&o.join, "join", nil,
+		"cluster port of another member, as `HOST:PORT`; may be repeated; overrides server.retry_join")
+}
+
+// validate records which of the parsed flags were given, and rejects those that would have no effect.
+func (o *agentFlags) validate(f *pflag.FlagSet) error {
+	if o.isDev == (o.path != "") {
+		return usage("use either --config FILE|DIR or --dev")
+	}
+	if o.isDev && (f.Changed("data-dir") || f.Changed("join")) {
+		return usage("--dev runs one member in memory; for --data-dir or --join (CLUSTER_DATA_DIR, CLUSTER_JOIN), use --config")
+	}
+	// An empty value is usually an unset shell variable. It would silently select a default.
+	switch {
+	case f.Changed("node-id") && o.nodeID == "":
+		return usage("--node-id is empty")
+	case f.Changed("data-dir") && o.dataDir == "":
+		return usage("--data-dir is empty")
+	case f.Changed("join") && len(o.join) == 0:
+		return usage("--join is empty")
+	}
+	f.Visit(func(flag *pflag.Flag) { o.given = append(o.given, flag) })
+	return nil
+}
+
+// load reads the configuration, applies the flags to it, and validates the result.
+func (o *agentFlags) load() (*config.File, config.Agent, error) {
+	f, err := o.read()
+	if err != nil {
+		return nil, config.Agent{}, fail(exitUsage, seeExample, "%w", err)
+	}
+	source, hint := cmp.Or(o.path, "--dev"), seeExample
+	if applied := o.override(f); len(applied) > 0 {
+		source += " with " + strings.Join(applied, " ")
+		hint = "correct the flag or the file; for all settings, see: " + seeExample
+	}
+	a, err := f.Agent()
+	if err != nil {
+		return nil, a, fail(exitUsage, hint, "%s: %w", source, err)
+	}
+	if o.isDev {
+		a.Node.Dev = true
+		a.Node.Raft.Heartbeat = 0 // Dev has its own defaults for these two
+		a.Node.Replicas = 0
+	}
+	return f, a, nil
+}
+
+// read returns the configuration file or, with --dev, the settings of a single member in memory.
+func (o *agentFlags) read() (*config.File, error) {
+	if !o.isDev {
+		return config.Read(o.path)
+	}
+	f := config.Default()
+	f.NodeID = "dev"
+	f.DataDir = ""
+	f.Store.Backend = chainmail.StoreMemory
+	f.BindAddr = "127.0.0.1"
+	f.Membership.LeaveOnTerminate = "false"
+	return f, nil
+}
+
+// override writes the given flags into f, and returns them as "--name=value".
+func (o *agentFlags) override(f *config.File) (applied []string) {
+	for _, flag := range o.given {
+		switch flag.Name {
+		case "node-id":
+			f.NodeID = o.nodeID
+		case "data-dir":
+			f.DataDir = o.dataDir
+		case "http-port":
+			f.Ports.HTTP = o.httpPort
+		case "cluster-port":
+			f.Ports.Cluster = o.clusterPort
+		case "join":
+			f.Server.RetryJoin = o.join
+		default:
+			continue
+		}
+		applied = append(applied, fmt.Sprintf("--%s=%s", flag.Name, flag.Value))
+	}
+	return applied
+}
+
+// readConfig reads and validates a configuration file or directory.
+func readConfig(path string) (*config.File, config.Agent, error) {
+	return (&agentFlags{path: path}).load()
+}
+
+// seeExample is the hint for configuration errors: the command that prints every setting with its
+// default.
+const seeExample = "cluster config example"
+
+// startHint returns the "Next:" hint for a member with the configuration f that could not start.
+func startHint(f *config.File, err error) string {
+	switch {
+	case isPortRefused(err, f.Ports.HTTP):
+		return "choose another port with --http-port, or ports.http"
+	case isPortRefused(err, f.Ports.Cluster):
+		return "choose another port with --cluster-port, or ports.cluster"
+	case isDirRefused(err, f.DataDir):
+		return "choose a directory that this user can write to with --data-dir, or data_dir"
+	case errors.Is(err, store.ErrIdentity), errors.Is(err, store.ErrInUse):
+		return "give each member its own --node-id and --data-dir (node_id, data_dir), the same at every start"
+	}
+	return restartHint
+}
+
+// isPortRefused reports whether err says that port is in use or needs privileges.
+func isPortRefused(err error, port int) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	if !ok || op.Op != "listen" {
+		return false
+	}
+	addr, ok := op.Addr.(*net.TCPAddr)
+	return ok && addr.Port == port && (errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, fs.ErrPermission))
+}
+
+// isDirRefused reports whether err denies access to dir, to a path in it, or to one of its parents.
+func isDirRefused(err error, dir string) bool {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	isDenied := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR)
+	if !ok || !isDenied || dir == "" {
+		return false
+	}
+	contains := func(parent, path string) bool {
+		rel, err := filepath.Rel(parent, path)
+		return err == nil && filepath.IsLocal(rel)
+	}
+	return contains(dir, failed.Path) || contains(failed.Path, dir)
+}
