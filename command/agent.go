@@ -53,6 +53,7 @@ type agent struct {
 	raftSink *prometheus.Registry // the metrics of hashicorp/raft
 
 	program Program
+	rename  api.Renamer
 	// applyOverrides reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
 	applyOverrides func(*chainmail.Config)
 }
@@ -67,7 +68,7 @@ func agentCmd(c *cli) *cobra.Command {
 		if err := flags.validate(cmd.Flags()); err != nil {
 			return err
 		}
-		a := &agent{flags: flags, leave: make(chan bool, 1)}
+		a := &agent{flags: flags, rename: c.rename, leave: make(chan bool, 1)}
 		if *lifeline {
 			a.lifeline = c.stdin.Reader
 		}
@@ -78,7 +79,7 @@ func agentCmd(c *cli) *cobra.Command {
 		}
 		a.program, a.cfg.Node.Types = c.program, c.program.Types
 		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
-			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.stderr,
+			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.rename.Writer(c.stderr),
 		})
 		return a.run(cmd.Context())
 	}
@@ -290,7 +291,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
 	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: version,
-		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node)})
+		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node), Rename: a.rename})
 	a.http = a.httpServer(withRoutes(ctx, a.api, routes))
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -317,7 +317,7 @@ func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
 			return c.printOutcome(p)
 		}
 		line, rest := watchLine(p)
-		line, rest = c.withProgramName(line), c.withProgramName(rest)
+		line, rest = c.rename.Text(line), c.rename.Text(rest)
 		switch {
 		case tty:
 			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), elapsed(p.Change))

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/signal"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -41,7 +40,7 @@ type cli struct {
 	stdout, stderr io.Writer // stdout for data, stderr for messages
 	network        network
 
-	hintPattern              *regexp.Regexp // matches "cluster COMMAND" in hints; see withProgramName
+	rename                   api.Renamer // puts name into hints; set by root
 	addrs                    []string
 	token, ca, cert, keyFile string
 	format                   string
@@ -109,18 +108,25 @@ func (c *cli) root() *cobra.Command {
 	for _, optionalCmd := range subcommand.Optional {
 		root.AddCommand(optionalCmd(c))
 	}
+	c.rename = newRenamer(root)
 	for _, own := range c.program.Commands {
 		if i := slices.IndexFunc(root.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == own.Name }); i >= 0 {
 			root.RemoveCommand(root.Commands()[i])
 		}
 		root.AddCommand(own.cobra())
 	}
-	names := "--help"
-	for _, cmd := range root.Commands() {
-		names += "|" + regexp.QuoteMeta(cmd.Name())
-	}
-	c.hintPattern = regexp.MustCompile(`\bcluster (` + names + `)\b`)
 	return root
+}
+
+// newRenamer returns the Renamer for the hints that name a command of root.
+func newRenamer(root *cobra.Command) api.Renamer {
+	names := []string{"--help", "--version"}
+	for _, cmd := range root.Commands() {
+		if cmd.Name() != "version" { // "cluster version" is a term; hints use the flag
+			names = append(names, cmd.Name())
+		}
+	}
+	return api.NewRenamer(root.Name(), names)
 }
 
 // newCommand returns a command that accepts the given positional arguments. The caller sets RunE.
@@ -268,7 +274,7 @@ func (c *cli) printResult(v any, err error, table func(w io.Writer)) error {
 
 // say writes a human-readable message to stderr.
 func (c *cli) say(format string, args ...any) {
-	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.withProgramName(format)+"\n", args...), "\n"))
+	io.WriteString(c.stderr, escaped(fmt.Sprintf(c.rename.Text(format)+"\n", args...), "\n"))
 }
 
 // progressInterval is the time between two messages about the progress of long work.
@@ -282,12 +288,6 @@ func (c *cli) progress(format string, args ...any) {
 		c.lastProgress = time.Now()
 		c.say(format, args...)
 	}
-}
-
-// withProgramName replaces "cluster" with the name of this binary wherever text suggests a command
-// to run, as in "see cluster members".
-func (c *cli) withProgramName(text string) string {
-	return c.hintPattern.ReplaceAllString(text, strings.ReplaceAll(c.name, "$", "$$")+" $1")
 }
 
 // isTTY reports whether a stream is a terminal.

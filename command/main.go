@@ -293,8 +293,8 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	if p != nil {
 		text = oneLine(text) // the text may contain a key with line breaks
 	}
-	next = oneLine(c.withProgramName(cmp.Or(next, cmd.CommandPath()+" --help")))
-	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), c.withProgramName(text), cmp.Or(why, reasons[code]), next)
+	next = oneLine(c.rename.Text(cmp.Or(next, cmd.CommandPath()+" --help")))
+	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), c.rename.Text(text), cmp.Or(why, reasons[code]), next)
 	return code
 }
 

@@ -29,10 +29,12 @@ func TestNameOfTheProgram(t *testing.T) {
 	for text, want := range map[string]string{
 		"cluster change plan --remove MEMBER; --drop-pinned gives them up": "shop change plan --remove MEMBER; --drop-pinned gives them up",
 		"see cluster --help":                 "see shop --help",
+		"does not support cluster version 2": "does not support cluster version 2",
+		"run my-cluster status":              "run my-cluster status",
 		"Cluster exists already":             "Cluster exists already",
 		"with a certificate of this cluster": "with a certificate of this cluster",
 	} {
-		if got := c.withProgramName(text); got != want {
+		if got := c.rename.Text(text); got != want {
 			t.Errorf("%q becomes %q", text, got)
 		}
 	}

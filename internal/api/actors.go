@@ -17,9 +17,10 @@ import (
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
 type actorHandlers struct {
-	node  *chainmail.Node
-	types *catalog
-	long  *longRequests
+	node   *chainmail.Node
+	rename Renamer
+	types  *catalog
+	long   *longRequests
 }
 
 // ask serves an HTTP request that calls a method of an actor, and replies with the answer.
@@ -110,7 +111,7 @@ func (h *actorHandlers) explain(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, e)
+	return reply(w, http.StatusOK, renameEach(h.rename, e, func(x *admin.Explanation) *string { return &x.Why }))
 }
 
 // Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.

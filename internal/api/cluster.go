@@ -133,7 +133,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 			out.Waiting = append(out.Waiting, x.String())
 		}
 	}
-	return out
+	return h.opt.Rename.status(out)
 }
 
 // catchUp waits until this member has the leader's current placement. A member that has just
@@ -183,7 +183,7 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 	if status == http.StatusOK && !r.URL.Query().Has("verbose") {
 		text = "ok\n"
 	}
-	fmt.Fprint(w, text)
+	fmt.Fprint(w, h.opt.Rename.Text(text))
 	return nil
 }
 
@@ -196,7 +196,7 @@ func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error 
 }
 
 func (h *clusterHandlers) members(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, h.node.Admin().Members(r.Context()))
+	return reply(w, http.StatusOK, h.opt.Rename.members(h.node.Admin().Members(r.Context())))
 }
 
 func (h *clusterHandlers) placement(w http.ResponseWriter, r *http.Request) error {
@@ -333,6 +333,7 @@ func (h *clusterHandlers) plan(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	p.Checks = renameEach(h.opt.Rename, p.Checks, func(x *admin.PlanCheck) *string { return &x.Why })
 	return reply(w, http.StatusOK, p)
 }
 
@@ -362,7 +363,10 @@ func (h *clusterHandlers) progress(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	id := changeRef(r.PathValue("id"))
-	return respond(w, r, func(ctx context.Context) (any, error) { return h.node.Coordinator().Progress(ctx, id) })
+	return respond(w, r, func(ctx context.Context) (any, error) {
+		p, err := h.node.Coordinator().Progress(ctx, id)
+		return h.opt.Rename.progress(p), err
+	})
 }
 
 // steer pauses, resumes or aborts a change: POST /v1/changes/{id}:pause and so on.

@@ -86,11 +86,13 @@ func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
+	all = h.opt.Rename.overview(all)
 	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: mapSlice(all.Members, exactStatus)}
 	if all.Change != nil {
 		change := exactProgress(*all.Change)
 		out.Change = &change
 	}
 	out.Health = healthOf(out)
+	out.Health.Next = h.opt.Rename.Text(out.Health.Next)
 	return out, err
 }

@@ -52,7 +52,7 @@ type codeInfo struct {
 var codes = map[string]codeInfo{
 	"bad-request":  {http.StatusBadRequest, "Request is not valid", "correct the request"},
 	"not-found":    {http.StatusNotFound, "Key has no value", "cluster actors list TYPE"},
-	"unknown-path": {http.StatusNotFound, "No such path", "cluster version; cluster status"},
+	"unknown-path": {http.StatusNotFound, "No such path", "cluster --version; cluster status"},
 	"no-api": {http.StatusNotFound, "No API at this address",
 		"add the prefix under which the application serves the API to --http-addr, for example HOST:PORT/chainmail"},
 	"unknown-member": {http.StatusNotFound, "No such member", "cluster members"},

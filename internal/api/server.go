@@ -26,6 +26,7 @@ type Options struct {
 	Metrics http.Handler          // serves /metrics; may be nil
 	Leave   func(dropPinned bool) // starts leaving in the background; may be called more than once
 	Version string                // version of the binary
+	Rename  Renamer               // puts the name of the binary into hints
 	Hosts   []string              // accepted Host headers besides loopback names, normalized by HostName
 	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
 	// It is nil without TLS.
@@ -165,11 +166,11 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	coord, types := coordinator.Of(node), newCatalog(node)
 	auth := &authorizer{node: node, opt: opt, types: types}
 	auth.grants.Store(&opt.Grants)
-	long := &longRequests{node: node, coord: coord, auth: auth, closed: make(chan struct{})}
+	long := &longRequests{node: node, coord: coord, auth: auth, rename: opt.Rename, closed: make(chan struct{})}
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
-		actors:  &actorHandlers{node: node, types: types, long: long},
+		actors:  &actorHandlers{node: node, types: types, long: long, rename: opt.Rename},
 		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
 	}
 	s.budget.name = "limits.queued_bytes of this member"
@@ -178,7 +179,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	for _, r := range routes {
 		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			if err := s.serve(r, w, q); err != nil {
-				writeProblem(w, err)
+				writeProblem(w, opt.Rename.problem(err))
 			}
 		})
 		verb, path, _ := strings.Cut(r.pattern, " ")
@@ -189,7 +190,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		}
 	}
 	s.mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
-		writeProblem(w, problem("unknown-path", "%s is not part of this API", requestLine(q)))
+		writeProblem(w, opt.Rename.problem(problem("unknown-path", "%s is not part of this API", requestLine(q))))
 	})
 	return s
 }

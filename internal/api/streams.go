@@ -82,7 +82,7 @@ func (l *longRequests) sendEvents(w http.ResponseWriter, r *http.Request, events
 		return flush(w, text)
 	}
 	sendProblem := func(err error) {
-		text, _ := json.Marshal(problemOf(err)) // a problem can always be encoded
+		text, _ := json.Marshal(l.rename.problem(err)) // a problem can always be encoded
 		send(fmt.Sprintf("event: problem\ndata: %s\n\n", text))
 	}
 	for text, err := range events {
