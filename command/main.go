@@ -64,8 +64,24 @@ const (
 // reasons maps an exit code to the text of the "Why:" line of an error. It is the fallback for
 // errors that carry no problem code from a server.
 var reasons = map[int]string{
-	exitFailed: "failed", exitUsage: "usage", exitNoLeader: "no-leader", exitUnhealthy: "unhealthy", exitConflict: "conflict",
-	exitGaveUp: "gave-up", exitPreflight: "preflight", exitChanges: "changes", exitDetached: "detached",
+	exitFailed:    "the operation was refused or has failed",
+	exitUsage:     "wrong usage or invalid configuration",
+	exitNoLeader:  "the member reaches no leader",
+	exitUnhealthy: "the cluster is reachable, but not healthy",
+	exitConflict:  "the request conflicts with the current state",
+	exitGaveUp:    "the command has stopped waiting",
+	exitPreflight: "a safety check has failed",
+	exitChanges:   "the plan contains changes",
+	exitDetached:  "the command was interrupted",
+}
+
+// reasonOf returns the text of the "Why:" line for an error of the API: its title, and the code
+// by which scripts and the documentation know it.
+func reasonOf(p *api.Problem) string {
+	if p.Title == "" {
+		return p.Code
+	}
+	return fmt.Sprintf("%s (%s)", p.Title, p.Code)
 }
 
 // exitError is an error that carries the process exit code and a hint on what to run next.
@@ -263,10 +279,10 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	case errors.As(err, &x):
 		code, next = x.code, x.next
 		if errors.As(err, &p) {
-			why, next = p.Code, cmp.Or(next, p.Hint)
+			why, next = reasonOf(p), cmp.Or(next, p.Hint)
 		}
 	case errors.As(err, &p):
-		code, why, next = exitCodeOf(p), p.Code, p.Hint
+		code, why, next = exitCodeOf(p), reasonOf(p), p.Hint
 	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
 		code = exitDetached
 	case api.CertificateRefused(err):
