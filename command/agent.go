@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -259,7 +260,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
 	a.cfg.Node.Logger = logging.Slog(a.log)
-	a.cfg.Node.Version = version
+	a.cfg.Node.Version = cmp.Or(a.program.Version, "chainmail-"+Version)
 	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
 	read := a.cfg.Node
 	if a.program.Configure != nil {
@@ -290,7 +291,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
 		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
-	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: version,
+	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: chosen.Version,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node), Rename: a.rename})
 	a.http = a.httpServer(withRoutes(ctx, a.api, routes))
 	a.serving.Go(func() {
@@ -303,7 +304,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		a.log.Warn("tokens are sent without TLS: everybody who can read the traffic can use them", "http", a.cfg.HTTPBind)
 	}
 	a.log.Info("member is running", "member", a.node.ID(), "http", a.cfg.Node.HTTPAddr, "cluster", a.node.Addr(),
-		"store", a.cfg.Node.Store, "program", version)
+		"store", a.cfg.Node.Store, "program", chosen.Version)
 	return nil
 }
 

@@ -19,16 +19,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"chainmail/admin"
 	"chainmail/command/internal/subcommand"
 	"chainmail/internal/api"
 	"chainmail/internal/host"
-	"chainmail/internal/upgrade"
 )
-
-// version is the version that the binary reports, by default the latest release in CHANGELOG.md.
-// An application can set its own: go build -ldflags "-X chainmail/command.version=1.2.3".
-var version = "0.1.0"
 
 // cli holds what all commands share: streams, global flags and the API client's settings. Each
 // command has a constructor, such as statusCmd, that takes the cli.
@@ -93,6 +87,7 @@ func (c *cli) root() *cobra.Command {
 			return usage("unknown --format %s; use table, json or ndjson", c.format)
 		},
 	}
+	root.Flags().Bool("version", false, "print the version") // see expandVersionFlag
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.addrs, "http-addr", []string{"127.0.0.1:8620"}, "addresses of members' HTTP APIs, tried in order")
 	f.StringVar(&c.token, "token", "", "token for the API; other users of this machine cannot see it in CLUSTER_TOKEN")
@@ -323,18 +318,6 @@ func (c *cli) confirm(what, word string) error {
 // original timeout may have expired while the user was answering the prompt.
 func (c *cli) afterConfirm(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), c.timeout)
-}
-
-func versionCmd(c *cli) *cobra.Command {
-	cmd := newCommand("version", cobra.NoArgs, "Print the program's version")
-	cmd.RunE = func(*cobra.Command, []string) error {
-		v := struct {
-			Version  string         `json:"version"`
-			Supports admin.Versions `json:"supports"`
-		}{version, upgrade.Supported()}
-		return c.Print(v, func(w io.Writer) { fmt.Fprintf(w, "%s %s, supports cluster %s\n", c.name, version, v.Supports) })
-	}
-	return cmd
 }
 
 func completionCmd(c *cli) *cobra.Command {

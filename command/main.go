@@ -114,6 +114,9 @@ func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 // startup hooks and subcommands. The functions may be nil. Configure, Setup and OnReady are called
 // only by the subcommand "agent".
 type Program struct {
+	// Version is the application's version, which the subcommands version, status and upgrade status
+	// show. If it is empty, members report that of Chainmail, as in "chainmail-0.1.0".
+	Version string
 	// Types are the actor types of the members, in addition to kv and counter.
 	Types []actor.Registered
 	// Configure may modify the member's configuration before it starts, for example to add dependencies
@@ -175,7 +178,7 @@ func (c *cli) run(ctx context.Context, args []string) int {
 	}
 	improveErrors(root)
 	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {
-		args = negativeLast(longFlags(root, args))
+		args = expandVersionFlag(root, negativeLast(longFlags(root, args)))
 	}
 	root.SetArgs(args)
 	root.SetIn(c.stdin.Reader)

@@ -14,7 +14,7 @@ func TestNameOfTheProgram(t *testing.T) {
 		args, says string
 	}{
 		{"config show nothing", "Next:  shop config example\n"},
-		{"version", "shop " + version + ", "},
+		{"version", "shop (no version), built with Chainmail " + Version},
 		{"tls cert a --dir " + t.TempDir(), "create one with: shop tls ca\n"},
 		{"--help", "\n  shop [command]\n"},
 	} {
@@ -36,6 +36,19 @@ func TestNameOfTheProgram(t *testing.T) {
 	} {
 		if got := c.rename.Text(text); got != want {
 			t.Errorf("%q becomes %q", text, got)
+		}
+	}
+}
+
+func TestVersionIsTheApplications(t *testing.T) {
+	for line, want := range map[string]string{
+		"version":                 "shop 7.1, built with Chainmail " + Version,
+		"--version":               "shop 7.1, built with Chainmail " + Version,
+		"--format json --version": `"version": "7.1"`,
+		"status --version":        "unknown flag",
+	} {
+		if got := runShop(t, Program{Version: "7.1"}, strings.Fields(line)...); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
 }

@@ -2,6 +2,9 @@
 package main
 
 import (
+	"os"
+
+	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
@@ -11,4 +14,9 @@ import (
 	_ "chainmail/store/postgres" // store.backend can be postgres
 )
 
-func main() { command.Main(lock.Type, queue.Type, dict.Type, cron.Type) }
+func main() {
+	os.Exit(command.Run(command.Program{
+		Version: command.Version,
+		Types:   []actor.Registered{lock.Type, queue.Type, dict.Type, cron.Type},
+	}))
+}
