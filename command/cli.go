@@ -108,8 +108,9 @@ func (c *cli) root() *cobra.Command {
 		if i := slices.IndexFunc(root.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == own.Name }); i >= 0 {
 			root.RemoveCommand(root.Commands()[i])
 		}
-		root.AddCommand(own.cobra())
+		root.AddCommand(own.cobra(c.name))
 	}
+	completeHelp(root)
 	return root
 }
 

@@ -144,13 +144,15 @@ type Program struct {
 type Command struct {
 	Name    string
 	Summary string // one line for the help
+	Example string // typical arguments, such as "--rate 20", which "help NAME" shows; may be empty
 	// Run gets the arguments after the name, including all flags. ctx ends at SIGINT or SIGTERM. An
 	// error is printed, and ends the program with the exit code 1, or 130 for context.Canceled.
 	Run func(ctx context.Context, args []string) error
 }
 
-func (own Command) cobra() *cobra.Command {
-	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true,
+func (own Command) cobra(program string) *cobra.Command {
+	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true, GroupID: applicationGroup,
+		Example: "  " + strings.TrimSpace(program+" "+own.Name+" "+own.Example),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()

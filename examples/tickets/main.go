@@ -46,7 +46,7 @@ func main() {
 		},
 		OnReady: openBooks,
 		Commands: []command.Command{
-			{Name: "load", Summary: "Play visitors who hold, buy and return tickets", Run: load},
+			{Name: "load", Summary: "Play visitors who hold, buy and return tickets", Example: "--rate 20 --duration 1m", Run: load},
 			{Name: "audit", Summary: "Check that money and seats add up", Run: audit},
 		},
 	}))
