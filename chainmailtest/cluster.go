@@ -137,10 +137,8 @@ func New(t TB, o Options) *Cluster {
 	}
 	ctx, done := context.WithTimeout(context.Background(), c.timing.waitTimeout)
 	defer done()
-	for _, m := range c.all() {
-		if err := coordinator.Of(m.node).Bootstrap(ctx, voters, true); err != nil {
-			t.Fatalf("chainmailtest: %v", err)
-		}
+	if err := coordinator.Of(c.Node(0)).Bootstrap(ctx, voters, true); err != nil {
+		t.Fatalf("chainmailtest: %v", err)
 	}
 	for i := range len(voters) {
 		c.awaitReady(i)

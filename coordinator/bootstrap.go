@@ -142,6 +142,9 @@ func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
 		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
 	}
 	c.gate.open()
+	// A new cluster has no leader whose heartbeats Raft could wait for. If several voters bootstrap
+	// at the same time, they may split the vote. Raft's election timeout then resolves that.
+	c.campaign()
 	return nil
 }
 

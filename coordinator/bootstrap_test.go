@@ -10,12 +10,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 )
 
 func TestBootstrap(t *testing.T) {
@@ -48,6 +50,28 @@ func TestBootstrap(t *testing.T) {
 			t.Errorf("history of a new cluster: %+v", h)
 		}
 	})
+}
+
+// A new cluster does not wait for Raft's heartbeat timeout, whichever voter bootstraps it.
+func TestFirstElectionIsImmediate(t *testing.T) {
+	for _, size := range []int{1, 3, 5} {
+		for _, first := range names(size) {
+			testenv.VirtualTime(t, func(t *testing.T) {
+				c := newCluster(t)
+				for _, id := range names(size) {
+					c.start(id, production)
+				}
+				m := c.members[first]
+				if err := m.Bootstrap(c.ctx, voters(names(size)...), false); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait() // no virtual time passes
+				if !m.IsLeader() {
+					t.Errorf("%s of %d voters: got %s, want the leader", first, size, m.raft.State())
+				}
+			})
+		}
+	}
 }
 
 // TestBootstrapWhenBound bootstraps a member that knows its cluster and has no Raft log. If it has

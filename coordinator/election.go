@@ -81,11 +81,16 @@ func (c *leader) campaignIfLeaderGone(now time.Time) {
 	}
 	s.tried = now
 	c.log.Info("the leader is gone: this member asks for votes", "member", c.cfg.Self.ID, "peer", s.leader)
+	c.campaign()
+}
+
+// campaign makes this member start an election now, without waiting for Raft's heartbeat timeout.
+func (c *local) campaign() {
 	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}},
 		RespChan: make(chan raft.RPCResponse, 1)}
 	select {
 	case c.rpcs <- rpc:
-	case <-time.After(candidateDelay): // Raft is busy; leave it to the next attempt
+	case <-time.After(candidateDelay): // Raft is busy; its own timeout still starts an election
 	case <-c.ctx.Done():
 	}
 }

@@ -80,10 +80,8 @@ func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Nod
 		voters[n.ID()] = n.Addr()
 		nodes = append(nodes, n)
 	}
-	for _, n := range nodes {
-		if err := coordinator.Of(n).Bootstrap(waitContext(t), voters, true); err != nil {
-			t.Fatal(err)
-		}
+	if err := coordinator.Of(nodes[0]).Bootstrap(waitContext(t), voters, true); err != nil {
+		t.Fatal(err)
 	}
 	ready(t, nodes...)
 	return nodes

@@ -258,10 +258,8 @@ func TestOddRings(t *testing.T) {
 	rings := new(oddRings)
 	members := []*Self{start(t, "m1"), startWith(t, "m2", rings), start(t, "m3")}
 	voters := map[string]string{"m1": members[0].Address, "m2": members[1].Address, "m3": members[2].Address}
-	for _, s := range members {
-		if err := s.Coordinator.Bootstrap(t.Context(), voters, true); err != nil {
-			t.Fatal(err)
-		}
+	if err := members[0].Coordinator.Bootstrap(t.Context(), voters, true); err != nil {
+		t.Fatal(err)
 	}
 	for _, s := range members {
 		if err := s.WaitReady(ctx); err != nil {
