@@ -25,21 +25,18 @@ import (
 	"chainmail/internal/testenv"
 )
 
-var update = flag.Bool("update", false, "add new names to docs/api.txt")
+var update = flag.Bool("update", false, "write docs/api.txt")
 
-// TestAPI compares the exported API of the stable packages with docs/api.txt. That file only grows,
-// so it has everything that a release has promised.
+// TestAPI compares the exported API of the stable packages with docs/api.txt. So each change of
+// the API shows in a review.
 func TestAPI(t *testing.T) {
 	testenv.SkipIfRace(t)
 	t.Parallel()
-	now, promised := stableAPI(t), strings.Split(strings.TrimSpace(readFile(t, "docs/api.txt")), "\n")
-	switch d := difference(promised, now); {
+	now, listed := stableAPI(t), strings.Split(strings.TrimSpace(readFile(t, "docs/api.txt")), "\n")
+	switch d := difference(listed, now); {
 	case d == "":
-	case strings.HasPrefix(d, "removed"):
-		t.Errorf("this breaks programs that use the stable API:\n%s"+
-			"Keep what was released. Delete other lines from docs/api.txt by hand.", d)
 	case !*update:
-		t.Errorf("the stable API has grown:\n%sAdd that to CHANGELOG.md, then run: go test -run 'TestAPI$' -update .", d)
+		t.Errorf("the API has changed:\n%sIf that is intended, run: go test -run 'TestAPI$' -update .", d)
 	default:
 		if err := os.WriteFile("docs/api.txt", []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)

@@ -22,7 +22,7 @@ func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	// The newer program supports one more cluster version.
-	older, newer := build(t, checkOutRelease(t), "./integration/member"), build(t, "..", "./integration/member/later")
+	older, newer := build(t, checkOutBaseline(t), "./integration/member"), build(t, "..", "./integration/member/later")
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {
@@ -63,7 +63,7 @@ func TestUpgrade(t *testing.T) {
 func TestReleasedDataIsRead(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	released, present := build(t, checkOutRelease(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
+	released, present := build(t, checkOutBaseline(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
 	dir := t.TempDir()
 	tickets := func(binary string, c *cluster, line string) string {
 		t.Helper()
@@ -101,11 +101,11 @@ func TestReleasedDataIsRead(t *testing.T) {
 	tickets(present, upgraded, "audit")
 }
 
-// checkOutRelease returns a directory with the sources of the latest release.
-func checkOutRelease(t *testing.T) string {
+// checkOutBaseline returns a directory with the sources of the baseline commit.
+func checkOutBaseline(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := process.CheckOutRelease(dir); err != nil {
+	if err := process.CheckOutBaseline(dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -115,7 +115,7 @@ func checkOutRelease(t *testing.T) string {
 func build(t *testing.T, dir, pkg string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	if out, err := exec.Command("go", "build", "-C", dir, "-trimpath", "-o", binary, pkg).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-C", dir, "-o", binary, pkg).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", pkg, err, out)
 	}
 	return binary

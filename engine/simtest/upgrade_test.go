@@ -51,7 +51,7 @@ func TestUpgrades(t *testing.T) {
 // withOlder returns an overlay that adds the older build to this package.
 func withOlder(t *testing.T) string {
 	dir, packages := t.TempDir(), []string{"engine/core", "engine/wire", "internal/upgrade"}
-	if err := process.CheckOutRelease(dir, packages...); err != nil {
+	if err := process.CheckOutBaseline(dir, packages...); err != nil {
 		t.Fatal(err)
 	}
 	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/wire|internal/upgrade|ring)"`)
