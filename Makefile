@@ -12,10 +12,17 @@ RANDOM_START := $(shell date +%s)000
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
+# All targets use these build flags, and so do the go commands that tests start. So each package is
+# compiled once. Debug information and Pebble's C version of zstd would slow down each build and
+# link. To use a debugger, run go directly.
+export CGO_ENABLED = 0
+export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(shell $(GO) env GOFLAGS)
+
 # TIER has the flags of go test that select a tier; see internal/testenv. The gate has none.
 TIER = -short
 # Many tests wait for timeouts, so more of them run at once than there are processors.
-GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
+GOTEST = $(GO) test $(RUN_FLAGS) -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel $(TESTS_AT_ONCE)
+RUN_FLAGS = -count=1
 TIMEOUT = 30m
 PACKAGES_AT_ONCE = 4
 TESTS_AT_ONCE = 4
@@ -24,11 +31,11 @@ export CHAINMAIL_SEED ?= 1
 export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages start first, so that none of them runs alone at the end.
-SLOWEST := ./integration/... ./chainmailtest ./engine/simtest
+SLOWEST := ./integration/whole ./integration/inprocess ./chainmailtest ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
 # The tests of these packages run the goroutines of members and clients.
-CONCURRENT := ./actor ./workflow ./coordinator ./client ./engine ./engine/store/... ./transport ./internal/api \
+CONCURRENT := ./actor ./coordinator ./client ./engine ./engine/store/... ./transport \
 	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
@@ -37,28 +44,39 @@ help: ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/'
 
 build: ## build bin/cluster
-	$(GO) build -trimpath -o $(BIN) ./cmd/cluster
+	@echo "Building $(BIN). The first build takes a minute or two."
+	@$(GO) list -deps ./cmd/cluster >/dev/null 2>&1 || true # downloads quietly; the build reports errors
+	$(GO) build -o $(BIN) ./cmd/cluster
 
 demo: build ## members join, leave and die under load, while workflows run; ends with a verdict
 	$(BIN) demo
 
-# The four tiers.
+# The tiers.
 
-# Tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
-check test ci: export GOGC = 300
+# The compiler, tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
+build check test ci integration: export GOGC = 300
+# These two reuse the results of unchanged packages.
+check test: RUN_FLAGS =
 
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
 	$(GOTEST) -short $(PURE) ./engine/simtest
 
 test: ## before each commit: all packages, and one cluster of real processes
-	$(GOTEST) $(TIER) $(SLOWEST) ./...
+	$(GOTEST) $(TIER) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
+	$(GOTEST) $(TIER) -count=1 ./integration # go test cannot tell whether the binary has changed
 	cd bench && $(GOTEST) $(TIER) ./...
 	cd tracing && $(GOTEST) $(TIER) ./...
 
+ci: TIMED = RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
 	$(MAKE) lint
-	$(MAKE) test TIER=
-	$(MAKE) race
+	@mkdir -p bin && rm -f bin/cpu.log
+	$(MAKE) test TIER= $(TIMED)
+	$(MAKE) race $(TIMED)
+	@printf 'user\tsystem\telapsed\tseconds of the slowest packages\n' && sort -rn bin/cpu.log | sed -n 1,20p
+
+integration: ## clusters of real processes that change and fail under load; names each scenario
+	@.ci/scenarios $(GOTEST) -tags integration ./integration
 
 nightly: ## everything else: other programs, random seeds, fuzzing, planted bugs; STEPS and SEED repeat a part
 	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) MAKE="$(MAKE)" .ci/nightly $(STEPS)
@@ -80,6 +98,9 @@ vulnerabilities: ## govulncheck, where its database can be reached
 	GO="$(GO)" .ci/vulnerabilities $(GOVULNCHECK)
 
 race race-all: export GORACE = suppressions=$(CURDIR)/.ci/races
+# The race detector needs cgo, and compiles everything again in any case.
+race race-all: export CGO_ENABLED = 1
+race race-all: export GOFLAGS := -tags=pebblegozstd $(GOFLAGS)
 race: ## the short tests of the concurrent packages, with the race detector
 	$(GOTEST) -race -short $(CONCURRENT)
 
@@ -88,15 +109,15 @@ race-all: ## the gate's tests with the race detector, without real processes and
 	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model -e /tickets)) ./integration/inprocess
 	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
 
-packages integration: TIER = -tags nightly
+packages integration-all: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
-integration: TIMEOUT = 55m
+integration-all: TIMEOUT = 55m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
 	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core) ./integration/inprocess
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 	cd bench && $(GOTEST) $(TIER) ./...
 
-integration: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
+integration-all: ## all tests of the production binary; some are skipped without root or without .ci/install nightly
 	$(GOTEST) $(TIER) ./integration
 
 hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
@@ -154,7 +175,7 @@ soak: simtest wholetest ## hours: whole members, the simulator and the search fo
 	$(GO) test -tags soak -count=1 -timeout 0 ./engine/simtest -upgrades 500
 	$(MAKE) packages TIER='-tags soak' TIMEOUT=0
 	$(MAKE) race-all TIER='-tags soak' TIMEOUT=0
-	$(MAKE) integration TIER='-tags soak -count=3' TIMEOUT=0
+	$(MAKE) integration-all TIER='-tags soak -count=3' TIMEOUT=0
 
 bench: ## numbers, each beside something measured in the same run
 	$(GO) test -tags nightly -run '^$$' -bench . -benchtime 1s ./ring ./engine/... ./transport ./integration/inprocess
@@ -171,5 +192,5 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
 	gofmt -w . # the imports may have another order now
 
-.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration hundred \
-	simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module
+.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
+	hundred simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module

@@ -240,7 +240,7 @@ func TestGuaranteesAreTestedInTheGate(t *testing.T) {
 		}
 	}
 	text += readFile(t, "docs/interactions.md")
-	nightly := regexp.MustCompile(`testenv\.(SkipUnlessNightly|Program)|pgtest\.`)
+	nightly := regexp.MustCompile(`testenv\.(SkipUnless|Program)|pgtest\.`)
 	for _, test := range testReference.FindAllStringSubmatch(text, -1) {
 		_, body, found := strings.Cut(testsIn(t, test[1]), "\nfunc "+test[2]+"(")
 		body, _, _ = strings.Cut(body, "t.Run(") // single cases may be nightly

@@ -38,7 +38,7 @@ func TestExamples(t *testing.T) {
 		t.Fatalf("no examples: %v", err)
 	}
 	bin := t.TempDir()
-	args := []string{"build", "-ldflags", "-s -w", "-o", bin + string(filepath.Separator)}
+	args := []string{"build", "-o", bin + string(filepath.Separator)}
 	for _, m := range mains {
 		args = append(args, "./"+filepath.Dir(m))
 	}

@@ -73,7 +73,8 @@ func TestGoGet(t *testing.T) {
 		}
 	})
 	out := sh(app, "go mod init app && go get "+published.String()+" "+strings.Join(neighbours, " ")+" && go run .",
-		"GOPROXY=file://"+proxy+","+strings.TrimSpace(sh(app, "go env GOPROXY")), "GONOSUMDB="+published.Path, "GOFLAGS=-modcacherw")
+		"GOPROXY=file://"+proxy+","+strings.TrimSpace(sh(app, "go env GOPROXY")), "GONOSUMDB="+published.Path,
+		"GOFLAGS=-modcacherw "+os.Getenv("GOFLAGS"))
 	if !strings.HasSuffix(out, "10 <nil>\n") {
 		t.Errorf("it printed\n%s", out)
 	}

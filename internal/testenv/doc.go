@@ -1,13 +1,14 @@
 // Package testenv decides which tests run, and how large they are. CONTRIBUTING.md describes the
 // tiers. A tier also runs the tests of the faster tiers. A test names its tier in its first line:
 //
-//	tier     command       go test flags  first line of a test
-//	short    make test     -short         nothing
-//	gate     .ci/run       none           SkipIfShort
-//	nightly  make nightly  -tags nightly  SkipUnlessNightly
-//	soak     make soak     -tags soak     nothing; tests read Soak to choose their size
+//	tier         command           go test flags      first line of a test
+//	short        make test         -short             nothing
+//	gate         .ci/run           none               SkipIfShort
+//	integration  make integration  -tags integration  SkipUnlessIntegration
+//	nightly      make nightly      -tags nightly      SkipUnlessNightly
+//	soak         make soak         -tags soak         nothing; tests read Soak to choose their size
 //
-// The result of the short tier and of the gate must not depend on luck or on the speed of the
+// The result of the first three tiers must not depend on luck or on the speed of the
 // machine. So their seeds are fixed (see [Seed]), they do not assert elapsed real time (see
 // [CheckRealTime]), and they need no program besides Go (see [Program]). The Makefile passes
 // the same seed to property tests, as RAPID_SEED.

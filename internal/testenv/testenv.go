@@ -21,6 +21,15 @@ func SkipIfShort(t testing.TB) {
 	}
 }
 
+// SkipUnlessIntegration skips a test of package integration in make test and in the merge gate.
+// make integration runs it, so it must need neither root nor another program.
+func SkipUnlessIntegration(t testing.TB) {
+	t.Helper()
+	if !Integration {
+		t.Skip("needs -tags integration")
+	}
+}
+
 // SkipUnlessNightly skips a test except in nightly and soak runs. Use it if the test is too slow
 // for the merge gate, needs root, or measures real time.
 func SkipUnlessNightly(t testing.TB) {

@@ -1,6 +1,6 @@
-//go:build !nightly && !soak
+//go:build !integration && !nightly && !soak
 
 package testenv
 
-// Nightly and Soak report whether the build tags select these tiers. Soak implies Nightly.
-const Nightly, Soak = false, false
+// These report whether the build tags select a tier. Each implies those before it.
+const Integration, Nightly, Soak = false, false, false

@@ -2,5 +2,5 @@
 
 package testenv
 
-// Nightly and Soak report whether the build tags select these tiers. Soak implies Nightly.
-const Nightly, Soak = true, true
+// These report whether the build tags select a tier. Each implies those before it.
+const Integration, Nightly, Soak = true, true, true
