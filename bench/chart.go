@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// chartFile is the chart that README.md shows.
+// chartFile is the chart that docs/comparison.md shows.
 var chartFile = filepath.Join("..", "docs", "benchmarks.svg")
 
 // chartRows are the rows that compare a rate with that of another program, and their labels.

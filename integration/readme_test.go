@@ -21,7 +21,7 @@ const maxCommands = 14
 // The commands of the section oneMachine form a cluster of three with mutual TLS. They run as written,
 // except that they use other loopback addresses.
 func TestClusterOnOneMachine(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	commands := code(t, "../docs/operations.md", oneMachine, "sh")
 	if n := strings.Count(commands, "\n"); n > maxCommands {
@@ -184,7 +184,7 @@ func tenPorts(t *testing.T) string {
 
 // blockTests names the tests that run or compile the code blocks of each document.
 var blockTests = map[string][]func(*testing.T){
-	"README.md":          {TestReadmeActor, TestSnippets, TestReadmeCommands, TestGoGet, TestDemo},
+	"README.md":          {TestReadmeActor, TestSnippets, TestReadmeCluster, TestReadmeImport, TestGoGet, TestDemo},
 	"CONTRIBUTING.md":    {TestSeedsCanBeRepeated},
 	"deploy/README.md":   {TestInstall}, // and TestKubernetes, on Linux
 	"docs/actors.md":     {TestFirstCluster, TestSnippets},
@@ -219,28 +219,33 @@ func TestEveryBlockIsTested(t *testing.T) {
 	}
 }
 
-// The README's commands change the members. Its way to import the module is that of the tutorial,
-// which TestFirstCluster runs.
-func TestReadmeCommands(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+// The README's lines form a cluster and replace a member. They run as written, except that they use
+// other ports and the binary that is already built.
+func TestReadmeCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
-	line := strings.TrimSpace(code(t, "../README.md", "Use it", "sh"))
+	stop := submatches("`(kill [^`]+)`", readFile(t, "../README.md"))[0]
+	script := "cp \"$EXAMPLE\" .\nmake() { :; }\n" + code(t, "../README.md", "Bootstrap a cluster", "sh") +
+		"echo\ncluster status --wait-ready\nwait $(cat $dir/n3.pid)\n" + stop + "\nwait\ntrap - EXIT\n"
+	example, err := filepath.Abs("../config.hcl.example")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	ports := tenPorts(t)
+	out, err := shell(t, dir, strings.ReplaceAll(script, "862", ports),
+		"CLUSTER_HTTP_ADDR=127.0.0.1:"+ports+"0", "TMPDIR="+dir, "EXAMPLE="+example)
+	if err != nil || !shows(out, "hello\nring n1 n2 n4") {
+		logs, _ := exec.Command("sh", "-c", "tail -n 20 "+dir+"/*/*.log").CombinedOutput()
+		t.Fatalf("%v\n%s\n%s", err, out, logs)
+	}
+}
+
+// The README's way to import the module is that of the tutorial, which TestFirstCluster runs.
+func TestReadmeImport(t *testing.T) {
+	line := strings.TrimSpace(code(t, "../README.md", "An actor", "sh"))
 	if !strings.Contains(code(t, "../docs/actors.md", firstCluster, "sh"), line) {
 		t.Errorf("the tutorial lacks the command %q", line)
-	}
-	script := code(t, "../docs/operations.md", oneMachine, "sh") + `
-for m in d:4 e:5; do
-  cluster tls cert ${m%:*} --host 127.0.0.${m#*:} --config $m.hcl
-  echo 'server { retry_join = ["127.0.0.2:8621"] }' >>$m.hcl
-  cluster agent --config $m.hcl 2>$m.log &
-  cluster status --wait-ready --http-addr 127.0.0.${m#*:}:8620
-done
-cluster() { command cluster "$@" $([ "$2" != apply ] || echo --yes); } # there is no terminal to confirm on
-` + code(t, "../README.md", "Change the members", "sh") + "cluster status --wait-ready\n"
-	network := loopback(t)
-	out, err := shell(t, t.TempDir(), strings.ReplaceAll(script, "127.0.0.", network), "CLUSTER_HTTP_ADDR="+network+"2:8620")
-	if err != nil || !shows(out, "ring b c d e") {
-		t.Fatalf("%v\n%s", err, out)
 	}
 }
 
