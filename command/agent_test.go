@@ -444,3 +444,52 @@ func TestAPIKeepsItsCertificate(t *testing.T) {
 		t.Errorf("the API of member a shows the certificate of %s", id)
 	}
 }
+
+// On SIGHUP a member reloads the log level and the transfer limits, unless they are invalid.
+func TestTransferLimitsAreReadAgain(t *testing.T) {
+	dir := t.TempDir()
+	addr, log := agentIn(t, dir, "")
+	if code, out := ask(t, "status", "--wait-ready", "--timeout", "1m", "--http-addr", addr); code != exitOK {
+		t.Fatal(out)
+	}
+	for _, x := range []struct{ rate, logged string }{{"7MiB", "log_level=debug"}, {"fast", "configuration is not taken"}} {
+		text := fmt.Sprintf("log_level = \"debug\"\ntransfer {\n  rate_limit = %q\n}\n", x.rate)
+		if err := os.WriteFile(filepath.Join(dir, "more.hcl"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
+			t.Fatal(err)
+		}
+		log.wait(t, x.logged)
+		if _, out := ask(t, "limits", "--http-addr", addr); !strings.Contains(out, "7MiB") {
+			t.Errorf("after rate_limit = %q: got %q, want 7MiB", x.rate, out)
+		}
+	}
+}
+
+// Commands send the token of --token or CLUSTER_TOKEN. A read token cannot change anything.
+func TestTokensLimitCommands(t *testing.T) {
+	reader := strings.Repeat("r", 32)
+	operator := strings.Repeat("o", 32)
+	file := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(file, []byte("read "+reader+"\noperate "+operator), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	addr, _ := agentOf(t, fmt.Sprintf("acl {\n  token_file = %q\n}", file))
+	for _, x := range []struct {
+		token, command string
+		code           int
+		want           string
+	}{
+		{"", "members", exitFailed, "unauthorized"},
+		{reader, "status --wait-ready", exitOK, "leader"},
+		{reader, "limits --rate 1MiB", exitFailed, "forbidden"},
+		{reader, "limits --rate 1MiB --token " + operator, exitOK, "1MiB"},
+	} {
+		t.Setenv("CLUSTER_TOKEN", x.token)
+		code, out := ask(t, strings.Fields(x.command+" --timeout 1m --http-addr "+addr)...)
+		if code != x.code || !strings.Contains(out, x.want) {
+			t.Errorf("%s with CLUSTER_TOKEN=%s: got %d %q, want %d %q", x.command, x.token, code, out, x.code, x.want)
+		}
+	}
+}

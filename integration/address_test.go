@@ -22,7 +22,7 @@ func (c *cluster) killAndMove(m *process.Member) {
 // Each voter in turn comes back with its disk at a new address. The others find it there, and it
 // keeps its vote.
 func TestOneAddressAtATime(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(5)
@@ -43,7 +43,7 @@ func TestOneAddressAtATime(t *testing.T) {
 // Every member knows only a DNS name for one of them. Two of them elect a leader, and the third one
 // finds it later.
 func TestAllAddressesAtOnce(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	// Names need certificates.
 	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble, Extra: "tls {\n  mode = \"insecure\"\n}\n"})

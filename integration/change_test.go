@@ -45,23 +45,6 @@ func (c *cluster) withoutErrors(f func()) {
 	c.verifyLoad(false)
 }
 
-func TestGrowAndShrink(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := startCluster(t, 1, process.Settings{})
-	c.importRows(1000)
-	c.startLoad()
-	joined := c.join(2)
-	first := c.members[0]
-	c.withoutErrors(func() {
-		c.must(c.apply(admin.ChangeRequest{Add: ids(joined)}))
-		c.awaitReady(joined...)
-		c.awaitLoad(300)
-		c.must(c.apply(admin.ChangeRequest{Remove: []string{first.ID, joined[1].ID}}))
-		c.awaitExit(first, joined[1])
-	})
-}
-
 // TestTripleAndReplaceAll adds 12 members to 6 in one change, and then removes all but 6 of the new ones.
 func TestTripleAndReplaceAll(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
@@ -103,8 +86,9 @@ func TestReplaceOne(t *testing.T) {
 	})
 }
 
-func TestFiveJoinAtOnce(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+// One change adds five members. Another one removes all but one of them, and the founder.
+func TestFiveJoinAndFiveLeave(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 1, process.Settings{})
 	c.importRows(500)
@@ -113,6 +97,10 @@ func TestFiveJoinAtOnce(t *testing.T) {
 	c.withoutErrors(func() {
 		c.must(c.apply(admin.ChangeRequest{Add: ids(five)}))
 		c.awaitReady(five...)
+		c.awaitLoad(300)
+		leaving := c.members[:5]
+		c.must(c.apply(admin.ChangeRequest{Remove: ids(leaving)}))
+		c.awaitExit(leaving...)
 	})
 }
 
@@ -138,7 +126,7 @@ func TestLeaveOnSIGTERM(t *testing.T) {
 }
 
 func TestLastMemberCannotLeave(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 1, process.Settings{})
 	var p *api.Problem
@@ -150,7 +138,7 @@ func TestLastMemberCannotLeave(t *testing.T) {
 }
 
 func TestAbortInCopy(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(manyRows)
@@ -218,7 +206,7 @@ func httpAddrs(ms []*process.Member) (out []string) {
 }
 
 func TestAbortWhileJoinerHangs(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(500)
@@ -240,7 +228,7 @@ func TestAbortWhileJoinerHangs(t *testing.T) {
 }
 
 func TestRetargetWhenJoinerDies(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(500)
@@ -262,7 +250,7 @@ func TestRetargetWhenJoinerDies(t *testing.T) {
 }
 
 func TestPauseAndResume(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(manyRows)
@@ -332,7 +320,7 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 // A removed member can start again with its old data. It joins by itself and gets its place on the
 // ring back.
 func TestRemovedMemberComesBack(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 4, process.Settings{Store: "pebble"})
 	c.importRows(300)
@@ -439,7 +427,7 @@ func TestRestartWithDefaults(t *testing.T) {
 // the others no longer send it anything. Either they refuse it, or it is still in time to leave
 // normally.
 func TestRemovedWhileStopped(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 4, process.Settings{})
 	c.importRows(300)

@@ -24,7 +24,7 @@ import (
 // are restarted one after the other, and all are replaced by new ones. It may see an unknown outcome
 // when a member is killed. No call fails in the planned events, and nothing is lost or doubled.
 func TestClientOutlivesMembers(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startActorCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
 	seeds := []string{c.members[0].Cluster, c.members[1].Cluster, c.members[2].Cluster}

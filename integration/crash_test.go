@@ -188,7 +188,7 @@ func (c *actorCluster) rawPost(key, id string, m types.Mail) int {
 // there, a repeated request is deduplicated, a reminder fires, and a Run function continues. With a
 // store in memory, everything starts empty.
 func TestPowerCycleOfOwnTypes(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	for _, store := range []string{chainmail.StorePebble, chainmail.StoreMemory} {
 		t.Run(store, func(t *testing.T) {

@@ -8,20 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"chainmail"
 	"chainmail/internal/process"
-	"chainmail/internal/testenv"
 )
 
-// The Raft log of a member is damaged while the member is down. The member does not start, and its
-// error says what to do. With an empty directory it joins again.
-func TestDamagedLog(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePebble})
-	want := c.writeKeys(10)
-	m := c.members[2]
-	c.must(m.Kill())
+// checkDamagedLogIsRefused damages the Raft log of a stopped member. The member must not start,
+// and its error must say what to do.
+func checkDamagedLogIsRefused(t *testing.T, c *cluster, m *process.Member) {
 	path := filepath.Join(m.Data(), "raft", "raft.db")
 	raw, err := os.ReadFile(path)
 	c.must(err)
@@ -34,9 +26,4 @@ func TestDamagedLog(t *testing.T) {
 		!strings.Contains(err.Error(), "leave the other files") || strings.Contains(err.Error(), "goroutine") {
 		t.Errorf("with a damaged log it ends with %v", err)
 	}
-	c.must(os.Rename(m.Data(), m.Data()+".damaged"))
-	c.must(m.Start())
-	c.client.SetEndpoints(c.endpoints())
-	c.awaitReady(c.members...)
-	c.checkKeys(want)
 }

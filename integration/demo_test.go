@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -82,7 +83,7 @@ func TestDemo(t *testing.T) {
 
 // The demo accepts any CSV, more members, and a store in memory.
 func TestDemoWithOtherInput(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	var csv strings.Builder
 	csv.WriteString("name,note\n")
@@ -107,8 +108,11 @@ func TestDemoWithOtherInput(t *testing.T) {
 
 // The demo leaves no process behind when it is interrupted or killed.
 func TestDemoLeavesNoProcess(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("needs /proc")
+	}
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
 		cmd := exec.Command(binary, "demo", "--duration", "60s")
 		dir := t.TempDir()

@@ -22,42 +22,37 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// Each member in turn is killed and comes back. With a store in memory it fills again. With a store
-// on disk or in a database it still has its data.
-func TestRestartEachInTurn(t *testing.T) {
-	testenv.SkipIfShort(t)
+// Each member in turn is killed, and comes back with the data that it has in a database.
+// chainmailtest.TestKillAndRestart covers the other stores.
+func TestRestartEachWithDatabase(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble, chainmail.StorePostgres} {
-		t.Run(store, func(t *testing.T) {
-			set := process.Settings{Store: store}
-			if store == chainmail.StorePostgres {
-				set.DSN = pgtest.Start(t).DSN()
-			}
-			c := startCluster(t, 3, set)
-			c.importRows(500)
-			c.startLoad()
-			for _, m := range c.members {
-				c.must(m.Kill())
-				c.awaitLoad(300)
-				c.must(m.Start())
-				c.awaitReady(c.members...)
-				c.awaitLoad(200)
-			}
-			c.verifyLoad(true)
-		})
+	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePostgres, DSN: pgtest.Start(t).DSN()})
+	c.importRows(500)
+	c.startLoad()
+	for _, m := range c.members {
+		c.must(m.Kill())
+		c.awaitLoad(300)
+		c.must(m.Start())
+		c.awaitReady(c.members...)
+		c.awaitLoad(200)
 	}
+	c.verifyLoad(true)
 }
 
 // Each member in turn, all of them voters, loses its whole disk and comes back under its ID. The
 // leader demotes it before it takes part in Raft again, and promotes it when it has caught up.
 func TestWipeEachInTurn(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{Store: "pebble"})
 	c.importRows(500)
 	c.startLoad()
 	for _, m := range c.members {
 		c.must(m.Kill())
+		if m == c.members[0] {
+			checkDamagedLogIsRefused(t, c, m)
+		}
 		c.wipe(m)
 		c.awaitLoad(300)
 		c.must(m.Start())
@@ -152,7 +147,7 @@ func TestDatabaseDies(t *testing.T) {
 // The leader is killed while a change is in the copy stage, once with a joiner that works and once
 // with a joiner that hangs. The change completes without that leader.
 func TestLeaderKilledDuringAChange(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	for _, hangs := range []bool{false, true} {
 		t.Run(fmt.Sprintf("joiner hangs %t", hangs), func(t *testing.T) {
@@ -195,7 +190,7 @@ func (c *cluster) endpointsBut(m *process.Member) (out []string) {
 
 // The only voter is suspended. Keys that it does not own are read and written as before.
 func TestWithoutVoters(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 1, process.Settings{Extra: "membership {\n  down_after = \"1500ms\"\n  max_voters = 1\n}\n"})
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3))}))

@@ -12,7 +12,7 @@ import (
 // follows as soon as status --wait-ready succeeds at the one before. By then all members agree that
 // it owns its keys. No key is lost. A dead member that holds nothing does not hold up the restarts.
 func TestRestartGate(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	want := c.writeKeys(30)

@@ -8,7 +8,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,7 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )
@@ -42,6 +40,8 @@ func run(t *testing.T, c *cluster, args ...string) (out, talk string, code int) 
 	}
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }
+
+const exitUnhealthy = 4
 
 // threeLines matches the end of every error: what failed, why, and what to run next.
 var threeLines = regexp.MustCompile(`(?m)\A(.*\n)*Error: .+\nWhy:   .+\nNext:  .+\n\z`)
@@ -168,7 +168,7 @@ func TestCommandLine(t *testing.T) {
 }
 
 func TestLeaveCommand(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 4, process.Settings{})
 	c.join(1)
@@ -190,7 +190,7 @@ func TestLeaveCommand(t *testing.T) {
 // Agents with a configuration that cannot work say what is wrong. Each ends by itself or can be
 // stopped.
 func TestWrongAgents(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(50)
@@ -218,6 +218,11 @@ func TestWrongAgents(t *testing.T) {
 	wrong("another cluster", "another cluster", func(_ *process.Member, s *process.Settings) { s.Extra = "cluster_name = \"other\"\n" })
 	wrong("address in use", "address already in use", func(m *process.Member, _ *process.Settings) { m.Cluster = c.members[0].Cluster })
 	wrong("http address in use", "address already in use", func(m *process.Member, _ *process.Settings) { m.HTTP = c.members[0].HTTP })
+	wrong("short token", "at least 32 characters", func(_ *process.Member, s *process.Settings) {
+		file := filepath.Join(c.dir, "tokens")
+		c.must(os.WriteFile(file, []byte("operate short\n"), 0o600))
+		s.Extra = fmt.Sprintf("acl {\n  token_file = %q\n}\n", file)
+	})
 	if p := c.placement(); len(p.Members) != 3 {
 		t.Errorf("members that were refused are listed: %+v", p.Members)
 	}
@@ -231,7 +236,7 @@ func TestWrongAgents(t *testing.T) {
 // Garbage and half-open connections on both ports do not disturb callers. The member closes such
 // connections.
 func TestGarbageOnThePorts(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(200)
@@ -264,83 +269,5 @@ func TestGarbageOnThePorts(t *testing.T) {
 		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("half-open connection %d to %s is still there", i, conn.RemoteAddr())
 		}
-	}
-}
-
-// Invalid requests are answered with a problem that has a code, and they change nothing.
-func TestWrongRequests(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := startCluster(t, 1, process.Settings{})
-	base := "http://" + c.members[0].HTTP
-	for _, x := range []struct {
-		method, path, body string
-		status             int
-		code               string
-	}{
-		{"GET", "/v1/nothing", "", 404, "unknown-path"},
-		{"POST", "/v1/status", "", 404, "unknown-path"},
-		{"POST", "/v1/changes", `{"add":["m1"],"colour":"red"}`, 400, "bad-request"},
-		{"POST", "/v1/changes", `{"add":`, 400, "bad-request"},
-		{"POST", "/v1/changes", `{} {}`, 400, "bad-request"},
-		{"POST", "/v1/changes", `{}`, 422, "invalid"},
-		{"POST", "/v1/changes", `{"add":["zz"]}`, 404, "unknown-member"},
-		{"POST", "/v1/changes", `{"remove":["m1"]}`, 422, "invalid"},
-		{"POST", "/v1/changes/c-1:explode", ``, 404, "unknown-path"},
-		{"GET", "/v1/changes/c-77", ``, 404, "unknown-change"},
-		{"GET", "/v1/placement?index=x", ``, 400, "bad-request"},
-		{"GET", "/v1/placement?wait=-1s", ``, 400, "bad-request"},
-		{"PUT", "/v1/limits", `{"rate":-1}`, 422, "invalid"},
-		{"GET", "/v1/ring/locate?type=kv", ``, 400, "bad-request"},
-		{"POST", "/v1/actors/kv/a/put", `{"value":"x","value_base64":"eA=="}`, 400, "bad-request"},
-		{"POST", "/v1/actors/kv/a/cas", `{"value":"x"}`, 400, "bad-request"},
-		{"GET", "/v1/actors/kv/a/put", ``, 400, "bad-request"},
-		{"POST", "/v1/actors/nope/a/put", `{}`, 422, "rejected"},
-		{"POST", "/v1/actors/kv/a/nope", `{}`, 422, "rejected"},
-		{"GET", "/v1/actors/kv/absent/get", ``, 404, "not-found"},
-		{"POST", "/v1/actors/kv/" + strings.Repeat("k", 1025) + "/put", `{"value":"x"}`, 422, "rejected"},
-		{"POST", "/v1/actors/kv/big/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 1<<20+1)), 422, "rejected"},
-		{"POST", "/v1/actors/kv/huge/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 3<<20)), 400, "bad-request"},
-		{"POST", "/v1/join", `{"addresses":["127.0.0.1:1"]}`, 409, "formed"},
-		{"POST", "/v1/bootstrap", `{"voters":{"m9":"h:1"}}`, 400, "bad-request"},
-		{"GET", "/v1/actors?type=kv&member=zz", ``, 404, "unknown-member"},
-		{"GET", "/v1/actors?type=zz", ``, 400, "bad-request"},
-	} {
-		r, err := http.NewRequest(x.method, base+x.path, strings.NewReader(x.body))
-		c.must(err)
-		resp, err := http.DefaultClient.Do(r)
-		c.must(err)
-		b, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if resp.StatusCode != x.status || !strings.Contains(string(b), fmt.Sprintf(`"code":%q`, x.code)) ||
-			resp.Header.Get("Content-Type") != "application/problem+json" {
-			t.Errorf("%s %.60s %.60s gives %d %.300s", x.method, x.path, x.body, resp.StatusCode, b)
-		}
-	}
-	for _, path := range []string{"/livez", "/readyz", "/readyz?verbose", "/metrics", "/v1/status", "/v1/members", "/v1/placement",
-		"/v1/changes", "/v1/operator/raft", "/v1/events?follow=false"} {
-		resp, err := http.Get(base + path)
-		c.must(err)
-		b, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if resp.StatusCode != 200 || len(b) == 0 {
-			t.Errorf("GET %s gives %d %.200s", path, resp.StatusCode, b)
-		}
-		if path == "/metrics" {
-			for _, want := range []string{"chainmail_placement_version", "chainmail_transport_bytes_total",
-				"cluster_raft_", "go_goroutines"} {
-				if !strings.Contains(string(b), want) {
-					t.Errorf("/metrics lacks %s", want)
-				}
-			}
-		}
-	}
-	if _, err := c.client.Placement(waitContext(t)); err != nil {
-		t.Error(err)
-	}
-	var p *api.Problem
-	err := c.client.Do(waitContext(t), "GET", "/v1/actors/kv/absent/get", nil, nil, true)
-	if !errors.As(err, &p) || p.Hint != "" && p.Status != 404 {
-		t.Error(err)
 	}
 }

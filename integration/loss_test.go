@@ -161,7 +161,7 @@ func TestDeclareLost(t *testing.T) {
 // Two of five members are down, and an operator declares their copies lost. One comes back with its
 // disk, but its old copies do not count. The other is removed.
 func TestDeclareLostAndRemove(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(60)

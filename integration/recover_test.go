@@ -32,7 +32,7 @@ func (c *cluster) replicasAmong(key string, ms []*process.Member) (n int) {
 // while a caller writes. The third one comes back with its old Raft log and is refused. Without
 // that log it joins, and its copies count.
 func TestRecover(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	c := startCluster(t, 5, process.Settings{Store: chainmail.StorePebble})
 	want := c.writeKeys(20)

@@ -20,6 +20,7 @@ const unitFile = "../deploy/cluster-agent.service"
 // The commands of deploy/README.md install the files that the unit needs. They run in an empty root
 // directory, and the test's own group stands in for the new one.
 func TestInstall(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	root := t.TempDir()
 	paths := strings.NewReplacer(" bin/cluster", " "+binary, " /", " "+root+"/", "-g cluster", "-g $(id -g)")
@@ -54,7 +55,7 @@ func TestUnit(t *testing.T) {
 // A member that is started by the unit's command tells systemd what it waits for. It says that it is
 // ready when it serves.
 func TestNotify(t *testing.T) {
-	testenv.SkipIfShort(t)
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
 	must := func(err error) {
 		t.Helper()

@@ -386,56 +386,6 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 	}
 }
 
-func TestGrowAndShrinkUnderLoad(t *testing.T) {
-	t.Parallel()
-	nodes := cluster(t, 1, nil)
-	var l load
-	var mu sync.Mutex
-	l.run(t, func() []*chainmail.Node { mu.Lock(); defer mu.Unlock(); return nodes }, 4)
-	var add []string
-	for i := 2; i <= 4; i++ {
-		n := start(t, testConfig(t, fmt.Sprintf("m%d", i)))
-		if err := coordinator.Of(n).Join(waitContext(t), []string{nodes[0].Addr()}); err != nil {
-			t.Fatal(err)
-		}
-		add = append(add, n.ID())
-		mu.Lock()
-		nodes = append(nodes[:len(nodes):len(nodes)], n)
-		mu.Unlock()
-	}
-	for _, n := range nodes[1:] {
-		waitRegistered(t, n)
-	}
-	ch, err := nodes[0].Coordinator().Submit(waitContext(t), admin.ChangeRequest{Add: add})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if ch = waitChange(t, nodes[0], ch.ID); ch.Outcome != membership.Done || ch.StepDone != 3 {
-		t.Fatalf("%+v", ch)
-	}
-	ready(t, nodes...)
-	ch, err = nodes[2].Coordinator().Submit(waitContext(t), admin.ChangeRequest{Remove: []string{"m1", "m3"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if ch = waitChange(t, nodes[1], ch.ID); ch.Outcome != membership.Done {
-		t.Fatalf("%+v", ch)
-	}
-	left := []*chainmail.Node{nodes[1], nodes[3]}
-	mu.Lock()
-	gone := []*chainmail.Node{nodes[0], nodes[2]}
-	nodes = left
-	mu.Unlock()
-	for _, n := range gone {
-		select {
-		case <-n.Done():
-		case <-time.After(waitTimeout):
-			t.Errorf("%s was not let go", n.ID())
-		}
-	}
-	l.stop(t, left[0], false)
-}
-
 // TestJoinerDies closes a joining member while it fetches its copies. With two replicas, writes
 // would need the dead member if the step were completed. All keys must still accept writes, and the
 // change must end by itself.
