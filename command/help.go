@@ -57,8 +57,9 @@ func addExamples(cmd *cobra.Command) {
 
 // examplesOf returns the examples whose command line begins with the path of cmd.
 func examplesOf(cmd *cobra.Command) (list []example) {
+	path := strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
 	for _, x := range examples {
-		if strings.HasPrefix(cmd.Root().Name()+" "+x.line+" ", cmd.CommandPath()+" ") {
+		if args, ok := strings.CutPrefix(x.line, path); ok && (args == "" || args[0] == ' ') {
 			list = append(list, x)
 		}
 	}
