@@ -34,8 +34,10 @@ export RAPID_SEED = $(CHAINMAIL_SEED)
 SLOWEST := ./integration/whole ./integration/inprocess ./chainmailtest ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
-# The tests of these packages run the goroutines of members and clients.
-CONCURRENT := ./actor ./coordinator ./client ./engine ./engine/store/... ./transport \
+# These packages start the goroutines of members and clients, and the tests of ./client run whole
+# members. With the race detector, virtual time is ten times slower, so the other packages that
+# test whole members are left to race-all.
+CONCURRENT := ./coordinator ./client ./engine ./engine/store/... ./transport \
 	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help

@@ -33,6 +33,7 @@ func TestAPI(t *testing.T) {
 	testenv.SkipIfRace(t)
 	t.Parallel()
 	now, listed := stableAPI(t), strings.Split(strings.TrimSpace(readFile(t, "docs/api.txt")), "\n")
+	checkOnlyStableTypes(t, now)
 	switch d := difference(listed, now); {
 	case d == "":
 	case !*update:
@@ -44,16 +45,15 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// TestAPINamesOnlyStableTypes checks that applications can name and read every type that they meet, and
+// checkOnlyStableTypes checks that applications can name and read every type that they meet, and
 // that they need no logger but that of package log/slog.
-func TestAPINamesOnlyStableTypes(t *testing.T) {
-	t.Parallel()
+func checkOnlyStableTypes(t *testing.T, api []string) {
 	known := []string{"chainmail", "context", "http", "iter", "json", "net", "prometheus", "slog", "time"}
 	for _, pkg := range stablePackages(t) {
 		known = append(known, path.Base(pkg))
 	}
 	qualified := regexp.MustCompile(`\b([a-z]\w*)\.[A-Z]`)
-	for _, line := range stableAPI(t) {
+	for _, line := range api {
 		for _, m := range qualified.FindAllStringSubmatch(line, -1) {
 			if !slices.Contains(known, m[1]) {
 				t.Errorf("package %s is not stable: %s", m[1], line)

@@ -174,13 +174,13 @@ func TestImports(t *testing.T) {
 	t.Parallel()
 	deps := map[string][]string{}
 	module := reflect.TypeFor[Node]().PkgPath()
+	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Deps " "}}`, "./...") {
+		names := strings.Fields(strings.ReplaceAll(" "+line, " "+module, " ."))
+		deps[names[0]] = names
+	}
 	for _, d := range direction {
 		if deps[d.pkg] == nil {
-			out, err := exec.Command("go", "list", "-deps", d.pkg).CombinedOutput()
-			if err != nil {
-				t.Fatalf("%v: %s", err, out)
-			}
-			deps[d.pkg] = strings.Fields(strings.ReplaceAll("\n"+string(out), "\n"+module, "\n."))
+			t.Errorf("there is no package %s", d.pkg)
 		}
 		for _, dep := range deps[d.pkg] {
 			banned := dep == d.not || strings.HasPrefix(dep, strings.TrimSuffix(d.not, "/")+"/")

@@ -148,7 +148,7 @@ func TestIdleEndsBodies(t *testing.T) {
 			if on, _ := marked(t, c, "work", "w"); !on || running.Load() != 1 {
 				t.Errorf("round %d: marked %t, %d bodies", i, on, running.Load())
 			}
-			time.Sleep(10 * time.Minute)
+			time.Sleep(testenv.ByTier(0, time.Minute, 10*time.Minute))
 			if on, pages := marked(t, c, "work", "w"); on || running.Load() != 0 || len(pages) == 0 {
 				t.Errorf("round %d, idle: marked %t, %d bodies, pages %q", i, on, running.Load(), pages)
 			}

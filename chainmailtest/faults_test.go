@@ -12,7 +12,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
@@ -332,26 +331,6 @@ func TestChangeUnderLoad(t *testing.T) {
 	})
 }
 
-// A member that is down for RemoveDownAfter is removed from the ring.
-func TestRemovedWhenDown(t *testing.T) {
-	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
-	config := func(_ int, cfg *chainmail.Config) { cfg.Membership.RemoveDownAfter = 10 * time.Minute }
-	inBubble(t, chainmailtest.Options{Members: 4, Config: config}, func(t *testing.T, c *chainmailtest.Cluster) {
-		c.Kill(3)
-		on := func() bool { return coordinator.Of(c.Node(0)).Placement().Places("m3") }
-		time.Sleep(10 * time.Minute)
-		if !on() {
-			t.Error("the member was removed too early")
-		}
-		time.Sleep(time.Minute)
-		if on() {
-			t.Error("the member was not removed")
-		}
-		c.Settle()
-	})
-}
-
 // After a long outage of most members, they start one after the other. The first leader must not remove
 // the ones that start later.
 func TestTimeWithoutLeaderDoesNotRemove(t *testing.T) {
@@ -387,7 +366,7 @@ func TestIdle(t *testing.T) {
 	testenv.SkipIfShort(t)
 	type visits struct{ N int }
 	var ended atomic.Int64
-	typ := actor.NewType("visits", actor.Options[visits]{Idle: 20 * time.Minute,
+	typ := actor.NewType("visits", actor.Options[visits]{Idle: 2 * time.Minute,
 		OnDeactivate: func(context.Context, *visits, string) { ended.Add(1) }})
 	visit := actor.Handle(typ, "visit", func(_ context.Context, v *visits, _ actor.None) (int, error) { v.N++; return v.N, nil })
 	inBubble(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -395,11 +374,11 @@ func TestIdle(t *testing.T) {
 			if n, err := visit.Ask(t.Context(), c, "a", actor.None{}); err != nil || n != i+1 || ended.Load() != int64(i) {
 				t.Errorf("visit %d: %v, %d ends", n, err, ended.Load())
 			}
-			time.Sleep(19 * time.Minute)
+			time.Sleep(114 * time.Second)
 			if ended.Load() != int64(i) {
 				t.Error("it ended too early")
 			}
-			time.Sleep(2 * time.Minute)
+			time.Sleep(12 * time.Second)
 		}
 	})
 }
@@ -419,6 +398,7 @@ func TestInRealTime(t *testing.T) {
 // All members lose their memory at the same time, and learn that from each other at different
 // times. The first member to know must not keep the others from learning it.
 func TestAllLoseTheirMemory(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for first := range 3 {
 		t.Run(fmt.Sprint("first", first), func(t *testing.T) {
 			inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {

@@ -116,6 +116,7 @@ func check(t *testing.T, log []mail, senders []*sender) {
 // senders use members that stay. The others use any member, including the fourth when it has only
 // begun to follow the Raft log.
 func TestBackAndForth(t *testing.T) {
+	testenv.SkipIfShort(t)
 	// longest is how long a post may take. Messages take no time in the bubble. So a longer wait
 	// means that a timer ran out, because a member was not told something.
 	const longest = 50 * time.Millisecond

@@ -42,7 +42,7 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 			began := time.Now()
 			c.Kill(dead)
 			c.Settle()
-			if d := time.Since(began); d < after || d > after+2*time.Minute {
+			if d := time.Since(began); d < after || d > after+time.Minute {
 				t.Errorf("member %d was removed after %s", dead, d)
 			}
 			if p := coordinator.Of(c.Any()).Placement(); membership.In(p.Base, fmt.Sprint("m", dead)) || len(p.Base) != 4-dead {

@@ -80,6 +80,7 @@ func (p *pauses) end(t *testing.T, what string, maximum time.Duration) {
 // TestRestartsPauseNothing gracefully restarts every member, including the leader, while keys are
 // written. No call fails or waits for long, neither when a member stops nor when it comes back.
 func TestRestartsPauseNothing(t *testing.T) {
+	testenv.SkipIfShort(t)
 	type pause struct {
 		durable bool
 		away    time.Duration

@@ -16,6 +16,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
 
@@ -279,6 +280,7 @@ func TestSoleReplicaDoesNotBlockRemoval(t *testing.T) {
 // TestReplicaCountChanges gives a type more replicas, and fewer, while it is in use. Nothing is
 // lost. Members whose programs have the old count can still be restarted.
 func TestReplicaCountChanges(t *testing.T) {
+	testenv.SkipIfShort(t)
 	old := program(actor.Options[sum]{Replicas: 2}, "add")
 	o := chainmailtest.Options{Members: 5, Durable: true, Types: []actor.Registered{old}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {

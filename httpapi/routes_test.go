@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"chainmail/httpapi"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/workflow"
 )
@@ -83,6 +84,7 @@ func TestJSONLimitsBodyLongerThanAnnounced(t *testing.T) {
 
 // Callers that withhold the ends of large bodies cannot fill the memory, whatever they announce.
 func TestJSONLimitsAllBodiesTogether(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, announced := range []int64{1 << 20, 1 << 19, 1 << 10, -1} {
 		t.Run(fmt.Sprint(announced), func(t *testing.T) { testBodiesTogether(t, announced) })
 	}

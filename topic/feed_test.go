@@ -13,11 +13,13 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/kv"
 	"chainmail/admin"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
 
 func TestFeedHasEveryChangeUnderFaults(t *testing.T) {
+	testenv.SkipIfShort(t)
 	feed := topic.NewCounterFeed("sums", topic.Options{Partitions: 2})
 	o := with(feed)
 	o.Latency = time.Millisecond

@@ -28,6 +28,7 @@ func alone(types ...actor.Registered) chainmailtest.Options {
 
 // Publishers are slowed down to the rate at which segments are stored. If none is stored, they get an error.
 func TestFullTail(t *testing.T) {
+	testenv.SkipIfShort(t)
 	log := topic.New[item]("log", topic.Options{Partitions: 2})
 	full, other := "0", "4"
 	if log.PartitionOf(full) == log.PartitionOf(other) {
@@ -64,6 +65,7 @@ func TestFullTail(t *testing.T) {
 
 // A key whose changes cannot reach its feed refuses writes. It recovers, even if it expires while it is full.
 func TestFullFeed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	feed := topic.NewKVFeed("values", topic.Options{Partitions: 1})
 	bubble(t, with(feed), func(t *testing.T, c cluster) {
 		ctx, delivery, written := t.Context(), c.Any().Admin().Messages(), 0

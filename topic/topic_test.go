@@ -203,6 +203,7 @@ func TestPublishIsCommittedWithItsHandler(t *testing.T) {
 }
 
 func TestRetention(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, o := range map[string]topic.Options{"time": {Retention: 30 * 24 * time.Hour}, "size": {Retention: -1, MaxBytes: 600_000}} {
 		o.Partitions = 1
 		log := topic.New[item]("log", o)

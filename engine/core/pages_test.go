@@ -109,6 +109,7 @@ func manyPages(n int) []Page {
 // of pages. 1,000 such commits to 100,000 pages may cost half as much as 100 commits that copy
 // all pages.
 func TestPageListCostsWhatChanges(t *testing.T) {
+	testenv.SkipIfShort(t)
 	ps := manyPages(100_000)
 	list := NewPages(ps)
 	wholeBytes, wholeTime := cost(func() {

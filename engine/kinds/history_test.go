@@ -175,6 +175,7 @@ func TestHistoryEnds(t *testing.T) {
 
 // A watcher that is one change behind never loses the past, even if that change replaces all others.
 func TestHistoryAfterLargeChange(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for writes := range 20 {
 		for _, isNew := range []bool{false, true} {
 			k := &watchedKey{pages: map[string]core.Page{}}

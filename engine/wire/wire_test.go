@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -461,6 +462,7 @@ func BenchmarkFrame(b *testing.B) {
 // TestCountsTakeNoMemory replaces each byte of each message by a count. Decoding may only
 // allocate memory in proportion to the bytes that are there, whatever the count is.
 func TestCountsTakeNoMemory(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const (
 		rest    = 1000
 		maximum = 100 // bytes of memory for a byte of the message

@@ -200,6 +200,7 @@ func TestRemovalDuringOnRemoved(t *testing.T) {
 // A member that leaves ends without an error, even if the leader's answer is lost. After 3 s without a
 // leader, the member registers again. That is refused, possibly before its request to depart is answered.
 func TestLeaveEndsWithoutError(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {
 		testenv.VirtualTime(t, func(t *testing.T) {
@@ -281,6 +282,7 @@ func TestFirstMemberJoinsRing(t *testing.T) {
 // A serving member reports that it is ready even while others join and leave, because a load
 // balancer may ask at any time.
 func TestReadyDuringChanges(t *testing.T) {
+	testenv.SkipIfShort(t)
 	a := startFirst(t)
 	ctx := waitContext(t)
 	if err := a.JoinRing(ctx); err != nil {

@@ -102,6 +102,7 @@ func TestLargestState(t *testing.T) {
 // A change that removes many pages and adds a large one fits into one message. Time is virtual, so
 // it does not matter how long that takes.
 func TestLargestChange(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
 	type doc struct {
 		M actor.Map[string, bool]
@@ -203,6 +204,7 @@ func TestVeryLongTimes(t *testing.T) {
 // entries: all of it fits into one message. Time is virtual, so it does not matter how long a busy
 // machine needs to write and read that message.
 func TestFullKeyIsTakenOver(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
 	type doc struct{ M actor.Map[string, bool] }
 	typ := actor.NewType("doc", actor.Options[doc]{})

@@ -70,7 +70,8 @@ func TestStrayWhileCutOff(t *testing.T) {
 // first member in the meantime.
 func TestJoinWhileFounderIsDown(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, away := range []time.Duration{10 * time.Second, testenv.ByTier(0, 6*time.Minute, 10*time.Minute)} {
+	const removeAfter = 30 * time.Second
+	for _, away := range []time.Duration{10 * time.Second, 3 * removeAfter} {
 		for _, store := range []string{chainmail.StoreMemory, chainmail.StorePebble} {
 			t.Run(fmt.Sprintf("%s,%s", away, store), func(t *testing.T) {
 				if away > time.Minute {
@@ -79,7 +80,11 @@ func TestJoinWhileFounderIsDown(t *testing.T) {
 				testenv.VirtualTime(t, func(t *testing.T) {
 					g := newGroup(t)
 					founder := func(c *chainmail.Config) { c.BootstrapExpect, c.Store = 1, store }
-					joiner := func(c *chainmail.Config) { c.RetryJoin, c.Store = []string{chainmailtest.Address("a")}, store }
+					joiner := func(c *chainmail.Config) {
+						c.RetryJoin = []string{chainmailtest.Address("a")}
+						c.Store = store
+						c.Membership.RemoveDownAfter = removeAfter
+					}
 					g.start("a", "a", founder)
 					g.ready("a")
 					for _, id := range []string{"b", "c"} {

@@ -187,6 +187,7 @@ func TestListWithoutTheOwner(t *testing.T) {
 
 // A member that was too slow for one list is asked again as soon as a list needs it.
 func TestListAfterSlowAnswer(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const keys = 20
 	for name, fault := range map[string]func(*testing.T, *chainmailtest.Cluster){
 		"the third member cannot be reached": func(_ *testing.T, c *chainmailtest.Cluster) {

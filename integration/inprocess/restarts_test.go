@@ -22,6 +22,7 @@ import (
 	"chainmail/engine/store/postgres/pgtest"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	_ "chainmail/store/postgres"
 )
@@ -258,6 +259,7 @@ func TestDamagedStore(t *testing.T) {
 // The store of a member is replaced by an older version of itself. The member stops, because the
 // promises and acknowledgements that it has made since are missing.
 func TestOlderStorePutBack(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for runs := 1; runs <= 2; runs++ {
 		t.Run(fmt.Sprintf("%d runs ago", runs), func(t *testing.T) { putBack(t, runs) })

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"chainmail/internal/host"
+	"chainmail/internal/testenv"
 )
 
 // grants are all kinds of permissions, each with its right for routes that call no actor, and the
@@ -58,6 +59,7 @@ func lines(t *testing.T) (all Grants, holders [][]string) {
 
 // Every route is tried with every permission, of a token and of a certificate.
 func TestPermissions(t *testing.T) {
+	testenv.SkipIfShort(t)
 	all, holders := lines(t)
 	g := newGate(t, Options{Grants: all, Cluster: "prod"})
 	for i, x := range grants {

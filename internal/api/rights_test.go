@@ -23,6 +23,7 @@ import (
 	"chainmail/actor/queue"
 	"chainmail/admin"
 	"chainmail/coordinator"
+	"chainmail/internal/testenv"
 )
 
 const readToken, operateToken = "read-token-read-token", "operate-token-operate"
@@ -184,6 +185,7 @@ func paths() []string {
 // No handler that changes something runs for a caller without the right, whatever HTTP method is
 // used. With the right, it runs only for the HTTP method of its route.
 func TestOnlyWithTheRight(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, x := range servers {
 		t.Run(name, func(t *testing.T) {
 			g := newGate(t, x.opt)

@@ -277,6 +277,7 @@ func (f lockedReuse) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (v
 // cause instead of blocking or ending the process, and must keep what it has acknowledged: after a power
 // failure of a simulated disk, and after the end of the process on real files.
 func TestFailingDisk(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, file := range []string{".log", ".sst", "MANIFEST", highWaterFile} {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 			t.Run(fmt.Sprint(file, "/", cause), func(t *testing.T) {
