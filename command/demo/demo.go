@@ -98,7 +98,7 @@ func Run(ctx context.Context, opt Options) (Verdict, error) {
 	wg.Go(func() { d.watchHandoff(ctx) })
 	err = d.run(ctx)
 	if err != nil && context.Cause(ctx) == errStalled {
-		err = fmt.Errorf("%w: %v", errStalled, err) // not wrapped: context.Canceled means an interrupt
+		err = fmt.Errorf("%w: %v", errStalled, err) // %v, because callers take context.Canceled for Ctrl-C
 	}
 	d.watchdog.stop()
 	wg.Wait()
@@ -163,16 +163,16 @@ func (d *demo) run(ctx context.Context) error {
 		phase
 		do func(ctx context.Context) error
 	}{
-		{phase{"start members", 3}, func(ctx context.Context) error { return d.start(ctx, n) }},
-		{phase{"import rows", 3}, d.importRows},
+		{phase{"start members", 1}, func(ctx context.Context) error { return d.start(ctx, n) }},
+		{phase{"import rows", 10}, d.importRows},
 		{phase{"start callers and workflows", 2}, d.startLoad},
-		{phase{"add two members and remove one", 8}, func(ctx context.Context) error { return d.replace(ctx, "m1") }},
+		{phase{"add two members and remove one", 16}, func(ctx context.Context) error { return d.replace(ctx, "m1") }},
 		{phase{"restart every member", 12}, d.restartAll},
 		{phase{"kill the leader and start it again", 4}, d.killLeader},
 		{phase{"kill m3 and remove it", 6}, func(ctx context.Context) error { return d.removeDead(ctx, "m3") }},
 		{phase{last + " leaves", 4}, func(ctx context.Context) error { return d.leave(ctx, last) }},
 		{phase{"keep the load running", 1}, d.keepLoad},
-		{phase{"read everything back", 4}, d.verify},
+		{phase{"read everything back", 8}, d.verify},
 	}
 	d.plan = make([]phase, 0, len(steps))
 	for _, s := range steps {
@@ -191,7 +191,7 @@ func (d *demo) run(ctx context.Context) error {
 func (d *demo) start(ctx context.Context, n int) error {
 	voters := map[string]string{}
 	for range n {
-		m, err := d.startMember(nil)
+		m, err := d.startMember(ctx, nil)
 		if err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (d *demo) start(ctx context.Context, n int) error {
 }
 
 // startMember starts a new member that joins through the given cluster addresses.
-func (d *demo) startMember(join []string) (*process.Member, error) {
+func (d *demo) startMember(ctx context.Context, join []string) (*process.Member, error) {
 	id := fmt.Sprintf("m%d", len(d.all)+1)
 	settings := process.Settings{Command: []string{"demo"}, Defaults: true, Store: d.opt.Store, Join: join}
 	settings.Extra = fmt.Sprintf("membership {\n  leave_timeout = %q\n}\n", noTimeout)
@@ -220,7 +220,10 @@ func (d *demo) startMember(join []string) (*process.Member, error) {
 		return nil, err
 	}
 	d.all, d.live = append(d.all, m), append(d.live, m)
-	return m, m.Start()
+	if err := m.Start(); err != nil {
+		return nil, err
+	}
+	return m, d.awaitStatus(ctx, m, "answers", func(api.Status) bool { return true })
 }
 
 func (d *demo) endpoints() (out []string) {
@@ -245,18 +248,22 @@ func (d *demo) until(ctx context.Context, what string, f func() bool) error {
 	return nil
 }
 
-// ready waits until a member serves and has filled its ranges. It fails if the member exits.
+// ready waits until a member serves and has filled its ranges.
 func (d *demo) ready(ctx context.Context, m *process.Member) error {
+	return d.awaitStatus(ctx, m, "is ready", func(s api.Status) bool { return s.Ready && len(s.Refilling)+len(s.Down) == 0 })
+}
+
+// awaitStatus waits until ok accepts the status of a member. It fails if the member exits.
+func (d *demo) awaitStatus(ctx context.Context, m *process.Member, what string, ok func(api.Status) bool) error {
 	c := api.NewClient([]string{m.HTTP}, "", nil)
 	c.FailFast = true
 	defer c.Close()
-	err := d.until(ctx, m.ID+" is ready", func() bool {
+	err := d.until(ctx, m.ID+" "+what, func() bool {
 		s, err := c.Status(ctx)
-		isReady := err == nil && s.Ready && len(s.Refilling)+len(s.Down) == 0
-		return isReady || !m.Running()
+		return err == nil && ok(s) || !m.Running()
 	})
 	if !m.Running() {
-		return fmt.Errorf("member %s exited before it was ready: %s", m.ID, m.Tail(3))
+		return fmt.Errorf("member %s has exited: %s", m.ID, m.Tail(3))
 	}
 	return err
 }
@@ -290,7 +297,7 @@ func (d *demo) waitRequests(ctx context.Context, n int64) error {
 func (d *demo) replace(ctx context.Context, gone string) error {
 	var add []string
 	for range 2 {
-		m, err := d.startMember(clusterAddrs(d.live))
+		m, err := d.startMember(ctx, clusterAddrs(d.live))
 		if err != nil {
 			return err
 		}

@@ -96,7 +96,7 @@ func (v *Verdict) Table(w io.Writer) {
 			e.Kind, e.Seconds, e.Keys, config.FormatSize(int64(e.Bytes)), e.Waited.P99, e.Waited.Max, e.Waited.Machine)
 	}
 	if len(v.failures) == 0 {
-		return // the examples are then only errors, which are counted above
+		return // after a pass, Examples only repeats the errors counted above
 	}
 	for _, x := range v.Examples {
 		fmt.Fprintf(w, "seen\t%s\n", x)

@@ -10,7 +10,7 @@ const (
 	// stallTimeout is how long the demo waits for progress before it gives up. No step has a
 	// timeout of its own, because a busy machine or a large input can make each of them slow.
 	stallTimeout = 2 * time.Minute
-	// noTimeout is passed where a timeout is required.
+	// noTimeout is a duration that never expires in practice.
 	noTimeout = 365 * 24 * time.Hour
 )
 
