@@ -57,15 +57,16 @@ demo: build ## members join, leave and die under load, while workflows run; ends
 
 # The compiler, tests and linters keep little and allocate much. Fewer collections save a sixth of their time.
 build check test ci integration: export GOGC = 300
-# These two reuse the results of unchanged packages.
+# check and test reuse the results of unchanged packages.
 check test: RUN_FLAGS =
 
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
 	$(GOTEST) -short $(PURE) ./engine/simtest
 
+# ./integration always runs, because go test cannot tell whether the binary that it builds has changed.
 test: ## before each commit: all packages, and one cluster of real processes
 	$(GOTEST) $(TIER) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
-	$(GOTEST) $(TIER) -count=1 ./integration # go test cannot tell whether the binary has changed
+	$(GOTEST) $(TIER) -count=1 ./integration
 	cd bench && $(GOTEST) $(TIER) ./...
 	cd tracing && $(GOTEST) $(TIER) ./...
 

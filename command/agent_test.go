@@ -482,6 +482,7 @@ func TestTokensLimitCommands(t *testing.T) {
 		want           string
 	}{
 		{"", "members", exitFailed, "unauthorized"},
+		{"wrong", "members", exitFailed, "unauthorized"},
 		{reader, "status --wait-ready", exitOK, "leader"},
 		{reader, "limits --rate 1MiB", exitFailed, "forbidden"},
 		{reader, "limits --rate 1MiB --token " + operator, exitOK, "1MiB"},

@@ -51,6 +51,8 @@ func virtual(t *testing.T, runs int, f func(c *cluster, r *rand.Rand)) {
 	switch {
 	case *virtualSeed != 0:
 		runs = 1
+	case testing.Short():
+		runs = (runs + 7) / 8
 	case !testenv.Nightly:
 		runs = (runs + 3) / 4
 	}

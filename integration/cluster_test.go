@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -42,6 +43,11 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	for _, variable := range os.Environ() { // they could point commands to a real cluster
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "CLUSTER_") {
+			os.Unsetenv(name)
+		}
+	}
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "cluster-integration-")
 		if err != nil {
@@ -53,6 +59,7 @@ func TestMain(m *testing.M) {
 		args := []string{"build", "-o", binary}
 		if *raceBinary {
 			args = append(args, "-race")
+			os.Setenv("CGO_ENABLED", "1")
 		}
 		if testing.CoverMode() != "" { // for make cover
 			args = append(args, "-cover", "-coverpkg=../...")
@@ -361,7 +368,7 @@ func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout
 func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()
 	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
-		Writers: 4, Readers: 4, Interval: time.Millisecond, Seed: 1, Deadline: timeout})
+		Writers: 4, Readers: 4, Interval: testenv.ByTier[time.Duration](10, 3, 1) * time.Millisecond, Seed: 1, Deadline: timeout})
 	c.awaitLoad(500)
 }
 

@@ -22,22 +22,30 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// Each member in turn is killed, and comes back with the data that it has in a database.
-// chainmailtest.TestKillAndRestart covers the other stores.
-func TestRestartEachWithDatabase(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
+// Each member in turn is killed with SIGKILL under load, and comes back with its data.
+// chainmailtest.TestKillAndRestart covers the store in memory.
+func TestRestartEachInTurn(t *testing.T) {
+	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
-	c := startCluster(t, 3, process.Settings{Store: chainmail.StorePostgres, DSN: pgtest.Start(t).DSN()})
-	c.importRows(500)
-	c.startLoad()
-	for _, m := range c.members {
-		c.must(m.Kill())
-		c.awaitLoad(300)
-		c.must(m.Start())
-		c.awaitReady(c.members...)
-		c.awaitLoad(200)
+	for _, store := range []string{chainmail.StorePebble, chainmail.StorePostgres} {
+		t.Run(store, func(t *testing.T) {
+			set := process.Settings{Store: store}
+			if store == chainmail.StorePostgres {
+				set.DSN = pgtest.Start(t).DSN()
+			}
+			c := startCluster(t, 3, set)
+			c.importRows(500)
+			c.startLoad()
+			for _, m := range c.members {
+				c.must(m.Kill())
+				c.awaitLoad(300)
+				c.must(m.Start())
+				c.awaitReady(c.members...)
+				c.awaitLoad(200)
+			}
+			c.verifyLoad(true)
+		})
 	}
-	c.verifyLoad(true)
 }
 
 // Each member in turn, all of them voters, loses its whole disk and comes back under its ID. The

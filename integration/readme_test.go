@@ -234,7 +234,7 @@ func TestReadmeCluster(t *testing.T) {
 	dir := t.TempDir()
 	ports := tenPorts(t)
 	out, err := shell(t, dir, strings.ReplaceAll(script, "862", ports),
-		"CLUSTER_HTTP_ADDR=127.0.0.1:"+ports+"0", "TMPDIR="+dir, "EXAMPLE="+example)
+		"CLUSTER_HTTP_ADDR=127.0.0.1:"+ports+"0", "CLUSTER_TIMEOUT=", "TMPDIR="+dir, "EXAMPLE="+example)
 	if err != nil || !shows(out, "hello\nring n1 n2 n4") {
 		logs, _ := exec.Command("sh", "-c", "tail -n 20 "+dir+"/*/*.log").CombinedOutput()
 		t.Fatalf("%v\n%s\n%s", err, out, logs)

@@ -59,11 +59,11 @@ func TestUpgrade(t *testing.T) {
 }
 
 // The example tickets stores workflows, topics, indexes, messages, reminders and times of expiry.
-// What its released build has written, to disks or to a snapshot, still adds up for the present build.
-func TestReleasedDataIsRead(t *testing.T) {
+// What its baseline build has written, to disks or to a snapshot, still adds up for the present build.
+func TestBaselineDataIsRead(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	released, present := build(t, checkOutBaseline(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
+	baseline, present := build(t, checkOutBaseline(t), "./examples/tickets"), build(t, "..", "./examples/tickets")
 	dir := t.TempDir()
 	tickets := func(binary string, c *cluster, line string) string {
 		t.Helper()
@@ -76,11 +76,11 @@ func TestReleasedDataIsRead(t *testing.T) {
 		}
 		return string(out)
 	}
-	upgraded := startClusterWith(t, released, 3, process.Settings{Store: chainmail.StorePebble}, nil)
-	tickets(released, upgraded, "load --rate 20 --duration 3s")
-	tickets(released, upgraded, "snapshot save released.snap")
+	upgraded := startClusterWith(t, baseline, 3, process.Settings{Store: chainmail.StorePebble}, nil)
+	tickets(baseline, upgraded, "load --rate 20 --duration 3s")
+	tickets(baseline, upgraded, "snapshot save baseline.snap")
 	const listRuns = "workflow list purchase --status succeeded --format ndjson"
-	runs := tickets(released, upgraded, listRuns)
+	runs := tickets(baseline, upgraded, listRuns)
 	for _, m := range upgraded.members {
 		upgraded.must(m.Signal(syscall.SIGTERM))
 		upgraded.awaitExit(m)
@@ -89,7 +89,7 @@ func TestReleasedDataIsRead(t *testing.T) {
 		upgraded.awaitReady(upgraded.members...)
 	}
 	restored := startClusterWith(t, present, 1, process.Settings{}, nil)
-	tickets(present, restored, "snapshot restore released.snap --overwrite")
+	tickets(present, restored, "snapshot restore baseline.snap --overwrite")
 
 	for _, c := range []*cluster{upgraded, restored} {
 		tickets(present, c, "audit")
