@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -15,26 +16,34 @@ const copyOverheadBytes = 128
 
 // transferModel estimates what each member receives during a change, and from whom, for the plan
 // shown to operators. It follows the replica sets through the steps. A member copies each range
-// once, even if it loses it and gains it again. It asks all members that hold any of its ranges in
-// turn, so each of them sends about the same.
+// once, even if it loses it and gains it again. It pulls a range from any of its replicas. The
+// model assumes that the sources of a step send equal parts.
 type transferModel struct {
 	placement *membership.Placement
-	receives  map[string]received        // by actor type
-	sources   map[string]map[string]bool // by receiver: the replicas of its new ranges before the change
+	receives  map[string]received              // by actor type
+	sources   map[receiverStep]map[string]bool // the replicas of the new ranges before the change
 }
 
-// received has, for each layout of a chain, the fraction of the token space that each member copies.
+// receiverStep identifies a row of the plan: a member, and the index of a layout in the chain.
+type receiverStep struct {
+	member string
+	layout int
+}
+
+// received is the fraction of the token space that is copied, by layout of a chain and by member.
 type received []map[string]float64
 
 func newTransferModel(p *membership.Placement, chain []plannedLayout) (*transferModel, error) {
 	first, last := chain[0], chain[len(chain)-1]
-	joining := slices.DeleteFunc(slices.Clone(last.ring.Members()), func(m ring.Member) bool { return first.ring.Has(m.ID) })
+	isOnRing := func(m ring.Member) bool { return first.ring.Has(m.ID) }
+	joining := slices.DeleteFunc(slices.Clone(last.ring.Members()), isOnRing)
 	all, err := ring.New(p.Ring, append(joining, p.Base...))
 	if err != nil {
 		return nil, err
 	}
-	arcs := slices.Collect(all.Arcs()) // no ring of the chain divides them
-	m := &transferModel{placement: p, receives: map[string]received{}, sources: map[string]map[string]bool{}}
+	// This ring has the tokens of all layouts, so each arc has a single replica set in each layout.
+	arcs := slices.Collect(all.Arcs())
+	m := &transferModel{placement: p, receives: map[string]received{}, sources: map[receiverStep]map[string]bool{}}
 	byCopies := map[string]received{} // types with the same replica counts have the same moves
 	for typ := range last.counts {
 		var copies []int
@@ -68,7 +77,7 @@ func (m *transferModel) followReplicaSets(arcs []ring.Range, chain []plannedLayo
 				if !slices.Contains(holders, id) {
 					holders = append(holders, id)
 					out[i][id] += a.Size()
-					m.addSources(id, before)
+					m.addSources(receiverStep{id, i}, before)
 				}
 			}
 		}
@@ -76,7 +85,7 @@ func (m *transferModel) followReplicaSets(arcs []ring.Range, chain []plannedLayo
 	return out
 }
 
-func (m *transferModel) addSources(receiver string, sources []string) {
+func (m *transferModel) addSources(receiver receiverStep, sources []string) {
 	if m.sources[receiver] == nil {
 		m.sources[receiver] = map[string]bool{}
 	}
@@ -89,23 +98,24 @@ func (m *transferModel) addSources(receiver string, sources []string) {
 // actor type typ.
 func (m *transferModel) moves(i int, typ string) []admin.PlannedMoves {
 	out := []admin.PlannedMoves{}
-	for _, id := range sortedKeys(m.sources) {
-		byType := map[string]float64{}
-		receivesAny := false
+	for receiver := range m.sources {
+		if receiver.layout != i {
+			continue
+		}
+		move := admin.PlannedMoves{From: m.senders(receiver), To: receiver.member, ByType: map[string]float64{}}
 		for t, r := range m.receives {
-			byType[t] = r[i][id]
-			receivesAny = receivesAny || byType[t] > 0
+			move.ByType[t] = r[i][receiver.member]
 		}
-		if receivesAny {
-			out = append(out, admin.PlannedMoves{From: m.senders(id), To: id, Fraction: byType[typ], ByType: byType})
-		}
+		move.Fraction = move.ByType[typ]
+		out = append(out, move)
 	}
+	slices.SortFunc(out, func(a, b admin.PlannedMoves) int { return cmp.Compare(a.To, b.To) })
 	return out
 }
 
 // senders returns the sources of a receiver that can send now. If none can, it returns all of them,
 // because the data has to come from them later.
-func (m *transferModel) senders(receiver string) []string {
+func (m *transferModel) senders(receiver receiverStep) []string {
 	all := sortedKeys(m.sources[receiver])
 	available := slices.DeleteFunc(slices.Clone(all), func(id string) bool {
 		x, _ := m.placement.Member(id)
@@ -117,9 +127,9 @@ func (m *transferModel) senders(receiver string) []string {
 	return available
 }
 
-// Estimate fills in the estimated numbers of keys and bytes that a change moves, and its duration at the
-// given transfer rate limit, in bytes per second. Only the moves are estimated. The totals of the change
-// and of each member are their exact sums.
+// Estimate fills in the estimated numbers of keys and bytes that a change moves, and its duration
+// at the given transfer rate limit, in bytes per second. Only the moves are estimated. The totals
+// of the change and of each member are their exact sums.
 func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rate int64) {
 	e := &admin.PlanEstimate{Types: types, Silent: silent}
 	p.Estimate = e
@@ -134,8 +144,9 @@ func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rat
 			e.Keys += m.Keys
 			e.Bytes += m.Bytes
 			receives[m.To] += m.Bytes
+			// Adding k rounds some parts up, so that the parts add up to exactly m.Bytes.
 			for k, id := range m.From {
-				sends[id] += (m.Bytes + int64(k)) / int64(len(m.From)) // k spreads the remainder
+				sends[id] += (m.Bytes + int64(k)) / int64(len(m.From))
 			}
 		}
 	}

@@ -35,6 +35,8 @@ func TestPlanNumbersAgree(t *testing.T) {
 			}
 			Estimate(&plan, types, nil, 0)
 			checkPlanSums(t, plan)
+			chain, _ := planChain(p, steps, shifts) // planMoves has built it
+			checkSenders(t, chain, plan)
 			if len(steps) == 1 && len(shifts) == 0 {
 				checkGainsOfStep(t, p, target, plan.Steps[0])
 			}
@@ -116,6 +118,28 @@ func checkGainsOfStep(t *testing.T, p *membership.Placement, target []ring.Membe
 	for id, fraction := range unplanned {
 		if id != "" && math.Abs(fraction) > 1e-9 {
 			t.Errorf("%s gains %v more of the token space than planned, want 0", id, fraction)
+		}
+	}
+}
+
+// checkSenders checks that each sender of a move holds a range that the receiver gains in the step.
+func checkSenders(t *testing.T, chain []plannedLayout, plan admin.ChangePlan) {
+	last := chain[len(chain)-1]
+	arcs := slices.AppendSeq(slices.Collect(chain[0].ring.Arcs()), last.ring.Arcs())
+	for i, s := range plan.Steps {
+		for _, m := range s.Moves {
+			var holders []string
+			for typ := range last.counts {
+				for _, a := range arcs {
+					replicas := func(l plannedLayout) []string { return l.ring.Replicas(a.Hi, l.copies(typ)) }
+					if slices.Contains(replicas(chain[i+1]), m.To) && !slices.Contains(replicas(chain[i]), m.To) {
+						holders = append(holders, replicas(chain[0])...)
+					}
+				}
+			}
+			if slices.ContainsFunc(m.From, func(id string) bool { return !slices.Contains(holders, id) }) {
+				t.Errorf("step %s: got the senders %v for %s, want some of %v", s.Step, m.From, m.To, unique(holders))
+			}
 		}
 	}
 }
