@@ -80,7 +80,7 @@ func agentCmd(c *cli) *cobra.Command {
 		}
 		a.program, a.cfg.Node.Types = c.program, c.program.Types
 		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
-			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.rename.Writer(c.stderr),
+			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.rename.LogWriter(c.stderr),
 		})
 		return a.run(cmd.Context())
 	}
@@ -106,7 +106,7 @@ func (a *agent) run(ctx context.Context) error {
 	running, stopping := context.WithCancel(ctx)
 	if err := a.start(running); err != nil {
 		stopping()
-		return fail(exitFailed, startHint(a.file, err), "start: %w", err)
+		return fail(exitFailed, startHint(err), "start: %w", err)
 	}
 	defer a.stop()
 	defer stopping()
@@ -266,7 +266,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if a.program.Configure != nil {
 		if err := a.program.Configure(&a.cfg.Node); err != nil {
 			l.Close()
-			return err
+			return fromApplication(err)
 		}
 	}
 	chosen := a.cfg.Node
@@ -280,7 +280,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 	set, err := a.credentials()
 	routes := http.NewServeMux()
 	if err == nil && a.program.Setup != nil {
-		err = a.program.Setup(ctx, a.node, routes)
+		err = fromApplication(a.program.Setup(ctx, a.node, routes))
 	}
 	if err != nil {
 		a.node.Close()
@@ -291,8 +291,11 @@ func (a *agent) start(ctx context.Context) (err error) {
 		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
 		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
-	a.api = api.NewServer(a.node, api.Options{Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: chosen.Version,
-		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins, Cluster: certificateCluster(a.cfg.Node), Rename: a.rename})
+	a.api = api.NewServer(a.node, api.Options{
+		Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: chosen.Version,
+		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
+		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename,
+	})
 	a.http = a.httpServer(withRoutes(ctx, a.api, routes))
 	a.serving.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -18,7 +17,7 @@ import (
 )
 
 // agentFlags are the flags from which an agent gets its configuration, at the start and at each
-// reload. The zero value with a path reads that file and overrides nothing.
+// reload. If only path is set, load returns the settings of that file.
 type agentFlags struct {
 	path  string // configuration file or directory; "" with --dev
 	isDev bool
@@ -42,13 +41,14 @@ func (o *agentFlags) register(f *pflag.FlagSet) {
 		"cluster port of another member, as `HOST:PORT`; may be repeated; overrides server.retry_join")
 }
 
-// validate records which of the parsed flags were given, and rejects those that would have no effect.
+// validate records which flags were given, and rejects those that would have no effect.
 func (o *agentFlags) validate(f *pflag.FlagSet) error {
 	if o.isDev == (o.path != "") {
 		return usage("use either --config FILE|DIR or --dev")
 	}
 	if o.isDev && (f.Changed("data-dir") || f.Changed("join")) {
-		return usage("--dev runs one member in memory; for --data-dir or --join (CLUSTER_DATA_DIR, CLUSTER_JOIN), use --config")
+		return usage("--dev runs one member in memory; " +
+			"for --data-dir or --join (CLUSTER_DATA_DIR, CLUSTER_JOIN), use --config")
 	}
 	// An empty value is usually an unset shell variable. It would silently select a default.
 	switch {
@@ -131,41 +131,17 @@ func readConfig(path string) (*config.File, config.Agent, error) {
 // default.
 const seeExample = "cluster config example"
 
-// startHint returns the "Next:" hint for a member with the configuration f that could not start.
-func startHint(f *config.File, err error) string {
+// startHint returns the "Next:" hint for a member that could not start. The error itself names the
+// port or the path.
+func startHint(err error) string {
+	isDenied := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR)
 	switch {
-	case isPortRefused(err, f.Ports.HTTP):
-		return "choose another port with --http-port, or ports.http"
-	case isPortRefused(err, f.Ports.Cluster):
-		return "choose another port with --cluster-port, or ports.cluster"
-	case isDirRefused(err, f.DataDir):
-		return "choose a directory that this user can write to with --data-dir, or data_dir"
+	case errors.Is(err, syscall.EADDRINUSE), isDenied && errors.As(err, new(*net.OpError)):
+		return "choose another port with --http-port or --cluster-port (ports.http, ports.cluster)"
+	case isDenied:
+		return "give this user access to that path; for data, choose a directory it can write to with --data-dir"
 	case errors.Is(err, store.ErrIdentity), errors.Is(err, store.ErrInUse):
 		return "give each member its own --node-id and --data-dir (node_id, data_dir), the same at every start"
 	}
 	return restartHint
-}
-
-// isPortRefused reports whether err says that port is in use or needs privileges.
-func isPortRefused(err error, port int) bool {
-	op, ok := errors.AsType[*net.OpError](err)
-	if !ok || op.Op != "listen" {
-		return false
-	}
-	addr, ok := op.Addr.(*net.TCPAddr)
-	return ok && addr.Port == port && (errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, fs.ErrPermission))
-}
-
-// isDirRefused reports whether err denies access to dir, to a path in it, or to one of its parents.
-func isDirRefused(err error, dir string) bool {
-	failed, ok := errors.AsType[*fs.PathError](err)
-	isDenied := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOTDIR)
-	if !ok || !isDenied || dir == "" {
-		return false
-	}
-	contains := func(parent, path string) bool {
-		rel, err := filepath.Rel(parent, path)
-		return err == nil && filepath.IsLocal(rel)
-	}
-	return contains(dir, failed.Path) || contains(failed.Path, dir)
 }

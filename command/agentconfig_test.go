@@ -3,14 +3,11 @@ package command
 import (
 	"bytes"
 	"context"
-	"io/fs"
 	"net"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
-
-	"chainmail/command/internal/config"
 )
 
 // exampleAgent starts an agent from the unedited example file, on free ports.
@@ -45,7 +42,7 @@ func TestAgentFlagMistakesNameTheFlag(t *testing.T) {
 		{n1, exitOK, "member is running: member=n1"},
 		{n1 + " --node-id n2", exitFailed, "its own --node-id and --data-dir"},
 		{n1 + " --http-port " + port, exitFailed, "another port with --http-port"},
-		{n1 + " --cluster-port " + port, exitFailed, "another port with --cluster-port"},
+		{n1 + " --cluster-port " + port, exitFailed, "or --cluster-port"},
 		{n1 + " --data-dir ../config.hcl.example/d", exitFailed, "can write to with --data-dir"},
 		{n1 + " --node-id a/b", exitUsage, "--node-id=a/b"},
 		{n1 + " --http-port 70000", exitUsage, "--http-port=70000"},
@@ -64,16 +61,6 @@ func TestAgentFlagMistakesNameTheFlag(t *testing.T) {
 		code := run(t.Context(), strings.Fields(x.args+" --stop-on-stdin-eof"), strings.NewReader(""), &out, &out)
 		if code != x.code || !strings.Contains(out.String(), x.want) {
 			t.Errorf("%s: got code %d and %q, want %d and %q", x.args, code, &out, x.code, x.want)
-		}
-	}
-}
-
-// The errors are made up, because root is never denied access.
-func TestStartHintBlamesOnlyTheDataDir(t *testing.T) {
-	for path, want := range map[string]bool{"/var/lib": true, "/var/lib/cluster/raft": true, "/etc/tokens": false} {
-		hint := startHint(config.Default(), &fs.PathError{Op: "open", Path: path, Err: syscall.EACCES})
-		if got := strings.Contains(hint, "--data-dir"); got != want {
-			t.Errorf("%s: %q names --data-dir: got %v, want %v", path, hint, got, want)
 		}
 	}
 }

@@ -118,7 +118,8 @@ func (c *cli) root() *cobra.Command {
 func newRenamer(root *cobra.Command) api.Renamer {
 	names := []string{"--help", "--version"}
 	for _, cmd := range root.Commands() {
-		if cmd.Name() != "version" { // "cluster version" is a term; hints use the flag
+		// In messages, "cluster version" means the version of the cluster, not the command.
+		if cmd.Name() != "version" {
 			names = append(names, cmd.Name())
 		}
 	}

@@ -100,6 +100,18 @@ type runError struct{ error }
 
 func (e runError) Unwrap() error { return e.error }
 
+// applicationError wraps an error from a function of Program. Its text is printed unchanged.
+type applicationError struct{ error }
+
+func (e applicationError) Unwrap() error { return e.error }
+
+func fromApplication(err error) error {
+	if err == nil {
+		return nil
+	}
+	return applicationError{err}
+}
+
 func fail(code int, next, format string, args ...any) error {
 	return &exitError{code, next, fmt.Errorf(format, args...)}
 }
@@ -114,8 +126,8 @@ func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
 // startup hooks and subcommands. The functions may be nil. Configure, Setup and OnReady are called
 // only by the subcommand "agent".
 type Program struct {
-	// Version is the application's version, which the subcommands version, status and upgrade status
-	// show. If it is empty, members report that of Chainmail, as in "chainmail-0.1.0".
+	// Version is the application's version, which the subcommands version, status and upgrade
+	// status show. If it is empty, members report that of Chainmail, as in "chainmail-0.1.0".
 	Version string
 	// Types are the actor types of the members, in addition to kv and counter.
 	Types []actor.Registered
@@ -157,7 +169,7 @@ func (own Command) cobra(program string) *cobra.Command {
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
 			context.AfterFunc(ctx, stop) // a second signal ends the process
-			return own.Run(ctx, args)
+			return fromApplication(own.Run(ctx, args))
 		}}
 }
 
@@ -311,11 +323,18 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 			next = "write all flags first, then --, and then the arguments with the negative number"
 		}
 	}
+	switch {
+	case errors.As(err, new(applicationError)):
+	case p != nil: // the member has renamed Detail, because only it knows which parts are data
+		text = c.rename.Except(text, p.Detail)
+	default:
+		text = c.rename.Text(text)
+	}
 	if p != nil {
 		text = oneLine(text) // the text may contain a key with line breaks
 	}
 	next = oneLine(c.rename.Text(cmp.Or(next, cmd.CommandPath()+" --help")))
-	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), c.rename.Text(text), cmp.Or(why, reasons[code]), next)
+	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), text, cmp.Or(why, reasons[code]), next)
 	return code
 }
 

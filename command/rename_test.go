@@ -2,11 +2,14 @@ package command
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net/http"
 	"regexp"
 	"strings"
 	"testing"
+
+	"chainmail/internal/api"
 )
 
 // runShop runs a command of a binary named shop, and returns everything that it printed.
@@ -28,11 +31,15 @@ func staleHint() *regexp.Regexp {
 func TestHintsNameTheBinary(t *testing.T) {
 	addr, _ := startAgent(t, "shop", exampleAgent+"--data-dir "+t.TempDir())
 	outputs := map[string]string{}
-	for _, line := range []string{"status", "status --format json", "health", "change plan --add x", "config example"} {
+	for _, line := range []string{
+		"status", "status --format json", "health", "change plan --add x", "config example",
+	} {
 		outputs[line] = runShop(t, Program{}, strings.Fields(line+" --timeout 1s --http-addr "+addr)...)
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	for _, path := range []string{"/v1/overview", "/v1/nothing", "/v1/indexes/kv/none", "/v1/actors/kv/k/get?timeout=50ms"} {
+	for _, path := range []string{
+		"/v1/overview", "/v1/nothing", "/v1/indexes/kv/none", "/v1/actors/kv/k/get?timeout=50ms",
+	} {
 		resp, err := client.Get("http://" + addr + path)
 		if err != nil {
 			t.Fatal(err)
@@ -54,9 +61,24 @@ func TestDataIsNotRenamed(t *testing.T) {
 	t.Setenv("CLUSTER_HTTP_ADDR", addr)
 	const text = "see cluster status"
 	runShop(t, Program{}, "kv", "put", text, text)
-	for _, args := range [][]string{{"kv", "get", text}, {"kv", "export"}, {"actors", "list", "kv"}, {"ring", "locate", "kv", text}} {
+	for _, args := range [][]string{
+		{"kv", "get", text}, {"kv", "export"}, {"actors", "list", "kv"}, {"ring", "locate", "kv", text},
+	} {
 		if got := runShop(t, Program{}, args...); !strings.Contains(got, text) || strings.Contains(got, "shop") {
 			t.Errorf("%q: got %q, want %q", args, got, text)
+		}
+	}
+}
+
+func TestApplicationErrorsAreNotRenamed(t *testing.T) {
+	const text = "see cluster status"
+	ofHandler := &api.Problem{Code: "handler-failed", Detail: text}
+	for _, err := range []error{ofHandler, fromApplication(errors.New(text))} {
+		var got strings.Builder
+		c := newCLI("shop", Program{}, nil, &got, &got)
+		c.explain(c.root(), err)
+		if !strings.Contains(got.String(), text) {
+			t.Errorf("got %q, want %q in it", &got, text)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func Apply(p Placement, c Command) (Placement, Result) {
 
 func (p *draft) dispatch(c Command) Result {
 	if p.ClusterID == "" && c.Init == nil {
-		return invalid("the cluster has not been formed yet; run \"cluster bootstrap\" first")
+		return invalid("the cluster has not been formed yet; run `cluster bootstrap` first")
 	}
 	if r := p.TooEarly([]byte{format(c)}); r.Code != CodeOK {
 		return r

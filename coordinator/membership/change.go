@@ -194,7 +194,8 @@ func checkRemovable(p *Placement, id string) Result {
 		return Result{Code: CodeUnknownMember, Text: "no member " + id}
 	case m.State != Standby || m.Removed:
 	case !m.Down:
-		return invalid("member %s is a standby that is up; run \"cluster leave\" there, or stop it and then remove it", id)
+		return invalid("member %s is a standby that is up; run `cluster leave` there, "+
+			"or stop it and then remove it", id)
 	}
 	return Result{}
 }

@@ -27,7 +27,6 @@ func (h *actorHandlers) listMessages(w http.ResponseWriter, r *http.Request) err
 	}
 	return respond(w, r, func(ctx context.Context) (admin.MessagePage, error) {
 		page, err := h.node.Admin().Messages().List(ctx, q)
-		page.Messages = renameEach(h.rename, page.Messages, func(x *admin.Message) *string { return &x.Why })
 		page.Next = encodeCursor(page.Next)
 		return page, listHints.apply(err)
 	})

@@ -29,6 +29,8 @@ type Problem struct {
 	UnknownOutcome bool    `json:"unknown_outcome,omitempty"`
 	Expired        bool    `json:"expired,omitempty"` // the dedup table no longer has the outcome, so a retry is useless
 	Silent         bool    `json:"-"`                 // set by the client if the member did not answer before the deadline
+
+	userData string // the part of Detail that Renamer must keep; set only on the server
 }
 
 func (p *Problem) Error() string { return p.Detail }
@@ -136,7 +138,16 @@ func problemOf(err error) *Problem {
 		if call.AppCode >= core.AppListed {
 			p.ErrorCode = new(call.AppCode - core.AppListed)
 		}
-		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", call.Key).Replace(p.Hint)
+		p.userData = call.Type + "/" + call.Key
+		// A handler can return an error of any class. AppUnavailable arises before it runs.
+		if call.Class == rpc.ErrFailed || call.AppCode != 0 && call.AppCode != core.AppUnavailable {
+			p.userData = p.Detail
+		}
+		arg := call.Key
+		if strings.Contains(arg, " ") {
+			arg = fmt.Sprintf("%q", arg) // for the shell, and for Renamer
+		}
+		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", arg).Replace(p.Hint)
 		return p
 	case errors.As(err, new(*core.AppError)): // a message or a resume token that could not be converted
 		return problem("bad-request", "%v", err)

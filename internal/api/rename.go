@@ -6,42 +6,70 @@ import (
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/rpc"
 )
 
 // Renamer puts the name of the running binary into hints. All packages write a hint as "cluster
-// COMMAND", because they do not know that name. Apply a Renamer only to messages, never to keys or
-// states. The zero value changes nothing, which suits an application without a command line.
+// COMMAND", because they do not know that name. Keys, values and errors of the application must
+// not change. So quote them with %q, or use Except. The zero value changes nothing, which suits an
+// application without a command line.
 type Renamer struct {
-	pattern     *regexp.Regexp
-	replacement string
+	pattern *regexp.Regexp // matches a quoted string or a hint
+	program string
 }
+
+// quotedText matches what stands between the quotes of a string in Go, JSON or HCL.
+const quotedText = `(?:[^"\\\n]|\\.)*`
 
 // NewRenamer returns a Renamer that replaces "cluster" with program before each of the commands.
 func NewRenamer(program string, commands []string) Renamer {
-	// A word boundary before "cluster" would also match in a path, and in the name "my-cluster".
-	pattern := "(^|[\\s\"`(])cluster (" + strings.Join(mapSlice(commands, regexp.QuoteMeta), "|") + `)\b`
-	return Renamer{regexp.MustCompile(pattern), "${1}" + strings.ReplaceAll(program, "$", "$$") + " ${2}"}
+	const (
+		before = "(^|[\\s`(])"           // \b would also match in a path, and in "my-cluster"
+		after  = `(( [\w-]+)+|[^\w-]|$)` // includes the arguments, so that they are not renamed
+	)
+	hint := before + "cluster (" + strings.Join(mapSlice(commands, regexp.QuoteMeta), "|") + ")" + after
+	return Renamer{regexp.MustCompile(`"` + quotedText + `"|` + hint), program}
 }
 
-// Text returns text with the hints renamed.
+// Text returns text with the hints renamed. Strings in double quotes do not change.
 func (r Renamer) Text(text string) string {
 	if r.pattern == nil || !strings.Contains(text, "cluster ") {
 		return text
 	}
-	return r.pattern.ReplaceAllString(text, r.replacement)
+	return r.pattern.ReplaceAllStringFunc(text, func(match string) string {
+		if match[0] == '"' {
+			return match
+		}
+		return strings.Replace(match, "cluster", r.program, 1)
+	})
+}
+
+// Except is like Text, but also keeps each occurrence of data, which may be empty.
+func (r Renamer) Except(text, data string) string {
+	if data == "" {
+		return r.Text(text)
+	}
+	return strings.Join(mapSlice(strings.Split(text, data), r.Text), data)
 }
 
 // Writer returns a writer that renames the hints within each Write, and passes the result to w.
-func (r Renamer) Writer(w io.Writer) io.Writer { return renamingWriter{r, w} }
+func (r Renamer) Writer(w io.Writer) io.Writer { return renamingWriter{r.Text, w} }
+
+// LogWriter is like Writer for the output of hclog. It renames messages, but not their values.
+func (r Renamer) LogWriter(w io.Writer) io.Writer { return renamingWriter{r.logEntry, w} }
+
+// logMessage matches an entry of hclog, as JSON or text, up to the end of its message. In JSON, it
+// leaves out the closing quote, so Text does not skip the message as a quoted string.
+var logMessage = regexp.MustCompile(`^(\{.*?"@message":"` + quotedText + `|[^=]*)`)
+
+func (r Renamer) logEntry(entry string) string { return logMessage.ReplaceAllStringFunc(entry, r.Text) }
 
 type renamingWriter struct {
-	rename Renamer
+	rename func(string) string
 	to     io.Writer
 }
 
 func (w renamingWriter) Write(b []byte) (int, error) {
-	if _, err := io.WriteString(w.to, w.rename.Text(string(b))); err != nil {
+	if _, err := io.WriteString(w.to, w.rename(string(b))); err != nil {
 		return 0, err
 	}
 	return len(b), nil
@@ -58,9 +86,7 @@ func renameEach[T any](r Renamer, list []T, field func(*T) *string) []T {
 func (r Renamer) problem(err error) *Problem {
 	p := *problemOf(err)
 	p.Hint = r.Text(p.Hint)
-	if p.Code != string(rpc.ErrFailed) { // that text is the application's
-		p.Detail = r.Text(p.Detail)
-	}
+	p.Detail = r.Except(p.Detail, p.userData)
 	return &p
 }
 
