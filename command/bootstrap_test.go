@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"chainmail"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/internal/api"
@@ -24,9 +25,10 @@ import (
 // agents are members in virtual time that have no cluster yet. Member ID has the cluster address
 // ID:1, also known as alias-ID:1, and its API at inside://ID.
 type agents struct {
-	t     *testing.T
-	net   *chainmailtest.Network
-	nodes sync.Map // ID -> *chainmail.Node
+	t        *testing.T
+	net      *chainmailtest.Network
+	nodes    sync.Map      // ID -> *chainmail.Node
+	apiDelay time.Duration // before the API gets a request
 }
 
 const bootstrapThree = "bootstrap --voter n1=n1:1,n2=n2:1,n3=n3:1"
@@ -77,6 +79,10 @@ func (a *agents) RoundTrip(r *http.Request) (*http.Response, error) {
 	n, ok := a.nodes.Load(r.URL.Host)
 	if !ok {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	}
+	time.Sleep(a.apiDelay)
+	if err := r.Context().Err(); err != nil {
+		return nil, err
 	}
 	return serveAPI(n.(*chainmail.Node), r), nil
 }
@@ -146,6 +152,8 @@ func TestBootstrapWritesNothingAfterMistake(t *testing.T) {
 			{"n1=n1:1,key=key:1", exitFailed, "key at key:1", "cluster_key_file"},
 			{"n1=n1:1,tls=tls:1", exitFailed, "tls at tls:1", "uses TLS"},
 			{"n1=n1:1,n2=ssh:1", exitFailed, "n2 at ssh:1", "name its cluster port"},
+			{"n1=n1:1,n2=taken:1", exitFailed, "n2 at taken:1", "the member there is taken"},
+			{"n1=n1:1,n2=taken:1 --if-needed", exitFailed, "n2 at taken:1", "the member there is taken"},
 			{"n1=n1:1,n2=nowhere:1,taken=taken:1", exitConflict, "taken at taken:1", "Join it there"},
 			{"n1=n1:1,n2=n2:1,n3=http:1", exitUnhealthy, "n3 at http:1", "not its HTTP port"},
 			{"n1=n1:1,n2=n2:1,n3=nowhere:1", exitUnhealthy, "n3 at nowhere:1", "start it"},
@@ -183,16 +191,90 @@ func TestCommandsWaitForStartingAgents(t *testing.T) {
 		for i, id := range []string{"n1", "n2", "n3"} {
 			time.AfterFunc(time.Duration(i+1)*5*time.Second, func() { a.start(id, nil) })
 		}
-		a.expect("n1", bootstrapThree+" --timeout 30s", exitOK, "agent at inside://n1", "n2 at n2:1", "n3 at n3:1")
+		a.expect("n1", bootstrapThree, exitOK, "agent at inside://n1", "not its HTTP port")
 		a.expect("n1", "kv put k value", exitOK)
 
 		const replace = "change apply --add n4 --remove n3 --yes --detach"
 		a.expect("n1", replace, exitFailed, "--join ADDR", "cluster join ADDR")
-		time.AfterFunc(3*time.Second, func() { a.start("n4", func(c *chainmail.Config) { c.RetryJoin = []string{"n1:1"} }) })
+		time.AfterFunc(20*time.Second, func() {
+			a.start("n4", func(c *chainmail.Config) { c.RetryJoin = []string{"n1:1"} })
+		})
 		a.expect("n4", "status --wait-ready", exitOK)
 		a.expect("n1", replace, exitOK)
 		a.expect("n4", "kv get k", exitOK, "value")
 	})
+}
+
+func TestBootstrapWritesNothingAfterTimeout(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		a.serve("seed", "")
+		n := a.start("n1", func(c *chainmail.Config) { c.RetryJoin = []string{"seed:1"} })
+		a.expect("n1", "bootstrap --voter n1=n1:1 --timeout 200ms", exitUnhealthy, "retry_join")
+		if coordinator.Of(n).Status().HasState {
+			t.Error("got a Raft log, want none")
+		}
+	})
+}
+
+func TestBootstrapAtSlowAgentReportsExistingCluster(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		a.start("n1", nil)
+		a.expect("n1", "bootstrap --voter n1=n1:1", exitOK)
+		a.apiDelay = 3 * time.Second
+		a.expect("n1", bootstrapThree, exitConflict, "formed")
+	})
+}
+
+// With the handshake, each check of n3 takes longer than the first one may.
+func TestBootstrapAcceptsSlowVoter(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		for _, id := range []string{"n1", "n2", "n3"} {
+			a.start(id, nil)
+		}
+		a.net.Delay("n1", "n3", 200*time.Millisecond)
+		a.net.Delay("n3", "n1", 200*time.Millisecond)
+		a.expect("n1", bootstrapThree, exitOK)
+	})
+}
+
+// The offsets let later founders bootstrap before, during and after the first election.
+func TestConcurrentBootstrapsFormOneCluster(t *testing.T) {
+	const delay = 10 * time.Millisecond
+	ids := []string{"n1", "n2", "n3"}
+	for _, offset := range []time.Duration{0, delay, 4 * delay, 10 * delay, 20 * delay} {
+		withAgents(t, func(t *testing.T, a *agents) {
+			for i, id := range ids {
+				a.net.Delay(id, ids[(i+1)%len(ids)], time.Duration(i+1)*delay)
+				a.start(id, nil)
+			}
+			var wg sync.WaitGroup
+			for _, id := range ids {
+				wg.Go(func() { a.expect(id, bootstrapThree+" --if-needed", exitOK) })
+				time.Sleep(offset)
+			}
+			wg.Wait()
+			a.expect("n1", "kv put k value", exitOK)
+			for _, id := range ids {
+				a.expect(id, "kv get k", exitOK, "value")
+			}
+		})
+	}
+}
+
+func TestStatusTableKeepsWhatIsKnown(t *testing.T) {
+	checks := []admin.Check{{Name: "disk", Why: "hangs"}, {Name: "cluster", Why: "c?"}, {Name: "leader", Why: "l?"}}
+	for id, wants := range map[string][]string{
+		"":   {"cluster\tc?", "disk\thangs", "conflict\t"},
+		"c1": {"cluster\tc1; c?", "leader\tn1; l?", "disk\thangs", "conflict\t"},
+	} {
+		var got strings.Builder
+		statusTable(&got, api.Status{ClusterID: id, Leader: "n1", Checks: checks, Conflicts: []admin.Conflict{{}}})
+		for _, want := range wants {
+			if !strings.Contains(got.String(), want) {
+				t.Errorf("got %q, want %q in it", &got, want)
+			}
+		}
+	}
 }
 
 // Status suggests bootstrap exactly as long as that can succeed, and has no row twice.
@@ -204,14 +286,16 @@ func TestStatusAgreesWithBootstrap(t *testing.T) {
 		a.expect("n1", "status --wait-ready --timeout 1s", exitGaveUp, noClusterHint)
 
 		a.net.Delay("n1", "n2", 50*time.Millisecond) // no leader is elected before the next command
-		if err := coordinator.Of(first).Bootstrap(t.Context(), map[string]string{"n1": "n1:1", "n2": "n2:1"}, false); err != nil {
+		voters := map[string]string{"n1": "n1:1", "n2": "n2:1"}
+		if err := coordinator.Of(first).Bootstrap(t.Context(), voters, false); err != nil {
 			t.Fatal(err)
 		}
 		forming := a.expect("n1", "status", exitNoLeader, "start the other voters")
 		if strings.Contains(forming, "no cluster") || strings.Contains(forming, "bootstrap") {
 			t.Error("status denies the cluster that was bootstrapped")
 		}
-		for _, out := range []string{without, forming, a.expect("n1", "status --wait-ready", exitUnhealthy, "too few")} {
+		formed := a.expect("n1", "status --wait-ready", exitUnhealthy, "too few")
+		for _, out := range []string{without, forming, formed} {
 			rows := map[string]int{}
 			for line := range strings.Lines(out) {
 				name, _, _ := strings.Cut(line, "  ")

@@ -17,7 +17,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/report"
-	"chainmail/rpc"
 )
 
 func bootstrapCmd(c *cli) *cobra.Command {
@@ -40,8 +39,12 @@ func bootstrapCmd(c *cli) *cobra.Command {
 			return usage("name the voters with --voter ID=HOST:PORT")
 		}
 		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
+		c.defaultTimeout(cmd, readyTimeout)
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			if err := c.bootstrap(ctx, cl, q); err != nil {
+			c.say("waiting for the agent at %s, and for each voter at its cluster port (not its HTTP port)",
+				c.addrs[0])
+			cl.FailFast = false // the agent may still be starting
+			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, q.IfNeeded); err != nil {
 				return err
 			}
 			if err := c.waitReady(ctx, cl, ""); err != nil {
@@ -54,44 +57,9 @@ func bootstrapCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// bootstrap sends q until the agent and all voters have answered, or ctx ends. Each attempt has a
-// short timeout, after which bootstrap says what it is waiting for.
-func (c *cli) bootstrap(ctx context.Context, cl *api.Client, q api.BootstrapRequest) error {
-	cl.FailFast = false // the agent may still be starting
-	var waiting error
-	lastWhy := ""
-	err := poll(ctx, func() (bool, error) {
-		if end, _ := ctx.Deadline(); waiting != nil && time.Until(end) < minAttemptTimeout {
-			return false, nil
-		}
-		attempt, done := context.WithTimeout(ctx, pollTimeout)
-		defer done()
-		err := cl.Do(attempt, http.MethodPost, "/v1/bootstrap", q, nil, q.IfNeeded)
-		if errors.Is(err, rpc.ErrUnknownOutcome) && attempt.Err() != nil {
-			q.IfNeeded = true // the agent is slow, and this attempt may have formed the cluster
-		} else if !isTransient(err) {
-			return true, err
-		}
-		why := err.Error()
-		if errors.Is(err, api.ErrNoEndpoint) {
-			why = "no answer from the agent at " + c.addrs[0]
-		}
-		if why != lastWhy {
-			c.say("waiting: %s", why)
-		}
-		lastWhy = why
-		waiting = err
-		return false, nil
-	})
-	if errors.Is(err, context.DeadlineExceeded) && waiting != nil {
-		return waiting
-	}
-	return err
-}
-
-// minAttemptTimeout is the time that another attempt needs. A shorter one would only replace the
-// last error with a timeout.
-const minAttemptTimeout = 500 * time.Millisecond
+// readyTimeout is the default timeout of the commands that wait for agents to start. It allows for
+// a busy machine.
+const readyTimeout = 30 * time.Second
 
 func joinCmd(c *cli) *cobra.Command {
 	cmd := newCommand("join ADDR...", cobra.MinimumNArgs(1), "Let the agent at --http-addr join a cluster as a standby")

@@ -29,6 +29,11 @@ func statusCmd(c *cli) *cobra.Command {
 	wait := cmd.Flags().Bool("wait-ready", false,
 		"wait until the asked member serves and has filled everything that it lost, and the members agree on owners")
 	zone := cmd.Flags().String("may-stop-zone", "", "like --wait-ready, and also wait until all members of this zone may stop together")
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if *wait || *zone != "" {
+			c.defaultTimeout(cmd, readyTimeout)
+		}
+	}
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		if *zone == "" && cmd.Flags().Changed("may-stop-zone") {
 			return usage("--may-stop-zone needs the name of a zone")
@@ -105,13 +110,21 @@ func statusTable(w io.Writer, s api.Status) {
 	for _, x := range s.Checks {
 		why[x.Name] = x.Why
 	}
-	fmt.Fprintf(w, "cluster\t%s\n", cmp.Or(why["cluster"], dash(s.ClusterID)))
+	valueRow := func(name, value string) {
+		if value != "" && why[name] != "" {
+			value += "; "
+		}
+		fmt.Fprintf(w, "%s\t%s\n", name, dash(value+why[name]))
+	}
+	valueRow("cluster", s.ClusterID)
 	fmt.Fprintf(w, "asked\t%s (program %s)\n", s.Member, dash(s.Program))
-	if s.ClusterID == "" { // the other rows describe a cluster
+	if s.ClusterID == "" { // all rows but these describe a cluster
+		fmt.Fprintf(w, "disk\t%s\n", cmp.Or(why["disk"], "ok"))
+		listRows(w, "conflict", s.Conflicts)
 		return
 	}
 	fmt.Fprintf(w, "placement\tversion %d, %s\n", s.Version, s.Stage)
-	fmt.Fprintf(w, "leader\t%s\n", cmp.Or(why["leader"], dash(s.Leader)))
+	valueRow("leader", s.Leader)
 	if s.Leader == "" {
 		fmt.Fprintf(w, "members\t%d; without a leader, the log does not know who is up: see cluster members\n", s.Members)
 	} else {

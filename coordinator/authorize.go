@@ -82,7 +82,7 @@ func (c *rpcFilter) isConfirmedVoter(id string) bool {
 	})
 	seeds, err := c.seeds(ctx)
 	// DNS may not list all expected members yet.
-	silent = err != nil || len(seeds.names) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
+	silent = err != nil || len(seeds.diagnostics) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
 	fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusAt, func(_ string, s Status, err error) {
 		silent = silent || err != nil && !nobodyListens(err)
 		if counts(s, err) {

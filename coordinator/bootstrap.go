@@ -36,19 +36,37 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 // this member. It is safe to call on several of the voters with the same map.
 //
 // It writes nothing until each voter has answered at its address with its ID. It returns
-// ErrWrongVoter for a mismatch. It waits for voters that do not answer, and returns ErrSilentVoter
-// when ctx ends. After either error, it may be called again with other voters.
+// ErrWrongVoter for a mismatch. It waits for voters that do not answer, or that have a cluster ID
+// but no Raft log, and returns ErrSilentVoter when ctx ends. After either error, it may be called
+// again with other voters. It does not begin to write after ctx has ended.
 //
 // If the cluster already exists, Bootstrap returns ErrFormed, or nil if ifNeeded is set. It checks
 // for an existing cluster locally, at the voters' addresses, and at those in Config.RetryJoin.
 func (c *Coordinator) Bootstrap(ctx context.Context, voters map[string]string, ifNeeded bool) error {
+	err := c.awaitAndBootstrap(ctx, voters)
+	if err == nil || ifNeeded && isAlreadyFormed(err) {
+		return nil
+	}
+	return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+}
+
+// errLogLost accompanies ErrFormed if this member has the data of a cluster, but not its Raft log.
+var errLogLost = errors.New("it has no Raft log")
+
+// isAlreadyFormed reports whether err only says that there was nothing left to bootstrap.
+func isAlreadyFormed(err error) bool { return errors.Is(err, ErrFormed) && !errors.Is(err, errLogLost) }
+
+// awaitAndBootstrap repeats checkAndBootstrap while it is waiting for a voter.
+func (c *Coordinator) awaitAndBootstrap(ctx context.Context, voters map[string]string) error {
+	began := time.Now()
 	var silent error
 	for {
-		err := c.checkAndBootstrap(ctx, voters, ifNeeded)
+		err := c.checkAndBootstrap(ctx, voters, minFounderTimeout+time.Since(began))
 		if !errors.Is(err, ErrSilentVoter) {
 			return err
 		}
-		if silent == nil || ctx.Err() == nil { // an interrupted check may blame a voter that runs
+		// When ctx ends during a check, healthy voters time out too. Keep the earlier error then.
+		if silent == nil || ctx.Err() == nil {
 			silent = err
 		}
 		if err := c.sleep(ctx, retryPause); errors.Is(err, ErrClosed) {
@@ -59,27 +77,35 @@ func (c *Coordinator) Bootstrap(ctx context.Context, voters map[string]string, i
 	}
 }
 
-// checkAndBootstrap makes one attempt of Bootstrap.
-func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, ifNeeded bool) error {
+// checkAndBootstrap makes one attempt of Bootstrap. The voters must answer within timeout.
+func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, timeout time.Duration) error {
 	if c.raft.LastIndex() > 0 {
-		return c.bootstrap(voters, ifNeeded) // only reports that the cluster exists
+		return c.checkNotFormed()
 	}
 	if err := c.validateFounders(voters); err != nil {
-		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+		return err
 	}
-	found := c.checkFounders(ctx, voters)
-	id, addr := c.formedAt(found)
-	switch {
-	case addr != "" && ifNeeded:
-		return nil
-	case addr != "":
-		return fmt.Errorf("bootstrap on member %s: %w: member %s at %s belongs to it. Join it there. "+
-			"For another cluster, name other voters, and take the address out of retry_join",
-			c.cfg.Self.ID, ErrFormed, id, addr)
-	case found.err != nil && c.ClusterID() == "": // with an ID, bootstrap reports that the cluster exists
-		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, found.err)
+	found := c.checkFounders(ctx, voters, timeout)
+	if errors.Is(found.err, ErrWrongVoter) { // first, because a mistyped address may reach another cluster
+		return found.err
 	}
-	return c.bootstrap(found.advertised, ifNeeded)
+	if id, addr := c.formedAt(ctx, found); addr != "" {
+		return fmt.Errorf("%w: member %s at %s belongs to it. Join it there. "+
+			"For another cluster, name other voters, and take the address out of retry_join", ErrFormed, id, addr)
+	}
+	if err := cmp.Or(c.checkNotFormed(), found.err); err != nil {
+		return err
+	}
+	if err := c.bootstrap(ctx, found.advertised); err != nil {
+		return err
+	}
+	// A new cluster has no leader to wait for. But campaign skips the pre-vote, so it would depose
+	// a founder that has bootstrapped earlier. Founders that bootstrap at the same time may split
+	// the vote, which Raft's election timeout resolves.
+	if !found.anyHasState {
+		c.campaign()
+	}
+	return nil
 }
 
 // formedAt looks for an existing cluster, so that Bootstrap does not form a second one. It returns
@@ -89,11 +115,11 @@ func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]s
 // A cluster with exactly these voters does not count while it is still bootstrapping. It does
 // count once it has a ring, because this member must then have been part of it and lost its Raft
 // log. Such a member must not vote until the leader has readmitted it.
-func (c *discovery) formedAt(found founders) (id, addr string) {
+func (c *discovery) formedAt(ctx context.Context, found founderCheck) (id, addr string) {
 	statuses := maps.Clone(found.statuses)
 	if found.err == nil {
-		seeds, _ := c.seeds(c.ctx) // ignore lookup errors: the voters have answered
-		fanOut(c.ctx, c.otherAddresses(seeds.addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
+		seeds, _ := c.seeds(ctx) // ignore lookup errors: the voters have answered
+		fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusWithTimeout, func(addr string, s Status, err error) {
 			if err == nil && s.HasState {
 				statuses[addr] = s
 			}
@@ -104,47 +130,49 @@ func (c *discovery) formedAt(found founders) (id, addr string) {
 		if s.Process == c.process || s.ClusterName != c.cfg.ClusterName {
 			continue
 		}
-		hasCluster := s.HasState || s.ClusterID != "" // a voter with only the data of a cluster would not vote
-		if hasCluster && (s.HasRing || !maps.Equal(s.voters(), found.advertised)) {
+		if s.HasState && (s.HasRing || !maps.Equal(s.voters(), found.advertised)) {
 			return s.Member, addr
 		}
 	}
 	return "", ""
 }
 
-// bootstrap writes the first entry of the Raft log, unless this member belongs to a cluster. The
-// caller has checked the voters.
-func (c *Coordinator) bootstrap(voters map[string]string, ifNeeded bool) error {
-	c.bootstrapMu.Lock()
-	defer c.bootstrapMu.Unlock()
+// checkNotFormed returns ErrFormed if this member belongs to a cluster.
+func (c *Coordinator) checkNotFormed() error {
 	if id := c.cfg.ClusterID; id != "" && c.raft.LastIndex() == 0 {
-		return fmt.Errorf("bootstrap on member %s: %w: its data belongs to cluster %s; join that one", c.cfg.Self.ID, ErrFormed, id)
+		return fmt.Errorf("%w: %w, but its data belongs to cluster %s; join that one", ErrFormed, errLogLost, id)
 	}
 	// A member learns the cluster ID before it receives the first entry.
 	if c.raft.LastIndex() > 0 || c.ClusterID() != "" {
-		if ifNeeded {
-			return nil
-		}
-		return fmt.Errorf("bootstrap on member %s: %w; use join to add members to it", c.cfg.Self.ID, ErrFormed)
+		return fmt.Errorf("%w; use join to add members to it", ErrFormed)
+	}
+	return nil
+}
+
+// bootstrap writes the first entry of the Raft log, unless this member belongs to a cluster. The
+// caller has checked the voters and searched for an existing cluster, both with ctx.
+func (c *Coordinator) bootstrap(ctx context.Context, voters map[string]string) error {
+	c.bootstrapMu.Lock()
+	defer c.bootstrapMu.Unlock()
+	if err := c.checkNotFormed(); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil { // an interrupted search may have missed a cluster
+		return fmt.Errorf("search retry_join for an existing cluster: %w", err)
 	}
 	var cfg raft.Configuration
 	for _, id := range sortedKeys(voters) {
 		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
 	}
+	// Not ctx: once the write has begun, the gate must open even if the caller gives up.
 	err := c.callRaft(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		if ifNeeded {
-			return nil
-		}
-		err = ErrFormed
+		return ErrFormed
 	}
 	if err != nil {
-		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+		return err
 	}
 	c.gate.open()
-	// A new cluster has no leader whose heartbeats Raft could wait for. If several voters bootstrap
-	// at the same time, they may split the vote. Raft's election timeout then resolves that.
-	c.campaign()
 	return nil
 }
 
@@ -385,17 +413,17 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	}
 	for _, addr := range sortedKeys(errs) {
 		if errors.Is(errs[addr], ErrWrongCluster) {
-			seeds.names = append(slices.Clip(seeds.names), errs[addr].Error())
+			seeds.diagnostics = append(slices.Clip(seeds.diagnostics), errs[addr].Error())
 			delete(errs, addr) // so the address does not count as unresponsive below
 		} else if len(members) == 0 && !nobodyListens(errs[addr]) {
-			seeds.names = append(slices.Clip(seeds.names), describeBadSeed(addr, errs[addr]))
+			seeds.diagnostics = append(slices.Clip(seeds.diagnostics), describeBadSeed(addr, errs[addr]))
 		}
 	}
 	if id != "" {
 		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; start one that has it, "+
 			"or restore a snapshot into a new cluster", id), seeds)
 	}
-	if c.cfg.BootstrapExpect == 0 && len(seeds.names) > 0 {
+	if c.cfg.BootstrapExpect == 0 && len(seeds.diagnostics) > 0 {
 		return waitingFor("no cluster answers at the addresses of retry_join", seeds)
 	}
 	if c.cfg.BootstrapExpect == 0 {
@@ -432,7 +460,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 		return fmt.Errorf("members %s all want to form a cluster with %d members: "+
 			"let %d of them set bootstrap_expect, and the others only retry_join",
 			strings.Join(ids, ", "), expect, expect)
-	case len(ids) < expect && len(seeds.names) == 0:
+	case len(ids) < expect && len(seeds.diagnostics) == 0:
 		return nil // the usual wait for members that start a little later
 	case len(ids) < expect || unresolved != nil:
 		return waitingFor(sees, seeds)
@@ -453,24 +481,32 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 	if ids[0] != c.cfg.Self.ID {
 		return nil
 	}
-	return c.bootstrap(founders, true)
+	if err := c.bootstrap(c.ctx, founders); isAlreadyFormed(err) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("bootstrap on member %s: %w", c.cfg.Self.ID, err)
+	}
+	c.campaign() // a new cluster has no leader to wait for
+	return nil
 }
 
 // describeBadSeed explains why a seed address that did not refuse the connection gave no status.
 func describeBadSeed(addr string, err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		err = op.Err // without the local port, which would make each attempt a new reason to log
+		// Drop the local port. It differs for each attempt, and noteNotJoined logs each new text.
+		err = op.Err
 	}
-	return fmt.Sprintf("no member answers at %s (%v); --join and retry_join take the cluster port, not the HTTP port", addr, err)
+	return fmt.Sprintf("no member answers at %s (%v); --join and retry_join take the cluster port, not the HTTP port",
+		addr, err)
 }
 
 // waitingFor returns the error that explains why this member has not joined or formed a cluster
-// yet: the given reason, followed by the results of the DNS lookups of the seed addresses.
+// yet: the given reason, followed by the diagnostics of the seed addresses.
 func waitingFor(reason string, s seeds) error {
-	if len(s.names) == 0 {
+	if len(s.diagnostics) == 0 {
 		return errors.New(reason)
 	}
-	return fmt.Errorf("%s: %s", reason, strings.Join(s.names, "; "))
+	return fmt.Errorf("%s: %s", reason, strings.Join(s.diagnostics, "; "))
 }
 
 // noteNotJoined records why the last attempt to join or form a cluster failed, and logs the reason

@@ -98,6 +98,43 @@ func TestBootstrapWhenBound(t *testing.T) {
 	})
 }
 
+// A voter with a cluster ID but no Raft log is no cluster to join, until its log arrives.
+func TestBootstrapWaitsForLogOfBoundVoter(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "x")
+		a := c.start("a", nil)
+		b := c.start("b", func(cfg *Config) { cfg.ClusterID = c.leaderPlacement().ClusterID })
+		for _, ifNeeded := range []bool{false, true} {
+			ctx, done := context.WithTimeout(c.ctx, time.Second)
+			err := a.Bootstrap(ctx, voters("a", "b"), ifNeeded)
+			done()
+			if !errors.Is(err, ErrSilentVoter) || !strings.Contains(err.Error(), "no Raft log") {
+				t.Errorf("if needed %t: got %v, want a voter without a Raft log", ifNeeded, err)
+			}
+		}
+		time.AfterFunc(time.Second, func() { b.Join(c.ctx, addrs("x")) })
+		if err := a.Bootstrap(c.ctx, voters("a", "b"), true); err != nil || a.Status().HasState {
+			t.Errorf("got %v and %+v, want no error and no Raft log", err, a.Status())
+		}
+	})
+}
+
+// A founder that bootstraps after another one leaves the first election to that one.
+func TestLaterFounderDoesNotCampaign(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t)
+		a, b := c.start("a", production), c.start("b", production)
+		all := voters("a", "b")
+		if err := errors.Join(a.bootstrap(c.ctx, all), b.Bootstrap(c.ctx, all, false)); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if got := b.Status().Term; got != 1 {
+			t.Errorf("got term %d, want 1", got)
+		}
+	})
+}
+
 func TestBootstrapExpect(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -301,7 +338,7 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.members["a"].bootstrap(c.ctx, voters("a", "b", "c")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -326,7 +363,7 @@ func TestFounderLeftOut(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].bootstrap(voters("a", "b", "c"), false); err != nil {
+		if err := c.members["a"].bootstrap(c.ctx, voters("a", "b", "c")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -353,7 +390,7 @@ func TestFounderIgnoresAnotherCluster(t *testing.T) {
 			other.t.Fatal(err)
 		}
 		defer founder.Close()
-		if err := founder.bootstrap(own, false); err != nil {
+		if err := founder.bootstrap(t.Context(), own); err != nil {
 			other.t.Fatal(err)
 		}
 		other.pass(time.Minute)

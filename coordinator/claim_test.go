@@ -86,7 +86,8 @@ func TestNoSecondCluster(t *testing.T) {
 			return errors.Is(err, ErrTaken) && strings.Contains(err.Error(), addrOf("b"))
 		})
 		first := map[string]string{"b": x.cfg.Self.Address}
-		if err := x.Bootstrap(c.ctx, first, false); !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
+		err := x.Bootstrap(c.ctx, first, false)
+		if !errors.Is(err, ErrFormed) || !strings.Contains(err.Error(), "retry_join") {
 			t.Errorf("its bootstrap ends with %v", err)
 		}
 		if err := x.Bootstrap(c.ctx, first, true); err != nil {

@@ -16,7 +16,7 @@ var (
 	ErrUnknownOutcome = error(rpc.ErrUnknownOutcome)
 	ErrFormed         = errors.New("the cluster already exists")
 	ErrWrongVoter     = errors.New("wrong voter")
-	ErrSilentVoter    = errors.New("no answer from voter")
+	ErrSilentVoter    = errors.New("still waiting for voter")
 	ErrHandshake      = errors.New("handshake failed")
 	ErrWiped          = errors.New("the Raft state is gone but this member was part of a cluster")
 	ErrWrongCluster   = errors.New("another cluster")

@@ -15,8 +15,9 @@ import (
 // change that list, so a mistake in it could only be undone by deleting the data directory.
 // Bootstrap therefore checks each founder before it writes the entry.
 
-// founderTimeout limits one check of a founder, so that a silent one does not hide a wrong one.
-const founderTimeout = time.Second
+// minFounderTimeout limits the first check of the founders, so that a silent one does not hide a
+// wrong one. Each later check also gets the time that has passed, to allow for slow founders.
+const minFounderTimeout = time.Second
 
 // validateFounders finds the mistakes in a list of voters that show without asking them.
 func (c *discovery) validateFounders(voters map[string]string) error {
@@ -45,22 +46,24 @@ func (c *discovery) validateFounders(voters map[string]string) error {
 	return nil
 }
 
-// founders is the result of checking each voter once.
-type founders struct {
-	advertised map[string]string // by ID; the given address for a voter that has failed the check
-	statuses   map[string]Status // by the given address; zero if nobody has answered
-	err        error             // of the first wrong voter, or else of the first silent one
+// founderCheck is the result of checking each voter once.
+type founderCheck struct {
+	advertised  map[string]string // by ID; the given address for a voter that has failed the check
+	statuses    map[string]Status // by the given address; zero if nobody has answered
+	anyHasState bool              // a voter has a Raft log
+	err         error             // of the first wrong voter, or else of the first silent one
 }
 
 // checkFounders asks all voters concurrently who they are.
-func (c *discovery) checkFounders(ctx context.Context, voters map[string]string) founders {
-	ctx, done := context.WithTimeout(ctx, founderTimeout)
+func (c *discovery) checkFounders(ctx context.Context, voters map[string]string, timeout time.Duration) founderCheck {
+	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
-	out := founders{advertised: maps.Clone(voters), statuses: map[string]Status{}}
+	out := founderCheck{advertised: maps.Clone(voters), statuses: map[string]Status{}}
 	errs := map[string]error{}
 	check := func(ctx context.Context, id string) (Status, error) { return c.checkFounder(ctx, id, voters[id]) }
 	fanOut(ctx, sortedKeys(voters), check, func(id string, s Status, err error) {
 		out.statuses[voters[id]] = s
+		out.anyHasState = out.anyHasState || s.HasState
 		errs[id] = err
 		if err == nil {
 			out.advertised[id] = s.Address
@@ -106,16 +109,23 @@ func (c *discovery) identifyFounder(ctx context.Context, id, addr string) (s Sta
 		return s, wrongVoter(id, addr, "%v; name its cluster port, not its HTTP port, "+
 			"and give all voters the same cluster_name, cluster key and CA", err)
 	case nobodyListens(err):
-		return s, fmt.Errorf("%w %s at %s: nobody listens there; start it, or correct the address", ErrSilentVoter, id, addr)
+		return s, fmt.Errorf("%w %s at %s: nobody listens there; start it, or correct the address",
+			ErrSilentVoter, id, addr)
 	case err != nil:
-		// An HTTP server waits for the end of a line, so it looks like a member that hangs.
-		return s, fmt.Errorf("%w %s at %s: check that it runs, and that this is its cluster port, not its HTTP port (%v)",
-			ErrSilentVoter, id, addr, err)
+		// An HTTP port also times out: its server reads the handshake as an unfinished request.
+		return s, fmt.Errorf("%w %s at %s: check that it runs, "+
+			"and that this is its cluster port, not its HTTP port (%v)", ErrSilentVoter, id, addr, err)
 	case s.ClusterName != c.cfg.ClusterName:
 		return s, wrongVoter(id, addr, "its cluster_name is %q, want %q; correct that setting or the address",
 			s.ClusterName, c.cfg.ClusterName)
 	case s.Member != id:
 		return s, wrongVoter(id, addr, "the member there is %s; correct the ID or the address", s.Member)
+	case s.ClusterID != "" && !s.HasState:
+		// This voter would refuse to vote in a new cluster. Wait instead of failing, because a
+		// founder learns the cluster ID shortly before it receives the Raft log.
+		return s, fmt.Errorf("%w %s at %s: it belongs to cluster %s, but has no Raft log; start a member that "+
+			"has that log, or give this voter an empty data directory and store",
+			ErrSilentVoter, id, addr, s.ClusterID)
 	}
 	return s, nil
 }

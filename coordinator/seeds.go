@@ -76,9 +76,9 @@ func Resolve(ctx context.Context, seeds []string) (addrs []string, err error) {
 
 // seeds is the result of resolving Config.RetryJoin.
 type seeds struct {
-	addrs []string
-	names []string // the result of each DNS lookup, and what is wrong with an address, for error messages
-	at    time.Time
+	addrs       []string
+	diagnostics []string // the result of each DNS lookup, and what is wrong with an address
+	at          time.Time
 }
 
 func resolve(ctx context.Context, list []string) (seeds, error) {
@@ -100,9 +100,9 @@ func resolve(ctx context.Context, list []string) (seeds, error) {
 		s.addrs = append(s.addrs, found[i]...)
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("%s cannot be looked up: %w", seed, errs[i])
-			s.names = append(s.names, errs[i].Error())
+			s.diagnostics = append(s.diagnostics, errs[i].Error())
 		} else if isName(seed) {
-			s.names = append(s.names, seed+" resolves to "+cmp.Or(strings.Join(found[i], ", "), "nothing"))
+			s.diagnostics = append(s.diagnostics, seed+" resolves to "+cmp.Or(strings.Join(found[i], ", "), "nothing"))
 		}
 	}
 	return s, errors.Join(errs...)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -227,6 +228,9 @@ func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) erro
 	err := respond(w, r, func(ctx context.Context) (any, error) {
 		return struct{}{}, h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
 	})
+	if errors.Is(err, context.DeadlineExceeded) { // the default code would blame a missing leader
+		err = problem("not-ready", "%v", err)
+	}
 	const again = "nothing was written; correct that, and run cluster bootstrap again"
 	return hints{"bad-request": again, "not-ready": again}.apply(err)
 }
