@@ -37,7 +37,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	return w.found.String()
 }
 
-// bootstrap starts the founders. If they discover each other, the last one starts later.
+// bootstrap starts the founders. The last one starts after Script.Late.
 func (w *world) bootstrap() {
 	for i := range w.script.Founders {
 		w.add(false)
@@ -47,21 +47,19 @@ func (w *world) bootstrap() {
 	for i := range last {
 		w.start(i)
 	}
+	w.wg.Go(func() {
+		time.Sleep(w.script.Late)
+		w.start(last)
+	})
 	if w.script.ByHand {
 		voters := map[string]string{}
 		for i, addr := range w.script.founderAddresses() {
 			voters[w.members[i].id] = addr
 		}
-		w.start(last) // Bootstrap needs an answer from each founder
 		ctx, done := context.WithTimeout(context.Background(), time.Minute)
 		defer done()
 		if err := coordinator.Of(w.members[0].node).Bootstrap(ctx, voters, false); err != nil {
 			w.found.add("form", "the cluster cannot be formed by hand: %v", err)
 		}
-		return
 	}
-	w.wg.Go(func() {
-		time.Sleep(w.script.Late)
-		w.start(last)
-	})
 }
