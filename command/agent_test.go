@@ -452,7 +452,9 @@ func TestTransferLimitsAreReadAgain(t *testing.T) {
 	if code, out := ask(t, "status", "--wait-ready", "--timeout", "1m", "--http-addr", addr); code != exitOK {
 		t.Fatal(out)
 	}
-	for _, x := range []struct{ rate, logged string }{{"7MiB", "log_level=debug"}, {"fast", "configuration is not taken"}} {
+	for _, x := range []struct{ rate, logged string }{
+		{"7MiB", "log_level=debug"}, {"fast", "configuration is not taken"},
+	} {
 		text := fmt.Sprintf("log_level = \"debug\"\ntransfer {\n  rate_limit = %q\n}\n", x.rate)
 		if err := os.WriteFile(filepath.Join(dir, "more.hcl"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

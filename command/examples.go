@@ -13,7 +13,8 @@ var firstSteps = []example{
 var examples = []example{
 	{"agent --dev", "Try it out with one member, in memory"},
 	{"agent --config config.hcl --node-id n1 --data-dir data/n1", "Run a member that keeps its data"},
-	{"agent --config config.hcl --node-id n2 --data-dir data/n2 --http-port 8622 --cluster-port 8623 --join 127.0.0.1:8621",
+	{"agent --config config.hcl --node-id n2 --data-dir data/n2 --http-port 8622 --cluster-port 8623 " +
+		"--join 127.0.0.1:8621",
 		"Run a second one on the same machine, from the same file"},
 	{"bootstrap --voter n1=127.0.0.1:8621 --voter n2=127.0.0.1:8623 --voter n3=127.0.0.1:8625",
 		"Form a cluster of three running agents, named by their cluster ports"},

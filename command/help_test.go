@@ -11,7 +11,8 @@ import (
 )
 
 var programWithCommand = Program{Commands: []Command{
-	{Name: "load", Summary: "Play visitors", Example: "--rate 2", Run: func(context.Context, []string) error { return nil }},
+	{Name: "load", Summary: "Play visitors", Example: "--rate 2",
+		Run: func(context.Context, []string) error { return nil }},
 }}
 
 func shopRoot() *cobra.Command { return newCLI("shop", programWithCommand, nil, nil, nil).root() }

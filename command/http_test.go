@@ -204,7 +204,8 @@ func TestWrongRequests(t *testing.T) {
 		{"GET", "/v1/actors/kv/absent/get", ``, 404, "not-found"},
 		{"POST", "/v1/actors/kv/" + strings.Repeat("k", 1025) + "/put", `{"value":"x"}`, 422, "rejected"},
 		{"POST", "/v1/actors/kv/big/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 1<<20+1)), 422, "rejected"},
-		{"POST", "/v1/actors/kv/huge/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 3<<20)), 400, "bad-request"},
+		{"POST", "/v1/actors/kv/huge/put", fmt.Sprintf(`{"value":%q}`, strings.Repeat("x", 3<<20)),
+			400, "bad-request"},
 		{"POST", "/v1/join", `{"addresses":["127.0.0.1:1"]}`, 409, "formed"},
 		{"POST", "/v1/bootstrap", `{"voters":{"m9":"h:1"}}`, 409, "formed"},
 		{"GET", "/v1/actors?type=kv&member=zz", ``, 404, "unknown-member"},
@@ -225,7 +226,8 @@ func TestWrongRequests(t *testing.T) {
 			t.Errorf("%s %.60s %.60s gives %d %.300s", x.method, x.path, x.body, resp.StatusCode, b)
 		}
 	}
-	for _, path := range []string{"/livez", "/readyz", "/readyz?verbose", "/metrics", "/v1/status", "/v1/members", "/v1/placement",
+	for _, path := range []string{"/livez", "/readyz", "/readyz?verbose", "/metrics",
+		"/v1/status", "/v1/members", "/v1/placement",
 		"/v1/changes", "/v1/operator/raft", "/v1/events?follow=false"} {
 		resp, err := http.Get(base + path)
 		if err != nil {

@@ -73,7 +73,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		name, n := s.Step, fmt.Sprint(s.Ranges)
 		for _, m := range summarize(s.Moves) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\t%s\n",
-				name, n, senderList(m.From), m.To, 100*m.Fraction, estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
+				name, n, senderList(m.From), m.To, 100*m.Fraction,
+				estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
 			name, n = "", ""
 		}
 		if name != "" {

@@ -96,7 +96,8 @@ func TestPlanTableAddsUp(t *testing.T) {
 			keys += rowKeys
 			size += rowSize
 		}
-		for _, want := range []string{fmt.Sprintf("total: %d copies of keys move, %dB", keys, size), "\n7 copies are dropped"} {
+		total := fmt.Sprintf("total: %d copies of keys move, %dB", keys, size)
+		for _, want := range []string{total, "\n7 copies are dropped"} {
 			if !strings.Contains(b.String(), want) {
 				t.Errorf("got a plan without %q:\n%s", want, &b)
 			}

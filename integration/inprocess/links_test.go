@@ -223,7 +223,8 @@ func TestReadyNamesMissingFounder(t *testing.T) {
 		first := g.start(founders[0], founders[0], joinFounders)
 		g.start(founders[1], founders[1], joinFounders)
 		g.start(founders[2], founders[2], joinFounders)
-		g.net.Delay(founders[0], founders[2], 10*time.Millisecond) // it dies before it hears of the cluster
+		// With these delays, the third founder is killed before a Raft message reaches it.
+		g.net.Delay(founders[0], founders[2], 10*time.Millisecond)
 		g.net.Delay(founders[0], founders[1], 10*time.Millisecond)
 		if err := coordinator.Of(first).Bootstrap(waitContext(t), voters, true); err != nil {
 			t.Fatal(err)
