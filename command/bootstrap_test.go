@@ -225,15 +225,18 @@ func TestBootstrapAtSlowAgentReportsExistingCluster(t *testing.T) {
 	})
 }
 
-// With the handshake, each check of n3 takes longer than the first one may.
+// Each round trip to n2 takes longer than the first check of the voters may.
 func TestBootstrapAcceptsSlowVoter(t *testing.T) {
 	withAgents(t, func(t *testing.T, a *agents) {
-		for _, id := range []string{"n1", "n2", "n3"} {
-			a.start(id, nil)
+		first := coordinator.Of(a.start("n1", nil))
+		a.start("n2", nil)
+		a.net.Delay("n1", "n2", 600*time.Millisecond)
+		a.net.Delay("n2", "n1", 600*time.Millisecond)
+		ctx, done := context.WithTimeout(t.Context(), readyTimeout)
+		defer done()
+		if err := first.Bootstrap(ctx, map[string]string{"n1": "n1:1", "n2": "n2:1"}, false); err != nil {
+			t.Errorf("got %v, want no error", err)
 		}
-		a.net.Delay("n1", "n3", 200*time.Millisecond)
-		a.net.Delay("n3", "n1", 200*time.Millisecond)
-		a.expect("n1", bootstrapThree, exitOK)
 	})
 }
 
