@@ -282,6 +282,7 @@ func TestMigrateFails(t *testing.T) {
 // Until the last member has the later program, nothing is converted. So each step of a rollout can be
 // undone, and no call fails.
 func TestRolloutCanBeUndone(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys = 6
 		a, typ := startAccounts(t, 0), later(nil)

@@ -110,6 +110,7 @@ func TestReplicaCountOfATypeInUse(t *testing.T) {
 // then with a program that adds a method. A call that only some members can run is run by one of
 // them, or is unavailable. It is never rejected.
 func TestRollingUpgradeOfTypes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	p := &programs{now: map[int][]actor.Registered{}}
 	inBubble(t, chainmailtest.Options{Members: 4, Durable: true, Config: p.config}, func(t *testing.T, c *chainmailtest.Cluster) {
 		// askAll calls every key through each of the members. It returns how many calls were

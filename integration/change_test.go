@@ -63,6 +63,7 @@ func TestTripleAndReplaceAll(t *testing.T) {
 }
 
 func TestReplaceOne(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := startCluster(t, 3, process.Settings{})
 	c.importRows(1000)

@@ -222,7 +222,6 @@ func TestEveryBlockIsTested(t *testing.T) {
 // The README's lines form a cluster and replace a member. They run as written, except that they use
 // other ports and the binary that is already built.
 func TestReadmeCluster(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	stop := submatches("`(kill [^`]+)`", readFile(t, "../README.md"))[0]
 	script := "cp \"$EXAMPLE\" .\nmake() { :; }\n" + code(t, "../README.md", "Bootstrap a cluster", "sh") +

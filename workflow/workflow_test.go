@@ -615,6 +615,7 @@ func TestInputGainsAField(t *testing.T) {
 
 // A run is canceled although its history is full. One that was paused in a limited attempt finishes that first.
 func TestCancelOfPausedRuns(t *testing.T) {
+	testenv.SkipIfShort(t)
 	limit := workflow.NewLimit("service", 1)
 	var isFixed atomic.Bool
 	w := workflow.New("order", func(ctx workflow.Context, id string) (_ string, err error) {

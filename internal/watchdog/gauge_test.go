@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"chainmail/internal/testenv"
 )
 
 // The level rises only if several collections agree, because each may have counted garbage. It does
@@ -50,6 +52,7 @@ var hold [][]byte
 
 // The runtime's numbers show what is in use, and not garbage.
 func TestGarbageDoesNotCount(t *testing.T) {
+	testenv.SkipIfShort(t)
 	read := newReader()
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the limit alone decides when to collect
