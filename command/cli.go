@@ -90,7 +90,7 @@ func (c *cli) root() *cobra.Command {
 	root.Flags().Bool("version", false, "print the version") // see expandVersionFlag
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.addrs, "http-addr", []string{"127.0.0.1:8620"}, "addresses of members' HTTP APIs, tried in order")
-	f.StringVar(&c.token, "token", "", "token for the API; other users of this machine cannot see it in CLUSTER_TOKEN")
+	f.StringVar(&c.token, "token", "", "token for the API; prefer CLUSTER_TOKEN, which other users cannot see")
 	f.StringVar(&c.ca, "ca-file", "", "CA that signed the API's certificate")
 	f.StringVar(&c.cert, "cert-file", "", "client certificate")
 	f.StringVar(&c.keyFile, "key-file", "", "key of the client certificate")

@@ -23,9 +23,9 @@ var examples = []example{
 	{"join 127.0.0.1:8621 --http-addr 127.0.0.1:8626",
 		"Let the agent with HTTP port 8626 join the member with cluster port 8621"},
 
-	{"change plan --add n4 --remove n1", "See what would move if n4 replaced n1"},
+	{"change plan --add n4 --remove n3", "See what would move if n4 replaced n3"},
 	{"change plan --add n4 --format json > plan.json", "Save a plan for review"},
-	{"change apply --add n4 --remove n1", "Replace n1 with n4, which has joined"},
+	{"change apply --add n4 --remove n3", "Replace n3 with n4, which has joined"},
 	{"change apply plan.json --yes", "Apply a saved plan from a script"},
 	{"change status", "See what the running change waits for"},
 	{"change watch", "Follow the running change to its end"},

@@ -41,8 +41,7 @@ func bootstrapCmd(c *cli) *cobra.Command {
 		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
 		c.defaultTimeout(cmd, readyTimeout)
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			c.say("waiting for the agent at %s, and for each voter at its cluster port (not its HTTP port)",
-				c.addrs[0])
+			c.say("waiting for the agent at %s, and for each voter at its cluster port", c.addrs[0])
 			cl.FailFast = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, q.IfNeeded); err != nil {
 				return err

@@ -16,9 +16,16 @@ import (
 	"chainmail/internal/plural"
 )
 
+const planColumns = `The first table shows what each member receives in each step. RANGES counts the
+ranges whose replicas change; they differ in size. SHARE is the part of all keys
+of which the member TO gets a copy. The second table shows the part of all keys
+that each member OWNS now and THEN, after the change. SENDS, RECEIVES and the
+total are sums of the first table. Numbers with ~ are estimates.`
+
 func changePlanCmd(c *cli) *cobra.Command {
 	var f changeFlags
 	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
+	cmd.Long = cmd.Short + ".\n\n" + planColumns
 	f.bind(cmd)
 	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
 	rate := cmd.Flags().String("rate", "0", "bytes per second that a member can transfer, to estimate the duration")
@@ -86,7 +93,7 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
 		if e.Duration > 0 {
 			fmt.Fprintf(w, "estimated duration: %s\n", e.Duration.Round(time.Second))
-		} else if len(p.Steps) > 0 {
+		} else if e.Bytes > 0 {
 			fmt.Fprintln(w, "the cluster has no transfer rate limit; for a duration, add --rate")
 		}
 		if e.Dropped > 0 {
@@ -107,10 +114,13 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 	listRows(w, "raft", p.Raft)
 	var passed []string
 	for _, x := range p.Checks {
-		if x.OK {
+		switch {
+		case x.OK:
 			passed = append(passed, x.Name)
-		} else {
-			fmt.Fprintf(w, "check %s\t%s\n", x.Name, x.Why)
+		case x.Warning:
+			fmt.Fprintf(w, "check %s\twarning: %s\n", x.Name, x.Why)
+		default:
+			fmt.Fprintf(w, "check %s\tfailed: %s\n", x.Name, x.Why)
 		}
 	}
 	fmt.Fprintf(w, "checks ok\t%s\n", plural.List(passed, ", "))

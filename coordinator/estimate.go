@@ -170,5 +170,8 @@ func weigh(types []admin.TypeTotal, fractions map[string]float64) (int, int64) {
 		keys += fraction * float64(t.Keys)
 		bytes += fraction * float64(t.Bytes)
 	}
+	if math.Round(keys) == 0 {
+		return 0, 0 // bytes move only with a key
+	}
 	return int(math.Round(keys)), int64(math.Round(bytes))
 }

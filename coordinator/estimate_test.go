@@ -82,6 +82,9 @@ func checkPlanSums(t *testing.T, plan admin.ChangePlan) {
 			if len(m.From) == 0 || slices.Contains(m.From, m.To) || m.ByType["pinned"] != 0 {
 				t.Errorf("step %s: got the impossible move %+v", s.Step, m)
 			}
+			if (m.Keys == 0) != (m.Bytes == 0) {
+				t.Errorf("step %s: got %d keys with %d bytes", s.Step, m.Keys, m.Bytes)
+			}
 			moves++
 			keys += m.Keys
 			bytes += m.Bytes
