@@ -33,7 +33,8 @@ func (c *local) sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Bootstrap forms a new cluster with the given voters, a map from ID to address that must include
-// this member. It is safe to call on several of the voters with the same map.
+// this member. It is safe to call on several of the voters with the same map. Of concurrent calls
+// with different maps that share a voter, only one succeeds.
 //
 // It writes nothing until each voter has answered at its address with its ID. It returns
 // ErrWrongVoter for a mismatch. It waits for voters that do not answer, or that have a cluster ID
@@ -149,16 +150,27 @@ func (c *Coordinator) checkNotFormed() error {
 	return nil
 }
 
-// bootstrap writes the first entry of the Raft log, unless this member belongs to a cluster. The
-// caller has checked the voters and searched for an existing cluster, both with ctx.
+// bootstrap reserves the voters, and writes the first entry of the Raft log. The caller has
+// checked the voters and searched for an existing cluster, both with ctx.
 func (c *Coordinator) bootstrap(ctx context.Context, voters map[string]string) error {
+	ctx, done := context.WithTimeout(ctx, reservationTTL/2)
+	defer done()
+	if err := c.reserveFounders(ctx, voters); err != nil {
+		return err
+	}
+	return c.writeFirstEntry(ctx, voters)
+}
+
+// writeFirstEntry writes the voters to the Raft log, unless this member belongs to a cluster.
+func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]string) error {
 	c.bootstrapMu.Lock()
 	defer c.bootstrapMu.Unlock()
 	if err := c.checkNotFormed(); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // an interrupted search may have missed a cluster
-		return fmt.Errorf("search retry_join for an existing cluster: %w", err)
+	// An interrupted search may have missed a cluster, and old reservations may have expired.
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("check the voters and retry_join: %w", err)
 	}
 	var cfg raft.Configuration
 	for _, id := range sortedKeys(voters) {

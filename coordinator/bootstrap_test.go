@@ -125,7 +125,7 @@ func TestLaterFounderDoesNotCampaign(t *testing.T) {
 		c := newCluster(t)
 		a, b := c.start("a", production), c.start("b", production)
 		all := voters("a", "b")
-		if err := errors.Join(a.bootstrap(c.ctx, all), b.Bootstrap(c.ctx, all, false)); err != nil {
+		if err := errors.Join(a.writeFirstEntry(c.ctx, all), b.Bootstrap(c.ctx, all, false)); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -338,7 +338,7 @@ func TestFirstChangeTakesFounders(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].bootstrap(c.ctx, voters("a", "b", "c")); err != nil {
+		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -363,7 +363,7 @@ func TestFounderLeftOut(t *testing.T) {
 		c := newCluster(t)
 		c.start("a", nil)
 		c.start("b", nil)
-		if err := c.members["a"].bootstrap(c.ctx, voters("a", "b", "c")); err != nil {
+		if err := c.members["a"].writeFirstEntry(c.ctx, voters("a", "b", "c")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a and b register", func() bool { return len(c.leaderPlacement().Members) == 2 })
@@ -390,7 +390,7 @@ func TestFounderIgnoresAnotherCluster(t *testing.T) {
 			other.t.Fatal(err)
 		}
 		defer founder.Close()
-		if err := founder.bootstrap(t.Context(), own); err != nil {
+		if err := founder.writeFirstEntry(founder.ctx, own); err != nil {
 			other.t.Fatal(err)
 		}
 		other.pass(time.Minute)

@@ -71,6 +71,7 @@ type local struct {
 	notJoined    atomic.Pointer[error]    // why the last attempt to join a cluster failed
 	addresses    addressBook              // address overrides for servers that have moved
 	identity     identity
+	reservation  reservation
 	bindMu       sync.Mutex // serializes Bind
 
 	callsMu    sync.Mutex     // held while ctx is canceled, so that callRaft starts no call afterwards

@@ -11,8 +11,8 @@ import (
 // allow returns an error unless the sending member is authorized to make a request. Members that
 // the placement lists may make any request, except that they may join only under their own ID, and
 // only voters may send KindRecover to a voter. An unlisted process may also hold a valid member
-// certificate. It may only join, register or depart under its own ID, and read what a joining
-// member needs to know.
+// certificate. It may only bootstrap, or join, register or depart under its own ID, and read what
+// a joining member needs to know.
 func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	// Check a relayed request here, because the leader sees only the relaying member as the
 	// sender.
@@ -30,6 +30,8 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	about := ""
 	switch kind {
 	case KindStatus, KindPlacement, KindDigest, KindListed, KindProof:
+		return nil
+	case KindReserve: // a new cluster lists nobody, and a reservation does not affect an existing one
 		return nil
 	case KindRemains, KindRecover:
 		// A member that restarted without a leader may not have a placement yet, so use Raft's

@@ -24,6 +24,7 @@ const (
 	KindProof                         // a proofRequest; the answer is a proofAnswer
 	KindRemains                       // the answer is a survivor, the Raft state for a recovery
 	KindRecover                       // a newLog
+	KindReserve                       // the voters of a bootstrap, by ID; see reservation
 	KindLast
 )
 
@@ -160,6 +161,12 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		return json.Marshal(r)
 	case KindRecover:
 		return nil, c.installNewLog(ctx, payload)
+	case KindReserve:
+		var voters map[string]string
+		if err := json.Unmarshal(payload, &voters); err != nil {
+			return nil, fmt.Errorf("reserve request: %w", err)
+		}
+		return nil, c.reserve(voters)
 	case KindPass:
 		return c.relayToLeader(ctx, payload)
 	case KindDepart:
