@@ -268,8 +268,8 @@ func (c *Config) Check() error {
 		return bad("bootstrap_expect is %d; use an odd number of voters, or 0", c.BootstrapExpect)
 	case c.BootstrapExpect > 1 && len(c.RetryJoin) == 0:
 		return bad("bootstrap_expect is %d but retry_join is empty: the members would never see each other", c.BootstrapExpect)
-	case strings.ContainsAny(c.NodeID, "/\x00 \t\n") || len(c.NodeID) > 64:
-		return bad("node_id %q: at most 64 bytes without blanks and slashes are allowed", c.NodeID)
+	case strings.ContainsAny(c.NodeID, "/\x00 \t\n,=") || len(c.NodeID) > 64: // flags take lists of ID=ADDR
+		return bad("node_id %q: at most 64 bytes without blanks, slashes, commas and equals signs are allowed", c.NodeID)
 	case c.Weight < 1 || c.Weight > ring.MaxWeight:
 		return bad("weight is %d; 1 to %d are allowed", c.Weight, ring.MaxWeight)
 	case c.Replicas < 0 || c.Replicas > ring.MaxReplicas:

@@ -82,7 +82,9 @@ func TestValidateRefusesWhatTheAgentRefuses(t *testing.T) {
 	types := []actor.Registered{actor.NewType("account", actor.Options[struct{ N int }]{Durable: true})}
 	const memory = "store {\n backend = \"memory\"\n}\n"
 	for _, x := range []struct{ lines, want string }{
-		{`node_id = "a/b"`, `node_id "a/b": at most 64 bytes without blanks and slashes are allowed`},
+		{`node_id = "a/b"`, `node_id "a/b": at most 64 bytes without blanks, slashes`},
+		{`node_id = "a=b"`, `node_id "a=b": at most`},
+		{`node_id = "a,b"`, `node_id "a,b": at most`},
 		{`bind_addr = "127.0.0.1:8621"`, `bind_addr is "127.0.0.1:8621"; write a host name or an IP address`},
 		{`bind_addr = "0.0.0.0"`, `bind_addr 0.0.0.0:0 is not a loopback address, so members need certificates`},
 		{`advertise = "0.0.0.0"`, `advertise 0.0.0.0 is a wildcard`},
