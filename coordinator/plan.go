@@ -171,7 +171,8 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 	check("voters", healthy > voters/2, "%d of %d voters are up; the log needs a majority to take the change's steps", healthy, voters)
 	for _, id := range q.Remove { // Preview has already refused unknown members
 		_, ok := p.Member(id)
-		check("known "+id, ok, "no member %s", id)
+		isFounder := slices.Contains(p.Founders, id) // may be left out before it has registered
+		check("known "+id, ok || isFounder, "no member %s", id)
 	}
 	for _, id := range q.Add {
 		m, ok := p.Member(id)
