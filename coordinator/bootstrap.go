@@ -431,6 +431,10 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 			seeds.diagnostics = append(slices.Clip(seeds.diagnostics), describeBadSeed(addr, errs[addr]))
 		}
 	}
+	if c.Joined() && len(errs) > 0 { // see isConfirmedVoter
+		return waitingFor("this member was admitted, but no member at the addresses of --join or retry_join confirms "+
+			"its leader; if that lasts, correct them and restart this member", seeds)
+	}
 	if id != "" {
 		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; start one that has it, "+
 			"or restore a snapshot into a new cluster", id), seeds)

@@ -42,12 +42,20 @@ func (c *leader) warnIfNoLeader(now time.Time) {
 
 func (c *leader) explainNoLeader(d time.Duration) string {
 	why := fmt.Sprintf("no leader is known to member %s for %s or more", c.cfg.Self.ID, d.Round(time.Second))
-	var silent []string
+	var silent, empty []string
 	here := c.askVoters()
 	for _, s := range c.otherVoters() {
-		if _, ok := here[string(s.ID)]; !ok {
+		if status, ok := here[string(s.ID)]; !ok {
 			silent = append(silent, string(s.ID))
+		} else if !status.HasState {
+			empty = append(empty, string(s.ID))
 		}
+	}
+	isForming := c.raft.LastIndex() == formedLog
+	if isForming && len(silent) == 0 && len(empty) > 0 { // see isConfirmedVoter
+		return fmt.Sprintf("%s, and no Raft log has reached %s. A new member does not vote while an address in its "+
+			"--join or retry_join gives no answer (such as an HTTP port) or belongs to another cluster; "+
+			"correct that address, and restart the member", why, strings.Join(empty, ", "))
 	}
 	if len(silent) == 0 {
 		return why + ", although all voters answer; the log of each one says why none is elected"

@@ -80,6 +80,9 @@ func (s Status) DiskWarning() string {
 func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if boolParam(r, "current", false) && h.coord.Joined() { // without a cluster, there is no leader to wait for
 		if err := h.catchUp(r); err != nil {
+			if why := h.coord.Alone(); why != "" && errors.Is(err, coordinator.ErrNoLeader) {
+				return problem("no-leader", "%s", why)
+			}
 			return err
 		}
 	}
