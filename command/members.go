@@ -44,9 +44,13 @@ func bootstrapCmd(c *cli) *cobra.Command {
 			c.say("waiting for the agent at %s, and for each voter at its cluster port", c.addrs[0])
 			cl.FailFast = false // the agent may still be starting
 			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, q.IfNeeded); err != nil {
+				if p, ok := errors.AsType[*api.Problem](err); ok && p.UnknownOutcome {
+					p.Hint = "check that --http-addr is the agent's HTTP port, not its cluster port; " +
+						"then: cluster status"
+				}
 				return err
 			}
-			if err := c.waitReady(ctx, cl, ""); err != nil {
+			if err := c.waitBootstrapped(ctx, cl); err != nil {
 				return err
 			}
 			c.say("the cluster is ready")
@@ -54,6 +58,22 @@ func bootstrapCmd(c *cli) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+// waitBootstrapped waits until the member is ready after a bootstrap. With --if-needed, the cluster
+// may exist without it. It may then still join, through retry_join or a leader that lists it.
+func (c *cli) waitBootstrapped(ctx context.Context, cl *api.Client) error {
+	s, err := cl.Status(ctx)
+	if err != nil || s.ClusterID != "" || s.Forming {
+		return c.waitReady(ctx, cl, "")
+	}
+	c.say("the cluster exists already; waiting for member %s to join it, by --join or: cluster join ADDR", s.Member)
+	err = c.waitReady(ctx, cl, "")
+	if x, ok := errors.AsType[*exitError](err); ok && x.next == noClusterHint {
+		return fail(exitGaveUp, "cluster join ADDR",
+			"the cluster exists already, but member %s has not joined it after %s", s.Member, c.timeout)
+	}
+	return err
 }
 
 // readyTimeout is the default timeout of the commands that wait for agents to start. It allows for

@@ -234,8 +234,16 @@ func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) erro
 	if errors.Is(err, context.DeadlineExceeded) { // the default code would blame a missing leader
 		err = problem("not-ready", "%v", err)
 	}
+	if errors.Is(err, coordinator.ErrFormed) && h.coord.Joined() {
+		return formedMemberHints.apply(err)
+	}
 	const again = "nothing was written; correct that, and run cluster bootstrap again"
 	return hints{"bad-request": again, "not-ready": again}.apply(err)
+}
+
+// formedMemberHints replaces the advice to join, which a member of a cluster would refuse.
+var formedMemberHints = hints{
+	"formed": "cluster status, or to add a member: cluster join ADDR --http-addr ITS_HTTP_ADDR",
 }
 
 // JoinRequest asks the member to join a cluster.
@@ -252,10 +260,19 @@ func (h *clusterHandlers) join(w http.ResponseWriter, r *http.Request) error {
 		return problem("bad-request", "a join needs addresses of the cluster's members")
 	}
 	if id := h.coord.Placement().ClusterID; id != "" {
-		return problem("formed", "member %s already belongs to cluster %s; to let another member join, ask that one, with --http-addr",
-			h.node.ID(), id)
+		return formedMemberHints.apply(problem("formed", "member %s already belongs to cluster %s; "+
+			"to let another member join, ask that one, with --http-addr", h.node.ID(), id))
 	}
-	return respond(w, r, func(ctx context.Context) (any, error) { return struct{}{}, h.coord.Join(ctx, q.Addresses) })
+	err := respond(w, r, func(ctx context.Context) (any, error) { return struct{}{}, h.coord.Join(ctx, q.Addresses) })
+	if errors.Is(err, coordinator.ErrHandshake) && problemOf(err).Code == "internal" {
+		err = problem("bad-request", "%v", err)
+	}
+	const checkPort = "name the cluster port of a running member, not its HTTP port"
+	return hints{
+		"bad-request": checkPort + "; both members need the same cluster key and CA",
+		"no-leader":   checkPort + "; its cluster needs a leader",
+		"internal":    checkPort + "; or look at the member's log",
+	}.apply(err)
 }
 
 // Leaving is the response to an accepted leave request.

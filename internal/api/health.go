@@ -23,6 +23,9 @@ const (
 	levelBad     = "bad"
 )
 
+// noClusterHint is the advice for a member that belongs to no cluster.
+const noClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
+
 // healthOf summarizes an overview by its most urgent condition.
 func healthOf(o Overview) Health {
 	s := o.Status
@@ -32,8 +35,7 @@ func healthOf(o Overview) Health {
 	case s.Forming:
 		return Health{levelBad, s.Member + " waits for the first leader of its cluster", "start the other voters"}
 	case s.ClusterID == "":
-		return Health{levelBad, s.Member + " knows no cluster",
-			"cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."}
+		return Health{levelBad, s.Member + " knows no cluster", noClusterHint}
 	case s.Split() != nil:
 		return Health{levelBad, s.Split().Error(), "cluster status, on the members of both logs"}
 	case s.Leader == "":

@@ -253,5 +253,9 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	if !held.admit(w, r, to.maxBodyBytes()) {
 		return s.overloaded()
 	}
-	return to.handle(s, w, r)
+	err := to.handle(s, w, r)
+	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
+		return hints{"unavailable": noClusterHint}.apply(err)
+	}
+	return err
 }
