@@ -191,7 +191,7 @@ func TestCommandsWaitForStartingAgents(t *testing.T) {
 		for i, id := range []string{"n1", "n2", "n3"} {
 			time.AfterFunc(time.Duration(i+1)*5*time.Second, func() { a.start(id, nil) })
 		}
-		a.expect("n1", bootstrapThree, exitOK, "agent at inside://n1", "not its HTTP port")
+		a.expect("n1", bootstrapThree, exitOK, "agent at inside://n1", "at its cluster port")
 		a.expect("n1", "kv put k value", exitOK)
 
 		const replace = "change apply --add n4 --remove n3 --yes --detach"
