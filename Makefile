@@ -97,6 +97,9 @@ lint: vet ## vet and staticcheck, and golangci-lint where it is installed
 	$(GO) run $(STATICCHECK) ./...
 	if command -v golangci-lint >/dev/null; then golangci-lint run; fi
 
+vet-macos: ## vet for darwin/arm64, which compiles everything again
+	GOOS=darwin GOARCH=arm64 $(GO) vet ./...
+
 vulnerabilities: ## govulncheck, where its database can be reached
 	GO="$(GO)" .ci/vulnerabilities $(GOVULNCHECK)
 
@@ -196,4 +199,4 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	gofmt -w . # the imports may have another order now
 
 .PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
-	hundred simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module
+	vet-macos hundred simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module

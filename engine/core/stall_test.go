@@ -10,10 +10,10 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
-	"unsafe"
+
+	"golang.org/x/sys/unix"
 
 	"chainmail/internal/rings"
 	"chainmail/internal/testenv"
@@ -129,10 +129,9 @@ type stalls struct {
 
 // threadTime returns the processor time of this thread. It does not include other processes.
 func threadTime() time.Duration {
-	const clockThread = 3 // CLOCK_THREAD_CPUTIME_ID
-	var at syscall.Timespec
-	if _, _, e := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, clockThread, uintptr(unsafe.Pointer(&at)), 0); e != 0 {
-		panic(e)
+	var at unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &at); err != nil {
+		panic(err)
 	}
 	return time.Duration(at.Nano())
 }
