@@ -33,7 +33,7 @@ type image struct {
 
 // buildImage does what the Dockerfile says, without Docker. The first stage runs in this repository,
 // and a temporary directory stands for /out. The program under test stands for the one that the
-// Dockerfile builds without cgo, because that takes minutes. It needs the libraries of this machine.
+// Dockerfile builds, because that takes minutes. With cgo, it needs the libraries of this machine.
 func buildImage(t *testing.T) (m image) {
 	t.Helper()
 	m.root = t.TempDir()
@@ -58,7 +58,8 @@ func buildImage(t *testing.T) (m image) {
 			if _, to, ok := strings.Cut(script, " go build "); ok {
 				program := regexp.MustCompile(`-o (\S+)`).FindStringSubmatch(to)[1]
 				script = strings.Replace(script, "go build", "go build -n", 1) +
-					fmt.Sprintf("; install -D %s %s; cp --parents $(ldd %[1]s | grep -o '/lib[^ ]*') %[3]s/files", binary, program, out)
+					fmt.Sprintf("; install -D %s %s; ldd %[1]s | grep -o '/lib[^ ]*' | xargs -r cp --parents -t %[3]s/files",
+						binary, program, out)
 			}
 			shell(script)
 		case "COPY":
