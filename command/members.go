@@ -157,8 +157,8 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 		if err == nil {
 			why, err = whyNotReady(q, cl, s, zone)
 		}
-		if err != nil && ctx.Err() != nil {
-			return false, nil // keep the previous error, which is more useful than the timeout
+		if ctx.Err() != nil {
+			return false, nil // keep the previous reason: the timeout may have made this attempt's checks fail
 		}
 		if failed = err; isTransient(err) {
 			return false, nil
