@@ -285,8 +285,8 @@ func TestStatusAgreesWithBootstrap(t *testing.T) {
 	withAgents(t, func(t *testing.T, a *agents) {
 		first := a.start("n1", nil)
 		a.start("n2", nil)
-		without := a.expect("n1", "status", exitNoLeader, noClusterHint)
-		a.expect("n1", "status --wait-ready --timeout 1s", exitGaveUp, noClusterHint)
+		without := a.expect("n1", "status", exitNoLeader, api.NoClusterHint)
+		a.expect("n1", "status --wait-ready --timeout 1s", exitGaveUp, api.NoClusterHint)
 
 		a.net.Delay("n1", "n2", 50*time.Millisecond) // no leader is elected before the next command
 		voters := map[string]string{"n1": "n1:1", "n2": "n2:1"}

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"chainmail/internal/api"
 )
 
 // frozen returns the address of a member whose system accepts connections, but which answers
@@ -64,7 +66,7 @@ func TestWaitReadySuggestsBootstrap(t *testing.T) {
 	}))
 	defer web.Close()
 	code, out := ask(t, "status", "--wait-ready", "--timeout=1s", "--http-addr", web.URL)
-	if !strings.Contains(out, noClusterHint) || code != exitGaveUp {
+	if !strings.Contains(out, api.NoClusterHint) || code != exitGaveUp {
 		t.Errorf("got code %d and %q, want %d and the hint to join or bootstrap", code, out, exitGaveUp)
 	}
 }

@@ -22,7 +22,7 @@ var helpGroups = []struct{ title, commands string }{
 	{"Other commands:", "completion help version"},
 }
 
-// completeHelp puts the commands of root into groups, and gives all commands their examples.
+// completeHelp puts the commands of root into groups, and sets the examples of each command.
 func completeHelp(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, group := range helpGroups {

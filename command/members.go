@@ -69,7 +69,7 @@ func (c *cli) waitBootstrapped(ctx context.Context, cl *api.Client) error {
 	}
 	c.say("the cluster exists already; waiting for member %s to join it, by --join or: cluster join ADDR", s.Member)
 	err = c.waitReady(ctx, cl, "")
-	if x, ok := errors.AsType[*exitError](err); ok && x.next == noClusterHint {
+	if x, ok := errors.AsType[*exitError](err); ok && x.next == api.NoClusterHint {
 		return fail(exitGaveUp, "cluster join ADDR",
 			"the cluster exists already, but member %s has not joined it after %s", s.Member, c.timeout)
 	}
@@ -164,7 +164,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 			return false, nil
 		}
 		if waits, hint = why, "cluster status"; s.ClusterID == "" && s.NotJoined == "" {
-			hint = noClusterHint
+			hint = api.NoClusterHint
 		}
 		return why == "", err
 	})

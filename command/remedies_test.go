@@ -9,6 +9,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator"
+	"chainmail/internal/api"
 )
 
 // An empty member refuses Raft's RPCs while a seed is silent, because a cluster might be there.
@@ -55,7 +56,7 @@ func TestMistakesAroundBootstrapNameTheirRemedy(t *testing.T) {
 		a.start("n2", nil)
 		a.serve("http", "HTTP/1.1 400 Bad Request\r\n\r\n")
 		a.serve("silent", "")
-		a.expect("n1", "kv get k", exitUnhealthy, noClusterHint)
+		a.expect("n1", "kv get k", exitUnhealthy, api.NoClusterHint)
 		a.expect("n1", "join http:1", exitFailed, "bad-request", "not its HTTP port")
 		a.expect("n1", "join silent:1 --timeout 1s", exitNoLeader, "not its HTTP port")
 		a.expect("n1", "bootstrap --voter n1=n1:1", exitOK)

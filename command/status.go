@@ -21,9 +21,6 @@ import (
 	"chainmail/internal/plural"
 )
 
-// noClusterHint is the next step for a member that knows no cluster.
-const noClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
-
 func statusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show whether the cluster is healthy")
 	wait := cmd.Flags().Bool("wait-ready", false,
@@ -57,7 +54,7 @@ func statusCmd(c *cli) *cobra.Command {
 			return fail(exitNoLeader, "start the other voters, then: cluster status --wait-ready",
 				"member %s waits for the first leader of its cluster", s.Member)
 		case s.ClusterID == "":
-			return fail(exitNoLeader, noClusterHint, "member %s knows no cluster", s.Member)
+			return fail(exitNoLeader, api.NoClusterHint, "member %s knows no cluster", s.Member)
 		case s.Split() != nil:
 			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
 		case s.Leader == "":

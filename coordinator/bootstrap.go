@@ -176,7 +176,7 @@ func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]str
 	for _, id := range sortedKeys(voters) {
 		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
 	}
-	// Not ctx: once the write has begun, the gate must open even if the caller gives up.
+	// Wait with c.ctx, because the gate must open after the write even if ctx ends meanwhile.
 	err := c.callRaft(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return ErrFormed

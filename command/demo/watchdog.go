@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// stallTimeout is how long the demo waits for progress before it gives up. No step has a
+	// stallTimeout is the time without progress after which the demo fails. No step has a
 	// timeout of its own, because a busy machine or a large input can make each of them slow.
 	stallTimeout = 2 * time.Minute
 	// noTimeout is a duration that never expires in practice.

@@ -227,7 +227,7 @@ func TestReplaceCertificates(t *testing.T) {
 		}
 	}
 	var l load
-	l.run(t, func() []*chainmail.Node { return nodes }, 4)
+	l.run(t, nodes, 4)
 	for id, f := range files {
 		replace(t, f, old.issue("default", id))
 	}

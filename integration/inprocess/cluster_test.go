@@ -195,7 +195,7 @@ type load struct {
 	slowest      atomic.Int64
 }
 
-func (l *load) run(t *testing.T, nodes func() []*chainmail.Node, workers int) {
+func (l *load) run(t *testing.T, nodes []*chainmail.Node, workers int) {
 	l.done = make(chan struct{})
 	for w := range workers {
 		l.wg.Go(func() {
@@ -208,8 +208,7 @@ func (l *load) run(t *testing.T, nodes func() []*chainmail.Node, workers int) {
 				default:
 				}
 				k := i % len(l.tried)
-				ns := nodes()
-				n := ns[i%len(ns)]
+				n := nodes[i%len(nodes)]
 				l.tried[k].Add(1)
 				begin := time.Now()
 				ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)

@@ -23,8 +23,8 @@ const (
 	levelBad     = "bad"
 )
 
-// noClusterHint is the advice for a member that belongs to no cluster.
-const noClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
+// NoClusterHint is the advice for a member that belongs to no cluster.
+const NoClusterHint = "cluster join ADDR, or for a new cluster: cluster bootstrap --voter ID=HOST:PORT ..."
 
 // healthOf summarizes an overview by its most urgent condition.
 func healthOf(o Overview) Health {
@@ -35,7 +35,7 @@ func healthOf(o Overview) Health {
 	case s.Forming:
 		return Health{levelBad, s.Member + " waits for the first leader of its cluster", "start the other voters"}
 	case s.ClusterID == "":
-		return Health{levelBad, s.Member + " knows no cluster", noClusterHint}
+		return Health{levelBad, s.Member + " knows no cluster", NoClusterHint}
 	case s.Split() != nil:
 		return Health{levelBad, s.Split().Error(), "cluster status, on the members of both logs"}
 	case s.Leader == "":

@@ -255,7 +255,7 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	}
 	err := to.handle(s, w, r)
 	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
-		return hints{"unavailable": noClusterHint}.apply(err)
+		return hints{"unavailable": NoClusterHint}.apply(err)
 	}
 	return err
 }
