@@ -108,10 +108,9 @@ type Config struct {
 	// handler. Only messages with metadata are traced; see actor.WithMetadata. It is called
 	// synchronously and must not block.
 	Spans func(Span)
-	// OnRemoved is called once, after this member has been removed from the ring and has handed
-	// over all its copies. The application should stop accepting requests before OnRemoved
-	// returns: the member then leaves the cluster, and calls made through it are no longer
-	// answered. If the leader unregisters the member first, Node.Done does not wait for OnRemoved.
+	// OnRemoved is called once, when the Raft log records that this member has left on request.
+	// That is final. The application should stop accepting requests before OnRemoved returns:
+	// Node.Done is then closed, and calls made through the member are no longer answered.
 	OnRemoved func(context.Context)
 
 	// Workers is the number of goroutines that run the replication protocol. The default is half of

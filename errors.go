@@ -24,9 +24,9 @@ var (
 	ErrPinned = member.ErrPinned
 	// ErrRemoved means that this member was removed from the cluster.
 	ErrRemoved = member.ErrRemoved
-	// ErrSuperseded means that the Raft log records a start of this member that its store has no
-	// record of. Either another process is using the store or a copy of it, or the store was
-	// restored from an older backup.
+	// ErrSuperseded means that this member's ID belongs to another store. Either another process
+	// runs as this member, or this store is a copy or an older state of the member's. The store is
+	// never accepted again.
 	ErrSuperseded = member.ErrSuperseded
 	// ErrTypes means that an actor type's replica count in this member's binary differs from the
 	// count recorded in the cluster.

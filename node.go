@@ -110,6 +110,10 @@ func AllowMissingTypes() ChangeOption {
 	return func(q *admin.ChangeRequest) { q.AllowMissingTypes = true }
 }
 
+// UntilRestart makes Leave temporary: the leader puts the member back on the ring when it is started
+// again with the same ID. Use it for rolling restarts of members whose store is in memory.
+func UntilRestart() ChangeOption { return func(q *admin.ChangeRequest) { q.UntilRestart = true } }
+
 // JoinRing puts this member on the ring. It is the opposite of Leave. A member that has joined
 // through Config.RetryJoin is a standby until then: it follows the Raft log and owns no keys. The
 // members that bootstrap a cluster are on the ring without JoinRing.
@@ -117,22 +121,25 @@ func AllowMissingTypes() ChangeOption {
 // JoinRing waits until other changes have ended, submits the change that adds this member, and returns
 // when the member holds its ranges and serves. If ctx ends earlier, a change that was submitted
 // continues. A member that lacks actor types of the other members is refused, unless AllowMissingTypes
-// allows it. JoinRing returns ErrRemoved if the member has left or was removed.
+// allows it. JoinRing returns ErrAborted if an operator aborts the change or removes the member, and
+// ErrRemoved if the member has left.
 func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 	return n.parts.self.JoinRing(ctx, changeRequest(opts))
 }
 
 // Leave removes this member from the cluster. It submits the change, serves until its ranges have
 // moved, and hands over its remaining copies. It returns when the member is no longer part of the
-// cluster. Close the node then.
+// cluster. Close the node then. If it is started again, it is a standby; but see UntilRestart.
 //
 // If ctx ends earlier, the change continues. The error then names what has not been handed over
 // yet, and the contexts of the handlers and Run functions still running on this member are
 // cancelled.
 //
 // Leave returns ErrLastMember or ErrNoCluster if there is no other member to hand over to, and
-// ErrPinned if the member holds pinned keys and DropPinned does not allow their loss. If the node
-// is closed before it has left, Leave returns rpc.ErrClosed.
+// ErrPinned if the member holds pinned keys and DropPinned does not allow their loss. It returns
+// ErrAborted if an operator aborts the change or adds the member back, and ErrRemoved if the cluster
+// had gone on without the member before. If the node is closed before it has left, Leave returns
+// rpc.ErrClosed.
 func (n *Node) Leave(ctx context.Context, opts ...ChangeOption) error {
 	return n.parts.self.Leave(ctx, changeRequest(opts))
 }
@@ -149,9 +156,10 @@ func changeRequest(opts []ChangeOption) (q admin.ChangeRequest) {
 // itself does not close the channel.
 func (n *Node) Done() <-chan struct{} { return n.parts.self.Done() }
 
-// Err returns nil until the channel of Done is closed, and also if the member has left the ring and
-// handed over its copies. It returns ErrRemoved if the cluster has refused this member because it had
-// been removed earlier. Any other error means that the member has failed:
+// Err returns nil until the channel of Done is closed, and also if the member has left on request. It
+// returns ErrRemoved if the cluster has gone on without this member while it was away. Start it again
+// then: it returns to the ring, unless an operator has removed it. Any other error means that the
+// member has failed:
 //   - its store has failed, hangs, or is stale
 //   - its Raft log cannot be written
 //   - data in its memory is corrupt

@@ -3,6 +3,7 @@ package chainmail
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -92,11 +93,8 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	if err := n.listen(ctx, start); err != nil {
 		return err
 	}
-	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
-	if n.self.WasRemoved(ctx, join, start.Saved.Placement) {
-		if start, err = n.renew(ctx); err != nil {
-			return err
-		}
+	if start, err = n.checkStore(ctx, start); err != nil {
+		return err
 	}
 	n.caller.Types = host.Describe(types)
 	n.caller.Measures = calls.NewMeasures(n.caller.Types)
@@ -145,11 +143,30 @@ func (n *parts) run() {
 	}()
 }
 
-// renew starts a new incarnation of a member that was removed while it was down. It archives the
+// checkStore finds out whether the cluster still accepts the store, before anything uses it. If
+// nobody can tell yet, the member learns it while it runs, and notes it for its next start.
+func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start, error) {
+	switch start.Retired {
+	case store.Removed:
+		return n.renew(ctx)
+	case store.Superseded:
+		return start, ErrSuperseded
+	}
+	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
+	switch n.self.AskVerdict(ctx, join, start.Saved) {
+	case membership.MayRun:
+		return start, nil
+	case membership.Superseded:
+		return start, errors.Join(ErrSuperseded, n.store.Retire(ctx, store.Superseded))
+	}
+	return n.renew(ctx)
+}
+
+// renew starts a new incarnation of a member that has left or was removed. It archives the
 // old copies, and the member then fills its ranges from the others. The old copies must not be
 // used: they may have missed deletes whose tombstones have since been garbage-collected.
 func (n *parts) renew(ctx context.Context) (start store.Start, err error) {
-	n.log.Info("this member was removed while it was away: it puts its old copies away and joins again", "member", n.id)
+	n.log.Info("this member has left or was removed: it archives its old copies and registers again", "member", n.id)
 	if err := n.store.Archive(ctx); err != nil {
 		return start, err
 	}
@@ -173,7 +190,7 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	if err != nil {
 		return err
 	}
-	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts, DataDir: n.cfg.DataDir,
+	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts,
 		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
 		Revoked: n.revoked, Logger: n.log}
 	if mc.Address, err = n.cfg.advertised(l); err != nil {
@@ -226,10 +243,12 @@ func (n *parts) openCoordinator() (err error) {
 	c := &n.cfg
 	n.coord, err = coordinator.Open(coordinator.Config{
 		Self: membership.Member{ID: n.id, Address: n.self.Address, HTTP: c.HTTPAddr, Zone: c.Zone, Weight: c.Weight,
-			NonVoter: c.NonVoter, Program: c.Version},
+			NonVoter: c.NonVoter, Program: c.Version,
+			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable},
 		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
 		DataDir: n.raftDir(), ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
-		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport}, Peers: n.self, Node: n.self,
+		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport},
+		Peers: n.self, Node: n.self, Planner: n.self,
 		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin,
 		MaxVoters: c.Membership.MaxVoters, DownAfter: c.Membership.DownAfter, RemoveDownAfter: max(c.Membership.RemoveDownAfter, 0),
 		Raft:   coordinator.Raft{Heartbeat: c.Raft.Heartbeat, SkipEntries: c.Raft.SkipEntries, Tuning: c.Raft.raftTuning},

@@ -17,6 +17,12 @@ import (
 type ChangeRequest struct {
 	Add    []string `json:"add,omitempty"`    // IDs of the members to add to the ring
 	Remove []string `json:"remove,omitempty"` // IDs of the members to remove
+	// Members has the IDs of all members that the ring should have, instead of Add and Remove. If
+	// they are the target already, nothing changes, and Submit returns the running or the last
+	// change. A set that is empty but not nil, or whose plan is not OK, is refused.
+	Members []string `json:"members,omitzero"`
+	// UntilRestart makes the removed members return to the ring when they are started again.
+	UntilRestart bool `json:"until_restart,omitempty"`
 	// Replicas are new replica counts. Type "" is the default, for types without a count of their
 	// own.
 	Replicas          []Count `json:"replicas,omitempty"`
@@ -45,6 +51,7 @@ type Change struct {
 	Key      string   `json:"idempotency_key,omitempty"` // idempotency key of the request
 	Add      []string `json:"add,omitempty"`             // IDs of the members that it adds
 	Remove   []string `json:"remove,omitempty"`          // IDs of the members that it removes
+	Members  []string `json:"members,omitempty"`         // ChangeRequest.Members, sorted
 	Replicas []Count  `json:"replicas,omitempty"`        // sorted by type
 	By       string   `json:"by,omitempty"`              // who asked for it; informational only
 	Why      string   `json:"why,omitempty"`             // the reason given; informational only

@@ -16,6 +16,14 @@ type Member struct {
 	// Start is the start ID, a random number that changes with every restart of the member. It is
 	// 0 if the member has not reported one.
 	Start uint64 `json:"start,omitempty"`
+	// Nonce is a random number that the member has written to its store after a copy of that store
+	// was started. Copies lack it, and are refused. It is 0 if there was none since the last start.
+	Nonce   uint64 `json:"nonce,omitempty,string"`
+	Durable bool   `json:"durable,omitempty"` // its store survives a restart
+	// StoreMissing is set if the member has started with an empty store, and the others cannot
+	// supply all keys of its durable one. It is down until that store is back, the others can supply
+	// its keys, or an operator declares its copies lost.
+	StoreMissing bool `json:"store_missing,omitempty"`
 	// GivenUp is set from when an operator declares the member's copies lost until it has
 	// refilled.
 	GivenUp bool   `json:"given_up,omitempty"`
@@ -24,6 +32,7 @@ type Member struct {
 	Zone    string `json:"zone,omitempty"` // failure domain, such as a rack; replicas are spread over zones
 	Weight  int    `json:"weight"`         // relative size of its part of the ring
 	State   State  `json:"state"`
+	Cause   Cause  `json:"cause,omitempty"`
 	Phase   Phase  `json:"phase,omitempty"`
 	Down    bool   `json:"down,omitempty"` // it does not answer the Raft leader, or has stopped
 	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
@@ -32,9 +41,6 @@ type Member struct {
 	// Marked is the placement revision at which Incarnation, Start, Down or Refilling last changed.
 	// It lets a reader that has skipped revisions detect such a change, even one that was reverted.
 	Marked uint64 `json:"marked,omitempty"`
-	// Removed is set for a member that a change has removed. The member hands over its copies and
-	// is then unregistered. A new incarnation or another change can bring it back.
-	Removed bool `json:"removed,omitempty"`
 	// NonVoter members never get a Raft vote.
 	NonVoter bool `json:"non_voter,omitempty"`
 	// Types identifies the set of actor types in the member's binary: members with the same value
@@ -46,20 +52,34 @@ type Member struct {
 	Supports Versions `json:"supports,omitzero"` // cluster versions that its binary supports
 }
 
-// State tells whether a member is a standby, is on the ring, or is leaving it.
+// StateText returns the member's state and cause, as in "active" or "leaving (down)".
+func (m Member) StateText() string {
+	if m.Cause == NoCause {
+		return m.State.String()
+	}
+	return fmt.Sprintf("%s (%s)", m.State, m.Cause)
+}
+
+// State is a member's position in its life cycle. Only entries of the Raft log change it. It says
+// nothing about the member's health. docs/protocol.md has the transitions.
 type State uint8
 
 const (
-	// Standby members are listed in the placement, but are not on the ring and own no keys.
+	// Standby members follow the Raft log, but are not on the ring and own no keys.
 	Standby State = iota
-	// Active members are on the ring that the running change leads to, or on the current ring if
-	// no change is running.
+	// Joining members are added by the running change, and their step has not ended.
+	Joining
+	// Active members are on the ring, and the running change does not remove them.
 	Active
-	// Leaving members are still on the ring, but the running change removes them.
+	// Leaving members are removed by the running change, and their step has not ended.
 	Leaving
+	// Draining members are off the ring, and hand over their remaining copies.
+	Draining
+	// Left is final for an incarnation. Such a member is listed only until its process has ended.
+	Left
 )
 
-var stateNames = binenc.Names{"standby", "active", "leaving"}
+var stateNames = binenc.Names{"standby", "joining", "active", "leaving", "draining", "left"}
 
 // String returns the value's name in lower case.
 func (s State) String() string { return stateNames.Name(uint8(s)) }
@@ -69,6 +89,35 @@ func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText parses the name of a state.
 func (s *State) UnmarshalText(b []byte) error { return stateNames.Parse(b, (*uint8)(s)) }
+
+// Cause tells why a member leaves the ring, or is not on it.
+type Cause uint8
+
+const (
+	// NoCause is the cause of a member that nobody has removed from the ring.
+	NoCause Cause = iota
+	// CauseRequested means that an operator has removed the member, or that it has called Leave. It
+	// does not return by itself. An Active member with this cause stays in place of a dead one, and
+	// leaves when that is back.
+	CauseRequested
+	// CauseDown means that the leader has removed the member because it was down. The leader puts
+	// it back on the ring when it is up again.
+	CauseDown
+	// CauseShutdown means that the member leaves until its next start. See
+	// ChangeRequest.UntilRestart.
+	CauseShutdown
+)
+
+var causeNames = binenc.Names{"none", "requested", "down", "shutdown"}
+
+// String returns "none", "requested", "down" or "shutdown".
+func (c Cause) String() string { return causeNames.Name(uint8(c)) }
+
+// MarshalText encodes the cause as String does.
+func (c Cause) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
+
+// UnmarshalText parses the name of a cause.
+func (c *Cause) UnmarshalText(b []byte) error { return causeNames.Parse(b, (*uint8)(c)) }
 
 // Phase is the lifecycle phase of a member's process, from its registration to its shutdown. The
 // phase decides who owns keys but never affects quorums: a member counts as a replica in every

@@ -81,7 +81,7 @@ func checkVoters(n *chainmail.Node, p *membership.Placement) error {
 		m, ok := p.Member(s.ID)
 		fit := ok && !m.Down && !m.NonVoter && membership.In(p.Base, m.ID)
 		switch {
-		case !ok || m.Removed:
+		case !ok || m.Cause == admin.CauseRequested && m.State != admin.Active:
 			return fmt.Errorf("%s is still in the log's group", s.ID)
 		case s.Voter:
 			voters++

@@ -103,7 +103,7 @@ func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) erro
 		}
 		o.Address = placeholderAddress(o.ID)
 		types, _ := p.TypesOf(o)
-		r := membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start}, Types: types}
+		r := membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start, o.Nonce}, Types: types}
 		b, err := membership.Encode(membership.Command{At: time.Now().UnixMilli(), Register: &r})
 		if err == nil {
 			_, err = c.appendToLog(ctx, b)

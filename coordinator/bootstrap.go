@@ -218,8 +218,7 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
-			s, err := decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
+			s, err := c.askToJoin(ctx, addr, clusterID)
 			if err != nil {
 				last = err
 				break
@@ -244,6 +243,15 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 	}
 	return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, last)
+}
+
+func (c *Coordinator) askToJoin(ctx context.Context, addr, clusterID string) (s Status, err error) {
+	q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+	err = c.unlessDuplicate(func() (err error) {
+		s, err = decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
+		return err
+	})
+	return s, err
 }
 
 // Joined reports whether this member is part of a cluster, even if it has not received the Raft
@@ -292,6 +300,11 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 	}
 	if _, err := c.readLinearizable(ctx); err != nil { // a new leader may not list the member yet
 		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
+	}
+	// Such a process must not get a Raft server back, or take that of the member. It learns its
+	// verdict by itself, and ends.
+	if x := q.Store; len(x.Starts) > 0 && c.Placement().Verdict(x) != membership.MayRun {
+		return nil, fmt.Errorf("member %s, incarnation %x, start %x: %w", q.ID, x.Incarnation, x.Start, ErrRemoved)
 	}
 	if err := c.checkDuplicateProcess(ctx, q.claimRequest); err != nil {
 		return nil, err
@@ -380,7 +393,7 @@ func (c *Coordinator) findCluster() {
 // new entries. For a member that is still in the group, the request has no effect.
 func (c *Coordinator) rejoin() {
 	for c.sleep(c.ctx, c.cfg.joinInterval()) == nil {
-		if c.Led() || c.departed.Load() {
+		if c.Led() {
 			continue
 		}
 		ctx, done := context.WithTimeout(c.ctx, joinTimeout)

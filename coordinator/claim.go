@@ -15,11 +15,11 @@ import (
 // claimRequest asks the leader whether a starting process may use a member ID, so that no two
 // processes run as the same member.
 type claimRequest struct {
-	ID      string `json:"id"`
-	Address string `json:"address"`
-	Process string `json:"process"`
-	Empty   bool   `json:"empty,omitempty"`   // the process does not have the member's Raft state
-	Version uint64 `json:"version,omitempty"` // only for KindListed; see ListedRequest
+	ID      string             `json:"id"`
+	Address string             `json:"address"`
+	Process string             `json:"process"`
+	Empty   bool               `json:"empty,omitempty"` // the process does not have the member's Raft state
+	Store   membership.Process `json:"store"`
 	// Recovered is the placement version of the last recovery that the process knows of, or 0.
 	Recovered uint64 `json:"recovered,omitempty"`
 	// Program and Supports are those of membership.Member.
@@ -27,39 +27,8 @@ type claimRequest struct {
 	Supports admin.Versions `json:"supports"`
 }
 
-// Listed tells a starting process which incarnation of its member another member's placement
-// lists, so that it can detect that it was removed. It is the response to a ListedRequest.
-type Listed struct {
-	Revision    uint64 `json:"revision"`
-	Incarnation uint64 `json:"incarnation"` // 0: the member is not listed
-	Leads       bool   `json:"leads"`       // the responder is the leader and is up to date
-}
-
-// listedIncarnation tells a starting process under which incarnation the placement lists its member
-// ID. Two kinds of members are reported as not listed, although the placement has them:
-//   - a removed member that is about to be unregistered, unless it has the only copies of some
-//     keys
-//   - a member that has seen a placement version that was lost in a recovery
-func (c *requestHandler) listedIncarnation(q claimRequest) Listed {
-	// A new leader has the newest placement only after it has applied an entry of its own term.
-	leads := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
-	p := c.Placement()
-	m, _ := p.Member(q.ID)
-	if m.State == membership.Standby && m.Removed && !p.Keeps(q.ID) || p.Recovered.IsInLostLog(q.Version) {
-		m.Incarnation = 0
-	}
-	return Listed{p.Revision, m.Incarnation, leads}
-}
-
-// ListedRequest builds a request that asks another member which incarnation its placement lists
-// for the member id. version is the newest placement version that the stored copies of id have
-// seen. The response is a Listed in JSON.
-func ListedRequest(id string, version uint64) (kind uint8, payload []byte) {
-	return KindListed, encodeJSON(claimRequest{ID: id, Version: version})
-}
-
 func (c *Coordinator) claimed() claimRequest {
-	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process,
+	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Store: *c.self.Load(),
 		Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
 		Program: c.cfg.Self.Program, Supports: c.cfg.Self.Supports}
 }
@@ -67,7 +36,22 @@ func (c *Coordinator) claimed() claimRequest {
 // claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
 // another process already does.
 func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
+	return c.unlessDuplicate(func() error {
+		_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
+		return err
+	})
+}
+
+// unlessDuplicate calls ask, which asks for this member's ID, unless an earlier call has returned
+// ErrDuplicate. A duplicate that kept asking would get the ID at the member's next failure.
+func (c *Coordinator) unlessDuplicate(ask func() error) error {
+	if err := c.duplicate.Load(); err != nil {
+		return *err
+	}
+	err := ask()
+	if errors.Is(err, ErrDuplicate) {
+		c.duplicate.Store(&err)
+	}
 	return err
 }
 
@@ -120,24 +104,26 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 	if q.Process == c.process {
 		return nil
 	}
-	if q.ID == c.cfg.Self.ID {
-		return taken(q.ID, c.cfg.Self.Address)
-	}
-	known := map[string]bool{}
 	m, listed := c.Placement().Member(q.ID)
+	if q.ID == c.cfg.Self.ID {
+		return c.refuseClaim(ctx, q, m, c.Status())
+	}
+	var known []string // the listed address comes first, because only the listed process is final
 	if listed {
-		known[m.Address] = true
+		known = append(known, m.Address)
 	}
-	if s, ok := c.server(q.ID); ok {
-		known[string(s.Address)] = true
+	if s, ok := c.server(q.ID); ok && string(s.Address) != m.Address {
+		known = append(known, string(s.Address))
 	}
-	delete(known, c.cfg.Self.Address) // this member has taken over that address
 	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.idReservation(q.Empty))
-	for addr := range known {
+	for _, addr := range known {
+		if addr == c.cfg.Self.Address { // this member has taken over that address
+			continue
+		}
 		s, err := c.statusWithTimeout(ctx, addr)
 		switch {
 		case err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s):
-			return taken(q.ID, addr)
+			return c.refuseClaim(ctx, q, m, s)
 		case err != nil && mayRun && addr != q.Address && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster):
 			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; "+
 				"if its machine is gone, remove the member with a change: %w",
@@ -145,6 +131,26 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 		}
 	}
 	return nil
+}
+
+// refuseClaim returns the error for a claim to the ID of member m, under which the process other runs.
+func (c *requestHandler) refuseClaim(ctx context.Context, q claimRequest, m membership.Member, other Status) error {
+	// The claimant may be the rightful successor of a process that is ending or was never listed.
+	isEnding := m.State == membership.Left || m.Cause == membership.CauseShutdown ||
+		m.Phase == membership.Stopping || m.Phase == membership.Stopped
+	isCopy := q.Store.Incarnation == m.Incarnation
+	reason := ErrTaken
+	if other.isProcessOf(m) && (isCopy || !isEnding) {
+		reason = ErrDuplicate
+		// Tell the listed process, so that it outdates all copies of its store; see Cloned.
+		if other.Process == c.process {
+			c.answerVerdict(q.Store)
+		} else {
+			AskVerdict(ctx, c.cfg.Requests, []string{other.Address}, q.Store)
+		}
+	}
+	return fmt.Errorf("member %s already runs at %s; give this process a node_id and a data_dir of its own: %w",
+		q.ID, other.Address, reason)
 }
 
 // idReservation returns how long the ID of an unreachable member stays reserved. empty is true if
@@ -165,9 +171,4 @@ func (c *requestHandler) idReservation(empty bool) time.Duration {
 func nobodyListens(err error) bool {
 	var name *net.DNSError
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &name) && name.IsNotFound
-}
-
-func taken(id, addr string) error {
-	return fmt.Errorf("member %s already runs at %s; "+
-		"give this process a node_id and a data_dir of its own, or stop the other one: %w", id, addr, ErrTaken)
 }

@@ -60,7 +60,7 @@ type Node interface {
 
 // Config has the settings of a Coordinator. Durations and counts that are zero get their defaults.
 type Config struct {
-	Self        membership.Member // its incarnation is set later, by Register
+	Self        membership.Member
 	Types       []membership.Type // actor types of this binary, sorted by name
 	DataDir     string            // "": everything is in memory, for a single process or tests
 	Streams     StreamLayer
@@ -69,8 +69,9 @@ type Config struct {
 	// ClusterID is the ID of the cluster that the member's data outside DataDir belongs to, or ""
 	// if there is none. See Bind.
 	ClusterID string
-	Node      Node  // nil: the Coordinator runs without an engine
-	Peers     Peers // failure detector; if nil, only Raft's heartbeats show who is down
+	Node      Node    // nil: the Coordinator runs without an engine
+	Planner   Planner // checks the disks for automatic changes; may be nil
+	Peers     Peers   // failure detector; if nil, only Raft's heartbeats show who is down
 
 	BootstrapExpect int      // form the cluster when this many members see each other; odd; 0: never
 	RetryJoin       []string // where to look for a cluster: host:port, dns:NAME:PORT or srv:NAME

@@ -23,6 +23,7 @@ import (
 //	goroutine           started by  ended by              waited for by
 //	Raft's own          Open        Close                 Close
 //	leader loop         Open        Close                 Close
+//	repair              leader loop its result, or Close  Close
 //	findCluster, rejoin Open        Close                 Close
 //	probeSeeds          Open        Close                 Close
 //	accept              Open        Close                 Close
@@ -40,9 +41,9 @@ type Coordinator struct {
 	*leader
 	*requestHandler
 
-	bootstrapMu sync.Mutex  // serializes bootstrap
-	departed    atomic.Bool // this member is leaving and must not rejoin
-	aside       atomic.Bool // StepAside was called
+	bootstrapMu sync.Mutex            // serializes bootstrap
+	duplicate   atomic.Pointer[error] // the ErrDuplicate that this process has got, or nil
+	aside       atomic.Bool           // StepAside was called
 	closeOnce   sync.Once
 	closeErr    error
 }
@@ -52,7 +53,9 @@ type Coordinator struct {
 type local struct {
 	cfg     Config
 	log     hclog.Logger
-	process string // random process ID, to detect two processes with the same member ID
+	process string                             // random process ID, to detect two processes with the same member ID
+	self    atomic.Pointer[membership.Process] // as last passed to Register; never nil
+	cloned  chan struct{}                      // capacity 1; see Cloned
 	fsm     *fsm
 	stores  *stores
 	raft    *raft.Raft
@@ -96,7 +99,9 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: NewKey(),
 		fsm: newFSM(cfg.Self.Supports), addresses: addressBook{self: cfg.Self}, rpcs: make(chan raft.RPC),
 		opened: make(chan struct{}), ended: make(chan struct{}), changing: make(chan struct{}, 1),
+		cloned: make(chan struct{}, 1),
 	}
+	l.self.Store(&membership.Process{ID: cfg.Self.ID, Incarnation: cfg.Self.Incarnation, Start: cfg.Self.Start})
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	var err error
 	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {
@@ -258,6 +263,8 @@ type Status struct {
 	Member      string        `json:"member"`
 	Address     string        `json:"address"` // as advertised
 	Process     string        `json:"process"`
+	Incarnation uint64        `json:"incarnation,string"`
+	Start       uint64        `json:"start,string"`
 	ClusterName string        `json:"cluster_name"`
 	ClusterID   string        `json:"cluster_id"`
 	State       string        `json:"state"` // follower, candidate, leader, shutdown
@@ -298,6 +305,8 @@ func (c *local) Status() Status {
 		HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
 		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
 	}
+	self := c.self.Load()
+	s.Incarnation, s.Start = self.Incarnation, self.Start
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
 	}
@@ -308,6 +317,11 @@ func (c *local) Status() Status {
 		s.Servers = append(s.Servers, Server{string(v.ID), string(v.Address), v.Suffrage == raft.Voter, v.ID == id})
 	}
 	return s
+}
+
+// isProcessOf reports whether s came from the process that the record m lists.
+func (s Status) isProcessOf(m membership.Member) bool {
+	return m.Incarnation != 0 && s.Incarnation == m.Incarnation && s.Start == m.Start
 }
 
 // voters returns the addresses of the voters, by id.

@@ -3,11 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
 )
@@ -20,20 +16,15 @@ type leader struct {
 	*local
 	*discovery
 	*proposer
-	nudge          chan struct{}
-	health         health
-	votes          votes
-	noLeader       noLeader
-	earlyElection  earlyElection
-	leadingSince   time.Time // zero if this member is not the leader
-	appliedTerm    uint64    // last term in which hasAppliedEarlierTerms succeeded
-	notReady       uint64    // last revision at which the active step was not ready
-	refusedAt      uint64    // last revision at which an automatic removal was rejected
-	lastUnregister time.Time // last attempt to unregister a standby
-
-	// warnedPinned has, for each down member that is not removed because it has pinned keys, the
-	// revision at which the last warning was logged.
-	warnedPinned map[string]uint64
+	nudge         chan struct{}
+	health        health
+	votes         votes
+	repairs       repairs
+	noLeader      noLeader
+	earlyElection earlyElection
+	leadingSince  time.Time // zero if this member is not the leader
+	appliedTerm   uint64    // last term in which hasAppliedEarlierTerms succeeded
+	notReady      uint64    // last revision at which the active step was not ready
 }
 
 // lead is the loop that performs the Raft leader's duties, such as advancing changes, marking
@@ -70,7 +61,6 @@ func (c *leader) lead() {
 			c.leadingSince = time.Now()
 			c.votes = votes{}
 			c.health.reset()
-			c.warnedPinned = map[string]uint64{}
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
 		if c.hasAppliedEarlierTerms() {
@@ -99,16 +89,18 @@ func (c *leader) reconcile() {
 		c.initCluster(p)
 		return
 	}
-	if c.isStepReady(p) && c.promoteVotersBeforeLastStep(p) {
-		c.tryPropose("advance the change", membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
-	}
 	// Without a failure detector, wait until every member has answered or failed a heartbeat.
 	if c.cfg.Peers != nil || time.Since(c.leadingSince) > max(c.cfg.DownAfter, 2*c.cfg.Heartbeat) {
 		c.markMembers(p)
-		c.removeDeadMembers(p)
+		c.heal(c.Placement())
 		c.releaseKept(c.Placement())
 	}
-	c.balanceVotes(p)
+	// Advance after heal, so that a member that has returned does not finish its own removal.
+	p = c.Placement()
+	if c.isStepReady(p) && c.promoteVotersBeforeLastStep(p) {
+		c.tryPropose("advance the change", membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
+	}
+	c.reconcileServers(c.Placement())
 	for _, s := range p.Delivery.Snapshots {
 		if time.Since(time.UnixMilli(s.Began)) > membership.SnapshotTTL {
 			c.tryPropose("end an abandoned snapshot", membership.Command{Delivery: &membership.DeliveryCommand{EndSnapshot: s.ID}})
@@ -120,21 +112,15 @@ func (c *leader) reconcile() {
 // timeout. It logs a failure under the given description. The leader loop tries again in a later
 // round.
 func (c *leader) tryPropose(what string, cmd membership.Command) (membership.Result, error) {
-	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
-	defer done()
-	r, err := c.propose(ctx, cmd)
+	r, err := c.proposeWithTimeout(cmd)
 	c.warn(what, err)
 	return r, err
 }
 
-// tryRemove removes a member from Raft and from the placement, and reports whether it succeeded.
-// It gives up after a heartbeat timeout, and logs a failure.
-func (c *leader) tryRemove(what string, m membership.Member) bool {
+func (c *leader) proposeWithTimeout(cmd membership.Command) (membership.Result, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	err := c.removeMember(ctx, m.ID, m.Incarnation)
-	c.warn(what, err)
-	return err == nil
+	return c.propose(ctx, cmd)
 }
 
 func (c *leader) warn(what string, err error) {
@@ -179,106 +165,10 @@ func (c *leader) markMembers(p *membership.Placement) {
 		// yet.
 		staysDown := m.Down && !(asked[m.ID] && c.health.answers(m.ID))
 		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
-		down = down || m.Phase == membership.Stopped // ignore heartbeats from before its shutdown
+		down = down || membership.IsDownUntilRegistered(m)
 		if down != m.Down {
 			c.tryPropose("mark "+m.ID, membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down}})
 			c.log.Info("member marked", "member", m.ID, "down", down)
 		}
 	}
-}
-
-// StayOut tells the coordinator whether this member is leaving. A leaving member does not ask to
-// rejoin the Raft group after it was removed from it.
-func (c *Coordinator) StayOut(on bool) { c.departed.Store(on) }
-
-// Depart tells the leader that this incarnation, which a change has removed, has handed over all
-// its copies. It returns once the member is no longer in the Raft group. If a newer incarnation
-// has registered meanwhile, Depart returns ErrRemoved and does not affect that one.
-func (c *Coordinator) Depart(ctx context.Context, incarnation uint64) error {
-	_, err := c.leaderRequest(ctx, KindDepart, encodeJSON(departRequest{c.cfg.Self.ID, incarnation}))
-	return err
-}
-
-// removeMember removes a departed incarnation from Raft's configuration and from the placement. It
-// does not affect a newer incarnation of the same member.
-func (c *leader) removeMember(ctx context.Context, id string, incarnation uint64) error {
-	if !c.IsLeader() {
-		return ErrNotLeader
-	}
-	// Read Raft's configuration before the placement. If a newer incarnation changes the
-	// configuration after this point, removeServer fails.
-	servers := c.configured()
-	p, err := c.readLinearizable(ctx) // a new leader may not know yet that the member is back
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
-	}
-	m, listed := p.Member(id)
-	if !listed && slices.Contains(p.Banned, membership.Ban{Member: id, Incarnation: incarnation}) {
-		// Already unregistered. If Raft has a server with this ID, it is a newer incarnation that
-		// has not registered yet.
-		return nil
-	}
-	if listed && m.Incarnation != incarnation {
-		return fmt.Errorf("incarnation %x of member %s departs, but %x is listed: %w", incarnation, id, m.Incarnation, ErrRemoved)
-	}
-	if p.Places(id) {
-		return fmt.Errorf("member %s is still on the ring at version %d; remove it with a change first", id, p.Version)
-	}
-	if p.Keeps(id) {
-		return fmt.Errorf("member %s has the only copies of keys with one replica at version %d; "+
-			"wait until they have moved, or declare them lost", id, p.Version)
-	}
-	if id == c.cfg.Self.ID {
-		c.handOverLeadership(ctx)
-		return ErrNotLeader
-	}
-	if err := c.removeServer(id, servers); err != nil {
-		return err
-	}
-	if !listed {
-		return nil
-	}
-	_, err = c.propose(ctx, membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: incarnation}})
-	return err
-}
-
-// takeVote demotes the voter id, which is leaving. It fails if Raft's configuration no longer equals
-// servers, or if the vote is still needed. The caller then tries again later.
-func (c *leader) takeVote(servers []raft.Server, id string) error {
-	// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
-	// failure could cost the majority.
-	if given, err := c.promoteVoter(c.Placement(), id); err != nil {
-		return fmt.Errorf("member %s has a vote that nobody could take over: %w", id, err)
-	} else if given {
-		return fmt.Errorf("member %s has a vote that another takes over now; try again", id)
-	}
-	if !c.canSpare(id) {
-		return fmt.Errorf("member %s has a vote that is needed now; try again later", id)
-	}
-	if err := c.demote(servers, raft.ServerID(id)); err != nil {
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
-	}
-	return nil
-}
-
-// removeServer removes a server from Raft, demoting it first if it is a voter. It fails if Raft's
-// configuration no longer equals servers.
-func (c *leader) removeServer(id string, servers []raft.Server) error {
-	for i, s := range servers {
-		if string(s.ID) != id {
-			continue
-		}
-		if s.Suffrage == raft.Voter {
-			if err := c.takeVote(servers, id); err != nil {
-				return err
-			}
-			servers = slices.Clone(servers)
-			servers[i].Suffrage = raft.Nonvoter
-		}
-		remove := func() raft.IndexFuture { return c.raft.RemoveServer(s.ID, 0, queueTimeout) }
-		if err := c.changeServers(servers, remove); err != nil {
-			return fmt.Errorf("%w: %w", ErrNotLeader, err)
-		}
-	}
-	return nil
 }

@@ -11,7 +11,7 @@ import (
 // allow returns an error unless the sending member is authorized to make a request. Members that
 // the placement lists may make any request, except that they may join only under their own ID, and
 // only voters may send KindRecover to a voter. An unlisted process may also hold a valid member
-// certificate. It may only bootstrap, or join, register or depart under its own ID, and read what
+// certificate. It may only bootstrap, or join and register under its own ID, and read what
 // a joining member needs to know.
 func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	// Check a relayed request here, because the leader sees only the relaying member as the
@@ -29,7 +29,7 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	}
 	about := ""
 	switch kind {
-	case KindStatus, KindPlacement, KindDigest, KindListed, KindProof:
+	case KindStatus, KindPlacement, KindDigest, KindProof:
 		return nil
 	case KindReserve: // a new cluster lists nobody, and a reservation does not affect an existing one
 		return nil
@@ -41,7 +41,7 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 		}
 	case KindPropose:
 		about = registers(payload)
-	case KindJoin, KindClaim, KindDepart:
+	case KindJoin, KindClaim, KindVerdict:
 		var q claimRequest
 		if err := json.Unmarshal(payload, &q); err != nil {
 			return fmt.Errorf("request of member %s: %w", from, err)

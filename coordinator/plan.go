@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,14 +17,11 @@ import (
 // change would be rejected, the error is a *Refusal.
 func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 	p := c.Placement()
-	cmd := changeCommand(q)
-	cmd.DropPinned = true // planChecks reports pinned keys instead
-	target, steps, r := membership.Preview(p, *cmd)
-	r.Version = p.Version
-	if err := refusal(r); err != nil {
+	q, target, steps, err := preview(p, q)
+	if err != nil {
 		return admin.ChangePlan{}, fmt.Errorf("plan change: %w", err)
 	}
-	out, err := planMoves(p, target, steps, membership.CountSteps(p, p.CountsAfter(*cmd)))
+	out, err := planMoves(p, target, steps, membership.CountSteps(p, p.CountsAfter(*changeCommand(q))))
 	if err != nil {
 		return admin.ChangePlan{}, err
 	}
@@ -37,9 +35,52 @@ func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 // PassesChecks reports whether Plan would return a plan that is OK. It takes much less time than
 // Plan, because it does not compute the ranges that move.
 func (c *Coordinator) PassesChecks(q admin.ChangeRequest) bool {
-	p := c.Placement()
-	target, _, r := membership.Preview(p, *changeCommand(q))
-	return r.Code == membership.CodeOK && admin.ChangePlan{Checks: planChecks(p, c.Status(), q, target)}.OK()
+	checks, err := c.checks(c.Placement(), q)
+	return err == nil && admin.ChangePlan{Checks: checks}.OK()
+}
+
+// checks returns the checks of the plan for q.
+func (c *local) checks(p *membership.Placement, q admin.ChangeRequest) ([]admin.PlanCheck, error) {
+	q, target, _, err := preview(p, q)
+	if err != nil {
+		return nil, err
+	}
+	return planChecks(p, c.Status(), q, target), nil
+}
+
+// checkMembers returns a *Refusal if q names a set of members whose plan is not OK. Scripts submit
+// such sets without reading a plan, and one mistake in a list may remove most members.
+func (c *Coordinator) checkMembers(ctx context.Context, q admin.ChangeRequest) error {
+	if q.Members == nil {
+		return nil
+	}
+	p, err := c.LeaderPlacement(ctx)
+	if err != nil {
+		return err
+	}
+	if _, r := membership.Apply(*p, membership.Command{Change: changeCommand(q)}); r.Code != membership.CodeOK {
+		return refusal(r) // nil for a repetition
+	}
+	checks, err := c.checks(p, q)
+	for _, x := range checks {
+		if !x.OK && !x.Warning {
+			return refusal(membership.Result{Code: membership.CodeNotReady, Version: p.Version, Text: x.Why})
+		}
+	}
+	return err
+}
+
+// preview returns q with the members to add and remove that q.Members stands for, and the target
+// and the steps of the change. The error is a *Refusal.
+func preview(p *membership.Placement, q admin.ChangeRequest) (_ admin.ChangeRequest, target []ring.Member, steps []ring.Step, _ error) {
+	cmd, r := membership.Resolve(p, *changeCommand(q))
+	if r.Code == membership.CodeOK {
+		q.Add, q.Remove, q.Replicas = cmd.Add, cmd.Remove, cmd.Replicas
+		cmd.DropPinned = true // planChecks reports pinned keys instead
+		target, steps, r = membership.Preview(p, cmd)
+	}
+	r.Version = p.Version
+	return q, target, steps, refusal(r)
 }
 
 // planMoves computes which ranges move between which members in each step of a planned change:
@@ -148,8 +189,17 @@ func planVotes(p *membership.Placement, servers []Server, target []ring.Member, 
 	return out
 }
 
+// Names of the checks that automatic changes treat specially.
+const (
+	checkTypes    = "types"
+	checkReplicas = "replicas"
+)
+
 func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target []ring.Member) []admin.PlanCheck {
-	var out []admin.PlanCheck
+	out := []admin.PlanCheck{}
+	if q.Members != nil && changeCommand(q).IsEmpty() { // a repetition, which changes nothing
+		return out
+	}
 	check := func(name string, ok bool, format string, args ...any) {
 		x := admin.PlanCheck{Name: name, OK: ok}
 		if !ok {
@@ -169,11 +219,6 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 	check("leader", s.LeaderID != "", "no leader is known")
 	voters, healthy := voterCounts(p, s.Servers)
 	check("voters", healthy > voters/2, "%d of %d voters are up; the log needs a majority to take the change's steps", healthy, voters)
-	for _, id := range q.Remove { // Preview has already refused unknown members
-		_, ok := p.Member(id)
-		isFounder := slices.Contains(p.Founders, id) // may be left out before it has registered
-		check("known "+id, ok || isFounder, "no member %s", id)
-	}
 	for _, id := range q.Add {
 		m, ok := p.Member(id)
 		check("registered "+id, ok && m.Incarnation != 0, "member %s has not registered; start it first", id)
@@ -202,7 +247,7 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 		}
 	}
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {
-		warn("types", false, "%s", x)
+		warn(checkTypes, false, "%s", x)
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(q.Remove, x.Member) {
@@ -216,7 +261,7 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 		counts[c.Type] = c.Replicas
 	}
 	maximum := slices.Max(slices.Collect(maps.Values(counts)))
-	warn("replicas", len(target) >= maximum, "%s cannot hold %s of each key",
+	warn(checkReplicas, len(target) >= maximum, "%s cannot hold %s of each key",
 		plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
 	return out
 }

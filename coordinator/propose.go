@@ -94,6 +94,9 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
 			return membership.Result{}, err
 		}
+	case cmd.Depart != nil && hasVote(c.configured(), cmd.Depart.Member):
+		// Its process would end, and Raft may have no majority without it.
+		return membership.Result{Code: membership.CodeNotReady, Text: "member " + cmd.Depart.Member + " still has a vote"}, nil
 	case len(cmd.Report) > 0:
 		return c.commitReports(ctx, cmd)
 	}
@@ -185,10 +188,13 @@ func (c *proposer) leads(ctx context.Context, term uint64) bool {
 	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
-// changeCommand converts the request to a ChangeCommand, with its replica counts sorted by type.
+// changeCommand converts the request to a ChangeCommand, with its members and replica counts sorted.
 func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
-	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Replicas: counts, Release: q.Release,
+	members := slices.Clone(q.Members) // keeps an empty set apart from nil
+	slices.Sort(members)
+	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Members: members,
+		Replicas: counts, Release: q.Release, UntilRestart: q.UntilRestart,
 		Retarget: q.Retarget, DropPinned: q.DropPinned, AllowMissingTypes: q.AllowMissingTypes,
 		ExpectVersion: q.ExpectVersion, Key: q.Key, By: q.By, Why: q.Why}
 }
@@ -198,6 +204,9 @@ func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 func (c *Coordinator) Submit(ctx context.Context, q admin.ChangeRequest) (membership.Change, error) {
 	if q.Key == "" {
 		q.Key = NewKey()
+	}
+	if err := c.checkMembers(ctx, q); err != nil {
+		return membership.Change{}, fmt.Errorf("submit change: %w", err)
 	}
 	r, err := c.propose(ctx, membership.Command{Change: changeCommand(q)})
 	if err != nil {
@@ -401,33 +410,6 @@ func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error 
 func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p membership.Phase) error {
 	return c.commit(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),
 		membership.Command{Phase: &membership.PhaseCommand{Member: c.cfg.Self.ID, Incarnation: incarnation, Start: start, Phase: p}})
-}
-
-// Register records this member's incarnation and start ID in the placement, and returns once they
-// are committed. starts are the IDs of the incarnation's starts that its store knows of, ending
-// with the current one. placed is true if the incarnation has been on the ring. Register returns
-// ErrTaken if another process runs as this member.
-func (c *Coordinator) Register(ctx context.Context, incarnation uint64, starts []uint64, placed bool) error {
-	m, n := c.cfg.Self, len(starts)-1
-	m.Incarnation, m.Start = incarnation, starts[n]
-	register := func(p *membership.Placement) error {
-		listed, _ := p.Member(m.ID)
-		r := membership.Register{Member: m, Seen: listed.Incarnation, Starts: starts[:n], Types: c.cfg.Types, Placed: placed}
-		return c.commit(ctx, "register member "+m.ID, membership.Command{Register: &r})
-	}
-	if err := c.claim(ctx); err != nil {
-		return fmt.Errorf("register member %s: %w", m.ID, err)
-	}
-	err := register(c.Placement())
-	var r *Refusal
-	if !errors.As(err, &r) || r.Code != membership.CodeStale {
-		return err
-	}
-	p, lost := c.LeaderPlacement(ctx) // after a restart, the local placement may lag for seconds
-	if lost != nil {
-		return err
-	}
-	return register(p)
 }
 
 // ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a snapshot. It

@@ -16,10 +16,9 @@ const (
 	KindStatus                        // the answer is a Status
 	KindJoin                          // a joinRequest for the leader; the answer is a Status
 	KindPlacement                     // the answer is the leader's placement, as a snapshot
-	KindDepart                        // a departRequest for the leader; see Depart
 	KindDigest                        // a digestRequest; the answer is a digestAnswer
 	KindClaim                         // a claimRequest for the leader; the answer is empty or an error
-	KindListed                        // a claimRequest for any member; the answer is a Listed
+	KindVerdict                       // a membership.Process for any member; the answer is a verdictAnswer
 	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
 	KindRemains                       // the answer is a survivor, the Raft state for a recovery
@@ -34,11 +33,6 @@ type joinRequest struct {
 	claimRequest
 	ClusterName string `json:"cluster_name"`
 	ClusterID   string `json:"cluster_id,omitempty"` // the cluster that it wants to join; "": any
-}
-
-type departRequest struct {
-	ID          string `json:"id"`
-	Incarnation uint64 `json:"incarnation"`
 }
 
 // encodeJSON encodes a request that has only plain fields, so that it cannot fail.
@@ -78,7 +72,7 @@ func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind ui
 		return nil, err
 	}
 	switch kind {
-	case KindPropose, KindJoin, KindClaim, KindDepart, KindPass:
+	case KindPropose, KindJoin, KindClaim, KindPass:
 		if !c.limiter.allow(from, time.Now()) {
 			return nil, fmt.Errorf("request of member %s: %w", from, ErrBusy)
 		}
@@ -118,12 +112,12 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 			return nil, fmt.Errorf("join request: %w", err)
 		}
 		return c.admit(ctx, q)
-	case KindListed:
-		var q claimRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("listed request: %w", err)
+	case KindVerdict:
+		var x membership.Process
+		if err := json.Unmarshal(payload, &x); err != nil {
+			return nil, fmt.Errorf("verdict request: %w", err)
 		}
-		return json.Marshal(c.listedIncarnation(q))
+		return json.Marshal(c.answerVerdict(x))
 	case KindClaim:
 		var q claimRequest
 		if err := json.Unmarshal(payload, &q); err != nil {
@@ -169,12 +163,6 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		return nil, c.reserve(voters)
 	case KindPass:
 		return c.relayToLeader(ctx, payload)
-	case KindDepart:
-		var q departRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
-			return nil, fmt.Errorf("depart request: %w", err)
-		}
-		return nil, c.removeMember(ctx, q.ID, q.Incarnation)
 	}
 	return nil, fmt.Errorf("coordinator request of kind %d is not known", kind)
 }

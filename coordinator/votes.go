@@ -16,9 +16,8 @@ const (
 	// maxPromotionLag is the maximum number of entries by which a member may lag behind the leader
 	// and still be promoted to voter.
 	maxPromotionLag = 256
-	// departGrace is how long the leader waits for a removed member: after its change, to report
-	// that it has handed everything over, and during the change, to come back if it goes down.
-	departGrace = 2 * time.Minute
+	// registerGrace is how long a Raft server may take to register, before the leader removes it.
+	registerGrace = 2 * time.Minute
 	// promotionTimeout is how long the last step of a change waits for new voters to be promoted. A
 	// member that still lags by then is promoted later.
 	promotionTimeout = 5 * time.Second
@@ -27,8 +26,8 @@ const (
 // votes is the leader's state for promoting and removing Raft servers. Only the leader loop uses
 // it.
 type votes struct {
-	looked    time.Time
-	departed  map[string]time.Time // removed members, and when their departGrace began
+	looked    time.Time            // when reconcileServers last found nothing to do
+	revision  uint64               // of the placement at that time
 	absent    map[string]time.Time // servers that have not registered, and when each was first seen
 	waitingAt uint64               // version at which the last step began to wait for new voters
 	since     time.Time            // when that wait began
@@ -49,13 +48,13 @@ func (c *leader) promoteVotersBeforeLastStep(p *membership.Placement) bool {
 	after.Base = p.Next
 	for given := true; given; {
 		var err error
-		if given, err = c.promoteVoter(&after, ""); err != nil {
+		if given, err = c.promoteVoter(&after); err != nil {
 			c.warn("give a vote before the change ends", err)
 			break
 		}
 	}
 	return time.Since(c.votes.since) > promotionTimeout ||
-		nextVoter(&after, c.servers(), "", c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
+		nextVoter(&after, c.servers(), c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
 }
 
 // votesKnown reports whether every voter that is up has all current voters in its configuration. A
@@ -85,7 +84,7 @@ func (c *leader) AwaitsVote() bool {
 	if i < 0 || servers[i].Suffrage == raft.Voter || !mayVote(p, c.cfg.Self.ID) {
 		return false
 	}
-	return nextVoter(p, servers, "", c.cfg.MaxVoters, func(string) bool { return true }) != nil
+	return nextVoter(p, servers, c.cfg.MaxVoters, func(string) bool { return true }) != nil
 }
 
 // mayVote reports whether a member is eligible to become a voter. It must be up, and be on the
@@ -96,36 +95,90 @@ func mayVote(p *membership.Placement, id string) bool {
 	return ok && !m.Down && !m.NonVoter && membership.In(p.Base, id) && membership.In(p.Target, id)
 }
 
-// balanceVotes makes at most one change to Raft's configuration, to reconcile it with the
-// placement. In order of priority, it updates an address, removes a server that never registered
-// or has departed, or promotes a member of the ring that has caught up. The number of voters is
-// limited by Config.MaxVoters, and stays even only if no further member can be promoted. Last, it moves a
-// vote to another zone, for which it exceeds that limit by one for a moment.
-func (c *leader) balanceVotes(p *membership.Placement) {
-	if time.Since(c.votes.looked) < min(votersInterval, c.cfg.Heartbeat) {
+// reconcileServers makes Raft's configuration follow the members' states and health, by at most one
+// step. After a step, the next round follows at once, to keep an even number of voters brief.
+func (c *leader) reconcileServers(p *membership.Placement) {
+	isDue := time.Since(c.votes.looked) >= min(votersInterval, c.cfg.Heartbeat)
+	if !isDue && p.Revision == c.votes.revision {
 		return
 	}
-	c.votes.looked = time.Now()
-	if c.moveServer(p) {
+	// A leaving member waits for its departure. The other steps send requests, and are less urgent.
+	if c.finishDeparture(p) || isDue && (c.moveServer(p) || c.dropAbsent(p) || c.balanceVotes(p)) {
+		c.votes.looked = time.Time{}
+		c.Nudge()
 		return
 	}
-	if c.dropAbsent(p) || c.dropDeparted(p) {
-		return
+	c.votes.revision = p.Revision
+	if isDue {
+		c.votes.looked = time.Now()
 	}
+}
+
+// balanceVotes promotes or demotes at most one member of the ring, and reports whether it did. The
+// number of voters is limited by Config.MaxVoters, and stays even only if no further member can be
+// promoted. It exceeds that limit by one while a vote moves from one member to another.
+func (c *leader) balanceVotes(p *membership.Placement) bool {
 	// A change promotes its new voters before its last step. But it may take hours or be paused, so a
 	// voter that was demoted must not wait for that.
-	if p.Stage != membership.StageStable {
-		if voters, _ := voterCounts(p, c.Status().Servers); voters%2 == 1 {
-			return
+	if voters, _ := voterCounts(p, c.Status().Servers); p.Stage == membership.StageStable || voters%2 == 0 {
+		given, err := c.promoteVoter(p)
+		c.warn("give another member a vote", err)
+		if given {
+			return true
 		}
 	}
-	given, err := c.promoteVoter(p, "")
-	c.warn("give another member a vote", err)
-	if given {
-		c.votes.looked = time.Time{} // run again at once, to keep an even number of voters brief
-	} else {
-		c.warn("spread the voters over the zones", c.spreadVotes(p))
+	servers := c.configured()
+	isDead := func(m membership.Member) bool { return c.isDownFor(m, replaceAfterFactor*c.cfg.DownAfter) }
+	s, ok := nextReplacement(p, servers, isDead, c.caughtUp)
+	if !ok && p.Running == nil {
+		s, ok = nextZoneMove(p, servers, c.cfg.Self.ID, c.cfg.MaxVoters)
 	}
+	if !ok || string(s.ID) == c.cfg.Self.ID || !c.votesKnown(p) {
+		return false
+	}
+	var err error
+	switch {
+	case s.Suffrage == raft.Voter:
+		err = c.demote(servers, s.ID)
+	case c.caughtUp(string(s.Address)):
+		err = c.promote(servers, s)
+	default:
+		return false
+	}
+	c.warn("move the vote of "+string(s.ID), err)
+	return err == nil
+}
+
+// nextReplacement returns a non-voter to promote in place of a dead voter, or a dead voter to demote.
+// The promotion comes first and makes the number of voters even. With an even number, demoting a
+// dead voter lowers the majority and costs no live vote.
+func nextReplacement(p *membership.Placement, servers []raft.Server, isDead func(membership.Member) bool,
+	caughtUp func(addr string) bool) (raft.Server, bool) {
+	var live, dead, eligible []raft.Server
+	for _, s := range servers {
+		m, _ := p.Member(string(s.ID))
+		switch {
+		case s.Suffrage == raft.Voter && isDead(m):
+			dead = append(dead, s)
+		case s.Suffrage == raft.Voter:
+			live = append(live, s)
+		case mayVote(p, m.ID):
+			eligible = append(eligible, s)
+		}
+	}
+	if len(dead) == 0 {
+		return raft.Server{}, false
+	}
+	if (len(live)+len(dead))%2 == 0 {
+		return dead[0], true
+	}
+	sortByZoneVotes(p, eligible, live)
+	for _, s := range eligible {
+		if caughtUp(string(s.Address)) {
+			return s, true
+		}
+	}
+	return raft.Server{}, false
 }
 
 // moveServer updates at most one address in Raft's configuration, and reports whether it did. The
@@ -155,12 +208,12 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 	return false
 }
 
-// promoteVoter promotes at most one member to voter, and reports whether it did. The member whose
-// ID is given and members marked as removed are about to leave. They do not count as voters, so
-// that their replacements are promoted before they go.
-func (c *leader) promoteVoter(p *membership.Placement, leaving string) (given bool, err error) {
+// promoteVoter promotes at most one member to voter, and reports whether it did. Members that are
+// leaving or off the ring do not count as voters, so that their replacements are promoted before
+// they go.
+func (c *leader) promoteVoter(p *membership.Placement) (given bool, err error) {
 	servers := c.configured()
-	next := nextVoter(p, servers, leaving, c.cfg.MaxVoters, c.caughtUp)
+	next := nextVoter(p, servers, c.cfg.MaxVoters, c.caughtUp)
 	if next == nil {
 		return false, nil
 	}
@@ -183,18 +236,16 @@ func (c *local) demote(servers []raft.Server, id raft.ServerID) error {
 
 // nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the zones
 // with the fewest voters. See mayVote.
-func nextVoter(p *membership.Placement, servers []raft.Server, leaving string, maximum int, caughtUp func(addr string) bool) *raft.Server {
+func nextVoter(p *membership.Placement, servers []raft.Server, maximum int, caughtUp func(addr string) bool) *raft.Server {
 	var voters, eligible []raft.Server
 	for _, s := range servers {
-		m, _ := p.Member(string(s.ID))
-		if s.Suffrage == raft.Voter && string(s.ID) != leaving && !m.Removed {
+		if s.Suffrage == raft.Voter && membership.In(p.Target, string(s.ID)) {
 			voters = append(voters, s)
 		} else if s.Suffrage != raft.Voter && mayVote(p, string(s.ID)) {
 			eligible = append(eligible, s)
 		}
 	}
-	votes := zoneVotes(p, voters)
-	slices.SortStableFunc(eligible, func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) })
+	sortByZoneVotes(p, eligible, voters)
 	var ready []raft.Server
 	for i := 0; i < len(eligible) && wantedVotes(len(voters), len(eligible), maximum) > len(voters); i++ {
 		if caughtUp(string(eligible[i].Address)) { // this is a request, so do not ask more members than necessary
@@ -220,7 +271,7 @@ func wantedVotes(have, more, limit int) int {
 
 // dropAbsent removes from Raft at most one server that the placement does not list, and reports
 // whether it did. An unlisted voter is an initial voter that the first change left out, and is
-// removed at once. An unlisted non-voter has joined, and is given time (departGrace) to register.
+// demoted at once. An unlisted non-voter is given time (registerGrace) to register.
 // If it stayed, Raft would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
 	servers, absent := c.configured(), map[string]time.Time{}
@@ -233,54 +284,20 @@ func (c *leader) dropAbsent(p *membership.Placement) bool {
 			continue
 		}
 		absent[id] = cmp.Or(c.votes.absent[id], time.Now())
-		if s.Suffrage == raft.Voter || time.Since(absent[id]) > departGrace {
-			err := c.removeServer(id, servers)
-			c.warn("take "+id+" out of Raft, which never registered", err)
-			return err == nil
+		var err error
+		switch {
+		case s.Suffrage == raft.Voter:
+			err = c.takeVote(servers, id)
+		case time.Since(absent[id]) > registerGrace:
+			err = c.removeServer(servers, id)
+		default:
+			continue
 		}
+		c.warn("take "+id+" out of Raft, which never registered", err)
+		return err == nil
 	}
 	c.votes.absent = absent
 	return false
-}
-
-// dropDeparted unregisters or demotes at most one member that a change has removed, and reports
-// whether it did. Such a member calls Depart after the change, and has departGrace for that. It is
-// unregistered at once if it is down, unless this leader has recently seen it up and the change still
-// runs. Then it only loses its vote. Otherwise a short pause would make it exit with an error, and its
-// restart would put it back on the ring.
-func (c *leader) dropDeparted(p *membership.Placement) bool {
-	if c.votes.departed == nil {
-		c.votes.departed = map[string]time.Time{}
-	}
-	for _, m := range p.Members {
-		if m.State != membership.Standby || !m.Removed {
-			delete(c.votes.departed, m.ID)
-			continue
-		}
-		if !m.Down && (p.Running != nil || c.votes.departed[m.ID].IsZero()) {
-			c.votes.departed[m.ID] = time.Now()
-		}
-		mayDepart := (!m.Down || p.Running != nil) && time.Since(c.votes.departed[m.ID]) < departGrace
-		switch {
-		case m.ID == c.cfg.Self.ID || p.Keeps(m.ID):
-		case !mayDepart:
-			return c.tryRemove("let "+m.ID+" go", m)
-		case m.Down && c.tryTakeVote(m.ID):
-			return true
-		}
-	}
-	return false
-}
-
-// tryTakeVote demotes a leaving member if it is a voter, and reports whether it did.
-func (c *leader) tryTakeVote(id string) bool {
-	servers := c.configured()
-	if !hasVote(servers, id) {
-		return false
-	}
-	err := c.takeVote(servers, id)
-	c.warn("take the vote of "+id, err)
-	return err == nil
 }
 
 // canSpare reports whether a majority of the remaining voters would be up if the voter id were

@@ -21,10 +21,16 @@ func zoneVotes(p *membership.Placement, voters []raft.Server) func(raft.Server) 
 	return func(s raft.Server) int { return counts[zoneOf(s)] }
 }
 
+// sortByZoneVotes sorts candidates so that those in the zones with the fewest voters come first.
+func sortByZoneVotes(p *membership.Placement, candidates, voters []raft.Server) {
+	votes := zoneVotes(p, voters)
+	slices.SortStableFunc(candidates, func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) })
+}
+
 // nextZoneMove returns a non-voter to promote or a voter to demote, so that the voters get closer to an even
 // spread. A promotion makes their number even, and the next call demotes a voter of the zone with the most.
 // It never returns the leader. It returns nothing while a voter is down or leaving.
-func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string) (move raft.Server, ok bool) {
+func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string, maxVoters int) (move raft.Server, ok bool) {
 	var voters, eligible []raft.Server
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter && !mayVote(p, string(s.ID)) {
@@ -42,6 +48,9 @@ func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string)
 	votes := zoneVotes(p, voters)
 	byVotes := func(a, b raft.Server) int { return cmp.Compare(votes(a), votes(b)) }
 	fullest := slices.MaxFunc(followers, byVotes)
+	if len(voters) > maxVoters { // a voter has stayed or returned after its replacement was promoted
+		return fullest, true
+	}
 	if len(voters)%2 == 0 {
 		return fullest, votes(fullest) > votes(slices.MinFunc(slices.Concat(voters, eligible), byVotes))
 	}
@@ -50,21 +59,4 @@ func nextZoneMove(p *membership.Placement, servers []raft.Server, leader string)
 	}
 	move = slices.MinFunc(eligible, byVotes)
 	return move, votes(move)+2 <= votes(fullest)
-}
-
-// spreadVotes promotes or demotes at most one member, to spread the Raft voters evenly over the
-// zones; see nextZoneMove. It does nothing while a change is running.
-func (c *leader) spreadVotes(p *membership.Placement) error {
-	servers := c.configured()
-	s, ok := nextZoneMove(p, servers, c.cfg.Self.ID)
-	if !ok || p.Running != nil || !c.votesKnown(p) {
-		return nil
-	}
-	switch {
-	case s.Suffrage == raft.Voter:
-		return c.demote(servers, s.ID)
-	case c.caughtUp(string(s.Address)):
-		return c.promote(servers, s)
-	}
-	return nil
 }

@@ -73,6 +73,10 @@ func (p *draft) dispatch(c Command) Result {
 		return p.setLimits(c.Limits.Limits)
 	case c.DeclareLost != nil:
 		return p.declareLost(*c.DeclareLost)
+	case c.HoldBack != nil:
+		return p.holdBack(*c.HoldBack)
+	case c.Depart != nil:
+		return p.depart(*c.Depart)
 	case c.Unregister != nil:
 		return p.unregister(*c.Unregister)
 	case len(c.Pins) > 0:
@@ -121,7 +125,7 @@ func (p *draft) editMember(i int) *Member {
 // ban bans an incarnation of a member, so that it cannot register again. If there are then more
 // than MaxBanned bans, it evicts one.
 func (p *draft) ban(id string, inc uint64) {
-	if inc == 0 || slices.Contains(p.Banned, Ban{Member: id, Incarnation: inc}) {
+	if inc == 0 || p.IsBanned(id, inc) {
 		return
 	}
 	p.Banned = append(slices.Clone(p.Banned), Ban{Member: id, Incarnation: inc})
@@ -132,93 +136,6 @@ func (p *draft) ban(id string, inc uint64) {
 		oldest := max(slices.IndexFunc(p.Banned, notLost), 0) // 0 if all were declared lost
 		p.Banned = slices.Delete(p.Banned, oldest, oldest+1)
 	}
-}
-
-func (p *draft) register(c Register) Result {
-	m := c.Member
-	switch listed, _ := p.Member(m.ID); {
-	case m.ID == "" || m.Incarnation == 0 || m.Address == "":
-		return invalid("member %q must register with an id, an incarnation and an address", m.ID)
-	case slices.Contains(p.Banned, Ban{Member: m.ID, Incarnation: m.Incarnation}), c.Placed && listed.Incarnation != m.Incarnation:
-		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
-			m.Incarnation, m.ID)
-	}
-	if r := p.Unsupported(m); r.Code != CodeOK {
-		return r
-	}
-	// Validate the ID, zone and weight now. If package ring rejected them only when the member is
-	// added to the ring, every member would fail.
-	alone := []ring.Member{{ID: m.ID, Zone: m.Zone, Weight: m.Weight}}
-	if _, err := ring.New(ring.Params{Hash: p.Ring.Hash, VNodes: 1}, alone); err != nil {
-		return invalid("%v", err)
-	}
-	for _, o := range p.Members {
-		if o.ID != m.ID && o.Address == m.Address {
-			return invalid("address %s belongs to member %s; give member %s another one, or forget %s first", o.Address, o.ID, m.ID, o.ID)
-		}
-	}
-	if r := p.checkTypes(m.ID, c.Types); r.Code != CodeOK {
-		return r
-	}
-	m.Types = p.typeSet(c.Types)
-	moves, r := p.declareTypes(c.Types), Result{}
-	if i, known := p.find(m.ID); known {
-		r = p.reregister(i, m, c.Seen, c.Starts)
-		p.pruneTypes()
-	} else {
-		m.State, m.Phase, m.Down, m.Refilling, m.Removed = Standby, Serving, false, false, false
-		p.Members = slices.Insert(slices.Clone(p.Members), i, m)
-	}
-	if moves && p.Version == p.old.Version {
-		p.Version++
-	}
-	return r
-}
-
-func (p *draft) reregister(i int, m Member, seen uint64, starts []uint64) Result {
-	old := p.Members[i]
-	if old.Incarnation != m.Incarnation && old.Incarnation != seen {
-		return reject(CodeStale, "member %s registers incarnation %x to replace %x, but %x is listed; "+
-			"read the placement and try again", m.ID, m.Incarnation, seen, old.Incarnation)
-	}
-	if old.Incarnation == m.Incarnation && old.Start != 0 && old.Start != m.Start && !slices.Contains(starts, old.Start) {
-		return reject(CodeSuperseded, "member %s registers start %x of incarnation %x, "+
-			"but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, old.Start)
-	}
-	if p.Places(m.ID) && (old.Zone != m.Zone || old.Weight != m.Weight) {
-		return invalid("member %s is on the ring with zone %q and weight %d; to change them to %q and %d, remove it first",
-			m.ID, old.Zone, old.Weight, m.Zone, m.Weight)
-	}
-	next := m
-	next.State, next.Removed, next.Marked = old.State, old.Removed, old.Marked
-	next.Refilling, next.GivenUp = old.Refilling, old.GivenUp
-	if next.Phase = old.Phase; old.Incarnation != m.Incarnation || old.Start != m.Start {
-		next.Phase = Serving
-		if In(p.Base, m.ID) {
-			next.Phase = Starting
-		}
-	}
-	next.Down = next.Phase == Stopped
-	if next == old {
-		return Result{Code: CodeUnchanged}
-	}
-	if old.Incarnation != m.Incarnation {
-		p.ban(m.ID, old.Incarnation)
-		p.dropReports(m.ID)
-		if old.State == Standby { // a member that is leaving stays marked as removed
-			next.Removed = false
-		}
-		if In(p.Base, m.ID) {
-			next.Refilling = true
-		}
-		next.GivenUp = next.GivenUp && next.Refilling
-		if p.Keeps(m.ID) || In(p.Base, m.ID) || In(p.Next, m.ID) {
-			p.Version++
-		}
-		p.dropKept(m.ID)
-	}
-	*p.editMember(i) = next
-	return Result{}
 }
 
 func (p *draft) dropReports(id string) {
@@ -261,12 +178,16 @@ func (p *draft) report(rs []Report) Result {
 	return Result{}
 }
 
+// IsDownUntilRegistered reports whether a member counts as down even if its heartbeats arrive. They
+// were sent before it stopped, or come from a process without its store.
+func IsDownUntilRegistered(m Member) bool { return m.Phase == Stopped || m.StoreMissing }
+
 func (p *draft) mark(c Mark) Result {
 	i, ok := p.find(c.Member)
 	if !ok {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
 	}
-	if m := p.Members[i]; m.Incarnation != c.Incarnation || m.Down == c.Down || m.Phase == Stopped {
+	if m := p.Members[i]; m.Incarnation != c.Incarnation || m.Down == c.Down || IsDownUntilRegistered(m) {
 		return Result{Code: CodeUnchanged}
 	}
 	p.editMember(i).Down = c.Down
@@ -299,32 +220,6 @@ func (p *draft) setLimits(l Limits) Result {
 		return Result{Code: CodeUnchanged}
 	}
 	p.Limits = l
-	return Result{}
-}
-
-func (p *draft) unregister(c Unregister) Result {
-	id := c.Member
-	i, ok := p.find(id)
-	if !ok {
-		return Result{Code: CodeUnchanged}
-	}
-	if inc := p.Members[i].Incarnation; c.Incarnation != 0 && c.Incarnation != inc {
-		return reject(CodeStale, "incarnation %x of member %s should be forgotten, but %x is listed; "+
-			"read the placement and try again", c.Incarnation, id, inc)
-	}
-	if p.Places(id) || p.Members[i].State != Standby {
-		return invalid("member %s is %v; remove it with a change first", id, p.Members[i].State)
-	}
-	if p.Keeps(id) {
-		return invalid("member %s has the only copies of keys with one replica; "+
-			"start it again, or give the copies up with: cluster operator declare-lost %s", id, id)
-	}
-	p.ban(id, p.Members[i].Incarnation)
-	p.dropReports(id)
-	p.Founders = slices.DeleteFunc(slices.Clone(p.Founders), func(f string) bool { return f == id })
-	p.Pins = slices.DeleteFunc(slices.Clone(p.Pins), func(x Pin) bool { return x.Member == id })
-	p.Members = slices.Delete(slices.Clone(p.Members), i, i+1)
-	p.pruneTypes()
 	return Result{}
 }
 

@@ -15,6 +15,15 @@ func (p *draft) change(c ChangeCommand) Result {
 	if r, seen := p.checkIdempotencyKey(c); seen {
 		return r
 	}
+	c, r := Resolve(&p.Placement, c)
+	if r.Code != CodeOK {
+		return r
+	}
+	if changes := p.Changes(); c.Members != nil && c.IsEmpty() && len(changes) > 0 && changes[0].Outcome != Aborted {
+		// The caller can wait for the change that leads, or has led, to these members. After an
+		// abort there is none, so it gets an empty change instead.
+		return Result{Code: CodeUnchanged, ID: changes[0].ID}
+	}
 	if p.Running != nil && !c.Retarget {
 		return Result{Code: CodeRunning, ID: p.Running.ID,
 			Text: "change " + p.Running.ID + " is running; wait for it, abort it, or retarget it"}
@@ -30,22 +39,20 @@ func (p *draft) change(c ChangeCommand) Result {
 	p.endChange(Retargeted, c.Why)
 	ch := Change{ID: fmt.Sprintf("c-%d", p.Revision+1), Key: c.Key, By: c.By, Why: c.Why,
 		Add: slices.Clone(c.Add), Remove: slices.Clone(c.Remove), Replicas: slices.Clone(c.Replicas),
-		Started: p.Version + 1, Steps: len(steps), StartedAt: p.At}
-	was := p.Target
+		Members: slices.Clone(c.Members), Started: p.Version + 1, Steps: len(steps), StartedAt: p.At}
 	p.Running = &ch
 	p.Counts = counts
 	p.recordFormerCounts(c.Replicas)
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
 	p.Previous, p.Target = p.Base, target
-	for _, id := range c.Remove {
-		// A member that went down while it was joining is not marked as removed. It becomes a
-		// standby again, as after an abort, so that it can join when it comes back.
-		if i, ok := p.find(id); ok && !(p.Members[i].Down && In(was, id) && !In(p.Base, id)) {
-			p.editMember(i).Removed = true
-		}
-	}
+	c, _ = withFounders(&p.Placement, c) // Preview has checked the result
+	add, remove := c.events()
+	p.transition(add, c.Add...)
+	p.transition(remove, ch.Remove...)
 	if len(p.Base) == 0 { // the first ring: there is nothing to copy
-		p.Base, p.Previous, p.Founders = target, target, nil
+		p.setBase(target)
+		p.Previous = target
+		p.Founders = nil
 		p.ClusterVersion = p.commonVersion()
 		ch.StepDone = ch.Steps
 		steps = nil
@@ -58,7 +65,7 @@ func (p *draft) change(c ChangeCommand) Result {
 
 // Preview validates a change without applying it. It returns the target member set and the chain
 // of steps that leads there, or a Result that says why the change would be rejected. It ignores
-// whether another change is running.
+// whether another change is running. c must come from Resolve.
 func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result) {
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
 		return nil, nil, reject(CodeStale, "planned for version %d, but the version is %d now; plan again", c.ExpectVersion, p.Version)
@@ -67,7 +74,7 @@ func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result)
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}
-	if r := cmp.Or(checkPins(p, c), checkCounts(p, c), checkMissingTypes(p, c)); r.Code != CodeOK {
+	if r := cmp.Or(checkAutomatic(p, c), checkPins(p, c), checkCounts(p, c), checkMissingTypes(p, c)); r.Code != CodeOK {
 		return nil, nil, r
 	}
 	steps, err := ring.Chain(p.Base, target, p.isDown)
@@ -106,98 +113,17 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 		if h.Key != c.Key {
 			continue
 		}
-		if slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) && slices.Equal(h.Replicas, c.Replicas) {
+		isSame := slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) && slices.Equal(h.Replicas, c.Replicas)
+		if len(c.Members) > 0 { // h has the result of Resolve, which depends on the placement of that time
+			isSame = slices.Equal(h.Members, c.Members)
+		}
+		if isSame {
 			return Result{Code: CodeUnchanged, ID: h.ID}, true
 		}
 		return Result{Code: CodeKeyReused, ID: h.ID,
 			Text: fmt.Sprintf("idempotency key %q was used for change %s, which is different; use a new key", c.Key, h.ID)}, true
 	}
 	return Result{}, false
-}
-
-// targetOf returns the member set that a change leads to. It rejects a change that names members
-// that cannot be added or removed.
-func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
-	if len(c.Add)+len(c.Remove)+len(c.Replicas) == 0 && !(c.Release && p.Releasable()) {
-		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
-	}
-	c, r := withFounders(p, c)
-	if r.Code != CodeOK {
-		return nil, r
-	}
-	out := slices.Clone(p.Target)
-	for n, id := range c.Remove {
-		if slices.Contains(c.Remove[:n], id) {
-			return nil, invalid("member %s cannot be removed: the change names it twice", id)
-		}
-		i := slices.IndexFunc(out, func(m ring.Member) bool { return m.ID == id })
-		if i < 0 {
-			if r := checkRemovable(p, id); r.Code != CodeOK {
-				return nil, r
-			}
-			continue
-		}
-		out = slices.Delete(out, i, i+1)
-	}
-	for i, id := range c.Add {
-		m, ok := p.Member(id)
-		switch {
-		case !ok:
-			return nil, Result{Code: CodeUnknownMember, Text: "no member " + id + " has joined; " +
-				"start its agent with --join ADDR, or if it runs: cluster join ADDR --http-addr ITS_HTTP_ADDR"}
-		case slices.Contains(c.Remove, id) || slices.Contains(c.Add[:i], id):
-			return nil, invalid("member %s cannot be added: the change names it twice", id)
-		case In(out, id):
-			continue // adding a member of the target again is not an error
-		case m.Incarnation == 0:
-			return nil, invalid("member %s has not registered yet; start it first", id)
-		}
-		out = append(out, ring.Member{ID: m.ID, Zone: m.Zone, Weight: m.Weight})
-	}
-	if len(out) == 0 {
-		return nil, invalid("the change would remove every member; at least one must stay")
-	}
-	slices.SortFunc(out, func(a, b ring.Member) int { return cmp.Compare(a.ID, b.ID) })
-	return out, Result{}
-}
-
-// withFounders adds the founders (the initial voters) to the cluster's first change, whoever
-// submits it. Without them, the first ring would store too few copies of each key. To leave out a
-// founder that never starts, the change must list it in Remove.
-func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
-	if len(p.Founders) == 0 {
-		return c, Result{}
-	}
-	add := slices.Clone(c.Add)
-	for _, id := range p.Founders {
-		if slices.Contains(c.Remove, id) || slices.Contains(add, id) {
-			continue
-		}
-		if _, registered := p.Member(id); !registered {
-			return c, reject(CodeNotReady, "the first ring waits for member %s to register; "+
-				"start it, or leave it out with a change that removes it", id)
-		}
-		add = append(add, id)
-	}
-	c.Add = add
-	c.Remove = slices.DeleteFunc(slices.Clone(c.Remove), func(id string) bool { return slices.Contains(p.Founders, id) })
-	return c, Result{}
-}
-
-// checkRemovable checks whether a change may remove a member that is not in the target set. It may
-// if the member is already leaving or removed, or if it is a standby that is down, which the leader
-// then unregisters. A standby that is up must be told to leave instead.
-func checkRemovable(p *Placement, id string) Result {
-	switch m, ok := p.Member(id); {
-	case !ok && slices.ContainsFunc(p.Banned, func(b Ban) bool { return b.Member == id }):
-	case !ok:
-		return Result{Code: CodeUnknownMember, Text: "no member " + id}
-	case m.State != Standby || m.Removed:
-	case !m.Down:
-		return invalid("member %s is a standby that is up; run `cluster leave` there, "+
-			"or stop it and then remove it", id)
-	}
-	return Result{}
 }
 
 // start begins the next step of the running change: the first of the given ring steps or, if there
@@ -227,7 +153,12 @@ func (p *draft) start(steps []ring.Step) {
 		p.Previous = p.Base
 		p.trimKept()
 	}
-	p.updateStates()
+	for i, m := range p.Members {
+		if (m.Refilling || m.GivenUp) && !In(p.Base, m.ID) && !In(p.Next, m.ID) { // it has no ranges to fill
+			m.Refilling, m.GivenUp = false, false
+			*p.editMember(i) = m
+		}
+	}
 }
 
 // JointSteps returns how many of the first steps of a chain from Base are taken at once. That is
@@ -335,27 +266,6 @@ func withRest(list, older, named []string) []string {
 	return slices.Concat(list, rest)
 }
 
-// updateStates recomputes whether each member is active, leaving or a standby, from the rings that
-// it is on.
-func (p *draft) updateStates() {
-	p.Members = slices.Clone(p.Members)
-	for i := range p.Members {
-		m := &p.Members[i]
-		in := In(p.Base, m.ID) || In(p.Next, m.ID)
-		switch {
-		case In(p.Target, m.ID):
-			m.State, m.Removed = Active, false
-		case in:
-			m.State = Leaving
-		default:
-			m.State = Standby
-		}
-		if !in {
-			m.Refilling, m.GivenUp = false, false
-		}
-	}
-}
-
 // Steps returns the remaining steps of the running change, from Base to Target, or nil if no step
 // is active. Their order depends on which members are down now.
 func Steps(p *Placement) []ring.Step {
@@ -398,7 +308,7 @@ func (p *draft) advance(c Advance) Result {
 	ch := *p.Running
 	ch.StepDone += max(1, len(p.Base)-len(p.Next)) // each member that leaves counts as a step
 	p.Running = &ch
-	p.Base = p.Next
+	p.setBase(p.Next)
 	p.Replicas, p.Kept, p.Shift = p.NextReplicas(), p.NextKept(), nil
 	p.start(p.chain())
 	return Result{ID: id}
@@ -433,6 +343,7 @@ func (p *draft) abort(ref ChangeRef) Result {
 	id := p.Running.ID
 	p.Version++
 	p.endChange(Aborted, "")
+	p.transition(EventAbort, p.ids(func(m Member) bool { return In(p.Base, m.ID) != In(p.Target, m.ID) })...)
 	p.Target = p.Base
 	p.start(nil)
 	return Result{ID: id}

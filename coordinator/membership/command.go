@@ -20,6 +20,8 @@ type Command struct {
 	Phase       *PhaseCommand
 	Limits      *LimitsCommand
 	DeclareLost *DeclareLost
+	HoldBack    *HeldBack `json:",omitempty"` // sets Placement.HeldBack
+	Depart      *Depart   `json:",omitempty"`
 	Unregister  *Unregister
 	Pins        []Pin
 	Upgrade     *Upgrade         `json:",omitempty"`
@@ -46,22 +48,21 @@ type Init struct {
 // A restart with the same incarnation is recorded in Member.Marked, because the member may have
 // lost writes that were not durable yet, and other members may lack its last writes.
 type Register struct {
-	// Of Member, only ID, Incarnation, Start, Address, HTTP, Zone, Weight, NonVoter, Program and
-	// Supports are used.
+	// Of Member, only ID, Incarnation, Start, Nonce, Durable, Address, HTTP, Zone, Weight, NonVoter,
+	// Program and Supports are used.
 	Member Member
 	// Seen is the member's incarnation in the placement that the registering process has read, or
 	// 0 for none. If the placement now lists neither Seen nor the new incarnation, this is a
 	// delayed command from an older process. It is rejected, so that it cannot displace the
 	// running process.
 	Seen uint64
-	// Starts are the IDs of the incarnation's earlier starts (see Member.Start) that the process
-	// knows of. If the placement lists a start that is not among them, either the process runs on
-	// an outdated copy of its store, or the command was delayed.
-	Starts []uint64 `json:",omitempty"`
-	// Placed is true if this incarnation has been on the ring. If the placement no longer lists
-	// it, the cluster has moved on without its copies, and the member must start again without
-	// them. A ban has the same effect, but only the newest bans are kept.
-	Placed bool `json:",omitempty"`
+	// Starts and ListedAt are those of Process. They show that a store is outdated; see Verdict.
+	Starts   []uint64 `json:",omitempty"`
+	ListedAt uint64   `json:",omitempty"`
+	// Sources are the IDs of the members that have just answered with their listed incarnations. A
+	// new incarnation replaces a durable store only if these can supply all its keys. Member.Down
+	// cannot tell, because after a power failure nobody has marked the members.
+	Sources []string `json:",omitempty"`
 	// Types are the actor types of the member's binary, sorted by name. nil differs from empty: it
 	// means that the member does not report its types, and is assumed to have all.
 	Types []Type
@@ -71,8 +72,11 @@ type Register struct {
 // the running change. It must name a member or a replica count, unless it only moves
 // single-replica keys off a member that is back (Release).
 type ChangeCommand struct {
-	Add, Remove []string
-	Replicas    []Count `json:",omitempty"` // new replica counts, sorted by type
+	Add, Remove  []string
+	Members      []string `json:",omitzero"`  // the whole target, sorted; see Resolve
+	Automatic    bool     `json:",omitempty"` // the leader has decided it; see heal.go
+	UntilRestart bool     `json:",omitempty"` // see EventShutdown
+	Replicas     []Count  `json:",omitempty"` // new replica counts, sorted by type
 	// Release asks to move the keys of kept members that are back (see Kept). Every change also
 	// does this at its end.
 	Release           bool   `json:",omitempty"`
@@ -123,12 +127,20 @@ type DeclareLost struct {
 	By, Why       string
 }
 
-// Unregister removes a standby member from the placement and bans its incarnation. It is rejected
-// if the placement lists another incarnation by then, because the decision to remove the member
-// was about the old one.
+// Depart moves a member to the state Left. The member proposes it with EventDrained, and the leader
+// with EventExpire. It is rejected unless Incarnation and Version still match the placement.
+type Depart struct {
+	Member      string
+	Incarnation uint64
+	Version     uint64
+	Event       Event
+}
+
+// Unregister takes a member that has left off the list of members, and bans its incarnation. It is
+// rejected if the placement lists another incarnation by then.
 type Unregister struct {
 	Member      string
-	Incarnation uint64 `json:",omitempty"` // 0: any
+	Incarnation uint64
 }
 
 // Upgrade raises the cluster version to To, which every listed member must support. If Type is
@@ -150,7 +162,7 @@ const (
 	CodeUnknownChange
 	CodeInvalid // the command is wrong; Text says how to correct it
 	CodeBanned
-	CodeNotReady  // the step is paused or waits for a member; see Text
+	CodeNotReady  // the command may succeed later; Text says what it waits for
 	CodeKeyReused // the idempotency key was used for another change
 	CodePinned    // a member that the change removes holds pinned keys
 	// CodeSuperseded means that the placement lists a start of the incarnation that the

@@ -54,13 +54,15 @@ type Placement struct {
 	StepBegan uint64 `json:"began"`
 
 	Members []Member `json:"members"` // sorted by id
+	// Departed has the members that have left and have not registered again, oldest first.
+	Departed []Departure `json:"departed,omitempty"`
+	HeldBack HeldBack    `json:"held_back,omitzero"`
 	// Founders are the IDs of the initial voters, which the first change puts on the ring. It is
 	// empty once the first ring exists. See withFounders.
 	Founders []string `json:"founders,omitempty"`
 	// Banned lists the incarnations that were most recently replaced or removed, at most MaxBanned
 	// of them. Delayed commands and old processes of a banned incarnation are rejected. An
-	// incarnation that has dropped off this list is treated as a new one, so it counts in no
-	// quorum until it has filled.
+	// incarnation that has dropped off this list is recognised by Process.ListedAt.
 	Banned []Ban `json:"banned,omitempty"`
 
 	Ring ring.Params `json:"ring"`

@@ -157,9 +157,14 @@ func (p *Placement) MissingMembers() int {
 	if len(p.Base) == 0 {
 		return 0
 	}
-	maximum := len(p.Base)
+	return max(p.maxReplicas()-len(p.Base), 0)
+}
+
+// maxReplicas returns the largest replica count in use.
+func (p *Placement) maxReplicas() int {
+	n := 1
 	for _, w := range p.countPairs() {
-		maximum = max(maximum, w.base)
+		n = max(n, w.base)
 	}
-	return maximum - len(p.Base)
+	return n
 }

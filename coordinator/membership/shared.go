@@ -7,6 +7,7 @@ import "chainmail/admin"
 type (
 	Member   = admin.Member
 	State    = admin.State
+	Cause    = admin.Cause
 	Phase    = admin.Phase
 	Change   = admin.Change
 	Outcome  = admin.Outcome
@@ -18,9 +19,12 @@ type (
 	Gap      = admin.Gap
 )
 
-// The values of State, Phase and Outcome.
+// The values of State, Cause, Phase and Outcome.
 const (
-	Standby, Active, Leaving             = admin.Standby, admin.Active, admin.Leaving
+	Standby, Joining, Active             = admin.Standby, admin.Joining, admin.Active
+	Leaving, Draining, Left              = admin.Leaving, admin.Draining, admin.Left
+	NoCause, CauseRequested              = admin.NoCause, admin.CauseRequested
+	CauseDown, CauseShutdown             = admin.CauseDown, admin.CauseShutdown
 	Serving, Starting, Stopping, Stopped = admin.Serving, admin.Starting, admin.Stopping, admin.Stopped
 	Running, Done, Aborted, Retargeted   = admin.Running, admin.Done, admin.Aborted, admin.Retargeted
 )

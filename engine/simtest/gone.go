@@ -32,9 +32,10 @@ func (l *oracle) goOn() {
 	if dead == nil || l.s.now < l.s.died.Add(goneAfter) {
 		return
 	}
-	c, ok := membership.WithoutGone(&l.p, func(m membership.Member, _ bool) bool { return m.ID == dead.id })
-	if !ok && l.p.Running == nil && membership.In(l.p.Base, dead.id) {
-		c, ok = membership.ChangeCommand{Remove: []string{dead.id}}, true
+	isDead := func(m membership.Member) bool { return m.ID == dead.id }
+	c, ok := membership.Rollback(&l.p, isDead)
+	if repairs := membership.Repairs(&l.p, isDead); !ok && len(repairs) > 0 {
+		c, ok = repairs[0], true // without the checks of a plan, which an operator may overrule
 	}
 	if ok {
 		l.apply(membership.Command{Change: &c})

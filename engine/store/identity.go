@@ -40,7 +40,19 @@ type Identity struct {
 	// Starts has a random number for each start, beginning with the one that the saved placement
 	// lists. The last number is that of this start. See NextStarts.
 	Starts []uint64
+	// Retired is the reason that was passed to Retire, or "".
+	Retired Retirement `json:",omitempty"`
 }
+
+// Retirement is the reason why a cluster will never accept a store again.
+type Retirement string
+
+const (
+	// Removed means that the incarnation has left, or that the cluster has gone on without it.
+	Removed Retirement = "removed"
+	// Superseded means that the member has another store, of which this one may be an old copy.
+	Superseded Retirement = "superseded"
+)
 
 // readIdentity reads and checks the identity of the store. It makes a new one if the store is empty.
 func (s *Store) readIdentity(owner Owner) (id Identity, err error) {
@@ -87,6 +99,24 @@ func (s *Store) Bind(ctx context.Context, cluster string) error {
 	}
 	id.ClusterID = cluster
 	return s.explain("bind", s.writeIdentity(ctx, id))
+}
+
+// Retire records that the cluster will never accept this store again, for the next start to read.
+func (s *Store) Retire(ctx context.Context, reason Retirement) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := s.identity
+	id.Retired = reason
+	return s.explain("retire", s.writeIdentity(ctx, id))
+}
+
+// AddStart adds a number to Identity.Starts, which tells this store from earlier copies of it.
+func (s *Store) AddStart(ctx context.Context, nonce uint64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := s.identity
+	id.Starts = append(slices.Clip(id.Starts), nonce)
+	return s.explain("write", s.writeIdentity(ctx, id))
 }
 
 // NewIncarnation returns a random number for an incarnation. It is never zero.

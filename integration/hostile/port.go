@@ -186,7 +186,7 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{"join", coordinator.KindJoin, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
 		{"a join in the name of a member", coordinator.KindJoin, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
 		{"a claim in the name of a member", coordinator.KindClaim, join(victim.ID, "127.0.0.1:1"), false},
-		{"a departure in the name of a member", coordinator.KindDepart,
+		{"a verdict in the name of a member", coordinator.KindVerdict,
 			encoded(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}
 	for kind := uint8(0x50); kind < 0x58; kind++ { // the requests of package report
@@ -206,6 +206,8 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{Mark: &membership.Mark{Member: victim.ID, Incarnation: victim.Incarnation, Down: true}},
 		{Phase: &membership.PhaseCommand{Member: victim.ID, Incarnation: victim.Incarnation, Start: victim.Start,
 			Phase: membership.Stopped}},
+		{Depart: &membership.Depart{Member: victim.ID, Incarnation: victim.Incarnation, Version: p.Version,
+			Event: membership.EventDrained}},
 		{Unregister: &membership.Unregister{Member: victim.ID, Incarnation: victim.Incarnation}},
 		{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}},
 		{Abort: ref}, {Pause: ref},

@@ -72,7 +72,6 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 		p, _ = membership.Apply(p, membership.Command{Abort: &membership.ChangeRef{}})
 	}
 	p.Revision, p.Version, p.StageBegan, p.StepBegan = v.Revision, v.Version, v.Version, v.Version
-	p.Previous, p.Base, p.Next, p.Target = v.Base, v.Base, v.Base, v.Base
 	p.Stage, p.Shift, p.Reports = membership.StageStable, nil, nil
 	p.Replicas, p.Single, p.Kept = v.Replicas, !v.NoSingles, nil
 	for _, k := range v.Kept {
@@ -90,17 +89,19 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 		if i := slices.IndexFunc(old, func(o membership.Member) bool { return o.ID == x.ID }); i >= 0 {
 			m = old[i]
 		}
+		if m.Start != x.Start { // the lost entries had a registration
+			m.Nonce = 0
+			m.StoreMissing = false
+		}
 		m.Incarnation, m.Start, m.Address, m.Types = x.Incarnation, x.Start, x.Address, x.Types
 		m.Down, m.Refilling, m.GivenUp, m.Marked = x.Down, x.Refilling, x.GivenUp, x.Marked
 		if !slices.ContainsFunc(p.TypeSets, func(s membership.TypeSet) bool { return s.ID == m.Types }) {
 			m.Types = 0 // the member registers its types again at its next start
 		}
-		i := slices.IndexFunc(v.Base, func(b ring.Member) bool { return b.ID == x.ID })
-		m.Removed = m.Removed || i < 0 && m.State != membership.Standby
-		if m.State = membership.Standby; i >= 0 {
-			m.State, m.Removed, m.Zone, m.Weight = membership.Active, false, v.Base[i].Zone, v.Base[i].Weight
+		if i := slices.IndexFunc(v.Base, func(b ring.Member) bool { return b.ID == x.ID }); i >= 0 {
+			m.Zone, m.Weight = v.Base[i].Zone, v.Base[i].Weight
 		}
 		p.Members = append(p.Members, m)
 	}
-	return p
+	return membership.WithRing(p, v.Base)
 }

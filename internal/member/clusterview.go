@@ -21,7 +21,6 @@ type clusterView struct {
 	addresses atomic.Pointer[map[string]string]    // member -> address
 	newest    atomic.Pointer[membership.Placement] // the last placement that the follower has applied
 	verified  atomic.Pointer[core.Placement]       // the newest verified placement sent by another member
-	placedAt  atomic.Uint64                        // revision of the first such placement with this member on the ring, or 0
 	revision  atomic.Uint64                        // highest placement revision received, from Raft or from another member
 }
 

@@ -1,7 +1,10 @@
 package member
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -17,6 +20,7 @@ import (
 	"chainmail/internal/pki"
 	"chainmail/internal/report"
 	"chainmail/internal/watchdog"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -26,7 +30,6 @@ type Config struct {
 	ClusterID   string // cluster that the member's data belongs to, or "" if none yet
 	Incarnation uint64
 	Starts      []uint64      // random IDs of this incarnation's starts; the current one is last
-	DataDir     string        // "": nothing is kept on disk
 	Durable     bool          // the copies survive a restart
 	DownAfter   time.Duration // heartbeat timeout of the failure detector
 	Rings       RingDigester
@@ -89,6 +92,33 @@ func (e *env) Err() error {
 		return nil
 	}
 	return e.err
+}
+
+// isRemoved reports whether this process has left the cluster, or was removed from it.
+func (e *env) isRemoved() bool {
+	return isClosed(e.done) && (e.err == nil || errors.Is(e.err, ErrRemoved))
+}
+
+// whyEnded returns the error for operations on a member that has left, was removed, or is closed. It
+// matches ErrRemoved or rpc.ErrClosed, and is nil while the member runs.
+func (e *env) whyEnded() error {
+	switch {
+	case e.isRemoved():
+		return cmp.Or(e.err, fmt.Errorf("%w: %s has left; start it again to join with a new incarnation", ErrRemoved, e.ID))
+	case isClosed(e.done):
+		return fmt.Errorf("%w: %w", rpc.ErrClosed, e.err)
+	case e.ctx.Err() != nil:
+		return rpc.ErrClosed
+	}
+	return nil
+}
+
+// writeStore makes a write to a durable store under the watchdog.
+func (e *env) writeStore(write func() error) error {
+	if !e.Durable {
+		return nil
+	}
+	return e.Watch.Write("copies", CopiesWrite, write)
 }
 
 // isOpen reports whether Start has been called, so that Parts and ctx may be used.

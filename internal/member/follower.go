@@ -13,67 +13,36 @@ import (
 // engine, the transport and the failure detector.
 type follower struct {
 	*clusterView
-	registrar    *registrar
+	lifecycle    *lifecycle
 	sender       *sender
 	reachability *reachability
-	joiner       *joiner
-	leaver       *leaver
 	bound        string // ID of the cluster that the store is bound to
 }
 
 // run applies each new placement, from the Raft log or directly from the leader, until the member
-// stops. It starts leaver.depart when this member may leave the cluster.
+// stops.
 func (f *follower) run() {
 	w := f.Coordinator.Watch()
 	defer w.Close()
-	var last *membership.Placement
-	placed := false    // this member has been on the ring
-	isLeaving := false // Leave was called
-	note := func(p *membership.Placement) {
-		m, _ := p.Member(f.ID) // an old placement may list another incarnation, or none
-		if !placed && p.Places(f.ID) && m.Incarnation == f.Incarnation {
-			placed = true
-			f.joiner.stop() // stop rejoining: if a change removes the member from now on, it must stay out
-			f.notePlaced()
-		}
-	}
 	for {
 		select {
 		case p := <-w.C():
 			f.Reporter.Changed()
-			if last != nil && p.Revision < last.Revision { // the leader has already sent a newer placement
-				continue
+			if last := f.newest.Load(); last == nil || p.Revision >= last.Revision { // the leader may have sent a newer one
+				f.apply(p)
 			}
-			f.apply(last, p)
-			last = p
-			note(p)
-		case p := <-f.registrar.fetched:
-			if last == nil || p.Revision > last.Revision {
-				f.apply(last, p)
-				last = p
-				note(p) // by the time the Raft log catches up, a change may have removed the member again
+		case p := <-f.lifecycle.fetched:
+			if last := f.newest.Load(); last == nil || p.Revision > last.Revision {
+				f.apply(p)
 			}
-		case <-f.leaver.leaves:
-			isLeaving = true
 		case <-f.ctx.Done():
 			return
-		}
-		if last == nil {
-			continue
-		}
-		// Absence from a placement means removal only if this member was on the ring at or before
-		// that revision.
-		placedAt := f.placedAt.Load()
-		wasPlaced := placed || placedAt != 0 && placedAt <= last.Revision
-		if f.leaver.shouldDepart(last, wasPlaced, isLeaving) && f.leaver.departing.CompareAndSwap(false, true) {
-			f.wg.Go(f.leaver.depart)
 		}
 	}
 }
 
-// apply passes a new placement to the parts of the node. last is the placement before it, or nil
-// for the first one.
-func (f *follower) apply(last, p *membership.Placement) {
+// apply passes a new placement to the parts of the node.
+func (f *follower) apply(p *membership.Placement) {
 	f.newest.Store(p)
 	if !f.bind(p.ClusterID) {
 		return
@@ -103,8 +72,8 @@ func (f *follower) bind(cluster string) bool {
 		return true
 	}
 	err := f.Coordinator.Bind(cluster)
-	if err == nil && f.Durable {
-		err = f.Watch.Write("copies", CopiesWrite, func() error { return f.Store.Bind(f.ctx, cluster) })
+	if err == nil {
+		err = f.writeStore(func() error { return f.Store.Bind(f.ctx, cluster) })
 	}
 	if err != nil {
 		if f.ctx.Err() == nil {

@@ -3,12 +3,10 @@ package member
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"chainmail/coordinator"
-	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/transport"
@@ -136,12 +134,18 @@ func (h *handler) reply(m *core.Message, a *core.Answer, x *frameBuffers) {
 }
 
 // OnRequest answers a request from another member. A member that is not listed in the placement
-// may only send the requests that are needed to join.
+// may only send the requests that are needed to join, and a banned one only ask for its verdict.
 func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8, payload []byte) ([]byte, error) {
+	if kind == coordinator.KindVerdict && !h.isOpen() { // members that start together would wait for each other
+		return nil, fmt.Errorf("member %s is starting: %w", h.ID, coordinator.ErrNoLeader)
+	}
 	select {
 	case <-h.opened:
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	}
+	if p := h.Coordinator.Placement(); kind != coordinator.KindVerdict && p.IsBanned(from.Member, from.Incarnation) {
+		return nil, fmt.Errorf("member %s, incarnation %x, version %d: %w", from.Member, from.Incarnation, p.Version, coordinator.ErrRemoved)
 	}
 	if kind == coordinator.KindPass && !h.registered() { // this member's view of the membership may still be stale
 		return nil, fmt.Errorf("request to pass on of member %s: %w", from.Member, coordinator.ErrNoLeader)
@@ -179,7 +183,7 @@ func (h *handler) diverged() {
 }
 
 // Admit returns an error if a connection of another member must be refused:
-//   - Incarnations that were removed are refused.
+//   - Incarnations that were removed may only connect to ask for their verdict.
 //   - A member that the placement does not list may only open the connections needed to join.
 //     Otherwise a removed member could continue with a new incarnation.
 //   - While this member itself joins, it accepts no messages for its engine, because it cannot
@@ -193,10 +197,8 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 		return nil
 	}
 	p := h.Coordinator.Placement()
-	if slices.Contains(p.Banned, membership.Ban{Member: peer.Member, Incarnation: peer.Incarnation}) {
-		if m, ok := p.Member(peer.Member); !ok || m.Incarnation != peer.Incarnation {
-			return fmt.Errorf("member %s, incarnation %x, version %d: %w", peer.Member, peer.Incarnation, p.Version, transport.ErrRemoved)
-		}
+	if class != transport.ClassControl && p.IsBanned(peer.Member, peer.Incarnation) {
+		return fmt.Errorf("member %s, incarnation %x, version %d: %w", peer.Member, peer.Incarnation, p.Version, transport.ErrRemoved)
 	}
 	latest := h.latest() // read once: its member list is valid only if it also lists this member
 	// The coordinator checks Raft connections itself.

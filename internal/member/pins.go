@@ -21,18 +21,18 @@ const (
 
 // countPins periodically records in the Raft log how many pinned keys this member holds. Without
 // that, an operator could remove the member without knowing that these keys will be lost.
-func (r *registrar) countPins() {
-	for calls.Sleep(r.ctx, pinCountInterval) {
+func (l *lifecycle) countPins() {
+	for calls.Sleep(l.ctx, pinCountInterval) {
 		have := map[string]int{}
-		for typ, n := range r.Coordinator.Placement().Replicas {
+		for typ, n := range l.Coordinator.Placement().Replicas {
 			if n == core.Pinned {
-				have[typ] = r.Store.Totals().Types[typ].Keys
+				have[typ] = l.Store.Totals().Types[typ].Keys
 			}
 		}
-		if fresh := r.newPins(have); len(fresh) > 0 {
-			ctx, done := context.WithTimeout(r.ctx, registerTimeout)
-			if err := r.Coordinator.ReportPins(ctx, fresh); err != nil {
-				r.Logger.Debug("pinned keys not told yet", "error", err)
+		if fresh := l.newPins(have); len(fresh) > 0 {
+			ctx, done := context.WithTimeout(l.ctx, requestTimeout)
+			if err := l.Coordinator.ReportPins(ctx, fresh); err != nil {
+				l.Logger.Debug("pinned keys not told yet", "error", err)
 			}
 			done()
 		}
@@ -41,21 +41,21 @@ func (r *registrar) countPins() {
 
 // newPins returns this member's counts of pinned keys, by type, that have to be recorded in the
 // Raft log: those that differ enough from the counts in the placement.
-func (r *registrar) newPins(have map[string]int) (out []membership.Pin) {
-	p := r.Coordinator.Placement()
-	if _, listed := p.Member(r.ID); !listed {
+func (l *lifecycle) newPins(have map[string]int) (out []membership.Pin) {
+	p := l.Coordinator.Placement()
+	if _, listed := p.Member(l.ID); !listed {
 		return nil
 	}
 	for _, typ := range slices.Sorted(maps.Keys(have)) {
 		told := 0
 		for _, x := range p.Pins {
-			if x.Member == r.ID && x.Type == typ {
+			if x.Member == l.ID && x.Type == typ {
 				told = x.Keys
 			}
 		}
 		keys := have[typ]
 		if (keys == 0) != (told == 0) || max(keys-told, told-keys) > told/pinsChangeDivisor {
-			out = append(out, membership.Pin{Member: r.ID, Type: typ, Keys: keys})
+			out = append(out, membership.Pin{Member: l.ID, Type: typ, Keys: keys})
 		}
 	}
 	return out

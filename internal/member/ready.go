@@ -15,13 +15,12 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
-	"chainmail/rpc"
 )
 
 // checks implements the readiness checks of this member.
 type checks struct {
 	*clusterView
-	registrar    *registrar
+	lifecycle    *lifecycle
 	supervisor   *supervisor
 	reachability *reachability
 }
@@ -47,7 +46,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	stalled := c.supervisor.Hangs()
 	minority := c.minority(st.Servers)
 	noLeader := cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")
-	if c.registrar.isRemoved() { // the other members only seem to be down, because they refuse this one
+	if c.isRemoved() { // the other members only seem to be down, because they refuse this one
 		noLeader = c.unlistedText()
 	}
 	short := c.Caller.Overloaded(core.Key{}, "")
@@ -60,7 +59,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		disk,
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", noLeader),
-		check("registered", listed && c.isSelf(m) && s.Registered && !c.registrar.isRemoved(), c.unlistedText()),
+		check("registered", listed && c.isSelf(m) && s.Registered && !c.isRemoved(), c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The placement, too, must show that this member has finished refilling. Until the other
 		// members know that, it is not safe to stop another member.
@@ -132,27 +131,24 @@ func (c *checks) firstFailure(ctx context.Context) (name, why string) {
 // WaitReady waits until all checks of Ready are OK. See Node.WaitReady.
 func (c *checks) WaitReady(ctx context.Context) error {
 	for {
+		if err := c.whyEnded(); err != nil {
+			return err
+		}
 		name, why := c.firstFailure(ctx)
 		if name == "" {
 			return nil
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-c.registrar.memberCtx.Done():
-			return c.registrar.removalError()
-		case <-c.ctx.Done():
-			return rpc.ErrClosed
-		case <-ctx.Done():
+		if !calls.Sleep(ctx, pollInterval) {
 			return errors.Join(ctx.Err(), errors.New(name+": "+why))
 		}
 	}
 }
 
 func (c *checks) unlistedText() string {
-	if c.registrar.isRemoved() {
+	if c.isRemoved() {
 		return "this member is no longer part of the cluster"
 	}
-	if err := c.registrar.refusal.Load(); err != nil {
+	if err := c.lifecycle.refusal.Load(); err != nil {
 		return (*err).Error()
 	}
 	return "the log does not list this incarnation and start yet"

@@ -48,8 +48,5 @@ func decodeError(err error) error {
 	if errors.Is(err, transport.ErrWrongCluster) {
 		return fmt.Errorf("%w: %w", coordinator.ErrWrongCluster, err)
 	}
-	if errors.Is(err, transport.ErrRemoved) {
-		return fmt.Errorf("%w: %w", coordinator.ErrRemoved, err)
-	}
 	return err
 }

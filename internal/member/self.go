@@ -1,6 +1,6 @@
 // Package member makes this process a member of its cluster. It registers the member in the Raft
 // log, applies new placements, runs the failure detector, and carries messages between the engines
-// of the members. It also rejoins the ring after a restart, leaves the cluster on request, and
+// of the members. It also joins the ring and leaves the cluster on request, and
 // stops the member after a fatal error.
 //
 // New opens the transport. The caller then opens the coordinator and the engine, which need the
@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 
+	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
@@ -26,8 +27,8 @@ var (
 	ErrNoCluster  = errors.New("member is part of no cluster")
 	ErrPinned     = errors.New("member holds pinned keys")
 	ErrRemoved    = errors.New("member was removed from the cluster")
-	ErrSuperseded = errors.New("another process has this member's store or a copy of it, or an older state of it was put back: " +
-		"stop that one, and run the member with its newest store; if that is lost, " +
+	ErrSuperseded = errors.New("this store is refused for good, because it is a copy or an older state of the member's store, " +
+		"or another process was running as this member: run the member with its newest store; if that is lost, " +
 		"rename the old data directory or schema, keep it, and start the member again")
 	ErrTypes = errors.New("the actor types differ from the cluster's")
 )
@@ -39,12 +40,9 @@ var (
 //	reachability.run              Start       the end of ctx
 //	reachability.watchStore       Start       the end of ctx
 //	verifier.verify               take        no newer placement, or the end of ctx
-//	registrar.register            Start       the end of ctx
-//	registrar.serve               Start       serving, or the end of ctx
-//	registrar.countPins           Start       the end of ctx
+//	lifecycle.run                 Start       a final verdict, or the end of ctx
+//	lifecycle.countPins           Start       the end of ctx
 //	supervisor.run                Start       a failure, or the end of ctx
-//	joiner.rejoin                 Start       being on the ring, or the end of ctx
-//	leaver.depart                 follower    having left, or the end of ctx
 //	follower.run                  Start       the end of ctx
 //	follower.pruneRemovedMembers  Start       the end of ctx
 //	a client's scan               startScan   its answer, or the end of ctx
@@ -57,11 +55,10 @@ type Self struct {
 	*sender       // sends messages of the engine
 	*handler      // receives messages and requests
 	*clients      // serves clients
-	*registrar    // records this member's lifecycle in the Raft log
+	*lifecycle    // follows this member's record in the Raft log
 	*supervisor   // watchdog: reports stalls, and stops this member after a fatal error
 	*checks       // readiness checks
-	*joiner       // puts this member on the ring
-	*leaver       // takes this member out of the cluster
+	*selfChanges  // JoinRing and Leave
 	*follower     // passes new placements to all of these
 }
 
@@ -69,15 +66,15 @@ type Self struct {
 // resolver, handlers and heartbeat settings of tc; the caller provides the rest.
 func New(c Config, tc transport.Config) (*Self, error) {
 	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
-	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}, registrar: newRegistrar(k)}
+	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
+	s.lifecycle = &lifecycle{clusterView: k, sender: s.sender, fetched: make(chan *membership.Placement),
+		process: membership.Process{ID: c.ID, Incarnation: c.Incarnation, Start: c.StartNumber(), Starts: c.Starts}}
 	s.handler = &handler{sender: s.sender, verifier: &verifier{sender: s.sender}}
 	s.clients = &clients{clusterView: k, sender: s.sender}
-	s.supervisor = &supervisor{clusterView: k, registrar: s.registrar, reachability: s.reachability, failed: make(chan struct{})}
-	s.checks = &checks{clusterView: k, registrar: s.registrar, supervisor: s.supervisor, reachability: s.reachability}
-	s.joiner = &joiner{clusterView: k, registrar: s.registrar, checks: s.checks}
-	s.leaver = &leaver{clusterView: k, registrar: s.registrar, sender: s.sender, joiner: s.joiner, leaves: make(chan struct{}, 1)}
-	s.follower = &follower{clusterView: k, registrar: s.registrar, sender: s.sender, reachability: s.reachability,
-		joiner: s.joiner, leaver: s.leaver}
+	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}
+	s.checks = &checks{clusterView: k, lifecycle: s.lifecycle, supervisor: s.supervisor, reachability: s.reachability}
+	s.selfChanges = &selfChanges{clusterView: k, checks: s.checks}
+	s.follower = &follower{clusterView: k, lifecycle: s.lifecycle, sender: s.sender, reachability: s.reachability}
 
 	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
 	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reachability, s.every, s.newService
@@ -94,14 +91,9 @@ func New(c Config, tc transport.Config) (*Self, error) {
 // when ctx ends.
 func (s *Self) Start(ctx context.Context, p Parts) {
 	s.Parts, s.ctx = p, ctx
-	s.joining, s.joiner.stop = context.WithCancel(ctx)
 	close(s.opened)
 	s.wg.Go(s.follower.run)
-	s.wg.Go(s.register)
-	s.wg.Go(s.serve)
-	if s.placedAs() != 0 {
-		s.wg.Go(s.rejoin)
-	}
+	s.wg.Go(s.lifecycle.run)
 	s.wg.Go(s.countPins)
 	s.wg.Go(s.supervisor.run)
 	s.wg.Go(s.pruneRemovedMembers)
@@ -118,6 +110,17 @@ func (s *Self) Do(ctx context.Context, c calls.Call) (core.Result, error) { retu
 
 // Placement returns the newest placement that this member knows, as its calls use it.
 func (s *Self) Placement() *membership.Placement { return s.Caller.Placement() }
+
+// Plan returns what a change would do, with the checks of the members' disks. It implements
+// coordinator.Planner.
+func (s *Self) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePlan, error) {
+	select {
+	case <-s.opened: // the coordinator may become the leader before Start
+		return s.Reporter.Plan(ctx, q)
+	case <-ctx.Done():
+		return admin.ChangePlan{}, ctx.Err()
+	}
+}
 
 // Actors returns the Host that runs the actors of this member.
 func (s *Self) Actors() *host.Host { return s.Host }

@@ -3,7 +3,6 @@ package member
 import (
 	"sync"
 
-	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 )
 
@@ -54,9 +53,6 @@ func (u *verifier) verify(m core.Message) {
 		} else if u.Coordinator.Proven(u.ctx, v.Revision, sentDigest(v)) {
 			u.addAddresses(v)
 			u.sendEarly()
-			if m, _ := v.Member(u.ID); m.Incarnation == u.Incarnation && (membership.In(v.Base, u.ID) || membership.In(v.Next, u.ID)) {
-				u.placedAt.CompareAndSwap(0, v.Revision)
-			}
 			if old := u.verified.Load(); old == nil || old.Revision < v.Revision {
 				u.verified.Store(v)
 			}

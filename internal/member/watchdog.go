@@ -39,7 +39,7 @@ const CopiesWrite = "a write to the store of copies"
 // while this one is temporarily stalled.
 type supervisor struct {
 	*clusterView
-	registrar    *registrar
+	lifecycle    *lifecycle
 	reachability *reachability
 	stalled      atomic.Pointer[string] // description of the stalled operation, or nil
 	failed       chan struct{}          // closed after a fatal error
@@ -138,7 +138,7 @@ func (g *supervisor) fail(err error) {
 	if g.stalled.Load() == nil && g.Coordinator.Led() && g.Coordinator.Err() == nil {
 		ctx, done := context.WithTimeout(g.ctx, handOverTimeout)
 		g.Coordinator.StepAside(ctx)
-		g.registrar.stopped(ctx)
+		g.lifecycle.stopped(ctx)
 		done()
 	}
 	g.Transport.Silence(true)

@@ -23,7 +23,7 @@ const (
 
 // Yield prepares a graceful stop. It transfers the Raft leadership, and then the ownership of this
 // member's keys if another member can take them. It spends at most yieldTimeout on that.
-func (l *leaver) Yield() {
+func (l *lifecycle) Yield() {
 	if !l.isOpen() || !l.Coordinator.Led() || l.Coordinator.Err() != nil {
 		return
 	}
@@ -35,7 +35,7 @@ func (l *leaver) Yield() {
 	defer done()
 	l.Coordinator.StepAside(ctx)
 	if !l.replaceable(p) {
-		l.registrar.stopped(ctx)
+		l.stopped(ctx)
 		return
 	}
 	if err := l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Stopping); err != nil {
@@ -43,12 +43,12 @@ func (l *leaver) Yield() {
 		return
 	}
 	l.drain(ctx)
-	l.registrar.stopped(ctx)
+	l.stopped(ctx)
 }
 
 // replaceable reports whether another member could take over this member's keys: both are on the
 // ring, and the other one is up.
-func (l *leaver) replaceable(p *membership.Placement) bool {
+func (l *lifecycle) replaceable(p *membership.Placement) bool {
 	return membership.In(p.Base, l.ID) && othersUp(p, l.ID)
 }
 
@@ -71,7 +71,7 @@ func allStopped(p *membership.Placement) bool {
 
 // drain lets calls finish before this member stops. It waits until none is in progress and none
 // has arrived for yieldQuiet, or until ctx ends.
-func (l *leaver) drain(ctx context.Context) {
+func (l *lifecycle) drain(ctx context.Context) {
 	began := l.Engine.Now()
 	for {
 		busy, inFlight := 0, 0

@@ -164,7 +164,7 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 		down += int(boolValue(m.Down))
 		refilling += int(boolValue(m.Refilling))
 	}
-	for s := membership.Standby; s <= membership.Leaving; s++ {
+	for s := membership.Standby; s <= membership.Left; s++ {
 		put(metricMembers, float64(states[s]), s.String())
 	}
 	put(metricDown, float64(down))

@@ -42,6 +42,11 @@ func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.Chang
 func checkDisks(transfers []admin.PlannedTransfer, members []admin.MemberStatus) (out []admin.PlanCheck) {
 	for _, x := range transfers {
 		i := slices.IndexFunc(members, func(m admin.MemberStatus) bool { return m.ID == x.Member })
+		if i >= 0 && members[i].Durable && !members[i].Reachable && !members[i].Down && x.ReceivesBytes > 0 {
+			out = append(out, admin.PlanCheck{Name: "disk " + x.Member, Warning: true,
+				Why: fmt.Sprintf("member %s would receive about %d MB, but has not reported its free space; see: cluster members",
+					x.Member, x.ReceivesBytes/1e6)})
+		}
 		if i < 0 || members[i].Store.ReserveBytes == 0 { // no answer, or no disk
 			continue
 		}

@@ -78,7 +78,9 @@ func conditions(p *membership.Placement) (out []string) {
 }
 
 // isRemovedButListed reports whether m was removed by a change but is still listed in the placement.
-func isRemovedButListed(m membership.Member) bool { return m.Removed && m.State == membership.Standby }
+func isRemovedButListed(m membership.Member) bool {
+	return m.State == membership.Draining || m.State == membership.Left
+}
 
 // view is a snapshot of the data needed to explain why a change is blocked.
 type view struct {

@@ -79,7 +79,7 @@ func WaitVoters(ctx context.Context, n *chainmail.Node, want int) error {
 	for {
 		voters := 0
 		for _, m := range n.Admin().Members(ctx) {
-			if m.Role == "voter" && !m.Removed {
+			if m.Role == "voter" && m.Cause == admin.NoCause {
 				voters++
 			}
 		}

@@ -1,10 +1,7 @@
 package membership
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 
 	"chainmail/ring"
 )
@@ -73,60 +70,4 @@ func (p *draft) joinerLostData() bool {
 		o, _ := p.old.Member(x.ID)
 		return !In(p.Base, x.ID) && m.Incarnation != o.Incarnation
 	})
-}
-
-// WithoutGone returns a command that replaces the running change with one that leaves out dead
-// members, so that it can finish. The callback gone reports whether the cluster should give up on
-// a member that is down; joins is true if the member is not in Base yet. WithoutGone returns false
-// if no change is running, the change is paused, or no member of the target is gone.
-//
-// For each member that died while joining, one member that was about to leave stays instead, so
-// that the cluster does not shrink. One also stays if all members of the target are gone.
-func WithoutGone(p *Placement, gone func(m Member, joins bool) bool) (ChangeCommand, bool) {
-	if p.Running == nil || p.Running.Paused {
-		return ChangeCommand{}, false
-	}
-	c := ChangeCommand{Retarget: true, AllowMissingTypes: true, ExpectVersion: p.Version}
-	var joined, were []string
-	for _, x := range p.Target {
-		m, _ := p.Member(x.ID)
-		joins := !In(p.Base, x.ID)
-		if !m.Down || !gone(m, joins) {
-			continue
-		}
-		c.Remove = append(c.Remove, m.ID)
-		if joins {
-			joined = append(joined, m.ID)
-		} else {
-			were = append(were, m.ID)
-		}
-	}
-	if len(c.Remove) == 0 {
-		return ChangeCommand{}, false
-	}
-	c.Add = lastToLeave(p, max(len(joined), 1+len(c.Remove)-len(p.Target))) // at least one member must remain
-	var why []string
-	if len(joined) > 0 {
-		why = append(why, strings.Join(joined, ", ")+" died while joining")
-	}
-	if len(were) > 0 {
-		why = append(why, strings.Join(were, ", ")+" stayed down for too long")
-	}
-	if len(c.Add) > 0 {
-		why = append(why, fmt.Sprintf("%s stays instead", strings.Join(c.Add, ", ")))
-	}
-	c.Why = strings.Join(why, "; ")
-	return c, true
-}
-
-// lastToLeave chooses up to n members that the running change would remove, to stay on the ring in
-// place of dead ones. They must be up. It chooses those that would leave last.
-func lastToLeave(p *Placement, n int) (out []string) {
-	for _, x := range slices.Backward(p.Base) {
-		if len(out) < n && !In(p.Target, x.ID) && p.isAvailable(x.ID) {
-			out = append(out, x.ID)
-		}
-	}
-	slices.SortFunc(out, cmp.Compare)
-	return out
 }

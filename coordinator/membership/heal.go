@@ -1,0 +1,156 @@
+package membership
+
+import (
+	"slices"
+	"strings"
+)
+
+// The leader changes the ring by itself for two reasons: to go on without dead members, and to
+// return to the ring that operators have asked for (Wanted) when they are back. The functions in
+// this file compute those changes. None of them touches a paused change.
+//
+// The callback isDead reports whether the leader should stop waiting for a member that is down.
+
+// Rollback returns a change that drops a part of the running one: the removal of members that are
+// back, or else the joins of dead members. It needs no checks, because it only keeps copies where
+// they are.
+func Rollback(p *Placement, isDead func(Member) bool) (ChangeCommand, bool) {
+	if p.Running == nil || p.Running.Paused {
+		return ChangeCommand{}, false
+	}
+	if back := p.ids(func(m Member) bool { return m.State == Leaving && hasReturned(m) }); len(back) > 0 {
+		return p.automatic(back, nil, strings.Join(back, ", ")+" came back"), true
+	}
+	dead := p.ids(func(m Member) bool { return m.State == Joining && m.Down && isDead(m) })
+	if len(dead) == 0 {
+		return ChangeCommand{}, false
+	}
+	return p.withoutDead(dead, len(dead), "died while joining"), true
+}
+
+// Repairs returns the changes that move copies to heal the cluster, in order of priority. The caller
+// submits the first one that passes the checks of a plan.
+func Repairs(p *Placement, isDead func(Member) bool) (out []ChangeCommand) {
+	if p.Running != nil && p.Running.Paused {
+		return nil
+	}
+	if back := p.ids(hasReturned); len(back) > 0 && p.Running == nil {
+		out = append(out, p.automatic(back, nil, strings.Join(back, ", ")+" came back"))
+	}
+	// Dead members leave together, because each would gain ranges from the others.
+	if dead := p.ids(func(m Member) bool { return m.State == Active && m.Down && isDead(m) }); len(dead) > 0 {
+		shortage := p.maxReplicas() - (len(p.Target) - len(dead))
+		out = append(out, p.withoutDead(dead, shortage, "stayed down for too long"))
+	}
+	substitutes := p.ids(isSubstitute)
+	if spare := len(substitutes) - len(p.ids(awaitsJoin)); spare > 0 && p.Running == nil {
+		leave := substitutes[:spare]
+		out = append(out, p.automatic(nil, leave, "the removal of "+strings.Join(leave, ", ")+" was requested earlier"))
+	}
+	return out
+}
+
+// IsExpired reports whether the leader should move a member to Left without a report from it.
+func (p *Placement) IsExpired(m Member, isDead func(Member) bool) bool {
+	if !m.Down || !p.MayDepart(m.ID) {
+		return false
+	}
+	if awaitsJoin(m) && slices.ContainsFunc(p.Members, isSubstitute) { // Repairs would remove the substitute
+		return false
+	}
+	// The steps of its removal have put every key of a draining member on a majority of the others.
+	return m.State == Draining || m.State == Standby && isDead(m)
+}
+
+// hasReturned reports whether a member that the leader has removed is up again.
+func hasReturned(m Member) bool {
+	return m.Cause == CauseDown && m.State != Left && !m.Down && m.Phase != Stopping
+}
+
+// isSubstitute reports whether a member was asked to leave, but stays in place of a dead one.
+func isSubstitute(m Member) bool { return m.State == Active && m.Cause == CauseRequested }
+
+// awaitsJoin reports whether a standby belongs on the ring, such as one that died while joining.
+func awaitsJoin(m Member) bool { return m.State == Standby && m.Cause == CauseDown }
+
+// ids returns the sorted IDs of the members that meet a condition.
+func (p *Placement) ids(matches func(Member) bool) (out []string) {
+	for _, m := range p.Members {
+		if matches(m) {
+			out = append(out, m.ID)
+		}
+	}
+	return out
+}
+
+// withoutDead returns the change that removes dead members. Up to the given number of members that
+// were about to leave stay as substitutes. It chooses those that would leave last.
+func (p *Placement) withoutDead(dead []string, substitutes int, what string) ChangeCommand {
+	stay := p.ids(func(m Member) bool { return m.State == Leaving && m.Cause == CauseRequested && p.isAvailable(m.ID) })
+	stay = stay[len(stay)-min(max(substitutes, 0), len(stay)):]
+	why := strings.Join(dead, ", ") + " " + what
+	if len(stay) > 0 {
+		why += "; " + strings.Join(stay, ", ") + " stays instead"
+	}
+	return p.automatic(stay, dead, why)
+}
+
+// automatic returns a change of the leader. It allows missing types, because an operator has
+// accepted these members before, and a restart may be an upgrade that drops a type.
+func (p *Placement) automatic(add, remove []string, why string) ChangeCommand {
+	return ChangeCommand{Add: add, Remove: remove, Why: why, Automatic: true,
+		Retarget: p.Running != nil, AllowMissingTypes: true, ExpectVersion: p.Version}
+}
+
+// checkAutomatic rejects a change of the leader that does not fit the members' records. They may
+// have changed while the leader ran its checks, without a new version.
+func checkAutomatic(p *Placement, c ChangeCommand) Result {
+	if !c.Automatic {
+		return Result{}
+	}
+	for _, id := range c.Add {
+		m, _ := p.Member(id)
+		if _, isAllowed := after(m, EventAutoAdd); !isAllowed || m.Down {
+			return reject(CodeStale, "member %s is not added automatically: it is %s, down %t", id, m.StateText(), m.Down)
+		}
+	}
+	for _, id := range c.Remove {
+		if m, _ := p.Member(id); !m.Down && !isSubstitute(m) {
+			return reject(CodeStale, "member %s is not removed automatically: it is up", id)
+		}
+	}
+	if p.Running != nil && p.Running.Paused {
+		return reject(CodeStale, "change %s is not replaced automatically: it is paused", p.Running.ID)
+	}
+	return Result{}
+}
+
+// HeldBack is one of Repairs that the leader does not submit, because it fails a check. The zero
+// value means that there is none.
+type HeldBack struct {
+	Add    []string `json:"add,omitempty"`
+	Remove []string `json:"remove,omitempty"`
+	Check  string   `json:"check,omitempty"` // name of the first check that fails
+	Why    string   `json:"why,omitempty"`   // why it failed when it was first recorded
+}
+
+// String returns a sentence for operators, or "" for the zero value.
+func (h HeldBack) String() string {
+	switch {
+	case h.Check == "":
+		return ""
+	case len(h.Remove) > 0:
+		return "the automatic removal of " + strings.Join(h.Remove, ", ") + " is held back: " + h.Why
+	}
+	return "the return of " + strings.Join(h.Add, ", ") + " to the ring is held back: " + h.Why
+}
+
+func (p *draft) holdBack(h HeldBack) Result {
+	// Ignore the text. Its numbers change all the time, and each change would take a Raft entry.
+	old := p.HeldBack
+	if old.Check == h.Check && slices.Equal(old.Add, h.Add) && slices.Equal(old.Remove, h.Remove) {
+		return Result{Code: CodeUnchanged}
+	}
+	p.HeldBack = h
+	return Result{}
+}

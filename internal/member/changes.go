@@ -1,0 +1,146 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	"chainmail/internal/plural"
+)
+
+// selfChanges submits the changes that add or remove this member, and waits for its record to
+// follow. The rest is up to the leader and to lifecycle, so it continues if the caller gives up.
+type selfChanges struct {
+	*clusterView
+	checks *checks
+}
+
+// JoinRing puts this member on the ring, and returns when it serves. q has the options of the
+// change. See Node.JoinRing.
+func (s *selfChanges) JoinRing(ctx context.Context, q admin.ChangeRequest) error {
+	q.Add = []string{s.ID}
+	q.Why = "enter"
+	// A member with CauseDown needs no request, because the leader puts it back.
+	isRequested := func(m membership.Member) bool {
+		return m.Cause == membership.CauseDown || m.Cause == membership.NoCause && m.State != membership.Standby
+	}
+	err := s.request(ctx, q, isRequested, func(_ *membership.Placement, m membership.Member) (bool, error) {
+		return m.State == membership.Active && isRequested(m), nil
+	})
+	if err == nil {
+		return s.checks.WaitReady(ctx)
+	}
+	if why := s.Coordinator.NotJoined(); why != nil {
+		return fmt.Errorf("enter as member %s: %w; it has not joined a cluster: %v", s.ID, err, why)
+	}
+	return fmt.Errorf("enter as member %s: %w", s.ID, err)
+}
+
+// Leave takes this member out of the cluster. q has the options of the change. See Node.Leave.
+func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
+	if s.ctx.Err() == nil && !s.Coordinator.Joined() {
+		return fmt.Errorf("leave as member %s: %w; stop it instead", s.ID, ErrNoCluster)
+	}
+	q.Remove = []string{s.ID}
+	q.Why = "leave"
+	isRequested := func(m membership.Member) bool {
+		return m.Cause == membership.CauseRequested || m.Cause == membership.CauseShutdown && q.UntilRestart
+	}
+	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
+		if len(p.Target) == 1 && membership.In(p.Target, s.ID) {
+			return false, fmt.Errorf("%w; stop it instead", ErrLastMember)
+		}
+		// This happens when all members leave at the same time. The last one on the ring cannot
+		// leave, so it has stopped, and no leader remains.
+		if m.State == membership.Draining && allStopped(p) {
+			return false, fmt.Errorf("all others have stopped: %w; stop it instead", ErrLastMember)
+		}
+		return false, nil // Leave returns when the process has ended
+	})
+	refusal, _ := errors.AsType[*coordinator.Refusal](err)
+	switch {
+	case isClosed(s.done) && s.Err() == nil:
+		return nil
+	case refusal != nil && refusal.Code == membership.CodePinned:
+		err = fmt.Errorf("%w: %w", ErrPinned, err)
+	case ctx.Err() != nil:
+		err = fmt.Errorf("%w; left are %s", err, s.remaining()) // before Interrupt, which changes it
+		s.Host.Interrupt()
+	}
+	return fmt.Errorf("leave as member %s: %w", s.ID, err)
+}
+
+// request submits q, unless isRequested shows that this member's record already reflects it. It then
+// waits until isDone returns true or an error. It returns coordinator.ErrAborted if the request is
+// undone, and ErrRemoved when this process is no longer a member.
+func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequested func(membership.Member) bool,
+	isDone func(*membership.Placement, membership.Member) (bool, error)) error {
+	q.By = s.ID
+	q.Key = coordinator.NewKey()
+	requestedAt := uint64(0) // a version at which the log had the request
+	for {
+		if err := s.whyEnded(); err != nil {
+			return err
+		}
+		p := s.latest()
+		m, _ := p.Member(s.ID)
+		// Skip placements from before this start or the request. After Left, only the end can come.
+		if s.isSelf(m) && m.State != membership.Left && p.Version >= requestedAt {
+			done, err := isDone(p, m)
+			switch {
+			case done || err != nil:
+				return err
+			case isRequested(m):
+				requestedAt = p.Version
+			case requestedAt != 0:
+				return fmt.Errorf("an operator has undone the request, and the member is %s at version %d: %w",
+					m.StateText(), p.Version, coordinator.ErrAborted)
+			case p.Running == nil:
+				q.ExpectVersion = p.Version
+				if requestedAt, err = s.submit(ctx, q); err != nil {
+					return err
+				}
+			}
+		}
+		if !calls.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("%w; placement %s", ctx.Err(), p)
+		}
+	}
+}
+
+// submit makes one attempt to submit q, and returns the version at which the change began. It returns
+// 0 and no error if the caller should try again.
+func (s *selfChanges) submit(ctx context.Context, q admin.ChangeRequest) (version uint64, err error) {
+	ctx, done := context.WithTimeout(ctx, 2*verdictTimeout) // so that the caller notices the member's end
+	defer done()
+	ch, err := s.Coordinator.Submit(ctx, q)
+	r, isRefused := errors.AsType[*coordinator.Refusal](err)
+	if !isRefused || r.Code == membership.CodeRunning || r.Code == membership.CodeNotReady || r.Code == membership.CodeStale {
+		return ch.Started, nil
+	}
+	return 0, err
+}
+
+// maxListedKeys is the maximum number of remaining keys that an error message lists.
+const maxListedKeys = 5
+
+// remaining describes the copies and activations that this member has not handed over yet.
+func (s *selfChanges) remaining() string {
+	ctx, done := context.WithTimeout(s.ctx, time.Second)
+	defer done()
+	stats, _ := s.Engine.Stats(ctx)
+	all := plural.Of(s.Store.Totals().Copies, "copy", "copies") + " and " + plural.Of(stats.Activations, "activation", "activations")
+	var names []string
+	err := s.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(maxListedKeys-len(names))...) })
+	if err != nil || len(names) == 0 {
+		return all
+	}
+	return all + ", such as " + strings.Join(names, ", ")
+}
