@@ -35,7 +35,8 @@ type Options struct {
 	// Independently of it, a silent member is marked down after 1 s.
 	Heartbeat time.Duration
 	// RemoveDownAfter is the time after which the leader removes a member that is down from the
-	// ring. The default is 5 minutes, as in production. If it is set, Settle waits for the removal.
+	// ring. The default is 5 minutes, as in production. If it is set, Settle waits until the
+	// member is removed, or its removal is held back because it would do harm.
 	RemoveDownAfter time.Duration
 	// CrashAfterEachStep kills and restarts the owner of a workflow's run after each of its steps in turn. After
 	// a workflow.Step, that happens before the result is committed, so the function runs again. Calls that are made

@@ -2,6 +2,7 @@ package chainmailtest_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -32,7 +33,7 @@ func putKeys(t *testing.T, c *chainmailtest.Cluster) (checkKeys func()) {
 }
 
 // A member that stays dead is removed from the ring, and its keys get all their replicas again. So
-// two more deaths lose nothing.
+// two more deaths lose nothing. The third member stays, because two cannot hold three replicas.
 func TestDeadMembersAreRemoved(t *testing.T) {
 	testenv.SkipIfShort(t)
 	after := testenv.ByTier(time.Minute, time.Minute, 10*time.Minute)
@@ -45,7 +46,7 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 			if d := time.Since(began); d < after || d > after+time.Minute {
 				t.Errorf("member %d was removed after %s", dead, d)
 			}
-			if p := coordinator.Of(c.Any()).Placement(); membership.In(p.Base, fmt.Sprint("m", dead)) || len(p.Base) != 4-dead {
+			if p := coordinator.Of(c.Any()).Placement(); len(p.Base) != max(4-dead, 3) || (p.HeldBack.Check == "replicas") != (dead == 2) {
 				t.Errorf("after the death of member %d the placement is %s", dead, p)
 			}
 		}
@@ -53,38 +54,39 @@ func TestDeadMembersAreRemoved(t *testing.T) {
 	})
 }
 
-// A member that is added back to the ring while its OnRemoved runs does not leave the cluster. It
-// leaves after its next removal. With one replica, leaving too early would lose keys.
+// A member that is added back while it drains does not leave, and OnRemoved is not called. Once it is
+// called, the member cannot be added back. With one replica, leaving too early would lose keys.
 func TestMemberAddedBackWhileLeaving(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		called, resume := make(chan struct{}), make(chan struct{})
+		called := make(chan struct{})
 		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Replicas: 1, Config: func(_ int, cfg *chainmail.Config) {
 			cfg.OnRemoved = func(ctx context.Context) {
 				close(called)
-				select {
-				case <-resume:
-				case <-ctx.Done():
-				}
+				<-ctx.Done()
 			}
 		}})
-		submit := func(q admin.ChangeRequest) {
-			if _, err := c.Node(0).Coordinator().Submit(t.Context(), q); err != nil {
-				t.Fatal(err)
-			}
-		}
-		submit(admin.ChangeRequest{Remove: []string{"m3"}})
-		<-called
-		submit(admin.ChangeRequest{Add: []string{"m3"}})
-		c.Settle()
-		close(resume)
-
+		co := coordinator.Of(c.Node(0))
+		submit := func(q admin.ChangeRequest) error { _, err := co.Submit(t.Context(), q); return err }
+		add, remove := admin.ChangeRequest{Add: []string{"m3"}}, admin.ChangeRequest{Remove: []string{"m3"}}
+		isOffRing := func(p *membership.Placement) bool { return !p.Places("m3") }
 		checkKeys := putKeys(t, c)
+		if err := errors.Join(submit(remove), co.Await(t.Context(), isOffRing), submit(add)); err != nil {
+			t.Fatal(err)
+		}
+		c.Settle()
 		select {
-		case <-c.Node(3).Done():
-			t.Fatal("m3 has left the cluster while it was on the ring")
+		case <-called:
+			t.Fatal("OnRemoved was called on a member of the ring")
 		case <-time.After(5 * time.Second):
 		}
-		c.Remove(3)
+		if err := submit(remove); err != nil {
+			t.Fatal(err)
+		}
+		<-called
+		if err := submit(add); !errors.Is(err, chainmail.ErrRefused) {
+			t.Errorf("add during OnRemoved: got %v, want ErrRefused", err)
+		}
+		c.Kill(3)
 		checkKeys()
 	})
 }

@@ -33,7 +33,7 @@ func (c *Cluster) Settle() {
 			if err := m.checkSettled(ctx, p); err != nil {
 				return err
 			}
-			if c.opts.RemoveDownAfter > 0 && !m.isActive() && len(p.Base) > 1 && membership.In(p.Base, m.id) {
+			if c.opts.RemoveDownAfter > 0 && !m.isActive() && p.HeldBack.Check == "" && membership.In(p.Base, m.id) {
 				return fmt.Errorf("%s is down and still on the ring", m.id)
 			}
 		}
@@ -58,6 +58,8 @@ func (m *member) checkSettled(ctx context.Context, p *membership.Placement) erro
 			return fmt.Errorf("%s is not known to be down", m.id)
 		}
 		return nil
+	case listed.Cause == admin.CauseDown && p.HeldBack.Check == "":
+		return fmt.Errorf("%s is not back on the ring", m.id)
 	case listed.Down || listed.Refilling || listed.Phase != membership.Serving:
 		return fmt.Errorf("%s is %s, down %t, refilling %t", m.id, listed.Phase, listed.Down, listed.Refilling)
 	}
@@ -81,7 +83,7 @@ func checkVoters(n *chainmail.Node, p *membership.Placement) error {
 		m, ok := p.Member(s.ID)
 		fit := ok && !m.Down && !m.NonVoter && membership.In(p.Base, m.ID)
 		switch {
-		case !ok || m.Cause == admin.CauseRequested && m.State != admin.Active:
+		case !ok || m.State == admin.Draining || m.State == admin.Left:
 			return fmt.Errorf("%s is still in the log's group", s.ID)
 		case s.Voter:
 			voters++

@@ -77,7 +77,7 @@ func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestVirtualDepartAtLeaderThatIsBehind repeats the request of a departed incarnation at a leader
+// TestVirtualDepartAtLeaderThatIsBehind unregisters a departed incarnation at a leader
 // whose placement still lists it. The member is back on the ring, and must stay in the Raft group.
 func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
@@ -88,14 +88,15 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 		c.placed(rest...)
 		old := l.Placement()
 		m.setIncarnation(2)
-		if err := m.Register(c.ctx, 2, []uint64{1}, false); err != nil {
+		if err := m.registerAs(c.ctx, 2); err != nil {
 			c.t.Fatal(err)
 		}
 		c.submit(l, admin.ChangeRequest{Add: []string{m.id}})
 		c.placed(names(3)...)
 		var err error
-		l.behind(old, func() { err = l.removeMember(c.ctx, m.id, 1) })
-		if !errors.Is(err, ErrRemoved) || !hasVote(l.servers(), m.id) {
+		was, _ := old.Member(m.id)
+		l.behind(old, func() { err = l.unregister(was) })
+		if err == nil || !hasVote(l.servers(), m.id) {
 			c.t.Errorf("the old incarnation departs: %v; servers %v", err, l.servers())
 		}
 	})
@@ -106,12 +107,12 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
-		l, q := c.leader(), claimRequest{ID: c.follower().id}
-		var got Listed
-		if l.behind(l.Placement(), func() { got = l.listedIncarnation(q) }); got.Leads {
+		l, q := c.leader(), membership.Process{ID: c.follower().id}
+		var got verdictAnswer
+		if l.behind(l.Placement(), func() { got = l.answerVerdict(q) }); got.Leads {
 			c.t.Errorf("before the log is applied: %+v", got)
 		}
-		if got = l.listedIncarnation(q); !got.Leads {
+		if got = l.answerVerdict(q); !got.Leads {
 			c.t.Errorf("after the log is applied: %+v", got)
 		}
 	})

@@ -37,7 +37,7 @@ func TestStrayProcess(t *testing.T) {
 			x := c.stray(id)
 			for name, ask := range map[string]func() error{
 				"joins":     func() error { return x.Join(c.ctx, addrs("a", "b", "c")) },
-				"registers": func() error { return x.Register(c.ctx, 7, []uint64{7}, false) },
+				"registers": func() error { return x.registerAs(c.ctx, 7) },
 			} {
 				c.eventually("a process that "+name+" as "+id+" is refused", func() bool {
 					err := ask()
@@ -51,6 +51,23 @@ func TestStrayProcess(t *testing.T) {
 		}
 		if now := c.leader().servers(); !reflect.DeepEqual(now, before) || c.leaderPlacement().Revision != placement {
 			t.Errorf("Raft has %v, before %v; revision %d, before %d", now, before, c.leaderPlacement().Revision, placement)
+		}
+	})
+}
+
+// A process that was refused must not get the ID when the member dies.
+func TestStrayProcessStaysRefused(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := founded(t, "a", "b", "c")
+		m := c.follower()
+		x := c.stray(m.id)
+		defer x.Close()
+		c.eventually("it is refused", func() bool { return errors.Is(x.NotJoined(), ErrDuplicate) })
+		m.kill()
+		c.forget(m.id)
+		c.eventually(m.id+" is down", func() bool { return c.isDown(m.id) })
+		if err := x.registerAs(c.ctx, 7); !errors.Is(err, ErrDuplicate) || x.Joined() {
+			t.Errorf("got %v, joined %t; want ErrDuplicate", err, x.Joined())
 		}
 	})
 }
@@ -148,7 +165,7 @@ func TestMovedMember(t *testing.T) {
 		x := c.stray(m.id)
 		defer x.Close()
 		c.eventually("it is let in", func() bool { return x.Placement().ClusterID != "" })
-		if err := x.Register(c.ctx, 7, []uint64{7}, false); err != nil {
+		if err := x.registerAs(c.ctx, 7); err != nil {
 			t.Error(err)
 		}
 		c.eventually("its address is known", func() bool {

@@ -246,13 +246,30 @@ func (m *member) live(ctx context.Context) {
 		try, done := context.WithTimeout(ctx, 5*m.c.beat)
 		if self, ok := p.Member(m.id); p.ClusterID != "" &&
 			(!ok || self.Incarnation != m.incarnation() || self.Address != m.cfg.Self.Address) {
-			m.Register(try, m.incarnation(), []uint64{1}, false)
+			m.registerAs(try, m.incarnation())
 		}
 		if what := m.waitedFor(p); what != 0 {
 			m.Report(try, []membership.Report{{Member: m.id, Incarnation: m.incarnation(), StageBegan: p.StageBegan, What: what}})
 		}
 		done()
 	}
+}
+
+// registerAs registers an incarnation. All starts of these tests have the ID 1.
+func (c *Coordinator) registerAs(ctx context.Context, incarnation uint64) error {
+	return c.Register(ctx, membership.Process{ID: c.cfg.Self.ID, Incarnation: incarnation, Start: 1, Starts: []uint64{1}})
+}
+
+// signOff makes the reports of a member that a change has removed, until the leader unregisters it.
+func (m *member) signOff() {
+	m.c.t.Helper()
+	m.c.eventually(m.id+" has left", func() bool {
+		return m.ReportDrained(m.c.ctx, m.incarnation(), m.Placement().Version) == nil
+	})
+	if err := m.SetPhase(m.c.ctx, m.incarnation(), 1, membership.Stopped); err != nil {
+		m.c.t.Fatal(err)
+	}
+	m.c.eventually(m.id+" is unregistered", func() bool { return !m.c.lists(m.id) })
 }
 
 func (m *member) setSilent(on bool) {

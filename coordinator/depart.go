@@ -91,5 +91,8 @@ func (c *leader) removeServer(servers []raft.Server, id string) error {
 	if !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id }) {
 		return nil
 	}
+	if hasVote(servers, id) { // another leader has put the member back since the caller read the placement
+		return errServersChanged
+	}
 	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.RemoveServer(raft.ServerID(id), 0, queueTimeout) })
 }

@@ -109,7 +109,7 @@ func TestNeverRegistered(t *testing.T) {
 		if _, err := lead.HandleRequest(c.ctx, "stranger", KindJoin, q); err != nil || !c.lists("stranger") {
 			c.t.Fatalf("the stranger was not let in: %v", err)
 		}
-		c.pass(2 * departGrace)
+		c.pass(2 * registerGrace)
 		if c.lists("stranger") {
 			c.t.Error("a process that never registered is still one of Raft's servers")
 		}
@@ -238,10 +238,7 @@ func TestVirtualLeaderNeverHeardOf(t *testing.T) {
 			c.joined("d", "e", "f")
 			c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e", "f"}, Remove: gone})
 			for _, id := range gone {
-				c.eventually(id+" is let go", func() bool {
-					p := c.leaderPlacement()
-					return p.Running == nil && !p.Places(id) && (c.members[id].Depart(c.ctx, 1) == nil || !c.lists(id))
-				})
+				c.members[id].signOff()
 				c.members[id].kill()
 				c.forget(id)
 			}

@@ -102,9 +102,7 @@ func TestVotePasses(t *testing.T) {
 		c.join("d", "e")
 		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
 		c.eventually(m.id+" is removed", func() bool { p := m.Placement(); return p.Running == nil && !p.Places(m.id) })
-		if err := m.Depart(c.ctx, m.inc); err != nil {
-			t.Fatal(err)
-		}
+		m.signOff()
 		for _, x := range configurations(t, c.leader()) {
 			voters, was := 0, false
 			for _, s := range x.Servers {
@@ -136,13 +134,13 @@ func TestHeirStays(t *testing.T) {
 	}
 	p.Next = slices.Delete(slices.Clone(p.Base), 3, 4)
 	all := func(string) bool { return true }
-	for _, c := range []struct{ target, want string }{{"abcde", "d"}, {"abce", "e"}, {"abc", ""}} {
+	for _, c := range []struct{ target, want string }{{"bcde", "d"}, {"bce", "e"}, {"bc", ""}} {
 		p.Target = nil
 		for _, id := range c.target {
 			p.Target = append(p.Target, ring.Member{ID: string(id), Weight: 1})
 		}
 		got := ""
-		if s := nextVoter(p, servers, "a", 5, all); s != nil {
+		if s := nextVoter(p, servers, 5, all); s != nil {
 			got = string(s.ID)
 		}
 		if got != c.want {
@@ -403,10 +401,7 @@ func (c *cluster) depart(m *member) {
 		p := m.Placement()
 		return p.Running == nil && !membership.In(p.Base, m.id)
 	})
-	m.StayOut(true)
-	if err := m.Depart(c.ctx, m.inc); err != nil {
-		c.t.Fatalf("depart of %s: %v", m.id, err)
-	}
+	m.signOff()
 	m.close()
 	c.forget(m.id)
 }
@@ -429,44 +424,27 @@ func TestDepartOfLeader(t *testing.T) {
 		// A member that is still on the ring must not depart.
 		ctx, done := context.WithTimeout(c.ctx, 3*testHeartbeat)
 		defer done()
-		if err := c.follower().Depart(ctx, 1); err == nil {
+		if err := c.follower().ReportDrained(ctx, 1, c.leaderPlacement().Version); !errors.Is(err, ErrRefused) {
 			t.Error("a member of the ring was let go")
 		}
 	})
 }
 
-// TestDepartAnswerLost loses the answer to a departing member. Raft does not inform it either, so
-// it must learn from others that it was removed.
-func TestDepartAnswerLost(t *testing.T) {
+// A member is cut off before it can leave, and is unregistered. Raft does not inform it, so it must
+// learn from the others that it has left. It must not get its Raft server back.
+func TestVerdictWithoutRaft(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c", "d")
 		f := c.follower()
-		first, cut := true, make(chan struct{}) // guarded by the network
-		c.net.loseAnswers(func(from, _ string, kind uint8) bool {
-			if kind == KindDepart && first {
-				first = false
-				close(cut)
-				c.net.cut[addrOf(f.id)] = true // so that it loses sight of the leader; the network is locked
-				return true
-			}
-			return false
-		})
-		heal := make(chan struct{})
-		go func() {
-			defer close(heal)
-			select {
-			case <-cut:
-			case <-c.ctx.Done():
-			}
-			for f.Status().LeaderID != "" && c.ctx.Err() == nil {
-				f.sleep(c.ctx, time.Millisecond)
-			}
-			c.net.heal(addrOf(f.id))
-		}()
-		c.depart(f)
-		<-heal
-		if first {
-			t.Error("no answer was lost")
+		c.net.isolate(addrOf(f.id))
+		c.submit(c.leader(), admin.ChangeRequest{Remove: []string{f.id}})
+		c.eventually(f.id+" is unregistered", func() bool { return !c.lists(f.id) })
+		c.net.heal(addrOf(f.id))
+		if got := f.Verdict(c.ctx, *f.self.Load()); got != membership.HasLeft {
+			t.Errorf("got verdict %d, want HasLeft", got)
+		}
+		if err := f.Join(c.ctx, addrs(c.leader().id)); !errors.Is(err, ErrRemoved) || c.hasServer(f.id) {
+			t.Errorf("join: got %v and servers %v, want ErrRemoved", err, c.leader().servers())
 		}
 	})
 }
@@ -479,10 +457,10 @@ func TestDepartOfOldIncarnation(t *testing.T) {
 		d := c.members["d"]
 		c.submit(d, admin.ChangeRequest{Remove: []string{"d"}})
 		c.placed("a", "b", "c")
-		if err := d.Register(c.ctx, 2, []uint64{1}, false); err != nil {
+		if err := d.registerAs(c.ctx, 2); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.Depart(c.ctx, 1); !errors.Is(err, ErrRemoved) {
+		if err := d.ReportDrained(c.ctx, 1, d.Placement().Version); !errors.Is(err, ErrRefused) {
 			t.Errorf("the old incarnation departs: %v", err)
 		}
 		m, ok := c.leaderPlacement().Member("d")
@@ -490,14 +468,7 @@ func TestDepartOfOldIncarnation(t *testing.T) {
 			t.Errorf("the new incarnation: %+v, %v", m, c.leader().Status().Servers)
 		}
 		d.setIncarnation(2)
-		if err := d.Depart(c.ctx, 2); err != nil {
-			t.Errorf("the new incarnation departs: %v", err)
-		}
-		if err := d.Depart(c.ctx, 2); err != nil {
-			t.Errorf("told a second time: %v", err)
-		}
-		d.close()
-		c.forget("d")
+		c.depart(d)
 	})
 }
 

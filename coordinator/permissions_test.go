@@ -57,7 +57,7 @@ func TestStrangersOnlyJoin(t *testing.T) {
 			refused("a command with "+reflect.TypeFor[membership.Command]().Field(i).Name, KindPropose, encode(cmd))
 		}
 		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
-			KindClaim: claimRequest{ID: "a"}, KindDepart: departRequest{ID: "a"}} {
+			KindClaim: claimRequest{ID: "a"}, KindVerdict: membership.Process{ID: "a"}} {
 			b, err := json.Marshal(q)
 			if err != nil {
 				t.Fatal(err)

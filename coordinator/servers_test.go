@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,6 +17,21 @@ import (
 	"chainmail/coordinator/membership"
 )
 
+// holdDraining takes members off the ring, and pauses their change before a last step. They keep
+// their votes until it has ended.
+func (c *cluster) holdDraining(ids ...string) membership.Change {
+	l := c.leader()
+	for _, m := range c.members {
+		m.setSlow(time.Second)
+	}
+	ch := c.submit(l, admin.ChangeRequest{Remove: ids, Replicas: []admin.Count{{Replicas: 1}}})
+	c.eventually("the members are off the ring", func() bool { return !slices.ContainsFunc(ids, l.Placement().Places) })
+	if _, err := l.Pause(c.ctx, ch.ID); err != nil {
+		c.t.Fatal(err)
+	}
+	return ch
+}
+
 // TestVirtualVotersDepartTogether has four voters, of which one is down. The log can spare either
 // of the two that depart, but not both.
 func TestVirtualVotersDepartTogether(t *testing.T) {
@@ -26,20 +40,26 @@ func TestVirtualVotersDepartTogether(t *testing.T) {
 		l := c.leader()
 		others := slices.DeleteFunc(names(4), func(id string) bool { return id == l.id })
 		dead, leaving := others[0], others[1:]
-		c.submit(l, admin.ChangeRequest{Remove: leaving})
-		c.placed(l.id, dead)
+		ch := c.holdDraining(leaving...)
 		c.members[dead].kill()
 		c.forget(dead)
 		c.eventually(dead+" is down", func() bool { return c.isDown(dead) })
 
 		ctx, done := context.WithTimeout(c.ctx, time.Minute)
 		defer done()
-		l.hang(leaderInterval) // both requests arrive during one write
-		var wg sync.WaitGroup
-		for _, id := range leaving {
-			wg.Go(func() { _ = l.removeMember(ctx, id, 1) })
+		if _, err := l.Abort(ctx, ch.ID); err != nil {
+			c.t.Fatal(err)
 		}
-		wg.Wait()
+		c.pass(3 * votersInterval)
+		for _, id := range leaving {
+			if m := c.members[id]; m.ReportDrained(ctx, 1, m.Placement().Version) == nil {
+				m.kill()
+				c.forget(id)
+			}
+		}
+		if len(c.members) != 2 {
+			c.t.Errorf("got %d members that have left, want 1", 3-len(c.members))
+		}
 		if err := l.SetLimits(ctx, membership.Limits{Rate: 5}); err != nil {
 			c.t.Errorf("the log has lost its majority: %v; servers %v", err, l.servers())
 		}
@@ -51,8 +71,7 @@ func TestVirtualLeadershipGoesToMemberThatStays(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(5)...)
 		leaving, staying := names(5)[:3], names(5)[3:]
-		c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
-		c.placed(staying...)
+		c.holdDraining(leaving...)
 		for _, id := range leaving {
 			c.elect(c.members[id])
 			c.members[id].handOverLeadership(c.ctx)

@@ -34,11 +34,7 @@ func TestUpgrade(t *testing.T) {
 			t.Fatalf("the version rises although a does not support it: %+v, %v", u, err)
 		}
 		c.submit(b, admin.ChangeRequest{Add: []string{"b"}, Remove: []string{"a"}})
-		c.eventually("a is not listed any more", func() bool {
-			a.Depart(c.ctx, a.incarnation())
-			_, listed := b.Placement().Member("a")
-			return !listed
-		})
+		a.signOff()
 		a.close()
 		c.forget("a")
 		if u, err := b.FinalizeUpgrade(c.ctx); err != nil || u.Version != upgrade.Supported().Newest || len(u.Prevents) != 0 {

@@ -241,7 +241,7 @@ func TestVirtualComesBack(t *testing.T) {
 				c.pass(time.Duration(r.Int64N(int64(30 * time.Second))))
 			}
 			back := begin(m.id)
-			if err := back.Register(c.ctx, back.inc, []uint64{1}, false); err != nil { // as every member does when it starts
+			if err := back.registerAs(c.ctx, back.inc); err != nil { // as every member does when it starts
 				c.t.Fatal(err)
 			}
 			c.pass(defaultDownAfter + 2*defaultHeartbeat)
@@ -389,7 +389,7 @@ func TestVirtualDeadlines(t *testing.T) {
 			},
 			"placement": func(ctx context.Context) error { _, err := left.LeaderPlacement(ctx); return err },
 			"pause":     func(ctx context.Context) error { _, err := left.Pause(ctx, ""); return err },
-			"depart":    func(ctx context.Context) error { return left.Depart(ctx, left.inc) },
+			"depart":    func(ctx context.Context) error { return left.ReportDrained(ctx, left.inc, 1) },
 		}
 		var wg sync.WaitGroup
 		for name, call := range calls {

@@ -18,11 +18,12 @@ func TestVotesSpreadOverZones(t *testing.T) {
 	for members, want := range map[string]string{
 		"AAAAAbbcc": "AABBC", "AAABBcc": "AABBC", "AABc": "ABC", "AABC": "ABC", "AABBCabc": "AABBC",
 		"AAAaaa": "AAAAA", "AAAA": "AAAA", "AAAbb": "AAABB", "Abc": "ABC", "AAABBBc": "AABBC", "XABa": "AABX",
+		"AAAAAAA": "AAAAA",
 	} {
 		p, servers := &membership.Placement{}, []raft.Server(nil)
 		for i, letter := range members {
 			m := membership.Member{ID: fmt.Sprint("m", i), Zone: strings.ToUpper(string(letter))}
-			if m.Removed = m.Zone == "X"; !m.Removed {
+			if m.Zone != "X" {
 				p.Base = append(p.Base, ring.Member{ID: m.ID})
 			}
 			p.Members = append(p.Members, m)
@@ -33,8 +34,8 @@ func TestVotesSpreadOverZones(t *testing.T) {
 		}
 		p.Target = p.Base
 		for moves := 0; ; moves++ {
-			s, ok := nextZoneMove(p, servers, "m0")
-			if next := nextVoter(p, servers, "", 5, func(string) bool { return true }); next != nil {
+			s, ok := nextZoneMove(p, servers, "m0", 5)
+			if next := nextVoter(p, servers, 5, func(string) bool { return true }); next != nil {
 				s = *next
 			} else if !ok {
 				break

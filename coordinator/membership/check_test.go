@@ -153,8 +153,10 @@ func consistent(t failer, p membership.Placement) {
 		}
 	}
 	for _, m := range p.Members {
-		placed := membership.In(p.Base, m.ID) || membership.In(p.Next, m.ID) || membership.In(p.Target, m.ID)
-		if placed == (m.State == membership.Standby) || m.Refilling && !membership.In(p.Base, m.ID) {
+		inBase := m.State == membership.Active || m.State == membership.Leaving
+		inTarget := m.State == membership.Active || m.State == membership.Joining
+		if inBase != membership.In(p.Base, m.ID) || inTarget != membership.In(p.Target, m.ID) ||
+			m.Refilling && !membership.In(p.Base, m.ID) {
 			t.Fatalf("%s is %s, refilling %v, in %s", m.ID, m.State, m.Refilling, &p)
 		}
 		if slices.Contains(p.Banned, membership.Ban{Member: m.ID, Incarnation: m.Incarnation}) {

@@ -29,6 +29,9 @@ func TestChurnLeavesNothing(t *testing.T) {
 		seen, inc = inc, inc+1
 		id := fmt.Sprintf("leaves-%06d", i)
 		apply(register(id, "b:1", inc, 0))
+		apply(membership.Command{Mark: &membership.Mark{Member: id, Incarnation: inc, Down: true}})
+		apply(membership.Command{Depart: &membership.Depart{Member: id, Incarnation: inc,
+			Version: p.Version, Event: membership.EventExpire}})
 		apply(membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: inc}})
 		b, err := membership.Snapshot(&p)
 		if err != nil {

@@ -53,7 +53,8 @@ func samples() map[string]membership.Command {
 		"types": {At: 12, Register: &membership.Register{Member: m, Types: []membership.Type{
 			{Name: "cart", Replicas: 5, Methods: []string{"add", "get"}}, {Name: "tally", Replicas: membership.Pinned}}}},
 		"forget-named": {At: 13, Unregister: &membership.Unregister{Member: "a", Incarnation: 1<<63 + 5}},
-		"forget":       {At: 13, Unregister: &membership.Unregister{Member: "a"}},
+		"depart":       {At: 13, Depart: &membership.Depart{Member: "a", Incarnation: 5, Version: 6, Event: membership.EventExpire}},
+		"hold-back":    {At: 13, HoldBack: &membership.HeldBack{Remove: []string{"a"}, Check: "replicas", Why: "too few"}},
 		"pins":         {At: 14, Pins: []membership.Pin{{Member: "a", Type: "kv", Keys: 3}}},
 		"init-version": {At: 1, Init: &membership.Init{ClusterID: "c1",
 			Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: 3, ClusterVersion: 1}},
@@ -65,7 +66,7 @@ func samples() map[string]membership.Command {
 // samplePlacement has every field set.
 func samplePlacement() *membership.Placement {
 	set := []ring.Member{{ID: "a", Zone: "z", Weight: 2}, {ID: "b", Weight: 1}}
-	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"},
+	ch := membership.Change{ID: "c-7", Key: "k", Add: []string{"b"}, Remove: []string{"c"}, Members: []string{"a", "b"},
 		Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room",
 		Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
 		Steps: 2, StepDone: 1, StartedAt: 1700000000000, EndedAt: 1700000001000}
@@ -73,11 +74,14 @@ func samplePlacement() *membership.Placement {
 		Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
 		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620",
 			Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true,
-			Marked: 6, Removed: true, NonVoter: true, Types: 7, Program: "1.4", Supports: admin.Versions{Oldest: 1, Newest: 1}}},
+			Cause: membership.CauseRequested, Nonce: 8, Durable: true, StoreMissing: true,
+			Marked: 6, NonVoter: true, Types: 7, Program: "1.4", Supports: admin.Versions{Oldest: 1, Newest: 1}}},
 		Former: []membership.Count{{Type: "b", Replicas: 4}}, Counts: []membership.Count{{Type: "b", Replicas: 2}},
 		Kept:     []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
 		Shift:    &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},
 		Single:   true,
+		Departed: []membership.Departure{{Member: "c", Incarnation: 9, Start: 3, Cause: membership.CauseDown}},
+		HeldBack: membership.HeldBack{Add: []string{"b"}, Remove: []string{"a"}, Check: "replicas", Why: "too few"},
 		TypeSets: []membership.TypeSet{{ID: 7, Types: []membership.Type{{Name: "b", Replicas: 1, Methods: []string{"add"}}}}},
 		Founders: []string{"a"}, Banned: []membership.Ban{{Member: "a", Incarnation: 4}},
 		Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: map[string]int{"": 3, "kv": 2, "b": 1, "a": 1},

@@ -105,6 +105,11 @@ func (l *log) draw() membership.Command {
 		return membership.Command{DeclareLost: &membership.DeclareLost{Bans: bans}}
 	case 18:
 		id := l.member()
+		if m, _ := l.p.Member(id); m.State != membership.Left {
+			event := rapid.SampledFrom([]membership.Event{membership.EventDrained, membership.EventExpire}).Draw(l.t, "event")
+			return membership.Command{Depart: &membership.Depart{Member: id, Incarnation: l.incarnation(id),
+				Version: l.p.Version, Event: event}}
+		}
 		return membership.Command{Unregister: &membership.Unregister{Member: id, Incarnation: l.incarnation(id)}}
 	case 19:
 		id := l.member()
@@ -179,6 +184,15 @@ func (l *log) change() *membership.ChangeCommand {
 	if c.Release = rapid.Bool().Draw(l.t, "release"); len(c.Add)+len(c.Remove) == 0 || rapid.IntRange(0, 9).Draw(l.t, "both") == 0 {
 		c.Replicas = l.counts()
 	}
+	switch rapid.IntRange(0, 9).Draw(l.t, "form") {
+	case 7:
+		c.Automatic = true
+	case 8:
+		c.UntilRestart = true
+	case 9:
+		c.Add, c.Remove = nil, nil
+		c.Members = l.members("target")
+	}
 	return c
 }
 
@@ -214,6 +228,9 @@ func (l *log) finish() {
 	for _, m := range l.p.Members {
 		seen, starts := m.Incarnation, []uint64{m.Start}
 		m.Incarnation, m.Start = cmp.Or(m.Incarnation, 1<<8), m.Start+1<<8
+		if m.State == membership.Left {
+			m.Incarnation = 1 << 8
+		}
 		again := &membership.Register{Member: m, Seen: seen, Starts: starts}
 		if r := l.add(membership.Command{Register: again}); r.Code != membership.CodeOK {
 			l.t.Fatalf("%s cannot come back: %s", m.ID, r.Text)

@@ -47,8 +47,8 @@ func (s *story) tell(t *testing.T, d *datadriven.TestData) string {
 		return fmt.Sprintf("%+v\n", s.p.Upgrade())
 	case "drive":
 		return s.drive()
-	case "without-gone":
-		return s.withoutGone()
+	case "heal":
+		return s.heal()
 	case "fill-history":
 		return s.fillHistory()
 	}
@@ -97,7 +97,7 @@ func (s *story) number(key string, otherwise uint64) uint64 {
 func (s *story) list(key string) []string {
 	for _, a := range s.d.CmdArgs {
 		if a.Key == key {
-			return a.Vals
+			return append([]string{}, a.Vals...)
 		}
 	}
 	return nil
@@ -135,11 +135,14 @@ func (s *story) command() (c membership.Command, known bool) {
 		s.d.MaybeScanArgs(s.t, "addr", &m.Address)
 		m.Start, m.Program = s.number("start", 0), s.text("program")
 		m.Supports.Oldest, m.Supports.Newest = int(s.number("oldest", 0)), int(s.number("newest", 0))
+		m.Nonce = s.number("nonce", 0)
+		m.Durable = s.d.HasArg("durable")
+		m.NonVoter = s.d.HasArg("non-voter")
 		listed, _ := s.p.Member(id)
 		c.Register = &membership.Register{Member: m, Seen: s.number("seen", listed.Incarnation),
-			Placed: s.d.HasArg("placed"), Starts: s.numbers("starts"), Types: s.types()}
+			ListedAt: s.number("listed-at", 0), Sources: s.list("sources"), Starts: s.numbers("starts"), Types: s.types()}
 	case "change":
-		c.Change = &membership.ChangeCommand{Add: s.list("add"), Remove: s.list("remove"),
+		c.Change = &membership.ChangeCommand{Add: s.list("add"), Remove: s.list("remove"), Members: s.list("members"),
 			ExpectVersion: s.number("expect", 0), Key: s.text("key"),
 			Retarget: s.d.HasArg("retarget"), AllowMissingTypes: s.d.HasArg("allow-missing-types"),
 			Release: s.d.HasArg("release"), Replicas: s.counts(), DropPinned: s.d.HasArg("drop-pinned"), By: s.text("by")}
@@ -175,7 +178,11 @@ func (s *story) command() (c membership.Command, known bool) {
 	case "declare-lost":
 		c.DeclareLost = &membership.DeclareLost{Bans: s.bans(), ExpectVersion: s.number("expect", 0), By: s.text("by"), Why: s.text("why")}
 	case "forget":
-		c.Unregister = &membership.Unregister{Member: s.text("m"), Incarnation: s.number("inc", 0)}
+		c.Unregister = &membership.Unregister{Member: s.text("m"), Incarnation: s.incarnation()}
+	case "drained", "expire":
+		event := map[string]membership.Event{"drained": membership.EventDrained, "expire": membership.EventExpire}[s.d.Cmd]
+		c.Depart = &membership.Depart{Member: s.text("m"), Incarnation: s.incarnation(),
+			Version: s.number("version", s.p.Version), Event: event}
 	case "pins":
 		c.Pins = []membership.Pin{{Member: s.text("m"), Type: s.text("type"), Keys: int(s.number("keys", 0))}}
 	case "upgrade":
@@ -240,14 +247,15 @@ func (s *story) show() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s, revision %d\n", &s.p, s.p.Revision)
 	for _, m := range s.p.Members {
-		fmt.Fprintf(&b, "%s incarnation %x at %s is %s", m.ID, m.Incarnation, m.Address, m.State)
+		fmt.Fprintf(&b, "%s incarnation %x at %s is %s", m.ID, m.Incarnation, m.Address, m.StateText())
 		if m.Start > 0 {
 			fmt.Fprintf(&b, ", start %x, marked at revision %d", m.Start, m.Marked)
 		}
 		for _, x := range []struct {
 			on   bool
 			name string
-		}{{m.Phase != membership.Serving, m.Phase.String()}, {m.Down, "down"}, {m.Refilling, "refilling"}, {m.Removed, "removed"}} {
+		}{{m.Phase != membership.Serving, m.Phase.String()}, {m.Down, "down"}, {m.Refilling, "refilling"},
+			{m.StoreMissing, "store missing"}} {
 			if x.on {
 				b.WriteString(", " + x.name)
 			}
@@ -310,10 +318,13 @@ func (s *story) history() string {
 	return b.String()
 }
 
-// withoutGone does what the leader does when members have been down for long. Here, these are all
-// members that are down.
-func (s *story) withoutGone() string {
-	c, ok := membership.WithoutGone(&s.p, func(membership.Member, bool) bool { return true })
+// heal makes the leader's next change, as if all members that are down had been so for long.
+func (s *story) heal() string {
+	isDead := func(membership.Member) bool { return true }
+	c, ok := membership.Rollback(&s.p, isDead)
+	if repairs := membership.Repairs(&s.p, isDead); !ok && len(repairs) > 0 {
+		c, ok = repairs[0], true
+	}
 	if !ok {
 		return "nothing to do\n"
 	}
@@ -326,7 +337,7 @@ func (s *story) found() string {
 		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: int(s.number("replicas", 3))}})
 	for _, id := range s.list("members") {
 		s.apply(membership.Command{Register: &membership.Register{Member: membership.Member{ID: id,
-			Incarnation: 1, Address: id + ":8621", Weight: 1}}})
+			Incarnation: 1, Address: id + ":8621", Weight: 1, Durable: s.d.HasArg("durable")}}})
 	}
 	return s.apply(membership.Command{Change: &membership.ChangeCommand{Add: s.list("members"), Key: "bootstrap"}})
 }

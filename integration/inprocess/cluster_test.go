@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -37,10 +38,17 @@ func testConfig(t testing.TB, id string) chainmail.Config {
 	c := chainmail.Config{NodeID: id, BindAddr: addr[0], Store: chainmail.StoreMemory,
 		Raft:       chainmail.Raft{Heartbeat: 300 * time.Millisecond},
 		Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
-	if os.Getenv("CHAINMAIL_TEST_LOG") != "" {
-		c.Logger = logging.Slog(hclog.New(&hclog.LoggerOptions{Name: id, Level: hclog.LevelFromString(os.Getenv("CHAINMAIL_TEST_LOG"))}))
-	}
+	c.Logger = testLogger(id)
 	return c
+}
+
+// testLogger returns a logger at the level that CHAINMAIL_TEST_LOG names, or nil if that is not set.
+func testLogger(name string) *slog.Logger {
+	level := os.Getenv("CHAINMAIL_TEST_LOG")
+	if level == "" {
+		return nil
+	}
+	return logging.Slog(hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.LevelFromString(level)}))
 }
 
 func start(t testing.TB, c chainmail.Config) *chainmail.Node {

@@ -94,7 +94,7 @@ func startPair(t *testing.T, network *chainmailtest.Network) (*chainmail.Node, c
 // removeWhenDown waits until n regards the member id as down, and removes that member from the cluster.
 func removeWhenDown(t *testing.T, n *chainmail.Node, id string) {
 	t.Helper()
-	until(t, id+" is down", func() bool { m, _ := coordinator.Of(n).Placement().Member(id); return m.Down })
+	until(t, id+" is down", func() bool { m, _ := coordinator.Of(n).Placement().Record(id); return m.Down })
 	if _, err := n.Coordinator().Submit(waitContext(t), admin.ChangeRequest{Remove: []string{id}}); err != nil {
 		t.Fatal(err)
 	}
@@ -131,8 +131,8 @@ func TestStandbyComesBack(t *testing.T) {
 	})
 }
 
-// JoinRing and WaitReady return ErrRemoved after Leave. They also do after a restart that reaches no other
-// member in time, because the member then keeps its removed incarnation. The next start succeeds.
+// JoinRing and WaitReady return ErrRemoved after Leave. They also do if a member that was removed while
+// it was stopped reaches nobody at its start. In both cases the next start succeeds, even if it is unconnected too.
 func TestRemovedMemberDoesNotWait(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
@@ -146,18 +146,24 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 			n.Close()
 		}
 		network := chainmailtest.NewNetwork()
-		_, c := startPair(t, network)
+		first, c := startPair(t, network)
 		b := start(t, c)
 		ctx := waitContext(t)
 		if err := errors.Join(b.WaitReady(ctx), b.Leave(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		wantRemoved("after Leave", b)
-		network.Cut("b", "a", true)
-		b = start(t, c)
-		network.Cut("b", "a", false)
-		wantRemoved("after a start without a connection", b)
-		ready(t, start(t, c))
+		startUnconnected := func() *chainmail.Node {
+			network.Cut("b", "a", true)
+			defer network.Cut("b", "a", false)
+			return start(t, c)
+		}
+		b = startUnconnected()
+		ready(t, b)
+		b.Close()
+		removeWhenDown(t, first, "b")
+		wantRemoved("after a start without a connection", startUnconnected())
+		ready(t, startUnconnected())
 	})
 }
 
@@ -183,14 +189,15 @@ func TestRemovalDuringOnRemoved(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		network := chainmailtest.NewNetwork()
 		first, c := startPair(t, network)
-		called := make(chan struct{})
-		c.OnRemoved = func(ctx context.Context) { close(called); <-ctx.Done() }
+		called, resume := make(chan struct{}), make(chan struct{})
+		c.OnRemoved = func(context.Context) { close(called); <-resume }
 		b := start(t, c)
 		ready(t, b)
 		left := make(chan error, 1)
 		go func() { left <- b.Leave(waitContext(t)) }()
 		<-called
 		removeUnnoticed(t, network, first)
+		close(resume)
 		if err := errors.Join(<-left, b.Err()); err != nil {
 			t.Errorf("b ends with: %v", err)
 		}

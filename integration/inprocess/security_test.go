@@ -195,7 +195,7 @@ func TestOnlyListedMembersSend(t *testing.T) {
 	n := nodes[0]
 	until(t, "the incarnation that left is refused", func() bool {
 		id := transport.Identity{Member: gone.ID(), Incarnation: gone.Admin().Incarnation()}
-		return errors.Is(member.Of(n).Admit(id, transport.ClassControl), transport.ErrRemoved)
+		return errors.Is(member.Of(n).Admit(id, transport.ClassRaft), transport.ErrRemoved)
 	})
 	for class := transport.ClassRaft; class <= transport.ClassHeartbeat; class++ {
 		joins := class == transport.ClassRaft || class == transport.ClassControl

@@ -133,19 +133,6 @@ func TestMeet(t *testing.T) {
 	}
 }
 
-// TestStaysWhileItsLogIsBehind has a member learn from another one that it is on the ring. An older
-// placement does not list it yet, which must not count as a removal.
-func TestStaysWhileItsLogIsBehind(t *testing.T) {
-	s := start(t, "m2")
-	s.placedAt.Store(9)
-	for range 2 { // the second one is taken after the first one was handled
-		s.fetched <- &membership.Placement{Revision: 1}
-	}
-	if s.departing.Load() {
-		t.Error("the member departs")
-	}
-}
-
 // TestLeavesWhatTheLogHasSkipped makes a member learn from the leader that it is on the ring. The
 // next placement that it sees already lists it as removed. The member must notice that.
 func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
@@ -171,7 +158,9 @@ func TestLeavesWhatTheLogHasSkipped(t *testing.T) {
 	off.Revision = on.Revision + 1
 	off.Members = slices.Clone(off.Members)
 	for i := range off.Members {
-		off.Members[i].Removed = off.Members[i].ID == s.ID
+		if m := &off.Members[i]; m.ID == s.ID {
+			m.State, m.Cause = membership.Left, membership.CauseRequested
+		}
 	}
 	s.fetched <- &on
 	s.fetched <- &off

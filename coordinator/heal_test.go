@@ -31,7 +31,7 @@ func TestVirtualJoinerDies(t *testing.T) {
 		}
 		ch := c.submit(c.any(r), admin.ChangeRequest{Add: []string{"d", "e"}})
 		c.eventually("stage "+stage.String(), func() bool { return c.leaderPlacement().Stage == stage })
-		giveUp := time.Now().Add(joinTimeoutFactor * defaultDownAfter)
+		giveUp := time.Now().Add(replaceAfterFactor * defaultDownAfter)
 		d.kill()
 		c.forget("d")
 		c.eventually("d is marked down", func() bool { return c.isDown("d") })
@@ -60,10 +60,6 @@ func TestStandbyRemoved(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		c.join("d")
-		if _, err := c.leader().Submit(c.ctx, admin.ChangeRequest{Remove: []string{"d"}}); err == nil ||
-			!strings.Contains(err.Error(), "cluster leave") {
-			t.Errorf("a standby that is up is removed: %v", err)
-		}
 		c.members["d"].kill()
 		c.forget("d")
 		c.eventually("d is marked down", func() bool { return c.isDown("d") })
@@ -75,9 +71,9 @@ func TestStandbyRemoved(t *testing.T) {
 	})
 }
 
-// TestVirtualRemovePastPinned kills two members. The first one cannot be removed, because it holds
-// pinned keys. The second one must be removed anyway.
-func TestVirtualRemovePastPinned(t *testing.T) {
+// A dead member with pinned keys is not removed. Neither is a second dead member, because that change
+// could not finish. The placement must say why, and must stop saying so when they are removed.
+func TestVirtualRemovalIsHeldBack(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		for _, id := range names(5) {
 			c.start(id, func(cfg *Config) {
@@ -92,13 +88,32 @@ func TestVirtualRemovePastPinned(t *testing.T) {
 		if err := c.members["a"].ReportPins(c.ctx, []membership.Pin{{Member: "a", Type: "local", Keys: 1}}); err != nil {
 			c.t.Fatal(err)
 		}
-		for _, id := range []string{"a", "b"} {
-			c.members[id].kill()
-			c.forget(id)
+		for _, x := range []struct{ dies, check string }{{"a", "pinned"}, {"b", "quorums"}} {
+			c.members[x.dies].kill()
+			c.forget(x.dies)
 			c.pass(90 * time.Second)
+			if p := c.leaderPlacement(); len(p.Target) != 5 || p.HeldBack.Check != x.check {
+				c.t.Errorf("without %s: got %s and %+v, want five members and check %s", x.dies, p, p.HeldBack, x.check)
+			}
 		}
-		if p := c.leaderPlacement(); !membership.In(p.Target, "a") || membership.In(p.Target, "b") {
-			c.t.Errorf("a must stay, and b must go: %s", p)
+		c.submit(c.leader(), admin.ChangeRequest{Remove: []string{"a", "b"}, DropPinned: true})
+		c.eventually("nothing is held back", func() bool { return c.leaderPlacement().HeldBack.Check == "" })
+	})
+}
+
+// Voters die one after the other. Non-voters must take over their votes, or the third death would
+// leave no majority.
+func TestVirtualDeadVotersAreReplaced(t *testing.T) {
+	virtual(t, 1, func(c *cluster, r *rand.Rand) {
+		c.grown(names(5)...)
+		c.joined("f", "g")
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"f", "g"}})
+		c.placed(names(7)...)
+		for range 2 {
+			dead := c.votes()[r.IntN(5)]
+			c.members[dead].kill()
+			c.forget(dead)
+			c.eventually(dead+" is replaced", func() bool { return !c.hasVote(dead) && len(c.votes()) == 5 })
 		}
 	})
 }
