@@ -151,6 +151,9 @@ type Clock interface{ Now() time.Time }
 // Disk wraps the durable writes of a member, for example to measure, throttle or fail them. file is
 // "copies" for the store of copies and "raft" for the Raft log. Write calls write at most once. If it
 // returns an error, the member stops. It must be safe for concurrent use.
+//
+// If it also has a method Space() (free, capacity uint64), the member takes these numbers of bytes
+// instead of those of the file system of DataDir, for example to observe a quota.
 type Disk interface {
 	Write(file string, write func() error) error
 }

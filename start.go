@@ -318,8 +318,9 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	var backend store.Backend = store.NewMemory()
 	switch n.cfg.Store {
 	case StorePebble:
+		quota, _ := n.cfg.Disk.(pebble.Quota)
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
-			MemoryBytes: n.memoryLimit() / blockCacheDivisor, Logger: n.log.Named("store")})
+			MemoryBytes: n.memoryLimit() / blockCacheDivisor, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,9 +21,21 @@ import (
 	"chainmail/rpc"
 )
 
-// disks are the disks of a cluster's members. slow maps the id of a member to a function that is
-// called before each of its writes, with the name of the file.
-type disks struct{ slow sync.Map }
+// disks are the disks of a cluster's members. The keys of its maps are the IDs of members.
+type disks struct {
+	slow sync.Map // a function that is called before each write, with the name of the file
+	free sync.Map // see setFree
+}
+
+// The size of each disk, and the part of it that the store reserves.
+const (
+	diskBytes        = 4 << 30
+	diskReserveBytes = diskBytes / 4
+)
+
+// setFree sets the free bytes of a member's disk. Writes do not change them. The disk counts as
+// full below diskReserveBytes, and at 0 all writes fail.
+func (d *disks) setFree(member string, bytes uint64) { d.free.Store(member, bytes) }
 
 // use makes a member write to these disks.
 func (d *disks) use(_ int, c *chainmail.Config) {
@@ -38,7 +51,17 @@ func (d memberDisk) Write(file string, write func() error) error {
 	if slow, ok := d.slow.Load(d.member); ok {
 		slow.(func(string))(file)
 	}
+	if free, _ := d.Space(); free == 0 {
+		return syscall.ENOSPC
+	}
 	return write()
+}
+
+func (d memberDisk) Space() (free, capacity uint64) {
+	if bytes, ok := d.free.Load(d.member); ok {
+		return bytes.(uint64), diskBytes
+	}
+	return diskBytes, diskBytes
 }
 
 // hang blocks all writes of one kind at a member, until the returned function is called. The kind

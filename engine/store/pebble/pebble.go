@@ -25,6 +25,12 @@ type Config struct {
 	MemoryBytes int64  // for the block cache and the memtables together
 	Logger      hclog.Logger
 	FS          vfs.FS // nil: the file system of the operating system
+	Quota       Quota  // nil: the store may use all space of the file system
+}
+
+// Quota reports the free and the total bytes of the disk, in place of the file system.
+type Quota interface {
+	Space() (free, capacity uint64)
 }
 
 // Backend stores the records of one member in a Pebble database on the local disk, as a
@@ -97,8 +103,8 @@ func (b *Backend) open() (err error) {
 		return err
 	}
 	b.reserve = maxReserveBytes
-	if space, err := b.cfg.FS.GetDiskUsage(b.cfg.Dir); err == nil {
-		b.reserve = min(space.TotalBytes/4, maxReserveBytes)
+	if capacity := b.Space().CapacityBytes; capacity > 0 {
+		b.reserve = min(capacity/4, maxReserveBytes)
 	}
 	if b.mark.isSet() {
 		if err := b.verify(); err != nil {
@@ -374,6 +380,10 @@ func (b *Backend) Usage() store.Usage {
 // Space returns the free, total and reserved bytes of the database's file system, or zeros if they
 // cannot be measured.
 func (b *Backend) Space() store.Space {
+	if b.cfg.Quota != nil {
+		free, capacity := b.cfg.Quota.Space()
+		return store.Space{FreeBytes: free, CapacityBytes: capacity, ReserveBytes: b.reserve}
+	}
 	space, err := b.cfg.FS.GetDiskUsage(b.cfg.Dir)
 	if err != nil {
 		return store.Space{}
