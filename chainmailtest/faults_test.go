@@ -336,7 +336,8 @@ func TestChangeUnderLoad(t *testing.T) {
 func TestTimeWithoutLeaderDoesNotRemove(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const limit = 10 * time.Second
-	inBubble(t, chainmailtest.Options{Members: 3, Durable: true, RemoveDownAfter: limit}, func(t *testing.T, c *chainmailtest.Cluster) {
+	options := chainmailtest.Options{Members: 3, Replicas: 2, Durable: true, RemoveDownAfter: limit}
+	inBubble(t, options, func(t *testing.T, c *chainmailtest.Cluster) {
 		co := coordinator.Of(c.Node(0))
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()

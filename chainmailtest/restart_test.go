@@ -207,8 +207,8 @@ func TestComesBackAfterRemoval(t *testing.T) {
 	}
 }
 
-// TestComesBackAroundUnregistration removes a stopped member, and starts it again before or just
-// after it is unregistered. The member gets its place on the ring back without another restart.
+// TestComesBackAroundUnregistration removes a stopped member until its restart, and starts it before
+// or just after it is unregistered. It gets its place on the ring back without another restart.
 func TestComesBackAroundUnregistration(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, durable := range []bool{true, false} {
@@ -229,7 +229,8 @@ func TestComesBackAroundUnregistration(t *testing.T) {
 			}
 			for _, away := range []time.Duration{0, 10 * time.Millisecond, 100 * time.Millisecond, time.Second} {
 				c.Stop(1)
-				if _, err := c.Node(0).Coordinator().Submit(t.Context(), admin.ChangeRequest{Remove: []string{"m1"}}); err != nil {
+				q := admin.ChangeRequest{Remove: []string{"m1"}, UntilRestart: true}
+				if _, err := c.Node(0).Coordinator().Submit(t.Context(), q); err != nil {
 					t.Fatal(err)
 				}
 				placed(3)

@@ -108,7 +108,7 @@ func TestVirtualDeadVotersAreReplaced(t *testing.T) {
 		c.grown(names(5)...)
 		c.joined("f", "g")
 		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"f", "g"}})
-		c.placed(names(7)...)
+		c.placed(append(names(5), "f", "g")...)
 		for range 2 {
 			dead := c.votes()[r.IntN(5)]
 			c.members[dead].kill()

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -148,12 +147,12 @@ func TestRecover(t *testing.T) {
 		}
 
 		// The copies of a lost member count if they have seen no version that the new log does not know.
-		for version, incarnation := range map[uint64]uint64{plan.Version: 1, plan.Version + 1: 0, r.Version: 1} {
-			kind, q := ListedRequest("a", version)
-			b, err := d.HandleRequest(c.ctx, "a", kind, q)
-			var l Listed
-			if err != nil || json.Unmarshal(b, &l) != nil || l.Incarnation != incarnation {
-				t.Errorf("a, which has seen version %d, is listed as %+v, %v", version, l, err)
+		for version, want := range map[uint64]membership.Verdict{
+			plan.Version: membership.MayRun, plan.Version + 1: membership.Removed, r.Version: membership.MayRun,
+		} {
+			q := encodeJSON(membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version})
+			if got, err := decodeJSON[verdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
+				t.Errorf("a has seen version %d: got %+v, %v; want verdict %d", version, got, err, want)
 			}
 		}
 

@@ -14,7 +14,7 @@ import (
 func TestRefusalsNeedNoEntry(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
-		invalid := membership.Command{Unregister: &membership.Unregister{Member: "a"}} // a is on the ring
+		invalid := membership.Command{Unregister: &membership.Unregister{Member: "a", Incarnation: 1}} // a is on the ring
 		known := membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1000}}}
 		if _, err := c.members["a"].propose(c.ctx, known); err != nil {
 			t.Fatal(err)

@@ -65,10 +65,11 @@ func (c *local) answerVerdict(x membership.Process) verdictAnswer {
 	m, _ := p.Member(x.ID)
 	verdict := p.Verdict(x)
 	// The log cannot tell a fresh copy of a store from the original, but the process that runs on
-	// the original can.
+	// the original can. A store that has replaced this one no longer has this start; see
+	// store.NextStarts.
 	self := c.self.Load()
 	isListedProcess := x.ID == self.ID && m.Incarnation == self.Incarnation && m.Start == self.Start
-	isCopy := x.Incarnation == self.Incarnation && x.Start != self.Start && p.Revision >= x.ListedAt
+	isCopy := x.Incarnation == self.Incarnation && x.Start != self.Start && slices.Contains(x.Starts, self.Start)
 	if verdict == membership.MayRun && isListedProcess && isCopy && m.Phase != membership.Stopped {
 		verdict = membership.Superseded
 		syncx.Signal(c.cloned)

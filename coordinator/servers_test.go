@@ -91,8 +91,7 @@ func TestVirtualFailedTransfers(t *testing.T) {
 			// The members that are cut off remain the targets only while they are not marked down.
 			c.grownWith(func(cfg *Config) { cfg.DownAfter = time.Hour }, names(5)...)
 			leaving, staying := names(5)[:3], names(5)[3:]
-			c.submit(c.leader(), admin.ChangeRequest{Remove: leaving})
-			c.placed(staying...)
+			c.holdDraining(leaving...)
 			l := c.members[leaving[0]]
 			c.elect(l)
 			if mute {

@@ -401,7 +401,7 @@ func TestVirtualDeadlines(t *testing.T) {
 				if d := time.Since(at); !errors.Is(err, context.DeadlineExceeded) || d != wait {
 					c.t.Errorf("%s on %s (leads: %v): %v after %s, not after %s", name, left.id, led, err, d, wait)
 				}
-				if writes := name == "set limits" || name == "submit"; errors.Is(err, ErrUnknownOutcome) && !writes {
+				if writes := name == "set limits" || name == "submit" || name == "depart"; errors.Is(err, ErrUnknownOutcome) && !writes {
 					c.t.Errorf("%s on %s (leads: %v): %v, but nothing can have happened", name, left.id, led, err)
 				}
 			})

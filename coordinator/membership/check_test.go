@@ -56,7 +56,9 @@ func step(t failer, p membership.Placement, c membership.Command) (membership.Pl
 		t.Fatalf("quorums changed within version %d:\n%s\n%s", p.Version, quorums(p), quorums(next))
 	}
 	for _, id := range p.Founders {
-		if len(next.Base) > 0 && !membership.In(next.Base, id) && (c.Change == nil || !slices.Contains(c.Change.Remove, id)) {
+		isLeftOut := c.Change != nil &&
+			(slices.Contains(c.Change.Remove, id) || c.Change.Members != nil && !slices.Contains(c.Change.Members, id))
+		if len(next.Base) > 0 && !membership.In(next.Base, id) && !isLeftOut {
 			t.Fatalf("founder %s is left off the ring: %s", id, &next)
 		}
 	}

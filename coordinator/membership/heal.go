@@ -108,6 +108,9 @@ func checkAutomatic(p *Placement, c ChangeCommand) Result {
 	if !c.Automatic {
 		return Result{}
 	}
+	if len(p.Base) == 0 {
+		return invalid("the first ring cannot come from an automatic change")
+	}
 	for _, id := range c.Add {
 		m, _ := p.Member(id)
 		if _, isAllowed := after(m, EventAutoAdd); !isAllowed || m.Down {

@@ -190,7 +190,11 @@ func TestRemovedMemberIsNotGone(t *testing.T) {
 func TestLostMemberIsRemoved(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		g := newGroup(t)
-		leader, dead, _ := g.three(func(c *chainmail.Config) { joinFounders(c); c.Membership.RemoveDownAfter = time.Minute })
+		leader, dead, _ := g.three(func(c *chainmail.Config) {
+			joinFounders(c)
+			c.Replicas = 2
+			c.Membership.RemoveDownAfter = time.Minute
+		})
 		n := g.nodes[leader]
 		g.kill(dead)
 		g.until(10*time.Second, "it is down", func() bool { m, _ := coordinator.Of(n).Placement().Member(dead); return m.Down })

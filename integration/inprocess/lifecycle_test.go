@@ -132,6 +132,7 @@ var lifeCycleEvents = []struct {
 // looks like a disk that was moved to a new machine, so the copy replaces x.
 func (c *lifeCycleCase) clone() {
 	m := c.record("x")
+	coordinator.Of(c.nodes["x"]).CatchUp(c.t.Context())
 	c.copy("x", "clone")
 	err := c.startAs("x", "clone")
 	if m.Down || m.State == admin.Left {

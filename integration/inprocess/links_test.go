@@ -2,6 +2,7 @@ package inprocess
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -30,8 +31,8 @@ func addresses(n *chainmail.Node, id string) []string {
 }
 
 // TestStrayWhileCutOff breaks a member's link to the leader, or all its links. Meanwhile, a second
-// process with the same id and no state tries to take the member's place. It succeeds only after
-// the member's own process has ended.
+// process with the same id and no state tries to take the member's place. It must wait, and
+// end when the member is reachable again.
 func TestStrayWhileCutOff(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, all := range []bool{false, true} {
@@ -56,10 +57,7 @@ func TestStrayWhileCutOff(t *testing.T) {
 				}
 				g.cut(victim, false, leader, third)
 				g.ready(victim)
-				g.kill(victim)
-				g.until(20*time.Second, "the second process takes the free place", func() bool {
-					return slices.Equal(addresses(g.nodes[leader], victim), []string{chainmailtest.Address("stray")})
-				})
+				g.until(20*time.Second, "the second process ends", func() bool { return errors.Is(stray.Err(), chainmail.ErrSuperseded) })
 			})
 		})
 	}

@@ -287,13 +287,12 @@ func putBack(t *testing.T, runs int) {
 	if err := errors.Join(os.RemoveAll(path), os.Rename(path+".backup", path)); err != nil {
 		t.Fatal(err)
 	}
-	n := start(t, configs[2])
-	select {
-	case <-n.Done():
-	case <-waitContext(t).Done():
-		t.Fatal("the member runs on what it held before")
+	n, err := chainmail.Start(t.Context(), configs[2])
+	if err == nil { // nobody has answered in time
+		defer n.Close()
+		err = n.WaitReady(waitContext(t))
 	}
-	if err := n.Err(); !errors.Is(err, chainmail.ErrSuperseded) || !strings.Contains(err.Error(), "run the member with its newest store") {
+	if !errors.Is(err, chainmail.ErrSuperseded) || !strings.Contains(err.Error(), "run the member with its newest store") {
 		t.Error(err)
 	}
 }
