@@ -149,7 +149,7 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 	switch start.Retired {
 	case store.Removed:
 		return n.renew(ctx)
-	case store.Superseded:
+	case store.Duplicate:
 		return start, ErrSuperseded
 	}
 	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
@@ -157,7 +157,9 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 	case membership.MayRun:
 		return start, nil
 	case membership.Superseded:
-		return start, errors.Join(ErrSuperseded, n.store.Retire(ctx, store.Superseded))
+		return start, ErrSuperseded
+	case membership.Duplicate:
+		return start, errors.Join(ErrSuperseded, n.store.Retire(ctx, store.Duplicate))
 	}
 	return n.renew(ctx)
 }

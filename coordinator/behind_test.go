@@ -107,12 +107,12 @@ func TestVirtualDepartAtLeaderThatIsBehind(t *testing.T) {
 func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
-		l, q := c.leader(), membership.Process{ID: c.follower().id}
+		l, q := c.leader(), VerdictRequest{ClusterID: c.leader().ClusterID()}
 		var got verdictAnswer
-		if l.behind(l.Placement(), func() { got = l.answerVerdict(q) }); got.Leads {
+		if l.behind(l.Placement(), func() { got = l.answerVerdict(c.ctx, q) }); got.IsCertain {
 			c.t.Errorf("before the log is applied: %+v", got)
 		}
-		if got = l.answerVerdict(q); !got.Leads {
+		if got = l.answerVerdict(c.ctx, q); !got.IsCertain {
 			c.t.Errorf("after the log is applied: %+v", got)
 		}
 	})

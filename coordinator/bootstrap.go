@@ -218,7 +218,8 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			s, err := c.askToJoin(ctx, addr, clusterID)
+			q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+			s, err := decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
 			if err != nil {
 				last = err
 				break
@@ -243,15 +244,6 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 	}
 	return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, last)
-}
-
-func (c *Coordinator) askToJoin(ctx context.Context, addr, clusterID string) (s Status, err error) {
-	q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
-	err = c.unlessDuplicate(func() (err error) {
-		s, err = decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
-		return err
-	})
-	return s, err
 }
 
 // Joined reports whether this member is part of a cluster, even if it has not received the Raft
@@ -301,8 +293,8 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 	if _, err := c.readLinearizable(ctx); err != nil { // a new leader may not list the member yet
 		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
-	// Such a process must not get a Raft server back, or take that of the member. It learns its
-	// verdict by itself, and ends.
+	// A process that has left or was replaced must not get a Raft server. Before its first call of
+	// Register, a process sends no start IDs, and cannot be judged.
 	if x := q.Store; len(x.Starts) > 0 && c.Placement().Verdict(x) != membership.MayRun {
 		return nil, fmt.Errorf("member %s, incarnation %x, start %x: %w", q.ID, x.Incarnation, x.Start, ErrRemoved)
 	}

@@ -36,22 +36,7 @@ func (c *Coordinator) claimed() claimRequest {
 // claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
 // another process already does.
 func (c *Coordinator) claim(ctx context.Context) error {
-	return c.unlessDuplicate(func() error {
-		_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
-		return err
-	})
-}
-
-// unlessDuplicate calls ask, which asks for this member's ID, unless an earlier call has returned
-// ErrDuplicate. A duplicate that kept asking would get the ID at the member's next failure.
-func (c *Coordinator) unlessDuplicate(ask func() error) error {
-	if err := c.duplicate.Load(); err != nil {
-		return *err
-	}
-	err := ask()
-	if errors.Is(err, ErrDuplicate) {
-		c.duplicate.Store(&err)
-	}
+	_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
 	return err
 }
 
@@ -104,26 +89,24 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 	if q.Process == c.process {
 		return nil
 	}
-	m, listed := c.Placement().Member(q.ID)
 	if q.ID == c.cfg.Self.ID {
-		return c.refuseClaim(ctx, q, m, c.Status())
+		return taken(q.ID, c.cfg.Self.Address)
 	}
-	var known []string // the listed address comes first, because only the listed process is final
+	known := map[string]bool{}
+	m, listed := c.Placement().Member(q.ID)
 	if listed {
-		known = append(known, m.Address)
+		known[m.Address] = true
 	}
-	if s, ok := c.server(q.ID); ok && string(s.Address) != m.Address {
-		known = append(known, string(s.Address))
+	if s, ok := c.server(q.ID); ok {
+		known[string(s.Address)] = true
 	}
+	delete(known, c.cfg.Self.Address) // this member has taken over that address
 	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.idReservation(q.Empty))
-	for _, addr := range known {
-		if addr == c.cfg.Self.Address { // this member has taken over that address
-			continue
-		}
+	for addr := range known {
 		s, err := c.statusWithTimeout(ctx, addr)
 		switch {
 		case err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s):
-			return c.refuseClaim(ctx, q, m, s)
+			return taken(q.ID, addr)
 		case err != nil && mayRun && addr != q.Address && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster):
 			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; "+
 				"if its machine is gone, remove the member with a change: %w",
@@ -131,26 +114,6 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 		}
 	}
 	return nil
-}
-
-// refuseClaim returns the error for a claim to the ID of member m, under which the process other runs.
-func (c *requestHandler) refuseClaim(ctx context.Context, q claimRequest, m membership.Member, other Status) error {
-	// The claimant may be the rightful successor of a process that is ending or was never listed.
-	isEnding := m.State == membership.Left || m.Cause == membership.CauseShutdown ||
-		m.Phase == membership.Stopping || m.Phase == membership.Stopped
-	isCopy := q.Store.Incarnation == m.Incarnation
-	reason := ErrTaken
-	if other.isProcessOf(m) && (isCopy || !isEnding) {
-		reason = ErrDuplicate
-		// Tell the listed process, so that it outdates all copies of its store; see Cloned.
-		if other.Process == c.process {
-			c.answerVerdict(q.Store)
-		} else {
-			AskVerdict(ctx, c.cfg.Requests, []string{other.Address}, q.Store)
-		}
-	}
-	return fmt.Errorf("member %s already runs at %s; give this process a node_id and a data_dir of its own: %w",
-		q.ID, other.Address, reason)
 }
 
 // idReservation returns how long the ID of an unreachable member stays reserved. empty is true if
@@ -171,4 +134,9 @@ func (c *requestHandler) idReservation(empty bool) time.Duration {
 func nobodyListens(err error) bool {
 	var name *net.DNSError
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &name) && name.IsNotFound
+}
+
+func taken(id, addr string) error {
+	return fmt.Errorf("member %s already runs at %s; "+
+		"give this process a node_id and a data_dir of its own: %w", id, addr, ErrTaken)
 }

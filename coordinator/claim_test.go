@@ -55,23 +55,6 @@ func TestStrayProcess(t *testing.T) {
 	})
 }
 
-// A process that was refused must not get the ID when the member dies.
-func TestStrayProcessStaysRefused(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) {
-		c := founded(t, "a", "b", "c")
-		m := c.follower()
-		x := c.stray(m.id)
-		defer x.Close()
-		c.eventually("it is refused", func() bool { return errors.Is(x.NotJoined(), ErrDuplicate) })
-		m.kill()
-		c.forget(m.id)
-		c.eventually(m.id+" is down", func() bool { return c.isDown(m.id) })
-		if err := x.registerAs(c.ctx, 7); !errors.Is(err, ErrDuplicate) || x.Joined() {
-			t.Errorf("got %v, joined %t; want ErrDuplicate", err, x.Joined())
-		}
-	})
-}
-
 // TestStrayProcessWithoutLeader starts a second process for a member that is cut off, while no leader
 // can refuse it. The member that it reaches must keep the address of the first process.
 func TestStrayProcessWithoutLeader(t *testing.T) {

@@ -53,6 +53,9 @@ type Node interface {
 	// PlacementDigest returns a digest of the part of a placement that members send each other outside
 	// Raft. See Coordinator.Proven.
 	PlacementDigest(p *membership.Placement) []byte
+	// OutdateCopy makes sure that this member's store has a nonce that is not in starts, the
+	// membership.Process.Starts of a copy of that store. The member then registers the nonce.
+	OutdateCopy(ctx context.Context, starts []uint64) error
 	// Seen returns the newest placement that a leader has sent to this member outside Raft, or nil
 	// unless that is newer than p. Recovery uses it.
 	Seen(ctx context.Context, p *membership.Placement) *membership.Placement

@@ -41,9 +41,8 @@ type Coordinator struct {
 	*leader
 	*requestHandler
 
-	bootstrapMu sync.Mutex            // serializes bootstrap
-	duplicate   atomic.Pointer[error] // the ErrDuplicate that this process has got, or nil
-	aside       atomic.Bool           // StepAside was called
+	bootstrapMu sync.Mutex  // serializes bootstrap
+	aside       atomic.Bool // StepAside was called
 	closeOnce   sync.Once
 	closeErr    error
 }
@@ -55,7 +54,6 @@ type local struct {
 	log     hclog.Logger
 	process string                             // random process ID, to detect two processes with the same member ID
 	self    atomic.Pointer[membership.Process] // as last passed to Register; never nil
-	cloned  chan struct{}                      // capacity 1; see Cloned
 	fsm     *fsm
 	stores  *stores
 	raft    *raft.Raft
@@ -99,7 +97,6 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 		cfg: cfg, log: cfg.Logger.Named("coordinator"), process: NewKey(),
 		fsm: newFSM(cfg.Self.Supports), addresses: addressBook{self: cfg.Self}, rpcs: make(chan raft.RPC),
 		opened: make(chan struct{}), ended: make(chan struct{}), changing: make(chan struct{}, 1),
-		cloned: make(chan struct{}, 1),
 	}
 	l.self.Store(&membership.Process{ID: cfg.Self.ID, Incarnation: cfg.Self.Incarnation, Start: cfg.Self.Start})
 	l.ctx, l.stop = context.WithCancel(context.Background())
@@ -317,11 +314,6 @@ func (c *local) Status() Status {
 		s.Servers = append(s.Servers, Server{string(v.ID), string(v.Address), v.Suffrage == raft.Voter, v.ID == id})
 	}
 	return s
-}
-
-// isProcessOf reports whether s came from the process that the record m lists.
-func (s Status) isProcessOf(m membership.Member) bool {
-	return m.Incarnation != 0 && s.Incarnation == m.Incarnation && s.Start == m.Start
 }
 
 // voters returns the addresses of the voters, by id.

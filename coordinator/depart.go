@@ -32,7 +32,7 @@ func (c *leader) finishDeparture(p *membership.Placement) bool {
 		switch {
 		case mustGiveUpVote(p, m) && hasVote(c.configured(), m.ID):
 			err = c.takeVote(c.configured(), m.ID)
-		case p.IsExpired(m, c.isDead):
+		case membership.IsExpired(p, m, c.isDead):
 			q := membership.Depart{Member: m.ID, Incarnation: m.Incarnation, Version: p.Version, Event: membership.EventExpire}
 			_, err = c.proposeWithTimeout(membership.Command{Depart: &q})
 		case m.State == membership.Left && m.Down:
@@ -51,7 +51,7 @@ func (c *leader) finishDeparture(p *membership.Placement) bool {
 // mustGiveUpVote reports whether a member is off the ring and should not vote any more. One that is
 // up keeps its vote until its change has ended, which promotes the new voters in its last step.
 func mustGiveUpVote(p *membership.Placement, m membership.Member) bool {
-	return !p.Places(m.ID) && (m.Down || p.MayDepart(m.ID))
+	return !p.Places(m.ID) && (m.Down || membership.MayDepart(p, m.ID))
 }
 
 // unregister removes a member that has left from Raft and from the list of members. If a new

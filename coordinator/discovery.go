@@ -57,8 +57,7 @@ func (c *discovery) toLeader(ctx context.Context, kind uint8, payload []byte) ([
 // askForLeader asks all known members for the leader's address. It asks them concurrently, because
 // some may not respond. via is the address of the member that knew the leader.
 //
-// A member that was removed while it was offline no longer receives the Raft log. It learns of its
-// removal here, from ErrRemoved.
+// It returns ErrRemoved if the others refuse this incarnation, so that the caller stops retrying.
 func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()

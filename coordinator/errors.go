@@ -23,7 +23,6 @@ var (
 	ErrAddress        = errors.New("each member needs an address of its own")
 	ErrNotFound       = errors.New("the leader does not find the member at its address")
 	ErrTaken          = errors.New("another process runs as this member")
-	ErrDuplicate      = fmt.Errorf("%w, so this one is refused for good", ErrTaken)
 	ErrClosed         = fmt.Errorf("coordinator: %w", rpc.ErrClosed)
 	ErrRefused        = errors.New("refused")
 	ErrAborted        = errors.New("the change did not complete")
@@ -64,8 +63,7 @@ var codes = []struct {
 	err  error
 }{
 	{0x4003, ErrUnknownOutcome}, {0x4005, ErrWrongCluster}, {0x4004, ErrFormed}, {0x4001, ErrNotLeader},
-	{0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress},
-	{0x400f, ErrDuplicate}, {0x4009, ErrTaken},
+	{0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress}, {0x4009, ErrTaken},
 	{0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain}, {0x400e, ErrClusterVersion},
 }
 

@@ -15,8 +15,7 @@ func TestErrorCodes(t *testing.T) {
 	t.Parallel()
 	seen := map[uint16]error{}
 	for _, err := range []error{ErrNotLeader, ErrNoLeader, ErrUnknownOutcome, ErrFormed, ErrWrongCluster, ErrClosed,
-		ErrRemoved, ErrAddress, ErrTaken, ErrDuplicate,
-		ErrUnlisted, ErrBusy, ErrNotFound, ErrFormedAgain, ErrClusterVersion} {
+		ErrRemoved, ErrAddress, ErrTaken, ErrUnlisted, ErrBusy, ErrNotFound, ErrFormedAgain, ErrClusterVersion} {
 		code := ErrorCode(fmt.Errorf("do this: %w", err))
 		if code>>8 != 0x40 || seen[code] != nil {
 			t.Errorf("%v has code %#x, as %v", err, code, seen[code])

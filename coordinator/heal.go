@@ -2,6 +2,8 @@ package coordinator
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -53,11 +55,14 @@ func (c *leader) isDead(m membership.Member) bool {
 
 // heal removes dead members from the ring, and puts them back when they return.
 func (c *leader) heal(p *membership.Placement) {
-	if q, ok := membership.Rollback(p, c.isDead); ok {
-		c.submitAutomatic(q)
-		return
-	}
 	changes := membership.Repairs(p, c.isDead)
+	if q, ok := membership.Rollback(p, c.isDead); ok {
+		if _, _, r := membership.Preview(p, q); r.Code == membership.CodeOK {
+			c.submitAutomatic(q)
+			return
+		}
+		changes = slices.Insert(changes, 0, q) // so that the refusal is recorded
+	}
 	isIdle := len(changes) == 0 && p.HeldBack.Check == ""
 	isChecked := p.Revision == c.repairs.revision && time.Since(c.repairs.began) < recheckInterval
 	if isIdle || isChecked || c.repairs.isRunning.Swap(true) {
@@ -98,7 +103,14 @@ func (c *leader) repair(changes []membership.ChangeCommand) {
 // OK. Warnings count as failures, because no operator is there to accept them.
 func (c *leader) checkRepair(q membership.ChangeCommand) admin.PlanCheck {
 	request := admin.ChangeRequest{Add: q.Add, Remove: q.Remove, Retarget: q.Retarget, AllowMissingTypes: true}
-	checks, err := c.checks(c.Placement(), request)
+	// Try the local checks first. They cost no requests, and a removal may be held back for days.
+	p := c.Placement()
+	checks, err := c.checks(p, request)
+	// Dead members leave before others join, so a target that is large enough is not sufficient.
+	if rest, need := len(p.Base)-len(q.Remove), membership.MaxReplicas(p); rest < need {
+		checks = append(checks, admin.PlanCheck{Name: checkReplicas,
+			Why: fmt.Sprintf("the ring could not hold %d replicas of each key until more members have joined", need)})
+	}
 	if check := firstFailure(q, checks, err); !check.OK || c.cfg.Planner == nil {
 		return check
 	}

@@ -51,3 +51,5 @@ func (revisionDigests) PlacementDigest(p *membership.Placement) []byte {
 	return fmt.Append(nil, p.Revision)
 }
 func (revisionDigests) Seen(context.Context, *membership.Placement) *membership.Placement { return nil }
+
+func (revisionDigests) OutdateCopy(context.Context, []uint64) error { return nil }

@@ -150,7 +150,8 @@ func TestRecover(t *testing.T) {
 		for version, want := range map[uint64]membership.Verdict{
 			plan.Version: membership.MayRun, plan.Version + 1: membership.Removed, r.Version: membership.MayRun,
 		} {
-			q := encodeJSON(membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version})
+			x := membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version}
+			q := encodeJSON(VerdictRequest{x, addrOf("a"), p.ClusterID})
 			if got, err := decodeJSON[verdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
 				t.Errorf("a has seen version %d: got %+v, %v; want verdict %d", version, got, err, want)
 			}

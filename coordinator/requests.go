@@ -18,7 +18,7 @@ const (
 	KindPlacement                     // the answer is the leader's placement, as a snapshot
 	KindDigest                        // a digestRequest; the answer is a digestAnswer
 	KindClaim                         // a claimRequest for the leader; the answer is empty or an error
-	KindVerdict                       // a membership.Process for any member; the answer is a verdictAnswer
+	KindVerdict                       // a VerdictRequest for any member; the answer is a verdictAnswer
 	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
 	KindRemains                       // the answer is a survivor, the Raft state for a recovery
@@ -72,7 +72,7 @@ func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind ui
 		return nil, err
 	}
 	switch kind {
-	case KindPropose, KindJoin, KindClaim, KindPass:
+	case KindPropose, KindJoin, KindClaim, KindVerdict, KindPass:
 		if !c.limiter.allow(from, time.Now()) {
 			return nil, fmt.Errorf("request of member %s: %w", from, ErrBusy)
 		}
@@ -113,11 +113,11 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		}
 		return c.admit(ctx, q)
 	case KindVerdict:
-		var x membership.Process
-		if err := json.Unmarshal(payload, &x); err != nil {
+		var q VerdictRequest
+		if err := json.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("verdict request: %w", err)
 		}
-		return json.Marshal(c.answerVerdict(x))
+		return json.Marshal(c.answerVerdict(ctx, q))
 	case KindClaim:
 		var q claimRequest
 		if err := json.Unmarshal(payload, &q); err != nil {

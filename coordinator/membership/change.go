@@ -45,11 +45,11 @@ func (p *draft) change(c ChangeCommand) Result {
 	p.recordFormerCounts(c.Replicas)
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
 	p.Previous, p.Target = p.Base, target
-	c, _ = withFounders(&p.Placement, c) // Preview has checked the result
 	add, remove := c.events()
 	p.transition(add, c.Add...)
-	p.transition(remove, ch.Remove...)
+	p.transition(remove, c.Remove...)
 	if len(p.Base) == 0 { // the first ring: there is nothing to copy
+		p.transition(EventAdd, idsOf(p.Members, func(m Member) bool { return In(target, m.ID) })...) // see withFounders
 		p.setBase(target)
 		p.Previous = target
 		p.Founders = nil
@@ -340,13 +340,17 @@ func (p *draft) abort(ref ChangeRef) Result {
 	if r := p.checkRunning(ref); r.Code != CodeOK {
 		return r
 	}
-	id := p.Running.ID
+	ch := p.Changes()[0]
 	p.Version++
 	p.endChange(Aborted, "")
-	p.transition(EventAbort, p.ids(func(m Member) bool { return In(p.Base, m.ID) != In(p.Target, m.ID) })...)
+	p.transition(EventAbort, idsOf(p.Members, func(m Member) bool {
+		// The change also names a member that died while joining, and its substitute.
+		isNamed := slices.Contains(ch.Add, m.ID) || slices.Contains(ch.Remove, m.ID)
+		return isNamed || m.State == Joining || m.State == Leaving // the history may have lost their change
+	})...)
 	p.Target = p.Base
 	p.start(nil)
-	return Result{ID: id}
+	return Result{ID: ch.ID}
 }
 
 func (p *draft) pause(ref ChangeRef, on bool) Result {

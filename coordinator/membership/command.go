@@ -56,9 +56,10 @@ type Register struct {
 	// delayed command from an older process. It is rejected, so that it cannot displace the
 	// running process.
 	Seen uint64
-	// Starts and ListedAt are those of Process. They show that a store is outdated; see Verdict.
+	// Starts, ListedAt and Version are those of Process. They show that a store is outdated.
 	Starts   []uint64 `json:",omitempty"`
 	ListedAt uint64   `json:",omitempty"`
+	Version  uint64   `json:",omitempty"`
 	// Sources are the IDs of the members that have just answered with their listed incarnations. A
 	// new incarnation replaces a durable store only if these can supply all its keys. Member.Down
 	// cannot tell, because after a power failure nobody has marked the members.

@@ -12,20 +12,20 @@ import (
 // The callback isDead reports whether the leader should stop waiting for a member that is down.
 
 // Rollback returns a change that drops a part of the running one: the removal of members that are
-// back, or else the joins of dead members. It needs no checks, because it only keeps copies where
-// they are.
+// back, or else the joins of dead members. It needs no checks of a plan, because it takes no member
+// off the ring.
 func Rollback(p *Placement, isDead func(Member) bool) (ChangeCommand, bool) {
 	if p.Running == nil || p.Running.Paused {
 		return ChangeCommand{}, false
 	}
-	if back := p.ids(func(m Member) bool { return m.State == Leaving && hasReturned(m) }); len(back) > 0 {
-		return p.automatic(back, nil, strings.Join(back, ", ")+" came back"), true
+	if back := idsOf(p.Members, func(m Member) bool { return m.State == Leaving && hasReturned(m) }); len(back) > 0 {
+		return automatic(p, back, nil, strings.Join(back, ", ")+" came back"), true
 	}
-	dead := p.ids(func(m Member) bool { return m.State == Joining && m.Down && isDead(m) })
+	dead := idsOf(p.Members, func(m Member) bool { return m.State == Joining && m.Down && isDead(m) })
 	if len(dead) == 0 {
 		return ChangeCommand{}, false
 	}
-	return p.withoutDead(dead, len(dead), "died while joining"), true
+	return withoutDead(p, dead, len(dead), "died while joining"), true
 }
 
 // Repairs returns the changes that move copies to heal the cluster, in order of priority. The caller
@@ -34,28 +34,29 @@ func Repairs(p *Placement, isDead func(Member) bool) (out []ChangeCommand) {
 	if p.Running != nil && p.Running.Paused {
 		return nil
 	}
-	if back := p.ids(hasReturned); len(back) > 0 && p.Running == nil {
-		out = append(out, p.automatic(back, nil, strings.Join(back, ", ")+" came back"))
+	if back := idsOf(p.Members, hasReturned); len(back) > 0 && p.Running == nil {
+		out = append(out, automatic(p, back, nil, strings.Join(back, ", ")+" came back"))
 	}
 	// Dead members leave together, because each would gain ranges from the others.
-	if dead := p.ids(func(m Member) bool { return m.State == Active && m.Down && isDead(m) }); len(dead) > 0 {
-		shortage := p.maxReplicas() - (len(p.Target) - len(dead))
-		out = append(out, p.withoutDead(dead, shortage, "stayed down for too long"))
+	if dead := idsOf(p.Members, func(m Member) bool { return m.State == Active && m.Down && isDead(m) }); len(dead) > 0 {
+		shortage := MaxReplicas(p) - (len(p.Target) - len(dead))
+		out = append(out, withoutDead(p, dead, shortage, "stayed down for too long"))
 	}
-	substitutes := p.ids(isSubstitute)
-	if spare := len(substitutes) - len(p.ids(awaitsJoin)); spare > 0 && p.Running == nil {
+	substitutes := idsOf(p.Members, isSubstitute)
+	if spare := len(substitutes) - len(idsOf(p.Members, awaitsJoin)); spare > 0 && p.Running == nil {
 		leave := substitutes[:spare]
-		out = append(out, p.automatic(nil, leave, "the removal of "+strings.Join(leave, ", ")+" was requested earlier"))
+		out = append(out, automatic(p, nil, leave, "the removal of "+strings.Join(leave, ", ")+" was requested earlier"))
 	}
 	return out
 }
 
 // IsExpired reports whether the leader should move a member to Left without a report from it.
-func (p *Placement) IsExpired(m Member, isDead func(Member) bool) bool {
-	if !m.Down || !p.MayDepart(m.ID) {
+func IsExpired(p *Placement, m Member, isDead func(Member) bool) bool {
+	if !m.Down || !MayDepart(p, m.ID) {
 		return false
 	}
-	if awaitsJoin(m) && slices.ContainsFunc(p.Members, isSubstitute) { // Repairs would remove the substitute
+	if awaitsJoin(m) && slices.ContainsFunc(p.Members, isSubstitute) {
+		// A substitute stays only while the member that it stands in for is listed; see Repairs.
 		return false
 	}
 	// The steps of its removal have put every key of a draining member on a majority of the others.
@@ -73,9 +74,9 @@ func isSubstitute(m Member) bool { return m.State == Active && m.Cause == CauseR
 // awaitsJoin reports whether a standby belongs on the ring, such as one that died while joining.
 func awaitsJoin(m Member) bool { return m.State == Standby && m.Cause == CauseDown }
 
-// ids returns the sorted IDs of the members that meet a condition.
-func (p *Placement) ids(matches func(Member) bool) (out []string) {
-	for _, m := range p.Members {
+// idsOf returns the IDs of the members that meet a condition.
+func idsOf(members []Member, matches func(Member) bool) (out []string) {
+	for _, m := range members {
 		if matches(m) {
 			out = append(out, m.ID)
 		}
@@ -84,20 +85,24 @@ func (p *Placement) ids(matches func(Member) bool) (out []string) {
 }
 
 // withoutDead returns the change that removes dead members. Up to the given number of members that
-// were about to leave stay as substitutes. It chooses those that would leave last.
-func (p *Placement) withoutDead(dead []string, substitutes int, what string) ChangeCommand {
-	stay := p.ids(func(m Member) bool { return m.State == Leaving && m.Cause == CauseRequested && p.isAvailable(m.ID) })
+// were about to leave stay as substitutes. It prefers those that may vote, and then those that would
+// leave last.
+func withoutDead(p *Placement, dead []string, substitutes int, what string) ChangeCommand {
+	mayStay := func(m Member) bool { return m.State == Leaving && m.Cause == CauseRequested && p.isAvailable(m.ID) }
+	stay := slices.Concat(
+		idsOf(p.Members, func(m Member) bool { return mayStay(m) && m.NonVoter }),
+		idsOf(p.Members, func(m Member) bool { return mayStay(m) && !m.NonVoter }))
 	stay = stay[len(stay)-min(max(substitutes, 0), len(stay)):]
 	why := strings.Join(dead, ", ") + " " + what
 	if len(stay) > 0 {
 		why += "; " + strings.Join(stay, ", ") + " stays instead"
 	}
-	return p.automatic(stay, dead, why)
+	return automatic(p, stay, dead, why)
 }
 
 // automatic returns a change of the leader. It allows missing types, because an operator has
 // accepted these members before, and a restart may be an upgrade that drops a type.
-func (p *Placement) automatic(add, remove []string, why string) ChangeCommand {
+func automatic(p *Placement, add, remove []string, why string) ChangeCommand {
 	return ChangeCommand{Add: add, Remove: remove, Why: why, Automatic: true,
 		Retarget: p.Running != nil, AllowMissingTypes: true, ExpectVersion: p.Version}
 }

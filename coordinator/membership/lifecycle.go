@@ -14,7 +14,7 @@ const (
 	EventAdd        Event = iota + 1 // an operator adds it, or it calls JoinRing
 	EventRemove                      // an operator removes it, or it calls Leave
 	EventShutdown                    // it leaves until its next start
-	EventAbort                       // the running change is aborted
+	EventAbort                       // a change that names it is aborted
 	EventAutoAdd                     // the leader adds it; see heal.go
 	EventAutoRemove                  // the leader removes it; see heal.go
 	EventStep                        // the step that adds or removes it has ended
@@ -62,7 +62,9 @@ var transitions = []struct {
 	{EventShutdown, Leaving, CauseDown, Leaving, CauseShutdown},
 	{EventShutdown, Draining, CauseDown, Draining, CauseShutdown},
 
+	{EventAbort, Standby, anyCause, Standby, NoCause},
 	{EventAbort, Joining, anyCause, Standby, NoCause},
+	{EventAbort, Active, anyCause, Active, NoCause},
 	{EventAbort, Leaving, anyCause, Active, NoCause},
 
 	// The leader's changes keep the operator's request in the cause, so that they can be undone.
@@ -117,7 +119,7 @@ func (p *draft) transition(e Event, ids ...string) {
 		m, _ = after(m, e)
 		if i, listed := p.find(id); listed {
 			*p.editMember(i) = m
-		} else if i := p.findDeparted(id); i >= 0 {
+		} else if i := findDeparted(p.Departed, id); i >= 0 {
 			p.Departed = slices.Clone(p.Departed)
 			p.Departed[i].Cause = m.Cause
 		}
@@ -134,25 +136,34 @@ func (p *draft) setBase(next []ring.Member) {
 	p.Base = next
 }
 
-// WithRing returns p with base as its only ring, and with the states that its members would have
-// after an operator's change to that ring. It is for a recovery that has lost the entries of that
-// change. No change may be running.
-func WithRing(p Placement, base []ring.Member) Placement {
+// WithRing returns p with the given members, and with base as its only ring. It is for a recovery that
+// has lost the entries that led there. The members have their states and causes from p, and WithRing
+// applies the events that the lost entries most likely had. No change may be running.
+func WithRing(p Placement, members []Member, base []ring.Member) Placement {
 	n := &draft{p, &p}
-	for _, m := range p.Members {
-		if In(base, m.ID) && !In(p.Base, m.ID) {
-			n.transition(EventNewStore, m.ID) // the lost entries may also have had a registration
+	n.Members = members
+	n.Departed = slices.DeleteFunc(slices.Clone(p.Departed), func(d Departure) bool {
+		_, listed := n.find(d.Member)
+		return listed
+	})
+	for _, m := range members {
+		old, _ := p.Member(m.ID)
+		if m.Start != old.Start {
+			n.transition(EventRestart, m.ID)
+		}
+		if m.Incarnation != old.Incarnation {
+			n.transition(EventNewStore, m.ID)
+		}
+		switch {
+		case In(base, m.ID) == In(p.Base, m.ID):
+		case In(base, m.ID):
 			n.transition(EventAdd, m.ID)
-		} else if !In(base, m.ID) && In(p.Base, m.ID) {
+		default: // the cause is unknown, and a retired member must not come back
 			n.transition(EventRemove, m.ID)
 		}
 	}
 	n.setBase(base)
 	n.Previous, n.Next, n.Target = base, base, base
-	n.Departed = slices.DeleteFunc(slices.Clone(p.Departed), func(d Departure) bool {
-		_, listed := p.find(d.Member)
-		return listed
-	})
 	return n.Placement
 }
 
@@ -186,13 +197,13 @@ type Departure struct {
 // returns as a standby, so records with CauseDown are evicted last.
 const MaxDeparted = 128
 
-func (p *Placement) findDeparted(id string) int {
-	return slices.IndexFunc(p.Departed, func(d Departure) bool { return d.Member == id })
+func findDeparted(all []Departure, id string) int {
+	return slices.IndexFunc(all, func(d Departure) bool { return d.Member == id })
 }
 
 // Record is like Member, but also finds a member in Departed, which it returns in state Left.
 func (p *Placement) Record(id string) (Member, bool) {
-	if i := p.findDeparted(id); i >= 0 {
+	if i := findDeparted(p.Departed, id); i >= 0 {
 		d := p.Departed[i]
 		return Member{ID: id, Incarnation: d.Incarnation, Start: d.Start, State: Left, Cause: d.Cause, Down: true}, true
 	}
@@ -202,7 +213,7 @@ func (p *Placement) Record(id string) (Member, bool) {
 // MayDepart reports whether the cluster has no more use for a member. It must be off the ring, and
 // must not have the only copies of keys. The change that removes it must have ended, because the
 // operator may be watching that change through this member.
-func (p *Placement) MayDepart(id string) bool {
+func MayDepart(p *Placement, id string) bool {
 	if p.Places(id) || p.Keeps(id) {
 		return false
 	}

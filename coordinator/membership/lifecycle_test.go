@@ -50,8 +50,12 @@ func (m *model) change(c ChangeCommand) {
 
 // abort aborts the running change. The operator then wants its unfinished members where they are.
 func (m *model) abort() {
-	for id := range m.wanted {
-		if In(m.p.Base, id) != In(m.p.Target, id) {
+	if m.p.Running == nil {
+		return
+	}
+	ch := m.p.Changes()[0]
+	for _, id := range slices.Concat(ch.Add, ch.Remove) {
+		if x, _ := m.p.Record(id); x.State != Draining && x.State != Left {
 			m.wanted[id] = In(m.p.Base, id)
 		}
 	}
@@ -88,7 +92,7 @@ func (m *model) depart() {
 	switch x := m.x(); {
 	case x.State == Left:
 		m.apply(Command{Unregister: &Unregister{x.ID, x.Incarnation}})
-	case m.p.IsExpired(x, isDown):
+	case IsExpired(&m.p, x, isDown):
 		m.apply(Command{Depart: &Depart{x.ID, x.Incarnation, m.p.Version, EventExpire}})
 	case !x.Down:
 		m.apply(Command{Depart: &Depart{x.ID, x.Incarnation, m.p.Version, EventDrained}})

@@ -157,11 +157,11 @@ func (p *Placement) MissingMembers() int {
 	if len(p.Base) == 0 {
 		return 0
 	}
-	return max(p.maxReplicas()-len(p.Base), 0)
+	return max(MaxReplicas(p)-len(p.Base), 0)
 }
 
-// maxReplicas returns the largest replica count in use.
-func (p *Placement) maxReplicas() int {
+// MaxReplicas returns the largest replica count in use.
+func MaxReplicas(p *Placement) int {
 	n := 1
 	for _, w := range p.countPairs() {
 		n = max(n, w.base)

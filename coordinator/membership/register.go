@@ -20,7 +20,8 @@ type Process struct {
 	Starts []uint64 `json:"starts,omitempty"`
 	// ListedAt is a revision that has listed this incarnation, or 0 if the process knows none.
 	ListedAt uint64 `json:"listed_at,omitempty"`
-	// Version is that of the placement in the store. It is set only before the store is used.
+	// Version is that of the placement in the store. It shows a store that is ahead of a recovered
+	// log; see Recovery.IsInLostLog. It is 0 once this start is listed.
 	Version uint64 `json:"version,omitempty"`
 }
 
@@ -38,6 +39,9 @@ const (
 	Removed
 	// Superseded means that the store is a copy, or an older state, of the member's store.
 	Superseded
+	// Duplicate means that the listed process runs, with another store. That process gives this
+	// verdict, not the log.
+	Duplicate
 )
 
 // Verdict returns whether a process may run as its member, according to p.
@@ -105,7 +109,7 @@ func (p *draft) register(c Register) Result {
 }
 
 // checkRegistration returns CodeOK if the process of c may have its ID and its settings.
-func (p *Placement) checkRegistration(c Register) Result {
+func (p *draft) checkRegistration(c Register) Result {
 	m := c.Member
 	if m.ID == "" || m.Incarnation == 0 || m.Address == "" {
 		return invalid("member %q must register with an id, an incarnation and an address", m.ID)
@@ -113,7 +117,8 @@ func (p *Placement) checkRegistration(c Register) Result {
 	old, listed := p.Member(m.ID)
 	// Apply has the newest placement, whatever revision the process claims to know.
 	listedAt := min(c.ListedAt, p.Revision)
-	switch p.Verdict(Process{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Starts: c.Starts, ListedAt: listedAt}) {
+	x := Process{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Starts: c.Starts, ListedAt: listedAt, Version: c.Version}
+	switch p.Verdict(x) {
 	case HasLeft, Removed:
 		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
 			m.Incarnation, m.ID)
@@ -149,7 +154,7 @@ func (p *Placement) checkRegistration(c Register) Result {
 
 // registered returns a member's record after the process m has registered. old is the record
 // before, or the zero Member for a new ID.
-func (p *Placement) registered(old, m Member) Member {
+func (p *draft) registered(old, m Member) Member {
 	// The log decides these fields, whatever the process has sent.
 	m.State, m.Cause = old.State, old.Cause
 	m.Phase, m.Down, m.Marked = old.Phase, old.Down, old.Marked
@@ -175,13 +180,14 @@ func (p *Placement) registered(old, m Member) Member {
 // whyStoreIsNeeded returns why the empty store of c must not replace the member's durable store, or
 // "" if it may. The old store may only be unmounted, and a replacement bans it for good. So it is
 // replaced only if other members can supply all its keys now.
-func (p *Placement) whyStoreIsNeeded(c Register) string {
+func (p *draft) whyStoreIsNeeded(c Register) string {
 	old, _ := p.Member(c.Member.ID)
 	isDeclaredLost := old.GivenUp || old.Incarnation == 0
 	if !old.Durable || old.Incarnation == c.Member.Incarnation || isDeclaredLost {
 		return ""
 	}
-	if p.Keeps(old.ID) || In(p.Base, old.ID) && p.hasPins(old.ID) {
+	hasPins := slices.ContainsFunc(p.Pins, func(x Pin) bool { return x.Member == old.ID })
+	if p.Keeps(old.ID) || In(p.Base, old.ID) && hasPins {
 		return "it has the only copies of some keys"
 	}
 	base, err := p.Layout()
@@ -210,19 +216,16 @@ func (p *Placement) whyStoreIsNeeded(c Register) string {
 }
 
 // awaitStore records that the process of member i has started without a store that is needed. The
-// process stays unregistered. Once that is recorded, its attempts are rejected with the reason.
+// process stays unregistered. The result has the reason as its text, also with CodeOK.
 func (p *draft) awaitStore(i int, why string) Result {
 	m := p.editMember(i)
-	if m.StoreMissing {
-		return reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
-			"mount the store and start the member again, or start the other members; "+
-			"if the store is gone for good: cluster operator declare-lost %s", m.ID, m.Incarnation, why, m.ID)
+	r := reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
+		"mount the store and start the member again, or start the other members; "+
+		"if the store is gone for good: cluster operator declare-lost %s", m.ID, m.Incarnation, why, m.ID)
+	if !m.StoreMissing {
+		r.Code = CodeOK
 	}
 	m.StoreMissing = true
 	m.Down = true
-	return Result{}
-}
-
-func (p *Placement) hasPins(id string) bool {
-	return slices.ContainsFunc(p.Pins, func(x Pin) bool { return x.Member == id })
+	return r
 }

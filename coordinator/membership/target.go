@@ -23,12 +23,15 @@ func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 		if slices.Contains(c.Members[:i], id) {
 			return c, invalid("the set of members names %s twice", id)
 		}
+		if m, _ := p.Record(id); m.Cause == CauseShutdown { // adding it would abort its departure
+			return c, reject(CodeUnknownMember, "member %s leaves until its next start; start it again first", id)
+		}
 		if !In(p.Target, id) || !slices.Contains(wanted, id) {
 			c.Add = append(c.Add, id)
 		}
 	}
 	// Members that are away are removed too. Otherwise they would join again when they return.
-	for _, id := range slices.Concat(wanted, p.ids(isSubstitute), p.Founders) {
+	for _, id := range slices.Concat(wanted, idsOf(p.Members, isSubstitute), p.Founders) {
 		if !slices.Contains(c.Members, id) {
 			c.Remove = append(c.Remove, id)
 		}

@@ -97,7 +97,7 @@ func findType(types []Type, name string) (Type, bool) {
 
 // checkTypes validates the types that a member registers. It rejects malformed lists, and replica
 // counts that conflict with the cluster's.
-func (p *Placement) checkTypes(id string, types []Type) Result {
+func (p *draft) checkTypes(id string, types []Type) Result {
 	if len(types) > maxTypes {
 		return invalid("member %s has %d actor types; at most %d are allowed", id, len(types), maxTypes)
 	}

@@ -50,8 +50,8 @@ type Retirement string
 const (
 	// Removed means that the incarnation has left, or that the cluster has gone on without it.
 	Removed Retirement = "removed"
-	// Superseded means that the member has another store, of which this one may be an old copy.
-	Superseded Retirement = "superseded"
+	// Duplicate means that the store was started while its member was running with another one.
+	Duplicate Retirement = "duplicate"
 )
 
 // readIdentity reads and checks the identity of the store. It makes a new one if the store is empty.

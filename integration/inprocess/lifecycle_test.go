@@ -108,7 +108,7 @@ var lifeCycleEvents = []struct {
 		c.start(leader)
 	}},
 	{"abort", func(c *lifeCycleCase) {
-		if state := c.record("x").State; state == admin.Joining || state == admin.Leaving {
+		if state := c.record("x").State; state == admin.Standby || state == admin.Joining || state == admin.Leaving {
 			c.isWanted = state == admin.Leaving
 		}
 		if _, err := c.log().Abort(waitContext(c.t), ""); !errors.Is(err, chainmail.ErrRefused) {
@@ -286,21 +286,23 @@ func TestMissingStoresAreNotEmpty(t *testing.T) {
 	})
 }
 
-// A copy of a running member's directory is refused, by the member or else by the leader. After the
+// A copy of a running member's directory is refused, if anybody reaches the member. After the
 // member's crash, neither that copy nor another one of the same age may take its place.
 func TestRefusedCloneNeverGetsTheID(t *testing.T) {
-	for name, isCut := range map[string]bool{"by the member": false, "by the leader": true} {
+	for name, isCut := range map[string]bool{"connected": false, "only a follower reaches it": true} {
 		t.Run(name, func(t *testing.T) {
 			inSupervised(t, func(t *testing.T, s *supervised) {
 				s.copy("c", "clone")
 				s.copy("c", "second")
 				s.network.Cut("clone", "c", isCut)
+				s.network.Cut(s.log().Status().LeaderID, "c", isCut)
 				s.wantSuperseded("clone", s.startAs("c", "clone"))
 				until(t, "c has a nonce", func() bool { return s.record("c").Nonce != 0 })
 				s.write("second")
 				s.kill("c")
 				s.wantSuperseded("clone", s.startAs("c", "clone"))
 				s.wantSuperseded("second", s.startAs("c", "second"))
+				s.reconnect("c")
 				s.start("c")
 				ready(t, s.nodes["c"])
 			})
@@ -362,5 +364,18 @@ func TestLeaveWithoutLinkToLeader(t *testing.T) {
 		s.network.Cut("x", leader, true)
 		s.network.Cut(leader, "x", true)
 		s.must(s.nodes["x"].Leave(waitContext(t)))
+	})
+}
+
+// A dead member of a ring of three stays until a fourth has joined, because that one may die too.
+func TestAutomaticRemovalWaitsForJoin(t *testing.T) {
+	inSupervised(t, func(t *testing.T, s *supervised) {
+		s.write(strings.Repeat("v", 64<<10))
+		s.must(s.log().SetLimits(waitContext(t), membership.Limits{Rate: 1 << 10}))
+		s.must(s.submit(addX))
+		s.kill("c")
+		until(t, "the removal is held back", func() bool { return s.log().Placement().HeldBack.Check == "replicas" })
+		s.must(s.log().SetLimits(waitContext(t), membership.Limits{}))
+		s.await("c", "left (down)")
 	})
 }

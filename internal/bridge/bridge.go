@@ -82,12 +82,11 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 	if v.Lost > p.LostAt() {
 		p.Lost = append(slices.Clip(p.Lost), membership.Loss{Version: v.Lost, Why: "the log has lost the reason"})
 	}
-	old := p.Members
-	p.Members = nil
+	var members []membership.Member
 	for _, x := range v.Members {
-		m := membership.Member{ID: x.ID, Weight: 1}
-		if i := slices.IndexFunc(old, func(o membership.Member) bool { return o.ID == x.ID }); i >= 0 {
-			m = old[i]
+		m, known := p.Member(x.ID)
+		if !known { // assume a durable store, which is then not replaced unchecked
+			m = membership.Member{ID: x.ID, Weight: 1, Durable: true}
 		}
 		if m.Start != x.Start { // the lost entries had a registration
 			m.Nonce = 0
@@ -101,7 +100,7 @@ func Seen(p membership.Placement, v *core.Placement) membership.Placement {
 		if i := slices.IndexFunc(v.Base, func(b ring.Member) bool { return b.ID == x.ID }); i >= 0 {
 			m.Zone, m.Weight = v.Base[i].Zone, v.Base[i].Weight
 		}
-		p.Members = append(p.Members, m)
+		members = append(members, m)
 	}
-	return membership.WithRing(p, v.Base)
+	return membership.WithRing(p, members, v.Base)
 }

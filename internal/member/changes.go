@@ -51,7 +51,8 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	q.Remove = []string{s.ID}
 	q.Why = "leave"
 	isRequested := func(m membership.Member) bool {
-		return m.Cause == membership.CauseRequested || m.Cause == membership.CauseShutdown && q.UntilRestart
+		isLeaving := m.Cause == membership.CauseRequested && m.State != membership.Active
+		return isLeaving || m.Cause == membership.CauseShutdown && q.UntilRestart
 	}
 	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
 		if len(p.Target) == 1 && membership.In(p.Target, s.ID) {
@@ -100,7 +101,7 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 			case isRequested(m):
 				requestedAt = p.Version
 			case requestedAt != 0:
-				return fmt.Errorf("an operator has undone the request, and the member is %s at version %d: %w",
+				return fmt.Errorf("the request was undone, and the member is %s at version %d; see: cluster change list: %w",
 					m.StateText(), p.Version, coordinator.ErrAborted)
 			case p.Running == nil:
 				q.ExpectVersion = p.Version
@@ -118,7 +119,7 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 // submit makes one attempt to submit q, and returns the version at which the change began. It returns
 // 0 and no error if the caller should try again.
 func (s *selfChanges) submit(ctx context.Context, q admin.ChangeRequest) (version uint64, err error) {
-	ctx, done := context.WithTimeout(ctx, 2*verdictTimeout) // so that the caller notices the member's end
+	ctx, done := context.WithTimeout(ctx, attemptTimeout) // so that the caller notices the member's end
 	defer done()
 	ch, err := s.Coordinator.Submit(ctx, q)
 	r, isRefused := errors.AsType[*coordinator.Refusal](err)

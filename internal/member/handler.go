@@ -145,7 +145,8 @@ func (h *handler) OnRequest(ctx context.Context, from transport.Peer, kind uint8
 		return nil, ctx.Err()
 	}
 	if p := h.Coordinator.Placement(); kind != coordinator.KindVerdict && p.IsBanned(from.Member, from.Incarnation) {
-		return nil, fmt.Errorf("member %s, incarnation %x, version %d: %w", from.Member, from.Incarnation, p.Version, coordinator.ErrRemoved)
+		return nil, fmt.Errorf("member %s, incarnation %x, version %d: %w",
+			from.Member, from.Incarnation, p.Version, coordinator.ErrRemoved)
 	}
 	if kind == coordinator.KindPass && !h.registered() { // this member's view of the membership may still be stale
 		return nil, fmt.Errorf("request to pass on of member %s: %w", from.Member, coordinator.ErrNoLeader)

@@ -14,25 +14,39 @@ import (
 	"chainmail/engine/store"
 	"chainmail/internal/bridge"
 	"chainmail/internal/calls"
+	"chainmail/internal/syncx"
 )
 
 // lifecycle makes this process follow its member's record in the Raft log, from its registration to
 // its end. It keeps no state of its own about that: each round derives one action from the record.
 type lifecycle struct {
 	*clusterView
-	sender  *sender
-	process membership.Process         // only run uses it after Start
-	refusal atomic.Pointer[error]      // why the registration of this start is refused, or nil
-	fetched chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
+	sender    *sender
+	process   membership.Process         // only run uses it after Start
+	nonces    atomic.Pointer[[]uint64]   // written to the store since this start, oldest first; never nil
+	nonceLock chan struct{}              // capacity 1: held while OutdateCopy writes a nonce
+	newNonce  chan struct{}              // capacity 1: wakes run
+	refusal   atomic.Pointer[error]      // why the registration of this start is refused, or nil
+	fetched   chan *membership.Placement // placements that fetchPlacement got from the leader, for the follower
+}
+
+func newLifecycle(k *clusterView, s *sender) *lifecycle {
+	l := &lifecycle{clusterView: k, sender: s, fetched: make(chan *membership.Placement),
+		nonceLock: make(chan struct{}, 1), newNonce: make(chan struct{}, 1),
+		process: membership.Process{ID: k.ID, Incarnation: k.Incarnation, Start: k.StartNumber(), Starts: k.Starts}}
+	l.nonces.Store(new([]uint64))
+	return l
 }
 
 const (
 	// requestTimeout limits one action, which is then repeated. A registration takes about ten round
 	// trips, so this allows for very slow links.
 	requestTimeout = 20 * time.Second
-	// verdictTimeout limits the question whether this process may run. It is repeated while there
-	// is no leader, so a late answer costs at most another start.
-	verdictTimeout = 2 * time.Second
+	// attemptTimeout limits a request after which the member has other things to check.
+	attemptTimeout = 4 * time.Second
+	// optionalTimeout limits the requests that delay a start or an exit, and that the member can do
+	// without. A verdict that misses the start comes later, and costs one more start.
+	optionalTimeout = 2 * time.Second
 	// The pause between two rounds begins at pollInterval after each new placement, and doubles up
 	// to maxRoundInterval.
 	pollInterval     = 20 * time.Millisecond
@@ -42,31 +56,25 @@ const (
 // AskVerdict asks the members of the saved placement, and those at the addresses in join, whether
 // this process may use its store. Call it before Start. It returns MayRun if none answers in time.
 func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved core.Saved) membership.Verdict {
-	if l.ClusterID == "" || saved.Placement == nil { // without the ID, any cluster could answer
+	if saved.Placement == nil {
 		return membership.MayRun
 	}
-	own, _ := saved.Placement.Member(l.ID)
-	if own.Incarnation == l.Incarnation || saved.HasCopies {
+	// Only a listed incarnation gets copies, but its last placement may be from after its removal.
+	if own, _ := saved.Placement.Member(l.ID); own.Incarnation == l.Incarnation || saved.HasCopies {
 		l.process.ListedAt = saved.Placement.Revision
 	}
-	x := l.process
-	x.Version = saved.Placement.Version
-	ask := func(addrs ...string) membership.Verdict {
-		ctx, done := context.WithTimeout(ctx, verdictTimeout)
-		defer done()
-		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == l.Address || addr == "" })
-		return coordinator.AskVerdict(ctx, Requests{l.Transport}, addrs, x)
-	}
-	// If this store is a copy, the original may run at the old address. Find that out before a
-	// second Raft node votes under the same ID.
-	if verdict := ask(own.Address); verdict != membership.MayRun {
-		return verdict
-	}
-	addrs := slices.Clone(join)
+	l.process.Version = saved.Placement.Version
+	members := map[string]string{}
 	for _, m := range saved.Placement.Members {
-		addrs = append(addrs, m.Address)
+		members[m.Address] = m.ID
 	}
-	return ask(addrs...)
+	for _, addr := range join {
+		members[addr] = ""
+	}
+	ctx, done := context.WithTimeout(ctx, optionalTimeout)
+	defer done()
+	q := coordinator.VerdictRequest{Process: l.process, Address: l.Address, ClusterID: l.ClusterID}
+	return coordinator.AskVerdict(ctx, Requests{l.Transport}, members, q)
 }
 
 // run takes the actions that the member's record calls for, until this process is no longer a member.
@@ -81,6 +89,7 @@ func (l *lifecycle) run() {
 		} else if verdict == membership.MayRun && time.Since(lastContact) > 2*l.DownAfter {
 			// Nobody sends the Raft log to a process that was removed or replaced, so it has to ask.
 			verdict = l.askOthers()
+			l.fetchPlacement() // another member relays this if only the link to the leader is broken
 			lastContact = time.Now()
 		}
 		if verdict != membership.MayRun {
@@ -90,8 +99,10 @@ func (l *lifecycle) run() {
 		select {
 		case <-w.C():
 			pause = pollInterval / 2
-		case <-l.Coordinator.Cloned():
-			l.outdateCopies()
+		case <-l.newNonce:
+			nonces := *l.nonces.Load()
+			l.process.Nonce = nonces[len(nonces)-1]
+			l.process.Starts = slices.Concat(l.Starts, nonces)
 		case <-time.After(pause):
 		case <-l.ctx.Done():
 			return
@@ -105,6 +116,7 @@ func (l *lifecycle) act() membership.Verdict {
 	m, _ := p.Member(l.ID)
 	if l.isSelf(m) {
 		l.process.ListedAt = max(l.process.ListedAt, p.Revision)
+		l.process.Version = 0
 	}
 	if verdict := p.Verdict(l.process); verdict != membership.MayRun {
 		return verdict
@@ -112,13 +124,15 @@ func (l *lifecycle) act() membership.Verdict {
 	ctx, done := context.WithTimeout(l.ctx, requestTimeout)
 	defer done()
 	var err error
+	isUpToDate := m.Address == l.Address && m.Nonce == l.process.Nonce && m.Durable == l.Durable && !m.StoreMissing
+	mayLeave := m.State == membership.Draining && m.Cause != membership.CauseDown && membership.MayDepart(p, l.ID)
 	switch {
-	case !l.isSelf(m) || m.Address != l.Address || m.Nonce != l.process.Nonce || m.StoreMissing:
+	case !l.isSelf(m) || !isUpToDate:
 		return l.register(ctx)
 	case m.Phase == membership.Starting && !l.Caller.Draining():
 		// It has a placement that lists it, so it can answer calls and may own its keys again.
 		err = l.Coordinator.SetPhase(ctx, l.Incarnation, l.StartNumber(), membership.Serving)
-	case m.State == membership.Draining && m.Cause != membership.CauseDown && p.MayDepart(l.ID) && l.isDrained(ctx, p):
+	case mayLeave && l.isDrained(ctx, p):
 		err = l.Coordinator.ReportDrained(ctx, l.Incarnation, p.Version)
 	default:
 		return membership.MayRun
@@ -126,20 +140,18 @@ func (l *lifecycle) act() membership.Verdict {
 	if err != nil {
 		l.Logger.Debug("the log has not taken this member's report yet", "member", l.ID, "error", err)
 	} else {
-		l.fetchPlacement(ctx)
+		l.fetchPlacement()
 	}
 	return membership.MayRun
 }
 
-// askOthers gets this process's verdict and record without the Raft log.
+// askOthers gets this process's verdict without the Raft log.
 func (l *lifecycle) askOthers() membership.Verdict {
-	ctx, done := context.WithTimeout(l.ctx, 2*verdictTimeout)
+	ctx, done := context.WithTimeout(l.ctx, attemptTimeout)
 	defer done()
 	verdict := l.Coordinator.Verdict(ctx, l.process)
-	if verdict == membership.MayRun {
-		ctx, done := context.WithTimeout(l.ctx, verdictTimeout)
-		defer done()
-		l.fetchPlacement(ctx) // another member relays this if only the link to the leader is broken
+	if verdict == membership.Duplicate && l.serves() { // from a process that this one has replaced
+		return membership.MayRun
 	}
 	return verdict
 }
@@ -149,7 +161,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	err := l.Coordinator.Register(ctx, l.process)
 	if err == nil {
 		l.refusal.Store(nil)
-		l.fetchPlacement(ctx)
+		l.fetchPlacement()
 		return membership.MayRun
 	}
 	var refused membership.Result
@@ -157,9 +169,9 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 		refused = r.Result
 	}
 	switch {
-	case refused.Code == membership.CodeBanned || errors.Is(err, coordinator.ErrRemoved):
+	case refused.Code == membership.CodeBanned:
 		return membership.Removed
-	case refused.Code == membership.CodeSuperseded || errors.Is(err, coordinator.ErrDuplicate):
+	case refused.Code == membership.CodeSuperseded:
 		l.refusal.Store(&err)
 		return membership.Superseded
 	case refused.Code == membership.CodeVersion:
@@ -173,20 +185,39 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	default:
 		l.Logger.Debug("not registered yet", "member", l.ID, "error", err)
 	}
+	// Neither error is final. The other process may be ending, and ErrRemoved may be about a relay.
+	if errors.Is(err, coordinator.ErrTaken) || errors.Is(err, coordinator.ErrRemoved) {
+		return l.askOthers()
+	}
 	return membership.MayRun
 }
 
-// outdateCopies writes a new nonce to the store, which the next round registers. Until then, a copy
-// of the store would be accepted after a crash, although it lacks the writes since it was made.
-func (l *lifecycle) outdateCopies() {
-	l.Logger.Warn("another process was started with a copy of this member's store, and was refused", "member", l.ID)
+// OutdateCopy writes a nonce to the store, unless a copy with the given start IDs lacks the last one.
+// Once run has registered the nonce, the log refuses all earlier copies. Otherwise it would accept
+// one after a crash, although it lacks the writes since it was made. It implements coordinator.Node.
+func (l *lifecycle) OutdateCopy(ctx context.Context, starts []uint64) error {
+	if !l.isOpen() {
+		return fmt.Errorf("member %s is starting", l.ID)
+	}
+	select {
+	case l.nonceLock <- struct{}{}:
+		defer func() { <-l.nonceLock }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	nonces := *l.nonces.Load()
+	if len(nonces) > 0 && !slices.Contains(starts, nonces[len(nonces)-1]) {
+		return nil
+	}
 	nonce := store.NewStart()
 	if err := l.writeStore(func() error { return l.Store.AddStart(l.ctx, nonce) }); err != nil {
-		l.Logger.Error("cannot write a nonce to the store", "member", l.ID, "error", err)
-		return
+		return err
 	}
-	l.process.Nonce = nonce
-	l.process.Starts = append(slices.Clip(l.process.Starts), nonce)
+	nonces = append(slices.Clip(nonces), nonce)
+	l.nonces.Store(&nonces)
+	syncx.Signal(l.newNonce)
+	l.Logger.Warn("another process was started with a copy of this member's store, and is refused", "member", l.ID)
+	return nil
 }
 
 // isDrained reports whether the engine knows p, has handed over all its copies, and has ended all
@@ -199,23 +230,26 @@ func (l *lifecycle) isDrained(ctx context.Context, p *membership.Placement) bool
 // finish ends this process's membership after a final verdict. It notes the verdict in the store, so
 // that the next start need not reach anybody to learn it.
 func (l *lifecycle) finish(verdict membership.Verdict) {
-	note := store.Removed
-	if verdict == membership.Superseded {
-		note = store.Superseded
-	}
-	if err := l.writeStore(func() error { return l.Store.Retire(l.ctx, note) }); err != nil {
-		l.Logger.Warn("cannot note in the store that it is retired", "member", l.ID, "error", err)
+	retire := func(reason store.Retirement) {
+		if err := l.writeStore(func() error { return l.Store.Retire(l.ctx, reason) }); err != nil {
+			l.Logger.Warn("cannot note in the store that it is retired", "member", l.ID, "error", err)
+		}
 	}
 	switch verdict {
 	case membership.HasLeft:
+		retire(store.Removed)
 		l.signOff()
 		l.end(nil)
 	case membership.Removed:
+		retire(store.Removed)
 		err := fmt.Errorf("%w: the cluster has gone on without incarnation %x of member %s; start the member again",
 			ErrRemoved, l.Incarnation, l.ID)
 		l.Logger.Error("this member was removed", "member", l.ID, "error", err)
 		l.end(err)
-	case membership.Superseded:
+	case membership.Duplicate:
+		retire(store.Duplicate)
+		fallthrough
+	case membership.Superseded: // needs no note, because the log refuses each start
 		err := fmt.Errorf("member %s: %w", l.ID, ErrSuperseded)
 		if why := l.refusal.Load(); why != nil {
 			err = fmt.Errorf("%w: %w", ErrSuperseded, *why)
@@ -231,7 +265,7 @@ func (l *lifecycle) signOff() {
 	if l.OnRemoved != nil {
 		l.OnRemoved(l.ctx)
 	}
-	ctx, done := context.WithTimeout(l.ctx, verdictTimeout)
+	ctx, done := context.WithTimeout(l.ctx, optionalTimeout)
 	defer done()
 	l.stopped(ctx)
 	// Wait until the leader has unregistered the member, so that its address is free after Leave.
@@ -269,7 +303,9 @@ func (l *lifecycle) linger() {
 // fetchPlacement fetches the newest placement from the leader. If it lists this start and can be verified,
 // fetchPlacement passes it to the follower. Raft would deliver it later: the leader retries a member that
 // was offline for long only every few seconds, and until then this member could not serve.
-func (l *lifecycle) fetchPlacement(ctx context.Context) {
+func (l *lifecycle) fetchPlacement() {
+	ctx, done := context.WithTimeout(l.ctx, attemptTimeout)
+	defer done()
 	p, err := l.Coordinator.LeaderPlacement(ctx)
 	if err != nil {
 		return

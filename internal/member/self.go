@@ -67,8 +67,7 @@ type Self struct {
 func New(c Config, tc transport.Config) (*Self, error) {
 	k := newClusterView(&env{Config: c, opened: make(chan struct{}), done: make(chan struct{})})
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
-	s.lifecycle = &lifecycle{clusterView: k, sender: s.sender, fetched: make(chan *membership.Placement),
-		process: membership.Process{ID: c.ID, Incarnation: c.Incarnation, Start: c.StartNumber(), Starts: c.Starts}}
+	s.lifecycle = newLifecycle(k, s.sender)
 	s.handler = &handler{sender: s.sender, verifier: &verifier{sender: s.sender}}
 	s.clients = &clients{clusterView: k, sender: s.sender}
 	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}

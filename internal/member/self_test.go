@@ -107,7 +107,7 @@ func TestCoordinatorCallsBeforeStart(t *testing.T) {
 	s := create(t, "m1", new(RingDigests))
 	defer s.Transport.Close()
 	values := map[reflect.Type]any{reflect.TypeFor[string](): "m2", reflect.TypeFor[context.Context](): t.Context(),
-		reflect.TypeFor[*membership.Placement](): new(membership.Placement)}
+		reflect.TypeFor[*membership.Placement](): new(membership.Placement), reflect.TypeFor[[]uint64](): []uint64{1}}
 	for _, callbacks := range []reflect.Type{reflect.TypeFor[coordinator.Peers](), reflect.TypeFor[coordinator.Node]()} {
 		for m := range callbacks.Methods() {
 			var args []reflect.Value
