@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
+	"chainmail/internal/disk"
 	"chainmail/internal/watchdog"
 )
 
@@ -22,6 +23,7 @@ import (
 type checkedStore struct {
 	*raftboltdb.BoltStore
 	watch  *watchdog.Watch // detects writes that hang
+	link   disk.Link       // detects writes to a deleted file
 	broken chan error      // receives the error of a failed write
 	halted chan struct{}   // closed when a failed write has ended Raft's main loop; see SetUint64
 }
@@ -48,7 +50,7 @@ func logSum(l *raft.Log) []byte {
 // write runs the write f and reports a failure on s.broken, which stops the member. Raft would
 // retry after some errors, but the state of the disk is unknown after a failed write.
 func (s checkedStore) write(f func() error) error {
-	err := s.watch.Write("raft", logWrite, f)
+	err := s.watch.Write("raft", logWrite, func() error { return errors.Join(f(), s.link.Check()) })
 	if err != nil {
 		select {
 		case s.broken <- err:

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/internal/disk"
 )
 
 // The same Raft log yields the same placement on every member, unless memory or a disk is corrupt
@@ -233,15 +235,30 @@ func (c *comparison) fail(err error) {
 	})
 }
 
-// stopWhenBroken stops this member if a write to the Raft log fails, or if the log contains
-// something that only a newer binary can read.
+// linkCheckInterval is how often a member checks that the file of its Raft log is still in place.
+// Writes check that too, but the log may be idle for days.
+const linkCheckInterval = 2 * time.Second
+
+// stopWhenBroken stops this member if a write to the Raft log fails, if its file is deleted, or if
+// the log contains something that only a newer binary can read.
 func (c *comparison) stopWhenBroken() {
-	select {
-	case err := <-c.stores.broken:
-		c.fail(c.unwritable(err))
-	case err := <-c.fsm.ahead:
-		c.fail(c.unsupported(err))
-	case <-c.ctx.Done():
+	tick := time.NewTicker(linkCheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			err := c.stores.link.Check()
+			if err == nil {
+				continue
+			}
+			c.fail(c.unwritable(err))
+		case err := <-c.stores.broken:
+			c.fail(c.unwritable(err))
+		case err := <-c.fsm.ahead:
+			c.fail(c.unsupported(err))
+		case <-c.ctx.Done():
+		}
+		return
 	}
 }
 
@@ -250,8 +267,12 @@ func (c *local) unsupported(err error) error {
 }
 
 func (c *local) unwritable(err error) error {
-	return fmt.Errorf("member %s cannot write its Raft log in %s: %w; "+
-		"make room on that disk, or repair it, and start the member again", c.cfg.Self.ID, c.cfg.DataDir, err)
+	remedy := "make room on that disk, or repair it"
+	if errors.Is(err, disk.ErrUnlinked) {
+		remedy = "put the directory back if it was moved or unmounted"
+	}
+	return fmt.Errorf("member %s cannot write its Raft log in %s: %w; %s, and start the member again",
+		c.cfg.Self.ID, c.cfg.DataDir, err, remedy)
 }
 
 // Failed returns a channel that is closed when this member has detected that it cannot continue.

@@ -26,6 +26,7 @@ type stores struct {
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 	close  io.Closer
+	link   disk.Link       // of the log file; zero for in-memory stores
 	broken <-chan error    // receives the error of a failed write; nil for in-memory stores
 	halted <-chan struct{} // closed when such an error has ended Raft's main loop; nil likewise
 }
@@ -48,6 +49,11 @@ func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, ski
 		return nil, explainLog(path, member, err)
 	}
 	db.watch = watch
+	db.link, err = disk.NewLink(path)
+	if err != nil {
+		db.Close()
+		return nil, explainLog(path, member, err)
+	}
 	cache, err := raft.NewLogCache(logCache, db)
 	if err != nil {
 		db.Close()
@@ -64,7 +70,7 @@ func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, ski
 		return nil, explainLog(path, member, err)
 	}
 	return &stores{log: newSanitizingStore(cache, log, skip),
-		stable: db, snaps: snaps, close: db, broken: db.broken, halted: db.halted}, nil
+		stable: db, snaps: snaps, close: db, link: db.link, broken: db.broken, halted: db.halted}, nil
 }
 
 // explainLog wraps an error from opening the Raft log, and appends the remedy if one is known.

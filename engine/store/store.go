@@ -146,6 +146,19 @@ func (s *Store) Unindexed(typ, index string) int {
 // not modify them.
 func (s *Store) Totals() *Totals { return s.totals.Load() }
 
+// Err returns the error with which the backend has failed in the background, or nil. An idle member
+// would not learn of it from a read or write.
+func (s *Store) Err() error {
+	b, ok := s.backend.(interface{ Err() error })
+	if !ok {
+		return nil
+	}
+	if err := b.Err(); !errors.Is(err, ErrClosed) {
+		return s.explain("use", err)
+	}
+	return nil
+}
+
 // Usage returns the resources that the backend uses.
 func (s *Store) Usage() Usage { return s.backend.Usage() }
 

@@ -58,6 +58,9 @@ func (g *supervisor) run() {
 			g.fail(g.Coordinator.Err()) // a wrong placement sends calls and copies to the wrong members
 			return
 		case <-tick.C:
+			if g.Durable && g.Store.Err() != nil {
+				g.Engine.Fail(g.Store.Err())
+			}
 			if err := g.checkStall(&s); err != nil {
 				g.fail(err)
 				return

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/store"
+	"chainmail/internal/disk"
 )
 
 // Config has the settings of a Backend.
@@ -45,6 +46,7 @@ type Backend struct {
 	files failStopFS
 	lock  *pebble.Lock
 	mark  *highWater
+	link  disk.Link // of the high-water file, which stands for the directory
 	db    *pebble.DB
 
 	reserve   uint64 // see store.Space.ReserveBytes
@@ -101,6 +103,11 @@ func (b *Backend) open() (err error) {
 	}
 	if err := b.mark.read(); err != nil {
 		return err
+	}
+	if b.cfg.FS == vfs.Default {
+		if b.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile)); err != nil {
+			return err
+		}
 	}
 	b.reserve = maxReserveBytes
 	if capacity := b.Space().CapacityBytes; capacity > 0 {
@@ -317,7 +324,7 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 		if err := cmp.Or(batch.SyncWait(), b.files.Err()); err != nil {
 			return err
 		}
-		return errors.Join(batch.Close(), b.mark.raise(number))
+		return errors.Join(batch.Close(), b.mark.raise(number), b.link.Check())
 	})
 	if err != nil {
 		b.fail(err) // the next write must not follow one that may be missing
@@ -327,7 +334,8 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 	return nil
 }
 
-// maintain syncs the high-water mark and frees memory and disk space, until the Backend is closed or fails.
+// maintain syncs the high-water mark, checks that the directory is in place, and frees memory and
+// disk space, until the Backend is closed or fails.
 func (b *Backend) maintain() {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -337,7 +345,7 @@ func (b *Backend) maintain() {
 		case <-b.ctx.Done():
 			return
 		}
-		if err := b.mark.sync(); err != nil {
+		if err := cmp.Or(b.mark.sync(), b.link.Check()); err != nil {
 			b.fail(err)
 		}
 		if b.isTrimDue() {
@@ -361,6 +369,9 @@ func (b *Backend) isTrimDue() bool {
 	}
 	return due
 }
+
+// Err returns why the Backend has failed or that it is closed, or nil.
+func (b *Backend) Err() error { return context.Cause(b.ctx) }
 
 // Usage returns the database's size on disk, its compaction backlog and the hits and misses of its
 // block cache.
@@ -405,6 +416,8 @@ func (b *Backend) Explain(verb string, err error) error {
 		next = "; move the directory away and start the member again: it then begins a new incarnation and fills from the " +
 			"others. Do this on one member at a time. Keep the directory until `cluster status` is healthy: it may have " +
 			"the only copy of some keys. Never restore it from a backup"
+	case errors.Is(err, disk.ErrUnlinked):
+		next = "; if the directory was moved or unmounted, put it back. Then start the member again"
 	case errors.Is(err, store.ErrForeign):
 		next = "; name another data directory, or move this one away"
 	case errors.Is(err, store.ErrIdentity):
