@@ -195,7 +195,7 @@ type MemberStatus struct {
 	Sweeping    bool          `json:"sweeping,omitempty"`     // it has not found all orphans of the current placement yet
 	Complete    bool          `json:"complete"`               // it holds all keys of its ranges
 	BrokenLinks [][2]string   `json:"broken_links,omitempty"` // pairs of members that cannot reach each other
-	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning or stopping members, whose keys others should own
+	Yielding    []string      `json:"yielding,omitempty"`     // starting, returning, stopping or slow members, whose keys others should own
 	Filling     []Filling     `json:"filling,omitempty"`      // its fetches of copies that are in progress
 	TakenKeys   uint64        `json:"taken_keys"`             // key states received from other members' copies
 	BytesIn     uint64        `json:"bulk_bytes_in"`          // bytes of bulk transfers received since it started

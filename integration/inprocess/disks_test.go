@@ -194,7 +194,7 @@ func hangs(t *testing.T, n *chainmail.Node) bool {
 	return slices.ContainsFunc(n.Admin().Ready(t.Context()), func(c admin.Check) bool { return c.Name == "disk" && !c.OK })
 }
 
-// TestSlowDisk makes every write of one member slow. The others must not take over its keys for
+// TestSlowDisk makes every write of one member slow. The others must not treat it as failed for
 // that, unless the disk becomes slow suddenly.
 func TestSlowDisk(t *testing.T) {
 	testenv.SkipIfShort(t)

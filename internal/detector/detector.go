@@ -77,6 +77,7 @@ type Detector struct {
 	yielding   bool // this member asks the others to own its keys
 	hangs      bool // this member is stalled, and asks the others to treat it as unreachable
 	full       bool // this member is low on disk space
+	slow       bool // see SetSlow
 	ran        time.Time
 	late       Worst     // recent delays of this member's own timers
 	pauseEnded time.Time // when this member's last long pause ended
@@ -145,6 +146,10 @@ func (d *Detector) SetYielding(yielding bool) { d.set(&d.yielding, yielding) }
 // SetHangs sets whether this member is stalled: it answers heartbeats, but cannot serve. The
 // others then treat it as unreachable.
 func (d *Detector) SetHangs(hangs bool) { d.set(&d.hangs, hangs) }
+
+// SetSlow sets whether this member's disk is slow. It then asks the others to own its keys, but
+// stays ready: the disks of all members may be slow.
+func (d *Detector) SetSlow(slow bool) { d.set(&d.slow, slow) }
 
 // SetFull sets whether this member is low on disk space.
 func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }

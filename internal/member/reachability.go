@@ -31,6 +31,7 @@ type reachability struct {
 	every    time.Duration
 	reported chan struct{} // capacity 1: a report has changed the detector, and run has to review it
 	diskFull atomic.Bool   // see store.Space.IsFull
+	diskSlow atomic.Bool   // see slowWriteTime
 
 	mu          sync.Mutex
 	lost        uint64 // number of times that a member was found gone
@@ -65,6 +66,7 @@ func (r *reachability) run() {
 			yielding := !r.serves()
 			r.do(func(now time.Time) {
 				r.d.SetFull(r.diskFull.Load())
+				r.d.SetSlow(r.diskSlow.Load())
 				r.d.SetYielding(yielding)
 				r.d.Tick(now)
 			})

@@ -23,6 +23,9 @@ const (
 	// slowDiskFactor extends that timeout on a disk that is often slow, to slowDiskFactor times the
 	// second-longest recent write.
 	slowDiskFactor = 3
+	// slowWriteTime is how long two recent writes must have taken for the member to yield its keys. Its
+	// engine blocks while the backlog of writes is full, and with the extended timeout that is no stall.
+	slowWriteTime = time.Second
 	// maxStallTimeout caps the extended timeout. Calls without a deadline have failed by then.
 	maxStallTimeout = 10 * time.Second
 	// fatalStallTimeout is how long an operation may hang before the member shuts down.
@@ -98,6 +101,7 @@ func (g *supervisor) checkStall(s *stalls) error {
 		s.slow.Add(time.Now(), s.took)
 	}
 	s.took, s.loop = took, loop
+	g.reportSlowDisk(s.slow.Second())
 	hangs := g.stalled.Load() != nil
 	switch {
 	case took >= fatalStallTimeout:
@@ -117,6 +121,17 @@ func (g *supervisor) checkStall(s *stalls) error {
 		g.reachability.setStalled(false)
 	}
 	return nil
+}
+
+// reportSlowDisk makes this member yield its keys while its writes take slowWriteTime or longer.
+func (g *supervisor) reportSlowDisk(writeTime time.Duration) {
+	isSlow := writeTime >= slowWriteTime
+	switch wasSlow := g.reachability.diskSlow.Swap(isSlow); {
+	case isSlow && !wasSlow:
+		g.Logger.Warn("the disk is slow, so other members own this member's keys", "member", g.ID, "elapsed", writeTime)
+	case !isSlow && wasSlow:
+		g.Logger.Info("the disk is no longer slow", "member", g.ID)
+	}
 }
 
 // Hangs describes the stalled operation that keeps this member from serving. It returns "" if
