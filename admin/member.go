@@ -218,7 +218,7 @@ type StoreStatus struct {
 	FreeBytes           int64 `json:"free_bytes"`              // free space of their file system
 	CompactionDebtBytes int64 `json:"compaction_debt_bytes"`   // estimate of what compactions have to rewrite
 	ReserveBytes        int64 `json:"reserve_bytes,omitempty"` // the part of FreeBytes that keys cannot use
-	Full                bool  `json:"full,omitempty"`          // only the reserve is free, so keys cannot grow
+	Full                bool  `json:"full,omitempty"`          // only the reserve is free, so it stores no new data
 	// CacheHitRate is the fraction of lookups since the start that found their key in memory.
 	CacheHitRate float64 `json:"cache_hit_rate"`
 }

@@ -93,7 +93,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The keys of {{ $labels.instance }} cannot grow, because its disk is full"
+          summary: "{{ $labels.instance }} stores no new data, because its disk is full"
           runbook: docs/alerts.md#chainmaildiskfull
       - alert: ChainmailStoreSlow
         expr: rate(chainmail_store_write_seconds_total[5m]) / rate(chainmail_store_writes_total[5m]) > 0.1

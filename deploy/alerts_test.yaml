@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: chainmail, instance: m1}
             exp_annotations:
-              summary: "The keys of m1 cannot grow, because its disk is full"
+              summary: "m1 stores no new data, because its disk is full"
               runbook: docs/alerts.md#chainmaildiskfull
   - interval: 1m
     input_series:

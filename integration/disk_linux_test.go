@@ -21,8 +21,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// The disk of one member fills up. Writes are refused and reads continue. A new member frees space, and
-// so do deletes. When even the reserve is gone, the member stops and the others go on. No acknowledged
+// The disk of one member fills up. The others take the writes, and it survives. A member can be added,
+// and deletes free space. When even the reserve is gone, the member stops and the others go on. No acknowledged
 // write is lost.
 func TestDiskIsFull(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
@@ -53,14 +53,10 @@ func TestDiskIsFull(t *testing.T) {
 		}
 	}
 	fill := func() {
-		var err error
-		for ; keys < 5000; keys++ {
-			if err = put(keys); err != nil {
-				break
+		for end := keys + 1500; keys < end; keys++ { // more than the whole disk
+			if err := put(keys); err != nil || !m.Running() {
+				t.Fatalf("after %d values of 64 KiB on a disk of 64 MiB: %v\n%s", keys, err, m.Tail(5))
 			}
-		}
-		if err == nil || !strings.Contains(err.Error(), "disk of its replica "+m.ID) || !m.Running() {
-			t.Fatalf("after %d values of 64 KiB on a disk of 64 MiB: %v\n%s", keys, err, m.Tail(5))
 		}
 		checkValues()
 	}
@@ -72,9 +68,7 @@ func TestDiskIsFull(t *testing.T) {
 	}
 	fill()
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(1))}))
-	awaitSpace("moved keys")
-	fill()
-	for ; first < keys/2; first++ {
+	for ; first < keys*2/3; first++ {
 		_, err := c.client.Delete(waitContext(t), fmt.Sprint("big-", first))
 		c.must(err)
 	}
@@ -107,7 +101,6 @@ func TestDiskIsFull(t *testing.T) {
 	if len(l.failed()) > 0 {
 		t.Logf("asks failed: %v", l.failed()[0])
 	}
-	t.Logf("the disk was full after %d values of 64 KiB", keys)
 }
 
 // moveToTmpfs restarts a member with its data on a file system of the given size.

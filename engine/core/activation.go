@@ -160,7 +160,9 @@ func (a *activation) why(view *cluster) string {
 	p := view.place(a.slot)
 	var miss []string
 	for _, id := range union(p.s, p.sn) {
-		if x := a.answer(id); x == nil {
+		if x := a.answer(id); x == nil && view.isFull(id) {
+			miss = append(miss, id+" (its disk is almost full)")
+		} else if x == nil {
 			miss = append(miss, id+" (no answer)")
 		} else if x.code != CodeOK {
 			miss = append(miss, id+" ("+x.code.String()+")")

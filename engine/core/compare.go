@@ -53,8 +53,8 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 }
 
 // begin starts to compare the next copies, from the given token on, with the other replicas. It
-// divides them into ranges, and sends each live member the digests of the copies that both should
-// hold.
+// divides them into ranges, and sends each live member with disk space the digests of the copies
+// that both should hold.
 func (c *comparison) begin(from ring.Token) {
 	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
 	c.ranges = []comparedRange{{to: from}}
@@ -65,7 +65,7 @@ func (c *comparison) begin(from ring.Token) {
 		i := len(c.ranges) - 1
 		c.ranges[i].to = t
 		for _, id := range union(p.s, p.sn) {
-			if id != c.env.cfg.Self && !c.cluster.isDown(id) {
+			if id != c.env.cfg.Self && !c.cluster.isDown(id) && !c.cluster.isFull(id) {
 				sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
 				sums[id][i] += hash
 			}

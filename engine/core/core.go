@@ -227,6 +227,7 @@ func urgent(old, p *Placement) bool {
 // learnReach applies new information about which members can reach each other. Keys may get other
 // owners as a result.
 func (c *Core) learnReach(r Reach) {
+	c.handover.noteFreedDisks(r.Full)
 	if !c.cluster.connect(r) || c.cluster.placement == nil {
 		return
 	}

@@ -135,7 +135,7 @@ func (o *owner) execute(a *activation, h *held) {
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
 		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
 		size: a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
-		fullReplica: o.cluster.fullReplica(a.slot),
+		fullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
 	}
 	if o.env.configOf(a.slot.id.Type).Large {
 		e.maxStateBytes = MaxStateBytes

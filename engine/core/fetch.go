@@ -151,7 +151,7 @@ func (r *receiver) fetchPending(f *session) {
 		if losses {
 			r.addLost(lost, s)
 		}
-		if r.fetching(f, s) {
+		if r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) {
 			continue
 		}
 		from := first(s.want.newest())

@@ -212,7 +212,9 @@ func (h *handover) drop(s *slot) {
 func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
 	for id := range h.recipients(s.offer) {
-		if h.awaits(s.offer, id) {
+		// A copy is dropped only after some acknowledgement. A full member can give one if it has the copy.
+		needsAnyAck := !s.offer.repair && len(s.offer.acked) == 0
+		if h.awaits(s.offer, id) || needsAnyAck && !h.cluster.isDown(id) {
 			h.queueOffer(id, s.offer, false)
 		}
 	}
@@ -235,9 +237,9 @@ func (h *handover) recipients(o *offer) iter.Seq[string] {
 }
 
 // awaits reports whether an offered copy still needs the acknowledgement of the given recipient:
-// that member is up, and has not acknowledged it.
+// that member is up, has space for the copy, and has not acknowledged it.
 func (h *handover) awaits(o *offer, id string) bool {
-	return !h.cluster.isDown(id) && !slices.Contains(o.acked, id)
+	return !h.cluster.isDown(id) && h.cluster.hasSpaceFor(id, o.slot.summary.HasState) && !slices.Contains(o.acked, id)
 }
 
 // queueOffer queues a copy to be offered to a member, unless it is queued already. If pages is
@@ -344,6 +346,9 @@ func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil || s.stamp != a.Offer || s.offer.stamp != a.Offer {
+			continue
+		}
+		if a.Code != CodeOK && !h.cluster.hasSpaceFor(m.From, s.summary.HasState) {
 			continue
 		}
 		switch a.Code {

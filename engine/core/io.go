@@ -220,7 +220,7 @@ type Execute struct {
 
 	size                        copySize // of State
 	maxStateBytes, maxNameBytes int      // the limits when the Execute was emitted
-	fullReplica                 string   // a replica that is low on disk space, so that the state must not grow
+	fullReplica                 string   // a needed replica that is low on disk space, so that the state must not grow
 	outcome                     Executed
 }
 

@@ -154,6 +154,9 @@ func (pr *proposer) sendWhole(to string, k Key, op uint64) {
 		return
 	}
 	a := s.act
+	if isWaiting := a.round != nil && a.round.slow; !isWaiting && !pr.cluster.hasSpaceFor(to, s.summary.HasState) {
+		return // it would probably ignore the state, after each write again
+	}
 	a.begin(pr.env)
 	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
 		pr.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})

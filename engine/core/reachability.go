@@ -14,7 +14,7 @@ type Reach struct {
 	// Yielding lists members that should own keys only if no other member can, because they are
 	// starting, have just come back, or are about to stop.
 	Yielding []string
-	Full     []string // members that are low on disk space; the keys that they hold must not grow
+	Full     []string // members that are low on disk space; they yield too, see space.go
 }
 
 // links records which members cannot reach each other, and which prefer not to own keys. It is a
@@ -30,7 +30,7 @@ func newLinks(r Reach) links {
 	for _, p := range r.Apart {
 		l.apart[pair(p[0], p[1])] = true
 	}
-	for _, id := range r.Yielding {
+	for _, id := range slices.Concat(r.Yielding, r.Full) {
 		l.yielding[id] = true
 	}
 	return l
@@ -85,17 +85,6 @@ const (
 	// maxPastChanges is the maximum number of entries in cluster.past.
 	maxPastChanges = 8
 )
-
-// fullReplica returns a live member that is low on disk space and will keep the slot's key after the
-// active step, or "" if there is none.
-func (c *cluster) fullReplica(s *slot) string {
-	for _, id := range c.full {
-		if slices.Contains(c.place(s).coming, id) && !c.isDown(id) {
-			return id
-		}
-	}
-	return ""
-}
 
 // connect makes r the current reachability view. It reports whether keys may have other owners now.
 func (c *cluster) connect(r Reach) bool {

@@ -37,19 +37,19 @@ func (c *Core) receive(m *Message) {
 	}
 	switch b := m.Body.(type) {
 	case *Prepare:
-		if s := c.copies.await(m, b.Key); s != nil {
+		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.prepare(m, s, b)
 		}
 	case *Promise:
 		c.owner.promised(m, b)
 	case *Accept:
-		if s := c.copies.await(m, b.Key); s != nil {
+		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToAccept(s, m.From, b) {
 			c.replica.accept(m, s, b)
 		}
 	case *Accepted:
 		c.owner.roundAnswer(m.From, b)
 	case *Confirm:
-		if s := c.copies.await(m, b.Key); s != nil {
+		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.confirm(m, s, b)
 		}
 	case *Confirmed:

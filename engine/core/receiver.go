@@ -155,7 +155,7 @@ func (r *receiver) advance(f *session) {
 }
 
 // isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
-func (r *receiver) isShort() bool { return r.saving || slices.Contains(r.cluster.full, r.env.cfg.Self) }
+func (r *receiver) isShort() bool { return r.saving || r.cluster.isFull(r.env.cfg.Self) }
 
 // phase is how far a fill has progressed, which determines what it asks its sources for. Earlier
 // phases are served first.
@@ -181,8 +181,12 @@ func (r *receiver) phaseOf(f *session) phase {
 }
 
 // waits reports whether a fill is paused because this member is low on memory or disk space. What
-// a refill or the switch stage needs does not pause, because requests may be waiting for it.
+// a refill or the switch stage needs does not pause for memory, because requests may be waiting for
+// it. On a full disk, only a comparison goes on, until it finds states to fetch.
 func (r *receiver) waits(f *session, p phase) bool {
+	if r.cluster.isFull(r.env.cfg.Self) && (p == copying || f.pendingFetches.len() > 0) {
+		return true
+	}
 	return r.isShort() && (f.mode == PullCopy || p == copyingEarly)
 }
 
@@ -323,6 +327,10 @@ func (r *receiver) fillOne(s *slot) {
 		f = &r.step
 	}
 	if !f.on || f.mode == PullCopy || len(f.bulk.leftovers) > 0 {
+		return
+	}
+	// A full member that gains the key pulls it only if the step would otherwise cost the key its quorum.
+	if r.cluster.isFull(r.env.cfg.Self) && (p.inBase || r.cluster.neededFullReplica(s, p.owner) == "") {
 		return
 	}
 	for _, id := range p.s {

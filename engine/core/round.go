@@ -213,7 +213,15 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 // for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
 // majority.
 func (a *activation) quorumOf(e *env) func(n int) int {
-	if a.round != nil && a.round.commit && e.configOf(a.slot.id.Type).All {
+	if a.round != nil && a.round.commit {
+		return e.commitQuorum(a.slot.id.Type)
+	}
+	return W
+}
+
+// commitQuorum returns the function that gives the quorum size for the commits of a type.
+func (e *env) commitQuorum(typ string) func(n int) int {
+	if e.configOf(typ).All {
 		return func(n int) int { return n }
 	}
 	return W

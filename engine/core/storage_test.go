@@ -342,14 +342,14 @@ func TestFailedReadStopsTheCore(t *testing.T) {
 	}
 }
 
-// TestFullDiskRefusesGrowth checks that a key with a replica on a full disk can be read, overwritten and
+// TestFullDiskRefusesGrowth checks that a key with its replicas on full disks can be read, overwritten and
 // deleted, but cannot grow.
 func TestFullDiskRefusesGrowth(t *testing.T) {
 	s, call := forgetScene()
 	old, fresh := Key{"t", "old"}, Key{"t", "fresh"}
 	call(old, "set")
 	for _, id := range s.ids {
-		s.step(id, s.now, &ReachChanged{Reach{Full: []string{"c"}}})
+		s.step(id, s.now, &ReachChanged{Reach{Full: s.ids}})
 	}
 	for _, x := range []struct {
 		key    Key

@@ -198,6 +198,8 @@ func (w *sweep) offered(m *Message, b *Offer) {
 		a := OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
 		if a.Code == CodeOK && s.stamp.Less(e.Meta.Stamp) {
 			switch {
+			case e.Has && !w.cluster.hasSpaceFor(w.env.cfg.Self, containsState(e.Pages)):
+				a.Code = CodeReceiving
 			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
 				a.Code = CodeRefused
 			case !e.Has || !SoundPages(e.Pages):

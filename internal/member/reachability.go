@@ -95,7 +95,7 @@ func (r *reachability) watchStore() {
 		space := r.Store.Space()
 		switch was := r.diskFull.Swap(space.IsFull()); {
 		case space.IsFull() && !was:
-			r.Logger.Error("the disk is almost full, so the keys of this member cannot grow: delete keys, add a member or enlarge the disk",
+			r.Logger.Error("the disk is almost full, so this member stores no new data: delete keys, add a member or enlarge the disk",
 				"member", r.ID, "free", space.FreeBytes, "reserve", space.ReserveBytes)
 		case !space.IsFull() && was:
 			r.Logger.Info("there is enough disk space again", "member", r.ID, "free", space.FreeBytes)

@@ -53,7 +53,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	unconfirmed := c.reachability.UnconfirmedBy()
 	disk := check("disk", stalled == "", stalled+" hangs: look at the disk")
 	if full := c.reachability.FullDisks(); disk.OK && len(full) > 0 { // only a warning: reads and deletes continue
-		disk.Why = "the disk is full on " + strings.Join(full, ", ") + ", so writes that make keys larger are refused"
+		disk.Why = "the disk is full on " + strings.Join(full, ", ") + ", so new data has fewer copies, or is refused without a majority"
 	}
 	return []admin.Check{
 		disk,

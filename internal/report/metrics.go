@@ -81,7 +81,7 @@ var (
 	metricCompactionDebt = gauge("store_compaction_debt_bytes", "Estimate of what compactions have to rewrite to catch up.")
 	metricDiskFree       = gauge("disk_free_bytes", "Free space of the store's file system; 0 if it has none.")
 	metricDiskCapacity   = gauge("disk_capacity_bytes", "Size of the store's file system; 0 if it has none.")
-	metricDiskReserve    = gauge("disk_reserve_bytes", "With less free space than this, the keys of this member cannot grow.")
+	metricDiskReserve    = gauge("disk_reserve_bytes", "With less free space than this, this member stores no new data.")
 	metricCacheBytes     = gauge("cache_bytes", "Estimated memory of the keys in the cache, with their activations.")
 	metricCacheLookups   = counter("cache_lookups_total", "Lookups in the caches of keys and of the store's blocks.", "cache", "result")
 	metricFrames         = counter("transport_frames_total", "Frames of the transport.", "lane", "direction")

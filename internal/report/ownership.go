@@ -40,7 +40,7 @@ func CheckOwnership(members []admin.MemberStatus) error {
 		case m.Phase != membership.Serving:
 			return fmt.Errorf("member %s is %s", m.ID, m.Phase)
 		case slices.Contains(yielding, m.ID):
-			return fmt.Errorf("member %s has just returned, and other replicas still own its keys", m.ID)
+			return fmt.Errorf("member %s has just returned or has a slow disk, and other replicas still own its keys", m.ID)
 		case len(m.UnconfirmedBy) > 0:
 			return fmt.Errorf("%s may still send the keys of member %s to other replicas", strings.Join(m.UnconfirmedBy, ", "), m.ID)
 		}
