@@ -269,6 +269,7 @@ func (c *caller) checkLimits(what string, m *member, typ, key string, want expec
 		c.w.found.add("limit", "%s %s/%s from %s is too big, and was run: it should be refused as %q", what, typ, key, m.id, want.sizeError)
 	case rejected && want.sizeError != rpc.ErrRejected && !want.mayBeFull:
 		c.w.found.add("rejected", "%s %s/%s from %s is a right call, fits all limits and was rejected: %v", what, typ, key, m.id, err)
+	case isDiskFull(err): // see checkProgress
 	case overloaded && want.sizeError != rpc.ErrOverloaded && !c.w.limitModel.full(typ, want.sent):
 		c.w.found.add("overloaded", "%s %s/%s from %s fits all limits and was refused, "+
 			"although at most %d other messages waited with %d bytes: %v",

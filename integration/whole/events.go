@@ -67,6 +67,8 @@ func (w *world) runEvent(e Event) {
 		w.runStray(e)
 	case Hang, Break:
 		w.injectDiskFault(e)
+	case Fill:
+		w.fillDisk(e)
 	case SetReplicas:
 		w.setReplicas(e.Who)
 	}
@@ -161,7 +163,7 @@ func (w *world) checkStable() error {
 			}
 			continue
 		}
-		if !m.up || m.diskFaulty {
+		if !m.up || m.diskFaulty || m.diskFull {
 			return fmt.Errorf("%s does not run", m.id)
 		}
 		if !membership.In(p.Base, m.id) {
@@ -314,6 +316,29 @@ func (w *world) runStray(e Event) {
 	}
 	s.host.Kill()
 	node.Admin().Crash()
+}
+
+// fillDisk makes a disk full. Calls must fare no worse than if its member had crashed.
+func (w *world) fillDisk(e Event) {
+	w.mu.Lock()
+	m := w.members[e.Who]
+	d := m.disk
+	if !m.up || d == nil {
+		w.mu.Unlock()
+		return
+	}
+	m.diskFull = true
+	w.allowDelay(crashDelay)
+	w.mu.Unlock()
+	w.noteLostMajorities()
+	d.isFull.Store(true)
+	w.wg.Go(w.probe)
+	time.Sleep(e.Lasts)
+	d.isFull.Store(false)
+	time.Sleep(reconnectDelay) // the others learn of it, and send again what it has ignored
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	m.diskFull = false
 }
 
 var errDisk = errors.New("input/output error")

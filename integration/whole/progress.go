@@ -150,7 +150,16 @@ func answered(err error) bool {
 // refused reports whether an error comes from a limit or from an invalid call. checkLimits covers
 // such errors.
 func refused(err error) bool {
-	return errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrOverloaded)
+	return errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrOverloaded) && !isDiskFull(err)
+}
+
+// diskFullText tells a full disk from the other reasons for rpc.ErrOverloaded.
+const diskFullText = "is almost full"
+
+// isDiskFull reports whether a call was refused because of a full disk. That is allowed only where
+// the call might fail if that member were dead.
+func isDiskFull(err error) bool {
+	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), diskFullText)
 }
 
 // limitRefusedRetry reports whether a limit has rightly refused the automatic retry of a call. The
@@ -196,7 +205,7 @@ func (w *world) needsSlowLink(from, owner string, replicas []string) bool {
 
 // serves reports whether a member has been ready since it was started, is not about to stop, and
 // has a disk that works.
-func (m *member) serves() bool { return m.up && m.ready && !m.stopping && !m.diskFaulty }
+func (m *member) serves() bool { return m.up && m.ready && !m.stopping && !m.diskFaulty && !m.diskFull }
 
 // latencyBound returns how long a call may take once the faults so far may no longer delay it.
 // newPlacement means that some members had to learn a placement during the call. The caller holds

@@ -73,6 +73,7 @@ const (
 	Stray       What = "stray"        // a second process with the id of Who and an empty directory runs for Lasts
 	Hang        What = "hang"         // the disk of Who hangs for Lasts
 	Break       What = "break"        // the disk of Who fails
+	Fill        What = "fill"         // the disk of Who has only its reserve left for Lasts
 	SetReplicas What = "set replicas" // the actor type gets Who replicas
 )
 
@@ -171,6 +172,10 @@ func NewScript(seed uint64) *Script {
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
+	}
+	if r := rand.New(rand.NewPCG(seed, 7)); s.Durable && r.IntN(2) == 0 {
+		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(50)) * time.Second, What: Fill,
+			Who: r.IntN(s.Founders), Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package whole
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,6 +25,7 @@ var escapedKeys = []string{"/", "a/b", "a b", "%2F", "a?b#c", "ä", "a//b"}
 func (c *caller) putOverHTTP(m *member) {
 	name := pick(c.rnd, escapedKeys...)
 	sent := c.w.limitModel.begin(m.node, valueOverhead, kinds.KV+"/"+name)
+	mayFail := c.w.reasonToFail(m, kinds.KV, name)
 	a := serveHTTP(context.Background(), m.node, kinds.KV, name, "put", map[string]string{"value": fmt.Sprint(c.n)})
 	deadline := time.Now().Add(defaultTimeout)
 	if a.Code < 200 || a.Code >= 500 { // faults may cause this, and the message may still be queued
@@ -32,6 +34,9 @@ func (c *caller) putOverHTTP(m *member) {
 	}
 	c.w.limitModel.end(sent, deadline, nil)
 	if a.Code == http.StatusTooManyRequests && c.w.limitModel.full(kinds.KV, sent) {
+		return
+	}
+	if strings.Contains(a.Body.String(), diskFullText) && cmp.Or(mayFail, c.w.reasonToFail(m, kinds.KV, name)) != "" {
 		return
 	}
 	if a.Code >= 300 {

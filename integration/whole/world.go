@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,6 +63,7 @@ type member struct {
 	stopping    bool // it was told to stop
 	missingType bool // it does not have the actor type
 	diskFaulty  bool // its disk hangs or fails
+	diskFull    bool
 	failedOver  bool // its keys have failed over, and it does not have them back yet
 	replaced    bool // a stray process may have taken its place, so that its copies are lost
 }
@@ -303,8 +305,10 @@ func (w *world) close() {
 	w.watches.Wait()
 }
 
-// disk is a chainmail.Disk on which the writes of copies can hang or fail.
+// disk is a chainmail.Disk on which the writes of copies can hang or fail. It can also be full.
 type disk struct {
+	isFull atomic.Bool
+
 	mu     sync.Mutex
 	free   chan struct{} // closed while it does not hang
 	broken error
@@ -344,6 +348,15 @@ func (d *disk) Write(file string, write func() error) error {
 		return broken
 	}
 	return write()
+}
+
+// Space reports less than the store's reserve while the disk is full.
+func (d *disk) Space() (free, capacity uint64) {
+	const diskBytes = 64 << 30
+	if d.isFull.Load() {
+		return 1 << 20, diskBytes
+	}
+	return diskBytes, diskBytes
 }
 
 func (d *disk) fail(err error) { d.mu.Lock(); defer d.mu.Unlock(); d.broken = err }
