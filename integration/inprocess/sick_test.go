@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"chainmail"
+	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
@@ -323,4 +325,30 @@ func TestSlowDiskUnderLoad(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRefusedHandlerRunsOnce lets a full disk refuse the changes of a handler that has called another
+// key. The outcome is unknown then, but a retry would only repeat that call.
+func TestRefusedHandlerRunsOnce(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		type state struct{ Text string }
+		var runs atomic.Int32
+		var c *chainmailtest.Cluster
+		typ := actor.NewType("note", actor.Options[state]{})
+		set := actor.Handle(typ, "set", func(ctx context.Context, s *state, text string) (actor.None, error) {
+			runs.Add(1)
+			time.Sleep(100 * time.Millisecond)
+			s.Text = text
+			_, err := c.Node(0).KV().Delete(ctx, "other")
+			return actor.None{}, err
+		})
+		var d disks
+		c = chainmailtest.New(t, chainmailtest.Options{
+			Members: 1, Durable: true, Config: d.use, Types: []actor.Registered{typ}})
+		d.setFree(c.Node(0).ID(), 1)
+		time.Sleep(time.Second)
+		if _, err := set.Ask(t.Context(), c.Node(0), "k", "x"); !errors.Is(err, rpc.ErrUnknownOutcome) || runs.Load() != 1 {
+			t.Errorf("got %v after %d runs, want an unknown outcome after one", err, runs.Load())
+		}
+	})
 }

@@ -163,7 +163,10 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		}
 		call, _ := errors.AsType[*rpc.Error](err)
 		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
-		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0
+		// Nor can it if a limit or a full disk has refused the changes of a handler with side effects.
+		// Each retry would repeat those, without a pause.
+		isRefused := e.result.Code == core.CodeOverloaded
+		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0 && !isRefused
 		if !unknown && !AsksForRetry(&e.result) {
 			return e.final(err, ranBefore)
 		}
