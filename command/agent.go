@@ -48,10 +48,11 @@ type agent struct {
 	tokens   tokenFile                  // used only by run, once the agent has started
 	grants   atomic.Pointer[api.Grants] // from the last valid token file
 	stopOnce sync.Once
-	leave    chan bool            // a leave request from the API (capacity 1); true: drop pinned keys
 	sighup   chan os.Signal       // SIGHUP. Capacity 1: several signals coalesce into one reload
 	lifeline io.Reader            // if not nil, the agent stops when this reader reaches EOF
 	raftSink *prometheus.Registry // the metrics of hashicorp/raft
+
+	isLeaving atomic.Bool // set while the goroutine of requestLeave runs
 
 	program Program
 	rename  api.Renamer
@@ -69,7 +70,7 @@ func agentCmd(c *cli) *cobra.Command {
 		if err := flags.validate(cmd.Flags()); err != nil {
 			return err
 		}
-		a := &agent{flags: flags, rename: c.rename, leave: make(chan bool, 1)}
+		a := &agent{flags: flags, rename: c.rename}
 		if *lifeline {
 			a.lifeline = c.stdin.Reader
 		}
@@ -87,8 +88,12 @@ func agentCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// restartHint is the "Next:" hint for errors that already name their remedy.
-const restartHint = "do what the error says, then start the member again"
+// The "Next:" hints for a member that has ended, or could not start.
+const (
+	restartHint    = "do what the error says, then start the member again" // for errors that name their remedy
+	removedHint    = "start it again: it returns to the ring by itself, unless an operator has removed it"
+	supersededHint = "a restart with this store does not help; see where the member runs: cluster members, on another member"
+)
 
 // run runs the member until it is told to stop, leaves, is removed, or fails.
 func (a *agent) run(ctx context.Context) error {
@@ -132,11 +137,9 @@ func (a *agent) run(ctx context.Context) error {
 				signal.Reset(os.Interrupt, syscall.SIGTERM) // a second signal ends the process immediately
 				return nil
 			}
-			return a.leaveCluster(ctx, signals, false)
+			return a.leaveUntilRestart(ctx, signals)
 		case <-ticker.C:
 			a.readTokens(false)
-		case dropPinned := <-a.leave:
-			return a.leaveCluster(ctx, signals, dropPinned)
 		case <-a.node.Done():
 			return a.exitResult()
 		case <-ended:
@@ -169,68 +172,18 @@ func (a *agent) callOnReady(ctx context.Context) {
 }
 
 // exitResult returns the error with which the agent exits after its member has stopped by itself.
-// It is nil if the member was removed in an orderly way.
+// It is nil if the member has left on request, so that a service manager does not restart it.
 func (a *agent) exitResult() error {
 	switch err := a.node.Err(); {
 	case errors.Is(err, chainmail.ErrRemoved):
-		return fail(exitFailed, "start it again: it joins as a new incarnation", "member %s: %w", a.node.ID(), err)
+		return fail(exitFailed, removedHint, "member %s: %w", a.node.ID(), err)
+	case errors.Is(err, chainmail.ErrSuperseded):
+		return fail(exitFailed, supersededHint, "member %s has failed: %w", a.node.ID(), err)
 	case err != nil:
 		return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), err)
 	}
-	a.log.Info("removed from the cluster", "member", a.node.ID())
-	return nil
-}
-
-// leaveCluster leaves the cluster within leave_timeout. A second signal stops the member
-// immediately. It returns an error if the member could not finish leaving, unless there was no
-// other member to hand over to.
-func (a *agent) leaveCluster(ctx context.Context, signals <-chan os.Signal, dropPinned bool) error {
-	a.log.Info("leaving the cluster", "member", a.node.ID(), "timeout", a.cfg.LeaveTimeout.String())
-	a.api.Leaving()
-	var opts []chainmail.ChangeOption
-	if dropPinned {
-		opts = append(opts, chainmail.DropPinned())
-	}
-	err := a.handOver(ctx, signals, opts)
-	if errors.Is(err, chainmail.ErrPinned) {
-		return fail(exitFailed, "start it again, or: cluster leave --drop-pinned", "stopped without leaving: %w", err)
-	}
-	if errors.Is(err, chainmail.ErrLastMember) || errors.Is(err, chainmail.ErrNoCluster) {
-		a.log.Info("no other member to hand over to: stopping without leaving", "member", a.node.ID(), "error", err)
-		return nil
-	}
-	if err != nil {
-		return fail(exitFailed, "cluster members, on another member", "%w", err)
-	}
 	a.log.Info("left the cluster", "member", a.node.ID())
 	return nil
-}
-
-// handOver makes the member hand over its keys and leave the cluster, and waits until that is
-// done, times out, or is interrupted by a signal. The member keeps serving meanwhile, so handOver
-// still reloads the configuration and the token file.
-func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal, opts []chainmail.ChangeOption) error {
-	ctx, done := context.WithTimeout(ctx, a.cfg.LeaveTimeout)
-	defer done()
-	left := make(chan error, 1)
-	go func() { left <- a.node.Leave(ctx, opts...) }()
-	ticker := time.NewTicker(tokenPollInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case err := <-left:
-			return err
-		case <-signals:
-			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
-			done()
-			return <-left
-		case <-a.sighup:
-			a.reload(ctx)
-			a.readTokens(true)
-		case <-ticker.C:
-			a.readTokens(false)
-		}
-	}
 }
 
 // start starts the member and its HTTP API.
@@ -309,13 +262,6 @@ func (a *agent) start(ctx context.Context) (err error) {
 	a.log.Info("member is running", "member", a.node.ID(), "http", a.cfg.Node.HTTPAddr, "cluster", a.node.Addr(),
 		"store", a.cfg.Node.Store, "program", chosen.Version)
 	return nil
-}
-
-func (a *agent) requestLeave(dropPinned bool) {
-	select {
-	case a.leave <- dropPinned:
-	default:
-	}
 }
 
 func (a *agent) stop() {

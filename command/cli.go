@@ -227,6 +227,15 @@ func (c *cli) askUntilSignal(ctx context.Context, f func(ctx context.Context, cl
 	return f(ctx, cl)
 }
 
+// withExplicitTimeout returns a context for waiting until the cluster has finished some work. It
+// expires only if the user has set --timeout, because no default suits every amount of data.
+func (c *cli) withExplicitTimeout(cmd *cobra.Command) (context.Context, context.CancelFunc) {
+	if cmd.Flags().Changed("timeout") {
+		return context.WithTimeout(cmd.Context(), c.timeout)
+	}
+	return context.WithCancel(cmd.Context())
+}
+
 // interruptible returns a context that is canceled by SIGINT or SIGTERM.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)

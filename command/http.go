@@ -66,7 +66,6 @@ func withRoutes(running context.Context, api http.Handler, routes *http.ServeMux
 // its way. Then the server stops accepting requests and waits up to httpDrain for running ones.
 func (a *agent) stopHTTP() {
 	a.stopOnce.Do(func() {
-		a.api.Leaving()
 		a.api.Close()
 		for end := time.Now().Add(idleGrace); a.callers.open() > 0 && time.Now().Before(end); {
 			time.Sleep(idleGrace / 50)

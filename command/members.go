@@ -232,69 +232,6 @@ func firstFailed(checks []admin.Check) string {
 	return ""
 }
 
-func leaveCmd(c *cli) *cobra.Command {
-	cmd := newCommand("leave", cobra.NoArgs, "Let the agent at --http-addr hand over its keys, leave the cluster and stop")
-	dropPinned := cmd.Flags().Bool("drop-pinned", false, "give up the member's pinned keys")
-	wait := cmd.Flags().Bool("wait", true, "wait until the member has left")
-	c.addYesFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c.defaultTimeout(cmd, 30*time.Minute)
-		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
-			s, err := cl.Status(ctx)
-			if err != nil {
-				return err
-			}
-			if err := c.confirm("Member "+s.Member+" will leave its cluster", s.Member); err != nil {
-				return err
-			}
-			ctx, done := c.afterConfirm(ctx)
-			defer done()
-			p, err := cl.Placement(ctx)
-			if err != nil {
-				return err
-			}
-			if err := cl.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/leave?drop_pinned=%t", *dropPinned), nil, nil, false); err != nil {
-				return err
-			}
-			if !*wait {
-				c.say("member %s is leaving; to follow it, run: cluster change watch", s.Member)
-				return nil
-			}
-			return c.waitGone(ctx, cl, s.Member, p)
-		})
-	}
-	return cmd
-}
-
-// waitGone waits until a leaving member is gone, by polling the other members until the placement
-// no longer lists it. If none of them has an HTTP API, it returns without waiting.
-func (c *cli) waitGone(ctx context.Context, cl *api.Client, id string, p membership.Placement) error {
-	var others []string
-	for _, m := range p.Members {
-		if m.ID != id && m.HTTP != "" {
-			others = append(others, cl.Scheme()+m.HTTP)
-		}
-	}
-	if len(others) == 0 {
-		c.say("member %s is leaving; no other member has an HTTP API that could tell when it has left", id)
-		return nil
-	}
-	cl.SetEndpoints(others)
-	err := poll(ctx, func() (bool, error) {
-		p, err := cl.Placement(ctx)
-		_, listed := p.Member(id)
-		return err == nil && !listed, err
-	})
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return fail(exitGaveUp, "cluster change watch", "member %s has not left after %s; the change continues", id, c.timeout)
-	case errors.Is(err, api.ErrNoEndpoint):
-		return fail(exitGaveUp, "cluster members, at another member",
-			"member %s is leaving, but no other member says whether it has left: %w", id, err)
-	}
-	return err
-}
-
 func membersCmd(c *cli) *cobra.Command {
 	cmd := newCommand("members", cobra.NoArgs, "List the members")
 	detailed := cmd.Flags().Bool("detailed", false, "also show what each member holds and waits for")

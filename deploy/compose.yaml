@@ -15,7 +15,7 @@ x-member: &member
     - source: member
       target: /etc/cluster/member.hcl
   restart: on-failure
-  stop_grace_period: 90s # longer than membership.leave_timeout
+  stop_grace_period: 90s # with leave_on_terminate, allow enough time to move all copies
 
 services:
   m1:

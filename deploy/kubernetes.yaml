@@ -64,7 +64,7 @@ spec:
         app: chainmail
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 90 # longer than membership.leave_timeout
+      terminationGracePeriodSeconds: 90 # with leave_on_terminate, allow enough time to move all copies
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -214,7 +214,6 @@ func (d *demo) start(ctx context.Context, n int) error {
 func (d *demo) startMember(ctx context.Context, join []string) (*process.Member, error) {
 	id := fmt.Sprintf("m%d", len(d.all)+1)
 	settings := process.Settings{Command: []string{"demo"}, Defaults: true, Store: d.opt.Store, Join: join}
-	settings.Extra = fmt.Sprintf("membership {\n  leave_timeout = %q\n}\n", noTimeout)
 	m, err := process.New(d.opt.Binary, d.dir, id, settings)
 	if err != nil {
 		return nil, err

@@ -284,22 +284,33 @@ func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
 	if h.opt.Leave == nil {
 		return problem("rejected", "member %s cannot leave through the API; its program has to call Node.Leave", h.node.ID())
 	}
-	p := h.coord.Placement()
 	if !h.coord.Joined() {
 		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrNoCluster)
 	}
-	if len(p.Target) == 1 && membership.In(p.Target, h.node.ID()) {
-		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrLastMember)
+	dropPinned := boolParam(r, "drop_pinned", false)
+	if err := CheckLeave(h.coord.Placement(), h.node.ID(), dropPinned); err != nil {
+		return err
 	}
-	drop := boolParam(r, "drop_pinned", false)
+	h.opt.Leave(dropPinned)
+	return reply(w, http.StatusAccepted, Leaving{h.node.ID()})
+}
+
+// CheckLeave returns why the departure of a member would be refused, or nil.
+func CheckLeave(p *membership.Placement, id string, dropPinned bool) error {
+	if len(p.Target) == 1 && membership.In(p.Target, id) {
+		return fmt.Errorf("leave as member %s: %w; stop it instead", id, chainmail.ErrLastMember)
+	}
 	for _, x := range p.Pins {
-		if x.Member == h.node.ID() && !drop {
+		if x.Member == id && !dropPinned {
 			return problem("pinned", "member %s holds %s of type %s, which no other member has",
 				x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
-	h.opt.Leave(drop)
-	return reply(w, http.StatusAccepted, Leaving{h.node.ID()})
+	_, _, r := membership.Preview(p, membership.ChangeCommand{Remove: []string{id}, DropPinned: dropPinned})
+	if r.Code != membership.CodeOK && r.Code != membership.CodeNotReady { // Leave waits for the first ring
+		return problem(r.Code.String(), "leave as member %s: %s", id, r.Text)
+	}
+	return nil
 }
 
 func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"chainmail"
@@ -47,7 +46,6 @@ type Server struct {
 	mux     *http.ServeMux
 	keyed   map[string]http.Handler // routes that contain a key, by "METHOD path-prefix"; see byKey
 	budget  budget
-	leaving atomic.Bool
 	closing sync.Once
 }
 
@@ -195,22 +193,24 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	return s
 }
 
-// Leaving makes the server close each connection after its next response, so that clients move to
-// other members before this one stops. The server does so automatically while a change is removing
-// the member.
-func (s *Server) Leaving() { s.leaving.Store(true) }
-
-// isLeaving reports whether Leaving was called or a change is removing this member.
+// isLeaving reports whether the server is closed or the member is leaving. Each response then closes
+// its connection, so that clients move to other members before this one stops.
 func (s *Server) isLeaving() bool {
-	p := s.coord.Placement()
-	return s.leaving.Load() || membership.In(p.Previous, s.node.ID()) && !membership.In(p.Target, s.node.ID())
+	select {
+	case <-s.long.closed:
+		return true
+	default:
+		m, _ := s.coord.Placement().Member(s.node.ID())
+		return m.State == membership.Leaving || m.State == membership.Draining || m.State == membership.Left
+	}
 }
 
 // SetGrants replaces the grants, after the token file has changed. It cancels requests in flight
 // that the new grants do not allow.
 func (s *Server) SetGrants(g Grants) { s.auth.setGrants(g) }
 
-// Close ends all event streams and blocking queries. Other requests continue.
+// Close ends all event streams and blocking queries. Other requests continue, but close their
+// connections.
 func (s *Server) Close() { s.closing.Do(func() { close(s.long.closed) }) }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {

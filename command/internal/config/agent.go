@@ -24,9 +24,9 @@ type Agent struct {
 	HTTPBind         string           // host:port
 	LogLevel         hclog.Level
 	LogJSON          bool
-	LeaveOnTerminate bool // SIGTERM leaves the cluster
-	LeaveTimeout     time.Duration
-	Memory           int64 // soft memory limit of the Go runtime, in bytes; 0: that of GOMEMLIMIT
+	LeaveOnTerminate bool          // SIGTERM leaves the cluster
+	LeaveTimeout     time.Duration // budget for leaving on SIGTERM; 0: none
+	Memory           int64         // soft memory limit of the Go runtime, in bytes; 0: that of GOMEMLIMIT
 	HTTPConnections  int
 	Prometheus       bool
 	TokenFile        string
@@ -143,8 +143,6 @@ func (f *File) check(a Agent) error {
 	case a.Node.Membership.DownAfter < minDownAfter:
 		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys",
 			a.Node.Membership.DownAfter, minDownAfter)
-	case a.LeaveTimeout <= 0: // also without leave_on_terminate, because `cluster leave` uses it
-		return fmt.Errorf("membership.leave_timeout is %s; it has to be above 0", f.Membership.LeaveTimeout)
 	}
 	if a.PlainTokens() && !f.ACL.PlainTokens {
 		return fmt.Errorf("acl.token_file is set without tls, and the API would listen on %s, where others could read the tokens; "+

@@ -72,7 +72,7 @@ func TestEmptyFileGivesDefaults(t *testing.T) {
 	}
 	a, err := f.Agent()
 	if err != nil || a.Node.BindAddr != "127.0.0.1:8621" || a.HTTPBind != "127.0.0.1:1" || a.Node.Raft.Heartbeat != 2*time.Second ||
-		a.LeaveTimeout != 30*time.Second || a.Node.Limits.QueuedBytes != 64<<20 {
+		a.LeaveTimeout != 0 || a.Node.Limits.QueuedBytes != 64<<20 {
 		t.Errorf("%+v %v", a, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestRefused(t *testing.T) {
 		{"store without directory", "data_dir = \"\"\n", "needs a data_dir"},
 		{"budgets", "membership {\n remove_down_after = \"500ms\"\n}\n", "remove_down_after 500ms is below down_after 1s"},
 		{"down too soon", "membership {\n down_after = \"100ms\"\n}\n", "down_after is 100ms; at least"},
-		{"no time to leave", "membership {\n leave_timeout = \"0\"\n}\n", "leave_timeout is 0; it has to be above 0"},
+		{"negative time to leave", "membership {\n leave_timeout = \"-1s\"\n}\n", "write a duration"},
 		{"memory", "limits {\n memory = \"1MiB\"\n}\n", "limits.memory is 1MiB; at least 64MiB"},
 		{"no mailbox", "limits {\n mailbox = 0\n}\n", "limits.mailbox is 0; it needs at least 1"},
 		{"no held bytes", "limits {\n queued_bytes = \"0\"\n}\n", "limits.queued_bytes is 0; it needs at least 1"},

@@ -141,7 +141,7 @@ func Default() *File {
 		Server:     &Server{RetryJoin: []string{}},
 		Raft:       &Raft{SkipEntries: []uint64{}, PerformanceMultiplier: 1},
 		Ring:       &Ring{Replicas: 3},
-		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "30s"},
+		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "0"},
 		Transfer:   &Transfer{RateLimit: "0", MaxConcurrent: 16},
 		Store:      &Store{Backend: "pebble"},
 		TLS:        &TLS{VerifyRole: true},
