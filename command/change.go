@@ -34,6 +34,7 @@ func changeCmd(c *cli) *cobra.Command {
 // --remove.
 type changeFlags struct {
 	add, remove, replace []string
+	members              []string // nil if the flag is not given
 	replicas             []string
 	retarget, dropPinned bool
 	allowMissingTypes    bool
@@ -43,6 +44,7 @@ func (f *changeFlags) bind(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&f.add, "add", nil, "member to add; may be repeated")
 	cmd.Flags().StringSliceVar(&f.remove, "remove", nil, "member to remove; may be repeated")
 	cmd.Flags().StringSliceVar(&f.replace, "replace", nil, "OLD=NEW: remove OLD and add NEW")
+	cmd.Flags().StringSliceVar(&f.members, "members", nil, "all members that the ring should have, instead of --add and --remove")
 	cmd.Flags().StringSliceVar(&f.replicas, "replicas", nil,
 		"TYPE=N: keep N copies of each key of an actor type; N: the same for all types without their own count")
 	cmd.Flags().BoolVar(&f.retarget, "retarget", false, "replace the running change")
@@ -72,8 +74,16 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		}
 		q.Replicas = append(q.Replicas, membership.Count{Type: typ, Replicas: n})
 	}
-	if len(q.Add)+len(q.Remove)+len(q.Replicas) == 0 {
-		return q, usage("say what changes: use --add, --remove, --replace or --replicas")
+	q.Members = slices.Clone(f.members)
+	slices.Sort(q.Members)
+	switch {
+	case q.Members == nil && len(q.Add)+len(q.Remove)+len(q.Replicas) == 0:
+		return q, usage("say what changes: use --add, --remove, --replace, --members or --replicas")
+	case q.Members == nil:
+	case len(q.Members) == 0 || slices.Contains(q.Members, ""):
+		return q, usage("--members is empty, or has an empty ID; name all members that the ring should have")
+	case len(q.Add)+len(q.Remove) > 0:
+		return q, usage("--members names the whole ring, so it cannot be combined with --add, --remove or --replace")
 	}
 	return q, nil
 }
@@ -98,7 +108,15 @@ func changeApplyCmd(c *cli) *cobra.Command {
 			q.ExpectVersion = *expect
 		}
 		q.Key = *key
-		return c.apply(cmd.Context(), q, !*detach)
+		if q.Members == nil {
+			return c.apply(cmd.Context(), q, !*detach)
+		}
+		ctx, done := c.withExplicitTimeout(cmd)
+		defer done()
+		return c.ask(ctx, func(_ context.Context, cl *api.Client) error {
+			t := &targetChange{cli: c, client: cl, request: q, isDetached: *detach}
+			return t.run(ctx)
+		})
 	}
 	return cmd
 }
@@ -108,6 +126,9 @@ func changeApplyCmd(c *cli) *cobra.Command {
 func (f *changeFlags) requestToApply(args []string) (admin.ChangeRequest, error) {
 	if len(args) == 0 {
 		return f.request()
+	}
+	if f.members != nil {
+		return admin.ChangeRequest{}, usage("unexpected argument %q; separate the IDs of --members with commas", args[0])
 	}
 	b, err := os.ReadFile(args[0])
 	if err != nil {
@@ -124,40 +145,48 @@ func (f *changeFlags) requestToApply(args []string) (admin.ChangeRequest, error)
 		Retarget: f.retarget, DropPinned: f.dropPinned, AllowMissingTypes: f.allowMissingTypes}, nil
 }
 
-// apply checks and submits a change, after confirmation if it removes members. If wait is set, it
-// then watches the change until it ends.
+// apply submits a change. If wait is set, it then watches the change until it ends.
 func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error {
 	var ch membership.Change
-	err := c.ask(ctx, func(ctx context.Context, cl *api.Client) error {
-		p, err := cl.Plan(ctx, q)
-		if err == nil {
-			err = preflight(p)
-		}
-		if err != nil && !isSubmitted(ctx, cl, q.Key) { // if already submitted, Submit returns the existing change
-			return err
-		}
-		for _, x := range p.Checks {
-			if x.Warning {
-				c.say("Warning: %s", x.Why)
-			}
-		}
-		if gone := removedMembers(q, p); len(gone) > 0 {
-			if err := c.confirm("Removes "+strings.Join(gone, ", ")+" from the ring", gone[0]); err != nil {
-				return err
-			}
-		}
-		ctx, done := c.afterConfirm(ctx)
-		defer done()
-		ch, err = cl.Submit(ctx, q)
+	err := c.ask(ctx, func(ctx context.Context, cl *api.Client) (err error) {
+		ch, err = c.submit(ctx, cl, q)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	if !wait {
-		return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
+		return c.printChangeID(ch)
 	}
 	return c.askUntilSignal(ctx, func(ctx context.Context, cl *api.Client) error { return c.watch(ctx, cl, ch.ID) })
+}
+
+// submit checks and submits a change, after confirmation if it removes members.
+func (c *cli) submit(ctx context.Context, cl *api.Client, q admin.ChangeRequest) (membership.Change, error) {
+	p, err := cl.Plan(ctx, q)
+	if err == nil {
+		err = preflight(p)
+	}
+	if err != nil && !isSubmitted(ctx, cl, q.Key) { // if already submitted, Submit returns the existing change
+		return membership.Change{}, err
+	}
+	for _, x := range p.Checks {
+		if x.Warning {
+			c.say("Warning: %s", x.Why)
+		}
+	}
+	if gone := removedMembers(p); len(gone) > 0 {
+		if err := c.confirm("Removes "+strings.Join(gone, ", ")+" from the ring", gone[0]); err != nil {
+			return membership.Change{}, err
+		}
+	}
+	ctx, done := c.afterConfirm(ctx)
+	defer done()
+	return cl.Submit(ctx, q)
+}
+
+func (c *cli) printChangeID(ch membership.Change) error {
+	return c.Print(ch, func(w io.Writer) { fmt.Fprintln(w, ch.ID) })
 }
 
 // isSubmitted reports whether a change with the given idempotency key has already been committed.
@@ -174,9 +203,9 @@ func isSubmitted(ctx context.Context, cl *api.Client, key string) bool {
 }
 
 // removedMembers returns the IDs of the members that a change removes. With --retarget, these can
-// include members that q does not name, because the running change already removes them.
-func removedMembers(q admin.ChangeRequest, p admin.ChangePlan) []string {
-	ids := slices.Clone(q.Remove)
+// include members that it does not name, because the running change already removes them.
+func removedMembers(p admin.ChangePlan) []string {
+	ids := slices.Clone(p.Remove)
 	for _, s := range p.Steps {
 		for name := range strings.FieldsSeq(s.Step) {
 			if id, leaves := strings.CutPrefix(name, "-"); leaves && !slices.Contains(ids, id) {
@@ -294,27 +323,36 @@ func changeWatchCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// watch follows a change until it ends, and prints a line whenever its state changes. On a
-// terminal it updates a single line instead.
+// watch shows the progress of a change, and then its outcome.
 func (c *cli) watch(ctx context.Context, cl *api.Client, id string) error {
+	p, err := c.followChange(ctx, cl, id)
+	if err != nil {
+		return err
+	}
+	return c.printOutcome(p)
+}
+
+// followChange waits until a change ends, and prints a line whenever its state changes. On a
+// terminal it updates a single line instead.
+func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admin.ChangeProgress, error) {
 	last, tty := "", isTTY(c.stderr)
 	for {
 		p, err := c.pollChange(ctx, cl, id)
 		if ctx.Err() != nil {
-			return fail(exitDetached, "cluster change watch "+id, "detached; the change continues")
+			return p, fail(exitDetached, "cluster change watch "+id, "detached; the change continues")
 		}
 		if id != "" && isTransient(err) {
-			return fmt.Errorf("%w; this does not stop change %s", err, id)
+			return p, fmt.Errorf("%w; this does not stop change %s", err, id)
 		}
 		if err != nil {
-			return err
+			return p, err
 		}
 		id = p.ID
 		if p.Outcome != membership.Running {
 			if tty && last != "" {
 				fmt.Fprintln(c.stderr)
 			}
-			return c.printOutcome(p)
+			return p, nil
 		}
 		line, rest := watchLine(p)
 		line, rest = c.rename.Text(line), c.rename.Text(rest)

@@ -26,6 +26,7 @@ var examples = []example{
 	{"change plan --add n4 --remove n3", "See what would move if n4 replaced n3"},
 	{"change plan --add n4 --format json > plan.json", "Save a plan for review"},
 	{"change apply --add n4 --remove n3", "Replace n3 with n4, which has joined"},
+	{"change apply --members n1,n2,n4 --yes", "Make these members the ring; safe to repeat"},
 	{"change apply plan.json --yes", "Apply a saved plan from a script"},
 	{"change status", "See what the running change waits for"},
 	{"change watch", "Follow the running change to its end"},
