@@ -80,7 +80,8 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossReque
 	}
 	for _, m := range p.Members {
 		if m.Down && m.OnRing {
-			c.say("%s is down: start it again (it begins without its old copies), or run: cluster change apply --remove %s", m.ID, m.ID)
+			c.say("%s is down: start it again unless it runs (it begins without its old copies), or run: cluster change apply --remove %s",
+				m.ID, m.ID)
 		}
 	}
 	return c.Print(l, func(w io.Writer) {

@@ -16,6 +16,7 @@ import (
 	"chainmail/command/internal/config"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
+	"chainmail/internal/plural"
 	"chainmail/internal/report"
 )
 
@@ -93,11 +94,17 @@ func joinCmd(c *cli) *cobra.Command {
 				return c.waitReady(ctx, cl, "")
 			}
 			s, err := c.waitRegistered(ctx, cl)
+			if err != nil {
+				return err
+			}
+			p, err := cl.Placement(ctx)
 			switch {
 			case err != nil:
 				return err
 			case slices.Contains(s.Ring, s.Member):
 				c.say("member %s is back on the ring; wait until it has its copies with: cluster status --wait-ready", s.Member)
+			case slices.Contains(p.Wanted(), s.Member):
+				c.say("member %s has joined, and the leader puts it back on the ring; see: cluster members", s.Member)
 			default:
 				c.say("member %s has joined; add it to the ring with: cluster change apply --add %s", s.Member, s.Member)
 			}
@@ -237,7 +244,14 @@ func membersCmd(c *cli) *cobra.Command {
 	detailed := cmd.Flags().Bool("detailed", false, "also show what each member holds and waits for")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		ms, err := cl.Members(ctx)
-		return c.printResult(ms, err, func(w io.Writer) { membersTable(w, ms, *detailed) })
+		if err := c.printResult(ms, err, func(w io.Writer) { membersTable(w, ms, *detailed) }); err != nil {
+			return err
+		}
+		p, err := cl.Placement(ctx)
+		if away := api.AwayMembers(&p); len(away) > 0 && c.format == formatTable {
+			c.say("away, and back on the ring when started again: %s", plural.List(away, ", "))
+		}
+		return err
 	})
 	return cmd
 }
@@ -253,7 +267,7 @@ func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 		if m.Leader {
 			role = "leader"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.State, healthOf(m, ms), role)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.StateText(), healthOf(m, ms), role)
 		if detailed {
 			fmt.Fprintf(w, "\t%s\t%d\t%d\t%s\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s",
 				m.Zone, m.Weight, m.Copies, config.FormatSize(m.Store.DiskBytes), m.Activations, m.Queued, m.Orphans,
@@ -267,6 +281,8 @@ func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
 // healthOf returns the health of m for display: "up", or a short description of its problem.
 func healthOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
 	switch {
+	case m.StoreMissing:
+		return "store missing"
 	case m.Down:
 		return "down"
 	case m.Store.Full:

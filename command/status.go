@@ -47,36 +47,45 @@ func statusCmd(c *cli) *cobra.Command {
 		if err := c.Print(s, func(w io.Writer) { statusTable(c.rename.Writer(w), s) }); err != nil {
 			return err
 		}
-		switch {
-		case s.NotJoined != "":
-			return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
-		case s.Forming:
-			return fail(exitNoLeader, "start the other voters, then: cluster status --wait-ready",
-				"member %s waits for the first leader of its cluster", s.Member)
-		case s.ClusterID == "":
-			return fail(exitNoLeader, api.NoClusterHint, "member %s knows no cluster", s.Member)
-		case s.Split() != nil:
-			return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
-		case s.Leader == "":
-			return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
-		case !s.Ready:
-			return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
-		case len(s.Down)+len(s.Refilling) > 0:
-			return fail(exitUnhealthy, "cluster members --detailed", "down: [%s], refilling: [%s]",
-				plural.List(s.Down, " "), plural.List(s.Refilling, " "))
-		case len(s.Keepers) > 0:
-			return fail(exitUnhealthy,
-				"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
-				"removed members are down, and have the only copies of some keys: %v", s.Keepers)
-		case s.DiskWarning() != "":
-			return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.DiskWarning())
-		case s.MissingMembers > 0:
-			return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys",
-				plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
-		}
-		return nil
+		return statusError(s)
 	})
 	return cmd
+}
+
+// statusError returns the most urgent problem in a status, or nil if the cluster is healthy.
+func statusError(s api.Status) error {
+	switch {
+	case s.NotJoined != "":
+		return fail(exitNoLeader, "cluster members, on another member", "%s", s.NotJoined)
+	case s.Forming:
+		return fail(exitNoLeader, "start the other voters, then: cluster status --wait-ready",
+			"member %s waits for the first leader of its cluster", s.Member)
+	case s.ClusterID == "":
+		return fail(exitNoLeader, api.NoClusterHint, "member %s knows no cluster", s.Member)
+	case s.Split() != nil:
+		return fail(exitUnhealthy, "cluster status, on the members of both logs", "%v", s.Split())
+	case s.Leader == "":
+		return fail(exitNoLeader, "cluster members", "member %s reaches no leader: %s", s.Member, firstFailed(s.Checks))
+	case len(s.StoreMissing) > 0:
+		return fail(exitUnhealthy, s.StoreMissingHint(), "%s", s.StoreMissingText())
+	case s.HeldBack.Check != "":
+		return fail(exitUnhealthy, s.HeldBackHint(), "%s", s.HeldBack)
+	case !s.Ready:
+		return fail(exitUnhealthy, "cluster members --detailed", "member %s is not ready: %s", s.Member, firstFailed(s.Checks))
+	case len(s.Down)+len(s.Refilling) > 0:
+		return fail(exitUnhealthy, "cluster members --detailed", "down: [%s], refilling: [%s]",
+			plural.List(s.Down, " "), plural.List(s.Refilling, " "))
+	case len(s.Keepers) > 0:
+		return fail(exitUnhealthy,
+			"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
+			"removed members are down, and have the only copies of some keys: %v", s.Keepers)
+	case s.DiskWarning() != "":
+		return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.DiskWarning())
+	case s.MissingMembers > 0:
+		return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys",
+			plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
+	}
+	return nil
 }
 
 func healthCmd(c *cli) *cobra.Command {
@@ -154,9 +163,14 @@ func statusTable(w io.Writer, s api.Status) {
 		}
 	}
 	list("down", s.Down)
+	list("store missing", s.StoreMissing)
 	list("down with only copies", s.Keepers)
 	list("standbys down", s.Standbys)
+	list("away until restart", s.Away)
 	list("refilling", s.Refilling)
+	if s.HeldBack.Check != "" {
+		fmt.Fprintf(w, "held back\t%s\n", s.HeldBack)
+	}
 	if s.Newest > s.Cluster {
 		fmt.Fprintf(w, "upgrade\tnot finalized: cluster version %d, newest %d; see cluster upgrade status\n", s.Cluster, s.Newest)
 	}

@@ -132,7 +132,10 @@ func topLines(o api.Overview, width, height int) []string {
 	for _, m := range unhealthyFirst(all) {
 		state := healthOf(m, all)
 		if state == "up" {
-			state = map[bool]string{true: "leader", false: m.State.String()}[m.Leader]
+			state = m.StateText()
+		}
+		if state == "active" && m.Leader {
+			state = "leader"
 		}
 		members = append(members, row(width, m.ID, state, fmt.Sprintf("%.0f %%", 100*o.Ownership.Fraction(m.ID)), fmt.Sprint(m.Copies)))
 	}

@@ -23,6 +23,20 @@ groups:
         annotations:
           summary: "Members of {{ $labels.job }} are down: {{ $value }}"
           runbook: docs/alerts.md#chainmailmemberdown
+      - alert: ChainmailChangeHeldBack
+        expr: max by (job, check) (chainmail_change_held_back) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "An automatic removal or return of members of {{ $labels.job }} is held back by the check: {{ $labels.check }}"
+          runbook: docs/alerts.md#chainmailchangeheldback
+      - alert: ChainmailStoreMissing
+        expr: max by (job) (chainmail_members_store_missing) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Members of {{ $labels.job }} have started without their stores: {{ $value }}"
+          runbook: docs/alerts.md#chainmailstoremissing
       - alert: ChainmailMembersLost
         expr: max by (job) (increase(chainmail_members_lost_total[1h])) > 5
         labels: {severity: warning}

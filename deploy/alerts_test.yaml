@@ -274,3 +274,25 @@ tests:
             exp_annotations:
               summary: "Most attempts of the steps of checkout fail"
               runbook: docs/alerts.md#chainmailworkflowstepsfail
+  - interval: 1m
+    input_series:
+      - {series: 'chainmail_change_held_back{job="chainmail", instance="m1"}', values: "0x9"}
+      - {series: 'chainmail_change_held_back{job="chainmail", instance="m1", check="disk m2"}', values: "_x10 1x60"}
+      - {series: 'chainmail_members_store_missing{job="chainmail", instance="m1"}', values: "0x9 2x60"}
+    alert_rule_test:
+      - {alertname: ChainmailChangeHeldBack, eval_time: 10m}
+      - alertname: ChainmailChangeHeldBack
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chainmail, check: disk m2}
+            exp_annotations:
+              summary: "An automatic removal or return of members of chainmail is held back by the check: disk m2"
+              runbook: docs/alerts.md#chainmailchangeheldback
+      - {alertname: ChainmailStoreMissing, eval_time: 10m}
+      - alertname: ChainmailStoreMissing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chainmail}
+            exp_annotations:
+              summary: "Members of chainmail have started without their stores: 2"
+              runbook: docs/alerts.md#chainmailstoremissing

@@ -42,7 +42,7 @@ type Status struct {
 	Refilling      []string          `json:"refilling,omitempty"`
 	Down           []string          `json:"down,omitempty"`          // members that are down and are on the ring or joining it
 	Keepers        []string          `json:"down_keepers,omitempty"`  // removed members that are down and hold the only copies of some keys
-	Standbys       []string          `json:"down_standbys,omitempty"` // standbys that are down; nothing waits for them
+	Standbys       []string          `json:"down_standbys,omitempty"` // other members that are down; nothing waits for them
 	Ring           []string          `json:"ring"`                    // members of the base ring
 	Zones          map[string]int    `json:"zones,omitempty"`         // number of these members, by zone
 	Replicas       int               `json:"replicas"`
@@ -54,6 +54,12 @@ type Status struct {
 	Newest  int                `json:"newest_cluster_version"`
 	Running *membership.Change `json:"running,omitempty"`
 	Waiting []string           `json:"waiting,omitempty"`
+	// StoreMissing lists the members that have started without a store that is still needed.
+	StoreMissing []string `json:"store_missing,omitempty"`
+	// Away lists the members that have left, but return to the ring when they are started again.
+	Away []string `json:"away,omitempty"`
+	// HeldBack is an automatic change that the leader does not submit, because it fails a check.
+	HeldBack membership.HeldBack `json:"held_back,omitzero"`
 	// Conflicts lists the members of other clusters that the queried member has encountered in the
 	// last minute.
 	Conflicts []admin.Conflict `json:"conflicts,omitempty"`
@@ -95,7 +101,7 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 	out := Status{Member: h.node.ID(), Program: h.opt.Version, ClusterID: raft.ClusterID, Version: p.Version, Stage: p.Stage.String(),
 		Leader: raft.LeaderID, Checks: h.node.Admin().Ready(ctx), Ready: true, Members: len(p.Members),
 		Replicas: p.Replicas[""], MissingMembers: p.MissingMembers(), Limits: p.Limits, Ring: []string{},
-		Conflicts: h.node.Admin().Conflicts()}
+		Conflicts: h.node.Admin().Conflicts(), Away: AwayMembers(p), HeldBack: p.HeldBack}
 	out.Forming = raft.HasState && raft.ClusterID == ""
 	u := p.Upgrade()
 	out.Cluster, out.Newest = u.Version, u.Newest
@@ -122,6 +128,9 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 		default:
 			out.Standbys = append(out.Standbys, m.ID)
 		}
+		if m.StoreMissing {
+			out.StoreMissing = append(out.StoreMissing, m.ID)
+		}
 		if m.Refilling {
 			out.Refilling = append(out.Refilling, m.ID)
 		}
@@ -138,6 +147,14 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 		}
 	}
 	return h.opt.Rename.status(out)
+}
+
+// AwayMembers returns the IDs for Status.Away.
+func AwayMembers(p *membership.Placement) []string {
+	return slices.DeleteFunc(p.Wanted(), func(id string) bool {
+		_, isListed := p.Member(id)
+		return isListed
+	})
 }
 
 // catchUp waits until this member has the leader's current placement. A member that has just

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"chainmail/coordinator/membership"
@@ -41,6 +42,10 @@ func healthOf(o Overview) Health {
 	case s.Leader == "":
 		return Health{levelBad, "No leader: keys are served, but members cannot change",
 			"start more of the members that vote; cluster members lists them"}
+	case len(s.StoreMissing) > 0:
+		return Health{levelBad, capitalize(s.StoreMissingText()), s.StoreMissingHint()}
+	case s.HeldBack.Check != "":
+		return Health{levelBad, capitalize(s.HeldBack.String()), s.HeldBackHint()}
 	case len(s.Down) > 0:
 		return Health{levelBad, subjectOf(s.Down) + " down",
 			"start it again, or: cluster change apply --remove " + strings.Join(s.Down, " --remove ")}
@@ -48,7 +53,7 @@ func healthOf(o Overview) Health {
 		return Health{levelBad, subjectOf(s.Keepers) + " down, with the only copies of some keys",
 			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
 	case s.DiskWarning() != "":
-		return Health{levelBad, strings.ToUpper(s.DiskWarning()[:1]) + s.DiskWarning()[1:], "see docs/operations.md#a-disk-is-full"}
+		return Health{levelBad, capitalize(s.DiskWarning()), "see docs/operations.md#a-disk-is-full"}
 	case len(s.Conflicts) > 0:
 		return Health{levelWarning, "Another cluster answers: " + s.Conflicts[0].Error(), "check retry_join and DNS"}
 	case len(o.Late) > 0:
@@ -75,11 +80,55 @@ func healthOf(o Overview) Health {
 	if len(s.Standbys) > 0 {
 		return Health{levelWarning, subjectOf(s.Standbys) + " down, and not on the ring", "cluster members"}
 	}
+	if len(s.Away) > 0 {
+		return Health{levelWarning, subjectOf(s.Away) + " off the ring until the next start",
+			"start it again, or retire it: cluster change apply --remove " + strings.Join(s.Away, ",")}
+	}
 	if s.Members == 1 {
 		return Health{Level: levelGood, Text: "The only member is up"}
 	}
 	return Health{Level: levelGood, Text: fmt.Sprintf("All %d members are up", s.Members)}
 }
+
+// StoreMissingText describes s.StoreMissing, which must not be empty.
+func (s Status) StoreMissingText() string {
+	return "the store is missing on " + plural.List(s.StoreMissing, ", ") + ", so some keys wait"
+}
+
+// StoreMissingHint returns what to do about s.StoreMissing.
+func (s Status) StoreMissingHint() string {
+	hint := "mount the store and restart the member"
+	stopped := slices.DeleteFunc(slices.Clone(s.Down), func(id string) bool { return slices.Contains(s.StoreMissing, id) })
+	if len(stopped) > 0 {
+		hint += ", or start " + plural.List(stopped, ", ")
+	}
+	// A declaration must name all members that may have the only copies.
+	lost := slices.Concat(s.StoreMissing, stopped, s.Refilling)
+	slices.Sort(lost)
+	return hint + "; if the data is gone for good: cluster operator declare-lost " + strings.Join(slices.Compact(lost), " ")
+}
+
+// HeldBackHint returns what to do about s.HeldBack.
+func (s Status) HeldBackHint() string {
+	h := s.HeldBack
+	flags := ""
+	if s.Running != nil {
+		flags += " --retarget"
+	}
+	if len(h.Add) > 0 {
+		flags += " --add " + strings.Join(h.Add, ",")
+	}
+	if len(h.Remove) > 0 {
+		flags += " --remove " + strings.Join(h.Remove, ",")
+	}
+	if len(h.Remove) > 0 && slices.Contains(s.Down, h.Remove[0]) {
+		return "start " + plural.List(h.Remove, ", ") + " again, or plan a replacement: cluster change plan" + flags + " --add NEW"
+	}
+	return "correct that, and the leader continues; to see all checks: cluster change plan" + flags
+}
+
+// capitalize returns text, which must begin with an ASCII letter, as the start of a sentence.
+func capitalize(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // describeChange describes a running change in a short phrase.
 func describeChange(ch membership.Change) string {

@@ -92,6 +92,7 @@ func (r Renamer) problem(err error) *Problem {
 
 func (r Renamer) status(s Status) Status {
 	s.NotJoined = r.Text(s.NotJoined)
+	s.HeldBack.Why = r.Text(s.HeldBack.Why)
 	s.Waiting = mapSlice(s.Waiting, r.Text)
 	s.Checks = renameEach(r, s.Checks, func(x *admin.Check) *string { return &x.Why })
 	s.Conflicts = renameEach(r, s.Conflicts, func(x *admin.Conflict) *string { return &x.Text })

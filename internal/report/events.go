@@ -87,27 +87,34 @@ func differences(old, p *membership.Placement) (out []string) {
 	}
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	for _, m := range p.Members {
-		switch o, ok := old.Member(m.ID); {
+		o, ok := old.Member(m.ID)
+		switch {
 		case !ok:
 			add("member %s registered", m.ID)
 		case o.Incarnation != m.Incarnation && m.Incarnation == 0:
 			add("what member %s had was given up", m.ID)
 		case o.Incarnation != m.Incarnation:
 			add("member %s came back without its memory", m.ID)
+		case m.StoreMissing && !o.StoreMissing:
+			add("member %s has started without its store", m.ID)
 		case o.Phase != m.Phase && !m.Down:
 			add("member %s is %s", m.ID, m.Phase)
 		case o.Down != m.Down:
 			add("member %s is %s", m.ID, map[bool]string{true: "down", false: "up"}[m.Down])
 		case o.Refilling && !m.Refilling:
 			add("member %s holds its ranges again", m.ID)
-		case o.State != m.State:
-			add("member %s is %s", m.ID, m.State)
+		}
+		if m.State != membership.Left && (o.State != m.State || o.Cause != m.Cause) {
+			add("member %s is %s", m.ID, m.StateText())
 		}
 	}
 	for _, m := range old.Members {
 		if _, ok := p.Member(m.ID); !ok {
 			add("member %s has left", m.ID)
 		}
+	}
+	if p.HeldBack.Check != "" && p.HeldBack.String() != old.HeldBack.String() {
+		add("%s", p.HeldBack)
 	}
 	out = append(out, changes(old.Changes(), p.Changes())...)
 	sameStep := p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone

@@ -32,12 +32,14 @@ var (
 	metricRevision       = gauge("placement_revision", "Log entries that changed the placement.")
 	metricStage          = gauge("change_stage", "Stage of the active step: 0 stable, 1 copy, 2 switch.")
 	metricWaiting        = gauge("change_waiting_members", "Members whose report the active step waits for.")
-	metricMembers        = gauge("members", "Members in the log, by state.", "state")
+	metricMembers        = gauge("members", "Members in the log, by state: standby, joining, active, leaving, draining or left.", "state")
 	metricDown           = gauge("members_down", "Members that do not answer the leader.")
 	metricGone           = gauge("members_gone", "Members that neither this one nor any that it reaches can reach.")
 	metricLost           = counter("members_lost_total", "Times that this member found another one gone.")
 	metricRefilling      = gauge("members_refilling", "Members that lost their copies and fetch them again.")
 	metricMissingMembers = gauge("ring_missing_members", "Members that the ring has too few for the largest replica count in use.")
+	metricStoreMissing   = gauge("members_store_missing", "Members that have started without a store that is still needed.")
+	metricHeldBack       = gauge("change_held_back", "1 if an automatic change fails the named check; otherwise 0, without a name.", "check")
 	metricLeader         = gauge("raft_leader", "1 on the leader.")
 	metricLag            = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
@@ -158,10 +160,11 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	put(metricStage, float64(p.Stage))
 	put(metricWaiting, float64(len(membership.Waiting(p))))
 	states := map[membership.State]int{}
-	down, refilling := 0, 0
+	var down, refilling, storeMissing int
 	for _, m := range p.Members {
 		states[m.State]++
 		down += int(boolValue(m.Down))
+		storeMissing += int(boolValue(m.StoreMissing))
 		refilling += int(boolValue(m.Refilling))
 	}
 	for s := membership.Standby; s <= membership.Left; s++ {
@@ -172,6 +175,8 @@ func (r *Reporter) placement(put func(*metric, float64, ...string)) {
 	put(metricGone, float64(gone))
 	put(metricLost, float64(lost))
 	put(metricRefilling, float64(refilling))
+	put(metricStoreMissing, float64(storeMissing))
+	put(metricHeldBack, boolValue(p.HeldBack.Check != ""), p.HeldBack.Check)
 	put(metricMissingMembers, float64(p.MissingMembers()))
 	st := r.Log.Status()
 	put(metricLeader, boolValue(st.State == "leader"))

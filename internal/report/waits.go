@@ -163,6 +163,14 @@ func (v *view) leaderWaits() (out []admin.Wait) {
 
 const restartHint = "start it again: cluster agent --config FILE"
 
+// startHint returns how to bring back a member that is down.
+func startHint(m membership.Member) string {
+	if m.StoreMissing {
+		return "mount its store, and " + restartHint
+	}
+	return restartHint
+}
+
 // causes returns the reasons why a member has not finished its part of the active step.
 func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	m, stage := v.members[w.Member], v.ages[fmt.Sprint(inStage, v.p.StageBegan)]
@@ -170,6 +178,9 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 		return []admin.Wait{{Member: w.Member, Down: w.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
 	switch {
+	case m.StoreMissing:
+		return one(v.ages[isDown+w.Member], startHint(m.Member)+"; if the store is lost: "+v.declareLostCommand(),
+			"it has started without its store")
 	case w.Down && m.Problem != "":
 		return one(v.ages[isDown+w.Member], v.withRemovalHint(w.Member, "look at its disk, and "+restartHint),
 			"it cannot serve: %s", m.Problem)
@@ -180,6 +191,8 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	case m.Problem != "":
 		return one(stage, v.withRemovalHint(w.Member, "give its process more memory, and "+restartHint),
 			"it takes no more copies: %s", m.Problem)
+	case m.Store.Full:
+		return one(stage, v.withRemovalHint(w.Member, "free some space or enlarge its disk"), "its disk is full")
 	}
 	rate := v.p.Limits.Rate
 	for _, f := range m.Filling {
@@ -189,7 +202,8 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 				continue
 			}
 			why := fmt.Sprintf("member %s needs its copies, and gets none: %s", w.Member, s.Why)
-			age, help := v.ages[isDown+s.Member], restartHint+"; if its disk is lost, give up what is missing: "+v.declareLostCommand()
+			age := v.ages[isDown+s.Member]
+			help := startHint(from) + "; if its disk is lost, give up what is missing: " + v.declareLostCommand()
 			if !from.Down && from.Refilling {
 				age, help = v.ages[isRefilling+s.Member], progressHint
 			} else if !from.Down {
@@ -273,10 +287,13 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	one := func(help, format string, args ...any) []admin.Wait {
 		return []admin.Wait{{Member: m.ID, Down: m.Down, Why: fmt.Sprintf(format, args...), For: age, Help: help}}
 	}
+	if m.State == membership.Draining && m.Cause == membership.CauseDown && !m.Down {
+		return one("keep it running: the leader puts it back on the ring", "it was removed while it was down, and is up again")
+	}
 	if v.p.Keeps(m.ID) {
 		help := "keep it running until its keys have moved; those of members that were down later move first"
 		if m.Down {
-			help = restartHint + "; if its disk is lost, give its copies up: cluster operator declare-lost " + m.ID
+			help = startHint(m) + "; if its disk is lost, give its copies up: cluster operator declare-lost " + m.ID
 		}
 		return one(help, "it was removed, and has the only copies of keys with one replica")
 	}

@@ -157,14 +157,21 @@ const share = id => {
   return all.ownership.owners.filter(x => x === i).length / (all.ownership.owners.length || 1);
 };
 
-function stateOf(m) {
+// troubleOf returns what is wrong with a member and how bad that is, or an empty list.
+function troubleOf(m) {
+  if (m.store_missing) return ["store is missing", "bad"];
   if (m.down) return ["down", "bad"];
   if (!m.reachable) return ["no answer", "bad"];
   if (m.store?.full) return ["disk is full", "busy"];
   if (m.refilling) return ["fetching its copies", "busy"];
   if (m.phase && m.phase !== "serving") return [m.phase, "busy"];
-  if (m.state !== "active") return [m.state];
-  return [m.leader ? "leader" : "up"];
+  return [];
+}
+
+function stateOf(m) {
+  const [trouble, level] = troubleOf(m), state = m.cause ? `${m.state} (${m.cause})` : m.state;
+  if (state === "active") return [trouble ?? (m.leader ? "leader" : "up"), level];
+  return [trouble ? `${state}, ${trouble}` : state, level];
 }
 
 // Members with troubles come first. Rows stay where they are if they can, because a row that moves
@@ -367,8 +374,8 @@ $("#abort").onclick = () => {
 // The plan follows the choice of members.
 let plan;
 $("#edit").onclick = () => {
-  const active = m => m.state === "active";
-  $("#plan fieldset").replaceChildren($("#plan legend"), ...all.members.map(m => make("label", {}, make("input", { type: "checkbox", value: m.id, checked: active(m) && "", "data-was": String(active(m)) }), m.id)));
+  const inTarget = m => m.state === "active" || m.state === "joining";
+  $("#plan fieldset").replaceChildren($("#plan legend"), ...all.members.map(m => make("label", {}, make("input", { type: "checkbox", value: m.id, checked: inTarget(m) && "", "data-was": String(inTarget(m)) }), m.id)));
   propose();
   $("#plan").showModal();
 };
