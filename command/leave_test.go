@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,9 +19,11 @@ import (
 	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
+	"chainmail/chainmailtest"
 	"chainmail/command/certs"
 	"chainmail/internal/api"
 	"chainmail/internal/pki"
+	"chainmail/internal/testenv"
 )
 
 // withTLS wraps a listener as an agent without a token file does.
@@ -83,7 +87,7 @@ func TestLeaveWithTLS(t *testing.T) {
 		return ask(t, "--http-addr", addr, "--ca-file", boss.CAFile, "--cert-file", boss.CertFile, "--key-file", boss.KeyFile,
 			"leave", "--yes", "--timeout", "1m")
 	}
-	if code, out := leave(l.Addr().String()); code != exitOK || out != "" {
+	if code, out := leave(l.Addr().String()); code != exitOK || strings.Contains(out, "no other member") {
 		t.Errorf("b leaves: code %d, %s", code, out)
 	}
 	select {
@@ -160,4 +164,69 @@ func TestErrorsSayWhatToAdd(t *testing.T) {
 			t.Errorf("%v: code %d, %s\nwant %d and %q", x.args, code, out, x.code, x.says)
 		}
 	}
+}
+
+// Without leave_timeout, a departure on SIGTERM is ended only when it stalls.
+func TestLeaveLimitWaitsForProgress(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1})}
+		s.fill(256 << 10)
+		s.do("cluster limits --rate 48KiB")
+		s.remove(1)
+		limit := make(chan error, 1)
+		go func() { limit <- awaitLeaveLimit(t.Context(), s.Node(1), 0) }()
+		time.Sleep(leaveStallTimeout + 3*leaveProgressInterval)
+		if len(limit) > 0 || s.placement().Running == nil {
+			t.Fatalf("got %d limits and the placement %s, want a departure that still runs", len(limit), s.placement())
+		}
+		s.Kill(0)
+		time.Sleep(leaveStallTimeout + 4*leaveProgressInterval)
+		if len(limit) == 0 {
+			t.Error("got no limit without a leader, want one")
+		}
+	})
+}
+
+// After an abort, the command says that the member stays. The agent is ready, and can leave later.
+func TestAgentKeepsServingAfterAbortedLeave(t *testing.T) {
+	addr, log := agentOf(t, "")
+	web := httptest.NewUnstartedServer(nil)
+	defer web.Close()
+	b, err := chainmail.Start(t.Context(), chainmail.Config{
+		NodeID: "b", BindAddr: "127.0.0.1:0", HTTPAddr: web.Listener.Addr().String(),
+		Types:     []actor.Registered{lock.Type, queue.Type, dict.Type},
+		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
+		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	web.Config.Handler = api.NewServer(b, api.Options{})
+	web.Start()
+	if err := b.JoinRing(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 16 {
+		if _, err := b.KV().Put(t.Context(), fmt.Sprint(i), make([]byte, 512<<10)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(line string, wantCode int, want string) {
+		if code, out := ask(t, strings.Fields(line+" --timeout 1m --http-addr "+addr)...); code != wantCode || !strings.Contains(out, want) {
+			t.Errorf("%s: got code %d and %s, want %d and %q", line, code, out, wantCode, want)
+		}
+	}
+	expect("limits --rate 1KiB", exitOK, "")
+	var leave sync.WaitGroup
+	leave.Go(func() { expect("leave --yes", exitFailed, "member a stays and keeps serving") })
+	log.wait(t, "member a is leaving")
+	expect("change abort --yes", exitOK, "")
+	leave.Wait()
+	log.wait(t, "has not left, and keeps serving")
+	expect("status --wait-ready", exitOK, "")
+	expect("limits --rate 0", exitOK, "")
+	expect("leave --yes", exitOK, "")
+	log.wait(t, "left the cluster")
 }

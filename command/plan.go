@@ -123,7 +123,7 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 			fmt.Fprintf(w, "check %s\tfailed: %s\n", x.Name, x.Why)
 		}
 	}
-	fmt.Fprintf(w, "checks ok\t%s\n", plural.List(passed, ", "))
+	fmt.Fprintf(w, "checks ok\t%s\n", dash(plural.List(passed, ", ")))
 }
 
 // summarize keeps the table of a change's plan short. It returns the data transfers of one step,

@@ -438,7 +438,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 		defer done()
 		err := m.Wait(ctx)
 		if ctx.Err() != nil || err != nil && !strings.Contains(err.Error(), "removed") ||
-			err == nil && !strings.Contains(m.Tail(20), "removed from the cluster") {
+			err == nil && !strings.Contains(m.Tail(20), "left the cluster") {
 			t.Errorf("%s, which was removed while it was stopped: %v; it said:\n%s", m.ID, err, m.Tail(20))
 		}
 	}
