@@ -73,6 +73,11 @@ until cluster members | grep -q '^m3 .* down '; do sleep 0.1; done
 `,
 	"A disk is lost": `ssh host3 'kill -9 $(<pid); rm -r data/*'
 `,
+	"A store is missing": `mount() { rm -r data/copies; mv unmounted data/copies; }
+for i in 2 3; do ssh host$i 'systemctl stop; mv data/copies unmounted'; done
+for i in 2 3; do ssh host$i systemctl start --no-block; done
+until [[ $(cluster members) = *"store missing"*"store missing"* ]]; do sleep 0.1; done
+`,
 	"A disk is full": `
 trap 'kill $(jobs -p); wait; umount $hosts/host3/data' EXIT
 ssh host3 'systemctl stop; mv data was; mkdir data; mount -t tmpfs -o size=12m none data; cp was/* data -r; systemctl start'
