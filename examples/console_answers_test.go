@@ -49,6 +49,15 @@ func overview(change string) string {
 		"minutes": [], "change": %s}`, change)
 }
 
+func TestConsoleShowsStateAndCause(t *testing.T) {
+	away := strings.Replace(overview("null"), `"reachable": true`, `"cause": "down", "store_missing": true`, 1)
+	b := openConsole(t, map[string]func() string{"/v1/overview": func() string { return away }})
+	b.shows("members", "store is missing")
+	if got, want := b.text("members"), "standby (down)"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // A billion bytes are 1 GB, not 1BB.
 func TestConsoleShowsGigabytes(t *testing.T) {
 	b := openConsole(t, map[string]func() string{

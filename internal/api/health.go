@@ -102,15 +102,22 @@ func (s Status) StoreMissingHint() string {
 	if len(stopped) > 0 {
 		hint += ", or start " + plural.List(stopped, ", ")
 	}
-	// A declaration must name all members that may have the only copies.
-	lost := slices.Concat(s.StoreMissing, stopped, s.Refilling)
+	return hint + "; " + s.declareLostHint()
+}
+
+// declareLostHint names all members that may have the only copies, as a declaration must.
+func (s Status) declareLostHint() string {
+	lost := slices.Concat(s.StoreMissing, s.Down, s.Refilling)
 	slices.Sort(lost)
-	return hint + "; if the data is gone for good: cluster operator declare-lost " + strings.Join(slices.Compact(lost), " ")
+	return "if the data is gone for good: cluster operator declare-lost " + strings.Join(slices.Compact(lost), " ")
 }
 
 // HeldBackHint returns what to do about s.HeldBack.
 func (s Status) HeldBackHint() string {
 	h := s.HeldBack
+	if h.Check == "quorums" && len(s.Down) > 0 { // an operator's change would be refused too
+		return "start " + plural.List(s.Down, ", ") + " again; " + s.declareLostHint()
+	}
 	flags := ""
 	if s.Running != nil {
 		flags += " --retarget"
