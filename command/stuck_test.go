@@ -161,20 +161,14 @@ func TestStuckChange(t *testing.T) {
 			}
 		}
 	}
-	// stay keeps a removed member until the returned function is called, or until it is killed.
-	stay := func(id string) (config func(int, *chainmail.Config), goOn func()) {
-		end, done := context.WithCancel(context.Background())
+	stay := func(id string) func(int, *chainmail.Config) { // after its removal, this member runs until it is killed
 		return func(_ int, c *chainmail.Config) {
 			if c.NodeID == id {
-				c.OnRemoved = func(ctx context.Context) {
-					select {
-					case <-end.Done():
-					case <-ctx.Done():
-					}
-				}
+				c.OnRemoved = func(ctx context.Context) { <-ctx.Done() }
 			}
-		}, done
+		}
 	}
+	threeVoters := func(i int, c *chainmail.Config) { c.NonVoter = i >= 3 }
 	hang := actor.NewType("hang", actor.Options[struct{ N int }]{})
 	forever := actor.Handle(hang, "forever", func(ctx context.Context, _ *struct{ N int }, _ actor.None) (int, error) {
 		<-ctx.Done()
@@ -241,27 +235,21 @@ func TestStuckChange(t *testing.T) {
 		{name: "a replica count that needs all", options: chainmailtest.Options{Members: 3, Replicas: 2},
 			who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
 			begin: func(s *scene) { s.kill(2); s.do("cluster change apply --replicas 3 --detach") }},
-		func() stuck {
-			config, goOn := stay("m2")
-			return stuck{name: "a vote is needed", options: chainmailtest.Options{Members: 3, Config: config},
-				who: "m1", why: "member m2 was removed, and cannot give up its vote", help: "cluster change apply --remove m1",
-				begin:  func(s *scene) { s.remove(2); s.ended(); s.kill(1); s.down(1); goOn() },
-				leaves: "m2"}
-		}(),
+		{name: "a vote is needed", options: chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters},
+			who: "m1", why: "member m2 was removed, and cannot give up its vote", help: "cluster change apply --remove m1",
+			begin:  func(s *scene) { s.Add(2); s.kill(1); s.down(1); s.remove(2); s.ended() },
+			leaves: "m2"},
 		{name: "a vote is needed while copies are handed over",
-			options: chainmailtest.Options{Members: 3, Durable: true, Types: []actor.Registered{hang}},
+			options: chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters, Durable: true, Types: []actor.Registered{hang}},
 			who:     "m1", why: "member m2 was removed, and cannot give up its vote", help: restart,
-			begin:  func(s *scene) { occupy(s, 2); s.remove(2); s.ended(); s.kill(1); s.down(1) },
+			begin:  func(s *scene) { s.Add(2); occupy(s, 2); s.kill(1); s.down(1); s.remove(2); s.ended() },
 			mend:   func(s *scene) { s.Restart(1); s.Kill(2) },
 			leaves: "m2"},
-		func() stuck {
-			config, goOn := stay("m1")
-			return stuck{name: "one of two voters is removed", options: chainmailtest.Options{Members: 3, Config: config},
-				who: "m1", why: "the log has no majority without its vote", help: "do not end its process",
-				begin:  func(s *scene) { s.Remove(2); s.remove(1); s.ended() },
-				mend:   func(*scene) { goOn() },
-				leaves: "m1"}
-		}(),
+		{name: "one of two voters is removed", options: chainmailtest.Options{Members: 3, Config: stay("m1")},
+			who: "m1", why: "it was removed, and has not ended yet", help: "its process may be ended",
+			begin:  func(s *scene) { s.Remove(2); s.remove(1); s.ended() },
+			mend:   func(s *scene) { s.Kill(1) }, // it has given up its vote before OnRemoved
+			leaves: "m1"},
 		{name: "copies are handed over", options: chainmailtest.Options{Types: []actor.Registered{hang}},
 			who: "m3", why: "it was removed, and still has", help: "its process may be ended",
 			begin: func(s *scene) {
@@ -271,14 +259,11 @@ func TestStuckChange(t *testing.T) {
 			},
 			mend:   func(s *scene) { s.Kill(3) },
 			leaves: "m3"},
-		func() stuck {
-			config, _ := stay("m3")
-			return stuck{name: "a member does not end", options: chainmailtest.Options{Config: config},
-				who: "m3", why: "it was removed, and has not ended yet", help: "its process may be ended",
-				begin:  func(s *scene) { s.remove(3); s.ended() },
-				mend:   func(s *scene) { s.Kill(3) },
-				leaves: "m3"}
-		}(),
+		{name: "a member does not end", options: chainmailtest.Options{Config: stay("m3")},
+			who: "m3", why: "it was removed, and has not ended yet", help: "its process may be ended",
+			begin:  func(s *scene) { s.remove(3); s.ended() },
+			mend:   func(s *scene) { s.Kill(3) },
+			leaves: "m3"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			now := time.Now()

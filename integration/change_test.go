@@ -318,8 +318,7 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 	}
 }
 
-// A removed member can start again with its old data. It joins by itself and gets its place on the
-// ring back.
+// A removed member can start again with its old data. It is a standby until an operator adds it.
 func TestRemovedMemberComesBack(t *testing.T) {
 	testenv.SkipUnlessIntegration(t)
 	t.Parallel()
@@ -331,6 +330,12 @@ func TestRemovedMemberComesBack(t *testing.T) {
 	c.awaitExit(m)
 	c.awaitPlacement("m4 is unregistered", func(p *membership.Placement) bool { _, ok := p.Member("m4"); return !ok })
 	c.must(m.Start())
+	c.awaitReady(m)
+	c.awaitPlacement("m4 is a standby", func(p *membership.Placement) bool {
+		x, ok := p.Member(m.ID)
+		return ok && x.StateText() == "standby"
+	})
+	expect(t, c, 0, "done", "change", "apply", "--members", "m1,m2,m3,m4")
 	c.awaitRingSize(4)
 	c.awaitReady(c.members...)
 	c.verifyLoad(true)

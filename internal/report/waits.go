@@ -307,7 +307,7 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 		}
 		return out
 	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted
-		return one("do not end its process: the leader takes the vote away within minutes",
+		return one("do not end its process: the leader is about to take its vote",
 			"it was removed, and the log has no majority without its vote yet")
 	case s.Reachable && s.Copies+s.Activations > 0:
 		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s",
