@@ -67,7 +67,13 @@ func (a *agent) leaveUntilRestart(ctx context.Context, signals <-chan os.Signal)
 func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() { cancel(awaitLeaveLimit(ctx, a.node, a.cfg.LeaveTimeout)) }()
+	if budget := a.cfg.LeaveTimeout; budget > 0 {
+		var done context.CancelFunc
+		ctx, done = context.WithTimeoutCause(ctx, budget, fmt.Errorf("leave_timeout of %s has passed", budget))
+		defer done()
+	} else {
+		go func() { cancel(awaitStall(ctx, a.node)) }()
+	}
 	left := make(chan error, 1)
 	go func() { left <- a.node.Leave(ctx, chainmail.UntilRestart()) }()
 	ticker := time.NewTicker(tokenPollInterval)
@@ -91,15 +97,8 @@ func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal) error {
 	}
 }
 
-// awaitLeaveLimit blocks until the departure of n has to end early, and returns why. That is after the
-// budget, or if that is 0, when the departure has stalled. It also returns when ctx ends.
-func awaitLeaveLimit(ctx context.Context, n *chainmail.Node, budget time.Duration) error {
-	if budget > 0 {
-		if !calls.Sleep(ctx, budget) {
-			return ctx.Err()
-		}
-		return fmt.Errorf("leave_timeout of %s has passed", budget)
-	}
+// awaitStall blocks until the departure of n has stalled or ctx has ended. Its error says which.
+func awaitStall(ctx context.Context, n *chainmail.Node) error {
 	var last leaveProgress
 	for changedAt := time.Now(); calls.Sleep(ctx, leaveProgressInterval); {
 		if now := measureLeave(ctx, n); now != last {

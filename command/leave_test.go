@@ -167,23 +167,23 @@ func TestErrorsSayWhatToAdd(t *testing.T) {
 }
 
 // Without leave_timeout, a departure on SIGTERM is ended only when it stalls.
-func TestLeaveLimitWaitsForProgress(t *testing.T) {
+func TestSlowLeaveIsNoStall(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1})}
 		s.fill(256 << 10)
 		s.do("cluster limits --rate 48KiB")
 		s.remove(1)
-		limit := make(chan error, 1)
-		go func() { limit <- awaitLeaveLimit(t.Context(), s.Node(1), 0) }()
+		stall := make(chan error, 1)
+		go func() { stall <- awaitStall(t.Context(), s.Node(1)) }()
 		time.Sleep(leaveStallTimeout + 3*leaveProgressInterval)
-		if len(limit) > 0 || s.placement().Running == nil {
-			t.Fatalf("got %d limits and the placement %s, want a departure that still runs", len(limit), s.placement())
+		if len(stall) > 0 || s.placement().Running == nil {
+			t.Fatalf("got %d stalls and the placement %s, want a departure that still runs", len(stall), s.placement())
 		}
 		s.Kill(0)
 		time.Sleep(leaveStallTimeout + 4*leaveProgressInterval)
-		if len(limit) == 0 {
-			t.Error("got no limit without a leader, want one")
+		if len(stall) == 0 {
+			t.Error("got no stall without a leader, want one")
 		}
 	})
 }
