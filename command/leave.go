@@ -98,7 +98,8 @@ type departure struct {
 func (d departure) hasEnded(p *membership.Placement) (bool, error) {
 	old, _ := d.before.Member(d.member)
 	m, isListed := p.Member(d.member)
-	wasRecorded := old.Cause == membership.CauseRequested || slices.ContainsFunc(p.Changes(), func(ch membership.Change) bool {
+	wasLeaving := old.Cause == membership.CauseRequested && old.State != membership.Active
+	wasRecorded := wasLeaving || slices.ContainsFunc(p.Changes(), func(ch membership.Change) bool {
 		return ch.Started > d.before.Version && slices.Contains(ch.Remove, d.member)
 	})
 	switch {
@@ -106,6 +107,8 @@ func (d departure) hasEnded(p *membership.Placement) (bool, error) {
 		return false, nil
 	case !isListed:
 		return true, nil
+	case wasRecorded && m.State == membership.Active && m.Cause == membership.CauseRequested:
+		return false, fail(exitFailed, "cluster change list", "member %s stays for now, in place of a member that is down", m.ID)
 	case m.Cause != membership.NoCause:
 		return false, nil
 	case wasRecorded && m.Incarnation != old.Incarnation && m.State == membership.Standby: // it was started again
