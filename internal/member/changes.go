@@ -60,7 +60,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		}
 		// This happens when all members leave at the same time. The last one on the ring cannot
 		// leave, so it has stopped, and no leader remains.
-		if m.State == membership.Draining && allStopped(p) {
+		if allStopped(p, s.Coordinator.Led()) {
 			return false, fmt.Errorf("all others have stopped: %w; stop it instead", ErrLastMember)
 		}
 		return false, nil // Leave returns when the process has ended

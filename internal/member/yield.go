@@ -60,12 +60,14 @@ func othersUp(p *membership.Placement, id string) bool {
 	})
 }
 
-// allStopped reports whether all members of the ring were stopped by Close. A member that has
-// crashed does not count, because it may be back soon.
-func allStopped(p *membership.Placement) bool {
-	return len(p.Base) > 0 && !slices.ContainsFunc(p.Base, func(x ring.Member) bool {
+// allStopped reports whether all members of the target were stopped by Close. A member that has
+// crashed does not count, because it may be back soon. Without a leader, Stopping counts too: a leader
+// may end before the others learn that its last entry is committed.
+func allStopped(p *membership.Placement, hasLeader bool) bool {
+	return len(p.Target) > 0 && !slices.ContainsFunc(p.Target, func(x ring.Member) bool {
 		m, _ := p.Member(x.ID)
-		return m.Phase != membership.Stopped
+		hasStopped := m.Phase == membership.Stopped || m.Phase == membership.Stopping && !hasLeader
+		return !hasStopped
 	})
 }
 
