@@ -23,7 +23,7 @@ func TestReplicasFlag(t *testing.T) {
 		{exitUsage, "--replicas kv=: write TYPE=N for one actor type", "change apply --replicas kv="},
 		{exitUsage, "--replicas kv=two: write TYPE=N", "change plan --replicas kv=two"},
 		{exitUsage, "--replicas =2: write TYPE=N", "change apply --replicas =2"},
-		{exitUsage, "--add, --remove, --replace or --replicas", "change apply"},
+		{exitUsage, "--add, --remove, --replace, --members or --replicas", "change apply"},
 		{exitFailed, "the replica count of type kv cannot be 0; 1 to 7 are allowed", "change apply --replicas kv=0"},
 		{exitFailed, "the default replica count cannot be 8; 1 to 7 are allowed", "change plan --replicas 8"},
 		{exitFailed, "the replica count of type kv is already 1", "change apply --replicas kv=1"},
