@@ -214,7 +214,8 @@ func TestAgentKeepsServingAfterAbortedLeave(t *testing.T) {
 		}
 	}
 	expect := func(line string, wantCode int, want string) {
-		if code, out := ask(t, strings.Fields(line+" --timeout 1m --http-addr "+addr)...); code != wantCode || !strings.Contains(out, want) {
+		code, out := ask(t, strings.Fields(line+" --timeout 1m --http-addr "+addr)...)
+		if code != wantCode || !strings.Contains(out, want) {
 			t.Errorf("%s: got code %d and %s, want %d and %q", line, code, out, wantCode, want)
 		}
 	}

@@ -242,7 +242,14 @@ func TestStuckChange(t *testing.T) {
 		{name: "a vote is needed while copies are handed over",
 			options: chainmailtest.Options{Members: 3, Replicas: 5, Config: threeVoters, Durable: true, Types: []actor.Registered{hang}},
 			who:     "m1", why: "member m2 was removed, and cannot give up its vote", help: restart,
-			begin:  func(s *scene) { s.Add(2); occupy(s, 2); s.kill(1); s.down(1); s.remove(2); s.ended() },
+			begin: func(s *scene) {
+				s.Add(2)
+				occupy(s, 2)
+				s.kill(1)
+				s.down(1)
+				s.remove(2)
+				s.ended()
+			},
 			mend:   func(s *scene) { s.Restart(1); s.Kill(2) },
 			leaves: "m2"},
 		{name: "one of two voters is removed", options: chainmailtest.Options{Members: 3, Config: stay("m1")},

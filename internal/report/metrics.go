@@ -39,7 +39,7 @@ var (
 	metricRefilling      = gauge("members_refilling", "Members that lost their copies and fetch them again.")
 	metricMissingMembers = gauge("ring_missing_members", "Members that the ring has too few for the largest replica count in use.")
 	metricStoreMissing   = gauge("members_store_missing", "Members that have started without a store that is still needed.")
-	metricHeldBack       = gauge("change_held_back", "1 if an automatic change fails the named check; otherwise 0, without a name.", "check")
+	metricHeldBack       = gauge("change_held_back", "1 if an automatic change fails the check in the label, otherwise 0.", "check")
 	metricLeader         = gauge("raft_leader", "1 on the leader.")
 	metricLag            = gauge("raft_apply_lag", "Log entries that are known here and not applied yet.")
 	metricSkipped        = counter("raft_skipped_entries_total", "Log entries that mean nothing and were skipped.")
