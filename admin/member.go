@@ -26,15 +26,16 @@ type Member struct {
 	StoreMissing bool `json:"store_missing,omitempty"`
 	// GivenUp is set from when an operator declares the member's copies lost until it has
 	// refilled.
-	GivenUp bool   `json:"given_up,omitempty"`
-	Address string `json:"address"`        // host:port of the cluster transport
-	HTTP    string `json:"http"`           // host:port of the HTTP API, "" if none
-	Zone    string `json:"zone,omitempty"` // failure domain, such as a rack; replicas are spread over zones
-	Weight  int    `json:"weight"`         // relative size of its part of the ring
-	State   State  `json:"state"`
-	Cause   Cause  `json:"cause,omitempty"`
-	Phase   Phase  `json:"phase,omitempty"`
-	Down    bool   `json:"down,omitempty"` // it does not answer the Raft leader, or has stopped
+	GivenUp  bool   `json:"given_up,omitempty"`
+	Address  string `json:"address"`        // host:port of the cluster transport
+	HTTP     string `json:"http"`           // host:port of the HTTP API, "" if none
+	Zone     string `json:"zone,omitempty"` // failure domain, such as a rack; replicas are spread over zones
+	Weight   int    `json:"weight"`         // relative size of its part of the ring
+	State    State  `json:"state"`
+	Cause    Cause  `json:"cause,omitempty"`
+	Phase    Phase  `json:"phase,omitempty"`
+	Down     bool   `json:"down,omitempty"`      // it does not answer the Raft leader, or has stopped
+	DiskFull bool   `json:"disk_full,omitempty"` // it has told the leader that it has no space for more copies
 	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
 	// key until it has filled that key again.
 	Refilling bool `json:"refilling,omitempty"`

@@ -17,6 +17,8 @@ type Peers interface {
 	Unsure(member string) bool
 	// Apart reports whether the given member is known to be unreachable from this one.
 	Apart(member string) bool
+	// FullDisks returns the members that report a full disk.
+	FullDisks() []string
 }
 
 const (

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"chainmail/coordinator/membership"
@@ -153,7 +154,7 @@ func (c *leader) isStepReady(p *membership.Placement) bool {
 	return true
 }
 
-// markMembers proposes a Mark command for each member that has gone down or come back up.
+// markMembers proposes a Mark command for each member whose health has changed.
 func (c *leader) markMembers(p *membership.Placement) {
 	asked := map[string]bool{} // members that get heartbeats
 	for _, s := range c.servers() {
@@ -166,9 +167,11 @@ func (c *leader) markMembers(p *membership.Placement) {
 		staysDown := m.Down && !(asked[m.ID] && c.health.answers(m.ID))
 		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
 		down = down || membership.IsDownUntilRegistered(m)
-		if down != m.Down {
-			c.tryPropose("mark "+m.ID, membership.Command{Mark: &membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down}})
-			c.log.Info("member marked", "member", m.ID, "down", down)
+		isFull := c.cfg.Peers != nil && slices.Contains(c.cfg.Peers.FullDisks(), m.ID)
+		if down != m.Down || !down && isFull != m.DiskFull {
+			mark := membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down, DiskFull: isFull}
+			c.tryPropose("mark "+m.ID, membership.Command{Mark: &mark})
+			c.log.Info("member marked", "member", m.ID, "down", down, "full", isFull)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func (c *Coordinator) checkMembers(ctx context.Context, q admin.ChangeRequest) e
 	checks, err := c.checks(p, q)
 	for _, x := range checks {
 		if !x.OK && !x.Warning {
-			return refusal(membership.Result{Code: membership.CodeNotReady, Version: p.Version, Text: x.Why})
+			return refusal(membership.Result{Code: membership.CodeInvalid, Version: p.Version, Text: x.Why})
 		}
 	}
 	return err

@@ -187,10 +187,12 @@ func (p *draft) mark(c Mark) Result {
 	if !ok {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
 	}
-	if m := p.Members[i]; m.Incarnation != c.Incarnation || m.Down == c.Down || IsDownUntilRegistered(m) {
+	m := p.editMember(i)
+	if m.Incarnation != c.Incarnation || m.Down == c.Down && m.DiskFull == c.DiskFull || IsDownUntilRegistered(*m) {
 		return Result{Code: CodeUnchanged}
 	}
-	p.editMember(i).Down = c.Down
+	m.Down = c.Down
+	m.DiskFull = c.DiskFull
 	return Result{}
 }
 

@@ -99,12 +99,13 @@ type Advance struct {
 // ChangeRef identifies a change. An empty ID means the running change.
 type ChangeRef struct{ ID string }
 
-// Mark is the command that marks a member as down, or as up again. It applies only to the
-// incarnation that was observed.
+// Mark is the command that records a member's health. It applies only to the incarnation that was
+// observed.
 type Mark struct {
 	Member      string
 	Incarnation uint64
 	Down        bool
+	DiskFull    bool `json:",omitempty"`
 }
 
 // PhaseCommand records that a member's process, identified by Incarnation and Start, has reached a

@@ -107,11 +107,13 @@ var modelEvents = map[string]func(*model){
 	"shutdown": func(m *model) { m.change(ChangeCommand{Remove: []string{"x"}, UntilRestart: true}) },
 	"restart":  func(m *model) { m.start("x", m.x().Incarnation) },
 	"wipe":     func(m *model) { m.start("x", m.x().Incarnation+1) },
-	"mark":     func(m *model) { m.apply(Command{Mark: &Mark{"x", m.x().Incarnation, !m.x().Down}}) },
-	"abort":    (*model).abort,
-	"step":     (*model).step,
-	"heal":     (*model).heal,
-	"depart":   (*model).depart,
+	"mark": func(m *model) {
+		m.apply(Command{Mark: &Mark{Member: "x", Incarnation: m.x().Incarnation, Down: !m.x().Down}})
+	},
+	"abort":  (*model).abort,
+	"step":   (*model).step,
+	"heal":   (*model).heal,
+	"depart": (*model).depart,
 }
 
 // TestLifeCycleReturnsToRequestedRing tries each event in each reachable state. Once x runs again,

@@ -41,7 +41,7 @@ func (w Waiter) String() string {
 func Waiting(p *Placement) []Waiter {
 	switch p.Stage {
 	case StageCopy:
-		return p.awaited(Copied, func(id string) bool { return p.isAvailable(id) && p.reported(id, Copied) }, p.isAvailable)
+		return p.awaited(Copied, func(id string) bool { return mayGain(p, id) && p.reported(id, Copied) }, p.isAvailable)
 	case StageSwitch:
 		filled := func(id string) bool { return p.reported(id, Filled) }
 		return p.awaited(Filled, filled, filled)
@@ -130,6 +130,13 @@ func majority(set []string, vacant func(id string) bool) int {
 func (p *Placement) isAvailable(id string) bool {
 	m, _ := p.Member(id)
 	return !m.Down && !m.Refilling
+}
+
+// mayGain reports whether a member can take new ranges now. In the switch stage, writes may need it,
+// so one with a full disk would block keys whose current replicas are all healthy.
+func mayGain(p *Placement, id string) bool {
+	m, _ := p.Member(id)
+	return p.isAvailable(id) && !m.DiskFull
 }
 
 // isVacant reports whether a member's copies were declared lost while it was down, and it has not

@@ -157,7 +157,8 @@ func (p *draft) checkRegistration(c Register) Result {
 func (p *draft) registered(old, m Member) Member {
 	// The log decides these fields, whatever the process has sent.
 	m.State, m.Cause = old.State, old.Cause
-	m.Phase, m.Down, m.Marked = old.Phase, old.Down, old.Marked
+	m.Phase, m.Marked = old.Phase, old.Marked
+	m.Down, m.DiskFull = old.Down, old.DiskFull
 	m.Refilling, m.GivenUp = old.Refilling, old.GivenUp
 	m.StoreMissing = false
 	if old.Incarnation == m.Incarnation && old.Start == m.Start {
@@ -221,7 +222,7 @@ func (p *draft) awaitStore(i int, why string) Result {
 	m := p.editMember(i)
 	r := reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
 		"mount the store and start the member again, or start the other members; "+
-		"if the store is gone for good: cluster operator declare-lost %s", m.ID, m.Incarnation, why, m.ID)
+		"if the store is gone for good, `cluster status` shows how to declare it lost", m.ID, m.Incarnation, why)
 	if !m.StoreMissing {
 		r.Code = CodeOK
 	}

@@ -23,11 +23,12 @@ func (p *draft) mayNeedReplan() bool {
 	return p.lostMember() || p.memberCameBack() || len(p.Replicas) != len(p.old.Replicas) || p.Single != p.old.Single
 }
 
-// lostMember reports whether any member has gone down or lost its data since the old placement.
+// lostMember reports whether any member has gone down, lost its data or filled its disk since the
+// old placement.
 func (p *draft) lostMember() bool {
 	return slices.ContainsFunc(p.Members, func(m Member) bool {
 		o, ok := p.old.Member(m.ID)
-		return ok && (m.Down && !o.Down || m.Refilling && !o.Refilling || m.Incarnation != o.Incarnation)
+		return ok && (m.Down && !o.Down || m.DiskFull && !o.DiskFull || m.Refilling && !o.Refilling || m.Incarnation != o.Incarnation)
 	})
 }
 
@@ -48,7 +49,8 @@ func (p *draft) memberCameBack() bool {
 //   - In the copy stage, the step needs an unavailable member, and another step now comes first.
 func (p *draft) replan() {
 	steps, old := p.chain(), p.old
-	switch stuck := len(p.awaited(0, p.isAvailable, p.isAvailable)) > 0; {
+	isReceiving := func(id string) bool { return mayGain(&p.Placement, id) }
+	switch stuck := len(p.awaited(0, isReceiving, p.isAvailable)) > 0; {
 	case p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember():
 	case p.Stage == StageSwitch && (stuck || p.joinerLostData()):
 	case p.Stage == StageCopy && stuck && len(steps) > 0 && !slices.Equal(p.nextRing(steps), p.Next):

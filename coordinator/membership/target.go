@@ -23,9 +23,6 @@ func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 		if slices.Contains(c.Members[:i], id) {
 			return c, invalid("the set of members names %s twice", id)
 		}
-		if m, _ := p.Record(id); m.Cause == CauseShutdown { // adding it would abort its departure
-			return c, reject(CodeUnknownMember, "member %s leaves until its next start; start it again first", id)
-		}
 		if !In(p.Target, id) || !slices.Contains(wanted, id) {
 			c.Add = append(c.Add, id)
 		}
@@ -86,6 +83,8 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 		switch {
 		case m.State == Left:
 			return nil, reject(CodeUnknownMember, "member %s has left; start it again first", id)
+		case m.Cause == CauseShutdown && c.Members != nil: // repeating a set must not abort a restart
+			return nil, reject(CodeUnknownMember, "member %s leaves until its next start; start it again first", id)
 		case !ok:
 			return nil, Result{Code: CodeUnknownMember, Text: "no member " + id + " has joined; " +
 				"start its agent with --join ADDR, or if it runs: cluster join ADDR --http-addr ITS_HTTP_ADDR"}

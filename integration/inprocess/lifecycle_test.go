@@ -379,3 +379,25 @@ func TestAutomaticRemovalWaitsForJoin(t *testing.T) {
 		s.await("c", "left (down)")
 	})
 }
+
+// With two replicas, each write in the switch stage needs the joining member. If its disk fills, the
+// step must wait in the copy stage until there is space again.
+func TestFullJoinerBlocksNoWrite(t *testing.T) {
+	inSupervised(t, func(t *testing.T, s *supervised) {
+		ctx := waitContext(t)
+		change(t, s.nodes["a"], admin.ChangeRequest{Replicas: []admin.Count{{Replicas: 2}}})
+		s.must(s.submit(addX))
+		s.must(s.log().Await(ctx, func(p *membership.Placement) bool { return p.Stage == membership.StageSwitch }))
+		_, err := s.log().Pause(ctx, "")
+		s.must(err)
+		s.disks.setFree("x", diskReserveBytes-1)
+		until(t, "x is marked as full", func() bool { return s.record("x").DiskFull })
+		_, err = s.log().Resume(ctx, "")
+		s.must(err)
+		time.Sleep(2 * time.Second) // enough for the step to end, if it could
+		s.write(strings.Repeat("v", 1<<10))
+		s.disks.setFree("x", diskBytes)
+		s.await("x", "active")
+		s.must(s.read(waitTimeout))
+	})
+}
