@@ -159,7 +159,8 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 	case membership.Superseded:
 		return start, ErrSuperseded
 	case membership.Duplicate:
-		return start, errors.Join(ErrSuperseded, n.store.Retire(ctx, store.Duplicate))
+		err := fmt.Errorf("the member already runs at another address: %w", ErrSuperseded)
+		return start, errors.Join(err, n.store.Retire(ctx, store.Duplicate))
 	}
 	return n.renew(ctx)
 }

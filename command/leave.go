@@ -24,6 +24,9 @@ func leaveCmd(c *cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if slices.Contains(s.Ring, s.Member) && len(s.Ring) <= s.Replicas {
+				c.say("Warning: without %s, the ring cannot hold %d replicas of each key", s.Member, s.Replicas)
+			}
 			if err := c.confirm("Member "+s.Member+" will leave its cluster", s.Member); err != nil {
 				return err
 			}
@@ -77,6 +80,8 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, d departure) error {
 		return d.hasEnded(&p)
 	})
 	switch {
+	case err == nil:
+		c.say("member %s has left", d.member)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fail(exitGaveUp, "cluster change watch", "member %s has not left after %s; the change continues", d.member, c.timeout)
 	case errors.Is(err, api.ErrNoEndpoint):

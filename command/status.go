@@ -146,7 +146,7 @@ func statusTable(w io.Writer, s api.Status) {
 	}
 	fmt.Fprintf(w, "replicas\t%d\n", s.Replicas)
 	if s.MissingMembers > 0 {
-		fmt.Fprintf(w, "lacking\t%s on the ring: keys have fewer copies than they should\n",
+		fmt.Fprintf(w, "lacking\t%s; until the ring is larger, keys have fewer copies than they should\n",
 			plural.Of(s.MissingMembers, "member", "members"))
 	}
 	for _, x := range s.Checks {

@@ -57,6 +57,10 @@ func (c *leader) explainNoLeader(d time.Duration) string {
 			"--join or retry_join gives no answer (such as an HTTP port) or belongs to another cluster; "+
 			"correct that address, and restart the member", why, strings.Join(empty, ", "))
 	}
+	if len(silent) == 0 && len(empty) > 0 {
+		return fmt.Sprintf("%s, because the voters %s run without their Raft logs; stop them, mount their data directories, "+
+			"and start them again. If those are lost permanently, run: cluster operator recover", why, strings.Join(empty, ", "))
+	}
 	if len(silent) == 0 {
 		return why + ", although all voters answer; the log of each one says why none is elected"
 	}

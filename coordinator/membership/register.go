@@ -221,7 +221,7 @@ func (p *draft) whyStoreIsNeeded(c Register) string {
 func (p *draft) awaitStore(i int, why string) Result {
 	m := p.editMember(i)
 	r := reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
-		"mount the store and start the member again, or start the other members; "+
+		"stop it, mount the store in place of the new, empty one, and start it again, or start the other members; "+
 		"if the store is gone for good, `cluster status` shows how to declare it lost", m.ID, m.Incarnation, why)
 	if !m.StoreMissing {
 		r.Code = CodeOK

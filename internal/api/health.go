@@ -97,7 +97,7 @@ func (s Status) StoreMissingText() string {
 
 // StoreMissingHint returns what to do about s.StoreMissing.
 func (s Status) StoreMissingHint() string {
-	hint := "mount the store and restart the member"
+	hint := "stop the member, mount the store in place of the new, empty one (data_dir/copies), and start it again"
 	stopped := slices.DeleteFunc(slices.Clone(s.Down), func(id string) bool { return slices.Contains(s.StoreMissing, id) })
 	if len(stopped) > 0 {
 		hint += ", or start " + plural.List(stopped, ", ")

@@ -180,7 +180,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 		l.Engine.Fail(fmt.Errorf("%w: %w", ErrTypes, err))
 	case refused.Version > 0 || errors.Is(err, coordinator.ErrTaken): // at version 0, the cluster is being formed
 		if old := l.refusal.Swap(&err); old == nil || (*old).Error() != err.Error() {
-			l.Logger.Error("the log refuses to list this start, which takes part in nothing for now", "member", l.ID, "error", err)
+			l.Logger.Error("this member cannot register, and keeps trying", "member", l.ID, "error", err)
 		}
 	default:
 		l.Logger.Debug("not registered yet", "member", l.ID, "error", err)

@@ -49,6 +49,9 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	if c.isRemoved() { // the other members only seem to be down, because they refuse this one
 		noLeader = c.unlistedText()
 	}
+	if !st.HasState && c.Coordinator.NotJoined() != nil {
+		noLeader += "; this member has no Raft log, so if it was a member before, check that its data directory is mounted"
+	}
 	short := c.Caller.Overloaded(core.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
 	disk := check("disk", stalled == "", stalled+" hangs: look at the disk")
@@ -114,6 +117,7 @@ func (c *checks) minority(servers []coordinator.Server) string {
 		return ""
 	}
 	return fmt.Sprintf("there is no leader, because %d of %d voters cannot be reached: start %s again. "+
+		"If they run, check the network, and that their data directories are mounted. "+
 		"If they are lost permanently, run: cluster operator recover", len(lost), voters, strings.Join(lost, ", "))
 }
 

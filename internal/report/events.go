@@ -94,9 +94,11 @@ func differences(old, p *membership.Placement) (out []string) {
 		case o.Incarnation != m.Incarnation && m.Incarnation == 0:
 			add("what member %s had was given up", m.ID)
 		case o.Incarnation != m.Incarnation:
-			add("member %s came back without its memory", m.ID)
+			add("member %s came back with an empty store", m.ID)
 		case m.StoreMissing && !o.StoreMissing:
 			add("member %s has started without its store", m.ID)
+		case m.Nonce != 0 && m.Nonce != o.Nonce:
+			add("a process with a copy of the store of member %s was refused", m.ID)
 		case o.Phase != m.Phase && !m.Down:
 			add("member %s is %s", m.ID, m.Phase)
 		case o.Down != m.Down:
@@ -119,7 +121,7 @@ func differences(old, p *membership.Placement) (out []string) {
 	out = append(out, changes(old.Changes(), p.Changes())...)
 	sameStep := p.Running != nil && old.Running != nil && p.Running.ID == old.Running.ID && p.Running.StepDone == old.Running.StepDone
 	if sameStep && old.Stage == membership.StageSwitch && p.Stage == membership.StageCopy {
-		add("change %s copies again: a member that it needs is down or has lost its memory", p.Running.ID)
+		add("change %s copies again: a member that it needs is down, has lost its copies, or has a full disk", p.Running.ID)
 	}
 	if p.Version != old.Version {
 		add("placement %s", p)

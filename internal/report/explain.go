@@ -3,6 +3,7 @@ package report
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"chainmail/admin"
@@ -27,7 +28,11 @@ func (r *Reporter) Explain(ctx context.Context, typ, key string) ([]admin.Explan
 	ids = slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
 	return fanOut(ids, func(id string) admin.Explanation {
 		x := admin.Explanation{Member: id}
-		if err := r.requestJSON(ctx, id, kindExplain, payload, &x); err != nil {
+		err := r.requestJSON(ctx, id, kindExplain, payload, &x)
+		if m, _ := r.Log.Placement().Member(id); m.StoreMissing { // its answer is about an empty store
+			err = errors.New("its store is missing; see: cluster status")
+		}
+		if err != nil {
 			return admin.Explanation{Member: id, Error: err.Error(),
 				Version: e.Version, Stage: e.Stage, Owner: e.Owner, Replicas: e.Replicas, Next: e.Next}
 		}
