@@ -7,6 +7,10 @@
 //	script.go   draws a script from a seed
 //	world.go    the members, their network, clocks and disks
 //	events.go   runs the faults and changes of a script
+//	incidents.go  long outages, and removals by an operator
+//	stores.go   missing and cloned stores
+//	supervisor.go  restarts processes, and checks why they have ended
+//	ring.go     checks that the ring is what the operator last asked for
 //	links.go    which links are broken or slow
 //	calls.go, deleter.go, web.go  the workload
 //	register.go, ledger.go  the models that answers are compared with

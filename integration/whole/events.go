@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"chainmail"
@@ -12,7 +11,6 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/rpc"
 )
 
 // runEvent waits until an event is due, runs it, and undoes it after e.Lasts.
@@ -47,7 +45,10 @@ func (w *world) runEvent(e Event) {
 		}
 	case Terminate:
 		if w.awaitSafeToStop(e.Who) {
-			w.shutDown(e.Who, !w.script.Durable) // as the cluster command does on SIGTERM
+			if !w.script.Durable { // as the cluster command does on SIGTERM
+				w.leave(e.Who, chainmail.UntilRestart())
+			}
+			w.shutDown(e.Who)
 			w.restartAfter(e)
 		}
 	case JoinRing, MissingType:
@@ -55,7 +56,7 @@ func (w *world) runEvent(e Event) {
 	case JoinAndDie:
 		i := w.add(false)
 		w.wg.Go(func() { w.joinRing(i) })
-		time.Sleep(e.Lasts)
+		time.Sleep(max(e.Lasts, time.Nanosecond)) // it must have started
 		if w.isOnRing(i) && !w.awaitSafeToStop(i) {
 			return // it may have the only copies of some keys
 		}
@@ -89,11 +90,16 @@ func (w *world) linksBetweenPairs() (out []link) {
 }
 
 func (w *world) breakFor(d time.Duration, links ...link) {
+	w.breakDuring(func() { time.Sleep(d) }, links...)
+}
+
+// breakDuring breaks links until wait returns.
+func (w *world) breakDuring(wait func(), links ...link) {
 	for _, l := range links {
 		w.setBroken(l.from, l.to, true)
 	}
 	w.wg.Go(w.probe)
-	time.Sleep(d)
+	wait()
 	for _, l := range links {
 		w.setBroken(l.from, l.to, false)
 	}
@@ -150,7 +156,10 @@ func (w *world) checkStable() error {
 		return fmt.Errorf("placement %s waits for %v", p, membership.Waiting(p))
 	}
 	w.mu.Lock()
-	all := slices.Clone(w.members)
+	var all []member
+	for _, m := range w.members {
+		all = append(all, *m)
+	}
 	l, broken := w.links.anyBroken()
 	w.mu.Unlock()
 	if broken {
@@ -178,47 +187,38 @@ func (w *world) checkStable() error {
 	return nil
 }
 
-// shutDown stops a member gracefully, and ends its process. With leave, it leaves the cluster first.
-func (w *world) shutDown(i int, leave bool) {
-	w.mu.Lock()
-	w.members[i].stopping = true
-	m := *w.members[i]
-	w.mu.Unlock()
-	if leave {
-		ctx, done := context.WithTimeout(context.Background(), time.Minute)
-		defer done()
-		if err := m.node.Leave(ctx); err != nil {
-			w.log.Warn("leave", "member", m.id, "error", err)
-		}
+// leave takes a member out of the cluster. Call shutDown afterwards.
+func (w *world) leave(i int, opts ...chainmail.ChangeOption) {
+	w.update(i, func(m *member) { m.stopping = true })
+	ctx, done := context.WithTimeout(context.Background(), time.Minute)
+	defer done()
+	if err := w.snapshot(i).node.Leave(ctx, opts...); err != nil {
+		w.log.Warn("leave", "member", memberID(i), "error", err)
 	}
-	m.node.Close()
+}
+
+// shutDown stops a member gracefully, and ends its process.
+func (w *world) shutDown(i int) {
+	w.update(i, func(m *member) { m.stopping = true })
+	w.snapshot(i).node.Close()
 	w.kill(i)
 }
 
-// joinRing starts a new member and puts it on the ring.
+// joinRing starts a new member and puts it on the ring. It asks only once, because the cluster must
+// remember the request whatever faults follow.
 func (w *world) joinRing(i int) {
-	m := w.start(i)
-	if m == nil {
+	w.update(i, func(m *member) { m.wantOnRing = !m.missingType })
+	if w.start(i) == nil {
 		return
 	}
-	w.mu.Lock()
-	node := m.node
-	m.wantOnRing = !m.missingType
-	w.mu.Unlock()
-	for {
-		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
-		err := node.JoinRing(ctx)
-		done()
-		if err == nil || errors.Is(err, rpc.ErrClosed) {
-			return
-		}
-		w.mu.Lock()
-		on := m.wantOnRing && m.up
-		w.mu.Unlock()
-		if !on || time.Since(w.began) > w.script.Length+healTimeout {
-			return
-		}
-		time.Sleep(time.Second)
+	ctx, done := context.WithTimeout(context.Background(), w.script.Length+healTimeout)
+	defer done()
+	err := w.snapshot(i).node.JoinRing(ctx)
+	switch m := w.snapshot(i); {
+	case m.missingType && err == nil: // it came before any member of the ring had the type
+		w.update(i, func(m *member) { m.wantOnRing = true })
+	case m.wantOnRing && m.up && err != nil:
+		w.found.add("join", "%s does not join the ring: %v", m.id, err)
 	}
 }
 

@@ -27,37 +27,11 @@ func (w *world) settle() bool {
 		if err = w.checkHealed(); err == nil {
 			return true
 		}
+		w.confirmRemoval()
 	}
-	w.found.add("heal", "%s after the last fault the cluster has not healed: %v", healTimeout, err)
+	w.found.add("heal", "%s after the last fault the cluster has not healed: %v; %s",
+		healTimeout, err, w.placement().HeldBack)
 	return false
-}
-
-// checkHealed returns an error unless the cluster is stable, and the ring has exactly the members
-// that should be on it.
-func (w *world) checkHealed() error {
-	if err := w.checkStable(); err != nil {
-		return err
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	may := map[string]bool{}
-	for _, m := range w.members {
-		if m.wantOnRing || m.missingType {
-			may[m.id] = true
-		}
-	}
-	p := coordinator.Of(w.members[0].node).Placement()
-	for _, m := range w.members {
-		if m.up && coordinator.Of(m.node).Placement().Revision > p.Revision {
-			p = coordinator.Of(m.node).Placement()
-		}
-	}
-	for _, m := range p.Base {
-		if !may[m.ID] {
-			return errors.New("the ring still has " + m.ID + ", which is gone")
-		}
-	}
-	return nil
 }
 
 // maxLocalReadAge is longer than a local read may lag behind the writes.
@@ -149,7 +123,8 @@ func (w *world) addAndRemoveMembers() {
 	for k := range w.script.Visitors {
 		i := w.add(false)
 		w.joinRing(i)
-		w.shutDown(i, true)
+		w.leave(i)
+		w.shutDown(i)
 		w.allowOffRing(i)
 		if k == 0 {
 			before = count() // the first of them may have changed which members vote

@@ -25,6 +25,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	for _, e := range s.Events {
 		w.wg.Go(func() { w.runEvent(e) })
 	}
+	w.wg.Go(w.runIncidents)
 	time.Sleep(s.Length)
 	w.wg.Wait()
 	healed := w.settle()
@@ -33,6 +34,7 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	if healed {
 		w.readAll()
 		w.checkIdle()
+		w.settle() // the ring must not have changed by itself since
 	}
 	return w.found.String()
 }

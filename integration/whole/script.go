@@ -36,6 +36,9 @@ type Script struct {
 	Visitors int           // members that join and leave afterwards
 	Timers   bool          // ledgers set timers
 	Events   []Event
+
+	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
+	Incidents       []Incident
 }
 
 // TypeOptions are the options of the script's actor type.
@@ -119,6 +122,9 @@ func (s *Script) String() string {
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
+	for _, x := range s.Incidents {
+		fmt.Fprintf(&b, "%+v, remove_down_after %s\n", x, s.RemoveDownAfter)
+	}
 	return b.String()
 }
 
@@ -172,6 +178,9 @@ func NewScript(seed uint64) *Script {
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
+	}
+	if seed%3 == 0 && s.Type.Body == 0 && !s.Timers {
+		s.drawIncidents(rand.New(rand.NewPCG(seed, 8)))
 	}
 	if r := rand.New(rand.NewPCG(seed, 7)); s.Durable && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(50)) * time.Second, What: Fill,

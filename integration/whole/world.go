@@ -37,7 +37,7 @@ type world struct {
 	deleted     []*register    // keys that callers also delete
 	wg          sync.WaitGroup // events under way
 
-	watches sync.WaitGroup // waits for members to become ready
+	watches sync.WaitGroup // waits for members to become ready, and supervisors
 
 	mu             sync.Mutex
 	members        []*member
@@ -66,7 +66,16 @@ type member struct {
 	diskFull    bool
 	failedOver  bool // its keys have failed over, and it does not have them back yet
 	replaced    bool // a stray process may have taken its place, so that its copies are lost
+
+	processLock chan struct{}   // see lockProcess; waiting for a mutex would stop virtual time
+	killed      chan struct{}   // closed when the process of node is killed
+	wasAway     bool            // it has been down or cut off, so the cluster may have gone on without it
+	isRetired   bool            // the operator's last request was to remove it
+	retiredNode *chainmail.Node // the process that ran at that time, which must end
 }
+
+// memberID returns the ID of the member with the number i.
+func memberID(i int) string { return fmt.Sprint("m", i) }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w := &world{script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), links: newLinkStates(s),
@@ -114,9 +123,13 @@ func (w *world) config(i int, m *member) chainmail.Config {
 		Logger: logging.Slog(w.log.Named(m.id)),
 		TLS:    chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
+	c.Membership.RemoveDownAfter = w.script.RemoveDownAfter
 	// With the default, Raft sends more messages just because time passes. Each of them makes a
-	// virtual hour take longer.
-	coordinator.SetCommitTimeout(&c.Raft, 250*time.Millisecond)
+	// virtual hour take longer. Incidents need the default: they slow all links during a change, and
+	// calls would wait for followers that learn each placement late.
+	if len(w.script.Incidents) == 0 {
+		coordinator.SetCommitTimeout(&c.Raft, 250*time.Millisecond)
+	}
 	if i < w.script.Founders && !w.script.ByHand {
 		c.BootstrapExpect = w.script.Founders
 	}
@@ -145,10 +158,28 @@ func (c clock) Now() time.Time {
 	return now.Add(c.Offset + now.Sub(c.began)/time.Duration(time.Millisecond)*time.Duration(c.Drift))
 }
 
-// start starts a member, the first time or again.
-func (w *world) start(i int) *member {
+// snapshot returns a copy of member i.
+func (w *world) snapshot(i int) member {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return *w.members[i]
+}
+
+// update calls change for member i, with mu held.
+func (w *world) update(i int, change func(*member)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	change(w.members[i])
+}
+
+// startProcess starts a member and its supervisor. The caller holds the member's processLock.
+func (w *world) startProcess(i int) *member {
 	w.mu.Lock()
 	m := w.members[i]
+	if m.up {
+		w.mu.Unlock()
+		return m
+	}
 	m.host = w.net.Host(m.id)
 	c := w.config(i, m)
 	w.mu.Unlock()
@@ -160,6 +191,9 @@ func (w *world) start(i int) *member {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m.node, m.up, m.stopping = node, true, false
+	killed := make(chan struct{})
+	m.killed = killed
+	w.watches.Go(func() { w.supervise(i, node, killed) })
 	w.awaitReady(m)
 	return m
 }
@@ -192,16 +226,18 @@ func (w *world) awaitReady(m *member) {
 func (w *world) add(missingType bool) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.members = append(w.members, &member{id: fmt.Sprint("m", len(w.members)), missingType: missingType})
+	m := &member{id: memberID(len(w.members)), missingType: missingType, processLock: make(chan struct{}, 1)}
+	w.members = append(w.members, m)
 	return len(w.members) - 1
 }
 
-// kill ends a member's process.
-func (w *world) kill(i int) {
+// endProcess kills a member's process, if it runs. The caller holds the member's processLock.
+func (w *world) endProcess(i int) {
 	w.mu.Lock()
 	m := w.members[i]
 	node, host, up := m.node, m.host, m.up
 	m.up = false
+	m.wasAway = true
 	if up && !m.stopping { // otherwise others have its keys already
 		m.failedOver = true
 		w.allowDelay(crashDelay)
@@ -210,6 +246,7 @@ func (w *world) kill(i int) {
 	if !up {
 		return
 	}
+	close(m.killed)
 	w.noteLostMajorities()
 	w.noteSoleReplicas(m)
 	host.Kill()
@@ -255,6 +292,8 @@ func (w *world) setBroken(from, to string, broken bool) {
 	l := link{from, to}
 	if broken {
 		w.links.cut[l]++
+		w.members[w.indexOf(from)].wasAway = true
+		w.members[w.indexOf(to)].wasAway = true
 	} else {
 		w.links.cut[l]--
 	}

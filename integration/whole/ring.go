@@ -1,0 +1,116 @@
+package whole
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+)
+
+// placement returns the newest placement of the running members, or an empty one if none runs.
+func (w *world) placement() *membership.Placement {
+	if n := w.newest(); n != nil {
+		return coordinator.Of(n).Placement()
+	}
+	return &membership.Placement{}
+}
+
+// wanted returns the numbers of the members that should be on the ring.
+func (w *world) wanted() (numbers []int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, m := range w.members {
+		if m.wantOnRing {
+			numbers = append(numbers, i)
+		}
+	}
+	return numbers
+}
+
+// checkHealed returns an error unless the cluster is stable, the ring is what the operator last
+// asked for, and each running process is listed. supervise checks the processes that have ended.
+func (w *world) checkHealed() error {
+	if err := w.checkStable(); err != nil {
+		return err
+	}
+	p := w.placement()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, m := range w.members {
+		if err := m.checkRecord(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRecord compares a member's record in a stable placement with the model.
+func (m *member) checkRecord(p *membership.Placement) error {
+	record, isListed := p.Member(m.id)
+	want := admin.Standby
+	if m.wantOnRing {
+		want = admin.Active
+	}
+	switch {
+	case membership.In(p.Base, m.id) && !m.wantOnRing:
+		return fmt.Errorf("the ring has %s, against the operator's last request", m.id)
+	case !m.up:
+		return nil
+	case m.node == m.retiredNode:
+		return fmt.Errorf("the operator has removed %s, but its process has not ended", m.id)
+	case !isListed || record.Incarnation != m.node.Admin().Incarnation() || record.Down:
+		return fmt.Errorf("%s runs with incarnation %d, but its record is %+v", m.id, m.node.Admin().Incarnation(), record)
+	case record.State != want || record.Cause != admin.NoCause:
+		return fmt.Errorf("%s is %s, want %s", m.id, record.StateText(), want)
+	}
+	return nil
+}
+
+// confirmRemoval removes members that are dead for good, if the leader reports that it holds their
+// removal back, and the others are too few for the replica count. Only an operator may do that.
+func (w *world) confirmRemoval() {
+	p := w.placement()
+	dead := p.HeldBack.Remove
+	wanted := w.wanted()
+	isWanted := func(i int) bool { return slices.Contains(dead, memberID(i)) }
+	if len(dead) == 0 || p.Running != nil || slices.ContainsFunc(wanted, isWanted) {
+		return
+	}
+	if len(wanted) < slices.Max(slices.Collect(maps.Values(p.Replicas))) {
+		w.submit(admin.ChangeRequest{Remove: dead})
+	}
+}
+
+// submit repeats an operator's request until the Raft log has it, and never after that.
+func (w *world) submit(q admin.ChangeRequest) {
+	q.By = "whole"
+	q.Key = coordinator.NewKey()
+	var err error
+	for end := time.Now().Add(healTimeout); time.Now().Before(end); time.Sleep(time.Second) {
+		n := w.newest()
+		if n == nil {
+			continue
+		}
+		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
+		_, err = n.Coordinator().Submit(ctx, q)
+		done()
+		if err == nil {
+			return
+		}
+	}
+	w.found.add("operator", "submit %+v: %v", q, err)
+}
+
+// awaitRecord waits until the record of member i meets a condition, or until the timeout.
+func (w *world) awaitRecord(i int, timeout time.Duration, matches func(admin.Member) bool) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		if record, _ := w.placement().Record(memberID(i)); matches(record) {
+			return
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package whole
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/logging"
+)
+
+// runWithoutStores restarts members as if the volumes of their stores were not mounted. After
+// x.Lasts, it restarts them with their stores. No write may be lost, and no key may look empty.
+func (w *world) runWithoutStores(x Incident, victims []int) {
+	restart := func(move func(store, volume string) error) {
+		w.killAll(victims)
+		for _, i := range victims {
+			dir := filepath.Join(w.dir, memberID(i))
+			if err := move(filepath.Join(dir, "copies"), dir+"-volume"); err != nil {
+				w.found.add("operator", "move the store of %s: %v", memberID(i), err)
+			}
+		}
+		w.startAll(victims)
+	}
+	restart(os.Rename)
+	time.Sleep(x.Lasts)
+	restart(func(store, volume string) error { return errors.Join(os.RemoveAll(store), os.Rename(volume, store)) })
+}
+
+// refusalTimeout is how long the cluster may take to refuse a clone, or to outdate other clones.
+const refusalTimeout = time.Minute
+
+// runClones makes two copies of the data directory of member i, which runs. It starts the first one
+// beside the original, and both after the original has crashed. Each start must be refused.
+func (w *world) runClones(x Incident, i int) {
+	id := memberID(i)
+	first := fmt.Sprintf("%s-clone%d", id, time.Since(w.began).Milliseconds())
+	second := first + "b"
+	time.Sleep(7 * time.Nanosecond) // no other goroutine runs at such an instant, so the image is consistent
+	for _, clone := range []string{first, second} {
+		if err := os.CopyFS(filepath.Join(w.dir, clone), os.DirFS(filepath.Join(w.dir, id))); err != nil {
+			w.found.add("operator", "copy the data directory of %s: %v", id, err)
+			return
+		}
+		w.net.Cut(clone, id, x.Kind == DistantClone)
+	}
+	time.Sleep(stepPause) // the clones miss these writes
+	before, _ := w.placement().Member(id)
+	w.runClone(i, first)
+	w.runClone(i, first)
+	// Until the Raft log has the new nonce, nothing tells the second clone from a moved disk.
+	w.awaitRecord(i, refusalTimeout, func(m admin.Member) bool { return m.Nonce != before.Nonce })
+	w.kill(i)
+	w.runClone(i, second)
+	time.Sleep(x.Lasts) // the leader may remove the original
+	w.runClone(i, first)
+	w.runClone(i, second)
+	w.start(i)
+}
+
+// runClone runs a clone of member i until it is refused. name is its host and its data directory.
+func (w *world) runClone(i int, name string) {
+	clone := &member{id: memberID(i), host: w.net.Host(name)}
+	defer clone.host.Kill()
+	w.mu.Lock()
+	c := w.config(i, clone)
+	w.mu.Unlock()
+	c.BindAddr = chainmailtest.Address(name)
+	c.DataDir = filepath.Join(w.dir, name)
+	c.Logger = logging.Slog(w.log.Named(name))
+	node, err := chainmail.Start(context.Background(), c)
+	if err == nil {
+		select {
+		case <-node.Done():
+		case <-time.After(refusalTimeout):
+		}
+		err = node.Err()
+		node.Admin().Crash()
+	}
+	if record, _ := w.placement().Member(clone.id); record.Address == c.BindAddr {
+		w.found.add("clone", "%s has taken the place of %s", name, clone.id)
+	}
+	if !errors.Is(err, chainmail.ErrSuperseded) {
+		w.found.add("clone", "run %s: got %v, want ErrSuperseded", name, err)
+	}
+}
