@@ -107,7 +107,10 @@ func (c *leader) checkRepair(q membership.ChangeCommand) admin.PlanCheck {
 	p := c.Placement()
 	checks, err := c.checks(p, request)
 	// Dead members leave before others join, so a target that is large enough is not sufficient.
-	if rest, need := len(p.Base)-len(q.Remove), membership.MaxReplicas(p); rest < need {
+	// But if the joins wait for a dead member, only its removal leads to that target.
+	isRemoved := func(w membership.Waiter) bool { return slices.Contains(q.Remove, w.Member) }
+	need := membership.MaxReplicas(p)
+	if len(p.Base)-len(q.Remove) < need && !slices.ContainsFunc(membership.Waiting(p), isRemoved) {
 		checks = append(checks, admin.PlanCheck{Name: checkReplicas,
 			Why: fmt.Sprintf("the ring could not hold %d replicas of each key until more members have joined", need)})
 	}

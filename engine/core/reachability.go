@@ -14,7 +14,7 @@ type Reach struct {
 	// Yielding lists members that should own keys only if no other member can, because they are
 	// starting, have just come back, or are about to stop.
 	Yielding []string
-	Full     []string // members that are low on disk space; they yield too, see space.go
+	Full     []string // members that are low on disk space; they are also in Yielding, see space.go
 }
 
 // links records which members cannot reach each other, and which prefer not to own keys. It is a
@@ -30,7 +30,7 @@ func newLinks(r Reach) links {
 	for _, p := range r.Apart {
 		l.apart[pair(p[0], p[1])] = true
 	}
-	for _, id := range slices.Concat(r.Yielding, r.Full) {
+	for _, id := range r.Yielding {
 		l.yielding[id] = true
 	}
 	return l

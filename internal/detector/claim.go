@@ -32,7 +32,7 @@ func (d *Detector) SetEligible(now time.Time, eligible bool) {
 // member, for example behind a firewall that allows connections in one direction only, would keep
 // this one from serving.
 func (d *Detector) Unconfirmed(now time.Time) []string {
-	if d.slow && d.claim.eligible && !d.yielding {
+	if (d.slow || d.full) && d.claim.eligible && !d.yielding {
 		return nil // it claims no keys
 	}
 	if !d.claim.eligible || slices.Contains(d.Links().Yielding, d.cfg.Self) {

@@ -151,7 +151,7 @@ func (d *Detector) SetHangs(hangs bool) { d.set(&d.hangs, hangs) }
 // stays ready: the disks of all members may be slow.
 func (d *Detector) SetSlow(slow bool) { d.set(&d.slow, slow) }
 
-// SetFull sets whether this member is low on disk space.
+// SetFull sets whether this member is low on disk space. It then yields its keys, as with SetSlow.
 func (d *Detector) SetFull(full bool) { d.set(&d.full, full) }
 
 // Asked records that a heartbeat was sent to a member. That starts the timeout for its answer,

@@ -48,7 +48,7 @@ func (v *view) degraded() []string {
 // which peers it cannot reach.
 func (d *Detector) observed() Report {
 	r := Report{Hangs: d.hangs, Full: d.full}
-	if d.yielding || d.slow {
+	if d.yielding || d.slow || d.full {
 		r.Yielding = append(r.Yielding, d.cfg.Self)
 	}
 	for _, p := range d.peers {
