@@ -146,23 +146,25 @@ func (n *parts) run() {
 // checkStore finds out whether the cluster still accepts the store, before anything uses it. If
 // nobody can tell yet, the member learns it while it runs, and notes it for its next start.
 func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start, error) {
-	switch start.Retired {
-	case store.Removed:
-		return n.renew(ctx)
-	case store.Duplicate:
+	if start.Retired == store.Duplicate {
 		return start, ErrSuperseded
 	}
 	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
-	switch n.self.AskVerdict(ctx, join, start.Saved) {
-	case membership.MayRun:
-		return start, nil
-	case membership.Superseded:
+	switch verdict := n.self.AskVerdict(ctx, join, start.Saved); {
+	case verdict == membership.Replaced || start.Retired == store.Replaced:
+		if err := coordinator.ArchiveLog(n.raftDir(), start.Incarnation); err != nil {
+			return start, fmt.Errorf("archive the outdated Raft log: %w", err)
+		}
+		return n.renew(ctx)
+	case verdict == membership.Removed || start.Retired == store.Removed:
+		return n.renew(ctx)
+	case verdict == membership.Superseded:
 		return start, ErrSuperseded
-	case membership.Duplicate:
+	case verdict == membership.Duplicate:
 		err := fmt.Errorf("the member already runs at another address: %w", ErrSuperseded)
 		return start, errors.Join(err, n.store.Retire(ctx, store.Duplicate))
 	}
-	return n.renew(ctx)
+	return start, nil
 }
 
 // renew starts a new incarnation of a member that has left or was removed. It archives the

@@ -90,3 +90,19 @@ func TestMemberAddedBackWhileLeaving(t *testing.T) {
 		checkKeys()
 	})
 }
+
+// A member in memory shuts down while another one is dead. It must hand its copies over long before
+// remove_down_after, because its keys would have no quorum without both.
+func TestShutdownDoesNotWaitForDeadMember(t *testing.T) {
+	inBubble(t, chainmailtest.Options{Members: 5}, func(t *testing.T, c *chainmailtest.Cluster) {
+		checkKeys := putKeys(t, c)
+		c.Kill(4)
+		ctx, done := context.WithTimeout(t.Context(), 30*time.Second)
+		defer done()
+		if err := c.Node(3).Leave(ctx, chainmail.UntilRestart()); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill(3)
+		checkKeys()
+	})
+}

@@ -199,6 +199,13 @@ func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string)
 	if err != nil {
 		return "", err
 	}
+	for _, m := range members {
+		// After a shutdown, the asked member is ready as a standby before the leader has put it back.
+		isReturning := m.Cause == admin.CauseDown && s.HeldBack.Check == "" || m.State == admin.Joining
+		if m.ID == s.Member && isReturning {
+			return "member " + m.ID + " is not on the ring yet; see: cluster change status", nil
+		}
+	}
 	if err := report.CheckOwnership(members); err != nil {
 		return err.Error(), nil
 	}

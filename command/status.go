@@ -82,7 +82,7 @@ func statusError(s api.Status) error {
 	case s.DiskWarning() != "":
 		return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.DiskWarning())
 	case s.MissingMembers > 0:
-		return fail(exitUnhealthy, "cluster change apply --add ID", "the ring has %s, %d too few for the replica count of the keys",
+		return fail(exitUnhealthy, s.MissingMembersHint(), "the ring has %s, %d too few for the replica count of the keys",
 			plural.Of(len(s.Ring), "member", "members"), s.MissingMembers)
 	}
 	return nil
@@ -196,7 +196,11 @@ func limitsCmd(c *cli) *cobra.Command {
 	rate := cmd.Flags().String("rate", "", "bytes per second into one member, and out of it, for example 64MiB; 0: no limit")
 	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		s, err := cl.Status(ctx)
+		read := cl.Status
+		if cmd.Flags().Changed("rate") || cmd.Flags().Changed("max-concurrent") {
+			read = cl.CurrentStatus // a member that has just started knows no limits yet
+		}
+		s, err := read(ctx)
 		if err != nil {
 			return err
 		}

@@ -45,7 +45,6 @@ func (t *targetChange) run(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		t.client.FailFast = false // a member has answered, so allow for its restart
 		if !calls.Sleep(ctx, targetPollInterval) {
 			return t.stoppedWaiting(ctx.Err())
 		}
@@ -58,6 +57,7 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	t.client.FailFast = false // a member has answered, so allow for its restart
 	rest, r := membership.Resolve(&p, membership.ChangeCommand{Members: t.request.Members, Replicas: t.request.Replicas})
 	if r.Code != membership.CodeOK {
 		return false, usage("--members: %s", r.Text)

@@ -34,9 +34,10 @@ func (c *Coordinator) claimed() claimRequest {
 }
 
 // claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
-// another process already does.
+// another process already does. It does not wait for an election, so that the caller can ask for its
+// verdict before this member votes.
 func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := c.leaderRequest(ctx, KindClaim, encodeJSON(c.claimed()))
+	_, err := c.leaderRequestOnce(ctx, KindClaim, encodeJSON(c.claimed()))
 	return err
 }
 

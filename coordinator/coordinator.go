@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -104,7 +105,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {
 		return nil, err
 	}
-	if err = l.loadClusterID(); err == nil {
+	if err = errors.Join(l.loadClusterID(), l.saveIncarnation()); err == nil {
 		err = l.startRaft(transport)
 	}
 	if err != nil {

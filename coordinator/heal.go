@@ -50,7 +50,16 @@ func (c *leader) isDead(m membership.Member) bool {
 	if m.State == membership.Joining {
 		return c.isDownFor(m, replaceAfterFactor*c.cfg.DownAfter)
 	}
-	return c.cfg.RemoveDownAfter > 0 && c.isDownFor(m, c.cfg.RemoveDownAfter)
+	// A member that is shutting down cannot wait for long, and its copies in memory end with it. The
+	// dead member's are gone already, so waiting for it would save no copying.
+	isShuttingDown := func(o membership.Member) bool {
+		return o.State == membership.Leaving && o.Cause == membership.CauseShutdown
+	}
+	timeout := c.cfg.RemoveDownAfter
+	if m.State == membership.Active && !m.Durable && slices.ContainsFunc(c.Placement().Members, isShuttingDown) {
+		timeout = min(timeout, replaceAfterFactor*c.cfg.DownAfter)
+	}
+	return timeout > 0 && c.isDownFor(m, timeout)
 }
 
 // heal removes dead members from the ring, and puts them back when they return.

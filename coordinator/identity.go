@@ -34,15 +34,30 @@ const clusterIDFile = "cluster-id"
 
 // SavedClusterID returns the ID of the cluster that a data directory of a Coordinator is bound to,
 // or "" if it is not bound.
-func SavedClusterID(dataDir string) (string, error) {
+func SavedClusterID(dataDir string) (string, error) { return readLine(dataDir, clusterIDFile) }
+
+// readLine returns the content of a small file in a data directory, or "" if there is none.
+func readLine(dataDir, name string) (string, error) {
 	if dataDir == "" {
 		return "", nil
 	}
-	b, err := os.ReadFile(filepath.Join(dataDir, clusterIDFile))
+	b, err := os.ReadFile(filepath.Join(dataDir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
 	return strings.TrimSpace(string(b)), err
+}
+
+// writeLine writes a small file in a data directory, atomically and durably.
+func writeLine(dataDir, name, line string) error {
+	return disk.Create(filepath.Join(dataDir, name), func(path string) error {
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(f, line)
+		return errors.Join(err, f.Sync(), f.Close())
+	})
 }
 
 // identity records which cluster this member belongs to, or is trying to join.
@@ -96,15 +111,7 @@ func (c *local) saveClusterID(id string) error {
 	if c.cfg.DataDir == "" {
 		return nil
 	}
-	err := disk.Create(filepath.Join(c.cfg.DataDir, clusterIDFile), func(path string) error {
-		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintln(f, id)
-		return errors.Join(err, f.Sync(), f.Close())
-	})
-	if err != nil {
+	if err := writeLine(c.cfg.DataDir, clusterIDFile, id); err != nil {
 		return c.unwritable(err)
 	}
 	return nil

@@ -244,26 +244,27 @@ func (c *local) drainRaftCalls() {
 }
 
 // leaderRequest sends a request to the leader, and retries until it succeeds, fails with
-// ErrRemoved or ErrTaken, or ctx ends. An unresponsive leader may be about to be replaced. Because
+// ErrRemoved, or ctx ends. An unresponsive leader may be about to be replaced. Because
 // of the retries, the leader may receive a request twice.
 func (c *requestHandler) leaderRequest(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	for {
-		var b []byte
-		var err error
-		if c.IsLeader() {
-			b, err = c.answer(ctx, kind, payload)
-		} else {
-			try, done := context.WithTimeout(ctx, max(c.cfg.Heartbeat, queueTimeout))
-			b, err = c.toLeader(try, kind, payload)
-			done()
-		}
-		if err == nil || errors.Is(err, ErrRemoved) || errors.Is(err, ErrTaken) {
+		b, err := c.leaderRequestOnce(ctx, kind, payload)
+		if err == nil || errors.Is(err, ErrRemoved) {
 			return b, err
 		}
 		if end := c.sleep(ctx, retryPause); end != nil {
 			return nil, fmt.Errorf("%w: %w", err, end)
 		}
 	}
+}
+
+func (c *requestHandler) leaderRequestOnce(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
+	if c.IsLeader() {
+		return c.answer(ctx, kind, payload)
+	}
+	ctx, done := context.WithTimeout(ctx, max(c.cfg.Heartbeat, queueTimeout))
+	defer done()
+	return c.toLeader(ctx, kind, payload)
 }
 
 // LeaderPlacement asks the leader for a placement that is at least as new as any that a member has

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -36,11 +37,12 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, q V
 	others := slices.DeleteFunc(sortedKeys(members), func(addr string) bool { return addr == q.Address })
 	verdict := membership.MayRun
 	fanOut(ctx, others, ask, func(_ string, a verdictAnswer, err error) {
-		if err != nil || a.Verdict > membership.Duplicate || verdict != membership.MayRun {
+		if err != nil || a.Verdict > membership.Duplicate || ctx.Err() != nil {
 			return
 		}
-		verdict = a.Verdict
-		if verdict != membership.MayRun || a.IsCertain {
+		verdict = cmp.Or(a.Verdict, verdict)
+		// After Removed, a member with a newer placement may still know of a replacement.
+		if a.IsCertain || verdict != membership.MayRun && verdict != membership.Removed {
 			done()
 		}
 	})
@@ -67,8 +69,13 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) verdictAnsw
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	isCertain := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
-	if q.ClusterID != p.ClusterID {
+	if q.ClusterID == "" || q.ClusterID != c.ClusterID() {
 		return verdictAnswer{}
+	}
+	// After a restart, Raft applies its log only once there is a leader. But an outdated member must
+	// not take part in that election, so use the placement that the store has saved.
+	if c.raft.CommitIndex() == 0 && c.cfg.Node != nil {
+		p = cmp.Or(c.cfg.Node.Seen(ctx, p), p)
 	}
 	m, listed := p.Member(q.ID)
 	mayHaveRival := listed && m.Start != q.Start && m.Address != q.Address && m.Phase != membership.Stopped

@@ -37,6 +37,8 @@ const (
 	// Removed means that the cluster has gone on without this incarnation. The member may start
 	// again with an empty store.
 	Removed
+	// Replaced is like Removed, but the member has also run with another store since.
+	Replaced
 	// Superseded means that the store is a copy, or an older state, of the member's store.
 	Superseded
 	// Duplicate means that the listed process runs, with another store. That process gives this
@@ -48,20 +50,22 @@ const (
 func (p *Placement) Verdict(x Process) Verdict {
 	m, _ := p.Record(x.ID)
 	isSameStore := m.Incarnation == x.Incarnation
+	isRecent := p.Revision >= x.ListedAt
+	// ListedAt also shows a removal whose ban has been evicted.
+	isRemoved := p.IsBanned(x.ID, x.Incarnation) || !isSameStore && x.ListedAt != 0 && isRecent
 	newest := cmp.Or(m.Nonce, m.Start)
+	hasUnknownStart := newest != 0 && newest != x.Start && !slices.Contains(x.Starts, newest)
 	switch {
 	case isSameStore && m.State == Left:
 		if m.Start == x.Start && (m.Cause == CauseRequested || m.Cause == CauseShutdown) {
 			return HasLeft
 		}
 		return Removed
-	case p.IsBanned(x.ID, x.Incarnation), p.Recovered.IsInLostLog(x.Version):
+	case isRemoved && hasUnknownStart && m.State != Left:
+		return Replaced
+	case isRemoved, p.Recovered.IsInLostLog(x.Version):
 		return Removed
-	case p.Revision < x.ListedAt: // p is too old to tell
-		return MayRun
-	case !isSameStore && x.ListedAt != 0: // its ban has been evicted
-		return Removed
-	case isSameStore && newest != 0 && newest != x.Start && !slices.Contains(x.Starts, newest):
+	case isSameStore && isRecent && hasUnknownStart:
 		return Superseded
 	}
 	return MayRun
@@ -119,7 +123,7 @@ func (p *draft) checkRegistration(c Register) Result {
 	listedAt := min(c.ListedAt, p.Revision)
 	x := Process{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Starts: c.Starts, ListedAt: listedAt, Version: c.Version}
 	switch p.Verdict(x) {
-	case HasLeft, Removed:
+	case HasLeft, Removed, Replaced:
 		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
 			m.Incarnation, m.ID)
 	case Superseded:

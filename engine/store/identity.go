@@ -50,6 +50,8 @@ type Retirement string
 const (
 	// Removed means that the incarnation has left, or that the cluster has gone on without it.
 	Removed Retirement = "removed"
+	// Replaced means that the member has run with another store since.
+	Replaced Retirement = "replaced"
 	// Duplicate means that the store was started while its member was running with another one.
 	Duplicate Retirement = "duplicate"
 )

@@ -401,3 +401,37 @@ func TestFullJoinerBlocksNoWrite(t *testing.T) {
 		s.must(s.read(waitTimeout))
 	})
 }
+
+// Member c runs without its data directory, and acknowledges an entry that b lacks. With its old
+// directory, it must not elect b, whichever of them starts first.
+func TestReplacedRaftLogDoesNotVote(t *testing.T) {
+	for _, order := range [][]string{{"b", "c"}, {"c", "b"}} {
+		t.Run(order[0]+" first", func(t *testing.T) {
+			inSupervised(t, func(t *testing.T, s *supervised) {
+				s.kill("c", "x")
+				s.move("c", "unmounted")
+				s.start("c")
+				ready(t, s.nodes["c"])
+				s.kill("b")
+				limits := membership.Limits{Rate: 1 << 30}
+				s.must(s.log().SetLimits(waitContext(t), limits))
+				s.kill("a", "c")
+				s.move("unmounted", "c")
+				s.start(order...)
+				for range 2 {
+					time.Sleep(8 * time.Second) // enough for an election
+					if s.hasEnded("c") {
+						s.kill("c")
+						s.start("c")
+					}
+				}
+				s.start("a")
+				ready(t, s.nodes["a"], s.nodes["b"], s.nodes["c"])
+				if got := s.log().Placement().Limits; got != limits {
+					t.Errorf("got the limits %+v, want %+v", got, limits)
+				}
+				s.must(s.read(waitTimeout))
+			})
+		})
+	}
+}

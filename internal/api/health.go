@@ -64,7 +64,7 @@ func healthOf(o Overview) Health {
 			"look for chainmail_requests_total in /metrics"}
 	case s.MissingMembers > 0:
 		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys",
-			plural.Of(len(s.Ring), "member", "members"), s.MissingMembers), "cluster change apply --add ID"}
+			plural.Of(len(s.Ring), "member", "members"), s.MissingMembers), s.MissingMembersHint()}
 	case s.Running != nil && s.Running.Paused:
 		return Health{levelWarning, "The change of members is paused", "cluster change resume"}
 	case s.Running != nil:
@@ -93,6 +93,14 @@ func healthOf(o Overview) Health {
 // StoreMissingText describes s.StoreMissing, which must not be empty.
 func (s Status) StoreMissingText() string {
 	return "the store is missing on " + plural.List(s.StoreMissing, ", ") + ", so some keys wait"
+}
+
+// MissingMembersHint returns what to do about s.MissingMembers.
+func (s Status) MissingMembersHint() string {
+	if s.Running != nil && len(s.Running.Add) > 0 {
+		return "cluster change watch"
+	}
+	return "cluster change apply --add ID"
 }
 
 // StoreMissingHint returns what to do about s.StoreMissing.

@@ -72,7 +72,7 @@ func BoltOptions() *bbolt.Options {
 	return &bbolt.Options{Timeout: LockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 }
 
-// Create atomically creates a file that does not exist yet. fill must write and close the file at
+// Create atomically creates or replaces a file. fill must write and close the file at
 // the temporary path that it is given. Create then renames it and syncs the directory.
 func Create(path string, fill func(path string) error) error {
 	dir := filepath.Dir(path)

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,7 +148,7 @@ func (l *lifecycle) act() membership.Verdict {
 
 // askOthers gets this process's verdict without the Raft log.
 func (l *lifecycle) askOthers() membership.Verdict {
-	ctx, done := context.WithTimeout(l.ctx, attemptTimeout)
+	ctx, done := context.WithTimeout(l.ctx, optionalTimeout)
 	defer done()
 	verdict := l.Coordinator.Verdict(ctx, l.process)
 	if verdict == membership.Duplicate && l.serves() { // from a process that this one has replaced
@@ -170,7 +171,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	}
 	switch {
 	case refused.Code == membership.CodeBanned:
-		return membership.Removed
+		return cmp.Or(l.askOthers(), membership.Removed) // they can tell how it has ended
 	case refused.Code == membership.CodeSuperseded:
 		l.refusal.Store(&err)
 		return membership.Superseded
@@ -185,11 +186,8 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	default:
 		l.Logger.Debug("not registered yet", "member", l.ID, "error", err)
 	}
-	// Neither error is final. The other process may be ending, and ErrRemoved may be about a relay.
-	if errors.Is(err, coordinator.ErrTaken) || errors.Is(err, coordinator.ErrRemoved) {
-		return l.askOthers()
-	}
-	return membership.MayRun
+	// No other error is final, not even ErrRemoved, which may be about a member that relays.
+	return l.askOthers()
 }
 
 // OutdateCopy writes a nonce to the store, unless a copy with the given start IDs lacks the last one.
@@ -240,8 +238,13 @@ func (l *lifecycle) finish(verdict membership.Verdict) {
 		retire(store.Removed)
 		l.signOff()
 		l.end(nil)
-	case membership.Removed:
-		retire(store.Removed)
+	case membership.Removed, membership.Replaced:
+		if verdict == membership.Replaced {
+			l.Coordinator.Close() // its Raft log may be outdated, so it must not vote until the node is closed
+			retire(store.Replaced)
+		} else {
+			retire(store.Removed)
+		}
 		err := fmt.Errorf("%w: the cluster has gone on without incarnation %x of member %s; start the member again",
 			ErrRemoved, l.Incarnation, l.ID)
 		l.Logger.Error("this member was removed", "member", l.ID, "error", err)

@@ -1,0 +1,49 @@
+package coordinator
+
+import (
+	"fmt"
+	"os"
+)
+
+// A member may run for a while without its data directory, and get its vote back. If the old directory
+// is then mounted again, its Raft log lacks entries that the member has acknowledged since. With that
+// log, the member could elect a leader that overwrites them. So the log is archived together with the
+// store, and the member joins like one that has lost its disk; see gate.
+
+// incarnationFile is the file in Config.DataDir that names the last incarnation to use the Raft log.
+const incarnationFile = "incarnation"
+
+// saveIncarnation records that this process's incarnation uses the Raft log.
+func (c *local) saveIncarnation() error {
+	if c.cfg.DataDir == "" {
+		return nil
+	}
+	own := fmt.Sprintf("%x", c.cfg.Self.Incarnation)
+	if last, err := readLine(c.cfg.DataDir, incarnationFile); last == own || err != nil {
+		return err
+	}
+	if err := writeLine(c.cfg.DataDir, incarnationFile, own); err != nil {
+		return c.unwritable(err)
+	}
+	return nil
+}
+
+// ArchiveLog renames the data directory of a Coordinator to dataDir.old, if an incarnation that has
+// been replaced was the last to use it. If only the store was swapped, the log is current, and stays.
+// Call it before Open.
+func ArchiveLog(dataDir string, replaced uint64) error {
+	if last, err := readLine(dataDir, incarnationFile); last != fmt.Sprintf("%x", replaced) || err != nil {
+		return err
+	}
+	clusterID, err := SavedClusterID(dataDir)
+	if err != nil {
+		return err
+	}
+	if err := os.RemoveAll(dataDir + ".old"); err != nil {
+		return err
+	}
+	if err := os.Rename(dataDir, dataDir+".old"); err != nil {
+		return err
+	}
+	return writeLine(dataDir, clusterIDFile, clusterID) // so that the member forms no new cluster
+}
