@@ -80,7 +80,7 @@ func samplePlacement() *membership.Placement {
 		Kept:     []membership.Kept{{Member: "a", Ring: []ring.Member{{ID: "a", Zone: "z", Weight: 2}}}},
 		Shift:    &membership.Shift{Release: "a", Count: &membership.Count{Type: "b", Replicas: 2}},
 		Single:   true,
-		Departed: []membership.Departure{{Member: "c", Incarnation: 9, Start: 3, Cause: membership.CauseDown}},
+		Departed: []membership.Departure{{Member: "c", Incarnation: 9, Start: 3, Nonce: 4, Cause: membership.CauseDown}},
 		HeldBack: membership.HeldBack{Add: []string{"b"}, Remove: []string{"a"}, Check: "replicas", Why: "too few"},
 		TypeSets: []membership.TypeSet{{ID: 7, Types: []membership.Type{{Name: "b", Replicas: 1, Methods: []string{"add"}}}}},
 		Founders: []string{"a"}, Banned: []membership.Ban{{Member: "a", Incarnation: 4}},

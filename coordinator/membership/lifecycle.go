@@ -190,6 +190,7 @@ type Departure struct {
 	Member      string `json:"member"`
 	Incarnation uint64 `json:"incarnation,string"`
 	Start       uint64 `json:"start,string"`
+	Nonce       uint64 `json:"nonce,omitempty,string"`
 	Cause       Cause  `json:"cause,omitempty"`
 }
 
@@ -205,7 +206,8 @@ func findDeparted(all []Departure, id string) int {
 func (p *Placement) Record(id string) (Member, bool) {
 	if i := findDeparted(p.Departed, id); i >= 0 {
 		d := p.Departed[i]
-		return Member{ID: id, Incarnation: d.Incarnation, Start: d.Start, State: Left, Cause: d.Cause, Down: true}, true
+		return Member{ID: id, Incarnation: d.Incarnation, Start: d.Start, Nonce: d.Nonce,
+			State: Left, Cause: d.Cause, Down: true}, true
 	}
 	return p.Member(id)
 }
@@ -265,7 +267,7 @@ func (p *draft) unregister(c Unregister) Result {
 	p.Pins = slices.DeleteFunc(slices.Clone(p.Pins), func(x Pin) bool { return x.Member == m.ID })
 	p.Members = slices.Delete(slices.Clone(p.Members), i, i+1)
 	p.pruneTypes()
-	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Cause})
+	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause})
 	if len(p.Departed) > MaxDeparted {
 		// Never evict the new record: its process may not know yet that it has left.
 		oldest := max(slices.IndexFunc(p.Departed[:MaxDeparted], func(d Departure) bool { return d.Cause != CauseDown }), 0)

@@ -56,6 +56,8 @@ func (p *Placement) Verdict(x Process) Verdict {
 	newest := cmp.Or(m.Nonce, m.Start)
 	hasUnknownStart := newest != 0 && newest != x.Start && !slices.Contains(x.Starts, newest)
 	switch {
+	case isSameStore && isRecent && hasUnknownStart:
+		return Superseded // also after Left, or a refused copy would come back empty in the member's place
 	case isSameStore && m.State == Left:
 		if m.Start == x.Start && (m.Cause == CauseRequested || m.Cause == CauseShutdown) {
 			return HasLeft
@@ -65,8 +67,6 @@ func (p *Placement) Verdict(x Process) Verdict {
 		return Replaced
 	case isRemoved, p.Recovered.IsInLostLog(x.Version):
 		return Removed
-	case isSameStore && isRecent && hasUnknownStart:
-		return Superseded
 	}
 	return MayRun
 }

@@ -101,7 +101,7 @@ func (s *selfChanges) request(ctx context.Context, q admin.ChangeRequest, isRequ
 			case isRequested(m):
 				requestedAt = p.Version
 			case requestedAt != 0:
-				return fmt.Errorf("the request was undone, and the member is %s at version %d; see: cluster change list: %w",
+				return fmt.Errorf("the request was undone, and the member is %s at version %d: %w",
 					m.StateText(), p.Version, coordinator.ErrAborted)
 			case p.Running == nil:
 				q.ExpectVersion = p.Version
