@@ -13,8 +13,11 @@ import (
 	"chainmail/coordinator/membership"
 )
 
+// injector applies the events and incidents of a script to a world.
+type injector struct{ *world }
+
 // runEvent waits until an event is due, runs it, and undoes it after e.Lasts.
-func (w *world) runEvent(e Event) {
+func (w injector) runEvent(e Event) {
 	time.Sleep(time.Until(w.began.Add(e.At)))
 	w.log.Info("event", "what", e.String())
 	id, to := fmt.Sprint("m", e.Who), fmt.Sprint("m", e.Whom)
@@ -76,7 +79,7 @@ func (w *world) runEvent(e Event) {
 }
 
 // linksBetweenPairs returns all links except those within a pair of members.
-func (w *world) linksBetweenPairs() (out []link) {
+func (w injector) linksBetweenPairs() (out []link) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, a := range w.members {
@@ -89,12 +92,12 @@ func (w *world) linksBetweenPairs() (out []link) {
 	return out
 }
 
-func (w *world) breakFor(d time.Duration, links ...link) {
+func (w injector) breakFor(d time.Duration, links ...link) {
 	w.breakDuring(func() { time.Sleep(d) }, links...)
 }
 
 // breakDuring breaks links until wait returns.
-func (w *world) breakDuring(wait func(), links ...link) {
+func (w injector) breakDuring(wait func(), links ...link) {
 	for _, l := range links {
 		w.setBroken(l.from, l.to, true)
 	}
@@ -107,7 +110,7 @@ func (w *world) breakDuring(wait func(), links ...link) {
 }
 
 // restartAfter starts a stopped member after e.Lasts. If that is 0, the member is gone permanently.
-func (w *world) restartAfter(e Event) {
+func (w injector) restartAfter(e Event) {
 	if e.Lasts == 0 {
 		w.allowOffRing(e.Who)
 		return
@@ -132,7 +135,7 @@ func (w *world) allowOffRing(i int) {
 // awaitSafeToStop waits until the cluster is stable, and reports whether member i may be stopped.
 // Like an operator, it asks the others whether they are ready. A member may lose its copies when it
 // stops, and the cluster survives that for only one member at a time.
-func (w *world) awaitSafeToStop(i int) bool {
+func (w injector) awaitSafeToStop(i int) bool {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if w.checkStable() == nil {
 			w.mu.Lock()
@@ -224,7 +227,7 @@ func (w *world) joinRing(i int) {
 
 // runStandby starts a member that only follows the Raft log, and kills it. It must be possible to
 // remove the dead member like any other.
-func (w *world) runStandby(e Event) {
+func (w injector) runStandby(e Event) {
 	i := w.add(false)
 	m := w.start(i)
 	if m == nil {
@@ -262,7 +265,7 @@ func (w *world) runStandby(e Event) {
 
 // setReplicas changes the replica count of the ledgers. It keeps trying for a minute, because another
 // change may have to end first.
-func (w *world) setReplicas(replicas int) {
+func (w injector) setReplicas(replicas int) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
 		n := w.newest()
 		if n == nil || coordinator.Of(n).Placement().Count(ledgerType) == replicas {
@@ -280,14 +283,14 @@ func (w *world) setReplicas(replicas int) {
 
 // runStray runs a second process with a member's id, its own address and no state. It must not take
 // the member's place.
-func (w *world) runStray(e Event) {
+func (w injector) runStray(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
 	s := &member{id: m.id, host: w.net.Host(fmt.Sprint("stray", e.Who))}
 	c := w.config(e.Who, s)
-	up := m.up
+	isMember := m.up && coordinator.Of(m.node).Joined() // before that, either process may become the member
 	w.mu.Unlock()
-	if !up || w.script.Founders == 1 {
+	if !isMember || w.script.Founders == 1 {
 		return
 	}
 	c.BindAddr = chainmailtest.Address(fmt.Sprint("stray", e.Who))
@@ -319,7 +322,7 @@ func (w *world) runStray(e Event) {
 }
 
 // fillDisk makes a disk full. Calls must fare no worse than if its member had crashed.
-func (w *world) fillDisk(e Event) {
+func (w injector) fillDisk(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
 	d := m.disk
@@ -339,13 +342,14 @@ func (w *world) fillDisk(e Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m.diskFull = false
+	w.allowDelay(0) // its repair begins
 }
 
 var errDisk = errors.New("input/output error")
 
 // injectDiskFault makes a disk hang or fail. A member that fails because of that is started again with a good
 // disk.
-func (w *world) injectDiskFault(e Event) {
+func (w injector) injectDiskFault(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
 	d := m.disk

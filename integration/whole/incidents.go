@@ -23,8 +23,6 @@ type Incident struct {
 	// its removal.
 	Until admin.State
 	// Latency is the delay of all links. Without it, a removal ends too soon to be interrupted.
-	// It is short, because maxTrips does not count the dials after a restart: the first call may open
-	// four connections in a row, at two round trips each.
 	Latency time.Duration
 }
 
@@ -93,7 +91,7 @@ func (s *Script) drawIncidents(r *rand.Rand) {
 }
 
 // runIncidents runs the script's incidents, and stops if the cluster does not heal.
-func (w *world) runIncidents() {
+func (w injector) runIncidents() {
 	for _, x := range w.script.Incidents {
 		time.Sleep(stepPause)
 		if !w.settle() {
@@ -103,7 +101,7 @@ func (w *world) runIncidents() {
 	}
 }
 
-func (w *world) runIncident(x Incident) {
+func (w injector) runIncident(x Incident) {
 	ring := w.wanted()
 	var victims []int
 	for k := range min(x.Count, len(ring)) {
@@ -136,7 +134,7 @@ func (w *world) runIncident(x Incident) {
 }
 
 // linksOf returns all links from and to the given members.
-func (w *world) linksOf(numbers []int) (out []link) {
+func (w injector) linksOf(numbers []int) (out []link) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, a := range w.members {
@@ -149,13 +147,13 @@ func (w *world) linksOf(numbers []int) (out []link) {
 	return out
 }
 
-func (w *world) killAll(numbers []int) {
+func (w injector) killAll(numbers []int) {
 	for _, i := range numbers {
 		w.kill(i)
 	}
 }
 
-func (w *world) startAll(numbers []int) {
+func (w injector) startAll(numbers []int) {
 	for _, i := range numbers {
 		w.start(i)
 	}
@@ -163,7 +161,7 @@ func (w *world) startAll(numbers []int) {
 
 // awaitRemoval waits until the removal of member i has reached the state x.Until, and after Left
 // for x.Lasts more. It gives up if the removal is held back or stuck.
-func (w *world) awaitRemoval(x Incident, i int) {
+func (w injector) awaitRemoval(x Incident, i int) {
 	timeout := w.script.RemoveDownAfter + 3*stepPause
 	w.awaitRecord(i, timeout, func(m admin.Member) bool { return m.State >= x.Until })
 	if x.Until == admin.Left {
@@ -172,7 +170,7 @@ func (w *world) awaitRemoval(x Incident, i int) {
 }
 
 // retireAndRestart removes members for good, and starts them again. They must stay off the ring.
-func (w *world) retireAndRestart(x Incident, victims []int) {
+func (w injector) retireAndRestart(x Incident, victims []int) {
 	first := victims[0]
 	if x.Kind == RetireDead {
 		w.kill(first)
@@ -190,7 +188,7 @@ func (w *world) retireAndRestart(x Incident, victims []int) {
 }
 
 // retire asks for a ring without the victims. Other members replace them if too few would remain.
-func (w *world) retire(victims []int) {
+func (w injector) retire(victims []int) {
 	for len(w.wanted())-len(victims) < minRingSize {
 		i := w.findOrAddStandby()
 		w.update(i, func(m *member) {
@@ -214,7 +212,7 @@ func (w *world) retire(victims []int) {
 }
 
 // findOrAddStandby returns the number of a member that was retired earlier, or else of a new one.
-func (w *world) findOrAddStandby() int {
+func (w injector) findOrAddStandby() int {
 	w.mu.Lock()
 	i := slices.IndexFunc(w.members, func(m *member) bool { return m.isRetired })
 	w.mu.Unlock()
@@ -225,7 +223,7 @@ func (w *world) findOrAddStandby() int {
 }
 
 // leaveUntilRestart lets member i leave, kills it at the state x.Until, and starts it again.
-func (w *world) leaveUntilRestart(x Incident, i int) {
+func (w injector) leaveUntilRestart(x Incident, i int) {
 	w.update(i, func(m *member) { m.stopping = true })
 	node := w.snapshot(i).node
 	var leaving sync.WaitGroup

@@ -31,6 +31,8 @@ type limitModel struct {
 	open     map[*message]bool
 	closedAt map[*chainmail.Node]time.Time // when a call first failed because the node was closed
 
+	repairsEnd time.Time // see expectRepairs
+
 	messages, bytes int            // of open
 	at              map[string]int // messages by key
 }
@@ -120,6 +122,17 @@ func (l *limitModel) isUnpredictable() bool {
 	return s.Keyed && s.Limits.Queued+s.Limits.QueuedBytes+s.Limits.Mailbox+s.Type.Mailbox > 0
 }
 
+// repairTime is how long after a fault members may still repair copies. A sweep begins the last repairs.
+const repairTime = 20 * time.Second
+
+// expectRepairs notes that a fault lasts until end. Repairs and the retries of interrupted calls are
+// queued like calls, so the model cannot predict the limits on their number for repairTime.
+func (l *limitModel) expectRepairs(end time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.repairsEnd = end.Add(repairTime)
+}
+
 // full reports whether a limit may have refused a message because others waited.
 func (l *limitModel) full(typ string, m *message) bool {
 	l.mu.Lock()
@@ -131,6 +144,9 @@ func (l *limitModel) full(typ string, m *message) bool {
 	}
 	if l.script.Timers {
 		timers = 1 // the message of a timer waits like any other
+	}
+	if m.began.Before(l.repairsEnd) && mailbox+limits.Queued > 0 {
+		return true
 	}
 	return l.isUnpredictable() || reached(m.here+timers, mailbox) || reached(m.others+timers, limits.Queued) ||
 		reached(m.bytes+m.size, limits.QueuedBytes)

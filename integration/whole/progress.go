@@ -39,6 +39,10 @@ const (
 	// to the replicas, and back. Before that the owner may have to learn a placement and to
 	// activate the key.
 	maxTrips = 8
+	// dialTrips is how often the handshakes of a call may cross a slow link, within dialWindow of a
+	// fault. Members dial on demand, and a call needs up to four connections of two round trips each.
+	dialTrips  = 16
+	dialWindow = 5 * time.Second
 	// keyedCalls is how many calls a call with an idempotency key makes one after the other: it is
 	// recorded, announced, fetched, run and acknowledged.
 	keyedCalls = 5
@@ -54,6 +58,7 @@ const (
 func (w *world) allowDelay(d time.Duration) {
 	if end := time.Now().Add(d); end.After(w.delaysEnd) {
 		w.delaysEnd = end
+		w.limitModel.expectRepairs(end)
 	}
 }
 
@@ -221,6 +226,9 @@ func (w *world) latencyBound(l expectation, newPlacement bool) time.Duration {
 	var slowest time.Duration
 	for _, s := range w.links.slow {
 		slowest = max(slowest, s)
+	}
+	if time.Since(w.delaysEnd) < dialWindow {
+		d += dialTrips * slowest
 	}
 	if l.record != "" {
 		slowest *= keyedCalls

@@ -78,16 +78,19 @@ func (w *world) confirmRemoval() {
 	dead := p.HeldBack.Remove
 	wanted := w.wanted()
 	isWanted := func(i int) bool { return slices.Contains(dead, memberID(i)) }
-	if len(dead) == 0 || p.Running != nil || slices.ContainsFunc(wanted, isWanted) {
+	if len(dead) == 0 || !membership.In(p.Target, dead[0]) || slices.ContainsFunc(wanted, isWanted) {
 		return
 	}
 	if len(wanted) < slices.Max(slices.Collect(maps.Values(p.Replicas))) {
-		w.submit(admin.ChangeRequest{Remove: dead})
+		ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
+		defer done()
+		// A change may be waiting for them. After an error, settle calls this again.
+		w.newest().Coordinator().Submit(ctx, admin.ChangeRequest{Remove: dead, Retarget: p.Running != nil})
 	}
 }
 
 // submit repeats an operator's request until the Raft log has it, and never after that.
-func (w *world) submit(q admin.ChangeRequest) {
+func (w injector) submit(q admin.ChangeRequest) {
 	q.By = "whole"
 	q.Key = coordinator.NewKey()
 	var err error
@@ -107,7 +110,7 @@ func (w *world) submit(q admin.ChangeRequest) {
 }
 
 // awaitRecord waits until the record of member i meets a condition, or until the timeout.
-func (w *world) awaitRecord(i int, timeout time.Duration, matches func(admin.Member) bool) {
+func (w injector) awaitRecord(i int, timeout time.Duration, matches func(admin.Member) bool) {
 	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if record, _ := w.placement().Record(memberID(i)); matches(record) {
 			return

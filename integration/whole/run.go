@@ -23,9 +23,9 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 		callers.Go(func() { newCaller(w, i).run(ctx) })
 	}
 	for _, e := range s.Events {
-		w.wg.Go(func() { w.runEvent(e) })
+		w.wg.Go(func() { injector{w}.runEvent(e) })
 	}
-	w.wg.Go(w.runIncidents)
+	w.wg.Go(injector{w}.runIncidents)
 	time.Sleep(s.Length)
 	w.wg.Wait()
 	healed := w.settle()

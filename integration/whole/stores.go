@@ -16,7 +16,7 @@ import (
 
 // runWithoutStores restarts members as if the volumes of their stores were not mounted. After
 // x.Lasts, it restarts them with their stores. No write may be lost, and no key may look empty.
-func (w *world) runWithoutStores(x Incident, victims []int) {
+func (w injector) runWithoutStores(x Incident, victims []int) {
 	restart := func(move func(store, volume string) error) {
 		w.killAll(victims)
 		for _, i := range victims {
@@ -37,7 +37,7 @@ const refusalTimeout = time.Minute
 
 // runClones makes two copies of the data directory of member i, which runs. It starts the first one
 // beside the original, and both after the original has crashed. Each start must be refused.
-func (w *world) runClones(x Incident, i int) {
+func (w injector) runClones(x Incident, i int) {
 	id := memberID(i)
 	first := fmt.Sprintf("%s-clone%d", id, time.Since(w.began).Milliseconds())
 	second := first + "b"
@@ -64,7 +64,7 @@ func (w *world) runClones(x Incident, i int) {
 }
 
 // runClone runs a clone of member i until it is refused. name is its host and its data directory.
-func (w *world) runClone(i int, name string) {
+func (w injector) runClone(i int, name string) {
 	clone := &member{id: memberID(i), host: w.net.Host(name)}
 	defer clone.host.Kill()
 	w.mu.Lock()

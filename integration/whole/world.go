@@ -302,6 +302,7 @@ func (w *world) setBroken(from, to string, broken bool) {
 		w.allowDelay(silenceDelay)
 	} else {
 		w.links.healedAt[l] = time.Now()
+		w.allowDelay(failbackDelay) // after a split without a majority, keys return at once
 	}
 	w.mu.Unlock()
 	if now {
