@@ -177,3 +177,19 @@ func TestBrokenLink(t *testing.T) {
 		})
 	}
 }
+
+// An owner loses its links to the other replicas during a call, but not that to the caller. The call
+// must move to the next owner, instead of waiting for a round that cannot end.
+func TestCallLeavesOwnerWithoutMajority(t *testing.T) {
+	inBubble(t, chainmailtest.Options{Members: 3}, func(t *testing.T, c *chainmailtest.Cluster) {
+		counter := c.Node(c.Standby(1)[0]).Counter()
+		if _, err := counter.Add(t.Context(), "k", 1); err != nil {
+			t.Fatal(err)
+		}
+		owner := c.Owner("counter", "k")
+		c.Partition([]int{owner}, []int{(owner + 1) % 3, (owner + 2) % 3})
+		if got, err := counter.Add(t.Context(), "k", 1); got != 2 || err != nil {
+			t.Errorf("got %d, %v; want 2", got, err)
+		}
+	})
+}

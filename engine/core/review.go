@@ -70,7 +70,12 @@ func (o *owner) reviewSome() {
 // activation continues with its epoch and the new quorums. Otherwise it ends.
 func (o *owner) reviewActivation(a *activation) {
 	p := o.cluster.place(a.slot)
+	hasSuccessor := p.owner != o.env.cfg.Self && p.owner != ""
 	switch {
+	case hasSuccessor && a.round != nil && o.cluster.fitness(&o.cluster.links, &o.cluster.placement.self, p) == fitAlone:
+		// The round cannot reach a majority. Callers that still reach this member would wait for it
+		// until their deadlines, although the next owner can serve them.
+		o.end(a, "moved")
 	case p.owner != o.env.cfg.Self:
 		o.proposer.reviewRound(a, p)
 		o.windDown(a, "moved")
