@@ -34,6 +34,7 @@ type Backend interface {
 
 // Usage describes the resources that a backend uses. What it does not know is 0.
 type Usage struct {
+	MemTableBytes       uint64 // memory of the memtables; without cgo, it is on the Go heap
 	DiskBytes           uint64 // size of its files
 	CompactionDebtBytes uint64 // estimate of what compactions have to rewrite to catch up
 	BlockCacheHits      uint64

@@ -13,6 +13,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	internalmember "chainmail/internal/member"
 	"chainmail/rpc"
 )
 
@@ -27,7 +28,6 @@ func (w *world) settle() bool {
 		if err = w.checkHealed(); err == nil {
 			return true
 		}
-		w.confirmRemoval()
 	}
 	w.found.add("heal", "%s after the last fault the cluster has not healed: %v; %s",
 		healTimeout, err, w.placement().HeldBack)
@@ -141,6 +141,7 @@ func (w *world) addAndRemoveMembers() {
 
 // usage is the size of a cluster's Raft log, placement and memory.
 type usage struct {
+	memTableBytes  int
 	logEntries     uint64 // entries
 	placementBytes int    // bytes of the placement
 	copies         int
@@ -176,6 +177,9 @@ func (w *world) measureUsage() (s usage) {
 	for _, m := range n.Admin().Members(context.Background()) {
 		s.copies += m.Copies
 	}
+	for _, m := range w.running() {
+		s.memTableBytes += int(internalmember.Of(m.node).Store.Usage().MemTableBytes)
+	}
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.GC() // again, because pools keep their contents for one collection
@@ -202,7 +206,8 @@ func (w *world) checkIdle() {
 	}
 	after := w.measureUsage()
 	w.log.Info("rest", "before", fmt.Sprintf("%+v", before), "after", fmt.Sprintf("%+v", after))
-	if more := after.heap - before.heap; more > heapNoise {
+	memTableGrowth := max(after.memTableBytes-before.memTableBytes, 0) // they double up to a fixed size
+	if more := after.heap - before.heap - memTableGrowth; more > heapNoise {
 		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
 	if more := after.goroutines - before.goroutines; more > garbageKeys+w.script.maxRaftGoroutines() {

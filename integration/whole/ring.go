@@ -81,10 +81,14 @@ func (w *world) confirmRemoval() {
 	if len(dead) == 0 || !membership.In(p.Target, dead[0]) || slices.ContainsFunc(wanted, isWanted) {
 		return
 	}
-	if len(wanted) < slices.Max(slices.Collect(maps.Values(p.Replicas))) {
+	remaining := len(wanted)
+	if p.Running != nil { // no other member can join until it has ended
+		remaining = len(p.Target) - len(dead)
+	}
+	if remaining < slices.Max(slices.Collect(maps.Values(p.Replicas))) {
 		ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 		defer done()
-		// A change may be waiting for them. After an error, settle calls this again.
+		// A change may be waiting for them. After an error, the next call tries again.
 		w.newest().Coordinator().Submit(ctx, admin.ChangeRequest{Remove: dead, Retarget: p.Running != nil})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/coordinator"
+	"chainmail/internal/calls"
 )
 
 // Run carries out a script in a synctest bubble. It returns what was wrong, or "".
@@ -22,6 +23,11 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	for i := range s.Callers {
 		callers.Go(func() { newCaller(w, i).run(ctx) })
 	}
+	callers.Go(func() { // the operator
+		for calls.Sleep(ctx, 5*time.Second) {
+			w.confirmRemoval()
+		}
+	})
 	for _, e := range s.Events {
 		w.wg.Go(func() { injector{w}.runEvent(e) })
 	}

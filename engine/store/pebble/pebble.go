@@ -384,7 +384,8 @@ func (b *Backend) Usage() store.Usage {
 	return store.Usage{
 		DiskBytes: m.DiskSpaceUsage(), CompactionDebtBytes: m.Compact.EstimatedDebt,
 		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),
-		IsBehind: m.Levels[0].Sublevels >= stallSublevels/2,
+		MemTableBytes: m.MemTable.Size + m.MemTable.ZombieSize,
+		IsBehind:      m.Levels[0].Sublevels >= stallSublevels/2,
 	}
 }
 
