@@ -110,11 +110,9 @@ func (w *world) readAll() {
 // leader may keep a second connection to each founder, which is not a leak.
 const goroutinesPerRaftConn = 3
 
-// maxRaftGoroutines returns the largest number of goroutines that the members may have for Raft. Each
-// founder may have led, and then keeps two connections to each other founder.
-func (s *Script) maxRaftGoroutines() int {
-	return 2 * goroutinesPerRaftConn * s.Founders * (s.Founders - 1)
-}
+// maxRaftGoroutines returns the largest number of goroutines that n members may have for Raft. Each
+// of them may have led, and then keeps two connections to each other one.
+func maxRaftGoroutines(n int) int { return 2 * goroutinesPerRaftConn * n * (n - 1) }
 
 // addAndRemoveMembers adds members and removes them again. They must leave nothing behind.
 func (w *world) addAndRemoveMembers() {
@@ -210,7 +208,7 @@ func (w *world) checkIdle() {
 	if more := after.heap - before.heap - memTableGrowth; more > heapNoise {
 		w.found.add("heap", "the heap of a quiet cluster grew by %d KiB in %s, to %d KiB", more>>10, w.script.Rest, after.heap>>10)
 	}
-	if more := after.goroutines - before.goroutines; more > garbageKeys+w.script.maxRaftGoroutines() {
+	if more := after.goroutines - before.goroutines; more > garbageKeys+maxRaftGoroutines(len(w.running())) {
 		w.found.add("goroutines", "a quiet cluster has %d goroutines more after %s, %d in all", more, w.script.Rest, after.goroutines)
 	}
 	if more := after.placementBytes - before.placementBytes; more > placementNoise {
