@@ -13,6 +13,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/engine/kinds"
 	internalmember "chainmail/internal/member"
 	"chainmail/rpc"
 )
@@ -61,9 +62,15 @@ func (w *world) readAll() {
 		for _, m := range all {
 			ctx, done := context.WithTimeout(context.Background(), time.Minute)
 			floor := r.begin(nil)
+			sent := w.limitModel.begin(m.node, 0, kinds.KV+"/"+r.key)
 			_, local, e := m.node.KV().Get(ctx, r.key, rpc.ReadLocal())
 			value, stamp, err := m.node.KV().Get(ctx, r.key)
 			done()
+			w.limitModel.end(sent, time.Now(), err)
+			// Canceled calls stay queued until their deadlines, if they wait for a member that is dead.
+			if errors.Is(errors.Join(e, err), rpc.ErrOverloaded) && w.limitModel.isQueueFull(sent) {
+				continue
+			}
 			if bad := r.read(floor, value, stamp, err); bad != nil {
 				w.found.add("value", "in the end: %v", bad)
 			}

@@ -152,6 +152,13 @@ func (l *limitModel) full(typ string, m *message) bool {
 		reached(m.bytes+m.size, limits.QueuedBytes)
 }
 
+// isQueueFull reports whether the messages of other callers may have used up Limits.Queued.
+func (l *limitModel) isQueueFull(m *message) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return reached(m.others, l.script.Limits.Queued)
+}
+
 // reached reports whether a limit is set and n has reached it.
 func reached(n, limit int) bool { return limit > 0 && n >= limit }
 
