@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -104,5 +106,27 @@ func TestShutdownDoesNotWaitForDeadMember(t *testing.T) {
 		}
 		c.Kill(3)
 		checkKeys()
+	})
+}
+
+// All members shut down at once. The last one cannot leave, and must outlast the others.
+func TestAllMembersShutDown(t *testing.T) {
+	inBubble(t, chainmailtest.Options{Members: 3}, func(t *testing.T, c *chainmailtest.Cluster) {
+		putKeys(t, c)
+		ctx, done := context.WithTimeout(t.Context(), 30*time.Second)
+		defer done()
+		errs := make([]error, 3)
+		var wg sync.WaitGroup
+		for i := range errs {
+			wg.Go(func() {
+				errs[i] = c.Node(i).Leave(ctx, chainmail.UntilRestart())
+				c.Kill(i)
+			})
+		}
+		wg.Wait()
+		errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+		if len(errs) != 1 || !errors.Is(errs[0], chainmail.ErrLastMember) || ctx.Err() != nil {
+			t.Errorf("got the errors %v, want one ErrLastMember before the deadline", errs)
+		}
 	})
 }

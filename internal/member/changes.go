@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,6 +57,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 	}
 	err := s.request(ctx, q, isRequested, func(p *membership.Placement, m membership.Member) (bool, error) {
 		if len(p.Target) == 1 && membership.In(p.Target, s.ID) {
+			s.awaitShutdowns(ctx)
 			return false, fmt.Errorf("%w; stop it instead", ErrLastMember)
 		}
 		// This happens when all members leave at the same time. The last one on the ring cannot
@@ -76,6 +78,17 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 		s.Host.Interrupt()
 	}
 	return fmt.Errorf("leave as member %s: %w", s.ID, err)
+}
+
+// awaitShutdowns waits until the members that are shutting down have ended, or until ctx ends. They
+// need the last member of the ring to take their copies and their votes, so it must stop after them.
+func (s *selfChanges) awaitShutdowns(ctx context.Context) {
+	isShuttingDown := func(m membership.Member) bool { return m.Cause == membership.CauseShutdown && !m.Down }
+	for slices.ContainsFunc(s.latest().Members, isShuttingDown) && s.whyEnded() == nil {
+		if !calls.Sleep(ctx, pollInterval) {
+			return
+		}
+	}
 }
 
 // request submits q, unless isRequested shows that this member's record already reflects it. It then
