@@ -79,12 +79,14 @@ func TestDiskIsFull(t *testing.T) {
 	c.must(err)
 	defer other.Close()
 	written := 0
-	c.until("the member stops", func(context.Context) (bool, string) {
+	c.until("the member stops", func(ctx context.Context) (bool, string) {
 		for full := error(nil); full == nil; {
 			_, full = other.Write(value)
 		}
 		written++
-		put(first + written%(keys-first)) // no state grows, and some of these keys are on the member
+		put(first + written%(keys-first))
+		// A full member ignores writes that need space, but its Raft log must grow.
+		c.client.Do(ctx, http.MethodPut, "/v1/limits", admin.TransferLimits{Rate: 1<<30 + int64(written)}, nil, true)
 		return !m.Running(), fmt.Sprint("it has survived ", written, " writes")
 	})
 	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") ||
