@@ -105,7 +105,8 @@ func (b *Backend) open() (err error) {
 		return err
 	}
 	if b.cfg.FS == vfs.Default {
-		if b.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile)); err != nil {
+		b.link, err = disk.NewLink(b.cfg.FS.PathJoin(b.cfg.Dir, highWaterFile))
+		if err != nil {
 			return err
 		}
 	}
