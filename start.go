@@ -150,7 +150,8 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 		return start, ErrSuperseded
 	}
 	join, _ := coordinator.Resolve(ctx, n.cfg.RetryJoin) // the error is ignored: the store also has addresses of other members
-	switch verdict := n.self.AskVerdict(ctx, join, start.Saved); {
+	answer := n.self.AskVerdict(ctx, join, start.Saved)
+	switch verdict := answer.Verdict; {
 	case verdict == membership.Replaced || start.Retired == store.Replaced:
 		if err := coordinator.ArchiveLog(n.raftDir(), start.Incarnation); err != nil {
 			return start, fmt.Errorf("archive the outdated Raft log: %w", err)
@@ -161,7 +162,7 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 	case verdict == membership.Superseded:
 		return start, ErrSuperseded
 	case verdict == membership.Duplicate:
-		err := fmt.Errorf("the member already runs at another address: %w", ErrSuperseded)
+		err := fmt.Errorf("the member already runs at %s: %w", answer.RunsAt, ErrSuperseded)
 		return start, errors.Join(err, n.store.Retire(ctx, store.Duplicate))
 	}
 	return start, nil

@@ -108,7 +108,7 @@ func TestVirtualListingAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
 		l, q := c.leader(), VerdictRequest{ClusterID: c.leader().ClusterID()}
-		var got verdictAnswer
+		var got VerdictAnswer
 		if l.behind(l.Placement(), func() { got = l.answerVerdict(c.ctx, q) }); got.IsCertain {
 			c.t.Errorf("before the log is applied: %+v", got)
 		}

@@ -359,6 +359,9 @@ func (c *Coordinator) findCluster() {
 	leader := "" // the address of a leader that lists this member and was refused by the gate
 	for c.raft.LastIndex() == 0 {
 		err := c.joinOrBootstrap(leader)
+		if c.ctx.Err() != nil { // the error of an interrupted attempt would hide the real reason
+			return
+		}
 		if errors.Is(err, ErrClusterVersion) {
 			c.notJoined.Store(&err)
 			c.fail(err)

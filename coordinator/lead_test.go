@@ -440,7 +440,7 @@ func TestVerdictWithoutRaft(t *testing.T) {
 		c.submit(c.leader(), admin.ChangeRequest{Remove: []string{f.id}})
 		c.eventually(f.id+" is unregistered", func() bool { return !c.lists(f.id) })
 		c.net.heal(addrOf(f.id))
-		if got := f.Verdict(c.ctx, *f.self.Load()); got != membership.HasLeft {
+		if got := f.Verdict(c.ctx, *f.self.Load()); got.Verdict != membership.HasLeft {
 			t.Errorf("got verdict %d, want HasLeft", got)
 		}
 		if err := f.Join(c.ctx, addrs(c.leader().id)); !errors.Is(err, ErrRemoved) || c.hasServer(f.id) {

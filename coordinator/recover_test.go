@@ -152,7 +152,7 @@ func TestRecover(t *testing.T) {
 		} {
 			x := membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version}
 			q := encodeJSON(VerdictRequest{x, addrOf("a"), p.ClusterID})
-			if got, err := decodeJSON[verdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
+			if got, err := decodeJSON[VerdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
 				t.Errorf("a has seen version %d: got %+v, %v; want verdict %d", version, got, err, want)
 			}
 		}

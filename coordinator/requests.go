@@ -18,7 +18,7 @@ const (
 	KindPlacement                     // the answer is the leader's placement, as a snapshot
 	KindDigest                        // a digestRequest; the answer is a digestAnswer
 	KindClaim                         // a claimRequest for the leader; the answer is empty or an error
-	KindVerdict                       // a VerdictRequest for any member; the answer is a verdictAnswer
+	KindVerdict                       // a VerdictRequest for any member; the answer is a VerdictAnswer
 	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
 	KindRemains                       // the answer is a survivor, the Raft state for a recovery

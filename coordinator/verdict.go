@@ -15,42 +15,46 @@ type VerdictRequest struct {
 	ClusterID string `json:"cluster_id"` // members of other clusters do not object
 }
 
-// verdictAnswer is the answer to a VerdictRequest.
-type verdictAnswer struct {
+// VerdictAnswer is the answer to a VerdictRequest.
+type VerdictAnswer struct {
 	Verdict membership.Verdict `json:"verdict"`
 	// IsCertain is set by a leader that is up to date. No other member can then know better.
 	IsCertain bool `json:"certain"`
+	// RunsAt is the address of the process that holds the member's ID, if the verdict is Duplicate.
+	RunsAt string `json:"runs_at,omitempty"`
 }
 
 // AskVerdict asks members whether a process may run. members maps their addresses to their IDs, or to
 // "" for the addresses of Config.RetryJoin. It needs no Coordinator and no leader, and is answered for
 // any incarnation. It returns MayRun if nobody has objected by the time ctx ends.
-func AskVerdict(ctx context.Context, r Requester, members map[string]string, q VerdictRequest) membership.Verdict {
+func AskVerdict(ctx context.Context, r Requester, members map[string]string, q VerdictRequest) VerdictAnswer {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
-	ask := func(ctx context.Context, addr string) (verdictAnswer, error) {
+	ask := func(ctx context.Context, addr string) (VerdictAnswer, error) {
 		if id := members[addr]; id != "" { // a verdict can cost a store, so a stranger must not answer
-			return decodeJSON[verdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, encodeJSON(q)))
+			return decodeJSON[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, encodeJSON(q)))
 		}
-		return decodeJSON[verdictAnswer](r.Request(ctx, addr, KindVerdict, encodeJSON(q)))
+		return decodeJSON[VerdictAnswer](r.Request(ctx, addr, KindVerdict, encodeJSON(q)))
 	}
 	others := slices.DeleteFunc(sortedKeys(members), func(addr string) bool { return addr == q.Address })
-	verdict := membership.MayRun
-	fanOut(ctx, others, ask, func(_ string, a verdictAnswer, err error) {
+	var objection VerdictAnswer
+	fanOut(ctx, others, ask, func(_ string, a VerdictAnswer, err error) {
 		if err != nil || a.Verdict > membership.Duplicate || ctx.Err() != nil {
 			return
 		}
-		verdict = cmp.Or(a.Verdict, verdict)
+		if a.Verdict != membership.MayRun {
+			objection = VerdictAnswer{Verdict: a.Verdict, RunsAt: a.RunsAt}
+		}
 		// After Removed, a member with a newer placement may still know of a replacement.
-		if a.IsCertain || verdict != membership.MayRun && verdict != membership.Removed {
+		if a.IsCertain || objection.Verdict != membership.MayRun && objection.Verdict != membership.Removed {
 			done()
 		}
 	})
-	return verdict
+	return objection
 }
 
 // Verdict calls AskVerdict with all members that this one knows.
-func (c *discovery) Verdict(ctx context.Context, x membership.Process) membership.Verdict {
+func (c *discovery) Verdict(ctx context.Context, x membership.Process) VerdictAnswer {
 	members := map[string]string{}
 	for _, m := range c.Placement().Members {
 		members[m.Address] = m.ID
@@ -65,12 +69,12 @@ func (c *discovery) Verdict(ctx context.Context, x membership.Process) membershi
 }
 
 // answerVerdict tells a process whether it may run as its member.
-func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) verdictAnswer {
+func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnswer {
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	isCertain := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
 	if q.ClusterID == "" || q.ClusterID != c.ClusterID() {
-		return verdictAnswer{}
+		return VerdictAnswer{}
 	}
 	// After a restart, Raft applies its log only once there is a leader. But an outdated member must
 	// not take part in that election, so use the placement that the store has saved.
@@ -80,16 +84,16 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) verdictAnsw
 	m, listed := p.Member(q.ID)
 	mayHaveRival := listed && m.Start != q.Start && m.Address != q.Address && m.Phase != membership.Stopped
 	if verdict := p.Verdict(q.Process); verdict != membership.MayRun || !mayHaveRival {
-		return verdictAnswer{verdict, isCertain}
+		return VerdictAnswer{Verdict: verdict, IsCertain: isCertain}
 	}
 	// The log cannot tell a member that has moved from a second process. Only the listed process can.
 	if q.ID == c.cfg.Self.ID {
-		return verdictAnswer{Verdict: c.judgeRival(ctx, m, q.Process)}
+		return VerdictAnswer{Verdict: c.judgeRival(ctx, m, q.Process), RunsAt: m.Address}
 	}
 	// Each member passes the question on, because it may be the only one that reaches that process.
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
-	return verdictAnswer{Verdict: AskVerdict(ctx, c.cfg.Requests, map[string]string{m.Address: m.ID}, q)}
+	return AskVerdict(ctx, c.cfg.Requests, map[string]string{m.Address: m.ID}, q)
 }
 
 // judgeRival returns Duplicate if another process with this member's ID must never get that ID. m is

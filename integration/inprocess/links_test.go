@@ -31,8 +31,8 @@ func addresses(n *chainmail.Node, id string) []string {
 }
 
 // TestStrayWhileCutOff breaks a member's link to the leader, or all its links. Meanwhile, a second
-// process with the same id and no state tries to take the member's place. It must wait, and
-// end when the member is reachable again.
+// process with the same id and no state tries to take the member's place. It must not get
+// it, and must end with an error that says where the member runs.
 func TestStrayWhileCutOff(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for _, all := range []bool{false, true} {
@@ -58,6 +58,9 @@ func TestStrayWhileCutOff(t *testing.T) {
 				g.cut(victim, false, leader, third)
 				g.ready(victim)
 				g.until(20*time.Second, "the second process ends", func() bool { return errors.Is(stray.Err(), chainmail.ErrSuperseded) })
+				if want := "already runs at " + chainmailtest.Address(victim); !strings.Contains(stray.Err().Error(), want) {
+					t.Errorf("the stray process ended with %q, want %q", stray.Err(), want)
+				}
 			})
 		})
 	}

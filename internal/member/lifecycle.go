@@ -56,9 +56,9 @@ const (
 
 // AskVerdict asks the members of the saved placement, and those at the addresses in join, whether
 // this process may use its store. Call it before Start. It returns MayRun if none answers in time.
-func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved core.Saved) membership.Verdict {
+func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved core.Saved) coordinator.VerdictAnswer {
 	if saved.Placement == nil {
-		return membership.MayRun
+		return coordinator.VerdictAnswer{Verdict: membership.MayRun}
 	}
 	// Only a listed incarnation gets copies, but its last placement may be from after its removal.
 	if own, _ := saved.Placement.Member(l.ID); own.Incarnation == l.Incarnation || saved.HasCopies {
@@ -150,11 +150,14 @@ func (l *lifecycle) act() membership.Verdict {
 func (l *lifecycle) askOthers() membership.Verdict {
 	ctx, done := context.WithTimeout(l.ctx, optionalTimeout)
 	defer done()
-	verdict := l.Coordinator.Verdict(ctx, l.process)
-	if verdict == membership.Duplicate && l.serves() { // from a process that this one has replaced
-		return membership.MayRun
+	answer := l.Coordinator.Verdict(ctx, l.process)
+	if answer.Verdict == membership.Duplicate {
+		if l.serves() { // the answer is from a process that this one has replaced
+			return membership.MayRun
+		}
+		l.refusal.Store(new(fmt.Errorf("member %s already runs at %s", l.ID, answer.RunsAt)))
 	}
-	return verdict
+	return answer.Verdict
 }
 
 // register makes one attempt to record this process in the Raft log.
