@@ -20,7 +20,7 @@ type account struct {
 	Tags    []string
 	Moves   actor.List[int64]
 	Limits  actor.Map[string, int]
-	asks    int
+	asks    int `page:"-"`
 }
 
 // bank is an actor type with all kinds of methods. Each test creates its own.

@@ -71,7 +71,7 @@ func TestDefinitionMistakes(t *testing.T) {
 			M actor.Map[string, ringed]
 			L actor.List[[]byte]
 			B actor.Blob
-			h hidden
+			h hidden   `page:"-"`
 			C chan int `page:"-"`
 			X any
 			E struct{}
@@ -152,7 +152,7 @@ func TestDefinitionMistakes(t *testing.T) {
 				Tail
 				ID string
 			}
-		}](), ""},
+		}](), `are encoded as "ID", so one would be lost`},
 		"a tag like another field": {state[struct {
 			A struct {
 				B int

@@ -32,8 +32,13 @@
 // # State
 //
 // Each exported field is one page. A page is the unit of replication: a change sends the whole
-// page. Unexported fields and fields with the tag `page:"-"` are not persisted: they last only as
-// long as the activation, which is the key's live instance on its owner.
+// page. Fields with the tag `page:"-"` are not persisted: they last only as long as the activation,
+// which is the key's live instance on its owner.
+//
+// No other field becomes zero silently. A type is refused if its state, messages or answers have an
+// unexported field, or one that the codec omits because of `json:"-"`. Add `page:"-"` if the field
+// may be lost. To keep a field but hide it from JSON, write `json:"-" cbor:"name"`. Functions,
+// channels and mutexes need no tag, and a custom Codec is not checked.
 //
 // The container types [Map], [List] and [Blob] have a page for each entry or block, so that a small
 // change of a big state stays small on the wire. A container is a field of the state, or of a struct

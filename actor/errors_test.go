@@ -193,7 +193,7 @@ func TestTooBigIsRefused(t *testing.T) {
 		Text  string
 		M     actor.Map[string, string]
 		Count int
-		cache map[string]int
+		cache map[string]int `page:"-"`
 	}
 	acts := 0
 	typ := actor.NewType("big", actor.Options[big]{OnActivate: func(_ context.Context, b *big) error {

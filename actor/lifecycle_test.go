@@ -21,7 +21,7 @@ type visits struct {
 	N    int
 	Tags []string
 	M    actor.Map[string, int]
-	seen int // as long as the activation lives
+	seen int `page:"-"` // as long as the activation lives
 }
 
 // visitor defines a type that records when its activations begin and end.

@@ -57,7 +57,7 @@ type state struct {
 	Signals       actor.Map[string, string] // not awaited yet; the key is NAME/NUMBER
 	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
 
-	isWoken bool // this activation has made the run Running, so load counts no interruption
+	isWoken bool `page:"-"` // this activation has made the run Running, so load counts no interruption
 }
 
 // header holds a run's status, counters and flags. They share one page, because they change often.

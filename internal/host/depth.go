@@ -20,7 +20,7 @@ func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, 
 	if !p.IsValid() || !mayBeDeep(c, p.Type()) {
 		return marshal(v)
 	}
-	if err := checkDepth(c, p, maxDepth); err != nil {
+	if err := checkValue(c, p, maxDepth); err != nil {
 		return nil, fmt.Errorf("%s %w", p.Type(), err)
 	}
 	b, err := marshal(v)
@@ -33,9 +33,9 @@ func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, 
 	return b, nil
 }
 
-// checkDepth returns an error if v is nested too deeply to encode. left is the number of levels
-// that are still allowed.
-func checkDepth(c Codec, v reflect.Value, left int) error {
+// checkValue returns an error if v is nested too deeply to encode, or if a value in an interface
+// would lose a field. left is the number of levels that are still allowed.
+func checkValue(c Codec, v reflect.Value, left int) error {
 	if !v.IsValid() || !mayBeDeep(c, v.Type()) {
 		return nil
 	}
@@ -47,25 +47,31 @@ func checkDepth(c Codec, v reflect.Value, left int) error {
 		if v.Type().Elem().Kind() != reflect.Pointer { // a pointer counts as a level only if it points to a pointer
 			left++
 		}
-		return checkDepth(c, v.Elem(), left-1)
+		return checkValue(c, v.Elem(), left-1)
 	case reflect.Interface:
-		return checkDepth(c, v.Elem(), left-1)
+		if v.IsNil() {
+			return nil
+		}
+		if why := lostField(c, v.Elem().Type()); why != "" { // this type was not known at the start
+			return fmt.Errorf("cannot be encoded: %s", why)
+		}
+		return checkValue(c, v.Elem(), left-1)
 	case reflect.Slice, reflect.Array:
 		for i := range v.Len() {
-			if err := checkDepth(c, v.Index(i), left-1); err != nil {
+			if err := checkValue(c, v.Index(i), left-1); err != nil {
 				return err
 			}
 		}
 	case reflect.Map:
 		for it := v.MapRange(); it.Next(); {
-			if err := cmp.Or(checkDepth(c, it.Key(), left-1), checkDepth(c, it.Value(), left-1)); err != nil {
+			if err := cmp.Or(checkValue(c, it.Key(), left-1), checkValue(c, it.Value(), left-1)); err != nil {
 				return err
 			}
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if isEncoded(c, v.Type().Field(i)) {
-				if err := checkDepth(c, v.Field(i), left-1); err != nil {
+				if err := checkValue(c, v.Field(i), left-1); err != nil {
 					return err
 				}
 			}

@@ -55,6 +55,9 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 		case f.Anonymous && promotes(f.Type):
 			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; "+
 				"export it or tag it `page:\"-\"`", f.Name, t)
+		case holdsData(f):
+			return fmt.Errorf("field %s of %s is not exported, so it would not be kept; "+
+				"export it or tag it `page:\"-\"`", f.Name, t)
 		default:
 			continue
 		}
@@ -88,8 +91,9 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 				return fmt.Errorf("field %s of %s contains a container; "+
 					"containers must be fields of the state or of its nested structs", f.Name, t)
 			}
-			if why := d.encodingProblem(inside); why != "" {
-				return fmt.Errorf("field %s of %s cannot be kept: %s; change it or tag it `page:\"-\"`", f.Name, t, why)
+			if why := cmp.Or(d.encodingProblem(inside), d.ignoredPageTag(inside)); why != "" {
+				return fmt.Errorf("field %s of %s cannot be kept: %s; to leave out all of %[1]s, tag it `page:\"-\"`",
+					f.Name, t, why)
 			}
 			x.merger = mergerOf(d.Codec, inside)
 		}

@@ -43,7 +43,7 @@ type sample struct {
 	L, L2 actor.List[inner]
 	Blob  actor.Blob
 	Here  int            `page:"-"`
-	here  map[string]int //lint:ignore U1000 not exported: no page
+	here  map[string]int `page:"-"` //lint:ignore U1000 not exported: no page
 }
 
 // model is the expected content of a sample, in plain Go types.

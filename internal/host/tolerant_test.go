@@ -615,11 +615,6 @@ func TestUnknownUnderEveryName(t *testing.T) {
 		s.Beneath = cmp.Or(s.Beneath, new(Beneath[newItem]))
 		return &s.In
 	})
-	type hiding[V any] struct {
-		In V
-		Beneath[int]
-	}
-	keepsNote[hiding[oldItem]](t, "hides another field", func(s *hiding[newItem]) *newItem { return &s.In })
 }
 
 // JSON does not read the tag cbor, so that tag excludes no field there.

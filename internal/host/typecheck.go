@@ -87,7 +87,7 @@ func encodingProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 	case slices.Contains(above, t):
 		return ""
 	case hasOwnEncoding(c, t):
-		return shadowedFields(c, t)
+		return shadowedFields(c, t, hasOwnEncoding)
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
@@ -142,8 +142,8 @@ func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 }
 
 // encodedFields returns the types of a struct's fields by their encoded names. As in Go, a field
-// shadows those that are embedded more deeply. duplicate is a name shared by two fields at the
-// same depth, or "". A codec would drop one or both of those fields.
+// shadows those that are embedded more deeply. duplicate is a name shared by two fields at any
+// depth, or "". A codec would drop one or both of those fields.
 func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
 	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
 	for level := []reflect.Type{t}; len(level) > 0; {
@@ -160,9 +160,9 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, dup
 					if !seen[inner] {
 						deeper = append(deeper, inner)
 					}
-				case names[name] != nil:
+				case names[name] != nil || fields[name] != nil:
 					duplicate = cmp.Or(duplicate, name)
-				case f.IsExported() && fields[name] == nil:
+				case f.IsExported():
 					names[name] = f.Type
 				}
 			}
@@ -184,13 +184,13 @@ func tagOf(c Codec, f reflect.StructField) string {
 
 // shadowedFields returns an error text if the struct t gets its marshaling methods from an embedded
 // field and has other exported fields, which would be lost. Otherwise it returns "".
-func shadowedFields(c Codec, t reflect.Type) string {
+func shadowedFields(c Codec, t reflect.Type, hasMethods func(Codec, reflect.Type) bool) string {
 	if t.Kind() != reflect.Struct {
 		return ""
 	}
 	for f := range t.Fields() {
 		isOther := func(o reflect.StructField) bool { return o.Name != f.Name && o.IsExported() }
-		if f.Anonymous && hasOwnEncoding(c, f.Type) && anyField(t, isOther) {
+		if f.Anonymous && hasMethods(c, f.Type) && anyField(t, isOther) {
 			return fmt.Sprintf("%s is embedded in %s, and its encoding would replace that of the other fields; "+
 				"give the field a name", f.Type, t)
 		}
@@ -208,10 +208,12 @@ func isEncoded(c Codec, f reflect.StructField) bool {
 func (d *Type) encodingProblem(t reflect.Type) string {
 	c, one := baseCodec(d.Codec), deref(t)
 	switch x, copied := d.Codec.(copying); {
-	case c == nil || encodesNatively(d.Codec, t):
+	case c == nil:
 		return ""
+	case encodesNatively(d.Codec, t):
+		return shadowedFields(d.Codec, one, encodesNatively)
 	case copied && x.Codec == Binary && writesBinary(one) != readsBinary(one):
 		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", one)
 	}
-	return encodingProblem(c, t, nil)
+	return cmp.Or(encodingProblem(c, t, nil), lostField(c, t))
 }

@@ -1,0 +1,117 @@
+package host
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+)
+
+var encodableTypes sync.Map // of reflect.Type to the error of CheckEncodable, or nil
+
+// CheckEncodable returns an error if values of t cannot be encoded with CBOR, or if a field would
+// be zero after decoding. The error names the field and the remedy. Results are cached, and it is
+// safe for concurrent use.
+func CheckEncodable(t reflect.Type) error {
+	known, ok := encodableTypes.Load(t)
+	if !ok {
+		if hasContainer(t, nil) {
+			known = fmt.Errorf("%s contains a container, which can only be a field of a state", t)
+		} else if why := (&Type{Codec: CBOR}).encodingProblem(t); why != "" {
+			known = errors.New(why)
+		}
+		encodableTypes.Store(t, known)
+	}
+	err, _ := known.(error)
+	return err
+}
+
+var lostFields sync.Map // of codecType to the result of lostField
+
+// lostField describes a field, at any depth of t, that c leaves out although no tag asks for that.
+// It returns "" if there is none. c is CBOR or JSON.
+func lostField(c Codec, t reflect.Type) string {
+	if known, ok := lostFields.Load(codecType{c, t}); ok {
+		return known.(string)
+	}
+	why := fieldProblem(c, t, map[reflect.Type]bool{}, whyLost)
+	lostFields.Store(codecType{c, t}, why)
+	return why
+}
+
+// A fieldCheck returns what is wrong with the field f of the struct in, or "".
+type fieldCheck func(c Codec, in reflect.Type, f reflect.StructField) string
+
+// fieldProblem applies check to the fields of all structs that c visits when it encodes a t, and
+// returns the first problem.
+func fieldProblem(c Codec, t reflect.Type, seen map[reflect.Type]bool, check fieldCheck) string {
+	if seen[t] || hasOwnEncoding(c, t) {
+		return ""
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return fieldProblem(c, t.Elem(), seen, check)
+	case reflect.Map:
+		return cmp.Or(fieldProblem(c, t.Key(), seen, check), fieldProblem(c, t.Elem(), seen, check))
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if why := check(c, t, f); why != "" {
+				return fmt.Sprintf("field %s of %s %s", f.Name, t, why)
+			}
+			if !isEncoded(c, f) {
+				continue
+			}
+			if why := fieldProblem(c, f.Type, seen, check); why != "" {
+				return why
+			}
+		}
+	}
+	return ""
+}
+
+// whyLost is the fieldCheck of lostField. The tag json:"-" is no consent to losing a field, because
+// programs use it to keep a field out of their HTTP answers.
+func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
+	isDeclared := f.Tag.Get("page") == "-" || c == CBOR && f.Tag.Get("cbor") == "-"
+	isGenerated := implements(in, message) && !embeds(in) // protoc adds caches, and nobody can tag them
+	isEmbeddedStruct := f.Anonymous && deref(f.Type).Kind() == reflect.Struct
+	switch {
+	case isDeclared || isGenerated || !holdsData(f):
+	case !f.IsExported() && !isEmbeddedStruct:
+		return "is not exported, so it would become zero; export it, or tag it `page:\"-\"` if that is intended"
+	case tagOf(c, f) == "-" && c == JSON:
+		return "has the tag `json:\"-\"`, so it would become zero; " +
+			"remove the tag, or add `page:\"-\"` if that is intended"
+	case tagOf(c, f) == "-":
+		return fmt.Sprintf("has the tag `json:\"-\"`, so it would become zero; "+
+			"add `cbor:%q` to keep it, or `page:\"-\"` if that is intended", f.Name)
+	}
+	return ""
+}
+
+// holdsData reports whether a program could expect the value of a field to be stored. That is not
+// so for padding, functions, channels and locks.
+func holdsData(f reflect.StructField) bool {
+	switch deref(f.Type) {
+	case reflect.TypeFor[sync.Mutex](), reflect.TypeFor[sync.RWMutex]():
+		return false
+	}
+	return f.Name != "_" && f.Type.Size() > 0 && f.Type.Kind() != reflect.Func && f.Type.Kind() != reflect.Chan
+}
+
+// ignoredPageTag describes a field inside a page of type t that would be stored in spite of its tag
+// page:"-", which codecs do not know. It returns "" if there is none.
+func (d *Type) ignoredPageTag(t reflect.Type) string {
+	c := baseCodec(d.Codec)
+	if c == nil || encodesNatively(d.Codec, t) {
+		return ""
+	}
+	return fieldProblem(c, t, map[reflect.Type]bool{}, func(c Codec, _ reflect.Type, f reflect.StructField) string {
+		if f.Tag.Get("page") == "-" && f.IsExported() && isEncoded(c, f) {
+			return "is inside a page, so it would be stored in spite of `page:\"-\"`; add `json:\"-\"`, and no cbor tag"
+		}
+		return ""
+	})
+}
