@@ -303,7 +303,7 @@ var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
 // TestRulesHaveTests checks that each rule in docs/security.md names tests, and that these tests
 // exist.
 func TestRulesHaveTests(t *testing.T) {
-	const rules = 30
+	const rules = 33
 	row := regexp.MustCompile(`(?m)^\| \d+ \|.*$`)
 	rows := row.FindAllString(readFile(t, "docs/security.md"), -1)
 	if len(rows) != rules {

@@ -335,7 +335,7 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 		_, errs["Ask"] = write.Ask(ctx, c, "k", actor.None{})
 		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id"))
 		m := host.TypeOf(typ).Method("write")
-		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", nil))
+		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", must(m.FromJSON(nil))))
 		_, errs["Send"] = sink.Send(ctx, c, "k", upTo(1))
 		var own *core.AppError
 		for way, err := range errs {

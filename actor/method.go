@@ -36,11 +36,24 @@ type Method[Req, Resp any] struct {
 	f func(ctx context.Context, state any, req Req) (Resp, error) // the handler
 }
 
+// MethodOption is an option for the definition of a method. Private is the only one.
+type MethodOption uint8
+
+// Private makes a method callable only by code that runs in a member: handlers, timers, workflows,
+// and whatever holds the chainmail.Node, such as your own HTTP routes and cron.Schedule. Calls
+// through the HTTP API, the command line or a client fail with rpc.ErrRejected, whatever their
+// permissions. So do their attempts to set or run a cron job for it. OpenAPI omits the method.
+//
+// During a rollout, a method is private as long as any member defines it so. Private does not hide
+// the state from those who may watch it.
+const Private MethodOption = 1
+
 // Handle defines a method of t whose handler f may change the state. The caller is answered after the
 // changes are committed. The name has 1 to 128 bytes, without blanks, / and @, and must not be "watch"
 // or begin with "find:". Define all methods before a member starts with t; Check reports errors in their definitions.
-func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
-	return define(t, name, false, f)
+func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
+	opts ...MethodOption) *Method[Req, Resp] {
+	return define(t, name, false, f, opts...)
 }
 
 // Query defines a read-only method of t. Its handler f must not change anything, and it is
@@ -53,19 +66,20 @@ func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Contex
 //
 // A query may run more than once for one call, and so may each Tell in it. With
 // Options.LocalReads, a query that fails usually runs twice.
-func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error)) *Method[Req, Resp] {
-	return define(t, name, true, f)
+func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
+	opts ...MethodOption) *Method[Req, Resp] {
+	return define(t, name, true, f, opts...)
 }
 
 // Getter defines the query "get" of t, which answers with the whole state, or fails with
 // rpc.ErrNotFound if the key does not exist. The state must have no containers.
-func Getter[S any](t *Type[S]) *Method[None, S] {
+func Getter[S any](t *Type[S], opts ...MethodOption) *Method[None, S] {
 	return Query(t, "get", func(ctx context.Context, state *S, _ None) (S, error) {
 		if !host.Current(ctx).KeyExists() {
 			return *new(S), rpc.ErrNotFound
 		}
 		return *state, nil
-	})
+	}, opts...)
 }
 
 // exchange holds a message and its answer. Codecs take pointers, so both escape to the heap;
@@ -75,9 +89,10 @@ type exchange[Req, Resp any] struct {
 	resp Resp
 }
 
-func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(context.Context, *S, Req) (Resp, error)) *Method[Req, Resp] {
+func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(context.Context, *S, Req) (Resp, error),
+	opts ...MethodOption) *Method[Req, Resp] {
 	out := &Method[Req, Resp]{f: func(ctx context.Context, state any, req Req) (Resp, error) { return f(ctx, state.(*S), req) }}
-	m := describe[Req, Resp](name, readOnly)
+	m := describe[Req, Resp](t.d, name, readOnly, opts)
 	m.Typed, m.Handle = out, func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
 		x := &exchange[Req, Resp]{}
 		if err = t.d.Decode(body, &x.req); err != nil {
@@ -92,8 +107,15 @@ func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(con
 	return out
 }
 
-func describe[Req, Resp any](name string, readOnly bool) *host.Method {
-	return &host.Method{Name: name, ReadOnly: readOnly, Message: reflect.TypeFor[Req](), Answer: reflect.TypeFor[Resp]()}
+func describe[Req, Resp any](d *host.Type, name string, readOnly bool, opts []MethodOption) *host.Method {
+	m := &host.Method{Name: name, ReadOnly: readOnly, Message: reflect.TypeFor[Req](), Answer: reflect.TypeFor[Resp]()}
+	for _, o := range opts {
+		if o != Private {
+			d.Fail("method %q has the unknown option %d; use actor.Private", name, o)
+		}
+		m.IsPrivate = true
+	}
+	return m
 }
 
 // MethodOf looks up a method of the running actor's type by name. A handler uses it to schedule itself,

@@ -21,8 +21,9 @@ type Source[Req, T any] struct{ m *host.Method }
 // runs in the actor's turns, a few elements at a time, whenever the caller wants more. Other
 // messages run in between. So the stream is not a snapshot: each element reflects the state when
 // it was produced. A slow caller does not block the actor.
-func Stream[S, Req, T any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) iter.Seq2[T, error]) *Source[Req, T] {
-	m := describe[Req, T](name, true)
+func Stream[S, Req, T any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) iter.Seq2[T, error],
+	opts ...MethodOption) *Source[Req, T] {
+	m := describe[Req, T](t.d, name, true, opts)
 	m.Open = func(ctx context.Context, state any, body []byte) (host.Elements, error) {
 		var req Req
 		if err := t.d.Decode(body, &req); err != nil {
@@ -53,8 +54,8 @@ type Sink[T, Resp any] struct{ m *host.Method }
 // the actor's turns, a few at a time. Other messages run in between. Changes are committed at the
 // end of each turn, so if the stream is interrupted, the changes for earlier elements persist.
 func Collect[S, T, Resp any](t *Type[S], name string,
-	f func(ctx context.Context, state *S, in iter.Seq2[T, error]) (Resp, error)) *Sink[T, Resp] {
-	m := describe[T, Resp](name, false)
+	f func(ctx context.Context, state *S, in iter.Seq2[T, error]) (Resp, error), opts ...MethodOption) *Sink[T, Resp] {
+	m := describe[T, Resp](t.d, name, false, opts)
 	m.Collect = func(ctx context.Context, state any, in host.Elements) ([]byte, error) {
 		resp, err := f(ctx, state.(*S), decodeAll[T](t.d, in))
 		if err != nil {

@@ -4,6 +4,10 @@ import (
 	"context"
 
 	"chainmail/client"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/internal/calls"
+	actorhost "chainmail/internal/host"
 )
 
 // Client returns a client that is connected to the cluster without being a member. The options may
@@ -26,4 +30,20 @@ func (c *Cluster) Client(options ...func(*client.Config)) *client.Client {
 	}
 	c.t.Cleanup(func() { x.Close() })
 	return x
+}
+
+// survivingSender makes calls through a client, which survives the crashes of members. It leaves
+// to a member only what a client may not do.
+type survivingSender struct {
+	calls.Sender
+	member anyMember
+}
+
+func (s survivingSender) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+	m := calls.Called(&c.Request)
+	isJob := m.Type == actorhost.CronType // its method may be private
+	if isJob || membership.IsPrivate(s.Placement(), m.Type, m.Method) {
+		return s.member.Do(ctx, c)
+	}
+	return s.Sender.Do(ctx, c)
 }

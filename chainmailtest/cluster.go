@@ -41,7 +41,7 @@ type Options struct {
 	// CrashAfterEachStep kills and restarts the owner of a workflow's run after each of its steps in turn. After
 	// a workflow.Step, that happens before the result is committed, so the function runs again. Calls that are made
 	// through the Cluster then go through a client, which survives the crashes. With fewer than three members or
-	// replicas, the option implies Durable.
+	// replicas, the option implies Durable. Calls of private methods still go through a member.
 	CrashAfterEachStep bool
 	// Config, if not nil, is called before each start of member i and may modify its
 	// configuration.
@@ -149,7 +149,7 @@ func New(t TB, o Options) *Cluster {
 	}
 	c.Settle()
 	if o.CrashAfterEachStep {
-		c.handle = calls.Via(calls.Of(c.Client()))
+		c.handle = calls.Via(survivingSender{calls.Of(c.Client()), anyMember{c}})
 	}
 	return c
 }

@@ -49,7 +49,8 @@ type Options struct {
 	//
 	// If the request calls an actor, r.PathValue("type") and r.PathValue("method") name the
 	// method. Allow can thus permit individual methods, by returning Write for them and Open
-	// otherwise.
+	// otherwise. If a request sets a cron job or the offsets of a subscriber, Allow is called again
+	// with the method of the job, or with "seek".
 	Allow func(r *http.Request) Right
 	// Hosts are the host names of the application's server, for example shop.example. Requests
 	// with another Host header are refused, to prevent DNS rebinding attacks. Loopback names and

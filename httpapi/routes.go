@@ -5,6 +5,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/internal/api"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/rpc"
 )
 
@@ -14,8 +16,13 @@ import (
 //	mux.Handle("POST /accounts/{key}/deposit", httpapi.Method(node, Deposit))
 //
 // The body is the message as JSON; see [JSON]. The header Idempotency-Key is passed on to the
-// call. The handler does no authorization.
+// call. The handler does no authorization, so Method panics if m is private. To call a private
+// method after your own checks, use JSON.
 func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
+	if host.MethodOf(m).IsPrivate {
+		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
+	}
+	a = calls.Via(calls.External(a))
 	return JSON(func(r *http.Request, req Req) (Resp, error) {
 		var opts []rpc.Option
 		if key := r.Header.Get("Idempotency-Key"); key != "" {

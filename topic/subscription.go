@@ -3,6 +3,7 @@ package topic
 import (
 	"cmp"
 	"context"
+	"errors"
 	"reflect"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // Subscriber is the address of an actor that subscribes to a topic.
@@ -70,7 +72,7 @@ func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Contex
 		target.Fail("a subscriber of topic %s must not be Inline, nor have OnFailure: Keep", t.Name())
 	}
 	none := reflect.TypeFor[actor.None]()
-	target.Define(&host.Method{Name: handlerPrefix + t.Name(), Message: none, Answer: none,
+	target.Define(&host.Method{Name: handlerPrefix + t.Name(), Message: none, Answer: none, IsPrivate: true,
 		Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
 			return t.deliver(ctx, body, func(e Event[T]) error { return f(ctx, state.(*S), e) })
 		}}, f != nil)
@@ -123,7 +125,8 @@ func (h *Handler) Subscribe(ctx context.Context, a actor.Asker, key string) erro
 // Seek makes the actor with a key continue at the given offsets, and subscribes it if necessary.
 // For example, Info.End skips all earlier events. Events that are being delivered may still come
 // first. It fails with rpc.ErrCompacted if an offset is not retained, and with rpc.ErrRejected if
-// it is beyond the end of its partition.
+// it is beyond the end of its partition. A client needs the permission for the method seek, and for
+// subscribe too if the subscriber is new or a partition has no offset.
 func (h *Handler) Seek(ctx context.Context, a actor.Asker, key string, to Offsets) error {
 	return h.d.Subscribe(ctx, a, Subscriber{h.typ, key}, to)
 }
@@ -145,13 +148,25 @@ func (d *definition) Subscribe(ctx context.Context, a actor.Asker, s Subscriber,
 		return err
 	}
 	return d.forEach(func(n int, key string) error {
-		q := subscribeRequest{Subscriber: s}
 		if offset, ok := to[n]; ok {
-			q.Offset = &offset
+			return d.seekOrSubscribe(ctx, a, key, subscribeRequest{s, &offset})
 		}
-		_, err := d.subscribe.Ask(ctx, a, key, q)
+		_, err := d.subscribe.Ask(ctx, a, key, subscribeRequest{Subscriber: s})
 		return err
 	})
+}
+
+// seekOrSubscribe sets the offset of a subscriber in one partition. Moving a subscription and
+// creating one are separate methods, so that the permission for one does not give the other.
+func (d *definition) seekOrSubscribe(ctx context.Context, a actor.Asker, key string, q subscribeRequest) error {
+	_, err := d.seek.Ask(ctx, a, key, q)
+	if errors.Is(err, rpc.ErrNotFound) {
+		_, err = d.subscribe.Ask(ctx, a, key, q)
+	}
+	if errors.Is(err, rpc.ErrDuplicate) { // another caller has subscribed it meanwhile
+		_, err = d.seek.Ask(ctx, a, key, q)
+	}
+	return err
 }
 
 // Unsubscribe removes an actor's subscription from all partitions.
@@ -191,16 +206,20 @@ func (s *state) subscribers() []SubscriberInfo {
 }
 
 func (d *definition) defineSubscriptions(typ *actor.Type[state]) {
-	d.subscribe = actor.Handle(typ, "subscribe", func(ctx context.Context, s *state, q subscribeRequest) (none actor.None, _ error) {
-		p, err := d.partition(ctx, s)
-		if err != nil {
-			return none, err
-		}
-		if err := p.subscribe(q); err != nil {
-			return none, err
-		}
-		return none, p.maintain()
-	})
+	define := func(name string, f func(*partition, subscribeRequest) error) *actor.Method[subscribeRequest, actor.None] {
+		return actor.Handle(typ, name, func(ctx context.Context, s *state, q subscribeRequest) (actor.None, error) {
+			p, err := d.partition(ctx, s)
+			if err != nil {
+				return actor.None{}, err
+			}
+			if err := f(p, q); err != nil {
+				return actor.None{}, err
+			}
+			return actor.None{}, p.maintain()
+		})
+	}
+	d.subscribe = define("subscribe", (*partition).subscribe)
+	d.seek = define("seek", (*partition).seek)
 	d.remove = actor.Handle(typ, "unsubscribe", func(ctx context.Context, s *state, x Subscriber) (actor.None, error) {
 		p, err := d.partition(ctx, s)
 		if err != nil {
@@ -225,11 +244,27 @@ func (p *partition) subscribe(q subscribeRequest) error {
 		return core.Errorf(core.AppInvalid, "the topic has %d subscribers, which is the limit; remove one, or use Read", maxSubscribers)
 	case err != nil:
 		return err
-	case !exists || q.Offset != nil:
+	case exists && q.Offset != nil:
+		return core.Errorf(core.AppDuplicate, "%s has subscribed already; to move it, call seek", q.name())
+	case !exists:
 		p.notify(subscription{Subscriber: q.Subscriber, Offset: offset, Count: maxDeliveryEvents})
 	case s.IsPaused: // a new program may have fixed the handler
 		p.notify(s)
 	}
+	return nil
+}
+
+func (p *partition) seek(q subscribeRequest) error {
+	if q.Offset == nil {
+		return core.Errorf(core.AppInvalid, "seek needs an offset")
+	}
+	if _, exists := p.Subscribers.Get(q.name()); !exists {
+		return core.Errorf(core.AppNotFound, "%.128q has not subscribed; call subscribe", q.name())
+	}
+	if err := checkOffset(*q.Offset, p.Head.First, p.Head.Next); err != nil {
+		return err
+	}
+	p.notify(subscription{Subscriber: q.Subscriber, Offset: *q.Offset, Count: maxDeliveryEvents})
 	return nil
 }
 

@@ -56,8 +56,8 @@ type Event[T any] struct {
 // Topic is a log of events with values of type T. It is an actor.Registered, and is safe for concurrent use.
 // The errors of its methods are those of actor.Method.Ask, unless they say otherwise.
 //
-// For permissions and interceptors, it is an actor type with the methods publish, read, describe, subscribe and
-// unsubscribe.
+// For permissions and interceptors, it is an actor type with the methods publish, read, describe, subscribe,
+// seek and unsubscribe.
 type Topic[T any] struct {
 	typeRef
 	d      *definition
@@ -78,6 +78,7 @@ type definition struct {
 	reminder  *host.Method
 	describe  *actor.Method[actor.None, PartitionInfo]
 	subscribe *actor.Method[subscribeRequest, actor.None]
+	seek      *actor.Method[subscribeRequest, actor.None]
 	remove    *actor.Method[Subscriber, actor.None]
 }
 

@@ -8,12 +8,15 @@
 //
 // A job keeps only the last of its messages that have failed as a dead letter.
 //
-// Whoever may call [Set] can have any method of any key called. Grant that permission accordingly.
+// A client or a caller of the HTTP API can set a job only for a method that it may call itself. The
+// job stays if that permission is revoked. Only the program's own code can set or run a job for a
+// private method.
 package cron
 
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"time"
 
 	"chainmail/actor"
@@ -39,14 +42,16 @@ type Job struct {
 type State struct {
 	Job  Job
 	Runs uint64 // messages sent
+	// IsExternal is true if a client or the HTTP API has set the job. It calls no private method then.
+	IsExternal bool
 }
 
 var (
 	// Type is the actor type "cron".
-	Type = actor.NewType("cron", actor.Options[State]{Inline: true})
+	Type = actor.NewType(host.CronType, actor.Options[State]{Inline: true})
 	// Set creates or replaces a job, and answers with the time of its next tick. Setting the same job again
 	// changes nothing. It fails with rpc.ErrRejected if a field is wrong.
-	Set = actor.Handle(Type, "set", set)
+	Set = actor.Handle(Type, host.CronSetMethod, set)
 	// Run sends the message of a job now. It fails with rpc.ErrNotFound if there is no such job.
 	Run = actor.Handle(Type, "run", run)
 	// Delete removes a job. Messages that it has sent are still delivered.
@@ -73,6 +78,9 @@ func (j *Job) call() (calls.Call, error) {
 
 func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	t := host.Current(ctx)
+	if j.Type == host.CronType && j.Method == host.CronSetMethod { // nobody would authorize the inner job
+		return next, fmt.Errorf("%w: a job cannot set another job; set that one directly", rpc.ErrRejected)
+	}
 	if len(j.Body) == 0 {
 		if j.Body, err = t.EncodeJSON(j.Type, j.Method, j.Message); err != nil {
 			return next, err
@@ -80,6 +88,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	}
 	c, err := j.call()
 	if err == nil {
+		c.IsExternal = t.IsExternal()
 		err = t.ValidateMessage(&c)
 	}
 	if err == nil {
@@ -89,6 +98,7 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 		return next, err
 	}
 	s.Job = j
+	s.IsExternal = t.IsExternal()
 	return host.NextTick(j.Expression, j.Zone, t.Now())
 }
 
@@ -100,6 +110,7 @@ func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err erro
 	if err != nil {
 		return none, err
 	}
+	c.IsExternal = s.IsExternal || host.Current(ctx).IsExternal()
 	s.Runs++
 	return none, host.Send(ctx, c, host.SendOptions{Tag: "tick"}) // one dead letter at most, so that they cannot fill the outbox
 }

@@ -77,6 +77,18 @@ func (p *Placement) Knowing(typ, method string) (ids []string) {
 	return ids
 }
 
+// PrivatePrefix, followed by the name of a method, is listed in Type.Methods if that method is
+// private. No real method can have such a name.
+const PrivatePrefix = "private@"
+
+// IsPrivate reports whether any member has registered a method as private.
+func IsPrivate(p *Placement, typ, method string) bool {
+	return slices.ContainsFunc(p.TypeSets, func(s TypeSet) bool {
+		t, _ := findType(s.Types, typ)
+		return slices.Contains(t.Methods, PrivatePrefix+method)
+	})
+}
+
 // Runs reports whether a member may own keys of a type. If no member has registered the type, it
 // is either built in or unknown everywhere, and Runs returns true.
 func (p *Placement) Runs(m Member, typ string) bool {
@@ -233,7 +245,7 @@ func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 					continue
 				}
 				for _, name := range t.Methods {
-					if !slices.Contains(mine.Methods, name) {
+					if !slices.Contains(mine.Methods, name) && !strings.HasPrefix(name, PrivatePrefix) {
 						note(Missing{Member: id, Type: t.Name, Method: name}, x.ID)
 					}
 				}

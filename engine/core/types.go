@@ -273,11 +273,12 @@ type Request struct {
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
 	// client session with lower numbers. See kinds.ClientSession. It is 0 if IdempotencyKey has no
 	// sequence number.
-	AckedSeq  uint64
-	Path      []Key         // call chain: the keys whose handlers wait for the answer, outermost first
-	TTL       time.Duration // for a write of a kv value: the time after which it expires; 0 for never
-	ReadLocal bool          // a read may be answered from the owner's state without asking its replicas
-	Metadata  string        // see package calls; at most MaxMetadataBytes bytes
+	AckedSeq   uint64
+	Path       []Key         // call chain: the keys whose handlers wait for the answer, outermost first
+	TTL        time.Duration // for a write of a kv value: the time after which it expires; 0 for never
+	ReadLocal  bool          // a read may be answered from the owner's state without asking its replicas
+	IsExternal bool          // it comes from a client or the HTTP API, so it must not run a private method
+	Metadata   string        // see package calls; at most MaxMetadataBytes bytes
 }
 
 // size returns the number of bytes that the message counts against the member's limit on queued

@@ -54,7 +54,8 @@ func (r *request) code(c *coder) { c.text(&r.Hash, &r.Attempt) }
 // UnwrapAnswer decodes the answer.
 func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
 	b := callBody{q.Key, q.Method, idempotencyKey, attempt, q.TTL, q.Body}
-	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata, Path: q.Path}
+	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata,
+		Path: q.Path, IsExternal: q.IsExternal}
 }
 
 // UnwrapCall extracts the original request, with its idempotency key, from one that WrapCall has
@@ -65,7 +66,7 @@ func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 		return inner, false
 	}
 	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, IdempotencyKey: b.IdempotencyKey, TTL: b.TTL,
-		Metadata: q.Metadata}, true
+		Metadata: q.Metadata, IsExternal: q.IsExternal}, true
 }
 
 // UnwrapAnswer turns the answer to a call with an idempotency key (see WrapCall) into the result
@@ -115,7 +116,8 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 	case isNew:
 		out := NewOutbox(e, Env{Now: now})
 		out.changes = []core.Change{{Delete: true}, {Name: requestPage, Data: encode(&this)}}
-		out.Send(Message{To: b.Key, Method: b.Method, Body: b.Body, Metadata: e.Metadata, TTL: b.TTL})
+		out.Send(Message{To: b.Key, Method: b.Method, Body: b.Body, Metadata: e.Metadata, TTL: b.TTL,
+			IsExternal: e.IsExternal})
 		x = answer(e, nil, out.Take()...)
 		x.Waits = true
 		return x, false

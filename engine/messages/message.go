@@ -22,6 +22,8 @@ type Message struct {
 	Body     []byte
 	Metadata string
 	TTL      time.Duration // see core.Request
+	// IsExternal is set if the message is sent for somebody outside the program; see core.Request.
+	IsExternal bool
 
 	// ReplyTo and OnFailure are methods of the sender, or "". ReplyTo is sent the answer. OnFailure is
 	// sent Body if the message fails. Without OnFailure, it becomes a dead letter.
@@ -44,6 +46,7 @@ func (m *Message) code(c *coder) {
 	c.text(&m.Origin.Type, &m.Origin.Name, &m.Cause, &m.Tag, &m.Error)
 	number(c, &m.CauseCode)
 	number(c, &m.TTL)
+	c.flag(&m.IsExternal)
 	c.bytes(&m.Body)
 }
 

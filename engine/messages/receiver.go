@@ -245,7 +245,8 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 	}
 	if x == nil {
 		m.Origin = cmp.Or(m.Origin, c.From)
-		q := core.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL}
+		q := core.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL,
+			IsExternal: m.IsExternal}
 		x, verdict = attempt(e, env.Actor, q, m, maxAnswerBytes)
 	}
 	t.next = thenFetch

@@ -240,6 +240,7 @@ func (c *coder) ask(b *core.Ask) {
 	}
 	c.keys(&b.Path)
 	c.flag(&b.ReadLocal)
+	c.flag(&b.IsExternal)
 	c.str(&b.Metadata, core.MaxMetadataBytes)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)

@@ -67,7 +67,8 @@ func samples() []core.Message {
 		Lost:     3, Rate: 1 << 20, Streams: 4}
 	bodies := []core.Body{
 		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r",
-			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, Metadata: "m"}, Pass: true, Deadline: 2_000_000},
+			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},
+			Pass: true, Deadline: 2_000_000},
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no",
 			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},
 		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},

@@ -52,7 +52,7 @@ var CloseDays = actor.Handle(Ledgers, "close", func(ctx context.Context, l *Ledg
 		}
 	}
 	return None{}, err
-})
+}, actor.Private)
 
 func date(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
@@ -62,7 +62,7 @@ var Settlements = actor.NewType("settlement", actor.Options[Takings]{})
 var Settle = actor.Handle(Settlements, "settle", func(_ context.Context, t *Takings, more Takings) (None, error) {
 	*t = t.plus(more)
 	return None{}, nil
-})
+}, actor.Private)
 
 var GetSettlement = actor.Getter(Settlements)
 

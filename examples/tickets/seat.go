@@ -78,7 +78,7 @@ var ClaimSeat = actor.Handle(Seats, "claim", func(ctx context.Context, s *Seat, 
 	s.Status, s.Ticket = Paying, c.Ticket
 	actor.ExpireAt(ctx, time.Time{})
 	return s.Cents, nil
-})
+}, actor.Private)
 
 // SellSeat marks a seat that was claimed for a ticket as sold.
 var SellSeat = actor.Handle(Seats, "sell", func(_ context.Context, s *Seat, ticket string) (None, error) {
@@ -87,7 +87,7 @@ var SellSeat = actor.Handle(Seats, "sell", func(_ context.Context, s *Seat, tick
 	}
 	s.Status = Sold
 	return None{}, nil
-})
+}, actor.Private)
 
 // FreeSeat frees a seat if it belongs to a ticket.
 var FreeSeat = actor.Handle(Seats, "free", func(ctx context.Context, s *Seat, ticket string) (None, error) {
@@ -95,4 +95,4 @@ var FreeSeat = actor.Handle(Seats, "free", func(ctx context.Context, s *Seat, ti
 		actor.Current(ctx).Delete()
 	}
 	return None{}, nil
-})
+}, actor.Private)

@@ -44,7 +44,7 @@ var Issue = actor.Handle(Tickets, "issue", func(ctx context.Context, t *Ticket, 
 		actor.Send(ctx, SellSeat, seatKey(t.Event, t.Seat), t.ID),
 		actor.Send(ctx, Render, t.ID, t.PDFSize),
 		Sales.Publish(ctx, t.ID, Takings{Sold: t.Cents}))
-})
+}, actor.Private)
 
 // Return takes a ticket back, frees its seat and starts the refund. It is safe to repeat.
 var Return = actor.Handle(Tickets, "return", func(ctx context.Context, t *Ticket, _ None) (Ticket, error) {
@@ -81,6 +81,6 @@ var Render = actor.Handle(Documents, "render", func(_ context.Context, d *Docume
 	d.PDF = make([]byte, size)
 	rand.Read(d.PDF)
 	return None{}, nil
-})
+}, actor.Private)
 
 var GetDocument = actor.Getter(Documents)

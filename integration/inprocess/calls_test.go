@@ -312,7 +312,11 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 				return err
 			}
 			m := host.TypeOf(l.typ).Method("set")
-			_, err = m.AskJSON(ctx, calls.Of(n), m.Call(key, text))
+			body, err := m.FromJSON(text)
+			if err != nil {
+				return err
+			}
+			_, err = m.AskJSON(ctx, calls.Of(n), m.Call(key, body))
 			clear(text)
 			return err
 		})

@@ -13,6 +13,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
 )
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
@@ -20,6 +21,7 @@ type actorHandlers struct {
 	node   *chainmail.Node
 	rename Renamer
 	types  *catalog
+	auth   *authorizer
 	long   *longRequests
 }
 
@@ -43,12 +45,26 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 		if err := readCallOptions(r, &c); err != nil {
 			return nil, err
 		}
-		if err := readBody(r, (*json.RawMessage)(&c.Body)); err != nil {
+		if c.Body, err = readMessage(r, m); err != nil {
 			return nil, err
 		}
-		out, err := m.AskJSON(ctx, calls.Of(h.node), c)
+		if target, isJob := host.JobTarget(&c.Request); isJob {
+			if err := h.auth.authorizeCall(r, target); err != nil {
+				return nil, err
+			}
+		}
+		out, err := m.AskJSON(ctx, calls.External(h.node), c)
 		return json.RawMessage(out), err
 	})
+}
+
+// readMessage returns the JSON body of r as an encoded message of m.
+func readMessage(r *http.Request, m *host.Method) ([]byte, error) {
+	var text json.RawMessage
+	if err := readBody(r, &text); err != nil {
+		return nil, err
+	}
+	return m.FromJSON(text)
 }
 
 const (

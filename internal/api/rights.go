@@ -12,6 +12,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/member"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -80,6 +81,16 @@ func (a *authorizer) authorize(r *http.Request, to route) error {
 			requestLine(r), caller.Certificate)
 	}
 	return problem("unauthorized", "%s needs a token", requestLine(r))
+}
+
+// authorizeCall returns an error unless the sender of r may also call m. It is for requests that
+// cause a call which their path does not name.
+func (a *authorizer) authorizeCall(r *http.Request, m rpc.Message) error {
+	r = r.Clone(r.Context())
+	r.SetPathValue("type", m.Type)
+	r.SetPathValue("key", m.Key)
+	r.SetPathValue("method", m.Method)
+	return a.authorize(r, route{pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write})
 }
 
 // rights returns the right of a request's sender, and its per-method permissions.

@@ -168,7 +168,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
-		actors:  &actorHandlers{node: node, types: types, long: long, rename: opt.Rename},
+		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
 		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
 	}
 	s.budget.name = "limits.queued_bytes of this member"

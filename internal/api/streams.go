@@ -21,19 +21,15 @@ import (
 // The last event has the type "end", or "problem" if the stream ended early. ?timeout= limits the
 // whole stream. Without it, each part of the stream has the default timeout of a call.
 func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
-	var message json.RawMessage
-	if err := readBody(r, &message); err != nil {
-		return err
-	}
 	timeout, err := uncappedDurationParam(r, "timeout", 0)
 	if err != nil {
 		return err
 	}
-	encoded, err := m.FromJSON(message)
+	encoded, err := readMessage(r, m)
 	if err != nil {
 		return err
 	}
-	ctx, sender := r.Context(), calls.Of(h.node)
+	ctx, sender := r.Context(), calls.External(h.node)
 	if timeout > 0 {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, timeout)

@@ -115,6 +115,9 @@ func (h *actorHandlers) subscribe(t anyTopic, w http.ResponseWriter, r *http.Req
 	return perform(w, r, func(ctx context.Context, s Subscription) (err error) {
 		var to topic.Offsets
 		if s.Offsets != "" {
+			if err := h.auth.authorizeCall(r, rpc.Message{Type: r.PathValue("type"), Method: "seek"}); err != nil {
+				return err
+			}
 			if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
 				return err
 			}

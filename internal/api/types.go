@@ -25,6 +25,7 @@ type TypeMethod struct {
 
 // Signatures returns the methods of the given actor types and of the built-in kv and counter,
 // keyed by type and sorted by name. The built-in ones have only signatures, and no handlers.
+// Private methods are omitted.
 func Signatures(types []*host.Type) map[string][]*host.Method {
 	out := map[string][]*host.Method{}
 	for typ, all := range methods {
@@ -34,7 +35,7 @@ func Signatures(types []*host.Type) map[string][]*host.Method {
 		}
 	}
 	for _, t := range types {
-		out[t.Name] = t.Methods()
+		out[t.Name] = slices.DeleteFunc(t.Methods(), func(m *host.Method) bool { return m.IsPrivate })
 	}
 	return out
 }

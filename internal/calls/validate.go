@@ -46,7 +46,8 @@ func (x *Caller) Overloaded(to core.Key, method string) string {
 	return x.Memory.Shortage()
 }
 
-// Validate checks the type, the names and the sizes of a message.
+// Validate checks the type, the names and the sizes of a message, and that its sender may call the
+// method.
 func (x *Caller) Validate(c *Call) error {
 	if err := x.validateType(c); err != nil {
 		return err
@@ -70,6 +71,8 @@ func (x *Caller) Validate(c *Call) error {
 		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
 	case c.Method == "" || len(c.Method) > MaxMethodBytes:
 		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
+	case x.IsForbidden(&c.Request):
+		return bad(PrivateRefusal)
 	case size > maximum:
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > core.MaxMetadataBytes:

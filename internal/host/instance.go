@@ -91,6 +91,9 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	i.turn.Store(t)
 	i.running.Store(ctx)
 	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
+	if i.h.cfg.Caller.IsForbidden(&e.Request) {
+		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal), false)
+	}
 	if i.unsaved && !i.d.reads(e.Method) {
 		i.st = nil
 	}

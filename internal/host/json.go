@@ -43,11 +43,8 @@ func (m *Method) ToJSON(body []byte) ([]byte, error) {
 	return marshalJSON(v)
 }
 
-// AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
+// AskJSON makes a call of m, and returns the answer in JSON. FromJSON provides the call's body.
 func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
-	if c.Body, err = m.FromJSON(c.Body); err != nil {
-		return nil, err
-	}
 	r, err := s.Do(ctx, c)
 	if err != nil {
 		return nil, m.d.withListed(err)

@@ -46,7 +46,10 @@ func TestAskJSON(t *testing.T) {
 		{"proto", `{`, "", "unexpected"},
 	} {
 		m := host.TypeOf(typ).Method(x.method)
-		out, err := m.AskJSON(t.Context(), echo{}, m.Call("k", []byte(x.in)))
+		out, err := m.FromJSON([]byte(x.in))
+		if err == nil {
+			out, err = m.AskJSON(t.Context(), echo{}, m.Call("k", out))
+		}
 		if got := strings.ReplaceAll(string(out), ", ", ","); got != x.out {
 			t.Errorf("%s %s gives %s", x.method, x.in, out)
 		}

@@ -72,7 +72,7 @@ func (h *Host) Answer(r *core.Request) (answer []byte, stamp core.Stamp, ok bool
 		return nil, stamp, false
 	}
 	m := d.methods[r.Method]
-	if m == nil || !m.ReadOnly || m.Handle == nil {
+	if m == nil || !m.ReadOnly || m.Handle == nil || h.cfg.Caller.IsForbidden(r) {
 		return nil, stamp, false
 	}
 	i, stamp := h.lockForRead(r.Key)

@@ -28,6 +28,7 @@ type Method struct {
 	// IsLongPoll declares that the handler may call Turn.WaitForChange. If that times out, the answer is the
 	// zero value.
 	IsLongPoll bool
+	IsPrivate  bool // see actor.Private
 
 	d      *Type
 	direct bool // a local read may pass the message and the answer without encoding them; see ReadLocal
@@ -109,11 +110,11 @@ func (d *Type) Methods() []*Method {
 }
 
 // NoMethod returns the error for a call of a method that d does not have. It lists the methods that
-// are not streams.
+// are neither streams nor private.
 func (d *Type) NoMethod(name string) error {
 	var names []string
 	for _, m := range d.Methods() {
-		if m.Handle != nil {
+		if m.Handle != nil && !m.IsPrivate {
 			names = append(names, m.Name)
 		}
 	}

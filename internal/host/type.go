@@ -179,7 +179,8 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 
 // Describe returns the list of actor types and methods that a member announces through the Raft
 // log: the built-in types and the given ones, sorted by name. Each schema version above 0 is
-// listed as a pseudo method, whose name no real method can have. So is each index.
+// listed as a pseudo method, whose name no real method can have. So is each index, and the
+// mark of each private method.
 func Describe(types []*Type) []membership.Type {
 	out := []membership.Type{{Name: kinds.KV}, {Name: kinds.Counter}}
 	for _, d := range types {
@@ -189,6 +190,9 @@ func Describe(types []*Type) []membership.Type {
 		}
 		for _, m := range d.Methods() {
 			x.Methods = append(x.Methods, m.Name)
+			if m.IsPrivate {
+				x.Methods = append(x.Methods, membership.PrivatePrefix+m.Name)
+			}
 		}
 		for _, index := range d.indexes {
 			x.Methods = append(x.Methods, calls.FindPrefix+index.Name)

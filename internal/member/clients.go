@@ -14,6 +14,8 @@ import (
 	"chainmail/engine/messages"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -137,6 +139,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
+	a.IsExternal = true // whatever the client claims
 	call := &calls.Call{Request: a.Request}
 	asked := call // what the client wants to run
 	if inner, ok := messages.UnwrapCall(&a.Request); ok && !core.IsInternal(inner.Method) {
@@ -149,11 +152,8 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if watch && !calls.IsWatch(a.Method) {
 		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
-	if may != nil {
-		if m := calls.Called(&a.Request); !may(m.Type, m.Method) {
-			return nil, fmt.Errorf("a message to %s needs the permission \"ask %s.%s\", and the client does not have it",
-				a.Key, m.Type, cmp.Or(m.Method, "*"))
-		}
+	if err := authorize(&asked.Request, may); err != nil {
+		return nil, err
 	}
 	c.sender.lastAsk.Store(int64(c.Engine.Now()))
 	applyDelay(a, conn.delay(head.Sent))
@@ -189,6 +189,25 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		}
 		reply(r)
 	}), nil
+}
+
+// authorize returns an error if a client lacks a permission that q needs. may is nil if clients
+// need none.
+func authorize(q *core.Request, may func(typ, method string) bool) error {
+	if may == nil {
+		return nil
+	}
+	needed := []rpc.Message{calls.Called(q)}
+	if target, isJob := host.JobTarget(q); isJob {
+		needed = append(needed, target)
+	}
+	for _, m := range needed {
+		if !may(m.Type, m.Method) {
+			return fmt.Errorf("a message to %s needs the permission \"ask %.128s.%.128s\", "+
+				"and the client does not have it", q.Key, m.Type, cmp.Or(m.Method, "*"))
+		}
+	}
+	return nil
 }
 
 // start queues one attempt of a client's call in the engine. Retries are left to the client. answer is
