@@ -254,7 +254,7 @@ func TestAllowSingleMethods(t *testing.T) {
 		{"GET", "/v1/actors?type=guest&method=come", 401},
 		{"POST", "/v1/leave", 401},
 	} {
-		if got, answer := send(t, h, x.verb, x.path, "", ""); got.Code != x.status {
+		if got, answer := send(t, h, x.verb, x.path, "", "{}"); got.Code != x.status {
 			t.Errorf("%s %s: %d, %s", x.verb, x.path, got.Code, answer)
 		}
 	}

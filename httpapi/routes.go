@@ -33,7 +33,8 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 }
 
 // JSON returns a handler that decodes the request's body, calls f, and answers with its result as
-// JSON, or with Error. An empty body is the zero value. Unknown fields and bodies above 1 MiB are
+// JSON, or with Error. An empty body is refused unless Req has no fields, like actor.None, and null
+// is refused unless a Req can be nil. Unknown fields and bodies above 1 MiB are
 // refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
 // All handlers in a process together hold at most 32 MiB of bodies that have more than 16 KiB or an
 // unknown length. Further such requests fail as overloaded, so give your server a ReadTimeout.

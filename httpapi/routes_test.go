@@ -31,7 +31,7 @@ func TestMethod(t *testing.T) {
 		{`{"times": 2}`, "first", 200, "2"},
 		{`{"times": 3}`, "first", 409, "key-reused"},
 		{`{"times": 3}`, "", 200, "5"},
-		{``, "", 200, "5"},
+		{``, "", 400, "is missing"},
 		{`{"times": 101}`, "", 422, `"error_code":1`},
 		{`{"tmies": 1}`, "", 400, "tmies"},
 		{strings.Repeat(" ", 2<<20), "", 400, "more than"},

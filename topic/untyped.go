@@ -2,6 +2,7 @@ package topic
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,7 +46,7 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 		typed = append(typed, Record[T]{Key: r.Key})
 		in := json.NewDecoder(bytes.NewReader(r.Value))
 		in.DisallowUnknownFields()
-		if err := in.Decode(&typed[i].Value); err != nil {
+		if err := cmp.Or(schema.CheckPresent(r.Value, reflect.TypeFor[T]()), in.Decode(&typed[i].Value)); err != nil {
 			return core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v",
 				t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
 		}

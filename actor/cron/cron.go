@@ -14,6 +14,7 @@
 package cron
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -33,7 +34,8 @@ type Job struct {
 	Type   string `json:"type"`
 	Key    string `json:"key"`
 	Method string `json:"method"`
-	// Message is the message as JSON, for callers that are not Go programs. It is used if Body is empty.
+	// Message is the message as JSON, for callers that are not Go programs. It may be left out
+	// if there is a Body, or if the method takes actor.None.
 	Message json.RawMessage `json:"message,omitempty"`
 	Body    []byte          `json:"body,omitempty"` // the message in the codec of Type
 }
@@ -66,9 +68,16 @@ var (
 func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expression, zone string,
 	m *actor.Method[Req, Resp], key string, req Req) error {
 	r, err := m.Request(key, req)
-	if err == nil {
-		_, err = Set.Ask(ctx, a, name, Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body})
+	if err != nil {
+		return err
 	}
+	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body}
+	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
+		if j.Message, err = host.MarshalJSON(&req); err != nil {
+			return err
+		}
+	}
+	_, err = Set.Ask(ctx, a, name, j)
 	return err
 }
 
@@ -76,15 +85,26 @@ func (j *Job) call() (calls.Call, error) {
 	return calls.FromRequest(&rpc.Request{Type: j.Type, Key: j.Key, Method: j.Method, Body: j.Body})
 }
 
+// encodeMessage returns the job's message in the codec of its receiver. A stored job has both
+// Message and Body, so they may be given together if they agree.
+func (j *Job) encodeMessage(t *host.Turn) ([]byte, error) {
+	if len(j.Body) > 0 && len(j.Message) == 0 {
+		return j.Body, nil
+	}
+	body, err := t.EncodeJSON(j.Type, j.Method, j.Message)
+	if err == nil && len(j.Body) > 0 && !bytes.Equal(body, j.Body) {
+		return nil, fmt.Errorf("%w: the message and the body of the job differ; give only one", rpc.ErrRejected)
+	}
+	return body, err
+}
+
 func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	t := host.Current(ctx)
 	if j.Type == host.CronType && j.Method == host.CronSetMethod { // nobody would authorize the inner job
 		return next, fmt.Errorf("%w: a job cannot set another job; set that one directly", rpc.ErrRejected)
 	}
-	if len(j.Body) == 0 {
-		if j.Body, err = t.EncodeJSON(j.Type, j.Method, j.Message); err != nil {
-			return next, err
-		}
+	if j.Body, err = j.encodeMessage(t); err != nil {
+		return next, err
 	}
 	c, err := j.call()
 	if err == nil {

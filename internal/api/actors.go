@@ -61,7 +61,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 // readMessage returns the JSON body of r as an encoded message of m.
 func readMessage(r *http.Request, m *host.Method) ([]byte, error) {
 	var text json.RawMessage
-	if err := readBody(r, &text); err != nil {
+	if err := readBodyAs(r, &text, m.Message); err != nil {
 		return nil, err
 	}
 	return m.FromJSON(text)

@@ -124,7 +124,7 @@ func put(r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, problem("bad-request", "%v", err)
 	}
-	if v.Expect != nil {
+	if v.Expect != nil || v.Stamp != "" {
 		return nil, problem("bad-request", "put does not take an expected stamp; use cas")
 	}
 	return b, nil

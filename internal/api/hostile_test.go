@@ -292,7 +292,7 @@ func TestListingContinuesAfterBinaryKey(t *testing.T) {
 	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 		ids := []string{"\x80", "\x81", "\xfe", "\xff"}
 		for _, id := range ids {
-			s.send(probe{pattern: "POST " + ActorPath("flow", id, "start")})
+			s.send(probe{pattern: "POST " + ActorPath("flow", id, "start"), body: "null"})
 		}
 		listed := 0
 		for query := map[string]string{"limit": "1"}; listed <= len(ids); {

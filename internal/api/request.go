@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -44,7 +45,8 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 	return reply(w, http.StatusOK, out)
 }
 
-// readBody parses a JSON body. Unknown fields are an error.
+// readBody parses a JSON body. Unknown fields are an error. So is a missing body, unless v has no
+// fields; see schema.CheckPresent.
 func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.TypeOf(v).Elem()) }
 
 // readBodyAs parses a JSON request body into v, and rejects unknown fields. Its error messages
@@ -52,10 +54,7 @@ func readBody(r *http.Request, v any) error { return readBodyAs(r, v, reflect.Ty
 func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
-	err := d.Decode(v)
-	if errors.Is(err, io.EOF) {
-		return nil // an empty body is an empty object
-	}
+	err := decodePresent(d, v, shown)
 	var big *http.MaxBytesError
 	switch {
 	case errors.Is(err, errBodyBudget):
@@ -69,6 +68,22 @@ func readBodyAs(r *http.Request, v any, shown reflect.Type) error {
 		return problem("bad-request", "the body has more text after its JSON object")
 	}
 	return nil
+}
+
+// decodePresent decodes the next JSON value into v, and fails if that would leave a t without a
+// value. It makes no copy of the text, which may be large.
+func decodePresent(d *json.Decoder, v any, t reflect.Type) error {
+	indirect := reflect.New(reflect.TypeOf(v)) // null sets the pointer in it to nil
+	indirect.Elem().Set(reflect.ValueOf(v))
+	err := d.Decode(indirect.Interface())
+	switch {
+	case errors.Is(err, io.EOF):
+		return schema.CheckPresent(nil, t)
+	case err == nil && indirect.Elem().IsNil():
+		null := []byte("null")
+		return cmp.Or(schema.CheckPresent(null, t), json.Unmarshal(null, v))
+	}
+	return err
 }
 
 // requestContext returns the request's context with the timeout from ?timeout=, which defaults to 5

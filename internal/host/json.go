@@ -19,8 +19,12 @@ import (
 )
 
 // FromJSON converts a message of m from JSON to the codec of its type, for callers that are not Go
-// programs. Protobuf messages use protobuf's own JSON format. Empty text is the zero value.
+// programs. Protobuf messages use protobuf's own JSON format. Only a message without fields may be
+// left out.
 func (m *Method) FromJSON(text []byte) ([]byte, error) {
+	if err := schema.CheckPresent(text, m.Message); err != nil {
+		return nil, core.Errorf(core.AppBadBody, "message for %s of type %s: %v", m.Name, m.d.Name, err)
+	}
 	v := reflect.New(m.Message).Interface()
 	if len(text) > 0 {
 		if err := readJSON(text, v); err != nil {
@@ -40,7 +44,7 @@ func (m *Method) ToJSON(body []byte) ([]byte, error) {
 	if err := m.decodeAnswer(body, v); err != nil {
 		return nil, err
 	}
-	return marshalJSON(v)
+	return MarshalJSON(v)
 }
 
 // AskJSON makes a call of m, and returns the answer in JSON. FromJSON provides the call's body.
@@ -70,7 +74,8 @@ func readJSON(raw []byte, v any) error {
 	return nil
 }
 
-func marshalJSON(v any) ([]byte, error) {
+// MarshalJSON returns the JSON of the value that v points to, in the form that FromJSON reads.
+func MarshalJSON(v any) ([]byte, error) {
 	if m, ok := pointee(v, false).(proto.Message); ok {
 		return protojson.Marshal(m)
 	}
@@ -106,7 +111,7 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 				return nil, fmt.Errorf("type %s: page %s of %d bytes: %w", d.Name, f.name, len(b), err)
 			}
 		}
-		b, err := marshalJSON(v.Addr().Interface())
+		b, err := MarshalJSON(v.Addr().Interface())
 		if err != nil { // not every value can be JSON
 			out[f.jsonName] = fmt.Sprintf("%+v", v.Interface())
 			continue

@@ -36,7 +36,7 @@ func TestAskJSON(t *testing.T) {
 	}
 	for _, x := range []struct{ method, in, out, err string }{
 		{"plain", `{"A":1,"B":2}`, `{"A":1,"B":2}`, ""},
-		{"plain", ``, `{"A":0,"B":0}`, ""},
+		{"plain", ``, "", "a JSON value is missing"},
 		{"plain", `{"A":1,"C":2}`, "", `unknown field "C"; write {"A": integer, "B": integer}`},
 		{"plain", `{"A":1,"B":"2"}`, "", `a string does not fit "B"; write {"A": integer, "B": integer}`},
 		{"plain", `{"A":1} {}`, "", "more text after the JSON value"},

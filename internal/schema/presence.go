@@ -1,0 +1,41 @@
+package schema
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// CheckPresent returns an error if the JSON text has no value for a t, so that decoding it would
+// silently give the zero value. Only a type without fields may be left out. null is a value only of
+// the types that can be nil.
+func CheckPresent(text []byte, t reflect.Type) error {
+	switch text = bytes.TrimSpace(text); {
+	case hasNoFields(t):
+	case len(text) == 0:
+		return fmt.Errorf("a JSON value is missing; send %s", Of(t))
+	case string(text) == "null" && !canBeNil(t):
+		return fmt.Errorf("null is not allowed; send %s", Of(t))
+	}
+	return nil
+}
+
+func hasNoFields(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return false
+	}
+	if m, ok := reflect.New(t).Interface().(proto.Message); ok {
+		return m.ProtoReflect().Descriptor().Fields().Len() == 0
+	}
+	return t.NumField() == 0
+}
+
+func canBeNil(t reflect.Type) bool {
+	k := t.Kind()
+	return k == reflect.Pointer || k == reflect.Interface || k == reflect.Slice || k == reflect.Map
+}
