@@ -151,7 +151,7 @@ func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Re
 		resp, err = m.f(ctx, state, req)
 		return err
 	}
-	if m.m.ReadLocal(ctx, calls.Of(a), key, read) {
+	if len(opts) == 0 && m.m.ReadLocal(ctx, calls.Of(a), key, read) { // the fast path checks no options
 		return resp, nil
 	}
 	x := &exchange[Req, Resp]{req: req}

@@ -2,9 +2,11 @@ package actor
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // Send sends req to the method m of a key as a durable message. ctx is the context that a handler got. The
@@ -28,34 +30,46 @@ import (
 // also fails in a query.
 func Send[Req, Resp any](ctx context.Context, m *Method[Req, Resp], key string, req Req, opts ...SendOption) error {
 	var o host.SendOptions
-	for _, opt := range opts {
+	reject := func(text string) error {
+		return &rpc.Error{Class: rpc.ErrRejected, Type: m.m.Type().Name, Key: key, Method: m.Name(), Text: text}
+	}
+	for i, opt := range opts {
+		switch {
+		case opt.apply == nil:
+			return reject("an option is the zero value; use Delay, ReplyTo or OnFailure")
+		case slices.ContainsFunc(opts[:i], func(earlier SendOption) bool { return earlier.name == opt.name }):
+			return reject(opt.name + " is given twice; give it once")
+		}
 		opt.apply(&o)
 	}
 	return m.m.SendDurably(ctx, key, &req, o)
 }
 
 // SendOption is an option for sending a durable message with Send. Delay, ReplyTo and OnFailure
-// return one.
-type SendOption struct{ apply func(*host.SendOptions) }
+// return one. Each may be given once.
+type SendOption struct {
+	name  string
+	apply func(*host.SendOptions)
+}
 
 // Delay postpones a durable message by d, on the clock of the sender's owner. It then runs after
 // the messages that were sent until then. A delayed message cannot be cancelled; use Remind for
 // that.
 func Delay(d time.Duration) SendOption {
-	return SendOption{func(o *host.SendOptions) { o.Delay = d }}
+	return SendOption{"Delay", func(o *host.SendOptions) { o.Delay = d }}
 }
 
 // ReplyTo asks for the answer to a durable message: the sender receives it in its method m, also
 // as a durable message. m must take the type of that answer, which may have up to 1 MiB.
 func ReplyTo[Req, Resp any](m *Method[Req, Resp]) SendOption {
-	return SendOption{func(o *host.SendOptions) { o.ReplyTo = m.m }}
+	return SendOption{"ReplyTo", func(o *host.SendOptions) { o.ReplyTo = m.m }}
 }
 
 // OnFailure lets the sender handle the failure of a durable message: the message is then sent back
 // durably to the sender's method m, which must take the same type. In m, Received returns the
 // error.
 func OnFailure[Req, Resp any](m *Method[Req, Resp]) SendOption {
-	return SendOption{func(o *host.SendOptions) { o.OnFailure = m.m }}
+	return SendOption{"OnFailure", func(o *host.SendOptions) { o.OnFailure = m.m }}
 }
 
 // Envelope tells a handler the sender and the ID of the durable message that it is running.

@@ -28,8 +28,11 @@ func Every[Req, Resp any](ctx context.Context, name string, d time.Duration, m *
 }
 
 // StopTimer stops the timer that After or Every has set under name, if the handler succeeds. In a
-// query it makes the query fail.
-func StopTimer(ctx context.Context, name string) { host.StopTimer(ctx, name) }
+// query it makes the query fail. It panics if ctx does not belong to an actor.
+func StopTimer(ctx context.Context, name string) {
+	mustTurn(ctx, "StopTimer")
+	host.StopTimer(ctx, name)
+}
 
 // Remind sets a reminder, a durable timer that sends req to the actor's own method m at the given
 // time, and then repeatedly at the given interval. If the interval is 0, the message is sent once.
@@ -72,5 +75,8 @@ func Now(ctx context.Context) time.Time { return mustTurn(ctx, "Now").Now() }
 func ExpireAt(ctx context.Context, at time.Time) { mustTurn(ctx, "ExpireAt").ExpireAt(at) }
 
 // StopReminder removes the reminder that Remind or Cron has set under name, if the handler succeeds. In a
-// query it makes the query fail.
-func StopReminder(ctx context.Context, name string) { host.StopReminder(ctx, name) }
+// query it makes the query fail. It panics if ctx does not belong to an actor.
+func StopReminder(ctx context.Context, name string) {
+	mustTurn(ctx, "StopReminder")
+	host.StopReminder(ctx, name)
+}

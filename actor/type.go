@@ -16,7 +16,7 @@ type Options[S any] struct {
 	Replicas int
 	// Pinned keys have a single copy, on the member named in the key: "key@member". They never
 	// move, and are unavailable while that member is down. They are lost if it leaves permanently
-	// or restarts without a store. Replicas is ignored.
+	// or restarts without a store. Replicas must be 0 or 1.
 	Pinned bool
 	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
 	// be up to 2 seconds stale; see rpc.ReadLocal. If the caller is on the owner, and

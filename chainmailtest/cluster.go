@@ -119,6 +119,9 @@ func New(t TB, o Options) *Cluster {
 		t.Fatalf("chainmailtest: Members is %d, Replicas %d, Heartbeat %s, RemoveDownAfter %s; none of them may be negative",
 			o.Members, o.Replicas, o.Heartbeat, o.RemoveDownAfter)
 	}
+	if o.Latency < 0 {
+		t.Fatalf("chainmailtest: Latency is %s; it must not be negative", o.Latency)
+	}
 	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(), dir: t.TempDir()}
 	c.net.latency = o.Latency
 	c.handle = calls.Via(anyMember{c})

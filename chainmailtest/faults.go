@@ -113,6 +113,9 @@ func (c *Cluster) Cut(from, to int) {
 func (c *Cluster) Delay(from, to int, d time.Duration) {
 	c.t.Helper()
 	c.checkIndexes("Delay", from, to)
+	if d < 0 {
+		c.t.Fatalf("chainmailtest: Delay by %s: the time must not be negative", d)
+	}
 	all := c.all()
 	c.net.Delay(all[from].id, all[to].id, d)
 }
@@ -120,10 +123,14 @@ func (c *Cluster) Delay(from, to int, d time.Duration) {
 // Limit limits what each existing member sends, and what it receives, to the given number of bytes per
 // second. 0 means no limit.
 func (c *Cluster) Limit(bytesPerSecond int64) {
+	c.t.Helper()
+	if bytesPerSecond < 0 {
+		c.t.Fatalf("chainmailtest: Limit to %d: the rate must not be negative", bytesPerSecond)
+	}
 	for i := range c.Len() {
 		for _, d := range c.directions(i) {
 			d.mu.Lock()
-			d.bytesPerSecond = max(bytesPerSecond, 0)
+			d.bytesPerSecond = bytesPerSecond
 			d.mu.Unlock()
 		}
 	}

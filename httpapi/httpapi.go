@@ -20,7 +20,9 @@
 package httpapi
 
 import (
+	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"chainmail"
@@ -73,7 +75,7 @@ type Handler struct{ server *api.Server }
 
 // New returns a handler with all routes. It can be mounted under any prefix with http.StripPrefix.
 // New panics if Options.Allow is nil, because there is no safe default for who may change the
-// cluster.
+// cluster. It also panics if no request could match one of Hosts or Origins.
 func New(node *chainmail.Node, o Options) *Handler {
 	if o.Allow == nil {
 		panic("httpapi: Options.Allow is nil; return httpapi.Operate from it if everybody who reaches the handler may do everything")
@@ -81,9 +83,15 @@ func New(node *chainmail.Node, o Options) *Handler {
 	allow := func(r *http.Request) api.Right { return rights[o.Allow(r)] }
 	in := api.Options{Allow: allow, Leave: o.Leave, Version: o.Version, Metrics: metricsOf(node)}
 	for _, h := range o.Hosts {
+		if h == "" || strings.ContainsAny(h, "/*@ ") {
+			panic(fmt.Sprintf("httpapi: Options.Hosts has %q; write a host name, such as shop.example", h))
+		}
 		in.Hosts = append(in.Hosts, api.HostName(h))
 	}
 	for _, p := range o.Origins {
+		if !isOrigin(p) {
+			panic(fmt.Sprintf("httpapi: Options.Origins has %q; write scheme and host, as in https://shop.example", p))
+		}
 		in.Origins = append(in.Origins, strings.ToLower(p))
 	}
 	return &Handler{api.NewServer(node, in)}
@@ -95,3 +103,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.server.S
 // Close ends all event streams and blocking queries (long polls), which would otherwise delay
 // http.Server.Shutdown for minutes. Other requests continue. Close may be called more than once.
 func (h *Handler) Close() { h.server.Close() }
+
+// isOrigin reports whether a browser could send text as the header Origin, apart from its case.
+func isOrigin(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Host != "" && !strings.Contains(text, "*") && strings.EqualFold(u.Scheme+"://"+u.Host, text)
+}

@@ -45,8 +45,9 @@ type Result struct {
 }
 
 // Option is an option for one call, such as WithIdempotencyKey or ReadLocal. The typed methods of
-// packages actor, kv and counter take options. An Option returns a modified Request, of which only
-// IdempotencyKey, TTL and ReadLocal are used.
+// packages actor, kv and counter take options. An Option returns a modified Request, in which it may set
+// IdempotencyKey, TTL and ReadLocal. The call fails with ErrRejected if an option sets another field,
+// overrides an earlier option, or does not apply to the method.
 type Option func(Request) Request
 
 // WithIdempotencyKey makes a call take effect at most once, however often it is made, and through
@@ -56,7 +57,8 @@ type Option func(Request) Request
 // differs between attempts, such as the time.
 //
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.
-// Queries ignore the key. A call with a key costs about four commits instead of one.
+// The key "" means none. A query with a key fails with ErrRejected.
+// A call with a key costs about four commits instead of one.
 func WithIdempotencyKey(key string) Option {
 	return func(r Request) Request {
 		r.IdempotencyKey = key
@@ -65,7 +67,8 @@ func WithIdempotencyKey(key string) Option {
 }
 
 // ReadLocal lets the owner answer a read from its own state, without asking the other replicas. If
-// another member has taken the key over meanwhile, the answer may be up to 2 seconds old.
+// another member has taken the key over meanwhile, the answer may be up to 2 seconds old. A write
+// with this option fails with ErrRejected.
 func ReadLocal() Option {
 	return func(r Request) Request {
 		r.ReadLocal = true

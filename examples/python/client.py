@@ -51,12 +51,12 @@ class Cluster:
                 raise Problem("unavailable", str(e)) from e
             raise Problem("unknown-outcome", str(e), unknown_outcome=True) from e
 
-    def read(self, type, key, method):
+    def read(self, type, key, method, message=None):
         """Calls a method that changes nothing."""
-        return self._repeat("GET", type, key, method, None, {})
+        return self._repeat("GET" if message is None else "POST", type, key, method, message, {})
 
     def call(self, type, key, method, message):
-        """Calls a method. It takes effect once, because all attempts have the same id."""
+        """Calls a method that changes something. It takes effect once, because all attempts have the same id."""
         return self._repeat("POST", type, key, method, message, {"Idempotency-Key": str(uuid.uuid4())})
 
     def _repeat(self, verb, type, key, method, message, headers):

@@ -21,6 +21,9 @@ import (
 // The last event has the type "end", or "problem" if the stream ended early. ?timeout= limits the
 // whole stream. Without it, each part of the stream has the default timeout of a call.
 func (h *actorHandlers) stream(w http.ResponseWriter, r *http.Request, m *host.Method) error {
+	if r.URL.Query().Get("ttl") != "" || r.Header.Get(idHeader) != "" {
+		return problem("bad-request", "the stream %s takes no ttl and no %s; leave them out", m.Name, idHeader)
+	}
 	timeout, err := uncappedDurationParam(r, "timeout", 0)
 	if err != nil {
 		return err

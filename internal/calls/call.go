@@ -26,19 +26,41 @@ type Call struct {
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
 	Continues  bool // an earlier chunk of its stream was accepted, so an error must not claim that nothing ran
 	ForCommit  bool // a running handler needs it to claim or check a unique value; a stopping member sends it
+
+	badOption string // why Apply could not apply an option, or ""
 }
 
 // Apply applies the caller's options to c: the idempotency key, the TTL and whether a read may be
-// local.
+// local. If one of them would have no effect, the call will be rejected.
 func (c *Call) Apply(opts []rpc.Option) {
 	if len(opts) == 0 {
 		return
 	}
 	r := rpc.Request{IdempotencyKey: c.CallerKey, TTL: c.TTL, ReadLocal: c.ReadLocal}
 	for _, o := range opts {
-		r = o(r)
+		next := o(r)
+		switch {
+		case r.IdempotencyKey != "" && next.IdempotencyKey != r.IdempotencyKey:
+			c.badOption = "the idempotency key is given twice; give it once"
+		case r.TTL != 0 && next.TTL != r.TTL:
+			c.badOption = "the TTL is given twice; give it once"
+		case next.Type+next.Key+next.Method != "" || next.Body != nil || next.ReadOnly:
+			c.badOption = "an option may set only IdempotencyKey, TTL and ReadLocal"
+		}
+		r = next
 	}
 	c.CallerKey, c.TTL, c.ReadLocal = r.IdempotencyKey, r.TTL, r.ReadLocal
+}
+
+// optionProblem returns why an option of c would have no effect, or "".
+func (c *Call) optionProblem() string {
+	switch {
+	case c.ReadOnly && c.CallerKey != "":
+		return "a query takes no idempotency key, because its answer is not stored; leave the key out"
+	case c.ReadLocal && !c.ReadOnly:
+		return "ReadLocal applies only to queries; leave it out"
+	}
+	return c.badOption
 }
 
 // Sender makes calls to actors. *Caller implements it, and so do the types that wrap one, such as

@@ -99,8 +99,8 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 			return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%v", err)
 		}
 	}
-	if e.ReadOnly {
-		e.CallerKey = ""
+	if why := e.optionProblem(); why != "" {
+		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
 	if e.Idempotent && !e.OneWay && e.IdempotencyKey+e.CallerKey == "" {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
