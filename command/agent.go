@@ -42,9 +42,9 @@ type agent struct {
 	log      hclog.InterceptLogger
 	node     *chainmail.Node
 	api      *api.Server
-	http     *http.Server
+	http     *httpServer
+	public   *httpServer // of the application's routes; nil without public_addr
 	serving  sync.WaitGroup
-	callers  *connLimiter
 	tokens   tokenFile                  // used only by run, once the agent has started
 	grants   atomic.Pointer[api.Grants] // from the last valid token file
 	stopOnce sync.Once
@@ -231,9 +231,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 		return err
 	}
 	set, err := a.credentials()
-	routes := http.NewServeMux()
-	if err == nil && a.program.Setup != nil {
-		err = fromApplication(a.program.Setup(ctx, a.node, routes))
+	if err == nil {
+		err = a.setUpApplication(ctx)
 	}
 	if err != nil {
 		a.node.Close()
@@ -249,12 +248,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
 		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename,
 	})
-	a.http = a.httpServer(withRoutes(ctx, a.api, routes))
-	a.serving.Go(func() {
-		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			a.log.Error("http server ended", "error", err)
-		}
-	})
+	a.http = a.newHTTPServer(a.api)
+	a.serve(a.http, l)
 	a.warnUnusedGrants(grants)
 	if a.cfg.PlainTokens() {
 		a.log.Warn("tokens are sent without TLS: everybody who can read the traffic can use them", "http", a.cfg.HTTPBind)
@@ -293,7 +288,10 @@ func (a *agent) reload(ctx context.Context) {
 	a.applyOverrides(&next.Node)
 	a.log.SetLevel(next.LogLevel)
 	limitMemory(next.Memory)
-	a.callers.setLimit(next.HTTPConnections, descriptors())
+	a.http.callers.setLimit(next.HTTPConnections, descriptors())
+	if a.public != nil {
+		a.public.callers.setLimit(next.HTTPConnections, descriptors())
+	}
 	if err := a.node.Admin().SetLimits(next.Node.Limits); err != nil {
 		a.log.Error("limits are not set", "error", err)
 		return
@@ -345,9 +343,9 @@ func (a *agent) metricsHandler() http.Handler {
 	own.MustRegister(metrics.Collector(a.node),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chainmail_http_refused_total",
 			Help: "Connections to the API that were closed because too many were open."},
-			func() float64 { return float64(a.callers.refused.Load()) }),
+			func() float64 { return float64(a.http.callers.refused.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chainmail_http_limit", Help: "How many connections to the API may be open."},
-			func() float64 { return float64(a.callers.limit()) }),
+			func() float64 { return float64(a.http.callers.limit()) }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(prometheus.Gatherers{own, a.raftSink}, promhttp.HandlerOpts{})
 }

@@ -24,6 +24,7 @@ type agentFlags struct {
 
 	nodeID, dataDir       string
 	httpPort, clusterPort int
+	publicAddr            string
 	join                  []string
 	given                 []*pflag.Flag // on the command line or in the environment
 }
@@ -37,6 +38,7 @@ func (o *agentFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&o.dataDir, "data-dir", "", "`DIR` for this member's data; overrides data_dir")
 	f.IntVar(&o.httpPort, "http-port", 0, "`PORT` of the HTTP API; overrides ports.http")
 	f.IntVar(&o.clusterPort, "cluster-port", 0, "`PORT` for other members and Go clients; overrides ports.cluster")
+	f.StringVar(&o.publicAddr, "public-addr", "", "`HOST:PORT` for the application's own routes; overrides public_addr")
 	f.StringSliceVar(&o.join, "join", nil,
 		"cluster port of another member, as `HOST:PORT`; may be repeated; overrides server.retry_join")
 }
@@ -56,6 +58,8 @@ func (o *agentFlags) validate(f *pflag.FlagSet) error {
 		return usage("--node-id is empty")
 	case f.Changed("data-dir") && o.dataDir == "":
 		return usage("--data-dir is empty")
+	case f.Changed("public-addr") && o.publicAddr == "":
+		return usage("--public-addr is empty")
 	case f.Changed("join") && len(o.join) == 0:
 		return usage("--join is empty")
 	}
@@ -112,6 +116,8 @@ func (o *agentFlags) override(f *config.File) (applied []string) {
 			f.Ports.HTTP = o.httpPort
 		case "cluster-port":
 			f.Ports.Cluster = o.clusterPort
+		case "public-addr":
+			f.PublicAddr = o.publicAddr
 		case "join":
 			f.Server.RetryJoin = o.join
 		default:

@@ -5,11 +5,10 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"net/http"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -29,52 +28,51 @@ const (
 	idleGrace       = 500 * time.Millisecond
 )
 
-// httpServer returns the HTTP server for the member's API, with timeouts and a connection limit.
-func (a *agent) httpServer(h http.Handler) *http.Server {
-	a.callers = newConnLimiter(a.log)
-	a.callers.setLimit(a.cfg.HTTPConnections, descriptors())
-	return &http.Server{Handler: h,
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
-		MaxHeaderBytes: maxHeaderBytes, ConnState: a.callers.trackState,
-		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}
+// httpServer is an HTTP server with timeouts and a connection limit.
+type httpServer struct {
+	*http.Server
+	callers *connLimiter
 }
 
-// withRoutes serves the application's own routes and the API from one handler. The API gets its
-// reserved paths and all unmatched requests. The application's event streams are canceled with the
-// given context, because they would delay the shutdown.
-func withRoutes(running context.Context, api http.Handler, routes *http.ServeMux) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		first, _, _ := strings.Cut(strings.TrimLeft(r.URL.Path, "/"), "/")
-		if !slices.Contains([]string{"v1", "ui", "livez", "readyz", "metrics"}, first) {
-			if _, pattern := routes.Handler(r); pattern != "" {
-				if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
-					ctx, cancel := context.WithCancel(r.Context())
-					defer cancel()
-					defer context.AfterFunc(running, cancel)()
-					r = r.WithContext(ctx)
-				}
-				routes.ServeHTTP(w, r)
-				return
-			}
+func (a *agent) newHTTPServer(h http.Handler) *httpServer {
+	callers := newConnLimiter(a.log)
+	callers.setLimit(a.cfg.HTTPConnections, descriptors())
+	return &httpServer{callers: callers, Server: &http.Server{Handler: h,
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
+		MaxHeaderBytes: maxHeaderBytes, ConnState: callers.trackState,
+		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
+}
+
+// stop shuts the server down gracefully. Idle connections stay open for up to idleGrace, because a
+// request may already be on its way. Then it waits up to httpDrain for running requests.
+func (s *httpServer) stop() {
+	for end := time.Now().Add(idleGrace); s.callers.open() > 0 && time.Now().Before(end); {
+		time.Sleep(idleGrace / 50)
+	}
+	ctx, done := context.WithTimeout(context.Background(), httpDrain)
+	defer done()
+	if s.Shutdown(ctx) != nil {
+		s.Close()
+	}
+}
+
+// serve runs s in the background, until stopHTTP.
+func (a *agent) serve(s *httpServer, l net.Listener) {
+	a.serving.Go(func() {
+		if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			a.log.Error("http server ended", "error", err)
 		}
-		api.ServeHTTP(w, r)
 	})
 }
 
-// stopHTTP shuts the HTTP server down gracefully. First, every response starts to close its
-// connection. Idle connections stay open for up to idleGrace, because a request may already be on
-// its way. Then the server stops accepting requests and waits up to httpDrain for running ones.
+// stopHTTP stops the HTTP servers. First, every response of the API starts to close its connection.
 func (a *agent) stopHTTP() {
 	a.stopOnce.Do(func() {
 		a.api.Close()
-		for end := time.Now().Add(idleGrace); a.callers.open() > 0 && time.Now().Before(end); {
-			time.Sleep(idleGrace / 50)
+		if a.public != nil {
+			a.serving.Go(a.public.stop)
 		}
-		ctx, done := context.WithTimeout(context.Background(), httpDrain)
-		defer done()
-		if a.http.Shutdown(ctx) != nil {
-			a.http.Close()
-		}
+		a.http.stop()
 		a.serving.Wait()
 	})
 }

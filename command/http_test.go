@@ -27,7 +27,8 @@ func quietAgent() *agent {
 func TestLongHeadersAreRefused(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
-	h.Config = a.httpServer(http.NotFoundHandler())
+	a.http = a.newHTTPServer(http.NotFoundHandler())
+	h.Config = a.http.Server
 	h.Start()
 	defer h.Close()
 	statuses := map[int]int{maxHeaderBytes / 2: http.StatusNotFound, 2 * maxHeaderBytes: http.StatusRequestHeaderFieldsTooLarge}
@@ -53,11 +54,12 @@ func TestLongHeadersAreRefused(t *testing.T) {
 func TestConnectionsAreLimited(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
-	h.Config = a.httpServer(http.NotFoundHandler())
-	if maximum := int64(a.callers.maximum); maximum < 1 || maximum > descriptors()/connDivisor {
+	a.http = a.newHTTPServer(http.NotFoundHandler())
+	h.Config = a.http.Server
+	if maximum := int64(a.http.callers.maximum); maximum < 1 || maximum > descriptors()/connDivisor {
 		t.Errorf("%d connections are allowed, with %d file descriptors", maximum, descriptors())
 	}
-	a.callers.setLimit(2, descriptors())
+	a.http.callers.setLimit(2, descriptors())
 	h.Start()
 	defer h.Close()
 	dial := func() net.Conn {
@@ -93,7 +95,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 		}
 	}
 	second.Close()
-	for end := time.Now().Add(time.Minute); a.callers.open() > 1; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); a.http.callers.open() > 1; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a closed connection still counts")
 		}

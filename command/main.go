@@ -139,8 +139,8 @@ type Program struct {
 	// goroutines, and add the application's routes to mux. It must not wait until the member is ready,
 	// which may need the HTTP API. ctx ends when the member begins to stop. An error ends the program.
 	//
-	// The routes are served at the address of the HTTP API, with its TLS settings, but without its
-	// permission checks. The paths /v1, /ui, /livez, /readyz and /metrics stay with the API. The
+	// The routes are served only if the setting public_addr or the flag --public-addr gives them an
+	// address. It has plain HTTP, no permission checks, and neither the HTTP API nor the console. The
 	// context of a request that accepts text/event-stream ends with ctx. Other requests may finish.
 	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
 	// OnReady is called at each start, once the member is ready. Use it for calls that set the

@@ -59,9 +59,9 @@ func TestAgentRemovesItsMetricsSink(t *testing.T) {
 	}
 }
 
-// An application's routes use its Node, and cannot take over those of the API.
+// An application's routes use its Node, and share no address with the API.
 func TestSetupAddsRoutes(t *testing.T) {
-	addrs, err := process.Addresses(1)
+	addrs, err := process.Addresses(2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,14 +80,21 @@ func TestSetupAddsRoutes(t *testing.T) {
 	log, code := &lines{more: make(chan struct{})}, make(chan int, 1)
 	stdin, stop := io.Pipe()
 	defer stop.Close()
-	args := []string{"agent", "--config", file, "--stop-on-stdin-eof"}
+	args := []string{"agent", "--config", file, "--public-addr", addrs[1], "--stop-on-stdin-eof"}
 	go func() {
 		code <- newCLI("shop", Program{Setup: setup}, stdin, io.Discard, log).run(t.Context(), args)
 	}()
 	log.wait(t, "member is running")
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	for path, want := range map[string]string{"/orders/7": "application at own", "/livez": "ok", "/v1/nothing": "unknown-path"} {
-		resp, err := client.Get("http://127.0.0.1:" + port + path)
+	for path, want := range map[string]string{
+		addrs[0] + "/livez":     "ok",
+		addrs[0] + "/orders/7":  "unknown-path",
+		addrs[1] + "/orders/7":  "application at own",
+		addrs[1] + "/v1/status": "application at own",
+		addrs[1] + "/ui/":       "application at own",
+		addrs[1] + "/metrics":   "application at own",
+	} {
+		resp, err := client.Get("http://" + path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +122,7 @@ func TestEventStreamOfApplicationEndsWithMember(t *testing.T) {
 	routes := http.NewServeMux()
 	routes.HandleFunc("/live", func(_ http.ResponseWriter, r *http.Request) { stop(); <-r.Context().Done() })
 	routes.HandleFunc("/order", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Context().Err()) })
-	h := withRoutes(running, nil, routes)
+	h := withStreamsUntil(running, routes)
 	r := httptest.NewRequest("GET", "/live", nil)
 	r.Header.Set("Accept", "text/event-stream")
 	h.ServeHTTP(httptest.NewRecorder(), r)

@@ -206,7 +206,8 @@ func inBrowser(t *testing.T, program string) {
 // livePage checks that the page of the example tickets shows a seat when it is held.
 func livePage(t *testing.T, program string) {
 	testenv.SkipUnlessNightly(t)
-	base := "http://" + member(t, program, process.Settings{}).HTTP
+	_, public := publicMember(t, program)
+	base := "http://" + public
 	put := func(path, body string) {
 		t.Helper()
 		r, _ := http.NewRequest(http.MethodPut, base+path, strings.NewReader(body))

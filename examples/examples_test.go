@@ -5,6 +5,7 @@ package examples
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -99,9 +100,9 @@ func session(t *testing.T, program string) {
 	}
 	_, text, _ := strings.Cut(string(readme), "```console\n")
 	text, _, _ = strings.Cut(text, "```")
-	m := member(t, program, process.Settings{})
+	m, public := publicMember(t, program)
 	run := func(line string) string {
-		cmd := exec.CommandContext(t.Context(), "sh", "-c", strings.ReplaceAll(line, "localhost:8620", m.HTTP))
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", strings.ReplaceAll(line, "localhost:8080", public))
 		cmd.Dir, cmd.Env = filepath.Dir(program), append(os.Environ(), "CLUSTER_HTTP_ADDR="+m.HTTP, "CLUSTER_MEMBERS="+m.Cluster)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
@@ -120,4 +121,14 @@ func session(t *testing.T, program string) {
 			t.Errorf("%s prints\n%s\nits README has\n%s", line, got, want)
 		}
 	}
+}
+
+// publicMember is like member, and also returns the address of the application's own routes.
+func publicMember(t *testing.T, program string) (*process.Member, string) {
+	t.Helper()
+	addrs, err := process.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return member(t, program, process.Settings{Extra: fmt.Sprintf("public_addr = %q\n", addrs[0])}), addrs[0]
 }

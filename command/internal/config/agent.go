@@ -22,6 +22,7 @@ import (
 type Agent struct {
 	Node             chainmail.Config // without a logger and actor types
 	HTTPBind         string           // host:port
+	PublicAddr       string           // host:port of the application's routes; "": they are not served
 	LogLevel         hclog.Level
 	LogJSON          bool
 	LeaveOnTerminate bool          // SIGTERM leaves the cluster
@@ -68,8 +69,9 @@ func (f *File) Agent() (Agent, error) {
 			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
 				RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},
 		},
-		HTTPBind: net.JoinHostPort(f.httpHost(), strconv.Itoa(f.Ports.HTTP)),
-		LogLevel: hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
+		HTTPBind:   net.JoinHostPort(f.httpHost(), strconv.Itoa(f.Ports.HTTP)),
+		PublicAddr: f.PublicAddr,
+		LogLevel:   hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
 		LeaveOnTerminate: p.leaves(f.Membership.LeaveOnTerminate, f.Store.Backend),
 		LeaveTimeout:     p.duration("membership.leave_timeout", f.Membership.LeaveTimeout),
 		Memory:           p.size("limits.memory", f.Limits.Memory), HTTPConnections: f.Limits.HTTPConnections,
@@ -169,6 +171,9 @@ func zeroLimit(l chainmail.Limits) string {
 }
 
 func (f *File) checkAddresses() error {
+	if _, _, err := net.SplitHostPort(f.PublicAddr); err != nil && f.PublicAddr != "" {
+		return fmt.Errorf("public_addr is %q; write HOST:PORT, for example 127.0.0.1:8080", f.PublicAddr)
+	}
 	if _, err := netip.ParseAddr(f.BindAddr); err != nil && strings.Contains(f.BindAddr, ":") {
 		return fmt.Errorf("bind_addr is %q; write a host name or an IP address, and the ports in ports.cluster and ports.http", f.BindAddr)
 	}

@@ -19,6 +19,7 @@ type File struct {
 	LogJSON        bool   `hcl:"log_json,optional"`
 	BindAddr       string `hcl:"bind_addr,optional"`
 	Advertise      string `hcl:"advertise,optional"`
+	PublicAddr     string `hcl:"public_addr,optional"`
 	Zone           string `hcl:"zone,optional"`
 	Weight         int    `hcl:"weight,optional"`
 
