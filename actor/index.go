@@ -1,16 +1,18 @@
 package actor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
 	"reflect"
 	"strings"
 
+	"chainmail/engine/core"
 	"chainmail/internal/host"
 )
 
-// SecondaryIndex finds the keys of a type by values of type V in their states. Index and Unique create it.
+// SecondaryIndex finds the keys of a type by values of type V in their states. Index creates it.
 // It is safe for concurrent use.
 //
 // A query asks all members. It yields every key that matches throughout the iteration, and no key that did not
@@ -35,6 +37,11 @@ func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) 
 	return defineIndex(t, &host.Index{Name: name}, values)
 }
 
+// UniqueIndex is a secondary index in which no two keys have the same value. Unique creates it.
+type UniqueIndex[S any, V MapKey] struct {
+	*SecondaryIndex[S, V]
+}
+
 // Unique defines a secondary index with a uniqueness constraint: no two keys have the same value.
 // The arguments are as for Index. A write that would give its key the value of another one fails
 // with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed another
@@ -46,8 +53,20 @@ func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) 
 //
 // Each new value costs about eight more commits, and the write waits for one of them. They go to a type with the name
 // of t and the suffix ".unique", which members register together with t. t must not be Inline.
-func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
-	return defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)
+func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *UniqueIndex[S, V] {
+	return &UniqueIndex[S, V]{defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)}
+}
+
+// Get returns the key that has the given value, with its state. It costs as much as Find, and needs
+// the same permission. It fails with rpc.ErrNotFound if no key has the value. It fails with
+// rpc.ErrUnavailable if Find does, or if several keys have the value; see Unique.
+func (x *UniqueIndex[S, V]) Get(ctx context.Context, a Asker, value V) (Entry[S], error) {
+	h, err := x.t.d.Get(ctx, a, x.x, nameOf(value))
+	if err != nil {
+		return Entry[S]{}, err
+	}
+	state, err := x.t.read(h.Pages)
+	return Entry[S]{Key: h.Key, Stamp: h.Stamp, State: state}, err
 }
 
 func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V) *SecondaryIndex[S, V] {
@@ -72,20 +91,27 @@ func defineIndex[S any, V MapKey](t *Type[S], x *host.Index, values func(*S) []V
 	return &SecondaryIndex[S, V]{t, x}
 }
 
-// Hit is a key that a query of an index has found.
+// Hit is a key that a query of an index has found. Its JSON has the names of the HTTP API.
 type Hit[S any, V MapKey] struct {
 	Entry[S]
-	Value  V      // under which it was found
-	Cursor string // for StartAfter; it is safe in a URL, and reveals the key and the value
+	Value  V      `json:"indexed"` // under which it was found
+	Cursor string `json:"cursor"`  // for StartAfter; it is safe in a URL, and reveals the key and the value
 }
 
-// FindOption is an option for a query of a secondary index (Find and Range). StartAfter returns
-// one.
-type FindOption struct{ cursor string }
+// FindOption is an option for a query of a secondary index (Find and Range). StartAfter and
+// Backward return one.
+type FindOption struct {
+	cursor    string
+	direction core.Direction
+}
+
+// Backward reverses the order of an index query, so that it begins with the highest value and key.
+// The arguments of Range stay the same. With StartAfter, it continues below the cursor.
+func Backward() FindOption { return FindOption{direction: core.Backward} }
 
 // StartAfter makes an index query continue after the result with this Hit.Cursor, for pagination.
 // The cursor "" starts at the beginning.
-func StartAfter(cursor string) FindOption { return FindOption{cursor} }
+func StartAfter(cursor string) FindOption { return FindOption{cursor: cursor} }
 
 // Page collects the first n results of an index query, for pagination. next is the cursor to pass
 // to StartAfter for the following ones, or "" if there are none. n must be at least 1.
@@ -113,7 +139,8 @@ func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts 
 func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
 	for _, o := range opts {
-		q.Cursor = o.cursor
+		q.Cursor = cmp.Or(o.cursor, q.Cursor)
+		q.Direction = cmp.Or(o.direction, q.Direction)
 	}
 	return func(yield func(Hit[S, V], error) bool) {
 		for h, err := range x.t.d.Find(ctx, a, q) {

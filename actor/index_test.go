@@ -2,6 +2,7 @@ package actor_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -34,10 +35,11 @@ type user struct {
 
 // userProgram is the type user, with or without its indexes.
 type userProgram struct {
-	typ            *actor.Type[user]
-	set            *actor.Method[user, actor.None]
-	byMail, byCity *actor.SecondaryIndex[user, string]
-	byAge          *actor.SecondaryIndex[user, int]
+	typ    *actor.Type[user]
+	set    *actor.Method[user, actor.None]
+	byMail *actor.UniqueIndex[user, string]
+	byCity *actor.SecondaryIndex[user, string]
+	byAge  *actor.SecondaryIndex[user, int]
 }
 
 func newUserProgram(hasIndexes bool) (p userProgram) {
@@ -92,6 +94,13 @@ func TestIndexFollowsWrites(t *testing.T) {
 		wantHits(t, users.byAge.Range(ctx, x, math.MinInt, 35), "bob=-1 cy\x00\x01=0")
 		wantHits(t, users.byAge.Range(ctx, x, 36, 0), "")
 		wantHits(t, users.byMail.Find(ctx, x, ""), "")
+		back := actor.Backward()
+		wantHits(t, users.byCity.Range(ctx, c, "", "Oslo\x00", back), "bob=Oslo\x00 cy\x00\x01=Oslo ada=Oslo bob=Os")
+		wantHits(t, users.byCity.Find(ctx, x, "Oslo", back), "cy\x00\x01=Oslo ada=Oslo")
+		wantHits(t, users.byAge.Range(ctx, x, math.MinInt, math.MaxInt, back), "ada=36 cy\x00\x01=0 bob=-1")
+		wantHits(t, users.byAge.Range(ctx, x, 36, 0, back), "")
+		beyond := actor.StartAfter(must(testenv.First(users.byAge.Find(ctx, x, 36))).Cursor)
+		wantHits(t, users.byAge.Find(ctx, x, -1, back, beyond), "bob=-1")
 
 		if _, err := users.byCity.Count(ctx, x, strings.Repeat("x", 2<<20)); !errors.Is(err, rpc.ErrRejected) {
 			t.Errorf("for a huge value, got %v", err)
@@ -126,10 +135,42 @@ func TestIndexPages(t *testing.T) {
 		if count := must(users.byAge.Count(ctx, x, 7)); count != keys || len(slices.Compact(got)) != keys || !slices.IsSorted(got) {
 			t.Errorf("counted %d keys, and got %v", count, got)
 		}
+		first, next, err := actor.Page(users.byAge.Find(ctx, x, 7, actor.Backward()), 120)
+		rest, _, err2 := actor.Page(users.byAge.Find(ctx, x, 7, actor.StartAfter(next), actor.Backward()), keys)
+		var reversed []string
+		for _, h := range slices.Backward(append(must(first, err), must(rest, err2)...)) {
+			reversed = append(reversed, h.Key)
+		}
+		if !slices.Equal(reversed, got) {
+			t.Errorf("backward, got the reverse of %v, want that of %v", reversed, got)
+		}
 		if _, err := testenv.First(users.byAge.Find(ctx, x, 7, actor.StartAfter("other"))); !errors.Is(err, rpc.ErrRejected) {
 			t.Errorf("with a wrong cursor, got %v", err)
 		}
 	})
+}
+
+func TestUniqueGet(t *testing.T) {
+	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		setUser(t, c, "ada", user{Mail: "m", Age: 36}, nil)
+		setUser(t, c, "bob", user{}, nil)
+		if got := must(users.byMail.Get(t.Context(), c.Client(), "m")); got.Key != "ada" || got.State.Age != 36 {
+			t.Errorf("got %s with %+v, want ada with the age 36", got.Key, got.State)
+		}
+		for _, value := range []string{"", "m\x00"} {
+			if _, err := users.byMail.Get(t.Context(), c, value); !errors.Is(err, rpc.ErrNotFound) {
+				t.Errorf("%q: got %v, want ErrNotFound", value, err)
+			}
+		}
+	})
+}
+
+func TestHitHasTheJSONNamesOfTheHTTPAPI(t *testing.T) {
+	hit := actor.Hit[int, string]{Entry: actor.Entry[int]{Key: "k", Stamp: "s", State: new(7)}, Value: "v", Cursor: "c"}
+	const want = `{"key":"k","stamp":"s","value":7,"indexed":"v","cursor":"c"}`
+	if got := string(must(json.Marshal(hit))); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
 
 // A replica that has missed writes neither adds hits nor hides any, also after all keys have moved.
@@ -273,6 +314,9 @@ func TestIndexIsBuiltForExistingKeys(t *testing.T) {
 			t.Errorf("got %d keys in Oslo and %d in Rome, want 0 and 20", oslo, rome)
 		}
 		wantHits(t, users.byMail.Find(ctx, c, "7"), "7=7 twin=7")
+		if got, err := users.byMail.Get(ctx, c, "7"); !errors.Is(err, rpc.ErrUnavailable) {
+			t.Errorf("Get of a duplicate: got %q and %v, want ErrUnavailable", got.Key, err)
+		}
 		wantOneDuplicate(t, c, 20)
 		setUser(t, c, "twin", user{Mail: "own"}, nil)
 		wantHits(t, users.byMail.Range(within(t, time.Minute), c, "7", "z"), "7=7 8=8 9=9 twin=own")

@@ -41,11 +41,11 @@ func (t *Type[S]) read(pages map[string][]byte) (*S, error) {
 	return state, err
 }
 
-// Entry is a key with its state, as Type.List yields it.
+// Entry is a key with its state, as Type.List yields it. Its JSON has the names of the HTTP API.
 type Entry[S any] struct {
-	Key   string
-	Stamp string // version of the state, formatted as in rpc.Result
-	State *S
+	Key   string `json:"key"`
+	Stamp string `json:"stamp"` // version of the state, formatted as in rpc.Result
+	State *S     `json:"value"`
 }
 
 // List yields the keys that begin with prefix, with their states, sorted by key. It omits no key that

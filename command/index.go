@@ -58,10 +58,11 @@ func indexFindCmd(c *cli) *cobra.Command {
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.Flags().String("from", "", "without VALUE: the lowest value")
 	cmd.Flags().String("to", "", "without VALUE: the highest value")
+	backward := cmd.Flags().Bool("backward", false, "begin with the highest value")
 	count := cmd.Flags().Bool("count", false, "print only the number of hits")
 	limit := cmd.Flags().Int("limit", 100, "largest number of hits; 0: all")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}}
+		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}, "backward": {fmt.Sprint(*backward)}}
 		for _, name := range []string{"from", "to"} {
 			if f := cmd.Flags().Lookup(name); f.Changed {
 				q.Set(name, f.Value.String())

@@ -48,6 +48,7 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"actors ask person cy set 7", exitConflict, "unique index age"},
 		{"index find person age 36 --token limited", exitOK, `ada  {"Age":36}`},
 		{"index find person age --limit 1", exitOK, "more hits"},
+		{"index find person age --limit 1 --backward", exitOK, `ada  {"Age":36}`},
 		{"index find person age --from 8 --count", exitOK, "1\n"},
 		{"index find person age --to 36 --count", exitOK, "2\n"},
 		{"index find person age 7x", exitFailed, "has the type int"},

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -405,16 +404,17 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 }
 
 // Copies returns one batch of a paginated list of the copies that this member stores. It merges
-// the copies that match q from all shards, sorted by name.
+// the copies that match q from all shards, sorted by name in q.Direction.
 func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing, err error) {
 	// Each copy is a read from the store, so ask each shard for only slightly more than limit/Shards. If
 	// the keys are distributed unevenly, the result is short and has More set.
 	first, limit := true, q.Limit
+	compare := q.Direction.Compare
 	q.Limit = min(limit, limit/core.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
 		x := c.Copies(q)
 		out.Copies, out.IsPartial = append(out.Copies, x.Copies...), out.IsPartial || x.IsPartial
-		if x.More && (!out.More || x.Next < out.Next) { // this shard has not listed the names after x.Next
+		if x.More && (!out.More || compare(x.Next, out.Next) < 0) { // this shard has not listed the names after x.Next
 			out.Next, out.More = x.Next, true
 		}
 		if first {
@@ -422,9 +422,9 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 		}
 		out.Standing = out.Standing.And(x.Standing)
 	})
-	slices.SortFunc(out.Copies, func(a, b core.ListedCopy) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out.Copies, func(a, b core.ListedCopy) int { return compare(a.Name, b.Name) })
 	if out.More {
-		out.Copies = slices.DeleteFunc(out.Copies, func(x core.ListedCopy) bool { return x.Name > out.Next })
+		out.Copies = slices.DeleteFunc(out.Copies, func(x core.ListedCopy) bool { return compare(x.Name, out.Next) > 0 })
 	}
 	if len(out.Copies) > limit {
 		out.Copies, out.Next, out.More = out.Copies[:limit], out.Copies[limit-1].Name, true

@@ -199,9 +199,12 @@ type CopyQuery struct {
 	Index  Index // ByName, Pending, DeadLetters or ByTerm
 	Type   string
 	Prefix string // of the names; for ByTerm, the name of a secondary index and a slash
-	After  string // only names greater than this one
-	Before string // unless it is "", only names less than this one
+	After  string // only names that come after this one
+	Before string // unless it is "", only names that come before this one
 	Limit  int
+	// Direction is the order of the listing, to which After and Before refer. Backward needs an
+	// After that begins with Prefix.
+	Direction Direction
 	// Without names the members that do not take part in the listing. Every other replica lists a
 	// key, but only the first of them includes its pages.
 	Without []string
@@ -219,9 +222,10 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		return out
 	}
 	budget := c.env.walkAlone() / 2
-	c.copies.scan(q.Index, Position{Key: Key{q.Type, max(q.Prefix, q.After)}}, 0, func(e *Entry) bool {
+	visit := func(e Position) bool {
+		isPastEnd := q.Before != "" && q.Direction.Compare(e.Key.Name, q.Before) >= 0
 		switch {
-		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix) || q.Before != "" && e.Key.Name >= q.Before:
+		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix) || isPastEnd:
 			return false
 		case e.Key.Name == q.After:
 			return true
@@ -237,7 +241,13 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		budget -= 1 + s.summary.Bytes/bytesPerCopy
 		out.Next, out.Copies = x.Name, append(out.Copies, x)
 		return true
-	})
+	}
+	start := Position{Key: Key{q.Type, max(q.Prefix, q.After)}}
+	if q.Direction == Backward {
+		c.copies.scanBackward(q.Index, Position{Key: Key{q.Type, q.Before}}, start, visit)
+	} else {
+		c.copies.scan(q.Index, start, 0, func(e *Entry) bool { return visit(e.Position) })
+	}
 	return out
 }
 

@@ -44,6 +44,31 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 	return more
 }
 
+// scanBackward is like scan, but visits the positions in [from, before), in descending order.
+func (c *copies) scanBackward(x Index, from, before Position, visit func(Position) bool) {
+	if from.Compare(before) >= 0 {
+		return
+	}
+	dirty := slices.DeleteFunc(c.dirtyEntries(x, from, before.At), func(e Entry) bool { return e.Compare(before) >= 0 })
+	slices.Reverse(dirty)
+	more := true
+	visitDirtyDownTo := func(p Position) {
+		for ; more && len(dirty) > 0 && dirty[0].Compare(p) >= 0; dirty = dirty[1:] {
+			more = visit(dirty[0].Position)
+		}
+	}
+	err := c.storage.ScanBackward(c.env.shard, x, from, before, func(p Position) bool {
+		visitDirtyDownTo(p)
+		s := c.cache.slots[x.KeyOf(p.Key)]
+		if isOutdated := s != nil && c.cache.isDirty(s); more && !isOutdated {
+			more = visit(p)
+		}
+		return more
+	})
+	c.env.checkRead(Key{}, err)
+	visitDirtyDownTo(from)
+}
+
 // dirtyEntries returns the sorted entries, in a range of an index, of the copies whose latest
 // change may not have reached the store.
 func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {

@@ -19,6 +19,8 @@ type Storage interface {
 	// begins at from, and ends with the last entry whose At is at most to. The Entry is valid only
 	// during the call of visit, which may call Get.
 	Scan(shard int, x Index, from Position, to uint64, visit func(*Entry) bool) error
+	// ScanBackward is like Scan, but visits the positions in [from, before), in descending order.
+	ScanBackward(shard int, x Index, from, before Position, visit func(Position) bool) error
 	// Written returns the highest Put.Seq of a shard that Get and Scan reflect.
 	Written(shard int) uint64
 	// Unindexed returns the number of copies of a type, in all shards, whose IndexSet lacks a secondary index.
@@ -165,6 +167,23 @@ const lastAt = math.MaxUint64
 // Compare returns -1, 0 or 1 if p is before, equal to or after o.
 func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.At, o.At), strings.Compare(p.Key.Type, o.Key.Type), strings.Compare(p.Key.Name, o.Key.Name))
+}
+
+// Direction is the order in which a listing reads an index.
+type Direction uint8
+
+// The directions. Their numbers are sent to other members.
+const (
+	Forward  Direction = iota // ascending
+	Backward                  // descending
+)
+
+// Compare returns -1, 0 or 1 if the name a comes before, with or after b in direction d.
+func (d Direction) Compare(a, b string) int {
+	if d == Backward {
+		return strings.Compare(b, a)
+	}
+	return strings.Compare(a, b)
 }
 
 // Entry is what a scan of a store's index yields for one copy. Only the entries of ByToken, the

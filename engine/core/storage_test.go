@@ -105,6 +105,13 @@ func (st *testStorage) Scan(shard int, x Index, from Position, to uint64, visit 
 	return st.err
 }
 
+func (st *testStorage) ScanBackward(shard int, x Index, from, before Position, visit func(Position) bool) error {
+	st.indexes[shard][x].DescendLessOrEqual(before, func(p Position) bool {
+		return p == before || p.Compare(from) >= 0 && visit(p)
+	})
+	return st.err
+}
+
 type storedPages []Page
 
 var errChecksum = errors.New("a page does not match its checksum")
@@ -172,6 +179,14 @@ func TestScansSeeUnwrittenChanges(t *testing.T) {
 		current.Scan(0, x, from, to, func(e *Entry) bool { want = append(want, e.Position); return true })
 		if !slices.Equal(got, want) {
 			t.Fatalf("change %d: index %d from %x to %x: got %v, want %v", i, x, from.At, to, got, want)
+		}
+		if last := len(want) - 1; last >= 0 {
+			got = nil
+			c.copies.scanBackward(x, want[0], want[last], func(p Position) bool { got = append(got, p); return true })
+			slices.Reverse(got)
+			if !slices.Equal(got, want[:last]) {
+				t.Fatalf("change %d: index %d backward: got %v, want %v", i, x, got, want[:last])
+			}
 		}
 		stored := current.copies[s.id]
 		if stamp, pages := c.State(s.id); stamp != stored.Meta.Stamp || len(pages) > 0 && !reflect.DeepEqual(pages, stored.Pages) {

@@ -16,6 +16,8 @@ type Backend interface {
 	// Scan calls visit for the keys from from up to but excluding to, in order, until visit returns
 	// false. The arguments of visit are valid only during the call. visit may call Get and Scan.
 	Scan(from, to []byte, visit func(key, value []byte) bool) error
+	// ScanBackward is like Scan, but visits the same keys in descending order.
+	ScanBackward(from, to []byte, visit func(key, value []byte) bool) error
 	// Write applies a batch atomically and durably. If ctx ends first, the outcome is unknown. Write
 	// must not retain the batch.
 	Write(ctx context.Context, b *Batch) error

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 
+	"chainmail/engine/core"
+
 	"github.com/google/btree"
 )
 
@@ -43,28 +45,48 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 // Scan calls visit for the records in the key range [from, to), in order, until visit returns
 // false.
 func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return ScanInParts(from, visit, func(from []byte, limit int) (part []Op, err error) {
-		m.mu.RLock()
-		defer m.mu.RUnlock()
-		if m.tree == nil {
-			return nil, ErrClosed
-		}
-		m.tree.AscendRange(Op{Key: from}, Op{Key: to}, func(found Op) bool {
-			part = append(part, found)
-			return len(part) < limit
-		})
+	return ScanInParts(core.Forward, from, to, visit, m.read)
+}
+
+// ScanBackward is like Scan, but visits the records in descending order.
+func (m *Memory) ScanBackward(from, to []byte, visit func(key, value []byte) bool) error {
+	return ScanInParts(core.Backward, from, to, visit, m.read)
+}
+
+// read returns up to limit records from the key range [from, to).
+func (m *Memory) read(d core.Direction, from, to []byte, limit int) (part []Op, err error) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.tree == nil {
+		return nil, ErrClosed
+	}
+	add := func(found Op) bool {
+		part = append(part, found)
+		return len(part) < limit
+	}
+	if d == core.Forward {
+		m.tree.AscendRange(Op{Key: from}, Op{Key: to}, add)
 		return part, nil
+	}
+	// DescendRange would include to and exclude from.
+	m.tree.DescendLessOrEqual(Op{Key: to}, func(found Op) bool {
+		if bytes.Equal(found.Key, to) {
+			return true
+		}
+		return bytes.Compare(found.Key, from) >= 0 && add(found)
 	})
+	return part, nil
 }
 
 // ScanInParts scans a key range by reading records in batches and calling visit between the reads.
-// It is for backends that cannot call visit while they read. The function read returns the next
-// records from a given key on: limit of them, or fewer at the end. The batches begin small,
+// It is for backends that cannot call visit while they read. The function read returns the first
+// records of a range in a direction: limit of them, or fewer at the end. The batches begin small,
 // because many scans end early.
-func ScanInParts(from []byte, visit func(key, value []byte) bool, read func(from []byte, limit int) ([]Op, error)) error {
+func ScanInParts(d core.Direction, from, to []byte, visit func(key, value []byte) bool,
+	read func(d core.Direction, from, to []byte, limit int) ([]Op, error)) error {
 	const firstLimit, maxLimit = 8, 256
 	for limit := firstLimit; ; limit = min(4*limit, maxLimit) {
-		part, err := read(from, limit)
+		part, err := read(d, from, to, limit)
 		if err != nil {
 			return err
 		}
@@ -76,7 +98,11 @@ func ScanInParts(from []byte, visit func(key, value []byte) bool, read func(from
 		if len(part) < limit {
 			return nil
 		}
-		from = append(bytes.Clone(part[len(part)-1].Key), 0)
+		if last := part[len(part)-1].Key; d == core.Backward {
+			to = last
+		} else {
+			from = append(bytes.Clone(last), 0)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"chainmail/engine/core"
@@ -118,4 +119,20 @@ func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, vis
 		err = damage
 	}
 	return s.explain("scan", err)
+}
+
+// ScanBackward calls visit for the positions in [from, before) of one index of a shard, in
+// descending order, until visit returns false.
+func (s *Store) ScanBackward(shard int, x core.Index, from, before core.Position,
+	visit func(core.Position) bool) error {
+	var damage error
+	start, end := appendIndexKey(nil, x, shard, from), appendIndexKey(nil, x, shard, before)
+	err := s.backend.ScanBackward(start, end, func(key, _ []byte) bool {
+		p, ok := parseIndexKey(key)
+		if !ok {
+			damage = fmt.Errorf("an entry of index %d cannot be decoded: %w", x, ErrDamaged)
+		}
+		return ok && visit(p)
+	})
+	return s.explain("scan", cmp.Or(err, damage))
 }

@@ -66,7 +66,7 @@ type cardProgram struct {
 	edit   *actor.Method[edit, int]
 	send   *actor.Method[order, actor.None]
 	get    *actor.Method[actor.None, int]
-	byMail *actor.SecondaryIndex[card, string]
+	byMail *actor.UniqueIndex[card, string]
 	bySum  *actor.SecondaryIndex[card, int]
 	feed   *topic.Topic[topic.Change[*card]]
 	log    *topic.Topic[edit]

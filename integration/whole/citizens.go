@@ -35,7 +35,7 @@ type census struct {
 type citizenProgram struct {
 	typ     *actor.Type[citizen]
 	set     *actor.Method[citizen, actor.None]
-	byName  *actor.SecondaryIndex[citizen, string]
+	byName  *actor.UniqueIndex[citizen, string]
 	byOdd   *actor.SecondaryIndex[citizen, int]
 	feed    *topic.Topic[topic.Change[*citizen]]
 	census  *actor.Type[census]

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/admin"
+	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -50,6 +51,9 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	q, err := readFindQuery(t.Index(name), r.URL.Query())
 	if err != nil {
 		return err
+	}
+	if boolParam(r, "backward", false) {
+		q.Direction = core.Backward
 	}
 	counts, limit := boolParam(r, "count", false), limitParam(r)
 	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {

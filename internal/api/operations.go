@@ -130,6 +130,7 @@ var operations = map[string]operation{
 	"GET /v1/indexes/{type}/{index}": {name: "find", summary: "Keys by their values in an index", answer: reflect.TypeFor[HitPage](),
 		query: []parameter{{"value", "string", "Only keys with this value.", false},
 			{"from", "string", "Without value: the lowest value.", false}, {"to", "string", "Without value: the highest value.", false},
+			{"backward", "boolean", "Begin with the highest value.", false},
 			{"count", "boolean", "Only count the hits.", false}, {"after", "string", "The field next of the previous page.", false},
 			{"limit", "integer", "How many hits; the default is 100, and the most is 1000.", false}, timeoutParameter}},
 	"GET /v1/topics": {name: "topics", summary: "The topics, with their offsets and subscribers", query: timeoutOnly,

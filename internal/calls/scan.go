@@ -48,6 +48,7 @@ type ListQuery struct {
 	// the lowest and the highest value. After and the keys of the items are then the names of entries; see
 	// core.SplitEntry.
 	Index, From, To string
+	Direction       core.Direction // in which an index is read
 	After           string
 	Limit           int
 }
@@ -61,6 +62,7 @@ func (q *ListQuery) call() Call {
 		c.Key.Name, c.Method, c.Shown = "", findMethod+q.Index, FindPrefix+q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
+	c.Body = append(c.Body, byte(q.Direction))
 	return c
 }
 
@@ -69,11 +71,13 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	in := binenc.NewReader(r.Body)
 	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
 	q.Limit = int(min(in.Number(), MaxListItems))
+	q.Direction = core.Direction(in.Byte())
 	index, isFind := strings.CutPrefix(r.Method, findMethod)
 	if isFind {
 		q.Index = index
 	}
-	return q, in.Whole() && (!isFind || index != "")
+	isValidDirection := q.Direction == core.Forward || isFind && q.Direction == core.Backward
+	return q, in.Whole() && isValidDirection && (!isFind || index != "")
 }
 
 // MaxPageBytes limits the size of one response of a paginated listing: it ends once its states

@@ -15,9 +15,10 @@ import (
 // FindQuery selects the keys whose value in a secondary index is between From and To, both
 // included.
 type FindQuery struct {
-	Index    *Index
-	From, To string
-	Cursor   string // of the hit after which it continues, or ""
+	Index     *Index
+	From, To  string
+	Direction core.Direction
+	Cursor    string // of the hit after which it continues, or ""
 }
 
 // Hit is a key that a query of a secondary index has found, with its state, its indexed value and
@@ -28,7 +29,7 @@ type Hit struct {
 }
 
 // Find yields the keys whose value in a secondary index is in the range of q, with their undecoded
-// pages. They are sorted by value, and then by key.
+// pages. They are sorted by value, and then by key, in q.Direction.
 func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[Hit, error] {
 	return func(yield func(Hit, error) bool) {
 		after, err := base64.RawURLEncoding.DecodeString(q.Cursor)
@@ -37,7 +38,8 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 				Text: "the cursor does not come from this index"})
 			return
 		}
-		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after)}
+		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after),
+			Direction: q.Direction}
 		for item, err := range calls.List(ctx, calls.Of(a), list) {
 			h := Hit{Item: item, Cursor: base64.RawURLEncoding.EncodeToString([]byte(item.Key))}
 			var term string
@@ -58,4 +60,33 @@ func (d *Type) Count(ctx context.Context, a calls.Holder, q FindQuery) (n int, _
 		n++
 	}
 	return n, nil
+}
+
+// Get returns the key that has a value of a unique index. It fails with rpc.ErrNotFound if there is
+// none, and with rpc.ErrUnavailable if there are several.
+func (d *Type) Get(ctx context.Context, a calls.Holder, x *Index, value string) (Hit, error) {
+	fail := func(class rpc.Class, text string) (Hit, error) {
+		return Hit{}, &rpc.Error{Class: class, Type: d.Name, Key: "*", Method: calls.FindPrefix + x.Name, Text: text}
+	}
+	// A value that moves during a query may be found under both keys, so two hits prove nothing yet.
+	const maxQueries = 3
+	for range maxQueries {
+		var hits []Hit
+		for h, err := range d.Find(ctx, a, FindQuery{Index: x, From: value, To: value}) {
+			if err != nil {
+				return Hit{}, err
+			}
+			hits = append(hits, h)
+			if len(hits) > 1 {
+				break
+			}
+		}
+		switch len(hits) {
+		case 0:
+			return fail(rpc.ErrNotFound, "no key has this value")
+		case 1:
+			return hits[0], nil
+		}
+	}
+	return fail(rpc.ErrUnavailable, "several keys have this value; see: cluster index status")
 }

@@ -55,7 +55,15 @@ func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage,
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: core.ByName}
 	if q.Index != "" {
 		list.index, list.secondary, list.Prefix = core.ByTerm, q.Index, q.Index+"/"
-		list.After, list.before = max(q.After, core.Term(q.Index, q.From)), core.TermEnd(core.Term(q.Index, q.To))
+		start, end := core.Term(q.Index, q.From), core.TermEnd(core.Term(q.Index, q.To))
+		if q.Direction == core.Backward {
+			start, end = end, start
+		}
+		if q.After == "" || q.Direction.Compare(q.After, start) < 0 {
+			list.After = start
+		}
+		list.before = end
+		list.direction = q.Direction
 	}
 	return r.list(ctx, list)
 }
@@ -67,6 +75,7 @@ type listQuery struct {
 	index     core.Index
 	secondary string // with core.ByTerm: the name of the secondary index
 	before    string // see core.CopyQuery
+	direction core.Direction
 }
 
 func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error) {
@@ -137,7 +146,7 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 	if err := r.askAll(ctx, c, q); err != nil {
 		return out, "", err
 	}
-	names, after, more := c.names()
+	names, after, more := c.names(q.direction)
 	size := 0
 	for len(names) > 0 && len(out.Items) < q.Limit && size < calls.MaxPageBytes {
 		some := names[:min(len(names), maxConcurrentFetches, q.Limit-len(out.Items))]
@@ -260,7 +269,7 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 	ask := binenc.Append(binenc.Append(binenc.Append(binenc.Append(nil, q.Type), q.Prefix), q.After), q.before)
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(calls.MaxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
-	ask = append(appendBool(ask, q.Backup), byte(q.index))
+	ask = append(appendBool(ask, q.Backup), byte(q.index), byte(q.direction))
 	for _, id := range skipped {
 		ask = binenc.Append(ask, id)
 	}
@@ -414,21 +423,21 @@ func (c *listAttempt) covered(counts func(id string, gains bool) bool) bool {
 }
 
 // names returns the sorted union of the key names in all answers. If some answers were truncated,
-// more is true and the result stops at last, the lowest name at which one was cut off.
-func (c *listAttempt) names() (names []string, last string, more bool) {
+// more is true and the result stops at last, the first name at which one was cut off.
+func (c *listAttempt) names(d core.Direction) (names []string, last string, more bool) {
 	all := map[string]struct{}{}
 	for _, x := range c.answers {
 		for name := range x.copies {
 			all[name] = struct{}{}
 		}
-		if x.more && (!more || x.next < last) {
+		if x.more && (!more || d.Compare(x.next, last) < 0) {
 			last, more = x.next, true
 		}
 	}
 	if more {
-		maps.DeleteFunc(all, func(name string, _ struct{}) bool { return name > last })
+		maps.DeleteFunc(all, func(name string, _ struct{}) bool { return d.Compare(name, last) > 0 })
 	}
-	return slices.Sorted(maps.Keys(all)), last, more
+	return slices.SortedFunc(maps.Keys(all), d.Compare), last, more
 }
 
 // agreed returns the copy of a key that a majority of its replicas has, and a member that has it.
@@ -459,10 +468,11 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	typ, prefix, after, before := q.Text(), q.Text(), q.Text(), q.Text()
 	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
 	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
+	query.Direction = core.Direction(q.Byte())
 	for q.More() {
 		query.Without = append(query.Without, q.Text())
 	}
-	if q.Bad() || query.Index >= core.Indexes {
+	if q.Bad() || query.Index >= core.Indexes || query.Direction > core.Backward {
 		return nil, errMalformed
 	}
 	var standing core.Standing

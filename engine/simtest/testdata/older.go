@@ -51,6 +51,12 @@ func (s oldStorage) Scan(shard int, x oldcore.Index, from oldcore.Position, to u
 	})
 }
 
+func (s oldStorage) ScanBackward(shard int, x oldcore.Index, from, before oldcore.Position,
+	visit func(oldcore.Position) bool) error {
+	return s.Storage.ScanBackward(shard, core.Index(x), as[core.Position](from), as[core.Position](before),
+		func(p core.Position) bool { return visit(as[oldcore.Position](p)) })
+}
+
 type oldPages struct{ core.PageReader }
 
 func (p oldPages) ReadPages() ([]oldcore.Page, error) {

@@ -282,6 +282,17 @@ func (b *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) erro
 	})
 }
 
+// ScanBackward is like Scan, but visits the records in descending order.
+func (b *Backend) ScanBackward(from, to []byte, visit func(key, value []byte) bool) error {
+	return b.iterate(&pebble.IterOptions{LowerBound: from, UpperBound: to}, func(it *pebble.Iterator) {
+		for it.Last(); it.Valid(); it.Prev() {
+			if value, err := it.ValueAndErr(); err != nil || !visit(it.Key(), value) {
+				return
+			}
+		}
+	})
+}
+
 // iterate opens a Pebble iterator, passes it to the given function, and returns any read error. An
 // iterator that fails just appears to end, and only its Close returns the error.
 func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) error {

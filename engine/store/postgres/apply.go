@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"chainmail/engine/core"
 	"chainmail/engine/store"
 )
 
@@ -140,7 +141,7 @@ func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 
 // Get returns the value of a key, or nil if there is none.
 func (s *Backend) Get(key []byte) ([]byte, error) {
-	found, err := s.read(key, append(slices.Clone(key), 0), 1)
+	found, err := s.read(core.Forward, key, append(slices.Clone(key), 0), 1)
 	if len(found) == 0 {
 		return nil, err
 	}
@@ -150,17 +151,26 @@ func (s *Backend) Get(key []byte) ([]byte, error) {
 // Scan calls visit for the records in the key range [from, to), in order, until visit returns
 // false.
 func (s *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return store.ScanInParts(from, visit, func(from []byte, limit int) ([]store.Op, error) { return s.read(from, to, limit) })
+	return store.ScanInParts(core.Forward, from, to, visit, s.read)
+}
+
+// ScanBackward is like Scan, but visits the records in descending order.
+func (s *Backend) ScanBackward(from, to []byte, visit func(key, value []byte) bool) error {
+	return store.ScanInParts(core.Backward, from, to, visit, s.read)
 }
 
 // read returns up to limit records from the key range [from, to). It also checks that no write is
 // missing, because the database may have failed over to a standby that lacks records.
-func (s *Backend) read(from, to []byte, limit int) (found []store.Op, err error) {
+func (s *Backend) read(d core.Direction, from, to []byte, limit int) (found []store.Op, err error) {
+	scan := s.sql.scan
+	if d == core.Backward {
+		scan = s.sql.scanBackward
+	}
 	applied := s.applied.Load()
 	err = s.do(s.cfg.Lifetime, s.readers, func(ctx context.Context, c *pgx.Conn) error {
 		q := &pgx.Batch{}
 		q.Queue(s.sql.state).QueryRow(func(row pgx.Row) error { return s.checkWriter(row, applied) })
-		q.Queue(s.sql.scan, from, to, limit).Query(func(rows pgx.Rows) (err error) {
+		q.Queue(scan, from, to, limit).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[store.Op])
 			return err
 		})

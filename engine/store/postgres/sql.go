@@ -34,7 +34,7 @@ func lockOf(schema string) int64 {
 // statements has the SQL statements for one schema.
 type statements struct {
 	session, tables, create, fill, archive, takeOver, unhurried string
-	state, fence, remove, put, finish, scan                     string
+	state, fence, remove, put, finish, scan, scanBackward       string
 }
 
 // relations is the query that tells whether a schema is missing, empty, a store or used for
@@ -79,5 +79,7 @@ ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value RETURNING (r.xmax = 0) AS
 SELECT count(*) FILTER (WHERE fresh) FROM w`),
 		finish: in(`UPDATE @writer SET applied = $1, entries = entries + $2`),
 		scan:   in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3`),
+
+		scanBackward: in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3`),
 	}
 }

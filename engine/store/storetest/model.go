@@ -140,10 +140,29 @@ func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) err
 		case len(want) == 0:
 			return nil
 		}
+		if err := diffBackward(s, x, want); err != nil {
+			return err
+		}
 		from, to = want[len(want)/3], want[len(want)*2/3].At
 		want = slices.DeleteFunc(want[len(want)/3:], func(p core.Position) bool { return p.At > to })
 	}
 	return nil
+}
+
+// diffBackward returns an error unless a backward scan between the first and the last of some
+// adjacent positions finds all of them but the last.
+func diffBackward(s *store.Store, x core.Index, all []core.Position) error {
+	var got []core.Position
+	last := len(all) - 1
+	err := s.ScanBackward(0, x, all[0], all[last], func(p core.Position) bool {
+		got = append(got, p)
+		return true
+	})
+	slices.Reverse(got)
+	if err == nil && !slices.Equal(got, all[:last]) {
+		return fmt.Errorf("index %d backward: got %.200q, want %.200q", x, fmt.Sprint(got), fmt.Sprint(all[:last]))
+	}
+	return err
 }
 
 // Epoch returns an epoch for tests, with placement version v, number n and the member "a".
