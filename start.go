@@ -121,6 +121,7 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	n.caller.Router, n.caller.Placements = n.self.Router(n.engine), n.coord
 	n.reporter = report.New(report.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
+	n.host.Scanner = n.reporter
 	n.reporter.ShowLimits(n.cfg.Limits.byName())
 	n.run()
 	return nil

@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"strings"
 
-	"chainmail/engine/core"
 	"chainmail/internal/host"
 )
 
@@ -17,7 +16,8 @@ import (
 //
 // A query asks all members. It yields every key that matches throughout the iteration, and no key that did not
 // match at some time during it. An error ends the iteration. It is rpc.ErrUnavailable while the index is being
-// built, and if a majority of the replicas of some keys does not answer.
+// built, unless all keys have the schema version of the caller's program, and if a majority of the replicas of
+// some keys does not answer.
 type SecondaryIndex[S any, V MapKey] struct {
 	t *Type[S]
 	x *host.Index
@@ -32,7 +32,7 @@ type SecondaryIndex[S any, V MapKey] struct {
 // 400 bytes.
 //
 // Once all running members have a new index, they add the existing keys to it. If you change what values
-// returns for existing states, also by way of Options.Migrate, give the index a new name.
+// returns for existing states, raise Options.SchemaVersion or give the index a new name.
 func Index[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *SecondaryIndex[S, V] {
 	return defineIndex(t, &host.Index{Name: name}, values)
 }
@@ -47,9 +47,13 @@ type UniqueIndex[S any, V MapKey] struct {
 // with rpc.ErrDuplicate, and is undone. A value is free as soon as its key has committed another
 // one, or is deleted. Two keys that swap their values at the same time may both fail.
 //
-// The constraint holds from the time when chainmail.Admin.Indexes shows no unindexed key. After the index was added
-// or keys were restored, duplicates may exist or arise until then. The status names such a key, and its writes fail
-// until one changes the value.
+// The index is enforced once all running members on the ring have it, if they are a majority. From then on, a member
+// whose program lacks it owns no keys of t. That ends when no member on the ring has it any more, or with the command
+// "cluster index drop". While the index is being built, also for a new schema version, a write that gives its key a
+// new value fails with rpc.ErrUnavailable.
+//
+// Duplicates may come from the time before, from Options.Migrate, and from a restore. chainmail.Admin.Indexes names
+// such a key, and its writes fail until one changes the value.
 //
 // Each new value costs about eight more commits, and the write waits for one of them. They go to a type with the name
 // of t and the suffix ".unique", which members register together with t. t must not be Inline.
@@ -101,13 +105,13 @@ type Hit[S any, V MapKey] struct {
 // FindOption is an option for a query of a secondary index (Find and Range). StartAfter and
 // Backward return one.
 type FindOption struct {
-	cursor    string
-	direction core.Direction
+	cursor     string
+	isBackward bool
 }
 
 // Backward reverses the order of an index query, so that it begins with the highest value and key.
 // The arguments of Range stay the same. With StartAfter, it continues below the cursor.
-func Backward() FindOption { return FindOption{direction: core.Backward} }
+func Backward() FindOption { return FindOption{isBackward: true} }
 
 // StartAfter makes an index query continue after the result with this Hit.Cursor, for pagination.
 // The cursor "" starts at the beginning.
@@ -140,7 +144,7 @@ func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, o
 	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
 	for _, o := range opts {
 		q.Cursor = cmp.Or(o.cursor, q.Cursor)
-		q.Direction = cmp.Or(o.direction, q.Direction)
+		q.IsBackward = q.IsBackward || o.isBackward
 	}
 	return func(yield func(Hit[S, V], error) bool) {
 		for h, err := range x.t.d.Find(ctx, a, q) {

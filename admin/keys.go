@@ -40,7 +40,8 @@ type IndexStatus struct {
 	Indexed   int      `json:"indexed"`
 	Unindexed int      `json:"unindexed"`            // the index is ready once this is 0
 	Problem   string   `json:"problem,omitempty"`    // why one of the unindexed keys could not be added at its last attempt
-	MissingOn []string `json:"missing_on,omitempty"` // running members whose program lacks the index; the build waits for them
+	MissingOn []string `json:"missing_on,omitempty"` // members whose program lacks the index; the build waits for them
+	Excluded  []string `json:"excluded,omitempty"`   // members that lack this unique index, and so own no keys
 	Silent    []string `json:"silent,omitempty"`     // members that did not answer, and whose copies are not counted
 }
 

@@ -59,6 +59,7 @@ var examples = []example{
 	{"counter add visits 5", "Add 5"},
 	{"counter get visits", "Read the sum"},
 	{"index status", "See whether the indexes are ready"},
+	{"index drop user mail", "Let members without this unique index own keys"},
 	{"index find user city Oslo", "Find the users in a city"},
 	{"index find user age --from 18 --to 30 --count", "Count the users in a range"},
 	{"kv put greeting hello", "Write a value"},

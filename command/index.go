@@ -15,7 +15,8 @@ import (
 )
 
 func indexCmd(c *cli) *cobra.Command {
-	return newGroup("index", "Find keys by a secondary index, and see how far it is built", indexStatusCmd(c), indexFindCmd(c))
+	return newGroup("index", "Find keys by a secondary index, and see how far it is built",
+		indexStatusCmd(c), indexFindCmd(c), indexDropCmd(c))
 }
 
 func indexStatusCmd(c *cli) *cobra.Command {
@@ -43,6 +44,9 @@ func indexState(x admin.IndexStatus) (text string) {
 		text = "waits for the upgrade of " + strings.Join(x.MissingOn, ", ")
 	case x.Unindexed > 0:
 		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
+	}
+	if len(x.Excluded) > 0 {
+		text += "; no keys run on " + strings.Join(x.Excluded, ", ") + ", whose program lacks it"
 	}
 	if x.Problem != "" {
 		text += "; " + oneLine(x.Problem)
@@ -90,6 +94,29 @@ func indexFindCmd(c *cli) *cobra.Command {
 			for _, x := range hits {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(string(x.Indexed)), oneLine(x.Key), truncate(oneLine(string(x.Value)), maxCellWidth))
 			}
+		})
+	})
+	return cmd
+}
+
+func indexDropCmd(c *cli) *cobra.Command {
+	cmd := newCommand("drop TYPE INDEX", cobra.ExactArgs(2), "Stop enforcing a unique index that some members lack")
+	cmd.Long = "Stop enforcing a unique index, so that members whose program lacks it can own keys of its type.\n" +
+		"The unique indexes of their program are enforced instead."
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	c.addYesFlag(cmd)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		typ, index := args[0], args[1]
+		if err := c.confirm("Lets keys of type "+typ+" share values of the index "+index, index); err != nil {
+			return err
+		}
+		ctx, done := c.afterConfirm(ctx)
+		defer done()
+		var answer struct{}
+		q := url.Values{"type": {typ}, "index": {index}}
+		err := cl.Do(ctx, http.MethodPost, "/v1/indexes:drop?"+q.Encode(), nil, &answer, true)
+		return c.printResult(answer, err, func(w io.Writer) {
+			fmt.Fprintf(w, "index %s of type %s is not enforced\n", index, typ)
 		})
 	})
 	return cmd

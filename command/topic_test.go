@@ -53,6 +53,8 @@ func TestTopicAndIndexCommands(t *testing.T) {
 		{"index find person age --to 36 --count", exitOK, "2\n"},
 		{"index find person age 7x", exitFailed, "has the type int"},
 		{"index find person height 7", exitFailed, `with an index "height"`},
+		{"index drop person age --yes", exitFailed, "all running members have"},
+		{"index drop person age --yes --token limited", exitFailed, "forbidden"},
 		{"index status", exitOK, "ready"},
 		{"snapshot save " + file, exitOK, ""},
 		{"actors ask person bob set 8", exitOK, ""},

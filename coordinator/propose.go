@@ -393,6 +393,16 @@ func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membershi
 	return c.Upgrade(ctx)
 }
 
+// DropIndex stops enforcing a unique index, so that members whose program lacks it may own keys of
+// its type. The unique indexes of their program are enforced instead. It fails if all running members
+// have the index. An index is also dropped when no member on the ring has it any more.
+func (c *Coordinator) DropIndex(ctx context.Context, typ, index string) error {
+	if index == "" { // the command would finalize an upgrade
+		return errors.New("drop an index: its name is empty")
+	}
+	return c.commit(ctx, "drop an index", membership.Command{Upgrade: &membership.Upgrade{Type: typ, DropIndex: index}})
+}
+
 // ReportPins records in the placement how many pinned keys members hold.
 func (c *Coordinator) ReportPins(ctx context.Context, ps []membership.Pin) error {
 	return c.commit(ctx, "report pinned keys", membership.Command{Pins: ps})

@@ -29,6 +29,7 @@ func Apply(p Placement, c Command) (Placement, Result) {
 		n.replan()
 	}
 	n.finishRollouts()
+	updateConstraints(n)
 	n.Revision++
 	r.Version = n.Version
 	for i, m := range n.Members {
@@ -81,6 +82,8 @@ func (p *draft) dispatch(c Command) Result {
 		return p.unregister(*c.Unregister)
 	case len(c.Pins) > 0:
 		return p.setPins(c.Pins)
+	case c.Upgrade != nil && c.Upgrade.DropIndex != "":
+		return dropUnique(p, c.Upgrade.Type, c.Upgrade.DropIndex)
 	case c.Upgrade != nil && c.Upgrade.Type != "":
 		return p.finalizeSchema(c.Upgrade.Type)
 	case c.Upgrade != nil:

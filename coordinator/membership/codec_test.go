@@ -92,8 +92,10 @@ func samplePlacement() *membership.Placement {
 		Pins:    []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
 		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000,
 			By: "ops", Why: "fire", Forgot: []membership.Gap{{After: 3, Before: 5}}}, ClusterVersion: 2,
-		Schemas:  map[string]int{"account": 1},
-		Delivery: membership.Delivery{Paused: true, Resumed: 4, Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}
+		Constraints: []membership.Constraint{{Type: "account", Index: "mail", Version: 3}},
+		Schemas:     map[string]int{"account": 1},
+		Delivery: membership.Delivery{Paused: true, Resumed: 4,
+			Snapshots: []membership.RunningSnapshot{{ID: "s", Version: 5, Began: 17}}}}
 }
 
 // golden compares data with a file in testdata. With -update, it writes the file if there is none.

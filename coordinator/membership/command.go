@@ -150,6 +150,8 @@ type Unregister struct {
 type Upgrade struct {
 	To   int
 	Type string `json:",omitempty" since:"2"`
+	// DropIndex, if set, is a unique index of Type to stop enforcing. Nothing is finalized then.
+	DropIndex string `json:",omitempty" since:"2"`
 }
 
 // Code classifies the result of a command.

@@ -91,6 +91,8 @@ type Placement struct {
 	// Schemas maps an actor type to the schema version that members may write. Types at version 0
 	// are omitted.
 	Schemas map[string]int `json:"schemas,omitempty" since:"2"`
+	// Constraints lists the unique indexes that are enforced.
+	Constraints Constraints `json:"constraints,omitempty" since:"2"`
 }
 
 // find returns the index of a member in Members and true. If the member is not listed, it returns

@@ -41,14 +41,27 @@ type Rollout struct {
 // that have the type.
 func (p *Placement) schemasOnRing(typ string) map[string]int {
 	versions := map[string]int{}
-	for _, m := range p.Members {
-		types, _ := p.TypesOf(m)
-		if t, ok := findType(types, typ); ok && p.Places(m.ID) {
-			versions[m.ID] = t.Schema()
-		}
+	for id, t := range definitionsOnRing(p, typ) {
+		versions[id] = t.Schema()
 	}
 	return versions
 }
+
+// definitionsOnRing returns the definition of a type by member ID, for the members on the ring that
+// have the type.
+func definitionsOnRing(p *Placement, typ string) map[string]Type {
+	definitions := map[string]Type{}
+	for _, m := range p.Members {
+		types, _ := p.TypesOf(m)
+		if t, ok := findType(types, typ); ok && p.Places(m.ID) {
+			definitions[m.ID] = t
+		}
+	}
+	return definitions
+}
+
+// isRunning reports whether a member is up, and has not begun to stop.
+func isRunning(m Member) bool { return !m.Down && (m.Phase == Serving || m.Phase == Starting) }
 
 // versionedTypes returns the sorted names of the types whose schema version is above 0, either in
 // the cluster or on some member.
@@ -92,7 +105,7 @@ func (p *draft) finishRollouts() {
 	for _, r := range p.Rollouts() {
 		versions, lowest := p.schemasOnRing(r.Type), r.Newest
 		for id, v := range versions {
-			if m, _ := p.Member(id); !m.Down && (m.Phase == Serving || m.Phase == Starting) {
+			if m, _ := p.Member(id); isRunning(m) {
 				lowest = min(lowest, v)
 			}
 		}
@@ -130,13 +143,16 @@ func (p *draft) setSchema(typ string, version int) {
 	p.Schemas = schemas
 }
 
-// MayOwn reports whether a member's schema version of an actor type, given in t, allows it to own
-// keys of that type. It may if its schema version equals the cluster's, and may not if its version
-// is higher.
+// MayOwn reports whether a member's definition of an actor type, given in t, allows it to own keys
+// of that type. It must have all enforced unique indexes. It then may if its schema version equals
+// the cluster's, and may not if its version is higher.
 //
 // A member with a lower version cannot read keys that were already converted. It may own keys only
 // if so many members are behind that a replica set could consist of them alone.
 func (p *Placement) MayOwn(t Type) bool {
+	if !canEnforce(p, t) {
+		return false
+	}
 	version := p.Schemas[t.Name]
 	if t.Schema() >= version {
 		return t.Schema() == version

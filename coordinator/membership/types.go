@@ -210,6 +210,8 @@ func (m Missing) String() string {
 	what := "type " + m.Type
 	if schemaVersion, ok := strings.CutPrefix(m.Method, SchemaPrefix); ok {
 		what = "schema version " + schemaVersion + " of type " + m.Type
+	} else if index, ok := strings.CutPrefix(m.Method, UniquePrefix); ok {
+		what = "the unique index " + index + " of " + what
 	} else if m.Method != "" {
 		what = "method " + m.Method + " of " + what
 	}

@@ -199,6 +199,7 @@ type CopyQuery struct {
 	Index  Index // ByName, Pending, DeadLetters or ByTerm
 	Type   string
 	Prefix string // of the names; for ByTerm, the name of a secondary index and a slash
+	Mark   string // for ByTerm, the IndexMark without which a copy makes the listing partial
 	After  string // only names that come after this one
 	Before string // unless it is "", only names that come before this one
 	Limit  int
@@ -218,7 +219,7 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		return out
 	}
 	out.Next = q.After
-	if out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, strings.TrimSuffix(q.Prefix, "/")); out.IsPartial {
+	if out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, q.Mark); out.IsPartial {
 		return out
 	}
 	budget := c.env.walkAlone() / 2

@@ -57,7 +57,7 @@ func (c *copies) scanBackward(x Index, from, before Position, visit func(Positio
 			more = visit(dirty[0].Position)
 		}
 	}
-	err := c.storage.ScanBackward(c.env.shard, x, from, before, func(p Position) bool {
+	failure := c.storage.ScanBackward(c.env.shard, x, from, before, func(p Position) bool {
 		visitDirtyDownTo(p)
 		s := c.cache.slots[x.KeyOf(p.Key)]
 		if isOutdated := s != nil && c.cache.isDirty(s); more && !isOutdated {
@@ -65,7 +65,7 @@ func (c *copies) scanBackward(x Index, from, before Position, visit func(Positio
 		}
 		return more
 	})
-	c.env.checkRead(Key{}, err)
+	c.env.checkRead(Key{}, failure)
 	visitDirtyDownTo(from)
 }
 

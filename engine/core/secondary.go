@@ -2,6 +2,7 @@ package core
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -11,8 +12,8 @@ import (
 //
 //	page                  content
 //	@index/TERM           see Term; in a unique index, the token of the value's claim
-//	@indexes/NAME/NAME/   empty; names the indexes for which the key has all of its pages, with "@/"
-//	                      after a unique one if it has claimed all values
+//	@indexes/MARK/MARK/   empty; names the indexes for which the key has all of its pages; see
+//	                      IndexMark and ClaimedSuffix
 
 // Prefixes of the pages of secondary indexes.
 const (
@@ -85,6 +86,14 @@ func subtractSorted(a, b []string) (out []string) {
 // a key without a state.
 type IndexSet string
 
+// IndexMark returns the label with which an IndexSet records that a key has all its terms of an index,
+// as of a schema version. A state may have other values once it is converted to a later version.
+func IndexMark(index string, schema int) string { return index + "@" + strconv.Itoa(schema) }
+
+// ClaimedSuffix follows the mark of a unique index if the key has also claimed all its values. The
+// mark without the suffix is then not missing either.
+const ClaimedSuffix = "/@"
+
 // IndexSetOf returns the secondary indexes in which a copy with these pages has been indexed.
 func IndexSetOf(pages Pages) IndexSet {
 	for p := range pages.Under(IndexSetPrefix, "") {
@@ -96,18 +105,18 @@ func IndexSetOf(pages Pages) IndexSet {
 	return ""
 }
 
-// IsMissing reports whether the key has a state that may not be in the named secondary index yet.
-func (s IndexSet) IsMissing(index string) bool {
-	return s != "" && !strings.Contains(string(s), "/"+index+"/")
+// IsMissing reports whether the key has a state, but not the given IndexMark.
+func (s IndexSet) IsMissing(mark string) bool {
+	return s != "" && !strings.Contains(string(s), "/"+mark+"/")
 }
 
-// hasUnindexed reports whether some copy of a type may not be in the named secondary index yet. It
+// hasUnindexed reports whether some copy of a type lacks the given IndexMark. It
 // covers the stored copies of all shards, and the unwritten changes of this one.
-func (c *copies) hasUnindexed(typ, index string) bool {
+func (c *copies) hasUnindexed(typ, mark string) bool {
 	for change := range c.unwritten.all() {
-		if s := change.slot; s.id.Type == typ && s.summary.IndexSet.IsMissing(index) {
+		if s := change.slot; s.id.Type == typ && s.summary.IndexSet.IsMissing(mark) {
 			return true
 		}
 	}
-	return c.storage.Unindexed(typ, index) > 0
+	return c.storage.Unindexed(typ, mark) > 0
 }

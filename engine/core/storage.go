@@ -23,9 +23,9 @@ type Storage interface {
 	ScanBackward(shard int, x Index, from, before Position, visit func(Position) bool) error
 	// Written returns the highest Put.Seq of a shard that Get and Scan reflect.
 	Written(shard int) uint64
-	// Unindexed returns the number of copies of a type, in all shards, whose IndexSet lacks a secondary index.
+	// Unindexed returns the number of copies of a type, in all shards, whose IndexSet lacks an IndexMark.
 	// It reflects at least the Puts that Written does.
-	Unindexed(typ, index string) int
+	Unindexed(typ, mark string) int
 }
 
 // Saved is what a member reads from its store at startup.

@@ -8,7 +8,7 @@ import (
 
 // TypeSet is a set of actor types that a member can run, and whose keys it may therefore own.
 // Members refer to it in MemberInfo.Types. It changes when the rollout of a schema version
-// finishes.
+// finishes, and when a unique index is enforced or dropped.
 type TypeSet struct {
 	ID    uint64
 	Names []string // sorted
@@ -103,6 +103,7 @@ func (c *cluster) unknown(k Key, p *placed) string {
 		}
 	}
 	return fmt.Sprintf("%s cannot run type %s, which only %s can run: start them with a program that has the type; "+
+		"it also needs the type's unique indexes, see `cluster index status`; "+
 		"if `cluster upgrade status` shows a rollout of the type, finish it or undo it",
 		strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
 }

@@ -57,7 +57,11 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.write(key, edit{Add: 1, Mail: key})
 		p.next()
 		p.wantDuplicate("rival", edit{Mail: key})
-		p.want("hits during the rollout", p.withSum(1), key)
+		earlier := *p
+		earlier.cardProgram = cardsV0
+		p.want("hits of the earlier program during the rollout", earlier.withSum(1), key)
+		_, err := p.bySum.Count(withTimeout(p.t, time.Second), p, 100)
+		p.wantError("a query of the later program during the rollout", err, rpc.ErrUnavailable)
 		p.next()
 		p.wantDuplicate("rival", edit{Mail: key}) // asking the holder converts it
 		p.want("hits for the earlier and the converted sum", []string{p.withSum(1), p.withSum(100)}, []string{"", key})

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -38,6 +37,16 @@ func (h *actorHandlers) listIndexes(w http.ResponseWriter, r *http.Request) erro
 	return respond(w, r, func(ctx context.Context) ([]admin.IndexStatus, error) { return h.node.Admin().Indexes(ctx), nil })
 }
 
+func (h *clusterHandlers) dropIndex(w http.ResponseWriter, r *http.Request) error {
+	typ, index := r.URL.Query().Get("type"), r.URL.Query().Get("index")
+	if !host.IsIndexName(index) || typ == "" || len(typ) > calls.MaxMethodBytes {
+		return problem("bad-request", "give the names of a type and of its index")
+	}
+	return respond(w, r, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, h.coord.DropIndex(ctx, typ, index)
+	})
+}
+
 // find serves a query of a secondary index: one page of the keys whose indexed value equals
 // ?value=, or lies between ?from= and ?to=.
 func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
@@ -52,9 +61,7 @@ func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if boolParam(r, "backward", false) {
-		q.Direction = core.Backward
-	}
+	q.IsBackward = boolParam(r, "backward", false)
 	counts, limit := boolParam(r, "count", false), limitParam(r)
 	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {
 		if page.Hits = []Hit{}; counts {

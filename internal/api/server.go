@@ -121,6 +121,7 @@ var routes = []route{
 	{"POST /v1/leave", Operate, onCluster((*clusterHandlers).leave)},
 	{"PUT /v1/limits", Operate, onCluster((*clusterHandlers).limits)},
 	{"GET /v1/upgrade", Read, onCluster((*clusterHandlers).upgrade)},
+	{"POST /v1/indexes:drop", Operate, onCluster((*clusterHandlers).dropIndex)},
 	{"POST /v1/upgrade:finalize", Operate, onCluster((*clusterHandlers).finalizeUpgrade)},
 	{"GET /v1/ring/locate", Read, onCluster((*clusterHandlers).locate)},
 	{"GET /v1/changes", Read, onCluster((*clusterHandlers).changes)},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"strings"
 
 	"chainmail/admin"
@@ -51,6 +52,12 @@ type ListQuery struct {
 	Direction       core.Direction // in which an index is read
 	After           string
 	Limit           int
+	// Schema is the schema version of the caller's program. An index is unavailable unless all keys
+	// were indexed in that version, because Migrate may change their values.
+	Schema int
+	// NeedsClaims makes a unique index unavailable until all keys have claimed their values. Only a
+	// member's own queries have it, so it is not encoded.
+	NeedsClaims bool
 }
 
 // MaxListItems is the maximum number of keys that one listing request returns.
@@ -62,7 +69,7 @@ func (q *ListQuery) call() Call {
 		c.Key.Name, c.Method, c.Shown = "", findMethod+q.Index, FindPrefix+q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
-	c.Body = append(c.Body, byte(q.Direction))
+	c.Body = binenc.AppendNumber(append(c.Body, byte(q.Direction)), uint64(q.Schema))
 	return c
 }
 
@@ -72,6 +79,7 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
 	q.Limit = int(min(in.Number(), MaxListItems))
 	q.Direction = core.Direction(in.Byte())
+	q.Schema = int(min(in.Number(), math.MaxInt32))
 	index, isFind := strings.CutPrefix(r.Method, findMethod)
 	if isFind {
 		q.Index = index

@@ -133,13 +133,15 @@ func (x *Caller) MembersWith(typ, method string) []string {
 	return ids
 }
 
-// MembersWithout returns the members that have a type but lack one of its methods, and are not down.
-func (x *Caller) MembersWithout(typ, method string) []string {
+// OwnersWithout returns the members that lack a method of a type whose keys they may own now. That
+// leaves out standbys, members that are down, and those that a rollout keeps from the type.
+func (x *Caller) OwnersWithout(typ, method string) []string {
 	p := x.Placements.Placement()
 	with := p.Knowing(typ, method)
 	return slices.DeleteFunc(p.Knowing(typ, ""), func(id string) bool {
 		m, _ := p.Member(id)
-		return m.Down || slices.Contains(with, id)
+		mayOwn := !m.Down && (p.Places(id) || p.Keeps(id)) && p.Runs(m, typ)
+		return !mayOwn || slices.Contains(with, id)
 	})
 }
 

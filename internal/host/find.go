@@ -15,10 +15,10 @@ import (
 // FindQuery selects the keys whose value in a secondary index is between From and To, both
 // included.
 type FindQuery struct {
-	Index     *Index
-	From, To  string
-	Direction core.Direction
-	Cursor    string // of the hit after which it continues, or ""
+	Index      *Index
+	From, To   string
+	IsBackward bool
+	Cursor     string // of the hit after which it continues, or ""
 }
 
 // Hit is a key that a query of a secondary index has found, with its state, its indexed value and
@@ -29,7 +29,7 @@ type Hit struct {
 }
 
 // Find yields the keys whose value in a secondary index is in the range of q, with their undecoded
-// pages. They are sorted by value, and then by key, in q.Direction.
+// pages. They are sorted by value, and then by key, in descending order if q.IsBackward.
 func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[Hit, error] {
 	return func(yield func(Hit, error) bool) {
 		after, err := base64.RawURLEncoding.DecodeString(q.Cursor)
@@ -39,7 +39,10 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 			return
 		}
 		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after),
-			Direction: q.Direction}
+			Schema: d.SchemaVersion}
+		if q.IsBackward {
+			list.Direction = core.Backward
+		}
 		for item, err := range calls.List(ctx, calls.Of(a), list) {
 			h := Hit{Item: item, Cursor: base64.RawURLEncoding.EncodeToString([]byte(item.Key))}
 			var term string

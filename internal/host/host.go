@@ -35,6 +35,8 @@ import (
 //	idle stream close  the next new stream  the answer             Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
+	Scanner Scanner // must be set before the first call of Run; it needs the Host, so it is not in Config
+
 	cfg   Config
 	log   hclog.Logger
 	types map[string]*Type
@@ -48,6 +50,7 @@ type Host struct {
 
 	old           sync.Map // type name -> *atomic.Int64; see OldStates
 	indexProblems sync.Map // TYPE/INDEX -> string; see IndexProblem
+	claimed       sync.Map // membership.Constraint -> true; see confirmClaims
 
 	stats Stats
 

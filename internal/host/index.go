@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
@@ -21,6 +22,8 @@ type Index struct {
 	Values   func(state any) []string
 	Parse    func(text string) (value string, err error) // for callers that are not Go programs
 	Show     func(value string) any                      // the inverse of Parse
+
+	schema int // the schema version of its type
 }
 
 const (
@@ -37,7 +40,7 @@ const (
 // in the definition of d.
 func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 	switch {
-	case x.Name == "" || len(x.Name) > maxTypeName || strings.ContainsAny(x.Name, "/@ \t\n\x00"):
+	case !IsIndexName(x.Name):
 		d.Fail("an index's name has 1 to %d bytes, without blanks, / and @: %q", maxTypeName, x.Name)
 	case d.Index(x.Name) != nil:
 		d.Fail("index %q is defined twice", x.Name)
@@ -53,19 +56,28 @@ func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 			d.Fail("%w", d.claims.err)
 		}
 	}
+	x.schema = d.SchemaVersion
 	d.indexes = append(d.indexes, x)
 	slices.SortFunc(d.indexes, func(a, b *Index) int { return strings.Compare(a.Name, b.Name) })
 }
 
+// IsIndexName reports whether an index may have the given name.
+func IsIndexName(name string) bool {
+	return name != "" && len(name) <= maxTypeName && !strings.ContainsAny(name, "/@ \t\n\x00")
+}
+
 // Mark returns the label that a key stores in its core.IndexSet to record that it is fully indexed
-// by x. For a unique index, it differs from the name, because a key can be found under its values
+// by x. For a unique index, it differs from termsMark, because a key can be found under its values
 // before it has claimed them.
 func (x *Index) Mark() string {
 	if x.IsUnique {
-		return x.Name + "/@"
+		return x.termsMark() + core.ClaimedSuffix
 	}
-	return x.Name
+	return x.termsMark()
 }
+
+// termsMark returns the label of a key that queries of x can find.
+func (x *Index) termsMark() string { return core.IndexMark(x.Name, x.schema) }
 
 // Indexes returns the secondary indexes of d, sorted by name.
 func (d *Type) Indexes() []*Index { return d.indexes }
@@ -82,22 +94,39 @@ func (d *Type) Index(name string) *Index {
 // the common prefix of core.TermPrefix and core.IndexSetPrefix.
 const indexPages = "@index"
 
-// updateIndexes appends to x.Changes what makes the key's index pages match its state. That includes removing
+// indexUpdate is the update of a key's index pages at the end of one turn.
+type indexUpdate struct {
+	e         *core.Execute
+	x         *core.Executed
+	isWrite   bool     // the handler has changed the state
+	unindexed []string // the result of unindexedTerms before the handler
+
+	placement *membership.Placement
+	obsolete  map[string]bool // the stored index pages that no index has asked for so far
+}
+
+// updateIndexes appends to u.x.Changes what makes the key's index pages match its state. That includes removing
 // the pages of indexes that this program does not have, because they would become wrong.
 //
 // If the key cannot be added to an index, a write of the handler (isWrite) fails. Other messages succeed, and
 // leave the key unindexed until BuildIndexes or a write tries again.
-func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.Executed, isWrite bool) error {
+func (i *instance) updateIndexes(ctx context.Context, u *indexUpdate) error {
+	e, x := u.e, u.x
+	u.placement = i.h.cfg.Caller.Placements.Placement()
+	if err := checkConstraints(i, e, u.placement); err != nil {
+		return err
+	}
 	if len(i.d.indexes) == 0 && !e.State.HasPrefix(indexPages) || kinds.Deletes(x.Changes) {
 		return nil
 	}
-	obsolete, set := map[string]bool{}, core.IndexSetPrefix
+	u.obsolete = map[string]bool{}
+	set := core.IndexSetPrefix
 	for p := range e.State.Under(indexPages, "") {
-		obsolete[p.Name] = true
+		u.obsolete[p.Name] = true
 	}
 	for _, index := range i.d.indexes {
-		mark, err := i.addTerms(ctx, e, index, obsolete, x)
-		if err != nil && isWrite {
+		mark, err := i.addTerms(ctx, u, index)
+		if err != nil && u.isWrite {
 			return err
 		} else if err != nil {
 			i.h.indexProblems.Store(i.d.Name+"/"+index.Name, fmt.Sprintf("key %q: %s", i.key.Name, i.redact(err)))
@@ -106,50 +135,62 @@ func (i *instance) updateIndexes(ctx context.Context, e *core.Execute, x *core.E
 			set += mark + "/"
 		}
 	}
-	if set != core.IndexSetPrefix && !obsolete[set] {
+	if set != core.IndexSetPrefix && !u.obsolete[set] {
 		x.Changes = append(x.Changes, core.Change{Name: set})
 	}
-	delete(obsolete, set)
-	for _, page := range slices.Sorted(maps.Keys(obsolete)) {
+	delete(u.obsolete, set)
+	for _, page := range slices.Sorted(maps.Keys(u.obsolete)) {
 		x.Changes = append(x.Changes, core.Change{Name: page, Delete: true})
 	}
 	return nil
 }
 
 // addTerms brings a key's entries in one secondary index up to date, and claims new unique values.
-// It appends the missing pages to x.Changes, and removes those that stay from the set obsolete. It
+// It appends the missing pages to u.x.Changes, and removes those that stay from u.obsolete. It
 // returns the key's entry for the index in its core.IndexSet, or "".
-func (i *instance) addTerms(ctx context.Context, e *core.Execute, index *Index, obsolete map[string]bool,
-	x *core.Executed) (mark string, _ error) {
+func (i *instance) addTerms(ctx context.Context, u *indexUpdate, index *Index) (mark string, _ error) {
 	values, err := i.valuesOf(index)
 	if err != nil { // keep the pages, so that no unique value is released
-		maps.DeleteFunc(obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, core.TermPrefix+index.Name+"/") })
+		prefix := core.TermPrefix + index.Name + "/"
+		maps.DeleteFunc(u.obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, prefix) })
 		return "", err
 	}
 	mark = index.Mark()
-	wasComplete := !core.IndexSetOf(e.State).IsMissing(mark)
+	_, isEnforced := u.placement.Constraints.Get(i.d.Name, index.Name) // before that, a claim may have no owner
+	// The claim of a value that Migrate has not changed stays valid.
+	storedMark := core.IndexMark(index.Name, kinds.SchemaVersion(u.e.State))
+	wasClaimed := !core.IndexSetOf(u.e.State).IsMissing(storedMark + core.ClaimedSuffix)
 	for _, value := range values {
-		page := core.Change{Name: core.TermPrefix + core.Term(index.Name, value)}
-		exists := obsolete[page.Name]
-		delete(obsolete, page.Name)
-		mustClaim := index.IsUnique && !(exists && wasComplete)
-		if mustClaim && err == nil && i.h.allHave(i.d, index) { // during an upgrade, a claim may have no owner
+		term := core.Term(index.Name, value)
+		page := core.Change{Name: core.TermPrefix + term}
+		exists := u.obsolete[page.Name]
+		delete(u.obsolete, page.Name)
+		isNew := u.isWrite && !exists && !slices.Contains(u.unindexed, term)
+		if isEnforced && isNew && err == nil {
+			err = checkUnclaimed(ctx, i, u.placement, index, value)
+		}
+		mustClaim := index.IsUnique && !(exists && wasClaimed)
+		if isEnforced && mustClaim && err == nil {
 			page.Data, err = i.claim(ctx, index, value)
 		}
 		if mustClaim && page.Data == nil {
-			mark = index.Name
+			mark = index.termsMark()
 		}
 		if !exists || page.Data != nil {
-			x.Changes = append(x.Changes, page)
+			u.x.Changes = append(u.x.Changes, page)
 		}
 	}
 	return mark, err
 }
 
-// allHave reports whether every running member that has the actor type d also defines its index x.
-// That may be false during a rolling upgrade.
-func (h *Host) allHave(d *Type, x *Index) bool {
-	return len(h.cfg.Caller.MembersWithout(d.Name, calls.FindPrefix+x.Name)) == 0
+// canBuild reports whether keys that are added to the index x of d will stay in it, and can claim their
+// values. That may be false during a rolling upgrade.
+func (h *Host) canBuild(p *membership.Placement, d *Type, x *Index) bool {
+	if x.IsUnique {
+		_, isEnforced := p.Constraints.Get(d.Name, x.Name)
+		return isEnforced
+	}
+	return len(h.cfg.Caller.OwnersWithout(d.Name, calls.FindPrefix+x.Name)) == 0
 }
 
 // IndexProblem returns the reason for this member's latest failure to add a key to a secondary
@@ -198,14 +239,19 @@ const (
 )
 
 // BuildIndexes adds the keys that this member owns to the indexes that lack them, until ctx is done. Keys
-// lack an index after it was added to their type, and after a restore.
+// lack an index after it was added to their type, after a new schema version, and after a restore.
 func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter IndexCounter) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return len(d.indexes) == 0 })
 	for pause := buildInterval; len(types) > 0 && calls.Sleep(ctx, pause); {
 		pause = buildInterval
 		for _, d := range types {
+			p := h.cfg.Caller.Placements.Placement()
+			if p.Schemas[d.Name] != d.SchemaVersion { // no query could use what this program indexes
+				continue
+			}
+			h.confirmClaims(ctx, p, d, counter)
 			missing := slices.DeleteFunc(slices.Clone(d.indexes), func(x *Index) bool {
-				return counter.Unindexed(d.Name, x.Mark()) == 0 || !h.allHave(d, x)
+				return counter.Unindexed(d.Name, x.Mark()) == 0 || !h.canBuild(p, d, x)
 			})
 			if len(missing) == 0 {
 				continue

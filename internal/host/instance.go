@@ -105,6 +105,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 		return i.failed(t, e, err, false)
 	}
 	st := i.st // a failing message may set i.st to nil
+	unindexed := unindexedTerms(i, e)
 	x := i.message(ctx, e)
 	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
 		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
@@ -117,7 +118,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 		x.Changes = append(first, x.Changes...)
 	}
 	if isWrite || len(first) > 0 || e.Method == convertMethod {
-		if err := i.updateIndexes(ctx, e, x, isWrite); err != nil {
+		if err := i.updateIndexes(ctx, &indexUpdate{e: e, x: x, isWrite: isWrite, unindexed: unindexed}); err != nil {
 			i.st = nil // the next message loads the state without these changes
 			return i.failed(t, e, err, false)
 		}

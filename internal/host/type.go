@@ -196,6 +196,9 @@ func Describe(types []*Type) []membership.Type {
 		}
 		for _, index := range d.indexes {
 			x.Methods = append(x.Methods, calls.FindPrefix+index.Name)
+			if index.IsUnique {
+				x.Methods = append(x.Methods, membership.UniquePrefix+index.Name)
+			}
 		}
 		if d.Pinned {
 			x.Replicas = membership.Pinned

@@ -115,12 +115,18 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		switch holds, err := i.askHolder(ctx, core.Key{Type: i.key.Type, Name: have.Holder}, key.Name); {
 		case err != nil:
 			return nil, err
-		case holds: // the error names neither the value nor its holder, because the caller may not be allowed to know them
-			return nil, core.Errorf(core.AppDuplicate, "%s cannot have this value of the unique index %s, because another key has it",
-				i.key, index.Name)
+		case holds:
+			return nil, duplicateError(i.key, index)
 		}
 		want.Token = have.Token
 	}
+}
+
+// duplicateError names neither the value nor its holder, because the caller may not be allowed to
+// know them.
+func duplicateError(k core.Key, index *Index) error {
+	return core.Errorf(core.AppDuplicate, "%s cannot have this value of the unique index %s, "+
+		"because another key has it", k, index.Name)
 }
 
 // askHolder asks the key that a claim names whether it still has the claimed value of a unique
@@ -157,7 +163,7 @@ func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error
 func (i *instance) holds(e *core.Execute) ([]byte, error) {
 	name, value, _ := strings.Cut(string(e.Body), "/")
 	_, holds := e.State.Get(core.TermPrefix + core.Term(name, value))
-	if index := i.d.Index(name); !holds && index != nil && core.IndexSetOf(e.State).IsMissing(name) {
+	if index := i.d.Index(name); !holds && index != nil && core.IndexSetOf(e.State).IsMissing(index.termsMark()) {
 		values, _ := i.valuesOf(index)
 		holds = slices.Contains(values, value)
 	}

@@ -64,6 +64,11 @@ func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage,
 		}
 		list.before = end
 		list.direction = q.Direction
+		list.schema = q.Schema
+		list.mark = core.IndexMark(q.Index, q.Schema)
+		if q.NeedsClaims {
+			list.mark += core.ClaimedSuffix
+		}
 	}
 	return r.list(ctx, list)
 }
@@ -75,6 +80,8 @@ type listQuery struct {
 	index     core.Index
 	secondary string // with core.ByTerm: the name of the secondary index
 	before    string // see core.CopyQuery
+	schema    int    // see calls.ListQuery
+	mark      string // see core.CopyQuery
 	direction core.Direction
 }
 
@@ -270,6 +277,7 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 	ask = binary.AppendUvarint(ask, uint64(q.Limit))
 	ask = binary.AppendUvarint(ask, uint64(min(max(calls.MaxPageBytes/max(len(ids), 1), minBudgetBytes), maxAnswerBytes)))
 	ask = append(appendBool(ask, q.Backup), byte(q.index), byte(q.direction))
+	ask = binenc.Append(ask, q.mark)
 	for _, id := range skipped {
 		ask = binenc.Append(ask, id)
 	}
@@ -469,6 +477,7 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
 	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
 	query.Direction = core.Direction(q.Byte())
+	query.Mark = q.Text()
 	for q.More() {
 		query.Without = append(query.Without, q.Text())
 	}

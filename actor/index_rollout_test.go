@@ -1,0 +1,167 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+// indexedUsers returns the type user with unique indexes of its mail address under the given names.
+func indexedUsers(names ...string) userProgram {
+	p := newUserProgram(false)
+	for _, name := range names {
+		p.byMail = actor.Unique(p.typ, name, func(u *user) []string { return []string{u.Mail} })
+	}
+	return p
+}
+
+// userRollout is a cluster whose members start with the program in next.
+type userRollout struct {
+	*chainmailtest.Cluster
+	t    *testing.T
+	next userProgram
+}
+
+// newUserRollout starts three members with the index mail, in which ada has the value "TAKEN".
+func newUserRollout(t *testing.T) *userRollout {
+	r := &userRollout{t: t, next: indexedUsers("mail")}
+	r.Cluster = chainmailtest.New(t, chainmailtest.Options{Config: func(_ int, c *chainmail.Config) {
+		c.Types = []actor.Registered{r.next.typ}
+	}})
+	setUser(t, r, "ada", user{Mail: "TAKEN"}, nil)
+	return r
+}
+
+func (r *userRollout) deploy(p userProgram, members ...int) {
+	r.next = p
+	for _, i := range members {
+		r.Stop(i)
+		r.Restart(i)
+		r.Settle()
+	}
+}
+
+// take gives a value to so many keys that each member would own some.
+func (r *userRollout) take(mail string, want error) {
+	r.t.Helper()
+	for i := range 10 {
+		setUser(r.t, r, fmt.Sprint("eve", i), user{Mail: mail}, want)
+	}
+}
+
+func TestUniqueIndexOutlastsOtherPrograms(t *testing.T) {
+	notUnique := indexedUsers()
+	actor.Index(notUnique.typ, "mail", func(u *user) []string { return []string{u.Mail} })
+	for name, x := range map[string]struct {
+		other    userProgram
+		atTheEnd error
+	}{
+		"removed":    {indexedUsers(), nil},
+		"not unique": {notUnique, nil},
+		"renamed":    {indexedUsers("mail2"), rpc.ErrDuplicate},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.VirtualTime(t, func(t *testing.T) {
+				r := newUserRollout(t)
+				r.next = x.other
+				r.Standby(1)
+				r.Settle()
+				for i := range 3 {
+					r.take("TAKEN", rpc.ErrDuplicate)
+					setUser(t, r, "bob", user{Mail: fmt.Sprint("free", i)}, nil)
+					wantHits(t, users.byMail.Find(t.Context(), r, "TAKEN"), "ada=TAKEN")
+					got := r.Node(2).Admin().Indexes(t.Context())[0]
+					if len(got.Excluded) != i || len(got.MissingOn) > 0 {
+						t.Errorf("got the status %+v, want %d excluded members and no wait", got, i)
+					}
+					r.deploy(x.other, i)
+				}
+				r.take("TAKEN", x.atTheEnd)
+			})
+		})
+	}
+}
+
+func TestUniqueIndexIsDroppedByAnOperatorAndNotByACrash(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		r.deploy(indexedUsers(), 0, 1)
+		r.Kill(2)
+		r.Settle()
+		setUser(t, r, "eve", user{Mail: "TAKEN"}, rpc.ErrUnavailable)
+		for range 2 { // a repeat does no harm
+			if err := coordinator.Of(r.Node(0)).DropIndex(t.Context(), "user", "mail"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r.take("TAKEN", nil)
+	})
+}
+
+// The new index is enforced at once, although it has no key yet. So is the old one after a rollback.
+func TestDroppedUniqueIndexIsReplacedWithoutAGap(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		r.deploy(indexedUsers("mail2"), 0)
+		for _, index := range []string{"mail", "mail2"} {
+			if err := coordinator.Of(r.Node(0)).DropIndex(t.Context(), "user", index); err != nil {
+				t.Fatal(err)
+			}
+			r.take("TAKEN", rpc.ErrDuplicate)
+			r.Settle()
+			setUser(t, r, "ada", user{Mail: "TAKEN", Age: len(index)}, nil)
+		}
+	})
+}
+
+func TestIndexIsUnavailableUntilAllKeysAreMigrated(t *testing.T) {
+	var mayConvertAda atomic.Bool
+	lower := userProgram{typ: actor.NewType("user", actor.Options[user]{SchemaVersion: 1,
+		Migrate: func(_ *actor.PreviousState, u *user) error {
+			if u.Mail == "TAKEN" && !mayConvertAda.Load() {
+				return errors.New("not yet")
+			}
+			u.Mail = strings.ToLower(u.Mail)
+			return nil
+		}})}
+	actor.Handle(lower.typ, "set", func(_ context.Context, u *user, to user) (actor.None, error) {
+		*u = to
+		return actor.None{}, nil
+	})
+	lower.byMail = actor.Unique(lower.typ, "mail", func(u *user) []string { return []string{u.Mail} })
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		wantUnavailable := func(p userProgram, mail string) {
+			t.Helper()
+			if n, err := p.byMail.Count(within(t, time.Second), r, mail); !errors.Is(err, rpc.ErrUnavailable) {
+				t.Errorf("count of %s: got %d and %v, want ErrUnavailable", mail, n, err)
+			}
+		}
+		setUser(t, r, "bob", user{Mail: "BOB"}, nil)
+		r.deploy(lower, 0)
+		wantUnavailable(lower, "taken")
+		wantHits(t, users.byMail.Find(t.Context(), r.Node(0), "TAKEN"), "ada=TAKEN")
+
+		r.deploy(lower, 1, 2)
+		setUser(t, r, "bob", user{Mail: "bob", Age: 1}, nil)
+		wantUnavailable(lower, "taken")
+		wantUnavailable(users, "BOB")
+		setUser(t, r, "eve", user{Mail: "taken"}, rpc.ErrUnavailable)
+
+		mayConvertAda.Store(true)
+		wantHits(t, lower.byMail.Range(within(t, time.Minute), r, "A", "z"), "bob=bob ada=taken")
+		r.take("taken", rpc.ErrDuplicate)
+		setUser(t, r, "eve", user{Mail: "TAKEN"}, nil)
+	})
+}
