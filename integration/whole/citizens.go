@@ -14,6 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/internal/calls"
 	"chainmail/rpc"
 	"chainmail/topic"
 )
@@ -119,7 +120,12 @@ func (w *worker) rename(n *chainmail.Node) {
 	to := citizen{pick(w.rnd, append(citizenNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
 	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
 		asked := time.Now()
+		hadTwoSchemas := w.f.hasTwoSchemas.Load()
 		_, err := p.set.Ask(ctx, a, w.key, to)
+		mayBeBehind := hadTwoSchemas || w.f.hasTwoSchemas.Load()
+		if mayBeBehind && to.Name != "" && calls.AppCode(err) == core.AppRetry {
+			return rpc.ErrRejected // the unique index is behind
+		}
 		if call, ok := errors.AsType[*rpc.Error](err); ok && call.AppCode == core.AppUnavailable && time.Since(asked) >= minSwapWait {
 			return rpc.ErrRejected // two keys have swapped their names
 		}
@@ -146,7 +152,7 @@ func (w *worker) rename(n *chainmail.Node) {
 	}
 }
 
-func keysOf[V actor.MapKey](hits func(func(actor.Hit[citizen, V], error) bool)) (keys []string, _ error) {
+func keysOf[S any, V actor.MapKey](hits func(func(actor.Hit[S, V], error) bool)) (keys []string, _ error) {
 	for h, err := range hits {
 		if err != nil {
 			return nil, err

@@ -28,6 +28,7 @@
 //	purses.go   an actor type that sends durable messages, and values with a TTL
 //	trips.go    a workflow in two programs, and its model
 //	citizens.go an actor type with indexes, a change feed and a watcher of all its keys
+//	badges.go   an actor type whose programs differ in their indexes, and its model
 //	worker.go   the workload and its model
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not

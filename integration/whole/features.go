@@ -41,6 +41,9 @@ const (
 	Canary        StepKind = "try a new schema version and roll it back"
 	RollOut       StepKind = "roll a new schema version out"
 	JoinAndLeave  StepKind = "add a member and remove it"
+	TryIndexes    StepKind = "try a program with other indexes and roll it back"
+	RenameIndex   StepKind = "rename a unique index"
+	MigrateIndex  StepKind = "roll out a schema version with other indexed values"
 )
 
 // NewFeatureScript draws the script of a seed.
@@ -50,6 +53,9 @@ func NewFeatureScript(seed uint64) *FeatureScript {
 	for range 1 + r.IntN(4) {
 		kind := pick(r, CorrectClock, Partition, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
 			Canary, RollOut, JoinAndLeave)
+		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Members)})
+	}
+	if kind := pick(r, TryIndexes, RenameIndex, MigrateIndex, "", ""); kind != "" {
 		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Members)})
 	}
 	return s

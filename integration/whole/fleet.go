@@ -44,6 +44,9 @@ type fleet struct {
 	skipped   atomic.Int64 // nanoseconds by which the time of day has jumped forward
 	stepIDs   stepIDs
 	restored  sync.Map // the keys of the citizens that were restored
+	// hasTwoSchemas is set from an early finalization until the citizens are converted. Members with both
+	// schema versions own keys meanwhile, so none can tell whether a name is free.
+	hasTwoSchemas atomic.Bool
 
 	mu     sync.Mutex // guards the next fields, process.node and process.isReady
 	faults int        // odd while a step may make calls fail
@@ -54,6 +57,7 @@ type fleet struct {
 type process struct {
 	id, disk, at string // at is the name of its host
 	schema       int
+	badges       badgeVersion
 	clockOffset  time.Duration
 	incarnation  uint64 // expected at its next start; 0: any
 	host         *chainmailtest.Host
@@ -162,6 +166,7 @@ func (f *fleet) tryStart(p *process) error {
 		TLS:          chainmail.TLS{Mode: chainmail.TLSInsecure},
 		Logger:       logging.Slog(f.log.Named(filepath.Base(p.disk))),
 	}
+	c.Types = append(c.Types, p.badges.program().typ)
 	coordinator.SetCommitTimeout(&c.Raft, 200*time.Millisecond)
 	if p == f.other {
 		c.BootstrapExpect, c.RetryJoin = 1, nil

@@ -29,6 +29,8 @@ func (f *fleet) runStep(s Step) bool {
 		return old > 0 || f.restart(member(0), 1) && f.stayOnSchema(0) && f.restart(member(0), 0)
 	case RollOut:
 		return f.rollOut(member(0))
+	case TryIndexes, RenameIndex, MigrateIndex:
+		return f.changeIndexes(s.Kind, member(0))
 	case JoinAndLeave:
 		return f.joinAndLeave()
 	}
@@ -79,6 +81,8 @@ func (f *fleet) rollOut(canary *process) bool {
 		return false
 	}
 	if len(f.members) > 3 { // otherwise keys whose replicas all have the new version would wait
+		f.hasTwoSchemas.Store(true)
+		defer f.hasTwoSchemas.Store(false)
 		finalize := func(ctx context.Context) error {
 			_, err := coordinator.Of(canary.node).FinalizeSchema(ctx, accountType)
 			_, err2 := coordinator.Of(canary.node).FinalizeSchema(ctx, citizens[1].typ.Name())
@@ -93,7 +97,10 @@ func (f *fleet) rollOut(canary *process) bool {
 			return false
 		}
 	}
-	return true
+	return f.until("query the converted citizens", func(ctx context.Context) error {
+		_, err := citizens[1].byName.Count(ctx, f.client, citizenNames[0])
+		return err
+	})
 }
 
 func (f *fleet) joinAndLeave() bool {
