@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"encoding/json"
 	"net/http"
 
 	"chainmail/actor"
 	"chainmail/internal/api"
-	"chainmail/rpc"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 )
 
 // Method returns an HTTP handler that calls the actor method m, for one of the application's own
@@ -16,12 +18,11 @@ import (
 // The body is the message as JSON; see [JSON]. The header Idempotency-Key is passed on to the
 // call. The handler does no authorization.
 func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
-	return JSON(func(r *http.Request, req Req) (Resp, error) {
-		var opts []rpc.Option
-		if key := r.Header.Get("Idempotency-Key"); key != "" {
-			opts = append(opts, rpc.WithIdempotencyKey(key))
-		}
-		return m.Ask(r.Context(), a, r.PathValue("key"), req, opts...)
+	method := host.MethodOf(m)
+	return JSON(func(r *http.Request, message json.RawMessage) (json.RawMessage, error) {
+		c := method.Call(r.PathValue("key"), message)
+		c.CallerKey = r.Header.Get("Idempotency-Key")
+		return method.AskJSON(r.Context(), calls.Of(a), c)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -177,6 +178,12 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
 func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
+	return t.publishBatch(ctx, a, records, opts, nil)
+}
+
+// publishBatch implements PublishBatch. f is nil unless the records were decoded from JSON.
+func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts []rpc.Option,
+	f *messages.Fingerprint) error {
 	d := t.d
 	if d.publish == nil {
 		return d.errIsFeed()
@@ -200,6 +207,7 @@ func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Re
 		}
 		c := d.publish.Call(key, bodies[n])
 		c.Apply(opts)
+		c.Fingerprint = f
 		err := d.append(ctx, a, c)
 		if !rpc.ClassOf(err).NoEffect() {
 			isPartial.Store(true)

@@ -11,7 +11,9 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/internal/schema"
 	"chainmail/rpc"
 )
@@ -41,16 +43,29 @@ func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Recor
 // separately, so that an error describes a value and not the list.
 func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts []rpc.Option) error {
 	var typed []Record[T]
+	var text []byte
+	var decodeErr error
 	for i, r := range records {
 		typed = append(typed, Record[T]{Key: r.Key})
+		text = binenc.Append(binenc.Append(text, r.Key), []byte(r.Value))
 		in := json.NewDecoder(bytes.NewReader(r.Value))
 		in.DisallowUnknownFields()
-		if err := in.Decode(&typed[i].Value); err != nil {
-			return core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v",
+		if err := in.Decode(&typed[i].Value); err != nil && decodeErr == nil {
+			decodeErr = core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v",
 				t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
 		}
 	}
-	return t.PublishBatch(ctx, a, typed, opts...)
+	var c calls.Call
+	c.Apply(opts)
+	if decodeErr != nil && c.CallerKey == "" {
+		return decodeErr
+	}
+	// Even records that this program refuses may repeat a call that another version has run.
+	err := t.publishBatch(ctx, a, typed, opts, host.JSONFingerprint(text, decodeErr))
+	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody {
+		return decodeErr
+	}
+	return err
 }
 
 // StartOffsets returns the offsets at which a read through the HTTP API begins. The text from is a

@@ -31,29 +31,56 @@ type callBody struct {
 	Attempt        string // differs for each call and after core.AppRetry, but not for other retries
 	TTL            time.Duration
 	Body           []byte
+	Fingerprint    Fingerprint
 }
 
 func (b *callBody) code(c *coder) {
 	c.text(&b.Key.Type, &b.Key.Name, &b.Method, &b.IdempotencyKey, &b.Attempt)
 	number(c, &b.TTL)
 	c.bytes(&b.Body)
+	b.Fingerprint.code(c)
 }
 
 func (b *callBody) recordKey() core.Key {
 	return core.Key{Type: core.CallType, Name: hash(b.Key.Type, b.Key.Name, b.IdempotencyKey)}
 }
 
-// request is what is stored of a call with an idempotency key: a hash, to detect reuse of the key
+// request is what is stored of a call with an idempotency key: hashes, to detect reuse of the key
 // for another request, and the ID of the attempt that sent it.
-type request struct{ Hash, Attempt string }
+type request struct {
+	Method      string // hash of the method and the TTL
+	Body        string // hash of the encoded message; "" if the caller has none
+	Fingerprint Fingerprint
+	Attempt     string
+}
 
-func (r *request) code(c *coder) { c.text(&r.Hash, &r.Attempt) }
+func (r *request) code(c *coder) {
+	c.text(&r.Method, &r.Body, &r.Attempt)
+	r.Fingerprint.code(c)
+}
+
+func (b *callBody) request() request {
+	r := request{Method: hash(b.Method, b.TTL.String()), Fingerprint: b.Fingerprint, Attempt: b.Attempt}
+	if !b.Fingerprint.IsRepeatOnly {
+		r.Body = hash(string(b.Body))
+	}
+	return r
+}
+
+// repeats reports whether r asks for the same as first.
+func (r *request) repeats(first *request) bool {
+	return r.Method == first.Method && (r.Body == first.Body || r.Fingerprint.Matches(&first.Fingerprint))
+}
 
 // WrapCall wraps q in a request that may be sent any number of times, but takes effect at most
 // once for the caller's idempotency key. The argument attempt is a random ID of at most 32 bytes.
-// UnwrapAnswer decodes the answer.
-func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
-	b := callBody{q.Key, q.Method, idempotencyKey, attempt, q.TTL, q.Body}
+// If f is nil, a repeat must have the same bytes. UnwrapAnswer decodes the answer.
+func WrapCall(q *core.Request, idempotencyKey, attempt string, f *Fingerprint) core.Request {
+	b := callBody{Key: q.Key, Method: q.Method, IdempotencyKey: idempotencyKey, Attempt: attempt,
+		TTL: q.TTL, Body: q.Body}
+	if f != nil {
+		b.Fingerprint = *f
+	}
 	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata, Path: q.Path}
 }
 
@@ -61,7 +88,10 @@ func WrapCall(q *core.Request, idempotencyKey, attempt string) core.Request {
 // wrapped to take effect at most once. ok is false if q is not such a request.
 func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 	var b callBody
-	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() || len(b.Attempt) > maxAttemptBytes {
+	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
+		return inner, false
+	}
+	if len(b.Attempt) > maxAttemptBytes || len(b.Fingerprint.Fields) > MaxFields {
 		return inner, false
 	}
 	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, IdempotencyKey: b.IdempotencyKey, TTL: b.TTL,
@@ -107,8 +137,10 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 		return malformed(e), false
 	}
 	isRepeat = first.Attempt != b.Attempt
-	this := request{hash(b.Method, b.TTL.String(), string(b.Body)), b.Attempt}
+	this := b.request()
 	switch isNew := !exists || isRepeat && result.NotRun; {
+	case isNew && b.Fingerprint.IsRepeatOnly:
+		return fail(e, core.AppBadBody, "the message for %s of %s cannot be decoded", b.Method, b.Key), true
 	case isNew && e.Delivery.Paused:
 		return fail(e, core.AppUnavailable, "calls with an idempotency key wait for a restore or an operator; "+
 			"see: cluster messages resume --help"), false
@@ -119,9 +151,10 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 		x = answer(e, nil, out.Take()...)
 		x.Waits = true
 		return x, false
-	case first.Hash != this.Hash:
-		return fail(e, core.AppKeyReused, "idempotency key %q of %s was already used for another method or body, so %s was not run; "+
-			"use a new key for each request", b.IdempotencyKey, b.Key, b.Method), true
+	case !this.repeats(&first):
+		return fail(e, core.AppKeyReused, "idempotency key %q of %s was already used for another method or body, "+
+			"which may have taken effect; this call of %s was not run; use a new key only if it is a new request",
+			b.IdempotencyKey, b.Key, b.Method), true
 	}
 	x = answer(e, slices.Clone(outcome))
 	x.Waits = !hasOutcome

@@ -63,7 +63,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	plain := func(*core.Ask) {}
 	// wrapped returns a call with a caller's idempotency key, changed before and after wrapping.
 	wrapped := func(inner, outer func(*core.Ask)) []byte {
-		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", ""); outer(a) }))
+		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", "", nil); outer(a) }))
 	}
 
 	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != core.CodeOK {

@@ -239,7 +239,7 @@ var lossPairs = map[string]func(*pair, string){
 	"idempotency key": func(p *pair, _ string) {
 		record := func(key string, goesBack bool) rpc.Option {
 			q := core.Request{Key: core.Key{Type: "card", Name: key}}
-			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) core.Key { return messages.WrapCall(&q, id, "").Key }))
+			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) core.Key { return messages.WrapCall(&q, id, "", nil).Key }))
 		}
 		lost, kept := p.lost("card"), p.kept("card")
 		keptRecord, lostRecord := record(lost, false), record(kept, true)

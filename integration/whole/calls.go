@@ -90,7 +90,7 @@ func (c *caller) begin(m *member, typ, key string, l *expectation, size int, inn
 // expectRecord notes that a call with the idempotency key id also needs the key that records its outcome.
 func (c *caller) expectRecord(m *member, typ, key, id string, l *expectation) {
 	if c.w.script.Keyed {
-		l.record = messages.WrapCall(&core.Request{Key: core.Key{Type: typ, Name: key}}, id, "").Key.Name
+		l.record = messages.WrapCall(&core.Request{Key: core.Key{Type: typ, Name: key}}, id, "", nil).Key.Name
 		l.mayFail = cmp.Or(l.mayFail, c.w.reasonToFail(m, core.CallType, l.record))
 		c.w.mu.Lock()
 		defer c.w.mu.Unlock()

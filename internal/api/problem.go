@@ -69,7 +69,7 @@ var codes = map[string]codeInfo{
 	"cluster-version": {http.StatusConflict, "A member's program does not support the cluster version", "cluster upgrade status"},
 	"pinned": {http.StatusConflict, "Pinned keys would be lost",
 		"cluster change plan --remove MEMBER; --drop-pinned gives them up"},
-	"key-reused":      {http.StatusConflict, "Idempotency key belongs to another request", "use a new key for each request"},
+	"key-reused":      {http.StatusConflict, "Idempotency key belongs to another request", "use a new key only for a new request"},
 	"formed":          {http.StatusConflict, "Cluster exists already", "cluster join ADDR"},
 	"wrong-cluster":   {http.StatusConflict, "Member of another cluster", "cluster config show"},
 	"invalid":         {http.StatusUnprocessableEntity, "Refused", "cluster members"},

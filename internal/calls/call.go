@@ -7,6 +7,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/messages"
 	"chainmail/rpc"
 )
 
@@ -19,6 +20,8 @@ type Call struct {
 	First time.Time // when Request.IdempotencyKey was first sent; zero until the call is retried
 	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
 	CallerKey string
+	// Fingerprint lets other versions of the program repeat a call with a CallerKey. It may be nil.
+	Fingerprint *messages.Fingerprint
 
 	// A call that is Idempotent or ReadOnly is retried while its outcome is unknown.
 	Idempotent bool // it gets an idempotency key unless it has one

@@ -124,7 +124,7 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
 	if e.CallerKey != "" {
-		e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text()))
+		e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
 	}
 	err := x.retry(ctx, e)
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
@@ -189,7 +189,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			return e.final(call, ranBefore)
 		}
 		if e.wrapped != nil && e.result.AppCode == core.AppRetry { // the same attempt would get the stored refusal again
-			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text()))
+			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
 		}
 	}
 }

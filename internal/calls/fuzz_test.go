@@ -13,7 +13,7 @@ import (
 // FuzzScanRequest parses a client's scan. It must need the permission for what it will read.
 func FuzzScanRequest(f *testing.F) {
 	for _, c := range []Call{(&ListQuery{After: "k"}).call(), (&ListQuery{Index: "age", From: "a", To: "b", Limit: 5}).call(),
-		changesCall(core.Key{}, "m", changes.Cursor{}), {Request: messages.WrapCall(&core.Request{Method: "get"}, "id", "")}} {
+		changesCall(core.Key{}, "m", changes.Cursor{}), {Request: messages.WrapCall(&core.Request{Method: "get"}, "id", "", nil)}} {
 		f.Add(c.Method, c.Body)
 	}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {

@@ -45,10 +45,18 @@ func (m *Method) ToJSON(body []byte) ([]byte, error) {
 
 // AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
 func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
-	if c.Body, err = m.FromJSON(c.Body); err != nil {
-		return nil, err
+	body, decodeErr := m.FromJSON(c.Body)
+	if c.CallerKey != "" && !c.ReadOnly {
+		// Even a text that this program refuses may repeat a call that another version has run.
+		c.Fingerprint = m.fingerprint(body, JSONFingerprint(c.Body, decodeErr))
+	} else if decodeErr != nil {
+		return nil, decodeErr
 	}
+	c.Body = body
 	r, err := s.Do(ctx, c)
+	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody {
+		return nil, decodeErr
+	}
 	if err != nil {
 		return nil, m.d.withListed(err)
 	}

@@ -131,6 +131,9 @@ func (m *Method) Call(key string, body []byte) calls.Call {
 
 // Ask makes a call of m, and decodes the answer into the value that answer points to.
 func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer any) error {
+	if c.CallerKey != "" && !c.ReadOnly {
+		c.Fingerprint = m.fingerprint(c.Body, c.Fingerprint)
+	}
 	r, err := s.Do(ctx, c)
 	if err != nil {
 		return m.d.withListed(err)
