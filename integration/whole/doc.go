@@ -26,6 +26,7 @@
 //	steps.go    runs the faults and the operator's actions
 //	accounts.go an actor type in two schema versions
 //	purses.go   an actor type that sends durable messages, and values with a TTL
+//	tills.go    an actor type whose programs differ in the fields of a message
 //	trips.go    a workflow in two programs, and its model
 //	citizens.go an actor type with indexes, a change feed and a watcher of all its keys
 //	worker.go   the workload and its model

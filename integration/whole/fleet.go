@@ -156,7 +156,7 @@ func (f *fleet) tryStart(p *process) error {
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
 		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
 		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit,
-			accounts[p.schema].typ, trips[p.schema]),
+			accounts[p.schema].typ, trips[p.schema], f.till(p.schema).typ),
 		Dependencies: []any{&f.stepIDs},
 		Incoming:     []rpc.Interceptor{p.delayHandler},
 		TLS:          chainmail.TLS{Mode: chainmail.TLSInsecure},

@@ -46,10 +46,18 @@ func (c *caller) putOverHTTP(m *member) {
 
 // serveHTTP calls a method through a member's HTTP API, and returns the response.
 func serveHTTP(ctx context.Context, n *chainmail.Node, typ, key, method string, message any) *httptest.ResponseRecorder {
+	return serveRequest(n, newHTTPCall(ctx, typ, key, method, message))
+}
+
+func newHTTPCall(ctx context.Context, typ, key, method string, message any) *http.Request {
 	body, _ := json.Marshal(message)
 	target := "http://localhost/v1/actors/" + typ + "/" + url.PathEscape(key) + "/" + method
 	r := httptest.NewRequestWithContext(ctx, "POST", target, bytes.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
+	return r
+}
+
+func serveRequest(n *chainmail.Node, r *http.Request) *httptest.ResponseRecorder {
 	s, answer := api.NewServer(n, api.Options{}), httptest.NewRecorder()
 	defer s.Close()
 	s.ServeHTTP(answer, r)

@@ -48,6 +48,7 @@ type worker struct {
 	tokens   map[string]uint64   // the highest so far, by kind
 	stamps   map[string]bool     // issued by kv for stampKey
 	oldStamp string              // of a value that was replaced
+	sales    []*sale
 	trips    []*startedTrip
 	citizen  citizenLog
 
@@ -82,7 +83,8 @@ func (w *worker) close() { w.stopWatcher() }
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
-			pick(w.rnd, w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
+			pick(w.rnd, w.sell, w.sell,
+				w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
 				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,
 				w.rename, w.rename, w.rename, w.rename)(n)
 		}
