@@ -38,11 +38,12 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	}
 	schedule := *spec
 	schedule.MaxSearchYears = 9 // February 29 may be 8 years away
+	// In other zones, the library skips a day without midnight, and hangs at a missing day.
+	schedule.Location = time.UTC
 	var next time.Time
-	if schedule.Location = location; schedule.Hour&allHours == allHours {
-		next = schedule.Next(after)
+	if schedule.Hour&allHours == allHours {
+		next = nextShown(&schedule, location, after)
 	} else {
-		schedule.Location = time.UTC
 		for local := localTime(after, location); !local.IsZero() && !next.After(after); {
 			local = schedule.Next(local)
 			next = firstInstant(local, location)
@@ -52,6 +53,37 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("the cron expression %q matches no day", expression)
 	}
 	return next, nil
+}
+
+// nextShown returns the first instant after the given one at which the clocks of a zone show a time
+// of the schedule, or the zero time. It searches each period with a constant offset in turn.
+func nextShown(schedule *cron.SpecSchedule, zone *time.Location, after time.Time) time.Time {
+	limit := after.AddDate(schedule.MaxSearchYears, 0, 0) // each match may fall into a gap
+	for from := after.Add(time.Nanosecond); from.Before(limit); {
+		local := localTime(from, zone)
+		match := schedule.Next(local.Add(-time.Nanosecond))
+		if match.IsZero() {
+			break
+		}
+		next := from.Add(match.Sub(local))
+		end := nextTransition(from, zone)
+		if end.IsZero() || next.Before(end) {
+			return next.In(after.Location())
+		}
+		from = end
+	}
+	return time.Time{}
+}
+
+// nextTransition returns a time after t until which a zone keeps its offset, or the zero time if it
+// keeps it for ever.
+func nextTransition(t time.Time, zone *time.Location) time.Time {
+	_, end := t.In(zone).ZoneBounds()
+	if !end.IsZero() && !end.After(t) {
+		// ZoneBounds is wrong on December 31 of a leap year after the zone's last listed transition.
+		return t.Add(24 * time.Hour)
+	}
+	return end
 }
 
 // localTime returns what the clocks of a zone show at t, as a time in UTC.
@@ -64,9 +96,8 @@ func localTime(t time.Time, zone *time.Location) time.Time {
 // instant at which the zone's clocks show that time or a later one.
 func firstInstant(local time.Time, zone *time.Location) time.Time {
 	for t := local.Add(-24 * time.Hour); ; { // no zone is that far ahead of UTC
-		_, end := t.In(zone).ZoneBounds()
-		isLast := !end.After(t) // zero; or wrong, as on December 31 of a leap year after the zone's last listed transition
-		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); isLast || t.Before(end) {
+		end := nextTransition(t, zone)
+		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); end.IsZero() || t.Before(end) {
 			return t
 		}
 		t = end

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -57,6 +58,74 @@ func TestNextTickOnEachDay(t *testing.T) {
 				if at = at.AddDate(0, 0, 1); !next.Equal(at) {
 					t.Fatalf("got %s, %v, want %s", next, err, at)
 				}
+			}
+		}
+	}
+}
+
+// ticksByScan returns the ticks in a period by looking at a zone's clocks every quarter of an hour.
+// Unless isHourly is set, a time of day ticks when the clocks first reach or pass it.
+func ticksByScan(from, to time.Time, isHourly bool, matches func(time.Time) bool) (ticks []time.Time) {
+	const step = 15 * time.Minute
+	shown := func(t time.Time) time.Time {
+		return time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), t.Minute(), 0, 0, time.UTC)
+	}
+	reached := shown(from)
+	for at := from.Add(step); at.Before(to); at = at.Add(step) {
+		isTick := isHourly && matches(at)
+		for !isHourly && reached.Before(shown(at)) {
+			reached = reached.Add(step)
+			isTick = isTick || matches(reached)
+		}
+		if isTick {
+			ticks = append(ticks, at)
+		}
+	}
+	return ticks
+}
+
+// The zones change their clocks at midnight, by half an hour, by two hours, and by a whole day.
+func TestNextTickAgreesWithScanAroundTransitions(t *testing.T) {
+	for zone := range strings.FieldsSeq(`Africa/Cairo Africa/Casablanca America/Asuncion America/Havana
+		America/New_York America/Nuuk America/Santiago America/Sao_Paulo Antarctica/Troll Asia/Amman Asia/Beirut
+		Asia/Damascus Asia/Tehran Atlantic/Azores Australia/Lord_Howe Europe/Dublin Europe/Moscow Europe/Oslo
+		Pacific/Apia Pacific/Chatham`) {
+		location, err := time.LoadLocation(zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, year := range []int{2011, 2024, 2040} {
+			for day := time.Date(year, 1, 1, 12, 0, 0, 0, location); day.Year() == year; day = day.Add(24 * time.Hour) {
+				_, before := day.Zone()
+				_, after := day.Add(24 * time.Hour).Zone()
+				if before != after || day.YearDay() == 366 { // see nextTransition
+					checkTicksAround(t, day)
+				}
+			}
+		}
+	}
+}
+
+func checkTicksAround(t *testing.T, noon time.Time) {
+	from, to := noon.Add(-48*time.Hour), noon.Add(72*time.Hour)
+	for _, day := range []time.Weekday{noon.Weekday(), (noon.Weekday() + 1) % 7} {
+		for times, matches := range map[string]func(hour, minute int) bool{
+			"0 *":      func(_, m int) bool { return m == 0 },
+			"0 0":      func(h, m int) bool { return h == 0 && m == 0 },
+			"45 23":    func(h, m int) bool { return h == 23 && m == 45 },
+			"*/30 0-3": func(h, m int) bool { return h <= 3 && m%30 == 0 },
+		} {
+			expression, at := fmt.Sprintf("%s * * %d", times, day), from
+			isTick := func(t time.Time) bool { return t.Weekday() == day && matches(t.Hour(), t.Minute()) }
+			for _, want := range append(ticksByScan(from, to, times == "0 *", isTick), to) {
+				got, err := NextTick(expression, noon.Location().String(), at)
+				if got.After(to) {
+					got = to
+				}
+				if !got.Equal(want) {
+					t.Errorf("%q in %s after %s: got %s, %v, want %s", expression, noon.Location(), at, got, err, want)
+				}
+				at = want
 			}
 		}
 	}
