@@ -183,3 +183,31 @@ func TestSubscribersAreLimited(t *testing.T) {
 		wantError(t, handler.Subscribe(t.Context(), c, "more"), rpc.ErrRejected)
 	})
 }
+
+func TestLowerLimitsReachQuietPartition(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, x := range map[string]struct{ before, after topic.Options }{
+		"a first retention":   {topic.Options{Retention: -1}, topic.Options{Retention: time.Hour}},
+		"a shorter retention": {topic.Options{Retention: 365 * day}, topic.Options{Retention: time.Hour}},
+		"a size":              {topic.Options{Retention: -1}, topic.Options{Retention: -1, MaxBytes: 1}},
+	} {
+		x.before.Partitions, x.after.Partitions = 1, 1
+		log := topic.New[item]("log", x.before)
+		o := chainmailtest.Options{Members: 1, Durable: true,
+			Config: func(_ int, c *chainmail.Config) { c.Types = []actor.Registered{log} }}
+		t.Run(name, func(t *testing.T) {
+			bubble(t, o, func(t *testing.T, c cluster) {
+				publish(t, log, c, 0, 1, max(1, 600_000*int(x.after.MaxBytes))) // MaxBytes deletes only full segments
+				c.Skip(2 * day)
+				log = topic.New[item]("log", x.after)
+				c.Stop(0)
+				c.Restart(0)
+				c.Settle()
+				c.Skip(day)
+				if got := must(log.Describe(t.Context(), c)).Oldest()[0]; got != 1 {
+					t.Errorf("a day after %s: got the first offset %d, want 1", name, got)
+				}
+			})
+		})
+	}
+}

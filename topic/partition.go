@@ -187,11 +187,19 @@ func (p *partition) append(records []byte, count int) error {
 // after Retention/retentionSteps, even if the segment is small.
 const retentionSteps = 16
 
+// recheckInterval is the longest time for which a partition with events does not look at its
+// limits. A later program may have lower ones, and nothing else wakes a quiet partition.
+const recheckInterval = 24 * time.Hour
+
 // maintain deletes expired segments and moves the partition's latest events into a new segment, if
 // either is due. It sets a reminder for the next time. Each write of a partition ends with it.
 func (p *partition) maintain() error {
 	h := &p.Head
 	at := earliest(p.dropSegments(), p.sealIfDue())
+	if h.First < h.Next {
+		// The time is rounded, so that most writes leave the reminder as it is.
+		at = earliest(at, p.turn.Now().Truncate(recheckInterval).Add(recheckInterval).UnixNano())
+	}
 	if at == h.RemindAt {
 		return nil
 	}

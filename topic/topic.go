@@ -24,7 +24,8 @@ type Options struct {
 	// of a key would lose their order. A partition that has events refuses those of a program with another number.
 	Partitions int
 	// Retention is how long an event is kept. It is deleted up to a sixteenth of that time later.
-	// The default is 7 days. A negative value means for ever.
+	// The default is 7 days. A negative value means for ever. If a new program lowers Retention or
+	// MaxBytes, a partition applies that at its next write, or within a day.
 	Retention time.Duration
 	// MaxBytes limits the size of the topic: a partition deletes its oldest events while it exceeds MaxBytes/Partitions.
 	// The default is no limit. Neither limit deletes an event that a subscriber has not handled.
