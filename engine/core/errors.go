@@ -36,6 +36,7 @@ const (
 	AppUnavailable uint16 = 108 // the message cannot be handled now
 	AppNewerSchema uint16 = 109 // the state has a newer schema version than this binary knows
 	AppRetry       uint16 = 110 // like AppUnavailable, but only for a moment, so the caller sends the message again
+	AppTooOld      uint16 = 111 // this attempt was not run, because the dedup table may have dropped another one
 
 	AppListed uint16 = 1000 // added to the codes of actor.Options.Errors
 )

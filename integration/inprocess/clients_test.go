@@ -124,7 +124,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
 		a.IdempotencyKey, a.Deadline = "late", core.Time(time.Hour)
 	})}
-	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppUnknown {
+	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppTooOld {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}
 	if sum, err := n.Counter().Get(waitContext(t), "c"); sum != 1 || err != nil {

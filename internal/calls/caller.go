@@ -81,6 +81,14 @@ type exchange struct {
 	handler Handler // that makes the call; nil for other callers
 	result  core.Result
 	wrapped *core.Request // what is sent instead of a request with a CallerKey
+	ownsKey bool          // Do has generated the idempotency key, so nobody else makes attempts with it
+}
+
+// hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
+// because of its age, although no other attempt can have run. The engine sets HasSideEffects if it
+// has sent the attempt twice.
+func (e *exchange) hasOnlyWaited() bool {
+	return e.result.AppCode == core.AppTooOld && e.ownsKey && e.First.IsZero() && !e.result.HasSideEffects
 }
 
 var (
@@ -105,6 +113,7 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	if e.Idempotent && !e.OneWay && e.IdempotencyKey+e.CallerKey == "" {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
 		e.IdempotencyKey, e.AckedSeq = session.Begin()
+		e.ownsKey = true
 		defer session.End(e.IdempotencyKey)
 	}
 	if len(x.Outgoing) == 0 {
@@ -167,7 +176,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		// Each retry would repeat those, without a pause.
 		isRefused := e.result.Code == core.CodeOverloaded
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0 && !isRefused
-		if !unknown && !AsksForRetry(&e.result) {
+		if !unknown && !AsksForRetry(&e.result) && !e.hasOnlyWaited() {
 			return e.final(err, ranBefore)
 		}
 		deadline, bound := ctx.Deadline()

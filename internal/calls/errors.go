@@ -24,6 +24,7 @@ var outcomes = map[outcome]meaning{
 	{app: core.AppInvalid}:       {class: rpc.ErrRejected},
 	{app: core.AppKeyReused}:     {class: rpc.ErrRejected, cause: rpc.ErrKeyReused},
 	{app: core.AppUnknown}:       {class: rpc.ErrUnknownOutcome},
+	{app: core.AppTooOld}:        {class: rpc.ErrUnknownOutcome},
 	{app: core.AppGone}:          {class: rpc.ErrUnavailable},
 	{app: core.AppNoMethod}:      {class: rpc.ErrRejected, beforeHandler: true},
 	{app: core.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},

@@ -380,20 +380,17 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 // findDuplicate looks e up in the dedup table. It returns nil if the message is new and must run.
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
 func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
-	unknown := func(format string, args ...any) *core.Executed {
-		x := failed(e, core.Errorf(core.AppUnknown, "a request of %s %s", e.Key, fmt.Sprintf(format, args...)))
-		x.HasSideEffects = true
-		return x
-	}
 	x, found := w.Find(e)
 	switch found {
 	case kinds.RanBefore:
 		// Not core.AppFailed: that would mean that the changes were undone, but they are committed.
-		return unknown("took effect the first time, "+
-			"but its answer is no longer kept (only recent answers of up to %d bytes are); read what it changed", kinds.MaxKept)
+		x = failed(e, core.Errorf(core.AppUnknown, "a request of %s took effect the first time, but its answer is no "+
+			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, kinds.MaxKept))
+		x.HasSideEffects = true
 	case kinds.Unknown:
-		return unknown("was first sent %s ago, which is longer than the key remembers; "+
-			"it may have taken effect, so it was not run again; read what it changes", e.Tried)
+		// Only the caller knows whether there was another attempt. If not, it sends the request again.
+		x = failed(e, core.Errorf(core.AppTooOld, "a request of %s was first sent %s ago, which is longer than the key "+
+			"remembers; it may have taken effect, so it was not run again; read what it changes", e.Key, e.Tried))
 	}
 	return x
 }
