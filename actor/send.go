@@ -20,7 +20,7 @@ import (
 //   - Any other error, a panic, or the death of the process: it has failed after 3 attempts.
 //
 // A message that has failed goes to OnFailure, or becomes a dead letter, which an operator can retry or
-// discard. Later messages continue.
+// discard. It is deleted after 30 days. Later messages continue.
 //
 // Send fails with rpc.ErrOverloaded if the sender has 1 MiB of undelivered messages and dead letters, unless
 // the handler itself runs a durable message. It fails with rpc.ErrRejected if the encoded req has more than

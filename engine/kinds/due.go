@@ -54,7 +54,21 @@ const (
 	DelayedPrefix  = core.MessagePrefix + "delayed/" // messages that enter their queues at that time
 )
 
-var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix}
+// DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep deleted
+// keys in the store, and fill their outboxes for good. A month outlasts an operator's vacation.
+const DeadLetterTTL = 30 * 24 * time.Hour
+
+var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix, core.DeadLetterPrefix}
+
+// DueAt returns when the work of a page is due, or 0 if it has no data. A dead letter begins with the
+// time of its failure, and is due when it expires.
+func DueAt(page string, data []byte) Wall {
+	at := WallIn(data)
+	if at != 0 && strings.HasPrefix(page, core.DeadLetterPrefix) {
+		return at.Add(DeadLetterTTL)
+	}
+	return at
+}
 
 func isTimed(page string) bool {
 	return core.IsInternal(page) &&
@@ -107,8 +121,8 @@ func Deletes(changes []core.Change) bool {
 	return slices.ContainsFunc(changes, func(c core.Change) bool { return c.Delete && c.Name == "" })
 }
 
-// UpdateDueTime makes sure that a key is woken in time for its earliest expiry, reminder or
-// delayed message. If necessary, it adds a new wake-up time (core.DuePage) to x.Changes. Normal
+// UpdateDueTime makes sure that a key is woken in time for the earliest work of its pages
+// (see DueAt). If necessary, it adds a new wake-up time (core.DuePage) to x.Changes. Normal
 // writes only move that time earlier, so renewing a TTL does not write the store's index. Deletes
 // and wake-ups compute the exact time.
 func UpdateDueTime(e *core.Execute, x *core.Executed) {
@@ -123,7 +137,7 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 	} else {
 		for _, prefix := range timedPrefixes {
 			for p := range e.State.Under(prefix, "") {
-				times[p.Name] = WallIn(p.Data)
+				times[p.Name] = DueAt(p.Name, p.Data)
 			}
 		}
 	}
@@ -131,7 +145,7 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 		if ch.Name == "" {
 			maps.DeleteFunc(times, func(page string, _ Wall) bool { return core.IsStatePage(page) })
 		} else if isTimed(ch.Name) {
-			times[ch.Name] = WallIn(ch.Data)
+			times[ch.Name] = DueAt(ch.Name, ch.Data)
 		}
 	}
 	due, onlyExpires := Wall(0), true

@@ -101,7 +101,11 @@ func control(e *core.Execute, env Env) *core.Executed {
 			}
 		}
 		for page := range e.State.Under(kinds.DelayedPrefix, "") {
-			if m, _ := Parse(page.Name, page.Data); m.To == b.Peer.Key {
+			switch m, _ := Parse(page.Name, page.Data); {
+			case m.To != b.Peer.Key:
+			case m.OnFailure != "": // unlike a queued message it cannot have run, so its sender may undo it
+				out.finish(page.Name, &m, &Outcome{AppCode: core.AppInvalid, Text: "an operator has discarded the message"})
+			default:
 				out.remove(page.Name)
 			}
 		}

@@ -28,7 +28,7 @@
 //	@msg/pending/out/PEER/N  a Message in the queue for one receiver
 //	@msg/pending/in/PEER     the cursor for one sender
 //	@msg/delayed/TIME/...    a Message that enters its queue at that time
-//	@msg/dead/ID             a Message that has failed: a dead letter
+//	@msg/dead/ID             a Message that has failed: a dead letter, kept for kinds.DeadLetterTTL
 //
 // # Snapshots and restores
 //

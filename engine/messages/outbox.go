@@ -132,6 +132,15 @@ func (o *Outbox) releaseDelayed() {
 	}
 }
 
+// expireDeadLetters removes the dead letters that are older than kinds.DeadLetterTTL.
+func (o *Outbox) expireDeadLetters() {
+	for p := range o.e.State.Under(core.DeadLetterPrefix, "") {
+		if kinds.DueAt(p.Name, p.Data) <= o.now {
+			o.remove(p.Name)
+		}
+	}
+}
+
 // Notifications returns the requests that tell receivers to fetch the messages that a write has
 // queued for them. Sending them before the commit is safe, because the answer to a fetch waits for
 // it. No request is needed if the queue had messages before, because the receiver fetches until it

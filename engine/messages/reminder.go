@@ -1,6 +1,8 @@
 package messages
 
 import (
+	"bytes"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -63,19 +65,20 @@ func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
 // Schedule returns the next time of a reminder after now, or 0 if there is none.
 type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
 
-// RunDue does the scheduled work of a key that has been woken and has not expired. It queues the
-// delayed messages that are due, or else runs one due reminder. The core wakes the key again if
-// more is due.
+// RunDue does the scheduled work of a key that has been woken. It queues the delayed messages that
+// are due and removes old dead letters, or else runs one due reminder. The core wakes the key again
+// if more is due.
 func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	out := NewOutbox(e, env)
-	if out.releaseDelayed(); len(out.changes) > 0 {
+	out.releaseDelayed()
+	out.expireDeadLetters()
+	if len(out.changes) > 0 {
 		return answer(e, nil, out.Take()...)
 	}
-	var first *core.Page
-	for p := range e.State.Under(kinds.ReminderPrefix, "") {
-		if at := kinds.WallIn(p.Data); at <= env.Now && (first == nil || at < kinds.WallIn(first.Data)) {
-			first = p
-		}
+	isExpired := kinds.IsExpired(e.State, func() kinds.Wall { return env.Now })
+	first := firstDue(e.State, env.Now)
+	if isExpired {
+		first = firstBeforeExpiry(e.State)
 	}
 	if first == nil {
 		return answer(e, nil)
@@ -92,11 +95,18 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 		return answer(e, nil, r.Change(name))
 	}
 	again := r.attempts.end(x, verdict, env.Now)
+	if isExpired && r.attempts.Retries >= MaxAttempts { // the key serves nobody meanwhile
+		again = false
+	}
 	if env.Stats.noteAttempt(x.AppCode, again); !again {
-		if x.AppCode != 0 { // a reminder has one dead letter at most, however often it fails
-			out.keepDeadLetter(r.message(e.Key, name), x.Text)
+		if x.AppCode != 0 {
+			out.keepFailedReminder(r.message(e.Key, name), x.Text)
 		}
 		r.Planned, r.attempts = next(&r, env.Now), Attempts{}
+		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
+			out.keepFailedReminder(r.message(e.Key, name),
+				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))
+		}
 	}
 	if again && e.Check([]core.Change{r.Change(name)}).Code != core.CodeOK { // the key or a disk is full
 		r.attempts.Error = ""
@@ -108,4 +118,42 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	}
 	x.Changes = append(out.Take(), x.Changes...) // the handler may have replaced the reminder
 	return x
+}
+
+// DelaysExpiry reports whether an expired key has a reminder that was due by the time of its expiry.
+// The runner must then call RunDue before it deletes the key, and let no other message see it.
+func DelaysExpiry(state core.Pages) bool { return firstBeforeExpiry(state) != nil }
+
+// firstDue returns the page of the reminder that has been due for the longest time, or nil.
+func firstDue(state core.Pages, now kinds.Wall) (first *core.Page) {
+	for p := range state.Under(kinds.ReminderPrefix, "") {
+		if at := kinds.WallIn(p.Data); at <= now && (first == nil || at < kinds.WallIn(first.Data)) {
+			first = p
+		}
+	}
+	return first
+}
+
+// firstBeforeExpiry returns the page of the earliest reminder that is planned no later than the key's
+// expiry, or nil. It ignores the pauses between attempts, because callers wait for the key.
+func firstBeforeExpiry(state core.Pages) (first *core.Page) {
+	before := kinds.ExpiryOf(state).At + 1
+	for p := range state.Under(kinds.ReminderPrefix, "") {
+		if r, ok := ParseReminder(p.Data); ok && r.Planned < before {
+			first = p
+			before = r.Planned
+		}
+	}
+	return first
+}
+
+// keepFailedReminder stores the message of a reminder as a dead letter. Ticks that fail again and
+// again share one, but another message under the same name must not replace it.
+func (o *Outbox) keepFailedReminder(m Message, why string) {
+	var old Message
+	data, _ := o.e.State.Data(core.DeadLetterPrefix + m.ID)
+	if decode(data, &old) && (old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
+		m.ID += ":" + hash(m.Method, string(m.Body))
+	}
+	o.keepDeadLetter(m, why)
 }

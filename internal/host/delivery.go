@@ -24,6 +24,9 @@ type actor interface {
 // dispatch routes a request of the engine by its kind: it delivers durable messages, fires a due
 // reminder, or runs an ordinary call.
 func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
+	if kinds.IsExpired(e.State, h.Now) && messages.DelaysExpiry(e.State) {
+		return h.runBeforeExpiry(e, a)
+	}
 	switch e.Method {
 	case core.DeliverMethod:
 		return h.runEndpoint(e, a)
@@ -31,6 +34,18 @@ func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 		return messages.RunDue(e, h.env(a), nextTime)
 	}
 	return a.run(e)
+}
+
+// runBeforeExpiry handles a request to an expired key whose reminders are late. Only they may see its
+// state, so every caller is told to try again. The core keeps waking the key until they have run.
+func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
+	x := failed(e, core.Errorf(core.AppRetry, "%s has expired, and first runs the reminders that were due before", e.Key))
+	if e.Method == core.DueMethod {
+		due := messages.RunDue(e, h.env(a), nextTime)
+		x.Changes = due.Changes
+		x.Stop, x.Reason = due.Stop, due.Reason
+	}
+	return x
 }
 
 func (h *Host) env(a messages.Actor) messages.Env {
@@ -46,6 +61,10 @@ func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 	for _, ch := range x.Changes {
 		if !ch.Delete && strings.HasPrefix(ch.Name, core.DeadLetterPrefix) && h.mayLog(e.Key.Type+" dead letter") {
 			h.log.Warn("message has become a dead letter; see: cluster messages list --dead", "key", e.Key.Hashed(), "version", e.Version)
+		}
+		hasExpired := ch.Delete && e.Method == core.DueMethod && strings.HasPrefix(ch.Name, core.DeadLetterPrefix)
+		if hasExpired && h.mayLog(e.Key.Type+" expired dead letter") {
+			h.log.Warn("dead letter has expired", "key", e.Key.Hashed(), "version", e.Version)
 		}
 	}
 	for _, q := range messages.Notifications(e, x.Changes) {

@@ -150,7 +150,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return messages.RunPreImage(e, h.Now())
 	case core.IsDeliveryRequest(e.Method) && e.Method != core.DeliverMethod: // first, because an expiry may need room for messages
 		return h.finish(e, h.runEndpoint(e, nil))
-	case kinds.IsExpired(e.State, h.Now):
+	case kinds.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		h.stats.Expired.Add(1)
 		return h.finish(e, kinds.Expire(e))
 	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):

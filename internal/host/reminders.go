@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -26,7 +27,7 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 	if err != nil {
 		return err
 	}
-	return t.setReminder(name, messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
+	return t.setReminder(m, name, messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
 }
 
 // SetCron sets a reminder that calls m on the running actor whenever a cron expression matches.
@@ -40,14 +41,22 @@ func (m *Method) SetCron(ctx context.Context, name, expression, zone string, mes
 	if err != nil {
 		return core.Errorf(core.AppInvalid, "cron %q of %s: %v", name, t.i.key, err)
 	}
-	return t.setReminder(name, messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
+	return t.setReminder(m, name, messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
 }
 
-func (t *Turn) setReminder(name string, r messages.Reminder) error {
+func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
+	t.mu.Lock()
+	isDeleted := t.deleted
+	t.mu.Unlock()
+	if isDeleted {
+		return fmt.Errorf("reminder %q of %s would never run, because the handler has called Delete; "+
+			"use Send with Delay", name, t.i.key)
+	}
 	return t.mutate(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
 		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
 		old, _ := messages.ParseReminder(data)
-		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method && bytes.Equal(r.Body, old.Body)
+		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method &&
+			(bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
 		// Keep the stored reminder, because replacing it would skip a tick that is due. Replace it only if it is
 		// planned after the next tick, which a wrong clock causes.
 		if isSameCron && old.Planned <= r.Planned && !slices.Contains(t.changedReminders, name) {
@@ -56,6 +65,23 @@ func (t *Turn) setReminder(name string, r messages.Reminder) error {
 		t.changedReminders = append(t.changedReminders, name)
 		return []core.Change{r.Change(name)}
 	}))
+}
+
+// reencode returns a message of m from another version of the program as this one encodes it. If
+// that fails, it returns body.
+func (m *Method) reencode(body []byte) []byte {
+	if m.isInternal() { // it declares no type of message
+		return body
+	}
+	message := reflect.New(m.Message).Interface()
+	if m.d.Decode(body, message) != nil {
+		return body
+	}
+	current, err := m.d.Encode(message)
+	if err != nil {
+		return body
+	}
+	return current
 }
 
 // StopReminder removes the running actor's reminder with the given name, if the handler succeeds.

@@ -82,6 +82,9 @@ func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
 // a key that a listing has omitted.
 func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
 	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
+	for err == nil && x.AppCode == core.AppRetry { // each request advances a reminder that delays the expiry
+		x, err = r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
+	}
 	if err != nil || x.Code != core.CodeOK && x.Code != core.CodeApp {
 		return "", nil, retryLater("%s may have expired, and its owner does not tell: %s", k, x.Text)
 	}
