@@ -25,13 +25,14 @@ type alarm struct {
 
 // handleAlarms defines a method that sets reminders, and makes its key expire after an hour.
 func handleAlarms(m *mailer) *actor.Method[[]alarm, actor.None] {
-	return actor.Handle(m.typ, "set", func(ctx context.Context, s *inboxState, all []alarm) (none actor.None, err error) {
+	return actor.Handle(m.typ, "set", func(ctx context.Context, s *inboxState, all []alarm) (actor.None, error) {
+		var err error
 		s.Texts = []string{"set"}
 		actor.ExpireAt(ctx, actor.Now(ctx).Add(time.Hour))
 		for _, a := range all {
 			err = errors.Join(err, actor.Remind(ctx, a.Name, actor.Now(ctx).Add(a.After), a.Every, m.take, a.Text))
 		}
-		return none, err
+		return actor.None{}, err
 	})
 }
 
@@ -42,7 +43,8 @@ func deadLetterIDs(t *testing.T, c *chainmailtest.Cluster) (ids []string) {
 	return ids
 }
 
-// jumpingClock is a time of day that a test moves without stopping at what is due, as after an outage.
+// jumpingClock is a time of day that a test moves without stopping at what is due, as after an
+// outage.
 type jumpingClock struct{ offset atomic.Int64 }
 
 func (c *jumpingClock) Now() time.Time  { return time.Now() }

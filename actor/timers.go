@@ -40,12 +40,12 @@ func StopTimer(ctx context.Context, name string) { host.StopTimer(ctx, name) }
 // could not run. Times that were missed meanwhile cause only one message. A message that fails is retried
 // as with Send, and then becomes a dead letter; later times are not affected.
 //
-// A reminder ends when its key is deleted or expires. One that was due by the time of the expiry runs
-// first, however late it is, and becomes a dead letter after 3 attempts with any error. For a message
-// that outlives the key, use Send with Delay.
+// A reminder ends when its key is deleted or expires. One that was due by the time of the expiry
+// runs first, however late it is, and becomes a dead letter after 3 attempts with any error. For a
+// message that outlives the key, use Send with Delay.
 //
-// Remind returns an error if the interval is negative, in a query, after Turn.Delete, or if the handler
-// of ctx has already returned.
+// Remind returns an error if the interval is negative, in a query, after Turn.Delete, or if the
+// handler of ctx has already returned.
 func Remind[Req, Resp any](ctx context.Context, name string, at time.Time, every time.Duration, m *Method[Req, Resp], req Req) error {
 	return m.m.SetReminder(ctx, name, at, every, &req)
 }

@@ -45,7 +45,8 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 		routes[fee].Handle("/pay/{key}", httpapi.Method(c.Node(fee), payFee))
 		routes[tip].Handle("/pay/{key}", httpapi.Method(c.Node(tip), payTip))
 		for i := range routes {
-			api := httpapi.New(c.Node(i), httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Write }})
+			api := httpapi.New(c.Node(i),
+				httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Write }})
 			defer api.Close()
 			routes[i].Handle("/v1/", api)
 		}
@@ -68,7 +69,8 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 				{fee, "b", `{"Cents":5,"Tip":2}`, 409},
 				{fee, "b", `{"Cents":5}`, 409},
 			} {
-				r := httptest.NewRequest("POST", "http://localhost"+path, strings.NewReader(fmt.Sprintf(format, x.body)))
+				r := httptest.NewRequest("POST", "http://localhost"+path,
+					strings.NewReader(fmt.Sprintf(format, x.body)))
 				r.Header.Set("Idempotency-Key", x.key)
 				w := httptest.NewRecorder()
 				routes[x.member].ServeHTTP(w, r)
@@ -84,7 +86,8 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 		if n, err := payFee.Ask(t.Context(), client, "alice", withFee{Cents: 5, Fee: 1}, once); n != 2 || err != nil {
 			t.Errorf("a repeat from a Go client: got %d, %v, want 2", n, err)
 		}
-		if _, err := payTip.Ask(t.Context(), client, "alice", withTip{Cents: 5}, once); !errors.Is(err, rpc.ErrKeyReused) {
+		_, err := payTip.Ask(t.Context(), client, "alice", withTip{Cents: 5}, once)
+		if !errors.Is(err, rpc.ErrKeyReused) {
 			t.Errorf("another tip from a Go client: got %v, want ErrKeyReused", err)
 		}
 	})

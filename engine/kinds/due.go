@@ -54,14 +54,15 @@ const (
 	DelayedPrefix  = core.MessagePrefix + "delayed/" // messages that enter their queues at that time
 )
 
-// DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep deleted
-// keys in the store, and fill their outboxes for good. A month outlasts an operator's vacation.
+// DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep
+// deleted keys in the store, and fill their outboxes for good. A month outlasts an operator's
+// vacation.
 const DeadLetterTTL = 30 * 24 * time.Hour
 
 var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix, core.DeadLetterPrefix}
 
-// DueAt returns when the work of a page is due, or 0 if it has no data. A dead letter begins with the
-// time of its failure, and is due when it expires.
+// DueAt returns when the work of a page is due, or 0 if it has no data. A dead letter begins with
+// the time of its failure, and is due when it expires.
 func DueAt(page string, data []byte) Wall {
 	at := WallIn(data)
 	if at != 0 && strings.HasPrefix(page, core.DeadLetterPrefix) {

@@ -104,7 +104,8 @@ func control(e *core.Execute, env Env) *core.Executed {
 			switch m, _ := Parse(page.Name, page.Data); {
 			case m.To != b.Peer.Key:
 			case m.OnFailure != "": // unlike a queued message it cannot have run, so its sender may undo it
-				out.finish(page.Name, &m, &Outcome{AppCode: core.AppInvalid, Text: "an operator has discarded the message"})
+				failure := Outcome{AppCode: core.AppInvalid, Text: "an operator has discarded the message"}
+				out.finish(page.Name, &m, &failure)
 			default:
 				out.remove(page.Name)
 			}

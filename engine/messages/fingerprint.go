@@ -11,8 +11,8 @@ type Fingerprint struct {
 	JSON   uint64  // hash of the JSON text that the message was decoded from; 0: there was none
 	Type   uint64  // hash of the declarations of the message's fields; 0: they are not known
 	Fields []Field // nested ones too
-	// IsRepeatOnly reports that the caller's program cannot decode the JSON text. Another version may
-	// have run it, so the call gets that outcome. Otherwise it fails with core.AppBadBody.
+	// IsRepeatOnly reports that the caller's program cannot decode the JSON text. Another version
+	// may have run it, so the call gets that outcome. Otherwise it fails with core.AppBadBody.
 	IsRepeatOnly bool
 }
 
@@ -37,9 +37,9 @@ func (f *Field) code(c *coder) {
 }
 
 // Matches reports whether two messages are the same request, although their encodings differ. They
-// are if they agree in each field that both programs have. A Go caller cannot send a field that its
-// program lacks, so such a field does not count. It counts between two JSON texts, which do not
-// depend on the program.
+// are if they agree in each field that both programs have. A Go caller cannot send a field that
+// its program lacks, so such a field does not count. It counts between two JSON texts, which do
+// not depend on the program.
 func (f *Fingerprint) Matches(other *Fingerprint) bool {
 	areJSON := f.JSON != 0 && other.JSON != 0
 	switch {

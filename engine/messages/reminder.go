@@ -66,8 +66,8 @@ func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
 type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
 
 // RunDue does the scheduled work of a key that has been woken. It queues the delayed messages that
-// are due and removes old dead letters, or else runs one due reminder. The core wakes the key again
-// if more is due.
+// are due and removes old dead letters, or else runs one due reminder. The core wakes the key
+// again if more is due.
 func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	out := NewOutbox(e, env)
 	out.releaseDelayed()
@@ -120,8 +120,9 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	return x
 }
 
-// DelaysExpiry reports whether an expired key has a reminder that was due by the time of its expiry.
-// The runner must then call RunDue before it deletes the key, and let no other message see it.
+// DelaysExpiry reports whether an expired key has a reminder that was due by the time of its
+// expiry. The runner must then call RunDue before it deletes the key, and let no other message see
+// it.
 func DelaysExpiry(state core.Pages) bool { return firstBeforeExpiry(state) != nil }
 
 // firstDue returns the page of the reminder that has been due for the longest time, or nil.
@@ -134,8 +135,8 @@ func firstDue(state core.Pages, now kinds.Wall) (first *core.Page) {
 	return first
 }
 
-// firstBeforeExpiry returns the page of the earliest reminder that is planned no later than the key's
-// expiry, or nil. It ignores the pauses between attempts, because callers wait for the key.
+// firstBeforeExpiry returns the page of the earliest reminder that is planned no later than the
+// key's expiry, or nil. It ignores the pauses between attempts, because callers wait for the key.
 func firstBeforeExpiry(state core.Pages) (first *core.Page) {
 	before := kinds.ExpiryOf(state).At + 1
 	for p := range state.Under(kinds.ReminderPrefix, "") {

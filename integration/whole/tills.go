@@ -15,7 +15,8 @@ import (
 
 const tillType = "till"
 
-// till counts its sales, and answers each with its number. So a sale that runs twice has two numbers.
+// till counts its sales, and answers each with its number. So a sale that runs twice has two
+// numbers.
 type till struct{ Sales int }
 
 // tillProgram is the type till with one version of its message.
@@ -95,7 +96,8 @@ func (w *worker) sell(n *chainmail.Node) {
 	number, err := w.sendSale(n, s)
 	isWrong := err == nil && number != s.number || errors.Is(err, rpc.ErrRejected)
 	if isWrong && !w.f.lostSince(s.began) {
-		w.f.found.add("repeated", "the repeat of %s of till/%s: got %d, %v, want %d", s.id, w.key, number, err, s.number)
+		w.f.found.add("repeated", "the repeat of %s of till/%s: got %d, %v, want %d",
+			s.id, w.key, number, err, s.number)
 	}
 	if _, err := w.sendSale(n, &sale{id: s.id, cents: -s.cents}); err == nil && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "%s of till/%s was accepted with another amount", s.id, w.key)

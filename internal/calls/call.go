@@ -20,7 +20,8 @@ type Call struct {
 	First time.Time // when Request.IdempotencyKey was first sent; zero until the call is retried
 	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
 	CallerKey string
-	// Fingerprint lets other versions of the program repeat a call with a CallerKey. It may be nil.
+	// Fingerprint lets other versions of the program repeat a call with a CallerKey. It may be
+	// nil.
 	Fingerprint *messages.Fingerprint
 
 	// A call that is Idempotent or ReadOnly is retried while its outcome is unknown.

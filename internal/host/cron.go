@@ -55,8 +55,8 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	return next, nil
 }
 
-// nextShown returns the first instant after the given one at which the clocks of a zone show a time
-// of the schedule, or the zero time. It searches each period with a constant offset in turn.
+// nextShown returns the first instant after the given one at which the clocks of a zone show a
+// time of the schedule, or the zero time. It searches each period with a constant offset in turn.
 func nextShown(schedule *cron.SpecSchedule, zone *time.Location, after time.Time) time.Time {
 	limit := after.AddDate(schedule.MaxSearchYears, 0, 0) // each match may fall into a gap
 	for from := after.Add(time.Nanosecond); from.Before(limit); {
@@ -75,12 +75,13 @@ func nextShown(schedule *cron.SpecSchedule, zone *time.Location, after time.Time
 	return time.Time{}
 }
 
-// nextTransition returns a time after t until which a zone keeps its offset, or the zero time if it
-// keeps it for ever.
+// nextTransition returns a time after t until which a zone keeps its offset, or the zero time if
+// it keeps it for ever.
 func nextTransition(t time.Time, zone *time.Location) time.Time {
 	_, end := t.In(zone).ZoneBounds()
 	if !end.IsZero() && !end.After(t) {
-		// ZoneBounds is wrong on December 31 of a leap year after the zone's last listed transition.
+		// ZoneBounds is wrong on December 31 of a leap year after the zone's last listed
+		// transition.
 		return t.Add(24 * time.Hour)
 	}
 	return end

@@ -63,8 +63,8 @@ func TestNextTickOnEachDay(t *testing.T) {
 	}
 }
 
-// ticksByScan returns the ticks in a period by looking at a zone's clocks every quarter of an hour.
-// Unless isHourly is set, a time of day ticks when the clocks first reach or pass it.
+// ticksByScan returns the ticks in a period by looking at a zone's clocks every quarter of an
+// hour. Unless isHourly is set, a time of day ticks when the clocks first reach or pass it.
 func ticksByScan(from, to time.Time, isHourly bool, matches func(time.Time) bool) (ticks []time.Time) {
 	const step = 15 * time.Minute
 	shown := func(t time.Time) time.Time {
@@ -95,7 +95,8 @@ func TestNextTickAgreesWithScanAroundTransitions(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, year := range []int{2011, 2024, 2040} {
-			for day := time.Date(year, 1, 1, 12, 0, 0, 0, location); day.Year() == year; day = day.Add(24 * time.Hour) {
+			first := time.Date(year, 1, 1, 12, 0, 0, 0, location)
+			for day := first; day.Year() == year; day = day.Add(24 * time.Hour) {
 				_, before := day.Zone()
 				_, after := day.Add(24 * time.Hour).Zone()
 				if before != after || day.YearDay() == 366 { // see nextTransition

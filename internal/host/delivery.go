@@ -36,10 +36,11 @@ func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 	return a.run(e)
 }
 
-// runBeforeExpiry handles a request to an expired key whose reminders are late. Only they may see its
-// state, so every caller is told to try again. The core keeps waking the key until they have run.
+// runBeforeExpiry handles a request to an expired key whose reminders are late. Only they may see
+// its state, so every caller is told to try again. The core keeps waking the key until they have
+// run.
 func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
-	x := failed(e, core.Errorf(core.AppRetry, "%s has expired, and first runs the reminders that were due before", e.Key))
+	x := failed(e, core.Errorf(core.AppRetry, "%s has expired, and first runs its earlier reminders", e.Key))
 	if e.Method == core.DueMethod {
 		due := messages.RunDue(e, h.env(a), nextTime)
 		x.Changes = due.Changes

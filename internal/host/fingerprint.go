@@ -29,8 +29,8 @@ func sum64(data []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// fingerprint returns a copy of base, which may be nil, with the fields of an encoded message of m.
-// If they cannot be hashed, it adds none, and only the same bytes count as a repeat.
+// fingerprint returns a copy of base, which may be nil, with the fields of an encoded message of
+// m. If they cannot be hashed, it adds none, and only the same bytes count as a repeat.
 func (m *Method) fingerprint(body []byte, base *messages.Fingerprint) *messages.Fingerprint {
 	var f messages.Fingerprint
 	if base != nil {
@@ -185,11 +185,13 @@ func (h *fieldHasher) encode(v reflect.Value) []byte {
 	return append(data, ';')
 }
 
-// isOpaque reports whether a struct has content that only its marshaler can see, as time.Time does.
+// isOpaque reports whether a struct has content that only its marshaler can see, as time.Time
+// does.
 func isOpaque(t reflect.Type) bool {
 	switch reflect.Zero(reflect.PointerTo(t)).Interface().(type) {
 	case cbor.Marshaler, encoding.BinaryMarshaler, json.Marshaler, encoding.TextMarshaler:
-		return slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool { return !f.IsExported() })
+		isUnexported := func(f reflect.StructField) bool { return !f.IsExported() }
+		return slices.ContainsFunc(reflect.VisibleFields(t), isUnexported)
 	}
 	return false
 }

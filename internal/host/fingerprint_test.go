@@ -61,7 +61,8 @@ func TestFingerprintComparesSharedFields(t *testing.T) {
 	} {
 		for _, codec := range []Codec{CBOR, JSON} {
 			first := fingerprintOf(t, codec, inStruct(x.first))
-			repeat := fingerprintOf(t, codec, inStruct(x.repeat, reflect.StructField{Name: "Z", Type: reflect.TypeFor[int]()}))
+			repeat := fingerprintOf(t, codec,
+				inStruct(x.repeat, reflect.StructField{Name: "Z", Type: reflect.TypeFor[int]()}))
 			if forth, back := repeat.Matches(first), first.Matches(repeat); forth != x.want || back != x.want {
 				t.Errorf("%s in %T: got %t, and %t after a rollback, want %t", x.what, codec, forth, back, x.want)
 			}

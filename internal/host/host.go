@@ -388,9 +388,10 @@ func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, kinds.MaxKept))
 		x.HasSideEffects = true
 	case kinds.Unknown:
-		// Only the caller knows whether there was another attempt. If not, it sends the request again.
-		x = failed(e, core.Errorf(core.AppTooOld, "a request of %s was first sent %s ago, which is longer than the key "+
-			"remembers; it may have taken effect, so it was not run again; read what it changes", e.Key, e.Tried))
+		// Only the caller knows whether there was another attempt. If not, it sends the request
+		// again.
+		x = failed(e, core.Errorf(core.AppTooOld, "a request of %s was first sent %s ago, which is longer than the "+
+			"key remembers; it may have taken effect, so it was not run again; read what it changes", e.Key, e.Tried))
 	}
 	return x
 }

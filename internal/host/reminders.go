@@ -27,7 +27,8 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 	if err != nil {
 		return err
 	}
-	return t.setReminder(m, name, messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
+	return t.setReminder(m, name,
+		messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
 }
 
 // SetCron sets a reminder that calls m on the running actor whenever a cron expression matches.
@@ -41,7 +42,8 @@ func (m *Method) SetCron(ctx context.Context, name, expression, zone string, mes
 	if err != nil {
 		return core.Errorf(core.AppInvalid, "cron %q of %s: %v", name, t.i.key, err)
 	}
-	return t.setReminder(m, name, messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
+	return t.setReminder(m, name,
+		messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
 }
 
 func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
