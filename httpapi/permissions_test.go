@@ -189,7 +189,7 @@ func TestRolloutOpensNoPrivateMethod(t *testing.T) {
 		for i := range c.Len() {
 			wantError(t, post(t, handlerOf(c.Node(i)), "/v1/actors/account/eve/credit", "all", "1"), isPrivate)
 			// A member whose placement is behind would let these pass.
-			for _, sent := range []core.Request{q, messages.WrapCall(&q, fmt.Sprint(i), "attempt")} {
+			for _, sent := range []core.Request{q, messages.WrapCall(&q, fmt.Sprint(i), "attempt", nil)} {
 				var r core.Result
 				wantError(t, member.Of(c.Node(i)).Caller.Router.Exchange(ctx, &sent, time.Time{}, &r), "")
 				messages.UnwrapAnswer(&r)

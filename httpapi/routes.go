@@ -1,13 +1,13 @@
 package httpapi
 
 import (
+	"encoding/json"
 	"net/http"
 
 	"chainmail/actor"
 	"chainmail/internal/api"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
-	"chainmail/rpc"
 )
 
 // Method returns an HTTP handler that calls the actor method m, for one of the application's own
@@ -19,16 +19,14 @@ import (
 // call. The handler does no authorization, so Method panics if m is private. To call a private
 // method after your own checks, use JSON.
 func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
-	if host.MethodOf(m).IsPrivate {
+	method := host.MethodOf(m)
+	if method.IsPrivate {
 		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
 	}
-	a = calls.Via(calls.External(a))
-	return JSON(func(r *http.Request, req Req) (Resp, error) {
-		var opts []rpc.Option
-		if key := r.Header.Get("Idempotency-Key"); key != "" {
-			opts = append(opts, rpc.WithIdempotencyKey(key))
-		}
-		return m.Ask(r.Context(), a, r.PathValue("key"), req, opts...)
+	return JSON(func(r *http.Request, message json.RawMessage) (json.RawMessage, error) {
+		c := method.Call(r.PathValue("key"), message)
+		c.CallerKey = r.Header.Get("Idempotency-Key")
+		return method.AskJSON(r.Context(), calls.External(a), c)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -23,7 +24,8 @@ type Options struct {
 	// of a key would lose their order. A partition that has events refuses those of a program with another number.
 	Partitions int
 	// Retention is how long an event is kept. It is deleted up to a sixteenth of that time later.
-	// The default is 7 days. A negative value means for ever.
+	// The default is 7 days. A negative value means for ever. If a new program lowers Retention or
+	// MaxBytes, a partition applies that at its next write, or within a day.
 	Retention time.Duration
 	// MaxBytes limits the size of the topic: a partition deletes its oldest events while it exceeds MaxBytes/Partitions.
 	// The default is no limit. Neither limit deletes an event that a subscriber has not handled.
@@ -178,6 +180,12 @@ func (t *Topic[T]) Publish(ctx context.Context, key string, value T) error {
 // If a partition cannot move its events into segments fast enough, or is full, PublishBatch waits. After 5 s, it
 // fails with rpc.ErrOverloaded.
 func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts ...rpc.Option) error {
+	return t.publishBatch(ctx, a, records, opts, nil)
+}
+
+// publishBatch implements PublishBatch. f is nil unless the records were decoded from JSON.
+func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts []rpc.Option,
+	f *messages.Fingerprint) error {
 	d := t.d
 	if d.publish == nil {
 		return d.errIsFeed()
@@ -201,6 +209,7 @@ func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Re
 		}
 		c := d.publish.Call(key, bodies[n])
 		c.Apply(opts)
+		c.Fingerprint = f
 		err := d.append(ctx, a, c)
 		if !rpc.ClassOf(err).NoEffect() {
 			isPartial.Store(true)

@@ -312,11 +312,7 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 				return err
 			}
 			m := host.TypeOf(l.typ).Method("set")
-			body, err := m.FromJSON(text)
-			if err != nil {
-				return err
-			}
-			_, err = m.AskJSON(ctx, calls.Of(n), m.Call(key, body))
+			_, err = m.AskJSON(ctx, calls.Of(n), m.Call(key, text))
 			clear(text)
 			return err
 		})

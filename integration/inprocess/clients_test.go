@@ -63,7 +63,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	plain := func(*core.Ask) {}
 	// wrapped returns a call with a caller's idempotency key, changed before and after wrapping.
 	wrapped := func(inner, outer func(*core.Ask)) []byte {
-		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", ""); outer(a) }))
+		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", "", nil); outer(a) }))
 	}
 
 	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != core.CodeOK {
@@ -124,7 +124,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
 		a.IdempotencyKey, a.Deadline = "late", core.Time(time.Hour)
 	})}
-	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppUnknown {
+	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppTooOld {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}
 	if sum, err := n.Counter().Get(waitContext(t), "c"); sum != 1 || err != nil {

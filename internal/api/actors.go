@@ -45,17 +45,29 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 		if err := readCallOptions(r, &c); err != nil {
 			return nil, err
 		}
-		if c.Body, err = readMessage(r, m); err != nil {
+		if err := readBody(r, (*json.RawMessage)(&c.Body)); err != nil {
 			return nil, err
 		}
-		if target, isJob := host.JobTarget(&c.Request); isJob {
-			if err := h.auth.authorizeCall(r, target); err != nil {
-				return nil, err
-			}
+		if err := h.authorizeJob(r, m, c.Request); err != nil {
+			return nil, err
 		}
 		out, err := m.AskJSON(ctx, calls.External(h.node), c)
 		return json.RawMessage(out), err
 	})
+}
+
+// authorizeJob checks that whoever sets a cron job may call its method. The body of q is JSON.
+func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q core.Request) (err error) {
+	if q.Key.Type != host.CronType {
+		return nil
+	}
+	if q.Body, err = m.FromJSON(q.Body); err != nil {
+		return err
+	}
+	if target, isJob := host.JobTarget(&q); isJob {
+		return h.auth.authorizeCall(r, target)
+	}
+	return nil
 }
 
 // readMessage returns the JSON body of r as an encoded message of m.

@@ -46,10 +46,7 @@ func TestAskJSON(t *testing.T) {
 		{"proto", `{`, "", "unexpected"},
 	} {
 		m := host.TypeOf(typ).Method(x.method)
-		out, err := m.FromJSON([]byte(x.in))
-		if err == nil {
-			out, err = m.AskJSON(t.Context(), echo{}, m.Call("k", out))
-		}
+		out, err := m.AskJSON(t.Context(), echo{}, m.Call("k", []byte(x.in)))
 		if got := strings.ReplaceAll(string(out), ", ", ","); got != x.out {
 			t.Errorf("%s %s gives %s", x.method, x.in, out)
 		}

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"reflect"
 
@@ -14,6 +15,7 @@ import (
 func CheckPresent(text []byte, t reflect.Type) error {
 	switch text = bytes.TrimSpace(text); {
 	case hasNoFields(t):
+	case t == reflect.TypeFor[json.RawMessage](): // it is not decoded yet
 	case len(text) == 0:
 		return fmt.Errorf("a JSON value is missing; send %s", Of(t))
 	case string(text) == "null" && !canBeNil(t):
