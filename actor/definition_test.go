@@ -83,7 +83,7 @@ func TestDefinitionMistakes(t *testing.T) {
 				N int
 				C chan int `json:"-"`
 			}
-		}]{Errors: map[uint16]error{0: one, 64535: two}}), ""},
+		}]{Errors: map[uint16]error{0: one, 64534: two}}), ""},
 		"no name":     {check("", actor.Options[plain]{}), "a name has 1 to 64 bytes"},
 		"long name":   {check(strings.Repeat("n", 65), actor.Options[plain]{}), "a name has 1 to 64 bytes"},
 		"name with @": {check("@typ", actor.Options[plain]{}), "a name has"},
@@ -185,7 +185,7 @@ func TestDefinitionMistakes(t *testing.T) {
 		"nil error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
 		"error twice": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: one, 8: one}}),
 			`errors 7 and 8 are both "one"`},
-		"big error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{64536: one}}), "codes are at most 64535"},
+		"big error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{64535: one}}), "codes are at most 64534"},
 		"method twice": {with(func(t *actor.Type[plain]) {
 			actor.Handle(t, "do", nothing[int, int])
 			actor.Query(t, "do", nothing[int, int])

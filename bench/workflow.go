@@ -29,7 +29,8 @@ var (
 		if awaits {
 			return workflow.Await(ctx, "signal", wakeUp, 0)
 		}
-		return actor.None{}, workflow.Sleep(ctx, "month", 30*24*time.Hour)
+		workflow.Sleep(ctx, "month", 30*24*time.Hour)
+		return actor.None{}, nil
 	}, workflow.Options{Signals: []workflow.AnySignal{wakeUp}})
 )
 

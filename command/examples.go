@@ -91,6 +91,7 @@ var examples = []example{
 	{"workflow list order --status paused", "Find the runs that need attention"},
 	{"workflow show order o17", "See how far a run is"},
 	{"workflow cancel order o17", "Stop a run, and compensate its steps"},
+	{"workflow skip order o17 undo:charge", "Give up a refund that cannot succeed"},
 	{"workflow terminate order o17", "Stop a run without compensation"},
 	{"workflow resume order --status paused", "Continue all paused runs"},
 

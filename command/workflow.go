@@ -24,7 +24,7 @@ func workflowCmd(c *cli) *cobra.Command {
 		workflowStartCmd(c), addCallFlags(workflowSignalCmd(c), false), workflowAwaitCmd(c), workflowListCmd(c), workflowShowCmd(c),
 		workflowControlCmd(c, "cancel", "Ask a run to stop and to compensate its steps; await waits for that"),
 		workflowControlCmd(c, "terminate", "End a run at once, without its compensations"),
-		workflowResumeCmd(c))
+		workflowResumeCmd(c), workflowSkipCmd(c))
 }
 
 // askRun calls a method of the workflow run whose workflow name and ID are args[0] and args[1].
@@ -80,8 +80,28 @@ func workflowSignalCmd(c *cli) *cobra.Command {
 	cmd := newCommand("signal WORKFLOW ID SIGNAL [JSON]", cobra.RangeArgs(3, 4),
 		"Send a signal to a run, which keeps it until it awaits it")
 	cmd.ValidArgsFunction = c.complete(typeArg)
+	wait := cmd.Flags().Bool("wait", false, "wait until the run has taken the signal, and print its answer")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.askRun(cmd.Context(), args, "signal:"+args[2], args[3:], nil)
+		var receipt workflow.Receipt
+		if err := c.askRun(cmd.Context(), args, "signal:"+args[2], args[3:], &receipt); err != nil || !*wait {
+			return err
+		}
+		delivery, err := pollRun[struct {
+			Answer json.RawMessage `json:"answer"`
+		}](c, cmd, args, "answer:"+args[2], receipt)
+		return c.printResult(delivery, err, func(w io.Writer) { fmt.Fprintf(w, "%s\n", delivery.Answer) })
+	}
+	return cmd
+}
+
+func workflowSkipCmd(c *cli) *cobra.Command {
+	cmd := newCommand("skip WORKFLOW ID COMPENSATION", cobra.ExactArgs(3),
+		"Give up a compensation that cannot succeed, so that the earlier ones run")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var run workflow.Info
+		name, _ := json.Marshal(args[2])
+		return c.printRunStatus(&run, c.askRun(cmd.Context(), args, "skip", []string{string(name)}, &run))
 	}
 	return cmd
 }
@@ -131,32 +151,36 @@ func workflowAwaitCmd(c *cli) *cobra.Command {
 	return cmd
 }
 
-// awaitRun waits for a workflow run to end and prints its output, or fails if the run did not
-// succeed. It waits without limit, unless --timeout is given.
-func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
-	var end *struct {
-		Status workflow.Status `json:"status"`
-		Output json.RawMessage `json:"output"`
-		Error  string          `json:"error,omitempty"`
-	}
+// pollRun repeats a query of a run until its answer is not null. It waits without limit, unless
+// --timeout is given.
+func pollRun[T any](c *cli, cmd *cobra.Command, args []string, method string, message any) (answer *T, _ error) {
 	c.defaultTimeout(cmd, 365*24*time.Hour)
 	began := time.Now()
 	err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
-		for end == nil && err == nil {
-			err = cl.Ask(ctx, args[0], args[1], "result", true, nil, &end)
+		for answer == nil && err == nil {
+			err = cl.Ask(ctx, args[0], args[1], method, true, message, &answer)
 			cl.FailFast = false // from now on, wait for members that restart
 		}
 		return err
 	})
-	switch {
-	case err != nil && time.Since(began) >= c.timeout:
-		return fail(exitGaveUp, showCommand(args), "the run has not ended within %s; it continues", c.timeout)
-	case err != nil:
-		return withRunHint(args, err)
-	case end.Status != workflow.Succeeded:
+	if err != nil && time.Since(began) >= c.timeout {
+		return nil, fail(exitGaveUp, showCommand(args), "the run has given no %s within %s; it continues", method, c.timeout)
+	}
+	return answer, withRunHint(args, err)
+}
+
+// awaitRun waits for a workflow run to end and prints its output, or fails if the run did not
+// succeed.
+func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
+	end, err := pollRun[struct {
+		Status workflow.Status `json:"status"`
+		Output json.RawMessage `json:"output"`
+		Error  string          `json:"error,omitempty"`
+	}](c, cmd, args, "result", nil)
+	if err == nil && end.Status != workflow.Succeeded {
 		return fail(exitFailed, showCommand(args), "the run has ended as %s: %s", end.Status, end.Error)
 	}
-	return c.Print(end, func(w io.Writer) { fmt.Fprintf(w, "%s\n", end.Output) })
+	return c.printResult(end, err, func(w io.Writer) { fmt.Fprintf(w, "%s\n", end.Output) })
 }
 
 // eachRun calls f for each run that the query selects.
@@ -238,12 +262,15 @@ func printHistory(w io.Writer, h *workflow.History) {
 	}
 	field("status", string(h.Status))
 	field("started", timeOrDash(h.Started))
+	if !h.Deadline.IsZero() {
+		field("deadline", timeOrDash(h.Deadline))
+	}
 	field("input", string(h.Input))
 	field("output", string(h.Output))
 	field("error", h.Error)
 	field("waits", strings.Join(h.WaitsFor, "\n"))
-	if h.Signals > 0 {
-		field("signals", fmt.Sprint(h.Signals, " not awaited yet"))
+	for _, s := range h.Signals {
+		field("signal", fmt.Sprintf("%s is not taken: %s", s.Name, dash(string(s.Value))))
 	}
 	fmt.Fprintln(w, "\nSTEP\tKIND\tTARGET\tSTATUS\tATTEMPTS\tTOOK\tRESULT")
 	for _, s := range h.Steps {

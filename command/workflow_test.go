@@ -15,10 +15,11 @@ import (
 
 func TestWorkflowCommands(t *testing.T) {
 	approved := workflow.NewSignal[string]("approved")
+	stuck := workflow.NewUndoFunc("stuck", func(context.Context, string, int) error { panic("cannot undo") })
 	order := workflow.New("order", func(ctx workflow.Context, n int) (string, error) {
-		workflow.Step(ctx, "divide", func(context.Context) (int, error) { return 10 / n, nil })
+		workflow.Step(ctx, "divide", func(context.Context) (int, error) { return 10 / n, nil }, stuck.With(n))
 		return workflow.Await(ctx, "approval", approved, 0)
-	}, workflow.Options{Signals: []workflow.AnySignal{approved}})
+	}, workflow.Options{Signals: []workflow.AnySignal{approved}, UndoFuncs: []workflow.AnyUndoFunc{stuck}})
 	quick := workflow.New("quick", func(_ workflow.Context, n int) (int, error) { return n, nil }, workflow.Options{})
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{order, quick}})
 	if err != nil {
@@ -57,14 +58,19 @@ func TestWorkflowCommands(t *testing.T) {
 		{"list kv", exitFailed, `no workflow "kv"`},
 		{"resume order --status paused", exitOK, "1 run was resumed"},
 		{"terminate order zero", exitOK, "terminated"},
-		{"cancel order b", exitOK, ""},
+		{"show order b", exitOK, "undo:divide"},
+		{"cancel order b", exitOK, "compensating"},
+		{"skip order b divide", exitFailed, "undo:divide"},
+		{"skip order b undo:divide", exitOK, ""},
 		{"await order b", exitFailed, "has ended as canceled"},
+		{"show order b", exitOK, "skipped"},
 		{"signal order a @reply", exitFailed, "has no method"},
 		{`signal order a approved "ada" --token reader`, exitFailed, "forbidden"},
 		{"cancel order a --token approver", exitFailed, "forbidden"},
 		{"list --token approver", exitFailed, "forbidden"},
 		{"show order a --token reader", exitOK, "waiting"},
 		{`signal order a approved "ada" --token approver --idempotency-key k`, exitOK, ""},
+		{`signal order a approved "ada" --idempotency-key k --wait`, exitOK, "{}"},
 		{"await order a", exitOK, `"ada"`},
 	} {
 		for {

@@ -1,14 +1,14 @@
 // Package workflow runs functions that survive crashes: durable execution, without a server or a database.
 //
 //	var Checkout = workflow.New("checkout", func(ctx workflow.Context, o Order) (Receipt, error) {
-//		if _, err := workflow.Call(ctx, "reserve", Reserve, o.Item, o.Count); err != nil {
+//		_, err := workflow.Call(ctx, "reserve", Reserve, o.Item, o.Count, workflow.Undo(Release, o.Item, o.Count))
+//		if err != nil {
 //			return Receipt{}, err
 //		}
-//		workflow.Compensate(ctx, "release", Release, o.Item, o.Count)
 //		return workflow.Step(ctx, "charge", func(ctx context.Context) (Receipt, error) {
 //			return payments.Charge(ctx, workflow.StepID(ctx), o.Price)
-//		})
-//	}, workflow.Options{})
+//		}, Refund.With(o.Price))
+//	}, workflow.Options{UndoFuncs: []workflow.AnyUndoFunc{Refund}})
 //
 //	receipt, err := Checkout.Run(ctx, client, "order-17", order)
 //
@@ -21,7 +21,7 @@
 // A step that is in the history then returns its recorded result at once. So the code between steps must have
 // no side effects, and must depend only on the input and on the results of steps. I/O, time.Now and random
 // numbers belong into a [Step]. Deferred functions run each time the run stops to wait, in all branches at once.
-// Use [Compensate] for cleanup.
+// Use a [Compensation] for cleanup.
 //
 // Steps are found by name, not by position. A new program may add, remove and reorder them while runs are
 // under way. An added step also runs in old runs that have passed its place, unless the function checks
@@ -34,16 +34,25 @@
 //	                     +--> succeeded
 //	                     +--> compensating --> failed, canceled
 //
-// A run in any of these statuses can be terminated until it has ended. It is paused if its program is wrong:
-// after a panic, a name that is used twice, a result that cannot be decoded, a history above the size limit of
-// a state, or a compensation that fails. A paused run neither fails nor loses anything. It is tried again
-// after 5 s, and then at growing intervals of up to 15 minutes, so a corrected program resumes it. A run that
-// is interrupted 10 times in quick succession, while none of its steps ends, may be killing its process. It
-// stays paused until [Workflow.Resume] or [Workflow.Cancel].
+// A run is paused if its program is wrong: after a panic, a function that blocks outside a step, a name that
+// is used twice, a result that cannot be decoded, a full history, or a compensation that fails. A paused run
+// begins nothing, and still stores the results of the steps that have begun. It is tried again after 5 s, and
+// then at growing intervals of up to 15 minutes, so a corrected program resumes it.
+//
+// Where a retry could do harm, the run waits for [Workflow.Resume] instead: if it was interrupted 10 times in
+// quick succession and may be killing its process, if the last attempt of a step has panicked, and if the
+// outcome of a call that it has to compensate is unknown.
+//
+// Compensations are stored with their steps, so [Workflow.Cancel] needs no working function.
 //
 // # Values
 //
 // Inputs, outputs, signals and the results of steps are encoded with CBOR, and have at most 1 MiB each. The
 // metadata of the call that starts a run (see actor.WithMetadata) is stored with the run. It is sent with its
 // calls, and its steps can read it.
+//
+// A step begins only if the history is below the size limit of a state, with the room that the step and its
+// compensation need. The results of steps that have begun may exceed that limit, up to about 8 MiB. If a result
+// is too large even for that, the step is recorded without it, and the run is paused. The step is not
+// repeated, and Cancel compensates it. Errors are cut to 2 KiB, and to 192 bytes in a long history.
 package workflow

@@ -3,6 +3,7 @@ package workflow
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
@@ -12,27 +13,33 @@ import (
 
 // Errors to test for with errors.Is.
 var (
-	// ErrCanceled is the error of a step that was interrupted or not begun, and of a run that was canceled or
-	// terminated.
+	// ErrCanceled is the error of a run that was canceled or terminated.
 	ErrCanceled = errors.New("canceled")
 	// ErrTimeout is the error of Await if no signal has come in time.
 	ErrTimeout = errors.New("no signal has come in time")
 	// ErrConflict is the error of a start with the ID of a run that has another input.
 	ErrConflict = errors.New("a run with this ID was started with another input")
-	// ErrEnded is the error of a signal for a run that has ended, and of a start after a cancellation.
+	// ErrEnded is the error of a signal that the run will never take, and of a start after a cancellation.
 	ErrEnded = errors.New("the run has ended")
+	// ErrDeadline is the error of a run that was canceled because of Options.Timeout.
+	ErrDeadline = errors.New("the run has not ended by its deadline")
+	// ErrUnanswered is the error of an Update that the run has taken, and will never answer.
+	ErrUnanswered = errors.New("the run has taken the update, and has not answered it")
 )
 
 // The numeric codes under which this package's errors, such as ErrCanceled, are stored and sent.
 // They are keys of actor.Options.Errors.
 const (
-	codeCanceled uint16 = 64500 + iota
+	codeCanceled uint16 = host.MinReservedCode + iota
 	codeTimeout
 	codeConflict
 	codeEnded
+	codeDeadline
+	codeUnanswered
 )
 
-var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTimeout, codeConflict: ErrConflict, codeEnded: ErrEnded}
+var ownErrors = map[uint16]error{codeCanceled: ErrCanceled, codeTimeout: ErrTimeout, codeConflict: ErrConflict,
+	codeEnded: ErrEnded, codeDeadline: ErrDeadline, codeUnanswered: ErrUnanswered}
 
 // Error is the recorded failure of a step or of a run. Only its text and a code are stored, so errors.Is
 // matches only the errors of this package and those in Options.Errors. For a Call or a Child, the Errors of
@@ -44,6 +51,7 @@ type Error struct {
 	Code *uint16 // its key in Options.Errors (see above), 64500 or more for this package, or nil
 
 	cause error
+	step  string // the name of the step that has failed, or ""
 }
 
 // Error returns what has failed, followed by the text of the original error.
@@ -53,17 +61,50 @@ func (e *Error) Error() string { return e.Of + ": " + e.Text }
 // for.
 func (e *Error) Unwrap() error { return e.cause }
 
+// failedSteps returns the names of the steps whose errors err wraps.
+func failedSteps(err error) (names []string) {
+	switch err := err.(type) {
+	case *Error:
+		return []string{err.step}
+	case interface{ Unwrap() error }:
+		return failedSteps(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, err := range err.Unwrap() {
+			names = append(names, failedSteps(err)...)
+		}
+	}
+	return names
+}
+
 // result is the stored outcome of a step or of a workflow function.
 type result struct {
 	Value string `json:",omitempty"` // encoded; a string, so that a state is compared without encoding it
-	Error string `json:",omitempty"`
+	Error string `json:",omitempty"` // after a success: why the value is lost
 	Code  uint16 `json:",omitempty"` // as core.Result.AppCode; 0 means success
+}
+
+func (r result) size() int { return len(r.Value) + len(r.Error) }
+
+// is reports whether r is the error of this package with the given code.
+func (r result) is(code uint16) bool { return r.Code == core.AppListed+code }
+
+// lostResult records that a step has succeeded, although its result cannot be stored. So the step
+// is not repeated, and can be compensated.
+func lostResult(why error) result { return result{Error: shortened(why.Error())} }
+
+func (r result) isLost() bool { return r.Code == 0 && r.Error != "" }
+
+func ownFailure(code uint16) result {
+	return result{Error: ownErrors[code].Error(), Code: core.AppListed + code}
 }
 
 // maxErrorBytes bounds the stored text of an error.
 const maxErrorBytes = 2 << 10
 
-func shortened(text string) string { return text[:min(len(text), maxErrorBytes)] }
+func shortened(text string) string { return truncate(text, maxErrorBytes) }
+
+// truncate returns at most n bytes of a text, as valid UTF-8.
+func truncate(text string, n int) string { return strings.ToValidUTF8(text[:min(len(text), n)], "") }
 
 // failure converts an error into the form in which a run stores it: its text, and its code in the
 // actor type d.
@@ -71,19 +112,21 @@ func failure(d *host.Type, err error) result {
 	return result{Error: shortened(err.Error()), Code: d.CodeOf(err)}
 }
 
-// err rebuilds the error of a step or a run from its stored result, or returns nil for a success.
-// d is the actor type that defines the code, and the argument of names what has failed.
-func (r *result) err(d *host.Type, of string) error {
-	if r.Code == 0 {
-		return nil
-	}
+// stepError rebuilds the error of the named step from its result, which must be a failure. d is the
+// actor type that defines the code.
+func (r result) stepError(d *host.Type, name string) error {
+	e := r.toError(d, stepLabel(name))
+	e.step = name
+	return e
+}
+
+// toError rebuilds the error of a failure. The argument of names what has failed.
+func (r result) toError(d *host.Type, of string) *Error {
 	e := &Error{Of: of, Text: r.Error, cause: d.Listed(r.Code)}
 	if r.Code >= core.AppListed {
 		e.Code = new(r.Code - core.AppListed)
 	}
-	if own := ownErrors[r.Code-core.AppListed]; own != nil {
-		e.cause = own
-	} else if e.cause == nil {
+	if e.cause == nil {
 		e.cause = rpc.ClassOf(calls.ResultError(core.Key{}, "", &core.Result{Code: core.CodeApp, AppCode: r.Code}))
 	}
 	return e
@@ -92,12 +135,28 @@ func (r *result) err(d *host.Type, of string) error {
 // fault is a mistake in a workflow's program, such as a panic or a duplicate step name. It pauses
 // the run instead of failing it.
 type fault struct {
-	reason string
-	isFull bool // the history has no room
+	reason        string
+	needsOperator bool // a retry could do harm, so the pause does not end by itself
 }
 
 func faultf(format string, args ...any) *fault {
 	return &fault{reason: shortened(fmt.Sprintf(format, args...))}
+}
+
+func operatorFaultf(format string, args ...any) *fault {
+	f := faultf(format, args...)
+	f.needsOperator = true
+	return f
+}
+
+func resultIsLost(name string, r result) *fault {
+	return faultf("step %q has taken effect, but its result cannot be stored: %s; cancel the run", name, r.Error)
+}
+
+// unlistedError is the fault for an error that errors.Is would fail to recognize in the caller.
+func unlistedError(caller, called, text string) *fault {
+	return faultf("workflow %s lists an error that type %s returns and does not list; add it to the Options.Errors of %[2]s: %s",
+		caller, called, text)
 }
 
 func (f *fault) Error() string { return f.reason }

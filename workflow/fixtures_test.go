@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/testenv"
@@ -44,7 +45,18 @@ var (
 		return d.Texts, nil
 	})
 	approved = workflow.NewSignal[string]("approved")
-	options  = workflow.Options{Signals: []workflow.AnySignal{approved}, Errors: map[uint16]error{1: errDeclined}}
+	doubled  = workflow.NewUpdate[int, int]("doubled")
+	// undoVisit notes its text as visit does. It declines those that begin with "!".
+	undoVisit = workflow.NewUndoFunc("undo", func(ctx context.Context, _, text string) error {
+		w := actor.Dependency[*world](ctx)
+		if strings.HasPrefix(text, "!") && !w.isFixed.Load() {
+			return errDeclined
+		}
+		w.add(ctx, text)
+		return nil
+	})
+	options = workflow.Options{Signals: []workflow.AnySignal{approved, doubled}, UndoFuncs: []workflow.AnyUndoFunc{undoVisit},
+		Errors: map[uint16]error{1: errDeclined}}
 )
 
 // world is what steps change outside the cluster.
@@ -83,6 +95,25 @@ func run(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c cluster, 
 		f(t, chainmailtest.New(t, o), w)
 	})
 }
+
+// deployment is a cluster of one member, whose program a test can replace.
+type deployment struct{ types []actor.Registered }
+
+func (d *deployment) options() chainmailtest.Options {
+	return chainmailtest.Options{Members: 1, Durable: true, Config: func(_ int, c *chainmail.Config) {
+		if d.types != nil {
+			c.Types = append(d.types, diaries)
+		}
+	}}
+}
+
+func (d *deployment) deploy(c cluster, types ...actor.Registered) {
+	d.types = types
+	c.Restart(0)
+	c.Settle()
+}
+
+var small = chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) { c.Limits.State = 64 << 10 }}
 
 var one, three = chainmailtest.Options{Members: 1}, chainmailtest.Options{}
 
@@ -131,6 +162,15 @@ func awaitSteps(t *testing.T, c cluster, w *flow, id string, status workflow.Sta
 	})
 }
 
+// awaitWait waits until the description of one of a run's open steps contains a text.
+func awaitWait(t *testing.T, c cluster, w *flow, id, text string) {
+	t.Helper()
+	testenv.Eventually(t, fmt.Sprintf("a step of run %s %s", id, text), func() bool {
+		h, _ := w.Describe(t.Context(), c, id) // a child may not exist yet
+		return strings.Contains(fmt.Sprint(h.WaitsFor), text)
+	})
+}
+
 // result is Result with a timeout.
 func result(t *testing.T, c cluster, w *flow, id string) (string, error) {
 	ctx, done := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -148,18 +188,14 @@ var (
 	}, options)
 	order = workflow.New("order", func(ctx workflow.Context, failAt string) (string, error) {
 		id := workflow.ID(ctx)
-		must(workflow.Call(ctx, "reserve", note, id, "reserve"))
-		workflow.Compensate(ctx, "release", note, id, "release")
-		charge := workflow.Go(ctx, func() (string, error) { return visit(ctx, "charge") })
-		must(visit(ctx, "mail"))
+		must(workflow.Call(ctx, "reserve", note, id, "reserve", workflow.Undo(note, id, "release")))
+		must(visit(ctx, "hold", undoVisit.With("unhold")))
+		charge := workflow.Go(ctx, func() (string, error) { return visit(ctx, "charge", workflow.Undo(parcel, "", "refund")) })
+		must(visit(ctx, "mail", workflow.Undo(note, id, "apologize")))
 		must(charge.Wait())
-		workflow.Compensate(ctx, "refund", parcel, "", "refund")
-		workflow.Compensate(ctx, "apologize", note, id, "apologize")
 		by, err := workflow.Await(ctx, "approval", approved, 2*day)
 		if err == nil {
-			err = workflow.Sleep(ctx, "pack", time.Second)
-		}
-		if err == nil {
+			workflow.Sleep(ctx, "pack", time.Second)
 			_, err = workflow.Child(ctx, "ship", parcel, "", failAt)
 		}
 		return by, err

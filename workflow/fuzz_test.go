@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"encoding/json"
+	"reflect"
 	"testing"
 
 	"chainmail/actor"
@@ -20,7 +21,7 @@ func FuzzHistory(f *testing.F) {
 		actor.CBOR.Unmarshal(page, &s.Run)
 		actor.CBOR.Unmarshal(page, &x)
 		s.Steps.Set("step", x)
-		if _, err := json.Marshal(History{Info: s.Summarize("flow", "id"), Input: showValue(string(page))}); err != nil {
+		if _, err := json.Marshal(History{Info: s.Summarize("flow", "id"), Input: showValue(reflect.TypeFor[any](), string(page))}); err != nil {
 			t.Error(err)
 		}
 	})

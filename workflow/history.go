@@ -7,184 +7,181 @@ import (
 	"time"
 
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
 
-// This file has the methods of turn that move single steps from Waiting and Running to their end.
+// This file has the methods of turn that begin, interrupt and end single steps.
 
-// request describes a step that the workflow function wants to take, and receives its result.
+// request describes a step that the workflow function wants to take.
 type request struct {
-	name  string
-	step  step          // its entry in the history, before it begins
-	delay time.Duration // of a Sleep or an Await; 0: no limit
+	name string
+	step step   // its entry in the history, before it begins
+	body string // the message of a Call or a Child
+	stepOptions
 
 	function func(context.Context) (any, error) // of a Step; returns a pointer to its result
-	retry    Retry
-	limit    *Limit
+	delay    time.Duration                      // of a wait; 0: no limit; negative: it is over at once
+	futures  []*branch                          // of a First
 
-	branch       branch
-	isAttempting bool   // function is running
-	result       result // once the step has ended
+	branch *branch // that waits for the step
+	ended  step    // its entry in the history, once it has ended
 }
 
-// size estimates the bytes of the names that the step stores.
-func (r *request) size() int { return 4*len(r.name) + len(r.step.Key) + len(r.step.Method) }
-
-// advance begins or continues the step that r asks for, and returns its entry in the history. If
-// its status is Running, the caller must call the step's function. If it is Pending, the step
-// cannot begin yet because the outbox is full.
-func (t *turn) advance(r *request) (step, *fault) {
-	s, exists := t.Steps.Get(r.name)
-	isStopping, before := t.Run.IsCanceled || t.Run.HasReturned, s
-	var err error
-	if !exists {
-		if s = r.step; s.Method != "" && !isStopping && t.host.OutboxIsFull() {
-			return step{Status: Pending}, nil
+// beginStep adds a step to the history together with its compensation, and sends its message.
+func (t *turn) beginStep(r *request) (step, *fault) {
+	s := t.numbered(r.step)
+	s.Status = Waiting
+	s.Started = t.now
+	refuse := func(receiver string, err error) (step, *fault) {
+		t.deleteStep(undoPrefix + r.name)
+		if !t.host.Knows(receiver) { // the cause is the program, not this run's data
+			return step{}, faultf("step %q: %v", r.name, err)
 		}
-		t.open(&s)
+		return t.endStep(r.name, s, result{Error: shortened(err.Error()), Code: core.AppInvalid}), nil
 	}
-	switch {
-	case s.Status.HasEnded():
-		return s, nil
-	case isStopping && (!exists || s.Method == "" && s.Status == Waiting && !s.IsInterrupted):
-		t.endStep(r.name, &s, failure(t.def.typ, ErrCanceled))
-		return s, nil
-	case isStopping && s.Kind == KindChild:
-		t.cancelChild(&s)
-	case s.Method != "" && !exists:
-		t.nameChild(&s)
-		if err = t.send(r.name, &s); err != nil && t.host.Knows(s.Type) { // the cause is this run's data, not the program
-			t.endStep(r.name, &s, result{Error: shortened(err.Error()), Code: core.AppInvalid})
-			return s, nil
-		}
-	case s.Kind == KindStep && s.Due == 0:
-		err = t.admit(r, &s)
-	case s.Kind == KindSleep || s.Kind == KindAwait:
-		if t.endWait(r.name, &s, !exists && r.delay < 0) {
-			return s, nil
-		}
-		if !exists && r.delay > 0 {
-			s.Due = t.remind(r.name, r.delay)
+	if r.undo != nil {
+		if err := t.addCompensation(r.name, r.undo.step); err != nil {
+			return refuse(r.undo.step.Type, err)
 		}
 	}
-	if err != nil {
-		return s, faultf("step %q: %v", r.name, err)
+	if s.isMessage() {
+		if err := t.send(r.name, &s, r.body); err != nil {
+			return refuse(s.Type, err)
+		}
 	}
-	if s.Body = ""; s != before {
-		t.Steps.Set(r.name, s)
-	}
+	t.putStep(r.name, s)
 	return s, nil
 }
 
-// open marks a step as begun.
-func (t *turn) open(s *step) {
-	s.Status, s.Started, s.Ended, s.Number = Waiting, t.now, 0, t.nextNumber()
-	t.Run.OpenSteps++
+// numbered returns a new step with its number, and with the ID of its child if it needs one.
+func (t *turn) numbered(s step) step {
+	s.Number = t.nextNumber()
+	if s.Kind == KindChild && s.Key == "" {
+		s.Key = childID(t.host.Key(), t.Run.Nonce, s.Number)
+	}
+	return s
 }
 
-// endStep ends a step: it stores the result in the history, and releases the step's reminder and
-// its slot of a Limit.
-func (t *turn) endStep(name string, s *step, r result) {
-	switch s.Status = Failed; r.Code {
-	case 0:
+// endStep stores the result of a step, and releases its reminder and its slot of a Limit. It
+// returns the step as stored.
+func (t *turn) endStep(name string, s step, r result) step {
+	switch {
+	case r.Code == 0:
 		s.Status = Succeeded
-	case core.AppListed + codeCanceled:
+		t.Run.Pauses = 0
+	case s.IsCanceled && isCompensation(name) && t.Run.Status != Terminated:
+		s.Status = Skipped
+	case r.is(codeCanceled) || r.is(codeDeadline):
 		s.Status = Canceled
+	default:
+		s.Status = Failed
 	}
 	if s.Due != 0 {
-		host.StopReminder(t.ctx, name)
+		host.StopReminder(t.ctx, stepReminder+name)
 	}
-	if !s.IsCompensation {
-		s.Body = ""
-	}
-	t.releaseSlot(s)
-	s.Result, s.Ended, s.Due, s.Tag = r, t.now, 0, ""
-	t.Steps.Set(name, *s)
-	t.Run.OpenSteps, t.Run.Pauses, t.Run.Restarts = t.Run.OpenSteps-1, 0, ""
-}
-
-// endWait ends a step that waits for a signal or a time, if the signal has come or isDue says that
-// the time is up. It reports whether it did.
-func (t *turn) endWait(name string, s *step, isDue bool) bool {
-	var r result
-	if s.Kind == KindAwait {
-		value, ok := t.takeSignal(s.Signal)
-		if r.Value, isDue = value, isDue || ok; !ok {
-			r = failure(t.def.typ, ErrTimeout)
-		}
-	}
-	if isDue {
-		t.endStep(name, s, r)
-	}
-	return isDue
-}
-
-// eachOpenStep calls f for each step that is Running or Waiting.
-func (t *turn) eachOpenStep(f func(name string, s *step)) {
-	if t.Run.OpenSteps == 0 {
-		return
-	}
-	for name, s := range t.Steps.All() {
-		if s.isOpen() {
-			f(name, &s)
-		}
-	}
-}
-
-// closeSteps cancels all unfinished steps once the workflow function no longer waits for them:
-// those of a terminated run, and those that a new program has removed.
-func (t *turn) closeSteps() {
-	t.eachOpenStep(func(name string, s *step) {
-		t.cancelChild(s)
-		t.endStep(name, s, failure(t.def.typ, ErrCanceled))
-	})
-}
-
-// remind sets the reminder for a step, or for the run if name is "", and returns its time.
-func (t *turn) remind(name string, after time.Duration) int64 {
-	at := kinds.Wall(t.now).Add(after)
-	if err := t.def.timer.SetReminder(t.ctx, name, at.Time(), 0, &name); err != nil {
-		panic(err) // the time is in range, and the turn may write
-	}
-	return int64(at)
-}
-
-func (t *turn) onTimer(body []byte) error {
-	var name string
-	if err := t.def.typ.Decode(body, &name); err != nil {
-		return err
-	}
-	switch s, _ := t.Steps.Get(name); {
-	case name == "" && t.Run.Status.HasEnded():
-		t.answerParents()
-	case name == "":
-		t.proceed()
-	case s.Due == 0:
-	case s.Kind == KindStep:
-		s.Due = 0
-		t.Steps.Set(name, s)
-	default:
-		t.endWait(name, &s, true)
+	t.releaseSlot(&s)
+	s.Result = t.fit(&s, r)
+	s.Ended = t.now
+	s.EndNumber = t.nextNumber()
+	s.Due = 0
+	s.Tag = ""
+	s.InputDigest = ""
+	s.IsCanceled = false
+	t.putStep(name, s)
+	t.updateCompensation(name, &s)
+	t.Run.Restarts = ""
+	// The function does not see this error. It might ignore it, and report success for half its work.
+	if r.Code != 0 && t.isCanceled() && !t.Run.HasOutcome {
+		t.setOutcome(ownFailure(t.Run.CancelCode))
 	}
 	t.wake()
-	return nil
+	return s
 }
+
+// cancelTimeout is how long a run waits for an attempt whose context it has canceled.
+const cancelTimeout = time.Minute
+
+// interruptSteps ends the open steps whose names match. A step that may be taking effect is only
+// told to stop, because its outcome decides whether and when it is compensated.
+func (t *turn) interruptSteps(match func(name string) bool) {
+	canceled := ownFailure(codeCanceled)
+	tags := map[string]bool{}
+	for name, s := range t.openSteps {
+		if !match(name) {
+			continue
+		}
+		wasCanceled := s.IsCanceled
+		s.IsCanceled = true
+		if s.isMessage() {
+			tags[s.Tag] = true
+		}
+		if s.Kind == KindChild && !wasCanceled {
+			t.host.Post(s.childRequest())
+		}
+		switch {
+		case s.isMessage() && !t.host.Knows(s.Type): // no reply will come
+			t.endStep(name, s, result{Error: "no member has the type " + s.Type + " any more", Code: core.AppUnknown})
+		case wasCanceled:
+		case s.isMessage():
+			t.putStep(name, s)
+		case s.Status == Running: // the execution cancels its context
+			s.Due = t.remind(stepReminder+name, cancelTimeout)
+			t.putStep(name, s)
+		default:
+			t.endStep(name, s, canceled)
+		}
+	}
+	if len(tags) > 0 {
+		t.host.Withdraw(tags, core.AppError{Code: canceled.Code, Text: canceled.Error})
+	}
+}
+
+// onStepDue handles the reminder of a step.
+func (t *turn) onStepDue(name string) {
+	s, _ := t.Steps.Get(name)
+	switch {
+	case s.Due == 0:
+	case s.Status == Running:
+		t.endStep(name, s, failure(t.def.typ, fmt.Errorf("%w, and the attempt has not returned", ErrCanceled)))
+	case s.Kind == KindSleep:
+		t.endStep(name, s, result{})
+	default:
+		if s.isWait() { // a signal or a future may have come earlier, which only the replay can tell
+			s.EndNumber = t.nextNumber()
+		}
+		s.Due = 0
+		t.putStep(name, s)
+		t.wake()
+	}
+}
+
+// compensationMark begins the tags of compensations, and of all steps in a run that is one.
+const compensationMark = "!"
+
+func isCompensationTag(tag string) bool { return strings.HasPrefix(tag, compensationMark) }
 
 // newTag returns a correlation ID for a message that a step sends, by which the answer finds the
 // step. It consists of an ID that is never used again, a slash, and the step's name.
-func (t *turn) newTag(name string) string {
-	return fmt.Sprintf("%x.%d/%s", t.Run.Nonce, t.nextNumber(), name)
+func (s *state) newTag(name string) string {
+	tag := fmt.Sprintf("%x.%d/%s", s.Run.Nonce, s.nextNumber(), name)
+	if isCompensation(name) || s.Origin.IsCompensation {
+		return compensationMark + tag
+	}
+	return tag
 }
 
-// tagged returns the step that the received message answers. ok is false if none waits for that answer.
-func (t *turn) tagged() (name string, s step, ok bool) {
-	tag := t.host.Received().Tag
+// tagID returns the ID in a tag, without the step's name.
+func tagID(tag string) string {
+	id, _, _ := strings.Cut(tag, "/")
+	return id
+}
+
+// tagged returns the step that waits for an answer with the given tag, if there is one.
+func (s *state) tagged(tag string) (name string, x step, ok bool) {
 	_, name, _ = strings.Cut(tag, "/")
-	s, _ = t.Steps.Get(name)
-	return name, s, tag != "" && s.Tag == tag
+	x, _ = s.Steps.Get(name)
+	return name, x, tag != "" && x.Tag == tag
 }
 
 // withMetadata returns a context that carries the metadata of the call that started a run, so that
@@ -194,126 +191,38 @@ func withMetadata(ctx context.Context, metadata string) context.Context {
 }
 
 // send sends the durable message with which a step calls an actor or starts a child run.
-func (t *turn) send(name string, s *step) error {
+func (t *turn) send(name string, s *step, body string) error {
 	s.Tag = t.newTag(name)
 	o := host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}
 	if s.Kind == KindCall {
 		o.ReplyTo = t.def.reply
+	} else {
+		s.InputDigest = inputDigest(body)
 	}
-	return host.Send(withMetadata(t.ctx, t.Origin.Metadata), s.call(), o)
+	return host.Send(withMetadata(t.ctx, t.Metadata), s.call(body), o)
 }
 
-// nameChild generates the ID of the child run that a step starts, unless the workflow has chosen
-// one.
-func (t *turn) nameChild(s *step) {
-	if s.Kind == KindChild && s.Key == "" {
-		s.Key = fmt.Sprintf("%.200s/%x.%d", t.host.Key(), t.Run.Nonce, s.Number)
-	}
-}
-
-// onReply ends a step with the answer of the actor or the child run that it waits for. For a Step,
-// the message means that its Limit has refused the request for a slot, which is repeated later.
+// onReply ends a step with the answer of the actor or the child run that it waits for.
 func (t *turn) onReply(body []byte) error {
-	name, s, ok := t.tagged()
+	m := t.host.Received()
+	name, s, ok := t.tagged(m.Tag)
 	if !ok {
 		return nil
 	}
-	m := t.host.Received()
-	r := result{Error: m.Cause, Code: m.CauseCode}
-	if r.Code == 0 && !s.IsCompensation {
+	r := result{Error: shortened(m.Cause), Code: m.CauseCode}
+	if r.Code == 0 && !isCompensation(name) {
 		r.Value = string(body)
 	}
-	switch f := t.checkCapacity(len(r.Value) + len(r.Error)); {
-	case s.IsCompensation:
-		t.onCompensated(name, &s, r)
-	case f != nil: // no room: send the answer to this run again in a minute
-		t.host.Post(messages.Message{At: kinds.Wall(t.now).Add(time.Minute), To: core.Key{Type: t.def.typ.Name, Name: t.host.Key()},
-			Method: replyMethod, Tag: m.Tag, Body: body, Cause: m.Cause, CauseCode: m.CauseCode})
-		t.pause(f.reason)
-	case s.Kind == KindStep:
-		s.Tag, s.Result.Error, s.Due = "", r.Error, t.remind(name, limitRetry.pause(1))
-		t.Steps.Set(name, s)
-	default:
-		t.endStep(name, &s, r)
-		t.wake()
-	}
-	return nil
-}
-
-// admit marks a step as running, so that its function is called. If the step has a concurrency
-// Limit and no slot yet, admit asks for one instead.
-func (t *turn) admit(r *request, s *step) error {
-	if r.limit == nil || s.HasSlot {
-		s.Status, s.Attempts, s.IsInterrupted = Running, s.Attempts+1, false
-		return nil
-	}
-	if s.Status, s.IsInterrupted = Waiting, s.IsInterrupted || s.Status == Running; s.Tag != "" {
-		return nil
-	}
-	s.Type, s.Tag = r.limit.Name(), t.newTag(r.name)
-	q := core.Request{Key: limitKey(s.Type), Method: acquireMethod}
-	return host.Send(t.ctx, calls.Call{Request: q}, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true})
-}
-
-// onGrant records that a concurrency Limit has granted a slot to a step. A grant that no step
-// waits for is released. A Limit repeats its grants, so this also frees the slots of runs that
-// were lost or restored.
-func (t *turn) onGrant([]byte) error {
-	name, s, ok := t.tagged()
-	switch m := t.host.Received(); {
-	case !ok:
-		t.host.Post(messages.Message{To: m.Origin, Method: releaseMethod, Tag: m.Tag})
-	case !s.HasSlot:
-		s.HasSlot = true
-		t.Steps.Set(name, s)
-		t.wake()
-	}
-	return nil
-}
-
-// releaseSlot frees the slot of a concurrency Limit that a step holds, or cancels its request for
-// one.
-func (t *turn) releaseSlot(s *step) {
-	if s.HasSlot {
-		t.host.Post(messages.Message{To: limitKey(s.Type), Method: releaseMethod, Tag: s.Tag})
-	}
-	if s.Kind == KindStep {
-		s.HasSlot, s.Tag = false, ""
-	}
-}
-
-// releaseSlots gives up the slots of concurrency limits that the run's unfinished steps hold or
-// wait for. It skips the steps whose names are in the set except.
-func (t *turn) releaseSlots(except map[string]bool) {
-	t.eachOpenStep(func(name string, s *step) {
-		if s.Kind == KindStep && s.Tag != "" && !except[name] {
-			t.releaseSlot(s)
-			t.Steps.Set(name, *s)
-		}
-	})
-}
-
-// endAttempt records the outcome of one call of a step's function. If pause is not 0, the step is
-// retried after it. Otherwise the step ends.
-func (t *turn) endAttempt(name string, r result, pause time.Duration) {
-	s, _ := t.Steps.Get(name)
-	if s.Status != Running { // this commit is being repeated
-		return
-	}
-	if r.Code != 0 {
-		s.Failures++
-	}
 	switch {
-	case pause > 0:
-		t.releaseSlot(&s)
-		s.Status, s.Result, s.Due, t.Run.Restarts = Waiting, r, t.remind(name, pause), ""
-		t.Steps.Set(name, s)
-		t.host.Count(eventStepRetried)
-	case r.Code != 0:
-		t.endStep(name, &s, r)
-		t.host.Count(eventStepFailed)
+	case s.Kind == KindStep: // its Limit has refused the request for a slot
+		t.retryLater(name, s, r, limitRetry.pause(1))
+	case r.Code == host.CodeUnlisted && !s.IsCanceled && !isCompensation(name):
+		// The call has had no effect, so the corrected program can make it again.
+		t.deleteStep(name)
+		t.deleteStep(undoPrefix + name)
+		t.pause(unlistedError(t.def.typ.Name, s.Type, r.Error))
 	default:
-		t.endStep(name, &s, r)
-		t.host.Count(eventStepSucceeded)
+		t.endStep(name, s, r)
 	}
+	return nil
 }

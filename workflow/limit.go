@@ -2,12 +2,12 @@ package workflow
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"chainmail/actor"
 	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
 
@@ -47,6 +47,8 @@ const (
 	releaseMethod = "@release"
 	// checkInterval is the interval at which a Limit repeats its grants; see turn.onGrant.
 	checkInterval = time.Minute
+	// minLimitFreeBytes are left in the state of a Limit for one more waiter, and for its reminder.
+	minLimitFreeBytes = 6 << 10
 )
 
 // limitRetry sets the pause before a step asks a concurrency Limit for a slot again, after the
@@ -61,6 +63,7 @@ func limitKey(typ string) core.Key { return core.Key{Type: typ, Name: "all"} }
 func NewLimit(name string, slots int) *Limit {
 	typ := actor.NewType(name, actor.Options[semaphore]{})
 	d := host.TypeOf(typ)
+	d.IsLarge = true // a small limit for states must not keep compensations from their slots
 	if slots < 1 {
 		d.Fail("the limit has %d slots; it needs at least 1", slots)
 	}
@@ -79,8 +82,10 @@ func NewLimit(name string, slots int) *Limit {
 		return nil
 	})
 	l.check = define("@check", func(t *host.Turn, s *semaphore) error {
-		for _, holder := range s.Holders.All() {
-			if !t.OutboxIsFull() {
+		for id, holder := range s.Holders.All() {
+			if !t.Knows(holder.Type) { // the program has dropped its workflow, so it cannot release the slot
+				s.Holders.Delete(id)
+			} else if !t.OutboxIsFull() {
 				postGrant(t, holder)
 			}
 		}
@@ -100,23 +105,20 @@ func (l *Limit) Usage(ctx context.Context, a actor.Asker) (Usage, error) {
 	return l.usage.Ask(ctx, a, limitKey(l.name).Name, actor.None{})
 }
 
-func (l *Limit) apply(r *request) { r.limit = l }
-
-// tagID returns the unique ID in the tag of a step's message, without the step's name; see
-// turn.newTag.
-func tagID(tag string) string {
-	id, _, _ := strings.Cut(tag, "/")
-	return id
+func (l *Limit) apply(o *stepOptions) {
+	if l == nil || o.limit != nil {
+		o.mistake = "it may have one Limit, which must not be nil"
+	}
+	o.limit = l
 }
 
 // acquire queues a step's request for a slot of a concurrency Limit. If the Limit's state is full,
 // it fails instead of waiting, because the releases of the same run would wait behind it.
 func acquire(t *host.Turn, s *semaphore) error {
-	if t.FreeBytes() < reserveBytes+64*s.Holders.Len() { // a holder takes more room than a waiter
+	if t.FreeBytes() < minLimitFreeBytes+64*s.Holders.Len() { // a holder takes more room than a waiter
 		return core.Errorf(core.AppInvalid, "%d steps wait for the limit %s already", s.Waiters.Len(), t.Type().Name)
 	}
-	m := t.Received()
-	s.Waiters.Append(sender{m.Origin.Type, m.Origin.Name, m.Tag})
+	s.Waiters.Append(senderOf(t.Received()))
 	return nil
 }
 
@@ -126,11 +128,14 @@ func (l *Limit) grant(ctx context.Context, s *semaphore) error {
 	t := host.Current(ctx)
 	for s.Holders.Len() < l.slots && s.Waiters.Len() > 0 {
 		next, _ := s.Waiters.PopFront()
-		s.Holders.Set(tagID(next.Tag), next)
-		postGrant(t, next)
+		if t.Knows(next.Type) {
+			s.Holders.Set(tagID(next.Tag), next)
+			postGrant(t, next)
+		}
 	}
 	wasChecking := s.IsChecking
-	switch s.IsChecking = s.Holders.Len() > 0; {
+	s.IsChecking = s.Holders.Len() > 0
+	switch {
 	case s.IsChecking && !wasChecking:
 		return l.check.SetReminder(ctx, "check", t.Now().Add(checkInterval), checkInterval, &actor.None{})
 	case wasChecking && !s.IsChecking:
@@ -141,4 +146,54 @@ func (l *Limit) grant(ctx context.Context, s *semaphore) error {
 
 func postGrant(t *host.Turn, to sender) {
 	t.Post(messages.Message{To: to.key(), Method: grantMethod, Tag: to.Tag})
+}
+
+// requestSlot asks a Limit for a slot for a step, unless the step has asked already.
+func (t *turn) requestSlot(name string, s step, l *Limit) *fault {
+	if s.Tag != "" && s.Type == l.name {
+		return nil
+	}
+	s.Type = l.name
+	s.Tag = t.newTag(name)
+	c := calls.Call{Request: core.Request{Key: limitKey(s.Type), Method: acquireMethod}}
+	if err := host.Send(t.ctx, c, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}); err != nil {
+		return faultf("step %q: %v", name, err)
+	}
+	t.putStep(name, s)
+	return nil
+}
+
+// onGrant records that a Limit has granted a slot to a step. A grant that no step waits for is
+// released. A Limit repeats its grants, so this also frees the slots of runs that were lost or
+// restored.
+func (t *turn) onGrant([]byte) error {
+	m := t.host.Received()
+	switch name, s, ok := t.tagged(m.Tag); {
+	case !ok:
+		t.host.Post(messages.Message{To: m.Origin, Method: releaseMethod, Tag: m.Tag})
+	case !s.HasSlot:
+		s.HasSlot = true
+		t.putStep(name, s)
+		t.wake()
+	}
+	return nil
+}
+
+// releaseSlot frees the slot that a step holds, or cancels its request for one.
+func (t *turn) releaseSlot(s *step) {
+	if s.HasSlot {
+		t.host.Post(messages.Message{To: limitKey(s.Type), Method: releaseMethod, Tag: s.Tag})
+	}
+	s.HasSlot = false
+	s.Tag = ""
+}
+
+// releaseSlots calls releaseSlot for the steps that wait, except for those with the given names.
+func (t *turn) releaseSlots(except map[string]bool) {
+	for name, s := range t.openSteps {
+		if s.Kind == KindStep && s.Status == Waiting && s.Tag != "" && !except[name] {
+			t.releaseSlot(&s)
+			t.putStep(name, s)
+		}
+	}
 }

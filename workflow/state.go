@@ -1,14 +1,12 @@
 package workflow
 
 import (
-	"cmp"
-	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
 
 	"chainmail/actor"
 	"chainmail/engine/core"
+	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 )
 
@@ -17,7 +15,7 @@ type Status string
 
 // The values of Status. A step is never Compensating, Paused or Terminated.
 const (
-	Pending      Status = "pending" // a run that has a signal but no start, or a compensation that has not been sent
+	Pending      Status = "pending" // a run that has a signal but no start, or a compensation that has not begun
 	Running      Status = "running"
 	Waiting      Status = "waiting" // for a time, a signal, an answer or a Limit
 	Compensating Status = "compensating"
@@ -26,14 +24,15 @@ const (
 	Failed       Status = "failed"
 	Canceled     Status = "canceled"
 	Terminated   Status = "terminated"
+	Skipped      Status = "skipped" // only a compensation; see Workflow.Skip
 )
 
-// HasEnded reports whether s is Succeeded, Failed, Canceled or Terminated.
+// HasEnded reports whether s is Succeeded, Failed, Canceled, Terminated or Skipped.
 func (s Status) HasEnded() bool {
-	return s == Succeeded || s == Failed || s == Canceled || s == Terminated
+	return s == Succeeded || s == Failed || s == Canceled || s == Terminated || s == Skipped
 }
 
-// Kind is the kind of a step in a run's history: Step, Sleep, Await, Call or Child.
+// Kind is the kind of a step in a run's history.
 type Kind string
 
 // The kinds of steps, named after the functions of this package that take them.
@@ -41,57 +40,154 @@ const (
 	KindStep  Kind = "step"
 	KindSleep Kind = "sleep"
 	KindAwait Kind = "await"
+	KindFirst Kind = "first"
 	KindCall  Kind = "call"
 	KindChild Kind = "child"
 )
 
 // state is the state of a run. Times are Unix times in nanoseconds, on the clock of the run's owner.
+// Encoded values may have fields that readers must not see, so listings omit them.
 type state struct {
 	Run    header
-	Origin origin
-	Input  string // encoded
-	Result result // of the function, if Run.HasReturned
+	Origin origin `json:"-"`
+	Input  string `json:"-"` // encoded
+	Result result `json:"-"` // valid if Run.HasOutcome
 
-	Steps         actor.Map[string, step]   // by name
-	Compensations actor.List[string]        // the names of those that have not succeeded, in the order of Compensate
-	Signals       actor.Map[string, string] // not awaited yet; the key is NAME/NUMBER
+	Metadata string `json:"-" page:"@metadata"` // of the call that has started the run
+
+	Steps         actor.Map[string, step]   // by name; only putStep and deleteStep change it
+	Compensations actor.Map[uint64, string] // the names of those that are left, by step.Number
+	Signals       actor.Map[string, string] // not taken yet; see signalKey
+	Answers       actor.Map[uint64, answer] // to the updates that were taken, by their numbers
 	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
 
-	isWoken bool `page:"-"` // this activation has made the run Running, so load counts no interruption
+	isWoken bool `page:"-"` // this activation has made the run Running, so it was not interrupted
 }
 
 // header holds a run's status, counters and flags. They share one page, because they change often.
 type header struct {
-	Status         Status // "" if the key does not exist
+	// Status is "" if the key does not exist. It is never Compensating: such a run is Running or
+	// Waiting, with an error as its outcome.
+	Status         Status
 	Nonce          uint64 // random; it changes with ContinueAsNew
 	Version        int    `json:",omitempty"`
 	Started, Ended int64  `json:",omitempty"`
 
-	Sequence    uint64 `json:",omitempty"` // the last number given to a step, a signal or a tag
-	OpenSteps   int    `json:",omitempty"` // those that are Running or Waiting
-	SignalBytes int    `json:",omitempty"`
+	// Sequence is the last number that was given to a signal, a tag, or the beginning or end of a
+	// step. Unlike times, these numbers order all events of the run.
+	Sequence     uint64 `json:",omitempty"`
+	OpenSteps    int    `json:",omitempty"` // those that are Running or Waiting
+	RunningSteps int    `json:",omitempty"`
+	SkippedSteps int    `json:",omitempty"`
 
-	IsCanceled     bool `json:",omitempty"`
-	HasReturned    bool `json:",omitempty"` // the function has returned, but other branches may be left
-	ContinuesAsNew bool `json:",omitempty"` // state.Result is the next input
-	IsCompensating bool `json:",omitempty"`
+	// See capacity.go.
+	HistoryBytes  int `json:",omitempty"` // of Steps, Compensations and Answers
+	InboxBytes    int `json:",omitempty"` // of Signals and Parents
+	ReservedBytes int `json:",omitempty"` // for the results that compensations need
+
+	CancelCode     uint16 `json:",omitempty"` // codeCanceled or codeDeadline; 0 unless the run is canceled
+	HasOutcome     bool   `json:",omitempty"` // the function is not called again, but steps may be open
+	ContinuesAsNew bool   `json:",omitempty"` // state.Result is the next input
 
 	PauseReason string `json:",omitempty"`
-	// These are reset when a step ends.
-	Pauses      int    `json:",omitempty"`
-	Restarts    string `json:",omitempty"` // the processes that have restarted the run, each followed by a blank
+	Pauses      int    `json:",omitempty"` // since a step has last succeeded
+	// Restarts lists the processes that have restarted the run since an attempt or a step has last
+	// ended, each followed by a blank.
+	Restarts    string `json:",omitempty"`
 	LastRestart int64  `json:",omitempty"`
 }
 
-// origin keeps the original input and the metadata of the call that has started a run.
+// origin records how a run was started. ContinueAsNew keeps it.
 type origin struct {
-	Input    string // set when state.Input is replaced
-	Metadata string
+	Secret   uint64 // random; see state.receipt
+	Deadline int64  `json:",omitempty"`
+	Input    string `json:",omitempty"` // set when state.Input is replaced
+
+	InputDigests   string `json:",omitempty"` // of each encoding of the input that a parent has sent
+	IsChild        bool   `json:",omitempty"` // only parents have started it
+	IsCompensation bool   `json:",omitempty"` // or a descendant of one; it pauses instead of failing
+}
+
+// hasWork reports whether the run needs an execution.
+func (s *state) hasWork() bool { return s.Run.Status == Running || s.Run.RunningSteps > 0 }
+
+func (s *state) isCanceled() bool { return s.Run.CancelCode != 0 }
+
+// isEnding reports whether the function will begin no more steps, so that it takes no more signals.
+func (s *state) isEnding() bool { return s.isCanceled() || s.Run.HasOutcome && !s.Run.ContinuesAsNew }
+
+func (s *state) checkExists() error {
+	if s.Run.Status == "" {
+		return core.Errorf(core.AppNotFound,
+			"there is no run with this ID; it was never started, or its retention has ended")
+	}
+	return nil
+}
+
+func (s *state) nextNumber() uint64 {
+	s.Run.Sequence++
+	return s.Run.Sequence
+}
+
+// wake makes a waiting run replay its function.
+func (s *state) wake() {
+	if s.Run.Status == Waiting {
+		s.Run.Status = Running
+		s.isWoken = true
+	}
+}
+
+// putStep stores a step, and keeps the counters in the header up to date.
+func (s *state) putStep(name string, x step) {
+	if old, exists := s.Steps.Get(name); exists {
+		s.Run.count(name, &old, -1)
+	}
+	s.Run.count(name, &x, +1)
+	s.Steps.Set(name, x)
+}
+
+func (s *state) deleteStep(name string) {
+	if old, exists := s.Steps.Get(name); exists {
+		s.Run.count(name, &old, -1)
+		s.Steps.Delete(name)
+		s.Compensations.Delete(old.Number)
+	}
+}
+
+// count adds a step to the counters if sign is +1, and subtracts it if sign is -1.
+func (h *header) count(name string, s *step, sign int) {
+	h.HistoryBytes += sign * s.size(name)
+	h.ReservedBytes += sign * s.reservedBytes()
+	switch s.Status {
+	case Running:
+		h.RunningSteps += sign
+		h.OpenSteps += sign
+	case Waiting:
+		h.OpenSteps += sign
+	case Skipped:
+		h.SkippedSteps += sign
+	}
+}
+
+// openSteps yields the steps that are Running or Waiting.
+func (s *state) openSteps(yield func(name string, x step) bool) {
+	if s.Run.OpenSteps == 0 {
+		return
+	}
+	for name, x := range s.Steps.All() {
+		if x.isOpen() && !yield(name, x) {
+			return
+		}
+	}
 }
 
 // sender is the return address of a step in another run that waits for an answer: the outcome of a
 // child run, or a slot of a Limit.
 type sender struct{ Type, Key, Tag string }
+
+func senderOf(m *messages.Message) sender { return sender{m.Origin.Type, m.Origin.Name, m.Tag} }
+
+func (s sender) size() int { return entryOverhead + len(s.Type) + len(s.Key) + len(s.Tag) }
 
 func (s sender) key() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
 
@@ -99,137 +195,53 @@ func (s sender) key() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
 type step struct {
 	Kind           Kind
 	Status         Status
-	Number         uint64 // orders the steps
+	Number         uint64 // of its beginning; see header.Sequence
+	EndNumber      uint64 `json:",omitempty"` // of its end; in an open Await or First, of its timeout
 	Started, Ended int64  `json:",omitempty"`
 	Due            int64  `json:",omitempty"` // when its reminder fires, or 0
 	Result         result // while a Step waits for a retry, it has the last error
 
-	Attempts, Failures int    `json:",omitempty"` // of a Step: those begun, and those that have returned an error
-	Signal             string `json:",omitempty"`
+	Attempts, Failures int `json:",omitempty"` // of a Step: those begun, and those that have failed
 
-	// Type and Key are the receiver of a Call or a Child. Type is also the Limit of a Step.
+	// These belong to an Await or a First.
+	Signals      string `json:",omitempty"` // the names that it waits for, separated by blanks
+	Case         string `json:",omitempty"` // what has ended it: a signal's name, timerCase or a futureCase
+	SignalNumber uint64 `json:",omitempty"`
+
+	// Type, Key and Method are the receiver of a Call or a Child. In a Step, Type is its Limit, and
+	// Method is its UndoFunc if it is a compensation.
 	Type, Key, Method string `json:",omitempty"`
 	Body              string `json:",omitempty"` // stored only for a compensation
+	InputDigest       string `json:",omitempty"` // of a Child that is open
 	// Tag identifies the request whose answer the step waits for, or the slot of a Limit that it holds.
-	Tag            string `json:",omitempty"`
-	HasSlot        bool   `json:",omitempty"`
-	IsInterrupted  bool   `json:",omitempty"` // it waits for a slot to finish an attempt
-	IsCanceled     bool   `json:",omitempty"` // the child was told to cancel
-	IsCompensation bool   `json:",omitempty"`
+	Tag string `json:",omitempty"`
+
+	HasSlot     bool `json:",omitempty"`
+	IsCanceled  bool `json:",omitempty"` // it was told to stop, and its outcome is not known yet
+	IsHidden    bool `json:",omitempty"` // Describe must not show its result
+	SendsResult bool `json:",omitempty"` // its result is the message of its compensation
 }
 
 func (s *step) isOpen() bool { return s.Status == Running || s.Status == Waiting }
 
+// isMessage reports whether the step sends a durable message, and ends with the reply.
+func (s *step) isMessage() bool { return s.Kind == KindCall || s.Kind == KindChild }
+
+// isWait reports whether the step has no effect outside its run.
+func (s *step) isWait() bool { return s.Kind != KindStep && !s.isMessage() }
+
 func (s *step) target() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
 
 // call returns the message with which the step calls an actor or starts a child run.
-func (s *step) call() calls.Call {
-	return calls.Call{Request: core.Request{Key: s.target(), Method: s.Method, Body: []byte(s.Body)}}
+func (s *step) call(body string) calls.Call {
+	return calls.Call{Request: core.Request{Key: s.target(), Method: s.Method, Body: []byte(body)}}
 }
 
 func stepLabel(name string) string { return fmt.Sprintf("step %q", name) }
-
-// Info is the summary of a run.
-type Info struct {
-	Workflow string    `json:"workflow"`
-	ID       string    `json:"id"`
-	Status   Status    `json:"status"`
-	Version  int       `json:"version,omitempty"`
-	Started  time.Time `json:"started,omitzero"` // or last continued as new
-	Ended    time.Time `json:"ended,omitzero"`
-	Error    string    `json:"error,omitempty"`     // why the run is paused, is compensating, or has not succeeded
-	WaitsFor []string  `json:"waits_for,omitempty"` // a sentence for each of up to 5 steps that have not ended
-}
-
-// History is a run with its steps. Input, Output and Result are nil if they have more than 4 KiB, or cannot
-// be shown as JSON.
-type History struct {
-	Info
-	Now     time.Time       `json:"now"` // on the clock of the run's owner
-	Input   json.RawMessage `json:"input,omitempty"`
-	Output  json.RawMessage `json:"output,omitempty"`
-	Signals int             `json:"signals,omitempty"` // received, and not awaited yet
-	Steps   []StepInfo      `json:"steps"`             // in the order in which they have begun
-}
-
-// StepInfo describes a step of a run.
-type StepInfo struct {
-	Name           string          `json:"name"`
-	Kind           Kind            `json:"kind"`
-	IsCompensation bool            `json:"compensation,omitempty"`
-	Status         Status          `json:"status"`
-	Target         string          `json:"target,omitempty"` // TYPE/KEY of a Call or a Child, or the signal of an Await
-	Started        time.Time       `json:"started,omitzero"`
-	Ended          time.Time       `json:"ended,omitzero"`
-	Attempts       int             `json:"attempts,omitempty"` // of a Step
-	Result         json.RawMessage `json:"result,omitempty"`
-	Error          string          `json:"error,omitempty"` // of the last attempt
-}
 
 func timeOf(nanoseconds int64) time.Time {
 	if nanoseconds == 0 {
 		return time.Time{}
 	}
 	return time.Unix(0, nanoseconds).UTC()
-}
-
-const maxWaitsFor = 5
-
-// Summarize returns the Info of a run. The HTTP API recognizes workflows by this method.
-func (s *state) Summarize(workflow, id string) Info {
-	x := Info{Workflow: workflow, ID: id, Status: s.Run.Status, Version: s.Run.Version, Started: timeOf(s.Run.Started),
-		Ended: timeOf(s.Run.Ended), Error: cmp.Or(s.Run.PauseReason, s.Result.Error)}
-	if s.Run.OpenSteps == 0 {
-		return x
-	}
-	for name, step := range s.Steps.All() {
-		if step.isOpen() && len(x.WaitsFor) < maxWaitsFor {
-			x.WaitsFor = append(x.WaitsFor, stepLabel(name)+" "+step.activity())
-		}
-	}
-	return x
-}
-
-// activity describes what an unfinished step is doing or waiting for, as text for the summary of a
-// run.
-func (s *step) activity() string {
-	due := timeOf(s.Due).Format(time.RFC3339)
-	switch {
-	case s.Status == Running:
-		return fmt.Sprintf("is in attempt %d", s.Attempts)
-	case s.Kind == KindSleep:
-		return "sleeps until " + due
-	case s.Kind == KindAwait && s.Due != 0:
-		return fmt.Sprintf("waits for the signal %s until %s", s.Signal, due)
-	case s.Kind == KindAwait:
-		return "waits for the signal " + s.Signal
-	case s.Kind == KindCall:
-		return fmt.Sprintf("waits for %s of %s/%s", s.Method, s.Type, s.Key)
-	case s.Kind == KindChild:
-		return fmt.Sprintf("waits for the run %s/%s", s.Type, s.Key)
-	case s.Due != 0:
-		return fmt.Sprintf("is retried at %s, after: %s", due, s.Result.Error)
-	case s.Type != "":
-		return "waits for the limit " + s.Type
-	}
-	return "is about to be retried"
-}
-
-func (t *turn) history() History {
-	h := History{Info: t.info(), Now: timeOf(t.now), Input: showValue(t.Input), Signals: t.Signals.Len(), Steps: []StepInfo{}}
-	if t.Run.Status == Succeeded {
-		h.Output = showValue(t.Result.Value)
-	}
-	numbers := map[string]uint64{}
-	for name, s := range t.Steps.All() {
-		x := StepInfo{Name: name, Kind: s.Kind, IsCompensation: s.IsCompensation, Status: s.Status, Target: s.Signal,
-			Started: timeOf(s.Started), Ended: timeOf(s.Ended), Attempts: s.Attempts,
-			Result: showValue(s.Result.Value), Error: s.Result.Error}
-		if s.Method != "" {
-			x.Target = s.Type + "/" + s.Key
-		}
-		h.Steps, numbers[name] = append(h.Steps, x), s.Number
-	}
-	slices.SortFunc(h.Steps, func(a, b StepInfo) int { return cmp.Compare(numbers[a.Name], numbers[b.Name]) })
-	return h
 }

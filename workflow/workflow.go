@@ -3,7 +3,6 @@ package workflow
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -14,7 +13,6 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/core"
-	"chainmail/engine/messages"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -22,8 +20,13 @@ import (
 
 // Options configure a workflow. A zero field means its default.
 type Options struct {
-	// Signals lists the signals that the function may await.
+	// Signals lists the signals and updates that the function may await.
 	Signals []AnySignal
+	// UndoFuncs lists the functions that compensations may call. Keep one listed while runs may need it.
+	UndoFuncs []AnyUndoFunc
+	// Timeout sets the deadline of each run, counted from its start. The run is then canceled as by
+	// Workflow.Cancel, with ErrDeadline. Its compensations have no deadline. The default is none.
+	Timeout time.Duration
 	// Errors lists the errors that steps and the function return and that errors.Is must recognize after they
 	// were stored. A step is not retried after one of them. The map key is the stored code, below 64,500.
 	// Never change a code.
@@ -33,7 +36,9 @@ type Options struct {
 	Retention time.Duration
 	// Version is recorded at the start of each run; see the function Version. A member pauses the runs of a
 	// later version than its own.
-	Version  int
+	Version int
+	// Private makes the start and the signals actor.Private. Operators can still see and control runs.
+	Private  bool
 	Replicas int // as in actor.Options
 }
 
@@ -50,7 +55,8 @@ const (
 type Workflow[In, Out any] struct {
 	typeRef
 	// Starter is the method behind Start. With actor.Send, a handler starts a run with its own commit. With
-	// Call, a run starts another one and does not wait for its end.
+	// Call, a run starts another one and does not wait for its end. With cron.Schedule, each tick
+	// starts a run.
 	Starter *actor.Method[In, Info]
 
 	def                       *definition
@@ -58,6 +64,7 @@ type Workflow[In, Out any] struct {
 	result                    *actor.Method[actor.None, *outcome[Out]]
 	describe                  *actor.Method[actor.None, History]
 	cancel, terminate, resume *actor.Method[actor.None, Info]
+	skip                      *actor.Method[string, Info]
 }
 
 type typeRef = host.Ref
@@ -68,9 +75,11 @@ type definition struct {
 	typ         *host.Type
 	function    func(ctx Context, input string) ending
 	isSameInput func(a, b string) bool
-	signals     map[string]any // the *actor.Method of each signal, by name
+	output      reflect.Type
+	signals     map[string]*signalMethods
+	undoFuncs   map[string]*undoFunc
 
-	timer, reply *host.Method
+	start, timer, reply *host.Method
 }
 
 // outcome is the final status of a run with its output or its error, as the method "result"
@@ -86,35 +95,26 @@ type outcome[Out any] struct {
 // run's compensations are carried out, and the run fails. Errors in the definition are reported by
 // actor.Check, or when a member starts.
 //
-// For permissions and the HTTP API, the type has the methods start, result, describe, cancel, terminate and
-// resume, and signal:NAME for each signal. Incoming interceptors also wrap each attempt of a Step, as the
-// method step:NAME.
+// For permissions and the HTTP API, the type has the methods start, result, describe, cancel,
+// terminate, resume and skip, and signal:NAME and answer:NAME for each signal. Incoming interceptors
+// also wrap each attempt of a Step or an UndoFunc, as the method step:NAME.
 func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o Options) *Workflow[In, Out] {
 	errs := maps.Clone(ownErrors)
 	maps.Copy(errs, o.Errors)
 	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas, Errors: errs, Idle: idleTimeout})
-	d := &definition{Options: o, typ: host.TypeOf(typ), function: adapt(f), isSameInput: isSame[In], signals: map[string]any{}}
-	switch {
-	case f == nil:
+	d := newDefinition(typ, o)
+	if f == nil {
 		d.typ.Fail("the workflow has no function")
-	case o.Retention < 0 || o.Version < 0:
-		d.typ.Fail("Retention is %s, and Version %d; neither may be negative", o.Retention, o.Version)
-	case len(o.Errors) > 0 && slices.Max(slices.Collect(maps.Keys(o.Errors))) >= codeCanceled:
-		d.typ.Fail("the codes of Errors must be below %d", codeCanceled)
 	}
-	d.Retention = cmp.Or(o.Retention, defaultRetention)
-	d.typ.Run, d.typ.Events = d.execute, events
-	d.typ.RunWhile = func(s any) bool { return s.(*state).Run.Status == Running }
-	d.timer, d.reply = d.internal(timerMethod, (*turn).onTimer), d.internal(replyMethod, (*turn).onReply)
-	d.internal(grantMethod, (*turn).onGrant)
-	d.internal(joinMethod, (*turn).onJoin)
-	d.internal(leaveMethod, (*turn).onLeave)
-	d.internal(restartMethod, (*turn).onRestart)
+	d.function = adapt(f)
+	d.isSameInput = isSame[In]
+	d.output = reflect.TypeFor[Out]()
 
 	w := &Workflow[In, Out]{typeRef: d.typ.Ref(), def: d, typ: typ}
-	w.Starter = handleEncoded[In](typ, "start", func(ctx context.Context, s *state, input string) (Info, error) {
+	w.Starter = handleEncoded[In](d, typ, host.StartMethod, func(ctx context.Context, s *state, input string) (Info, error) {
 		return d.control(ctx, s, func(t *turn) error { return t.start(input) })
 	})
+	d.start = host.MethodOf(w.Starter)
 	control := func(method string, f func(*turn)) *actor.Method[actor.None, Info] {
 		return actor.Handle(typ, method, func(ctx context.Context, s *state, _ actor.None) (Info, error) {
 			return d.control(ctx, s, func(t *turn) error {
@@ -126,29 +126,62 @@ func New[In, Out any](name string, f func(ctx Context, input In) (Out, error), o
 			})
 		})
 	}
-	w.cancel, w.terminate = control("cancel", (*turn).cancel), control("terminate", (*turn).terminate)
+	w.cancel = control("cancel", func(t *turn) { t.cancel(codeCanceled) })
+	w.terminate = control("terminate", (*turn).terminate)
 	w.resume = control("resume", (*turn).resume)
+	w.skip = actor.Handle(typ, "skip", func(ctx context.Context, s *state, compensation string) (Info, error) {
+		if err := s.checkExists(); err != nil {
+			return Info{}, err
+		}
+		return d.control(ctx, s, func(t *turn) error { return t.skip(compensation) })
+	})
 	w.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (History, error) {
-		t := d.newTurn(ctx, s)
-		return t.history(), t.checkExists()
+		return d.describe(s, host.Current(ctx).Key(), actor.Now(ctx)), s.checkExists()
 	})
 	w.result = actor.Query(typ, "result", w.awaitOutcome)
 	host.MethodOf(w.result).IsLongPoll = true
-	for _, s := range o.Signals {
-		s.define(d, typ)
-	}
 	return w
+}
+
+// newDefinition validates the options, and defines the internal methods and those for signals.
+func newDefinition(typ *actor.Type[state], o Options) *definition {
+	d := &definition{Options: o, typ: host.TypeOf(typ),
+		signals: map[string]*signalMethods{}, undoFuncs: map[string]*undoFunc{}}
+	switch {
+	case min(o.Retention, o.Timeout) < 0 || o.Version < 0:
+		d.typ.Fail("Retention is %s, Timeout %s, and Version %d; none may be negative", o.Retention, o.Timeout, o.Version)
+	case len(o.Errors) > 0 && slices.Max(slices.Collect(maps.Keys(o.Errors))) >= codeCanceled:
+		d.typ.Fail("the codes of Errors must be below %d", codeCanceled)
+	}
+	d.Retention = cmp.Or(o.Retention, defaultRetention)
+	d.typ.Run = d.execute
+	d.typ.RunWhile = func(s any) bool { return s.(*state).hasWork() }
+	d.typ.Events = events
+	d.typ.IsLarge = true // see capacity.go
+	d.timer = d.internal(timerMethod, (*turn).onTimer)
+	d.reply = d.internal(replyMethod, (*turn).onReply)
+	d.internal(grantMethod, (*turn).onGrant)
+	d.internal(joinMethod, (*turn).onJoin)
+	d.internal(leaveMethod, (*turn).onLeave)
+	for _, s := range o.Signals {
+		d.signals[s.Name()] = s.define(d, typ)
+	}
+	for _, u := range o.UndoFuncs {
+		d.addUndoFunc(u.untyped())
+	}
+	return d
 }
 
 // handleEncoded defines a method of a run whose handler f gets the message still encoded, as it
 // was sent. So a member also stores the fields that only a later program knows.
-func handleEncoded[Req, Resp any](typ *actor.Type[state], name string,
+func handleEncoded[Req, Resp any](d *definition, typ *actor.Type[state], name string,
 	f func(context.Context, *state, string) (Resp, error)) *actor.Method[Req, Resp] {
 	type bodyKey struct{}
 	typed := actor.Handle(typ, name, func(ctx context.Context, s *state, _ Req) (Resp, error) {
 		return f(ctx, s, ctx.Value(bodyKey{}).(string))
 	})
 	m := host.MethodOf(typed)
+	m.IsPrivate = d.Private
 	handle := m.Handle
 	m.Handle = func(ctx context.Context, s any, body []byte) ([]byte, error) {
 		if err := checkSize(body); err != nil {
@@ -179,10 +212,15 @@ func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) 
 			if !ok {
 				ctx.x.pause("ContinueAsNew got a %T, and the workflow takes a %T", next.input, in)
 			}
-			return ending{result{Value: ctx.x.encodeOrPause("the input of ContinueAsNew", in)}, true}
+			return ending{result: result{Value: ctx.x.encodeOrPause("the input of ContinueAsNew", in)}, continuesAsNew: true}
 		}
 		if err != nil {
-			return ending{result: failure(ctx.x.def.typ, err)}
+			for parent := range ctx.x.parentTypes {
+				if ctx.x.host.IsListedOnlyBy(parent, err) {
+					ctx.x.pause("%v", unlistedError(parent, ctx.x.def.typ.Name, err.Error()))
+				}
+			}
+			return ending{result: failure(ctx.x.def.typ, err), failedSteps: failedSteps(err)}
 		}
 		return ending{result: result{Value: ctx.x.encodeOrPause("the output", &out)}}
 	}
@@ -218,8 +256,7 @@ func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string,
 	return err
 }
 
-// Request returns the request that starts a run, without sending it. It lets Compensate take a
-// workflow.
+// Request returns the request that starts a run, without sending it. It lets Undo take a workflow.
 func (w *Workflow[In, Out]) Request(id string, input In) (rpc.Request, error) {
 	return w.Starter.Request(id, input)
 }
@@ -232,45 +269,57 @@ func (w *Workflow[In, Out]) Run(ctx context.Context, a actor.Asker, id string, i
 	return w.Result(ctx, a, id)
 }
 
-// pollPause is the pause before Result asks again after an error.
+// pollPause is the pause before longPoll asks again after an error.
 const pollPause = 100 * time.Millisecond
+
+// longPoll repeats a query of a run until its answer is not nil, also while the run is unavailable.
+func longPoll[Req, Resp any](ctx context.Context, a actor.Asker, m *actor.Method[Req, *Resp], id string, req Req) (*Resp, error) {
+	for ctx.Err() == nil {
+		switch answer, err := m.Ask(ctx, a, id, req); {
+		case err == nil && answer != nil:
+			return answer, nil
+		case err == nil: // the long poll has timed out
+		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
+			return nil, err
+		default:
+			calls.Sleep(ctx, pollPause)
+		}
+	}
+	return nil, fmt.Errorf("wait for run %s/%s: %w", host.MethodOf(m).Type().Name, id, ctx.Err())
+}
 
 // Result waits until a run has ended, and returns its output. If the run has not succeeded, the error is an
 // *Error. Result also waits while the run is paused or its key is unavailable. If ctx ends first, the error
 // matches that of ctx, and the run continues.
 func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string) (out Out, _ error) {
-	of := "run " + w.Name() + "/" + id
-	for ctx.Err() == nil {
-		switch o, err := w.result.Ask(ctx, a, id, actor.None{}); {
-		case o != nil && o.Status == Succeeded:
-			return o.Output, err
-		case o != nil && err == nil:
-			r := result{Error: o.Error, Code: core.AppFailed}
-			if o.ErrorCode != nil {
-				r.Code = core.AppListed + *o.ErrorCode
-			}
-			return out, r.err(w.def.typ, of)
-		case err == nil: // the long poll has timed out
-		case !rpc.ClassOf(err).Transient() || errors.Is(err, rpc.ErrClosed):
-			return out, err
-		default:
-			calls.Sleep(ctx, pollPause)
-		}
+	o, err := longPoll(ctx, a, w.result, id, actor.None{})
+	if err != nil {
+		return out, err
 	}
-	return out, fmt.Errorf("wait for %s: %w", of, ctx.Err())
+	if o.Status == Succeeded {
+		return o.Output, nil
+	}
+	r := result{Error: o.Error, Code: core.AppFailed}
+	if o.ErrorCode != nil {
+		r.Code = core.AppListed + *o.ErrorCode
+	}
+	return out, r.toError(w.def.typ, "run "+w.Name()+"/"+id)
 }
 
-// Cancel asks a run to stop, and does not wait for that. Its sleeps, awaits and pauses between attempts end
-// with ErrCanceled, as does each step that has not begun. Its children are canceled. Attempts and calls that
-// have begun are finished, so that the function can register their compensations. If the function then
-// returns an error, the run is compensated and ends as Canceled. A run that has ended is left alone.
+// Cancel stops a run, also a paused one, and does not wait for its end. No more steps begin, and the
+// open ones are interrupted: waits end, children are canceled, and calls that have not taken effect
+// are withdrawn. The contexts of attempts are canceled, and they have a minute to return. The run is
+// then compensated, and ends as Canceled.
+//
+// Cancel comes too late if the function has returned. It also does if all open steps still succeed,
+// and the function then succeeds without another step. Result tells which has happened.
 func (w *Workflow[In, Out]) Cancel(ctx context.Context, a actor.Asker, id string) error {
 	_, err := w.cancel.Ask(ctx, a, id, actor.None{})
 	return err
 }
 
-// Terminate ends a run at once, without calling its function or its compensations. The contexts of its
-// steps and its children are canceled. Calls that it has sent still take effect.
+// Terminate ends a run at once, without its compensations. Its open steps are interrupted as by
+// Cancel, and may still take effect.
 func (w *Workflow[In, Out]) Terminate(ctx context.Context, a actor.Asker, id string) error {
 	_, err := w.terminate.Ask(ctx, a, id, actor.None{})
 	return err
@@ -281,6 +330,14 @@ func (w *Workflow[In, Out]) Terminate(ctx context.Context, a actor.Asker, id str
 // restore of single keys or a declared loss.
 func (w *Workflow[In, Out]) Resume(ctx context.Context, a actor.Asker, id string) error {
 	_, err := w.resume.Ask(ctx, a, id, actor.None{})
+	return err
+}
+
+// Skip gives up the compensation that a run is waiting for, so that the others can run. The name is
+// that in Describe, such as "undo:charge". The history records it as Skipped, unless an attempt that
+// is under way still succeeds. Skip is safe to repeat. It fails with rpc.ErrRejected for any other name.
+func (w *Workflow[In, Out]) Skip(ctx context.Context, a actor.Asker, id, compensation string) error {
+	_, err := w.skip.Ask(ctx, a, id, compensation)
 	return err
 }
 
@@ -305,34 +362,9 @@ func (w *Workflow[In, Out]) List(ctx context.Context, a actor.Asker, prefix stri
 	}
 }
 
-// maxValueBytes is the maximum size of an encoded input, output, signal or step result. Each must
-// fit into a durable message.
-const maxValueBytes = messages.MaxBodyBytes
-
 // encodeValue encodes the value that v points to, such as a step's result, for storing it in a
 // run. It fails if the encoding is too large.
 func encodeValue(v any) (string, error) {
 	b, err := actor.CBOR.Marshal(v)
 	return string(b), cmp.Or(err, checkSize(b))
-}
-
-func checkSize(value []byte) error {
-	if len(value) > maxValueBytes {
-		return fmt.Errorf("it has %d bytes, and at most %d are allowed; store it in a key, and pass its name", len(value), maxValueBytes)
-	}
-	return nil
-}
-
-// maxShownBytes is the size above which the description of a run omits an input, an output or a
-// step's result.
-const maxShownBytes = 4 << 10
-
-// showValue converts an encoded value to JSON. It returns nil if the value is large, or if that fails.
-func showValue(encoded string) json.RawMessage {
-	var v any
-	if len(encoded) > maxShownBytes || actor.CBOR.Unmarshal([]byte(encoded), &v) != nil {
-		return nil
-	}
-	text, _ := json.Marshal(v)
-	return text
 }

@@ -2,6 +2,7 @@ package workflow_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -62,16 +63,18 @@ func TestFailedRunIsCompensatedInReverse(t *testing.T) {
 					undone = append(undone, s.Name)
 				}
 			}
-			want(t, "compensations", fmt.Sprint(undone), "[apologize refund release]")
+			want(t, "compensations", fmt.Sprint(undone), "[undo:charge undo:mail undo:hold undo:reserve]")
 		}
 		want(t, "refunds", len(w.ids["refund"]), 3)
+		want(t, "calls of the UndoFunc", len(w.ids["unhold"]), 3)
 	}, order, parcel)
 }
 
 func TestSleepingRunHasNoActivation(t *testing.T) {
 	monthly := workflow.New("monthly", func(ctx workflow.Context, bills string) (string, error) {
 		must(visit(ctx, "bill"))
-		if must(0, workflow.Sleep(ctx, "month", 30*day)); len(bills) < 2 {
+		workflow.Sleep(ctx, "month", 30*day)
+		if len(bills) < 2 {
 			return "", workflow.ContinueAsNew(bills + "x")
 		}
 		return bills, nil
@@ -182,7 +185,26 @@ func TestMistakesPauseTheRun(t *testing.T) {
 		"may be negative":       func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{MaxAttempts: -1}) },
 		"has no signal":         func(ctx workflow.Context) { workflow.Await(ctx, "x", workflow.NewSignal[int]("approved"), 0) },
 		"not known on any":      func(ctx workflow.Context) { visit(ctx, "x", workflow.NewLimit("unknown", 1)) },
-		"key of type":           func(ctx workflow.Context) { workflow.Compensate(ctx, "x", note, "", "") },
+		"is reserved":           func(ctx workflow.Context) { visit(ctx, "undo:x") },
+		"two Retry options":     func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{}, workflow.Retry{}) },
+		"above its MaxPause":    func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{FirstPause: 2, MaxPause: 1}) },
+		"one Limit":             func(ctx workflow.Context) { visit(ctx, "x", workflow.NewLimit("a", 1), workflow.NewLimit("b", 9)) },
+		"two compensations":     func(ctx workflow.Context) { visit(ctx, "x", undoVisit.With(""), undoVisit.With("")) },
+		"the zero value":        func(ctx workflow.Context) { visit(ctx, "x", workflow.Compensation{}) },
+		`"parcel" is not known`: func(ctx workflow.Context) { visit(ctx, "x", workflow.Undo(parcel, "", "")) },
+		"Options.UndoFuncs":     func(ctx workflow.Context) { visit(ctx, "x", workflow.NewUndoFunc[int]("undo", nil).With(0)) },
+		"has no case":           func(ctx workflow.Context) { workflow.First(ctx, "x") },
+		"and the result is a int": func(ctx workflow.Context) {
+			workflow.Call(ctx, "x", note, "undone", "x", workflow.UndoWithResult(note, "undone"))
+		},
+		"Secret": func(ctx workflow.Context) {
+			type lossy struct {
+				Name   string
+				Secret string `json:"-"`
+			}
+			workflow.Step(ctx, "x", func(context.Context) (lossy, error) { return lossy{}, nil })
+		},
+		"and is now for note of diary": func(ctx workflow.Context) { workflow.Call(ctx, "x", note, rand.Text(), "") },
 		"inside a Step": func(ctx workflow.Context) {
 			workflow.Step(ctx, "outer", func(context.Context) (string, error) { return visit(ctx, "inner") })
 		},
@@ -190,7 +212,7 @@ func TestMistakesPauseTheRun(t *testing.T) {
 			var wg sync.WaitGroup
 			for _, name := range []string{"a", "b"} {
 				wg.Go(func() {
-					workflow.Step(ctx, name, func(ctx context.Context) (int, error) { <-ctx.Done(); return 0, nil })
+					workflow.Step(ctx, name, func(context.Context) (int, error) { time.Sleep(time.Second); return 0, nil })
 				})
 			}
 			wg.Wait()
@@ -204,15 +226,15 @@ func TestMistakesPauseTheRun(t *testing.T) {
 			f.Wait()
 		},
 		"use ContinueAsNew": func(ctx workflow.Context) {
-			for i := range 5 {
+			for i := range 6 {
 				workflow.Step(ctx, fmt.Sprint(i), func(context.Context) ([]byte, error) { return make([]byte, 900<<10), nil })
 			}
 		},
 	}
 	var isFixed atomic.Bool
 	w := workflow.New("wrong", func(ctx workflow.Context, mistake string) (string, error) {
-		workflow.Compensate(ctx, "undo", note, "undone", mistake)
-		if must(visit(ctx, "first")); !isFixed.Load() {
+		must(visit(ctx, "first", workflow.Undo(note, "undone", mistake)))
+		if !isFixed.Load() {
 			mistakes[mistake](ctx)
 		}
 		return "done", nil
@@ -220,8 +242,11 @@ func TestMistakesPauseTheRun(t *testing.T) {
 	run(t, one, func(t *testing.T, c cluster, steps *world) {
 		for why := range mistakes {
 			must(0, w.Start(t.Context(), c, why, why))
+		}
+		for why := range mistakes {
 			wantStatus(t, c, w, why, workflow.Paused, why)
 		}
+		want(t, "attempts of steps with wrong options", len(steps.ids["x"]), 0)
 		isFixed.Store(true)
 		for why := range mistakes {
 			want(t, why, must(result(t, c, w, why)), "done")
@@ -233,16 +258,16 @@ func TestMistakesPauseTheRun(t *testing.T) {
 
 func TestFailedCompensationPausesTheRun(t *testing.T) {
 	w := workflow.New("undo", func(ctx workflow.Context, _ string) (string, error) {
-		workflow.Compensate(ctx, "a", note, "1", "a")
-		workflow.Compensate(ctx, "b", note, "1", "!b")
-		workflow.Compensate(ctx, "c", note, "1", "c")
+		visit(ctx, "a", workflow.Undo(note, "1", "a"))
+		visit(ctx, "b", workflow.Undo(note, "1", "!b"))
+		visit(ctx, "c", workflow.Undo(note, "1", "c"))
 		_, err := workflow.Call(ctx, "call", note, "1", "!")
 		return "", err
 	}, options)
 	run(t, one, func(t *testing.T, c cluster, world *world) {
 		must(0, w.Start(t.Context(), c, "1", ""))
 		c.Skip(time.Hour)
-		wantStatus(t, c, w, "1", workflow.Paused, `compensation "b" has failed: declined`)
+		wantStatus(t, c, w, "1", workflow.Paused, `compensation "undo:b" has failed, and is retried unless it is skipped: declined`)
 		world.isFixed.Store(true)
 		must(0, w.Resume(t.Context(), c, "1"))
 		wantStatus(t, c, w, "1", workflow.Failed, `step "call": declined`)
@@ -261,7 +286,7 @@ func TestNewProgramFinishesOldRuns(t *testing.T) {
 				case "await":
 					workflow.Await(ctx, name, approved, 0)
 				case "undo":
-					workflow.Compensate(ctx, name, note, workflow.ID(ctx), "undone")
+					visit(ctx, name, workflow.Undo(note, workflow.ID(ctx), "undone"))
 				case "number":
 					workflow.Step(ctx, "a", func(context.Context) (int, error) { return 1, nil })
 				case "sleep":
@@ -301,35 +326,31 @@ func TestNewProgramFinishesOldRuns(t *testing.T) {
 	}, w)
 }
 
-// Work that has begun is finished and compensated, whether the run is canceled or a branch is left behind.
+// Work that has begun is interrupted and compensated, whether the run is canceled or a branch is left behind.
 func TestInterruptedBranchesAreCompensated(t *testing.T) {
 	child := workflow.New("child", func(ctx workflow.Context, key string) (string, error) {
-		workflow.Compensate(ctx, "undo", note, key, "child")
-		return "", workflow.Sleep(ctx, "long", day)
+		workflow.Call(ctx, "call", read, key, none{}, workflow.Undo(note, key, "child"))
+		workflow.Sleep(ctx, "long", day)
+		return "", nil
 	}, options)
 	w := workflow.New("parent", func(ctx workflow.Context, how string) (string, error) {
 		workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", child, how, how) })
 		workflow.Go(ctx, func() (string, error) {
-			_, err := workflow.Step(ctx, "slow", func(ctx context.Context) (none, error) {
-				select {
-				case <-time.After(time.Minute):
-				case <-ctx.Done():
-				}
-				return none{}, ctx.Err()
-			})
-			if err == nil {
-				workflow.Compensate(ctx, "undo", note, how, "slow")
-			}
+			workflow.Step(ctx, "slow", func(ctx context.Context) (none, error) {
+				<-ctx.Done()
+				return none{}, nil
+			}, workflow.Undo(note, how, "slow"))
 			return visit(ctx, "too late")
 		})
-		return "", errors.Join(workflow.Sleep(ctx, "wait", 10*time.Second), errDeclined)
+		workflow.Sleep(ctx, "wait", 10*time.Second)
+		return "", errDeclined
 	}, options)
 	run(t, three, func(t *testing.T, c cluster, world *world) {
 		ctx := t.Context()
 		must(0, errors.Join(w.Start(ctx, c, "fail", "fail"), w.Start(ctx, c, "cancel", "cancel"), w.Start(ctx, c, "end", "end")))
 		for _, id := range []string{"fail", "cancel", "end"} {
 			awaitSteps(t, c, w, id, workflow.Running, 3)
-			awaitSteps(t, c, child, id, workflow.Waiting, 1)
+			awaitWait(t, c, child, id, "sleeps")
 		}
 		must(0, errors.Join(w.Cancel(ctx, c, "cancel"), w.Terminate(ctx, c, "end")))
 		for id, status := range map[string]workflow.Status{"fail": workflow.Failed, "cancel": workflow.Canceled,
@@ -468,12 +489,14 @@ func TestInternalMethodsAreHidden(t *testing.T) {
 func TestDefinitionErrors(t *testing.T) {
 	f := func(workflow.Context, int) (int, error) { return 0, nil }
 	for why, typ := range map[string]actor.Registered{
-		"no function":    workflow.New[int, int]("w", nil, workflow.Options{}),
-		"negative":       workflow.New("w", f, workflow.Options{Retention: -1}),
-		"must be below":  workflow.New("w", f, workflow.Options{Errors: map[uint16]error{64500: errDeclined}}),
-		"defined twice":  workflow.New("w", f, workflow.Options{Signals: []workflow.AnySignal{approved, approved}}),
-		"cannot be sent": workflow.New("w", func(workflow.Context, int) (chan int, error) { return nil, nil }, workflow.Options{}),
-		"at least 1":     workflow.NewLimit("l", 0),
+		"no function":             workflow.New[int, int]("w", nil, workflow.Options{}),
+		"negative":                workflow.New("w", f, workflow.Options{Retention: -1}),
+		"must be below":           workflow.New("w", f, workflow.Options{Errors: map[uint16]error{64500: errDeclined}}),
+		"defined twice":           workflow.New("w", f, workflow.Options{Signals: []workflow.AnySignal{approved, approved}}),
+		"cannot be sent":          workflow.New("w", func(workflow.Context, int) (chan int, error) { return nil, nil }, workflow.Options{}),
+		"Timeout -1ns":            workflow.New("w", f, workflow.Options{Timeout: -1}),
+		`"undo" is defined twice`: workflow.New("w", f, workflow.Options{UndoFuncs: []workflow.AnyUndoFunc{undoVisit, undoVisit}}),
+		"at least 1":              workflow.NewLimit("l", 0),
 	} {
 		if err := actor.Check(typ); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("got %v, want %q", err, why)
@@ -508,7 +531,7 @@ func TestRenamedStepFreesItsSlot(t *testing.T) {
 	})
 }
 
-// The key of a start that the engine has refused becomes idle.
+// The key of a start that was refused becomes idle.
 func TestRefusedStartLeavesNothing(t *testing.T) {
 	o := chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) { c.Limits.State = 20_000 }}
 	run(t, o, func(t *testing.T, c cluster, _ *world) {
@@ -518,7 +541,7 @@ func TestRefusedStartLeavesNothing(t *testing.T) {
 	}, parcel)
 }
 
-// A compensation that is a workflow is restarted after it has failed, and keeps the ID of its step.
+// A compensation that is a workflow is retried after an error, and keeps the ID of its step.
 func TestFailedCompensationKeepsItsStepID(t *testing.T) {
 	refund := workflow.New("refund", func(ctx workflow.Context, _ string) (string, error) {
 		return workflow.Step(ctx, "refund", func(ctx context.Context) (string, error) {
@@ -528,13 +551,14 @@ func TestFailedCompensationKeepsItsStepID(t *testing.T) {
 		})
 	}, options)
 	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
-		workflow.Compensate(ctx, "refund", refund, "", "")
+		workflow.Call(ctx, "pay", note, "1", "", workflow.Undo(refund, "refund", ""))
 		_, err := workflow.Call(ctx, "invalid key", note, "", "")
 		return "", err
 	}, options)
 	run(t, one, func(t *testing.T, c cluster, world *world) {
 		must(0, w.Start(t.Context(), c, "1", ""))
-		wantStatus(t, c, w, "1", workflow.Paused, "declined")
+		wantStatus(t, c, refund, "refund", workflow.Paused, "declined")
+		wantStatus(t, c, w, "1", workflow.Compensating, "waits for the run refund/refund")
 		world.isFixed.Store(true)
 		c.Skip(time.Minute)
 		wantStatus(t, c, w, "1", workflow.Failed, "key of type")
@@ -546,7 +570,8 @@ func TestFailedCompensationKeepsItsStepID(t *testing.T) {
 // Many parents share a child with a large output. A parent whose start has failed does not cancel it.
 func TestSharedChild(t *testing.T) {
 	child := workflow.New("child", func(ctx workflow.Context, _ string) (string, error) {
-		return strings.Repeat("x", 1000<<10), workflow.Sleep(ctx, "wait", time.Hour)
+		workflow.Sleep(ctx, "wait", time.Hour)
+		return strings.Repeat("x", 1000<<10), nil
 	}, options)
 	w := workflow.New("parent", func(ctx workflow.Context, input string) (string, error) {
 		f := workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", child, "shared", input) })
@@ -597,7 +622,10 @@ func TestRunsEndAfterDiscardAndCancel(t *testing.T) {
 func TestInputGainsAField(t *testing.T) {
 	type before struct{ A int }
 	type after struct{ A, B int }
-	older := workflow.New("order", func(ctx workflow.Context, _ before) (int, error) { return 0, workflow.Sleep(ctx, "s", day) }, options)
+	older := workflow.New("order", func(ctx workflow.Context, _ before) (int, error) {
+		workflow.Sleep(ctx, "s", day)
+		return 0, nil
+	}, options)
 	newer := workflow.New("order", func(_ workflow.Context, in after) (int, error) { return in.B, nil }, options)
 	var deployed actor.Registered = older
 	o := chainmailtest.Options{Members: 1, Durable: true,
@@ -611,41 +639,4 @@ func TestInputGainsAField(t *testing.T) {
 		want(t, "repeated start", must(newer.Run(t.Context(), c, "1", after{A: 1})), 0)
 		want(t, "unknown field", must(newer.Result(t.Context(), c, "2")), 2)
 	})
-}
-
-// A run is canceled although its history is full. One that was paused in a limited attempt finishes that first.
-func TestCancelOfPausedRuns(t *testing.T) {
-	testenv.SkipIfShort(t)
-	limit := workflow.NewLimit("service", 1)
-	var isFixed atomic.Bool
-	w := workflow.New("order", func(ctx workflow.Context, id string) (_ string, err error) {
-		if id == "full" {
-			workflow.Compensate(ctx, "undo", note, id, "undone")
-			for i := 0; err == nil; i++ {
-				_, err = workflow.Step(ctx, fmt.Sprint(i), func(context.Context) ([]byte, error) { return make([]byte, 900<<10), nil })
-			}
-			return "", err
-		}
-		workflow.Go(ctx, func() (int, error) {
-			if workflow.Sleep(ctx, "wait", time.Second); !isFixed.Load() {
-				panic("boom")
-			}
-			return 0, nil
-		})
-		slow := func(context.Context) (int, error) { time.Sleep(2 * time.Second); return 0, nil }
-		if _, err = workflow.Step(ctx, "slow", slow, limit); err == nil {
-			workflow.Compensate(ctx, "undo", note, id, "undone")
-		}
-		return "", workflow.Sleep(ctx, "end", day)
-	}, options)
-	run(t, one, func(t *testing.T, c cluster, _ *world) {
-		for _, id := range []string{"full", "limited"} {
-			must(0, w.Start(t.Context(), c, id, id))
-			wantStatus(t, c, w, id, workflow.Paused, "")
-			isFixed.Store(id == "limited")
-			must(0, w.Cancel(t.Context(), c, id))
-			wantStatus(t, c, w, id, workflow.Canceled, "")
-			want(t, id, diary(t, c, id), "undone")
-		}
-	}, w, limit)
 }

@@ -38,6 +38,9 @@ type Job struct {
 	// if there is a Body, or if the method takes actor.None.
 	Message json.RawMessage `json:"message,omitempty"`
 	Body    []byte          `json:"body,omitempty"` // the message in the codec of Type
+	// StartsRun is set for you if Method starts a workflow. Each tick then has a run of its own, whose
+	// ID is Key, a slash, and the time of the tick in UTC: "nightly/2027-01-02T00:00:00Z".
+	StartsRun bool `json:"starts_run,omitempty"`
 }
 
 // State is the stored state of a cron job: its definition, and how many messages it has sent.
@@ -64,14 +67,16 @@ var (
 )
 
 // Schedule creates or replaces the named cluster-wide job, which sends req to the method m of a
-// key at each time that the cron expression matches in the time zone.
+// key at each time that the cron expression matches in the time zone. If m is the Starter of a
+// workflow, each tick starts a run; see Job.StartsRun. Runs may overlap.
 func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expression, zone string,
 	m *actor.Method[Req, Resp], key string, req Req) error {
 	r, err := m.Request(key, req)
 	if err != nil {
 		return err
 	}
-	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body}
+	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body,
+		StartsRun: host.MethodOf(m).StartsRun()}
 	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
 		if j.Message, err = host.MarshalJSON(&req); err != nil {
 			return err
@@ -81,8 +86,13 @@ func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expressio
 	return err
 }
 
-func (j *Job) call() (calls.Call, error) {
-	return calls.FromRequest(&rpc.Request{Type: j.Type, Key: j.Key, Method: j.Method, Body: j.Body})
+// call returns the message for the tick at the given time.
+func (j *Job) call(tick time.Time) (calls.Call, error) {
+	key := j.Key
+	if j.StartsRun {
+		key += "/" + tick.UTC().Format(time.RFC3339Nano)
+	}
+	return calls.FromRequest(&rpc.Request{Type: j.Type, Key: key, Method: j.Method, Body: j.Body})
 }
 
 // encodeMessage returns the job's message in the codec of its receiver. A stored job has both
@@ -106,7 +116,11 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	if j.Body, err = j.encodeMessage(t); err != nil {
 		return next, err
 	}
-	c, err := j.call()
+	j.StartsRun = j.StartsRun || t.StartsRun(j.Type, j.Method)
+	if j.StartsRun && j.Method != host.StartMethod {
+		return next, fmt.Errorf("%w: the method %s starts no run; remove starts_run", rpc.ErrRejected, j.Method)
+	}
+	c, err := j.call(t.Now())
 	if err == nil {
 		c.IsExternal = t.IsExternal()
 		err = t.ValidateMessage(&c)
@@ -126,7 +140,7 @@ func run(ctx context.Context, s *State, _ actor.None) (none actor.None, err erro
 	if s.Job.Expression == "" {
 		return none, rpc.ErrNotFound
 	}
-	c, err := s.Job.call()
+	c, err := s.Job.call(host.Current(ctx).PlannedTime("tick"))
 	if err != nil {
 		return none, err
 	}

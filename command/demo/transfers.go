@@ -49,13 +49,11 @@ func orderOf(n int) order {
 }
 
 var transfer = workflow.New("transfer", func(ctx workflow.Context, o order) (int, error) {
-	if _, err := workflow.Call(ctx, "withdraw", book, strconv.Itoa(o.From), -o.Amount); err != nil {
+	from := strconv.Itoa(o.From)
+	if _, err := workflow.Call(ctx, "withdraw", book, from, -o.Amount, workflow.Undo(book, from, o.Amount)); err != nil {
 		return 0, err
 	}
-	workflow.Compensate(ctx, "refund", book, strconv.Itoa(o.From), o.Amount)
-	if err := workflow.Sleep(ctx, "clearing", transferTime); err != nil {
-		return 0, err
-	}
+	workflow.Sleep(ctx, "clearing", transferTime)
 	return workflow.Call(ctx, "deposit", book, strconv.Itoa(o.To), o.Amount)
 }, workflow.Options{})
 

@@ -119,6 +119,27 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	}
 }
 
+// withdrawnMethod replaces the method of a message that its sender has withdrawn.
+const withdrawnMethod = "@withdrawn"
+
+// Withdraw returns the changes that make the queued messages with the given tags fail with cause,
+// unless they have run. Messages to internal methods are left alone.
+//
+// Only the receiver knows whether a message has run. So the message keeps its ID and its place in
+// the queue, and the sender learns either outcome in the usual way.
+func Withdraw(state core.Pages, tags map[string]bool, cause core.AppError) (changes []core.Change) {
+	for page := range state.Under(queuePrefix, "") {
+		if m, _ := Parse(page.Name, page.Data); tags[m.Tag] && !core.IsInternal(m.Method) {
+			m.Method = withdrawnMethod
+			m.Body = nil
+			m.Cause = cause.Text
+			m.CauseCode = cause.Code
+			changes = append(changes, core.Change{Name: page.Name, Data: encode(&m)})
+		}
+	}
+	return changes
+}
+
 // releaseDelayed moves some of the delayed messages whose time has come to their queues.
 func (o *Outbox) releaseDelayed() {
 	for p := range o.e.State.Under(kinds.DelayedPrefix, "") {

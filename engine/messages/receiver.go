@@ -230,7 +230,9 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 		*a = Attempts{ID: m.ID, Count: 1} // counts the first attempt, which is never committed in advance
 	}
 	var x *core.Executed
-	if !isFirst && !a.hasBegun(e) {
+	if m.Method == withdrawnMethod {
+		x = fail(e, m.CauseCode, "%s", m.Cause)
+	} else if !isFirst && !a.hasBegun(e) {
 		if x = a.begin(e, env.Process, m.Method); x == nil {
 			t.next = thenRepeat
 			return answer(e, nil)

@@ -18,26 +18,25 @@ type Order struct {
 	PDFSize  int    `json:"pdf_size"` // in bytes; 0 means defaultPDFSize
 }
 
-// Purchase turns a hold into a paid ticket. If it fails or is canceled, the money is returned and the seat is freed.
-var Purchase = workflow.New("purchase", purchase, workflow.Options{Errors: codes})
+// Purchase turns a hold into a paid ticket. If it fails, is canceled or takes an hour, the money is
+// returned and the seat is freed.
+var Purchase = workflow.New("purchase", purchase, workflow.Options{
+	Errors: codes, UndoFuncs: []workflow.AnyUndoFunc{undoCharge}, Timeout: time.Hour,
+})
 
 func purchase(ctx workflow.Context, o Order) (Ticket, error) {
 	if o.PDFSize < 0 || o.PDFSize > maxPDFSize {
 		return Ticket{}, fmt.Errorf("%w: pdf_size must be 0 to %d", ErrInvalid, maxPDFSize)
 	}
 	id, seat := workflow.ID(ctx), seatKey(o.Event, o.Seat)
-	cents, err := workflow.Call(ctx, "claim", ClaimSeat, seat, Claim{o.Customer, id})
+	cents, err := workflow.Call(ctx, "claim", ClaimSeat, seat, Claim{o.Customer, id}, workflow.Undo(FreeSeat, seat, id))
 	if err != nil {
 		return Ticket{}, err
 	}
-	workflow.Compensate(ctx, "free", FreeSeat, seat, id)
-
-	// An attempt that fails may have charged the card, so the refund is registered first.
-	charge := workflow.StepIDOf(ctx, "charge")
-	workflow.Compensate(ctx, "refund", Refund, charge, charge)
-	_, err = workflow.Step(ctx, "charge", func(ctx context.Context) (None, error) {
-		return None{}, actor.Dependency[Provider](ctx).Charge(ctx, charge, o.Card, cents)
-	}, workflow.Retry{MaxAttempts: 8, Timeout: 10 * time.Second})
+	charge, err := workflow.Step(ctx, "charge", func(ctx context.Context) (string, error) {
+		charge := workflow.StepID(ctx)
+		return charge, actor.Dependency[Provider](ctx).Charge(ctx, charge, o.Card, cents)
+	}, undoCharge.With(None{}), workflow.Retry{MaxAttempts: 8, Timeout: 10 * time.Second})
 	if err != nil {
 		return Ticket{}, err
 	}
@@ -46,9 +45,14 @@ func purchase(ctx workflow.Context, o Order) (Ticket, error) {
 	})
 }
 
-// Refund returns the money of a charge. It retries until the provider answers.
+// undoCharge also runs if the charge has failed, because such an attempt may have charged the card.
+var undoCharge = workflow.NewUndoFunc("refund", func(ctx context.Context, charge string, _ None) error {
+	return actor.Dependency[Provider](ctx).Refund(ctx, charge)
+}, workflow.Retry{Timeout: 10 * time.Second})
+
+// Refund returns the money for a ticket that was given back. It retries until the provider answers.
 var Refund = workflow.New("refund", func(ctx workflow.Context, charge string) (None, error) {
 	return workflow.Step(ctx, "refund", func(ctx context.Context) (None, error) {
 		return None{}, actor.Dependency[Provider](ctx).Refund(ctx, charge)
 	}, workflow.Retry{Timeout: 10 * time.Second})
-}, workflow.Options{})
+}, workflow.Options{Private: true})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strings"
 	"sync"
 	"time"
 
@@ -55,6 +54,10 @@ var (
 	})
 	confirmed   = workflow.NewSignal[actor.None]("confirmed")
 	agencyLimit = workflow.NewLimit("agency", 2)
+	refundTrip  = workflow.NewUndoFunc("refund", func(ctx context.Context, stepID, trip string) error {
+		actor.Dependency[*stepIDs](ctx).note("refund "+trip, stepID)
+		return nil
+	}, agencyLimit)
 	// An errand makes one call for a trip.
 	errands = workflow.New("errand", func(ctx workflow.Context, call [2]string) (string, error) {
 		return workflow.Call(ctx, "enter", enter, call[0], call[1])
@@ -63,29 +66,21 @@ var (
 	trips = [...]*workflow.Workflow[tripPlan, actor.None]{newTrip("a", "old", "pay", "b", "wait"), newTrip("new", "b", "wait", "a", "pay")}
 )
 
-// programMarker begins the name of a compensation without an effect. Each program registers its
-// own, so the history shows which programs have run a trip.
-const programMarker = "program "
-
 // newTrip returns a program that takes the given steps. Step a enters "a" into the logbook, and its
 // compensation "A". The same holds for b.
 func newTrip(steps ...string) *workflow.Workflow[tripPlan, actor.None] {
 	take := func(ctx workflow.Context, name string, p tripPlan) (err error) {
 		switch id := workflow.ID(ctx); name {
 		case "a":
-			if _, err = workflow.Call(ctx, name, enter, id, "a"); err == nil {
-				workflow.Compensate(ctx, "A", errands, "", [2]string{id, "A"})
-			}
+			_, err = workflow.Call(ctx, name, enter, id, "a", workflow.Undo(errands, "", [2]string{id, "A"}))
 		case "b":
-			if _, err = workflow.Call(ctx, name, enter, id, "b"); err == nil {
-				workflow.Compensate(ctx, "B", enter, id, "B")
-			}
+			_, err = workflow.Call(ctx, name, enter, id, "b", workflow.Undo(enter, id, "B"))
 		case "pay":
 			child := workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", errands, "", [2]string{id, ""}) })
 			_, err = workflow.Step(ctx, name, func(ctx context.Context) (int, error) {
 				time.Sleep(100 * time.Millisecond)
 				return actor.Dependency[*stepIDs](ctx).note(id, workflow.StepID(ctx)), nil
-			}, agencyLimit)
+			}, agencyLimit, refundTrip.With(id))
 			_, childErr := child.Wait()
 			err = errors.Join(err, childErr)
 		case "wait":
@@ -102,7 +97,6 @@ func newTrip(steps ...string) *workflow.Workflow[tripPlan, actor.None] {
 			p.Continues = false
 			return none, workflow.ContinueAsNew(p)
 		}
-		workflow.Compensate(ctx, programMarker+steps[0], enter, workflow.ID(ctx), "")
 		for _, name := range steps {
 			if err := take(ctx, name, p); err != nil {
 				return none, err
@@ -112,7 +106,8 @@ func newTrip(steps ...string) *workflow.Workflow[tripPlan, actor.None] {
 			err = errDeclined
 		}
 		return none, err
-	}, workflow.Options{Signals: []workflow.AnySignal{confirmed}, Errors: map[uint16]error{1: errDeclined}})
+	}, workflow.Options{Signals: []workflow.AnySignal{confirmed}, UndoFuncs: []workflow.AnyUndoFunc{refundTrip},
+		Errors: map[uint16]error{1: errDeclined}})
 }
 
 // startedTrip is what a worker knows of one of its runs.
@@ -162,19 +157,9 @@ func (w *worker) travel(n *chainmail.Node) {
 
 // isValidLogbook reports whether a trip that has ended may have entered a text.
 func isValidLogbook(h workflow.History, text string) bool {
-	programs := 0
-	for _, s := range h.Steps {
-		if strings.HasPrefix(s.Name, programMarker) {
-			programs++
-		}
-	}
-	failed, canceled := `abBA|baAB`, `|aA|bB|abBA|baAB`
-	// The program may have changed between a call and its Compensate. The next program then registers
-	// that compensation in its own order, or not at all if the run is canceled before that line.
-	if programs > 1 {
-		failed, canceled = `(ab|ba)(AB|BA)`, `|aA?|bB?|(ab|ba)(AB?|BA?)`
-	}
-	valid, ok := map[workflow.Status]string{workflow.Succeeded: `ab|ba`, workflow.Failed: failed, workflow.Canceled: canceled}[h.Status]
+	valid, ok := map[workflow.Status]string{
+		workflow.Succeeded: `ab|ba`, workflow.Failed: `abBA|baAB`, workflow.Canceled: `|aA|bB|abBA|baAB`,
+	}[h.Status]
 	return ok && regexp.MustCompile(`^(`+valid+`)$`).MatchString(text)
 }
 
@@ -203,11 +188,14 @@ func (w *worker) checkTrip(t *startedTrip) {
 	}
 	text, err := enter.Ask(ctx, n, t.id, "")
 	want := map[bool]workflow.Status{false: workflow.Succeeded, true: workflow.Failed}[t.plan.Fails]
+	isRefunded := w.f.stepIDs.note("refund "+t.id, "") > 0
 	switch ids := w.f.stepIDs.note(t.id, ""); {
 	case hasGoneBack || err != nil:
 	case h.Status != want && !(t.isCanceled && h.Status == workflow.Canceled) || !isValidLogbook(h, text):
 		w.f.found.add("workflow", "trip %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h.Info)
 	case ids > 1 || ids == 0 && h.Status != workflow.Canceled:
 		w.f.found.add("workflow", "the external step of trip %s has run with %d IDs", t.id, ids)
+	case ids > 0 && isRefunded == (h.Status == workflow.Succeeded):
+		w.f.found.add("workflow", "trip %s was paid and has %s; refunded: %t", t.id, h.Status, isRefunded)
 	}
 }

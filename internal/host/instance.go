@@ -353,6 +353,9 @@ func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.
 	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
 		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
 	}
+	if m := t.received; m != nil && !kept && t.IsListedOnlyBy(m.Origin.Type, err) {
+		x.AppCode = CodeUnlisted
+	}
 	x.Body = calls.PassOn(err, kept || x.HasSideEffects)
 	return x
 }

@@ -121,6 +121,12 @@ func (d *Type) NoMethod(name string) error {
 	return core.Errorf(core.AppNoMethod, "type %s has no method %q; its methods are %s", d.Name, name, strings.Join(names, ", "))
 }
 
+// StartMethod is the method of a workflow that starts a run.
+const StartMethod = "start"
+
+// StartsRun reports whether m starts a run of a workflow.
+func (m *Method) StartsRun() bool { return m.d.IsWorkflow() && m.Name == StartMethod }
+
 // Type returns the actor type that m belongs to.
 func (m *Method) Type() *Type { return m.d }
 

@@ -101,6 +101,16 @@ func StopReminder(ctx context.Context, name string) {
 	}))
 }
 
+// PlannedTime returns the time for which the named reminder was planned, if the turn runs a
+// reminder. Otherwise it returns the current time.
+func (t *Turn) PlannedTime(name string) time.Time {
+	data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
+	if r, ok := messages.ParseReminder(data); ok && t.e.Method == timerMethod {
+		return r.Planned.Time()
+	}
+	return t.Now()
+}
+
 // nextTime returns when a reminder fires next, or 0 if it does not repeat. It counts from the
 // planned time, so that reminders do not drift, and skips the times that were missed.
 func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {

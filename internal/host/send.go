@@ -96,6 +96,15 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 // size limit of the outbox.
 func (t *Turn) Post(m messages.Message) { t.must("Post", func() { t.addMessage(m) }) }
 
+// Withdraw makes the messages that earlier turns have sent with the given tags fail with cause, unless
+// they have run. See messages.Withdraw.
+func (t *Turn) Withdraw(tags map[string]bool, cause core.AppError) {
+	t.must("Withdraw", t.thenLater(func() []core.Change { return messages.Withdraw(t.e.State, tags, cause) }))
+}
+
+// MessageBytes returns the size of the durable messages that the key stored when the turn began.
+func (t *Turn) MessageBytes() int { return t.e.MessageBytes() }
+
 // OutboxIsFull reports whether the durable messages that the key stores, with those of this turn,
 // have reached the size limit of its outbox.
 func (t *Turn) OutboxIsFull() bool {

@@ -29,6 +29,10 @@ type field struct {
 // container's page names, whose total length is limited.
 const maxPageName = 128
 
+// metadataPage is the only internal page that a field may have. A workflow run keeps the metadata of
+// its caller there, because watchers get no internal pages.
+const metadataPage = "@metadata"
+
 // makePlan works out how the actor type's state struct maps to pages: it validates the struct, and
 // lists its persisted fields in d.plan.
 func (d *Type) makePlan() error {
@@ -69,7 +73,7 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			x.name = parent.name + "." + tag
 		}
 		x.jsonName = jsonName(f, tag, parent)
-		if tag == "" || len(x.name) > maxPageName || strings.ContainsAny(tag, "/@") {
+		if tag == "" || len(x.name) > maxPageName || strings.ContainsAny(tag, "/@") && x.name != metadataPage {
 			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q", f.Name, t, maxPageName, x.name)
 		}
 		if o, twice := seen[x.name]; twice {

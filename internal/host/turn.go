@@ -11,6 +11,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/messages"
 	"chainmail/internal/calls"
+	"chainmail/rpc"
 )
 
 // Turn is the execution of one message by an actor. Each activation also has one background Turn, for
@@ -99,6 +100,12 @@ func (t *Turn) Process() uint64 { return t.i.h.process.Load() }
 // Knows reports whether any member has an actor type.
 func (t *Turn) Knows(typ string) bool { return t.i.h.cfg.Caller.Known(typ) }
 
+// StartsRun reports whether this member knows the given method as the start of a workflow.
+func (t *Turn) StartsRun(typ, method string) bool {
+	d := t.i.h.types[typ]
+	return d != nil && d.methods[method] != nil && d.methods[method].StartsRun()
+}
+
 // KnowsMethod reports whether any member has a method of an actor type.
 func (t *Turn) KnowsMethod(typ, method string) bool {
 	return len(t.i.h.cfg.Caller.Placement().Knowing(typ, method)) > 0
@@ -111,6 +118,20 @@ func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Cont
 
 // FreeBytes returns by how many bytes the actor's state may grow, measured when the message began.
 func (t *Turn) FreeBytes() int { return t.freeBytes }
+
+// StateLimit returns the member's setting for the size of a state, in bytes.
+func (t *Turn) StateLimit() int { return t.i.h.cfg.Caller.MaxState() }
+
+// IsListedOnlyBy reports whether err is in the Errors of the named workflow, and not in those of the
+// actor's own type. The workflow expects to recognize it, and could not.
+func (t *Turn) IsListedOnlyBy(workflow string, err error) bool {
+	d := t.i.h.types[workflow]
+	if d == nil || !d.IsWorkflow() || t.i.d.CodeOf(err) != core.AppFailed || rpc.ClassOf(err) != "" {
+		return false
+	}
+	code := d.CodeOf(err)
+	return code >= core.AppListed && code < core.AppListed+MinReservedCode
+}
 
 // Delete removes the key, with its state, timers and reminders, if the handler succeeds.
 func (t *Turn) Delete() { t.must("Delete", func() { t.deleted = true }) }

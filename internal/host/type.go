@@ -106,6 +106,14 @@ func (d *Type) Init() Ref {
 	return Ref{d}
 }
 
+const (
+	// MinReservedCode is the lowest key of Errors that package workflow uses for its own errors.
+	MinReservedCode = 64500
+	// CodeUnlisted is the AppCode of a workflow's call that has failed with an error that only the
+	// workflow lists.
+	CodeUnlisted = math.MaxUint16
+)
+
 // checkErrors checks that each error of Options.Errors has its own code, and that the code is not
 // too large.
 func (d *Type) checkErrors() {
@@ -115,8 +123,8 @@ func (d *Type) checkErrors() {
 		switch {
 		case e == nil:
 			d.Fail("error %d is nil", code)
-		case code > math.MaxUint16-core.AppListed:
-			d.Fail("error %d (%v): codes are at most %d", code, e, math.MaxUint16-core.AppListed)
+		case code > CodeUnlisted-1-core.AppListed:
+			d.Fail("error %d (%v): codes are at most %d", code, e, CodeUnlisted-1-core.AppListed)
 		}
 		for _, o := range d.codes[:i] {
 			if e != nil && reflect.TypeOf(e).Comparable() && d.Errors[o] == e {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"chainmail/actor"
@@ -47,11 +48,10 @@ var orders = workflow.New("order", func(ctx workflow.Context, fails bool) (none 
 	for i := 0; i < len(steps) && err == nil; i++ {
 		switch name := steps[i]; name {
 		case "a", "b":
-			if _, err = workflow.Call(ctx, name, enter, workflow.ID(ctx), name); err == nil {
-				workflow.Compensate(ctx, "undo "+name, enter, workflow.ID(ctx), string(name[0]-'a'+'A'))
-			}
+			id := workflow.ID(ctx)
+			_, err = workflow.Call(ctx, name, enter, id, name, workflow.Undo(enter, id, strings.ToUpper(name)))
 		case "sleep":
-			err = workflow.Sleep(ctx, name, time.Second)
+			workflow.Sleep(ctx, name, time.Second)
 		default:
 			err = logged(ctx, name, false)
 		}

@@ -244,7 +244,7 @@ function topicItems(t) {
 const indexItem = x => item(`${x.type} ${x.index}`, x.unindexed ? `building, ${Math.floor(100 * x.indexed / (x.indexed + x.unindexed))} %` : "built",
   x.missing_on && `Waits for the upgrade of ${few(x.missing_on).join(", ")}`);
 
-const levels = { succeeded: "good", running: "busy", waiting: "busy", compensating: "warning", paused: "warning", failed: "bad" };
+const levels = { succeeded: "good", running: "busy", waiting: "busy", compensating: "warning", paused: "warning", skipped: "warning", failed: "bad" };
 const runPath = (run, method) => ["actors", run.workflow, run.id, method].map(encodeURIComponent).join("/");
 let nextRuns; // where the listing continues; undefined until the first one
 let shownRun; // the run whose timeline is open

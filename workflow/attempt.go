@@ -1,0 +1,140 @@
+package workflow
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"time"
+
+	"chainmail/engine/core"
+	"chainmail/internal/host"
+)
+
+// attempt is one call of the function of a Step or of an UndoFunc. It outlives the replay that has
+// asked for it, so that a pause does not discard its result.
+type attempt struct {
+	*request
+	nonce    uint64 // of its run
+	count    int    // step.Attempts
+	metadata string
+	cancel   context.CancelFunc
+
+	result result // once it has returned
+}
+
+func stepID(h *host.Turn, nonce uint64, name string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d %q", h.Type().Name, h.Key(), nonce, name))
+	return hex.EncodeToString(sum[:16])
+}
+
+// call calls the function, and sets a.result.
+func (a *attempt) call(ctx context.Context, h *host.Turn) {
+	ctx = context.WithValue(withMetadata(ctx, a.metadata), stepIDKey{}, stepID(h, a.nonce, a.name))
+	if a.retry.Timeout > 0 {
+		var done context.CancelFunc
+		ctx, done = context.WithTimeout(ctx, a.retry.Timeout)
+		defer done()
+	}
+	var value any
+	err := h.Intercept(ctx, "step:"+a.name, func(ctx context.Context) (err error) {
+		value, err = a.function(ctx)
+		return err
+	})
+	if err != nil {
+		a.result = failure(h.Type(), err)
+		return
+	}
+	encoded, err := encodeValue(value)
+	if err != nil {
+		a.result = lostResult(err)
+		return
+	}
+	a.result = result{Value: encoded}
+}
+
+// stepOf returns the step of an attempt, and reports whether it still waits for that attempt.
+func (s *state) stepOf(a *attempt) (step, bool) {
+	x, _ := s.Steps.Get(a.name)
+	return x, s.Run.Nonce == a.nonce && x.Status == Running && x.Attempts == a.count
+}
+
+// beginAttempt marks a Step as running, and returns the attempt to start after the commit. It
+// returns nil if the step is running, or has to wait for its backoff or for a slot of its Limit.
+func (t *turn) beginAttempt(r *request, s step) (*attempt, *fault) {
+	switch {
+	case s.Status != Waiting || s.Due != 0:
+		return nil, nil
+	case r.limit != nil && !s.HasSlot:
+		return nil, t.requestSlot(r.name, s, r.limit)
+	}
+	s.Status = Running
+	s.Attempts++
+	if !s.HasSlot {
+		s.Tag = "" // a new program has removed its Limit
+	}
+	t.putStep(r.name, s)
+	return &attempt{request: r, nonce: t.Run.Nonce, count: s.Attempts, metadata: t.Metadata}, nil
+}
+
+// endAttempt records the result of an attempt. It returns a fault if the run must be paused.
+func (t *turn) endAttempt(a *attempt) *fault {
+	s, isAwaited := t.stepOf(a)
+	switch {
+	case !isAwaited: // the run has stopped waiting, or this commit is being repeated
+		return nil
+	case a.result.Code == 0:
+		t.host.Count(eventStepSucceeded)
+		// The function may have continued with this result already.
+		if stored := t.endStep(a.name, s, a.result).Result; stored.isLost() && !t.Run.HasOutcome {
+			return resultIsLost(a.name, stored)
+		}
+		return nil
+	case s.IsCanceled:
+		t.endStep(a.name, s, ownFailure(codeCanceled))
+		return nil
+	}
+	s.Failures++
+	switch mayRetry := a.retry.allows(s.Failures); {
+	case a.result.Code == core.AppPanic:
+		s.Status = Waiting
+		t.releaseSlot(&s)
+		t.putStep(a.name, s)
+		if !mayRetry {
+			return operatorFaultf("no attempt is left until the run is resumed: %s", a.result.Error)
+		}
+		return faultf("%s", a.result.Error)
+	case a.result.Code < core.AppListed && mayRetry:
+		t.retryLater(a.name, s, a.result, a.retry.pause(s.Failures))
+		t.host.Count(eventStepRetried)
+	default:
+		t.endStep(a.name, s, a.result)
+		t.host.Count(eventStepFailed)
+	}
+	return nil
+}
+
+// retryLater makes a Step wait for its next attempt after an error.
+func (t *turn) retryLater(name string, s step, r result, backoff time.Duration) {
+	t.releaseSlot(&s)
+	s.Status = Waiting
+	s.Result = t.fit(&s, r)
+	s.Due = t.remind(stepReminder+name, backoff)
+	t.putStep(name, s)
+	t.Run.Restarts = ""
+}
+
+// onAttemptLost handles a step that is marked as running, but whose attempt has ended with its
+// activation.
+func (t *turn) onAttemptLost(name string, s step) {
+	if s.IsCanceled {
+		t.endStep(name, s, ownFailure(codeCanceled))
+		return
+	}
+	if t.Run.Status != Running { // its next attempt may be far away
+		t.releaseSlot(&s)
+	}
+	s.Status = Waiting
+	t.putStep(name, s)
+	t.wake()
+}

@@ -1,0 +1,64 @@
+package workflow
+
+import (
+	"math"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"chainmail/actor"
+	"chainmail/engine/core"
+	"chainmail/engine/messages"
+)
+
+func TestSizesAreUpperBounds(t *testing.T) {
+	page := func(name string, v any) int {
+		data, _ := actor.CBOR.Marshal(v)
+		return core.PageSize(name, data)
+	}
+	const number, when = math.MaxUint32, math.MaxInt64
+	text := strings.Repeat("x", 300)
+	tag := (&state{Run: header{Nonce: math.MaxUint64, Sequence: number}}).newTag(undoPrefix)
+	check := func(what string, stored, counted int) {
+		if stored > counted {
+			t.Errorf("%s takes %d bytes, and %d are counted", what, stored, counted)
+		}
+	}
+	for _, s := range []step{
+		{Kind: KindStep, Attempts: number, Failures: number, Type: text, Method: text, Body: text},
+		{Kind: KindChild, Type: text, Key: text, Method: text, Body: text, SendsResult: true},
+		{Kind: KindFirst, Signals: text, Case: text, SignalNumber: number},
+	} {
+		s.Status = Succeeded
+		s.Number, s.EndNumber = number, number
+		s.Started, s.Ended = when, when
+		s.Result = result{Error: text, Code: math.MaxUint16}
+		s.IsHidden = true
+		check("an ended "+string(s.Kind), page("Steps/"+text, s), s.size(text))
+
+		s.Status = Waiting
+		s.Ended, s.Due = 0, when
+		s.Tag = tag + text
+		s.InputDigest = inputDigest("")
+		s.HasSlot, s.IsCanceled = true, true
+		reminder := (&messages.Reminder{Method: timerMethod, Body: []byte(stepReminder + text)}).Change(stepReminder + text)
+		check("an open "+string(s.Kind), page("Steps/"+text, s)+core.PageSize(reminder.Name, reminder.Data), s.size(text))
+	}
+	parent := sender{text, text, tag}
+	check("a parent", page("Parents/"+tagID(tag), parent), parent.size())
+	check("a signal", page("Signals/"+signalKey(text, number), text), signalSize(text, text))
+	check("an answer", page("Answers/12345678", answer{text, number, when}), entryOverhead+len(text))
+}
+
+func TestErrorIsCutBetweenCharacters(t *testing.T) {
+	if got := shortened(strings.Repeat("€", 1000)); !utf8.ValidString(got) || len(got) != maxErrorBytes/3*3 {
+		t.Errorf("got %d bytes that end in %q, want whole characters", len(got), got[len(got)-4:])
+	}
+}
+
+func TestMaxPauseBoundsTheFirstPause(t *testing.T) {
+	if got := (Retry{MaxPause: 100 * time.Millisecond}).pause(1); got > 110*time.Millisecond {
+		t.Errorf("got a pause of %s, want at most 110ms", got)
+	}
+}

@@ -1,0 +1,336 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"reflect"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"chainmail/internal/host"
+)
+
+// replay is one call of a workflow function, from its start until the run waits or the function
+// returns. The function, and each function given to Go, is a branch with a goroutine of its own. One
+// branch runs at a time, until it blocks in a step.
+type replay struct {
+	def      *definition
+	host     *host.Turn
+	observer host.StepObserver
+	loaded
+
+	ctx   context.Context // ends with the replay; a *fault as its cause pauses the run
+	abort context.CancelCauseFunc
+
+	// These belong to the branch that is running, or to the execution if none is. After abort, a
+	// branch may still be running.
+	names   map[string]bool // of the steps so far
+	current *branch
+	ready   []*branch
+	blocked []*request
+	answers map[uint64]string // not committed yet, by the number of the update
+	ending  *ending           // nil until the function has returned
+
+	inFunction atomic.Bool   // the current branch runs code of the application; see enter
+	yielded    chan struct{} // the current branch has blocked or ended
+}
+
+// loaded is a copy of what a replay needs of the run's state.
+type loaded struct {
+	run         header
+	input       string
+	history     map[string]step
+	parentTypes map[string]bool
+}
+
+// branch is one goroutine of a workflow function: the main one, or one that Go has started.
+type branch struct {
+	resume    chan struct{}
+	endNumber uint64 // the highest step.EndNumber that it has waited for
+	isDone    bool
+	waiters   []*branch
+}
+
+const (
+	// maxNameBytes is the maximum length of a step's name.
+	maxNameBytes = 256
+	// watchdogTimeout is how long a branch may run without blocking in a step.
+	watchdogTimeout = 30 * time.Second
+)
+
+func newReplay(t *turn, background *host.Turn, observer host.StepObserver) *replay {
+	x := &replay{def: t.def, host: background, observer: observer,
+		loaded: loaded{t.Run, t.Input, maps.Collect(t.Steps.All()), map[string]bool{}},
+		names:  map[string]bool{}, answers: map[uint64]string{}, yielded: make(chan struct{}, 1)}
+	for _, parent := range t.Parents.All() {
+		x.parentTypes[parent.Type] = true
+	}
+	return x
+}
+
+func (x *replay) start(ctx context.Context) {
+	x.ctx, x.abort = context.WithCancelCause(ctx)
+	x.spawn(func() {
+		e := x.def.function(Context{x}, x.input)
+		x.enter()
+		x.ending = &e
+	})
+}
+
+// fault returns the mistake that has aborted the replay, or nil.
+func (x *replay) fault() *fault {
+	f, _ := errors.AsType[*fault](context.Cause(x.ctx))
+	return f
+}
+
+// isCurrent reports whether the run still needs this replay. x may be nil.
+func (x *replay) isCurrent(t *turn) bool {
+	return x != nil && t.Run.Nonce == x.run.Nonce && t.Run.Status == Running && !t.Run.HasOutcome
+}
+
+// runBranches lets the branches run until all are blocked or done, or the replay is aborted.
+func (x *replay) runBranches() {
+	watchdog := time.NewTimer(watchdogTimeout)
+	defer watchdog.Stop()
+	for x.ctx.Err() == nil && len(x.ready) > 0 {
+		x.current = x.ready[0]
+		x.ready = x.ready[1:]
+		x.current.resume <- struct{}{}
+		watchdog.Reset(watchdogTimeout)
+		select {
+		case <-x.yielded:
+		case <-x.ctx.Done():
+		case <-watchdog.C:
+			x.abort(faultf("the workflow function has been blocked for %s outside a step; "+
+				"use First in place of channels, and do I/O in a Step", watchdogTimeout))
+		}
+	}
+}
+
+// advance stores what the function has done, and begins or continues the steps that its branches
+// wait for. It sets next.replay if the function can continue without a message to the run.
+func (x *replay) advance(t *turn, next *round) *fault {
+	if f := t.storeAnswers(x.answers); f != nil {
+		return f
+	}
+	clear(x.answers)
+	switch {
+	case x.ending != nil:
+		return t.onReturn(x.ending, x.names)
+	case len(x.blocked) == 0:
+		return faultf("all branches wait for each other")
+	}
+	var full *fault
+	mayFreeSpace := false
+	for _, r := range slices.Clone(x.blocked) {
+		s, exists := t.Steps.Get(r.name)
+		switch {
+		case exists:
+		case t.isCanceled():
+			t.setOutcome(ownFailure(t.Run.CancelCode))
+			return nil
+		case r.step.isMessage() && t.host.OutboxIsFull():
+			next.mustPoll = true
+			continue
+		case !t.fits(r, t.host.StateLimit()):
+			full = cmp.Or(full, historyIsFull(stepLabel(r.name)))
+			continue
+		}
+		if f := x.advanceStep(t, r, s, next); f != nil {
+			return f
+		}
+		mayFreeSpace = mayFreeSpace || !r.step.isWait()
+	}
+	switch {
+	case len(x.ready) > 0 || t.Run.RunningSteps > 0 || next.mustPoll:
+		next.replay = x
+	case full != nil && !mayFreeSpace: // otherwise a step ends soon, and releases what it has reserved
+		return full
+	default:
+		t.Run.Status = Waiting
+		if t.Run.OpenSteps > len(x.blocked) || full != nil { // a new program may have removed or moved a step
+			t.releaseSlots(x.names)
+		}
+	}
+	return nil
+}
+
+// advanceStep begins or continues one step. s is its entry in the history, or zero if it has none.
+func (x *replay) advanceStep(t *turn, r *request, s step, next *round) (f *fault) {
+	if s.Status == "" {
+		if s, f = t.beginStep(r); f != nil {
+			return f
+		}
+	}
+	if s.isWait() && s.isOpen() {
+		s = t.advanceWait(r, s)
+	}
+	switch {
+	case s.Status.HasEnded():
+		x.unblock(r, s) // the branch runs only if this turn is committed
+	case s.Kind == KindStep:
+		a, f := t.beginAttempt(r, s)
+		if a != nil {
+			next.starts = append(next.starts, a)
+		}
+		return f
+	}
+	return nil
+}
+
+// unblock passes a step that has ended to the branch that waits for it, if r is of this replay.
+func (x *replay) unblock(r *request, ended step) {
+	if i := slices.Index(x.blocked, r); i >= 0 {
+		x.blocked = slices.Delete(x.blocked, i, i+1)
+		r.ended = ended
+		x.ready = append(x.ready, r.branch)
+	}
+}
+
+// spawn starts f as a new branch, which runs only when runBranches lets it. f must call x.enter
+// before it returns.
+func (x *replay) spawn(f func()) *branch {
+	b := &branch{resume: make(chan struct{}, 1)}
+	x.ready = append(x.ready, b)
+	run := func() {
+		x.waitForTurn(b)
+		x.leave()
+		f()
+		b.isDone = true
+		x.ready = append(x.ready, b.waiters...)
+		x.yielded <- struct{}{}
+	}
+	go protect("the workflow function", run, func(f *fault) { x.abort(f) })
+	return b
+}
+
+// protect calls f. It calls onFault if f panics or ends its goroutine.
+func protect(what string, f func(), onFault func(*fault)) {
+	hasReturned := false
+	defer func() {
+		if p := recover(); p != nil {
+			// Keep only the application's frames. The first two lines are the frame of panic itself.
+			_, stack, _ := strings.Cut(string(debug.Stack()), "\npanic(")
+			stack, _, _ = strings.Cut(stack, "\n"+reflect.TypeFor[Context]().PkgPath()+".")
+			lines := strings.SplitN(stack, "\n", 3)
+			onFault(faultf("%s panicked: %v\n%s", what, p, lines[len(lines)-1]))
+		} else if !hasReturned {
+			onFault(faultf("%s ended its goroutine", what))
+		}
+	}()
+	f()
+	hasReturned = true
+}
+
+// The remaining methods run on the goroutine of a branch.
+
+// pause pauses the run because of a mistake in its program, with the formatted reason. It aborts
+// the replay, and ends the calling goroutine.
+func (x *replay) pause(format string, args ...any) {
+	x.abort(faultf(format, args...))
+	runtime.Goexit()
+}
+
+func (x *replay) encodeOrPause(what string, v any) string {
+	encoded, err := encodeValue(v)
+	if err != nil {
+		x.pause("%s cannot be stored: %v", what, err)
+	}
+	return encoded
+}
+
+// decodeOrPause decodes the result of the named step into v, with the codec of the actor type d.
+func (x *replay) decodeOrPause(d *host.Type, name, encoded string, v any) {
+	if err := d.Decode([]byte(encoded), v); err != nil {
+		x.pause("the result of step %q: %v; restore its type, or give the step a new name", name, err)
+	}
+}
+
+// enter marks the passage from the application's workflow code into this package, and x.leave the
+// way back. A branch may use the fields of x only in between. enter ends the goroutine if the
+// replay is over. A returned error would not do, because the function could mistake it for a
+// failed step.
+func (x *replay) enter() {
+	if x.ctx.Err() != nil {
+		runtime.Goexit()
+	}
+	if !x.inFunction.CompareAndSwap(true, false) {
+		x.pause("the workflow.Context was used inside a Step or in a goroutine; use workflow.Go for parallel steps")
+	}
+}
+
+func (x *replay) leave() { x.inFunction.Store(true) }
+
+// block suspends the current branch, so that others can run. It returns when it is resumed.
+func (x *replay) block() {
+	b := x.current
+	x.yielded <- struct{}{}
+	x.waitForTurn(b)
+}
+
+func (x *replay) waitForTurn(b *branch) {
+	select {
+	case <-b.resume:
+	case <-x.ctx.Done():
+		runtime.Goexit()
+	}
+}
+
+// join blocks the current branch until another one is done.
+func (x *replay) join(b *branch) {
+	if !b.isDone {
+		b.waiters = append(b.waiters, x.current)
+		x.block()
+	}
+	x.current.endNumber = max(x.current.endNumber, b.endNumber)
+}
+
+// lookUp returns a step's entry in the run's history, or zero. It pauses the run if the step's name
+// is invalid, is used twice, or was recorded for another step.
+func (x *replay) lookUp(r *request) step {
+	s, isRecorded := x.history[r.name]
+	want := r.step
+	if want.Kind == KindChild && want.Key == "" {
+		want.Key = childID(x.host.Key(), x.run.Nonce, s.Number)
+	}
+	switch {
+	case r.name == "" || len(r.name) > maxNameBytes:
+		x.pause("the name of step %.64q has %d bytes; 1 to %d are allowed", r.name, len(r.name), maxNameBytes)
+	case isCompensation(r.name):
+		x.pause("the name of step %q begins with %q, which is reserved for compensations", r.name, undoPrefix)
+	case x.names[r.name]:
+		x.pause("the name %q is used for two steps; in a loop, add the index to it", r.name)
+	case !isRecorded:
+	case s.Kind != want.Kind || s.Kind == KindAwait && s.Signals != want.Signals:
+		x.pause("step %q was recorded as another kind of step, or for another signal; give it a new name", r.name)
+	case s.isMessage() && (s.target() != want.target() || s.Method != want.Method):
+		x.pause("step %q was sent to %s of %s, and is now for %s of %s; choose the receiver in a Step, or test Version",
+			r.name, s.Method, s.target(), want.Method, want.target())
+	}
+	x.names[r.name] = true
+	return s
+}
+
+// await returns a step's entry in the history once the step has ended.
+func (x *replay) await(r *request) step {
+	r.ended = x.lookUp(r)
+	if !r.ended.Status.HasEnded() {
+		r.branch = x.current
+		x.blocked = append(x.blocked, r)
+		x.block()
+	}
+	if r.ended.Result.isLost() {
+		x.pause("%v", resultIsLost(r.name, r.ended.Result))
+	}
+	x.current.endNumber = max(x.current.endNumber, r.ended.EndNumber)
+	if x.observer != nil {
+		x.observer.AfterStep(x.host.Member(), stepID(x.host, x.run.Nonce, r.name))
+	}
+	return r.ended
+}

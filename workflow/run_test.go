@@ -1,0 +1,201 @@
+package workflow_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/actor/cron"
+	"chainmail/chainmailtest"
+	"chainmail/httpapi"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+// All steps of a fan-out fail once with a long error. They do not even fit the history at the same time.
+func TestOutageRepeatsNoStep(t *testing.T) {
+	const readers = 120
+	var failed sync.Map
+	w := workflow.New("newsletter", func(ctx workflow.Context, _ string) (string, error) {
+		var all []*workflow.Future[none]
+		for i := range readers {
+			all = append(all, workflow.Go(ctx, func() (none, error) {
+				return workflow.Step(ctx, fmt.Sprint(i), func(ctx context.Context) (none, error) {
+					if _, hasFailed := failed.LoadOrStore(i, true); !hasFailed {
+						return none{}, errors.New(strings.Repeat("x", 1500))
+					}
+					actor.Dependency[*world](ctx).add(ctx, "mail")
+					return none{}, nil
+				})
+			}))
+		}
+		for _, f := range all {
+			must(f.Wait())
+		}
+		return "", nil
+	}, options)
+	run(t, small, func(t *testing.T, c cluster, world *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		must(result(t, c, w, "1"))
+		want(t, "mails", len(world.ids["mail"]), readers)
+	}, w)
+}
+
+// The answers of parallel calls exceed all that a key can store. Each call is still undone.
+func TestAnswersOverflowTheHistory(t *testing.T) {
+	testenv.SkipIfShort(t)
+	type shop struct{ Reserved int }
+	shops := actor.NewType("shop", actor.Options[shop]{})
+	reserve := actor.Handle(shops, "reserve", func(_ context.Context, s *shop, _ none) (string, error) {
+		s.Reserved++
+		return strings.Repeat("x", 500<<10), nil
+	})
+	release := actor.Handle(shops, "release", func(_ context.Context, s *shop, _ string) (none, error) {
+		s.Reserved--
+		return none{}, nil
+	})
+	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+		for i := range 40 {
+			key := fmt.Sprint(i % 7)
+			var undo workflow.CallOption = workflow.Undo(release, key, "")
+			if i >= 37 {
+				undo = workflow.UndoWithResult(release, key)
+			}
+			workflow.Go(ctx, func() (string, error) { return workflow.Call(ctx, fmt.Sprint(i), reserve, key, none{}, undo) })
+		}
+		return workflow.Await(ctx, "wait", approved, 0)
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		wantStatus(t, c, w, "1", workflow.Paused, "has taken effect, but its result cannot be stored")
+		must(0, w.Cancel(t.Context(), c, "1"))
+		wantStatus(t, c, w, "1", workflow.Canceled, "")
+		for s, err := range shops.List(t.Context(), c.Any(), "") {
+			want(t, "reservations", must(s, err).State.Reserved, 0)
+		}
+	}, w, shops)
+}
+
+func TestResumeJoinsNoForeignRun(t *testing.T) {
+	w := workflow.New("parent", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Child(ctx, "child", parcel, "shared", "b")
+	}, options)
+	run(t, chainmailtest.Options{Latency: time.Millisecond}, func(t *testing.T, c cluster, _ *world) {
+		ctx, messages := t.Context(), c.Any().Admin().Messages()
+		must(parcel.Run(ctx, c, "shared", "a"))
+		must(0, messages.Pause(ctx))
+		for i := range 10 {
+			must(0, w.Start(ctx, c, fmt.Sprint(i), ""))
+			awaitSteps(t, c, w, fmt.Sprint(i), workflow.Waiting, 1)
+			must(0, w.Resume(ctx, c, fmt.Sprint(i)))
+		}
+		must(0, messages.Resume(ctx))
+		for i := range 10 {
+			_, err := result(t, c, w, fmt.Sprint(i))
+			wantError(t, err, workflow.ErrConflict)
+		}
+	}, w, parcel)
+}
+
+// The workflow lists an error, and the actor and the child that return it do so only in the next program.
+func TestErrorThatOnlyTheCallerListsPausesTheRun(t *testing.T) {
+	program := func(listed map[uint16]error) (w, child *flow, _ actor.Registered) {
+		banks := actor.NewType("bank", actor.Options[none]{Errors: listed})
+		pay := actor.Handle(banks, "pay", func(ctx context.Context, _ *none, _ none) (string, error) {
+			actor.Dependency[*world](ctx).add(ctx, "pay")
+			return "", errDeclined
+		})
+		child = workflow.New("child", func(workflow.Context, string) (string, error) { return "", errDeclined },
+			workflow.Options{Errors: listed})
+		return workflow.New("order", func(ctx workflow.Context, id string) (string, error) {
+			if id == "call" {
+				return workflow.Call(ctx, "pay", pay, id, none{})
+			}
+			return workflow.Child(ctx, "pay", child, id, "")
+		}, options), child, banks
+	}
+	w, child, banks := program(nil)
+	var d deployment
+	run(t, d.options(), func(t *testing.T, c cluster, world *world) {
+		must(0, errors.Join(w.Start(t.Context(), c, "call", "call"), w.Start(t.Context(), c, "child", "child")))
+		wantStatus(t, c, w, "call", workflow.Paused, "add it to the Options.Errors of bank: declined")
+		wantStatus(t, c, child, "child", workflow.Paused, "add it to the Options.Errors of child: declined")
+		want(t, "attempts", world.String(), "pay")
+		w, child, banks := program(map[uint16]error{9: errDeclined})
+		d.deploy(c, w, child, banks)
+		for _, id := range []string{"call", "child"} {
+			_, err := result(t, c, w, id)
+			wantError(t, err, errDeclined)
+		}
+	}, w, child, banks)
+}
+
+func TestEachCronTickHasARun(t *testing.T) {
+	run(t, one, func(t *testing.T, c cluster, world *world) {
+		ctx := t.Context()
+		must(0, cron.Schedule(ctx, c, "typed", "@daily", "UTC", parcel.Starter, "a", "night"))
+		must(cron.Set.Ask(ctx, c, "json", cron.Job{Expression: "@daily", Zone: "Europe/Oslo",
+			Type: "parcel", Key: "b", Method: "start", Message: []byte(`"night"`)}))
+		c.Skip(2 * day)
+		var ids []string
+		for x, err := range parcel.List(ctx, c.Any(), "") {
+			ids = append(ids, must(x, err).ID)
+		}
+		want(t, "runs", fmt.Sprint(ids),
+			"[a/2000-01-02T00:00:00Z a/2000-01-03T00:00:00Z b/2000-01-01T23:00:00Z b/2000-01-02T23:00:00Z]")
+		must(cron.Run.Ask(ctx, c, "typed", none{}))
+		c.Skip(day)
+		want(t, "steps after a manual run and another day", len(world.ids["night"]), 7)
+	}, parcel, cron.Type)
+}
+
+func TestReadersSeeNoMetadataAndNoHiddenFields(t *testing.T) {
+	type order struct {
+		Item string
+		Card string `json:"-" cbor:"card"`
+	}
+	changed := workflow.NewSignal[order]("changed")
+	w := workflow.New("order", func(ctx workflow.Context, o order) (order, error) {
+		must(workflow.Await(ctx, "signal", changed, 0))
+		return workflow.Step(ctx, "step", func(ctx context.Context) (order, error) {
+			want(t, "metadata in a step", actor.Metadata(ctx)["authorization"], "SECRET")
+			return o, nil
+		})
+	}, workflow.Options{Signals: []workflow.AnySignal{changed}, Private: true})
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		ctx := actor.WithMetadata(t.Context(), map[string]string{"authorization": "SECRET"})
+		o := order{"apples", "SECRET"}
+		wantError(t, w.Start(ctx, c.Client(), "1", o), rpc.ErrRejected)
+		wantError(t, changed.Send(ctx, c.Client(), w, "1", o), rpc.ErrRejected)
+		must(0, errors.Join(changed.Send(ctx, c, w, "1", o), changed.Send(ctx, c, w, "1", o)))
+		must(w.Run(ctx, c, "1", o))
+
+		api := httpapi.New(c.Any(), httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
+		defer api.Close()
+		for _, path := range []string{"actors/order/1/describe", "actors/order/1/result", "actors?type=order", "workflows"} {
+			answer := httptest.NewRecorder()
+			api.ServeHTTP(answer, httptest.NewRequest("GET", "http://localhost/v1/"+path, nil))
+			if body := answer.Body.String(); strings.Contains(body, "SECRET") || !strings.Contains(body, "succeeded") {
+				t.Errorf("GET %s: got %s, want the run without the secret", path, body)
+			}
+		}
+		// A client that may watch can decode the pages as it likes.
+		type spy struct {
+			Input    string
+			Metadata string `page:"@metadata"`
+		}
+		for e, err := range actor.NewType("order", actor.Options[spy]{}).Watch(t.Context(), c.Client(), "1", "") {
+			want(t, "a watcher sees the run", must(e, err).State.Input != "", true)
+			want(t, "metadata that a watcher sees", e.State.Metadata, "")
+			break
+		}
+	}, w)
+}
