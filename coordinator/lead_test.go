@@ -441,7 +441,7 @@ func TestVerdictWithoutRaft(t *testing.T) {
 		c.eventually(f.id+" is unregistered", func() bool { return !c.lists(f.id) })
 		c.net.heal(addrOf(f.id))
 		if got := f.Verdict(c.ctx, *f.self.Load()); got.Verdict != membership.HasLeft {
-			t.Errorf("got verdict %d, want HasLeft", got)
+			t.Errorf("got verdict %d, want HasLeft", got.Verdict)
 		}
 		if err := f.Join(c.ctx, addrs(c.leader().id)); !errors.Is(err, ErrRemoved) || c.hasServer(f.id) {
 			t.Errorf("join: got %v and servers %v, want ErrRemoved", err, c.leader().servers())

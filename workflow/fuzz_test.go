@@ -21,7 +21,8 @@ func FuzzHistory(f *testing.F) {
 		actor.CBOR.Unmarshal(page, &s.Run)
 		actor.CBOR.Unmarshal(page, &x)
 		s.Steps.Set("step", x)
-		if _, err := json.Marshal(History{Info: s.Summarize("flow", "id"), Input: showValue(reflect.TypeFor[any](), string(page))}); err != nil {
+		h := History{Info: s.Summarize("flow", "id"), Input: showValue(reflect.TypeFor[any](), string(page))}
+		if _, err := json.Marshal(h); err != nil {
 			t.Error(err)
 		}
 	})
