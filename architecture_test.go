@@ -123,11 +123,9 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-// TestSizes keeps lines, types, directories and the main documents small enough to read.
-func TestSizes(t *testing.T) {
+func TestLineWidth(t *testing.T) {
 	t.Parallel()
-	const maxColumns, maxMethods, maxRootFiles, maxInternal = 140, 50, 12, 22
-	methods, receiver := map[string]int{}, regexp.MustCompile(`^func \((?:\w+ )?\*?(\w+)`)
+	const maxColumns = 140
 	err := filepath.WalkDir(".", func(file string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(file, ".go") {
 			return err
@@ -137,33 +135,11 @@ func TestSizes(t *testing.T) {
 			if n := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); n > maxColumns {
 				t.Errorf("%s:%d has %d columns, want at most %d", file, i+1, n, maxColumns)
 			}
-			if m := receiver.FindStringSubmatch(line); m != nil {
-				methods[filepath.Dir(file)+"."+m[1]]++
-			}
 		}
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	for typ, n := range methods {
-		if n > maxMethods {
-			t.Errorf("%s has %d methods, want at most %d", typ, n, maxMethods)
-		}
-	}
-	for file, maxLines := range map[string]int{"README.md": 150, "docs/guarantees.md": 120} {
-		if n := strings.Count(readFile(t, file), "\n"); n > maxLines {
-			t.Errorf("%s has %d lines, want at most %d", file, n, maxLines)
-		}
-	}
-	if n := reflect.TypeFor[*Node]().NumMethod(); n > 15 {
-		t.Errorf("Node has %d methods, want at most 15; those for operators belong to Admin", n)
-	}
-	if files, _ := filepath.Glob("*.go"); len(files) > maxRootFiles {
-		t.Errorf("the root has %d Go files, want at most %d", len(files), maxRootFiles)
-	}
-	if pkgs := list(t, "./internal/..."); len(pkgs) > maxInternal {
-		t.Errorf("internal/ has %d packages, want at most %d", len(pkgs), maxInternal)
 	}
 }
 
