@@ -18,6 +18,8 @@ const (
 	// maxValueBytes is the maximum size of an encoded input, output, signal or result. Each must fit
 	// into a durable message.
 	maxValueBytes = messages.MaxBodyBytes
+	// maxReservedBytes keeps the steps with UndoWithResult from taking the room of other results.
+	maxReservedBytes = 2 * maxValueBytes
 
 	// Upper bounds for what is stored apart from names and values; see TestSizesAreUpperBounds.
 	stepOverhead  = 288
@@ -42,7 +44,7 @@ func (s *step) size(name string) int {
 	return n + max(s.Result.size(), minResultBytes)
 }
 
-// reservedBytes returns how much of the hard limit the step holds for a result that must not be lost.
+// reservedBytes returns the room that an open step keeps for its result, if its compensation needs that.
 func (s *step) reservedBytes() int {
 	if s.SendsResult && s.isOpen() {
 		return maxValueBytes
@@ -57,11 +59,11 @@ func (s *state) usedBytes() int {
 
 // freeBytes returns what is left of the hard limit.
 func (s *state) freeBytes() int {
-	return maxRunBytes - s.usedBytes() - s.Run.InboxBytes - s.Run.ReservedBytes
+	return maxRunBytes - s.usedBytes() - s.Run.InboxBytes - s.Run.ClosedBytes - s.Run.ReservedBytes
 }
 
-// fits reports whether the step that r asks for may begin under the given soft limit.
-func (s *state) fits(r *request, limit int) bool {
+// mayBegin reports whether the step that r asks for may begin under the given soft limit.
+func (s *state) mayBegin(r *request, limit int) bool {
 	x := r.step
 	x.Status = Waiting
 	n := x.size(r.name)
@@ -69,10 +71,12 @@ func (s *state) fits(r *request, limit int) bool {
 		n += r.undo.step.size(undoPrefix + r.name)
 	}
 	free := s.freeBytes() - x.reservedBytes()
-	if !x.isWait() {
+	if x.isWait() {
+		limit += limit / 4 // a fan-out that fills the history must not delay a timeout
+	} else {
 		free -= maxValueBytes // so steps that run one at a time never lose a result
 	}
-	return n <= min(limit-s.usedBytes(), free)
+	return n <= min(limit-s.usedBytes(), free) && s.Run.ReservedBytes+x.reservedBytes() <= maxReservedBytes
 }
 
 // inboxCapacity returns how many more bytes of signals and parents may queue under the given soft
@@ -83,7 +87,8 @@ func (s *state) inboxCapacity(limit int) int {
 
 // fit returns as much of the result of a step as the run can store.
 func (t *turn) fit(s *step, r result) result {
-	// Replies wait in the run's key, and only the commit of this result would make room for them.
+	// Queued replies count for the size of the key too. If they made this commit fail, they could
+	// never be handled.
 	excessReplies := max(t.host.MessageBytes()-(core.MaxKeyBytes-core.MaxStateBytes), 0)
 	isMostlyEmpty := r.size() < min(t.host.StateLimit()/4-t.usedBytes(), t.freeBytes()-excessReplies)
 	switch {

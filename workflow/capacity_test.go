@@ -27,7 +27,7 @@ func TestSizesAreUpperBounds(t *testing.T) {
 	}
 	for _, s := range []step{
 		{Kind: KindStep, Attempts: number, Failures: number, Type: text, Method: text, Body: text},
-		{Kind: KindChild, Type: text, Key: text, Method: text, Body: text, SendsResult: true},
+		{Kind: KindChild, Type: text, Key: text, Method: text, Body: text, HasUndo: true, SendsResult: true},
 		{Kind: KindFirst, Signals: text, Case: text, SignalNumber: number},
 	} {
 		s.Status = Succeeded
@@ -47,8 +47,8 @@ func TestSizesAreUpperBounds(t *testing.T) {
 	}
 	parent := sender{text, text, tag}
 	check("a parent", page("Parents/"+tagID(tag), parent), parent.size())
-	check("a signal", page("Signals/"+signalKey(text, number), text), signalSize(text, text))
-	check("an answer", page("Answers/12345678", answer{text, number, when}), entryOverhead+len(text))
+	check("a signal", page("Signals/"+signalKey(text, number), storedSignal{when, text}), signalSize(text, text))
+	check("an answer", page("Answers/12345678", answer{when, text, number, true}), entryOverhead+len(text))
 }
 
 func TestErrorIsCutBetweenCharacters(t *testing.T) {

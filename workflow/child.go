@@ -32,14 +32,16 @@ func (o *origin) acceptInput(input string) string {
 // childRequest returns the message that asks the child of an open step to reply.
 func (s *step) childRequest() messages.Message {
 	m := messages.Message{To: s.target(), Method: joinMethod, Body: []byte(s.InputDigest), Tag: s.Tag, OnFailure: replyMethod}
-	if s.IsCanceled {
+	if s.IsCanceled && s.HasUndo {
+		m.Method = abortMethod
+	} else if s.IsCanceled {
 		m.Method = leaveMethod
 	}
 	return m
 }
 
 // checkParent returns an error unless the run was started with the input that has the given digest.
-// If the parent's start has failed, the parent gets that failure first, and ignores this one.
+// A parent whose start was refused never sees this error, because the refusal ends its step first.
 func (s *state) checkParent(digest []byte) error {
 	if !strings.Contains(s.Origin.InputDigests, string(digest)) {
 		return core.Errorf(core.AppUnknown, "the child run was lost, or its retention has ended")
@@ -74,10 +76,14 @@ func (t *turn) onLeave(digest []byte) error {
 		return err
 	}
 	parent := senderOf(t.host.Received())
-	switch isLast := t.Parents.Len() == 1 && t.Parents.Has(tagID(parent.Tag)); {
+	isLast := t.Parents.Len() == 1 && t.Parents.Has(tagID(parent.Tag))
+	mustUndo := t.host.Received().Method == abortMethod && t.Origin.Starter == tagID(parent.Tag)
+	switch {
 	case t.Run.Status.HasEnded():
 		return t.onJoin(digest)
 	case isLast && t.Origin.IsChild:
+		t.cancel(codeCanceled)
+	case mustUndo: // if the run continued, its effect would outlast the parent that has to undo it
 		t.cancel(codeCanceled)
 	default:
 		t.host.Post(t.removeParent(parent, ownFailure(codeCanceled)))

@@ -1,10 +1,10 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
 	"chainmail/actor"
@@ -24,7 +24,7 @@ import (
 // run, and is retried until it succeeds or an operator calls Workflow.Skip.
 type Compensation struct {
 	step     step  // its entry in the history
-	err      error // why its message cannot be encoded
+	err      error // why it is invalid
 	function AnyUndoFunc
 	receiver *host.Method // set if the message is the result of the undone step
 }
@@ -48,20 +48,32 @@ type Target[Req any] interface {
 // Child if it is a workflow. If the key or the size of req is invalid, the step fails before it begins.
 //
 // A run that is started as a compensation never fails, and neither do its children. If the function
-// returns an error, the run is paused, and the steps that caused it are retried. Steps that have
-// succeeded are not repeated.
+// returns an error, the run is paused, and its last failed steps are retried. Steps that have
+// succeeded are not repeated. If one has begun after the failure, it may be a fallback, so the retry
+// waits for Workflow.Resume. The workflow must have no Timeout.
 func Undo[Req any](target Target[Req], key string, req Req) Compensation {
 	q, err := target.Request(key, req)
-	c := Compensation{step: messageStep(target, key), err: err}
+	c := messageCompensation(target, key)
 	c.step.Body = string(q.Body)
+	c.err = cmp.Or(c.err, err)
+	return c
+}
+
+func messageCompensation(target any, key string) Compensation {
+	c := Compensation{step: messageStep(target, key)}
+	if w, ok := target.(AnyWorkflow); ok && w.workflow().Timeout != 0 {
+		c.err = fmt.Errorf("workflow %s has a Timeout, which would give the compensation up; remove it", w.Name())
+	}
 	return c
 }
 
 // UndoWithResult is like Undo, but the message is the result of the Call or Child that it undoes,
 // such as the ID of a booking. The two must have the same type and codec. Each such step reserves
-// 1 MiB of the history until it ends, so only a few of them run in parallel.
+// 1 MiB of the history until it ends, so a run takes only two at a time.
 func UndoWithResult[Req any](target Target[Req], key string) CallOption {
-	return Compensation{step: messageStep(target, key), receiver: methodOf(target)}
+	c := messageCompensation(target, key)
+	c.receiver = methodOf(target)
+	return c
 }
 
 // UndoFunc is a function that undoes a step outside the cluster. A run stores its name and its
@@ -132,7 +144,7 @@ func (c *Compensation) check(d *definition, result reflect.Type, codec host.Code
 		return fmt.Errorf("it is the zero value; use Undo or UndoFunc.With")
 	case c.function != nil && d.undoFuncs[c.step.Method] != c.function.untyped():
 		return fmt.Errorf("add %q to Options.UndoFuncs of workflow %s", c.step.Method, d.typ.Name)
-	case c.receiver == nil:
+	case c.err != nil || c.receiver == nil:
 		return c.err
 	case c.receiver.Message != result:
 		return fmt.Errorf("%s takes a %s, and the result is a %s", c.step.Method, c.receiver.Message, result)
@@ -149,8 +161,8 @@ func isCompensation(name string) bool { return strings.HasPrefix(name, undoPrefi
 
 func isForwardStep(name string) bool { return !isCompensation(name) }
 
-// addCompensation stores the compensation of the named step, unless its message is invalid. Once it
-// is stored, no program could correct that.
+// addCompensation stores the compensation of the named step. It refuses an invalid message, because
+// later programs cannot change a stored one.
 func (t *turn) addCompensation(name string, undo step) error {
 	undo = t.numbered(undo)
 	undo.Status = Pending
@@ -191,22 +203,21 @@ func (s *state) currentCompensation() (name string, undo step, ok bool) {
 	return "", step{}, false
 }
 
-// compensate begins the next compensation, or pauses the run if that has failed. No step is open.
-// It reports whether a compensation is left.
-func (t *turn) compensate() bool {
-	for {
+// compensate begins the next compensation, or ends the run if none is left. It pauses the run at a
+// compensation that has failed.
+func (t *turn) compensate() {
+	for t.Run.OpenSteps == 0 && t.Run.Status != Paused && !t.Run.Status.HasEnded() {
 		switch name, undo, ok := t.currentCompensation(); {
+		case !ok && t.isCanceled():
+			t.end(Canceled)
 		case !ok:
-			return false
-		case undo.isOpen():
-			return true
+			t.end(Failed)
 		case undo.Status == Succeeded || undo.Status == Skipped:
 			t.Compensations.Delete(undo.Number)
 		case undo.Status == Pending:
 			t.beginCompensation(name, undo)
 		default:
 			t.pause(compensationFault(name, &undo))
-			return true
 		}
 	}
 }
@@ -274,8 +285,8 @@ func (t *turn) attemptCompensation() (*attempt, *fault) {
 	}}, undo)
 }
 
-// retryCompensation lets the current compensation begin again if it has failed. A canceled run is not
-// started again, because after its retention, that would repeat its steps.
+// retryCompensation lets the current compensation begin again if it has failed. The exception is a
+// child that an operator has stopped: once its key has expired, a new start would repeat its steps.
 func (s *state) retryCompensation() {
 	name, undo, _ := s.currentCompensation()
 	hasFailed := undo.Status == Failed || undo.Status == Canceled
@@ -307,26 +318,46 @@ func (t *turn) skip(name string) error {
 	return nil
 }
 
-// reopenFailedSteps lets the next replay retry the failed steps that the function has not handled:
-// the given ones, whose errors it has returned, and those after which it has achieved nothing. Any
-// other may have been replaced by a fallback, and both would take effect.
-func (t *turn) reopenFailedSteps(returned []string) {
-	var last uint64
-	for _, s := range t.Steps.All() {
-		if s.Status == Succeeded || s.isOpen() {
-			last = max(last, s.Number)
-		}
-	}
+// reopenFailedSteps prepares the retry of a run that is a compensation, and whose function has
+// returned an error. It returns the fault with which the run is paused until then.
+//
+// A step that begins after a failure may be a fallback. If it has succeeded, retrying the failed
+// step could do the work twice. So only the failures after the last such step are retried unasked.
+func (t *turn) reopenFailedSteps(cause string) *fault {
+	var lastBegun uint64
+	failed := map[uint64]string{} // by step.EndNumber
 	for name, s := range t.Steps.All() {
-		isUnhandled := s.Status == Failed && (s.EndNumber > last || slices.Contains(returned, name))
+		mayHaveSucceeded := s.Status == Succeeded || s.isOpen() || s.isMessage() && s.Result.Code == core.AppUnknown
 		switch {
-		case !isUnhandled || isCompensation(name):
-		case s.Result.Code == core.AppUnknown && s.isMessage(): // it may have taken effect
-		case s.Attempts > 0: // it keeps its compensation
-			s.reopen(t.now)
-			t.putStep(name, s)
-		default:
-			t.deleteStep(name)
+		case isCompensation(name):
+		case mayHaveSucceeded:
+			lastBegun = max(lastBegun, s.Number)
+		case s.Status == Failed:
+			failed[s.EndNumber] = name
 		}
 	}
+	var lastFailed uint64
+	for number, name := range failed {
+		lastFailed = max(lastFailed, number)
+		if number > lastBegun {
+			t.reopenStep(name)
+		}
+	}
+	if lastFailed == 0 || lastFailed > lastBegun {
+		return faultf("the run is part of a compensation, and is retried after: %s", cause)
+	}
+	t.reopenStep(failed[lastFailed])
+	return operatorFaultf("the run is part of a compensation; resume it to retry step %q, "+
+		"unless a later step has done its work: %s", failed[lastFailed], cause)
+}
+
+// reopenStep lets the next replay take a step again.
+func (t *turn) reopenStep(name string) {
+	s, _ := t.Steps.Get(name)
+	if s.Attempts == 0 {
+		t.deleteStep(name)
+		return
+	}
+	s.reopen(t.now) // its attempts may have had an effect, so it keeps its compensation
+	t.putStep(name, s)
 }

@@ -21,16 +21,21 @@ func TestRetriedCompensationRepeatsNothing(t *testing.T) {
 	o := options
 	o.Retention = time.Second // shorter than the pauses between its retries
 	pay := func(ctx workflow.Context, who string) error {
-		if _, err := workflow.Call(ctx, "card", note, who, "!card"); err != nil {
+		_, cardErr := workflow.Call(ctx, "card", note, who, "!card")
+		if cardErr != nil {
 			must(workflow.Call(ctx, "cash", note, who, "cash"))
 		}
-		_, err := workflow.Call(ctx, "mail", note, who, "!mail")
-		must(visit(ctx, "log"))
-		return err
+		if _, err := workflow.Call(ctx, "mail", note, who, "!mail"); err != nil {
+			if who == "inner" {
+				must(visit(ctx, "alert"))
+			}
+			return errors.Join(cardErr, err)
+		}
+		return nil
 	}
 	inner := workflow.New("inner", func(ctx workflow.Context, _ string) (string, error) { return "", pay(ctx, "inner") }, o)
 	refund := workflow.New("refund", func(ctx workflow.Context, _ string) (string, error) {
-		child := workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", inner, "", "") })
+		child := workflow.Go(ctx, func() (string, error) { return workflow.Child(ctx, "child", inner, "1", "") })
 		if err := pay(ctx, "outer"); err != nil {
 			return "", err
 		}
@@ -45,10 +50,12 @@ func TestRetriedCompensationRepeatsNothing(t *testing.T) {
 		c.Skip(time.Hour)
 		world.isFixed.Store(true)
 		c.Skip(time.Hour)
+		wantStatus(t, c, inner, "1", workflow.Paused, `resume it to retry step "mail"`)
+		must(0, inner.Resume(t.Context(), c, "1"))
 		wantStatus(t, c, w, "1", workflow.Failed, "declined")
 		want(t, "calls of the compensation", diary(t, c, "outer"), "cash !mail")
 		want(t, "calls of its child", diary(t, c, "inner"), "cash !mail")
-		want(t, "steps", world.String(), "pay log log")
+		want(t, "steps", world.String(), "pay alert")
 	}, w, refund, inner)
 }
 
@@ -207,18 +214,21 @@ func TestCancelDuringTheLastStepIsTooLate(t *testing.T) {
 		workflow.Step(ctx, "ship", func(ctx context.Context) (none, error) { <-ctx.Done(); return none{}, nil })
 		if id == "more" {
 			visit(ctx, "more")
+		} else if id == "loop" {
+			return "", workflow.ContinueAsNew(id)
 		}
 		return "", nil
 	}, options)
 	run(t, one, func(t *testing.T, c cluster, world *world) {
-		for id, status := range map[string]workflow.Status{"last": workflow.Succeeded, "more": workflow.Canceled} {
+		for id, status := range map[string]workflow.Status{"last": workflow.Succeeded, "more": workflow.Canceled,
+			"loop": workflow.Canceled} {
 			must(0, w.Start(t.Context(), c, id, id))
 			awaitWait(t, c, w, id, "ship")
 			must(0, w.Cancel(t.Context(), c, id))
 			wantStatus(t, c, w, id, status, "")
 			want(t, "is refunded", diary(t, c, id) != "", id == "more")
 		}
-		want(t, "steps", world.String(), "pay pay")
+		want(t, "steps", world.String(), "pay pay pay")
 	}, w)
 }
 
@@ -240,11 +250,14 @@ func TestDeadlineOutlastsContinueAsNew(t *testing.T) {
 	}, w)
 }
 
-func TestSharedChildIsCanceledOnlyIfNobodyNeedsIt(t *testing.T) {
+func TestCancelOfASharedChild(t *testing.T) {
 	child := workflow.New("child", func(ctx workflow.Context, _ string) (string, error) {
 		return workflow.Await(ctx, "wait", approved, 0)
 	}, options)
 	w := workflow.New("parent", func(ctx workflow.Context, id string) (string, error) {
+		if id == "undone" {
+			return workflow.Child(ctx, "child", child, id, "", workflow.Undo(note, id, ""))
+		}
 		return workflow.Child(ctx, "child", child, id, "")
 	}, options)
 	run(t, one, func(t *testing.T, c cluster, _ *world) {
@@ -259,6 +272,11 @@ func TestSharedChildIsCanceledOnlyIfNobodyNeedsIt(t *testing.T) {
 			}
 			wantStatus(t, c, child, id, end, "")
 		}
+		// If this child continued for the others, nobody would undo it.
+		must(0, w.Start(ctx, c, "starter", "undone"))
+		c.Skip(0)
+		must(0, errors.Join(child.Start(ctx, c, "undone", ""), w.Cancel(ctx, c, "starter")))
+		wantStatus(t, c, child, "undone", workflow.Canceled, "")
 	}, w, child)
 }
 

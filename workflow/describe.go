@@ -82,6 +82,9 @@ func (s *state) Summarize(workflow, id string) Info {
 	if s.isCanceled() && !s.Run.HasOutcome {
 		x.Error = ownFailure(s.Run.CancelCode).Error
 	}
+	if s.Run.IsFull && !s.isEnding() {
+		x.WaitsFor = append(x.WaitsFor, "other steps wait for room in the history")
+	}
 	for name, step := range s.openSteps {
 		if len(x.WaitsFor) == maxWaitsFor {
 			break
@@ -156,11 +159,11 @@ func (d *definition) describe(s *state, id string, now time.Time) History {
 		h.Steps = append(h.Steps, info)
 	}
 	slices.SortFunc(h.Steps, func(a, b StepInfo) int { return cmp.Compare(order[a.Name], order[b.Name]) })
-	for key, value := range s.Signals.All() {
+	for key, signal := range s.Signals.All() {
 		name, _ := splitSignalKey(key)
 		info := SignalInfo{Name: name}
 		if m := d.signals[name]; m != nil {
-			info.Value = show(m.send.Message, value)
+			info.Value = show(m.send.Message, signal.Value)
 		}
 		h.Signals = append(h.Signals, info)
 	}

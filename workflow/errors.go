@@ -51,7 +51,6 @@ type Error struct {
 	Code *uint16 // its key in Options.Errors (see above), 64500 or more for this package, or nil
 
 	cause error
-	step  string // the name of the step that has failed, or ""
 }
 
 // Error returns what has failed, followed by the text of the original error.
@@ -60,21 +59,6 @@ func (e *Error) Error() string { return e.Of + ": " + e.Text }
 // Unwrap returns the error that errors.Is matches: the one that the failure's stored code stands
 // for.
 func (e *Error) Unwrap() error { return e.cause }
-
-// failedSteps returns the names of the steps whose errors err wraps.
-func failedSteps(err error) (names []string) {
-	switch err := err.(type) {
-	case *Error:
-		return []string{err.step}
-	case interface{ Unwrap() error }:
-		return failedSteps(err.Unwrap())
-	case interface{ Unwrap() []error }:
-		for _, err := range err.Unwrap() {
-			names = append(names, failedSteps(err)...)
-		}
-	}
-	return names
-}
 
 // result is the stored outcome of a step or of a workflow function.
 type result struct {
@@ -112,15 +96,8 @@ func failure(d *host.Type, err error) result {
 	return result{Error: shortened(err.Error()), Code: d.CodeOf(err)}
 }
 
-// stepError rebuilds the error of the named step from its result, which must be a failure. d is the
-// actor type that defines the code.
-func (r result) stepError(d *host.Type, name string) error {
-	e := r.toError(d, stepLabel(name))
-	e.step = name
-	return e
-}
-
-// toError rebuilds the error of a failure. The argument of names what has failed.
+// toError rebuilds the error of a failure. d is the actor type that defines the code, and the
+// argument of names what has failed.
 func (r result) toError(d *host.Type, of string) *Error {
 	e := &Error{Of: of, Text: r.Error, cause: d.Listed(r.Code)}
 	if r.Code >= core.AppListed {
@@ -153,10 +130,11 @@ func resultIsLost(name string, r result) *fault {
 	return faultf("step %q has taken effect, but its result cannot be stored: %s; cancel the run", name, r.Error)
 }
 
-// unlistedError is the fault for an error that errors.Is would fail to recognize in the caller.
+// unlistedError is the fault for an error that errors.Is would fail to recognize in the caller. It
+// needs an operator, because each retry of a handler may repeat its calls to others.
 func unlistedError(caller, called, text string) *fault {
-	return faultf("workflow %s lists an error that type %s returns and does not list; add it to the Options.Errors of %[2]s: %s",
-		caller, called, text)
+	return operatorFaultf("workflow %s lists an error that type %s returns and does not list; "+
+		"add it to the Options.Errors of %[2]s, and resume the run: %s", caller, called, text)
 }
 
 func (f *fault) Error() string { return f.reason }

@@ -125,7 +125,8 @@ func (x *execution) advance(t *turn, next *round) {
 			t.pause(f)
 		}
 	}
-	if t.Run.RunningSteps > len(x.running) {
+	// The counts may match by chance if a commit with an unknown outcome has begun a compensation.
+	if t.Run.RunningSteps > len(x.running) || t.Run.HasOutcome && t.Run.RunningSteps == 1 {
 		for name, s := range t.openSteps {
 			if s.Status == Running && x.running[name] == nil {
 				t.onAttemptLost(name, s)
@@ -142,7 +143,7 @@ func (x *execution) advance(t *turn, next *round) {
 		}
 	}
 	t.conclude()
-	// A canceled run is not paused by a fault, but goes on to its compensations.
+	// This repeats only for a canceled run. A fault starts its compensations, which need loading too.
 	for next.replay == nil && t.Run.Status == Running {
 		f := x.load(t, next)
 		if f == nil {
@@ -172,7 +173,6 @@ func (x *execution) load(t *turn, next *round) *fault {
 		return faultf("the run has version %d, and member %s has only version %d; upgrade that member",
 			t.Run.Version, t.host.Member(), x.def.Version)
 	}
-	t.dropExpiredAnswers(t.now)
 	next.replay = newReplay(t, x.host, x.observer)
 	return nil
 }
@@ -286,7 +286,7 @@ func (x *execution) collect(last *round) {
 	}
 }
 
-// onResult keeps the result of an attempt for the next commit. sequence is that of the last one.
+// onResult keeps the result of an attempt for the next commit. sequence is the run's latest number.
 func (x *execution) onResult(a *attempt, sequence uint64) {
 	if x.running[a.name] != a {
 		return

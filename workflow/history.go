@@ -85,13 +85,14 @@ func (t *turn) endStep(name string, s step, r result) step {
 	s.Ended = t.now
 	s.EndNumber = t.nextNumber()
 	s.Due = 0
+	s.DueNumber = 0
 	s.Tag = ""
 	s.InputDigest = ""
 	s.IsCanceled = false
 	t.putStep(name, s)
 	t.updateCompensation(name, &s)
 	t.Run.Restarts = ""
-	// The function does not see this error. It might ignore it, and report success for half its work.
+	// Do not replay a canceled run after an error. The function might ignore it, and report success.
 	if r.Code != 0 && t.isCanceled() && !t.Run.HasOutcome {
 		t.setOutcome(ownFailure(t.Run.CancelCode))
 	}
@@ -148,7 +149,7 @@ func (t *turn) onStepDue(name string) {
 		t.endStep(name, s, result{})
 	default:
 		if s.isWait() { // a signal or a future may have come earlier, which only the replay can tell
-			s.EndNumber = t.nextNumber()
+			s.DueNumber = t.nextNumber()
 		}
 		s.Due = 0
 		t.putStep(name, s)
@@ -162,10 +163,10 @@ const compensationMark = "!"
 func isCompensationTag(tag string) bool { return strings.HasPrefix(tag, compensationMark) }
 
 // newTag returns a correlation ID for a message that a step sends, by which the answer finds the
-// step. It consists of an ID that is never used again, a slash, and the step's name.
+// step. It consists of a unique ID, a slash, and the step's name.
 func (s *state) newTag(name string) string {
 	tag := fmt.Sprintf("%x.%d/%s", s.Run.Nonce, s.nextNumber(), name)
-	if isCompensation(name) || s.Origin.IsCompensation {
+	if isCompensation(name) || isCompensationTag(s.Origin.Starter) {
 		return compensationMark + tag
 	}
 	return tag

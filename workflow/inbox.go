@@ -1,13 +1,11 @@
 package workflow
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"chainmail/engine/core"
 	"chainmail/rpc"
@@ -15,15 +13,30 @@ import (
 
 // This file has the signals in a run's state, and the answers to its updates.
 
-// answer is the stored answer to an update that the run has taken.
-type answer struct {
-	Value   string `json:",omitempty"` // encoded
-	Number  uint64 `json:",omitempty"` // see header.Sequence; 0 until the function has answered
-	Expires int64  `json:",omitempty"` // set by ContinueAsNew
+// storedSignal is a signal that the run has not taken yet.
+type storedSignal struct {
+	// ID is random, and is part of the receipt. So a receipt cannot be guessed, and matches no other
+	// signal after a restore.
+	ID    uint64
+	Value string // encoded
 }
 
-// answerRetention is how long a sender has to fetch its answer after ContinueAsNew.
-const answerRetention = 10 * time.Minute
+// answer records that the run has taken a signal. For an update, it also holds the answer.
+type answer struct {
+	ID       uint64 // of the signal
+	Value    string `json:",omitempty"` // encoded
+	Number   uint64 `json:",omitempty"` // see header.Sequence; 0 until the function has answered
+	IsClosed bool   `json:",omitempty"` // the run has continued as new since
+}
+
+// ContinueAsNew keeps the newest answers within these limits, so that senders can still fetch them.
+const (
+	maxClosedAnswers = 1000
+	maxClosedBytes   = 2 << 20
+)
+
+// receiptFormat has the ID and the number of a signal.
+const receiptFormat = "%x.%d"
 
 // signalKey returns the key in state.Signals. The keys of one name are sorted by arrival.
 func signalKey(name string, number uint64) string { return fmt.Sprintf("%s/%016x", name, number) }
@@ -36,22 +49,15 @@ func splitSignalKey(key string) (name string, number uint64) {
 
 func signalSize(name, value string) int { return entryOverhead + len(name) + len(value) }
 
-// receipt returns the receipt for a signal. It cannot be guessed, so a sender can read only the
-// answers to its own updates.
-func (s *state) receipt(name string, number uint64) Receipt {
-	mac := sha256.Sum256(fmt.Appendf(nil, "%d %q %d", s.Origin.Secret, name, number))
-	return Receipt{fmt.Sprintf("%.8x.%d", mac, number)}
-}
-
 // fitsSignal reports whether a signal may be stored under the given soft limit.
 func (s *state) fitsSignal(name, value string, limit int) bool {
 	size := signalSize(name, value)
 	if stored, _ := s.oldestSignal(name); stored != "" {
 		return size <= s.inboxCapacity(limit)
 	}
-	// The run may need this signal before it takes the others, so they must not keep it out. If
-	// it is awaited, it may even use the room that is kept for the result of a step.
-	return size <= s.freeBytes()-maxValueBytes || size <= s.freeBytes() && s.awaits(name)
+	// The first signal of each name has no quota, because the run may need it before the others.
+	leavesRoomForResult := size <= s.freeBytes()-maxValueBytes
+	return leavesRoomForResult || size <= s.freeBytes() && slices.Contains(s.awaitedSignals(), name)
 }
 
 func (t *turn) addSignal(name, value string) (Receipt, error) {
@@ -59,30 +65,33 @@ func (t *turn) addSignal(name, value string) (Receipt, error) {
 	case t.isEnding():
 		return Receipt{}, fmt.Errorf("%w, or is about to; it is %s", ErrEnded, t.status())
 	case !t.fitsSignal(name, value, t.host.StateLimit()):
-		return Receipt{}, fmt.Errorf("%w: the run has %d bytes of signals that it has not taken yet",
-			rpc.ErrOverloaded, t.Run.InboxBytes)
+		class := rpc.ErrOverloaded
+		// A durable message would be retried, and the awaited signal may be queued behind it.
+		if awaited := t.awaitedSignals(); t.host.Received() != nil && len(awaited) > 0 && !slices.Contains(awaited, name) {
+			class = rpc.ErrRejected
+		}
+		return Receipt{}, fmt.Errorf("%w: the run has %d bytes of signals that it has not taken yet, and %d of history",
+			class, t.Run.InboxBytes, t.usedBytes())
 	case t.Run.Status == "":
 		t.Run.Status = Pending
-		t.Origin.Secret = rand.Uint64()
 	}
 	if t.Run.Status == Pending {
 		t.host.ExpireAt(timeOf(t.now).Add(t.def.Retention))
 	}
 	number := t.nextNumber()
-	t.Signals.Set(signalKey(name, number), value)
+	signal := storedSignal{rand.Uint64(), value}
+	t.Signals.Set(signalKey(name, number), signal)
 	t.Run.InboxBytes += signalSize(name, value)
 	t.wake()
-	return t.receipt(name, number), nil
+	return Receipt{fmt.Sprintf(receiptFormat, signal.ID, number)}, nil
 }
 
-// awaits reports whether an open step waits for the named signal.
-func (s *state) awaits(signal string) bool {
+// awaitedSignals returns the names of the signals that open steps wait for.
+func (s *state) awaitedSignals() (names []string) {
 	for _, x := range s.openSteps {
-		if slices.Contains(strings.Fields(x.Signals), signal) {
-			return true
-		}
+		names = append(names, strings.Fields(x.Signals)...)
 	}
-	return false
+	return names
 }
 
 // oldestSignal returns the oldest stored signal with one of the names, which are separated by
@@ -104,16 +113,13 @@ func (s *state) oldestSignal(names string) (oldest string, number uint64) {
 func (t *turn) takeSignal(name string, s step) step {
 	s.Case, s.SignalNumber = t.oldestSignal(s.Signals)
 	key := signalKey(s.Case, s.SignalNumber)
-	value, _ := t.Signals.Get(key)
+	signal, _ := t.Signals.Get(key)
 	t.Signals.Delete(key)
-	t.Run.InboxBytes -= signalSize(s.Case, value)
-	m := t.def.signals[s.Case]
-	s.IsHidden = hasHiddenFields(m.send.Message)
-	if m.isUpdate {
-		t.Answers.Set(s.SignalNumber, answer{})
-		t.Run.HistoryBytes += entryOverhead
-	}
-	return t.endStep(name, s, result{Value: value})
+	t.Run.InboxBytes -= signalSize(s.Case, signal.Value)
+	s.IsHidden = hasHiddenFields(t.def.signals[s.Case].send.Message)
+	t.Answers.Set(s.SignalNumber, answer{ID: signal.ID})
+	t.Run.HistoryBytes += entryOverhead
+	return t.endStep(name, s, result{Value: signal.Value})
 }
 
 // storeAnswers stores those of a replay's answers that no earlier replay has given.
@@ -124,28 +130,28 @@ func (s *state) storeAnswers(values map[uint64]string) *fault {
 		case len(value) > s.freeBytes():
 			return historyIsFull("an answer")
 		default:
-			s.Answers.Set(number, answer{Value: value, Number: s.nextNumber()})
+			s.Answers.Set(number, answer{ID: a.ID, Value: value, Number: s.nextNumber()})
 			s.Run.HistoryBytes += len(value)
 		}
 	}
 	return nil
 }
 
-// closeAnswers starts the retention of the answers, because the run continues as new.
-func (s *state) closeAnswers(now int64) {
-	for number, a := range s.Answers.All() {
-		if a.Expires == 0 {
-			a.Expires = now + int64(answerRetention)
-			s.Answers.Set(number, a)
-		}
-	}
-}
-
-func (s *state) dropExpiredAnswers(now int64) {
-	for number, a := range s.Answers.All() {
-		if a.Expires != 0 && a.Expires <= now {
+// closeAnswers is called when the run continues as new. It drops the oldest answers.
+func (s *state) closeAnswers() {
+	s.Run.ClosedBytes = 0
+	kept := 0
+	for number, a := range s.Answers.Backward() {
+		size := entryOverhead + len(a.Value)
+		if a.IsClosed && kept >= maxClosedAnswers || s.Run.ClosedBytes+size > maxClosedBytes {
 			s.Answers.Delete(number)
-			s.Run.HistoryBytes -= entryOverhead + len(a.Value)
+			continue
+		}
+		kept++
+		s.Run.ClosedBytes += size
+		if !a.IsClosed {
+			a.IsClosed = true
+			s.Answers.Set(number, a)
 		}
 	}
 }
@@ -153,20 +159,23 @@ func (s *state) dropExpiredAnswers(now int64) {
 // findAnswer tells what has become of a signal. It is final once the run has taken a Signal, or has
 // answered an Update with the encoded value.
 func (s *state) findAnswer(m *signalMethods, r Receipt) (value string, isFinal bool, _ error) {
-	name := m.signal.Name()
-	number, _ := strconv.ParseUint(r.ID[strings.LastIndexByte(r.ID, '.')+1:], 10, 64)
-	isStored := s.Signals.Has(signalKey(name, number))
+	var id, number uint64
+	if _, err := fmt.Sscanf(r.ID, receiptFormat, &id, &number); err != nil {
+		return "", false, core.Errorf(core.AppInvalid, "%.64q is no receipt; send what the signal has returned", r.ID)
+	}
+	if signal, isStored := s.Signals.Get(signalKey(m.signal.Name(), number)); isStored && signal.ID == id {
+		if s.isEnding() {
+			return "", false, fmt.Errorf("%w, or is about to, without taking the signal", ErrEnded)
+		}
+		return "", false, nil
+	}
 	switch a, exists := s.Answers.Get(number); {
-	case r != s.receipt(name, number) || number > s.Run.Sequence || s.Run.Status == "":
+	case !exists || a.ID != id:
 		return "", false, core.Errorf(core.AppNotFound,
-			"the run has no signal %s with the receipt %.64q; its retention may have ended", name, r.ID)
-	case isStored && s.isEnding():
-		return "", false, fmt.Errorf("%w, or is about to, without taking the signal", ErrEnded)
-	case isStored || !m.isUpdate:
-		return "", !isStored, nil
-	case !exists:
-		return "", false, core.Errorf(core.AppNotFound, "the run has taken the update, and no longer has its answer")
-	case a.Number == 0 && (s.Run.HasOutcome || a.Expires != 0):
+			"the run has no record of the signal %s; it has expired, was restored, or has taken many others since", r.ID)
+	case !m.isUpdate:
+		return "", true, nil
+	case a.Number == 0 && (s.Run.HasOutcome || a.IsClosed):
 		return "", false, ErrUnanswered
 	default:
 		return a.Value, a.Number != 0, nil

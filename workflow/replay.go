@@ -126,9 +126,11 @@ func (x *replay) advance(t *turn, next *round) *fault {
 	case len(x.blocked) == 0:
 		return faultf("all branches wait for each other")
 	}
-	var full *fault
+	var deferred *request // the history has no room for it
 	mayFreeSpace := false
-	for _, r := range slices.Clone(x.blocked) {
+	// A First comes after the steps that may end its futures.
+	byFutures := func(a, b *request) int { return cmp.Compare(len(a.futures), len(b.futures)) }
+	for _, r := range slices.SortedStableFunc(slices.Values(x.blocked), byFutures) {
 		s, exists := t.Steps.Get(r.name)
 		switch {
 		case exists:
@@ -138,8 +140,8 @@ func (x *replay) advance(t *turn, next *round) *fault {
 		case r.step.isMessage() && t.host.OutboxIsFull():
 			next.mustPoll = true
 			continue
-		case !t.fits(r, t.host.StateLimit()):
-			full = cmp.Or(full, historyIsFull(stepLabel(r.name)))
+		case !t.mayBegin(r, t.host.StateLimit()):
+			deferred = cmp.Or(deferred, r)
 			continue
 		}
 		if f := x.advanceStep(t, r, s, next); f != nil {
@@ -147,16 +149,15 @@ func (x *replay) advance(t *turn, next *round) *fault {
 		}
 		mayFreeSpace = mayFreeSpace || !r.step.isWait()
 	}
+	t.Run.IsFull = deferred != nil
 	switch {
 	case len(x.ready) > 0 || t.Run.RunningSteps > 0 || next.mustPoll:
 		next.replay = x
-	case full != nil && !mayFreeSpace: // otherwise a step ends soon, and releases what it has reserved
-		return full
+	case t.Run.IsFull && !mayFreeSpace: // otherwise a step will end, and release what it has reserved
+		return historyIsFull(stepLabel(deferred.name))
 	default:
 		t.Run.Status = Waiting
-		if t.Run.OpenSteps > len(x.blocked) || full != nil { // a new program may have removed or moved a step
-			t.releaseSlots(x.names)
-		}
+		t.releaseSlots(x.names) // a new program may have removed or moved a step
 	}
 	return nil
 }
@@ -168,7 +169,8 @@ func (x *replay) advanceStep(t *turn, r *request, s step, next *round) (f *fault
 			return f
 		}
 	}
-	if s.isWait() && s.isOpen() {
+	futureMayEnd := len(r.futures) > 0 && len(x.ready) > 0 // it may then be the earliest case
+	if s.isWait() && s.isOpen() && !futureMayEnd {
 		s = t.advanceWait(r, s)
 	}
 	switch {

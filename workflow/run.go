@@ -24,6 +24,7 @@ const (
 	// A parent sends these to its child. The body is step.InputDigest.
 	joinMethod  = "@join"  // it asks for the outcome again
 	leaveMethod = "@leave" // it no longer needs the child
+	abortMethod = "@abort" // the same, and it would have compensated the child
 )
 
 // The names of a run's reminders.
@@ -45,8 +46,8 @@ const (
 var events = []string{eventStarted, eventStepSucceeded, eventStepRetried, eventStepFailed,
 	string(Paused), string(Succeeded), string(Failed), string(Canceled), string(Terminated)}
 
-// turn gives access to a run's state while its actor handles one message. Its methods run no code
-// of the application, so a run can be canceled and compensated whatever its program does.
+// turn gives access to a run's state while its actor handles one message. Its methods never call
+// the workflow function, so a run can be canceled and compensated whatever that does.
 type turn struct {
 	*state
 	def  *definition
@@ -108,10 +109,8 @@ func (t *turn) start(input string) error {
 			t.host.ExpireAt(time.Time{})
 		}
 		t.Metadata = calls.MetadataOf(t.ctx, calls.ReceivedMetadata)
-		t.Origin = origin{
-			Secret:         cmp.Or(t.Origin.Secret, rand.Uint64()),
-			IsChild:        isFromParent,
-			IsCompensation: isFromParent && isCompensationTag(m.Tag),
+		if isFromParent {
+			t.Origin = origin{Starter: tagID(m.Tag), IsChild: true}
 		}
 		if t.def.Timeout > 0 {
 			t.Origin.Deadline = t.remind(deadlineReminder, t.def.Timeout)
@@ -130,13 +129,12 @@ func (t *turn) start(input string) error {
 func (t *turn) begin(input string) {
 	if t.Run.Started != 0 {
 		t.Origin.Input = cmp.Or(t.Origin.Input, t.Input)
-		for name := range t.Steps.All() {
-			t.deleteStep(name)
-		}
-		t.closeAnswers(t.now)
+		t.Steps.Clear()
+		t.Compensations.Clear()
+		t.closeAnswers()
 	}
 	t.Run = header{Status: Running, Nonce: rand.Uint64(), Version: t.def.Version, Started: t.now,
-		Sequence: t.Run.Sequence, HistoryBytes: t.Run.HistoryBytes, InboxBytes: t.Run.InboxBytes}
+		Sequence: t.Run.Sequence, ClosedBytes: t.Run.ClosedBytes, InboxBytes: t.Run.InboxBytes}
 	t.Input = input
 	t.Result = result{}
 	t.isWoken = true
@@ -144,12 +142,12 @@ func (t *turn) begin(input string) {
 
 // cancel interrupts the open steps, and lets no other begin. code is codeCanceled or codeDeadline.
 //
-// The outcome stays open until a step fails or the function needs another. The last step of a
-// workflow often has no compensation. If that step succeeds, undoing the others would be wrong.
+// The run may still succeed, if its open steps do and the function needs no other. The last step of
+// a workflow often has no compensation, and after its success, undoing the others would be wrong.
 func (t *turn) cancel(code uint16) {
 	if !t.isEnding() {
 		t.Run.CancelCode = code
-		if t.Run.Status == Pending || t.Run.ContinuesAsNew {
+		if t.Run.Status == Pending {
 			t.setOutcome(ownFailure(code))
 		}
 		t.proceed()
@@ -162,7 +160,7 @@ func (t *turn) terminate() {
 	t.Run.Status = Terminated // so that an open compensation is not recorded as skipped
 	t.interruptSteps(func(string) bool { return true })
 	for name, s := range t.openSteps {
-		t.endStep(name, s, result{Error: "the run was terminated; the step may have had its effect", Code: core.AppFailed})
+		t.endStep(name, s, result{Error: "the run was terminated; the step may have had its effect", Code: core.AppUnknown})
 	}
 	host.StopReminder(t.ctx, retryReminder)
 	t.end(Terminated)
@@ -191,7 +189,7 @@ var pauseRetry = Retry{FirstPause: 5 * time.Second, MaxPause: 15 * time.Minute}
 // their results are stored.
 func (t *turn) pause(f *fault) {
 	switch {
-	case t.isCanceled() && !t.Run.HasOutcome: // the function cannot succeed, and nothing else needs it
+	case t.isCanceled() && !t.Run.HasOutcome: // compensations do not need the broken function
 		t.setOutcome(ownFailure(t.Run.CancelCode))
 		return
 	case t.Run.Status == Paused && !f.needsOperator:
@@ -226,21 +224,20 @@ func (t *turn) proceed() {
 // again with a new input.
 type ending struct {
 	result
-	continuesAsNew bool     // the value is the next input
-	failedSteps    []string // those whose errors the function's error wraps
+	continuesAsNew bool // the value is the next input
 }
 
 // onReturn handles the return of the workflow function. replayed has the names of its steps.
 func (t *turn) onReturn(e *ending, replayed map[string]bool) *fault {
+	if !t.isCanceled() && !e.continuesAsNew && t.takeLateSignal(replayed) {
+		return nil // the function is replayed, and gets the signal
+	}
 	switch {
-	case t.isCanceled() && (e.Code != 0 || e.continuesAsNew):
+	case e.Code != 0 && t.isCanceled():
 		t.setOutcome(ownFailure(t.Run.CancelCode))
-	case !t.isCanceled() && !e.continuesAsNew && t.takeLateSignal(replayed):
-		// The function is replayed, and gets the signal.
-	case e.Code != 0 && t.Origin.IsCompensation:
+	case e.Code != 0 && isCompensationTag(t.Origin.Starter):
 		// If this run failed, its parent could only start another, which would repeat its steps.
-		t.reopenFailedSteps(e.failedSteps)
-		return faultf("the run is part of a compensation, and is retried after: %s", e.Error)
+		return t.reopenFailedSteps(e.Error)
 	case len(e.Value) > max(t.freeBytes(), 0):
 		return historyIsFull("the output")
 	default:
@@ -264,15 +261,15 @@ func (t *turn) conclude() {
 	switch {
 	case !t.Run.HasOutcome || t.Run.Status.HasEnded() || t.Run.Status == Paused:
 	case t.Run.OpenSteps > 0: // they may still take effect, and a compensation must come after that
+	case t.Run.ContinuesAsNew && t.isCanceled(): // the function has completed its work, so nothing is undone
+		t.setOutcome(ownFailure(t.Run.CancelCode))
+		t.end(Canceled)
 	case t.Run.ContinuesAsNew:
 		t.begin(t.Result.Value)
 	case t.Result.Code == 0:
 		t.end(Succeeded)
-	case t.compensate():
-	case t.isCanceled():
-		t.end(Canceled)
 	default:
-		t.end(Failed)
+		t.compensate()
 	}
 }
 

@@ -66,7 +66,7 @@ func TestAnswersOverflowTheHistory(t *testing.T) {
 		for i := range 40 {
 			key := fmt.Sprint(i % 7)
 			var undo workflow.CallOption = workflow.Undo(release, key, "")
-			if i >= 37 {
+			if i >= 38 {
 				undo = workflow.UndoWithResult(release, key)
 			}
 			workflow.Go(ctx, func() (string, error) { return workflow.Call(ctx, fmt.Sprint(i), reserve, key, none{}, undo) })
@@ -126,11 +126,12 @@ func TestErrorThatOnlyTheCallerListsPausesTheRun(t *testing.T) {
 	var d deployment
 	run(t, d.options(), func(t *testing.T, c cluster, world *world) {
 		must(0, errors.Join(w.Start(t.Context(), c, "call", "call"), w.Start(t.Context(), c, "child", "child")))
-		wantStatus(t, c, w, "call", workflow.Paused, "add it to the Options.Errors of bank: declined")
-		wantStatus(t, c, child, "child", workflow.Paused, "add it to the Options.Errors of child: declined")
+		wantStatus(t, c, w, "call", workflow.Paused, "add it to the Options.Errors of bank, and resume the run: declined")
+		wantStatus(t, c, child, "child", workflow.Paused, "add it to the Options.Errors of child, and resume the run: declined")
 		want(t, "attempts", world.String(), "pay")
 		w, child, banks := program(map[uint16]error{9: errDeclined})
 		d.deploy(c, w, child, banks)
+		must(0, w.Resume(t.Context(), c, "call"))
 		for _, id := range []string{"call", "child"} {
 			_, err := result(t, c, w, id)
 			wantError(t, err, errDeclined)

@@ -72,7 +72,8 @@ func (s Signal[T]) Send(ctx context.Context, a actor.Asker, w AnyWorkflow, id st
 }
 
 // Deliver is like Send, but waits until the run has taken the signal. It fails with ErrEnded if the
-// run will never take it, and with rpc.ErrNotFound if the run's retention ends first.
+// run will never take it. It fails with rpc.ErrNotFound if the run no longer knows: ContinueAsNew keeps
+// the records of only the last 1,000 signals, with up to 2 MiB of answers.
 //
 // If ctx ends first, the signal stays stored. A Deliver with the idempotency key of an earlier Send
 // or Deliver waits for that signal, and sends no other.
@@ -104,7 +105,6 @@ func (u Update[T, A]) define(d *definition, typ *actor.Type[state]) *signalMetho
 
 // Ask is like Signal.Deliver, but waits for the run's answer and returns it. It also fails with
 // ErrUnanswered if the run has taken the update, and ends or continues as new without answering.
-// After ContinueAsNew, an answer is kept for 10 minutes; later, the error is rpc.ErrNotFound.
 func (u Update[T, A]) Ask(ctx context.Context, a actor.Asker, w AnyWorkflow, id string, value T, opts ...rpc.Option) (A, error) {
 	return deliver[T, A](ctx, a, mustSignal(w, u), id, value, opts)
 }

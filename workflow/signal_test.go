@@ -1,6 +1,7 @@
 package workflow_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/rpc"
 	"chainmail/workflow"
@@ -52,15 +54,21 @@ func TestOtherSignalsDoNotKeepOutTheAwaitedOne(t *testing.T) {
 		must(workflow.Await(ctx, "first", doubled, 0)).Answer(1)
 		return workflow.Await(ctx, "second", approved, 0)
 	}, options)
+	sender := workflow.New("sender", func(ctx workflow.Context, _ string) (string, error) {
+		_, err := workflow.Call(ctx, "send", approved.Method(w), "1", "")
+		return "", err
+	}, options)
 	run(t, small, func(t *testing.T, c cluster, _ *world) {
 		must(0, w.Start(t.Context(), c, "1", ""))
 		for _, size := range []int{5000, 0} {
 			for approved.Send(t.Context(), c, w, "1", strings.Repeat("x", size)) == nil {
 			}
 		}
+		must(0, sender.Start(t.Context(), c, "1", "")) // its message must not block those behind it
+		wantStatus(t, c, sender, "1", workflow.Failed, "not taken yet")
 		want(t, "answer", must(doubled.Ask(t.Context(), c, w, "1", 0)), 1)
 		want(t, "size of the output", len(must(result(t, c, w, "1"))), 5000)
-	}, w)
+	}, w, sender)
 }
 
 // All cases are ready when the run looks, because it was paused. They win in the order of their events.
@@ -117,11 +125,59 @@ func TestAnswerOutlastsContinueAsNew(t *testing.T) {
 		for _, n := range []int{1, 2, 1} {
 			want(t, "answer", must(ask(n)), 2*n)
 		}
-		c.Skip(time.Hour)
 		_, err := ask(0)
 		wantError(t, err, workflow.ErrUnanswered)
-		_, err = ask(1)
-		wantError(t, err, rpc.ErrNotFound)
 		want(t, "steps", world.String(), "work work work")
+	}, w)
+}
+
+// The answers together exceed the size limit, and the oldest are dropped.
+func TestOldAnswersDoNotFillTheHistory(t *testing.T) {
+	fetch := workflow.NewUpdate[none, string]("fetch")
+	w := workflow.New("server", func(ctx workflow.Context, _ string) (string, error) {
+		must(workflow.Await(ctx, "request", fetch, 0)).Answer(strings.Repeat("x", 500<<10))
+		return "", workflow.ContinueAsNew("")
+	}, workflow.Options{Signals: []workflow.AnySignal{fetch}})
+	run(t, small, func(t *testing.T, c cluster, _ *world) {
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		must(0, w.Start(ctx, c, "1", ""))
+		for i := range 6 {
+			must(fetch.Ask(ctx, c, w, "1", none{}, rpc.WithIdempotencyKey(fmt.Sprint(i))))
+		}
+		_, err := fetch.Ask(ctx, c, w, "1", none{}, rpc.WithIdempotencyKey("0"))
+		wantError(t, err, rpc.ErrNotFound)
+	}, w)
+}
+
+// A restore loses a signal, and the run takes another in its place.
+func TestRestoreConfirmsNoLostSignal(t *testing.T) {
+	w := workflow.New("order", func(ctx workflow.Context, _ string) (string, error) {
+		return workflow.Await(ctx, "wait", approved, 0)
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		ctx := t.Context()
+		must(0, w.Start(ctx, c, "1", ""))
+		c.Skip(0)
+		saved := must(c.Any().List(ctx, admin.ListQuery{Type: "order", Backup: true})).Items[0]
+		must(0, approved.Send(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")))
+		c.Skip(0)
+		must(c.Any().Admin().Restore(ctx, "order", "1", saved.Pages, true))
+		must(0, approved.Deliver(ctx, c, w, "1", "other"))
+		wantError(t, approved.Deliver(ctx, c, w, "1", "lost", rpc.WithIdempotencyKey("k")), rpc.ErrNotFound)
+	}, w)
+}
+
+func TestTimeoutStandsOnceTheRunHasMovedOn(t *testing.T) {
+	w := workflow.New("offer", func(ctx workflow.Context, _ string) (string, error) {
+		offer, err := workflow.Await(ctx, "offer", approved, time.Second)
+		workflow.Await(ctx, "other", doubled, 3*time.Second)
+		return offer, err
+	}, options)
+	run(t, one, func(t *testing.T, c cluster, _ *world) {
+		must(0, w.Start(t.Context(), c, "1", ""))
+		c.Skip(2 * time.Second)
+		wantError(t, approved.Deliver(t.Context(), c, w, "1", "late"), workflow.ErrEnded)
+		want(t, "signals that were not taken", len(wantStatus(t, c, w, "1", workflow.Failed, "in time").Signals), 1)
 	}, w)
 }

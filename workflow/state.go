@@ -55,13 +55,15 @@ type state struct {
 
 	Metadata string `json:"-" page:"@metadata"` // of the call that has started the run
 
-	Steps         actor.Map[string, step]   // by name; only putStep and deleteStep change it
-	Compensations actor.Map[uint64, string] // the names of those that are left, by step.Number
-	Signals       actor.Map[string, string] // not taken yet; see signalKey
-	Answers       actor.Map[uint64, answer] // to the updates that were taken, by their numbers
-	Parents       actor.Map[string, sender] // the runs that wait for this one, by the ID in their tags
+	Steps         actor.Map[string, step]         // by name; only putStep and deleteStep change it
+	Compensations actor.Map[uint64, string]       // the names of those that are left, by step.Number
+	Signals       actor.Map[string, storedSignal] // not taken yet; see signalKey
+	Answers       actor.Map[uint64, answer]       // for the signals that were taken, by their numbers
+	Parents       actor.Map[string, sender]       // the runs that wait for this one, by the ID in their tags
 
-	isWoken bool `page:"-"` // this activation has made the run Running, so it was not interrupted
+	// isWoken is set when a turn makes the run Running. An execution that finds the run Running
+	// without it follows a crash or a move.
+	isWoken bool `page:"-"`
 }
 
 // header holds a run's status, counters and flags. They share one page, because they change often.
@@ -81,9 +83,11 @@ type header struct {
 	SkippedSteps int    `json:",omitempty"`
 
 	// See capacity.go.
-	HistoryBytes  int `json:",omitempty"` // of Steps, Compensations and Answers
-	InboxBytes    int `json:",omitempty"` // of Signals and Parents
-	ReservedBytes int `json:",omitempty"` // for the results that compensations need
+	HistoryBytes  int  `json:",omitempty"` // of Steps, Compensations and Answers
+	ClosedBytes   int  `json:",omitempty"` // of the Answers from before ContinueAsNew
+	InboxBytes    int  `json:",omitempty"` // of Signals and Parents
+	ReservedBytes int  `json:",omitempty"` // for the results that compensations need
+	IsFull        bool `json:",omitempty"` // a step waits for room
 
 	CancelCode     uint16 `json:",omitempty"` // codeCanceled or codeDeadline; 0 unless the run is canceled
 	HasOutcome     bool   `json:",omitempty"` // the function is not called again, but steps may be open
@@ -99,13 +103,12 @@ type header struct {
 
 // origin records how a run was started. ContinueAsNew keeps it.
 type origin struct {
-	Secret   uint64 // random; see state.receipt
 	Deadline int64  `json:",omitempty"`
 	Input    string `json:",omitempty"` // set when state.Input is replaced
 
-	InputDigests   string `json:",omitempty"` // of each encoding of the input that a parent has sent
-	IsChild        bool   `json:",omitempty"` // only parents have started it
-	IsCompensation bool   `json:",omitempty"` // or a descendant of one; it pauses instead of failing
+	InputDigests string `json:",omitempty"` // of each encoding of the input that a parent has sent
+	IsChild      bool   `json:",omitempty"` // only parents have started it
+	Starter      string `json:",omitempty"` // the tagID of the parent that has started it
 }
 
 // hasWork reports whether the run needs an execution.
@@ -196,7 +199,7 @@ type step struct {
 	Kind           Kind
 	Status         Status
 	Number         uint64 // of its beginning; see header.Sequence
-	EndNumber      uint64 `json:",omitempty"` // of its end; in an open Await or First, of its timeout
+	EndNumber      uint64 `json:",omitempty"` // of its end
 	Started, Ended int64  `json:",omitempty"`
 	Due            int64  `json:",omitempty"` // when its reminder fires, or 0
 	Result         result // while a Step waits for a retry, it has the last error
@@ -206,6 +209,7 @@ type step struct {
 	// These belong to an Await or a First.
 	Signals      string `json:",omitempty"` // the names that it waits for, separated by blanks
 	Case         string `json:",omitempty"` // what has ended it: a signal's name, timerCase or a futureCase
+	DueNumber    uint64 `json:",omitempty"` // of its timeout, until a replay has compared the cases
 	SignalNumber uint64 `json:",omitempty"`
 
 	// Type, Key and Method are the receiver of a Call or a Child. In a Step, Type is its Limit, and
@@ -219,6 +223,7 @@ type step struct {
 	HasSlot     bool `json:",omitempty"`
 	IsCanceled  bool `json:",omitempty"` // it was told to stop, and its outcome is not known yet
 	IsHidden    bool `json:",omitempty"` // Describe must not show its result
+	HasUndo     bool `json:",omitempty"`
 	SendsResult bool `json:",omitempty"` // its result is the message of its compensation
 }
 

@@ -129,8 +129,10 @@ func Call[Req, Resp any](ctx Context, name string, m *actor.Method[Req, Resp], k
 
 // Child is a step that starts a run of w, waits until it has ended, and returns its outcome. The id
 // "" stands for a new one that begins with the parent's. If a run with the ID exists, Child waits for
-// that one, or fails with ErrConflict if its input differs. The child is canceled when its last
-// parent stops waiting, unless it was also started in another way.
+// that one, or fails with ErrConflict if its input differs.
+//
+// The child is canceled when its last parent stops waiting, unless Start was called for it too. But
+// the step that has started it always cancels it, if that step has a compensation.
 func Child[In, Out any](ctx Context, name string, w *Workflow[In, Out], id string, input In,
 	opts ...CallOption) (Out, error) {
 	return call[In, Out](ctx.x, name, w, id, input, opts)
@@ -145,7 +147,8 @@ func call[Req, Resp any](x *replay, name string, target Target[Req], key string,
 	for _, opt := range opts {
 		opt.applyToCall(&r.stepOptions)
 	}
-	r.step.SendsResult = r.undo != nil && r.undo.receiver != nil
+	r.step.HasUndo = r.undo != nil
+	r.step.SendsResult = r.step.HasUndo && r.undo.receiver != nil
 	return perform[Resp](x, methodOf(target).Type(), r)
 }
 
@@ -183,7 +186,7 @@ func perform[T any](x *replay, d *host.Type, r *request) (v T, _ error) {
 	r.step.IsHidden = hasHiddenFields(reflect.TypeFor[T]())
 	out := x.await(r).Result
 	if out.Code != 0 {
-		return v, out.stepError(d, r.name)
+		return v, out.toError(d, stepLabel(r.name))
 	}
 	x.decodeOrPause(d, r.name, out.Value, &v)
 	return v, nil

@@ -20,8 +20,8 @@ func Sleep(ctx Context, name string, d time.Duration) {
 // fails with ErrTimeout if none has come after timeout. A timeout of 0 means none; with a negative
 // one, Await takes only a signal that has come already.
 //
-// If the function returns after a timeout without beginning anything else, and the signal comes
-// before that is committed, the function is replayed and gets the signal.
+// If the function returns right after a timeout, and the signal comes before that is committed, the
+// function is replayed and gets the signal. This holds for First too.
 func Await[T any](ctx Context, name string, s Source[T], timeout time.Duration) (value T, _ error) {
 	cases := []Case{s.Into(&value)}
 	if timeout != 0 {
@@ -102,7 +102,7 @@ func (x *replay) awaitFirst(name string, kind Kind, cases []Case) (int, error) {
 
 	s := x.await(r)
 	if s.Result.Code != 0 {
-		return 0, s.Result.stepError(x.def.typ, name)
+		return 0, s.Result.toError(x.def.typ, stepLabel(name))
 	}
 	i, ok := indexes[s.Case]
 	if !ok {
@@ -137,8 +137,8 @@ func (t *turn) advanceWait(r *request, s step) step {
 	}
 	switch {
 	case r.delay == 0:
-	case s.EndNumber != 0:
-		consider(timerCase, s.EndNumber)
+	case s.DueNumber != 0:
+		consider(timerCase, s.DueNumber)
 	case r.delay < 0 && s.Due == 0:
 		consider(timerCase, math.MaxUint64-1)
 	case s.Due == 0 && s.Case == "":
@@ -158,23 +158,25 @@ func (t *turn) advanceWait(r *request, s step) step {
 	return t.takeSignal(r.name, s)
 }
 
-// takeLateSignal is called when the function has returned. Among the steps that it has replayed, it
-// looks for one that has timed out, and whose signal has come since. If nothing depends on that
-// timeout yet, the step takes the signal after all, which would otherwise be acknowledged and
-// dropped. It reports whether one did.
+// lateSignalWindow is how long after a timeout takeLateSignal may reverse it. It only has to cover
+// the commit between the timeout and the function's return.
+const lateSignalWindow = 10 * time.Second
+
+// takeLateSignal keeps a signal from being dropped that has come between the timeout of its step and
+// the function's return. If the run has not acted on the timeout, the step takes the signal after
+// all. It reports whether a step did. replayed has the names of the steps that the function has taken.
 func (t *turn) takeLateSignal(replayed map[string]bool) bool {
 	if t.Run.InboxBytes == 0 {
 		return false
 	}
-	// Other timeouts have no effect, and can be taken back too.
-	hasTimedOut := func(s step) bool { return s.Case == timerCase && s.Signals != "" }
+	hasTimedOut := func(s step) bool {
+		return s.Case == timerCase && s.Signals != "" && t.now-s.Ended < int64(lateSignalWindow)
+	}
+	// Find the run's last action. A poll that has found no signal is none.
 	var last uint64
 	for _, s := range t.Steps.All() {
-		if s.Kind == KindFirst && !hasTimedOut(s) { // it may have chosen the branch with the timeout
-			last = max(last, s.EndNumber)
-		}
-		if !hasTimedOut(s) {
-			last = max(last, s.Number)
+		if isPoll := s.Started == s.Ended; !isPoll || !hasTimedOut(s) {
+			last = max(last, s.Number, s.EndNumber)
 		}
 	}
 	for _, a := range t.Answers.All() {

@@ -163,6 +163,7 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 	d.internal(grantMethod, (*turn).onGrant)
 	d.internal(joinMethod, (*turn).onJoin)
 	d.internal(leaveMethod, (*turn).onLeave)
+	d.internal(abortMethod, (*turn).onLeave)
 	for _, s := range o.Signals {
 		d.signals[s.Name()] = s.define(d, typ)
 	}
@@ -220,7 +221,7 @@ func adapt[In, Out any](f func(Context, In) (Out, error)) func(Context, string) 
 					ctx.x.pause("%v", unlistedError(parent, ctx.x.def.typ.Name, err.Error()))
 				}
 			}
-			return ending{result: failure(ctx.x.def.typ, err), failedSteps: failedSteps(err)}
+			return ending{result: failure(ctx.x.def.typ, err)}
 		}
 		return ending{result: result{Value: ctx.x.encodeOrPause("the output", &out)}}
 	}
@@ -248,8 +249,8 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 // Name returns the workflow's name.
 func (w *Workflow[In, Out]) Name() string { return w.typ.Name() }
 
-// Start starts a run, and returns once that is committed. If a run with this ID exists, Start changes
-// nothing, so it is safe to repeat. It then fails with ErrConflict unless the input is the same. It fails with
+// Start starts a run, and returns once that is committed. If a run with this ID exists, Start begins
+// no other, so it is safe to repeat. It then fails with ErrConflict unless the input is the same. It fails with
 // ErrEnded if the run was canceled while it was Pending.
 func (w *Workflow[In, Out]) Start(ctx context.Context, a actor.Asker, id string, input In) error {
 	_, err := w.Starter.Ask(ctx, a, id, input)
@@ -312,14 +313,15 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 // then compensated, and ends as Canceled.
 //
 // Cancel comes too late if the function has returned. It also does if all open steps still succeed,
-// and the function then succeeds without another step. Result tells which has happened.
+// and the function then succeeds without another step, which that of a paused run cannot. Result
+// tells which has happened.
 func (w *Workflow[In, Out]) Cancel(ctx context.Context, a actor.Asker, id string) error {
 	_, err := w.cancel.Ask(ctx, a, id, actor.None{})
 	return err
 }
 
 // Terminate ends a run at once, without its compensations. Its open steps are interrupted as by
-// Cancel, and may still take effect.
+// Cancel, and may still take effect. So its children do run their own compensations.
 func (w *Workflow[In, Out]) Terminate(ctx context.Context, a actor.Asker, id string) error {
 	_, err := w.terminate.Ask(ctx, a, id, actor.None{})
 	return err

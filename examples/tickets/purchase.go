@@ -42,7 +42,7 @@ func purchase(ctx workflow.Context, o Order) (Ticket, error) {
 	}
 	return workflow.Call(ctx, "issue", Issue, id, Ticket{
 		Event: o.Event, Seat: o.Seat, Customer: o.Customer, Cents: cents, Charge: charge, PDFSize: o.PDFSize,
-	})
+	}, workflow.Undo(Return, id, None{}))
 }
 
 // undoCharge also runs if the charge has failed, because such an attempt may have charged the card.
