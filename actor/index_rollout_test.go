@@ -125,6 +125,37 @@ func TestDroppedUniqueIndexIsReplacedWithoutAGap(t *testing.T) {
 	})
 }
 
+// Indexing a write may take long, for example because it waits for a claim in another index.
+func TestSlowWriteObeysIndexThatIsEnforcedMeanwhile(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		var hasBlocked atomic.Bool
+		blocked, resume, result := make(chan struct{}), make(chan struct{}), make(chan error)
+		next := indexedUsers("mail")
+		actor.Unique(next.typ, "city", func(u *user) []string {
+			if len(u.Cities) > 0 && !hasBlocked.Swap(true) {
+				close(blocked)
+				<-resume
+			}
+			return u.Cities
+		})
+		r := newUserRollout(t)
+		last := (r.Owner("user", "slow") + 1) % 3
+		r.deploy(next, (last+1)%3, (last+2)%3)
+		inOslo := user{Cities: []string{"Oslo"}}
+		go func() {
+			_, err := next.set.Ask(within(t, time.Minute), r.Node((last+1)%3), "slow", inOslo)
+			result <- err
+		}()
+		<-blocked
+		r.deploy(next, last)
+		setUser(t, r, "fast", inOslo, nil)
+		close(resume)
+		if err := <-result; !errors.Is(err, rpc.ErrDuplicate) {
+			t.Errorf("the slow write: got %v, want ErrDuplicate", err)
+		}
+	})
+}
+
 func TestIndexIsUnavailableUntilAllKeysAreMigrated(t *testing.T) {
 	var mayConvertAda atomic.Bool
 	lower := userProgram{typ: actor.NewType("user", actor.Options[user]{SchemaVersion: 1,
@@ -158,6 +189,10 @@ func TestIndexIsUnavailableUntilAllKeysAreMigrated(t *testing.T) {
 		wantUnavailable(lower, "taken")
 		wantUnavailable(users, "BOB")
 		setUser(t, r, "eve", user{Mail: "taken"}, rpc.ErrUnavailable)
+		problem := r.Any().Admin().Indexes(t.Context())[0].Problem
+		if !strings.Contains(problem, `"ada"`) || !strings.Contains(problem, "fix Migrate") {
+			t.Errorf("got the problem %q, want the key and the remedy", problem)
+		}
 
 		mayConvertAda.Store(true)
 		wantHits(t, lower.byMail.Range(within(t, time.Minute), r, "A", "z"), "bob=bob ada=taken")

@@ -14,7 +14,7 @@ import (
 //     Members with a lower schema version than the cluster's do not keep it, because there is no
 //     way back to their program.
 //   - The unique indexes of the programs that lack it are enforced in the same command. So a
-//     renamed index leaves no gap.
+//     renamed index is always enforced under one of its names.
 
 // UniquePrefix begins the fake method names through which a member reports the unique indexes of an
 // actor type. The name of the index follows it.

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"chainmail/admin"
@@ -14,6 +15,9 @@ import (
 // index has just been added or renamed, or when Migrate is about to change their values. So until a
 // member has seen that all keys have their claims, it also looks each new value up in the index. That
 // query is unavailable while the index is behind, and so is the write.
+//
+// The query needs only majorities. So it misses a write that ran before the index was enforced and
+// has not reached a majority yet. If that write commits later, BuildIndexes reports the duplicate.
 
 // Scanner queries a secondary index on all members, without permissions or interceptors.
 // *report.Reporter implements it.
@@ -45,7 +49,8 @@ func checkConstraints(i *instance, e *core.Execute, p *membership.Placement) err
 	if p.Version >= e.Version {
 		return nil
 	}
-	for _, x := range i.d.indexes { // the engine has learned of a placement before the Raft log
+	// The engine has a newer placement than p, which may enforce more indexes.
+	for _, x := range i.d.indexes {
 		if _, isEnforced := p.Constraints.Get(i.d.Name, x.Name); x.IsUnique && !isEnforced {
 			return core.Errorf(core.AppRetry, "the owner of %s does not know version %d yet", i.key, e.Version)
 		}
@@ -53,8 +58,17 @@ func checkConstraints(i *instance, e *core.Execute, p *membership.Placement) err
 	return nil
 }
 
-// unindexedTerms returns the terms of the state's values in those unique indexes that lack the key. A
-// write that keeps these values takes no new ones, so it need not wait for the other keys.
+// haveConstraintsChanged reports whether a write that was checked against the placement before must
+// be checked again, because now enforces another index of the type, or another schema version.
+func haveConstraintsChanged(typ string, before, now *membership.Placement) bool {
+	hasNewSchema := now.Schemas[typ] != before.Schemas[typ]
+	return slices.ContainsFunc(now.Constraints, func(c membership.Constraint) bool {
+		return c.Type == typ && (hasNewSchema || !slices.Contains(before.Constraints, c))
+	})
+}
+
+// unindexedTerms returns the terms of the unique values that the key already has, but that are not
+// indexed yet. They are not new, so a write that keeps them need not wait for the index.
 func unindexedTerms(i *instance, e *core.Execute) (terms []string) {
 	for _, x := range i.d.indexes {
 		if !x.IsUnique || !core.IndexSetOf(e.State).IsMissing(x.termsMark()) {
@@ -71,7 +85,7 @@ func unindexedTerms(i *instance, e *core.Execute) (terms []string) {
 // checkUnclaimed returns an error if another key has a value without a claim, or may have it.
 func checkUnclaimed(ctx context.Context, i *instance, p *membership.Placement, x *Index, value string) error {
 	c, _ := p.Constraints.Get(i.d.Name, x.Name)
-	// The claims of another schema version may be for other forms of the same values.
+	// Claims suffice only in the cluster's schema version, because Migrate may change values.
 	if _, isClaimed := i.h.claimed.Load(c); isClaimed && p.Schemas[c.Type] == x.schema {
 		return nil
 	}

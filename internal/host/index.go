@@ -135,6 +135,10 @@ func (i *instance) updateIndexes(ctx context.Context, u *indexUpdate) error {
 			set += mark + "/"
 		}
 	}
+	// Claims may have taken long. An index that was enforced meanwhile has not seen this write.
+	if haveConstraintsChanged(i.d.Name, u.placement, i.h.cfg.Caller.Placements.Placement()) {
+		return core.Errorf(core.AppRetry, "a rollout has changed the unique indexes of %s during the write", i.key)
+	}
 	if set != core.IndexSetPrefix && !u.obsolete[set] {
 		x.Changes = append(x.Changes, core.Change{Name: set})
 	}
@@ -156,7 +160,8 @@ func (i *instance) addTerms(ctx context.Context, u *indexUpdate, index *Index) (
 		return "", err
 	}
 	mark = index.Mark()
-	_, isEnforced := u.placement.Constraints.Get(i.d.Name, index.Name) // before that, a claim may have no owner
+	// Nothing is claimed until the index is enforced, because no member may be able to run the claim.
+	_, isEnforced := u.placement.Constraints.Get(i.d.Name, index.Name)
 	// The claim of a value that Migrate has not changed stays valid.
 	storedMark := core.IndexMark(index.Name, kinds.SchemaVersion(u.e.State))
 	wasClaimed := !core.IndexSetOf(u.e.State).IsMissing(storedMark + core.ClaimedSuffix)

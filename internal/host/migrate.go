@@ -101,7 +101,8 @@ func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Chang
 	}
 	s, changes, err := d.convert(base, have)
 	if err != nil {
-		return nil, nil, fmt.Errorf("convert %s from schema version %d to %d: %w", k, have, d.SchemaVersion, err)
+		return nil, nil, fmt.Errorf("convert %s from schema version %d to %d: %w; fix Migrate and restart the members",
+			k, have, d.SchemaVersion, err)
 	}
 	return s, changes, nil
 }
