@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"chainmail/internal/host"
+	"chainmail/rpc"
 )
 
 // SecondaryIndex finds the keys of a type by values of type V in their states. Index creates it.
@@ -16,8 +17,8 @@ import (
 //
 // A query asks all members. It yields every key that matches throughout the iteration, and no key that did not
 // match at some time during it. An error ends the iteration. It is rpc.ErrUnavailable while the index is being
-// built, unless all keys have the schema version of the caller's program, and if a majority of the replicas of
-// some keys does not answer.
+// built, while some key has another schema version than the caller's program, and if a majority of
+// the replicas of some keys does not answer.
 type SecondaryIndex[S any, V MapKey] struct {
 	t *Type[S]
 	x *host.Index
@@ -114,7 +115,7 @@ type FindOption struct {
 func Backward() FindOption { return FindOption{isBackward: true} }
 
 // StartAfter makes an index query continue after the result with this Hit.Cursor, for pagination.
-// The cursor "" starts at the beginning.
+// The cursor "" starts at the beginning. A query with two cursors fails with rpc.ErrRejected.
 func StartAfter(cursor string) FindOption { return FindOption{cursor: cursor} }
 
 // Page collects the first n results of an index query, for pagination. next is the cursor to pass
@@ -142,11 +143,17 @@ func (x *SecondaryIndex[S, V]) Find(ctx context.Context, a Asker, value V, opts 
 // be missed.
 func (x *SecondaryIndex[S, V]) Range(ctx context.Context, a Asker, from, to V, opts ...FindOption) iter.Seq2[Hit[S, V], error] {
 	q := host.FindQuery{Index: x.x, From: nameOf(from), To: nameOf(to)}
+	hasTwoCursors := false
 	for _, o := range opts {
+		hasTwoCursors = hasTwoCursors || o.cursor != "" && q.Cursor != ""
 		q.Cursor = cmp.Or(o.cursor, q.Cursor)
 		q.IsBackward = q.IsBackward || o.isBackward
 	}
 	return func(yield func(Hit[S, V], error) bool) {
+		if hasTwoCursors {
+			yield(Hit[S, V]{}, fmt.Errorf("%w: StartAfter is given twice; give it once", rpc.ErrRejected))
+			return
+		}
 		for h, err := range x.t.d.Find(ctx, a, q) {
 			hit := Hit[S, V]{Entry: Entry[S]{Key: h.Key, Stamp: h.Stamp}, Cursor: h.Cursor}
 			if err == nil {

@@ -515,3 +515,14 @@ func TestUniqueWritesSurviveRestarts(t *testing.T) {
 		}
 	})
 }
+
+func TestIndexQueryRefusesTwoCursors(t *testing.T) {
+	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		setUser(t, c, "ada", user{}, nil)
+		hits, _, _ := actor.Page(users.byAge.Find(t.Context(), c, 0), 1)
+		twice := users.byAge.Find(t.Context(), c, 0, actor.StartAfter("ignored"), actor.StartAfter(hits[0].Cursor))
+		if _, _, err := actor.Page(twice, 1); !errors.Is(err, rpc.ErrRejected) {
+			t.Errorf("got %v, want ErrRejected", err)
+		}
+	})
+}
