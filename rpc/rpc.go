@@ -55,8 +55,8 @@ type Option func(Request) Request
 // period, 24 hours by default, a repeat returns the first outcome, an error of the handler included. With
 // another method or message, the error is ErrKeyReused. So the message must not contain anything that
 // differs between attempts, such as the time. A repeat may come from another version of the
-// program: a field that only one of the two versions has is not compared. Invoke knows no fields,
-// and compares the bytes of Request.Body.
+// program: a field that only one of the two versions has is not compared, unless it may have been
+// renamed. Invoke knows no fields, and compares the bytes of Request.Body.
 //
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.
 // The key "" means none. A query with a key fails with ErrRejected.

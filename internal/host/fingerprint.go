@@ -43,7 +43,7 @@ func (m *Method) fingerprint(body []byte, base *messages.Fingerprint) *messages.
 	}
 	h := fieldHasher{isJSON: m.d.Codec == JSON, fields: map[string]*fieldHash{},
 		structs: map[reflect.Type][]reflect.StructField{}, enclosing: map[reflect.Type]string{}}
-	h.addField("", message.Elem(), 0)
+	h.addField("", "", message.Elem(), 0)
 	if h.hasFailed {
 		return &f
 	}
@@ -51,7 +51,8 @@ func (m *Method) fingerprint(body []byte, base *messages.Fingerprint) *messages.
 	for _, path := range slices.Sorted(maps.Keys(h.fields)) {
 		field := h.fields[path]
 		value := binary.BigEndian.Uint64(field.Sum(nil))
-		f.Fields = append(f.Fields, messages.Field{Path: sum64([]byte(path)), Value: value, IsSet: field.isSet})
+		f.Fields = append(f.Fields, messages.Field{Path: sum64([]byte(path)), Value: value,
+			Shape: sum64([]byte(field.shape)), IsSet: field.isSet})
 	}
 	return &f
 }
@@ -71,16 +72,18 @@ type fieldHasher struct {
 type fieldHash struct {
 	hash.Hash
 	path  string
+	shape string // see messages.Field
 	isSet bool
 }
 
-func (h *fieldHasher) addField(path string, v reflect.Value, depth int) {
+func (h *fieldHasher) addField(path, shape string, v reflect.Value, depth int) {
 	f := h.fields[path]
 	if f == nil {
-		f = &fieldHash{Hash: sha256.New(), path: path}
+		f = &fieldHash{Hash: sha256.New(), path: path, shape: shape}
 		h.fields[path] = f
 	}
-	f.isSet = f.isSet || !v.IsZero()
+	isContainer := path == "" || v.Kind() == reflect.Struct && !isOpaque(v.Type())
+	f.isSet = f.isSet || !isContainer && !v.IsZero()
 	h.addValue(f, v, depth)
 }
 
@@ -130,7 +133,7 @@ func (h *fieldHasher) addStruct(path string, v reflect.Value, depth int) {
 	for _, field := range h.fieldsOf(v.Type()) {
 		value := v.FieldByIndex(field.Index)
 		if !field.Anonymous {
-			h.addField(path+"/"+field.Name, value, depth)
+			h.addField(path+"/"+field.Name, h.fields[path].shape+"/"+value.Kind().String(), value, depth)
 		} else if embedded := reflect.Indirect(value); embedded.IsValid() {
 			h.addStruct(path, embedded, depth)
 		} else { // otherwise its fields would seem to be unknown to this program
@@ -139,8 +142,8 @@ func (h *fieldHasher) addStruct(path string, v reflect.Value, depth int) {
 	}
 }
 
-// fieldsOf returns the fields of a struct that are sent, with the names from their tags and sorted
-// by those. Only a struct whose fields are sent as those of t remains Anonymous.
+// fieldsOf returns the fields of a struct that the codec encodes, sorted by Name. Name is the
+// encoded name, and Anonymous means that the codec flattens the field into t.
 func (h *fieldHasher) fieldsOf(t reflect.Type) []reflect.StructField {
 	if all, ok := h.structs[t]; ok {
 		return all

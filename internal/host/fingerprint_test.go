@@ -14,9 +14,18 @@ import (
 // Each value is a field of a message, to which a later program has added another field.
 func TestFingerprintComparesSharedFields(t *testing.T) {
 	type (
-		a         struct{ A int }
-		ab        struct{ A, B int }
-		ba        struct{ B, A int32 }
+		a     struct{ A int }
+		ab    struct{ A, B int }
+		ba    struct{ B, A int32 }
+		ac    struct{ A, C int }
+		acd   struct{ A, C, D int }
+		text  struct{ Text string }
+		aText struct {
+			A    int
+			Text string
+		}
+		from      struct{ From ab }
+		source    struct{ Source ab }
 		embedding struct{ a }
 		Base      struct{ A int }
 		optional  struct{ *Base }
@@ -44,6 +53,15 @@ func TestFingerprintComparesSharedFields(t *testing.T) {
 		{"fields in a tree", tree{Left: &tree{}}, laterTree{Left: &laterTree{Name: "x"}}, true},
 		{"a long slice", make([]a, 2*messages.MaxFields), make([]ab, 2*messages.MaxFields), true},
 		{"the same time", time.Unix(1, 0), time.Unix(1, 0), true},
+		{"the first field", struct{}{}, a{1}, true},
+		{"a renamed field", ab{1, 2}, ac{1, 2}, true},
+		{"a renamed and an added field", ab{1, 2}, acd{1, 3, 2}, true},
+		{"a renamed struct", from{ab{1, 2}}, source{ab{1, 2}}, true},
+		{"a removed and an added field", ab{1, 2}, aText{1, "x"}, true},
+		{"another value in a renamed field", ab{1, 2}, ac{1, 3}, false},
+		{"another value in a renamed struct", from{ab{1, 2}}, source{ab{1, 3}}, false},
+		{"no shared field", a{1}, text{"x"}, false},
+		{"no shared value", ab{0, 2}, aText{0, "x"}, false},
 		{"another value", a{1}, ab{2, 0}, false},
 		{"swapped values", ab{1, 2}, ba{1, 2}, false},
 		{"an omitted value", a{1}, tagged{}, false},
