@@ -51,7 +51,7 @@ func (c *jumpingClock) Now() time.Time  { return time.Now() }
 func (c *jumpingClock) Wall() time.Time { return time.Now().Add(time.Duration(c.offset.Load())) }
 
 // Whatever reaches an expired key first, its earlier reminders run or become dead letters, and
-// nobody else sees its state.
+// nobody else sees its state. A later reminder becomes a dead letter, unless it repeats.
 func TestExpiryWaitsForEarlierReminders(t *testing.T) {
 	m := newMailer()
 	set := handleAlarms(m)
@@ -76,8 +76,8 @@ func TestExpiryWaitsForEarlierReminders(t *testing.T) {
 				t.Errorf("%s has found %q, want nothing", name, got)
 			}
 			m.attempts.want(t, "after "+name, "once", "repeated", "busy", "busy", "busy", "last")
-			if got := deadLetterIDs(t, c); !slices.Equal(got, []string{"reminder:busy"}) {
-				t.Errorf("after %s: got the dead letters %q, want that of the busy reminder", name, got)
+			if got := deadLetterIDs(t, c); !slices.Equal(got, []string{"reminder:busy", "reminder:too late"}) {
+				t.Errorf("after %s: got the dead letters %q, want those of the busy and the late reminder", name, got)
 			}
 		}
 	})

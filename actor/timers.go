@@ -44,8 +44,9 @@ func StopTimer(ctx context.Context, name string) {
 // as with Send, and then becomes a dead letter; later times are not affected.
 //
 // A reminder ends when its key is deleted or expires. One that was due by the time of the expiry
-// runs first, however late it is, and becomes a dead letter after 3 attempts with any error. For a
-// message that outlives the key, use Send with Delay.
+// runs first, however late it is, and becomes a dead letter after 3 attempts with any error. One
+// that is due after the expiry becomes a dead letter, unless it repeats. For a message that outlives
+// the key, use Send with Delay.
 //
 // Remind returns an error if the interval is negative, in a query, after Turn.Delete, or if the
 // handler of ctx has already returned.

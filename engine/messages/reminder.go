@@ -95,7 +95,7 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 		return answer(e, nil, r.Change(name))
 	}
 	again := r.attempts.end(x, verdict, env.Now)
-	if isExpired && r.attempts.Retries >= MaxAttempts { // the key serves nobody meanwhile
+	if isExpired && r.attempts.Retries >= MaxAttempts { // more retries would block all calls of the key
 		again = false
 	}
 	if env.Stats.noteAttempt(x.AppCode, again); !again {
@@ -125,6 +125,27 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 // it.
 func DelaysExpiry(state core.Pages) bool { return firstBeforeExpiry(state) != nil }
 
+// Expire is like kinds.Expire, but keeps the reminders that will now never run as dead letters.
+// Remind cannot refuse them, because later writes may move the expiry. Reminders that repeat, and
+// those of internal methods, are meant to end with their key.
+func Expire(e *core.Execute, env Env) *core.Executed {
+	out := NewOutbox(e, env)
+	for p := range e.State.Under(kinds.ReminderPrefix, "") {
+		r, ok := ParseReminder(p.Data)
+		repeats := r.Every > 0 || r.Cron != ""
+		if ok && !repeats && !core.IsInternal(r.Method) {
+			name := p.Name[len(kinds.ReminderPrefix):]
+			out.keepFailedReminder(r.message(e.Key, name), "its key has expired before it was due")
+		}
+	}
+	x := kinds.Expire(e)
+	changes := slices.Concat(x.Changes, out.Take())
+	if e.Check(changes).Code == core.CodeOK { // otherwise a full key could never expire
+		x.Changes = changes
+	}
+	return x
+}
+
 // firstDue returns the page of the reminder that has been due for the longest time, or nil.
 func firstDue(state core.Pages, now kinds.Wall) (first *core.Page) {
 	for p := range state.Under(kinds.ReminderPrefix, "") {
@@ -148,8 +169,8 @@ func firstBeforeExpiry(state core.Pages) (first *core.Page) {
 	return first
 }
 
-// keepFailedReminder stores the message of a reminder as a dead letter. Ticks that fail again and
-// again share one, but another message under the same name must not replace it.
+// keepFailedReminder stores the message of a reminder as a dead letter. It replaces that of an
+// earlier tick, but not that of another message which had the same reminder name.
 func (o *Outbox) keepFailedReminder(m Message, why string) {
 	var old Message
 	data, _ := o.e.State.Data(core.DeadLetterPrefix + m.ID)

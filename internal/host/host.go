@@ -155,7 +155,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 		return h.finish(e, h.runEndpoint(e, nil))
 	case kinds.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		h.stats.Expired.Add(1)
-		return h.finish(e, kinds.Expire(e))
+		return h.finish(e, messages.Expire(e, h.env(nil)))
 	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
 		return h.restore(d, e)
 	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0: // the interceptors of a repeat may block
