@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"strings"
 	"testing"
@@ -19,6 +20,7 @@ func TestMissingMessageIsNotZero(t *testing.T) {
 	b, events := newBank(), topic.New[int]("events", topic.Options{Partitions: 1})
 	actor.Handle(b.accounts, "optional", func(context.Context, *account, *int) (int, error) { return 0, nil })
 	actor.Handle(b.accounts, "none", func(context.Context, *account, actor.None) (int, error) { return 0, nil })
+	actor.Handle(b.accounts, "raw", func(context.Context, *account, json.RawMessage) (int, error) { return 0, nil })
 	clocks := actor.NewType("clock", actor.Options[account]{Codec: actor.Protobuf})
 	wind := actor.Handle(clocks, "wind", func(context.Context, *account, *durationpb.Duration) (int, error) {
 		return 0, nil
@@ -28,6 +30,7 @@ func TestMissingMessageIsNotZero(t *testing.T) {
 		mux := http.NewServeMux()
 		mux.Handle("/v1/", h)
 		mux.Handle("/own/{key}", httpapi.Method(c, come))
+		mux.Handle("/raw", httpapi.JSON(func(*http.Request, json.RawMessage) (int, error) { return 0, nil }))
 		jobWith := func(fields string) string { return strings.Replace(creditJob, `, "message": 1`, fields, 1) }
 		for _, x := range []struct{ path, body, want string }{
 			{eve + "credit", "", missing},
@@ -36,6 +39,9 @@ func TestMissingMessageIsNotZero(t *testing.T) {
 			{eve + "credit", "0", ""},
 			{eve + "optional", "", missing},
 			{eve + "optional", "null", ""},
+			{eve + "raw", "", missing},
+			{eve + "raw", "null", ""},
+			{"/raw", "", missing},
 			{eve + "none", "", ""},
 			{eve + "none", "null", ""},
 			{eve + "none", `{"cents": 1}`, "cents"},

@@ -62,6 +62,7 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 				{tip, "a", `{"Cents":5}`, 200},
 				{tip, "a", `{"Tip":0, "Cents":5}`, 200},
 				{tip, "a", `{"Cents":6}`, 409},
+				{tip, `"a"`, `{"Cents":6}`, 409},
 				{tip, "a", `{"Cents":5,"Tip":1}`, 409},
 				{fee, "b", `{"Cents":5,"Tip":1}`, 400},
 				{tip, "b", `{"Cents":5,"Tip":1}`, 200},

@@ -8,6 +8,7 @@ import (
 	"chainmail/internal/api"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
+	"chainmail/internal/schema"
 )
 
 // Method returns an HTTP handler that calls the actor method m, for one of the application's own
@@ -23,9 +24,9 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 	if method.IsPrivate {
 		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
 	}
-	return JSON(func(r *http.Request, message json.RawMessage) (json.RawMessage, error) {
-		c := method.Call(r.PathValue("key"), message)
-		c.CallerKey = r.Header.Get("Idempotency-Key")
+	return JSON(func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
+		c := method.Call(r.PathValue("key"), message.RawMessage)
+		c.CallerKey = api.IdempotencyKey(r)
 		return method.AskJSON(r.Context(), calls.External(a), c)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
+	"chainmail/internal/schema"
 )
 
 // actorHandlers serves the routes that call, watch, list, save and restore actors.
@@ -45,9 +46,11 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 		if err := readCallOptions(r, &c); err != nil {
 			return nil, err
 		}
-		if err := readBody(r, (*json.RawMessage)(&c.Body)); err != nil {
+		var message schema.Unchecked
+		if err := readBody(r, &message); err != nil {
 			return nil, err
 		}
+		c.Body = message.RawMessage
 		if err := h.authorizeJob(r, m, c.Request); err != nil {
 			return nil, err
 		}
@@ -87,16 +90,23 @@ const (
 	attemptHeader = "Chainmail-Attempt"
 )
 
+// IdempotencyKey returns the key in the header Idempotency-Key of r, or "". It may be in quotes, as
+// the IETF draft writes it.
+func IdempotencyKey(r *http.Request) string {
+	key := r.Header.Get(idHeader)
+	if n := len(key); n > 2 && key[0] == '"' && key[n-1] == '"' {
+		return key[1 : n-1]
+	}
+	return key
+}
+
 // readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
 // headers of r.
 func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if c.TTL, err = uncappedDurationParam(r, "ttl", 0); err != nil {
 		return err
 	}
-	c.CallerKey = r.Header.Get(idHeader)
-	if n := len(c.CallerKey); n > 2 && c.CallerKey[0] == '"' && c.CallerKey[n-1] == '"' { // as the IETF draft writes it
-		c.CallerKey = c.CallerKey[1 : n-1]
-	}
+	c.CallerKey = IdempotencyKey(r)
 	attempt := r.Header.Get(attemptHeader)
 	if attempt == "" || c.CallerKey != "" {
 		return nil

@@ -9,13 +9,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// Unchecked is a JSON text that may be missing or null. Whoever decodes it later calls CheckPresent.
+type Unchecked struct{ json.RawMessage }
+
 // CheckPresent returns an error if the JSON text has no value for a t, so that decoding it would
 // silently give the zero value. Only a type without fields may be left out. null is a value only of
 // the types that can be nil.
 func CheckPresent(text []byte, t reflect.Type) error {
 	switch text = bytes.TrimSpace(text); {
 	case hasNoFields(t):
-	case t == reflect.TypeFor[json.RawMessage](): // it is not decoded yet
+	case t == reflect.TypeFor[Unchecked]():
 	case len(text) == 0:
 		return fmt.Errorf("a JSON value is missing; send %s", Of(t))
 	case string(text) == "null" && !canBeNil(t):
