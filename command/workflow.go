@@ -111,7 +111,11 @@ func workflowControlCmd(c *cli, method, short string) *cobra.Command {
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var run workflow.Info
-		return c.printRunStatus(&run, c.askRun(cmd.Context(), args, method, nil, &run))
+		err := c.askRun(cmd.Context(), args, method, nil, &run)
+		if err == nil && method == "cancel" && run.Status == workflow.Succeeded {
+			return fail(exitFailed, showCommand(args), "the run has succeeded already, and is not undone")
+		}
+		return c.printRunStatus(&run, err)
 	}
 	return cmd
 }

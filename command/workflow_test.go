@@ -72,6 +72,7 @@ func TestWorkflowCommands(t *testing.T) {
 		{`signal order a approved "ada" --token approver --idempotency-key k`, exitOK, ""},
 		{`signal order a approved "ada" --idempotency-key k --wait`, exitOK, "{}"},
 		{"await order a", exitOK, `"ada"`},
+		{"cancel order a", exitFailed, "succeeded already"},
 	} {
 		for {
 			var out strings.Builder

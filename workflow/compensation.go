@@ -20,8 +20,9 @@ import (
 // its Call or Child has succeeded, or if its Step has begun an attempt, because an attempt that
 // fails may have had its effect too.
 //
-// Compensations run one at a time, in the reverse order of their steps. One that fails pauses the
-// run, and is retried until it succeeds or an operator calls Workflow.Skip.
+// Compensations run one at a time, in the reverse order of their steps. Each is retried until it
+// succeeds or an operator calls Workflow.Skip. Meanwhile the run is Compensating, or Paused after an
+// error that would have failed a step.
 type Compensation struct {
 	step     step  // its entry in the history
 	err      error // why it is invalid
@@ -313,7 +314,7 @@ func (t *turn) skip(name string) error {
 		undo.IsCanceled = true
 		t.endStep(name, undo, undo.Result)
 	}
-	t.host.Warn("an operator skips a compensation", name)
+	t.host.Warn("an operator skips a compensation", name+": "+undo.Result.Error)
 	t.proceed()
 	return nil
 }

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -72,6 +73,7 @@ func (t *turn) endStep(name string, s step, r result) step {
 		t.Run.Pauses = 0
 	case s.IsCanceled && isCompensation(name) && t.Run.Status != Terminated:
 		s.Status = Skipped
+		r.Error = cmp.Or(s.Result.Error, r.Error) // the operator needs to know why it has failed
 	case r.is(codeCanceled) || r.is(codeDeadline):
 		s.Status = Canceled
 	default:

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"reflect"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -217,17 +217,28 @@ func protect(what string, f func(), onFault func(*fault)) {
 	hasReturned := false
 	defer func() {
 		if p := recover(); p != nil {
-			// Keep only the application's frames. The first two lines are the frame of panic itself.
-			_, stack, _ := strings.Cut(string(debug.Stack()), "\npanic(")
-			stack, _, _ = strings.Cut(stack, "\n"+reflect.TypeFor[Context]().PkgPath()+".")
-			lines := strings.SplitN(stack, "\n", 3)
-			onFault(faultf("%s panicked: %v\n%s", what, p, lines[len(lines)-1]))
+			onFault(faultf("%s panicked: %v%s", what, p, applicationStack()))
 		} else if !hasReturned {
 			onFault(faultf("%s ended its goroutine", what))
 		}
 	}()
 	f()
 	hasReturned = true
+}
+
+// applicationStack formats the stack of the caller, without the frames of the runtime and of this
+// package.
+func applicationStack() string {
+	var stack strings.Builder
+	callers := make([]uintptr, 32)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(1, callers)])
+	own := reflect.TypeFor[Context]().PkgPath() + "."
+	for f, _ := frames.Next(); f.PC != 0; f, _ = frames.Next() {
+		if !strings.HasPrefix(f.Function, "runtime.") && !strings.HasPrefix(f.Function, own) {
+			fmt.Fprintf(&stack, "\n%s\n\t%s:%d", f.Function, f.File, f.Line)
+		}
+	}
+	return stack.String()
 }
 
 // The remaining methods run on the goroutine of a branch.
@@ -263,7 +274,7 @@ func (x *replay) enter() {
 		runtime.Goexit()
 	}
 	if !x.inFunction.CompareAndSwap(true, false) {
-		x.pause("the workflow.Context was used inside a Step or in a goroutine; use workflow.Go for parallel steps")
+		x.pause("package workflow was called inside a Step or in a goroutine; move the call out, or use workflow.Go")
 	}
 }
 

@@ -82,12 +82,14 @@ func (s Signal[T]) Deliver(ctx context.Context, a actor.Asker, w AnyWorkflow, id
 	return err
 }
 
-// Into returns the Case of First that takes a signal, and stores it in *value.
+// Into returns the Case of First that takes a signal, and stores it in *value unless that is nil.
 func (s Signal[T]) Into(value *T) Case {
 	return waitCase{signal: s, receive: func(x *replay, name string, taken *step) {
 		var v T // decoding into *value would merge the two
 		x.decodeOrPause(x.def.typ, name, taken.Result.Value, &v)
-		*value = v
+		if value != nil {
+			*value = v
+		}
 	}}
 }
 

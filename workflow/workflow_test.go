@@ -185,6 +185,7 @@ func TestMistakesPauseTheRun(t *testing.T) {
 		"may be negative":       func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{MaxAttempts: -1}) },
 		"has no signal":         func(ctx workflow.Context) { workflow.Await(ctx, "x", workflow.NewSignal[int]("approved"), 0) },
 		"not known on any":      func(ctx workflow.Context) { visit(ctx, "x", workflow.NewLimit("unknown", 1)) },
+		"workflow_test.go:":     func(workflow.Context) { (*workflow.Request[int, int])(nil).Answer(0) },
 		"is reserved":           func(ctx workflow.Context) { visit(ctx, "undo:x") },
 		"two Retry options":     func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{}, workflow.Retry{}) },
 		"above its MaxPause":    func(ctx workflow.Context) { visit(ctx, "x", workflow.Retry{FirstPause: 2, MaxPause: 1}) },

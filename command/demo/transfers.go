@@ -54,7 +54,8 @@ var transfer = workflow.New("transfer", func(ctx workflow.Context, o order) (int
 		return 0, err
 	}
 	workflow.Sleep(ctx, "clearing", transferTime)
-	return workflow.Call(ctx, "deposit", book, strconv.Itoa(o.To), o.Amount)
+	to := strconv.Itoa(o.To)
+	return workflow.Call(ctx, "deposit", book, to, o.Amount, workflow.Undo(book, to, -o.Amount))
 }, workflow.Options{})
 
 // Transfers counts the outcomes of the demo's money transfer workflows, and the wrong balances.
