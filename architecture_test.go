@@ -69,10 +69,11 @@ var direction = []struct{ pkg, not, why string }{
 var layers = []string{
 	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema " +
 		"internal/syncx internal/watchdog",
+	"internal/view",
 	"admin engine/core internal/disk internal/rings internal/snapshot",
 	"command/certs engine/kinds engine/store internal/pki internal/upgrade",
 	"coordinator/membership engine/store/pebble engine/store/postgres engine/wire engine/messages internal/changes",
-	"coordinator engine internal/bridge internal/calls store/postgres",
+	"coordinator engine internal/calls store/postgres",
 	"internal/host",
 	"actor internal/report",
 	"actor/counter actor/cron actor/dict actor/kv actor/lock actor/queue internal/member topic workflow",

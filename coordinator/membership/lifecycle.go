@@ -136,10 +136,10 @@ func (p *draft) setBase(next []ring.Member) {
 	p.Base = next
 }
 
-// WithRing returns p with the given members, and with base as its only ring. It is for a recovery that
-// has lost the entries that led there. The members have their states and causes from p, and WithRing
+// withRing returns p with the given members, and with base as its only ring. It is for a recovery that
+// has lost the entries that led there. The members have their states and causes from p, and withRing
 // applies the events that the lost entries most likely had. No change may be running.
-func WithRing(p Placement, members []Member, base []ring.Member) Placement {
+func withRing(p Placement, members []Member, base []ring.Member) Placement {
 	n := &draft{p, &p}
 	n.Members = members
 	n.Departed = slices.DeleteFunc(slices.Clone(p.Departed), func(d Departure) bool {

@@ -7,19 +7,6 @@ import (
 	"chainmail/ring"
 )
 
-// Stage is the stage of the active step.
-type Stage uint8
-
-const (
-	// StageStable means that no step is active. Base equals Next.
-	StageStable Stage = iota
-	// StageCopy means that the receivers pull copies in bulk. Quorums still come from Base alone.
-	StageCopy
-	// StageSwitch means that an operation needs a quorum in both Base and Next. The receivers pull
-	// only what has changed since the bulk copy.
-	StageSwitch
-)
-
 // Placement is the membership state that Raft replicates. Every member derives its behaviour from
 // it. It is immutable: Apply returns a new Placement and never modifies the slices or maps of the
 // old one.
@@ -151,24 +138,6 @@ type Pin struct {
 	Type   string `json:"type"`
 	Keys   int    `json:"keys"`
 }
-
-// What is the kind of progress that a member announces in a Report, such as having filled its
-// ranges.
-type What uint8
-
-const (
-	// Copied reports that the member has finished the bulk copy of the ranges that it gains. A
-	// small remainder may still be missing.
-	Copied What = iota + 1
-	// Filled reports that the member has filled every range whose replica set changes in the step
-	// and includes the member afterwards. This includes ranges that it already held.
-	Filled
-	// Refilled reports that a refilling member holds all its ranges of Base again.
-	Refilled
-	// Single reports that a single-replica key is about to be used for the first time. The key
-	// waits until Placement.Single records that such keys exist.
-	Single
-)
 
 // Report is a member's progress report on the active step or on its refilling. It is ignored
 // unless Incarnation matches the placement. A Copied or Filled report is also ignored unless it is

@@ -7,7 +7,6 @@ import (
 	"pgregory.net/rapid"
 
 	"chainmail/coordinator/membership"
-	"chainmail/internal/bridge"
 	"chainmail/ring"
 )
 
@@ -25,7 +24,7 @@ func TestRecoverRandom(t *testing.T) {
 			}
 		}
 		lost := membership.Recovery{Lost: []string{"a"}, Why: "fire"}
-		for what, p := range map[string]membership.Placement{"the log": l.p, "an engine": bridge.Seen(old, bridge.Placement(&l.p))} {
+		for what, p := range map[string]membership.Placement{"the log": l.p, "an engine": membership.FromView(old, l.p.View())} {
 			next := membership.Recover(p, lost)
 			consistent(t, next)
 			if next.Stage != membership.StageStable || !slices.Equal(next.Base, l.p.Base) || next.Version <= l.p.Version+1000 ||
@@ -50,7 +49,7 @@ func TestRecoverKeepsClusterVersion(t *testing.T) {
 	old := membership.Placement{ClusterID: "c", Revision: 7, Version: 3, ClusterVersion: 1}
 	seen := old
 	seen.Revision, seen.ClusterVersion, seen.Limits.Rate = 9, 2, 1000
-	next := membership.Recover(bridge.Seen(old, bridge.Placement(&seen)), membership.Recovery{})
+	next := membership.Recover(membership.FromView(old, seen.View()), membership.Recovery{})
 	if next.Cluster() != 2 || next.Limits != seen.Limits {
 		t.Errorf("the new log has cluster version %d and the limits %+v", next.Cluster(), next.Limits)
 	}

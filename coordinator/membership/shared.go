@@ -1,6 +1,28 @@
 package membership
 
-import "chainmail/admin"
+import (
+	"chainmail/admin"
+	"chainmail/internal/view"
+)
+
+// The engine uses these types too, so package view defines and documents them.
+type (
+	Stage = view.Stage
+	Kept  = view.Kept
+	What  = view.What
+)
+
+// The values of Stage and What.
+const (
+	StageStable = view.Stable
+	StageCopy   = view.Copy
+	StageSwitch = view.Switch
+
+	Copied   = view.Copied
+	Filled   = view.Filled
+	Refilled = view.Refilled
+	Single   = view.Single
+)
 
 // These parts of a Placement are also shown to applications, so package admin defines and documents them.
 // Snapshots and log entries contain their JSON encoding.

@@ -10,14 +10,6 @@ import (
 	"chainmail/ring"
 )
 
-// Kept records a member that was down when a step began. Its single-replica keys stay assigned to
-// it, because no other member has them. They are unavailable until the member is back, or until an
-// operator declares its copies lost. All other keys move without it.
-type Kept struct {
-	Member string        `json:"member"`
-	Ring   []ring.Member `json:"ring"` // Base when the step began; selects the kept keys
-}
-
 // Shift is a step that changes replica sets but leaves the ring unchanged. It either raises or
 // lowers a replica count by one, or releases a member that missed ring changes while it was down
 // (see Kept), by moving its single-replica keys to where the ring places them. Exactly one field
@@ -64,7 +56,11 @@ func (p *Placement) NextKept() []Kept {
 }
 
 func without(kept []Kept, id string) []Kept {
-	return slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Member == id })
+	rest := slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Member == id })
+	if len(rest) == 0 {
+		return nil // as after a snapshot, so that all members have equal views
+	}
+	return rest
 }
 
 // Keeps reports whether a member keeps its single-replica keys, whatever the ring says, because it
@@ -125,7 +121,7 @@ func (p *draft) keepDownMembers() {
 	}
 	for _, m := range p.Base {
 		if x, _ := p.Member(m.ID); x.Down && x.Incarnation != 0 && !p.Keeps(m.ID) {
-			p.Kept = append(slices.Clip(p.Kept), Kept{m.ID, p.Base})
+			p.Kept = append(slices.Clip(p.Kept), Kept{Member: m.ID, Ring: p.Base})
 		}
 	}
 }

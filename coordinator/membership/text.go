@@ -8,20 +8,8 @@ import (
 	"chainmail/ring"
 )
 
-var (
-	stageNames = binenc.Names{"stable", "copy", "switch"}
-	whatNames  = binenc.Names{"nothing", "copied", "filled", "refilled", "single"}
-	codeNames  = binenc.Names{"ok", "unchanged", "stale", "change-running", "unknown-member", "unknown-change",
-		"invalid", "banned", "not-ready", "key-reused", "pinned", "superseded", "types", "cluster-version"}
-)
-
-func (s Stage) String() string                { return stageNames.Name(uint8(s)) }
-func (s Stage) MarshalText() ([]byte, error)  { return []byte(s.String()), nil }
-func (s *Stage) UnmarshalText(b []byte) error { return stageNames.Parse(b, (*uint8)(s)) }
-
-func (w What) String() string                { return whatNames.Name(uint8(w)) }
-func (w What) MarshalText() ([]byte, error)  { return []byte(w.String()), nil }
-func (w *What) UnmarshalText(b []byte) error { return whatNames.Parse(b, (*uint8)(w)) }
+var codeNames = binenc.Names{"ok", "unchanged", "stale", "change-running", "unknown-member", "unknown-change",
+	"invalid", "banned", "not-ready", "key-reused", "pinned", "superseded", "types", "cluster-version"}
 
 func (c Code) String() string { return codeNames.Name(uint8(c)) }
 

@@ -53,13 +53,13 @@ func Assign(v *Placement, member string, previous *Assignment, build RingBuilder
 	if previous != nil && sameRings(previous.source, v) {
 		return previous, nil
 	}
-	a, b := &Assignment{holder: member, source: v, widths: v.distinctWidths()}, layoutBuilder{params: v.Ring, build: build}
+	a, b := &Assignment{holder: member, source: v, widths: distinctWidths(v)}, layoutBuilder{params: v.Ring, build: build}
 	if previous != nil {
 		b.built = previous.rings()
 	}
 	a.now, a.then = b.layout(v.Base, v.Kept), b.layout(v.Next, v.NextKept)
 	a.base, a.next, a.target = a.now.Ring, a.then.Ring, b.ring(v.Target)
-	steps, _ := ring.Chain(v.Next, v.Target, v.isDown) // none before the first ring
+	steps, _ := ring.Chain(v.Next, v.Target, v.IsDown) // none before the first ring
 	for _, members := range ring.Peaks(steps, member) {
 		a.later = append(a.later, b.layout(members, v.NextKept))
 	}

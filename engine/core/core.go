@@ -216,7 +216,7 @@ func (c *Core) learn(in *PlacementChanged) {
 // the first time, and when the settings for durable messages change.
 func urgent(old, p *Placement) bool {
 	switch {
-	case old.NoSingles && !p.NoSingles, !old.Delivery.equal(&p.Delivery):
+	case old.NoSingles && !p.NoSingles, !old.Delivery.Equal(&p.Delivery):
 		return true
 	case quiet(old, p):
 		return false

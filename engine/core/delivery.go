@@ -50,18 +50,6 @@ const resumeInterval = 1000 * ms
 // delivery of durable messages. It may be waiting for an answer that only it can use.
 const fetchWait = 1000 * ms
 
-// Delivery is the part of a placement that controls durable messages. Each change of it comes with a new
-// version, and replicas that know that version refuse the owners that do not.
-type Delivery struct {
-	Paused    bool     // no message runs, and no message or cursor is removed
-	Resumed   uint64   // version at which the last pause ended
-	Snapshots []uint64 // the versions at which the running snapshots began
-}
-
-func (d *Delivery) equal(o *Delivery) bool {
-	return d.Paused == o.Paused && d.Resumed == o.Resumed && slices.Equal(d.Snapshots, o.Snapshots)
-}
-
 // IsMessagePage reports whether the named page holds durable messages or the key's next wake-up
 // time (DuePage). Such pages are not part of the actor's state, and remain when it is deleted.
 // Unlike dedup and history pages, they keep a key from being garbage-collected, and snapshots have

@@ -280,21 +280,6 @@ type Report struct {
 	Shard      int    // the shard that has made it; see Aggregator
 }
 
-// Reported is the kind of fact that a member reports to Raft, such as the end of its bulk copy.
-type Reported uint8
-
-const (
-	// ReportCopied: the bulk copy of the copy stage is done.
-	ReportCopied Reported = iota + 1
-	// ReportFilled: this member has filled what the switch stage needs.
-	ReportFilled
-	// ReportRefilled: this member has refilled the copies that it had lost.
-	ReportRefilled
-	// ReportSingle: a key with one replica is about to be used for the first time. See
-	// Placement.NoSingles.
-	ReportSingle
-)
-
 // WantPlacement asks the caller for the newest placement in the local Raft log, because a message
 // showed that a newer one exists.
 type WantPlacement struct{}

@@ -54,8 +54,8 @@ func newPlacement(v *Placement, old *placement, self string) (p *placement, err 
 		previous = old.Assignment
 		p.relaid, p.jump, p.sameRuns = !sameLayout(old.Placement, v), v.Version > old.Version+1, sameRuns(old.Placement, v)
 	}
-	if v.Prebuilt != nil && v.Prebuilt.holder == self {
-		previous = v.Prebuilt
+	if prebuilt, _ := v.Prebuilt.(*Assignment); prebuilt != nil && prebuilt.holder == self {
+		previous = prebuilt
 	}
 	if p.Assignment, err = Assign(v, self, previous, ring.New); err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func newPlacement(v *Placement, old *placement, self string) (p *placement, err 
 // lists reports whether the placement contains member id with the given incarnation.
 func (p *placement) lists(id string, incarnation uint64) bool {
 	if p.lastListed == nil || p.lastListed.ID != id {
-		p.lastListed = p.member(id)
+		p.lastListed = p.Find(id)
 	}
 	return p.lastListed != nil && p.lastListed.Incarnation == incarnation
 }
@@ -83,7 +83,7 @@ func (p *placement) holdsNext(id string) bool {
 // cached, because many calls may fail with it at the same time.
 func (p *placement) where() string {
 	if p.named == "" {
-		p.named = p.Placement.where()
+		p.named = p.Progress()
 	}
 	return p.named
 }
@@ -91,7 +91,7 @@ func (p *placement) where() string {
 // sameLayout reports whether two placements derive replica sets from a ring in the same way: they
 // have the same replica counts, and the same members retain their single-replica keys (see Kept).
 func sameLayout(a, b *Placement) bool {
-	return slices.EqualFunc(a.Kept, b.Kept, Kept.equal) && slices.EqualFunc(a.NextKept, b.NextKept, Kept.equal) && sameCounts(a, b)
+	return slices.EqualFunc(a.Kept, b.Kept, Kept.Equal) && slices.EqualFunc(a.NextKept, b.NextKept, Kept.Equal) && sameCounts(a, b)
 }
 
 // sameCounts reports whether two placements have the same replica counts. Adding a type with the default
@@ -99,7 +99,7 @@ func sameLayout(a, b *Placement) bool {
 func sameCounts(a, b *Placement) bool {
 	for _, counts := range [4]map[string]int{a.Replicas, a.NextReplicas, b.Replicas, b.NextReplicas} {
 		for typ := range counts {
-			if a.width(typ) != b.width(typ) {
+			if widthOf(a, typ) != widthOf(b, typ) {
 				return false
 			}
 		}
@@ -107,8 +107,8 @@ func sameCounts(a, b *Placement) bool {
 	return true
 }
 
-// width returns the replica counts of an actor type.
-func (p *Placement) width(typ string) width {
+// widthOf returns the replica counts of an actor type.
+func widthOf(p *Placement, typ string) width {
 	w := width{countOf(p.Replicas, typ), countOf(p.Replicas, typ)}
 	if p.NextReplicas != nil {
 		w.next = countOf(p.NextReplicas, typ)
@@ -126,7 +126,7 @@ func countOf(counts map[string]int, typ string) int {
 // width returns the replica counts of an actor type.
 func (p *placement) width(typ string) width {
 	if p.lastWidth.base == 0 || p.lastType != typ {
-		p.lastType, p.lastWidth = typ, p.Placement.width(typ)
+		p.lastType, p.lastWidth = typ, widthOf(p.Placement, typ)
 	}
 	return p.lastWidth
 }
@@ -135,11 +135,11 @@ func (p *placement) width(typ string) width {
 func (p *placement) pinned(typ string) bool { return p.width(typ).base == Pinned }
 
 // distinctWidths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
-func (p *Placement) distinctWidths() []width {
-	out := []width{p.width("")}
+func distinctWidths(p *Placement) []width {
+	out := []width{widthOf(p, "")}
 	for _, counts := range [2]map[string]int{p.Replicas, p.NextReplicas} {
 		for typ := range counts {
-			if w := p.width(typ); w.base > 0 && !slices.Contains(out, w) {
+			if w := widthOf(p, typ); w.base > 0 && !slices.Contains(out, w) {
 				out = append(out, w)
 			}
 		}
@@ -148,8 +148,8 @@ func (p *Placement) distinctWidths() []width {
 	return out
 }
 
-// pins reports whether some type is pinned.
-func (p *Placement) pins() bool {
+// hasPinnedTypes reports whether some type is pinned.
+func hasPinnedTypes(p *Placement) bool {
 	for _, n := range p.Replicas {
 		if n == Pinned {
 			return true
@@ -242,7 +242,7 @@ func sameRuns(a, b *Placement) bool {
 // sameOwners reports whether every key has the same owner as in old, the previous placement.
 func (p *placement) sameOwners(old *placement) bool {
 	// a pinned key's member may be on any of the three rings
-	if p.pins() && (p.next != old.next || p.target != old.target) {
+	if hasPinnedTypes(p.Placement) && (p.next != old.next || p.target != old.target) {
 		return false
 	}
 	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base &&

@@ -57,7 +57,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
-	p.fencesAll = old != nil && !old.Delivery.equal(&v.Delivery)
+	p.fencesAll = old != nil && !old.Delivery.Equal(&v.Delivery)
 	c.hist = append(c.hist, p)
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
@@ -358,7 +358,7 @@ func (c *cluster) formerOwner(s *slot) string {
 
 // ownerThen returns the owner of a key under an earlier placement h and earlier reachability l.
 func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
-	w := h.Placement.width(s.id.Type)
+	w := widthOf(h.Placement, s.id.Type)
 	if l.whole() {
 		return h.owner(h.now.Replicas(s.token, w.base), s.id.Type)
 	}

@@ -27,7 +27,7 @@ func (c *cluster) mayAnswer(id string) bool {
 	return ok && !m.Down && !m.Refilling
 }
 
-func (c *cluster) isDown(id string) bool { return c.placement.isDown(id) }
+func (c *cluster) isDown(id string) bool { return c.placement.IsDown(id) }
 
 // W returns the write quorum size for a replica set of n members: a majority.
 func W(n int) int { return n/2 + 1 }

@@ -38,7 +38,7 @@ func TestFormerOwnerIsGone(t *testing.T) {
 			then[known] = placement(3, former)
 		case "lost":
 			then[known] = placement(3, "")
-			then[known].member(former).Incarnation = 0
+			then[known].Find(former).Incarnation = 0
 		}
 		s.each = func() {
 			if s.now == known && how == "connections" {

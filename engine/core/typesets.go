@@ -6,14 +6,6 @@ import (
 	"strings"
 )
 
-// TypeSet is a set of actor types that a member can run, and whose keys it may therefore own.
-// Members refer to it in MemberInfo.Types. It changes when the rollout of a schema version
-// finishes, and when a unique index is enforced or dropped.
-type TypeSet struct {
-	ID    uint64
-	Names []string // sorted
-}
-
 // sameTypes reports whether two placements list the same sets of actor types that members can run.
 func sameTypes(a, b *Placement) bool {
 	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })

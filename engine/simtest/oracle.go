@@ -8,7 +8,6 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/bridge"
 	"chainmail/ring"
 )
 
@@ -48,7 +47,7 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 	}
 	old := l.p
 	l.p = p
-	if v := bridge.Placement(&p); v != nil {
+	if v := p.View(); v != nil {
 		l.placements = append(l.placements, v)
 		l.rings(&old)
 		l.s.trace.add(l.s.now, "log r%d %s", p.Revision, p.String())
@@ -266,7 +265,7 @@ func (l *oracle) catchUp(h *host) {
 }
 
 func (l *oracle) report(h *host, e *core.Report) {
-	r := membership.Report{Member: h.id, Incarnation: h.inc, StageBegan: e.StageBegan, What: bridge.What(e.What)}
+	r := membership.Report{Member: h.id, Incarnation: h.inc, StageBegan: e.StageBegan, What: e.What}
 	l.s.trace.add(l.s.now, "%s reports %s for %d", h.id, r.What, r.StageBegan)
 	l.propose(membership.Command{Report: []membership.Report{r}}, nil)
 }

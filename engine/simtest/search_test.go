@@ -12,7 +12,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
-	"chainmail/internal/bridge"
 	"chainmail/ring"
 )
 
@@ -237,7 +236,7 @@ func (w *world) apply(c membership.Command) {
 	if p.Version != old.Version || p.Stage != old.Stage {
 		w.moved = w.now
 	}
-	w.placement = bridge.Placement(&w.p)
+	w.placement = w.p.View()
 	w.note("log r%d %s", p.Revision, p.String())
 	for _, x := range w.players {
 		w.queue = append(w.queue, &parcel{to: x.id, in: &core.PlacementChanged{Placement: w.placement}, id: fold(w.log, foldString(x.id))})
@@ -277,9 +276,9 @@ func (w *world) step(x *player, in core.Input, id uint64) {
 		case *core.Reply:
 			w.replied(x, e)
 		case *core.Report:
-			w.note("%s reports %s for %d", x.id, bridge.What(e.What), e.StageBegan)
+			w.note("%s reports %s for %d", x.id, e.What, e.StageBegan)
 			w.apply(membership.Command{Report: []membership.Report{{Member: x.id, Incarnation: x.inc,
-				StageBegan: e.StageBegan, What: bridge.What(e.What)}}})
+				StageBegan: e.StageBegan, What: e.What}}})
 		case *core.Persist:
 			changed = changed || len(e.Puts) > 0
 		}

@@ -50,11 +50,11 @@ func TestUpgrades(t *testing.T) {
 
 // withOlder returns an overlay that adds the older build to this package.
 func withOlder(t *testing.T) string {
-	dir, packages := t.TempDir(), []string{"engine/core", "engine/wire", "internal/upgrade"}
+	dir, packages := t.TempDir(), []string{"engine/core", "engine/wire", "internal/upgrade", "internal/view"}
 	if err := process.CheckOutBaseline(dir, packages...); err != nil {
 		t.Fatal(err)
 	}
-	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/wire|internal/upgrade|ring)"`)
+	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/wire|internal/upgrade|internal/view|ring)"`)
 	here := reflect.TypeFor[Sim]().PkgPath()
 	replace := map[string]string{"older.go": "testdata/older.go"}
 	for _, pkg := range packages {

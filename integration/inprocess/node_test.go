@@ -15,7 +15,6 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
-	"chainmail/internal/bridge"
 	"chainmail/internal/member"
 	"chainmail/rpc"
 )
@@ -194,7 +193,7 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	if _, err := caller.Counter().Add(ctx, key, 1); err != nil {
 		t.Fatal(err)
 	}
-	v := bridge.Placement(coordinator.Of(caller).Placement())
+	v := coordinator.Of(caller).Placement().View()
 	v.Version++
 	v.Revision++
 	const parked = 8192 // the limit in package core

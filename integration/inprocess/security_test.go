@@ -17,7 +17,6 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
-	"chainmail/internal/bridge"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
 	"chainmail/internal/testenv"
@@ -95,7 +94,7 @@ func TestForgedPlacement(t *testing.T) {
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
 	for i, n := range nodes {
 		who := nodes[(i+1)%len(nodes)].ID()
-		v := bridge.Placement(coordinator.Of(n).Placement())
+		v := coordinator.Of(n).Placement().View()
 		v.Revision, v.Version = v.Revision+1000, v.Version+1000
 		v.Base = []ring.Member{{ID: "stranger", Weight: 1}}
 		v.Next, v.Target = v.Base, v.Base

@@ -8,7 +8,6 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
-	"chainmail/internal/bridge"
 	"chainmail/transport"
 )
 
@@ -80,7 +79,7 @@ func (k *clusterView) Seen(ctx context.Context, p *membership.Placement) *member
 		var v *core.Placement
 		err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() })
 		if err == nil && v != nil && v.Revision > newest.Revision {
-			q := bridge.Seen(*newest, v)
+			q := membership.FromView(*newest, v)
 			newest = &q
 		}
 	}

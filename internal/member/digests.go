@@ -8,7 +8,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
-	"chainmail/internal/bridge"
 	"chainmail/internal/rings"
 	"chainmail/ring"
 )
@@ -70,7 +69,7 @@ func sentDigest(v *core.Placement) []byte {
 // PlacementDigest returns the SHA-256 of the wire encoding of p, with which members verify a
 // placement that they did not get from the Raft log. Before the cluster is formed, it returns nil.
 func (*env) PlacementDigest(p *membership.Placement) []byte {
-	if v := bridge.Placement(p); v != nil {
+	if v := p.View(); v != nil {
 		return sentDigest(v)
 	}
 	return nil

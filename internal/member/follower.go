@@ -5,7 +5,6 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
-	"chainmail/internal/bridge"
 	"chainmail/transport"
 )
 
@@ -60,7 +59,7 @@ func (f *follower) apply(p *membership.Placement) {
 	}
 	id := transport.Identity{Version: p.Version, RingDigest: f.RingDigest(p)}
 	f.identity.Store(&id)
-	f.Engine.SetPlacement(bridge.Placement(p), f.Coordinator.IsLeader())
+	f.Engine.SetPlacement(p.View(), f.Coordinator.IsLeader())
 	f.reachability.watch(p)
 	f.raiseRevision(p.Revision) // must be last: peers assume that a member reporting this revision monitors all its members
 }
@@ -88,5 +87,5 @@ func (f *follower) bind(cluster string) bool {
 // WantPlacement gives the engine the newest placement in the local Raft log. The engine calls it
 // when a message shows that its own placement is outdated.
 func (f *follower) WantPlacement() {
-	f.Engine.SetPlacement(bridge.Placement(f.Coordinator.Placement()), f.Coordinator.IsLeader())
+	f.Engine.SetPlacement(f.Coordinator.Placement().View(), f.Coordinator.IsLeader())
 }

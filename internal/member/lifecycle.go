@@ -13,7 +13,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/store"
-	"chainmail/internal/bridge"
 	"chainmail/internal/calls"
 	"chainmail/internal/syncx"
 )
@@ -340,7 +339,7 @@ func (l *lifecycle) Report(ctx context.Context, x core.Report) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	report := membership.Report{Member: l.ID, Incarnation: l.Incarnation, StageBegan: x.StageBegan, What: bridge.What(x.What)}
+	report := membership.Report{Member: l.ID, Incarnation: l.Incarnation, StageBegan: x.StageBegan, What: x.What}
 	if slices.Contains(l.Coordinator.Placement().Reports, report) { // the engine repeats it until the stage ends
 		return nil
 	}

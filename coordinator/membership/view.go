@@ -1,0 +1,107 @@
+package membership
+
+import (
+	"slices"
+
+	"chainmail/internal/view"
+	"chainmail/ring"
+)
+
+// View returns the engine's view of p, or nil before the cluster is formed.
+func (p *Placement) View() *view.Placement {
+	if p.ClusterID == "" {
+		return nil
+	}
+	v := &view.Placement{
+		Revision: p.Revision, Version: p.Version, Cluster: p.Cluster(),
+		StageBegan: p.StageBegan, StepBegan: p.StepBegan, ChangeBegan: p.ChangeBegan(), Stage: p.Stage,
+		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
+		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single,
+		Rate: p.Limits.Rate, Streams: p.Limits.MaxConcurrent, Lost: p.LostAt(),
+		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed},
+	}
+	if p.Shift != nil { // no other step changes a replica count
+		v.NextReplicas = p.NextReplicas()
+	}
+	for _, m := range p.Members {
+		v.Members = append(v.Members, view.Member{
+			ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Types: m.Types,
+			Yields: m.Phase != Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked,
+		})
+	}
+	for _, s := range p.Delivery.Snapshots {
+		v.Delivery.Snapshots = append(v.Delivery.Snapshots, s.Version)
+	}
+	for _, s := range p.TypeSets {
+		set := view.TypeSet{ID: s.ID}
+		for _, t := range s.Types {
+			// Hide a type whose schema version or indexes do not fit, so that others own its keys.
+			if p.MayOwn(t) {
+				set.Names = append(set.Names, t.Name)
+			}
+		}
+		v.Types = append(v.Types, set)
+	}
+	return v
+}
+
+// FromView rebuilds the membership state from the engine's placement v, for recovery after Raft log
+// entries were lost. p is the newest surviving membership state, and v is newer than p. A running
+// change is ended at v's base ring, because only the Raft log had the rest of its state.
+func FromView(p Placement, v *view.Placement) Placement {
+	if p.Running != nil {
+		p, _ = Apply(p, Command{Abort: &ChangeRef{}})
+	}
+	p.Revision = v.Revision
+	p.Version = v.Version
+	p.ClusterVersion = max(p.ClusterVersion, v.Cluster)
+
+	p.Stage = StageStable
+	p.StageBegan = v.Version
+	p.StepBegan = v.Version
+	p.Shift = nil
+	p.Reports = nil
+
+	p.Replicas = v.Replicas
+	p.Single = !v.NoSingles
+	p.Kept = v.Kept
+	p.Limits.Rate = v.Rate
+	p.Limits.MaxConcurrent = v.Streams
+	if v.Lost > p.LostAt() { // the lost entries had a declared loss
+		p.Lost = append(slices.Clip(p.Lost), Loss{Version: v.Lost, Why: "the log has lost the reason"})
+	}
+	var members []Member
+	for _, x := range v.Members {
+		members = append(members, memberFromView(&p, x, v.Base))
+	}
+	return withRing(p, members, v.Base)
+}
+
+// memberFromView returns a member's record in p, updated with its entry x in a newer view that has
+// the given base ring.
+func memberFromView(p *Placement, x view.Member, base []ring.Member) Member {
+	m, known := p.Member(x.ID)
+	if !known { // assume a durable store, which is then not replaced unchecked
+		m = Member{ID: x.ID, Weight: 1, Durable: true}
+	}
+	if m.Start != x.Start { // the lost entries had a registration
+		m.Nonce = 0
+		m.StoreMissing = false
+	}
+	m.Incarnation = x.Incarnation
+	m.Start = x.Start
+	m.Address = x.Address
+	m.Down = x.Down
+	m.Refilling = x.Refilling
+	m.GivenUp = x.GivenUp
+	m.Marked = x.Marked
+	m.Types = x.Types
+	if _, hasTypes := p.TypesOf(m); !hasTypes {
+		m.Types = 0 // the member registers its types again at its next start
+	}
+	if i := slices.IndexFunc(base, func(b ring.Member) bool { return b.ID == x.ID }); i >= 0 {
+		m.Zone = base[i].Zone
+		m.Weight = base[i].Weight
+	}
+	return m
+}
