@@ -73,6 +73,7 @@ var layers = []string{
 	"admin engine/core internal/disk internal/rings internal/snapshot",
 	"command/certs engine/kinds engine/store internal/pki internal/upgrade",
 	"coordinator/membership engine/store/pebble engine/store/postgres engine/wire engine/messages internal/changes",
+	"coordinator/msgpack",
 	"coordinator engine internal/calls store/postgres",
 	"internal/host",
 	"actor internal/report",

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // behind calls f while a leader has an old placement and has applied no entry of its term, as after
@@ -45,10 +45,8 @@ func TestVirtualTwinAtLeaderThatIsBehind(t *testing.T) {
 		c.net.isolate(addrOf(id))
 		twin := claimRequest{ID: id, Address: "stray.test:1", Process: "twin", Empty: true}
 		for _, kind := range []uint8{KindClaim, KindJoin} {
-			q, err := json.Marshal(joinRequest{twin, l.cfg.ClusterName, ""})
-			if err != nil {
-				c.t.Fatal(err)
-			}
+			q := msgpack.Marshal(joinRequest{twin, l.cfg.ClusterName, ""})
+			var err error
 			l.behind(&membership.Placement{}, func() { _, err = l.answer(c.ctx, kind, q) })
 			if !errors.Is(err, ErrTaken) {
 				c.t.Errorf("request %#x of a second process ends with %v", kind, err)

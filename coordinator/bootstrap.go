@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // sleep waits for d. It returns early, with an error, if ctx ends or the coordinator is closed.
@@ -218,8 +218,8 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			q := encodeJSON(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
-			s, err := decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
+			q := msgpack.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+			s, err := decodeAnswer[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
 			if err != nil {
 				last = err
 				break
@@ -277,7 +277,7 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 	// that was checked. With a second call of Status, this member could be elected in between, and
 	// the gate would open without the checks below.
 	if s := c.Status(); s.State != "leader" {
-		return json.Marshal(s)
+		return msgpack.Marshal(s), nil
 	}
 	// Wait for the cluster ID, because the joining member binds itself to the ID in the response.
 	for c.IsLeader() && c.Placement().ClusterID == "" {
@@ -310,7 +310,7 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 	if err := c.addServer(q); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
-	return json.Marshal(c.Status())
+	return msgpack.Marshal(c.Status()), nil
 }
 
 // addServer adds a member to the Raft group. A voter that joins with an empty Raft log has lost its

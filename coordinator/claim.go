@@ -10,6 +10,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // claimRequest asks the leader whether a starting process may use a member ID, so that no two
@@ -37,7 +38,7 @@ func (c *Coordinator) claimed() claimRequest {
 // another process already does. It does not wait for an election, so that the caller can ask for its
 // verdict before this member votes.
 func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := c.leaderRequestOnce(ctx, KindClaim, encodeJSON(c.claimed()))
+	_, err := c.leaderRequestOnce(ctx, KindClaim, msgpack.Marshal(c.claimed()))
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
 )
 
@@ -146,10 +147,10 @@ func (c *comparison) compareWithLeader() uint64 {
 }
 
 func (c *comparison) askDigest(addr string, mine digestAnswer, counting bool) (digestAnswer, error) {
-	q := encodeJSON(digestRequest{mine.Member, c.Placement().ClusterID, mine.Revision, mine.Digest, counting})
+	q := msgpack.Marshal(digestRequest{mine.Member, c.Placement().ClusterID, mine.Revision, mine.Digest, counting})
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	return decodeJSON[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, q))
+	return decodeAnswer[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, q))
 }
 
 // countDigests finds out who is wrong after placements were found to differ at a revision. It asks

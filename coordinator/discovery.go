@@ -82,7 +82,7 @@ func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err e
 
 // statusAt returns the status of the member at an address.
 func (c *discovery) statusAt(ctx context.Context, addr string) (Status, error) {
-	return decodeJSON[Status](c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
+	return decodeAnswer[Status](c.cfg.Requests.Request(ctx, addr, KindStatus, nil))
 }
 
 // statusOf requests the status at several addresses, skipping this member's own, and returns the
@@ -129,7 +129,7 @@ func (c *discovery) statusWithTimeout(ctx context.Context, addr string) (Status,
 func (c *discovery) statusOfServer(ctx context.Context, s raft.Server) (Status, error) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
-	return decodeJSON[Status](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindStatus, nil))
+	return decodeAnswer[Status](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindStatus, nil))
 }
 
 // askVoters returns the status of each other voter that answers, by its id.

@@ -12,6 +12,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
@@ -45,7 +46,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 	if f.stuck.Load() {
 		return membership.Result{Code: membership.CodeVersion}
 	}
-	c, err := membership.Decode(l.Data)
+	c, err := msgpack.DecodeCommand(l.Data)
 	if err != nil && !errors.Is(err, membership.ErrVersion) {
 		panic(fmt.Sprintf("coordinator: log entry %d of term %d: %v", l.Index, l.Term, err))
 	}

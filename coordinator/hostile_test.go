@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"encoding/json"
 	"errors"
 	"math"
 	"math/rand/v2"
@@ -17,6 +16,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
 )
 
@@ -101,11 +101,8 @@ func TestNeverRegistered(t *testing.T) {
 		c.grown("a", "b", "c")
 		lead := c.leader()
 		c.net.host("stranger.test:1").serve(lead.Coordinator) // somebody answers there
-		q, err := json.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1",
+		q := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger", Address: "stranger.test:1",
 			Process: "p", Empty: true, Supports: upgrade.Supported()}, lead.cfg.ClusterName, ""})
-		if err != nil {
-			t.Fatal(err)
-		}
 		if _, err := lead.HandleRequest(c.ctx, "stranger", KindJoin, q); err != nil || !c.lists("stranger") {
 			c.t.Fatalf("the stranger was not let in: %v", err)
 		}
@@ -181,7 +178,7 @@ func TestRaftSeesNoBadMessage(t *testing.T) {
 		servers := raft.EncodeConfiguration(raft.Configuration{Servers: m.servers()})
 		for what, send := range map[string]func() error{
 			"a command that is none":       entry(&raft.Log{Type: raft.LogCommand, Data: []byte("garbage")}, nil),
-			"a command of a later version": entry(&raft.Log{Type: raft.LogCommand, Data: []byte("\x63{\"Format\":99}")}, nil),
+			"a command of a later version": entry(&raft.Log{Type: raft.LogCommand, Data: []byte("\x63\x81\xa6Format\x63")}, nil),
 			"an unknown type":              entry(&raft.Log{Type: 77}, nil),
 			"a broken configuration":       entry(&raft.Log{Type: raft.LogConfiguration, Data: []byte("\xff")}, nil),
 			"an empty configuration": entry(&raft.Log{Type: raft.LogConfiguration,
@@ -276,7 +273,7 @@ func TestEntriesThatMeanNothing(t *testing.T) {
 		c := newCluster(t)
 		ids := []string{"a", "b", "c"}
 		root := t.TempDir()
-		const listed = "\x63{\"Format\":99}" // a later version could have written it
+		const listed = "\x63\x81\xa6Format\x63" // a later version could have written it
 		var skip []uint64
 		start := func() {
 			for _, id := range ids {

@@ -1,11 +1,11 @@
 package coordinator
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // allow returns an error unless the sending member is authorized to make a request. Members that
@@ -42,11 +42,11 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	case KindPropose:
 		about = registers(payload)
 	case KindJoin, KindClaim, KindVerdict:
-		var q claimRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
+		id, err := requesterID(payload)
+		if err != nil {
 			return fmt.Errorf("request of member %s: %w", from, err)
 		}
-		about = q.ID
+		about = id
 	}
 	switch {
 	case about != "" && about == from:
@@ -57,10 +57,17 @@ func (c *requestHandler) allow(from string, kind uint8, payload []byte) error {
 	return fmt.Errorf("request of member %s, which version %d does not list: %w", from, p.Version, ErrUnlisted)
 }
 
+// requesterID returns the member ID in a joinRequest, a claimRequest or a VerdictRequest.
+func requesterID(payload []byte) (string, error) {
+	var q claimRequest
+	err := msgpack.Unmarshal(payload, &q)
+	return q.ID, err
+}
+
 // registers returns the ID of the member that an encoded command registers, or "" if the command
 // does anything else.
 func registers(b []byte) string {
-	cmd, err := membership.Decode(b)
+	cmd, err := msgpack.DecodeCommand(b)
 	plain := membership.Command{Format: cmd.Format, At: cmd.At, Register: cmd.Register}
 	if err != nil || cmd.Register == nil || !reflect.DeepEqual(cmd, plain) {
 		return ""

@@ -1,13 +1,13 @@
 package coordinator
 
 import (
-	"encoding/json"
 	"errors"
 	"reflect"
 	"strings"
 	"testing"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
 )
 
@@ -22,7 +22,7 @@ func TestStrangersOnlyJoin(t *testing.T) {
 		t.Cleanup(func() { h.Close() })
 		before := c.leaderPlacement().Revision
 		encode := func(cmd membership.Command) []byte {
-			b, err := membership.Encode(cmd)
+			b, err := msgpack.EncodeCommand(cmd)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,16 +58,10 @@ func TestStrangersOnlyJoin(t *testing.T) {
 		}
 		for kind, q := range map[uint8]any{KindJoin: joinRequest{claimRequest{ID: "a", Address: "stranger.test:1"}, "default", ""},
 			KindClaim: claimRequest{ID: "a"}, KindVerdict: membership.Process{ID: "a"}} {
-			b, err := json.Marshal(q)
-			if err != nil {
-				t.Fatal(err)
-			}
+			b := msgpack.Marshal(q)
 			refused("a request in the name of a", kind, b)
 		}
-		join, err := json.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
-		if err != nil {
-			t.Fatal(err)
-		}
+		join := msgpack.Marshal(joinRequest{claimRequest{ID: "b", Address: addrOf("a")}, "default", ""})
 		if _, err := c.leader().HandleRequest(c.ctx, "a", KindJoin, join); err == nil ||
 			!strings.Contains(err.Error(), "under its own id") {
 			t.Errorf("a member joins as another one: %v", err)
@@ -93,13 +87,10 @@ func TestAddressesAreNotTaken(t *testing.T) {
 		t.Cleanup(func() { h.Close() })
 		c.start("x", nil)
 		for _, addr := range []string{addrOf("x"), "nowhere.test:1"} {
-			join, err := json.Marshal(joinRequest{claimRequest{ID: "stranger",
+			join := msgpack.Marshal(joinRequest{claimRequest{ID: "stranger",
 				Address: addr, Process: "p", Empty: true}, c.leader().cfg.ClusterName, ""})
-			if err != nil {
-				t.Fatal(err)
-			}
 			m := membership.Member{ID: "stranger", Incarnation: 7, Address: addr, Weight: 1, Supports: upgrade.Supported()}
-			register, err := membership.Encode(membership.Command{Register: &membership.Register{Member: m}})
+			register, err := msgpack.EncodeCommand(membership.Command{Register: &membership.Register{Member: m}})
 			if err != nil {
 				t.Fatal(err)
 			}

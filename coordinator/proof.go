@@ -3,7 +3,6 @@ package coordinator
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // Members also send each other placements outside Raft, because the Raft log may reach some of
@@ -49,7 +49,7 @@ func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.
 
 func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {
 	var q proofRequest
-	if err := json.Unmarshal(payload, &q); err != nil {
+	if err := msgpack.Unmarshal(payload, &q); err != nil {
 		return nil, fmt.Errorf("proof request: %w", err)
 	}
 	w := c.Watch()
@@ -60,10 +60,10 @@ func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error
 		select {
 		case p := <-w.C():
 			if p.Revision >= q.Revision {
-				return json.Marshal(proofAnswer{c.digestAt(q.Revision), c.IsLeader()})
+				return msgpack.Marshal(proofAnswer{c.digestAt(q.Revision), c.IsLeader()}), nil
 			}
 		case <-limit.C:
-			return json.Marshal(proofAnswer{})
+			return msgpack.Marshal(proofAnswer{}), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-c.ctx.Done():
@@ -136,9 +136,9 @@ func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint64, digest []byte) (yes, no int) {
 	ctx, done := context.WithTimeout(ctx, c.proofTimeout())
 	defer done()
-	q := encodeJSON(proofRequest{revision})
+	q := msgpack.Marshal(proofRequest{revision})
 	ask := func(ctx context.Context, s raft.Server) (proofAnswer, error) {
-		return decodeJSON[proofAnswer](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q))
+		return decodeAnswer[proofAnswer](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q))
 	}
 	unreachable := func(s raft.Server) bool { return c.cfg.Peers != nil && c.cfg.Peers.Apart(string(s.ID)) }
 	fanOut(ctx, slices.DeleteFunc(slices.Clone(servers), unreachable), ask, func(_ raft.Server, a proofAnswer, err error) {

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 const (
@@ -32,7 +33,7 @@ type proposer struct {
 // commands are safe to retry, so propose retries until the result is known or ctx ends.
 func (c *proposer) propose(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	cmd.At = time.Now().UnixMilli()
-	b, err := membership.Encode(cmd)
+	b, err := msgpack.EncodeCommand(cmd)
 	if err != nil {
 		return membership.Result{}, err
 	}
@@ -75,7 +76,7 @@ func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result
 	}
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
-	return decodeJSON[membership.Result](c.toLeader(ctx, KindPropose, b))
+	return decodeAnswer[membership.Result](c.toLeader(ctx, KindPropose, b))
 }
 
 func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Result, error) {
@@ -88,7 +89,7 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 			return r, nil
 		}
 	}
-	switch cmd, err := membership.Decode(b); {
+	switch cmd, err := msgpack.DecodeCommand(b); {
 	case err != nil:
 	case cmd.Register != nil:
 		if err := c.releaseAddress(ctx, cmd.Register.Member); err != nil {
@@ -143,7 +144,7 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 	if !ok {
 		return membership.Result{}, false
 	}
-	cmd, err := membership.Decode(b)
+	cmd, err := msgpack.DecodeCommand(b)
 	if err != nil {
 		return membership.Result{}, false
 	}
@@ -164,7 +165,7 @@ func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement,
 	}
 	// An empty command acts as a barrier: it changes nothing, but is applied after all earlier
 	// entries.
-	nothing, err := membership.Encode(membership.Command{})
+	nothing, err := msgpack.EncodeCommand(membership.Command{})
 	if err == nil {
 		_, err = c.appendToLog(ctx, nothing)
 	}

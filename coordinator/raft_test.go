@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -102,7 +103,7 @@ func TestNewTermBesideWrites(t *testing.T) {
 					return
 				default:
 				}
-				b, err := membership.Encode(
+				b, err := msgpack.EncodeCommand(
 					membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i<<20 + n)}}})
 				if err != nil {
 					t.Error(err)
@@ -269,7 +270,7 @@ func (l listed) List() ([]*raft.SnapshotMeta, error) {
 // entry is a log entry with a new transfer rate.
 func entry(t *testing.T, rate int64) *raft.Log {
 	t.Helper()
-	b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: rate}}})
+	b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: rate}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -353,7 +354,7 @@ func TestLaterVersionStops(t *testing.T) {
 	t.Parallel()
 	newer := upgrade.Supported()
 	apply := func(f *fsm, c membership.Command) any {
-		b, err := membership.Encode(c)
+		b, err := msgpack.EncodeCommand(c)
 		if err != nil {
 			t.Fatal(err)
 		}

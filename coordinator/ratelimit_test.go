@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 func TestCommandLimiter(t *testing.T) {
@@ -53,7 +54,7 @@ func TestCommandsOfOneMemberAreBounded(t *testing.T) {
 				others = append(others, id)
 			}
 		}
-		b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{}})
+		b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // If a majority of the voters is lost permanently, there is no leader, and only a leader could
@@ -94,7 +94,7 @@ func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err
 			return p, last, fmt.Errorf("log entry %d: %w", last.Index+1, err)
 		}
 		if last = l; l.Type == raft.LogCommand {
-			cmd, err := membership.Decode(l.Data)
+			cmd, err := msgpack.DecodeCommand(l.Data)
 			if err != nil {
 				return p, last, fmt.Errorf("log entry %d: %w", l.Index, err)
 			}
@@ -139,7 +139,7 @@ func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, erro
 		if err != nil || !s.HasState { // a member without Raft state counts as lost, too
 			return nil, nil
 		}
-		r, err := decodeJSON[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindRemains, nil))
+		r, err := decodeAnswer[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindRemains, nil))
 		return &r, err
 	}
 	fanOut(ctx, sortedKeys(at), ask, func(id string, r *survivor, err error) {
@@ -287,7 +287,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	if n.Snapshot, err = membership.Snapshot(&p); err != nil {
 		return membership.Recovery{}, err
 	}
-	b := encodeJSON(n)
+	b := msgpack.Marshal(n)
 	old := c.servers()
 	i := slices.IndexFunc(old, func(s raft.Server) bool {
 		return s.Suffrage == raft.Voter && slices.Contains(plan.Voters, string(s.ID))
@@ -333,7 +333,7 @@ func (c *local) leaderless() bool {
 // it the same state.
 func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) error {
 	var n newLog
-	if err := json.Unmarshal(payload, &n); err != nil {
+	if err := msgpack.Unmarshal(payload, &n); err != nil {
 		return fmt.Errorf("new log: %w", err)
 	}
 	p, err := membership.Restore(n.Snapshot)

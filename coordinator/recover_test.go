@@ -12,6 +12,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
 )
@@ -151,8 +152,8 @@ func TestRecover(t *testing.T) {
 			plan.Version: membership.MayRun, plan.Version + 1: membership.Removed, r.Version: membership.MayRun,
 		} {
 			x := membership.Process{ID: "a", Incarnation: 1, Start: 1, Version: version}
-			q := encodeJSON(VerdictRequest{x, addrOf("a"), p.ClusterID})
-			if got, err := decodeJSON[VerdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
+			q := msgpack.Marshal(VerdictRequest{x, addrOf("a"), p.ClusterID})
+			if got, err := decodeAnswer[VerdictAnswer](d.HandleRequest(c.ctx, "a", KindVerdict, q)); err != nil || got.Verdict != want {
 				t.Errorf("a has seen version %d: got %+v, %v; want verdict %d", version, got, err, want)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // TestRefusalsNeedNoEntry checks that commands that the log refuses, or that change nothing, do not
@@ -71,7 +72,7 @@ func TestNothingIsRefusedFromThePast(t *testing.T) {
 		{Limits: &membership.LimitsCommand{Limits: lead.Placement().Limits}},
 		{Change: &membership.ChangeCommand{Add: []string{member.ID}, Key: "d"}},
 	} {
-		b, err := membership.Encode(cmd)
+		b, err := msgpack.EncodeCommand(cmd)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -45,7 +45,7 @@ func (c *discovery) findSources(ctx context.Context, p *membership.Placement) (i
 	defer done()
 	up := slices.DeleteFunc(slices.Clone(p.Members), func(m membership.Member) bool { return m.Down || m.ID == c.cfg.Self.ID })
 	ask := func(ctx context.Context, m membership.Member) (Status, error) {
-		return decodeJSON[Status](c.cfg.Requests.RequestAt(ctx, m.Address, m.ID, KindStatus, nil))
+		return decodeAnswer[Status](c.cfg.Requests.RequestAt(ctx, m.Address, m.ID, KindStatus, nil))
 	}
 	fanOut(ctx, up, ask, func(m membership.Member, s Status, err error) {
 		if err == nil && s.Incarnation == m.Incarnation && s.Start == m.Start {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // reportDelayPerMember, multiplied by the number of members, is how long the leader collects
@@ -64,7 +65,7 @@ func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (m
 	c.sleep(ctx, min(time.Duration(len(c.Placement().Members))*reportDelayPerMember, c.cfg.Heartbeat/4))
 	c.reports.seal()
 	var entry []byte
-	if entry, b.err = membership.Encode(membership.Command{At: cmd.At, Report: b.reports}); b.err == nil {
+	if entry, b.err = msgpack.EncodeCommand(membership.Command{At: cmd.At, Report: b.reports}); b.err == nil {
 		b.result, b.err = c.appendIfEffective(ctx, entry)
 	}
 	return b.result, b.err

@@ -2,12 +2,12 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // Kinds of the requests between coordinators.
@@ -35,19 +35,10 @@ type joinRequest struct {
 	ClusterID   string `json:"cluster_id,omitempty"` // the cluster that it wants to join; "": any
 }
 
-// encodeJSON encodes a request that has only plain fields, so that it cannot fail.
-func encodeJSON(request any) []byte {
-	b, err := json.Marshal(request)
-	if err != nil {
-		panic("coordinator: " + err.Error())
-	}
-	return b
-}
-
-// decodeJSON parses the answer to a request, unless the request has failed with err.
-func decodeJSON[T any](b []byte, err error) (answer T, _ error) {
+// decodeAnswer parses the answer to a request, unless the request has failed with err.
+func decodeAnswer[T any](b []byte, err error) (answer T, _ error) {
 	if err == nil {
-		err = json.Unmarshal(b, &answer)
+		err = msgpack.Unmarshal(b, &answer)
 	}
 	return answer, err
 }
@@ -87,7 +78,7 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		if !c.IsLeader() {
 			return nil, ErrNotLeader
 		}
-		cmd, err := membership.Decode(payload)
+		cmd, err := msgpack.DecodeCommand(payload)
 		// Commands of a newer version pass here, because proposeAsLeader rejects them.
 		if err != nil && !errors.Is(err, membership.ErrVersion) {
 			return nil, err
@@ -103,24 +94,24 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(r)
+		return msgpack.Marshal(r), nil
 	case KindStatus:
-		return json.Marshal(c.Status())
+		return msgpack.Marshal(c.Status()), nil
 	case KindJoin:
 		var q joinRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
+		if err := msgpack.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("join request: %w", err)
 		}
 		return c.admit(ctx, q)
 	case KindVerdict:
 		var q VerdictRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
+		if err := msgpack.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("verdict request: %w", err)
 		}
-		return json.Marshal(c.answerVerdict(ctx, q))
+		return msgpack.Marshal(c.answerVerdict(ctx, q)), nil
 	case KindClaim:
 		var q claimRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
+		if err := msgpack.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("claim request: %w", err)
 		}
 		if !c.IsLeader() {
@@ -141,10 +132,10 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		return membership.Snapshot(p)
 	case KindDigest:
 		var q digestRequest
-		if err := json.Unmarshal(payload, &q); err != nil {
+		if err := msgpack.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("digest request: %w", err)
 		}
-		return json.Marshal(c.answerDigest(q))
+		return msgpack.Marshal(c.answerDigest(q)), nil
 	case KindProof:
 		return c.answerProof(ctx, payload)
 	case KindRemains:
@@ -152,12 +143,12 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(r)
+		return msgpack.Marshal(r), nil
 	case KindRecover:
 		return nil, c.installNewLog(ctx, payload)
 	case KindReserve:
 		var voters map[string]string
-		if err := json.Unmarshal(payload, &voters); err != nil {
+		if err := msgpack.Unmarshal(payload, &voters); err != nil {
 			return nil, fmt.Errorf("reserve request: %w", err)
 		}
 		return nil, c.reserve(voters)

@@ -15,7 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
 	"chainmail/internal/watchdog"
 )
@@ -179,7 +179,7 @@ func verifyEntries(db checkedStore, indexes, skip []uint64) error {
 		if meaningless(&l) != "" || l.Type != raft.LogCommand || slices.Contains(skip, i) {
 			continue
 		}
-		if _, err := membership.Decode(l.Data); err != nil {
+		if _, err := msgpack.DecodeCommand(l.Data); err != nil {
 			return fmt.Errorf("entry %d: %w; start the version of this program that wrote it. "+
 				"If there is none, list the entry in skip_entries on all members", i, err)
 		}

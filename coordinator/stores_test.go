@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/disk"
 	"chainmail/internal/testenv"
 )
@@ -67,7 +68,7 @@ func wholeLog(t *testing.T) ([]byte, kept) {
 		t.Fatal(err)
 	}
 	for i := uint64(1); i <= 200; i++ {
-		b, err := membership.Encode(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i)}}})
+		b, err := msgpack.EncodeCommand(membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: int64(i)}}})
 		if err != nil {
 			t.Fatal(err)
 		}

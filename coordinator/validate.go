@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 const (
@@ -114,7 +115,7 @@ func readable(e *raft.Log) error {
 	case raft.LogNoop, raft.LogBarrier:
 		return nil
 	case raft.LogCommand:
-		_, err := membership.Decode(e.Data)
+		_, err := msgpack.DecodeCommand(e.Data)
 		return err
 	case raft.LogConfiguration:
 		return readableConfiguration(e.Data)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 )
 
 // VerdictRequest asks whether a process may run as its member.
@@ -32,9 +33,9 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, q V
 	defer done()
 	ask := func(ctx context.Context, addr string) (VerdictAnswer, error) {
 		if id := members[addr]; id != "" { // a verdict can cost a store, so a stranger must not answer
-			return decodeJSON[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, encodeJSON(q)))
+			return decodeAnswer[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, msgpack.Marshal(q)))
 		}
-		return decodeJSON[VerdictAnswer](r.Request(ctx, addr, KindVerdict, encodeJSON(q)))
+		return decodeAnswer[VerdictAnswer](r.Request(ctx, addr, KindVerdict, msgpack.Marshal(q)))
 	}
 	others := slices.DeleteFunc(sortedKeys(members), func(addr string) bool { return addr == q.Address })
 	var objection VerdictAnswer

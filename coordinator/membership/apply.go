@@ -46,7 +46,7 @@ func (p *draft) dispatch(c Command) Result {
 	if p.ClusterID == "" && c.Init == nil {
 		return invalid("the cluster has not been formed yet; run `cluster bootstrap` first")
 	}
-	if r := p.TooEarly([]byte{format(c)}); r.Code != CodeOK {
+	if r := p.TooEarly([]byte{c.MinVersion()}); r.Code != CodeOK {
 		return r
 	}
 	switch {

@@ -8,12 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"reflect"
 
 	"chainmail/internal/upgrade"
 )
 
-// Errors of Decode and Restore.
+// Errors of Restore and msgpack.DecodeCommand.
 var (
 	ErrShort   = errors.New("short")
 	ErrVersion = errors.New("unknown format version")
@@ -21,69 +20,12 @@ var (
 )
 
 const (
-	// MaxCommand is the maximum size of an encoded command, in bytes.
-	MaxCommand = 1 << 20
-
 	snapshotMagic   = "CMSN"
 	snapshotVersion = 1
 	snapshotHead    = 4 + 1 + 3 + 8 // magic, version, cluster version, zero, length of the body
 	// MaxSnapshot is the maximum size of a snapshot's body, in bytes.
 	MaxSnapshot = 256 << 20
 )
-
-// Encode encodes a command as a Raft log entry: a format byte, followed by JSON. The format is the
-// lowest cluster version that allows the command. A binary that is too old for a command can
-// therefore stop at that entry and report which version it needs.
-func Encode(c Command) ([]byte, error) {
-	c.Format = format(c)
-	b, err := json.Marshal(c)
-	if err != nil {
-		return nil, err
-	}
-	if len(b) >= MaxCommand {
-		return nil, fmt.Errorf("command has %d bytes; at most %d are allowed", len(b), MaxCommand)
-	}
-	return append([]byte{c.Format}, b...), nil
-}
-
-func format(c Command) uint8 { return uint8(needs(reflect.ValueOf(c))) }
-
-// Decode parses a Raft log entry written by Encode. It rejects unknown fields and trailing bytes.
-// An error matches ErrShort, ErrVersion or ErrCorrupt.
-func Decode(b []byte) (Command, error) {
-	var c Command
-	if len(b) == 0 {
-		return c, fmt.Errorf("decode command: %w", ErrShort)
-	}
-	if b[0] == 0 {
-		return c, fmt.Errorf("decode command of format %d: %w", b[0], ErrVersion)
-	}
-	if err := Readable(upgrade.Supported(), int(b[0])); err != nil {
-		return c, fmt.Errorf("decode command: %w", err)
-	}
-	if len(b) > MaxCommand {
-		return c, fmt.Errorf("decode command of %d bytes: %w", len(b), ErrCorrupt)
-	}
-	if err := decodeStrict(b[1:], &c); err != nil {
-		return c, fmt.Errorf("decode command: %w: %w", ErrCorrupt, err)
-	}
-	if f := format(c); f != b[0] {
-		return c, fmt.Errorf("decode command of format %d with the first byte %d: %w", f, b[0], ErrCorrupt)
-	}
-	return c, nil
-}
-
-// Meaningless reports whether a Raft log entry is garbage that all members can safely skip,
-// because no version of this software, past or future, could have written it as a command. Every
-// command starts with a format byte, and its JSON repeats that number. Future versions must keep
-// this layout, so that all versions agree on which entries are meaningless.
-func Meaningless(b []byte) bool {
-	if _, err := Decode(b); err == nil {
-		return false
-	}
-	var head struct{ Format uint8 }
-	return len(b) == 0 || b[0] == 0 || json.Unmarshal(b[1:], &head) != nil || head.Format != b[0]
-}
 
 func decodeStrict(b []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(b))

@@ -18,6 +18,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -129,8 +130,8 @@ func TestOldBytes(t *testing.T) {
 		var again []byte
 		if strings.HasPrefix(filepath.Base(path), "command-") {
 			var c membership.Command
-			if c, err = membership.Decode(b); err == nil {
-				again, err = membership.Encode(c)
+			if c, err = msgpack.DecodeCommand(b); err == nil {
+				again, err = msgpack.EncodeCommand(c)
 			}
 		} else {
 			var p *membership.Placement
@@ -163,12 +164,12 @@ func undump(t *testing.T, path string) (out []byte) {
 func TestCommandGolden(t *testing.T) {
 	for name, c := range samples() {
 		t.Run(name, func(t *testing.T) {
-			b, err := membership.Encode(c)
+			b, err := msgpack.EncodeCommand(c)
 			if err != nil {
 				t.Fatal(err)
 			}
 			golden(t, "command-"+name+".hex", b)
-			back, err := membership.Decode(b)
+			back, err := msgpack.DecodeCommand(b)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -177,7 +178,7 @@ func TestCommandGolden(t *testing.T) {
 				t.Errorf("round trip: %+v became %+v", c, back)
 			}
 			for i := range b {
-				if _, err := membership.Decode(b[:i]); err == nil {
+				if _, err := msgpack.DecodeCommand(b[:i]); err == nil {
 					t.Errorf("the first %d of %d bytes are taken for a command", i, len(b))
 				}
 			}
@@ -186,12 +187,15 @@ func TestCommandGolden(t *testing.T) {
 }
 
 func TestDecodeErrors(t *testing.T) {
-	good, err := membership.Encode(samples()["pause"])
+	good, err := msgpack.EncodeCommand(samples()["pause"])
 	if err != nil {
 		t.Fatal(err)
 	}
-	huge := bytes.Repeat([]byte(" "), membership.MaxCommand+1)
+	huge := bytes.Repeat([]byte(" "), msgpack.MaxCommand+1)
 	huge[0] = good[0]
+	entry := func(field string, value any) []byte {
+		return append([]byte{1}, msgpack.Marshal(map[string]any{"Format": 1, field: value})...)
+	}
 	for name, c := range map[string]struct {
 		b    []byte
 		want error
@@ -202,16 +206,21 @@ func TestDecodeErrors(t *testing.T) {
 		"a later one":    {append([]byte{good[0] + 1}, good[1:]...), membership.ErrCorrupt},
 		"too long":       {huge, membership.ErrCorrupt},
 		"trailing bytes": {append(bytes.Clone(good), '{', '}'), membership.ErrCorrupt},
-		"unknown field":  {append([]byte{good[0]}, `{"Format":1,"Explode":{}}`...), membership.ErrCorrupt},
-		"no JSON":        {append([]byte{good[0]}, `hello`...), membership.ErrCorrupt},
-		"unknown stage":  {append([]byte{good[0]}, `{"Advance":{"Version":1,"Stage":"limbo"}}`...), membership.ErrCorrupt},
+		"unknown field":  {entry("Explode", 1), membership.ErrCorrupt},
+		"unnamed field":  {entry("", 1), membership.ErrCorrupt},
+		"nested field":   {entry("Abort", map[string]int{"Explode": 1}), membership.ErrCorrupt},
+		"no MessagePack": {append([]byte{good[0]}, `hello`...), membership.ErrCorrupt},
+		"unknown stage":  {entry("Advance", membership.Advance{Stage: 3}), membership.ErrCorrupt},
+		"unknown phase":  {entry("Phase", membership.PhaseCommand{Phase: 9}), membership.ErrCorrupt},
+		"invalid UTF-8":  {entry("Abort", membership.ChangeRef{ID: "\xff"}), membership.ErrCorrupt},
+		"valid":          {entry("Advance", membership.Advance{Stage: 2}), nil},
 	} {
-		if _, err := membership.Decode(c.b); !errors.Is(err, c.want) {
+		if _, err := msgpack.DecodeCommand(c.b); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, not %v", name, err, c.want)
 		}
 	}
-	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", membership.MaxCommand)}
-	if _, err := membership.Encode(membership.Command{Change: oversized}); err == nil {
+	oversized := &membership.ChangeCommand{Why: strings.Repeat("x", msgpack.MaxCommand)}
+	if _, err := msgpack.EncodeCommand(membership.Command{Change: oversized}); err == nil {
 		t.Error("a command that no member would read can be encoded")
 	}
 }
@@ -354,23 +363,30 @@ func TestTextRoundTrip(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	for _, c := range samples() {
-		b, err := membership.Encode(c)
+		b, err := msgpack.EncodeCommand(c)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		c, err := membership.Decode(b)
+		c, err := msgpack.DecodeCommand(b)
 		if err != nil {
 			return
 		}
 		// A decoded command can be applied, to an empty cluster and to a running one, and encoded
 		// again.
 		for _, p := range []membership.Placement{{}, *samplePlacement(), running(t)} {
-			membership.Apply(p, c)
+			next, _ := membership.Apply(p, c)
+			snapshot, err := membership.Snapshot(&next)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if back, err := membership.Restore(snapshot); err != nil || membership.Digest(back) != membership.Digest(&next) {
+				t.Fatalf("the result of %+v does not survive a snapshot: %v", c, err)
+			}
 		}
-		if _, err := membership.Encode(c); err != nil && len(b) < membership.MaxCommand/8 {
+		if _, err := msgpack.EncodeCommand(c); err != nil && len(b) < msgpack.MaxCommand/8 {
 			t.Fatalf("%+v cannot be encoded: %v", c, err)
 		}
 	})

@@ -74,7 +74,7 @@ type Register struct {
 // single-replica keys off a member that is back (Release).
 type ChangeCommand struct {
 	Add, Remove  []string
-	Members      []string `json:",omitzero"`  // the whole target, sorted; see Resolve
+	Members      []string // the whole target, sorted; nil differs from empty; see Resolve
 	Automatic    bool     `json:",omitempty"` // the leader has decided it; see heal.go
 	UntilRestart bool     `json:",omitempty"` // see EventShutdown
 	Replicas     []Count  `json:",omitempty"` // new replica counts, sorted by type

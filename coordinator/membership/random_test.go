@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/ring"
 )
 
@@ -39,12 +40,12 @@ type log struct {
 
 func (l *log) add(c membership.Command) membership.Result {
 	c.At = int64(len(l.entries))
-	b, err := membership.Encode(c)
+	b, err := msgpack.EncodeCommand(c)
 	if err != nil {
 		l.t.Fatalf("encode: %v", err)
 	}
 	l.entries = append(l.entries, b)
-	if c, err = membership.Decode(b); err != nil {
+	if c, err = msgpack.DecodeCommand(b); err != nil {
 		l.t.Fatalf("decode: %v", err)
 	}
 	running := l.p.Running
@@ -275,7 +276,7 @@ func (l *log) replay() {
 	cut := rapid.IntRange(0, len(l.entries)).Draw(l.t, "snapshot after")
 	apply := func(p membership.Placement, entries [][]byte) membership.Placement {
 		for _, b := range entries {
-			c, err := membership.Decode(b)
+			c, err := msgpack.DecodeCommand(b)
 			if err != nil {
 				l.t.Fatalf("decode: %v", err)
 			}

@@ -25,7 +25,7 @@ const (
 )
 
 // These parts of a Placement are also shown to applications, so package admin defines and documents them.
-// Snapshots and log entries contain their JSON encoding.
+// Their json tags also apply to snapshots and log entries.
 type (
 	Member   = admin.Member
 	State    = admin.State

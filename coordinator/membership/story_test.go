@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/ring"
 )
 
@@ -63,11 +64,11 @@ func (s *story) tell(t *testing.T, d *datadriven.TestData) string {
 // checked.
 func (s *story) apply(c membership.Command) string {
 	c.At = 1700000000000
-	b, err := membership.Encode(c)
+	b, err := msgpack.EncodeCommand(c)
 	if err != nil {
 		return err.Error()
 	}
-	if c, err = membership.Decode(b); err != nil {
+	if c, err = msgpack.DecodeCommand(b); err != nil {
 		return err.Error()
 	}
 	next, r := step(s.t, s.p, c)

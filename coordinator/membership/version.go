@@ -15,7 +15,7 @@ import (
 //
 //	Labels []string `json:"labels,omitempty" since:"2"`
 //
-// Encode, Apply and TestVersions use the tag.
+// MinVersion and TestVersions use the tag.
 
 // Readable checks that a binary that supports the cluster versions s can read data of the given
 // cluster version. If the data is too new, the error matches ErrVersion.
@@ -25,6 +25,9 @@ func Readable(s admin.Versions, version int) error {
 	}
 	return nil
 }
+
+// MinVersion returns the lowest cluster version that allows the command.
+func (c Command) MinVersion() uint8 { return uint8(needs(reflect.ValueOf(c))) }
 
 // needs returns the lowest cluster version at which the command v, or a part of one, may enter the
 // Raft log. That is the highest "since" tag among the fields that are set, at any depth, and at

@@ -21,6 +21,11 @@ import (
 func TestVersions(t *testing.T) {
 	fields := map[string]int{}
 	list(t, fields, reflect.TypeFor[membership.Command]())
+	for field, since := range fields {
+		if since > 1 && !strings.Contains(field, ",omitempty") {
+			t.Errorf("%q needs omitempty, because omitzero has no effect in Raft entries", field)
+		}
+	}
 	list(t, fields, reflect.TypeFor[membership.Placement]())
 	for v := 1; v <= upgrade.Supported().Newest; v++ {
 		path := fmt.Sprintf("testdata/fields-%d", v)

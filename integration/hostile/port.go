@@ -2,12 +2,13 @@ package hostile
 
 import (
 	"context"
-	"encoding/json"
+	"fmt"
 	"net"
 	"time"
 
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/coordinator/msgpack"
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
@@ -175,19 +176,21 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		}
 	}
 	join := func(id, addr string) []byte {
-		return encoded(map[string]any{"id": id, "address": addr, "process": process, "empty": true, "cluster_name": to.Raft.ClusterName})
+		return msgpack.Marshal(map[string]any{"id": id, "address": addr, "process": process, "empty": true,
+			"cluster_name": to.Raft.ClusterName})
 	}
 	out := []peerRequest{
 		{"status", coordinator.KindStatus, nil, true},
 		{"placement", coordinator.KindPlacement, nil, true},
 		{"digest", coordinator.KindDigest,
-			encoded(map[string]any{"member": a.ID, "cluster_id": p.ClusterID, "revision": p.Revision, "digest": a.rng.Uint64()}), true},
-		{"proof", coordinator.KindProof, encoded(map[string]any{"revision": p.Revision}), true},
+			msgpack.Marshal(map[string]any{"member": a.ID, "cluster_id": p.ClusterID,
+				"revision": p.Revision, "digest": a.rng.Uint64()}), true},
+		{"proof", coordinator.KindProof, msgpack.Marshal(map[string]any{"revision": p.Revision}), true},
 		{"join", coordinator.KindJoin, join(a.ID, pick(a, "127.0.0.1:1", "nowhere.invalid:1", victim.Address)), true},
 		{"a join in the name of a member", coordinator.KindJoin, join(victim.ID, pick(a, "127.0.0.1:1", victim.Address)), false},
 		{"a claim in the name of a member", coordinator.KindClaim, join(victim.ID, "127.0.0.1:1"), false},
 		{"a verdict in the name of a member", coordinator.KindVerdict,
-			encoded(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
+			msgpack.Marshal(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}
 	for kind := uint8(0x50); kind < 0x58; kind++ { // the requests of package report
 		out = append(out, peerRequest{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
@@ -213,17 +216,9 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{Abort: ref}, {Pause: ref},
 		{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1}}},
 	} {
-		if b, err := membership.Encode(c); err == nil {
-			out = append(out, peerRequest{"a command for the log: " + string(b[1:]), coordinator.KindPropose, b, false})
+		if b, err := msgpack.EncodeCommand(c); err == nil {
+			out = append(out, peerRequest{fmt.Sprintf("a command for the log: %q", b), coordinator.KindPropose, b, false})
 		}
 	}
 	return out
-}
-
-func encoded(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err) // cannot happen: v is a map of plain values
-	}
-	return b
 }
