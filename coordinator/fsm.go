@@ -58,7 +58,7 @@ func (f *fsm) Apply(l *raft.Log) any {
 		f.tooNew(fmt.Errorf("log entry %d: %w", l.Index, err))
 		return membership.Result{Code: membership.CodeVersion, Text: err.Error()}
 	}
-	if r.Code == membership.CodeOK {
+	if r.Code.ChangesPlacement() {
 		f.set(&next)
 	}
 	f.index.Store(l.Index)

@@ -149,7 +149,7 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 		return membership.Result{}, false
 	}
 	_, r := membership.Apply(*c.Placement(), cmd)
-	if r.Code == membership.CodeOK || !c.leads(ctx, term) {
+	if r.Code.ChangesPlacement() || !c.leads(ctx, term) {
 		return membership.Result{}, false
 	}
 	return r, true

@@ -28,15 +28,7 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 			q.Sources = c.findSources(ctx, p)
 		}
 	}
-	r, err := c.propose(ctx, membership.Command{Register: &q})
-	if err == nil && r.Text != "" { // the entry has only recorded that the store is missing
-		r.Code = membership.CodeNotReady
-		err = &Refusal{r}
-	}
-	if err != nil {
-		return fmt.Errorf("register member %s: %w", x.ID, err)
-	}
-	return nil
+	return c.commit(ctx, "register member "+x.ID, membership.Command{Register: &q})
 }
 
 // findSources returns the sorted IDs of the other members whose listed processes answer.

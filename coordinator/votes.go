@@ -132,18 +132,18 @@ func (c *leader) balanceVotes(p *membership.Placement) bool {
 	s, ok := nextReplacement(p, servers, isDead, c.caughtUp)
 	if !ok && p.Running == nil {
 		s, ok = nextZoneMove(p, servers, c.cfg.Self.ID, c.cfg.MaxVoters)
+		if ok && s.Suffrage != raft.Voter { // a voter that lags would delay commits
+			ok = c.caughtUp(string(s.Address))
+		}
 	}
 	if !ok || string(s.ID) == c.cfg.Self.ID || !c.votesKnown(p) {
 		return false
 	}
 	var err error
-	switch {
-	case s.Suffrage == raft.Voter:
+	if s.Suffrage == raft.Voter {
 		err = c.demote(servers, s.ID)
-	case c.caughtUp(string(s.Address)):
+	} else {
 		err = c.promote(servers, s)
-	default:
-		return false
 	}
 	c.warn("move the vote of "+string(s.ID), err)
 	return err == nil

@@ -16,12 +16,12 @@ type draft struct {
 }
 
 // Apply applies a command to p and returns the new placement and the command's result. It never
-// modifies the slices and maps of p. Unless the result has CodeOK, it returns p itself.
+// modifies the slices and maps of p. Unless Code.ChangesPlacement is true, it returns p itself.
 func Apply(p Placement, c Command) (Placement, Result) {
 	n := &draft{p, &p}
 	n.At = c.At
 	r := n.dispatch(c)
-	if r.Code != CodeOK {
+	if !r.Code.ChangesPlacement() {
 		r.Version = p.Version
 		return p, r
 	}

@@ -40,9 +40,9 @@ func step(t failer, p membership.Placement, c membership.Command) (membership.Pl
 	}
 	changed := membership.Digest(&next) != digest
 	switch {
-	case r.Code == membership.CodeOK && next.Revision != p.Revision+1:
+	case r.Code.ChangesPlacement() && next.Revision != p.Revision+1:
 		t.Fatalf("revision went from %d to %d", p.Revision, next.Revision)
-	case r.Code != membership.CodeOK && changed:
+	case !r.Code.ChangesPlacement() && changed:
 		t.Fatalf("a command that is %s changed the placement:\n%+v\n%+v", r.Code, before, clone(t, next))
 	case next.Version < p.Version || next.Version > p.Version+uint64(max(1, len(c.Report))): // each refilled member is a version
 		t.Fatalf("version went from %d to %d", p.Version, next.Version)

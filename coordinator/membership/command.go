@@ -176,7 +176,14 @@ const (
 	// CodeVersion means that the cluster version does not allow the command, or that a member's
 	// binary does not support the cluster version.
 	CodeVersion
+	// CodeStoreMissing means that a process was not registered, because it lacks a store that is
+	// needed. Unlike other refusals, it changes the placement, which sets Member.StoreMissing.
+	// Further attempts get CodeNotReady.
+	CodeStoreMissing
 )
+
+// ChangesPlacement reports whether a command with this result has made a new revision.
+func (c Code) ChangesPlacement() bool { return c == CodeOK || c == CodeStoreMissing }
 
 // Result is the outcome of applying a command. It is the same on every member.
 type Result struct {

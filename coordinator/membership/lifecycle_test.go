@@ -20,7 +20,7 @@ type model struct {
 func (m *model) apply(c Command) bool {
 	var r Result
 	m.p, r = Apply(m.p, c)
-	return r.Code == CodeOK
+	return r.Code.ChangesPlacement()
 }
 
 func (m *model) x() Member { x, _ := m.p.Record("x"); return x }

@@ -221,14 +221,14 @@ func (p *draft) whyStoreIsNeeded(c Register) string {
 }
 
 // awaitStore records that the process of member i has started without a store that is needed. The
-// process stays unregistered. The result has the reason as its text, also with CodeOK.
+// process stays unregistered.
 func (p *draft) awaitStore(i int, why string) Result {
 	m := p.editMember(i)
 	r := reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
 		"stop it, mount the store in place of the new, empty one, and start it again, or start the other members; "+
 		"if the store is gone for good, `cluster status` shows how to declare it lost", m.ID, m.Incarnation, why)
-	if !m.StoreMissing {
-		r.Code = CodeOK
+	if !m.StoreMissing { // the process keeps trying, and only its first attempt needs a Raft entry
+		r.Code = CodeStoreMissing
 	}
 	m.StoreMissing = true
 	m.Down = true

@@ -39,7 +39,7 @@ func (l *oracle) init(s *Sim) { l.s = s }
 // by it.
 func (l *oracle) apply(c membership.Command) membership.Result {
 	p, r := membership.Apply(l.p, c)
-	if r.Code != membership.CodeOK {
+	if !r.Code.ChangesPlacement() {
 		if r.Code != membership.CodeUnchanged {
 			l.s.trace.add(l.s.now, "log refuses %s: %s", r.Code, r.Text)
 		}

@@ -60,8 +60,8 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 			s.awaitShutdowns(ctx)
 			return false, fmt.Errorf("%w; stop it instead", ErrLastMember)
 		}
-		// This happens when all members leave at the same time. The last one on the ring cannot
-		// leave, so it has stopped, and no leader remains.
+		// Nobody is left to take the copies. awaitShutdowns does not prevent that if the others
+		// were closed without Leave, or if this member leaves for good.
 		if allStopped(p, s.Coordinator.Led()) {
 			return false, fmt.Errorf("all others have stopped: %w; stop it instead", ErrLastMember)
 		}
