@@ -25,6 +25,8 @@ func Apply(p Placement, c Command) (Placement, Result) {
 		r.Version = p.Version
 		return p, r
 	}
+	// Replan in the same entry, so that no placement makes writes wait for a member that has just
+	// failed.
 	if n.mayNeedReplan() {
 		n.replan()
 	}
@@ -32,6 +34,8 @@ func Apply(p Placement, c Command) (Placement, Result) {
 	updateConstraints(n)
 	n.Revision++
 	r.Version = n.Version
+	// Record who may have missed commits. An engine that skips placements could not tell otherwise
+	// that a member was away in between.
 	for i, m := range n.Members {
 		o, ok := p.Member(m.ID)
 		restarted := o.Incarnation != m.Incarnation || o.Start != m.Start
@@ -46,6 +50,7 @@ func (p *draft) dispatch(c Command) Result {
 	if p.ClusterID == "" && c.Init == nil {
 		return invalid("the cluster has not been formed yet; run `cluster bootstrap` first")
 	}
+	// Members with an older binary could not apply such a command.
 	if r := p.TooEarly([]byte{c.MinVersion()}); r.Code != CodeOK {
 		return r
 	}
@@ -63,9 +68,9 @@ func (p *draft) dispatch(c Command) Result {
 	case c.Abort != nil:
 		return p.abort(*c.Abort)
 	case c.Pause != nil:
-		return p.pause(*c.Pause, true)
+		return p.pause(*c.Pause)
 	case c.Resume != nil:
-		return p.pause(*c.Resume, false)
+		return p.resume(*c.Resume)
 	case c.Mark != nil:
 		return p.mark(*c.Mark)
 	case c.Phase != nil:
@@ -109,11 +114,15 @@ func (p *draft) init(c Init) Result {
 		return invalid("%v", err)
 	}
 	if c.ClusterID == "" || c.Replicas < 1 || c.Replicas > ring.MaxReplicas {
-		return invalid("a cluster needs an id and 1 to %d replicas, not %q and %d", ring.MaxReplicas, c.ClusterID, c.Replicas)
+		return invalid("a cluster needs an id and 1 to %d replicas, not %q and %d",
+			ring.MaxReplicas, c.ClusterID, c.Replicas)
 	}
-	p.ClusterID, p.Ring, p.Limits = c.ClusterID, c.Ring, c.Limits
+	p.ClusterID = c.ClusterID
+	p.Ring = c.Ring
+	p.Limits = c.Limits
 	p.Replicas = map[string]int{"": c.Replicas}
-	p.Founders, p.ClusterVersion = slices.Clone(c.Founders), c.ClusterVersion
+	p.Founders = slices.Clone(c.Founders)
+	p.ClusterVersion = c.ClusterVersion
 	p.Version++
 	return Result{}
 }
@@ -145,40 +154,49 @@ func (p *draft) dropReports(id string) {
 	p.Reports = slices.DeleteFunc(slices.Clone(p.Reports), func(r Report) bool { return r.Member == id })
 }
 
-func (p *draft) report(rs []Report) Result {
-	changed := false
-	for _, r := range rs {
-		i, ok := p.find(r.Member)
-		if !ok || p.Members[i].Incarnation != r.Incarnation {
-			continue
+func (p *draft) report(reports []Report) Result {
+	result := Result{Code: CodeUnchanged}
+	for _, r := range reports {
+		if isNew := p.recordReport(r); isNew {
+			result.Code = CodeOK
 		}
-		if r.What == Refilled {
-			if p.Members[i].Refilling {
-				m := p.editMember(i)
-				m.Refilling, m.GivenUp = false, false
-				p.Version++
-				changed = true
-			}
-			continue
+	}
+	return result
+}
+
+// recordReport applies one report, and reports whether it has changed the placement. Members
+// repeat their reports, so duplicates and late ones are normal.
+func (p *draft) recordReport(r Report) bool {
+	i, ok := p.find(r.Member)
+	if !ok || p.Members[i].Incarnation != r.Incarnation { // the copies that it is about are gone
+		return false
+	}
+	switch r.What {
+	case Refilled:
+		if !p.Members[i].Refilling {
+			return false
 		}
-		if r.What == Single {
-			if !p.Single {
-				p.Single, changed = true, true
-				p.Version++
-			}
-			continue
+		m := p.editMember(i)
+		m.Refilling = false
+		m.GivenUp = false
+		p.Version++ // the member counts in quorums again
+	case Single:
+		if p.Single {
+			return false
 		}
-		stage := map[What]Stage{Copied: StageCopy, Filled: StageSwitch}[r.What]
-		if stage == StageStable || p.Stage != stage || r.StageBegan != p.StageBegan || slices.Contains(p.Reports, r) {
-			continue
+		p.Single = true
+		p.Version++ // from now on, steps also move the ranges of keys with one replica
+	case Copied, Filled:
+		// A report of an earlier stage says nothing about the ranges and writes of this one.
+		fitsStage := r.What == Copied && p.Stage == StageCopy || r.What == Filled && p.Stage == StageSwitch
+		if !fitsStage || r.StageBegan != p.StageBegan || slices.Contains(p.Reports, r) {
+			return false
 		}
 		p.Reports = append(slices.Clip(p.Reports), r)
-		changed = true
+	default:
+		return false
 	}
-	if !changed {
-		return Result{Code: CodeUnchanged}
-	}
-	return Result{}
+	return true
 }
 
 // IsDownUntilRegistered reports whether a member counts as down even if its heartbeats arrive. They
@@ -191,7 +209,8 @@ func (p *draft) mark(c Mark) Result {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
 	}
 	m := p.editMember(i)
-	if m.Incarnation != c.Incarnation || m.Down == c.Down && m.DiskFull == c.DiskFull || IsDownUntilRegistered(*m) {
+	isRecorded := m.Down == c.Down && m.DiskFull == c.DiskFull
+	if m.Incarnation != c.Incarnation || isRecorded || IsDownUntilRegistered(*m) {
 		return Result{Code: CodeUnchanged}
 	}
 	m.Down = c.Down
@@ -207,18 +226,21 @@ func (p *draft) setPhase(c PhaseCommand) Result {
 		return Result{Code: CodeUnknownMember, Text: "no member " + c.Member}
 	}
 	m := p.Members[i]
+	// Serving is the zero value, but follows Starting. The other phases are numbered in order.
 	forward := c.Phase > m.Phase && c.Phase != Starting || c.Phase == Serving && m.Phase == Starting
 	if m.Incarnation != c.Incarnation || m.Start != c.Start || !forward {
 		return Result{Code: CodeUnchanged}
 	}
 	next := p.editMember(i)
-	next.Phase, next.Down = c.Phase, m.Down || c.Phase == Stopped
+	next.Phase = c.Phase
+	next.Down = m.Down || c.Phase == Stopped
 	return Result{}
 }
 
 func (p *draft) setLimits(l Limits) Result {
 	if l.Rate < 0 || l.MaxConcurrent < 0 || l.MaxConcurrent > 64 {
-		return invalid("limits are %d bytes per second and %d transfers; at least 0 bytes and 0 to 64 transfers are allowed",
+		return invalid("limits are %d bytes per second and %d transfers; "+
+			"at least 0 bytes and 0 to 64 transfers are allowed",
 			l.Rate, l.MaxConcurrent)
 	}
 	if p.Limits == l {
@@ -232,7 +254,8 @@ func (p *draft) setPins(ps []Pin) Result {
 	out := slices.Clone(p.Pins)
 	for _, x := range ps {
 		if _, ok := p.Member(x.Member); !ok || p.Count(x.Type) != Pinned {
-			return invalid("member %s reports pinned keys of type %q, but is not listed, or the type is not pinned", x.Member, x.Type)
+			return invalid("member %s reports pinned keys of type %q, but is not listed, or the type is not pinned",
+				x.Member, x.Type)
 		}
 		out = slices.DeleteFunc(out, func(o Pin) bool { return o.Member == x.Member && o.Type == x.Type })
 		if x.Keys > 0 {

@@ -12,6 +12,7 @@ import (
 
 // change starts a change, or replaces the running one.
 func (p *draft) change(c ChangeCommand) Result {
+	// First, so that a retry finds its change instead of being refused because that one runs.
 	if r, seen := p.checkIdempotencyKey(c); seen {
 		return r
 	}
@@ -19,22 +20,27 @@ func (p *draft) change(c ChangeCommand) Result {
 	if r.Code != CodeOK {
 		return r
 	}
-	if changes := p.Changes(); c.Members != nil && c.IsEmpty() && len(changes) > 0 && changes[0].Outcome != Aborted {
+	repeatsTarget := c.Members != nil && c.IsEmpty()
+	if changes := p.Changes(); repeatsTarget && len(changes) > 0 && changes[0].Outcome != Aborted {
 		// The caller can wait for the change that leads, or has led, to these members. After an
 		// abort there is none, so it gets an empty change instead.
 		return Result{Code: CodeUnchanged, ID: changes[0].ID}
 	}
+	// Quorums span at most two rings, so only one change can run.
 	if p.Running != nil && !c.Retarget {
 		return Result{Code: CodeRunning, ID: p.Running.ID,
 			Text: "change " + p.Running.ID + " is running; wait for it, abort it, or retarget it"}
 	}
 	if p.Running == nil && c.Retarget {
-		return Result{Code: CodeUnknownChange, Text: "no change is running, so there is nothing to retarget; submit an ordinary change"}
+		return Result{Code: CodeUnknownChange,
+			Text: "no change is running, so there is nothing to retarget; submit an ordinary change"}
 	}
 	target, steps, r := Preview(&p.Placement, c)
 	if r.Code != CodeOK {
 		return r
 	}
+	// A retarget begins at the base ring, which has every write. It inherits the planned counts,
+	// so read them before endChange clears them.
 	counts := p.CountsAfter(c)
 	p.endChange(Retargeted, c.Why)
 	ch := Change{ID: fmt.Sprintf("c-%d", p.Revision+1), Key: c.Key, By: c.By, Why: c.Why,
@@ -43,13 +49,16 @@ func (p *draft) change(c ChangeCommand) Result {
 	p.Running = &ch
 	p.Counts = counts
 	p.recordFormerCounts(c.Replicas)
+	// Existing keys may be lowered to one replica, without a first use that would report it.
 	p.Single = p.Single || slices.ContainsFunc(c.Replicas, func(x Count) bool { return x.Replicas == 1 })
-	p.Previous, p.Target = p.Base, target
+	p.Previous = p.Base
+	p.Target = target
 	add, remove := c.events()
 	p.transition(add, c.Add...)
 	p.transition(remove, c.Remove...)
 	if len(p.Base) == 0 { // the first ring: there is nothing to copy
-		p.transition(EventAdd, idsOf(p.Members, func(m Member) bool { return In(target, m.ID) })...) // see withFounders
+		isInTarget := func(m Member) bool { return In(target, m.ID) }
+		p.transition(EventAdd, idsOf(p.Members, isInTarget)...) // also founders that c does not name
 		p.setBase(target)
 		p.Previous = target
 		p.Founders = nil
@@ -68,13 +77,15 @@ func (p *draft) change(c ChangeCommand) Result {
 // whether another change is running. c must come from Resolve.
 func Preview(p *Placement, c ChangeCommand) ([]ring.Member, []ring.Step, Result) {
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
-		return nil, nil, reject(CodeStale, "planned for version %d, but the version is %d now; plan again", c.ExpectVersion, p.Version)
+		return nil, nil, reject(CodeStale, "planned for version %d, but the version is %d now; plan again",
+			c.ExpectVersion, p.Version)
 	}
 	target, r := targetOf(p, c)
 	if r.Code != CodeOK {
 		return nil, nil, r
 	}
-	if r := cmp.Or(checkAutomatic(p, c), checkPins(p, c), checkCounts(p, c), checkMissingTypes(p, c)); r.Code != CodeOK {
+	r = cmp.Or(checkAutomatic(p, c), checkPins(p, c), checkCounts(p, c), checkMissingTypes(p, c))
+	if r.Code != CodeOK {
 		return nil, nil, r
 	}
 	steps, err := ring.Chain(p.Base, target, p.isDown)
@@ -91,8 +102,10 @@ func checkPins(p *Placement, c ChangeCommand) Result {
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(c.Remove, x.Member) {
-			return reject(CodePinned, "member %s holds %s of type %s, which would be lost because no other member has them; "+
-				"move their content, or set drop_pinned", x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
+			return reject(CodePinned, "member %s holds %s of type %s, "+
+				"which would be lost because no other member has them; "+
+				"move their content, or set drop_pinned",
+				x.Member, plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type)
 		}
 	}
 	return Result{}
@@ -113,7 +126,8 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 		if h.Key != c.Key {
 			continue
 		}
-		isSame := slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) && slices.Equal(h.Replicas, c.Replicas)
+		isSame := slices.Equal(h.Add, c.Add) && slices.Equal(h.Remove, c.Remove) &&
+			slices.Equal(h.Replicas, c.Replicas)
 		if len(c.Members) > 0 { // h has the result of Resolve, which depends on the placement of that time
 			isSame = slices.Equal(h.Members, c.Members)
 		}
@@ -121,7 +135,8 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 			return Result{Code: CodeUnchanged, ID: h.ID}, true
 		}
 		return Result{Code: CodeKeyReused, ID: h.ID,
-			Text: fmt.Sprintf("idempotency key %q was used for change %s, which is different; use a new key", c.Key, h.ID)}, true
+			Text: fmt.Sprintf("idempotency key %q was used for change %s, which is different; use a new key",
+				c.Key, h.ID)}, true
 	}
 	return Result{}, false
 }
@@ -130,12 +145,17 @@ func (p *draft) checkIdempotencyKey(c ChangeCommand) (Result, bool) {
 // is none, a step that leaves the ring unchanged (see Shift). If no step remains, it ends the
 // change. It does not increment the version.
 func (p *draft) start(steps []ring.Step) {
+	// Reports count only for their own stage.
 	p.Reports = nil
-	p.StageBegan, p.StepBegan = p.Version, p.Version
+	p.StageBegan = p.Version
+	p.StepBegan = p.Version
 	p.Shift = nil
 	p.keepDownMembers()
 	shifts := p.Shifts()
-	if len(steps) == 0 && len(shifts) > 0 && shifts[0].Count != nil {
+	isCountNext := len(steps) == 0 && len(shifts) > 0 && shifts[0].Count != nil
+	if isCountNext {
+		// The only copy of a key cannot be replicated while its member is down. End the change, so
+		// that it does not block all others.
 		if why := p.whyCannotRaise(shifts[0].Count.Type); why != "" {
 			p.endChange(Aborted, why)
 			shifts = nil
@@ -143,19 +163,25 @@ func (p *draft) start(steps []ring.Step) {
 	}
 	switch {
 	case len(steps) > 0:
-		p.Next, p.Stage = p.nextRing(steps), StageCopy
+		p.Next = p.nextRing(steps)
+		p.Stage = StageCopy
 	case len(shifts) > 0:
-		p.Next, p.Shift, p.Stage = p.Base, &shifts[0], StageCopy
+		p.Next = p.Base
+		p.Shift = &shifts[0]
+		p.Stage = StageCopy
 	default:
-		p.Next, p.Target = p.Base, p.Base
+		p.Next = p.Base
+		p.Target = p.Base
 		p.Stage = StageStable
 		p.endChange(Done, "")
 		p.Previous = p.Base
 		p.trimKept()
 	}
 	for i, m := range p.Members {
-		if (m.Refilling || m.GivenUp) && !In(p.Base, m.ID) && !In(p.Next, m.ID) { // it has no ranges to fill
-			m.Refilling, m.GivenUp = false, false
+		hasRanges := In(p.Base, m.ID) || In(p.Next, m.ID)
+		if (m.Refilling || m.GivenUp) && !hasRanges { // nothing is left to fill
+			m.Refilling = false
+			m.GivenUp = false
 			*p.editMember(i) = m
 		}
 	}
@@ -174,7 +200,8 @@ func (p *Placement) JointSteps(steps []ring.Step) int {
 	}
 	leaves := func(id string) bool { return !In(steps[n-1].Next, id) }
 	// Single replicas stay with a member that is down; see Kept.
-	if n < 2 || slices.ContainsFunc(p.countPairs(), func(w countPair) bool { return w.base > 1 && !p.HasReadQuorums(w.base, leaves) }) {
+	losesQuorum := func(w countPair) bool { return w.base > 1 && !p.HasReadQuorums(w.base, leaves) }
+	if n < 2 || slices.ContainsFunc(p.countPairs(), losesQuorum) {
 		return 1
 	}
 	return n
@@ -194,7 +221,8 @@ func (p *Placement) HasReadQuorums(n int, isMissing func(id string) bool) bool {
 	}
 	isMissing = memoize(isMissing)
 	for arc := range base.Arcs() {
-		set, missing := base.Replicas(arc.Hi, n), 0
+		set := base.Replicas(arc.Hi, n)
+		missing := 0
 		for _, id := range set {
 			if isMissing(id) {
 				missing++
@@ -216,12 +244,17 @@ func (p *draft) endChange(o Outcome, because string) {
 		return
 	}
 	ch := *p.Running
-	ch.Outcome, ch.Because, ch.Ended, ch.EndedAt, ch.Paused = o, because, p.Version, p.At, false
+	ch.Outcome = o
+	ch.Because = because
+	ch.Ended = p.Version
+	ch.EndedAt = p.At
+	ch.Paused = false
 	p.History = append(slices.Clip(p.History), ch)
 	if d := len(p.History) - MaxHistory; d > 0 {
 		p.History = slices.Clone(p.History[d:])
 	}
-	p.Running, p.Counts = nil, nil
+	p.Running = nil
+	p.Counts = nil
 }
 
 // Changes returns the running change, if any, followed by the ended ones, newest first. A change
@@ -236,7 +269,8 @@ func (p *Placement) Changes() []Change {
 		if before := out[i-1]; before.Outcome == Retargeted {
 			ch := &out[i]
 			named := slices.Concat(ch.Add, ch.Remove)
-			ch.Add, ch.Remove = withRest(ch.Add, before.Add, named), withRest(ch.Remove, before.Remove, named)
+			ch.Add = withInherited(ch.Add, before.Add, named)
+			ch.Remove = withInherited(ch.Remove, before.Remove, named)
 			ch.Replicas = countsWith(ch.Replicas, before.Replicas)
 		}
 	}
@@ -258,10 +292,10 @@ func (p *Placement) ChangeBegan() uint64 {
 	return max(began, p.LostAt())
 }
 
-// withRest appends to the members that a change adds or removes (list) those that it inherits from
-// the change that it replaced (older). It skips the members that the new change names itself
+// withInherited appends to the members that a change adds or removes (list) those that it inherits
+// from the change that it replaced (older). It skips the members that the new change names itself
 // (named).
-func withRest(list, older, named []string) []string {
+func withInherited(list, older, named []string) []string {
 	rest := slices.DeleteFunc(slices.Clone(older), func(id string) bool { return slices.Contains(named, id) })
 	return slices.Concat(list, rest)
 }
@@ -289,27 +323,34 @@ func Steps(p *Placement) []ring.Step {
 // advance ends the current stage of the active step. The command must name the current version and
 // stage, and all required reports must have arrived.
 func (p *draft) advance(c Advance) Result {
+	// A delayed or repeated command must not end a later stage.
 	if p.Stage == StageStable || c.Version != p.Version || c.Stage != p.Stage {
 		return reject(CodeStale, "made for version %d, stage %s, but now it is version %d, stage %s",
 			c.Version, c.Stage, p.Version, p.Stage)
 	}
 	if p.Running.Paused {
-		return Result{Code: CodeNotReady, ID: p.Running.ID, Text: "change " + p.Running.ID + " is paused; resume it first"}
+		return Result{Code: CodeNotReady, ID: p.Running.ID,
+			Text: "change " + p.Running.ID + " is paused; resume it first"}
 	}
+	// The leader has checked this, but a member may have failed since.
 	if w := Waiting(&p.Placement); len(w) > 0 {
 		return Result{Code: CodeNotReady, ID: p.Running.ID, Text: w[0].String()}
 	}
 	id := p.Running.ID
 	p.Version++
-	if p.Stage == StageCopy {
-		p.Stage, p.StageBegan, p.Reports = StageSwitch, p.Version, nil
+	if p.Stage == StageCopy { // from this version on, quorums need both rings
+		p.Stage = StageSwitch
+		p.StageBegan = p.Version
+		p.Reports = nil
 		return Result{ID: id}
 	}
-	ch := *p.Running
+	// A majority of each new replica set has every committed write, so the old ring can go.
+	ch := p.editRunning()
 	ch.StepDone += max(1, len(p.Base)-len(p.Next)) // each member that leaves counts as a step
-	p.Running = &ch
 	p.setBase(p.Next)
-	p.Replicas, p.Kept, p.Shift = p.NextReplicas(), p.NextKept(), nil
+	p.Replicas = p.NextReplicas()
+	p.Kept = p.NextKept()
+	p.Shift = nil
 	p.start(p.chain())
 	return Result{ID: id}
 }
@@ -353,15 +394,31 @@ func (p *draft) abort(ref ChangeRef) Result {
 	return Result{ID: ch.ID}
 }
 
-func (p *draft) pause(ref ChangeRef, on bool) Result {
+func (p *draft) pause(ref ChangeRef) Result {
 	if r := p.checkRunning(ref); r.Code != CodeOK {
 		return r
 	}
-	if p.Running.Paused == on {
+	if p.Running.Paused {
 		return Result{Code: CodeUnchanged, ID: p.Running.ID}
 	}
+	p.editRunning().Paused = true
+	return Result{ID: p.Running.ID}
+}
+
+func (p *draft) resume(ref ChangeRef) Result {
+	if r := p.checkRunning(ref); r.Code != CodeOK {
+		return r
+	}
+	if !p.Running.Paused {
+		return Result{Code: CodeUnchanged, ID: p.Running.ID}
+	}
+	p.editRunning().Paused = false
+	return Result{ID: p.Running.ID}
+}
+
+// editRunning is like editMember, for the running change.
+func (p *draft) editRunning() *Change {
 	ch := *p.Running
-	ch.Paused = on
 	p.Running = &ch
-	return Result{ID: ch.ID}
+	return &ch
 }

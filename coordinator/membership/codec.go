@@ -60,13 +60,18 @@ func Restore(b []byte) (*Placement, error) {
 	if len(b) < snapshotHead+sha256.Size {
 		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), ErrShort)
 	}
-	if string(b[:4]) != snapshotMagic || b[6]|b[7] != 0 {
+	magic := string(b[:4])
+	version := b[4]
+	clusterVersion := int(b[5])
+	reserved := binary.BigEndian.Uint16(b[6:])
+	if magic != snapshotMagic || reserved != 0 {
 		return nil, fmt.Errorf("restore snapshot: it does not begin like a snapshot: %w", ErrCorrupt)
 	}
-	if b[4] != snapshotVersion {
-		return nil, fmt.Errorf("restore snapshot of version %d: %w", b[4], ErrVersion)
+	if version != snapshotVersion {
+		return nil, fmt.Errorf("restore snapshot of version %d: %w", version, ErrVersion)
 	}
-	if err := Readable(upgrade.Supported(), int(b[5])); err != nil {
+	// Check this before the body, whose newer fields would look like corruption.
+	if err := Readable(upgrade.Supported(), clusterVersion); err != nil {
 		return nil, fmt.Errorf("restore snapshot: %w", err)
 	}
 	n := binary.BigEndian.Uint64(b[8:])

@@ -48,8 +48,8 @@ type Init struct {
 // A restart with the same incarnation is recorded in Member.Marked, because the member may have
 // lost writes that were not durable yet, and other members may lack its last writes.
 type Register struct {
-	// Of Member, only ID, Incarnation, Start, Nonce, Durable, Address, HTTP, Zone, Weight, NonVoter,
-	// Program and Supports are used.
+	// Of Member, only ID, Incarnation, Start, Nonce, Durable, Address, HTTP, Zone, Weight,
+	// NonVoter, Program and Supports are used.
 	Member Member
 	// Seen is the member's incarnation in the placement that the registering process has read, or
 	// 0 for none. If the placement now lists neither Seen nor the new incarnation, this is a

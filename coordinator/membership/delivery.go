@@ -30,7 +30,8 @@ type DeliveryCommand struct {
 }
 
 const (
-	// SnapshotTTL is the time after which the leader ends a snapshot, because its saver must have died.
+	// SnapshotTTL is the time after which the leader ends a snapshot, because its saver must have
+	// died.
 	SnapshotTTL = 24 * time.Hour
 	// maxSnapshots is the number of snapshots that can run at once. One more ends the oldest.
 	maxSnapshots  = 4
@@ -50,19 +51,23 @@ func (p *draft) controlDelivery(c DeliveryCommand, at int64) Result {
 	_, isRunning := d.Snapshot(c.BeginSnapshot + c.EndSnapshot)
 	switch {
 	case len(c.BeginSnapshot) > maxSnapshotID:
-		return invalid("the ID of a snapshot has %d bytes; at most %d are allowed", len(c.BeginSnapshot), maxSnapshotID)
+		return invalid("the ID of a snapshot has %d bytes; at most %d are allowed",
+			len(c.BeginSnapshot), maxSnapshotID)
 	case c.Pause && !d.Paused:
 		d.Paused = true
 	case c.Resume && d.Paused:
-		d.Paused, d.Resumed = false, p.Version+1
+		d.Paused = false
+		d.Resumed = p.Version + 1
 	case c.BeginSnapshot != "" && !isRunning:
 		kept := d.Snapshots[max(len(d.Snapshots)+1-maxSnapshots, 0):]
 		d.Snapshots = append(slices.Clip(kept), RunningSnapshot{c.BeginSnapshot, p.Version + 1, at})
 	case c.EndSnapshot != "" && isRunning:
-		d.Snapshots = slices.DeleteFunc(slices.Clone(d.Snapshots), func(s RunningSnapshot) bool { return s.ID == c.EndSnapshot })
+		d.Snapshots = slices.DeleteFunc(slices.Clone(d.Snapshots), func(s RunningSnapshot) bool {
+			return s.ID == c.EndSnapshot
+		})
 	default:
 		return Result{Code: CodeUnchanged}
 	}
-	p.Version++
+	p.Version++ // replicas then refuse owners that do not know of this command
 	return Result{}
 }

@@ -28,8 +28,8 @@ func Rollback(p *Placement, isDead func(Member) bool) (ChangeCommand, bool) {
 	return withoutDead(p, dead, len(dead), "died while joining"), true
 }
 
-// Repairs returns the changes that move copies to heal the cluster, in order of priority. The caller
-// submits the first one that passes the checks of a plan.
+// Repairs returns the changes that move copies to heal the cluster, in order of priority. The
+// caller submits the first one that passes the checks of a plan.
 func Repairs(p *Placement, isDead func(Member) bool) (out []ChangeCommand) {
 	if p.Running != nil && p.Running.Paused {
 		return nil
@@ -38,14 +38,17 @@ func Repairs(p *Placement, isDead func(Member) bool) (out []ChangeCommand) {
 		out = append(out, automatic(p, back, nil, strings.Join(back, ", ")+" came back"))
 	}
 	// Dead members leave together, because each would gain ranges from the others.
-	if dead := idsOf(p.Members, func(m Member) bool { return m.State == Active && m.Down && isDead(m) }); len(dead) > 0 {
+	dead := idsOf(p.Members, func(m Member) bool { return m.State == Active && m.Down && isDead(m) })
+	if len(dead) > 0 {
 		shortage := MaxReplicas(p) - (len(p.Target) - len(dead))
 		out = append(out, withoutDead(p, dead, shortage, "stayed down for too long"))
 	}
+	// A substitute may leave as requested once no dead member needs it any more.
 	substitutes := idsOf(p.Members, isSubstitute)
 	if spare := len(substitutes) - len(idsOf(p.Members, awaitsJoin)); spare > 0 && p.Running == nil {
 		leave := substitutes[:spare]
-		out = append(out, automatic(p, nil, leave, "the removal of "+strings.Join(leave, ", ")+" was requested earlier"))
+		why := "the removal of " + strings.Join(leave, ", ") + " was requested earlier"
+		out = append(out, automatic(p, nil, leave, why))
 	}
 	return out
 }
@@ -85,14 +88,15 @@ func idsOf(members []Member, matches func(Member) bool) (out []string) {
 }
 
 // withoutDead returns the change that removes dead members. Up to the given number of members that
-// were about to leave stay as substitutes. It prefers those that may vote, and then those that would
-// leave last.
+// were about to leave stay as substitutes. It prefers those that may vote, and then those that
+// would leave last.
 func withoutDead(p *Placement, dead []string, substitutes int, what string) ChangeCommand {
 	mayStay := func(m Member) bool { return m.State == Leaving && m.Cause == CauseRequested && p.isAvailable(m.ID) }
 	stay := slices.Concat(
 		idsOf(p.Members, func(m Member) bool { return mayStay(m) && m.NonVoter }),
 		idsOf(p.Members, func(m Member) bool { return mayStay(m) && !m.NonVoter }))
-	stay = stay[len(stay)-min(max(substitutes, 0), len(stay)):]
+	count := min(max(substitutes, 0), len(stay))
+	stay = stay[len(stay)-count:]
 	why := strings.Join(dead, ", ") + " " + what
 	if len(stay) > 0 {
 		why += "; " + strings.Join(stay, ", ") + " stays instead"
@@ -119,7 +123,8 @@ func checkAutomatic(p *Placement, c ChangeCommand) Result {
 	for _, id := range c.Add {
 		m, _ := p.Member(id)
 		if _, isAllowed := after(m, EventAutoAdd); !isAllowed || m.Down {
-			return reject(CodeStale, "member %s is not added automatically: it is %s, down %t", id, m.StateText(), m.Down)
+			return reject(CodeStale, "member %s is not added automatically: it is %s, down %t",
+				id, m.StateText(), m.Down)
 		}
 	}
 	for _, id := range c.Remove {

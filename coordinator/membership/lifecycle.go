@@ -100,7 +100,8 @@ var transitions = []struct {
 // after returns m with its state and cause after an event. It reports whether a transition applies.
 func after(m Member, e Event) (Member, bool) {
 	for _, t := range transitions {
-		if t.event != e || t.from != m.State || t.fromCause != anyCause && t.fromCause != m.Cause {
+		matchesCause := t.fromCause == anyCause || t.fromCause == m.Cause
+		if t.event != e || t.from != m.State || !matchesCause {
 			continue
 		}
 		m.State = t.to
@@ -136,12 +137,13 @@ func (p *draft) setBase(next []ring.Member) {
 	p.Base = next
 }
 
-// withRing returns p with the given members, and with base as its only ring. It is for a recovery that
-// has lost the entries that led there. The members have their states and causes from p, and withRing
-// applies the events that the lost entries most likely had. No change may be running.
+// withRing returns p with the given members, and with base as its only ring. It is for a recovery
+// that has lost the entries that led there. The members have their states and causes from p, and
+// withRing applies the events that the lost entries most likely had. No change may be running.
 func withRing(p Placement, members []Member, base []ring.Member) Placement {
 	n := &draft{p, &p}
 	n.Members = members
+	// A member that is listed again has registered in the lost entries.
 	n.Departed = slices.DeleteFunc(slices.Clone(p.Departed), func(d Departure) bool {
 		_, listed := n.find(d.Member)
 		return listed
@@ -155,7 +157,7 @@ func withRing(p Placement, members []Member, base []ring.Member) Placement {
 			n.transition(EventNewStore, m.ID)
 		}
 		switch {
-		case In(base, m.ID) == In(p.Base, m.ID):
+		case In(base, m.ID) == In(p.Base, m.ID): // it has neither joined nor left
 		case In(base, m.ID):
 			n.transition(EventAdd, m.ID)
 		default: // the cause is unknown, and a retired member must not come back
@@ -163,12 +165,14 @@ func withRing(p Placement, members []Member, base []ring.Member) Placement {
 		}
 	}
 	n.setBase(base)
-	n.Previous, n.Next, n.Target = base, base, base
+	n.Previous = base
+	n.Next = base
+	n.Target = base
 	return n.Placement
 }
 
-// Wanted returns the sorted IDs of the members that operators have asked to be on the ring. The ring
-// differs from them only during a change, and while some of them are down.
+// Wanted returns the sorted IDs of the members that operators have asked to be on the ring. The
+// ring differs from them only during a change, and while some of them are down.
 func (p *Placement) Wanted() (ids []string) {
 	isAway := func(c Cause) bool { return c == CauseDown || c == CauseShutdown }
 	for _, m := range p.Members {
@@ -231,11 +235,12 @@ func (p *draft) depart(c Depart) Result {
 		return invalid("member %s cannot leave by event %d", c.Member, c.Event)
 	case !known:
 		return reject(CodeUnknownMember, "no member %s", c.Member)
-	case m.Incarnation == c.Incarnation && m.State == Left:
+	case m.Incarnation == c.Incarnation && m.State == Left: // a retry
 		return Result{Code: CodeUnchanged}
 	case m.Incarnation != c.Incarnation || c.Version != p.Version || c.Event == EventExpire && !m.Down:
 		// The member may have returned, or have received new copies.
-		return reject(CodeStale, "member %s or the ring has changed since version %d; read the placement and try again",
+		return reject(CodeStale,
+			"member %s or the ring has changed since version %d; read the placement and try again",
 			m.ID, c.Version)
 	case !isAllowed:
 		return invalid("member %s is %s; remove it with a change first", m.ID, m.StateText())
@@ -250,17 +255,18 @@ func (p *draft) depart(c Depart) Result {
 // unregister moves a member that has left from Members to Departed.
 func (p *draft) unregister(c Unregister) Result {
 	i, listed := p.find(c.Member)
-	if !listed {
+	if !listed { // a retry
 		return Result{Code: CodeUnchanged}
 	}
 	m := p.Members[i]
-	if c.Incarnation != m.Incarnation {
+	if c.Incarnation != m.Incarnation { // the member has come back with a new store
 		return reject(CodeStale, "incarnation %x of member %s should be unregistered, but %x is listed; "+
 			"read the placement and try again", c.Incarnation, m.ID, m.Incarnation)
 	}
-	if m.State != Left {
+	if m.State != Left { // it may still have copies that others need
 		return invalid("member %s is %s; remove it with a change first", m.ID, m.StateText())
 	}
+	// Its copies are stale from now on, and must never count again.
 	p.ban(m.ID, m.Incarnation)
 	p.dropReports(m.ID)
 	p.Founders = slices.DeleteFunc(slices.Clone(p.Founders), func(id string) bool { return id == m.ID })
@@ -270,7 +276,8 @@ func (p *draft) unregister(c Unregister) Result {
 	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause})
 	if len(p.Departed) > MaxDeparted {
 		// Never evict the new record: its process may not know yet that it has left.
-		oldest := max(slices.IndexFunc(p.Departed[:MaxDeparted], func(d Departure) bool { return d.Cause != CauseDown }), 0)
+		staysAway := func(d Departure) bool { return d.Cause != CauseDown }
+		oldest := max(slices.IndexFunc(p.Departed[:MaxDeparted], staysAway), 0)
 		p.Departed = slices.Delete(p.Departed, oldest, oldest+1)
 	}
 	return Result{}

@@ -6,11 +6,14 @@ import (
 )
 
 func (p *draft) declareLost(c DeclareLost) Result {
-	if slices.ContainsFunc(p.Lost, c.is) {
+	if slices.ContainsFunc(p.Lost, c.matches) { // a retry
 		return Result{Code: CodeUnchanged}
 	}
+	// A loss cannot be undone, so it applies only to the placement and the stores that the
+	// operator has seen.
 	if c.ExpectVersion != 0 && c.ExpectVersion != p.Version {
-		return reject(CodeStale, "made for version %d, but the version is %d now; check again what is lost", c.ExpectVersion, p.Version)
+		return reject(CodeStale, "made for version %d, but the version is %d now; check again what is lost",
+			c.ExpectVersion, p.Version)
 	}
 	if len(c.Bans) == 0 {
 		return invalid("name the members and incarnations whose copies are lost")
@@ -20,19 +23,23 @@ func (p *draft) declareLost(c DeclareLost) Result {
 		case !ok:
 			return Result{Code: CodeUnknownMember, Text: "no member " + b.Member}
 		case m.Incarnation != b.Incarnation:
-			return reject(CodeStale, "the copies of incarnation %x of member %s should be given up, but %x is listed; "+
+			return reject(CodeStale, "the copies of incarnation %x of member %s should be given up, "+
+				"but %x is listed; "+
 				"check again what is lost", b.Incarnation, b.Member, m.Incarnation)
 		case !m.Down && !m.Refilling:
-			return invalid("member %s is up and complete with incarnation %x: nothing of it is lost", b.Member, b.Incarnation)
+			return invalid("member %s is up and complete with incarnation %x: nothing of it is lost",
+				b.Member, b.Incarnation)
 		}
 	}
 	var rest []string // members of the active step that are down or refilling, and not named
 	for _, m := range p.Members {
 		named := m.GivenUp || slices.Contains(c.Bans, Ban{Member: m.ID, Incarnation: m.Incarnation})
-		if (In(p.Base, m.ID) || In(p.Next, m.ID)) && !p.isAvailable(m.ID) && !named {
+		hasRanges := In(p.Base, m.ID) || In(p.Next, m.ID)
+		if hasRanges && !p.isAvailable(m.ID) && !named {
 			rest = append(rest, m.ID)
 		}
 	}
+	// Keys are now filled from fewer sources than a quorum, so none of those may be missing.
 	if len(rest) > 0 {
 		return invalid("%s may hold the only copies that are left, and cannot be asked now; "+
 			"wait until they are up and filled, or name them too",
@@ -60,14 +67,16 @@ func (p *draft) markLost(b Ban) {
 	}
 	p.ban(b.Member, b.Incarnation)
 	p.dropReports(b.Member)
-	m.Incarnation, m.Refilling = 0, In(p.Base, b.Member)
+	m.Incarnation = 0
+	m.Refilling = In(p.Base, b.Member)
 	p.dropKept(b.Member)
 }
 
-// is reports whether l is the loss that this command recorded. It detects the retry of a command
-// whose outcome was unknown.
-func (c DeclareLost) is(l Loss) bool {
-	return (c.ExpectVersion == 0 || l.Version == c.ExpectVersion+1) && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
+// matches reports whether l is the loss that this command recorded. It detects the retry of a
+// command whose outcome was unknown.
+func (c DeclareLost) matches(l Loss) bool {
+	fitsVersion := c.ExpectVersion == 0 || l.Version == c.ExpectVersion+1
+	return fitsVersion && slices.Equal(l.Bans, c.Bans) && l.By == c.By && l.Why == c.Why
 }
 
 // LostAt returns the placement version at which copies were last declared lost, or 0 if they never

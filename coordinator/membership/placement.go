@@ -56,7 +56,7 @@ type Placement struct {
 	// Replicas has the replica count of each actor type that was ever registered: a number, Pinned,
 	// or 0 for the default. The default is the count of type "".
 	Replicas map[string]int `json:"replicas"`
-	Counts   []Count        `json:"counts,omitempty"`    // replica counts that the running change leads to, sorted by type
+	Counts   []Count        `json:"counts,omitempty"`    // after the running change, sorted by type
 	Former   []Count        `json:"former,omitempty"`    // earlier counts; Register accepts them
 	Single   bool           `json:"single,omitempty"`    // single-replica keys may exist
 	Kept     []Kept         `json:"kept,omitempty"`      // oldest first

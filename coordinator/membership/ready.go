@@ -41,7 +41,8 @@ func (w Waiter) String() string {
 func Waiting(p *Placement) []Waiter {
 	switch p.Stage {
 	case StageCopy:
-		return p.awaited(Copied, func(id string) bool { return mayGain(p, id) && p.reported(id, Copied) }, p.isAvailable)
+		copied := func(id string) bool { return mayGain(p, id) && p.reported(id, Copied) }
+		return p.awaited(Copied, copied, p.isAvailable)
 	case StageSwitch:
 		filled := func(id string) bool { return p.reported(id, Filled) }
 		return p.awaited(Filled, filled, filled)
@@ -63,19 +64,25 @@ func Ready(p *Placement) bool {
 //     than a majority
 func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waiter {
 	base, next, err := p.Layouts()
-	if err != nil {
+	if err != nil { // an empty result would let the step advance
 		return []Waiter{{Why: err.Error()}}
 	}
 	var out []Waiter
-	done, holds, vacant := memoize(done), memoize(holds), memoize(p.isVacant)
+	done = memoize(done)
+	holds = memoize(holds)
+	vacant := memoize(p.isVacant)
 	listed := func(id string) bool { return slices.ContainsFunc(out, func(w Waiter) bool { return w.Member == id }) }
 	add := func(id string, what What, why string) { out = append(out, Waiter{id, what, p.isDown(id), why}) }
 	for _, w := range p.countPairs() {
 		for _, m := range rings.Turnovers(base, w.base, next, w.next) {
+			// A vacant member was declared lost while it was down, and may never report.
 			if m.Gains != "" && !listed(m.Gains) && !vacant(m.Gains) && !done(m.Gains) {
 				add(m.Gains, what, "it gains ranges")
 			}
-			need, rest := majority(m.To, vacant), []string(nil)
+			// The gaining member is not enough. After the step, every quorum of the new set must
+			// include a member that has all committed writes.
+			need := majority(m.To, vacant)
+			var rest []string
 			for _, id := range m.To {
 				if holds(id) {
 					need--
@@ -89,7 +96,7 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 			for _, id := range rest {
 				if what == Filled {
 					add(id, what, fmt.Sprintf("a majority of %v must hold the copies", m.To))
-				} else {
+				} else { // in the copy stage, members that stay have nothing to report
 					add(id, 0, fmt.Sprintf("a majority of %v must be up and complete", m.To))
 				}
 			}
@@ -132,8 +139,8 @@ func (p *Placement) isAvailable(id string) bool {
 	return !m.Down && !m.Refilling
 }
 
-// mayGain reports whether a member can take new ranges now. In the switch stage, writes may need it,
-// so one with a full disk would block keys whose current replicas are all healthy.
+// mayGain reports whether a member can take new ranges now. In the switch stage, writes may need
+// it, so one with a full disk would block keys whose current replicas are all healthy.
 func mayGain(p *Placement, id string) bool {
 	m, _ := p.Member(id)
 	return p.isAvailable(id) && !m.DiskFull

@@ -26,9 +26,14 @@ func Recover(p Placement, r Recovery) Placement {
 	if p.Running != nil {
 		p, _ = Apply(p, Command{At: r.At, Abort: &ChangeRef{}})
 	}
-	p.Version, p.Revision, p.At = Beyond(p.Version), Beyond(p.Revision), r.At
-	p.StageBegan, p.StepBegan = p.Version, p.Version
-	r.Version, r.Lost, r.Forgot = p.Version, slices.Clone(r.Lost), nil
+	p.Version = Beyond(p.Version)
+	p.Revision = Beyond(p.Revision)
+	p.At = r.At
+	p.StageBegan = p.Version
+	p.StepBegan = p.Version
+	r.Version = p.Version
+	r.Lost = slices.Clone(r.Lost)
+	r.Forgot = nil
 	if p.Recovered != nil {
 		r.Forgot = slices.Clone(p.Recovered.Forgot)
 	}

@@ -59,13 +59,18 @@ func (p *Placement) Verdict(x Process) Verdict {
 	case isSameStore && isRecent && hasUnknownStart:
 		return Superseded // also after Left, or a refused copy would come back empty in the member's place
 	case isSameStore && m.State == Left:
+		// Only the process that has left on request ends without an error.
 		if m.Start == x.Start && (m.Cause == CauseRequested || m.Cause == CauseShutdown) {
 			return HasLeft
 		}
 		return Removed
 	case isRemoved && hasUnknownStart && m.State != Left:
+		// The member has run with another store, so the Raft log beside this one may be outdated
+		// too.
 		return Replaced
 	case isRemoved, p.Recovered.IsInLostLog(x.Version):
+		// A store that is ahead of a recovered log may have dropped keys that this log assigns to
+		// it.
 		return Removed
 	}
 	return MayRun
@@ -82,6 +87,7 @@ func (p *draft) register(c Register) Result {
 		return r
 	}
 	i, listed := p.find(m.ID)
+	// A missing store is not an empty store: replacing it could lose committed writes.
 	if why := p.whyStoreIsNeeded(c); why != "" {
 		return p.awaitStore(i, why)
 	}
@@ -93,7 +99,7 @@ func (p *draft) register(c Register) Result {
 	case !listed:
 		p.Members = slices.Insert(slices.Clone(p.Members), i, m)
 		p.Departed = slices.DeleteFunc(slices.Clone(p.Departed), func(d Departure) bool { return d.Member == m.ID })
-	case m == old:
+	case m == old: // a retry
 		return Result{Code: CodeUnchanged}
 	default:
 		*p.editMember(i) = m
@@ -101,10 +107,12 @@ func (p *draft) register(c Register) Result {
 	}
 	isReplacement := listed && old.Incarnation != m.Incarnation
 	holdsKeys := p.Keeps(m.ID) || In(p.Base, m.ID) || In(p.Next, m.ID)
-	if changesCounts || isReplacement && holdsKeys {
+	if changesCounts || isReplacement && holdsKeys { // either changes who counts in a quorum
 		p.Version++
 	}
 	if isReplacement {
+		// The old store must not come back with stale copies. The new one has none of what the old
+		// one has reported or kept.
 		p.ban(m.ID, old.Incarnation)
 		p.dropReports(m.ID)
 		p.dropKept(m.ID)
@@ -121,15 +129,19 @@ func (p *draft) checkRegistration(c Register) Result {
 	old, listed := p.Member(m.ID)
 	// Apply has the newest placement, whatever revision the process claims to know.
 	listedAt := min(c.ListedAt, p.Revision)
-	x := Process{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Starts: c.Starts, ListedAt: listedAt, Version: c.Version}
+	x := Process{ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Starts: c.Starts,
+		ListedAt: listedAt, Version: c.Version}
 	switch p.Verdict(x) {
 	case HasLeft, Removed, Replaced:
-		return reject(CodeBanned, "incarnation %x of member %s was removed; start the member again to join with a new one",
+		return reject(CodeBanned,
+			"incarnation %x of member %s was removed; start the member again to join with a new one",
 			m.Incarnation, m.ID)
 	case Superseded:
 		return reject(CodeSuperseded, "member %s registers start %x of incarnation %x, "+
-			"but its store does not know the listed start %x", m.ID, m.Start, m.Incarnation, cmp.Or(old.Nonce, old.Start))
+			"but its store does not know the listed start %x",
+			m.ID, m.Start, m.Incarnation, cmp.Or(old.Nonce, old.Start))
 	}
+	// Its binary must be able to read the Raft log.
 	if r := p.Unsupported(m); r.Code != CodeOK {
 		return r
 	}
@@ -145,12 +157,15 @@ func (p *draft) checkRegistration(c Register) Result {
 				o.Address, o.ID, m.ID, o.ID)
 		}
 	}
+	// A delayed command of an older process must not displace the one that runs.
 	if listed && old.Incarnation != m.Incarnation && old.Incarnation != c.Seen {
 		return reject(CodeStale, "member %s registers incarnation %x to replace %x, but %x is listed; "+
 			"read the placement and try again", m.ID, m.Incarnation, c.Seen, old.Incarnation)
 	}
+	// Zone and weight determine replica sets, which may change only by steps with a handoff.
 	if p.Places(m.ID) && (old.Zone != m.Zone || old.Weight != m.Weight) {
-		return invalid("member %s is on the ring with zone %q and weight %d; to change them to %q and %d, remove it first",
+		return invalid("member %s is on the ring with zone %q and weight %d; "+
+			"to change them to %q and %d, remove it first",
 			m.ID, old.Zone, old.Weight, m.Zone, m.Weight)
 	}
 	return p.checkTypes(m.ID, c.Types)
@@ -160,22 +175,27 @@ func (p *draft) checkRegistration(c Register) Result {
 // before, or the zero Member for a new ID.
 func (p *draft) registered(old, m Member) Member {
 	// The log decides these fields, whatever the process has sent.
-	m.State, m.Cause = old.State, old.Cause
-	m.Phase, m.Marked = old.Phase, old.Marked
-	m.Down, m.DiskFull = old.Down, old.DiskFull
-	m.Refilling, m.GivenUp = old.Refilling, old.GivenUp
+	m.State = old.State
+	m.Cause = old.Cause
+	m.Phase = old.Phase
+	m.Marked = old.Marked
+	m.Down = old.Down
+	m.DiskFull = old.DiskFull
+	m.Refilling = old.Refilling
+	m.GivenUp = old.GivenUp
 	m.StoreMissing = false
-	if old.Incarnation == m.Incarnation && old.Start == m.Start {
+	if old.Incarnation == m.Incarnation && old.Start == m.Start { // the same process registers again
 		return m
 	}
 	m, _ = after(m, EventRestart)
 	m.Down = false
 	m.Phase = Serving
-	if In(p.Base, m.ID) {
+	if In(p.Base, m.ID) { // others own its keys until it has seen this registration
 		m.Phase = Starting
 	}
 	if old.Incarnation != m.Incarnation {
 		m, _ = after(m, EventNewStore)
+		// An empty store counts in no quorum until it has refilled its ranges.
 		m.Refilling = In(p.Base, m.ID)
 		m.GivenUp = m.GivenUp && m.Refilling
 	}
@@ -188,6 +208,7 @@ func (p *draft) registered(old, m Member) Member {
 func (p *draft) whyStoreIsNeeded(c Register) string {
 	old, _ := p.Member(c.Member.ID)
 	isDeclaredLost := old.GivenUp || old.Incarnation == 0
+	// Nothing can be saved if the old store was in memory, is this store, or was given up.
 	if !old.Durable || old.Incarnation == c.Member.Incarnation || isDeclaredLost {
 		return ""
 	}
@@ -207,8 +228,9 @@ func (p *draft) whyStoreIsNeeded(c Register) string {
 		for _, arc := range base.Arcs() {
 			set := base.Replicas(arc.Hi, w.base)
 			missing := slices.DeleteFunc(slices.Clone(set), isSource)
+			hasReadQuorum := len(missing) <= len(set)/2
 			switch {
-			case !slices.Contains(set, old.ID) || len(missing) <= len(set)/2:
+			case !slices.Contains(set, old.ID) || hasReadQuorum: // others have every committed write
 			case len(set) == 1:
 				return "it has the only copies of some keys"
 			default:

@@ -20,7 +20,8 @@ func (p *draft) mayNeedReplan() bool {
 	if p.Stage != p.old.Stage || p.Stage == StageStable {
 		return false
 	}
-	return p.lostMember() || p.memberCameBack() || len(p.Replicas) != len(p.old.Replicas) || p.Single != p.old.Single
+	hasNewCounts := len(p.Replicas) != len(p.old.Replicas) || p.Single != p.old.Single
+	return p.lostMember() || p.memberCameBack() || hasNewCounts
 }
 
 // lostMember reports whether any member has gone down, lost its data or filled its disk since the
@@ -28,7 +29,10 @@ func (p *draft) mayNeedReplan() bool {
 func (p *draft) lostMember() bool {
 	return slices.ContainsFunc(p.Members, func(m Member) bool {
 		o, ok := p.old.Member(m.ID)
-		return ok && (m.Down && !o.Down || m.DiskFull && !o.DiskFull || m.Refilling && !o.Refilling || m.Incarnation != o.Incarnation)
+		wentDown := m.Down && !o.Down
+		filledDisk := m.DiskFull && !o.DiskFull
+		lostData := m.Refilling && !o.Refilling || m.Incarnation != o.Incarnation
+		return ok && (wentDown || filledDisk || lostData)
 	})
 }
 
@@ -48,15 +52,17 @@ func (p *draft) memberCameBack() bool {
 //     its data.
 //   - In the copy stage, the step needs an unavailable member, and another step now comes first.
 func (p *draft) replan() {
-	steps, old := p.chain(), p.old
+	steps := p.chain()
+	old := p.old
 	isReceiving := func(id string) bool { return mayGain(&p.Placement, id) }
-	switch stuck := len(p.awaited(0, isReceiving, p.isAvailable)) > 0; {
-	case p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember():
-	case p.Stage == StageSwitch && (stuck || p.joinerLostData()):
-	case p.Stage == StageCopy && stuck && len(steps) > 0 && !slices.Equal(p.nextRing(steps), p.Next):
-	default:
+	isStuck := len(p.awaited(0, isReceiving, p.isAvailable)) > 0
+	affectsSingles := p.Single != old.Single || len(p.Kept) != len(old.Kept) || p.copiesFromDownMember()
+	blocksWrites := p.Stage == StageSwitch && (isStuck || p.joinerLostData())
+	hasOtherStep := p.Stage == StageCopy && isStuck && len(steps) > 0 && !slices.Equal(p.nextRing(steps), p.Next)
+	if !affectsSingles && !blocksWrites && !hasOtherStep {
 		return
 	}
+	// Pulls and reports name their step by its version, so the new step needs its own.
 	if p.Version == old.Version {
 		p.Version++
 	}

@@ -82,7 +82,8 @@ func (p *Placement) versionedTypes() []string {
 // member on the ring has a different schema version from the cluster.
 func (p *Placement) Rollouts() (out []Rollout) {
 	for _, typ := range p.versionedTypes() {
-		r, versions := Rollout{Type: typ, Version: p.Schemas[typ]}, p.schemasOnRing(typ)
+		r := Rollout{Type: typ, Version: p.Schemas[typ]}
+		versions := p.schemasOnRing(typ)
 		for _, id := range slices.Sorted(maps.Keys(versions)) {
 			r.Newest = max(r.Newest, versions[id])
 			if versions[id] > r.Version {
@@ -103,7 +104,8 @@ func (p *Placement) Rollouts() (out []Rollout) {
 // running. Otherwise the last member with the old version could not pass its keys to anybody.
 func (p *draft) finishRollouts() {
 	for _, r := range p.Rollouts() {
-		versions, lowest := p.schemasOnRing(r.Type), r.Newest
+		versions := p.schemasOnRing(r.Type)
+		lowest := r.Newest
 		for id, v := range versions {
 			if m, _ := p.Member(id); isRunning(m) {
 				lowest = min(lowest, v)

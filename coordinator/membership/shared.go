@@ -24,8 +24,8 @@ const (
 	Single   = view.Single
 )
 
-// These parts of a Placement are also shown to applications, so package admin defines and documents them.
-// Their json tags also apply to snapshots and log entries.
+// These parts of a Placement are also shown to applications, so package admin defines and
+// documents them. Their json tags also apply to snapshots and log entries.
 type (
 	Member   = admin.Member
 	State    = admin.State

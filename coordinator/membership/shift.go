@@ -74,14 +74,16 @@ func (p *Placement) Layout() (ring.Layout, error) { return layout(p.Ring, p.Base
 
 // Layouts returns the assignment of keys to members before and after the active step.
 func (p *Placement) Layouts() (base, next ring.Layout, err error) {
-	if base, err = p.Layout(); err == nil {
+	base, err = p.Layout()
+	if err == nil {
 		next, err = layout(p.Ring, p.Next, p.NextKept())
 	}
 	return base, next, err
 }
 
 func layout(params ring.Params, set []ring.Member, kept []Kept) (l ring.Layout, err error) {
-	if l.Ring, err = rings.Get(params, set); err != nil {
+	l.Ring, err = rings.Get(params, set)
+	if err != nil {
 		return l, err
 	}
 	for _, k := range kept {
@@ -108,7 +110,7 @@ func (p *Placement) countPairs() []countPair {
 			out = append(out, w)
 		}
 	}
-	slices.SortFunc(out, func(a, b countPair) int { return (a.base-b.base)*2*ring.MaxReplicas + a.next - b.next })
+	slices.SortFunc(out, func(a, b countPair) int { return cmp.Or(a.base-b.base, a.next-b.next) })
 	return out
 }
 
@@ -197,8 +199,11 @@ func (p *Placement) whyCannotRaise(typ string) string {
 		return ""
 	}
 	for _, m := range p.Members {
-		if m.Down && m.Incarnation != 0 && In(p.Base, m.ID) || p.Keeps(m.ID) && !p.isBack(m.ID) {
-			return fmt.Sprintf("%s cannot be raised now: member %s may have the only copies of keys, and is not back; "+
+		isDownWithCopies := m.Down && m.Incarnation != 0 && In(p.Base, m.ID)
+		isKeptAndAway := p.Keeps(m.ID) && !p.isBack(m.ID)
+		if isDownWithCopies || isKeptAndAway {
+			return fmt.Sprintf("%s cannot be raised now: "+
+				"member %s may have the only copies of keys, and is not back; "+
 				"start it again, or declare its copies lost", countName(typ), m.ID)
 		}
 	}
@@ -219,13 +224,16 @@ func (p *Placement) Releasable() bool {
 // copiesFromDownMember reports whether the active step would copy single-replica keys from a member
 // that is down.
 func (p *draft) copiesFromDownMember() bool {
-	dead := func(id string) bool { m, _ := p.Member(id); return m.Down && m.Incarnation != 0 }
+	hasDownSource := func(move ring.Move) bool {
+		m, _ := p.Member(move.From[0])
+		return m.Down && m.Incarnation != 0 // nobody waits for copies that were declared lost
+	}
 	base, next, err := p.Layouts()
 	if err != nil {
 		return false
 	}
 	for _, w := range p.countPairs() {
-		if w.base == 1 && slices.ContainsFunc(ring.Moves(base, 1, next, w.next), func(m ring.Move) bool { return dead(m.From[0]) }) {
+		if w.base == 1 && slices.ContainsFunc(ring.Moves(base, 1, next, w.next), hasDownSource) {
 			return true
 		}
 	}
@@ -248,7 +256,8 @@ func (p *Placement) isFormerOrPlanned(typ string, n int) bool {
 	if p.Replicas[typ] == 0 && typ != "" && p.isFormerOrPlanned("", n) {
 		return true
 	}
-	return slices.Contains(p.Former, Count{Type: typ, Replicas: n}) || slices.Contains(p.Counts, Count{Type: typ, Replicas: n})
+	count := Count{Type: typ, Replicas: n}
+	return slices.Contains(p.Former, count) || slices.Contains(p.Counts, count)
 }
 
 // checkCounts validates the replica counts that a change asks for.
@@ -264,7 +273,7 @@ func checkCounts(p *Placement, c ChangeCommand) Result {
 			return invalid("%s cannot be %d; 1 to %d are allowed", countName(x.Type), x.Replicas, ring.MaxReplicas)
 		case have == Pinned:
 			return invalid("%s cannot be set: its keys are pinned", countName(x.Type))
-		case have == x.Replicas && !c.Retarget:
+		case have == x.Replicas && !c.Retarget: // a retarget may name it to cancel a planned count
 			return invalid("%s is already %d", countName(x.Type), have)
 		case have < x.Replicas && p.whyCannotRaise(x.Type) != "":
 			return invalid("%s", p.whyCannotRaise(x.Type))

@@ -16,13 +16,15 @@ func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 	case len(c.Members) == 0:
 		return c, invalid("the set of members is empty; name all members that the ring should have")
 	case len(c.Add)+len(c.Remove) > 0:
-		return c, invalid("the change names the whole set of members, and also members to add or remove; use only one form")
+		return c, invalid("the change names the whole set of members, and also members to add or remove; " +
+			"use only one form")
 	}
 	wanted := p.Wanted()
 	for i, id := range c.Members {
 		if slices.Contains(c.Members[:i], id) {
 			return c, invalid("the set of members names %s twice", id)
 		}
+		// A substitute is in the target but not wanted. Adding it cancels its pending removal.
 		if !In(p.Target, id) || !slices.Contains(wanted, id) {
 			c.Add = append(c.Add, id)
 		}
@@ -33,6 +35,7 @@ func Resolve(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 			c.Remove = append(c.Remove, id)
 		}
 	}
+	// A set may be submitted again, so a count that is planned or applies already is no error.
 	c.Replicas = slices.DeleteFunc(slices.Clone(c.Replicas), func(x Count) bool {
 		if i := slices.IndexFunc(p.Counts, func(o Count) bool { return o.Type == x.Type }); i >= 0 {
 			return p.Counts[i] == x
@@ -61,14 +64,15 @@ func (c ChangeCommand) events() (add, remove Event) {
 // targetOf returns the member set that a change leads to. It rejects a change that names members
 // that cannot be added or removed.
 func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
-	if c.IsEmpty() && c.Members == nil && !(c.Release && p.Releasable()) {
+	releasesKeys := c.Release && p.Releasable()
+	if c.IsEmpty() && c.Members == nil && !releasesKeys {
 		return nil, invalid("the change is empty; name members to add or remove, or a replica count")
 	}
 	c, r := withFounders(p, c)
 	if r.Code != CodeOK {
 		return nil, r
 	}
-	out := slices.Clone(p.Target)
+	out := slices.Clone(p.Target) // not Base, because a retarget inherits the unfinished work
 	for n, id := range c.Remove {
 		if slices.Contains(c.Remove[:n], id) {
 			return nil, invalid("member %s cannot be removed: the change names it twice", id)
@@ -81,7 +85,7 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	for i, id := range c.Add {
 		m, ok := p.Record(id)
 		switch {
-		case m.State == Left:
+		case m.State == Left: // final for its incarnation
 			return nil, reject(CodeUnknownMember, "member %s has left; start it again first", id)
 		case m.Cause == CauseShutdown && c.Members != nil: // repeating a set must not abort a restart
 			return nil, reject(CodeUnknownMember, "member %s leaves until its next start; start it again first", id)
@@ -92,7 +96,7 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 			return nil, invalid("member %s cannot be added: the change names it twice", id)
 		case In(out, id):
 			continue // adding a member of the target again is not an error
-		case m.Incarnation == 0:
+		case m.Incarnation == 0: // its store was declared lost
 			return nil, invalid("member %s has not registered yet; start it first", id)
 		}
 		out = append(out, ring.Member{ID: m.ID, Zone: m.Zone, Weight: m.Weight})
@@ -100,9 +104,13 @@ func targetOf(p *Placement, c ChangeCommand) ([]ring.Member, Result) {
 	if len(out) == 0 {
 		return nil, invalid("the change would remove every member; at least one must stay")
 	}
-	mayVote := func(x ring.Member) bool { m, _ := p.Member(x.ID); return !m.NonVoter }
+	mayVote := func(x ring.Member) bool {
+		m, _ := p.Member(x.ID)
+		return !m.NonVoter
+	}
 	if len(c.Remove) > 0 && !slices.ContainsFunc(out, mayVote) {
-		return nil, invalid("the change would leave Raft without voters, because all of %s have the setting non_voter; "+
+		return nil, invalid("the change would leave Raft without voters, "+
+			"because all of %s have the setting non_voter; "+
 			"keep or add a member without it", SetString(out))
 	}
 	slices.SortFunc(out, func(a, b ring.Member) int { return cmp.Compare(a.ID, b.ID) })
@@ -128,6 +136,8 @@ func withFounders(p *Placement, c ChangeCommand) (ChangeCommand, Result) {
 		add = append(add, id)
 	}
 	c.Add = add
-	c.Remove = slices.DeleteFunc(slices.Clone(c.Remove), func(id string) bool { return slices.Contains(p.Founders, id) })
+	c.Remove = slices.DeleteFunc(slices.Clone(c.Remove), func(id string) bool {
+		return slices.Contains(p.Founders, id)
+	})
 	return c, Result{}
 }

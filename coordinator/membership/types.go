@@ -92,11 +92,11 @@ func IsPrivate(p *Placement, typ, method string) bool {
 // Runs reports whether a member may own keys of a type. If no member has registered the type, it
 // is either built in or unknown everywhere, and Runs returns true.
 func (p *Placement) Runs(m Member, typ string) bool {
-	types, told := p.TypesOf(m)
+	types, hasReported := p.TypesOf(m)
 	if t, ok := findType(types, typ); ok {
 		return p.MayOwn(t)
 	}
-	return !told || len(p.Knowing(typ, "")) == 0
+	return !hasReported || len(p.Knowing(typ, "")) == 0
 }
 
 func findType(types []Type, name string) (Type, bool) {
@@ -116,14 +116,21 @@ func (p *draft) checkTypes(id string, types []Type) Result {
 	for i, t := range types {
 		switch {
 		case t.Name == "" || i > 0 && types[i-1].Name >= t.Name:
-			return invalid("member %s registers actor type %q; types need a name, and each must be listed once, in order", id, t.Name)
+			return invalid("member %s registers actor type %q; "+
+				"types need a name, and each must be listed once, in order", id, t.Name)
 		case len(t.Methods) > maxMethods:
-			return invalid("type %s of member %s has %d methods; at most %d are allowed", t.Name, id, len(t.Methods), maxMethods)
+			return invalid("type %s of member %s has %d methods; at most %d are allowed",
+				t.Name, id, len(t.Methods), maxMethods)
 		case t.Replicas != Pinned && (t.Replicas < 0 || t.Replicas > ring.MaxReplicas):
-			return invalid("member %s asks for %d replicas of type %s; 1 to %d are allowed", id, t.Replicas, t.Name, ring.MaxReplicas)
+			return invalid("member %s asks for %d replicas of type %s; 1 to %d are allowed",
+				id, t.Replicas, t.Name, ring.MaxReplicas)
 		}
 		_, used := p.Replicas[t.Name]
-		if have := p.Count(t.Name); used && t.Replicas != 0 && t.Replicas != have && !p.isFormerOrPlanned(t.Name, t.Replicas) {
+		have := p.Count(t.Name)
+		conflicts := used && t.Replicas != 0 && t.Replicas != have
+		// Only a change may alter a count, because copies have to move. Binaries from before or
+		// after such a change must still be able to start.
+		if conflicts && !p.isFormerOrPlanned(t.Name, t.Replicas) {
 			return reject(CodeTypes, "type %s %s in this cluster, but member %s wants it with %s: "+
 				"set the type's Options to the cluster's value and start the member again%s",
 				t.Name, hasText(have), id, countText(t.Replicas), orChange(t, have))
@@ -222,16 +229,19 @@ func (m Missing) String() string {
 // the members that stay on the ring.
 func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 	note := func(m Missing, other string) {
-		i := slices.IndexFunc(out, func(o Missing) bool { return o.Member == m.Member && o.Type == m.Type && o.Method == m.Method })
+		i := slices.IndexFunc(out, func(o Missing) bool {
+			return o.Member == m.Member && o.Type == m.Type && o.Method == m.Method
+		})
 		if i < 0 {
-			i, out = len(out), append(out, m)
+			i = len(out)
+			out = append(out, m)
 		}
 		out[i].Others = append(out[i].Others, other)
 	}
 	for _, id := range c.Add {
 		added, _ := p.Member(id)
-		has, told := p.TypesOf(added)
-		if !told {
+		has, hasReported := p.TypesOf(added)
+		if !hasReported { // it is assumed to have all types
 			continue
 		}
 		for _, x := range p.Target {
@@ -247,6 +257,7 @@ func (p *Placement) MissingTypes(c ChangeCommand) (out []Missing) {
 					continue
 				}
 				for _, name := range t.Methods {
+					// A name with PrivatePrefix only marks another method as private.
 					if !slices.Contains(mine.Methods, name) && !strings.HasPrefix(name, PrivatePrefix) {
 						note(Missing{Member: id, Type: t.Name, Method: name}, x.ID)
 					}
@@ -266,7 +277,8 @@ func checkMissingTypes(p *Placement, c ChangeCommand) Result {
 	}
 	for _, m := range p.MissingTypes(c) {
 		if m.Method == "" {
-			return Result{Code: CodeTypes, Text: m.String() + ": start it with the same actor types, or allow missing types in the change"}
+			return Result{Code: CodeTypes,
+				Text: m.String() + ": start it with the same actor types, or allow missing types in the change"}
 		}
 	}
 	return Result{}

@@ -153,8 +153,8 @@ func replaceConstraint(p *draft, c Constraint) {
 	}
 }
 
-// enforce adds a constraint, unless it exists. The placement gets a new version, from which an owner
-// can tell that it does not know all constraints yet.
+// enforce adds a constraint, unless it exists. The placement gets a new version, from which an
+// owner can tell that it does not know all constraints yet.
 func enforce(p *draft, typ, index string) {
 	if _, isEnforced := p.Constraints.Get(typ, index); !isEnforced {
 		p.Version = max(p.Version, p.old.Version+1)

@@ -21,33 +21,34 @@ import (
 // cluster version. If the data is too new, the error matches ErrVersion.
 func Readable(s admin.Versions, version int) error {
 	if version > s.Newest {
-		return fmt.Errorf("version %d of the cluster is needed, but this program supports %s: %w", version, s, ErrVersion)
+		return fmt.Errorf("version %d of the cluster is needed, but this program supports %s: %w",
+			version, s, ErrVersion)
 	}
 	return nil
 }
 
 // MinVersion returns the lowest cluster version that allows the command.
-func (c Command) MinVersion() uint8 { return uint8(needs(reflect.ValueOf(c))) }
+func (c Command) MinVersion() uint8 { return uint8(minVersion(reflect.ValueOf(c))) }
 
-// needs returns the lowest cluster version at which the command v, or a part of one, may enter the
-// Raft log. That is the highest "since" tag among the fields that are set, at any depth, and at
-// least 1.
-func needs(v reflect.Value) int {
+// minVersion returns the lowest cluster version at which the command v, or a part of one, may
+// enter the Raft log. That is the highest "since" tag among the fields that are set, at any depth,
+// and at least 1.
+func minVersion(v reflect.Value) int {
 	n := 1
 	switch v.Kind() {
 	case reflect.Pointer:
 		if !v.IsNil() {
-			n = needs(v.Elem())
+			n = minVersion(v.Elem())
 		}
 	case reflect.Slice:
 		for i := range v.Len() {
-			n = max(n, needs(v.Index(i)))
+			n = max(n, minVersion(v.Index(i)))
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if f := v.Field(i); !f.IsZero() {
 				since, _ := strconv.Atoi(v.Type().Field(i).Tag.Get("since"))
-				n = max(n, since, needs(f))
+				n = max(n, since, minVersion(f))
 			}
 		}
 	}
@@ -113,7 +114,8 @@ type Program struct {
 // Version.
 func (p *Placement) Upgrade() UpgradeStatus {
 	n := p.newestVersion()
-	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.whyUnsupported(n), Members: []Program{}, Rollouts: p.Rollouts()}
+	u := UpgradeStatus{Version: p.Cluster(), Newest: n, Prevents: p.whyUnsupported(n),
+		Members: []Program{}, Rollouts: p.Rollouts()}
 	for _, m := range p.Members {
 		u.Members = append(u.Members, Program{m.ID, m.Program, m.Supports, m.Down})
 	}
@@ -125,7 +127,8 @@ func (p *Placement) Upgrade() UpgradeStatus {
 func (p *Placement) unsupportedText(m Member, version int) string {
 	s := fmt.Sprintf("member %s has a program%s that supports %s of the cluster, not %d: start it with ",
 		m.ID, program(m), m.Supports, version)
-	if i := slices.IndexFunc(p.Members, func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }); i >= 0 {
+	supportsIt := func(o Member) bool { return o.ID != m.ID && o.Supports.Has(version) }
+	if i := slices.IndexFunc(p.Members, supportsIt); i >= 0 {
 		return s + "the program that member " + p.Members[i].ID + " has" + program(p.Members[i])
 	}
 	return s + "a program that does"
@@ -156,7 +159,8 @@ func (p *Placement) TooEarly(command []byte) Result {
 		return Result{}
 	}
 	return Result{Code: CodeVersion, Version: p.Version, Text: fmt.Sprintf(
-		"the command needs version %d of the cluster, which has version %d; see: cluster upgrade status", int(command[0]), p.Cluster())}
+		"the command needs version %d of the cluster, which has version %d; see: cluster upgrade status",
+		int(command[0]), p.Cluster())}
 }
 
 // upgrade raises the cluster version.

@@ -16,8 +16,8 @@ type Placement struct {
 	Cluster    int    // cluster version; gates new message kinds and fields, see package upgrade
 	StageBegan uint64 // version at which the active step's current stage began
 	StepBegan  uint64 // version at which the active step began
-	// ChangeBegan is the version since which no tombstones were collected and no copies were declared lost,
-	// because a change has been running. It is 0 if none is running.
+	// ChangeBegan is the version since which no tombstones were collected and no copies were
+	// declared lost, because a change has been running. It is 0 if none is running.
 	ChangeBegan uint64
 	Stage       Stage
 	Base        []ring.Member // sorted by id
@@ -125,8 +125,8 @@ type TypeSet struct {
 	Names []string // sorted
 }
 
-// Delivery is the part of a placement that controls durable messages. Each change of it comes with a new
-// version, and replicas that know that version refuse the owners that do not.
+// Delivery is the part of a placement that controls durable messages. Each change of it comes with
+// a new version, and replicas that know that version refuse the owners that do not.
 type Delivery struct {
 	Paused    bool     // no message runs, and no message or cursor is removed
 	Resumed   uint64   // version at which the last pause ended
