@@ -23,10 +23,10 @@ import (
 
 // addressBook overrides the addresses in Raft's configuration for servers that have moved.
 type addressBook struct {
-	self  membership.Member
-	mu    sync.Mutex
-	found map[string]addressOverride // verified addresses, by member ID
-	told  map[string]string          // unverified addresses that servers have reported; search tries them
+	self     membership.Member
+	mu       sync.Mutex
+	found    map[string]addressOverride // verified addresses, by member ID
+	reported map[string]string          // unverified addresses that servers have reported; search tries them
 }
 
 // addressOverride is the new address of a server. addr is where the server was found, and listed is
@@ -56,10 +56,10 @@ func (p *addressBook) remove(id string) {
 func (p *addressBook) addHint(id, addr string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.told == nil {
-		p.told = map[string]string{}
+	if p.reported == nil {
+		p.reported = map[string]string{}
 	}
-	p.told[id] = addr
+	p.reported[id] = addr
 }
 
 // hints returns the unverified addresses that Raft servers have reported for themselves, as places
@@ -67,7 +67,7 @@ func (p *addressBook) addHint(id, addr string) {
 func (p *addressBook) hints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Collect(maps.Values(p.told))
+	return slices.Collect(maps.Values(p.reported))
 }
 
 // apply updates servers in place with the new addresses of those that have moved, and returns
@@ -76,12 +76,17 @@ func (p *addressBook) apply(servers []raft.Server) []raft.Server {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, s := range servers {
-		id, listed := string(s.ID), string(s.Address)
-		if id == p.self.ID {
+		id := string(s.ID)
+		listed := string(s.Address)
+		override, hasOverride := p.found[id]
+		// A leader that lists another address has newer information, unless that is a placeholder.
+		isCurrent := override.listed == listed || placeholderAddress(id) == listed
+		switch {
+		case id == p.self.ID:
 			servers[i].Address = raft.ServerAddress(p.self.Address)
-		} else if at, ok := p.found[id]; ok && (at.listed == listed || placeholderAddress(id) == listed) {
-			servers[i].Address = raft.ServerAddress(at.addr)
-		} else { // drop a stale override, or it would apply again if the old address returns
+		case hasOverride && isCurrent:
+			servers[i].Address = raft.ServerAddress(override.addr)
+		default: // drop a stale override, or it would apply again if the old address returns
 			delete(p.found, id)
 		}
 	}
@@ -102,6 +107,7 @@ func (c *proposer) releaseAddress(ctx context.Context, m membership.Member) erro
 		if o.Address != m.Address || o.ID == m.ID || !c.answersAt(m.ID, m.Address) {
 			continue
 		}
+		// Repeat the other member's registration, so that its process stays the listed one.
 		o.Address = placeholderAddress(o.ID)
 		types, _ := p.TypesOf(o)
 		r := membership.Register{Member: o, Seen: o.Incarnation, Starts: []uint64{o.Start, o.Nonce}, Types: types}
@@ -137,17 +143,23 @@ func (c *discovery) answersAt(id, addr string) bool {
 
 // takesPartAt reports whether the process at an address has the given member ID and can take part
 // in Raft. A process whose gate is closed cannot, and may be a duplicate of a member that runs
-// elsewhere. During the first election of a cluster it counts, because a vote request opens its gate.
+// elsewhere. During the first election of a cluster it counts, because a vote request opens its
+// gate.
 func (c *discovery) takesPartAt(id, addr string) bool {
 	s, err := c.statusOfServer(c.ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(addr)})
-	return err == nil && (!s.Empty || c.raft.LastIndex() == formedLog)
+	return err == nil && (!s.Empty || c.raft.LastIndex() == bootstrapIndex)
 }
 
 // recordNewAddress records a new address for a server of the Raft group, if the server takes part
 // in Raft there and no longer at its old address.
 func (c *discovery) recordNewAddress(id, addr string) {
 	s, ok := c.server(id)
-	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr || c.takesPartAt(id, string(s.Address)) || !c.takesPartAt(id, addr) {
+	if !ok || id == c.cfg.Self.ID || string(s.Address) == addr {
+		return
+	}
+	// The old address has priority, so that a duplicate cannot divert a running member's messages.
+	hasMoved := !c.takesPartAt(id, string(s.Address)) && c.takesPartAt(id, addr)
+	if !hasMoved {
 		return
 	}
 	c.log.Info("found a member at another address", "member", id, "address", addr, "before", string(s.Address))
@@ -161,7 +173,7 @@ func (c *discovery) recordNewAddress(id, addr string) {
 // search looks for members that have moved to new addresses. It requests the status at all known
 // addresses and, recursively, at the addresses in the responses. It records servers that have
 // moved, and returns the addresses that responded.
-func (c *discovery) search(ctx context.Context) (answer []string) {
+func (c *discovery) search(ctx context.Context) (responders []string) {
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat)
 	defer done()
 	var mu sync.Mutex
@@ -178,11 +190,14 @@ func (c *discovery) search(ctx context.Context) (answer []string) {
 			asked[addr] = true
 			wg.Go(func() {
 				s, err := c.statusAt(ctx, addr)
-				if err != nil || s.ClusterName != c.cfg.ClusterName || s.ClusterID != "" && !c.isOwn(s) {
+				// Another cluster may use the same member IDs, so its addresses must not be
+				// recorded.
+				isForeign := s.ClusterName != c.cfg.ClusterName || s.ClusterID != "" && !c.isOwn(s)
+				if err != nil || isForeign {
 					return
 				}
 				mu.Lock()
-				answer = append(answer, addr)
+				responders = append(responders, addr)
 				mu.Unlock()
 				var others []string
 				for _, x := range s.Servers {
@@ -195,6 +210,6 @@ func (c *discovery) search(ctx context.Context) (answer []string) {
 	}
 	ask(c.knownAddresses())
 	wg.Wait()
-	slices.Sort(answer)
-	return answer
+	slices.Sort(responders)
+	return responders
 }

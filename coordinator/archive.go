@@ -5,12 +5,14 @@ import (
 	"os"
 )
 
-// A member may run for a while without its data directory, and get its vote back. If the old directory
-// is then mounted again, its Raft log lacks entries that the member has acknowledged since. With that
-// log, the member could elect a leader that overwrites them. So the log is archived together with the
-// store, and the member joins like one that has lost its disk; see gate.
+// A member may run for a while without its data directory, and get its vote back. If the old
+// directory is then mounted again, its Raft log lacks entries that the member has acknowledged
+// since. With that log, the member could elect a leader that overwrites them. So the log is
+// archived together with the store, and the member joins like one that has lost its disk; see
+// gate.
 
-// incarnationFile is the file in Config.DataDir that names the last incarnation to use the Raft log.
+// incarnationFile is the file in Config.DataDir that names the last incarnation to use the Raft
+// log.
 const incarnationFile = "incarnation"
 
 // saveIncarnation records that this process's incarnation uses the Raft log.
@@ -28,9 +30,9 @@ func (c *local) saveIncarnation() error {
 	return nil
 }
 
-// ArchiveLog renames the data directory of a Coordinator to dataDir.old, if an incarnation that has
-// been replaced was the last to use it. If only the store was swapped, the log is current, and stays.
-// Call it before Open.
+// ArchiveLog renames the data directory of a Coordinator to dataDir.old, if an incarnation that
+// has been replaced was the last to use it. If only the store was swapped, the log is current, and
+// stays. Call it before Open.
 func ArchiveLog(dataDir string, replaced uint64) error {
 	if last, err := readLine(dataDir, incarnationFile); last != fmt.Sprintf("%x", replaced) || err != nil {
 		return err

@@ -28,29 +28,32 @@ import (
 // confirmed that it is a voter. By then, this member's own Raft log has usually caught up.
 const authorizationTTL = 10 * time.Second
 
-var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; if it leads the cluster, " +
-	"name members that run now in retry_join and start this one again")
+var errNoVote = errors.New("it has no vote, as far as this member and those that it asked know; " +
+	"if it leads the cluster, name members that run now in retry_join and start this one again")
 
 // authorize reports whether the peer of a connection may send Raft RPCs.
 func (c *rpcFilter) authorize(from *inboundConn) bool {
 	if from.Member() == "" {
 		return false
 	}
-	if hasVote(c.servers(), from.Member()) || !from.heard.IsZero() && time.Since(from.heard) < authorizationTTL {
+	wasConfirmed := !from.confirmedAt.IsZero() && time.Since(from.confirmedAt) < authorizationTTL
+	if hasVote(c.servers(), from.Member()) || wasConfirmed {
 		return true
 	}
 	if !c.isConfirmedVoter(from.Member()) {
-		if c.ctx.Err() == nil {
+		if c.ctx.Err() == nil { // during Close, all requests fail, whoever the peer is
 			c.logRefusal(from.Member(), errNoVote)
 		}
 		return false
 	}
-	from.heard = time.Now()
+	from.confirmedAt = time.Now()
 	return true
 }
 
 func hasVote(servers []raft.Server, id string) bool {
-	return slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
+	return slices.ContainsFunc(servers, func(s raft.Server) bool {
+		return string(s.ID) == id && s.Suffrage == raft.Voter
+	})
 }
 
 // isConfirmedVoter asks other members whether the member id is a voter, and reports whether to
@@ -59,36 +62,52 @@ func (c *rpcFilter) isConfirmedVoter(id string) bool {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat/2)
 	defer done()
 	var (
-		yes    bool // a server in Raft's configuration confirms that id is a voter
-		led    bool // a server in Raft's configuration knows a leader
-		named  bool // a member in RetryJoin confirms that id is a voter
-		formed bool // a member in RetryJoin is part of a cluster
-		silent bool // a member in RetryJoin does not respond, so it might be part of a cluster
+		serverConfirms  bool // a server in Raft's configuration confirms that id is a voter
+		serverHasLeader bool // a server in Raft's configuration knows a leader
+		seedConfirms    bool // a member in RetryJoin confirms that id is a voter
+		seedHasState    bool // a member in RetryJoin is part of a cluster
+		seedIsSilent    bool // a member in RetryJoin does not respond, so it might be part of a cluster
 	)
-	counts := func(s Status, err error) bool {
-		return err == nil && s.ClusterName == c.cfg.ClusterName && s.Recovered.Began() >= c.Placement().Recovered.Began()
+	// A member that has missed a recovery still lists the voters of the old Raft log.
+	isTrusted := func(s Status, err error) bool {
+		return err == nil && s.ClusterName == c.cfg.ClusterName &&
+			s.Recovered.Began() >= c.Placement().Recovered.Began()
 	}
-	servers := slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return string(s.ID) == id || string(s.ID) == c.cfg.Self.ID })
+	// The sender must not confirm its own vote.
+	servers := slices.DeleteFunc(c.servers(), func(s raft.Server) bool {
+		return string(s.ID) == id || string(s.ID) == c.cfg.Self.ID
+	})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		fanOut(ctx, servers, c.statusOfServer, func(_ raft.Server, s Status, err error) {
-			if counts(s, err) {
-				yes, led = yes || s.hasVoter(id), led || s.LeaderAddr != ""
+			if isTrusted(s, err) {
+				serverConfirms = serverConfirms || s.hasVoter(id)
+				serverHasLeader = serverHasLeader || s.LeaderAddr != ""
 			}
-			if yes {
+			if serverConfirms {
 				done()
 			}
 		})
 	})
 	seeds, err := c.seeds(ctx)
 	// DNS may not list all expected members yet.
-	silent = err != nil || len(seeds.diagnostics) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
+	seedIsSilent = err != nil || len(seeds.diagnostics) > 0 && len(seeds.addrs) < c.cfg.BootstrapExpect
 	fanOut(ctx, c.otherAddresses(seeds.addrs), c.statusAt, func(_ string, s Status, err error) {
-		silent = silent || err != nil && !nobodyListens(err)
-		if counts(s, err) {
-			named, formed = named || s.hasVoter(id), formed || s.HasState
+		seedIsSilent = seedIsSilent || err != nil && !nobodyListens(err)
+		if isTrusted(s, err) {
+			seedConfirms = seedConfirms || s.hasVoter(id)
+			seedHasState = seedHasState || s.HasState
 		}
 	})
 	wg.Wait()
-	return yes || !led && named || c.raft.LastIndex() == 0 && !formed && !silent
+	switch {
+	case serverConfirms:
+		return true
+	case seedConfirms && !serverHasLeader:
+		// All servers that this member knows may have been replaced while it was offline.
+		return true
+	}
+	// The first election of a cluster has nobody to confirm it. But if a cluster may exist, a
+	// stranger's high term must not be accepted: it would later depose that cluster's leader.
+	return c.raft.LastIndex() == 0 && !seedHasState && !seedIsSilent
 }

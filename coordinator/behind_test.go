@@ -61,7 +61,7 @@ func TestVirtualWipedVoterAtLeaderThatIsBehind(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown(names(3)...)
 		l, wiped := c.leader(), c.follower()
-		q := joinRequest{wiped.claimed(), l.cfg.ClusterName, ""}
+		q := joinRequest{wiped.newClaimRequest(), l.cfg.ClusterName, ""}
 		q.Empty = true
 		wiped.kill()
 		c.forget(wiped.id)

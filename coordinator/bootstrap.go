@@ -80,7 +80,7 @@ func (c *Coordinator) awaitAndBootstrap(ctx context.Context, voters map[string]s
 
 // checkAndBootstrap makes one attempt of Bootstrap. The voters must answer within timeout.
 func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]string, timeout time.Duration) error {
-	if c.raft.LastIndex() > 0 {
+	if c.raft.LastIndex() > 0 { // a repeated call must not wait for voters that are gone by now
 		return c.checkNotFormed()
 	}
 	if err := c.validateFounders(voters); err != nil {
@@ -90,10 +90,12 @@ func (c *Coordinator) checkAndBootstrap(ctx context.Context, voters map[string]s
 	if errors.Is(found.err, ErrWrongVoter) { // first, because a mistyped address may reach another cluster
 		return found.err
 	}
+	// A second cluster beside the first would serve the same keys as empty.
 	if id, addr := c.formedAt(ctx, found); addr != "" {
 		return fmt.Errorf("%w: member %s at %s belongs to it. Join it there. "+
 			"For another cluster, name other voters, and take the address out of retry_join", ErrFormed, id, addr)
 	}
+	// This member may have joined during the checks. A silent voter no longer matters then.
 	if err := cmp.Or(c.checkNotFormed(), found.err); err != nil {
 		return err
 	}
@@ -173,8 +175,10 @@ func (c *Coordinator) writeFirstEntry(ctx context.Context, voters map[string]str
 		return fmt.Errorf("check the voters and retry_join: %w", err)
 	}
 	var cfg raft.Configuration
+	// Sorted, because all founders must write the same entry.
 	for _, id := range sortedKeys(voters) {
-		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
+		cfg.Servers = append(cfg.Servers, raft.Server{ID: raft.ServerID(id),
+			Address: raft.ServerAddress(voters[id]), Suffrage: raft.Voter})
 	}
 	// Wait with c.ctx, because the gate must open after the write even if ctx ends meanwhile.
 	err := c.callRaft(c.ctx, func() error { return c.raft.BootstrapCluster(cfg).Error() })
@@ -196,7 +200,7 @@ func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 	if len(addrs) == 0 && unresolved != nil {
 		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, unresolved)
 	}
-	if len(addrs) == 1 {
+	if len(addrs) == 1 { // one address cannot lead to several clusters
 		return c.joinInOrder(ctx, c.ClusterID(), addrs)
 	}
 	members, _ := c.statusOf(ctx, addrs)
@@ -204,7 +208,11 @@ func (c *Coordinator) Join(ctx context.Context, addrs []string) error {
 	if err != nil {
 		return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, err)
 	}
-	silent := slices.DeleteFunc(addrs, func(addr string) bool { _, ok := members[addr]; return ok })
+	// Try the silent addresses last, because each may use up the deadline.
+	silent := slices.DeleteFunc(addrs, func(addr string) bool {
+		_, ok := members[addr]
+		return ok
+	})
 	return c.joinInOrder(ctx, id, append(sortedKeys(members), silent...))
 }
 
@@ -218,13 +226,15 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 		}
 		last = fmt.Errorf("%s: %w", addr, ErrNoLeader)
 		for range 2 { // follow one redirect to the leader
-			q := msgpack.Marshal(joinRequest{c.claimed(), c.cfg.ClusterName, clusterID})
+			q := msgpack.Marshal(joinRequest{c.newClaimRequest(), c.cfg.ClusterName, clusterID})
 			s, err := decodeAnswer[Status](c.cfg.Requests.Request(ctx, addr, KindJoin, q))
 			if err != nil {
 				last = err
 				break
 			}
 			if s.State == "leader" {
+				// Only the leader's answer is an admission. Bind first, so that the open gate lets
+				// no other cluster's messages through.
 				if err := c.Bind(s.ClusterID); err != nil {
 					return fmt.Errorf("join as member %s: %w", c.cfg.Self.ID, err)
 				}
@@ -234,11 +244,12 @@ func (c *Coordinator) joinInOrder(ctx context.Context, clusterID string, addrs [
 			// Insist on this cluster: a member of another one may have the leader's address by
 			// now.
 			clusterID = cmp.Or(clusterID, s.ClusterID)
-			if s.LeaderAddr == "" {
+			if s.LeaderAddr == "" { // the member at the next address may know a leader
 				break
 			}
 			addr = s.LeaderAddr
 		}
+		// The leader has refused this process, and the other addresses lead to the same leader.
 		if errors.Is(last, ErrTaken) || errors.Is(last, ErrClusterVersion) {
 			break
 		}
@@ -270,6 +281,7 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 		return nil, fmt.Errorf("member %s wants to join cluster %s, but member %s belongs to %q: %w",
 			q.ID, q.ClusterID, c.cfg.Self.ID, own, ErrWrongCluster)
 	}
+	// Followers record the address too: voters that have all moved need it to elect a leader.
 	if _, known := c.server(q.ID); known {
 		c.addresses.addHint(q.ID, q.Address)
 	}
@@ -285,9 +297,11 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 			return nil, err
 		}
 	}
+	// Raft needs a different address for each server.
 	for _, s := range c.servers() {
 		if string(s.Address) == q.Address && string(s.ID) != q.ID {
-			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w", q.ID, q.Address, s.ID, ErrAddress)
+			return nil, fmt.Errorf("member %s uses address %s, which belongs to member %s: %w",
+				q.ID, q.Address, s.ID, ErrAddress)
 		}
 	}
 	if _, err := c.readLinearizable(ctx); err != nil { // a new leader may not list the member yet
@@ -321,30 +335,37 @@ func (c *requestHandler) admit(ctx context.Context, q joinRequest) ([]byte, erro
 // leader and has all committed entries.
 func (c *requestHandler) addServer(q joinRequest) error {
 	s, ok := c.server(q.ID)
-	known, votes := ok && string(s.Address) == q.Address, ok && s.Suffrage == raft.Voter
+	hasSameAddress := ok && string(s.Address) == q.Address
+	isVoter := ok && s.Suffrage == raft.Voter
 	// A voter that has not registered yet is a founder that is still bootstrapping, and keeps its
 	// vote.
-	if _, registered := c.Placement().Member(q.ID); q.Empty && votes && registered {
-		// A request may be overtaken by a later one. It must not cost a member its vote once that has the log.
+	if _, registered := c.Placement().Member(q.ID); q.Empty && isVoter && registered {
+		// A request may be overtaken by a later one. It must not cost a member its vote once that
+		// has the log.
 		now, err := c.statusOfServer(c.ctx, raft.Server{ID: s.ID, Address: raft.ServerAddress(q.Address)})
 		switch {
 		case err != nil && nobodyListens(err), err == nil && now.Process != q.Process:
-			return fmt.Errorf("member %s asks to join, but does not listen at %s; check its setting advertise", q.ID, q.Address)
+			return fmt.Errorf("member %s asks to join, but does not listen at %s; check its setting advertise",
+				q.ID, q.Address)
 		case err == nil && now.HasState:
 			return nil
 		}
+		// It has forgotten what it acknowledged, and could elect a leader that lacks those
+		// entries.
 		c.log.Warn("a voter comes back without its log: it is demoted", "member", q.ID)
 		if err := c.demote(nil, s.ID); err != nil {
 			return err
 		}
 	}
-	if !known { // for an existing server, AddNonvoter changes only the address
+	if !hasSameAddress { // for an existing server, AddNonvoter changes only the address
 		c.addresses.remove(q.ID)
 		return c.changeServers(nil, func() raft.IndexFuture {
 			return c.raft.AddNonvoter(raft.ServerID(q.ID), raft.ServerAddress(q.Address), 0, queueTimeout)
 		})
 	}
 	if q.Empty {
+		// The answer lets the member take part in Raft. A deposed leader must not give it, because
+		// its successor may count the member as a voter.
 		return c.verifyLeader(c.ctx)
 	}
 	return nil
@@ -362,7 +383,7 @@ func (c *Coordinator) findCluster() {
 		if c.ctx.Err() != nil { // the error of an interrupted attempt would hide the real reason
 			return
 		}
-		if errors.Is(err, ErrClusterVersion) {
+		if errors.Is(err, ErrClusterVersion) { // final, because the cluster version never falls
 			c.notJoined.Store(&err)
 			c.fail(err)
 			return
@@ -370,8 +391,9 @@ func (c *Coordinator) findCluster() {
 		c.noteNotJoined(err)
 		again := time.NewTimer(c.cfg.joinInterval())
 		select {
-		case leader = <-c.gate.heard:
-			c.log.Debug("a leader lists this member, whose Raft state is empty", "member", c.cfg.Self.ID, "peer", leader)
+		case leader = <-c.gate.refusedLeader:
+			c.log.Debug("a leader lists this member, whose Raft state is empty",
+				"member", c.cfg.Self.ID, "peer", leader)
 		case <-again.C:
 		case <-c.ctx.Done():
 		}
@@ -410,7 +432,7 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	members, errs := c.statusOf(c.ctx, seeds.addrs)
 	id, err := onlyCluster(members)
 	c.choose(id)
-	if err != nil {
+	if err != nil { // the seeds lead to several clusters, and an operator has to choose
 		return err
 	}
 	var formed []string
@@ -423,7 +445,8 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 	// this address. Such a leader rejects a join request that names the right cluster ID. If the
 	// ID is unknown, ask the leader only if there are no seeds from which to learn it.
 	id = cmp.Or(c.ClusterID(), id)
-	if leader != "" && (id != "" || len(members)+len(errs) == 0 && unresolved == nil) {
+	hasNoSeeds := len(members)+len(errs) == 0 && unresolved == nil
+	if leader != "" && (id != "" || hasNoSeeds) {
 		formed = append(formed, leader)
 	}
 	if len(formed) > 0 {
@@ -431,6 +454,8 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 		defer done()
 		return c.joinInOrder(ctx, id, formed)
 	}
+	// There is no cluster to join. Explain the seeds that look wrong. A refused connection is
+	// normal while members start.
 	for _, addr := range sortedKeys(errs) {
 		if errors.Is(errs[addr], ErrWrongCluster) {
 			seeds.diagnostics = append(slices.Clip(seeds.diagnostics), errs[addr].Error())
@@ -439,14 +464,18 @@ func (c *Coordinator) joinOrBootstrap(leader string) error {
 			seeds.diagnostics = append(slices.Clip(seeds.diagnostics), describeBadSeed(addr, errs[addr]))
 		}
 	}
-	if c.Joined() && len(errs) > 0 { // see isConfirmedVoter
+	// While a seed is silent, this member may refuse the leader's entries; see isConfirmedVoter.
+	if c.Joined() && len(errs) > 0 {
 		return waitingFor("this member was admitted, but no member at the addresses of --join or retry_join confirms "+
 			"its leader; if that lasts, correct them and restart this member", seeds)
 	}
+	// A cluster has existed. A new one would serve its keys as empty.
 	if id != "" {
-		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; start one that has it, "+
+		return waitingFor(fmt.Sprintf("members have data of cluster %s, but none with its Raft log answers; "+
+			"start one that has it, "+
 			"or restore a snapshot into a new cluster", id), seeds)
 	}
+	// Without BootstrapExpect, this member only waits, for a cluster or for an operator.
 	if c.cfg.BootstrapExpect == 0 && len(seeds.diagnostics) > 0 {
 		return waitingFor("no cluster answers at the addresses of retry_join", seeds)
 	}
@@ -480,7 +509,7 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 		c.sees.Store(&ids)
 	}
 	switch {
-	case len(ids) > expect:
+	case len(ids) > expect: // different subsets could each form a cluster
 		return fmt.Errorf("members %s all want to form a cluster with %d members: "+
 			"let %d of them set bootstrap_expect, and the others only retry_join",
 			strings.Join(ids, ", "), expect, expect)
@@ -497,12 +526,13 @@ func (c *Coordinator) autoBootstrap(members map[string]Status, seeds seeds, sile
 			"start those, or form a new cluster with: cluster bootstrap %s",
 			sees, strings.Join(silent, ", "), strings.Join(voters, " "))
 	}
+	// A founder that sees other members might form another cluster with those.
 	for _, addr := range founders {
 		if s, other := members[addr]; other && !slices.Equal(s.Sees, ids) {
 			return waitingFor(sees+", but not all of them see the same", seeds)
 		}
 	}
-	if ids[0] != c.cfg.Self.ID {
+	if ids[0] != c.cfg.Self.ID { // one founder writes the first entry, and Raft replicates it
 		return nil
 	}
 	if err := c.bootstrap(c.ctx, founders); isAlreadyFormed(err) {
@@ -544,8 +574,10 @@ func (c *Coordinator) noteNotJoined(err error) {
 		return
 	}
 	level := hclog.Info
-	if errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound) {
-		level = hclog.Error // these usually need an operator
+	needsOperator := errors.Is(err, ErrAddress) || errors.Is(err, ErrWrongCluster) ||
+		errors.Is(err, ErrTaken) || errors.Is(err, ErrNotFound)
+	if needsOperator {
+		level = hclog.Error
 	}
 	c.log.Log(level, "still looking for a cluster", "member", c.cfg.Self.ID, "reason", err)
 }
@@ -559,13 +591,21 @@ func (c *leader) initCluster(p *membership.Placement) {
 	if p.ClusterID == "" {
 		founders := sortedKeys(c.Status().voters())
 		init := c.cfg.Init
-		init.ClusterID, init.Founders, init.ClusterVersion = c.newClusterID(), founders, c.cfg.Self.Supports.Oldest
+		init.ClusterID = c.newClusterID()
+		init.Founders = founders
+		init.ClusterVersion = c.cfg.Self.Supports.Oldest
 		c.tryPropose("form the cluster", membership.Command{Init: &init})
 		return
 	}
-	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, func(id string) bool { _, ok := p.Member(id); return !ok }) {
+	isUnregistered := func(id string) bool {
+		_, listed := p.Member(id)
+		return !listed
+	}
+	// A first ring without all founders would store too few copies of each key.
+	if len(p.Founders) == 0 || slices.ContainsFunc(p.Founders, isUnregistered) {
 		return
 	}
-	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: "bootstrap", By: c.cfg.Self.ID, Why: "first members"}
+	q := membership.ChangeCommand{Add: p.Founders, ExpectVersion: p.Version, Key: "bootstrap",
+		By: c.cfg.Self.ID, Why: "first members"}
 	c.tryPropose("place the first members", membership.Command{Change: &q})
 }

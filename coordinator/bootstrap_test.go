@@ -394,8 +394,8 @@ func TestFounderIgnoresAnotherCluster(t *testing.T) {
 			other.t.Fatal(err)
 		}
 		other.pass(time.Minute)
-		if id, last := founder.ClusterID(), founder.raft.LastIndex(); id != "" || last != formedLog {
-			other.t.Errorf("got cluster %q and last index %d, want none and %d", id, last, formedLog)
+		if id, last := founder.ClusterID(), founder.raft.LastIndex(); id != "" || last != bootstrapIndex {
+			other.t.Errorf("got cluster %q and last index %d, want none and %d", id, last, bootstrapIndex)
 		}
 	})
 }

@@ -85,7 +85,8 @@ func (s checkedStore) GetLog(i uint64, l *raft.Log) error {
 		return fmt.Errorf("entry %d: %w: %w", i, ErrDamaged, err)
 	}
 	if l.Index != i || !bytes.Equal(l.Extensions, logSum(l)) {
-		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, has another checksum: %w", i, l.Index, l.Term, ErrDamaged)
+		return fmt.Errorf("entry %d, which says that it is entry %d of term %d, has another checksum: %w",
+			i, l.Index, l.Term, ErrDamaged)
 	}
 	l.Extensions = nil
 	return nil

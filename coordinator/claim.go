@@ -28,17 +28,17 @@ type claimRequest struct {
 	Supports admin.Versions `json:"supports"`
 }
 
-func (c *Coordinator) claimed() claimRequest {
+func (c *Coordinator) newClaimRequest() claimRequest {
 	return claimRequest{ID: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Store: *c.self.Load(),
 		Empty: !c.gate.isOpen(), Recovered: c.Placement().Recovered.Began(),
 		Program: c.cfg.Self.Program, Supports: c.cfg.Self.Supports}
 }
 
 // claim asks the leader whether this process may run under its member ID. It returns ErrTaken if
-// another process already does. It does not wait for an election, so that the caller can ask for its
-// verdict before this member votes.
+// another process already does. It does not wait for an election, so that the caller can ask for
+// its verdict before this member votes.
 func (c *Coordinator) claim(ctx context.Context) error {
-	_, err := c.leaderRequestOnce(ctx, KindClaim, msgpack.Marshal(c.claimed()))
+	_, err := c.leaderRequestOnce(ctx, KindClaim, msgpack.Marshal(c.newClaimRequest()))
 	return err
 }
 
@@ -59,7 +59,8 @@ func (c *requestHandler) checkAdvertisedAddress(ctx context.Context, id, addr st
 	defer done()
 	if _, err := c.cfg.Requests.RequestAt(ctx, addr, id, KindStatus, nil); err != nil {
 		return fmt.Errorf("member %s, address %s: %v; "+
-			"check the member's setting advertise, and that the leader can connect to it: %w", id, addr, err, ErrNotFound)
+			"check the member's setting advertise, and that the leader can connect to it: %w",
+			id, addr, err, ErrNotFound)
 	}
 	return nil
 }
@@ -88,11 +89,11 @@ func (c *requestHandler) checkClusterVersion(q claimRequest) error {
 // that has the member's Raft state then gets the ID as soon as no member can reach the old
 // process. Any other requester has to wait longer; see idReservation.
 func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimRequest) error {
-	if q.Process == c.process {
+	if q.Process == c.process { // the leader asks for its own ID
 		return nil
 	}
-	if q.ID == c.cfg.Self.ID {
-		return taken(q.ID, c.cfg.Self.Address)
+	if q.ID == c.cfg.Self.ID { // another process wants the leader's ID
+		return takenError(q.ID, c.cfg.Self.Address)
 	}
 	known := map[string]bool{}
 	m, listed := c.Placement().Member(q.ID)
@@ -103,27 +104,30 @@ func (c *requestHandler) checkDuplicateProcess(ctx context.Context, q claimReque
 		known[string(s.Address)] = true
 	}
 	delete(known, c.cfg.Self.Address) // this member has taken over that address
-	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, c.idReservation(q.Empty))
+	reservation := c.idReservation(q)
+	mayRun := listed && m.Phase != membership.Stopped && !c.health.down(q.ID, reservation)
 	for addr := range known {
 		s, err := c.statusWithTimeout(ctx, addr)
+		isDuplicate := err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s)
+		isSilent := err != nil && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster)
 		switch {
-		case err == nil && s.Member == q.ID && s.Process != q.Process && c.isOwn(s):
-			return taken(q.ID, addr)
-		case err != nil && mayRun && addr != q.Address && !nobodyListens(err) && !errors.Is(err, ErrWrongCluster):
+		case isDuplicate:
+			return takenError(q.ID, addr)
+		case isSilent && mayRun && addr != q.Address: // at its own address, the requester listens now
 			return fmt.Errorf("member %s was last seen at %s and may only be cut off, so its id is reserved for %s; "+
 				"if its machine is gone, remove the member with a change: %w",
-				q.ID, addr, c.idReservation(q.Empty), ErrTaken)
+				q.ID, addr, reservation, ErrTaken)
 		}
 	}
 	return nil
 }
 
-// idReservation returns how long the ID of an unreachable member stays reserved. empty is true if
-// the process that wants the ID has no Raft state. The reservation ends before the member is
-// removed automatically, so that a new machine can take over a dead one's position on the ring.
-func (c *requestHandler) idReservation(empty bool) time.Duration {
+// idReservation returns how long the ID of an unreachable member is withheld from the requester.
+// The reservation ends before the member is removed automatically, so that a new machine can take
+// over a dead one's position on the ring.
+func (c *requestHandler) idReservation(q claimRequest) time.Duration {
 	switch {
-	case !empty:
+	case !q.Empty: // it has the member's Raft state, so it is most likely that member
 		return 0
 	case c.cfg.RemoveDownAfter > 0:
 		return c.cfg.RemoveDownAfter / 2
@@ -138,7 +142,7 @@ func nobodyListens(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.As(err, &name) && name.IsNotFound
 }
 
-func taken(id, addr string) error {
+func takenError(id, addr string) error {
 	return fmt.Errorf("member %s already runs at %s; "+
 		"give this process a node_id and a data_dir of its own: %w", id, addr, ErrTaken)
 }

@@ -125,7 +125,7 @@ func TestLateJoinRequest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a", "b", "c")
 		m := c.follower()
-		q := joinRequest{claimRequest: m.claimed(), ClusterName: "test"}
+		q := joinRequest{claimRequest: m.newClaimRequest(), ClusterName: "test"}
 		q.Empty = true
 		if _, err := c.leader().admit(c.ctx, q); err != nil || !c.hasVote(m.id) {
 			t.Errorf("while it runs: %v, the voters are %v", err, c.votes())

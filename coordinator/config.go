@@ -47,11 +47,11 @@ type Requester interface {
 type Node interface {
 	// SetClusterID is called when the member is bound to a cluster. See Coordinator.Bind.
 	SetClusterID(id string)
-	// RingDigest returns a digest of the rings that this member builds for a placement. Members compare
-	// it to detect divergence.
+	// RingDigest returns a digest of the rings that this member builds for a placement. Members
+	// compare it to detect divergence.
 	RingDigest(p *membership.Placement) uint64
-	// PlacementDigest returns a digest of the part of a placement that members send each other outside
-	// Raft. See Coordinator.Proven.
+	// PlacementDigest returns a digest of the part of a placement that members send each other
+	// outside Raft. See Coordinator.Proven.
 	PlacementDigest(p *membership.Placement) []byte
 	// OutdateCopy makes sure that this member's store has a nonce that is not in starts, the
 	// membership.Process.Starts of a copy of that store. The member then registers the nonce.
@@ -132,7 +132,8 @@ func (c *Config) complete() error {
 	c.commitTimeout = cmp.Or(c.commitTimeout, min(defaultCommit, c.Heartbeat/10))
 	c.DownAfter = cmp.Or(c.DownAfter, defaultDownAfter)
 	c.MaxVoters = cmp.Or(c.MaxVoters, defaultMaxVoters)
-	c.snapshotThreshold, c.trailingLogs = cmp.Or(c.snapshotThreshold, defaultSnapshot), cmp.Or(c.trailingLogs, defaultTrailing)
+	c.snapshotThreshold = cmp.Or(c.snapshotThreshold, defaultSnapshot)
+	c.trailingLogs = cmp.Or(c.trailingLogs, defaultTrailing)
 	c.Self.Weight = cmp.Or(c.Self.Weight, 1)
 	c.Self.Supports = cmp.Or(c.Self.Supports, upgrade.Supported())
 	c.Init.Replicas = cmp.Or(c.Init.Replicas, 3)

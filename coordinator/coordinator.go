@@ -42,10 +42,10 @@ type Coordinator struct {
 	*leader
 	*requestHandler
 
-	bootstrapMu sync.Mutex  // serializes bootstrap
-	aside       atomic.Bool // StepAside was called
-	closeOnce   sync.Once
-	closeErr    error
+	bootstrapMu     sync.Mutex  // serializes bootstrap
+	hasSteppedAside atomic.Bool // StepAside was called
+	closeOnce       sync.Once
+	closeErr        error
 }
 
 // local is the state that all components of a Coordinator share: this member's Raft node, and the
@@ -76,9 +76,9 @@ type local struct {
 	reservation  reservation
 	bindMu       sync.Mutex // serializes Bind
 
-	callsMu    sync.Mutex     // held while ctx is canceled, so that callRaft starts no call afterwards
-	calls      sync.WaitGroup // Raft calls started by callRaft that are still pending
-	unanswered atomic.Int32   // the number of those calls; incremented only under callsMu
+	callsMu      sync.Mutex     // held while ctx is canceled, so that callRaft starts no call afterwards
+	calls        sync.WaitGroup // Raft calls started by callRaft that are still pending
+	pendingCalls atomic.Int32   // the number of those calls; incremented only under callsMu
 
 	transferMu   sync.Mutex // held during attemptTransfer
 	transferTerm uint64     // last term in which Raft's transfer was used; guarded by transferMu
@@ -102,14 +102,17 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	l.self.Store(&membership.Process{ID: cfg.Self.ID, Incarnation: cfg.Self.Incarnation, Start: cfg.Self.Start})
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	var err error
-	if l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries); err != nil {
+	l.stores, err = openStores(cfg.DataDir, cfg.Self.ID, l.log, cfg.Watch, cfg.SkipEntries)
+	if err != nil {
 		return nil, err
 	}
-	if err = errors.Join(l.loadClusterID(), l.saveIncarnation()); err == nil {
+	// Before Raft can write to its log, record which cluster and incarnation that log belongs to.
+	err = errors.Join(l.loadClusterID(), l.saveIncarnation())
+	if err == nil {
 		err = l.startRaft(transport)
 	}
 	if err != nil {
-		if l.netTransport != nil {
+		if l.netTransport != nil { // startRaft has failed halfway
 			l.netTransport.Close()
 		}
 		close(l.ended)
@@ -120,7 +123,8 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
 	c := &Coordinator{local: l, discovery: d, proposer: &proposer{local: l, discovery: d},
 		rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}}
-	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1), failed: make(chan struct{}), end: c.Close}
+	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1),
+		failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
 	c.requestHandler = &requestHandler{local: l, discovery: d, proposer: c.proposer,
 		comparison: c.comparison, prover: c.prover, leader: c.leader}
@@ -131,7 +135,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	c.wg.Go(c.probeSeeds)
 	c.wg.Go(c.stopWhenBroken)
 	c.wg.Go(func() {
-		if !c.hadState {
+		if !c.hadState { // a member with a Raft log has its cluster, and must never form another
 			c.findCluster()
 		}
 		c.rejoin()
@@ -152,6 +156,7 @@ func (c *Coordinator) Close() error {
 		c.StepAside(c.ctx)
 		c.drainRaftCalls()
 		f := c.raft.Shutdown()
+		// Close the connections before waiting, because Raft's goroutines may be blocked on them.
 		c.netTransport.Close()
 		c.cfg.Streams.Close()
 		done := make(chan error, 1)
@@ -175,7 +180,7 @@ func (c *Coordinator) Close() error {
 // wait for an election timeout. It returns when another leader is known, or after half a heartbeat
 // timeout. Only the first call has an effect.
 func (c *Coordinator) StepAside(ctx context.Context) {
-	if !c.aside.Swap(true) {
+	if !c.hasSteppedAside.Swap(true) {
 		c.handOverLeadership(ctx)
 	}
 }
@@ -219,7 +224,9 @@ func (c *local) server(id string) (raft.Server, bool) {
 
 // otherVoters returns all Raft voters except this member.
 func (c *local) otherVoters() []raft.Server {
-	return slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID })
+	return slices.DeleteFunc(c.servers(), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID
+	})
 }
 
 // Placement returns the newest placement that this member has applied. It is empty until the
@@ -299,12 +306,14 @@ func (c *local) Status() Status {
 		Member: c.cfg.Self.ID, Address: c.cfg.Self.Address, Process: c.process, Expects: c.cfg.BootstrapExpect,
 		ClusterName: c.cfg.ClusterName, ClusterID: cmp.Or(c.ClusterID(), p.ClusterID),
 		State: strings.ToLower(c.raft.State().String()), LeaderID: string(id), LeaderAddr: string(addr),
-		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(), HasState: c.raft.LastIndex() > 0,
-		HasRing: len(p.Base) > 0, Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
+		LastIndex: c.raft.LastIndex(), Applied: c.raft.AppliedIndex(), Term: c.raft.CurrentTerm(),
+		HasState: c.raft.LastIndex() > 0, HasRing: len(p.Base) > 0,
+		Version: p.Version, Revision: p.Revision, Recovered: p.Recovered,
 		Skipped: c.stores.log.skipped.Load(), Refused: c.refused.Load(), Empty: !c.gate.isOpen(),
 	}
 	self := c.self.Load()
-	s.Incarnation, s.Start = self.Incarnation, self.Start
+	s.Incarnation = self.Incarnation
+	s.Start = self.Start
 	if sees := c.sees.Load(); sees != nil && !s.HasState {
 		s.Sees = *sees
 	}
@@ -364,23 +373,26 @@ func (c *local) attemptTransfer() error {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	defer c.transferMu.Unlock()
-	p, voters := c.Placement(), c.otherVoters()
+	p := c.Placement()
+	voters := c.otherVoters()
 	targets := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool { return !mayVote(p, string(s.ID)) })
-	if len(targets) == 0 {
+	if len(targets) == 0 { // a voter that is leaving is better than waiting for an election timeout
 		targets = voters
 	}
 	if len(targets) == 0 {
 		return fmt.Errorf("member %s is the only voter and keeps the leadership; add a member first", c.cfg.Self.ID)
 	}
-	to, term := targets[rand.IntN(len(targets))], c.raft.CurrentTerm()
-	if term == c.transferTerm {
+	to := targets[rand.IntN(len(targets))]
+	term := c.raft.CurrentTerm()
+	if term == c.transferTerm { // a second transfer by Raft could hang; see above
 		return c.askToCampaign(to)
 	}
 	c.transferTerm = term
-	if len(targets) == len(voters) {
+	if len(targets) == len(voters) { // any voter will do, so let Raft pick the most up-to-date one
 		return c.raft.LeadershipTransfer().Error()
 	}
-	// Raft may choose a member that is leaving. Two such members would pass the leadership back and forth.
+	// Raft may choose a member that is leaving. Two such members would pass the leadership back
+	// and forth.
 	return c.raft.LeadershipTransferToServer(to.ID, to.Address).Error()
 }
 
@@ -388,8 +400,10 @@ func (c *local) attemptTransfer() error {
 // member to lose the leadership. Unlike Raft's transfer, it does not wait for the voter to catch
 // up. A voter that is behind loses, and there is no leader until Raft's next election timeout.
 func (c *local) askToCampaign(to raft.Server) error {
-	self := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.Self.ID), Addr: []byte(c.cfg.Self.Address)}
-	err := c.netTransport.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: self}, &raft.TimeoutNowResponse{})
+	self := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.Self.ID),
+		Addr: []byte(c.cfg.Self.Address)}
+	q := &raft.TimeoutNowRequest{RPCHeader: self}
+	err := c.netTransport.TimeoutNow(to.ID, to.Address, q, &raft.TimeoutNowResponse{})
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
 	for err == nil && c.IsLeader() {

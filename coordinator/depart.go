@@ -20,7 +20,8 @@ import (
 // ReportDrained tells the leader that this member has no copies left, as of a placement version.
 // If it succeeds, the member has left. The error is a *Refusal if the member is still needed.
 func (c *Coordinator) ReportDrained(ctx context.Context, incarnation, version uint64) error {
-	q := membership.Depart{Member: c.cfg.Self.ID, Incarnation: incarnation, Version: version, Event: membership.EventDrained}
+	q := membership.Depart{Member: c.cfg.Self.ID, Incarnation: incarnation, Version: version,
+		Event: membership.EventDrained}
 	return c.commit(ctx, "report that member "+q.Member+" is drained", membership.Command{Depart: &q})
 }
 
@@ -31,11 +32,15 @@ func (c *leader) finishDeparture(p *membership.Placement) bool {
 		var err error
 		switch {
 		case mustGiveUpVote(p, m) && hasVote(c.configured(), m.ID):
+			// The vote goes first. Once the member has left, its process ends.
 			err = c.takeVote(c.configured(), m.ID)
 		case membership.IsExpired(p, m, c.isDead):
-			q := membership.Depart{Member: m.ID, Incarnation: m.Incarnation, Version: p.Version, Event: membership.EventExpire}
+			// It is down, so it cannot report that it is drained.
+			q := membership.Depart{Member: m.ID, Incarnation: m.Incarnation, Version: p.Version,
+				Event: membership.EventExpire}
 			_, err = c.proposeWithTimeout(membership.Command{Depart: &q})
 		case m.State == membership.Left && m.Down:
+			// Until it stops, it keeps its Raft server, through which it learns that it has left.
 			err = c.unregister(m)
 		default:
 			continue
@@ -60,7 +65,8 @@ func (c *leader) unregister(m membership.Member) error {
 	if err := c.removeServer(c.configured(), m.ID); err != nil {
 		return err
 	}
-	_, err := c.proposeWithTimeout(membership.Command{Unregister: &membership.Unregister{Member: m.ID, Incarnation: m.Incarnation}})
+	q := membership.Unregister{Member: m.ID, Incarnation: m.Incarnation}
+	_, err := c.proposeWithTimeout(membership.Command{Unregister: &q})
 	return err
 }
 
@@ -69,7 +75,7 @@ func (c *leader) unregister(m membership.Member) error {
 func (c *leader) takeVote(servers []raft.Server, id string) error {
 	// If a non-voter can replace the leaving voter, promote it first. Otherwise the next
 	// failure could cost the majority.
-	if given, err := c.promoteVoter(c.Placement()); err != nil || given {
+	if promoted, err := c.promoteVoter(c.Placement()); err != nil || promoted {
 		return err
 	}
 	if !c.canSpare(id) {
@@ -94,5 +100,7 @@ func (c *leader) removeServer(servers []raft.Server, id string) error {
 	if hasVote(servers, id) { // another leader has put the member back since the caller read the placement
 		return errServersChanged
 	}
-	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.RemoveServer(raft.ServerID(id), 0, queueTimeout) })
+	return c.changeServers(servers, func() raft.IndexFuture {
+		return c.raft.RemoveServer(raft.ServerID(id), 0, queueTimeout)
+	})
 }

@@ -62,7 +62,10 @@ type digestAnswer struct {
 func (c *comparison) digestHere(revision uint64) digestAnswer {
 	out := digestAnswer{Member: c.cfg.Self.ID}
 	if p := c.fsm.at(revision); p != nil {
-		out.Known, out.Version, out.Revision, out.Digest = true, p.Version, p.Revision, membership.Digest(p)
+		out.Known = true
+		out.Version = p.Version
+		out.Revision = p.Revision
+		out.Digest = membership.Digest(p)
 		if c.cfg.Node != nil {
 			out.Digest = out.Digest*31 + c.cfg.Node.RingDigest(p)
 		}
@@ -79,7 +82,8 @@ func (c *comparison) answerDigest(q digestRequest) digestAnswer {
 	}
 	a := c.digestHere(q.Revision)
 	// A member that is counting digests already knows of the mismatch.
-	if a.Known && a.Revision == q.Revision && a.Digest != q.Digest && !q.Counting {
+	differs := a.Known && a.Revision == q.Revision && a.Digest != q.Digest
+	if differs && !q.Counting {
 		c.requestDigestCount(q.Revision)
 	}
 	return a
@@ -103,7 +107,7 @@ func (c *comparison) compare() {
 	tick := time.NewTicker(c.compareInterval())
 	defer tick.Stop()
 	for {
-		if err := c.outdated(); err != nil {
+		if err := c.checkLogNotReplaced(); err != nil {
 			c.fail(err)
 			return
 		}
@@ -133,11 +137,11 @@ func (c *comparison) compareWithLeader() uint64 {
 		return 0
 	}
 	mine := c.digestHere(c.Placement().Revision)
-	theirs, err := c.askDigest(string(leader), mine, false)
+	theirs, err := c.askDigest(string(leader), c.newDigestRequest(mine))
 	if err != nil || !theirs.Known {
 		return 0
 	}
-	if theirs.Revision != mine.Revision {
+	if theirs.Revision != mine.Revision { // a follower may apply an entry before the leader does
 		mine = c.digestHere(theirs.Revision)
 	}
 	if !mine.Known || mine.Revision != theirs.Revision || mine.Digest == theirs.Digest {
@@ -146,74 +150,92 @@ func (c *comparison) compareWithLeader() uint64 {
 	return mine.Revision
 }
 
-func (c *comparison) askDigest(addr string, mine digestAnswer, counting bool) (digestAnswer, error) {
-	q := msgpack.Marshal(digestRequest{mine.Member, c.Placement().ClusterID, mine.Revision, mine.Digest, counting})
+func (c *comparison) newDigestRequest(mine digestAnswer) digestRequest {
+	return digestRequest{Member: mine.Member, ClusterID: c.Placement().ClusterID,
+		Revision: mine.Revision, Digest: mine.Digest}
+}
+
+func (c *comparison) askDigest(addr string, q digestRequest) (digestAnswer, error) {
 	ctx, done := context.WithTimeout(c.ctx, c.cfg.Heartbeat)
 	defer done()
-	return decodeAnswer[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, q))
+	return decodeAnswer[digestAnswer](c.cfg.Requests.Request(ctx, addr, KindDigest, msgpack.Marshal(q)))
 }
 
 // countDigests finds out who is wrong after placements were found to differ at a revision. It asks
 // all members for their digests, and returns ErrDiverged if this member is in the minority.
 func (c *comparison) countDigests(revision uint64) error {
 	mine := c.digestHere(revision)
-	if !mine.Known || mine.Revision != revision {
+	if !mine.Known || mine.Revision != revision { // only equal revisions can be compared
 		return nil
 	}
+	q := c.newDigestRequest(mine)
+	q.Counting = true // or each member that differs would start a count of its own
 	servers := c.servers()
 	have := map[string]uint64{mine.Member: mine.Digest}
 	for _, s := range servers {
 		if string(s.ID) == mine.Member {
 			continue
 		}
-		if a, err := c.askDigest(string(s.Address), mine, true); err == nil &&
-			a.Known && a.Revision == revision && a.Member == string(s.ID) {
+		a, err := c.askDigest(string(s.Address), q)
+		isComparable := err == nil && a.Known && a.Revision == revision
+		if isComparable && a.Member == string(s.ID) { // another member may have this address by now
 			have[a.Member] = a.Digest
 		}
 	}
 	_, leader := c.raft.LeaderWithID()
-	v := judge(mine.Member, string(leader), len(servers), have)
+	v := tallyDigests(mine.Member, string(leader), len(servers), have)
 	text := fmt.Sprintf("member %s has digest %016x of placement version %d and its rings, revision %d; %s",
 		mine.Member, mine.Digest, mine.Version, revision, v.text)
 	if !v.differ {
 		return nil // the mismatch came from outside the Raft group, or a response was lost
 	}
 	if !v.diverged {
-		c.log.Error("members have different placements or rings", "member", mine.Member, "version", mine.Version, "error", text)
+		// No majority contradicts this member. If it stopped too, one broken member could stop
+		// all.
+		c.log.Error("members have different placements or rings",
+			"member", mine.Member, "version", mine.Version, "error", text)
 		return nil
 	}
-	return fmt.Errorf("%s: %w; this member stops. Keep its data directory: if the directory of another member was rolled back, "+
+	return fmt.Errorf("%s: %w; this member stops. Keep its data directory: "+
+		"if the directory of another member was rolled back, "+
 		"this one may have the only copy of the newest writes. Restart it once. "+
 		"If it stops again, see \"When members disagree\" in docs/reference.md", text, ErrDiverged)
 }
 
-// verdict is the result of comparing the members' placement digests: whether this member has
+// digestTally is the result of comparing the members' placement digests: whether this member has
 // diverged and must stop, and who has which digest.
-type verdict struct {
+type digestTally struct {
 	differ   bool // some member has a different digest
 	diverged bool
 	text     string
 }
 
-// judge decides by majority whether the placement of one member (self) has diverged from the
+// tallyDigests decides by majority whether the placement of one member (self) has diverged from the
 // others'. The map has the digests that were collected, by member, and n is the total number of
 // members. The member has diverged if more than half of all members agree on a different digest,
 // or exactly half including the leader.
-func judge(self, leader string, n int, have map[string]uint64) verdict {
-	who := map[uint64][]string{}
+func tallyDigests(self, leader string, n int, have map[string]uint64) digestTally {
+	membersByDigest := map[uint64][]string{}
 	for m, d := range have {
-		who[d] = append(who[d], m)
+		membersByDigest[d] = append(membersByDigest[d], m)
 	}
-	var out verdict
+	var out digestTally
 	var parts []string
-	for d, members := range who {
+	for d, members := range membersByDigest {
 		slices.Sort(members)
 		if d == have[self] {
 			continue
 		}
-		verb := map[bool]string{true: "has", false: "have"}[len(members) == 1]
+		verb := "have"
+		if len(members) == 1 {
+			verb = "has"
+		}
 		parts = append(parts, fmt.Sprintf("%016x is what %s %s", d, strings.Join(members, ", "), verb))
-		if 2*len(members) > n || 2*len(members) == n && slices.Contains(members, leader) {
+		// Count against all members, not only those that have answered. Otherwise a few broken
+		// ones could stop a healthy member.
+		isMajority := 2*len(members) > n
+		winsTie := 2*len(members) == n && slices.Contains(members, leader)
+		if isMajority || winsTie {
 			out.diverged = true
 		}
 	}
@@ -255,7 +277,7 @@ func (c *comparison) stopWhenBroken() {
 			c.fail(c.unwritable(err))
 		case err := <-c.stores.broken:
 			c.fail(c.unwritable(err))
-		case err := <-c.fsm.ahead:
+		case err := <-c.fsm.versionErr:
 			c.fail(c.unsupported(err))
 		case <-c.ctx.Done():
 		}

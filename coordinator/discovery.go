@@ -63,11 +63,14 @@ func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err e
 	defer done()
 	var removed error
 	fanOut(ctx, c.knownAddresses(), c.statusAt, func(addr string, s Status, err error) {
+		// A member that names this one as the leader is out of date.
+		knowsLeader := err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address
 		switch {
 		case errors.Is(err, ErrRemoved):
 			removed = err
-		case leader == "" && err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address:
-			leader, via = s.LeaderAddr, addr
+		case leader == "" && knowsLeader:
+			leader = s.LeaderAddr
+			via = addr
 			done()
 		}
 	})
@@ -92,17 +95,20 @@ func (c *discovery) statusAt(ctx context.Context, addr string) (Status, error) {
 func (c *discovery) statusOf(ctx context.Context, addrs []string) (map[string]Status, map[string]error) {
 	ctx, done := context.WithTimeout(ctx, joinTimeout)
 	defer done()
-	statuses, errs := map[string]Status{}, map[string]error{}
+	statuses := map[string]Status{}
+	errs := map[string]error{}
 	var rest *time.Timer
 	fanOut(ctx, c.otherAddresses(addrs), c.statusAt, func(addr string, s Status, err error) {
 		if err == nil && s.ClusterName != c.cfg.ClusterName {
-			err = fmt.Errorf("member %s at %s belongs to cluster %q: %w", s.Member, addr, s.ClusterName, ErrWrongCluster)
+			err = fmt.Errorf("member %s at %s belongs to cluster %q: %w",
+				s.Member, addr, s.ClusterName, ErrWrongCluster)
 		}
 		if err != nil {
 			errs[addr] = err
 			return
 		}
-		if statuses[addr] = s; s.HasState && s.LeaderAddr != "" && rest == nil {
+		statuses[addr] = s
+		if s.HasState && s.LeaderAddr != "" && rest == nil {
 			rest = time.AfterFunc(straggleTimeout, done)
 		}
 	})
@@ -145,7 +151,8 @@ func (c *discovery) askVoters() map[string]Status {
 
 // fanOut calls ask for all targets concurrently, and waits for them. It passes each result to
 // collect as soon as it arrives, one at a time.
-func fanOut[T, R any](ctx context.Context, targets []T, ask func(context.Context, T) (R, error), collect func(T, R, error)) {
+func fanOut[T, R any](ctx context.Context, targets []T, ask func(context.Context, T) (R, error),
+	collect func(T, R, error)) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, target := range targets {

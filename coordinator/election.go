@@ -36,11 +36,11 @@ const (
 // reports the leader gone, ahead of Raft's timeout. See campaignIfLeaderGone. Only the leader loop
 // uses it.
 type earlyElection struct {
-	leader string
-	lost   time.Time // when the leader was first seen to be gone; zero: it is not gone
-	tried  time.Time // when this member last started an election
-	term   uint64    // the newest term seen
-	other  time.Time // when that term was first seen; a new term implies an election
+	leader       string
+	goneSince    time.Time // when the leader was first seen to be gone; zero: it is not gone
+	campaignedAt time.Time // when this member last started an election
+	term         uint64    // the newest term seen
+	termSeenAt   time.Time // when that term was first seen; a new term implies an election
 }
 
 // Nudge wakes the leader loop, so that it reacts at once to news from the failure detector.
@@ -58,38 +58,44 @@ func (c *leader) campaignIfLeaderGone(now time.Time) {
 	if c.cfg.Peers == nil || c.raft.State() != raft.Follower {
 		return
 	}
+	// Remember the last leader, because Raft forgets it after a timeout or in a new term.
 	if _, id := c.raft.LeaderWithID(); id != "" {
 		s.leader = string(id)
 	}
 	if t := c.raft.CurrentTerm(); t != s.term {
-		s.term, s.other = t, now
+		s.term = t
+		s.termSeenAt = now
 	}
-	_, gone := c.cfg.Peers.Gone(s.leader)
-	if !gone {
-		s.lost = time.Time{}
-	} else if s.lost.IsZero() {
-		s.lost = now
+	if _, gone := c.cfg.Peers.Gone(s.leader); !gone {
+		s.goneSince = time.Time{}
+		return
 	}
-	if !gone || now.Sub(s.tried) < minElectionInterval || now.Sub(s.other) < electionTime {
+	if s.goneSince.IsZero() {
+		s.goneSince = now
+	}
+	// Let an election finish, whoever has started it. Another one would only disturb it.
+	mayBeElecting := now.Sub(s.campaignedAt) < minElectionInterval || now.Sub(s.termSeenAt) < electionTime
+	if mayBeElecting {
 		return
 	}
 	rank := c.candidateRank(s.leader)
-	if rank < 0 {
+	if rank < 0 { // this member cannot win, and its higher term could depose a working leader
 		return
 	}
-	if wait := s.lost.Add(time.Duration(rank) * candidateDelay).Sub(now); wait > 0 {
+	// Voters campaign one after the other, so that they do not split the vote.
+	if wait := s.goneSince.Add(time.Duration(rank) * candidateDelay).Sub(now); wait > 0 {
 		time.AfterFunc(wait, c.Nudge)
 		return
 	}
-	s.tried = now
+	s.campaignedAt = now
 	c.log.Info("the leader is gone: this member asks for votes", "member", c.cfg.Self.ID, "peer", s.leader)
 	c.campaign()
 }
 
 // campaign makes this member start an election now, without waiting for Raft's heartbeat timeout.
 func (c *local) campaign() {
-	rpc := raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}},
-		RespChan: make(chan raft.RPCResponse, 1)}
+	q := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	rpc := raft.RPC{Command: q, RespChan: make(chan raft.RPCResponse, 1)}
 	select {
 	case c.rpcs <- rpc:
 	case <-time.After(candidateDelay): // Raft is busy; its own timeout still starts an election

@@ -64,7 +64,8 @@ var codes = []struct {
 }{
 	{0x4003, ErrUnknownOutcome}, {0x4005, ErrWrongCluster}, {0x4004, ErrFormed}, {0x4001, ErrNotLeader},
 	{0x4002, ErrNoLeader}, {0x4006, ErrClosed}, {0x4007, ErrRemoved}, {0x4008, ErrAddress}, {0x4009, ErrTaken},
-	{0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain}, {0x400e, ErrClusterVersion},
+	{0x400a, ErrUnlisted}, {0x400b, ErrBusy}, {0x400c, ErrNotFound}, {0x400d, ErrFormedAgain},
+	{0x400e, ErrClusterVersion},
 }
 
 // ErrorCode returns the wire code with which err is sent to other members, or 0 if it has none.

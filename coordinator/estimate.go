@@ -34,7 +34,8 @@ type receiverStep struct {
 type received []map[string]float64
 
 func newTransferModel(p *membership.Placement, chain []plannedLayout) (*transferModel, error) {
-	first, last := chain[0], chain[len(chain)-1]
+	first := chain[0]
+	last := chain[len(chain)-1]
 	isOnRing := func(m ring.Member) bool { return first.ring.Has(m.ID) }
 	joining := slices.DeleteFunc(slices.Clone(last.ring.Members()), isOnRing)
 	all, err := ring.New(p.Ring, append(joining, p.Base...))
@@ -133,13 +134,14 @@ func (m *transferModel) senders(receiver receiverStep) []string {
 func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rate int64) {
 	e := &admin.PlanEstimate{Types: types, Silent: silent}
 	p.Estimate = e
-	sends, receives := map[string]int64{}, map[string]int64{}
+	sends := map[string]int64{}
+	receives := map[string]int64{}
 	for _, s := range p.Steps {
-		dropped, _ := weigh(types, s.DroppedByType)
+		dropped, _ := estimateSize(types, s.DroppedByType)
 		e.Dropped += dropped
 		for i := range s.Moves {
 			m := &s.Moves[i]
-			m.Keys, m.Bytes = weigh(types, m.ByType)
+			m.Keys, m.Bytes = estimateSize(types, m.ByType)
 			m.Bytes += int64(m.Keys) * copyOverheadBytes
 			e.Keys += m.Keys
 			e.Bytes += m.Bytes
@@ -158,10 +160,11 @@ func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rat
 	e.Duration = p.DurationAt(rate)
 }
 
-// weigh estimates how many keys and bytes lie in a part of the token space, given the totals of
-// each actor type and the fraction that applies to it.
-func weigh(types []admin.TypeTotal, fractions map[string]float64) (int, int64) {
-	keys, bytes := 0.0, 0.0
+// estimateSize estimates how many keys and bytes lie in a part of the token space, given the
+// totals of each actor type and the fraction that applies to it.
+func estimateSize(types []admin.TypeTotal, fractions map[string]float64) (int, int64) {
+	keys := 0.0
+	bytes := 0.0
 	for _, t := range types {
 		fraction, listed := fractions[t.Type]
 		if !listed {

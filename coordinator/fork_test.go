@@ -161,7 +161,7 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 		d.transport = func(c *local) raft.Transport { // it bypasses the filter
 			d.taps[id] = &tap{fast: fast, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 				Stream: direct{&loopback{Listener: l, name: addrOf(id), names: &names}}, Logger: c.log,
-				MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: c.cfg.Heartbeat, MsgpackUseNewTimeFormat: true})}
+				MaxPool: maxPool, MaxRPCsInFlight: maxRPCsInFlight, Timeout: c.cfg.Heartbeat, MsgpackUseNewTimeFormat: true})}
 			return d.taps[id]
 		}
 		d.start(id, func(cfg *Config) {

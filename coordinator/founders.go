@@ -104,8 +104,10 @@ func (c *discovery) identifyFounder(ctx context.Context, id, addr string) (s Sta
 	isOtherProcess := err == nil && s.Process != c.process
 	switch {
 	case id == self.ID && (nobodyListens(err) || isOtherProcess):
+		// This process is listening, so waiting would not help.
 		return s, wrongVoter(id, addr, "its cluster address is %s; name that one", self.Address)
 	case errors.Is(err, ErrHandshake), errors.Is(err, ErrRemoved):
+		// Something answers there, but it will never accept this member.
 		return s, wrongVoter(id, addr, "%v; name its cluster port, not its HTTP port, "+
 			"and give all voters the same cluster_name, cluster key and CA", err)
 	case nobodyListens(err):

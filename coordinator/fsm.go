@@ -18,24 +18,24 @@ import (
 // fsm is the raft.FSM. It applies committed entries and publishes each new placement to the
 // watchers. A slow watcher never blocks Raft.
 type fsm struct {
-	p        atomic.Pointer[membership.Placement]
-	term     atomic.Uint64  // term of the last applied command
-	index    atomic.Uint64  // index of the last applied entry
-	supports admin.Versions // cluster versions that this binary supports
-	ahead    chan error     // capacity 1: why this binary is too old; see tooNew
-	stuck    atomic.Bool    // tooNew was called
+	p          atomic.Pointer[membership.Placement]
+	term       atomic.Uint64  // term of the last applied command
+	index      atomic.Uint64  // index of the last applied entry
+	supports   admin.Versions // cluster versions that this binary supports
+	versionErr chan error     // capacity 1: why this binary is too old; see stopApplying
+	isTooOld   atomic.Bool    // stopApplying was called
 
 	mu       sync.Mutex
 	watchers map[*Watcher]struct{}
 	recent   []*membership.Placement // newest last; other members may still be at an older one
 }
 
-// keepRecent is how many recent placements a member keeps, to compare them with members that have
-// applied fewer or more Raft entries, and to serve PlacementsAfter.
-const keepRecent = 64
+// maxRecentPlacements is how many recent placements a member keeps, to compare them with members
+// that have applied fewer or more Raft entries, and to serve PlacementsAfter.
+const maxRecentPlacements = 64
 
 func newFSM(supports admin.Versions) *fsm {
-	f := &fsm{supports: supports, watchers: map[*Watcher]struct{}{}, ahead: make(chan error, 1)}
+	f := &fsm{supports: supports, watchers: map[*Watcher]struct{}{}, versionErr: make(chan error, 1)}
 	f.p.Store(&membership.Placement{})
 	return f
 }
@@ -43,35 +43,38 @@ func newFSM(supports admin.Versions) *fsm {
 // Apply applies one committed entry. It never sees entries that no version can decode, because
 // sanitizingStore turns them into no-ops.
 func (f *fsm) Apply(l *raft.Log) any {
-	if f.stuck.Load() {
+	if f.isTooOld.Load() { // an earlier entry was not applied, so this one would give a wrong result
 		return membership.Result{Code: membership.CodeVersion}
 	}
 	c, err := msgpack.DecodeCommand(l.Data)
 	if err != nil && !errors.Is(err, membership.ErrVersion) {
+		// Other members may have applied this entry, so skipping it could make this one diverge.
 		panic(fmt.Sprintf("coordinator: log entry %d of term %d: %v", l.Index, l.Term, err))
 	}
 	next, r := membership.Apply(*f.p.Load(), c)
+	// A command that this binary can read may still raise the cluster version too far for it.
 	if err == nil {
 		err = membership.Readable(f.supports, next.Cluster())
 	}
 	if err != nil {
-		f.tooNew(fmt.Errorf("log entry %d: %w", l.Index, err))
+		f.stopApplying(fmt.Errorf("log entry %d: %w", l.Index, err))
 		return membership.Result{Code: membership.CodeVersion, Text: err.Error()}
 	}
 	if r.Code.ChangesPlacement() {
 		f.set(&next)
 	}
+	// After the placement, because appliedAll concludes from these that it is up to date.
 	f.index.Store(l.Index)
 	f.term.Store(l.Term)
 	return r
 }
 
-// tooNew stops this member at an entry or a snapshot that only a newer binary can read. From then
-// on, the fsm applies nothing and takes no snapshots. Skipping the entry instead would make this
-// member's placement diverge from the others'.
-func (f *fsm) tooNew(err error) {
-	if !f.stuck.Swap(true) {
-		f.ahead <- err
+// stopApplying stops this member at an entry or a snapshot that only a newer binary can read. From
+// then on, the fsm applies nothing and takes no snapshots. Skipping the entry instead would make
+// this member's placement diverge from the others'.
+func (f *fsm) stopApplying(err error) {
+	if !f.isTooOld.Swap(true) {
+		f.versionErr <- err
 	}
 }
 
@@ -80,15 +83,16 @@ func (f *fsm) set(p *membership.Placement) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// Restoring a snapshot may move the revision backwards. Drop the placements that p supersedes.
-	if i := slices.IndexFunc(f.recent, func(o *membership.Placement) bool { return o.Revision >= p.Revision }); i >= 0 {
+	isSuperseded := func(o *membership.Placement) bool { return o.Revision >= p.Revision }
+	if i := slices.IndexFunc(f.recent, isSuperseded); i >= 0 {
 		f.recent = f.recent[:i]
 	}
 	f.recent = append(f.recent, p)
-	if len(f.recent) > keepRecent {
-		f.recent = slices.Delete(f.recent, 0, len(f.recent)-keepRecent)
+	if len(f.recent) > maxRecentPlacements {
+		f.recent = slices.Delete(f.recent, 0, len(f.recent)-maxRecentPlacements)
 	}
 	for w := range f.watchers {
-		w.give(p)
+		w.deliver(p)
 	}
 }
 
@@ -125,7 +129,7 @@ func (f *fsm) after(revision uint64) []*membership.Placement {
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.index.Store(index) }
 
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if f.stuck.Load() {
+	if f.isTooOld.Load() {
 		return nil, membership.ErrVersion
 	}
 	return snapshot{f.p.Load()}, nil
@@ -142,9 +146,9 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		err = membership.Readable(f.supports, p.Cluster())
 	}
 	if errors.Is(err, membership.ErrVersion) {
-		f.tooNew(err)
+		f.stopApplying(err)
 	}
-	if f.stuck.Load() {
+	if f.isTooOld.Load() {
 		return membership.ErrVersion // otherwise Raft would fall back to an older snapshot
 	}
 	if err != nil {
@@ -186,9 +190,9 @@ func (w *Watcher) Close() {
 	w.f.mu.Unlock()
 }
 
-// give delivers a placement, replacing an unread one. It never blocks: the caller holds fsm.mu, so
-// there is no other sender.
-func (w *Watcher) give(p *membership.Placement) {
+// deliver delivers a placement, replacing an unread one. It never blocks: the caller holds fsm.mu,
+// so there is no other sender.
+func (w *Watcher) deliver(p *membership.Placement) {
 	select {
 	case <-w.c:
 	default:
@@ -200,7 +204,7 @@ func (f *fsm) watch() *Watcher {
 	w := &Watcher{f: f, c: make(chan *membership.Placement, 1)}
 	f.mu.Lock()
 	f.watchers[w] = struct{}{}
-	w.give(f.p.Load())
+	w.deliver(f.p.Load())
 	f.mu.Unlock()
 	return w
 }

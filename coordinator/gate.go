@@ -19,44 +19,41 @@ import (
 // If the member is a voter, the leader demotes it first. Rejected RPCs do not touch the Raft
 // state, so it is still empty after a restart.
 type gate struct {
-	opened atomic.Bool
-	heard  chan string // capacity 1: the address of a leader whose RPC was rejected
+	opened        atomic.Bool
+	refusedLeader chan string // capacity 1: the address of a leader whose RPC was rejected
 }
 
-func newGate(open bool) *gate {
-	g := &gate{heard: make(chan string, 1)}
-	g.opened.Store(open)
-	return g
-}
+// newGate returns a closed gate.
+func newGate() *gate { return &gate{refusedLeader: make(chan string, 1)} }
 
 func (g *gate) open()        { g.opened.Store(true) }
 func (g *gate) isOpen() bool { return g.opened.Load() }
 
 var errNotAdmitted = errors.New("this member's Raft state is empty and no leader has let it in yet")
 
-// formedLog is the index of the first entry of a cluster's Raft log, which lists the initial
+// bootstrapIndex is the index of the first entry of a cluster's Raft log, which lists the initial
 // voters. A candidate whose Raft log ends there is bootstrapping the cluster.
-const formedLog = 1
+const bootstrapIndex = 1
 
 // passes reports whether an RPC may reach Raft. A vote request from a bootstrapping candidate
-// opens the gate, unless formed is true, which means that the sender or this member already knows
-// of an existing cluster.
-func (g *gate) passes(cmd any, formed bool) bool {
+// opens the gate, unless the sender or this member already knows the ID of an existing cluster.
+func (g *gate) passes(cmd any, clusterID string) bool {
 	if g.isOpen() {
 		return true
 	}
 	switch q := cmd.(type) {
 	case *raft.RequestVoteRequest:
-		if q.LastLogIndex <= formedLog && !formed {
+		if q.LastLogIndex <= bootstrapIndex && clusterID == "" {
 			g.open()
 		}
 	case *raft.RequestPreVoteRequest:
-		if q.LastLogIndex <= formedLog && !formed {
+		if q.LastLogIndex <= bootstrapIndex && clusterID == "" {
 			g.open()
 		}
 	case *raft.AppendEntriesRequest:
+		// A leader lists this member. findCluster asks that leader for admission.
 		select {
-		case g.heard <- string(q.Addr):
+		case g.refusedLeader <- string(q.Addr):
 		default:
 		}
 	}

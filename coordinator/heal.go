@@ -48,10 +48,11 @@ func (c *leader) isDownFor(m membership.Member, d time.Duration) bool {
 // isDead reports whether the leader should stop waiting for a member.
 func (c *leader) isDead(m membership.Member) bool {
 	if m.State == membership.Joining {
+		// It blocks the running change, and going on without it moves no copies.
 		return c.isDownFor(m, replaceAfterFactor*c.cfg.DownAfter)
 	}
-	// A member that is shutting down cannot wait for long, and its copies in memory end with it. The
-	// dead member's are gone already, so waiting for it would save no copying.
+	// A member that is shutting down cannot wait for long, and its copies in memory end with it.
+	// The dead member's are gone already, so waiting for it would save no copying.
 	isShuttingDown := func(o membership.Member) bool {
 		return o.State == membership.Leaving && o.Cause == membership.CauseShutdown
 	}
@@ -65,6 +66,7 @@ func (c *leader) isDead(m membership.Member) bool {
 // heal removes dead members from the ring, and puts them back when they return.
 func (c *leader) heal(p *membership.Placement) {
 	changes := membership.Repairs(p, c.isDead)
+	// A rollback takes no member off the ring, so it needs no plan.
 	if q, ok := membership.Rollback(p, c.isDead); ok {
 		if _, _, r := membership.Preview(p, q); r.Code == membership.CodeOK {
 			c.submitAutomatic(q)
@@ -72,9 +74,13 @@ func (c *leader) heal(p *membership.Placement) {
 		}
 		changes = slices.Insert(changes, 0, q) // so that the refusal is recorded
 	}
+	// Even without a change to make, an old record of a held-back one has to be cleared.
 	isIdle := len(changes) == 0 && p.HeldBack.Check == ""
 	isChecked := p.Revision == c.repairs.revision && time.Since(c.repairs.began) < recheckInterval
-	if isIdle || isChecked || c.repairs.isRunning.Swap(true) {
+	if isIdle || isChecked {
+		return
+	}
+	if wasRunning := c.repairs.isRunning.Swap(true); wasRunning {
 		return
 	}
 	c.repairs.began = time.Now()

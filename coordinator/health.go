@@ -23,7 +23,7 @@ type health struct {
 	silent     map[string]time.Time // members that do not answer heartbeats, and since when
 	registered map[string]time.Time // when each member last registered
 	ended      map[string]time.Time // when Raft stopped replicating to each removed member
-	lost       time.Time            // when this member last lost the leadership
+	deposedAt  time.Time            // when this member last lost the leadership
 	stale      map[string]int       // failed heartbeats that were ignored, by member; see isStale
 }
 
@@ -32,10 +32,14 @@ type health struct {
 const maxStaleHeartbeats = 2
 
 func (h *health) init(c *local) {
-	h.silent, h.registered = map[string]time.Time{}, map[string]time.Time{}
-	h.ended, h.stale = map[string]time.Time{}, map[string]int{}
-	h.c, h.ch = c, make(chan raft.Observation, observeBuffer)
-	h.obs = raft.NewObserver(h.ch, false, func(o *raft.Observation) bool {
+	h.silent = map[string]time.Time{}
+	h.registered = map[string]time.Time{}
+	h.ended = map[string]time.Time{}
+	h.stale = map[string]int{}
+	h.c = c
+	h.ch = make(chan raft.Observation, observeBuffer)
+	const blocksRaft = false // see observeBuffer
+	h.obs = raft.NewObserver(h.ch, blocksRaft, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation, raft.PeerObservation:
 			return true
@@ -73,6 +77,7 @@ func (h *health) observe(o raft.Observation) {
 		delete(h.silent, string(d.PeerID))
 	case raft.PeerObservation:
 		id := string(d.Peer.ID)
+		// Raft has started or stopped replicating to it, and reports no end of earlier failures.
 		delete(h.silent, id)
 		if d.Removed {
 			h.pruneRemoved()
@@ -102,7 +107,7 @@ func (h *health) pruneRemoved() {
 // marked as silent, because Raft reports resumed heartbeats only after a failure, and the newer
 // ones never failed.
 func (h *health) isStale(id string, contact time.Time) bool {
-	end := h.lost
+	end := h.deposedAt
 	if t := h.ended[id]; t.After(end) {
 		end = t
 	}
@@ -117,7 +122,7 @@ func (h *health) isStale(id string, contact time.Time) bool {
 func (h *health) noteLeadershipLost() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.lost = time.Now()
+	h.deposedAt = time.Now()
 	clear(h.stale)
 }
 
@@ -153,7 +158,7 @@ func (h *health) down(id string, d time.Duration) bool {
 			return time.Since(since) >= d && time.Since(h.registered[id]) >= d
 		}
 		reached, ok := h.c.cfg.Peers.Reached(id)
-		if !ok {
+		if !ok { // others may reach it, so failed heartbeats from here prove nothing
 			return false
 		}
 		// Allow extra time: a busy member answers Raft late, and after a member has come back,
@@ -172,8 +177,12 @@ func (h *health) down(id string, d time.Duration) bool {
 // answers reports whether a member is known to be up. Config.Peers may start or stop monitoring
 // the member at any time, so answers checks Unsure both before and after it calls down.
 func (h *health) answers(id string) bool {
-	sure := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unsure(id) }
-	return sure() && !h.down(id, 0) && sure()
+	isMonitored := func() bool { return h.c.cfg.Peers == nil || !h.c.cfg.Peers.Unsure(id) }
+	if !isMonitored() || h.down(id, 0) {
+		return false
+	}
+	// A member that is no longer monitored is not reported as gone, even if it is dead.
+	return isMonitored()
 }
 
 // silentFor reports whether a member has not answered Raft's heartbeats for at least d.

@@ -87,7 +87,7 @@ func TestNewMemberWaitsForItsCluster(t *testing.T) {
 		}
 		x := c.start("x", func(cfg *Config) { cfg.RetryJoin = addrs("a", "b", "c") })
 		h := c.hostile("stranger")
-		q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: 1000, LastLogIndex: formedLog, LastLogTerm: 1}
+		q := &raft.RequestVoteRequest{RPCHeader: h.header(), Term: 1000, LastLogIndex: bootstrapIndex, LastLogTerm: 1}
 		if h.RequestVote("x", raft.ServerAddress(addrOf("x")), q, &raft.RequestVoteResponse{}) == nil || x.raft.CurrentTerm() != 0 {
 			t.Errorf("a new member is in term %d of a stranger", x.raft.CurrentTerm())
 		}

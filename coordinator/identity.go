@@ -86,6 +86,7 @@ func (c *local) Bind(id string) error {
 	case bound != "":
 		return fmt.Errorf("member %s belongs to cluster %s, not to %s: %w", c.cfg.Self.ID, bound, id, ErrWrongCluster)
 	}
+	// Persist first, so that a restart cannot undo a binding that others have seen.
 	if err := c.saveClusterID(id); err != nil {
 		return err
 	}
@@ -100,10 +101,12 @@ func (c *local) Bind(id string) error {
 
 // loadClusterID restores at startup which cluster this member belongs to, from its data directory
 // or from Config.ClusterID.
-func (c *local) loadClusterID() (err error) {
-	if c.identity.bound, err = SavedClusterID(c.cfg.DataDir); err != nil {
+func (c *local) loadClusterID() error {
+	saved, err := SavedClusterID(c.cfg.DataDir)
+	if err != nil {
 		return err
 	}
+	c.identity.bound = saved
 	return c.Bind(c.cfg.ClusterID)
 }
 
@@ -129,7 +132,7 @@ func (c *local) choose(id string) {
 // addresses. It returns "" if this member does not have that entry.
 func (c *local) foundersDigest() string {
 	var first raft.Log
-	if c.stores.log.GetLog(formedLog, &first) != nil {
+	if c.stores.log.GetLog(bootstrapIndex, &first) != nil {
 		return ""
 	}
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(first.Data))
@@ -153,6 +156,7 @@ func (c *local) isOwnID(id string) bool {
 		return id == bound
 	}
 	if digest := c.foundersDigest(); digest != "" {
+		// This member is a founder. The others may not have learned the ID either.
 		return id == "" || strings.HasSuffix(id, digest)
 	}
 	chosen := c.knownCluster()
@@ -185,13 +189,15 @@ func onlyCluster(members map[string]Status) (string, error) {
 			where = append(where, fmt.Sprintf("member %s at %s belongs to cluster %s", s.Member, addr, s.ClusterID))
 		}
 	}
-	switch ids = slices.Compact(ids); len(ids) {
+	ids = slices.Compact(ids)
+	switch len(ids) {
 	case 0:
 		return "", nil
 	case 1:
 		return ids[0], nil
 	}
-	return "", fmt.Errorf("several clusters answer: %s; correct retry_join, or choose one with `cluster join ADDR`: %w",
+	return "", fmt.Errorf("several clusters answer: %s; "+
+		"correct retry_join, or choose one with `cluster join ADDR`: %w",
 		strings.Join(where, ", "), ErrWrongCluster)
 }
 

@@ -43,6 +43,8 @@ func (c *leader) lead() {
 			return
 		case <-leading:
 		case p := <-w.C():
+			// Every member records its cluster on disk, so that it never forms or joins another
+			// one.
 			if err := errors.Join(c.Bind(p.ClusterID), c.noteFormed(p)); err != nil {
 				c.log.Error("cannot note that the cluster is formed", "error", err)
 			}
@@ -59,11 +61,13 @@ func (c *leader) lead() {
 			continue
 		}
 		if c.leadingSince.IsZero() {
+			// Newly elected. What this member has observed in an earlier term is out of date.
 			c.leadingSince = time.Now()
 			c.votes = votes{}
 			c.health.reset()
 			c.log.Info("leading", "member", c.cfg.Self.ID)
 		}
+		// With an old placement, the leader would remove voters that have joined since.
 		if c.hasAppliedEarlierTerms() {
 			c.reconcile()
 		}
@@ -99,12 +103,15 @@ func (c *leader) reconcile() {
 	// Advance after heal, so that a member that has returned does not finish its own removal.
 	p = c.Placement()
 	if c.isStepReady(p) && c.promoteVotersBeforeLastStep(p) {
-		c.tryPropose("advance the change", membership.Command{Advance: &membership.Advance{Version: p.Version, Stage: p.Stage}})
+		advance := membership.Advance{Version: p.Version, Stage: p.Stage}
+		c.tryPropose("advance the change", membership.Command{Advance: &advance})
 	}
 	c.reconcileServers(c.Placement())
+	// Keys save pre-images while a snapshot runs, so one whose saver has died must end.
 	for _, s := range p.Delivery.Snapshots {
 		if time.Since(time.UnixMilli(s.Began)) > membership.SnapshotTTL {
-			c.tryPropose("end an abandoned snapshot", membership.Command{Delivery: &membership.DeliveryCommand{EndSnapshot: s.ID}})
+			end := membership.DeliveryCommand{EndSnapshot: s.ID}
+			c.tryPropose("end an abandoned snapshot", membership.Command{Delivery: &end})
 		}
 	}
 }
@@ -168,7 +175,8 @@ func (c *leader) markMembers(p *membership.Placement) {
 		down := m.ID != c.cfg.Self.ID && (staysDown || c.health.down(m.ID, c.cfg.DownAfter))
 		down = down || membership.IsDownUntilRegistered(m)
 		isFull := c.cfg.Peers != nil && slices.Contains(c.cfg.Peers.FullDisks(), m.ID)
-		if down != m.Down || !down && isFull != m.DiskFull {
+		hasChanged := down != m.Down || !down && isFull != m.DiskFull
+		if hasChanged {
 			mark := membership.Mark{Member: m.ID, Incarnation: m.Incarnation, Down: down, DiskFull: isFull}
 			c.tryPropose("mark "+m.ID, membership.Command{Mark: &mark})
 			c.log.Info("member marked", "member", m.ID, "down", down, "full", isFull)

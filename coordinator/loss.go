@@ -29,7 +29,8 @@ func planLoss(p *membership.Placement, ids []string) (admin.LossPlan, error) {
 	out := admin.LossPlan{Version: p.Version, Others: []string{}, Types: []admin.LossOfType{}}
 	for _, id := range unique(ids) {
 		m, _ := p.Member(id)
-		x := admin.LossMember{ID: id, Incarnation: m.Incarnation, Down: m.Down, GivenUp: m.GivenUp, OnRing: p.Places(id)}
+		x := admin.LossMember{ID: id, Incarnation: m.Incarnation, Down: m.Down, GivenUp: m.GivenUp,
+			OnRing: p.Places(id)}
 		for _, pin := range p.Pins {
 			if pin.Member == id {
 				x.Pinned += pin.Keys
@@ -37,6 +38,7 @@ func planLoss(p *membership.Placement, ids []string) (admin.LossPlan, error) {
 		}
 		out.Members = append(out.Members, x)
 	}
+	// The keys are filled from the members that are up and have all their copies.
 	for _, m := range p.Base {
 		if x, _ := p.Member(m.ID); !x.Down && !x.Refilling {
 			out.Others = append(out.Others, m.ID)
@@ -47,7 +49,8 @@ func planLoss(p *membership.Placement, ids []string) (admin.LossPlan, error) {
 		return out, err
 	}
 	for _, typ := range sortedKeys(p.Replicas) {
-		if n := p.Count(typ); n != membership.Pinned {
+		if n := p.Count(typ); n != membership.Pinned { // pinned keys are counted above
+			// The numbers of keys are unknown (-1) until EstimateLoss sets them.
 			x := admin.LossOfType{Type: typ, Replicas: n, Keys: -1, KeysEmpty: -1, KeysBehind: -1}
 			for _, a := range l.Arcs() {
 				addRange(&x, a.Size(), l.Replicas(a.Hi, n), ids)
@@ -136,8 +139,9 @@ func lossAfter(p *membership.Placement, q admin.LossRequest) (membership.Loss, b
 		for _, b := range l.Bans {
 			ids = append(ids, b.Member)
 		}
-		if q.ExpectVersion != 0 && l.Version == q.ExpectVersion+1 &&
-			l.By == q.By && l.Why == q.Why && slices.Equal(ids, unique(q.Members)) {
+		isNextVersion := q.ExpectVersion != 0 && l.Version == q.ExpectVersion+1
+		isSameRequest := l.By == q.By && l.Why == q.Why && slices.Equal(ids, unique(q.Members))
+		if isNextVersion && isSameRequest {
 			return l, true
 		}
 	}

@@ -15,8 +15,8 @@ const (
 // noLeader tracks how long this member has been without a leader, in order to warn operators. Only
 // the leader loop uses it, except that Alone reads the stored explanation.
 type noLeader struct {
-	since, told time.Time
-	why         atomic.Pointer[string]
+	since, warnedAt time.Time
+	why             atomic.Pointer[string]
 }
 
 // warnIfNoLeader logs a warning once there has been no leader for noLeaderWarnFactor heartbeat
@@ -24,49 +24,54 @@ type noLeader struct {
 func (c *leader) warnIfNoLeader(now time.Time) {
 	a := &c.noLeader
 	if c.Led() || c.raft.LastIndex() == 0 {
-		a.since, a.told = time.Time{}, time.Time{}
+		a.since = time.Time{}
+		a.warnedAt = time.Time{}
 		a.why.Store(nil)
 		return
 	}
 	if a.since.IsZero() {
 		a.since = now
 	}
-	if now.Sub(a.since) < noLeaderWarnFactor*c.cfg.Heartbeat || now.Sub(a.told) < noLeaderWarnInterval {
+	if now.Sub(a.since) < noLeaderWarnFactor*c.cfg.Heartbeat || now.Sub(a.warnedAt) < noLeaderWarnInterval {
 		return
 	}
-	a.told = now
+	a.warnedAt = now
 	why := c.explainNoLeader(now.Sub(a.since))
 	a.why.Store(&why)
-	c.log.Warn("no leader for long", "member", c.cfg.Self.ID, "elapsed", now.Sub(a.since).Round(time.Second).String(), "why", why)
+	c.log.Warn("no leader for long",
+		"member", c.cfg.Self.ID, "elapsed", now.Sub(a.since).Round(time.Second).String(), "why", why)
 }
 
 func (c *leader) explainNoLeader(d time.Duration) string {
 	why := fmt.Sprintf("no leader is known to member %s for %s or more", c.cfg.Self.ID, d.Round(time.Second))
 	var silent, empty []string
-	here := c.askVoters()
+	statuses := c.askVoters()
 	for _, s := range c.otherVoters() {
-		if status, ok := here[string(s.ID)]; !ok {
+		if status, ok := statuses[string(s.ID)]; !ok {
 			silent = append(silent, string(s.ID))
 		} else if !status.HasState {
 			empty = append(empty, string(s.ID))
 		}
 	}
-	isForming := c.raft.LastIndex() == formedLog
+	isForming := c.raft.LastIndex() == bootstrapIndex
 	if isForming && len(silent) == 0 && len(empty) > 0 { // see isConfirmedVoter
 		return fmt.Sprintf("%s, and no Raft log has reached %s. A new member does not vote while an address in its "+
 			"--join or retry_join gives no answer (such as an HTTP port) or belongs to another cluster; "+
 			"correct that address, and restart the member", why, strings.Join(empty, ", "))
 	}
 	if len(silent) == 0 && len(empty) > 0 {
-		return fmt.Sprintf("%s, because the voters %s run without their Raft logs; stop them, mount their data directories, "+
-			"and start them again. If those are lost permanently, run: cluster operator recover", why, strings.Join(empty, ", "))
+		return fmt.Sprintf("%s, because the voters %s run without their Raft logs; "+
+			"stop them, mount their data directories, "+
+			"and start them again. If those are lost permanently, run: cluster operator recover",
+			why, strings.Join(empty, ", "))
 	}
 	if len(silent) == 0 {
 		return why + ", although all voters answer; the log of each one says why none is elected"
 	}
 	return fmt.Sprintf("%s, and it does not find the voters %s; start them. "+
 		"If they have new addresses, name a member that runs in retry_join. "+
-		"If a majority of the voters is lost permanently, run: cluster operator recover", why, strings.Join(silent, ", "))
+		"If a majority of the voters is lost permanently, run: cluster operator recover",
+		why, strings.Join(silent, ", "))
 }
 
 // Alone returns an explanation for operators if this member has been without a leader for a long

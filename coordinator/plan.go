@@ -26,7 +26,9 @@ func (c *Coordinator) Plan(q admin.ChangeRequest) (admin.ChangePlan, error) {
 		return admin.ChangePlan{}, err
 	}
 	s := c.Status()
-	out.Add, out.Remove, out.Replicas = q.Add, q.Remove, q.Replicas
+	out.Add = q.Add
+	out.Remove = q.Remove
+	out.Replicas = q.Replicas
 	out.Raft = planVotes(p, s.Servers, target, c.cfg.MaxVoters)
 	out.Checks = planChecks(p, s, q, target)
 	return out, nil
@@ -72,10 +74,13 @@ func (c *Coordinator) checkMembers(ctx context.Context, q admin.ChangeRequest) e
 
 // preview returns q with the members to add and remove that q.Members stands for, and the target
 // and the steps of the change. The error is a *Refusal.
-func preview(p *membership.Placement, q admin.ChangeRequest) (_ admin.ChangeRequest, target []ring.Member, steps []ring.Step, _ error) {
+func preview(p *membership.Placement,
+	q admin.ChangeRequest) (_ admin.ChangeRequest, target []ring.Member, steps []ring.Step, _ error) {
 	cmd, r := membership.Resolve(p, *changeCommand(q))
 	if r.Code == membership.CodeOK {
-		q.Add, q.Remove, q.Replicas = cmd.Add, cmd.Remove, cmd.Replicas
+		q.Add = cmd.Add
+		q.Remove = cmd.Remove
+		q.Replicas = cmd.Replicas
 		cmd.DropPinned = true // planChecks reports pinned keys instead
 		target, steps, r = membership.Preview(p, cmd)
 	}
@@ -85,7 +90,8 @@ func preview(p *membership.Placement, q admin.ChangeRequest) (_ admin.ChangeRequ
 
 // planMoves computes which ranges move between which members in each step of a planned change:
 // first the ring steps to the target, then the changes of replica counts.
-func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step, shifts []membership.Shift) (admin.ChangePlan, error) {
+func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
+	shifts []membership.Shift) (admin.ChangePlan, error) {
 	out := admin.ChangePlan{Version: p.Version, Steps: []admin.PlannedStep{}}
 	for _, m := range target {
 		out.Target = append(out.Target, m.ID)
@@ -94,7 +100,8 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 	if err != nil {
 		return out, err
 	}
-	first, last := chain[0].ring, chain[len(chain)-1].ring
+	first := chain[0].ring
+	last := chain[len(chain)-1].ring
 	model, err := newTransferModel(p, chain)
 	if err != nil {
 		return out, err
@@ -103,7 +110,7 @@ func planMoves(p *membership.Placement, target []ring.Member, steps []ring.Step,
 		out.Steps = append(out.Steps, planStep(chain[i-1], chain[i], model.moves(i, chain[i].typ)))
 	}
 	for _, m := range p.Members {
-		if first.Has(m.ID) || last.Has(m.ID) {
+		if first.Has(m.ID) || last.Has(m.ID) { // a standby sends and receives nothing
 			out.Transfers = append(out.Transfers, admin.PlannedTransfer{Member: m.ID})
 		}
 	}
@@ -138,12 +145,16 @@ func planChain(p *membership.Placement, steps []ring.Step, shifts []membership.S
 	}
 	counts := p.Replicas
 	chain := []plannedLayout{{ring: now, counts: counts}}
-	for joint := p.JointSteps(steps); len(steps) > 0; steps, joint = steps[joint:], 1 {
-		if now, err = ring.New(p.Ring, steps[joint-1].Next); err != nil {
+	joint := p.JointSteps(steps)
+	for len(steps) > 0 {
+		now, err = ring.New(p.Ring, steps[joint-1].Next)
+		if err != nil {
 			return nil, err
 		}
 		name := strings.Trim(fmt.Sprint(steps[:joint]), "[]")
 		chain = append(chain, plannedLayout{step: name, ring: now, counts: counts})
+		steps = steps[joint:]
+		joint = 1 // only members that are down leave together, and they come first
 	}
 	for _, s := range shifts {
 		counts = maps.Clone(counts)
@@ -167,23 +178,24 @@ func planStep(base, next plannedLayout, moves []admin.PlannedMoves) admin.Planne
 // planVotes describes in words the changes to Raft's configuration that a change would cause.
 func planVotes(p *membership.Placement, servers []Server, target []ring.Member, maximum int) []string {
 	var out []string
-	voters, could := 0, 0
+	voters := 0
+	eligible := 0
 	for _, s := range servers {
 		m, ok := p.Member(s.ID)
-		switch gone := membership.In(p.Target, s.ID) && !membership.In(target, s.ID); {
-		case s.Voter && gone && s.Leader:
+		switch isRemoved := membership.In(p.Target, s.ID) && !membership.In(target, s.ID); {
+		case s.Voter && isRemoved && s.Leader:
 			out = append(out, "transfer leadership from "+s.ID, "demote voter "+s.ID, "remove "+s.ID)
-		case s.Voter && gone:
+		case s.Voter && isRemoved:
 			out = append(out, "demote voter "+s.ID, "remove "+s.ID)
-		case gone:
+		case isRemoved:
 			out = append(out, "remove "+s.ID)
 		case s.Voter:
 			voters++
 		case ok && !m.NonVoter && !m.Down && membership.In(target, s.ID):
-			could++
+			eligible++
 		}
 	}
-	if n := wantedVotes(voters, could, maximum) - voters; n > 0 {
+	if n := wantedVotes(voters, eligible, maximum) - voters; n > 0 {
 		out = append(out, "promote "+plural.Of(n, "member", "members")+", from the zones with the fewest voters")
 	}
 	return out
@@ -195,63 +207,52 @@ const (
 	checkReplicas = "replicas"
 )
 
+// checklist collects the checks of a plan.
+type checklist []admin.PlanCheck
+
+// require adds a check that must pass. The text explains a failure.
+func (l *checklist) require(name string, ok bool, format string, args ...any) {
+	x := admin.PlanCheck{Name: name, OK: ok}
+	if !ok {
+		x.Why = fmt.Sprintf(format, args...)
+	}
+	*l = append(*l, x)
+}
+
+// warn adds a failed check that an operator may accept.
+func (l *checklist) warn(name, format string, args ...any) {
+	*l = append(*l, admin.PlanCheck{Name: name, Warning: true, Why: fmt.Sprintf(format, args...)})
+}
+
+// planChecks checks that a change can finish, and warns of what it would cost.
 func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target []ring.Member) []admin.PlanCheck {
-	out := []admin.PlanCheck{}
+	out := checklist{}
 	if q.Members != nil && changeCommand(q).IsEmpty() { // a repetition, which changes nothing
 		return out
-	}
-	check := func(name string, ok bool, format string, args ...any) {
-		x := admin.PlanCheck{Name: name, OK: ok}
-		if !ok {
-			x.Why = fmt.Sprintf(format, args...)
-		}
-		out = append(out, x)
-	}
-	warn := func(name string, ok bool, format string, args ...any) {
-		check(name, ok, format, args...)
-		out[len(out)-1].Warning = !ok
 	}
 	running := ""
 	if p.Running != nil {
 		running = p.Running.ID
 	}
-	check("no-other-change", running == "" || q.Retarget, "change %s is running; wait for it, abort it, or retarget it", running)
-	check("leader", s.LeaderID != "", "no leader is known")
+	out.require("no-other-change", running == "" || q.Retarget,
+		"change %s is running; wait for it, abort it, or retarget it", running)
+	out.require("leader", s.LeaderID != "", "no leader is known")
 	voters, healthy := voterCounts(p, s.Servers)
-	check("voters", healthy > voters/2, "%d of %d voters are up; the log needs a majority to take the change's steps", healthy, voters)
+	out.require("voters", healthy > voters/2,
+		"%d of %d voters are up; the log needs a majority to take the change's steps", healthy, voters)
 	for _, id := range q.Add {
 		m, ok := p.Member(id)
-		check("registered "+id, ok && m.Incarnation != 0, "member %s has not registered; start it first", id)
-		check("up "+id, !m.Down, "member %s is down; it could not fill its ranges", id)
+		out.require("registered "+id, ok && m.Incarnation != 0, "member %s has not registered; start it first", id)
+		out.require("up "+id, !m.Down, "member %s is down; it eligible not fill its ranges", id)
 	}
-	var unavailable []string
-	for _, m := range p.Members {
-		isGivenUp := m.GivenUp && slices.Contains(q.Remove, m.ID) // no step waits for its copies
-		if membership.In(p.Base, m.ID) && (m.Down || m.Refilling) && !isGivenUp {
-			unavailable = append(unavailable, m.ID)
-		}
-	}
-	keepsQuorum := func(n int) bool {
-		return len(unavailable) == 0 || p.HasReadQuorums(n, func(id string) bool { return slices.Contains(unavailable, id) })
-	}
-	const noQuorum = "keys with %d replicas would wait, because too many of these are down or refilling: %s"
-	check("quorums", keepsQuorum(p.Replicas[""]), noQuorum, p.Replicas[""], strings.Join(unavailable, ", "))
-	for _, typ := range sortedKeys(p.Replicas) {
-		if n := p.Replicas[typ]; n > 1 && !keepsQuorum(n) && keepsQuorum(p.Replicas[""]) {
-			warn("quorums of "+typ, false, noQuorum, n, strings.Join(unavailable, ", "))
-		}
-	}
-	for _, id := range unavailable {
-		if m, _ := p.Member(id); m.Down && !m.GivenUp && len(q.Remove) > 0 && membership.In(target, id) {
-			warn("up "+id, false, "member %s is down, and the change waits for it if it gains ranges; start it, or remove it too", id)
-		}
-	}
+	out = append(out, quorumChecks(p, q, target)...)
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {
-		warn(checkTypes, false, "%s", x)
+		out.warn(checkTypes, "%s", x)
 	}
 	for _, x := range p.Pins {
 		if slices.Contains(q.Remove, x.Member) {
-			why := fmt.Sprintf("%s of type %s would be lost with %s", plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)
+			why := fmt.Sprintf("%s of type %s would be lost with %s",
+				plural.Of(x.Keys, "pinned key", "pinned keys"), x.Type, x.Member)
 			out = append(out, admin.PlanCheck{Name: "pinned", Warning: q.DropPinned, Why: why})
 		}
 	}
@@ -261,8 +262,44 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 		counts[c.Type] = c.Replicas
 	}
 	maximum := slices.Max(slices.Collect(maps.Values(counts)))
-	warn(checkReplicas, len(target) >= maximum, "%s cannot hold %s of each key",
-		plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
+	if len(target) < maximum {
+		out.warn(checkReplicas, "%s cannot hold %s of each key",
+			plural.Of(len(target), "member", "members"), plural.Of(maximum, "replica", "replicas"))
+	} else {
+		out = append(out, admin.PlanCheck{Name: checkReplicas, OK: true})
+	}
+	return out
+}
+
+// quorumChecks checks that a change would not wait for members that are down or refilling. A range
+// is filled only from a read quorum of its replicas.
+func quorumChecks(p *membership.Placement, q admin.ChangeRequest, target []ring.Member) (out checklist) {
+	var unavailable []string
+	for _, m := range p.Members {
+		isGivenUp := m.GivenUp && slices.Contains(q.Remove, m.ID) // no step waits for its copies
+		if membership.In(p.Base, m.ID) && (m.Down || m.Refilling) && !isGivenUp {
+			unavailable = append(unavailable, m.ID)
+		}
+	}
+	isUnavailable := func(id string) bool { return slices.Contains(unavailable, id) }
+	keepsQuorum := func(n int) bool { return len(unavailable) == 0 || p.HasReadQuorums(n, isUnavailable) }
+	const noQuorum = "keys with %d replicas would wait, because too many of these are down or refilling: %s"
+	defaultHasQuorum := keepsQuorum(p.Replicas[""])
+	out.require("quorums", defaultHasQuorum, noQuorum, p.Replicas[""], strings.Join(unavailable, ", "))
+	for _, typ := range sortedKeys(p.Replicas) {
+		// Keys with one replica stay with their member, so no step waits for them. If the check
+		// above has failed, a warning would only repeat it.
+		if n := p.Replicas[typ]; n > 1 && defaultHasQuorum && !keepsQuorum(n) {
+			out.warn("quorums of "+typ, noQuorum, n, strings.Join(unavailable, ", "))
+		}
+	}
+	for _, id := range unavailable {
+		mayGainRanges := len(q.Remove) > 0 && membership.In(target, id)
+		if m, _ := p.Member(id); m.Down && !m.GivenUp && mayGainRanges {
+			out.warn("up "+id, "member %s is down, and the change waits for it if it gains ranges; "+
+				"start it, or remove it too", id)
+		}
+	}
 	return out
 }
 

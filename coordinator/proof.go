@@ -43,8 +43,8 @@ type prover struct {
 // to two times commitTimeout. With a shorter wait, they would deny a placement that is committed.
 func (c *prover) proofWait() time.Duration { return 2*c.cfg.commitTimeout + 100*time.Millisecond }
 
-// proofTimeout returns the timeout of a request to confirm a placement. It exceeds proofWait, because
-// the responder may wait that long for the placement before it answers.
+// proofTimeout returns the timeout of a request to confirm a placement. It exceeds proofWait,
+// because the responder may wait that long for the placement before it answers.
 func (c *prover) proofTimeout() time.Duration { return c.proofWait() + 200*time.Millisecond }
 
 func (c *prover) answerProof(ctx context.Context, payload []byte) ([]byte, error) {
@@ -98,12 +98,14 @@ func (c *prover) Proven(ctx context.Context, revision uint64, digest []byte) boo
 	for _, s := range c.serversToAsk(ctx) {
 		switch {
 		case s.Suffrage != raft.Voter || string(s.ID) == c.cfg.Self.ID:
+			// Any process with a certificate can become a non-voter, so only voters are trusted.
 		case s.ID == leads:
 			leader = append(leader, s)
 		default:
 			others = append(others, s)
 		}
 	}
+	// Ask the leader alone first. Its confirmation is enough, and takes only one request.
 	if yes, _ := c.poll(ctx, leader, revision, digest); yes > 0 {
 		return true
 	}
@@ -124,7 +126,8 @@ func (c *prover) serversToAsk(ctx context.Context) (servers []raft.Server) {
 	seeds, _ := c.seeds(ctx) // ignore lookup errors, and ask the seeds that resolved
 	fanOut(ctx, seeds.addrs, c.statusAt, func(_ string, s Status, err error) {
 		if err == nil && c.isOwn(s) && s.Applied > last {
-			last, servers = s.Applied, raftServers(s.Servers)
+			last = s.Applied
+			servers = raftServers(s.Servers)
 		}
 	})
 	return servers
@@ -141,9 +144,10 @@ func (c *prover) poll(ctx context.Context, servers []raft.Server, revision uint6
 		return decodeAnswer[proofAnswer](c.cfg.Requests.RequestAt(ctx, string(s.Address), string(s.ID), KindProof, q))
 	}
 	unreachable := func(s raft.Server) bool { return c.cfg.Peers != nil && c.cfg.Peers.Apart(string(s.ID)) }
-	fanOut(ctx, slices.DeleteFunc(slices.Clone(servers), unreachable), ask, func(_ raft.Server, a proofAnswer, err error) {
+	reachable := slices.DeleteFunc(slices.Clone(servers), unreachable)
+	fanOut(ctx, reachable, ask, func(_ raft.Server, a proofAnswer, err error) {
 		switch confirmed := len(a.Digest) > 0 && bytes.Equal(a.Digest, digest); {
-		case err != nil:
+		case err != nil: // silence is no denial
 		case confirmed && a.Leads:
 			yes += len(servers) // the leader outweighs all denials
 			done()

@@ -43,11 +43,12 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 		if err == nil {
 			return r, refusal(r)
 		}
-		if errors.Is(err, ErrRemoved) {
+		if errors.Is(err, ErrRemoved) { // final for this incarnation
 			return membership.Result{}, err
 		}
 		unknown = unknown || !notAppended(err)
 		if end := c.sleep(ctx, retryPause); end != nil {
+			// Even if the last attempt has clearly failed, an earlier one may still be committed.
 			if unknown && !errors.Is(err, ErrUnknownOutcome) {
 				err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 			}
@@ -60,7 +61,8 @@ func (c *proposer) propose(ctx context.Context, cmd membership.Command) (members
 // network error on the way to the leader does not.
 func notAppended(err error) bool {
 	before := []error{ErrNotLeader, ErrNoLeader, ErrClosed, ErrUnlisted, ErrBusy, ErrNotFound}
-	return !errors.Is(err, ErrUnknownOutcome) && slices.ContainsFunc(before, func(e error) bool { return errors.Is(err, e) })
+	isRefusal := slices.ContainsFunc(before, func(e error) bool { return errors.Is(err, e) })
+	return isRefusal && !errors.Is(err, ErrUnknownOutcome)
 }
 
 func refusal(r membership.Result) error {
@@ -80,6 +82,7 @@ func (c *proposer) proposeOnce(ctx context.Context, b []byte) (membership.Result
 }
 
 func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Result, error) {
+	// An entry above the cluster version would stop the members that have an older binary.
 	if r := c.Placement().TooEarly(b); r.Code != membership.CodeOK {
 		p, err := c.readLinearizable(ctx) // unapplied entries may have raised the cluster version
 		if err != nil {
@@ -97,7 +100,8 @@ func (c *proposer) proposeAsLeader(ctx context.Context, b []byte) (membership.Re
 		}
 	case cmd.Depart != nil && hasVote(c.configured(), cmd.Depart.Member):
 		// Its process would end, and Raft may have no majority without it.
-		return membership.Result{Code: membership.CodeNotReady, Text: "member " + cmd.Depart.Member + " still has a vote"}, nil
+		return membership.Result{Code: membership.CodeNotReady,
+			Text: "member " + cmd.Depart.Member + " still has a vote"}, nil
 	case len(cmd.Report) > 0:
 		return c.commitReports(ctx, cmd)
 	}
@@ -131,7 +135,7 @@ func (c *proposer) appendToLog(ctx context.Context, b []byte) (membership.Result
 		return membership.Result{}, fmt.Errorf("%w: %w", ErrNotLeader, err)
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return membership.Result{}, ErrClosed
-	default:
+	default: // the entry may be in the log, and the next leader may commit it
 		return membership.Result{}, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 }
@@ -149,7 +153,8 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 		return membership.Result{}, false
 	}
 	_, r := membership.Apply(*c.Placement(), cmd)
-	if r.Code.ChangesPlacement() || !c.leads(ctx, term) {
+	// A deposed leader may have an old placement, and would refuse a valid command.
+	if r.Code.ChangesPlacement() || !c.confirmLeadership(ctx, term) {
 		return membership.Result{}, false
 	}
 	return r, true
@@ -159,7 +164,7 @@ func (c *proposer) resultWithoutEntry(ctx context.Context, b []byte) (membership
 // any placement that a member has seen. It succeeds only on the leader.
 func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement, error) {
 	if term, ok := c.appliedAll(); ok {
-		if p := c.Placement(); c.leads(ctx, term) {
+		if p := c.Placement(); c.confirmLeadership(ctx, term) {
 			return p, nil
 		}
 	}
@@ -180,18 +185,23 @@ func (c *proposer) readLinearizable(ctx context.Context) (*membership.Placement,
 // leader in that term, no member had applied more at the time of the call: a follower may apply an
 // entry before the leader does, but not before the leader commits it.
 func (c *proposer) appliedAll() (term uint64, ok bool) {
-	term, committed := c.raft.CurrentTerm(), c.raft.CommitIndex()
+	term = c.raft.CurrentTerm()
+	committed := c.raft.CommitIndex()
 	return term, c.fsm.term.Load() == term && c.fsm.index.Load() >= committed
 }
 
-// leads reports whether this member is the leader in the given term, as confirmed by a majority.
-func (c *proposer) leads(ctx context.Context, term uint64) bool {
+// confirmLeadership reports whether this member is the leader in the given term, as confirmed by a
+// majority.
+func (c *proposer) confirmLeadership(ctx context.Context, term uint64) bool {
 	return c.verifyLeader(ctx) == nil && c.raft.CurrentTerm() == term
 }
 
-// changeCommand converts the request to a ChangeCommand, with its members and replica counts sorted.
+// changeCommand converts the request to a ChangeCommand, with its members and replica counts
+// sorted.
 func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
-	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int { return cmp.Compare(a.Type, b.Type) })
+	counts := slices.SortedStableFunc(slices.Values(q.Replicas), func(a, b membership.Count) int {
+		return cmp.Compare(a.Type, b.Type)
+	})
 	members := slices.Clone(q.Members) // keeps an empty set apart from nil
 	slices.Sort(members)
 	return &membership.ChangeCommand{Add: q.Add, Remove: q.Remove, Members: members,
@@ -203,7 +213,7 @@ func changeCommand(q admin.ChangeRequest) *membership.ChangeCommand {
 // Submit starts a change and returns it as the placement records it. A retry with the same
 // idempotency key returns the same change. If the change is rejected, the error is a *Refusal.
 func (c *Coordinator) Submit(ctx context.Context, q admin.ChangeRequest) (membership.Change, error) {
-	if q.Key == "" {
+	if q.Key == "" { // propose retries, which must not start a second change
 		q.Key = NewKey()
 	}
 	if err := c.checkMembers(ctx, q); err != nil {
@@ -225,8 +235,8 @@ func (c *Coordinator) Change(ctx context.Context, id string) (membership.Change,
 	return c.changeAtLeader(ctx, id)
 }
 
-// Wait waits until a change has ended, and returns it. An id of "" means the running change. The error
-// matches ErrAborted unless the outcome is Done.
+// Wait waits until a change has ended, and returns it. An id of "" means the running change. The
+// error matches ErrAborted unless the outcome is Done.
 func (c *Coordinator) Wait(ctx context.Context, id string) (membership.Change, error) {
 	ch, err := c.Change(ctx, id)
 	if err != nil {
@@ -237,13 +247,17 @@ func (c *Coordinator) Wait(ctx context.Context, id string) (membership.Change, e
 		if listed {
 			ch = now
 		}
-		return ch.Outcome != membership.Running || !listed && p.Version > ch.Started
+		// A placement that lacks the change is either from before it, or has evicted it.
+		isEvicted := !listed && p.Version > ch.Started
+		return ch.Outcome != membership.Running || isEvicted
 	})
 	switch {
 	case err != nil:
-		return ch, fmt.Errorf("wait for change %s, which has made %d of %d steps: %w", ch.ID, ch.StepDone, ch.Steps, err)
+		return ch, fmt.Errorf("wait for change %s, which has made %d of %d steps: %w",
+			ch.ID, ch.StepDone, ch.Steps, err)
 	case ch.Outcome == membership.Running:
-		return ch, fmt.Errorf("change %s has ended, but is no longer in the history; look at the members: %w", ch.ID, ErrUnknownOutcome)
+		return ch, fmt.Errorf("change %s has ended, but is no longer in the history; look at the members: %w",
+			ch.ID, ErrUnknownOutcome)
 	case ch.Outcome != membership.Done:
 		return ch, fmt.Errorf("change %s was %s after %d of %d steps (%s): %w",
 			ch.ID, ch.Outcome, ch.StepDone, ch.Steps, cmp.Or(ch.Because, "by an operator"), ErrAborted)
@@ -295,7 +309,8 @@ func (c *Coordinator) changeAtLeader(ctx context.Context, id string) (membership
 	if id == "" {
 		text = "no change is running"
 	}
-	return membership.Change{}, &Refusal{membership.Result{Code: membership.CodeUnknownChange, ID: id, Version: p.Version, Text: text}}
+	return membership.Change{}, &Refusal{membership.Result{Code: membership.CodeUnknownChange,
+		ID: id, Version: p.Version, Text: text}}
 }
 
 func findChange(p *membership.Placement, id string) (membership.Change, bool) {
@@ -324,7 +339,8 @@ func (c *Coordinator) commit(ctx context.Context, what string, cmd membership.Co
 // controlChange aborts, pauses or resumes a change, as cmd says, and returns the change from the
 // leader's placement, because this member's may lag. If the command's ID is "", controlChange
 // first sets it to that of the running change, so that a retry cannot affect the next change.
-func (c *Coordinator) controlChange(ctx context.Context, what string, cmd membership.Command) (membership.Change, error) {
+func (c *Coordinator) controlChange(ctx context.Context, what string,
+	cmd membership.Command) (membership.Change, error) {
 	ref := cmp.Or(cmd.Abort, cmd.Pause, cmd.Resume)
 	if ref.ID == "" {
 		ch, err := c.changeAtLeader(ctx, "")
@@ -388,20 +404,22 @@ func (c *Coordinator) FinalizeUpgrade(ctx context.Context) (membership.UpgradeSt
 // then on. A rollout also finishes by itself once a majority of the ring has the version and no
 // running member lacks it.
 func (c *Coordinator) FinalizeSchema(ctx context.Context, typ string) (membership.UpgradeStatus, error) {
-	if err := c.commit(ctx, "finalize the schema of type "+typ, membership.Command{Upgrade: &membership.Upgrade{Type: typ}}); err != nil {
+	cmd := membership.Command{Upgrade: &membership.Upgrade{Type: typ}}
+	if err := c.commit(ctx, "finalize the schema of type "+typ, cmd); err != nil {
 		return membership.UpgradeStatus{}, err
 	}
 	return c.Upgrade(ctx)
 }
 
 // DropIndex stops enforcing a unique index, so that members whose program lacks it may own keys of
-// its type. The unique indexes of their program are enforced instead. It fails if all running members
-// have the index. An index is also dropped when no member on the ring has it any more.
+// its type. The unique indexes of their program are enforced instead. It fails if all running
+// members have the index. An index is also dropped when no member on the ring has it any more.
 func (c *Coordinator) DropIndex(ctx context.Context, typ, index string) error {
 	if index == "" { // the command would finalize an upgrade
 		return errors.New("drop an index: its name is empty")
 	}
-	return c.commit(ctx, "drop an index", membership.Command{Upgrade: &membership.Upgrade{Type: typ, DropIndex: index}})
+	q := membership.Upgrade{Type: typ, DropIndex: index}
+	return c.commit(ctx, "drop an index", membership.Command{Upgrade: &q})
 }
 
 // ReportPins records in the placement how many pinned keys members hold.
@@ -419,13 +437,15 @@ func (c *Coordinator) Report(ctx context.Context, rs []membership.Report) error 
 // phase, such as serving or stopping. The incarnation and the start ID identify the process. It
 // returns once the command is committed.
 func (c *Coordinator) SetPhase(ctx context.Context, incarnation, start uint64, p membership.Phase) error {
-	return c.commit(ctx, fmt.Sprintf("tell the log that member %s is %s", c.cfg.Self.ID, p),
-		membership.Command{Phase: &membership.PhaseCommand{Member: c.cfg.Self.ID, Incarnation: incarnation, Start: start, Phase: p}})
+	q := membership.PhaseCommand{Member: c.cfg.Self.ID, Incarnation: incarnation, Start: start, Phase: p}
+	return c.commit(ctx, fmt.Sprintf("tell the log that member %s is %s", q.Member, p), membership.Command{Phase: &q})
 }
 
-// ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a snapshot. It
-// returns the version of the placement that reflects cmd. This member may not have that placement yet.
-func (c *Coordinator) ControlDelivery(ctx context.Context, cmd membership.DeliveryCommand) (version uint64, err error) {
+// ControlDelivery pauses or resumes the delivery of durable messages, or begins or ends a
+// snapshot. It returns the version of the placement that reflects cmd. This member may not have
+// that placement yet.
+func (c *Coordinator) ControlDelivery(ctx context.Context,
+	cmd membership.DeliveryCommand) (version uint64, err error) {
 	r, err := c.propose(ctx, membership.Command{Delivery: &cmd})
 	if err != nil {
 		return 0, fmt.Errorf("control the delivery of messages: %w", err)

@@ -80,14 +80,14 @@ func TestVirtualAbandonedCallsAreBounded(t *testing.T) {
 			return call(ctx)
 		}
 		abandon := func() (goroutines int) {
-			for range maxUnanswered {
+			for range maxPendingCalls {
 				_ = briefly(read)
 			}
 			synctest.Wait()
 			return runtime.NumGoroutine()
 		}
 		// The count includes goroutines outside this test. A leak adds at least one for each call.
-		if first, second := abandon(), abandon(); second-first >= maxUnanswered {
+		if first, second := abandon(), abandon(); second-first >= maxPendingCalls {
 			c.t.Errorf("%d goroutines have become %d", first, second)
 		}
 		for _, call := range []func(context.Context) error{read, write} {

@@ -53,7 +53,8 @@ func (l layer) Dial(id raft.ServerAddress, timeout time.Duration) (net.Conn, err
 	}
 	if peer, ok := conn.(Peer); ok && peer.Member() != string(id) {
 		conn.Close()
-		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers", id, s.Address, peer.Member())}
+		return nil, noConnection{fmt.Errorf("member %s is expected at %s, and %q answers",
+			id, s.Address, peer.Member())}
 	}
 	return conn, nil
 }
@@ -64,11 +65,11 @@ const (
 	maxPool       = 2
 	formedFile    = "formed" // present once this member has been part of a cluster
 	maxRPCTimeout = 5 * time.Second
-	// inFlight is the maximum number of unanswered AppendEntries RPCs per member. A value above 1
-	// enables Raft's pipelining. A pipeline can hang if the member rejects an entry while the next
-	// one is being sent, and the member then receives nothing until the leader restarts
+	// maxRPCsInFlight is the maximum number of unanswered AppendEntries RPCs per member. A value
+	// above 1 enables Raft's pipelining. A pipeline can hang if the member rejects an entry while
+	// the next one is being sent, and the member then receives nothing until the leader restarts
 	// (hashicorp/raft#612).
-	inFlight = 1
+	maxRPCsInFlight = 1
 )
 
 // filteredTransport returns the transport for Raft. It delivers only incoming RPCs that have been
@@ -81,29 +82,36 @@ func (c *local) filteredTransport() raft.Transport {
 func (c *local) startRaft(transport func(*local) raft.Transport) error {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(c.cfg.Self.ID)
-	cfg.HeartbeatTimeout, cfg.ElectionTimeout, cfg.LeaderLeaseTimeout = c.cfg.Heartbeat, c.cfg.Heartbeat, c.cfg.Heartbeat*3/4
+	cfg.HeartbeatTimeout = c.cfg.Heartbeat
+	cfg.ElectionTimeout = c.cfg.Heartbeat
+	cfg.LeaderLeaseTimeout = c.cfg.Heartbeat * 3 / 4
 	cfg.CommitTimeout = c.cfg.commitTimeout
-	cfg.SnapshotThreshold, cfg.TrailingLogs = c.cfg.snapshotThreshold, c.cfg.trailingLogs
+	cfg.SnapshotThreshold = c.cfg.snapshotThreshold
+	cfg.TrailingLogs = c.cfg.trailingLogs
 	cfg.ShutdownOnRemove = false
 	cfg.NoLegacyTelemetry = true
 	cfg.Logger = newRaftLog(c.log)
 	c.netTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: layer{c.cfg.Streams, c}, ServerAddressProvider: byID{c}, Logger: cfg.Logger,
-		MaxPool: maxPool, MaxRPCsInFlight: inFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout),
+		MaxPool: maxPool, MaxRPCsInFlight: maxRPCsInFlight, Timeout: min(c.cfg.Heartbeat, maxRPCTimeout),
 		MsgpackUseNewTimeFormat: true,
 	})
-	has, err := raft.HasExistingState(c.stores.log, c.stores.stable, c.stores.snaps)
+	hasState, err := raft.HasExistingState(c.stores.log, c.stores.stable, c.stores.snaps)
 	if err != nil {
 		return err
 	}
 	// A member that was part of a cluster also needs its stable store. A snapshot alone does not
 	// record whom it voted for.
-	if _, err := c.stores.stable.GetUint64([]byte(currentTerm)); c.formedBefore() && (!has || err != nil) {
+	_, termErr := c.stores.stable.GetUint64([]byte(currentTerm))
+	if c.formedBefore() && (!hasState || termErr != nil) {
 		return fmt.Errorf("member %s, data directory %s: %w; rename this directory, keep everything else, "+
 			"and start the member again under the same id: it joins without a vote, and gets its vote back",
 			c.cfg.Self.ID, c.cfg.DataDir, ErrWiped)
 	}
-	c.gate = newGate(has)
+	c.gate = newGate()
+	if hasState { // it remembers its votes and entries, so it needs no admission
+		c.gate.open()
+	}
 	var r *raft.Raft
 	done := make(chan struct{})
 	go func() { // a separate goroutine, because checkedStore.SetUint64 may call Goexit
@@ -111,16 +119,17 @@ func (c *local) startRaft(transport func(*local) raft.Transport) error {
 		r, err = raft.NewRaft(cfg, c.fsm, c.stores.log, c.stores.stable, c.stores.snaps, transport(c))
 	}()
 	<-done
-	if r == nil && err == nil {
+	if r == nil && err == nil { // NewRaft has not returned, because it could not write the term
 		err = c.unwritable(<-c.stores.broken)
 	}
-	if err != nil && c.fsm.stuck.Load() {
-		err = c.unsupported(<-c.fsm.ahead)
+	if err != nil && c.fsm.isTooOld.Load() { // Raft's error does not say that the snapshot is too new
+		err = c.unsupported(<-c.fsm.versionErr)
 	}
 	if err != nil {
 		return err
 	}
-	c.raft, c.hadState = r, has
+	c.raft = r
+	c.hadState = hasState
 	close(c.opened)
 	return nil
 }

@@ -76,7 +76,7 @@ func TestHeartbeatsWait(t *testing.T) {
 	})
 }
 
-// TestNoPipelines checks that Raft sends a member one message with entries at a time. See inFlight.
+// TestNoPipelines checks that Raft sends a member one message with entries at a time. See maxRPCsInFlight.
 func TestNoPipelines(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := founded(t, "a")
@@ -373,7 +373,7 @@ func TestLaterVersionStops(t *testing.T) {
 			t.Errorf("%s at revision %d: %+v", name, before.Revision, r)
 		}
 		apply(f, membership.Command{Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1}}})
-		if _, err := f.Snapshot(); err == nil || f.p.Load() != before || len(f.ahead) != 1 {
+		if _, err := f.Snapshot(); err == nil || f.p.Load() != before || len(f.versionErr) != 1 {
 			t.Errorf("%s: the log goes on to %s; snapshot: %v", name, f.p.Load(), err)
 		}
 	}

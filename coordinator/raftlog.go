@@ -22,15 +22,15 @@ func newRaftLog(l hclog.Logger) raftLog { return raftLog{l.Named("raft")} }
 const newerTerm = "peer has newer term, stopping replication"
 
 func (l raftLog) Error(message string, args ...any) {
-	if message == newerTerm || slices.ContainsFunc(args, hasEnded) {
+	if message == newerTerm || slices.ContainsFunc(args, isConnectionEnd) {
 		l.Debug(message, args...)
 		return
 	}
 	l.Logger.Error(message, args...)
 }
 
-// hasEnded reports whether x is an error for a connection that was closed, reset or refused.
-func hasEnded(x any) bool {
+// isConnectionEnd reports whether x is an error for a connection that was closed, reset or refused.
+func isConnectionEnd(x any) bool {
 	err, _ := x.(error)
 	if c, ok := x.(interface{ Cause() error }); ok { // msgpack errors have Cause instead of Unwrap
 		err = c.Cause()

@@ -32,7 +32,7 @@ import (
 //   - The survivors elect a leader.
 //
 // The terms, indexes and versions of the new log are far above those of the old one. A lost voter
-// that comes back detects that it is not part of the new log, and stops. See outdated.
+// that comes back detects that it is not part of the new log, and stops. See checkLogNotReplaced.
 
 // leaderlessFactor is how many heartbeat timeouts a member must have been without a leader before
 // it lets a recovery replace its Raft log. An election takes one or two.
@@ -85,15 +85,19 @@ func (c *requestHandler) replayLog() (p membership.Placement, last raft.Log, err
 		if err != nil {
 			return p, last, err
 		}
-		p, last.Index, last.Term = *q, s.Index, s.Term
+		p = *q
+		last.Index = s.Index
+		last.Term = s.Term
 		break
 	}
+	// The lost voters may have committed any of these entries, so all of them count.
 	for end := c.raft.LastIndex(); last.Index < end; {
 		var l raft.Log
 		if err := c.stores.log.GetLog(last.Index+1, &l); err != nil {
 			return p, last, fmt.Errorf("log entry %d: %w", last.Index+1, err)
 		}
-		if last = l; l.Type == raft.LogCommand {
+		last = l
+		if l.Type == raft.LogCommand { // Raft's own entries do not change the placement
 			cmd, err := msgpack.DecodeCommand(l.Data)
 			if err != nil {
 				return p, last, fmt.Errorf("log entry %d: %w", l.Index, err)
@@ -110,7 +114,10 @@ func (c *requestHandler) readSurvivorState(ctx context.Context) (survivor, error
 		return survivor{}, fmt.Errorf("read the log of member %s: %w", c.cfg.Self.ID, err)
 	}
 	s := c.Status()
-	out := survivor{s.Member, c.cfg.Self.Address, s.LeaderID, s.Term, last.Term, last.Index, last.AppendedAt, s.Servers, &p, nil}
+	out := survivor{
+		Member: s.Member, Address: c.cfg.Self.Address, Leader: s.LeaderID, Term: s.Term, Servers: s.Servers,
+		LastTerm: last.Term, LastIndex: last.Index, Written: last.AppendedAt, Placement: &p,
+	}
 	if c.cfg.Node != nil {
 		out.Seen = c.cfg.Node.Seen(ctx, &p)
 	}
@@ -124,7 +131,7 @@ func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, erro
 	if err != nil {
 		return nil, err
 	}
-	c.search(ctx)
+	c.search(ctx) // a survivor at a new address must not be taken for lost
 	at := map[string]string{}
 	for _, m := range mine.Placement.Members {
 		at[m.ID] = m.Address
@@ -133,18 +140,20 @@ func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, erro
 		at[string(s.ID)] = string(s.Address)
 	}
 	delete(at, c.cfg.Self.ID)
-	out, errs := []survivor{mine}, []error(nil)
+	out := []survivor{mine}
+	var errs []error
 	ask := func(ctx context.Context, id string) (*survivor, error) {
 		s, err := c.statusOfServer(c.ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(at[id])})
 		if err != nil || !s.HasState { // a member without Raft state counts as lost, too
 			return nil, nil
 		}
-		r, err := decodeAnswer[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindRemains, nil))
+		r, err := decodeAnswer[survivor](c.cfg.Requests.RequestAt(ctx, at[id], id, KindSurvivor, nil))
 		return &r, err
 	}
 	fanOut(ctx, sortedKeys(at), ask, func(id string, r *survivor, err error) {
 		if err != nil { // do not skip this member: it may have the newest log
-			errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; stop it if it is to be left out", id, err))
+			errs = append(errs, fmt.Errorf("member %s answers, but does not show its log: %w; "+
+				"stop it if it is to be left out", id, err))
 		} else if r != nil {
 			out = append(out, *r)
 		}
@@ -159,14 +168,16 @@ func (c *requestHandler) collectSurvivors(ctx context.Context) ([]survivor, erro
 // refuseRecovery returns the error for a recovery that cannot be carried out at a placement
 // version.
 func refuseRecovery(code membership.Code, version uint64, format string, args ...any) error {
-	return fmt.Errorf("recover: %w", &Refusal{membership.Result{Code: code, Version: version, Text: fmt.Sprintf(format, args...)}})
+	return fmt.Errorf("recover: %w",
+		&Refusal{membership.Result{Code: code, Version: version, Text: fmt.Sprintf(format, args...)}})
 }
 
 // newestLog returns the survivor with the most up-to-date Raft log, by last term and then last
 // index, as in an election. That log contains every committed entry that any of the others has.
 func newestLog(have []survivor) survivor {
 	return slices.MaxFunc(have, func(a, b survivor) int {
-		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex), cmp.Compare(b.Member, a.Member))
+		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.LastIndex, b.LastIndex),
+			cmp.Compare(b.Member, a.Member))
 	})
 }
 
@@ -179,53 +190,61 @@ func planRecovery(have []survivor) (plan admin.RecoveryPlan, p membership.Placem
 	refuse := func(format string, args ...any) error {
 		return refuseRecovery(membership.CodeInvalid, p.Version, format, args...)
 	}
-	here := func(id string) bool {
+	isSurvivor := func(id string) bool {
 		return slices.ContainsFunc(have, func(r survivor) bool { return r.Member == id })
 	}
-	same := true // false if an interrupted recovery has reached only some survivors
+	onSameLog := true // false if an interrupted recovery has reached only some survivors
 	for _, r := range have {
+		// A recovery beside a working leader would leave the cluster with two Raft logs.
 		switch {
 		case r.Leader == r.Member:
 			return plan, p, nil, refuse("member %s leads, so the log works; "+
 				"to remove dead members, use: cluster change apply --remove ID", r.Member)
-		case r.Leader != "" && !here(r.Leader):
+		case r.Leader != "" && !isSurvivor(r.Leader):
 			// A leader among the survivors is handled by the case above.
 			return plan, p, nil, refuse("member %s has heard from the leader %s some seconds ago; "+
 				"wait a moment and try again", r.Member, r.Leader)
 		}
+		// Keys may have moved under a placement that no surviving Raft log has.
 		if r.Seen != nil && r.Seen.Revision > p.Revision {
 			p = *r.Seen
 		}
-		same = same && r.Placement.Recovered.Began() == best.Placement.Recovered.Began()
+		onSameLog = onSameLog && r.Placement.Recovered.Began() == best.Placement.Recovered.Began()
 	}
 	if p.ClusterID == "" {
 		return plan, p, nil, refuse("member %s belongs to no cluster yet", best.Member)
 	}
-	plan = admin.RecoveryPlan{Version: p.Version, Newest: best.Member, Written: best.Written, Voters: []string{}, Lost: []string{}}
+	plan = admin.RecoveryPlan{Version: p.Version, Newest: best.Member, Written: best.Written,
+		Voters: []string{}, Lost: []string{}}
 	voters := 0
 	for _, s := range best.Servers {
 		if s.Voter {
 			voters++
 		}
-		if s.Voter && !here(s.ID) {
+		if s.Voter && !isSurvivor(s.ID) {
 			plan.Lost = append(plan.Lost, s.ID)
 			continue
 		}
-		if s.Voter = s.Voter || s.ID == best.Member; s.Voter {
+		if s.ID == best.Member { // so that there is a voter even if only non-voters have survived
+			s.Voter = true
+		}
+		if s.Voter {
 			plan.Voters = append(plan.Voters, s.ID)
 		}
 		if i := slices.IndexFunc(have, func(r survivor) bool { return r.Member == s.ID }); i >= 0 {
-			s.Address = have[i].Address
+			s.Address = have[i].Address // it may have moved while no leader could record that
 		}
 		servers = append(servers, s)
 	}
-	if same && 2*len(plan.Lost) < voters {
+	// A majority needs no recovery, unless an interrupted one has split it over two logs.
+	if onSameLog && 2*len(plan.Lost) < voters {
 		return plan, p, nil, refuse("%d of %d voters answer, which is a majority: "+
 			"they elect a leader within seconds. If they do not, look at their logs", voters-len(plan.Lost), voters)
 	}
+	// Show what would be lost if none of the missing members came back.
 	gone := slices.Clone(plan.Lost)
 	for _, m := range p.Members {
-		if !here(m.ID) && !slices.Contains(plan.Lost, m.ID) {
+		if !isSurvivor(m.ID) && !slices.Contains(plan.Lost, m.ID) {
 			plan.Unreachable = append(plan.Unreachable, m.ID)
 			gone = append(gone, m.ID)
 		}
@@ -233,7 +252,8 @@ func planRecovery(have []survivor) (plan admin.RecoveryPlan, p membership.Placem
 	if p.Running != nil {
 		plan.Change = p.Running.ID
 	}
-	if plan.Loss, err = planLoss(&p, gone); err != nil {
+	plan.Loss, err = planLoss(&p, gone)
+	if err != nil {
 		return plan, p, nil, err
 	}
 	plan.ID = planID(have, gone)
@@ -275,19 +295,24 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	if err != nil {
 		return membership.Recovery{}, err
 	}
+	// The operator has accepted the losses of one plan, and no others.
 	if plan.ID != q.Plan {
 		return membership.Recovery{}, refuseRecovery(membership.CodeStale, p.Version,
 			"other members answer than in the plan, or their logs have changed; look at a new plan")
 	}
 	p = membership.Recover(p, membership.Recovery{Lost: plan.Lost, At: time.Now().UnixMilli(), By: q.By, Why: q.Why})
+	// Start far above the old log, so that no lost voter can win an election or overwrite entries.
 	n := newLog{Servers: servers}
 	for _, r := range have {
-		n.Term, n.Index = max(n.Term, membership.Beyond(r.Term)), max(n.Index, membership.Beyond(r.LastIndex))
+		n.Term = max(n.Term, membership.Beyond(r.Term))
+		n.Index = max(n.Index, membership.Beyond(r.LastIndex))
 	}
-	if n.Snapshot, err = membership.Snapshot(&p); err != nil {
+	n.Snapshot, err = membership.Snapshot(&p)
+	if err != nil {
 		return membership.Recovery{}, err
 	}
 	b := msgpack.Marshal(n)
+	// A surviving voter takes a new log only from a voter. Fail before anybody has installed it.
 	old := c.servers()
 	i := slices.IndexFunc(old, func(s raft.Server) bool {
 		return s.Suffrage == raft.Voter && slices.Contains(plan.Voters, string(s.ID))
@@ -295,11 +320,13 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	if i >= 0 && !hasVote(old, c.cfg.Self.ID) {
 		m, _ := p.Member(string(old[i].ID))
 		return membership.Recovery{}, refuseRecovery(membership.CodeInvalid, p.Version,
-			"member %s has no vote, so the others do not take a new log from it; run this at member %s, with --http-addr %s",
+			"member %s has no vote, so the others do not take a new log from it; "+
+				"run this at member %s, with --http-addr %s",
 			c.cfg.Self.ID, m.ID, m.HTTP)
 	}
 	c.log.Warn("forming the log again",
-		"member", c.cfg.Self.ID, "version", p.Version, "lost", strings.Join(plan.Lost, " "), "by", q.By, "reason", q.Why)
+		"member", c.cfg.Self.ID, "version", p.Version, "lost", strings.Join(plan.Lost, " "),
+		"by", q.By, "reason", q.Why)
 	for _, r := range have {
 		if r.Member == c.cfg.Self.ID {
 			err = c.installNewLog(ctx, b)
@@ -313,7 +340,8 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	}
 	for !c.Led() {
 		if err := c.sleep(ctx, retryPause); err != nil {
-			return membership.Recovery{}, fmt.Errorf("recover: the new log has no leader yet: %w: %w", ErrNoLeader, err)
+			return membership.Recovery{}, fmt.Errorf("recover: the new log has no leader yet: %w: %w",
+				ErrNoLeader, err)
 		}
 	}
 	return *p.Recovered, nil
@@ -341,18 +369,25 @@ func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) erro
 		return err
 	}
 	if mine := c.Placement().ClusterID; mine != "" && p.ClusterID != mine {
-		return fmt.Errorf("the new log belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
+		return fmt.Errorf("the new log belongs to cluster %s, but this member to %s: %w",
+			p.ClusterID, mine, ErrWrongCluster)
 	}
 	for {
 		last := c.raft.LastIndex() // before the placement, because Raft restores a snapshot before it counts it
 		switch {
 		case p.Recovered != nil && reflect.DeepEqual(c.Placement().Recovered, p.Recovered):
+			// An earlier request, or the new leader, has installed this log already.
 			return nil
 		case n.Index <= last:
-			return fmt.Errorf("member %s is at entry %d, and the new log begins at entry %d", c.cfg.Self.ID, last, n.Index)
+			// The plan is out of date, and its snapshot would take this member back.
+			return fmt.Errorf("member %s is at entry %d, and the new log begins at entry %d",
+				c.cfg.Self.ID, last, n.Index)
 		case c.leaderless() && c.raft.CurrentTerm() <= n.Term:
-			// Raft refuses the snapshot if an election has begun meanwhile.
-			if err := c.installSnapshot(ctx, n); err == nil || c.raft.CurrentTerm() <= n.Term {
+			// Only a member without a leader takes it, so that a mistaken recovery cannot break a
+			// working log. Raft refuses the snapshot if an election has begun meanwhile. The
+			// winner then sends it.
+			err := c.installSnapshot(ctx, n)
+			if err == nil || c.raft.CurrentTerm() <= n.Term {
 				return err
 			}
 		}
@@ -366,13 +401,15 @@ func (c *requestHandler) installNewLog(ctx context.Context, payload []byte) erro
 // if a leader had sent it in an InstallSnapshot RPC.
 func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 	servers := raft.EncodeConfiguration(raft.Configuration{Servers: raftServers(n.Servers)})
-	if err := readableConfiguration(servers); err != nil {
+	if err := checkConfiguration(servers); err != nil { // without a voter, nobody could lead
 		return err
 	}
 	answer := make(chan raft.RPCResponse, 1)
 	rpc := raft.RPC{RespChan: answer, Reader: bytes.NewReader(n.Snapshot), Command: &raft.InstallSnapshotRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, SnapshotVersion: raft.SnapshotVersionMax, Term: n.Term,
-		LastLogIndex: n.Index, LastLogTerm: n.Term, Configuration: servers, ConfigurationIndex: n.Index, Size: int64(len(n.Snapshot))}}
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
+		SnapshotVersion: raft.SnapshotVersionMax, Term: n.Term,
+		LastLogIndex: n.Index, LastLogTerm: n.Term, Configuration: servers,
+		ConfigurationIndex: n.Index, Size: int64(len(n.Snapshot))}}
 	select {
 	case c.rpcs <- rpc:
 	case <-ctx.Done():
@@ -382,11 +419,13 @@ func (c *requestHandler) installSnapshot(ctx context.Context, n newLog) error {
 	}
 	select {
 	case a := <-answer:
-		if r, ok := a.Response.(*raft.InstallSnapshotResponse); a.Error == nil && (!ok || !r.Success) {
+		r, ok := a.Response.(*raft.InstallSnapshotResponse)
+		isInstalled := ok && r.Success
+		if a.Error == nil && !isInstalled { // Raft ignores a snapshot of an old term without an error
 			return fmt.Errorf("member %s could not store the new log; its own log says why", c.cfg.Self.ID)
 		}
 		return a.Error
-	case <-ctx.Done():
+	case <-ctx.Done(): // Raft has the request, and may still install it
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
 	case <-c.ended:
 		return ErrClosed
@@ -405,19 +444,20 @@ func (c *requestHandler) checkNotLeftOut(q claimRequest) error {
 
 func leftOutError(id string) error {
 	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, "+
-		"and start the member again under the same id: it joins without a vote, and its copies count", id, ErrFormedAgain)
+		"and start the member again under the same id: it joins without a vote, and its copies count",
+		id, ErrFormedAgain)
 }
 
-// outdated returns ErrFormedAgain if this member has restarted as a voter of an old Raft log, and
-// the cluster has since been recovered without it. It must then stop. Otherwise it could elect a
-// leader with other lost voters, and two logs would be active.
+// checkLogNotReplaced returns ErrFormedAgain if this member has restarted as a voter of an old
+// Raft log, and the cluster has since been recovered without it. It must then stop. Otherwise it
+// could elect a leader with other lost voters, and two logs would be active.
 //
 // In two cases it keeps running, because it may have the only copies of keys:
 //   - This process has seen the old log working, so it was only partitioned. It asks to rejoin,
 //     and receives the new log.
 //   - The old log has a leader. The recovery was then a mistake, which an operator has to resolve.
 //     The transport reports that there are two logs.
-func (c *comparison) outdated() error {
+func (c *comparison) checkLogNotReplaced() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
 		return nil
 	}
@@ -434,7 +474,8 @@ func (c *comparison) hadLeader() bool { return c.raft.CommitIndex() > 0 }
 // laterLog detects from the other voters' statuses whether the cluster was recovered without this
 // member. It returns a recovery that is newer than the one this member knows and that left it out,
 // or nil. It also reports whether a voter that is still on the old Raft log knows a leader.
-func laterLog(self string, mine *membership.Recovery, voters map[string]Status) (later *membership.Recovery, led bool) {
+func laterLog(self string, mine *membership.Recovery,
+	voters map[string]Status) (later *membership.Recovery, led bool) {
 	for _, s := range voters {
 		if s.Recovered.Began() <= mine.Began() {
 			led = led || s.LeaderID != ""

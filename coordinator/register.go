@@ -15,8 +15,11 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 	if err := c.claim(ctx); err != nil {
 		return fmt.Errorf("register member %s: %w", x.ID, err)
 	}
-	q := membership.Register{Member: c.cfg.Self, Starts: x.Starts, ListedAt: x.ListedAt, Version: x.Version, Types: c.cfg.Types}
-	q.Member.Incarnation, q.Member.Start, q.Member.Nonce = x.Incarnation, x.Start, x.Nonce
+	q := membership.Register{Member: c.cfg.Self, Starts: x.Starts, ListedAt: x.ListedAt,
+		Version: x.Version, Types: c.cfg.Types}
+	q.Member.Incarnation = x.Incarnation
+	q.Member.Start = x.Start
+	q.Member.Nonce = x.Nonce
 	if x.ListedAt == 0 { // a new store may replace another one, and the local placement may lag
 		p, err := c.LeaderPlacement(ctx)
 		if err != nil {
@@ -24,6 +27,7 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 		}
 		old, _ := p.Member(x.ID)
 		q.Seen = old.Incarnation
+		// The old store may only be unmounted. It is replaced only if others can supply its keys.
 		if old.Durable && old.Incarnation != x.Incarnation {
 			q.Sources = c.findSources(ctx, p)
 		}
@@ -35,7 +39,9 @@ func (c *Coordinator) Register(ctx context.Context, x membership.Process) error 
 func (c *discovery) findSources(ctx context.Context, p *membership.Placement) (ids []string) {
 	ctx, done := context.WithTimeout(ctx, joinTimeout)
 	defer done()
-	up := slices.DeleteFunc(slices.Clone(p.Members), func(m membership.Member) bool { return m.Down || m.ID == c.cfg.Self.ID })
+	up := slices.DeleteFunc(slices.Clone(p.Members), func(m membership.Member) bool {
+		return m.Down || m.ID == c.cfg.Self.ID
+	})
 	ask := func(ctx context.Context, m membership.Member) (Status, error) {
 		return decodeAnswer[Status](c.cfg.Requests.RequestAt(ctx, m.Address, m.ID, KindStatus, nil))
 	}

@@ -36,7 +36,8 @@ type reportBatch struct {
 func (r *reportBatcher) add(reports []membership.Report) (b *reportBatch, isFirst bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if isFirst = r.open == nil; isFirst {
+	isFirst = r.open == nil
+	if isFirst {
 		r.open = &reportBatch{done: make(chan struct{})}
 	}
 	r.open.reports = append(r.open.reports, reports...)
@@ -53,7 +54,7 @@ func (r *reportBatcher) seal() {
 // shortly before or after them. Only the leader calls it.
 func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	b, isFirst := c.reports.add(cmd.Report)
-	if !isFirst {
+	if !isFirst { // the caller that has started the batch commits it
 		select {
 		case <-b.done:
 			return b.result, b.err
@@ -64,9 +65,11 @@ func (c *proposer) commitReports(ctx context.Context, cmd membership.Command) (m
 	defer close(b.done)
 	c.sleep(ctx, min(time.Duration(len(c.Placement().Members))*reportDelayPerMember, c.cfg.Heartbeat/4))
 	c.reports.seal()
-	var entry []byte
-	if entry, b.err = msgpack.EncodeCommand(membership.Command{At: cmd.At, Report: b.reports}); b.err == nil {
-		b.result, b.err = c.appendIfEffective(ctx, entry)
+	entry, err := msgpack.EncodeCommand(membership.Command{At: cmd.At, Report: b.reports})
+	if err != nil {
+		b.err = err
+		return membership.Result{}, err
 	}
+	b.result, b.err = c.appendIfEffective(ctx, entry)
 	return b.result, b.err
 }

@@ -21,7 +21,7 @@ const (
 	KindVerdict                       // a VerdictRequest for any member; the answer is a VerdictAnswer
 	KindPass                          // a request's kind and payload, to be relayed to the leader
 	KindProof                         // a proofRequest; the answer is a proofAnswer
-	KindRemains                       // the answer is a survivor, the Raft state for a recovery
+	KindSurvivor                      // the answer is a survivor, the Raft state for a recovery
 	KindRecover                       // a newLog
 	KindReserve                       // the voters of a bootstrap, by ID; see reservation
 	KindLast
@@ -59,7 +59,7 @@ type requestHandler struct {
 // It returns ErrUnlisted if the sender has to join first, and ErrBusy if the sender exceeds its
 // rate limit.
 func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind uint8, payload []byte) ([]byte, error) {
-	if err := c.allow(from, kind, payload); err != nil {
+	if err := c.authorizeRequest(from, kind, payload); err != nil {
 		return nil, err
 	}
 	switch kind {
@@ -75,26 +75,7 @@ func (c *requestHandler) HandleRequest(ctx context.Context, from string, kind ui
 func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error) {
 	switch kind {
 	case KindPropose:
-		if !c.IsLeader() {
-			return nil, ErrNotLeader
-		}
-		cmd, err := msgpack.DecodeCommand(payload)
-		// Commands of a newer version pass here, because proposeAsLeader rejects them.
-		if err != nil && !errors.Is(err, membership.ErrVersion) {
-			return nil, err
-		}
-		if cmd.Register != nil {
-			m := cmd.Register.Member
-			if err := c.checkAdvertisedAddress(ctx, m.ID, m.Address); err != nil {
-				return nil, err
-			}
-			c.health.noteRegistration(m.ID)
-		}
-		r, err := c.proposeAsLeader(ctx, payload)
-		if err != nil {
-			return nil, err
-		}
-		return msgpack.Marshal(r), nil
+		return c.answerPropose(ctx, payload)
 	case KindStatus:
 		return msgpack.Marshal(c.Status()), nil
 	case KindJoin:
@@ -114,16 +95,7 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		if err := msgpack.Unmarshal(payload, &q); err != nil {
 			return nil, fmt.Errorf("claim request: %w", err)
 		}
-		if !c.IsLeader() {
-			return nil, ErrNotLeader
-		}
-		if _, err := c.readLinearizable(ctx); err != nil { // a new leader's placement may not list it yet
-			return nil, fmt.Errorf("%w: %w", ErrNotLeader, err)
-		}
-		if err := c.checkNotLeftOut(q); err != nil {
-			return nil, err
-		}
-		return nil, c.checkDuplicateProcess(ctx, q)
+		return nil, c.answerClaim(ctx, q)
 	case KindPlacement:
 		p, err := c.readLinearizable(ctx)
 		if err != nil {
@@ -138,7 +110,7 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 		return msgpack.Marshal(c.answerDigest(q)), nil
 	case KindProof:
 		return c.answerProof(ctx, payload)
-	case KindRemains:
+	case KindSurvivor:
 		r, err := c.readSurvivorState(ctx)
 		if err != nil {
 			return nil, err
@@ -158,6 +130,46 @@ func (c *requestHandler) answer(ctx context.Context, kind uint8, payload []byte)
 	return nil, fmt.Errorf("coordinator request of kind %d is not known", kind)
 }
 
+// answerPropose commits a command that another member has sent to the leader.
+func (c *requestHandler) answerPropose(ctx context.Context, payload []byte) ([]byte, error) {
+	if !c.IsLeader() {
+		return nil, ErrNotLeader
+	}
+	cmd, err := msgpack.DecodeCommand(payload)
+	// An entry that members cannot decode must not enter the Raft log. Commands of a newer version
+	// pass here, because proposeAsLeader rejects them.
+	if err != nil && !errors.Is(err, membership.ErrVersion) {
+		return nil, err
+	}
+	if cmd.Register != nil {
+		// With a false address, a process could lock out the member that really has it.
+		m := cmd.Register.Member
+		if err := c.checkAdvertisedAddress(ctx, m.ID, m.Address); err != nil {
+			return nil, err
+		}
+		c.health.noteRegistration(m.ID)
+	}
+	r, err := c.proposeAsLeader(ctx, payload)
+	if err != nil {
+		return nil, err
+	}
+	return msgpack.Marshal(r), nil
+}
+
+// answerClaim returns nil if the requester may run under its member ID.
+func (c *requestHandler) answerClaim(ctx context.Context, q claimRequest) error {
+	if !c.IsLeader() {
+		return ErrNotLeader
+	}
+	if _, err := c.readLinearizable(ctx); err != nil { // a new leader's placement may not list it yet
+		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+	}
+	if err := c.checkNotLeftOut(q); err != nil {
+		return err
+	}
+	return c.checkDuplicateProcess(ctx, q)
+}
+
 // verifyLeader verifies with a majority that this member is still the leader, and returns nil if
 // so.
 func (c *local) verifyLeader(ctx context.Context) error {
@@ -168,9 +180,9 @@ func (c *local) verifyLeader(ctx context.Context) error {
 	return err
 }
 
-// maxUnanswered is the maximum number of pending Raft calls. A call cannot be canceled, so
+// maxPendingCalls is the maximum number of pending Raft calls. A call cannot be canceled, so
 // abandoned calls would pile up while Raft is stuck. A healthy member has far fewer.
-const maxUnanswered = 1024
+const maxPendingCalls = 1024
 
 // callRaft runs f, which blocks on a Raft future, and tracks it so that Close can wait for it. Raft
 // never completes futures that are still queued when it shuts down, so Close waits for all calls
@@ -178,30 +190,31 @@ const maxUnanswered = 1024
 // write to the Raft log, Raft may complete no more futures; see unlessHalted.
 //
 // If ctx ends first, callRaft returns ErrUnknownOutcome. f keeps running, and Close still waits for
-// it. If maxUnanswered calls are pending, callRaft returns ErrBusy without running f.
+// it. If maxPendingCalls calls are pending, callRaft returns ErrBusy without running f.
 func (c *local) callRaft(ctx context.Context, f func() error) error {
 	c.callsMu.Lock()
-	if c.ctx.Err() != nil {
+	if c.ctx.Err() != nil { // Close has begun, and Raft might never complete this call
 		c.callsMu.Unlock()
 		return ErrClosed
 	}
-	if c.unanswered.Load() >= maxUnanswered {
+	if c.pendingCalls.Load() >= maxPendingCalls { // Raft is stuck, and each call holds goroutines
 		c.callsMu.Unlock()
-		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this lasts: %w", maxUnanswered, c.cfg.Self.ID, ErrBusy)
+		return fmt.Errorf("%d calls wait for the log of member %s; check its disk if this lasts: %w",
+			maxPendingCalls, c.cfg.Self.ID, ErrBusy)
 	}
-	c.unanswered.Add(1)
+	c.pendingCalls.Add(1)
 	c.calls.Add(1)
 	c.callsMu.Unlock()
 	answer := make(chan error, 1)
 	go func() {
 		defer c.calls.Done()
-		defer c.unanswered.Add(-1)
+		defer c.pendingCalls.Add(-1)
 		answer <- c.unlessHalted(f)
 	}()
 	select {
 	case err := <-answer:
 		return err
-	case <-ctx.Done():
+	case <-ctx.Done(): // f goes on, and may still take effect
 		return ErrUnknownOutcome
 	}
 }
@@ -226,7 +239,10 @@ func (c *local) drainRaftCalls() {
 	c.stop()
 	c.callsMu.Unlock()
 	done := make(chan struct{})
-	go func() { c.calls.Wait(); close(done) }()
+	go func() {
+		c.calls.Wait()
+		close(done)
+	}()
 	select {
 	case <-done:
 	case <-time.After(drainTimeout): // a disk that hangs

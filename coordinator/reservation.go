@@ -15,8 +15,8 @@ import (
 // pass their checks, and leave members that disagree about the quorum. So a bootstrap first
 // reserves each founder for its list of voters.
 
-// reservationTTL is how long a reservation lasts. It expires, and is kept only in memory, so that an
-// abandoned bootstrap leaves nothing to clean up. A bootstrap may take half of this time, which
+// reservationTTL is how long a reservation lasts. It expires, and is kept only in memory, so that
+// an abandoned bootstrap leaves nothing to clean up. A bootstrap may take half of this time, which
 // leaves the other half for the first election.
 const reservationTTL = 20 * time.Second
 

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -20,10 +21,10 @@ var errTooLong = fmt.Errorf("a message of Raft has more than %d bytes", maxRecei
 type inboundConn struct {
 	net.Conn
 	Peer
-	left  int // bytes that may still arrive before the next answer
-	once  sync.Once
-	ended chan struct{}
-	heard time.Time // when other members last confirmed that the peer is a voter
+	left        int // bytes that may still arrive before the next answer
+	once        sync.Once
+	ended       chan struct{}
+	confirmedAt time.Time // when other members last confirmed that the peer is a voter
 }
 
 func (c *inboundConn) Read(b []byte) (int, error) {
@@ -60,7 +61,7 @@ func (c *rpcFilter) accept() {
 			c.wg.Go(func() {
 				c.serveConn(&inboundConn{Conn: conn, Peer: peer, left: maxReceived, ended: make(chan struct{})})
 			})
-		case err == nil:
+		case err == nil: // a peer without an identity cannot be authorized
 			conn.Close()
 		case errors.Is(err, net.ErrClosed) || c.sleep(c.ctx, retryPause) != nil:
 			return
@@ -73,28 +74,35 @@ func (c *rpcFilter) accept() {
 // from.
 func (c *rpcFilter) serveConn(from *inboundConn) {
 	defer from.Close()
+	// Check before reading, so that a stranger's bytes are not even decoded.
 	if !c.authorize(from) {
 		return
 	}
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &singleConnLayer{inboundConn: from, closed: make(chan struct{})}, Logger: newRaftLog(c.log), MsgpackUseNewTimeFormat: true,
+		Stream: &singleConnLayer{inboundConn: from, closed: make(chan struct{})},
+		Logger: newRaftLog(c.log), MsgpackUseNewTimeFormat: true,
 	})
 	defer t.Close()
 	for {
 		select {
 		case rpc := <-t.Consumer():
+			// The peer may have lost its vote since it connected.
 			if !c.authorize(from) {
 				return
 			}
+			// Raft would panic on a malformed message, or store it for good.
 			if err := c.validateRPC(from.Member(), &rpc); err != nil {
 				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)
 				continue
 			}
-			if !c.gate.passes(rpc.Command, from.ClusterID() != "" || c.knownCluster() != "") {
+			// A member without Raft state may be a voter that has lost its disk. It must not vote
+			// or acknowledge entries until a leader has admitted it.
+			if !c.gate.passes(rpc.Command, cmp.Or(from.ClusterID(), c.knownCluster())) {
 				refuse(rpc, errNotAdmitted)
 				continue
 			}
+			// This comes last, because it binds this member to the peer's cluster.
 			if err := c.checkCluster(from); err != nil {
 				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)

@@ -23,10 +23,10 @@ import (
 // receive the no-op.
 type sanitizingStore struct {
 	raft.LogStore
-	log     hclog.Logger
-	skip    []uint64 // Config.SkipEntries
-	skipped *atomic.Uint64
-	told    *atomic.Uint64 // index of the last skipped entry that was logged
+	log        hclog.Logger
+	skip       []uint64 // Config.SkipEntries
+	skipped    *atomic.Uint64
+	lastLogged *atomic.Uint64 // index of the last skipped entry that was logged
 }
 
 func newSanitizingStore(s raft.LogStore, log hclog.Logger, skip []uint64) sanitizingStore {
@@ -43,7 +43,9 @@ func (s sanitizingStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raf
 // But it would also delete those after the snapshot, which this member may have acknowledged.
 func (s sanitizingStore) StoreLogs(ls []*raft.Log) error {
 	// Ignore an error from LastIndex. If the file cannot be read, the write below fails too.
-	if last, err := s.LastIndex(); err == nil && last > 0 && len(ls) > 0 && ls[0].Index > last+1 {
+	last, err := s.LastIndex()
+	leavesGap := err == nil && last > 0 && len(ls) > 0 && ls[0].Index > last+1
+	if leavesGap {
 		first, err := s.FirstIndex()
 		if err == nil {
 			err = s.DeleteRange(first, last)
@@ -59,24 +61,25 @@ func (s sanitizingStore) GetLog(i uint64, l *raft.Log) error {
 	if err := s.LogStore.GetLog(i, l); err != nil {
 		return err
 	}
-	why := meaningless(l)
+	why := whyMeaningless(l)
 	if slices.Contains(s.skip, i) {
 		why = "an operator has listed it in skip_entries"
 	}
 	if why == "" {
 		return nil
 	}
-	if s.told.Swap(i) != i {
+	if previous := s.lastLogged.Swap(i); previous != i { // Raft may read an entry many times
 		s.skipped.Add(1)
 		s.log.Error("log entry is skipped", "index", l.Index, "term", l.Term, "reason", why)
 	}
-	l.Type, l.Data = raft.LogNoop, nil
+	l.Type = raft.LogNoop
+	l.Data = nil
 	return nil
 }
 
-// meaningless returns why no version of this software can apply an entry, or "" if some version
+// whyMeaningless returns why no version of this software can apply an entry, or "" if some version
 // might.
-func meaningless(l *raft.Log) string {
+func whyMeaningless(l *raft.Log) string {
 	switch l.Type {
 	case raft.LogNoop, raft.LogBarrier:
 	case raft.LogCommand:
@@ -84,7 +87,7 @@ func meaningless(l *raft.Log) string {
 			return "it is no command of any version"
 		}
 	case raft.LogConfiguration:
-		if err := readableConfiguration(l.Data); err != nil {
+		if err := checkConfiguration(l.Data); err != nil {
 			return err.Error()
 		}
 	default:

@@ -31,7 +31,8 @@ func CheckSeed(text string) error {
 		return nil
 	}
 	host, port, err := net.SplitHostPort(strings.TrimPrefix(text, dnsName))
-	if n, e := strconv.ParseUint(port, 10, 16); err != nil || e != nil || host == "" || n == 0 {
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil || host == "" || number == 0 {
 		return fmt.Errorf("%q; write host:port, dns:NAME:PORT or srv:NAME", text)
 	}
 	return nil
@@ -84,7 +85,8 @@ type seeds struct {
 func resolve(ctx context.Context, list []string) (seeds, error) {
 	ctx, done := context.WithTimeout(ctx, lookupTimeout)
 	defer done()
-	found, errs := make([][]string, len(list)), make([]error, len(list))
+	found := make([][]string, len(list))
+	errs := make([]error, len(list))
 	var wg sync.WaitGroup
 	for i, seed := range list {
 		if !isName(seed) {

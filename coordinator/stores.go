@@ -38,7 +38,7 @@ const (
 )
 
 func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, skip []uint64) (*stores, error) {
-	if dir == "" {
+	if dir == "" { // no data directory: the Raft state ends with the process
 		mem := raft.NewInmemStore()
 		return &stores{log: newSanitizingStore(mem, log, skip), stable: mem,
 			snaps: raft.NewInmemSnapshotStore(), close: io.NopCloser(nil)}, nil
@@ -65,6 +65,7 @@ func openStores(dir, member string, log hclog.Logger, watch *watchdog.Watch, ski
 		return nil, err
 	}
 	snaps := checkedSnapshots{files}
+	// A crash while a snapshot was installed may have left entries that conflict with it.
 	if err := repairLog(db, snaps); err != nil {
 		db.Close()
 		return nil, explainLog(path, member, err)
@@ -92,7 +93,8 @@ func explainLog(path, member string, err error) error {
 }
 
 func openBolt(path string) (checkedStore, error) {
-	db, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true, BoltOptions: disk.BoltOptions()})
+	db, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
+		BoltOptions: disk.BoltOptions()})
 	return checkedStore{BoltStore: db, broken: make(chan error, 1), halted: make(chan struct{})}, err
 }
 
@@ -114,10 +116,12 @@ func openLog(path string, skip []uint64) (db checkedStore, err error) {
 	if err != nil {
 		return db, err
 	}
-	if db, err = openBolt(path); err != nil {
+	db, err = openBolt(path)
+	if err != nil {
 		return db, err
 	}
-	if err = verifyEntries(db, indexes, skip); err != nil {
+	err = verifyEntries(db, indexes, skip)
+	if err != nil {
 		db.Close()
 	}
 	return db, err
@@ -166,6 +170,7 @@ func verifyEntries(db checkedStore, indexes, skip []uint64) error {
 		return err
 	}
 	for n, i := range indexes {
+		// Entries are only deleted at the ends of the log, so a gap means that some are lost.
 		if n > 0 && i != indexes[n-1]+1 {
 			return fmt.Errorf("entry %d follows entry %d: %w", i, indexes[n-1], ErrDamaged)
 		}
@@ -173,10 +178,12 @@ func verifyEntries(db checkedStore, indexes, skip []uint64) error {
 		if err := db.GetLog(i, &l); err != nil {
 			return err
 		}
+		// Raft stores a term before its entries, so the term was lost, and perhaps a vote too.
 		if l.Term > term {
 			return fmt.Errorf("entry %d is of term %d, in term %d: %w", i, l.Term, term, ErrDamaged)
 		}
-		if meaningless(&l) != "" || l.Type != raft.LogCommand || slices.Contains(skip, i) {
+		isSkipped := whyMeaningless(&l) != "" || slices.Contains(skip, i)
+		if isSkipped || l.Type != raft.LogCommand {
 			continue
 		}
 		if _, err := msgpack.DecodeCommand(l.Data); err != nil {
@@ -221,11 +228,15 @@ func repairLog(log raft.LogStore, snaps raft.SnapshotStore) error {
 		return err
 	}
 	if first > index+1 {
-		return fmt.Errorf("the log begins at entry %d, and the newest sound snapshot ends at entry %d: %w", first, index, ErrDamaged)
+		return fmt.Errorf("the log begins at entry %d, and the newest sound snapshot ends at entry %d: %w",
+			first, index, ErrDamaged)
 	}
 	last, err := log.LastIndex()
-	if err != nil || last == 0 || first > index {
+	if err != nil {
 		return err
+	}
+	if last == 0 || first > index { // the log is empty, or begins right after the snapshot
+		return nil
 	}
 	if last >= index {
 		var l raft.Log

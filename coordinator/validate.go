@@ -33,9 +33,12 @@ func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 		return fmt.Errorf("message %T has no header", rpc.Command)
 	}
 	h := q.GetRPCHeader()
+	// Raft trusts the header, but only the connection's ID is authenticated.
 	if string(h.ID) != member || len(h.Addr) == 0 {
-		return fmt.Errorf("message %T names member %q at %q, but the connection is of member %q", q, h.ID, h.Addr, member)
+		return fmt.Errorf("message %T names member %q at %q, but the connection is of member %q",
+			q, h.ID, h.Addr, member)
 	}
+	// Raft also identifies leaders by address, so a sender must not use that of another server.
 	servers := c.servers()
 	at := func(s raft.Server) bool { return string(s.Address) == string(h.Addr) }
 	ownsAddress := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == member && at(s) })
@@ -57,7 +60,7 @@ func (c *rpcFilter) validateRPC(member string, rpc *raft.RPC) error {
 		return c.validateTerm(q.Term)
 	case *raft.RequestPreVoteRequest:
 		return c.validateTerm(q.Term)
-	case *raft.TimeoutNowRequest:
+	case *raft.TimeoutNowRequest: // it has only the header
 		return nil
 	}
 	return fmt.Errorf("message %T is not known", q)
@@ -68,6 +71,7 @@ func (c *rpcFilter) validateTerm(term uint64) error {
 	if term > now+maxAhead {
 		return fmt.Errorf("term %d cannot follow term %d", term, now)
 	}
+	// A mistaken recovery must not take members away from a Raft log that works.
 	if term >= membership.Beyond(now) && !c.leaderless() {
 		return fmt.Errorf("term %d belongs to a log that was formed again, "+
 			"but the log of this member, in term %d, has a leader, or had one some seconds ago", term, now)
@@ -79,26 +83,35 @@ func (c *rpcFilter) validateEntries(q *raft.AppendEntriesRequest) error {
 	if len(q.Entries) > maxEntries {
 		return fmt.Errorf("message has %d entries; at most %d are allowed", len(q.Entries), maxEntries)
 	}
-	committed, term := c.raft.CommitIndex(), q.PrevLogTerm
+	committed := c.raft.CommitIndex()
+	term := q.PrevLogTerm
 	for i, e := range q.Entries {
-		if e == nil || e.Index != q.PrevLogEntry+1+uint64(i) || e.Term < term || e.Term > q.Term {
-			return fmt.Errorf("entry %d after entry %d of term %d does not follow it", i+1, q.PrevLogEntry, q.PrevLogTerm)
+		// Raft stores entries unchecked. A gap or a future term would fail the next start.
+		isInOrder := e != nil && e.Index == q.PrevLogEntry+1+uint64(i) && term <= e.Term && e.Term <= q.Term
+		if !isInOrder {
+			return fmt.Errorf("entry %d after entry %d of term %d does not follow it",
+				i+1, q.PrevLogEntry, q.PrevLogTerm)
 		}
 		term = e.Term
-		if err := readable(e); err != nil {
+		if err := checkReadable(e); err != nil {
 			return fmt.Errorf("entry %d of term %d: %w", e.Index, e.Term, err)
 		}
+		// Raft truncates its log at a conflict, even below the commit index. No real leader asks
+		// for that.
 		var have raft.Log
 		if e.Index <= committed && c.stores.log.GetLog(e.Index, &have) == nil && have.Term != e.Term {
-			return fmt.Errorf("entry %d of term %d would replace one of term %d, which is committed", e.Index, e.Term, have.Term)
+			return fmt.Errorf("entry %d of term %d would replace one of term %d, which is committed",
+				e.Index, e.Term, have.Term)
 		}
 	}
 	// Raft looks for the previous entry only in the log, not in the snapshot, unless it is the
 	// member's last entry. If the entries after an installed snapshot are sent again, it would
 	// reject them, and the leader would resend the snapshot forever. Clearing the previous entry
 	// makes Raft skip that check.
-	if q.PrevLogEntry > 0 && q.PrevLogEntry < c.raft.LastIndex() && c.snapshotEndsAt(q.PrevLogEntry, q.PrevLogTerm) {
-		q.PrevLogEntry, q.PrevLogTerm = 0, 0
+	isResent := q.PrevLogEntry > 0 && q.PrevLogEntry < c.raft.LastIndex()
+	if isResent && c.snapshotEndsAt(q.PrevLogEntry, q.PrevLogTerm) {
+		q.PrevLogEntry = 0
+		q.PrevLogTerm = 0
 	}
 	return c.validateTerm(q.Term)
 }
@@ -109,8 +122,8 @@ func (c *rpcFilter) snapshotEndsAt(index, term uint64) bool {
 	return stats["last_snapshot_index"] == fmt.Sprint(index) && stats["last_snapshot_term"] == fmt.Sprint(term)
 }
 
-// readable returns an error if this member could not decode a Raft log entry.
-func readable(e *raft.Log) error {
+// checkReadable returns an error if this member could not decode a Raft log entry.
+func checkReadable(e *raft.Log) error {
 	switch e.Type {
 	case raft.LogNoop, raft.LogBarrier:
 		return nil
@@ -118,14 +131,14 @@ func readable(e *raft.Log) error {
 		_, err := msgpack.DecodeCommand(e.Data)
 		return err
 	case raft.LogConfiguration:
-		return readableConfiguration(e.Data)
+		return checkConfiguration(e.Data)
 	}
 	return fmt.Errorf("entry of type %d is not known", e.Type)
 }
 
-// readableConfiguration returns why a configuration of Raft's servers cannot be used, or nil. Raft
+// checkConfiguration returns why a configuration of Raft's servers cannot be used, or nil. Raft
 // panics if it cannot decode one.
-func readableConfiguration(b []byte) (err error) {
+func checkConfiguration(b []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("configuration of Raft's servers: %v", p)
@@ -143,15 +156,17 @@ func readableConfiguration(b []byte) (err error) {
 // buffered bytes. Raft would store a snapshot that it cannot restore, and try it again at each
 // start.
 func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.RPC) error {
-	if q.SnapshotVersion != raft.SnapshotVersionMax || q.Size < 0 || q.Size > maxSnapshot ||
-		q.LastLogTerm > q.Term || q.ConfigurationIndex > q.LastLogIndex {
+	hasValidSize := q.Size >= 0 && q.Size <= maxSnapshot
+	isConsistent := q.LastLogTerm <= q.Term && q.ConfigurationIndex <= q.LastLogIndex
+	if q.SnapshotVersion != raft.SnapshotVersionMax || !hasValidSize || !isConsistent {
 		return fmt.Errorf("snapshot of version %d with %d bytes, up to entry %d of term %d, in term %d",
 			q.SnapshotVersion, q.Size, q.LastLogIndex, q.LastLogTerm, q.Term)
 	}
+	// A bogus index could make Raft's counters overflow.
 	if last := c.raft.LastIndex(); q.LastLogIndex > last+maxAhead {
 		return fmt.Errorf("snapshot up to entry %d cannot follow entry %d", q.LastLogIndex, last)
 	}
-	if err := readableConfiguration(q.Configuration); err != nil {
+	if err := checkConfiguration(q.Configuration); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	b, err := io.ReadAll(rpc.Reader)
@@ -163,9 +178,14 @@ func (c *rpcFilter) validateSnapshot(q *raft.InstallSnapshotRequest, rpc *raft.R
 		return err
 	}
 	if mine := c.Placement().ClusterID; mine != "" && p.ClusterID != mine {
-		return fmt.Errorf("snapshot belongs to cluster %s, but this member to %s: %w", p.ClusterID, mine, ErrWrongCluster)
+		return fmt.Errorf("snapshot belongs to cluster %s, but this member to %s: %w",
+			p.ClusterID, mine, ErrWrongCluster)
 	}
-	if mine := c.Placement(); mine.Recovered.Began() < p.Recovered.Began() && p.Recovered.IsInLostLog(mine.Version) {
+	// This member may have dropped keys under a placement that the recovered log does not know.
+	// Its copies must not count there.
+	mine := c.Placement()
+	hasMissedRecovery := mine.Recovered.Began() < p.Recovered.Began()
+	if hasMissedRecovery && p.Recovered.IsInLostLog(mine.Version) {
 		return fmt.Errorf("the log was formed again at version %d and lacks version %d, which member %s knows; "+
 			"stop it, rename the directory raft in its data_dir, and start it again: "+
 			"it archives its copies and fills from the others", p.Version, mine.Version, c.cfg.Self.ID)

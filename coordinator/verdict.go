@@ -25,9 +25,9 @@ type VerdictAnswer struct {
 	RunsAt string `json:"runs_at,omitempty"`
 }
 
-// AskVerdict asks members whether a process may run. members maps their addresses to their IDs, or to
-// "" for the addresses of Config.RetryJoin. It needs no Coordinator and no leader, and is answered for
-// any incarnation. It returns MayRun if nobody has objected by the time ctx ends.
+// AskVerdict asks members whether a process may run. members maps their addresses to their IDs, or
+// to "" for the addresses of Config.RetryJoin. It needs no Coordinator and no leader, and is
+// answered for any incarnation. It returns MayRun if nobody has objected by the time ctx ends.
 func AskVerdict(ctx context.Context, r Requester, members map[string]string, q VerdictRequest) VerdictAnswer {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
@@ -40,14 +40,17 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, q V
 	others := slices.DeleteFunc(sortedKeys(members), func(addr string) bool { return addr == q.Address })
 	var objection VerdictAnswer
 	fanOut(ctx, others, ask, func(_ string, a VerdictAnswer, err error) {
-		if err != nil || a.Verdict > membership.Duplicate || ctx.Err() != nil {
+		isKnownVerdict := err == nil && a.Verdict <= membership.Duplicate
+		if !isKnownVerdict || ctx.Err() != nil { // a late answer must not replace a conclusive one
 			return
 		}
+		// An objection is final, so one is enough. MayRun may come from an old placement.
 		if a.Verdict != membership.MayRun {
 			objection = VerdictAnswer{Verdict: a.Verdict, RunsAt: a.RunsAt}
 		}
 		// After Removed, a member with a newer placement may still know of a replacement.
-		if a.IsCertain || objection.Verdict != membership.MayRun && objection.Verdict != membership.Removed {
+		isConclusive := objection.Verdict != membership.MayRun && objection.Verdict != membership.Removed
+		if a.IsCertain || isConclusive {
 			done()
 		}
 	})
@@ -74,11 +77,13 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	// A new leader has the newest placement only after it has applied an entry of its own term.
 	isCertain := c.IsLeader() && c.fsm.term.Load() == c.raft.CurrentTerm()
 	p := c.Placement()
+	// Another cluster may use the same member IDs, and an objection can cost the process its
+	// store.
 	if q.ClusterID == "" || q.ClusterID != c.ClusterID() {
 		return VerdictAnswer{}
 	}
-	// After a restart, Raft applies its log only once there is a leader. But an outdated member must
-	// not take part in that election, so use the placement that the store has saved.
+	// After a restart, Raft applies its log only once there is a leader. But an outdated member
+	// must not take part in that election, so use the placement that the store has saved.
 	if c.raft.CommitIndex() == 0 && c.cfg.Node != nil {
 		p = cmp.Or(c.cfg.Node.Seen(ctx, p), p)
 	}
@@ -87,7 +92,8 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	if verdict := p.Verdict(q.Process); verdict != membership.MayRun || !mayHaveRival {
 		return VerdictAnswer{Verdict: verdict, IsCertain: isCertain}
 	}
-	// The log cannot tell a member that has moved from a second process. Only the listed process can.
+	// The log cannot tell a member that has moved from a second process. Only the listed process
+	// can.
 	if q.ID == c.cfg.Self.ID {
 		return VerdictAnswer{Verdict: c.judgeRival(ctx, m, q.Process), RunsAt: m.Address}
 	}
@@ -97,14 +103,15 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	return AskVerdict(ctx, c.cfg.Requests, map[string]string{m.Address: m.ID}, q)
 }
 
-// judgeRival returns Duplicate if another process with this member's ID must never get that ID. m is
-// this member's record. Otherwise the rival waits until this process has ended; see claim.
+// judgeRival returns Duplicate if another process with this member's ID must never get that ID. m
+// is this member's record. Otherwise the rival waits until this process has ended; see claim.
 func (c *local) judgeRival(ctx context.Context, m membership.Member, rival membership.Process) membership.Verdict {
 	self := c.self.Load()
 	isListed := m.Incarnation == self.Incarnation && m.Start == self.Start
 	isEnding := m.State == membership.Left || m.Cause == membership.CauseShutdown || m.Phase == membership.Stopping
 	switch {
 	case !isListed:
+		// This process has no better right to the ID than the rival.
 		return membership.MayRun
 	case rival.Incarnation != self.Incarnation:
 		// The rival may be this process's successor, or may have replaced it without its knowledge.

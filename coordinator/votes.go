@@ -26,7 +26,7 @@ const (
 // votes is the leader's state for promoting and removing Raft servers. Only the leader loop uses
 // it.
 type votes struct {
-	looked    time.Time            // when reconcileServers last found nothing to do
+	checkedAt time.Time            // when reconcileServers last found nothing to do
 	revision  uint64               // of the placement at that time
 	absent    map[string]time.Time // servers that have not registered, and when each was first seen
 	waitingAt uint64               // version at which the last step began to wait for new voters
@@ -38,29 +38,40 @@ type votes struct {
 // voters, and returns false until that is done or promotionTimeout has passed. An operator may stop
 // any one member right after a change, so Raft's majority must not depend on a single voter.
 func (c *leader) promoteVotersBeforeLastStep(p *membership.Placement) bool {
-	if p.Stage != membership.StageSwitch || !slices.Equal(p.Next, p.Target) {
+	isLastStage := p.Stage == membership.StageSwitch && slices.Equal(p.Next, p.Target)
+	if !isLastStage {
 		return true
 	}
 	if c.votes.waitingAt != p.Version {
-		c.votes.waitingAt, c.votes.since = p.Version, time.Now()
+		c.votes.waitingAt = p.Version
+		c.votes.since = time.Now()
 	}
+	// Only members of the base ring may vote, so choose them as if the step had ended.
 	after := *p
 	after.Base = p.Next
-	for given := true; given; {
-		var err error
-		if given, err = c.promoteVoter(&after); err != nil {
-			c.warn("give a vote before the change ends", err)
+	for {
+		promoted, err := c.promoteVoter(&after)
+		c.warn("give a vote before the change ends", err)
+		if !promoted {
 			break
 		}
 	}
-	return time.Since(c.votes.since) > promotionTimeout ||
-		nextVoter(&after, c.servers(), c.cfg.MaxVoters, func(string) bool { return true }) == nil && c.votesKnown(p)
+	if time.Since(c.votes.since) > promotionTimeout { // a slow member must not block the change
+		return true
+	}
+	return !needsVoter(&after, c.servers(), c.cfg.MaxVoters) && c.allKnowVoters(p)
 }
 
-// votesKnown reports whether every voter that is up has all current voters in its configuration. A
-// member refuses to vote for a candidate that it does not know as a voter. If its vote is needed
-// for a majority, no leader could ever be elected again.
-func (c *leader) votesKnown(p *membership.Placement) bool {
+// needsVoter reports whether a member should be promoted, now or once it has caught up.
+func needsVoter(p *membership.Placement, servers []raft.Server, maxVoters int) bool {
+	assumeCaughtUp := func(string) bool { return true }
+	return nextVoter(p, servers, maxVoters, assumeCaughtUp) != nil
+}
+
+// allKnowVoters reports whether every voter that is up has all current voters in its
+// configuration. A member refuses to vote for a candidate that it does not know as a voter. If its
+// vote is needed for a majority, no leader could ever be elected again.
+func (c *leader) allKnowVoters(p *membership.Placement) bool {
 	servers := c.servers()
 	for _, s := range servers {
 		m, ok := p.Member(string(s.ID))
@@ -79,12 +90,13 @@ func (c *leader) votesKnown(p *membership.Placement) bool {
 // AwaitsVote reports whether this member is a non-voter that is eligible for promotion while the
 // cluster needs more voters.
 func (c *leader) AwaitsVote() bool {
-	p, servers := c.Placement(), c.servers()
+	p := c.Placement()
+	servers := c.servers()
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == c.cfg.Self.ID })
 	if i < 0 || servers[i].Suffrage == raft.Voter || !mayVote(p, c.cfg.Self.ID) {
 		return false
 	}
-	return nextVoter(p, servers, c.cfg.MaxVoters, func(string) bool { return true }) != nil
+	return needsVoter(p, servers, c.cfg.MaxVoters)
 }
 
 // mayVote reports whether a member is eligible to become a voter. It must be up, and be on the
@@ -98,45 +110,66 @@ func mayVote(p *membership.Placement, id string) bool {
 // reconcileServers makes Raft's configuration follow the members' states and health, by at most one
 // step. After a step, the next round follows at once, to keep an even number of voters brief.
 func (c *leader) reconcileServers(p *membership.Placement) {
-	isDue := time.Since(c.votes.looked) >= min(votersInterval, c.cfg.Heartbeat)
+	isDue := time.Since(c.votes.checkedAt) >= min(votersInterval, c.cfg.Heartbeat)
 	if !isDue && p.Revision == c.votes.revision {
 		return
 	}
 	// A leaving member waits for its departure. The other steps send requests, and are less urgent.
-	if c.finishDeparture(p) || isDue && (c.moveServer(p) || c.dropAbsent(p) || c.balanceVotes(p)) {
-		c.votes.looked = time.Time{}
+	hasActed := c.finishDeparture(p)
+	if !hasActed && isDue {
+		hasActed = c.adjustServer(p)
+	}
+	if hasActed {
+		c.votes.checkedAt = time.Time{}
 		c.Nudge()
 		return
 	}
 	c.votes.revision = p.Revision
 	if isDue {
-		c.votes.looked = time.Now()
+		c.votes.checkedAt = time.Now()
 	}
+}
+
+// adjustServer moves, removes, promotes or demotes at most one server, and reports whether it did.
+func (c *leader) adjustServer(p *membership.Placement) bool {
+	if c.moveServer(p) {
+		return true
+	}
+	if c.dropAbsent(p) {
+		return true
+	}
+	return c.balanceVotes(p)
 }
 
 // balanceVotes promotes or demotes at most one member of the ring, and reports whether it did. The
 // number of voters is limited by Config.MaxVoters, and stays even only if no further member can be
 // promoted. It exceeds that limit by one while a vote moves from one member to another.
 func (c *leader) balanceVotes(p *membership.Placement) bool {
-	// A change promotes its new voters before its last step. But it may take hours or be paused, so a
-	// voter that was demoted must not wait for that.
+	// A change promotes its new voters before its last step. But it may take hours or be paused,
+	// so a voter that was demoted must not wait for that.
 	if voters, _ := voterCounts(p, c.Status().Servers); p.Stage == membership.StageStable || voters%2 == 0 {
-		given, err := c.promoteVoter(p)
+		promoted, err := c.promoteVoter(p)
 		c.warn("give another member a vote", err)
-		if given {
+		if promoted {
 			return true
 		}
 	}
 	servers := c.configured()
 	isDead := func(m membership.Member) bool { return c.isDownFor(m, replaceAfterFactor*c.cfg.DownAfter) }
 	s, ok := nextReplacement(p, servers, isDead, c.caughtUp)
+	// Spreading the votes over the zones is less urgent, and waits until the ring is final.
 	if !ok && p.Running == nil {
 		s, ok = nextZoneMove(p, servers, c.cfg.Self.ID, c.cfg.MaxVoters)
 		if ok && s.Suffrage != raft.Voter { // a voter that lags would delay commits
 			ok = c.caughtUp(string(s.Address))
 		}
 	}
-	if !ok || string(s.ID) == c.cfg.Self.ID || !c.votesKnown(p) {
+	if !ok || string(s.ID) == c.cfg.Self.ID { // the leader does not demote itself
+		return false
+	}
+	// Wait until the last move has reached all voters. They refuse candidates that they do not
+	// know.
+	if !c.allKnowVoters(p) {
 		return false
 	}
 	var err error
@@ -149,9 +182,9 @@ func (c *leader) balanceVotes(p *membership.Placement) bool {
 	return err == nil
 }
 
-// nextReplacement returns a non-voter to promote in place of a dead voter, or a dead voter to demote.
-// The promotion comes first and makes the number of voters even. With an even number, demoting a
-// dead voter lowers the majority and costs no live vote.
+// nextReplacement returns a non-voter to promote in place of a dead voter, or a dead voter to
+// demote. The promotion comes first and makes the number of voters even. With an even number,
+// demoting a dead voter lowers the majority and costs no live vote.
 func nextReplacement(p *membership.Placement, servers []raft.Server, isDead func(membership.Member) bool,
 	caughtUp func(addr string) bool) (raft.Server, bool) {
 	var live, dead, eligible []raft.Server
@@ -174,6 +207,7 @@ func nextReplacement(p *membership.Placement, servers []raft.Server, isDead func
 	}
 	sortByZoneVotes(p, eligible, live)
 	for _, s := range eligible {
+		// A voter that lags would raise the majority without helping to reach it.
 		if caughtUp(string(s.Address)) {
 			return s, true
 		}
@@ -195,7 +229,8 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 		if i := slices.IndexFunc(servers, func(o raft.Server) bool { return string(o.Address) == to }); i >= 0 {
 			// Another server still has this address in the configuration. Give it a placeholder
 			// first.
-			s, to = servers[i], placeholderAddress(string(servers[i].ID))
+			s = servers[i]
+			to = placeholderAddress(string(servers[i].ID))
 		}
 		c.log.Info("a member has another address", "member", string(s.ID), "address", to, "before", string(s.Address))
 		err := c.changeServers(servers, func() raft.IndexFuture {
@@ -211,7 +246,7 @@ func (c *leader) moveServer(p *membership.Placement) bool {
 // promoteVoter promotes at most one member to voter, and reports whether it did. Members that are
 // leaving or off the ring do not count as voters, so that their replacements are promoted before
 // they go.
-func (c *leader) promoteVoter(p *membership.Placement) (given bool, err error) {
+func (c *leader) promoteVoter(p *membership.Placement) (promoted bool, err error) {
 	servers := c.configured()
 	next := nextVoter(p, servers, c.cfg.MaxVoters, c.caughtUp)
 	if next == nil {
@@ -225,7 +260,9 @@ func (c *leader) promoteVoter(p *membership.Placement) (given bool, err error) {
 
 // promote gives a server a vote. It fails if Raft's configuration no longer equals servers.
 func (c *leader) promote(servers []raft.Server, s raft.Server) error {
-	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout) })
+	return c.changeServers(servers, func() raft.IndexFuture {
+		return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout)
+	})
 }
 
 // demote takes a server's vote away. It fails if Raft's configuration no longer equals servers.
@@ -234,9 +271,10 @@ func (c *local) demote(servers []raft.Server, id raft.ServerID) error {
 	return c.changeServers(servers, func() raft.IndexFuture { return c.raft.DemoteVoter(id, 0, queueTimeout) })
 }
 
-// nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the zones
-// with the fewest voters. See mayVote.
-func nextVoter(p *membership.Placement, servers []raft.Server, maximum int, caughtUp func(addr string) bool) *raft.Server {
+// nextVoter returns the server to promote to voter next, or nil if there is none. It prefers the
+// zones with the fewest voters. See mayVote.
+func nextVoter(p *membership.Placement, servers []raft.Server, maximum int,
+	caughtUp func(addr string) bool) *raft.Server {
 	var voters, eligible []raft.Server
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter && membership.In(p.Target, string(s.ID)) {
@@ -246,11 +284,15 @@ func nextVoter(p *membership.Placement, servers []raft.Server, maximum int, caug
 		}
 	}
 	sortByZoneVotes(p, eligible, voters)
+	if wantedVotes(len(voters), len(eligible), maximum) == len(voters) {
+		return nil
+	}
 	var ready []raft.Server
-	for i := 0; i < len(eligible) && wantedVotes(len(voters), len(eligible), maximum) > len(voters); i++ {
-		if caughtUp(string(eligible[i].Address)) { // this is a request, so do not ask more members than necessary
-			ready = append(ready, eligible[i])
+	for _, s := range eligible {
+		if caughtUp(string(s.Address)) { // this is a request, so do not ask more members than necessary
+			ready = append(ready, s)
 		}
+		// Begin only when enough members are ready to make the number of voters odd.
 		if wantedVotes(len(voters), len(ready), maximum) > len(voters) {
 			return &ready[0]
 		}
@@ -274,7 +316,8 @@ func wantedVotes(have, more, limit int) int {
 // demoted at once. An unlisted non-voter is given time (registerGrace) to register.
 // If it stayed, Raft would try to reach it forever.
 func (c *leader) dropAbsent(p *membership.Placement) bool {
-	servers, absent := c.configured(), map[string]time.Time{}
+	servers := c.configured()
+	absent := map[string]time.Time{}
 	if c.raft.CurrentTerm() != c.appliedTerm { // another leader may have added members since p was read
 		return false
 	}

@@ -113,7 +113,7 @@ func TestVirtualWipedVoterDecides(t *testing.T) {
 // TestGate checks which messages pass while a member has no state, and which ones open the gate.
 func TestGate(t *testing.T) {
 	t.Parallel()
-	formed, later := uint64(formedLog), uint64(formedLog+1)
+	formed, later := uint64(bootstrapIndex), uint64(bootstrapIndex+1)
 	for name, x := range map[string]struct {
 		msgs []any
 		want bool // the last one passes
@@ -127,26 +127,26 @@ func TestGate(t *testing.T) {
 		"a pre-candidate of a new one":   {[]any{&raft.RequestPreVoteRequest{LastLogIndex: formed}}, true},
 		"entries of a leader it elected": {[]any{&raft.RequestVoteRequest{LastLogIndex: formed}, &raft.AppendEntriesRequest{}}, true},
 	} {
-		g := newGate(false)
+		g := newGate()
 		got := false
 		for _, m := range x.msgs {
-			got = g.passes(m, false)
+			got = g.passes(m, "")
 		}
 		if got != x.want {
 			t.Errorf("%s: passes %v", name, got)
 		}
 	}
-	g := newGate(false)
-	if g.passes(&raft.RequestVoteRequest{LastLogIndex: formed}, true) {
+	g := newGate()
+	if g.passes(&raft.RequestVoteRequest{LastLogIndex: formed}, "c1") {
 		t.Error("a member that is bound to a cluster votes in a new one")
 	}
-	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l:1")}}, false)
-	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("m:1")}}, false)
-	if addr := <-g.heard; addr != "l:1" {
+	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l:1")}}, "")
+	g.passes(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("m:1")}}, "")
+	if addr := <-g.refusedLeader; addr != "l:1" {
 		t.Errorf("the leader heard of is %s", addr)
 	}
 	g.open()
-	if !g.passes(&raft.TimeoutNowRequest{}, false) || !newGate(true).passes(&raft.AppendEntriesRequest{}, true) {
+	if !g.passes(&raft.TimeoutNowRequest{}, "") || !g.passes(&raft.AppendEntriesRequest{}, "c1") {
 		t.Error("an open gate holds something back")
 	}
 	resp := make(chan raft.RPCResponse, 1)
