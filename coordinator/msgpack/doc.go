@@ -11,5 +11,7 @@
 // Do not use maps of structs: the structs in a map that go-msgpack decodes can alias each other.
 // Decoding refuses maps with other values than strings and ints.
 //
-// All functions are safe for concurrent use. This package may change with every version.
+// All functions are safe for concurrent use.
+//
+// This package may change with every version.
 package msgpack
