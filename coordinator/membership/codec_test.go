@@ -378,6 +378,9 @@ func FuzzDecode(f *testing.F) {
 		// again.
 		for _, p := range []membership.Placement{{}, *samplePlacement(), running(t)} {
 			next, _ := membership.Apply(p, c)
+			if next.ClusterVersion < 0 || next.ClusterVersion > upgrade.Supported().Newest {
+				continue // only the first leader's Init could set this, and it sends a version that it supports
+			}
 			snapshot, err := membership.Snapshot(&next)
 			if err != nil {
 				t.Fatal(err)
