@@ -83,7 +83,7 @@ type Config struct {
 	//
 	// certificate is "client/ID", with the ID from the client's certificate, or "" if the client
 	// has no certificate. Clients do not need one if AllowClient is set. token is "" if the client
-	// sent none. method is "" for the chunks of a stream after the first.
+	// sent none.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
 
 	// The member's interfaces to its machine. Tests replace them to inject faults; see package

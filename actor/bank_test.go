@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"strings"
 	"testing"
 
@@ -31,8 +30,7 @@ type bank struct {
 	panics  *actor.Method[string, actor.None]
 	pay     *actor.Method[payment, int64]
 	spoil   *actor.Method[actor.None, actor.None]
-	moves   *actor.Source[int, int64]
-	many    *actor.Sink[int64, int64]
+	moves   *actor.Method[actor.None, []int64]
 	remove  *actor.Method[actor.None, actor.None]
 }
 
@@ -71,23 +69,11 @@ func newBank(o actor.Options[account]) *bank {
 		a.Balance++
 		return actor.None{}, nil
 	})
-	b.moves = actor.Stream(b.t, "moves", func(ctx context.Context, a *account, from int) iter.Seq2[int64, error] {
-		return func(yield func(int64, error) bool) {
-			for i := uint64(from); i < a.Moves.Next(); i++ {
-				if v, _ := a.Moves.At(i); !yield(v, nil) {
-					return
-				}
-			}
+	b.moves = actor.Query(b.t, "moves", func(_ context.Context, a *account, _ actor.None) (all []int64, _ error) {
+		for _, v := range a.Moves.All() {
+			all = append(all, v)
 		}
-	})
-	b.many = actor.Collect(b.t, "many", func(ctx context.Context, a *account, in iter.Seq2[int64, error]) (int64, error) {
-		for v, err := range in {
-			if err != nil {
-				return 0, err
-			}
-			a.Balance += v
-		}
-		return a.Balance, nil
+		return all, nil
 	})
 	b.remove = actor.Handle(b.t, "remove", func(ctx context.Context, a *account, _ actor.None) (actor.None, error) {
 		actor.Current(ctx).Delete()
@@ -124,23 +110,11 @@ func TestOwnType(t *testing.T) {
 	if _, err := b.pay.Ask(ctx, n, "bob", payment{"bob", 5}); !errors.Is(err, rpc.ErrRejected) || errors.Is(err, rpc.ErrFailed) {
 		t.Errorf("paying oneself gives %v", err)
 	}
-	var got []int64
-	for v, err := range b.moves.Ask(ctx, n, "alice", 0) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		got = append(got, v)
-	}
+	got := must(b.moves.Ask(ctx, n, "alice", actor.None{}))
 	if fmt.Sprint(got) != "[10 10 10]" {
 		t.Errorf("moves are %v", got)
 	}
-	sum, err := b.many.Send(ctx, n, "carol", func(yield func(int64, error) bool) {
-		for range 1000 {
-			if !yield(2, nil) {
-				return
-			}
-		}
-	})
+	sum, err := b.deposit.Ask(ctx, n, "carol", 2000)
 	if err != nil || sum != 2000 {
 		t.Error(sum, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"iter"
 	"math/big"
 	"strings"
 	"testing"
@@ -190,22 +189,12 @@ func TestDefinitionMistakes(t *testing.T) {
 			actor.Handle(t, "do", nothing[int, int])
 			actor.Query(t, "do", nothing[int, int])
 		}), `method "do" is defined twice`},
-		"stream like a method": {with(func(t *actor.Type[plain]) {
-			actor.Handle(t, "do", nothing[int, int])
-			actor.Stream(t, "do", func(context.Context, *plain, int) iter.Seq2[int, error] { return nil })
-		}), `method "do" is defined twice`},
 		"no method name": {with(func(t *actor.Type[plain]) { actor.Handle(t, "", nothing[int, int]) }),
 			"a method's name has 1 to 128 bytes"},
-		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@next", nothing[int, int]) }),
-			`without blanks, / and @: "@next"`},
+		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@do", nothing[int, int]) }),
+			`without blanks, / and @: "@do"`},
 		"nil handler": {with(func(t *actor.Type[plain]) {
 			actor.Handle[plain, int, int](t, "do", nil)
-		}), `method "do" has no handler`},
-		"nil stream": {with(func(t *actor.Type[plain]) {
-			actor.Stream[plain, int, int](t, "do", nil)
-		}), `method "do" has no handler`},
-		"nil sink": {with(func(t *actor.Type[plain]) {
-			actor.Collect[plain, int, int](t, "do", nil)
 		}), `method "do" has no handler`},
 		"channel in a message": {with(func(t *actor.Type[plain]) {
 			actor.Handle(t, "do", nothing[chan int, int])

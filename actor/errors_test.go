@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"iter"
 	"strings"
 	"testing"
 	"time"
@@ -24,8 +23,6 @@ type ways struct {
 	typ    *actor.Type[steps]
 	handle *actor.Method[string, int]
 	query  *actor.Method[string, int]
-	stream *actor.Source[string, int]
-	sink   *actor.Sink[string, int]
 	block  chan struct{}
 }
 
@@ -48,17 +45,6 @@ func newWays() *ways {
 	}
 	w.handle = actor.Handle(w.typ, "handle", func(ctx context.Context, s *steps, how string) (int, error) { s.N++; return do(ctx, how) })
 	w.query = actor.Query(w.typ, "query", func(ctx context.Context, s *steps, how string) (int, error) { return do(ctx, how) })
-	w.stream = actor.Stream(w.typ, "stream", func(ctx context.Context, s *steps, how string) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) { yield(do(ctx, how)) }
-	})
-	w.sink = actor.Collect(w.typ, "sink", func(ctx context.Context, s *steps, in iter.Seq2[string, error]) (int, error) {
-		for how := range in {
-			if _, err := do(ctx, how); err != nil {
-				return 0, err
-			}
-		}
-		return 1, nil
-	})
 	return w
 }
 
@@ -71,16 +57,11 @@ func (w *ways) ask(ctx context.Context, a actor.Asker, way, key, how string) (er
 		_, err = w.handle.Ask(ctx, a, key, how, rpc.WithIdempotencyKey(rand.Text()))
 	case "query":
 		_, err = w.query.Ask(ctx, a, key, how)
-	case "stream":
-		for _, err = range w.stream.Ask(ctx, a, key, how) {
-		}
-	case "sink":
-		_, err = w.sink.Send(ctx, a, key, func(yield func(string, error) bool) { yield(how, nil) })
 	}
 	return err
 }
 
-var allWays = []string{"handle", "once", "query", "stream", "sink"}
+var allWays = []string{"handle", "once", "query"}
 
 // An error has the same class wherever the actor is, and in whatever way it was asked.
 func TestErrorClasses(t *testing.T) {
@@ -132,8 +113,6 @@ func TestErrorClasses(t *testing.T) {
 			ctx, n := within(t, time.Minute), c.Node(i)
 			_, err := n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "nope"})
 			is(where, "raw", "an unknown method", err, rpc.ErrRejected)
-			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "sink"})
-			is(where, "raw", "a method of another kind", err, rpc.ErrRejected)
 			_, err = n.Invoke(ctx, rpc.Request{Type: "ways", Key: key, Method: "handle", Body: []byte{0xc1}})
 			is(where, "raw", "a bad body", err, rpc.ErrRejected)
 			_, err = n.Invoke(ctx, rpc.Request{Type: "nope", Key: key, Method: "handle"})
@@ -159,7 +138,7 @@ func TestErrorClasses(t *testing.T) {
 		}
 		for _, way := range allWays {
 			want := rpc.ErrUnknownOutcome
-			if way == "query" || way == "stream" {
+			if way == "query" {
 				want = rpc.ErrUnavailable
 			}
 			c.Cut(0, 1) // the answer must not arrive through the third member either
@@ -171,11 +150,8 @@ func TestErrorClasses(t *testing.T) {
 			c.Settle()
 		}
 		c.Kill(0, 2)
-		for _, way := range []string{"query", "stream"} { // the outcome of a write would be unknown
-			ctx, done := context.WithTimeout(t.Context(), 3*time.Second)
-			is("another member", way, "no quorum", w.ask(ctx, c.Node(1), way, key, ""), rpc.ErrUnavailable)
-			done()
-		}
+		err := w.ask(within(t, 3*time.Second), c.Node(1), "query", key, "") // the outcome of a write would be unknown
+		is("another member", "query", "no quorum", err, rpc.ErrUnavailable)
 		all("a closed node", time.Minute, unlessKeyed(rpc.ErrClosed), key, "", 0)
 		if err := w.handle.Tell(t.Context(), c.Node(0), key, ""); !errors.Is(err, rpc.ErrClosed) {
 			t.Errorf("a tell from a closed node gives %v", err)
@@ -325,10 +301,6 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 		s.N++
 		return lopsided{}, nil
 	})
-	sink := actor.Collect(typ, "sink", func(_ context.Context, s *steps, _ iter.Seq2[int, error]) (lopsided, error) {
-		s.N++
-		return lopsided{}, nil
-	})
 	read := actor.Query(typ, "read", func(context.Context, *steps, actor.None) (lopsided, error) { return lopsided{}, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, errs := t.Context(), map[string]error{}
@@ -336,7 +308,6 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id"))
 		m := host.TypeOf(typ).Method("write")
 		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", nil))
-		_, errs["Send"] = sink.Send(ctx, c, "k", upTo(1))
 		var own *core.AppError
 		for way, err := range errs {
 			if !errors.Is(err, rpc.ErrUnknownOutcome) || calls.AppCode(err) != core.AppUnknown {
@@ -345,6 +316,23 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 		}
 		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != core.AppBadBody {
 			t.Errorf("a query: %v", err)
+		}
+	})
+}
+
+// An error of Self.Do names the method that the caller used, and not an internal one.
+func TestErrorsNameTheMethod(t *testing.T) {
+	bad := make(chan error, 1)
+	worker := actor.NewType("worker", actor.Options[steps]{Run: func(ctx context.Context, self *actor.Self[steps]) error {
+		bad <- self.Do(ctx, func(context.Context, *steps) error { panic("in the body") })
+		return nil
+	}})
+	start := actor.Handle(worker, "start", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
+	bubble(t, 1, []actor.Registered{worker}, func(t *testing.T, c *chainmailtest.Cluster) {
+		must(start.Ask(t.Context(), c, "k", actor.None{}))
+		const want = "Do of worker/k panicked"
+		if got := fmt.Sprint(<-bad); strings.Contains(got, "@") || !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	})
 }

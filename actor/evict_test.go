@@ -3,7 +3,6 @@ package actor_test
 import (
 	"context"
 	"fmt"
-	"iter"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,8 +13,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer or
-// a stream must stay. One with a reminder may go, and the reminder must still fire.
+// TestEvictionLosesNoWork fills the cache with other keys again and again. An activation with a timer
+// must stay. One with a reminder may go, and the reminder must still fire.
 func TestEvictionLosesNoWork(t *testing.T) {
 	var ticks, reminded, evicted atomic.Int64
 	typ := actor.NewType("evicted", actor.Options[steps]{OnDeactivate: func(ctx context.Context, _ *steps, reason string) {
@@ -33,30 +32,17 @@ func TestEvictionLosesNoWork(t *testing.T) {
 		}
 		return 0, actor.Remind(ctx, "r", time.Now().Add(10*time.Second), 10*time.Second, ring, actor.None{})
 	})
-	count := actor.Stream(typ, "count", func(context.Context, *steps, actor.None) iter.Seq2[[]byte, error] {
-		return func(yield func([]byte, error) bool) {
-			for yield(make([]byte, 128<<10), nil) {
-			}
-		}
-	})
 	testenv.VirtualTime(t, func(t *testing.T) {
 		tiny := func(_ int, c *chainmail.Config) { c.Memory = testenv.TinyMemory{} }
 		n := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}, Config: tiny}).Node(0)
 		ctx := within(t, time.Hour)
 		must(begin.Ask(ctx, n, "timer", actor.None{}))
 		must(begin.Ask(ctx, n, "reminder", actor.None{}))
-		rounds := 0
-		for _, err := range count.Ask(ctx, n, "stream", actor.None{}) {
-			if err != nil {
-				t.Fatalf("the stream in round %d: %v", rounds, err)
-			}
+		for range 11 {
 			for i := range 100 {
 				must(n.KV().Put(ctx, fmt.Sprint(i), nil))
 			}
 			time.Sleep(5 * time.Second)
-			if rounds++; rounds == 11 {
-				break
-			}
 		}
 		if ticks.Load() != 5 || reminded.Load() != 5 || evicted.Load() == 0 {
 			t.Errorf("got %d ticks, %d reminders and %d evictions of the key with the reminder; want 5, 5 and some",

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"strings"
 	"sync"
 	"testing"
@@ -53,20 +52,6 @@ func TestHooksKnowTheirActor(t *testing.T) {
 		return s.N, errors.Join(actor.After(ctx, "a", time.Second, ring, "After"), actor.Every(ctx, "e", time.Second, ring, "Every"),
 			actor.Remind(ctx, "r", time.Now().Add(time.Second), 0, ring, "Remind"))
 	})
-	count := actor.Stream(typ, "count", func(ctx context.Context, _ *steps, _ actor.None) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) {
-			defer note("Stream that is given up", ctx)
-			note("Stream", ctx)
-			for i := 0; yield(i, nil); i++ {
-			}
-		}
-	})
-	sum := actor.Collect(typ, "sum", func(ctx context.Context, _ *steps, in iter.Seq2[int, error]) (int, error) {
-		note("Collect", ctx)
-		for range in {
-		}
-		return 0, nil
-	})
 	local := actor.NewType("hooks-local", actor.Options[steps]{LocalReads: true})
 	touch := actor.Handle(local, "touch", func(_ context.Context, s *steps, _ actor.None) (int, error) { s.N++; return s.N, nil })
 	look := actor.Query(local, "look", func(ctx context.Context, s *steps, _ actor.None) (int, error) {
@@ -78,14 +63,9 @@ func TestHooksKnowTheirActor(t *testing.T) {
 		must(begin.Ask(ctx, c.Node(0), "k", actor.None{}))
 		must(touch.Ask(ctx, c.Node(0), "k", actor.None{}))
 		must(look.Ask(ctx, c.Node(0), "k", actor.None{}))
-		for range count.Ask(ctx, c.Node(0), "k", actor.None{}) {
-			break
-		}
-		must(sum.Send(ctx, c.Node(0), "k", func(yield func(int, error) bool) { yield(1, nil) }))
 		time.Sleep(5 * time.Second)
 	})
-	for _, what := range []string{"OnActivate", "OnDeactivate", "Run", "Do", "Handle", "After",
-		"Every", "Remind", "Stream", "Stream that is given up", "Collect"} {
+	for _, what := range []string{"OnActivate", "OnDeactivate", "Run", "Do", "Handle", "After", "Every", "Remind"} {
 		if seen[what] != "hooks/k@m0" {
 			t.Errorf("%s sees %q", what, seen[what])
 		}

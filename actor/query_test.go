@@ -3,7 +3,6 @@ package actor_test
 import (
 	"context"
 	"errors"
-	"iter"
 	"strings"
 	"testing"
 	"time"
@@ -46,9 +45,6 @@ func queriesAskForNothing(t *testing.T, o actor.Options[steps]) {
 		return nil
 	}
 	query := actor.Query(typ, "query", func(ctx context.Context, s *steps, how int) (int, error) { return s.N, ask(ctx, how) })
-	flow := actor.Stream(typ, "flow", func(ctx context.Context, s *steps, how int) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) { yield(s.N, ask(ctx, how)) }
-	})
 	keep := actor.Handle(typ, "keep", func(ctx context.Context, s *steps, _ actor.None) (int, error) { late = ctx; return s.N, nil })
 	keepQuery := actor.Query(typ, "keepQuery", func(ctx context.Context, s *steps, _ actor.None) (int, error) {
 		late = ctx
@@ -63,12 +59,6 @@ func queriesAskForNothing(t *testing.T, o actor.Options[steps]) {
 				if _, err := query.Ask(ctx, c.Node(m), key, how); !errors.Is(err, rpc.ErrFailed) ||
 					!strings.Contains(err.Error(), "in a query") {
 					t.Errorf("query %d from member %d gives %v", how, m, err)
-				}
-				var last error
-				for _, last = range flow.Ask(ctx, c.Node(m), key, how) {
-				}
-				if !errors.Is(last, rpc.ErrFailed) || !strings.Contains(last.Error(), "in a query") {
-					t.Errorf("stream %d from member %d gives %v", how, m, last)
 				}
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -413,7 +412,7 @@ func TestHandlersContextEnds(t *testing.T) {
 	})
 }
 
-// If Leave does not finish in time, it cancels the contexts of all handlers, streams and bodies on
+// If Leave does not finish in time, it cancels the contexts of all handlers and bodies on
 // its member. The member stays, and continues if it can. Run starts again, on this member or on the
 // key's new owner.
 func TestLeaveInterrupts(t *testing.T) {
@@ -435,25 +434,13 @@ func TestLeaveInterrupts(t *testing.T) {
 		}
 		return s.N, ctx.Err()
 	})
-	plain := actor.NewType("plain", actor.Options[steps]{})
-	take := actor.Collect(plain, "take", func(ctx context.Context, s *steps, in iter.Seq2[int, error]) (int, error) {
-		for range in {
-			ended(ctx, "stream")
-			return s.N, nil
-		}
-		return 0, nil
-	})
-	bubble(t, 4, []actor.Registered{typ, plain}, func(t *testing.T, c *chainmailtest.Cluster) {
-		key, other := keyOwnedBy(c, "waits", 0), keyOwnedBy(c, "plain", 0)
+	bubble(t, 4, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		key := keyOwnedBy(c, "waits", 0)
 		must(wait.Ask(within(t, time.Hour), c.Node(0), key, false))
 		c.Pause(3) // it cannot receive copies, so the change does not advance
 		answers := make(chan error)
 		go func() {
 			_, err := wait.Ask(within(t, 2*time.Minute), c.Node(0), key, true)
-			answers <- err
-		}()
-		go func() {
-			_, err := take.Send(within(t, 2*time.Minute), c.Node(0), other, upTo(100))
 			answers <- err
 		}()
 		time.Sleep(time.Second)
@@ -467,19 +454,17 @@ func TestLeaveInterrupts(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "waits", Name: key}.Hashed()+" (runs wait)") {
 			t.Errorf("a leave while a handler waits gives %v", err)
 		}
-		if c.Owner("waits", key) != 0 || c.Owner("plain", other) != 0 {
+		if c.Owner("waits", key) != 0 {
 			t.Error("the keys moved: what follows shows nothing")
 		}
 		synctest.Wait()
 		got := j.take()
 		slices.Sort(got)
-		if want := []string{"body: context canceled", "handler: context canceled", "stream: context canceled"}; !slices.Equal(got, want) {
+		if want := []string{"body: context canceled", "handler: context canceled"}; !slices.Equal(got, want) {
 			t.Errorf("after the leave: %q, want %q", got, want)
 		}
-		for range 2 {
-			if err := <-answers; err != nil && !errors.Is(err, rpc.ErrFailed) {
-				t.Errorf("a message that was interrupted gives %v", err)
-			}
+		if err := <-answers; err != nil && !errors.Is(err, rpc.ErrFailed) {
+			t.Errorf("a message that was interrupted gives %v", err)
 		}
 		if n := must(wait.Ask(within(t, time.Minute), c.Node(0), key, false)); n != 2 { // the interrupted message was undone
 			t.Errorf("the next message gives %d", n)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"slices"
 	"testing"
 	"time"
 
@@ -27,8 +25,6 @@ type accounts struct {
 	t       *actor.Type[account]
 	book    *actor.Method[int, int]
 	balance *actor.Method[actor.None, int]
-	count   *actor.Source[int, int]
-	sum     *actor.Sink[int, int]
 }
 
 func newAccounts() *accounts {
@@ -40,24 +36,6 @@ func newAccounts() *accounts {
 		return s.Balance, nil
 	})
 	a.balance = actor.Query(a.t, "balance", func(_ context.Context, s *account, _ actor.None) (int, error) { return s.Balance, nil })
-	a.count = actor.Stream(a.t, "count", func(_ context.Context, s *account, n int) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) {
-			for i := range n {
-				if !yield(s.Balance+i, nil) {
-					return
-				}
-			}
-		}
-	})
-	a.sum = actor.Collect(a.t, "sum", func(_ context.Context, s *account, in iter.Seq2[int, error]) (int, error) {
-		for n, err := range in {
-			if err != nil {
-				return 0, err
-			}
-			s.Balance += n
-		}
-		return s.Balance, nil
-	})
 	return a
 }
 
@@ -98,29 +76,12 @@ func TestCalls(t *testing.T) {
 				t.Errorf("book once: %d, %v", n, err)
 			}
 		}
-		got := []int{}
-		for n, err := range a.count.Ask(ctx, x, key, 200) {
-			if err != nil {
-				t.Fatalf("count of %s: %v", key, err)
-			}
-			got = append(got, n)
-		}
-		if len(got) != 200 || got[0] != 15 || got[199] != 214 || !slices.IsSorted(got) {
-			t.Errorf("count of %s: %v", key, got)
-		}
-		ones := func(yield func(int, error) bool) {
-			for i := 0; i < 200 && yield(1, nil); i++ {
-			}
-		}
-		if n, err := a.sum.Send(ctx, x, key, ones); n != 215 || err != nil {
-			t.Errorf("sum of %s: %d, %v", key, n, err)
-		}
 		if err := a.book.Tell(ctx, x, key, 1); err != nil {
 			t.Errorf("tell %s: %v", key, err)
 		}
 		until(t, "the told message has taken effect", func() bool {
 			n, err := a.balance.Ask(ctx, x, key, actor.None{})
-			return n == 216 && err == nil
+			return n == 16 && err == nil
 		})
 	}
 	stamp, err := x.KV().Put(ctx, "k", []byte("v"))

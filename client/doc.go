@@ -1,5 +1,5 @@
 // Package client makes calls to the actors of a Chainmail cluster from programs that are not
-// members. A [Client] is an actor.Asker, so every typed method works with it, including streams.
+// members. A [Client] is an actor.Asker, so every typed method works with it.
 //
 // The client tracks the cluster's placement, computes the ring itself, and sends each message
 // directly to the member that owns the key. It uses the same transport as the members. If the key

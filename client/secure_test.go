@@ -183,23 +183,10 @@ func TestPermissions(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	const many = 200 // elements, which are sent in several parts
 	calls := map[string]func(ctx context.Context, x *client.Client) error{
 		"account.book": func(ctx context.Context, x *client.Client) error { _, err := a.book.Ask(ctx, x, "k", 1); return err },
 		"account.balance": func(ctx context.Context, x *client.Client) error {
 			_, err := a.balance.Ask(ctx, x, "k", actor.None{})
-			return err
-		},
-		"account.count": func(ctx context.Context, x *client.Client) (err error) {
-			for _, err = range a.count.Ask(ctx, x, "k", many) {
-			}
-			return err
-		},
-		"account.sum": func(ctx context.Context, x *client.Client) error {
-			_, err := a.sum.Send(ctx, x, "k", func(yield func(int, error) bool) {
-				for i := 0; i < many && yield(i, nil); i++ {
-				}
-			})
 			return err
 		},
 		"counter.add": func(ctx context.Context, x *client.Client) error { _, err := x.Counter().Add(ctx, "k", 1); return err },
@@ -211,7 +198,7 @@ func TestPermissions(t *testing.T) {
 			return err
 		},
 	}
-	permissions := map[string]string{"account.*": "account.book account.balance account.count account.sum",
+	permissions := map[string]string{"account.*": "account.book account.balance",
 		"*.get": "kv.get", "*.*": strings.Join(slices.Collect(maps.Keys(calls)), " ")}
 	for call := range calls {
 		permissions[call] = call

@@ -140,11 +140,13 @@ func actorsAskCmd(c *cli) *cobra.Command {
 		if err := c.checkMessage(args[0], args[2], message); err != nil {
 			return err
 		}
-		if s, ok := c.signature(args[0], args[2]); ok && s.Open != nil {
-			c.defaultTimeout(cmd, bulkTimeout)
-		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			return cl.Ask(ctx, args[0], args[1], args[2], false, in, &api.Lines{To: c.stdout})
+			var answer json.RawMessage
+			if err := cl.Ask(ctx, args[0], args[1], args[2], false, in, &answer); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(c.stdout, "%s\n", answer)
+			return err
 		})
 	}
 	return cmd

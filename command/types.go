@@ -39,11 +39,9 @@ func (c *cli) checkMessage(typ, method string, message []byte) error {
 	}
 	var err error
 	switch {
-	case s.Collect != nil:
-		err = fmt.Errorf("method %s of type %s takes a stream, which only Go programs can send", method, typ)
 	case message == nil && s.Message != reflect.TypeFor[actor.None]():
 		err = fmt.Errorf("method %s of type %s needs a message", method, typ)
-	case message == nil || s.Open != nil:
+	case message == nil:
 	case s.Type() != nil:
 		_, err = s.FromJSON(message)
 	default:
@@ -109,7 +107,7 @@ type argument int
 const (
 	otherArg argument = iota
 	typeArg
-	methodArg  // a method of the type in the first argument, except those that take a stream
+	methodArg  // a method of the type in the first argument
 	messageArg // the message for the method in the preceding argument
 )
 
@@ -125,9 +123,7 @@ func (c *cli) complete(takes ...argument) cobra.CompletionFunc {
 			out = slices.Sorted(maps.Keys(api.Signatures(c.types)))
 		case methodArg:
 			for _, s := range api.Signatures(c.types)[args[0]] {
-				if s.Collect == nil {
-					out = append(out, cobra.CompletionWithDesc(s.Name, schema.Of(s.Message).String()))
-				}
+				out = append(out, cobra.CompletionWithDesc(s.Name, schema.Of(s.Message).String()))
 			}
 		case messageArg:
 			if s, ok := c.signature(args[0], args[len(args)-1]); ok {

@@ -3,8 +3,6 @@ package command
 import (
 	"bytes"
 	"context"
-	"errors"
-	"iter"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -25,25 +23,14 @@ func init() {
 	type state = struct{ Visits int }
 	actor.Handle(house, "enter", func(_ context.Context, s *state, v visit) (int, error) { return s.Visits, nil })
 	actor.Query(house, "guests", func(context.Context, *state, actor.None) ([]visit, error) { return nil, nil })
-	actor.Stream(house, "visit", func(ctx context.Context, _ *state, _ actor.None) iter.Seq2[visit, error] {
-		key := actor.Current(ctx).Key()
-		return func(yield func(visit, error) bool) {
-			if yield(visit{"ada", 1}, nil) && yield(visit{"bob", 2}, nil) && key == "burning" {
-				yield(visit{}, errors.New("fire"))
-			}
-		}
-	})
-	actor.Collect(house, "fill", func(context.Context, *state, iter.Seq2[visit, error]) (int, error) { return 0, nil })
 }
 
 // The command line knows the types of its program, without a member.
 func TestTypesOfTheProgram(t *testing.T) {
 	t.Setenv("CLUSTER_HTTP_ADDR", "127.0.0.1:1") // nobody listens there
-	const table = `TYPE   METHOD  CHANGES  MESSAGE                                        ANSWER
-house  enter   yes      {"guest": string, "hours": integer}            integer
-house  fill    yes      stream of {"guest": string, "hours": integer}  integer
-house  guests  no       -                                              [{"guest": string, "hours": integer}]
-house  visit   no       -                                              stream of {"guest": string, "hours": integer}
+	const table = `TYPE   METHOD  CHANGES  MESSAGE                              ANSWER
+house  enter   yes      {"guest": string, "hours": integer}  integer
+house  guests  no       -                                    [{"guest": string, "hours": integer}]
 `
 	for _, x := range []struct {
 		code int
@@ -52,7 +39,7 @@ house  visit   no       -                                              stream of
 	}{
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "actors", "ask", ""}},
 		{exitOK, "counter\nhouse\nkv\n:4\n", []string{"__complete", "ring", "locate", ""}},
-		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\nvisit\t-\n:4\n",
+		{exitOK, "enter\t{\"guest\": string, \"hours\": integer}\nguests\t-\n:4\n",
 			[]string{"__complete", "actors", "ask", "house", "a", ""}},
 		{exitOK, "cas\t", []string{"__complete", "actors", "ask", "kv", "a", ""}},
 		{exitOK, "message: {\"guest\": string, \"hours\": integer}\n", []string{"__complete", "actors", "ask", "house", "a", "enter", ""}},
@@ -66,7 +53,6 @@ house  visit   no       -                                              stream of
 		{exitUsage, `a number does not fit; write {"delta": integer}`, []string{"actors", "ask", "counter", "a", "add", "1"}},
 		{exitUsage, `unknown field "val"; write {"value": string, "value_base64": string}`,
 			[]string{"actors", "ask", "kv", "a", "put", `{"val":"v"}`}},
-		{exitUsage, "only Go programs can send", []string{"actors", "ask", "house", "a", "fill", `{}`}},
 		// Members may know more types and methods than this program.
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
 		{exitNoLeader, "no endpoint", []string{"actors", "ask", "house", "a", "sell", `{"price":1}`}},
@@ -102,8 +88,6 @@ func TestTypesOfTheMembers(t *testing.T) {
 		{exitUsage, `no type "home"; its types are counter, house, kv`, []string{"ring", "locate", "home", "a"}},
 		{exitOK, "0\n", []string{"actors", "ask", "house", "a", "enter", `{"guest":"ada"}`}},
 		{exitOK, "null\n", []string{"actors", "ask", "house", "a", "guests"}},
-		{exitOK, "{\"guest\":\"ada\",\"hours\":1}\n{\"guest\":\"bob\",\"hours\":2}\n", []string{"actors", "ask", "house", "a", "visit"}},
-		{exitFailed, "after 2 elements", []string{"actors", "ask", "house", "burning", "visit"}},
 		{exitFailed, `a string does not fit "hours"; write {"guest": string, "hours": integer}`,
 			[]string{"actors", "ask", "house", "a", "enter", `{"hours":"two"}`}},
 	} {

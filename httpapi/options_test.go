@@ -2,7 +2,6 @@ package httpapi_test
 
 import (
 	"context"
-	"iter"
 	"net/http"
 	"testing"
 	"time"
@@ -31,9 +30,6 @@ func TestNoOptionIsIgnored(t *testing.T) {
 	forward := actor.Handle(b.accounts, "forward", func(ctx context.Context, _ *account, i int) (int, error) {
 		return 0, actor.Send(ctx, b.credit, "eve", 1, sendOptions[i].opts...)
 	})
-	actor.Stream(b.accounts, "history", func(context.Context, *account, actor.None) iter.Seq2[int, error] {
-		return func(func(int, error) bool) {}
-	})
 	withMember(t, func(t *testing.T, c *chainmailtest.Cluster, h http.Handler) {
 		ctx, once := t.Context(), rpc.WithIdempotencyKey("once")
 		for i, x := range sendOptions {
@@ -48,7 +44,6 @@ func TestNoOptionIsIgnored(t *testing.T) {
 			wantError(t, errorOf(kv.New(a).Put(ctx, "k", nil, kv.WithTTL(time.Hour), kv.WithTTL(0))), twice)
 		}
 		b.wantCents(t, c, 0)
-		wantError(t, post(t, h, "/v1/actors/account/eve/history?ttl=1s", "all", ""), "takes no ttl")
 		wantError(t, panicOf(func() { actor.StopTimer(ctx, "tick") }), "StopTimer")
 		wantError(t, panicOf(func() { actor.StopReminder(ctx, "tick") }), "StopReminder")
 		for want, o := range map[string]httpapi.Options{

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"iter"
 	"net/http"
 	"path"
 	"slices"
@@ -127,9 +126,6 @@ const (
 
 func TestPrivateMethodsAreClosedToOutsiders(t *testing.T) {
 	b := newBank(actor.Private)
-	upload := actor.Collect(b.accounts, "upload", func(context.Context, *account, iter.Seq2[int, error]) (int, error) {
-		return 0, nil
-	}, actor.Private)
 	gift := actor.Handle(b.accounts, "gift", func(ctx context.Context, _ *account, cents int) (int, error) {
 		_, err := b.credit.Ask(ctx, actor.Node(ctx), "eve", cents)
 		return 0, errors.Join(err, actor.Send(ctx, b.credit, "eve", cents))
@@ -148,7 +144,6 @@ func TestPrivateMethodsAreClosedToOutsiders(t *testing.T) {
 		wantError(t, errorOf(b.credit.Ask(ctx, outsider, "eve", 1000, once)), isPrivate)
 		wantError(t, b.credit.Tell(ctx, outsider, "eve", 1), isPrivate)
 		wantError(t, errorOf(b.balance.Ask(ctx, outsider, "eve", actor.None{})), isPrivate)
-		wantError(t, errorOf(upload.Send(ctx, outsider, "eve", func(func(int, error) bool) {})), isPrivate)
 		wantError(t, cron.Schedule(ctx, outsider, "job", "@daily", "", b.credit, "eve", 1), isPrivate)
 		wantError(t, errorOf(cron.Run.Ask(ctx, outsider, "own", actor.None{}, once)), isPrivate)
 		wantError(t, post(t, h, "/v1/actors/account/eve/credit", "all", "1"), isPrivate)

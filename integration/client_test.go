@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/client"
 	"chainmail/integration/member/types"
@@ -39,7 +38,7 @@ func TestClientOutlivesMembers(t *testing.T) {
 	l := c.mailWith(typed, typed, typed, typed, repeated, repeated)
 	r := follow(x, sharedKey)
 	t.Cleanup(r.end)
-	going := func() { t.Helper(); l.awaitMails(300); c.until("the stream goes on", r.longer()) }
+	going := func() { t.Helper(); l.awaitMails(300); c.until("the follower goes on", r.longer()) }
 	going()
 
 	owner := c.locate("ledger", sharedKey).Owner
@@ -70,13 +69,11 @@ func TestClientOutlivesMembers(t *testing.T) {
 
 	r.end()
 	for _, err := range r.errs {
-		if !errors.Is(err, actor.ErrStreamGone) {
-			t.Errorf("a stream: %v", err)
-		}
+		t.Errorf("a query: %v", err)
 	}
 	l.check()
 	if log := c.ledger(sharedKey); len(r.seen) > len(log) || !slices.Equal(r.seen, log[:len(r.seen)]) {
-		t.Errorf("the stream had %d mails, which are not the first of the ledger's %d", len(r.seen), len(log))
+		t.Errorf("the follower had %d mails, which are not the first of the ledger's %d", len(r.seen), len(log))
 	}
 	for _, err := range l.failed()[min(failed, len(l.failed())):] {
 		t.Errorf("in a planned event: %v", err)
@@ -102,13 +99,13 @@ func repeat(ctx context.Context, x *client.Client, key string, m types.Mail) err
 	}
 }
 
-// follower reads a ledger with streams. Each begins where the one before has ended.
+// follower reads a ledger with queries. Each begins where the one before has ended.
 type follower struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 	mu   sync.Mutex
 	seen []types.Mail
-	errs []error // of the streams that ended early
+	errs []error // of the queries that failed
 }
 
 func follow(x *client.Client, key string) *follower {
@@ -116,15 +113,16 @@ func follow(x *client.Client, key string) *follower {
 	f := &follower{stop: stop}
 	f.wg.Go(func() {
 		for ctx.Err() == nil {
-			for m, err := range types.Tail.Ask(ctx, x, key, uint64(len(f.seen))) {
-				f.mu.Lock()
-				if err == nil {
-					f.seen = append(f.seen, m)
-				} else if ctx.Err() == nil {
-					f.errs = append(f.errs, err)
-				}
-				f.mu.Unlock()
+			call, done := context.WithTimeout(ctx, waitTimeout)
+			mails, err := types.Tail.Ask(call, x, key, uint64(len(f.seen)))
+			done()
+			f.mu.Lock()
+			if err == nil {
+				f.seen = append(f.seen, mails...)
+			} else if ctx.Err() == nil {
+				f.errs = append(f.errs, err)
 			}
+			f.mu.Unlock()
 			select {
 			case <-ctx.Done():
 			case <-time.After(time.Millisecond): // limits the rate

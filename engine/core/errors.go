@@ -30,7 +30,7 @@ const (
 	AppNoMethod    uint16 = 102 // the type has no such method
 	AppBadBody     uint16 = 103 // the message cannot be decoded
 	AppUnknown     uint16 = 104 // the request may have taken effect, but its answer is lost
-	AppGone        uint16 = 105 // the stream or the Self.Do call is no longer on this member
+	AppGone        uint16 = 105 // the Self.Do call is no longer on this member
 	AppKeyReused   uint16 = 106 // the idempotency key was already used for another message
 	AppOverloaded  uint16 = 107 // the changes were undone, because a limit was reached or a disk is full
 	AppUnavailable uint16 = 108 // the message cannot be handled now

@@ -49,7 +49,7 @@ type Executed struct {
 	Stamp      Stamp    // for a duplicate request, the original write's stamp; zero: the state's stamp
 	Stop       bool     // the activation ends once this is committed
 	Reason     string   // constant text that explains Stop; "" means idle
-	Pinned     bool     // the actor has timers or streams, so its activation must not be evicted
+	Pinned     bool     // the actor has timers, so its activation must not be evicted
 	// Waits makes the message a long poll: the Core withholds the answer, and executes the message
 	// again when the state changes, including through Changes. If the time runs out first, the
 	// caller gets an empty answer.

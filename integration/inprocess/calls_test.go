@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"sync"
 	"testing"
@@ -200,7 +199,6 @@ type letters struct {
 	typ  *actor.Type[letter]
 	set  *actor.Method[[]byte, actor.None]
 	lend *actor.Method[aliasedBytes, actor.None]
-	fill *actor.Sink[[]byte, actor.None]
 	get  *actor.Method[actor.None, []byte]
 }
 
@@ -212,15 +210,6 @@ func newLetters(name string, codec actor.Codec) *letters {
 	})
 	l.lend = actor.Handle(l.typ, "lend", func(_ context.Context, s *letter, x aliasedBytes) (actor.None, error) {
 		s.Text = x.B
-		return actor.None{}, nil
-	})
-	l.fill = actor.Collect(l.typ, "fill", func(_ context.Context, s *letter, in iter.Seq2[[]byte, error]) (actor.None, error) {
-		for text, err := range in {
-			if err != nil {
-				return actor.None{}, err
-			}
-			s.Text = text
-		}
 		return actor.None{}, nil
 	})
 	l.get = actor.Query(l.typ, "get", func(_ context.Context, s *letter, _ actor.None) ([]byte, error) { return s.Text, nil })
@@ -314,10 +303,6 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 			m := host.TypeOf(l.typ).Method("set")
 			_, err = m.AskJSON(ctx, calls.Of(n), m.Call(key, text))
 			clear(text)
-			return err
-		})
-		own("Send", func(ctx context.Context, n *chainmail.Node, key string, b []byte) error {
-			_, err := l.fill.Send(ctx, n, key, func(yield func([]byte, error) bool) { yield(b, nil) })
 			return err
 		})
 	}

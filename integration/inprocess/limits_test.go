@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"net/http/httptest"
 	"runtime"
 	"strings"
@@ -310,9 +309,6 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 	give := actor.Handle(typ, "give", func(_ context.Context, d *doc, n int) ([]byte, error) { d.N++; return make([]byte, n), nil })
 	show := actor.Query(typ, "show", func(_ context.Context, d *doc, n int) ([]byte, error) { return make([]byte, n), nil })
 	look := actor.Query(typ, "look", func(_ context.Context, d *doc, _ actor.None) (int, error) { return d.N, nil })
-	flow := actor.Stream(typ, "flow", func(_ context.Context, d *doc, n int) iter.Seq2[[]byte, error] {
-		return func(yield func([]byte, error) bool) { yield(make([]byte, n), nil) }
-	})
 	c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 	owner := c.Owner("doc", "k")
 	ctx, done := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -341,9 +337,6 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 		is("an answer", err, rpc.ErrFailed, 9<<20, chainmail.MaxMessage)
 		_, err = show.Ask(ctx, n, "k", 9<<20)
 		is("a query's answer", err, rpc.ErrFailed, 9<<20, chainmail.MaxMessage)
-		for _, err = range flow.Ask(ctx, n, "k", 9<<20) {
-		}
-		is("a stream's element", err, rpc.ErrFailed, 9<<20, chainmail.MaxMessage)
 		if ctx.Err() != nil {
 			t.Fatalf("member %d, owner %d: refused only at the deadline", m, owner)
 		}

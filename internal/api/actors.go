@@ -33,8 +33,6 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case err != nil:
 		return err
-	case m != nil && m.Open != nil:
-		return h.stream(w, r, m)
 	case r.Method != http.MethodPost && !h.types.reads(typ, name): // GET and HEAD need only the right Read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
@@ -71,15 +69,6 @@ func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q core.Req
 		return h.auth.authorizeCall(r, target)
 	}
 	return nil
-}
-
-// readMessage returns the JSON body of r as an encoded message of m.
-func readMessage(r *http.Request, m *host.Method) ([]byte, error) {
-	var text json.RawMessage
-	if err := readBodyAs(r, &text, m.Message); err != nil {
-		return nil, err
-	}
-	return m.FromJSON(text)
 }
 
 const (

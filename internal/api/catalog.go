@@ -37,7 +37,7 @@ func (c *catalog) has(typ string) bool { return methods[typ] != nil || c.custom[
 func (c *catalog) customTypes() []*host.Type { return slices.Collect(maps.Values(c.custom)) }
 
 // reads reports whether the named method of an actor type is read-only. It is false for an unknown
-// method. Methods that answer with a stream count as read-only.
+// method.
 func (c *catalog) reads(typ, name string) bool {
 	if t := c.custom[typ]; t != nil {
 		return t.Method(name) != nil && t.Method(name).ReadOnly
@@ -53,7 +53,7 @@ func (c *catalog) method(typ, name string) (*host.Method, error) {
 		return nil, problem("rejected", "%s of type %s: %s", name, typ, calls.PrivateRefusal)
 	}
 	if t := c.custom[typ]; t != nil {
-		if m := t.Method(name); m != nil && m.Collect == nil {
+		if m := t.Method(name); m != nil {
 			return m, nil
 		}
 		return nil, c.missing(typ, name, problem("rejected", "%v", t.NoMethod(name)))
@@ -71,8 +71,8 @@ func (c *catalog) method(typ, name string) (*host.Method, error) {
 // other members have the method, this one is only not upgraded yet, so the error is a retryable
 // "unavailable". Otherwise it is the error passed in.
 func (c *catalog) missing(typ, name string, unknown error) error {
-	t, ids := c.custom[typ], coordinator.Of(c.node).Placement().Knowing(typ, name)
-	if len(ids) == 0 || slices.Contains(ids, c.node.ID()) || t != nil && t.Method(name) != nil { // it takes a stream, or is an index
+	ids := coordinator.Of(c.node).Placement().Knowing(typ, name)
+	if len(ids) == 0 || slices.Contains(ids, c.node.ID()) { // a member also lists its indexes as methods
 		return unknown
 	}
 	missing := membership.Missing{Member: c.node.ID(), Type: typ, Method: name, Others: ids}

@@ -280,7 +280,7 @@ func mayRetry(err error, idempotent bool) bool {
 	switch {
 	case errors.As(err, &n):
 		return true
-	case !errors.As(err, &p) || p.Expired || errors.Is(err, errStreamBroken):
+	case !errors.As(err, &p) || p.Expired:
 		return false
 	case p.Code == "unavailable" || p.Code == "closed":
 		return true
@@ -308,9 +308,6 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 	var b []byte
 	if err == nil {
 		defer resp.Body.Close()
-		if lines, ok := out.(*Lines); ok && resp.Header.Get("Content-Type") == "text/event-stream" {
-			return lines.stream(resp.Body)
-		}
 		if b, err = io.ReadAll(resp.Body); err != nil {
 			err = sendError(method, path, base, err)
 		}

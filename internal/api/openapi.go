@@ -77,16 +77,11 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 	for _, typ := range slices.Sorted(maps.Keys(types)) { // sorted, because schema names depend on the order
 		for _, m := range types[typ] {
 			empty := m.Message == reflect.TypeFor[actor.None]()
-			if m.Collect != nil || (m.ReadOnly && empty) != (verb == http.MethodGet) {
+			if (m.ReadOnly && empty) != (verb == http.MethodGet) {
 				continue
 			}
 			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ),
 				query: []parameter{timeoutParameter}, answer: m.Answer}
-			if m.Open != nil {
-				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. " +
-					"The last one has the type end or problem."
-				o.query, o.media = []parameter{streamTimeout}, "text/event-stream"
-			}
 			if !empty {
 				o.message = m.Message
 			}

@@ -65,7 +65,7 @@ func documentOf(t *testing.T, s *Server) (d described) {
 func ownTypes(t *testing.T) *chainmail.Node {
 	t.Helper()
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: append([]actor.Registered{lock.Type, queue.Type, dict.Type}, countType)})
+		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,9 +117,7 @@ func TestDocumentHasTheRoutes(t *testing.T) {
 	want := map[[2]string]bool{}
 	for typ, all := range Signatures(member.Of(n).Host.Types()) {
 		for _, m := range all {
-			if m.Collect == nil { // HTTP has no such calls
-				want[[2]string{typ, m.Name}] = true
-			}
+			want[[2]string{typ, m.Name}] = true
 		}
 	}
 	if !maps.Equal(methods, want) {
@@ -231,7 +229,6 @@ func TestAnswersFitTheDocument(t *testing.T) {
 		{"post", "/v1/actors/counter/{key}/add", "/v1/actors/counter/k/add", `{"delta":2}`, false},
 		{"post", "/v1/actors/lock/{key}/acquire", "/v1/actors/lock/k/acquire", `{"holder":"a","ttl_ms":60000}`, false},
 		{"get", "/v1/actors/lock/{key}/holder", "/v1/actors/lock/k/holder", "", false},
-		{"get", "/v1/actors/count/{key}/three", "/v1/actors/count/k/three", "", false},
 		{"get", "/v1/actors", "/v1/actors?type=kv", "", false},
 		{"get", "/v1/copies/{type}/{key}", "/v1/copies/kv/k", "", false},
 		{"get", "/v1/watch/{type}/{key}", "/v1/watch/kv/k?from=1.1.1@m", "", true}, // the history is compacted

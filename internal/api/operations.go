@@ -33,8 +33,6 @@ const indexAbout = "Answer when the index is above this one. Send the " + indexH
 var (
 	timeoutParameter = parameter{"timeout", "string",
 		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
-	streamTimeout = parameter{"timeout", "string",
-		"How long the whole stream may take, for example 10m. The default is no limit.", false}
 	fromParameter = parameter{"from", "string",
 		"Continue after the change with this token. Browsers send it as Last-Event-ID.", false}
 	typeParameter   = parameter{"type", "string", "The actor type.", true}

@@ -60,13 +60,13 @@ func ParsePermission(text string) (Permission, error) {
 
 func (p Permission) String() string { return "ask " + p.Type + "." + p.Method }
 
-// allows reports whether p permits calling a method of type typ. An empty method asks whether any
-// method of the type is permitted. The permission bank.* also covers types such as bank.account.
+// allows reports whether p permits calling a method of type typ. The permission bank.* also covers
+// types such as bank.account.
 func (p Permission) allows(typ, method string) bool {
 	if rest, ok := strings.CutPrefix(typ, p.Type); ok && p.Method == wildcard && strings.HasPrefix(rest, ".") {
 		return true
 	}
-	return (p.Type == wildcard || p.Type == typ) && (p.Method == wildcard || p.Method == method || method == "")
+	return (p.Type == wildcard || p.Type == typ) && (p.Method == wildcard || p.Method == method)
 }
 
 // Matches reports whether p permits at least one of the given methods. The map is keyed by actor

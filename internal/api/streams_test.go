@@ -1,104 +1,23 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"iter"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
-
-	"chainmail"
-	"chainmail/actor"
 )
 
-// countType counts in streams.
-var (
-	countType = actor.NewType("count", actor.Options[struct{}]{Errors: map[uint16]error{1: errAway}})
-	errAway   = errors.New("the counter is away")
-)
-
-// upTo ends with an error if the limit is above 5.
-type upTo struct {
-	Limit int `json:"limit"`
-}
-
-func init() {
-	count := func(limit int) iter.Seq2[upTo, error] {
-		return func(yield func(upTo, error) bool) {
-			for i := range min(limit, 5) {
-				if !yield(upTo{i + 1}, nil) {
-					return
-				}
-			}
-			if limit > 5 {
-				yield(upTo{}, errAway)
-			}
-		}
-	}
-	actor.Stream(countType, "three", func(context.Context, *struct{}, actor.None) iter.Seq2[upTo, error] { return count(3) })
-	actor.Stream(countType, "up", func(_ context.Context, _ *struct{}, to upTo) iter.Seq2[upTo, error] { return count(to.Limit) })
-	actor.Collect(countType, "sum", func(_ context.Context, _ *struct{}, in iter.Seq2[int, error]) (n int, err error) {
-		for x, err := range in {
-			if err != nil {
-				return 0, err
-			}
-			n += x
-		}
-		return n, nil
-	})
-}
-
-// Streams of actors are sent as server-sent events. Errors before the first element are ordinary
-// answers, and later ones are the last event.
-func TestStreams(t *testing.T) {
-	h := serve(t, NewServer(ownTypes(t), Options{}))
-	for _, x := range []struct {
-		verb, path, body string
-		status           int
-		want             string
-	}{
-		{"GET", "three", "", 200, "data: {\"limit\":1}\n\ndata: {\"limit\":2}\n\ndata: {\"limit\":3}\n\nevent: end\ndata:\n\n"},
-		{"POST", "up", `{"limit":1}`, 200, "data: {\"limit\":1}\n\nevent: end\ndata:\n\n"},
-		{"POST", "up", `{"limit":0}`, 200, "event: end\ndata:\n\n"},
-		{"POST", "up", `{"limit":6}`, 200,
-			"data: {\"limit\":5}\n\nevent: problem\ndata: {\"type\":\"urn:chainmail:problem:handler-failed\""},
-		{"POST", "up", `{"most":6}`, 400, `unknown field \"most\"`},
-		{"POST", "up", `{"limit":1`, 400, `the body is not valid JSON`},
-		{"POST", "sum", `[1]`, 422, "its methods are"},
-	} {
-		r, err := http.NewRequestWithContext(t.Context(), x.verb, h.URL+"/v1/actors/count/k/"+x.path, strings.NewReader(x.body))
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil || resp.StatusCode != x.status || !strings.Contains(string(got), x.want) {
-			t.Errorf("%s %s %s: %d %v\n%s\nwant %d with\n%s", x.verb, x.path, x.body, resp.StatusCode, err, got, x.status, x.want)
-		}
-		if stream := resp.Header.Get("Content-Type") == "text/event-stream"; stream != (x.status == 200) {
-			t.Errorf("%s %s %s is answered in %s", x.verb, x.path, x.body, resp.Header.Get("Content-Type"))
-		}
-	}
-}
-
-// TestStreamOfClosingServer checks that a caller does not take the elements so far for the whole
+// TestStreamOfClosingServer checks that a caller does not take the events so far for the whole
 // stream.
 func TestStreamOfClosingServer(t *testing.T) {
 	s := NewServer(ownTypes(t), Options{})
 	s.Close()
 	w := httptest.NewRecorder()
-	s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/actors/count/k/three", nil))
+	s.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/watch/kv/k", nil))
 	got := w.Body.String()
-	if !strings.HasPrefix(got, "data: {\"limit\":1}\n\nevent: problem\n") || !strings.Contains(got, `"code":"closed"`) {
+	if strings.Contains(got, "event: end") || !strings.Contains(got, `"code":"closed"`) {
 		t.Errorf("the stream is\n%s", got)
 	}
 }
@@ -206,34 +125,5 @@ func TestWatchAllAnyBytes(t *testing.T) {
 			t.Errorf("the event is %q, %v", text, err)
 		}
 		break
-	}
-}
-
-// The parameter timeout limits a whole stream.
-func TestStreamTimeout(t *testing.T) {
-	typ := actor.NewType("endless", actor.Options[struct{}]{})
-	actor.Stream(typ, "ones", func(context.Context, *struct{}, actor.None) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) {
-			for yield(1, nil) {
-			}
-		}
-	})
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	h := serve(t, NewServer(n, Options{}))
-	c := http.Client{Timeout: 20 * time.Second}
-	for timeout, want := range map[string]string{"50ms": `"code":"unavailable"`, "soon": `"code":"bad-request"`} {
-		resp, err := c.Get(h.URL + "/v1/actors/endless/k/ones?timeout=" + timeout)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil || !strings.Contains(string(got), want) {
-			t.Errorf("with %s, the stream ends with %q, %v", timeout, got[max(0, len(got)-300):], err)
-		}
 	}
 }

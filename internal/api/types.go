@@ -12,15 +12,13 @@ import (
 // TypeMethod describes a method of an actor type, with the JSON schemas of its message and its
 // answer.
 type TypeMethod struct {
-	Type           string `json:"type"`
-	Method         string `json:"method"`
-	Reads          bool   `json:"reads"`                     // the method is read-only
-	Takes          string `json:"takes"`                     // human-readable summary of Message
-	Returns        string `json:"returns"`                   // human-readable summary of Answer
-	Message        any    `json:"message"`                   // JSON Schema
-	Answer         any    `json:"answer"`                    // JSON Schema
-	StreamsMessage bool   `json:"streams_message,omitempty"` // the method takes a stream, and Message describes one element
-	StreamsAnswer  bool   `json:"streams_answer,omitempty"`
+	Type    string `json:"type"`
+	Method  string `json:"method"`
+	Reads   bool   `json:"reads"`   // the method is read-only
+	Takes   string `json:"takes"`   // human-readable summary of Message
+	Returns string `json:"returns"` // human-readable summary of Answer
+	Message any    `json:"message"` // JSON Schema
+	Answer  any    `json:"answer"`  // JSON Schema
 }
 
 // Signatures returns the methods of the given actor types and of the built-in kv and counter,
@@ -47,19 +45,10 @@ func TypeMethods(types []*host.Type) (out []TypeMethod) {
 	for _, typ := range slices.Sorted(maps.Keys(all)) {
 		for _, s := range all[typ] {
 			message, answer := schema.Of(s.Message), schema.Of(s.Answer)
-			takes, sends := s.Collect != nil, s.Open != nil
-			out = append(out, TypeMethod{typ, s.Name, s.ReadOnly,
-				streamed(takes, message), streamed(sends, answer), message, answer, takes, sends})
+			out = append(out, TypeMethod{typ, s.Name, s.ReadOnly, message.String(), answer.String(), message, answer})
 		}
 	}
 	return out
-}
-
-func streamed(stream bool, s *schema.Schema) string {
-	if stream {
-		return "stream of " + s.String()
-	}
-	return s.String()
 }
 
 func (h *actorHandlers) typeMethods(w http.ResponseWriter, r *http.Request) error {

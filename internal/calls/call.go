@@ -28,7 +28,6 @@ type Call struct {
 	Idempotent bool // it gets an idempotency key unless it has one
 	ReadOnly   bool // it changes nothing
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
-	Continues  bool // an earlier chunk of its stream was accepted, so an error must not claim that nothing ran
 	ForCommit  bool // a running handler needs it to claim or check a unique value; a stopping member sends it
 
 	badOption string // why Apply could not apply an option, or ""

@@ -164,7 +164,7 @@ const (
 // fails with ErrUnavailable, because it changes nothing.
 func (x *Caller) retry(ctx context.Context, e *exchange) error {
 	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
-	ranBefore := repeatable && !e.ReadOnly && (e.Continues || !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge)
+	ranBefore := repeatable && !e.ReadOnly && !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := x.attempt(ctx, e)
 		if err == nil {
@@ -220,8 +220,8 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // final returns the error of a call whose last attempt has failed with err. That error may guarantee
-// that the attempt had no effect. If an earlier attempt, or an earlier chunk of the stream, may have
-// run, the guarantee does not hold for the call, and its outcome is unknown.
+// that the attempt had no effect. If an earlier attempt may have run, the guarantee does not hold
+// for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
 	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
 		ranBefore = e.result.Code != core.CodeApp && rpc.ClassOf(err).Transient()
@@ -230,12 +230,8 @@ func (e *exchange) final(err error, ranBefore bool) error {
 	if !ranBefore || !hadNoEffect(err) {
 		return err
 	}
-	why := "repeated: "
-	if e.Continues {
-		why = "parts before this one were taken: "
-	}
 	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
-		Version: e.result.Version, Text: why + err.Error()}
+		Version: e.result.Version, Text: "repeated: " + err.Error()}
 	if call, ok := errors.AsType[*rpc.Error](err); ok {
 		unknown.AppCode = handlerCode(call.AppCode)
 	} else if errors.Is(err, rpc.ErrClosed) { // a closing member refuses calls before Caller.Closed is canceled

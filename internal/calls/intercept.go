@@ -11,9 +11,7 @@ import (
 )
 
 // Called returns the type, key and method of a request as authorization and interceptors see them.
-// The method of a watcher's message or of a listing is "watch". For the first chunk of a stream to
-// an actor, it is the name in the chunk. For later chunks of any stream, it is "". Those need no
-// check, because the caller must know the stream's random ID.
+// The method of a watcher's message or of a listing is "watch".
 func Called(q *core.Request) rpc.Message {
 	if inner, ok := messages.UnwrapCall(q); ok {
 		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
@@ -24,13 +22,6 @@ func Called(q *core.Request) rpc.Message {
 		m.Key, m.Method = "*", q.Method[len("@"):]
 	case IsScan(q.Method) || q.Method == core.WatchMethod:
 		m.Method = "watch"
-	case q.Method == NextMethod:
-		m.Method = ""
-	case q.Method == PushMethod:
-		m.Method = ""
-		if c, err := ParseChunk(q.Body); err == nil { // the actor refuses a body that cannot be decoded
-			m.Method = c.Name
-		}
 	}
 	return m
 }
@@ -39,7 +30,7 @@ func Called(q *core.Request) rpc.Message {
 // one is the outermost. Internal messages bypass the interceptors.
 func Intercept(ctx context.Context, all []rpc.Interceptor, q *core.Request, f func(context.Context) error) error {
 	m := Called(q)
-	if m.Method == "" || core.IsInternal(m.Method) {
+	if core.IsInternal(m.Method) {
 		return f(ctx)
 	}
 	return nest(ctx, all, m, f)

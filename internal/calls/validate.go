@@ -59,7 +59,7 @@ func (x *Caller) Validate(c *Call) error {
 		maximum = core.MaxKeyBytes
 	case IsScan(c.Method):
 		maximum = maxScanBytes
-	case !core.IsInternal(c.Method): // the chunks of a stream have limits of their own
+	case !core.IsInternal(c.Method):
 		maximum = x.MaxState()
 	}
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)

@@ -100,28 +100,3 @@ func (c *turnCtx) Value(k any) any {
 	}
 	return c.lazyCtx.Value(k)
 }
-
-// streamCtx is the context of a stream's handler. It lives as long as the stream, and refers to the
-// turn in which the handler is currently running.
-type streamCtx struct {
-	context.Context
-	i     *instance
-	first context.Context // context of the message that opened the stream; only its values are used
-}
-
-func (c streamCtx) Value(k any) any {
-	switch k {
-	case calls.HandlerKey{}:
-		if t := c.i.turn.Load(); t != nil {
-			return t
-		}
-	case calls.ReceivedMetadata:
-		if m := c.i.running.Load(); m != nil {
-			return m.meta
-		}
-	}
-	if v := c.Context.Value(k); v != nil { // tried first, so that child contexts do not inherit the cancellation of c.first
-		return v
-	}
-	return c.first.Value(k)
-}

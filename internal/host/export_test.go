@@ -35,12 +35,12 @@ func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
 	return mergerOf(c, t).keep(t, old, b)
 }
 
-// RunNow runs a message on the calling goroutine, and also returns the number of open streams.
-func (h *Host) RunNow(e *core.Execute) (x *core.Executed, streams int) {
+// RunNow runs a message on the calling goroutine.
+func (h *Host) RunNow(e *core.Execute) *core.Executed {
 	i := h.instance(h.types[e.Key.Type], e)
 	i.mu.Lock() // as in Host.Run, because timers use the instance too
 	defer i.mu.Unlock()
-	return h.dispatch(e, i), len(i.streams)
+	return h.dispatch(e, i)
 }
 
 var ParseClaim = parseClaim

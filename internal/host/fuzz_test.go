@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"reflect"
 	"testing"
 	"time"
@@ -30,11 +29,10 @@ func (nobody) Placement() *membership.Placement { return new(membership.Placemen
 
 // alone runs an activation without an engine. Changes are committed immediately.
 type alone struct {
-	h       *host.Host
-	key     core.Key
-	pages   map[string]core.Page
-	seq     uint64
-	streams int // open after the last message
+	h     *host.Host
+	key   core.Key
+	pages map[string]core.Page
+	seq   uint64
 }
 
 func newAlone(t testing.TB, typ actor.Registered) *alone {
@@ -50,7 +48,7 @@ func newAlone(t testing.TB, typ actor.Registered) *alone {
 
 func (a *alone) ask(method string, body []byte) (x *core.Executed) {
 	a.seq++
-	x, a.streams = a.h.RunNow(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.key, Method: method, Body: body},
+	x = a.h.RunNow(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.key, Method: method, Body: body},
 		State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq}, Next: core.Stamp{Epoch: core.Epoch{Number: 1}, Seq: a.seq + 1},
 		Deadline: core.Time(time.Minute), First: a.seq == 1})
 	for _, ch := range x.Changes {
@@ -67,8 +65,7 @@ func (a *alone) ask(method string, body []byte) (x *core.Executed) {
 }
 
 // FuzzOwnMessages sends arbitrary bodies to the package's internal methods, as a broken member
-// could. Each message must be answered, the state must not change, and only the requested streams
-// may be left open.
+// could. Each message must be answered, and the state must not change.
 func FuzzOwnMessages(f *testing.F) {
 	typ := actor.NewType("fuzzed", actor.Options[sample]{})
 	var n *actor.Method[int, int]
@@ -76,32 +73,12 @@ func FuzzOwnMessages(f *testing.F) {
 		s.N += by
 		return s.N, actor.Remind(ctx, "r", time.Now().Add(time.Hour), 0, n, 1)
 	})
-	actor.Stream(typ, "count", func(_ context.Context, s *sample, n int) iter.Seq2[int, error] {
-		return func(yield func(int, error) bool) {
-			for i := range min(max(n, 0), 1000) {
-				if !yield(i, nil) {
-					return
-				}
-			}
-		}
-	})
-	actor.Collect(typ, "sum", func(_ context.Context, s *sample, in iter.Seq2[int, error]) (sum int, err error) {
-		for v, err := range in {
-			if err != nil {
-				return 0, err
-			}
-			sum += v
-		}
-		return sum, nil
-	})
-	methods := []string{host.DoMethod, host.DoneMethod, core.DueMethod, core.DeliverMethod, calls.NextMethod, calls.PushMethod,
-		core.TouchMethod, core.IdleMethod, "count", "sum", "n", ""}
+	methods := []string{host.DoMethod, host.DoneMethod, core.DueMethod, core.DeliverMethod,
+		core.TouchMethod, core.IdleMethod, "n", ""}
 	one, _ := actor.CBOR.Marshal(1)
 	for i := range methods {
 		f.Add(uint8(i), []byte{}, []byte{})
-		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Seq: 1, Name: "sum", Items: [][]byte{one, one}}),
-			calls.Pack(&calls.Chunk{ID: "x", Seq: 2, End: true}))
-		f.Add(uint8(i), calls.Pack(&calls.Chunk{ID: "x", Name: "count", End: true, Err: "e", Code: core.AppGone}), []byte("r"))
+		f.Add(uint8(i), one, []byte("r"))
 		f.Add(uint8(i), []byte("r"), []byte{0, 0, 0, 0, 0, 0, 0, 1})
 	}
 	f.Fuzz(func(t *testing.T, which uint8, first, second []byte) {
@@ -116,9 +93,6 @@ func FuzzOwnMessages(f *testing.F) {
 		}
 		if method != "n" && string(a.pages["N"].Data) != was {
 			t.Errorf("%s has changed the state from %x to %x", method, was, a.pages["N"].Data)
-		}
-		if a.streams > 3 {
-			t.Errorf("%d streams are left", a.streams)
 		}
 	})
 }
@@ -196,7 +170,6 @@ func FuzzCodecs(f *testing.F) {
 				t.Fatalf("%s has changed what it read", name)
 			}
 		}
-		calls.ParseChunk(data)
 	})
 }
 

@@ -32,7 +32,6 @@ import (
 //	Run function       the first message    end of the activation  Close
 //	timer message      the timer            the answer             Close
 //	delivery call      an endpoint          the answer             Close
-//	idle stream close  the next new stream  the answer             Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
 	Scanner Scanner // must be set before the first call of Run; it needs the Host, so it is not in Config
@@ -190,7 +189,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 			return
 		}
 		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = i.h.exited(e, i.displayName(e.Method))
+		x = i.h.exited(e, displayName(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
@@ -201,7 +200,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && (e.Method == core.DueMethod || e.Method == core.DeliverMethod) {
 		i.startRun() // these methods may run no handler, and the core sends no core.TouchMethod after them
 	}
-	x.Pinned = len(i.timers)+len(i.streams) > 0
+	x.Pinned = len(i.timers) > 0
 	return x
 }
 
@@ -347,7 +346,7 @@ func refused(e *core.Execute, err error) *core.Executed {
 func checkAnswer(k core.Key, method string, body []byte) error {
 	if maximum := core.MaxStateBytes; len(body) > maximum {
 		return core.Errorf(core.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
-			"return it in parts, or as a Stream", method, k, len(body), maximum)
+			"return it in parts", method, k, len(body), maximum)
 	}
 	return nil
 }
@@ -441,11 +440,11 @@ func (i *instance) protect(what string, err *error) {
 		return
 	}
 	i.h.stats.Panics.Add(1)
-	if i.h.mayLog(i.d.Name + "." + i.displayName(what)) {
+	if i.h.mayLog(i.d.Name + "." + displayName(what)) {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),
 			"error", i.redact(p), "stack", string(debug.Stack()))
 	}
-	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", i.displayName(what), i.key, p)
+	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", displayName(what), i.key, p)
 	if cause, ok := p.(error); ok {
 		*err = &withCause{*err, cause} // cause may be the error of a call, and carry its class
 	}

@@ -16,8 +16,8 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// instance is the in-memory object of one activation: the actor's decoded state, its timers, its
-// streams and its background work.
+// instance is the in-memory object of one activation: the actor's decoded state, its timers and
+// its background work.
 type instance struct {
 	h   *Host
 	d   *Type
@@ -31,17 +31,14 @@ type instance struct {
 	dedup      *kinds.DedupTable               // dedup table, cached only if it is large; see dedupTable
 	activated  bool                            // OnActivate has been called on st
 	unsaved    bool                            // st has changes of OnActivate that were not committed, because the key does not exist
-	turn       atomic.Pointer[Turn]            // of the running message, or nil
 	background Turn                            // Turn of code that runs outside a message, see Turn.isBackground
 	runStarted bool                            // Type.Run was started
 	runDone    bool                            // Run has returned nil
 	hasWork    bool                            // the last result of Type.RunWhile
 	changed    chan struct{}                   // see Turn.Changed; capacity 1, or nil
 
-	timers     map[string]*timer
-	expiry     kinds.Wall // of st, for local reads; 0: none
-	streams    map[string]*stream
-	lastStream string // method of the last stream that ran; see displayName
+	timers map[string]*timer
+	expiry kinds.Wall // of st, for local reads; 0: none
 
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
@@ -88,9 +85,8 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
-	i.turn.Store(t)
 	i.running.Store(ctx)
-	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
+	defer func() { i.running.Store(nil); ctx.end(); t.end() }()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
 		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal), false)
 	}
@@ -135,14 +131,14 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 // reads reports whether method is read-only.
 func (d *Type) reads(method string) bool {
 	m := d.methods[method]
-	return method == calls.NextMethod || method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
+	return method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
 }
 
 // isWrite reports whether a method may change the state, in contrast to a query. A successful call
 // of such a method creates the key and renews its TTL.
 func (d *Type) isWrite(method string) bool {
 	m := d.methods[method]
-	return m != nil && !m.ReadOnly || method == calls.PushMethod
+	return m != nil && !m.ReadOnly
 }
 
 // changesState reports whether changes touch a page of the actor's state.
@@ -168,9 +164,6 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 	}
 	i.st, st.exists = st, e.State.HasState()
 	st.bound(int64(i.h.cfg.Caller.MaxState()))
-	for id := range i.streams { // they use the previous state
-		i.dropStream(id)
-	}
 	i.dedup = nil
 	if i.d.OnActivate == nil {
 		return out, nil
@@ -224,7 +217,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 			body, err = i.intercepted(ctx, t, e)
 		}
 		if err == nil {
-			err = checkAnswer(i.key, i.displayName(e.Method), body)
+			err = checkAnswer(i.key, displayName(e.Method), body)
 		}
 		return err
 	}
@@ -279,7 +272,7 @@ func (i *instance) query(t *Turn, method string, f func() error) error {
 		err = asked
 	}
 	if name := i.st.changedField(); err == nil && name != "" {
-		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", i.displayName(method), i.d.Name, name)
+		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", displayName(method), i.d.Name, name)
 	}
 	return err
 }
@@ -316,28 +309,18 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		return nil, i.h.do(ctx, i, e.Body, state)
 	case timerMethod, pollMethod:
 		return i.timerFired(ctx, e.Body)
-	case calls.NextMethod:
-		return i.streamNext(e.Body)
-	case calls.PushMethod:
-		return i.streamPush(ctx, state, e.Body)
 	}
 	m := i.d.methods[e.Method]
-	switch {
-	case m == nil || m.Collect != nil:
+	if m == nil {
 		return nil, i.d.NoMethod(e.Method)
-	case m.Open != nil:
-		return i.streamOpen(ctx, e.Method, m, state, e.Body)
 	}
 	return m.Handle(ctx, state, e.Body)
 }
 
-// displayName returns the method name to use in error messages. The internal methods for streams and
-// Self.Do are replaced with names that the user knows.
-func (i *instance) displayName(method string) string {
-	switch {
-	case (method == calls.NextMethod || method == calls.PushMethod) && i.lastStream != "":
-		return i.lastStream
-	case method == doMethod:
+// displayName returns the method name to use in error messages. The internal method for Self.Do is
+// replaced with the name that the user knows.
+func displayName(method string) string {
+	if method == doMethod {
 		return doShown
 	}
 	return method
@@ -449,7 +432,7 @@ func (i *instance) interrupt() {
 	}
 }
 
-// end cleans up after the activation has ended: it stops timers and streams and calls
+// end cleans up after the activation has ended: it stops timers and calls
 // OnDeactivate. Repeated calls have no effect.
 func (i *instance) end(reason string) {
 	i.ctx.end()
@@ -460,9 +443,6 @@ func (i *instance) end(reason string) {
 	}
 	i.ended = true
 	disarmAll(i.timers)
-	for id := range i.streams {
-		i.dropStream(id)
-	}
 	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.activated == (i.d.OnActivate != nil) {
 		if err := i.protected("OnDeactivate", func() error { f(&i.ctx, i.st.ptr.Interface(), reason); return nil }); err != nil {
 			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.redact(err))

@@ -38,8 +38,8 @@ func (m *Method) FromJSON(text []byte) ([]byte, error) {
 	return body, nil
 }
 
-// ToJSON converts an answer of m, or an element of its stream, to JSON.
-func (m *Method) ToJSON(body []byte) ([]byte, error) {
+// toJSON converts an answer of m to JSON.
+func (m *Method) toJSON(body []byte) ([]byte, error) {
 	v := reflect.New(m.Answer).Interface()
 	if err := m.decodeAnswer(body, v); err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (ans
 	if err != nil {
 		return nil, m.d.withListed(err)
 	}
-	answer, err = m.ToJSON(r.Body)
+	answer, err = m.toJSON(r.Body)
 	return answer, m.unreadable(c.Key.Name, &r, "cannot be written as JSON", err)
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"maps"
 	"reflect"
 	"slices"
@@ -15,16 +14,13 @@ import (
 	"chainmail/rpc"
 )
 
-// Method is the definition of a method of an actor type. Exactly one of Handle, Open and Collect is set.
-// They take and return encoded values.
+// Method is the definition of a method of an actor type. Handle takes and returns encoded values.
 type Method struct {
 	Name            string
-	Message, Answer reflect.Type // of a stream: of one element
+	Message, Answer reflect.Type
 	ReadOnly        bool
 	Handle          func(ctx context.Context, state any, body []byte) ([]byte, error)
-	Open            func(ctx context.Context, state any, body []byte) (Elements, error) // the answer is a stream
-	Collect         func(ctx context.Context, state any, in Elements) ([]byte, error)   // the message is a stream
-	Typed           any                                                                 // the generic handle; see actor.MethodOf
+	Typed           any // the generic handle; see actor.MethodOf
 	// IsLongPoll declares that the handler may call Turn.WaitForChange. If that times out, the answer is the
 	// zero value.
 	IsLongPoll bool
@@ -33,9 +29,6 @@ type Method struct {
 	d      *Type
 	direct bool // a local read may pass the message and the answer without encoding them; see ReadLocal
 }
-
-// Elements is a stream of encoded values. An error ends it.
-type Elements = iter.Seq2[[]byte, error]
 
 // Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
 // cannot be encoded is an error in the definition of d.
@@ -110,11 +103,11 @@ func (d *Type) Methods() []*Method {
 }
 
 // NoMethod returns the error for a call of a method that d does not have. It lists the methods that
-// are neither streams nor private.
+// are not private.
 func (d *Type) NoMethod(name string) error {
 	var names []string
 	for _, m := range d.Methods() {
-		if m.Handle != nil && !m.IsPrivate {
+		if !m.IsPrivate {
 			names = append(names, m.Name)
 		}
 	}

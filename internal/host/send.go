@@ -200,7 +200,7 @@ func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {
 	if d == nil {
 		return nil, core.Errorf(core.AppInvalid, "member %s has no actor type %q of its own", t.Member(), typ)
 	}
-	if m := d.Method(method); m != nil && m.Handle != nil {
+	if m := d.Method(method); m != nil {
 		return m.FromJSON(text)
 	}
 	return nil, core.Errorf(core.AppInvalid, "%v", d.NoMethod(method))

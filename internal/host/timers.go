@@ -77,7 +77,7 @@ func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) 
 	r := binenc.NewReader(body)
 	name := r.Text()
 	m := i.d.methods[name]
-	if m == nil || m.Handle == nil {
+	if m == nil {
 		return nil, core.Errorf(core.AppNoMethod, "a timer of %s needs method %q, which type %s does not have", i.key, name, i.d.Name)
 	}
 	_, err := m.Handle(ctx, i.st.ptr.Interface(), r.Rest())

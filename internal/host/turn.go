@@ -21,7 +21,7 @@ type Turn struct {
 	e            *core.Execute     // valid until the turn has ended; nil outside a message and for a local read
 	received     *messages.Message // the durable message that it runs, or nil
 	path         []core.Key        // the call chain: keys that are waiting for this turn's answer
-	isBackground bool              // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	isBackground bool              // it belongs to Run or to OnDeactivate, not to a message
 	freeBytes    int               // see FreeBytes
 
 	mu          sync.Mutex // needed because a handler's goroutines may outlive it

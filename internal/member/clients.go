@@ -1,7 +1,6 @@
 package member
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -204,7 +203,7 @@ func authorize(q *core.Request, may func(typ, method string) bool) error {
 	for _, m := range needed {
 		if !may(m.Type, m.Method) {
 			return fmt.Errorf("a message to %s needs the permission \"ask %.128s.%.128s\", "+
-				"and the client does not have it", q.Key, m.Type, cmp.Or(m.Method, "*"))
+				"and the client does not have it", q.Key, m.Type, m.Method)
 		}
 	}
 	return nil
@@ -240,16 +239,16 @@ func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) c
 
 // validateClientRequest rejects messages that clients may not send. A client is not an actor's
 // handler, so its message must have an empty call path. Internal types and methods, whose names
-// begin with "@", are allowed only for streams, watches and scans.
+// begin with "@", are allowed only for watches and scans.
 func validateClientRequest(a *core.Request) error {
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
-	case a.Key.Type == "" || a.Method == "": // the permission check would treat these as wildcards
+	case a.Key.Type == "" || a.Method == "":
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
 	case core.IsInternal(a.Key.Type):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case core.IsInternal(a.Method) && !calls.IsStream(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
+	case core.IsInternal(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil

@@ -6,7 +6,6 @@ package types
 import (
 	"context"
 	"fmt"
-	"iter"
 	"os"
 	"time"
 
@@ -46,14 +45,11 @@ var Post = actor.Handle(ledgers, "post", func(_ context.Context, s *ledger, m Ma
 })
 
 // Tail returns the mails of a ledger from a position on.
-var Tail = actor.Stream(ledgers, "tail", func(_ context.Context, s *ledger, from uint64) iter.Seq2[Mail, error] {
-	return func(yield func(Mail, error) bool) {
-		for ; ; from++ {
-			if m, ok := s.Log.At(from); !ok || !yield(m, nil) {
-				return
-			}
-		}
+var Tail = actor.Query(ledgers, "tail", func(_ context.Context, s *ledger, from uint64) (out []Mail, _ error) {
+	for _, m := range s.Log.From(from) {
+		out = append(out, m)
 	}
+	return out, nil
 })
 
 func init() {
