@@ -98,8 +98,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Outgoing interceptors wrap the calls made through this Node. Incoming interceptors wrap the
 	// handlers that run on this member, wherever the call came from. The first in each list is the
-	// outermost. Setting either disables the fast path that answers queries of LocalReads types on
-	// the caller's goroutine.
+	// outermost.
 	//
 	// For kv, counter and Inline types, Incoming interceptors run on the engine's goroutine. They
 	// must not block there, because that would stall many other keys.

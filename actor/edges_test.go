@@ -49,7 +49,7 @@ func alone(t *testing.T, types []actor.Registered, incoming []rpc.Interceptor, f
 	})
 }
 
-// A query that goes wrong leaves no trace, whether the engine runs it or not.
+// A query that goes wrong leaves no trace, whether it is a local read or not.
 func TestBadQueriesLeaveNoTrace(t *testing.T) {
 	for name, bad := range map[string]func(context.Context, *edge){
 		"changes": func(_ context.Context, s *edge) { s.N += 1000; time.Sleep(time.Second) },

@@ -33,7 +33,6 @@ type (
 type Method[Req, Resp any] struct {
 	methodRef
 	m *host.Method
-	f func(ctx context.Context, state any, req Req) (Resp, error) // the handler
 }
 
 // MethodOption is an option for the definition of a method. Private is the only one.
@@ -64,8 +63,7 @@ func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Contex
 // undone, and the next write may commit them. Timers, reminders, Delete and Stop are not allowed
 // in queries: see After and Turn.
 //
-// A query may run more than once for one call, and so may each Tell in it. With
-// Options.LocalReads, a query that fails usually runs twice.
+// A query may run more than once for one call, and so may each Tell in it.
 func Query[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
 	return define(t, name, true, f, opts...)
@@ -91,7 +89,7 @@ type exchange[Req, Resp any] struct {
 
 func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(context.Context, *S, Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
-	out := &Method[Req, Resp]{f: func(ctx context.Context, state any, req Req) (Resp, error) { return f(ctx, state.(*S), req) }}
+	out := new(Method[Req, Resp])
 	m := describe[Req, Resp](t.d, name, readOnly, opts)
 	m.Typed, m.Handle = out, func(ctx context.Context, state any, body []byte) (_ []byte, err error) {
 		x := &exchange[Req, Resp]{}
@@ -146,14 +144,7 @@ func (m *Method[Req, Resp]) Name() string { return m.m.Name }
 //
 // Use errors.Is to match the error against the classes of package rpc and against Options.Errors. If
 // the answer of a write cannot be decoded, the error matches rpc.ErrUnknownOutcome.
-func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req, opts ...rpc.Option) (resp Resp, err error) {
-	read := func(ctx context.Context, state any) (err error) {
-		resp, err = m.f(ctx, state, req)
-		return err
-	}
-	if len(opts) == 0 && m.m.ReadLocal(ctx, calls.Of(a), key, read) { // the fast path checks no options
-		return resp, nil
-	}
+func (m *Method[Req, Resp]) Ask(ctx context.Context, a Asker, key string, req Req, opts ...rpc.Option) (Resp, error) {
 	x := &exchange[Req, Resp]{req: req}
 	body, err := m.m.Type().Encode(&x.req)
 	if err != nil {

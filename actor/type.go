@@ -19,9 +19,7 @@ type Options[S any] struct {
 	// or restarts without a store. Replicas must be 0 or 1.
 	Pinned bool
 	// LocalReads lets the owner answer queries without contacting the other replicas. Answers may
-	// be up to 2 seconds stale; see rpc.ReadLocal. If the caller is on the owner, and
-	// message and answer contain no pointers, they are usually not encoded, and their size is then
-	// not checked.
+	// be up to 2 seconds stale; see rpc.ReadLocal.
 	LocalReads bool
 	// Idle is how long an activation may go without messages before it ends. A negative value
 	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An

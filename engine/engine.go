@@ -440,14 +440,6 @@ func (w *worker) carryOut(x core.Effect) {
 		if done := w.cfg.Runner.Run(x, w.executed); done != nil {
 			w.local = append(w.local, done)
 		}
-	case *core.GrantLease:
-		if r, ok := w.cfg.Runner.(interface{ GrantLease(*core.GrantLease) }); ok {
-			r.GrantLease(x)
-		}
-	case *core.RevokeLeases:
-		if r, ok := w.cfg.Runner.(interface{ RevokeLeases(*core.RevokeLeases) }); ok {
-			r.RevokeLeases(x)
-		}
 	case *core.Committed:
 		if w.cfg.Committed != nil {
 			w.cfg.Committed(x)

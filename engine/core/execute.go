@@ -186,7 +186,6 @@ func (o *owner) executed(in *Executed) {
 	if again {
 		o.mailboxes.putBack(a, h)
 	} else if h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a) {
-		o.readLeases.grant(a)
 		o.callers.answer(h, r)
 	} else {
 		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: waits})

@@ -232,21 +232,6 @@ func (e *Execute) Outcome() *Executed {
 	return &e.outcome
 }
 
-// GrantLease grants the runner a read lease for an activation, so that it may serve reads without
-// consulting the replicas. Everything that the activation has executed is committed. The lease
-// lasts until the activation's next Execute, or until a RevokeLeases revokes it. GrantLease is
-// emitted only for types with TypeConfig.Local, before the replies to the committed messages.
-type GrantLease struct {
-	Activation uint64
-	Stamp      Stamp // of the state
-	Since      Time  // the replicas confirmed the epoch at or after this time; see RevokeLeases
-}
-
-// RevokeLeases tells the runner to stop serving reads under old read leases, because other members
-// may have taken over those keys. It revokes the leases whose GrantLease.Since is at or before
-// Until. It is emitted only if some type has TypeConfig.Local.
-type RevokeLeases struct{ Until Time }
-
 // DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
 
@@ -330,8 +315,6 @@ func (*Persist) effect()       {}
 func (*Send) effect()          {}
 func (*Reply) effect()         {}
 func (*Execute) effect()       {}
-func (*GrantLease) effect()    {}
-func (*RevokeLeases) effect()  {}
 func (*Committed) effect()     {}
 func (*Ended) effect()         {}
 func (*Report) effect()        {}

@@ -6,24 +6,21 @@ import (
 	"time"
 )
 
-// localScene is a scene in which member a owns a key of a type with local reads.
+// localScene is a scene in which member a owns a key that gets local reads.
 type localScene struct {
 	*scene
-	key   Key
-	calls uint64
-	until Time // the latest RevokeLeases.Until that a's runner was told
-	since Time // the latest GrantLease.Since of a
-	codes []Code
+	key     Key
+	calls   uint64
+	reloads bool // the latest Execute.First
+	codes   []Code
 }
 
 func newLocalScene() *localScene {
 	s := &localScene{scene: newScene(3, func(string) *contents { return nil })}
-	for _, c := range s.cores {
-		c.env.cfg.Types, c.owner.readLeases.locals = map[string]TypeConfig{"loc": {Local: true}}, true
-	}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Execute:
+			s.reloads = x.First
 			done := &Executed{Activation: x.Activation, Seq: x.Seq}
 			switch x.Method {
 			case "set":
@@ -34,10 +31,6 @@ func newLocalScene() *localScene {
 			s.step(id, s.now, done)
 		case *Reply:
 			s.codes = append(s.codes, x.Result.Code)
-		case *GrantLease:
-			s.since = x.Since
-		case *RevokeLeases:
-			s.until = x.Until
 		}
 	}
 	s.run(100*ms, map[Time]*Placement{0: s.at(1, "")})
@@ -80,28 +73,22 @@ func (s *localScene) ask(method string) (confirms int) {
 func TestLocalReadsEnd(t *testing.T) {
 	s := newLocalScene()
 	s.ask("set")
-	if n := s.ask("get"); n > 0 || s.since <= s.until {
-		t.Fatalf("a local read after a write asks %d replicas; settled since %v, distrust until %v", n, s.since, s.until)
+	if n := s.ask("get"); n > 0 {
+		t.Fatalf("a local read after a write asks %d replicas", n)
 	}
 	s.now += 100 * ms
 	for _, id := range s.ids {
 		s.step(id, s.now, &PlacementChanged{Placement: s.at(4, "a")})
 	}
-	if s.since > s.until {
-		t.Errorf("after the marks the runner may still answer: settled since %v, distrust until %v", s.since, s.until)
-	}
 	s.now += 10 * ms
 	if n := s.ask("get"); n != 2 {
 		t.Errorf("the first local read after the marks asks %d other replicas", n)
 	}
-	if n := s.ask("get"); n > 0 || s.since <= s.until {
-		t.Errorf("the next one asks %d replicas; settled since %v, distrust until %v", n, s.since, s.until)
+	if n := s.ask("get"); n > 0 {
+		t.Errorf("the next one asks %d replicas", n)
 	}
 	for end := s.now.Add(LocalFor + 100*time.Millisecond); s.now < end; s.now += 20 * ms {
 		s.step("a", s.now, &Tick{})
-	}
-	if s.since > s.until {
-		t.Errorf("after %v the runner may still answer: settled since %v, distrust until %v", LocalFor, s.since, s.until)
 	}
 	if n := s.ask("get"); n != 2 {
 		t.Errorf("a local read after %v asks %d replicas", LocalFor, n)
@@ -116,15 +103,13 @@ func TestLocalReadsEnd(t *testing.T) {
 func TestNoLocalReadsOfRefusedChanges(t *testing.T) {
 	s := newLocalScene()
 	s.ask("set")
-	before := s.since
-	s.now += 10 * ms
 	s.ask("set too much")
-	if s.since != before || !slices.Equal(s.codes, []Code{CodeOK, CodeRejected}) {
-		t.Errorf("settled since %v, before the refusal since %v; answers: %v", s.since, before, s.codes)
+	s.ask("get")
+	if !s.reloads || !slices.Equal(s.codes, []Code{CodeOK, CodeRejected, CodeOK}) {
+		t.Errorf("the read reloads the state: %t; answers: %v", s.reloads, s.codes)
 	}
-	s.now += 10 * ms
 	s.ask("set")
-	if s.since <= before {
+	if s.ask("get") > 0 {
 		t.Error("local reads do not begin again with the next write")
 	}
 }

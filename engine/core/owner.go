@@ -35,7 +35,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		env: e, cluster: view, copies: store, handover: h, callers: callers,
 		mailboxes:  &mailboxes{env: e, cluster: view, callers: callers},
 		proposer:   newProposer(e, view, store),
-		readLeases: newReadLeases(e),
+		readLeases: &readLeases{env: e},
 
 		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, histories: histories{},
 		starts:             startLimiter{wave: 1, fewest: e.each(minSweepStarts), maximum: maxStarts, allowed: maxStarts},
@@ -57,10 +57,8 @@ const (
 	receivingWait = 12 * ms
 )
 
-// tick expires old read leases and counts of hot keys, and continues to adapt the activations to a
-// new placement.
+// tick expires old counts of hot keys, and continues to adapt the activations to a new placement.
 func (o *owner) tick() {
-	o.readLeases.tell(revokeInterval)
 	o.hot.turn(o.env.now)
 	o.reviewSome()
 }

@@ -236,7 +236,6 @@ func (o *owner) committed(a *activation) {
 	o.rounds--
 	a.committed, a.sure = r.stamp, r.began
 	o.starts.begun(a)
-	o.readLeases.grant(a)
 	if commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage)) {
 		o.publish(a.slot, r.stamp)
 	}

@@ -175,13 +175,3 @@ func Expire(e *core.Execute) *core.Executed {
 	x.Changes, x.Again, x.Stop, x.Reason = []core.Change{{Delete: true}}, e.Method != core.DueMethod, true, "expired"
 	return x
 }
-
-// ExpiryAfter returns when a key expires once changes are applied, or 0 for never.
-func ExpiryAfter(state core.Pages, changes []core.Change) Wall {
-	for _, ch := range slices.Backward(changes) {
-		if ch.Name == ExpiryPage || ch.Name == "" {
-			return WallIn(ch.Data)
-		}
-	}
-	return ExpiryOf(state).At
-}

@@ -94,38 +94,13 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	return done
 }
 
-// shown is the cached state of an activation, from which local reads are served.
-type shown struct {
-	activation uint64
-	state      string
-	// settled is GrantLease.Since of the read lease, or 0 if there is no lease. With a lease, the
-	// state is committed, and its epoch was confirmed after this time.
-	settled core.Time
-}
-
-// ran records the result of a handler: whether it had a side effect, and the new state for local
-// reads. Nothing is cached if there is a state size limit, because the core may reject the state.
+// ran records whether a handler had a side effect, and which activations serve local reads.
 func (h *host) ran(e *core.Execute, done *core.Executed) {
 	if e.Method == refuse && done.HasSideEffects {
 		h.s.left[binary.BigEndian.Uint32(e.Body)] = true
 	}
-	if e.Key.Type != "loc" || h.s.o.Cluster.Limits.State > 0 {
-		return
-	}
-	x := &shown{activation: e.Activation, state: valueOf(e.State)}
-	for _, ch := range done.Changes {
-		if ch.Name == statePage {
-			x.state = string(ch.Data)
-		}
-	}
-	h.shown[e.Key] = x
-}
-
-func (h *host) settled(e *core.GrantLease) {
-	for _, x := range h.shown { // there is one for each activation
-		if x.activation == e.Activation {
-			x.settled = e.Since
-		}
+	if e.Key.Type == "loc" {
+		h.localKeys[e.Key] = true
 	}
 }
 

@@ -122,6 +122,7 @@ func (c *checks) answered(o *op, r core.Result) {
 	}
 	if r.Code != core.CodeOK || o.local {
 		if r.Code == core.CodeOK && h.grows {
+			c.s.reach("local-read")
 			if err := h.aged(o, string(r.Body)); err != nil {
 				c.s.fail("%v", err)
 			}

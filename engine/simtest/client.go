@@ -96,10 +96,6 @@ func (c *client) call() {
 		}
 	}
 	o.local = o.reads() && hist.grows && (s.now < h.exile || s.chance(localFraction(hist.key.Type)))
-	if o.local && s.readHere(h, o) {
-		c.next()
-		return
-	}
 	s.invoke(h, o, s.o.Load.Limit)
 }
 
@@ -108,20 +104,6 @@ func localFraction(typ string) float64 {
 		return 0.5
 	}
 	return 0.1
-}
-
-// readHere serves a local read from the member's cached state, if that has a valid read lease. It
-// reports whether it did.
-func (s *Sim) readHere(h *host, o *op) bool {
-	x := h.shown[o.key]
-	if x == nil || x.settled <= h.revokedUntil || s.now < h.delayed()+2*core.Time(tickEvery) {
-		return false
-	}
-	s.reach("local-read")
-	o.first = s.now
-	s.checks.made(o)
-	s.checks.answered(o, core.Result{Body: []byte(x.state)})
-	return true
 }
 
 // blindUp returns a running member that is currently cut off from placement updates, or nil.

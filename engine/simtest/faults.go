@@ -211,7 +211,7 @@ func (in injector) exile() {
 	h := s.anyHost()
 	v := s.log.newest()
 	someDown := slices.ContainsFunc(v.Members, func(m core.MemberInfo) bool { return m.Down })
-	if !h.up() || len(h.shown) == 0 || v.Stage != core.Stable || someDown {
+	if !h.up() || len(h.localKeys) == 0 || v.Stage != core.Stable || someDown {
 		return
 	}
 	s.fault("exile")

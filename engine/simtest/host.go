@@ -58,15 +58,14 @@ type hindered struct {
 
 // witness is the per-member state of the invariant checks.
 type witness struct {
-	seen         uint64 // newest revision that Raft has delivered to this process
-	must         map[core.Key]mustHold
-	gave         map[core.Key]uint64 // placement version under which it last dropped each key
-	came         int                 // number of calls that other members have forwarded to it
-	arrived      map[uint32]arrival  // calls that have reached this process, by op.id
-	turns        map[fromTo]arrival  // last executed message, by sender and activation
-	shown        map[core.Key]*shown // states from which local reads are answered
-	endpoints    map[core.Key]*endpoint
-	revokedUntil core.Time // read leases from this time or earlier are revoked
+	seen      uint64 // newest revision that Raft has delivered to this process
+	must      map[core.Key]mustHold
+	gave      map[core.Key]uint64 // placement version under which it last dropped each key
+	came      int                 // number of calls that other members have forwarded to it
+	arrived   map[uint32]arrival  // calls that have reached this process, by op.id
+	turns     map[fromTo]arrival  // last executed message, by sender and activation
+	localKeys map[core.Key]bool   // keys of the type "loc" that have an activation here
+	endpoints map[core.Key]*endpoint
 }
 
 func newHost(s *Sim, n int) *host {
@@ -88,7 +87,7 @@ func (h *host) up() bool { return h.cores != nil }
 var types = map[string]core.TypeConfig{
 	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second},
 	"cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
-	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Local: true, Idle: 3 * time.Second},
+	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Idle: 3 * time.Second},
 }
 
 // allTypes is types plus those that members do not register.
@@ -131,7 +130,9 @@ func (h *host) start() {
 	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
 	h.by = map[*core.Persist]origin{}
 	h.arrived, h.turns = map[uint32]arrival{}, map[fromTo]arrival{}
-	h.shown, h.revokedUntil, h.drained, h.again = map[core.Key]*shown{}, 0, false, false
+	h.localKeys = map[core.Key]bool{}
+	h.drained = false
+	h.again = false
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)
 	run := h.run
 	var tick func()
@@ -411,13 +412,7 @@ func (h *host) do(e core.Effect) {
 		if e.Reason == "evicted" {
 			s.reach("evicted")
 		}
-		if x := h.shown[e.Key]; x != nil && x.activation == e.Activation {
-			delete(h.shown, e.Key)
-		}
-	case *core.GrantLease:
-		h.settled(e)
-	case *core.RevokeLeases:
-		h.revokedUntil = max(h.revokedUntil, e.Until)
+		delete(h.localKeys, e.Key)
 	case *core.Corrupt:
 		s.fail("%s finds a damaged page in the %s of %s", h.id, e.What, e.Key)
 	case *core.Committed:

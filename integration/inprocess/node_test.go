@@ -228,8 +228,8 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 type total struct{ N int }
 
 // A slow read delays the messages of its own key, but no others.
-func TestLongReadOfAnInlineActor(t *testing.T) {
-	typ := actor.NewType("total", actor.Options[total]{Inline: true, LocalReads: true})
+func TestLongLocalRead(t *testing.T) {
+	typ := actor.NewType("total", actor.Options[total]{LocalReads: true})
 	begun, goOn := make(chan struct{}), make(chan struct{})
 	get := actor.Query(typ, "get", func(_ context.Context, s *total, slow bool) (int, error) {
 		if slow {
@@ -278,28 +278,5 @@ func TestLongReadOfAnInlineActor(t *testing.T) {
 	wg.Wait()
 	if sum := <-later; sum != 2 {
 		t.Errorf("the message after the read gives %d", sum)
-	}
-}
-
-// TestRevokedReadLeaseAsksTheReplicas revokes a member's read leases. The member must not answer
-// reads on the caller's goroutine until the replicas have confirmed that it still owns the key.
-func TestRevokedReadLeaseAsksTheReplicas(t *testing.T) {
-	typ := actor.NewType("total", actor.Options[total]{Inline: true, LocalReads: true, Codec: actor.JSON})
-	get := actor.Query(typ, "get", func(_ context.Context, s *total, _ struct{}) (int, error) { return s.N, nil })
-	add := actor.Handle(typ, "add", func(_ context.Context, s *total, n int) (int, error) { s.N += n; return s.N, nil })
-	n := start(t, chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
-	if _, err := add.Ask(t.Context(), n, "k", 1); err != nil {
-		t.Fatal(err)
-	}
-	read := &core.Request{Key: core.Key{Type: "total", Name: "k"}, Method: "get", Body: []byte("{}")}
-	if _, _, here := member.Of(n).Host.Answer(read); !here {
-		t.Error("what was committed just now is not answered here")
-	}
-	member.Of(n).Host.RevokeLeases(&core.RevokeLeases{Until: member.Of(n).Engine.Now()})
-	if _, _, here := member.Of(n).Host.Answer(read); here {
-		t.Error("what was settled before is answered here")
-	}
-	if sum, err := get.Ask(t.Context(), n, "k", struct{}{}); err != nil || sum != 1 {
-		t.Errorf("the read gives %d, %v", sum, err)
 	}
 }

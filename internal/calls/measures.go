@@ -16,9 +16,6 @@ import (
 // this binary are measured, so callers cannot increase the cardinality. Measuring starts when the
 // values are first read, because reading the clock would cost a member without metrics about 2% of
 // a local call. A member with an HTTP API reads them at startup.
-//
-// Queries that are answered in the caller's own goroutine (see actor.Options.LocalReads) are not
-// measured. Reading the clock would take longer than many of them.
 type Measures struct {
 	on      atomic.Bool
 	history history

@@ -25,7 +25,7 @@ import (
 
 // Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one at a
 // time. A handler runs on its own goroutine, unless its type is Inline. An Inline handler also
-// gets a goroutine if a local read holds the actor's lock, so that the engine does not block.
+// gets a goroutine if the actor's lock is taken, so that the engine does not block.
 //
 //	goroutine          started by           ended by               waited for by
 //	handler            Host.Run             its return             Close
@@ -53,13 +53,11 @@ type Host struct {
 
 	stats Stats
 
-	revokedUntil atomic.Int64  // see RevokeLeases
-	process      atomic.Uint64 // see messages.Env.Process
+	process atomic.Uint64 // see messages.Env.Process
 
 	mu        sync.RWMutex
 	closed    bool
 	instances map[uint64]*instance
-	byKey     map[core.Key]*instance       // instances of types with LocalReads
 	dedup     map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
 	endpoints map[uint64]*endpoint         // by activation
 	jobs      map[uint64]*job              // pending Self.Do calls, by job ID
@@ -71,7 +69,7 @@ type Config struct {
 	Types        []*Type       // a result of TypesOf
 	Caller       *calls.Caller // has the member's ID and limits
 	Node         calls.Holder  // makes the calls of actors
-	Clock        Clock         // nil: time.Now, and only RevokeLeases limits the age of local reads
+	Clock        Clock         // nil: time.Now
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Incoming     []rpc.Interceptor
 	Dependencies []any
@@ -80,7 +78,6 @@ type Config struct {
 
 // Clock is the engine's clock.
 type Clock interface {
-	Now() core.Time
 	Wall() uint64 // Unix time in nanoseconds
 }
 
@@ -111,7 +108,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
+		instances: map[uint64]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
 		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
@@ -167,8 +164,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	if i == nil {
 		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
-	i.lease.Store(nil)
-	if d.Inline && i.mu.TryLock() { // the engine must not block on a lock held by a local read
+	if d.Inline && i.mu.TryLock() { // the engine must not block
 		return i.runToEnd(e, done)
 	}
 	h.wg.Go(func() {
@@ -228,9 +224,6 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 		i.background = Turn{i: i, isBackground: true}
 		i.ctx = lazyCtx{Context: h.ctx, of: &i.background}
 		h.instances[e.Activation] = i
-		if d.LocalReads && len(h.cfg.Incoming)+len(h.cfg.Caller.Outgoing) == 0 { // the fast path would bypass interceptors
-			h.byKey[e.Key] = i
-		}
 	}
 	return i
 }
@@ -250,9 +243,6 @@ func (h *Host) Ended(e *core.Ended) {
 		return
 	}
 	delete(h.instances, e.Activation)
-	if h.byKey[i.key] == i {
-		delete(h.byKey, i.key)
-	}
 	i.ctx.end()
 	if !h.closed {
 		h.wg.Go(func() { i.end(e.Reason) })

@@ -24,21 +24,19 @@ type instance struct {
 	key core.Key
 	ctx lazyCtx // ends with the activation; its Turn is &background
 
-	lease      atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
-	mu         syncx.Mutex                     // held while a message is running
-	ended      bool                            // the activation has ended
-	st         *state                          // nil: not loaded yet
-	dedup      *kinds.DedupTable               // dedup table, cached only if it is large; see dedupTable
-	activated  bool                            // OnActivate has been called on st
-	unsaved    bool                            // st has changes of OnActivate that were not committed, because the key does not exist
-	background Turn                            // Turn of code that runs outside a message, see Turn.isBackground
-	runStarted bool                            // Type.Run was started
-	runDone    bool                            // Run has returned nil
-	hasWork    bool                            // the last result of Type.RunWhile
-	changed    chan struct{}                   // see Turn.Changed; capacity 1, or nil
+	mu         syncx.Mutex       // held while a message is running
+	ended      bool              // the activation has ended
+	st         *state            // nil: not loaded yet
+	dedup      *kinds.DedupTable // dedup table, cached only if it is large; see dedupTable
+	activated  bool              // OnActivate has been called on st
+	unsaved    bool              // st has changes of OnActivate that were not committed, because the key does not exist
+	background Turn              // Turn of code that runs outside a message, see Turn.isBackground
+	runStarted bool              // Type.Run was started
+	runDone    bool              // Run has returned nil
+	hasWork    bool              // the last result of Type.RunWhile
+	changed    chan struct{}     // see Turn.Changed; capacity 1, or nil
 
 	timers map[string]*timer
-	expiry kinds.Wall // of st, for local reads; 0: none
 
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
@@ -122,9 +120,6 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	i.updateActiveMarker(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	settleTimers(t, e, x.Changes)
-	if i.d.LocalReads {
-		i.expiry = kinds.ExpiryAfter(e.State, x.Changes)
-	}
 	return x
 }
 
@@ -405,9 +400,8 @@ func (i *instance) startRun() {
 	}
 }
 
-// work returns the parent context for the Run function, streams and local queries. It is cancelled
-// when the activation ends or by interrupt. Work that begins after an interrupt gets a new
-// context.
+// work returns the parent context for the Run function. It is cancelled when the activation ends
+// or by interrupt. Work that begins after an interrupt gets a new context.
 func (i *instance) work() context.Context {
 	i.workMu.Lock()
 	defer i.workMu.Unlock()
@@ -417,8 +411,8 @@ func (i *instance) work() context.Context {
 	return i.workCtx
 }
 
-// interrupt cancels the contexts of the actor's running handler, background Run function, streams
-// and local queries. What starts later is not affected.
+// interrupt cancels the contexts of the actor's running handler and background Run function.
+// What starts later is not affected.
 func (i *instance) interrupt() {
 	i.interrupts.Add(1)
 	if ctx := i.running.Load(); ctx != nil {

@@ -26,14 +26,13 @@ type Method struct {
 	IsLongPoll bool
 	IsPrivate  bool // see actor.Private
 
-	d      *Type
-	direct bool // a local read may pass the message and the answer without encoding them; see ReadLocal
+	d *Type
 }
 
 // Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
 // cannot be encoded is an error in the definition of d.
 func (d *Type) Define(m *Method, hasHandler bool) *Method {
-	m.d, m.direct = d, m.ReadOnly && d.LocalReads && isPointerFree(m.Message, true) && isPointerFree(m.Answer, true)
+	m.d = d
 	if !hasHandler {
 		d.Fail("method %q has no handler", m.Name)
 	}

@@ -157,21 +157,15 @@ func hasContainer(t reflect.Type, above []reflect.Type) bool {
 // isComparable reports whether == finds every difference between two values of a type that are encoded
 // differently. It does not for types with pointers, whose targets may change, nor for floats,
 // because 0 equals -0.
-func isComparable(t reflect.Type) bool { return isPointerFree(t, false) }
-
-// isPointerFree reports whether assigning a value of type t yields a copy that shares no mutable memory
-// with the original. Unless floats is set, t must not contain floating-point numbers either.
-func isPointerFree(t reflect.Type, floats bool) bool {
+func isComparable(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
 		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		return true
-	case reflect.Float32, reflect.Float64, reflect.Complex64, reflect.Complex128:
-		return floats
 	case reflect.Array:
-		return isPointerFree(t.Elem(), floats)
+		return isComparable(t.Elem())
 	case reflect.Struct:
-		return !anyField(t, func(f reflect.StructField) bool { return !isPointerFree(f.Type, floats) })
+		return !anyField(t, func(f reflect.StructField) bool { return !isComparable(f.Type) })
 	}
 	return false
 }

@@ -18,7 +18,7 @@ import (
 // code that runs outside a message. Turn implements actor.Turn and calls.Handler.
 type Turn struct {
 	i            *instance
-	e            *core.Execute     // valid until the turn has ended; nil outside a message and for a local read
+	e            *core.Execute     // valid until the turn has ended; nil outside a message
 	received     *messages.Message // the durable message that it runs, or nil
 	path         []core.Key        // the call chain: keys that are waiting for this turn's answer
 	isBackground bool              // it belongs to Run or to OnDeactivate, not to a message

@@ -224,7 +224,7 @@ func CoreTypes(types []*Type) map[string]core.TypeConfig {
 		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Local: d.LocalReads, Large: d.IsLarge,
+		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge,
 			Mailbox: d.Mailbox, Pipeline: d.Pipeline}
 	}
 	return out

@@ -59,7 +59,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	if head.Sent != 0 { // the messages come from an engine
 		late = h.delays.measure(from.Member, from.Start, head.Sent, now)
 	}
-	rest := h.forEngine(from, now, late, x)
+	rest := h.forEngine(now, late, x)
 	if len(rest) > 0 {
 		for _, m := range h.Engine.Deliver(rest, more || len(x.answers) > 0) {
 			h.refuse(&m, "member "+h.ID+" has too many messages waiting", x)
@@ -70,31 +70,20 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	}
 }
 
-// forEngine handles the messages in x that bypass the engine, and returns the others. A local read
-// runs actor code on this goroutine. If that code exits the goroutine (runtime.Goexit), all
-// messages of the frame are lost, so forEngine closes the connection to make their callers retry.
-func (h *handler) forEngine(from transport.Peer, now core.Time, late time.Duration, x *frameBuffers) []core.Message {
-	rest, i := 0, 0
-	defer func() {
-		if i < len(x.all) {
-			h.Transport.Reject(from)
+// forEngine handles the messages in x that bypass the engine, and returns the others.
+func (h *handler) forEngine(now core.Time, late time.Duration, x *frameBuffers) []core.Message {
+	rest := x.all[:0]
+	for i := range x.all {
+		if !h.intercept(&x.all[i], now, late, x) {
+			rest = append(rest, x.all[i])
 		}
-	}()
-	for ; i < len(x.all); i++ {
-		if h.intercept(&x.all[i], now, late, x) {
-			continue
-		}
-		if rest < i {
-			x.all[rest] = x.all[i]
-		}
-		rest++
 	}
-	return x.all[:rest]
+	return rest
 }
 
 // intercept handles an incoming message that should not go straight to the engine, and reports
-// whether m was one: a placement that needs verification, a read that can be answered at once, or
-// a call refused because of overload. Answers are appended to x.answers.
+// whether m was one: a placement that needs verification, or a call refused because of overload.
+// Answers are appended to x.answers.
 func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, x *frameBuffers) bool {
 	a, ok := m.Body.(*core.Ask)
 	if !ok {
@@ -104,12 +93,6 @@ func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, 
 	applyDelay(a, late)
 	if a.ID == 0 { // nobody waits for an answer
 		return false
-	}
-	if now <= a.Deadline {
-		if body, stamp, ok := h.Host.Answer(&a.Request); ok {
-			h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Body: body, Stamp: stamp, Version: x.version}}, x)
-			return true
-		}
 	}
 	if len(a.Path) > 0 { // a handler's call is never refused, because other calls wait for that handler
 		return false

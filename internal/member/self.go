@@ -16,7 +16,6 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/internal/calls"
-	"chainmail/internal/host"
 	"chainmail/transport"
 )
 
@@ -120,9 +119,6 @@ func (s *Self) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePla
 		return admin.ChangePlan{}, ctx.Err()
 	}
 }
-
-// Actors returns the Host that runs the actors of this member.
-func (s *Self) Actors() *host.Host { return s.Host }
 
 // Now returns this member's monotonic time, which the engine and the deadlines of messages use.
 func (s *Self) Now() core.Time { return s.Engine.Now() }

@@ -58,7 +58,7 @@ var (
 		"Calls that callers here and clients have made, by outcome: ok, or the code of the error. "+
 			"Without an HTTP API, counting begins with the first scrape.", "type", "method", "outcome")
 	metricRequestTime = gauge("request_seconds",
-		"Time until the caller had the answer. Local reads that need no message are not measured.", "type", "method")
+		"Time until the caller had the answer.", "type", "method")
 	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
 	metricAttempts = counter("message_attempts_total",

@@ -27,7 +27,7 @@ func init() {
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{}, oldcore.Executed{}, oldcore.Tick{},
 		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
 		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
-		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.GrantLease{}, core.RevokeLeases{}, core.Ended{},
+		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, core.Execute{}, core.Ended{},
 		core.Load{}, core.ReadFailed{}, core.Report{}, core.WantPlacement{}, core.Note{}, core.Committed{}, core.Span{}} {
 		counterparts[reflect.TypeOf(x).Name()] = reflect.TypeOf(x)
 	}
