@@ -180,7 +180,6 @@ func TestDefinitionMistakes(t *testing.T) {
 		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
 		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}),
 			"pinned keys have one copy, but Replicas is 3"},
-		"failure":   {check("typ", actor.Options[plain]{OnFailure: 9}), "OnFailure is 9"},
 		"nil error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
 		"error twice": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: one, 8: one}}),
 			`errors 7 and 8 are both "one"`},

@@ -141,20 +141,16 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 
 func TestFailingRemindersEnd(t *testing.T) {
 	for name, x := range map[string]struct {
-		options actor.Options[edge]
-		text    string
-		err     error
-		runs    int32
+		text string
+		err  error
+		runs int32
 	}{
 		"undone":  {err: errors.New("no"), runs: 3},
-		"reset":   {options: actor.Options[edge]{OnFailure: actor.Reset}, err: errors.New("no"), runs: 3},
-		"stop":    {options: actor.Options[edge]{OnFailure: actor.Stop}, err: errors.New("no"), runs: 3},
-		"keep":    {options: actor.Options[edge]{OnFailure: actor.Keep}, err: errors.New("no"), runs: 1},
 		"refused": {text: strings.Repeat("x", edgeState), runs: 1},
 	} {
 		const seconds = 10
 		var runs atomic.Int32
-		typ := actor.NewType("edge", x.options)
+		typ := actor.NewType("edge", actor.Options[edge]{})
 		tick := actor.Handle(typ, "tick", func(_ context.Context, s *edge, _ actor.None) (int, error) {
 			if runs.Add(1) > 10*seconds { // or time would never pass
 				return 0, nil
@@ -173,35 +169,6 @@ func TestFailingRemindersEnd(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A failure whose changes are kept has taken effect, also for the handler that has caused it.
-func TestKeptFailureIsAChange(t *testing.T) {
-	inner, get, _ := edgeType("inner", actor.Options[edge]{OnFailure: actor.Keep})
-	fail := actor.Handle(inner, "fail", func(_ context.Context, s *edge, code uint16) (int, error) {
-		s.N++
-		return 0, &core.AppError{Code: code, Text: "no"}
-	})
-	outer := actor.NewType("outer", actor.Options[edge]{})
-	call := actor.Handle(outer, "call", func(ctx context.Context, _ *edge, code uint16) (int, error) {
-		if _, err := fail.Ask(ctx, actor.Node(ctx), fmt.Sprint(code), code); !errors.Is(err, rpc.ErrFailed) {
-			return 0, fmt.Errorf("the call returns %v", err)
-		}
-		return 0, nil
-	})
-	alone(t, []actor.Registered{inner, outer}, nil, func(t *testing.T, n *chainmail.Node) {
-		for _, code := range []uint16{1, core.AppFailed, core.AppNoMethod, core.AppBadBody, core.AppOverloaded, core.AppNewerSchema} {
-			key := fmt.Sprint(code)
-			for range 2 {
-				if _, err := call.Ask(t.Context(), n, key, code, rpc.WithIdempotencyKey("id")); err != nil {
-					t.Errorf("code %d: %v", code, err)
-				}
-			}
-			if got := must(get.Ask(t.Context(), n, key, actor.None{})); got != 1 {
-				t.Errorf("code %d: the request has taken effect %d times", code, got)
-			}
-		}
-	})
 }
 
 func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {

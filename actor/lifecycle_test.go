@@ -47,29 +47,22 @@ func visitor(j *journal, o actor.Options[visits]) (*actor.Type[visits], *actor.M
 	return typ, visit
 }
 
-// OnDeactivate is called when a handler has stopped the activation, and when a failure has.
+// OnDeactivate is called when a handler has stopped the activation.
 func TestStoppedActivations(t *testing.T) {
 	j := &journal{}
-	typ, visit := visitor(j, actor.Options[visits]{OnFailure: actor.Stop})
-	stop := actor.Handle(typ, "stop", func(ctx context.Context, v *visits, fail bool) (int, error) {
-		if fail {
-			return 0, errOwn
-		}
+	typ, visit := visitor(j, actor.Options[visits]{})
+	stop := actor.Handle(typ, "stop", func(ctx context.Context, v *visits, _ actor.None) (int, error) {
 		actor.Current(ctx).Stop()
 		v.N += 10
 		return v.N, nil
 	})
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
-		for i, fail := range []bool{false, true} {
-			must(visit.Ask(ctx, c, "k", actor.None{}))
-			j.take()
-			if _, err := stop.Ask(ctx, c, "k", fail); (err != nil) != fail {
-				t.Error(err)
-			}
-			time.Sleep(time.Second)
-			j.want(t, fmt.Sprintf("failed %t", fail), fmt.Sprintf("stopped at %d", 11+i))
-		}
+		must(visit.Ask(ctx, c, "k", actor.None{}))
+		j.take()
+		must(stop.Ask(ctx, c, "k", actor.None{}))
+		synctest.Wait()
+		j.want(t, "after Stop", "stopped at 11")
 	})
 }
 
@@ -115,9 +108,9 @@ func TestActivations(t *testing.T) {
 var errOwn = errors.New("an error of the type")
 
 // failing defines a type whose messages can fail in every way.
-func failing(j *journal, f actor.Failure) (typ *actor.Type[visits], fail *actor.Method[string, int],
+func failing(j *journal) (typ *actor.Type[visits], fail *actor.Method[string, int],
 	look *actor.Method[actor.None, [4]int], badQuery *actor.Method[string, actor.None]) {
-	typ = actor.NewType("failing", actor.Options[visits]{OnFailure: f, Errors: map[uint16]error{1: errOwn},
+	typ = actor.NewType("failing", actor.Options[visits]{Errors: map[uint16]error{1: errOwn},
 		OnActivate:   func(_ context.Context, v *visits) error { v.seen = 100; j.note("activate"); return nil },
 		OnDeactivate: func(_ context.Context, v *visits, why string) { j.note("deactivate") },
 	})
@@ -180,77 +173,49 @@ func TestInlineHandlerEndsItsGoroutine(t *testing.T) {
 	})
 }
 
-// Options.OnFailure decides what happens to the state after a failed message. A failed query never
-// changes the state.
-func TestSupervision(t *testing.T) {
-	for f, want := range map[actor.Failure]struct {
-		error, panic, goexit [4]int // N, tags, entries, seen
-		activations, ends    int    // caused by three failures
-	}{
-		// a handler that ends its goroutine loses the state in memory
-		actor.Undo:  {[4]int{1, 1, 1, 102}, [4]int{1, 1, 1, 103}, [4]int{1, 1, 1, 100}, 1, 0},
-		actor.Reset: {[4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, 3, 0},
-		actor.Keep:  {[4]int{2, 2, 2, 102}, [4]int{3, 3, 3, 103}, [4]int{3, 3, 3, 100}, 1, 0},
-		actor.Stop:  {[4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, [4]int{1, 1, 1, 100}, 3, 2},
-	} {
-		t.Run(fmt.Sprint(f), func(t *testing.T) {
-			j := &journal{}
-			typ, fail, look, bad := failing(j, f)
-			bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
-				ctx := within(t, time.Hour)
-				must(fail.Ask(ctx, c, "a", "not"))
-				j.want(t, "first", "activate")
-				check := func(what string, want [4]int) {
-					t.Helper()
-					for range 2 {
-						if got := must(look.Ask(ctx, c, "a", actor.None{})); got != want {
-							t.Errorf("after %s: %v, want %v", what, got, want)
-						}
-					}
+// A failed message leaves the persisted fields as they were, and the activation goes on.
+func TestFailuresAreUndone(t *testing.T) {
+	j := &journal{}
+	typ, fail, look, bad := failing(j)
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx := within(t, time.Hour)
+		must(fail.Ask(ctx, c, "a", "not"))
+		j.want(t, "first", "activate")
+		check := func(what string, want [4]int) {
+			t.Helper()
+			for range 2 {
+				if got := must(look.Ask(ctx, c, "a", actor.None{})); got != want {
+					t.Errorf("after %s: %v, want %v", what, got, want)
 				}
-				for how, want := range map[string]error{"error": errOwn, "panic": rpc.ErrFailed, "": rpc.ErrFailed} {
-					before := must(look.Ask(ctx, c, "a", actor.None{}))
-					if _, err := bad.Ask(ctx, c, "a", how); !errors.Is(err, want) {
-						t.Errorf("a query that changes things and ends with %q gives %v", how, err)
-					}
-					before[3] = 100 // whether the state was built again is checked below
-					got := must(look.Ask(ctx, c, "a", actor.None{}))
-					if got[3] = 100; got != before {
-						t.Errorf("after a query: %v, want %v", got, before)
-					}
-				}
-				synctest.Wait()                          // the end of an activation is recorded after the answer that caused it
-				if f == actor.Stop || f == actor.Reset { // start with an empty journal
-					j.take()
-				}
-				for _, x := range []struct {
-					how  string
-					want [4]int
-				}{{"error", want.error}, {"panic", want.panic}} {
-					if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, rpc.ErrFailed) ||
-						errors.Is(err, errOwn) != (x.how == "error") {
-						t.Errorf("%s gives %v", x.how, err)
-					}
-					check(x.how, x.want)
-				}
-				synctest.Wait()
-				acts, ends := 0, 0
-				for _, what := range j.take() {
-					if what == "activate" {
-						acts++
-					} else {
-						ends++
-					}
-				}
-				if acts != want.activations-1 || ends != want.ends {
-					t.Errorf("%d activations and %d ends", acts, ends)
-				}
-				if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, rpc.ErrFailed) ||
-					!strings.Contains(err.Error(), "ended its goroutine") {
-					t.Errorf("a handler that ends its goroutine gives %v", err)
-				}
-				check("goexit", want.goexit)
-			})
-		})
-	}
+			}
+		}
+		for how, want := range map[string]error{"error": errOwn, "panic": rpc.ErrFailed, "": rpc.ErrFailed} {
+			before := must(look.Ask(ctx, c, "a", actor.None{}))
+			if _, err := bad.Ask(ctx, c, "a", how); !errors.Is(err, want) {
+				t.Errorf("a query that changes things and ends with %q gives %v", how, err)
+			}
+			before[3] = 100 // whether the state was built again is checked below
+			got := must(look.Ask(ctx, c, "a", actor.None{}))
+			if got[3] = 100; got != before {
+				t.Errorf("after a query: %v, want %v", got, before)
+			}
+		}
+		for _, x := range []struct {
+			how  string
+			want [4]int // N, tags, entries, seen
+		}{{"error", [4]int{1, 1, 1, 102}}, {"panic", [4]int{1, 1, 1, 103}}} {
+			if _, err := fail.Ask(ctx, c, "a", x.how); !errors.Is(err, rpc.ErrFailed) ||
+				errors.Is(err, errOwn) != (x.how == "error") {
+				t.Errorf("%s gives %v", x.how, err)
+			}
+			check(x.how, x.want)
+		}
+		synctest.Wait()
+		j.want(t, "after the failures")
+		if _, err := fail.Ask(ctx, c, "a", "goexit"); !errors.Is(err, rpc.ErrFailed) ||
+			!strings.Contains(err.Error(), "ended its goroutine") {
+			t.Errorf("a handler that ends its goroutine gives %v", err)
+		}
+		check("goexit", [4]int{1, 1, 1, 100}) // the state in memory is lost
+	})
 }

@@ -50,6 +50,9 @@ const Private MethodOption = 1
 // Handle defines a method of t whose handler f may change the state. The caller is answered after the
 // changes are committed. The name has 1 to 128 bytes, without blanks, / and @, and must not be "watch"
 // or begin with "find:". Define all methods before a member starts with t; Check reports errors in their definitions.
+//
+// If f returns an error or panics, its changes to persisted fields are undone. Other fields keep
+// their changes.
 func Handle[S, Req, Resp any](t *Type[S], name string, f func(ctx context.Context, state *S, req Req) (Resp, error),
 	opts ...MethodOption) *Method[Req, Resp] {
 	return define(t, name, false, f, opts...)

@@ -392,10 +392,10 @@ func TestEmptyStateGetsTheNewForm(t *testing.T) {
 
 // The changes of OnActivate are committed also if the first message fails. They have the present
 // schema version.
-func TestFormIsNotedAfterReset(t *testing.T) {
+func TestSchemaVersionIsNotedAfterFailure(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		a := startAccounts(t, 0)
-		a.upgrade(summing(1, actor.Options[sum]{OnFailure: actor.Reset, OnActivate: func(_ context.Context, s *sum) error {
+		a.upgrade(summing(1, actor.Options[sum]{OnActivate: func(_ context.Context, s *sum) error {
 			s.N = max(s.N, 5)
 			return nil
 		}}), 0, 1, 2)

@@ -45,8 +45,8 @@ type errand struct {
 
 type errands struct{ N int }
 
-func newErrands(name string, f actor.Failure) (*actor.Type[errands], *actor.Method[errand, int]) {
-	typ := actor.NewType(name, actor.Options[errands]{OnFailure: f})
+func newErrands() (*actor.Type[errands], *actor.Method[errand, int]) {
+	typ := actor.NewType("errands", actor.Options[errands]{})
 	var run *actor.Method[errand, int]
 	run = actor.Handle(typ, "run", func(ctx context.Context, s *errands, e errand) (int, error) {
 		err := fmt.Errorf("as asked: %w", classes[e.Class])
@@ -76,14 +76,13 @@ func newErrands(name string, f actor.Failure) (*actor.Type[errands], *actor.Meth
 // members and actors, and over HTTP.
 func TestNestedErrorsKeepTheirClass(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		undo, run := newErrands("errands", actor.Undo)
-		keep, runKeep := newErrands("errands-keep", actor.Keep)
-		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{undo, keep}})
+		typ, run := newErrands()
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		s := api.NewServer(c.Node(0), api.Options{})
 		defer s.Close()
 		keyOf := func(member int, what string) string {
 			for i := 0; ; i++ {
-				if k := fmt.Sprint(what, i); c.Owner("errands", k) == member && c.Owner("errands-keep", k) == member {
+				if k := fmt.Sprint(what, i); c.Owner("errands", k) == member {
 					return k
 				}
 			}
@@ -111,13 +110,10 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 					_, err := run.Ask(ctx, c.Node(0), way[0], e)
 					oneClass(t, what, err, want)
 					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.ActorPath("errands", way[0], "run"), e), want)
-					if how == "write" {
-						if want != rpc.ErrUnknownOutcome && want != rpc.ErrNotFound && want != rpc.ErrStampMismatch {
-							want = rpc.ErrFailed
-						}
+					if how == "add" {
 						for range 2 { // the second time, the key returns the remembered error
-							_, err = runKeep.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what))
-							oneClass(t, "kept "+what, err, want)
+							_, err = run.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what))
+							oneClass(t, "repeated "+what, err, want)
 						}
 					}
 				}

@@ -119,44 +119,20 @@ func TestRequestIDOfAnotherMessage(t *testing.T) {
 	})
 }
 
-// With Keep, the changes of a failed message are committed. Its repeat is not run, and returns the
-// same error.
-func TestKeptFailureIsRunOnce(t *testing.T) {
-	broke := errors.New("broke")
-	typ := actor.NewType("adder", actor.Options[steps]{OnFailure: actor.Keep, Errors: map[uint16]error{1: broke}})
-	add := actor.Handle(typ, "add", func(_ context.Context, s *steps, n int) (int, error) {
-		s.N += n
-		return s.N, fmt.Errorf("attempt %d: %w", s.N, broke)
-	})
-	look := actor.Query(typ, "look", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil })
-	bubble(t, 2, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
-		ctx := within(t, time.Minute)
-		for i := range 3 {
-			_, err := add.Ask(ctx, c, "a", 1, rpc.WithIdempotencyKey("id"))
-			if !errors.Is(err, broke) || !errors.Is(err, rpc.ErrFailed) || !strings.Contains(err.Error(), "attempt 1") {
-				t.Errorf("attempt %d gives %v", i+1, err)
-			}
-			if n := must(look.Ask(ctx, c, "a", actor.None{})); n != 1 {
-				t.Errorf("after attempt %d the message has taken effect %d times", i+1, n)
-			}
-		}
-	})
-}
-
 // A message that changes only other actors also takes effect once, if its caller chose the id.
 func TestRequestWithOnlySideEffectsRunsOnce(t *testing.T) {
 	broke := errors.New("broke")
 	box := actor.NewType("box", actor.Options[steps]{})
 	add := actor.Handle(box, "add", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return s.N, nil })
-	messenger := func(name string, f actor.Failure, end error) (actor.Registered, *actor.Method[string, int]) {
-		typ := actor.NewType(name, actor.Options[steps]{OnFailure: f, Errors: map[uint16]error{1: broke}})
+	messenger := func(name string, end error) (actor.Registered, *actor.Method[string, int]) {
+		typ := actor.NewType(name, actor.Options[steps]{Errors: map[uint16]error{1: broke}})
 		return typ, actor.Handle(typ, "carry", func(ctx context.Context, _ *steps, to string) (int, error) {
 			n, err := add.Ask(ctx, actor.Node(ctx), to, 1)
 			return n, errors.Join(err, end)
 		})
 	}
-	lucky, carry := messenger("messenger", actor.Undo, nil)
-	unlucky, fail := messenger("unlucky", actor.Keep, broke)
+	lucky, carry := messenger("messenger", nil)
+	unlucky, fail := messenger("unlucky", broke)
 	bubble(t, 3, []actor.Registered{box, lucky, unlucky}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, time.Hour)
 		for round := range 3 {
@@ -164,7 +140,7 @@ func TestRequestWithOnlySideEffectsRunsOnce(t *testing.T) {
 				t.Errorf("round %d: a repeat gives %d, %v", round, n, err)
 			}
 			if _, err := fail.Ask(ctx, c, "a", "failed", rpc.WithIdempotencyKey("id")); !errors.Is(err, broke) {
-				t.Errorf("round %d: a repeat of a kept failure gives %v", round, err)
+				t.Errorf("round %d: a repeat of a failure gives %v", round, err)
 			}
 			for _, to := range []string{"carried", "failed"} {
 				if n := must(add.Ask(ctx, c, to, 0)); n != 1 {

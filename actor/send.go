@@ -16,7 +16,7 @@ import (
 //
 // What follows if the receiver's handler fails depends on the error:
 //   - One of Options.Errors, or one of the classes rejected, not-found, stamp-mismatch and duplicate: the message
-//     has failed. The same holds for any error of a type with OnFailure: Keep.
+//     has failed.
 //   - rpc.ErrUnavailable or rpc.ErrOverloaded: it is retried without limit, with pauses of up to 16 s. The
 //     same holds for a method that only some members have yet. Later messages of the sender to that key wait.
 //   - Any other error, a panic, or the death of the process: it has failed after 3 attempts.

@@ -25,9 +25,8 @@ type Options[S any] struct {
 	// means that it never ends for that reason. The default is 5 min, or never if Run is set. An
 	// explicit Idle also ends Run, which starts again only when the key gets a message. An activation
 	// without Run or timers may end earlier, if its key is evicted from the cache.
-	Idle     time.Duration
-	Mailbox  int // maximum number of queued calls per key; default: the member's limit
-	Pipeline int // maximum number of executed but uncommitted messages per key; 1 disables pipelining; default 512
+	Idle    time.Duration
+	Mailbox int // maximum number of queued calls per key; default: the member's limit
 	// TTL makes a key expire that long after its last write: a successful call of a method defined with
 	// Handle, or any other change of its state. 0 means never. See ExpireAt.
 	TTL   time.Duration
@@ -41,8 +40,6 @@ type Options[S any] struct {
 	// Errors lists the sentinel errors that handlers return and that callers can test for with
 	// errors.Is. The map key is the error's code on the wire. Never change a code.
 	Errors map[uint16]error
-	// OnFailure is what happens to the state when a handler returns an error or panics.
-	OnFailure Failure
 
 	// SchemaVersion is the schema version in which this binary stores states. Increment it when
 	// the new struct cannot read the old pages, or has to compute something from them. Migrate
@@ -60,12 +57,11 @@ type Options[S any] struct {
 	// OnActivate is called before the first message of an activation. Its changes are committed
 	// with that message, provided that the key then exists. If it returns an error, the message
 	// fails with that error, and the next message tries again. OnActivate is also called whenever
-	// the state is reloaded: after a failure with Reset, after Turn.Delete, and after a write that
-	// was rejected as too large.
+	// the state is reloaded: after Turn.Delete, and after a write that was rejected as too large.
 	OnActivate func(ctx context.Context, state *S) error
 	// OnDeactivate is called when an activation has ended. reason is a word for logs, such as
 	// "moved", "fenced" (another member took over), "idle", "evicted" (from the cache), "stopped" (by
-	// Turn.Stop or OnFailure), "expired" or "closing". Its changes to the state are discarded.
+	// Turn.Stop), "expired" or "closing". Its changes to the state are discarded.
 	OnDeactivate func(ctx context.Context, state *S, reason string)
 	// Run is the actor's background work, which runs concurrently with its messages. It starts
 	// when an existing key is activated. ctx is cancelled when the activation ends, or when
@@ -74,21 +70,6 @@ type Options[S any] struct {
 	// exponential backoff. An explicit Idle also ends Run.
 	Run func(ctx context.Context, self *Self[S]) error
 }
-
-// Failure is what happens to the state when a handler returns an error or panics. See Options.OnFailure.
-type Failure uint8
-
-// The choices for what happens to an actor's state when its handler fails.
-const (
-	// Undo, the default, rolls back the changes to persisted fields. Other fields keep their changes.
-	Undo Failure = iota
-	// Reset reloads the state from the committed pages and calls OnActivate again.
-	Reset
-	// Keep commits the changes that the handler made before it failed.
-	Keep
-	// Stop rolls the changes back and ends the activation. The next message starts a new one.
-	Stop
-)
 
 // Type is an actor type whose state is an S. NewType creates it.
 type Type[S any] struct {
@@ -113,9 +94,9 @@ type Registered interface {
 // starts with it. Errors in the definition are reported then, or by Check.
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &host.Type{
-		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors, OnFailure: host.Failure(o.OnFailure),
+		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors,
 		Replicas: o.Replicas, Pinned: o.Pinned, LocalReads: o.LocalReads, Durable: o.Durable,
-		Idle: o.Idle, Mailbox: o.Mailbox, Pipeline: o.Pipeline, Inline: o.Inline,
+		Idle: o.Idle, Mailbox: o.Mailbox, Inline: o.Inline,
 		TTL: o.TTL, SchemaVersion: o.SchemaVersion,
 	}
 	if f := o.Migrate; f != nil {

@@ -40,7 +40,7 @@ const (
 	// state. For a topic, it means that the events at an offset are no longer retained.
 	ErrCompacted Class = "compacted"
 	// ErrFailed means that the handler returned an error or panicked. Its changes to its own actor
-	// were undone, unless actor.Options.OnFailure is Keep.
+	// were undone.
 	ErrFailed Class = "handler-failed"
 )
 

@@ -124,17 +124,6 @@ type releaser struct {
 	op     uint64
 }
 
-// mayRun reports whether another message may be executed before the pending ones are committed.
-// That requires space in the batch and in the type's pipeline limit.
-func (a *activation) mayRun(e *env) bool {
-	n := len(a.batch.answers)
-	if a.round != nil {
-		n += len(a.round.batch.answers)
-	}
-	maximum := e.configOf(a.slot.id.Type).Pipeline
-	return !a.batch.isFull(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
-}
-
 // advance assigns the stamp for a new write. Each write has its own stamp, even if one commit
 // carries several, because callers compare stamps to detect writes by others.
 func (a *activation) advance() { a.stamp = a.next() }

@@ -73,10 +73,6 @@ type TypeConfig struct {
 	All     bool          // a commit needs every replica, not a majority; only tests set it
 	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
-
-	// Pipeline is the maximum number of messages of one key that have been executed but not
-	// committed. 0 means as many as fit into two commits.
-	Pipeline int
 }
 
 // Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero

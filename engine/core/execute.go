@@ -90,7 +90,7 @@ func (o *owner) pump(a *activation) {
 	if a.state != active {
 		return
 	}
-	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && a.mayRun(o.env) {
+	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && !a.batch.isFull(&o.env.cfg.Sizes) {
 		h := a.mailbox[0]
 		a.mailbox[0] = nil
 		a.mailbox = a.mailbox[1:]

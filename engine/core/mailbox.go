@@ -82,7 +82,7 @@ func (m *mailboxes) putBack(a *activation, h *held) {
 	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
 	m.hold(h, math.MaxInt, math.MaxInt)
 	a.mailbox = slices.Insert(a.mailbox, 0, h)
-	if !a.mayRun(m.env) {
+	if a.batch.isFull(&m.env.cfg.Sizes) {
 		m.watchDeadline(a, h.until)
 	}
 }

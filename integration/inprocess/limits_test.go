@@ -234,34 +234,27 @@ func TestFullKeyIsTakenOver(t *testing.T) {
 	})
 }
 
-// A change that makes a state too large is rejected and undone. This also holds if the handler
-// fails and its type keeps the changes of failed handlers.
+// A change that makes a state too large is rejected and undone.
 func TestChangeTooLarge(t *testing.T) {
 	t.Parallel()
 	type doc struct{ B []byte }
 	const limit = 10_000
-	failed := errors.New("the handler fails")
-	for _, fails := range []bool{false, true} {
-		typ := actor.NewType("doc", actor.Options[doc]{OnFailure: actor.Keep, Errors: map[uint16]error{1: failed}})
-		grow := actor.Handle(typ, "grow", func(_ context.Context, d *doc, n int) (int, error) {
-			d.B = append(d.B, make([]byte, n)...)
-			if fails {
-				return 0, failed
-			}
-			return len(d.B), nil
-		})
-		size := actor.Query(typ, "size", func(_ context.Context, d *doc, _ actor.None) (int, error) { return len(d.B), nil })
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Limits.State = limit }})
-		if _, err := grow.Ask(t.Context(), c, "k", limit/2); fails != errors.Is(err, failed) || !fails && err != nil {
-			t.Errorf("fails %t: a change that fits: %v", fails, err)
-		}
-		if _, err := grow.Ask(t.Context(), c, "k", limit); !errors.Is(err, rpc.ErrRejected) {
-			t.Errorf("fails %t: a change that does not fit: %v", fails, err)
-		}
-		if n, err := size.Ask(t.Context(), c, "k", actor.None{}); n != limit/2 || err != nil {
-			t.Errorf("fails %t: the state has %d bytes, want %d: %v", fails, n, limit/2, err)
-		}
+	typ := actor.NewType("doc", actor.Options[doc]{})
+	grow := actor.Handle(typ, "grow", func(_ context.Context, d *doc, n int) (int, error) {
+		d.B = append(d.B, make([]byte, n)...)
+		return len(d.B), nil
+	})
+	size := actor.Query(typ, "size", func(_ context.Context, d *doc, _ actor.None) (int, error) { return len(d.B), nil })
+	c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
+		Config: func(_ int, c *chainmail.Config) { c.Limits.State = limit }})
+	if _, err := grow.Ask(t.Context(), c, "k", limit/2); err != nil {
+		t.Errorf("a change that fits: %v", err)
+	}
+	if _, err := grow.Ask(t.Context(), c, "k", limit); !errors.Is(err, rpc.ErrRejected) {
+		t.Errorf("a change that does not fit: %v", err)
+	}
+	if n, err := size.Ask(t.Context(), c, "k", actor.None{}); n != limit/2 || err != nil {
+		t.Errorf("the state has %d bytes, want %d: %v", n, limit/2, err)
 	}
 }
 

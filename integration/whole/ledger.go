@@ -56,7 +56,7 @@ func newLedgers(w *world) *ledgers {
 	l := &ledgers{w: w}
 	l.typ = actor.NewType(ledgerType, actor.Options[ledgerState]{
 		Replicas: o.Replicas, Mailbox: o.Mailbox, Idle: o.Idle,
-		Pipeline: o.Pipeline, LocalReads: o.LocalReads, OnFailure: o.OnFailure, Errors: map[uint16]error{1: errRefused},
+		LocalReads: o.LocalReads, Errors: map[uint16]error{1: errRefused},
 		OnDeactivate: l.ended,
 	})
 	l.do = actor.Handle(l.typ, "do", l.run)
@@ -115,8 +115,6 @@ type request struct {
 // ledgerModel is the model of all ledgers. Each request takes effect at most once, and every answer
 // must be consistent with whether it did.
 type ledgerModel struct {
-	kept bool // failed handlers keep what they changed
-
 	mu  sync.Mutex
 	all []*request
 }
@@ -163,8 +161,8 @@ func (b *ledgerModel) check(key string, runs map[string]int) (out []error) {
 			bad("once was promised")
 		case r.answered && n == 0:
 			bad("it was answered")
-		case r.refused != nil && !r.maybe && n != b.whenRefused():
-			bad("its handler refused it, which has to leave %d", b.whenRefused())
+		case r.refused != nil && !r.maybe && n != 0:
+			bad("its handler refused it, which has to leave 0")
 		case r.notRun != nil && r.refused == nil && !r.answered && !r.maybe && n == 1:
 			bad("%w: its caller was told that it was not run: %w", errClass, r.notRun)
 		}
@@ -173,13 +171,6 @@ func (b *ledgerModel) check(key string, runs map[string]int) (out []error) {
 }
 
 var errClass = errors.New("an error has the wrong class")
-
-func (b *ledgerModel) whenRefused() int {
-	if b.kept {
-		return 1
-	}
-	return 0
-}
 
 // size returns an upper bound for the bytes that the requests of a key take in its state.
 func (b *ledgerModel) size(key string) (n int) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/kinds"
@@ -43,13 +42,12 @@ type Script struct {
 
 // TypeOptions are the options of the script's actor type.
 type TypeOptions struct {
-	Replicas          int
-	Mailbox, Pipeline int
-	LocalReads        bool
-	Body              int // bytes of the state of each key
-	Answer            int // bytes of each answer
-	Idle              time.Duration
-	OnFailure         actor.Failure
+	Replicas   int
+	Mailbox    int
+	LocalReads bool
+	Body       int // bytes of the state of each key
+	Answer     int // bytes of each answer
+	Idle       time.Duration
 }
 
 // Clock is the skew and drift of a member's clock.
@@ -138,8 +136,7 @@ func NewScript(seed uint64) *Script {
 		Rest: pick[time.Duration](r, 1, 10, 60) * time.Minute,
 		Type: TypeOptions{
 			Replicas: pick(r, 0, 0, 1, 2, 3), Idle: pick[time.Duration](r, 0, 1, 10) * time.Second,
-			Pipeline: pick(r, 0, 0, 1, 3), LocalReads: r.IntN(4) == 0,
-			OnFailure: pick(r, actor.Undo, actor.Reset, actor.Keep, actor.Stop),
+			LocalReads: r.IntN(4) == 0,
 		},
 	}
 	if s.Founders > 1 && r.IntN(3) == 0 {

@@ -83,7 +83,6 @@ func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w.found.began = w.began
 	w.types = newLedgers(w)
 	w.limitModel = newLimitModel(s)
-	w.ledgerModel = ledgerModel{kept: s.Type.OnFailure == actor.Keep}
 	for i := range s.Keys {
 		w.registers = append(w.registers, newRegister(fmt.Sprint("k", i)))
 		w.deleted = append(w.deleted, newRegister(fmt.Sprint("d", i)))

@@ -81,7 +81,7 @@ func TestEmptyEntriesAreMoved(t *testing.T) {
 	}
 }
 
-// With OnFailure: Keep, the changes are taken again after a panic. A container that could not be
+// If the changes are taken again after a panic, a container that could not be
 // attached must fail again. Otherwise the old content would be replaced by a part of the new one.
 func TestContainerIsAttachedWholeOrNotAtAll(t *testing.T) {
 	type state struct {

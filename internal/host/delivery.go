@@ -87,12 +87,10 @@ func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
 		return messages.Transient
 	}
 	r := core.Result{Code: core.CodeApp, AppCode: x.AppCode, Body: x.Body, HasSideEffects: x.HasSideEffects}
-	switch d, class := h.types[e.Key.Type], rpc.ClassOf(calls.ResultError(e.Key, e.Method, &r)); {
-	case class == rpc.ErrUnavailable || class == rpc.ErrOverloaded:
+	switch rpc.ClassOf(calls.ResultError(e.Key, e.Method, &r)) {
+	case rpc.ErrUnavailable, rpc.ErrOverloaded:
 		return messages.Transient
-	case d != nil && d.OnFailure == Keep && !x.Skipped: // its changes are committed
-		return messages.Final
-	case class == rpc.ErrFailed || class == rpc.ErrUnknownOutcome:
+	case rpc.ErrFailed, rpc.ErrUnknownOutcome:
 		return messages.Failed
 	}
 	return messages.Final

@@ -86,7 +86,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	i.running.Store(ctx)
 	defer func() { i.running.Store(nil); ctx.end(); t.end() }()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
-		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal), false)
+		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal))
 	}
 	if i.unsaved && !i.d.reads(e.Method) {
 		i.st = nil
@@ -96,7 +96,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	}
 	first, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
-		return i.failed(t, e, err, false)
+		return i.failed(t, e, err)
 	}
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)
@@ -114,7 +114,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	if isWrite || len(first) > 0 || e.Method == convertMethod {
 		if err := i.updateIndexes(ctx, &indexUpdate{e: e, x: x, isWrite: isWrite, unindexed: unindexed}); err != nil {
 			i.st = nil // the next message loads the state without these changes
-			return i.failed(t, e, err, false)
+			return i.failed(t, e, err)
 		}
 	}
 	i.updateActiveMarker(e, x)
@@ -227,7 +227,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		})
 	}
 	if err != nil {
-		return recordRequest(w, e, i.failure(t, e, reads, err))
+		i.undo()
+		return i.failed(t, e, err)
 	}
 	x := e.Outcome()
 	x.Body, x.HasSideEffects = body, t.hasSideEffects()
@@ -322,46 +323,22 @@ func displayName(method string) string {
 }
 
 // failed returns the outcome of a handler that returned err. If err came from a call to another
-// actor, the body holds its error class. kept means that the handler's changes will be committed
-// despite the error. That alone does not set HasSideEffects, because the commit may still be rejected.
-func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
+// actor, the body holds its error class.
+func (i *instance) failed(t *Turn, e *core.Execute, err error) *core.Executed {
 	x := failed(e, err)
 	x.AppCode = i.d.CodeOf(err)
-	x.HasSideEffects, x.Skipped = t.hasSideEffects(), !t.called && !kept
-	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
-		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
-	}
-	if m := t.received; m != nil && !kept && t.IsListedOnlyBy(m.Origin.Type, err) {
+	x.HasSideEffects = t.hasSideEffects()
+	x.Skipped = !t.called
+	if m := t.received; m != nil && t.IsListedOnlyBy(m.Origin.Type, err) {
 		x.AppCode = CodeUnlisted
 	}
-	x.Body = calls.PassOn(err, kept || x.HasSideEffects)
-	return x
-}
-
-// failure keeps or rolls back the changes of a failed handler, as the type's OnFailure option
-// says, and returns the outcome. Changes made by a query are never kept.
-func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *core.Executed {
-	x := i.failed(t, e, err, false)
-	if i.d.OnFailure == Keep && !reads {
-		var changes []core.Change
-		if i.protected(e.Method, func() (err error) { changes, err = i.st.take(nil); return err }) == nil {
-			if changes = append(changes, i.apply(t)...); len(changes) > 0 {
-				x = i.failed(t, e, err, true)
-				x.Changes = changes
-			}
-			return x
-		}
-	}
-	if i.d.OnFailure == Stop {
-		x.Stop, x.Reason = true, stopped
-	}
-	i.undo()
+	x.Body = calls.PassOn(err, x.HasSideEffects)
 	return x
 }
 
 // undo rolls back the changes of a failed handler.
 func (i *instance) undo() {
-	if i.d.OnFailure == Reset || i.protected("undo", func() error { return i.st.undo() }) != nil {
+	if i.protected("undo", i.st.undo) != nil {
 		i.st = nil // the next message loads the state again and reports what is wrong
 	}
 }

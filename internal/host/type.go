@@ -21,15 +21,14 @@ import (
 // Type is the definition of an actor type. actor.Options documents the exported fields. A state is
 // passed as a pointer to State.
 type Type struct {
-	Name      string
-	State     reflect.Type
-	Codec     Codec
-	Errors    map[uint16]error
-	OnFailure Failure
+	Name   string
+	State  reflect.Type
+	Codec  Codec
+	Errors map[uint16]error
 
-	Replicas, Mailbox, Pipeline, SchemaVersion int
-	Pinned, LocalReads, Durable, Inline        bool
-	Idle, TTL                                  time.Duration
+	Replicas, Mailbox, SchemaVersion    int
+	Pinned, LocalReads, Durable, Inline bool
+	Idle, TTL                           time.Duration
 
 	Migrate      func(old *Migration, state any) error
 	OnActivate   func(ctx context.Context, state any) error
@@ -56,18 +55,6 @@ type Type struct {
 	err       error // the first error in the definition
 }
 
-// Failure selects what happens to an actor's state when a handler returns an error or panics.
-type Failure uint8
-
-// After a failed handler, Undo rolls its changes back, Reset reloads the state, Keep commits the
-// changes, and Stop rolls them back and ends the activation. See actor.Failure.
-const (
-	Undo Failure = iota
-	Reset
-	Keep
-	Stop
-)
-
 const (
 	// DefaultIdle is how long an activation may go without a message before it ends.
 	DefaultIdle = 5 * time.Minute
@@ -90,8 +77,8 @@ func (d *Type) Init() Ref {
 		d.Fail("%w", err)
 	case d.TTL < 0:
 		d.Fail("TTL is %s; it must not be negative", d.TTL)
-	case min(d.Replicas, d.Mailbox, d.Pipeline) < 0:
-		d.Fail("Replicas is %d, Mailbox %d, Pipeline %d; none of them may be negative", d.Replicas, d.Mailbox, d.Pipeline)
+	case min(d.Replicas, d.Mailbox) < 0:
+		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
 	case d.Inline && d.Run != nil:
 		d.Fail("an Inline type cannot have a Run, because Run waits; remove one of them")
 	case d.Pinned && d.Replicas > 1:
@@ -99,8 +86,6 @@ func (d *Type) Init() Ref {
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
 		d.Fail("SchemaVersion is %d, and Migrate is set: %t; a type has both, with a SchemaVersion above 0, or none",
 			d.SchemaVersion, d.Migrate != nil)
-	case d.OnFailure > Stop:
-		d.Fail("OnFailure is %d; use Undo, Reset, Keep or Stop", d.OnFailure)
 	}
 	d.checkErrors()
 	return Ref{d}
@@ -224,8 +209,7 @@ func CoreTypes(types []*Type) map[string]core.TypeConfig {
 		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge,
-			Mailbox: d.Mailbox, Pipeline: d.Pipeline}
+		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox}
 	}
 	return out
 }
