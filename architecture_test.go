@@ -75,7 +75,7 @@ var layers = []string{
 	"coordinator engine internal/bridge internal/calls store/postgres",
 	"internal/host",
 	"actor internal/report",
-	"actor/counter actor/cron actor/dict actor/kv actor/lock actor/queue internal/member topic workflow",
+	"actor/counter actor/cron actor/kv actor/lock actor/queue internal/member topic workflow",
 	". client",
 	"chainmailtest command/internal/config internal/api metrics",
 	"command/internal/subcommand httpapi internal/process internal/rows",

@@ -9,7 +9,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 )
@@ -18,7 +17,7 @@ func startWithLibrary(t *testing.T) (context.Context, *chainmail.Node) {
 	t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), 20*time.Second)
 	t.Cleanup(done)
-	n, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+	n, err := chainmail.Start(ctx, chainmail.Config{Dev: true, Types: []actor.Registered{lock.Type, queue.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +110,7 @@ func TestQueue(t *testing.T) {
 // A queue that has no room for another item can still be emptied, also if items come back.
 func TestFullQueue(t *testing.T) {
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true,
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 64 << 10}})
+		Types: []actor.Registered{lock.Type, queue.Type}, Limits: chainmail.Limits{State: 64 << 10}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,38 +139,10 @@ func TestFullQueue(t *testing.T) {
 	}
 }
 
-func TestDict(t *testing.T) {
-	ctx, n := startWithLibrary(t)
-	for _, k := range []string{"b", "a", "c"} {
-		if _, err := dict.Set.Ask(ctx, n, "m", dict.Entry{Key: k, Value: "v" + k}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if v, err := dict.Get.Ask(ctx, n, "m", "b"); err != nil || v != "vb" {
-		t.Error(v, err)
-	}
-	if _, err := dict.Get.Ask(ctx, n, "m", "x"); !errors.Is(err, dict.ErrNoEntry) {
-		t.Error(err)
-	}
-	if had, err := dict.Remove.Ask(ctx, n, "m", "b"); err != nil || !had {
-		t.Error(had, err)
-	}
-	list, err := dict.List.Ask(ctx, n, "m", dict.Range{After: "a"})
-	if err != nil || fmt.Sprint(list) != "[{c vc}]" {
-		t.Error(list, err)
-	}
-	if size, err := dict.Size.Ask(ctx, n, "m", actor.None{}); err != nil || size != 2 {
-		t.Error(size, err)
-	}
-	if _, err := dict.Set.Ask(ctx, n, "m", dict.Entry{}); !errors.Is(err, dict.ErrKey) {
-		t.Error(err)
-	}
-}
-
 // If a queue has no room for another taken item, Pull returns none. The call is not wrong.
 func TestPullWithoutRoom(t *testing.T) {
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true,
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, Limits: chainmail.Limits{State: 16 << 10}})
+		Types: []actor.Registered{lock.Type, queue.Type}, Limits: chainmail.Limits{State: 16 << 10}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
@@ -44,7 +43,7 @@ func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(t
 }
 
 func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
-	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}
+	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := t.Context()
 		var leases, items, receipts []uint64
@@ -80,7 +79,7 @@ func TestFencingTokensAndReceiptsNeverGoBack(t *testing.T) {
 
 // A restore brings back a lease that has not expired. Its holder must not get its old token again.
 func TestRestoredLeaseGetsANewToken(t *testing.T) {
-	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}
+	o := chainmailtest.Options{Members: 1, Types: []actor.Registered{lock.Type, queue.Type}}
 	inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
 		acquire := func(holder string) lock.Lease {
 			return must(lock.Acquire.Ask(t.Context(), c, "job", lock.Request{Holder: holder, TTL: 60_000}))

@@ -9,7 +9,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/internal/api"
@@ -17,7 +16,7 @@ import (
 
 // run runs a command of the program cluster, and returns the exit code.
 func run(ctx context.Context, args []string, in io.Reader, out, msgs io.Writer) int {
-	return newCLI("cluster", Program{Types: []actor.Registered{lock.Type, queue.Type, dict.Type}}, in, out, msgs).run(ctx, args)
+	return newCLI("cluster", Program{Types: []actor.Registered{lock.Type, queue.Type}}, in, out, msgs).run(ctx, args)
 }
 
 // dev starts a cluster of one member. It returns a function that runs a command against it and

@@ -16,7 +16,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
@@ -60,7 +59,7 @@ func TestLeaveWithTLS(t *testing.T) {
 	enter := func(id string) *chainmail.Node {
 		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0",
 			RetryJoin: []string{cluster}, TLS: files("member", id),
-			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type, dict.Type},
+			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type},
 			Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
 		if err != nil {
 			t.Fatal(err)
@@ -195,7 +194,7 @@ func TestAgentKeepsServingAfterAbortedLeave(t *testing.T) {
 	defer web.Close()
 	b, err := chainmail.Start(t.Context(), chainmail.Config{
 		NodeID: "b", BindAddr: "127.0.0.1:0", HTTPAddr: web.Listener.Addr().String(),
-		Types:     []actor.Registered{lock.Type, queue.Type, dict.Type},
+		Types:     []actor.Registered{lock.Type, queue.Type},
 		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
 		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
 	})

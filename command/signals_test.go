@@ -13,7 +13,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/coordinator"
@@ -59,7 +58,7 @@ func TestHangUpWhileStarting(t *testing.T) {
 func TestHangUpWhileLeaving(t *testing.T) {
 	addr, log := agentOf(t, "")
 	b, err := chainmail.Start(t.Context(), chainmail.Config{
-		NodeID: "b", BindAddr: "127.0.0.1:0", Types: []actor.Registered{lock.Type, queue.Type, dict.Type},
+		NodeID: "b", BindAddr: "127.0.0.1:0", Types: []actor.Registered{lock.Type, queue.Type},
 		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
 		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
 	})

@@ -6,7 +6,6 @@ import (
 
 	"chainmail/actor"
 	"chainmail/actor/cron"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/command"
@@ -17,6 +16,6 @@ import (
 func main() {
 	os.Exit(command.Run(command.Program{
 		Version: command.Version,
-		Types:   []actor.Registered{lock.Type, queue.Type, dict.Type, cron.Type},
+		Types:   []actor.Registered{lock.Type, queue.Type, cron.Type},
 	}))
 }

@@ -16,7 +16,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
@@ -159,7 +158,7 @@ func (f *fleet) tryStart(p *process) error {
 	c := chainmail.Config{
 		NodeID: p.id, ClusterName: "whole", BindAddr: chainmailtest.Address(p.at), Network: p.host, DataDir: p.disk,
 		BootstrapExpect: len(f.members), RetryJoin: f.addresses(),
-		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, dict.Type, purses, logbooks, errands, agencyLimit,
+		Types: append(citizens[p.schema].types(), lock.Type, queue.Type, purses, logbooks, errands, agencyLimit,
 			accounts[p.schema].typ, trips[p.schema], f.till(p.schema).typ),
 		Dependencies: []any{&f.stepIDs},
 		Incoming:     []rpc.Interceptor{p.delayHandler},

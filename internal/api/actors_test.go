@@ -15,7 +15,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/chainmailtest"
@@ -27,7 +26,7 @@ import (
 // same form.
 func TestOwnTypes(t *testing.T) {
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+		Types: []actor.Registered{lock.Type, queue.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,10 +60,10 @@ func TestOwnTypes(t *testing.T) {
 		{"GET", "/v1/actors/kv/v/get", "", ``, 200, `"value":"a"`},
 		{"POST", "/v1/actors/counter/c/add", strings.Repeat("x", 200), `{"delta":5}`, 422, `idempotency key of 200 bytes`},
 		{"GET", "/v1/actors/counter/c/get", "", ``, 200, `"sum":5`},
-		{"POST", "/v1/actors/none/c/get", "", ``, 422, `counter, kv, lock, map, queue`},
+		{"POST", "/v1/actors/none/c/get", "", ``, 422, `counter, kv, lock, queue`},
 		{"GET", "/v1/actors?type=counter", "", ``, 200, `"sum":5`},
 		{"GET", "/v1/actors?type=queue", "", ``, 200, `{"Taken":{"pages":0},"Waiting":{"pages":2}}`},
-		{"GET", "/v1/actors?type=none", "", ``, 400, `counter, kv, lock, map, queue`},
+		{"GET", "/v1/actors?type=none", "", ``, 400, `counter, kv, lock, queue`},
 	} {
 		q, err := http.NewRequest(x.verb, h.URL+x.path, strings.NewReader(x.body))
 		if err != nil {
@@ -123,7 +122,7 @@ func TestUpgradeRejectsNothing(t *testing.T) {
 func TestStandardIdempotencyKey(t *testing.T) {
 	testenv.SkipIfShort(t)
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+		Types: []actor.Registered{lock.Type, queue.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}

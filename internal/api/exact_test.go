@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
@@ -39,7 +38,7 @@ func TestLargeNumbersAreStrings(t *testing.T) {
 			answers = append(answers, o.answer)
 		}
 	}
-	for _, all := range Signatures([]*host.Type{host.TypeOf(lock.Type), host.TypeOf(queue.Type), host.TypeOf(dict.Type)}) {
+	for _, all := range Signatures([]*host.Type{host.TypeOf(lock.Type), host.TypeOf(queue.Type)}) {
 		for _, m := range all {
 			answers = append(answers, m.Answer)
 		}

@@ -13,7 +13,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/internal/member"
@@ -65,7 +64,7 @@ func documentOf(t *testing.T, s *Server) (d described) {
 func ownTypes(t *testing.T) *chainmail.Node {
 	t.Helper()
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}})
+		Types: []actor.Registered{lock.Type, queue.Type}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,6 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
@@ -98,7 +97,7 @@ func newGate(t *testing.T, opt Options) *gate {
 		t.Fatal(err)
 	}
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: []actor.Registered{lock.Type, queue.Type, dict.Type}, TLS: chainmail.TLS{RevokedFile: list}})
+		Types: []actor.Registered{lock.Type, queue.Type}, TLS: chainmail.TLS{RevokedFile: list}})
 	if err != nil {
 		t.Fatal(err)
 	}

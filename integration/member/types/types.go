@@ -11,14 +11,13 @@ import (
 
 	"chainmail/actor"
 	"chainmail/actor/cron"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 )
 
 // All returns the types of this package, and the optional built-in ones.
 func All() []actor.Registered {
-	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls}
+	return []actor.Registered{lock.Type, queue.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls}
 }
 
 // Mail is what a sender writes into a ledger: its own numbers, in order.
