@@ -157,11 +157,10 @@ func (a *activation) why(view *cluster) string {
 			miss = append(miss, id+" ("+x.code.String()+")")
 		}
 	}
-	need := a.quorumOf(view.env)
 	joint := ""
 	if view.placement.Stage == Switch {
-		joint = fmt.Sprintf(" and %d of %v", need(len(p.sn)), p.sn)
+		joint = fmt.Sprintf(" and %d of %v", W(len(p.sn)), p.sn)
 	}
 	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, view.placement.where(),
-		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
+		W(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }

@@ -80,9 +80,9 @@ func TestExpiresParked(t *testing.T) {
 	}
 }
 
-// TestWriteAllSaysHowMany checks that a write that waits for all replicas reports how many it
+// TestWriteSaysHowMany checks that a write that waits for its replicas reports how many it
 // needs. A read behind that write has changed nothing, so its outcome is never unknown.
-func TestWriteAllSaysHowMany(t *testing.T) {
+func TestWriteSaysHowMany(t *testing.T) {
 	s := newScene(3, func(string) *contents { return nil })
 	answers := map[uint64]Result{}
 	s.on = func(id string, x Effect) {
@@ -99,7 +99,6 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	}
 	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
 	for _, id := range s.ids {
-		s.cores[id].env.cfg.Types = map[string]TypeConfig{"t": {All: true}}
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	call := func(id uint64, method string) {
@@ -114,7 +113,7 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 		if accept && yielding == "" {
 			yielding = m.To
 		}
-		return accept && m.To == yielding
+		return accept
 	}
 	call(2, "write")
 	call(3, "read")
@@ -122,9 +121,9 @@ func TestWriteAllSaysHowMany(t *testing.T) {
 	if r := answers[1]; r.Code != CodeOK {
 		t.Errorf("with all replicas: %v", r)
 	}
-	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 3 of [") ||
-		!strings.Contains(r.Text, "missing "+yielding+" (no answer)") {
-		t.Errorf("with one away: %v", r)
+	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 2 of [") ||
+		!strings.Contains(r.Text, yielding+" (no answer)") {
+		t.Errorf("with two away: %v", r)
 	}
 	if r := answers[3]; r.Code != CodeUnavailable {
 		t.Errorf("a read behind it: %v", r)

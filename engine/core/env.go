@@ -70,7 +70,6 @@ type Config struct {
 type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
 	Active  bool          // activations do background work, so their commits set ActivePage
-	All     bool          // a commit needs every replica, not a majority; only tests set it
 	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
 }

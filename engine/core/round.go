@@ -189,7 +189,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	case CodeReceiving:
 		o.proposer.wake(a, receivingWait)
 	case CodeOK:
-		if p := o.cluster.place(a.slot); o.cluster.quorum(p, a.quorumOf(o.env), a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.committed(a)
 		}
 	}
@@ -207,24 +207,6 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 	}
 	a.answered(replicaAnswer{from: from, code: CodeCollected})
 	o.windDown(a, "fenced")
-}
-
-// quorumOf returns the function that gives the quorum size of the activation's current operation
-// for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
-// majority.
-func (a *activation) quorumOf(e *env) func(n int) int {
-	if a.round != nil && a.round.commit {
-		return e.commitQuorum(a.slot.id.Type)
-	}
-	return W
-}
-
-// commitQuorum returns the function that gives the quorum size for the commits of a type.
-func (e *env) commitQuorum(typ string) func(n int) int {
-	if e.configOf(typ).All {
-		return func(n int) int { return n }
-	}
-	return W
 }
 
 // committed completes a round that has reached a quorum. It answers the round's messages and

@@ -24,7 +24,7 @@ func (c *cluster) neededFullReplica(s *slot, owner string) string {
 	}
 	p := c.place(s)
 	hasSpace := func(id string) bool { return !c.isFull(id) && c.mayAnswer(id) && c.links.join(owner, id) }
-	if c.quorum(p, c.env.commitQuorum(s.id.Type), hasSpace) {
+	if c.quorum(p, W, hasSpace) {
 		return ""
 	}
 	for _, id := range union(p.s, p.sn) {

@@ -12,7 +12,7 @@ import (
 //
 //	list, act, box   a list of call IDs, 4 bytes each: append and get; box also has delete,
 //	                 and act does background work (core.TypeConfig.Active)
-//	all, loc         also lists; writes to "all" need every replica, "loc" allows local reads
+//	loc              also a list; half of its reads are local
 //	cnt              a counter of adds, 8 bytes: add, get, delete
 //	reg              a register with the call ID of the last set, 4 bytes: set, get, delete
 //

@@ -66,8 +66,8 @@ func (o Options) kindOf(n int) string {
 	case !o.Load.Others:
 		return "list"
 	}
-	t := [...]string{"list", "act", "cnt", "reg", "list", "box", "all", "loc"}[n%8]
-	if t == "box" && o.Load.Deletes == 0 || (t == "all" || t == "loc") && !o.Load.Extra {
+	t := [...]string{"list", "act", "cnt", "reg", "list", "box", "list", "loc"}[n%8]
+	if t == "box" && o.Load.Deletes == 0 || t == "loc" && !o.Load.Extra {
 		return "list"
 	}
 	return t
@@ -141,9 +141,6 @@ func (c *checks) answered(o *op, r core.Result) {
 	if h.newest.Less(r.Stamp) {
 		h.newest = r.Stamp
 		c.held(h)
-		if o.key.Type == "all" && o.writes() {
-			c.everywhere(h, r)
-		}
 	}
 }
 
@@ -180,23 +177,6 @@ func (c *checks) witnessed(h *history, o *op, r core.Result) {
 	}
 	is.write = max(is.write, was.write)
 	c.shown[at] = is
-}
-
-// everywhere checks that an acknowledged write of the type "all" is stored on every replica. It
-// applies only if the placement is stable and still has the version of the reply. A member that
-// has lost its data has either refilled since, or is skipped.
-func (c *checks) everywhere(h *history, r core.Result) {
-	l := &c.s.log
-	if l.p.Version != r.Version || l.p.Stage != membership.StageStable {
-		return
-	}
-	c.s.reach("write-to-all")
-	for _, id := range l.set(h.key) {
-		if !l.lostCopies(id) && c.s.host(id).disk.records[h.key].Meta.Stamp.Less(r.Stamp) {
-			c.s.fail("a write to all replicas of %s was answered with %s, and %s holds %s",
-				h.key, r.Stamp, id, c.s.host(id).disk.records[h.key].Meta.Stamp)
-		}
-	}
 }
 
 func higher(a, b core.Stamp) core.Stamp {

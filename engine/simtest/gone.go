@@ -78,7 +78,7 @@ func (p *probe) answered(r core.Result) {
 }
 
 // look fails the run if the key has accepted no write for serveLimit although a majority of its
-// replicas is up. For the type "all", every replica must be up.
+// replicas is up.
 func (p *probe) look() {
 	if p.over || p.key.Name == "" {
 		return
@@ -91,7 +91,7 @@ func (p *probe) look() {
 			up++
 		}
 	}
-	if up < core.W(len(set)) || p.key.Type == "all" && up < len(set) {
+	if up < core.W(len(set)) {
 		p.good = p.s.now
 		return
 	}

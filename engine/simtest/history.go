@@ -83,7 +83,7 @@ func newHistory(k core.Key) *history {
 }
 
 // grows reports whether actors of a type are append-only lists.
-func grows(typ string) bool { return typ == "list" || typ == "act" || typ == "all" || typ == "loc" }
+func grows(typ string) bool { return typ == "list" || typ == "act" || typ == "loc" }
 
 // full reports whether the history has reached the size limit for porcupine, so that clients must
 // switch to another key.

@@ -87,7 +87,7 @@ func (h *host) up() bool { return h.cores != nil }
 var types = map[string]core.TypeConfig{
 	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second},
 	"cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
-	"all": {All: true, Idle: 500 * time.Millisecond}, "loc": {Idle: 3 * time.Second},
+	"loc": {Idle: 3 * time.Second},
 }
 
 // allTypes is types plus those that members do not register.

@@ -61,7 +61,7 @@ type Load struct {
 	// placement updates, if there is one.
 	Looks    float64
 	Local    bool    // all keys are of a type with local reads
-	Extra    bool    // there are types whose writes need all replicas, and types with local reads
+	Extra    bool    // some keys are of the type with many local reads
 	Fresh    float64 // fraction of calls that use a new key
 	Watchers int     // number of single-key watchers
 	Messages bool    // some keys exchange durable messages
@@ -239,10 +239,10 @@ func Draw(seed uint64) Options {
 	o.bounds(r)
 	dead := r.IntN(6) == 0
 	o.theme(r)
-	// Writes to all replicas, and the garbage collection of tombstones, would wait for the dead
-	// member forever.
+	// The garbage collection of tombstones would wait for the dead member forever.
 	if dead && !o.Faults.Loss {
-		o.Faults.Dead, o.Load.Extra, o.Load.Deletes = true, false, 0
+		o.Faults.Dead = true
+		o.Load.Deletes = 0
 	}
 	o.Log.Spread = r.IntN(3) == 0
 	o.Disk.Older = r.rate(0.4, 0.7)
