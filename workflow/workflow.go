@@ -155,7 +155,7 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 	}
 	d.Retention = cmp.Or(o.Retention, defaultRetention)
 	d.typ.Run = d.execute
-	d.typ.RunWhile = func(s any) bool { return s.(*state).hasWork() }
+	d.typ.HasWork = func(s any) bool { return s.(*state).hasWork() }
 	d.typ.Events = events
 	d.typ.IsLarge = true // see capacity.go
 	d.timer = d.internal(timerMethod, (*turn).onTimer)

@@ -69,7 +69,6 @@ type Config struct {
 // TypeConfig is what the engine needs to know about an actor type.
 type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
-	Active  bool          // activations do background work, so their commits set ActivePage
 	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
 }

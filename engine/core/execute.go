@@ -170,13 +170,15 @@ func (o *owner) executed(in *Executed) {
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size
-		// A message that changed only history pages is safe to execute again.
-		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
+		// A message that changed only history pages or the @active marker is safe to execute again.
+		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool {
+			return ch.Name != ActivePage && !strings.HasPrefix(ch.Name, HistoryPrefix)
+		})
 		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
 			a.since = e.Now
 		}
 		a.advance()
-		a.change(in.Changes, o.env.configOf(a.slot.id.Type).Active && !in.Stop)
+		a.change(in.Changes)
 		o.mailboxes.resume(a)
 		again = in.Again
 	}

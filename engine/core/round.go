@@ -39,10 +39,9 @@ func (b *batch) isFull(z *Sizes) bool {
 
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
-// change applies a handler's changes to the activation's state, before they are committed. If
-// marked is true, a non-empty state also gets the @active marker. The caller has already advanced
-// a.stamp to the stamp of this write.
-func (a *activation) change(changes []Change, marked bool) {
+// change applies a handler's changes to the activation's state, before they are committed. The
+// caller has already advanced a.stamp to the stamp of this write.
+func (a *activation) change(changes []Change) {
 	a.batch.writes, a.batch.due = true, a.batch.due || changesDueTime(changes)
 	var puts []Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
@@ -65,9 +64,6 @@ func (a *activation) change(changes []Change, marked bool) {
 		a.removePages(names...)
 	}
 	a.putPages(puts...)
-	if marked && a.size.state > 0 && !isActive(a.pages) {
-		a.putPages(Change{Name: ActivePage})
-	}
 }
 
 // putPages writes pages to the activation's uncommitted state, and records them for the next

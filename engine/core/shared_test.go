@@ -111,7 +111,7 @@ func TestChangesInOrder(t *testing.T) {
 		{[]Change{put("b", "1"), {Delete: true}, put("a", "1")}, "a=1 "},
 	} {
 		a, got := &activation{pages: NewPages([]Page{{Name: "old", Data: []byte("0")}}), work: &work{}}, ""
-		a.change(x.changes, false)
+		a.change(x.changes)
 		for p := range a.pages.Each() {
 			got += p.Name + "=" + string(p.Data) + " "
 		}

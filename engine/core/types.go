@@ -119,7 +119,7 @@ func IsInternal(name string) bool { return name != "" && name[0] == '@' }
 
 // ActivePage is the name of the marker page of a key whose activation has background work, and so
 // must run even without calls. The sweep restarts such an activation on whichever member owns the
-// key.
+// key. The runner sets it, see kinds.UpdateActiveMarker.
 const ActivePage = "@active"
 
 // Name prefixes of the bookkeeping pages that a key stores beside the actor's state. See

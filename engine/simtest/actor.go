@@ -3,6 +3,7 @@ package simtest
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
@@ -11,7 +12,7 @@ import (
 // The simulated actors are pure functions of a state, which is a string. Their types are:
 //
 //	list, act, box   a list of call IDs, 4 bytes each: append and get; box also has delete,
-//	                 and act does background work (core.TypeConfig.Active)
+//	                 and act does background work (see workOf)
 //	loc              also a list; half of its reads are local
 //	cnt              a counter of adds, 8 bytes: add, get, delete
 //	reg              a register with the call ID of the last set, 4 bytes: set, get, delete
@@ -33,6 +34,26 @@ const statePage = "v"
 func valueOf(state core.Pages) string {
 	p, _ := state.Get(statePage)
 	return string(p.Data)
+}
+
+// valueAfter returns an actor's state once the changes of a handler are applied.
+func valueAfter(e *core.Execute, done *core.Executed) string {
+	for _, ch := range slices.Backward(done.Changes) {
+		if ch.Name == statePage || ch.Name == "" {
+			return string(ch.Data)
+		}
+	}
+	return valueOf(e.State)
+}
+
+// workOf returns the background work of an actor. For the type act it depends on the length of the
+// list, so that the @active marker comes and goes.
+func workOf(k core.Key, state string) kinds.Work {
+	if k.Type != "act" {
+		return kinds.NoWork
+	}
+	cycle := [...]kinds.Work{kinds.StoppableWork, kinds.PendingWork, kinds.NoWork, kinds.PendingWork}
+	return cycle[len(state)/4%len(cycle)]
 }
 
 // apply returns an actor's state after a call.
@@ -70,6 +91,7 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 		return kinds.RunWatch(e)
 	}
 	done := executeOnce(e, h.s.o.Load.Window)
+	kinds.UpdateActiveMarker(e, done, workOf(e.Key, valueAfter(e, done)))
 	kinds.Record(e, done)
 	return done
 }
@@ -110,12 +132,7 @@ func handle(e *core.Execute) *core.Executed {
 	done := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	state := valueOf(e.State)
 	switch e.Method {
-	case core.TouchMethod:
-		return done
-	case core.IdleMethod:
-		if done.Stop = e.Seq%3 == 0; done.Stop {
-			done.Changes = []core.Change{{Name: core.ActivePage, Delete: true}}
-		}
+	case core.TouchMethod, core.IdleMethod:
 		return done
 	case get:
 		done.Body = []byte(state)

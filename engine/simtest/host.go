@@ -85,7 +85,7 @@ func (h *host) up() bool { return h.cores != nil }
 // types configures the simulator's actor types. Most have short idle timeouts, so that a run has
 // many activations.
 var types = map[string]core.TypeConfig{
-	"list": {Idle: 700 * time.Millisecond}, "act": {Active: true, Idle: 4 * time.Second},
+	"list": {Idle: 700 * time.Millisecond}, "act": {Idle: 4 * time.Second},
 	"cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
 	"loc": {Idle: 3 * time.Second},
 }

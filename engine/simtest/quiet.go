@@ -7,6 +7,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/kinds"
 )
 
 // awaitQuiet runs until the cluster has converged (see unquiet), and fails the run if that takes
@@ -131,6 +132,12 @@ func (c *checks) missing(k core.Key, r core.StoredCopy, ok bool) string {
 	s := c.s
 	if !ok {
 		return ""
+	}
+	switch work := workOf(k, valueOf(core.NewPages(r.Pages))); {
+	case work == kinds.PendingWork && !marked(r):
+		return fmt.Sprintf("%s has pending work and is not marked active", k)
+	case work == kinds.NoWork && marked(r):
+		return fmt.Sprintf("%s has no work and is marked active", k)
 	}
 	set := s.log.set(k)
 	for _, id := range set {

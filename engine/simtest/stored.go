@@ -90,7 +90,7 @@ func (c *checks) put(h *host, p *core.Put, by origin, before, after core.StoredC
 	}
 	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 {
 		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p core.Page) bool { return core.IsAuxiliaryPage(p.Name) })
-		if n := weigh(own); n > maximum+len(core.ActivePage) {
+		if n := weigh(own); n > maximum {
 			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, maximum)
 		}
 	}

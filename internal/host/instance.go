@@ -32,8 +32,7 @@ type instance struct {
 	unsaved    bool              // st has changes of OnActivate that were not committed, because the key does not exist
 	background Turn              // Turn of code that runs outside a message, see Turn.isBackground
 	runStarted bool              // Type.Run was started
-	runDone    bool              // Run has returned nil
-	hasWork    bool              // the last result of Type.RunWhile
+	hasWork    bool              // the last message left work for Run
 	changed    chan struct{}     // see Turn.Changed; capacity 1, or nil
 
 	timers map[string]*timer
@@ -101,7 +100,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)
 	x := i.message(ctx, e)
-	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
+	if !st.exists && !kinds.ChangesState(x.Changes) { // a query or a failed handler must not create the key
 		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
 		return x
 	}
@@ -117,7 +116,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 			return i.failed(t, e, err)
 		}
 	}
-	i.updateActiveMarker(e, x)
+	i.updateBackgroundWork(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	settleTimers(t, e, x.Changes)
 	return x
@@ -134,11 +133,6 @@ func (d *Type) reads(method string) bool {
 func (d *Type) isWrite(method string) bool {
 	m := d.methods[method]
 	return m != nil && !m.ReadOnly
-}
-
-// changesState reports whether changes touch a page of the actor's state.
-func changesState(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(ch core.Change) bool { return core.IsStatePage(ch.Name) })
 }
 
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
@@ -237,7 +231,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
-	if !exists && !changesState(x.Changes) && i.d.isWrite(e.Method) {
+	if !exists && !kinds.ChangesState(x.Changes) && i.d.isWrite(e.Method) {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
@@ -287,10 +281,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	state := i.st.ptr.Interface()
 	t.called = true
 	switch e.Method {
-	case core.TouchMethod: // loading the state starts Run
-		return nil, nil
-	case core.IdleMethod:
-		t.stop = i.d.RunWhile == nil
+	case core.TouchMethod, core.IdleMethod: // updateBackgroundWork acts on these
 		return nil, nil
 	case convertMethod:
 		_, active := e.State.Get(core.ActivePage)
@@ -299,7 +290,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	case holdsMethod:
 		return i.holds(e)
 	case doneMethod:
-		i.runDone, t.stop = true, true
+		t.stop = true
 		return nil, nil
 	case doMethod:
 		return nil, i.h.do(ctx, i, e.Body, state)
@@ -343,30 +334,33 @@ func (i *instance) undo() {
 	}
 }
 
-// updateActiveMarker adds or removes the @active marker, which makes a new owner restart the
-// actor's background Run function, so that it is present while Run has work. It also starts Run if
-// necessary. Without Type.RunWhile, Run has work until it returns nil, which ends the activation.
-// With it, the state decides, and Run may start many times in one activation.
-func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
-	if kinds.Deletes(x.Changes) {
-		return
+// updateBackgroundWork applies the rule for the @active marker to the outcome of a message, and
+// starts or wakes the actor's Run function.
+func (i *instance) updateBackgroundWork(e *core.Execute, x *core.Executed) {
+	if e.Method != doMethod && len(x.Changes) > 0 { // Run knows its own changes
+		syncx.Signal(i.changed)
 	}
-	_, marked := e.State.Get(core.ActivePage)
-	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0)
-	if i.d.RunWhile != nil {
-		if want = marked; i.st != nil {
-			want = i.d.RunWhile(i.st.ptr.Interface())
-		}
-		if i.hasWork = want; e.Method != doMethod && len(x.Changes) > 0 {
-			syncx.Signal(i.changed)
-		}
-	}
-	if want != marked {
-		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
-	}
-	if i.st != nil && !x.Stop && (want || i.d.RunWhile == nil) {
+	i.hasWork = kinds.UpdateActiveMarker(e, x, i.backgroundWork(e))
+	if i.hasWork && i.st != nil {
 		i.startRun()
 	}
+}
+
+// backgroundWork returns the work that the actor has after message e.
+func (i *instance) backgroundWork(e *core.Execute) kinds.Work {
+	switch {
+	case i.d.Run == nil:
+		return kinds.NoWork
+	case i.d.HasWork == nil:
+		return kinds.StoppableWork
+	case i.st == nil: // a failure has discarded the state, so the stored marker still describes it
+		if _, isMarked := e.State.Get(core.ActivePage); isMarked {
+			return kinds.PendingWork
+		}
+	case i.d.HasWork(i.st.ptr.Interface()):
+		return kinds.PendingWork
+	}
+	return kinds.NoWork
 }
 
 // startRun starts the actor's background function, Type.Run, unless it has none or it was started.

@@ -144,7 +144,7 @@ func (t *Turn) ExpireAt(at time.Time) {
 // renewExpiry restarts the key's TTL after a write, unless a handler has chosen when the key
 // expires.
 func (i *instance) renewExpiry(t *Turn, e *core.Execute, x *core.Executed) {
-	isWrite := x.AppCode == 0 && i.d.isWrite(e.Method) || changesState(x.Changes)
+	isWrite := x.AppCode == 0 && i.d.isWrite(e.Method) || kinds.ChangesState(x.Changes)
 	if isWrite && !t.changedExpiry && !kinds.ExpiryOf(e.State).IsFixed {
 		x.Changes = kinds.RenewExpiry(x.Changes, e.State, i.d.TTL, i.h.Now)
 	}

@@ -80,7 +80,7 @@ func (t *Turn) Now() time.Time { return t.i.h.Now().Time() }
 func (t *Turn) WaitForChange() { t.waits = true }
 
 // Changed returns a channel that receives a value after a handler has changed the state. Only the Run
-// function of a type with RunWhile may call it.
+// function may call it.
 func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
 
 // Count adds 1 to a metric that the actor's type defines. event must be listed in Type.Events.
@@ -343,7 +343,7 @@ func (i *instance) superviseRun() {
 			return
 		case ctx.Err() != nil:
 			pause, err = maxRunPause, ctx.Err()
-		case err == nil && i.d.RunWhile != nil:
+		case err == nil && i.d.HasWork != nil:
 			if !i.keepsRunning() {
 				return
 			}

@@ -35,10 +35,10 @@ type Type struct {
 	OnDeactivate func(ctx context.Context, state any, reason string)
 	Run          func(ctx context.Context) error
 
-	// RunWhile, if not nil, is called after each message, and reports whether the state has work for Run. The
-	// key has a core.ActivePage only while it returns true. Run is called again whenever there is new work.
-	RunWhile func(state any) bool
-	Events   []string // the arguments that Turn.Count takes
+	// HasWork reports whether the state has kinds.PendingWork. It is called after each message, and Run
+	// is called again whenever there is new work. If it is nil, Run is kinds.StoppableWork.
+	HasWork func(state any) bool
+	Events  []string // the arguments that Turn.Count takes
 
 	// Package topic sets these fields.
 	Topic   any   // its own definition, for the HTTP API
@@ -128,7 +128,7 @@ func (d *Type) Fail(format string, args ...any) {
 }
 
 // IsWorkflow reports whether the actor type is a workflow.
-func (d *Type) IsWorkflow() bool { return d.RunWhile != nil }
+func (d *Type) IsWorkflow() bool { return d.HasWork != nil }
 
 // Ref returns an opaque reference to d, for a public type such as actor.Type to embed.
 func (d *Type) Ref() Ref { return Ref{d} }
