@@ -64,7 +64,7 @@ func TestRefusedRepeatHasUnknownOutcome(t *testing.T) {
 	w := newWallets(actor.Options[wallet]{})
 	withSignedCalls(t, w, func(t *testing.T, c *chainmailtest.Cluster, signed context.Context) {
 		call := must(calls.FromRequest(new(must(w.set.Request("k", 5)))))
-		call.IdempotencyKey, call.Idempotent = "generated", false
+		call.RequestID, call.Idempotent = "generated", false
 		must(calls.Of(c).Do(signed, call))
 		call.First = time.Now().Add(-time.Millisecond)
 		if _, err := calls.Of(c).Do(t.Context(), call); !errors.Is(err, rpc.ErrUnknownOutcome) {

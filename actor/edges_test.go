@@ -80,7 +80,7 @@ func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 			kv, ctx := n.KV(), t.Context()
 			put := func(i int) { // as the library retries it
 				q := core.Request{Key: core.Key{Type: "kv", Name: "k"}, Method: "put", Body: fmt.Append(nil, i),
-					IdempotencyKey: fmt.Sprint("id", i)}
+					RequestID: fmt.Sprint("id", i)}
 				calls.Of(n).Do(ctx, calls.Call{Request: q})
 			}
 			for i := range 200 {

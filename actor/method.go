@@ -142,7 +142,7 @@ func MethodOf[Req, Resp any](ctx context.Context, name string) *Method[Req, Resp
 func (m *Method[Req, Resp]) Name() string { return m.m.Name }
 
 // Ask sends the message to the actor of a key and waits for the answer until ctx ends, or for 5
-// seconds if ctx has no deadline. A write carries a generated idempotency key, so that automatic
+// seconds if ctx has no deadline. A write carries a generated request ID, so that automatic
 // retries take effect at most once. With rpc.WithIdempotencyKey, so do the caller's own retries.
 //
 // Use errors.Is to match the error against the classes of package rpc and against Options.Errors. If

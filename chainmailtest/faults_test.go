@@ -153,7 +153,7 @@ func TestExplainBesideAHungMember(t *testing.T) {
 }
 
 // A paused member is marked down. It answers its own callers when it resumes. By then the retention
-// of generated idempotency keys has expired. So if it had begun a request, it can only report an
+// of request IDs has expired. So if it had begun a request, it can only report an
 // unknown outcome.
 func TestPause(t *testing.T) {
 	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {

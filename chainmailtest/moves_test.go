@@ -278,7 +278,7 @@ func TestDelayedRequestRunsOnce(t *testing.T) {
 	})
 }
 
-// send makes a call. Unless retry is set, it gets no generated idempotency key and is sent only once.
+// send makes a call. Unless retry is set, it gets no request ID and is sent only once.
 func send(ctx context.Context, a actor.Asker, r rpc.Request, retry bool) error {
 	c, err := calls.FromRequest(&r)
 	if c.Idempotent = retry; err == nil {

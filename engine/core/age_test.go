@@ -25,7 +25,7 @@ func TestAgeOfRequests(t *testing.T) {
 		{time.Second, 1, 2, -5, time.Second + 3},
 		{0, 11 * time.Second, time.Second, -5, 12 * time.Second},
 	} {
-		a := Ask{Request: Request{IdempotencyKey: "r"}, Tried: c.tried}
+		a := Ask{Request: Request{RequestID: "r"}, Tried: c.tried}
 		a.Delayed(c.transit)
 		h := held{Request: &a.Request, tried: a.Tried, came: 5}
 		if got := h.age(5+c.opened, 5+Time(c.waited)); got != c.want {

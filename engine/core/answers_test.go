@@ -6,7 +6,7 @@ import (
 )
 
 // TestAnswerLost loses the answer to a call. Once this member hears that, it asks again under the
-// same idempotency key. Without an id it waits, because the owner would run the message twice.
+// same request ID. Without an id it waits, because the owner would run the message twice.
 func TestAnswerLost(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
 	answers, runs := map[uint64]Result{}, 0
@@ -24,7 +24,7 @@ func TestAnswerLost(t *testing.T) {
 	s.step("b", 0, &PlacementChanged{Placement: first})
 	s.drop = func(m Message) bool { _, answer := m.Body.(*Answer); return answer }
 	for id, request := range map[uint64]string{1: "r", 2: ""} {
-		s.step("a", 0, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: "get", IdempotencyKey: request}, Deadline: 5000 * ms})
+		s.step("a", 0, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: "get", RequestID: request}, Deadline: 5000 * ms})
 	}
 	s.run(1000*ms, nil)
 	s.drop = func(Message) bool { return false }
@@ -62,7 +62,7 @@ func TestAnswerNotLost(t *testing.T) {
 	}
 	for id := range uint64(3) {
 		s.step("a", s.now, &Call{ID: id,
-			Request: Request{Key: Key{"t", "k"}, Method: "get", IdempotencyKey: fmt.Sprint(id)}, Deadline: 5000 * ms})
+			Request: Request{Key: Key{"t", "k"}, Method: "get", RequestID: fmt.Sprint(id)}, Deadline: 5000 * ms})
 		s.run(s.now+10*ms, nil)
 	}
 	s.step("a", s.now, &AnswersLost{Member: "b"})

@@ -57,7 +57,7 @@ func (s *twoCores) deliver(to string) {
 func (s *twoCores) finish() string {
 	e := s.running[0]
 	s.running = s.running[1:]
-	id := e.IdempotencyKey
+	id := e.RequestID
 	s.step("b", &Executed{Activation: e.Activation, Seq: e.Seq, Changes: []Change{{Name: "v", Data: []byte(id)}}})
 	return id
 }
@@ -67,7 +67,7 @@ func (s *twoCores) finish() string {
 func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
 	s := newTwoCores()
 	for i, at := range []string{"b", "b", "a"} { // one runs, one waits, and one finds the mailbox full
-		r := Request{Key: Key{"t", "k"}, Method: "add", IdempotencyKey: fmt.Sprint(i + 1)}
+		r := Request{Key: Key{"t", "k"}, Method: "add", RequestID: fmt.Sprint(i + 1)}
 		s.step(at, &Call{ID: uint64(i + 1), Deadline: 5000 * ms, Request: r})
 		s.deliver("b")
 	}

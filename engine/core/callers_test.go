@@ -54,7 +54,7 @@ func TestOldCallOfClient(t *testing.T) {
 				s.step(id, s.now, &Executed{Activation: e.Activation, Seq: e.Seq})
 			}
 		}
-		s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: "add", IdempotencyKey: "r"},
+		s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: "add", RequestID: "r"},
 			Deadline: 30000 * ms, Afar: afar})
 		s.run(21000*ms, map[Time]*Placement{20000 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
 		if len(tried) != 1 || (tried[0] >= 19*time.Second) != afar {

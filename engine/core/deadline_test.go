@@ -144,7 +144,7 @@ func TestRepeatFindsItsFirstAttempt(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 1})})
 	for i, request := range []string{"running", "waits", "waits", "another"} {
 		s.step("a", s.now, &Call{ID: uint64(i),
-			Request: Request{Key: Key{"t", "k"}, Method: "m", IdempotencyKey: request}, Deadline: 5000 * ms})
+			Request: Request{Key: Key{"t", "k"}, Method: "m", RequestID: request}, Deadline: 5000 * ms})
 		s.run(s.now+100*ms, nil)
 	}
 	if len(answers) != 1 || answers[3].Code != CodeOverloaded {

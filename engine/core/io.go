@@ -28,7 +28,7 @@ type Group struct{ Msgs []Message }
 type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
-	// First is when the request was first made with this idempotency key. It is 0 for a first attempt.
+	// First is when the request was first made with this request ID. It is 0 for a first attempt.
 	First    Time
 	Deadline Time
 	// Afar reports that the caller is a remote client. If the client loses its connection, it may
@@ -101,7 +101,7 @@ type Again struct{}
 type PeerLost struct{ Member string }
 
 // AnswersLost tells a Core that answers from a member may have been lost. The calls pending there
-// are sent again if they have an idempotency key.
+// are sent again if they have a request ID.
 type AnswersLost struct{ Member string }
 
 // ReachChanged delivers this member's current view of which members can reach each other.
@@ -235,7 +235,7 @@ func (e *Execute) Outcome() *Executed {
 // DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
 
-// MaxRetryAge is how long a request may be retried with the same idempotency key. After that, a
+// MaxRetryAge is how long a request may be retried with the same request ID. After that, a
 // key's tombstone may have been garbage-collected with its dedup table, so a duplicate can no
 // longer be detected.
 const MaxRetryAge = 12 * time.Second

@@ -26,7 +26,7 @@ func TestLongTimes(t *testing.T) {
 				t.Errorf("%s and %s are %s", a, b, sum)
 			}
 		}
-		x := &Ask{Request: Request{IdempotencyKey: "r"}, Tried: a}
+		x := &Ask{Request: Request{RequestID: "r"}, Tried: a}
 		x.Delayed(math.MaxInt64)
 		if x.Tried != MaxWait {
 			t.Errorf("a request of %s ago that was delayed for ever is %s old", a, x.Tried)

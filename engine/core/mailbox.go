@@ -42,7 +42,7 @@ type held struct {
 // fences this activation.
 func (h *held) age(opened, now Time) time.Duration {
 	waited := time.Duration(now - h.came)
-	if h.tried <= 0 && (h.IdempotencyKey == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
+	if h.tried <= 0 && (h.RequestID == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
 		return 0
 	}
 	return longer(h.tried, waited)
@@ -173,7 +173,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 	}
 	for _, x := range a.mailbox {
 		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
-		earlier := h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey
+		earlier := h.RequestID != "" && x.RequestID == h.RequestID
 		if own || earlier || x.Method == WatchMethod || IsDeliveryRequest(x.Method) != IsDeliveryRequest(h.Method) {
 			n--
 		}

@@ -71,10 +71,10 @@ const (
 
 // Delayed adds d, an unusual delay in transit, to the age of the request (Tried). During a long
 // delay, a retry may have been executed elsewhere and already dropped from the dedup table.
-// Delayed affects only messages with an idempotency key, and ignores a short delay of a first
+// Delayed affects only messages with a request ID, and ignores a short delay of a first
 // attempt.
 func (a *Ask) Delayed(d time.Duration) {
-	if a.IdempotencyKey != "" && (a.Tried > 0 || d > freshOnWay) {
+	if a.RequestID != "" && (a.Tried > 0 || d > freshOnWay) {
 		a.Tried = longer(a.Tried, d)
 	}
 }

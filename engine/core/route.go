@@ -131,7 +131,7 @@ func (r *router) peerLost(member string) {
 }
 
 // answersLost resends the calls that are pending at a member, because their answers may have been
-// lost. The first attempt may still be answered too. Calls without an idempotency key are not
+// lost. The first attempt may still be answered too. Calls without a request ID are not
 // resent and keep waiting, because the member would run them twice. Calls also keep waiting if the
 // answer was lost between the owner and a forwarding member.
 func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.answersLostAt) }
@@ -188,7 +188,7 @@ func (r *router) reviewCall(p *Call) {
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.IdempotencyKey != "" && max(p.ask, p.again) <= r.answersLostAt[p.sentTo]:
+	case p.RequestID != "" && max(p.ask, p.again) <= r.answersLostAt[p.sentTo]:
 		p.again = r.callers.newAttempt(p, p.again)
 		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)

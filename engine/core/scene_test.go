@@ -275,7 +275,7 @@ func TestWaitForPlacementAges(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
 	var tried []time.Duration
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok && x.IdempotencyKey == "r" {
+		if x, ok := x.(*Execute); ok && x.RequestID == "r" {
 			tried = append(tried, x.Tried)
 		}
 	}
@@ -283,7 +283,7 @@ func TestWaitForPlacementAges(t *testing.T) {
 	first := s.placement(1, 5, 0, Stable, "a", "a", "", r)
 	s.step("a", 0, &PlacementChanged{Placement: first})
 	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 6,
-		Body: &Ask{ID: 7, Request: Request{Key: Key{"x", "k"}, Method: "add", IdempotencyKey: "r"}, Deadline: 60000 * ms}}})
+		Body: &Ask{ID: 7, Request: Request{Key: Key{"x", "k"}, Method: "add", RequestID: "r"}, Deadline: 60000 * ms}}})
 	s.dead["b"] = true
 	s.run(22000*ms, map[Time]*Placement{0: first, 20000 * ms: s.placement(2, 6, 0, Stable, "a", "a", "", r)})
 	if len(tried) != 1 || !slices.ContainsFunc(tried, func(d time.Duration) bool { return d > 19*time.Second }) {

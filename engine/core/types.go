@@ -266,12 +266,12 @@ func (p *Placement) where() string {
 // types that embed it (Call, Ask, Execute) add the fields that are specific to one hop, such as
 // the deadline.
 type Request struct {
-	Key            Key
-	Method         string
-	Body           []byte // must not be modified
-	IdempotencyKey string // generated for one call and its automatic retries; "" for none
+	Key       Key
+	Method    string
+	Body      []byte // must not be modified
+	RequestID string // generated for one call and its automatic retries; "" for none
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
-	// client session with lower numbers. See kinds.ClientSession. It is 0 if IdempotencyKey has no
+	// client session with lower numbers. See kinds.ClientSession. It is 0 if RequestID has no
 	// sequence number.
 	AckedSeq   uint64
 	Path       []Key         // call chain: the keys whose handlers wait for the answer, outermost first

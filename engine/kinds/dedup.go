@@ -18,7 +18,7 @@ import (
 // that retries get them without running again.
 const DedupAnswers = 16
 
-// DedupTable records the requests that have changed a key, by their generated idempotency keys
+// DedupTable records the requests that have changed a key, by their request IDs
 // ("id" in this file), so that an automatic retry is answered without running again. The table is
 // stored in pages of the key and moves with it. When the key is deleted, these pages stay for at
 // least core.MaxRetryAge.
@@ -67,7 +67,7 @@ type sessionAck struct {
 
 const (
 	requestPrefix = core.RequestPrefix + "/"
-	// MaxIdempotencyKeyBytes is the maximum length of an idempotency key, in bytes.
+	// MaxIdempotencyKeyBytes is the maximum length of an idempotency key or a request ID, in bytes.
 	MaxIdempotencyKeyBytes = 128
 	// MaxKept is the maximum size of a stored answer, in bytes. For a larger answer, the dedup
 	// table only records that the request ran.
@@ -230,14 +230,14 @@ func timeFrom(written uint64) core.Time { return core.Time(min(written, maxMilli
 // has its own, which continues from one owner to the next.
 func (w *DedupTable) now(e *core.Execute) core.Time { return e.Now + w.offset }
 
-// Find checks by its idempotency key whether message e has run before. If the result is Ran, it
+// Find checks by its request ID whether message e has run before. If the result is Ran, it
 // also returns the stored outcome, with which to answer the retry.
 func (w *DedupTable) Find(e *core.Execute) (*core.Executed, Found) {
-	if r, ok := w.find(e.State, e.IdempotencyKey); ok {
+	if r, ok := w.find(e.State, e.RequestID); ok {
 		return answerOf(e, r)
 	}
 	switch ago := core.Time(e.Tried); {
-	case e.AckedSeq > 0 && w.isAcked(numberOf(e.IdempotencyKey)):
+	case e.AckedSeq > 0 && w.isAcked(numberOf(e.RequestID)):
 		return nil, Unknown // a delayed message: it may have run and been evicted; nobody waits for it
 	case ago > 0 && ago > w.now(e)-w.dropped-slack: // it was first sent before some evicted request ran
 		return nil, Unknown
@@ -250,7 +250,7 @@ func dataOf(state core.Pages, name string) []byte {
 	return data
 }
 
-// find returns the stored request with the given idempotency key, and reports whether the table
+// find returns the stored request with the given request ID, and reports whether the table
 // still has it.
 func (w *DedupTable) find(state core.Pages, id string) (record, bool) {
 	hash := maphash.String(seed, id)
@@ -288,7 +288,7 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 	return x, Ran
 }
 
-// seed is the seed for hashing idempotency keys, for fast lookups in dedup tables.
+// seed is the seed for hashing request IDs, for fast lookups in dedup tables.
 var seed = maphash.MakeSeed()
 
 // Note records message e and its outcome x in the table, so that a retry gets the same answer. It

@@ -55,11 +55,11 @@ func (k *keeper) evict() {
 
 // ask sends a message that was first sent the given time ago, and returns what Find knew of it.
 func (k *keeper) ask(id string, tried time.Duration) (*core.Executed, Found) {
-	return k.send(core.Request{IdempotencyKey: id}, tried)
+	return k.send(core.Request{RequestID: id}, tried)
 }
 
 func (k *keeper) send(r core.Request, tried time.Duration) (*core.Executed, Found) {
-	id := r.IdempotencyKey
+	id := r.RequestID
 	r.Method = "add"
 	next := core.Stamp{Epoch: core.Epoch{Version: 1, Number: k.owners, Member: "m"}, Seq: k.stamp.Seq + 1}
 	e := &core.Execute{Request: r, Tried: tried, State: pagesOf(k.state), Stamp: k.stamp, Next: next,
@@ -239,7 +239,7 @@ func TestStampsOfSeveralOwners(t *testing.T) {
 	}
 }
 
-// A key that was written without idempotency keys runs new requests, however soon they follow.
+// A key that was written without request IDs runs new requests, however soon they follow.
 func TestNewRequestAfterOtherWrites(t *testing.T) {
 	k := newKeeper(t, 3)
 	k.state["v"], k.stamp.Seq = core.Page{Name: "v"}, 1
@@ -252,7 +252,7 @@ func TestLargeAnswers(t *testing.T) {
 	long := strings.Repeat("x", 60<<10)
 	for i := range 100 {
 		id := fmt.Sprint("id", i)
-		e := &core.Execute{Request: core.Request{Method: "add", IdempotencyKey: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
+		e := &core.Execute{Request: core.Request{Method: "add", RequestID: id}, State: pagesOf(k.state), Stamp: k.stamp, Now: k.real}
 		if k.w == nil {
 			k.w = LoadDedupTable(e, k.answers)
 		}
@@ -282,7 +282,7 @@ func TestLargeAnswers(t *testing.T) {
 func TestAnswersOfRequests(t *testing.T) {
 	k := newKeeper(t, 3)
 	e := func(method, id string) *core.Execute {
-		return &core.Execute{Request: core.Request{Method: method, IdempotencyKey: id}, State: pagesOf(k.state),
+		return &core.Execute{Request: core.Request{Method: method, RequestID: id}, State: pagesOf(k.state),
 			Stamp: k.stamp, Now: k.real}
 	}
 	w := LoadDedupTable(e("add", "a"), k.answers)
@@ -304,7 +304,7 @@ func TestAnswersOfRequests(t *testing.T) {
 
 // FuzzWindow builds a DedupTable from any pages. It must stay within its size and find what it notes.
 func FuzzWindow(f *testing.F) {
-	e := core.Execute{Request: core.Request{Method: "add", IdempotencyKey: "id"}, Next: core.Stamp{Epoch: core.Epoch{Member: "m"}, Seq: 1}}
+	e := core.Execute{Request: core.Request{Method: "add", RequestID: "id"}, Next: core.Stamp{Epoch: core.Epoch{Member: "m"}, Seq: 1}}
 	r := newRecord(nil, &e, &core.Executed{Body: []byte("answer")}, 0)
 	one := appendRecord(nil, &r, nil)
 	f.Add("@req/000000000000", one, "@reqs/b", []byte("short"), uint8(3))

@@ -2,7 +2,7 @@ package kinds
 
 import "slices"
 
-// hashes is a queue of the hashes of a key's recent idempotency keys, oldest first. A busy key can
+// hashes is a queue of the hashes of a key's recent request IDs, oldest first. A busy key can
 // have thousands, so a long list is also indexed by a map for fast lookup. Most keys have only a
 // few, and no map.
 type hashes struct {

@@ -12,7 +12,7 @@ import (
 // record is one request in a page of the dedup table. Its encoding is:
 //
 //	flags    1 byte
-//	id       idempotency key: length (1 byte), bytes
+//	id       request ID: length (1 byte), bytes
 //	at       when it ran, in milliseconds on the key's clock (varint)
 //	acked    only with flagNumbered: the request's session sequence number minus
 //	         Request.AckedSeq (varint)
@@ -44,7 +44,7 @@ const recordOverhead = 64
 // the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
 	r := record{at: at, acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
-	buf = append(buf, e.IdempotencyKey...)
+	buf = append(buf, e.RequestID...)
 	r.id, buf = buf, buf[len(buf):]
 	r.epoch = appendEpoch(buf, e.Next.Epoch)
 	if e.AckedSeq > 0 {

@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// ClientSession generates idempotency keys that number the requests of one caller. Each request
+// ClientSession generates request IDs that number the requests of one caller. Each request
 // also carries the acknowledged sequence number (core.Request.AckedSeq): all requests with lower
 // numbers have ended. An actor drops those from its dedup table, so it rarely stores more than the
-// last request. An idempotency key has these parts:
+// last request. A request ID has these parts:
 //
 //	session  6 bytes, random
 //	number   6 bytes, the sequence number
@@ -35,7 +35,7 @@ const (
 	maxSessionSpan = 4096
 )
 
-// Begin returns the idempotency key for a new request, and the acknowledged sequence number: all
+// Begin returns the request ID for a new request, and the acknowledged sequence number: all
 // requests of the session with numbers below acked have ended.
 func (s *ClientSession) Begin() (id string, acked uint64) {
 	var b [sessionKeyBytes]byte
@@ -71,7 +71,7 @@ func (s *ClientSession) End(id string) {
 	}
 }
 
-// numberOf returns the session ID and the sequence number in an idempotency key that a
+// numberOf returns the session ID and the sequence number in a request ID that a
 // ClientSession has generated. For any other id, the result is meaningless.
 func numberOf[T string | []byte](id T) (session, number uint64) {
 	if len(id) != sessionKeyBytes {

@@ -10,7 +10,7 @@ import (
 // numbered returns a new request of a series.
 func numbered(s *ClientSession) core.Request {
 	id, over := s.Begin()
-	return core.Request{IdempotencyKey: id, AckedSeq: over}
+	return core.Request{RequestID: id, AckedSeq: over}
 }
 
 // A key forgets requests as soon as it hears that they are over, and runs none of them again. It
@@ -27,10 +27,10 @@ func TestRequestsThatAreOver(t *testing.T) {
 			if _, found := k.send(r, 0); found != New {
 				t.Fatalf("moves %t: request %d gives %d", moves, i, found)
 			}
-			if x, found := k.send(r, time.Millisecond); found != Ran || string(x.Body) != r.IdempotencyKey {
+			if x, found := k.send(r, time.Millisecond); found != Ran || string(x.Body) != r.RequestID {
 				t.Fatalf("moves %t: the repeat of request %d gives %d", moves, i, found)
 			}
-			s.End(r.IdempotencyKey)
+			s.End(r.RequestID)
 			past = append(past, r)
 			k.wait(time.Millisecond)
 			if moves {
@@ -62,7 +62,7 @@ func TestOpenRequestsStay(t *testing.T) {
 		if i%2 == 0 {
 			open = append(open, r)
 		} else {
-			s.End(r.IdempotencyKey)
+			s.End(r.RequestID)
 		}
 	}
 	k.move(time.Hour)

@@ -85,8 +85,9 @@ func WrapCall(q *core.Request, idempotencyKey, attempt string, f *Fingerprint) c
 		Path: q.Path, IsExternal: q.IsExternal}
 }
 
-// UnwrapCall extracts the original request, with its idempotency key, from one that WrapCall has
-// wrapped to take effect at most once. ok is false if q is not such a request.
+// UnwrapCall extracts the original request from one that WrapCall has wrapped to take effect at most
+// once. Its RequestID is the idempotency key, so that its length can be validated.
+// ok is false if q is not such a request.
 func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 	var b callBody
 	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
@@ -95,7 +96,7 @@ func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
 	if len(b.Attempt) > maxAttemptBytes || len(b.Fingerprint.Fields) > MaxFields {
 		return inner, false
 	}
-	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, IdempotencyKey: b.IdempotencyKey, TTL: b.TTL,
+	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, RequestID: b.IdempotencyKey, TTL: b.TTL,
 		Metadata: q.Metadata, IsExternal: q.IsExternal}, true
 }
 

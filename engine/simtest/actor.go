@@ -82,7 +82,7 @@ const refusedCode = 7
 // The call may have been executed before.
 const expiredCode = 8
 
-// execute runs a handler, at most once for each idempotency key.
+// execute runs a handler, at most once for each request ID.
 func (h *host) execute(e *core.Execute) *core.Executed {
 	switch {
 	case e.Key.Type == msgType || e.Key.Type == core.PreImageType:
@@ -99,7 +99,7 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 // executeOnce is the part of execute for ordinary calls. window is the capacity of the key's dedup table;
 // with 0 nothing is retained.
 func executeOnce(e *core.Execute, window int) *core.Executed {
-	if e.IdempotencyKey == "" {
+	if e.RequestID == "" {
 		return handle(e)
 	}
 	w := kinds.LoadDedupTable(e, window)

@@ -352,7 +352,7 @@ func (c *checks) cameFrom(h *host, m core.Message) {
 	}
 	h.came++
 	was, ok := h.arrived[id]
-	h.arrived[id] = arrival{m.From, h.came, m.Version, ok && (was.twice || was.from != m.From || b.IdempotencyKey != "")}
+	h.arrived[id] = arrival{m.From, h.came, m.Version, ok && (was.twice || was.from != m.From || b.RequestID != "")}
 }
 
 // runs checks that messages from one member to a key are executed in arrival order.

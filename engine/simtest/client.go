@@ -38,7 +38,7 @@ type op struct {
 	limit   core.Time  // deadline of this attempt
 	minimum int        // acknowledged length of the list in bytes when the call began
 	floor   core.Stamp // newest acknowledged stamp when the call began
-	request string     // idempotency key, "" for none
+	request string     // request ID, "" for none
 
 	over  uint64     // acknowledged sequence number, see core.Request.AckedSeq
 	call  *core.Call // of the last attempt
@@ -171,7 +171,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
 	o.call = &core.Call{ID: id.id, First: first, Deadline: o.limit, Request: core.Request{
 		Key: o.key, Method: o.method, Body: body, ReadLocal: o.local,
-		IdempotencyKey: o.request, AckedSeq: o.over,
+		RequestID: o.request, AckedSeq: o.over,
 	}}
 	h.step(o.call)
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })

@@ -54,7 +54,7 @@ type Load struct {
 	Limit   time.Duration // deadline of a call
 	Deletes float64       // fraction of deletes in the calls of types that have them
 	Others  bool          // use other actor types besides lists
-	Repeats float64       // fraction of writes that have an idempotency key and are retried
+	Repeats float64       // fraction of writes that have a request ID and are retried
 	Window  int           // capacity of each key's dedup table
 	Body    int           // maximum size of a call's body in bytes
 	// Looks is the fraction of calls that are sent, as reads, to a member that is cut off from

@@ -31,7 +31,7 @@ type Sim struct {
 	checks   checks
 	inject   injector
 	calls    map[callID]*op
-	series   kinds.ClientSession // generates idempotency keys for calls that bring none
+	series   kinds.ClientSession // generates request IDs for calls that bring none
 	made     uint32              // number of calls so far; the last op.id
 	left     map[uint32]bool     // calls whose handler had a side effect on another actor
 

@@ -231,7 +231,7 @@ func (c *coder) ask(b *core.Ask) {
 	c.key(&b.Key)
 	c.word(&b.Method)
 	c.bytes(&b.Body)
-	c.str(&b.IdempotencyKey, maxName)
+	c.str(&b.RequestID, maxName)
 	c.span(&b.Tried)
 	c.uv(&b.AckedSeq)
 	ttl := uint64(b.TTL)

@@ -66,7 +66,7 @@ func samples() []core.Message {
 		NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		Lost:     3, Rate: 1 << 20, Streams: 4}
 	bodies := []core.Body{
-		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), IdempotencyKey: "r",
+		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
 			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},
 			Pass: true, Deadline: 2_000_000},
 		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no",
@@ -435,7 +435,7 @@ func BenchmarkFrame(b *testing.B) {
 		st := e.Meta.Stamp
 		for name, body := range map[string]core.Body{
 			"ask": &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data,
-				IdempotencyKey: "0123456789abcdef"}},
+				RequestID: "0123456789abcdef"}},
 			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
 			"accepted": &core.Accepted{},
 		} {

@@ -113,7 +113,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"an empty key":   func(a *core.Ask) { a.Key.Name = "" },
 		"a long key":     func(a *core.Ask) { a.Key.Name = strings.Repeat("k", core.DefaultName+1) },
 		"a long message": func(a *core.Ask) { a.Body = make([]byte, n.Admin().Limits().State) },
-		"a long id":      func(a *core.Ask) { a.IdempotencyKey = strings.Repeat("i", kinds.MaxIdempotencyKeyBytes+1) },
+		"a long id":      func(a *core.Ask) { a.RequestID = strings.Repeat("i", kinds.MaxIdempotencyKeyBytes+1) },
 	} {
 		if r, err := send(calls.KindCall, frame(add(change))); err != nil || r.Code != core.CodeRejected {
 			t.Errorf("%s: %+v, %v", what, r, err)
@@ -122,7 +122,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	// A request that was delayed for long may have been repeated meanwhile, and its idempotency key
 	// may have expired.
 	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
-		a.IdempotencyKey, a.Deadline = "late", core.Time(time.Hour)
+		a.RequestID, a.Deadline = "late", core.Time(time.Hour)
 	})}
 	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppTooOld {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)

@@ -75,7 +75,7 @@ const (
 	// idHeader has the caller's idempotency key, see rpc.WithIdempotencyKey.
 	idHeader = "Idempotency-Key"
 	// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
-	// client does. It has a generated idempotency key, a blank, and the time since the first attempt, or 0s.
+	// client does. It has a request ID, a blank, and the time since the first attempt, or 0s.
 	attemptHeader = "Chainmail-Attempt"
 )
 
@@ -105,7 +105,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if c.IdempotencyKey = id; age > 0 {
+	if c.RequestID = id; age > 0 {
 		c.First = time.Now().Add(-age)
 	}
 	return nil

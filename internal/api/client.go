@@ -169,8 +169,8 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any, idemp
 	return c.do(ctx, method, path, "", in, out, idempotent)
 }
 
-// do sends a JSON request with failover and retries, as Do does. id is a generated idempotency
-// key, or "". With a key, the request takes effect at most once, however often it is sent.
+// do sends a JSON request with failover and retries, as Do does. id is a request ID, or "".
+// With an ID, the request takes effect at most once, however often it is sent.
 func (c *Client) do(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
 	err := c.doWithRetries(ctx, method, path, id, in, out, idempotent)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {

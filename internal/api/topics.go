@@ -107,7 +107,7 @@ func (h *actorHandlers) publish(t anyTopic, w http.ResponseWriter, r *http.Reque
 		if i := slices.IndexFunc(records, func(x TopicRecord) bool { return x.Value == nil }); i >= 0 {
 			return problem("bad-request", "record %d has no value", i)
 		}
-		return t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.IdempotencyKey)))
+		return t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.RequestID)))
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 type Call struct {
 	core.Request
 	Shown string    // the method's name in errors; "": Method
-	First time.Time // when Request.IdempotencyKey was first sent; zero until the call is retried
+	First time.Time // when Request.RequestID was first sent; zero until the call is retried
 	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
 	CallerKey string
 	// Fingerprint lets other versions of the program repeat a call with a CallerKey. It may be
@@ -25,7 +25,7 @@ type Call struct {
 	Fingerprint *messages.Fingerprint
 
 	// A call that is Idempotent or ReadOnly is retried while its outcome is unknown.
-	Idempotent bool // it gets an idempotency key unless it has one
+	Idempotent bool // it gets a request ID unless it has one, or a CallerKey
 	ReadOnly   bool // it changes nothing
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
 	ForCommit  bool // a running handler needs it to claim or check a unique value; a stopping member sends it
@@ -143,7 +143,7 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 
 // Restore restores one key from a snapshot, by replacing its state with pages. Unless overwrite is
 // set, a key that has a state is left unchanged. c has only the key and, for a retry, its
-// generated idempotency key.
+// request ID.
 func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, overwrite bool) (kinds.Restored, error) {
 	c.Method, c.Shown, c.Body, c.Idempotent = kinds.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
 	r, err := s.Do(ctx, c)

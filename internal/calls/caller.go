@@ -44,7 +44,7 @@ type Caller struct {
 
 	closing atomic.Bool
 	limits  atomic.Pointer[core.Limits] // nil: only the hard limits
-	// sessions generate idempotency keys. The hash of a call's key selects one, so that a slow request
+	// sessions generate request IDs. The hash of a call's key selects one, so that a slow request
 	// delays only one session's acknowledgements.
 	sessions [64]kinds.ClientSession
 }
@@ -81,7 +81,7 @@ type exchange struct {
 	handler Handler // that makes the call; nil for other callers
 	result  core.Result
 	wrapped *core.Request // what is sent instead of a request with a CallerKey
-	ownsKey bool          // Do has generated the idempotency key, so nobody else makes attempts with it
+	ownsKey bool          // Do has generated the request ID, so nobody else makes attempts with it
 }
 
 // hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
@@ -110,11 +110,11 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	if why := e.optionProblem(); why != "" {
 		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
-	if e.Idempotent && !e.OneWay && e.IdempotencyKey+e.CallerKey == "" {
+	if e.Idempotent && !e.OneWay && e.RequestID+e.CallerKey == "" {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
-		e.IdempotencyKey, e.AckedSeq = session.Begin()
+		e.RequestID, e.AckedSeq = session.Begin()
 		e.ownsKey = true
-		defer session.End(e.IdempotencyKey)
+		defer session.End(e.RequestID)
 	}
 	if len(x.Outgoing) == 0 {
 		err = x.send(ctx, e)

@@ -1,5 +1,5 @@
 // Package calls makes calls to actors, for members and for clients. A [Caller] validates each call,
-// adds an idempotency key where needed, retries it, and turns the result into an error whose class
+// adds a request ID where needed, retries it, and turns the result into an error whose class
 // tells the application what to do. It uses neither Raft nor a store nor the engine.
 //
 // A message is one core.Request from here to its handler, and the answer is one core.Result all the

@@ -34,7 +34,7 @@ import (
 //
 //   - The member that receives its message acts as the caller, and finds the owner from its own
 //     placement. A stale or wrong placement in the client only costs an extra hop.
-//   - The client retries a message only if it was certainly not run, or has an idempotency key.
+//   - The client retries a message only if it was certainly not run, or has a request ID.
 //   - Members measure how long each message was in transit. So a delayed retry is not mistaken for
 //     a new request after the first attempt was evicted from the dedup table.
 //   - A member that is still starting answers no requests, and the client asks another one.

@@ -77,9 +77,9 @@ func (x *Caller) Validate(c *Call) error {
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > core.MaxMetadataBytes:
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
-	case len(c.IdempotencyKey+c.CallerKey) > kinds.MaxIdempotencyKeyBytes:
+	case len(c.RequestID+c.CallerKey) > kinds.MaxIdempotencyKeyBytes:
 		return bad("an idempotency key of %d bytes; at most %d are allowed",
-			len(c.IdempotencyKey+c.CallerKey), kinds.MaxIdempotencyKeyBytes)
+			len(c.RequestID+c.CallerKey), kinds.MaxIdempotencyKeyBytes)
 	case c.TTL < 0:
 		return bad("the TTL is %s; it must not be negative", c.TTL)
 	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):

@@ -115,10 +115,10 @@ func (h *Host) dropDedupTable(activation uint64) {
 }
 
 // builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
-// idempotency key. kept reports whether the table is cached for later messages; if not, the caller
+// request ID. kept reports whether the table is cached for later messages; if not, the caller
 // must free it.
 func (h *Host) builtinDedupTable(e *core.Execute) (w *kinds.DedupTable, kept bool) {
-	if e.IdempotencyKey == "" {
+	if e.RequestID == "" {
 		return nil, false
 	}
 	h.mu.RLock()

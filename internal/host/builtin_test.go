@@ -17,7 +17,7 @@ func TestBuiltinKeysShareTheLock(t *testing.T) {
 	defer h.mu.RUnlock()
 	done := make(chan *core.Executed, 1)
 	go func() {
-		q := core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), IdempotencyKey: "id"}
+		q := core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), RequestID: "id"}
 		done <- h.Run(&core.Execute{Activation: 1, First: true, Request: q}, nil)
 	}()
 	select {

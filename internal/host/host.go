@@ -317,7 +317,7 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	switch {
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
-	case e.IdempotencyKey != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
+	case e.RequestID != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
 		return failed(e, core.Errorf(core.AppUnknown,
 			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
@@ -351,7 +351,7 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 		}
 	}
 	var w *kinds.DedupTable
-	if e.IdempotencyKey != "" { // a retry must not overwrite later writes
+	if e.RequestID != "" { // a retry must not overwrite later writes
 		w = kinds.LoadDedupTable(e, kinds.DedupAnswers)
 		defer w.Free()
 		if x := findDuplicate(w, e); x != nil {

@@ -185,7 +185,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.d.reads(e.Method)
 	var w *kinds.DedupTable
-	if e.IdempotencyKey != "" && !reads {
+	if e.RequestID != "" && !reads {
 		w = i.dedupTable(e)
 	}
 	if w != nil {

@@ -156,7 +156,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	c.sender.lastAsk.Store(int64(c.Engine.Now()))
 	applyDelay(a, conn.delay(head.Sent))
-	if a.IdempotencyKey != "" && a.Tried > 0 {
+	if a.RequestID != "" && a.Tried > 0 {
 		call.First = time.Now().Add(-a.Tried)
 	}
 	left, id := min(time.Duration(a.Deadline), core.MaxWait), a.ID

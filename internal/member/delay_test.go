@@ -41,7 +41,7 @@ func TestLateness(t *testing.T) {
 			t.Errorf("%d s after a clock was set back: late by %s", at, late)
 		}
 	}
-	a := core.Ask{Request: core.Request{IdempotencyKey: "r"}, Deadline: 10 * s, Tried: time.Second}
+	a := core.Ask{Request: core.Request{RequestID: "r"}, Deadline: 10 * s, Tried: time.Second}
 	if applyDelay(&a, 3*time.Second); a.Deadline != 7*s || a.Tried != 4*time.Second {
 		t.Errorf("%+v", a)
 	}
