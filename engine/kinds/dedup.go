@@ -2,7 +2,6 @@ package kinds
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -278,13 +277,7 @@ func answerOf(e *core.Execute, r record) (*core.Executed, Found) {
 		return nil, RanBefore
 	}
 	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), HasSideEffects: true}
-	body := r.answer
-	if r.flags&flagFailed != 0 && len(body) >= 3 {
-		end := min(3+int(body[2]), len(body))
-		x.AppCode, x.Body, x.Text = binary.BigEndian.Uint16(body), bytes.Clone(body[3:end]), string(body[end:])
-		return x, Ran
-	}
-	x.Body = bytes.Clone(body) // the caller may modify the answer, but the page must stay immutable
+	x.Body = bytes.Clone(r.answer) // the caller may modify the answer, but the page must stay immutable
 	return x, Ran
 }
 

@@ -278,7 +278,7 @@ func TestLargeAnswers(t *testing.T) {
 	k.is("the last", "id99", 0, Ran)
 }
 
-// A repeated request gets its first answer, including an error.
+// A repeated request gets its first answer, unless that was too long.
 func TestAnswersOfRequests(t *testing.T) {
 	k := newKeeper(t, 3)
 	e := func(method, id string) *core.Execute {
@@ -292,10 +292,10 @@ func TestAnswersOfRequests(t *testing.T) {
 			k.state[ch.Name] = core.Page{Data: ch.Data}
 		}
 	}
-	note("failed", &core.Executed{AppCode: 1007, Text: "no money"})
+	note("short", &core.Executed{Body: []byte("yes")})
 	note("long", &core.Executed{Body: make([]byte, MaxKept+1)})
-	if x, found := w.Find(e("add", "failed")); found != Ran || x.AppCode != 1007 || x.Text != "no money" {
-		t.Errorf("a failed request gives %+v, %d", x, found)
+	if x, found := w.Find(e("add", "short")); found != Ran || string(x.Body) != "yes" {
+		t.Errorf("a request with a short answer gives %+v, %d", x, found)
 	}
 	if x, found := w.Find(e("add", "long")); found != RanBefore || x != nil {
 		t.Errorf("a request with a long answer gives %+v, %d", x, found)

@@ -3,7 +3,6 @@ package kinds
 import (
 	"bytes"
 	"encoding/binary"
-	"math"
 
 	"chainmail/engine/core"
 	"chainmail/internal/binenc"
@@ -18,8 +17,7 @@ import (
 //	         Request.AckedSeq (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
 //	seq      sequence number of its write within the epoch (varint)
-//	answer   length (varint), bytes; with flagFailed, the code of the error (2 bytes), the
-//	         length of its body (1 byte), its body and its text
+//	answer   length (varint), bytes
 type record struct {
 	flags  byte
 	id     []byte
@@ -32,7 +30,6 @@ type record struct {
 
 const (
 	flagTooLong  = 1 // the answer exceeded MaxKept and was not stored
-	flagFailed   = 2 // the answer is an error
 	flagEpoch    = 4 // the epoch differs from that of the previous record
 	flagNumbered = 8 // the id comes from a ClientSession and has a sequence number
 )
@@ -40,8 +37,8 @@ const (
 // recordOverhead is a size hint for a dedup record without the handler's answer, in bytes.
 const recordOverhead = 64
 
-// newRecord returns the record for message e and its outcome x. It uses buf as scratch space for
-// the id and the encoded epoch.
+// newRecord returns the record for message e and its successful outcome x. It uses buf as scratch
+// space for the id and the encoded epoch.
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
 	r := record{at: at, acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.RequestID...)
@@ -50,13 +47,7 @@ func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) reco
 	if e.AckedSeq > 0 {
 		r.flags |= flagNumbered
 	}
-	switch {
-	case x.AppCode != 0:
-		r.flags |= flagFailed
-		body := x.Body[:min(len(x.Body), math.MaxUint8)]
-		r.answer = binary.BigEndian.AppendUint16(nil, x.AppCode)
-		r.answer = append(append(append(r.answer, byte(len(body))), body...), x.Text...)
-	case len(x.Body) > MaxKept:
+	if len(x.Body) > MaxKept {
 		r.flags |= flagTooLong
 		r.answer = nil
 	}

@@ -126,9 +126,8 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 }
 
 // send makes a call, with retries, and records its metrics. If a handler made it and the callee
-// may have changed, send records that side effect. That includes ErrFailed, because some types
-// keep the changes of a failed handler. It also includes a one-way query, which may itself send
-// messages.
+// may have changed, send records that side effect. That includes a one-way query, which may itself
+// send messages.
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
@@ -137,7 +136,7 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 	}
 	err := x.retry(ctx, e)
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
-		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) {
+		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) {
 			e.handler.NoteSideEffect()
 		}
 	}
