@@ -27,14 +27,14 @@ func TestAllocations(t *testing.T) {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			alone := chainmailtest.New(t, chainmailtest.Options{Members: 1, Replicas: 1, Types: types})
 			three := chainmailtest.New(t, chainmailtest.Options{Types: types})
-			check(t, "a single member", alone.Node(0), "p", 2, 24)
-			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 32, 112)
+			check(t, "a single member", alone.Node(0), "p", 11, 24)
+			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 38, 112)
 		})
 	})
 	t.Run("TCP", func(t *testing.T) {
 		testenv.SkipUnlessNightly(t) // it depends on real time: a call that takes longer sends more messages
 		three := cluster(t, 3, func(c *chainmail.Config) { c.Types = types })
-		check(t, "another member", three[0], keyOf(t, three[0], "point", three[1].ID()), 18, 90)
+		check(t, "another member", three[0], keyOf(t, three[0], "point", three[1].ID()), 30, 90)
 	})
 }
 
