@@ -83,7 +83,7 @@ type Config struct {
 	//
 	// certificate is "client/ID", with the ID from the client's certificate, or "" if the client
 	// has no certificate. Clients do not need one if AllowClient is set. token is "" if the client
-	// sent none. method is "" for the chunks of a stream after the first.
+	// sent none.
 	AllowClient func(certificate, token string) (may func(typ, method string) bool)
 
 	// The member's interfaces to its machine. Tests replace them to inject faults; see package
@@ -98,8 +98,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Outgoing interceptors wrap the calls made through this Node. Incoming interceptors wrap the
 	// handlers that run on this member, wherever the call came from. The first in each list is the
-	// outermost. Setting either disables the fast path that answers queries of LocalReads types on
-	// the caller's goroutine.
+	// outermost.
 	//
 	// For kv, counter and Inline types, Incoming interceptors run on the engine's goroutine. They
 	// must not block there, because that would stall many other keys.

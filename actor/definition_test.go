@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"iter"
 	"math/big"
 	"strings"
 	"testing"
@@ -181,7 +180,6 @@ func TestDefinitionMistakes(t *testing.T) {
 		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
 		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}),
 			"pinned keys have one copy, but Replicas is 3"},
-		"failure":   {check("typ", actor.Options[plain]{OnFailure: 9}), "OnFailure is 9"},
 		"nil error": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: nil}}), "error 7 is nil"},
 		"error twice": {check("typ", actor.Options[plain]{Errors: map[uint16]error{7: one, 8: one}}),
 			`errors 7 and 8 are both "one"`},
@@ -190,22 +188,12 @@ func TestDefinitionMistakes(t *testing.T) {
 			actor.Handle(t, "do", nothing[int, int])
 			actor.Query(t, "do", nothing[int, int])
 		}), `method "do" is defined twice`},
-		"stream like a method": {with(func(t *actor.Type[plain]) {
-			actor.Handle(t, "do", nothing[int, int])
-			actor.Stream(t, "do", func(context.Context, *plain, int) iter.Seq2[int, error] { return nil })
-		}), `method "do" is defined twice`},
 		"no method name": {with(func(t *actor.Type[plain]) { actor.Handle(t, "", nothing[int, int]) }),
 			"a method's name has 1 to 128 bytes"},
-		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@next", nothing[int, int]) }),
-			`without blanks, / and @: "@next"`},
+		"reserved method": {with(func(t *actor.Type[plain]) { actor.Query(t, "@do", nothing[int, int]) }),
+			`without blanks, / and @: "@do"`},
 		"nil handler": {with(func(t *actor.Type[plain]) {
 			actor.Handle[plain, int, int](t, "do", nil)
-		}), `method "do" has no handler`},
-		"nil stream": {with(func(t *actor.Type[plain]) {
-			actor.Stream[plain, int, int](t, "do", nil)
-		}), `method "do" has no handler`},
-		"nil sink": {with(func(t *actor.Type[plain]) {
-			actor.Collect[plain, int, int](t, "do", nil)
 		}), `method "do" has no handler`},
 		"channel in a message": {with(func(t *actor.Type[plain]) {
 			actor.Handle(t, "do", nothing[chan int, int])

@@ -49,7 +49,7 @@ func alone(t *testing.T, types []actor.Registered, incoming []rpc.Interceptor, f
 	})
 }
 
-// A query that goes wrong leaves no trace, whether the engine runs it or not.
+// A query that goes wrong leaves no trace, whether it is a local read or not.
 func TestBadQueriesLeaveNoTrace(t *testing.T) {
 	for name, bad := range map[string]func(context.Context, *edge){
 		"changes": func(_ context.Context, s *edge) { s.N += 1000; time.Sleep(time.Second) },
@@ -80,7 +80,7 @@ func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 			kv, ctx := n.KV(), t.Context()
 			put := func(i int) { // as the library retries it
 				q := core.Request{Key: core.Key{Type: "kv", Name: "k"}, Method: "put", Body: fmt.Append(nil, i),
-					IdempotencyKey: fmt.Sprint("id", i)}
+					RequestID: fmt.Sprint("id", i)}
 				calls.Of(n).Do(ctx, calls.Call{Request: q})
 			}
 			for i := range 200 {
@@ -141,20 +141,16 @@ func TestRefusedWriteKeepsTimers(t *testing.T) {
 
 func TestFailingRemindersEnd(t *testing.T) {
 	for name, x := range map[string]struct {
-		options actor.Options[edge]
-		text    string
-		err     error
-		runs    int32
+		text string
+		err  error
+		runs int32
 	}{
 		"undone":  {err: errors.New("no"), runs: 3},
-		"reset":   {options: actor.Options[edge]{OnFailure: actor.Reset}, err: errors.New("no"), runs: 3},
-		"stop":    {options: actor.Options[edge]{OnFailure: actor.Stop}, err: errors.New("no"), runs: 3},
-		"keep":    {options: actor.Options[edge]{OnFailure: actor.Keep}, err: errors.New("no"), runs: 1},
 		"refused": {text: strings.Repeat("x", edgeState), runs: 1},
 	} {
 		const seconds = 10
 		var runs atomic.Int32
-		typ := actor.NewType("edge", x.options)
+		typ := actor.NewType("edge", actor.Options[edge]{})
 		tick := actor.Handle(typ, "tick", func(_ context.Context, s *edge, _ actor.None) (int, error) {
 			if runs.Add(1) > 10*seconds { // or time would never pass
 				return 0, nil
@@ -173,35 +169,6 @@ func TestFailingRemindersEnd(t *testing.T) {
 			}
 		})
 	}
-}
-
-// A failure whose changes are kept has taken effect, also for the handler that has caused it.
-func TestKeptFailureIsAChange(t *testing.T) {
-	inner, get, _ := edgeType("inner", actor.Options[edge]{OnFailure: actor.Keep})
-	fail := actor.Handle(inner, "fail", func(_ context.Context, s *edge, code uint16) (int, error) {
-		s.N++
-		return 0, &core.AppError{Code: code, Text: "no"}
-	})
-	outer := actor.NewType("outer", actor.Options[edge]{})
-	call := actor.Handle(outer, "call", func(ctx context.Context, _ *edge, code uint16) (int, error) {
-		if _, err := fail.Ask(ctx, actor.Node(ctx), fmt.Sprint(code), code); !errors.Is(err, rpc.ErrFailed) {
-			return 0, fmt.Errorf("the call returns %v", err)
-		}
-		return 0, nil
-	})
-	alone(t, []actor.Registered{inner, outer}, nil, func(t *testing.T, n *chainmail.Node) {
-		for _, code := range []uint16{1, core.AppFailed, core.AppNoMethod, core.AppBadBody, core.AppOverloaded, core.AppNewerSchema} {
-			key := fmt.Sprint(code)
-			for range 2 {
-				if _, err := call.Ask(t.Context(), n, key, code, rpc.WithIdempotencyKey("id")); err != nil {
-					t.Errorf("code %d: %v", code, err)
-				}
-			}
-			if got := must(get.Ask(t.Context(), n, key, actor.None{})); got != 1 {
-				t.Errorf("code %d: the request has taken effect %d times", code, got)
-			}
-		}
-	})
 }
 
 func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {

@@ -124,17 +124,6 @@ type releaser struct {
 	op     uint64
 }
 
-// mayRun reports whether another message may be executed before the pending ones are committed.
-// That requires space in the batch and in the type's pipeline limit.
-func (a *activation) mayRun(e *env) bool {
-	n := len(a.batch.answers)
-	if a.round != nil {
-		n += len(a.round.batch.answers)
-	}
-	maximum := e.configOf(a.slot.id.Type).Pipeline
-	return !a.batch.isFull(&e.cfg.Sizes) && (maximum == 0 || n < maximum)
-}
-
 // advance assigns the stamp for a new write. Each write has its own stamp, even if one commit
 // carries several, because callers compare stamps to detect writes by others.
 func (a *activation) advance() { a.stamp = a.next() }
@@ -168,11 +157,10 @@ func (a *activation) why(view *cluster) string {
 			miss = append(miss, id+" ("+x.code.String()+")")
 		}
 	}
-	need := a.quorumOf(view.env)
 	joint := ""
 	if view.placement.Stage == Switch {
-		joint = fmt.Sprintf(" and %d of %v", need(len(p.sn)), p.sn)
+		joint = fmt.Sprintf(" and %d of %v", W(len(p.sn)), p.sn)
 	}
 	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, view.placement.where(),
-		need(len(p.s)), p.s, joint, strings.Join(miss, ", "))
+		W(len(p.s)), p.s, joint, strings.Join(miss, ", "))
 }

@@ -28,7 +28,7 @@ type Group struct{ Msgs []Message }
 type Call struct {
 	ID uint64 // unique among the calls of this Core
 	Request
-	// First is when the request was first made with this idempotency key. It is 0 for a first attempt.
+	// First is when the request was first made with this request ID. It is 0 for a first attempt.
 	First    Time
 	Deadline Time
 	// Afar reports that the caller is a remote client. If the client loses its connection, it may
@@ -49,7 +49,7 @@ type Executed struct {
 	Stamp      Stamp    // for a duplicate request, the original write's stamp; zero: the state's stamp
 	Stop       bool     // the activation ends once this is committed
 	Reason     string   // constant text that explains Stop; "" means idle
-	Pinned     bool     // the actor has timers or streams, so its activation must not be evicted
+	Pinned     bool     // the actor has timers, so its activation must not be evicted
 	// Waits makes the message a long poll: the Core withholds the answer, and executes the message
 	// again when the state changes, including through Changes. If the time runs out first, the
 	// caller gets an empty answer.
@@ -101,7 +101,7 @@ type Again struct{}
 type PeerLost struct{ Member string }
 
 // AnswersLost tells a Core that answers from a member may have been lost. The calls pending there
-// are sent again if they have an idempotency key.
+// are sent again if they have a request ID.
 type AnswersLost struct{ Member string }
 
 // ReachChanged delivers this member's current view of which members can reach each other.
@@ -232,25 +232,10 @@ func (e *Execute) Outcome() *Executed {
 	return &e.outcome
 }
 
-// GrantLease grants the runner a read lease for an activation, so that it may serve reads without
-// consulting the replicas. Everything that the activation has executed is committed. The lease
-// lasts until the activation's next Execute, or until a RevokeLeases revokes it. GrantLease is
-// emitted only for types with TypeConfig.Local, before the replies to the committed messages.
-type GrantLease struct {
-	Activation uint64
-	Stamp      Stamp // of the state
-	Since      Time  // the replicas confirmed the epoch at or after this time; see RevokeLeases
-}
-
-// RevokeLeases tells the runner to stop serving reads under old read leases, because other members
-// may have taken over those keys. It revokes the leases whose GrantLease.Since is at or before
-// Until. It is emitted only if some type has TypeConfig.Local.
-type RevokeLeases struct{ Until Time }
-
 // DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 5 * time.Second
 
-// MaxRetryAge is how long a request may be retried with the same idempotency key. After that, a
+// MaxRetryAge is how long a request may be retried with the same request ID. After that, a
 // key's tombstone may have been garbage-collected with its dedup table, so a duplicate can no
 // longer be detected.
 const MaxRetryAge = 12 * time.Second
@@ -315,8 +300,6 @@ func (*Persist) effect()       {}
 func (*Send) effect()          {}
 func (*Reply) effect()         {}
 func (*Execute) effect()       {}
-func (*GrantLease) effect()    {}
-func (*RevokeLeases) effect()  {}
 func (*Committed) effect()     {}
 func (*Ended) effect()         {}
 func (*Report) effect()        {}

@@ -39,10 +39,9 @@ func (b *batch) isFull(z *Sizes) bool {
 
 func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
-// change applies a handler's changes to the activation's state, before they are committed. If
-// marked is true, a non-empty state also gets the @active marker. The caller has already advanced
-// a.stamp to the stamp of this write.
-func (a *activation) change(changes []Change, marked bool) {
+// change applies a handler's changes to the activation's state, before they are committed. The
+// caller has already advanced a.stamp to the stamp of this write.
+func (a *activation) change(changes []Change) {
 	a.batch.writes, a.batch.due = true, a.batch.due || changesDueTime(changes)
 	var puts []Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
@@ -65,9 +64,6 @@ func (a *activation) change(changes []Change, marked bool) {
 		a.removePages(names...)
 	}
 	a.putPages(puts...)
-	if marked && a.size.state > 0 && !isActive(a.pages) {
-		a.putPages(Change{Name: ActivePage})
-	}
 }
 
 // putPages writes pages to the activation's uncommitted state, and records them for the next
@@ -189,7 +185,7 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	case CodeReceiving:
 		o.proposer.wake(a, receivingWait)
 	case CodeOK:
-		if p := o.cluster.place(a.slot); o.cluster.quorum(p, a.quorumOf(o.env), a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.committed(a)
 		}
 	}
@@ -209,24 +205,6 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 	o.windDown(a, "fenced")
 }
 
-// quorumOf returns the function that gives the quorum size of the activation's current operation
-// for a replica set of n members: n for a commit of a type with TypeConfig.All, and otherwise a
-// majority.
-func (a *activation) quorumOf(e *env) func(n int) int {
-	if a.round != nil && a.round.commit {
-		return e.commitQuorum(a.slot.id.Type)
-	}
-	return W
-}
-
-// commitQuorum returns the function that gives the quorum size for the commits of a type.
-func (e *env) commitQuorum(typ string) func(n int) int {
-	if e.configOf(typ).All {
-		return func(n int) int { return n }
-	}
-	return W
-}
-
 // committed completes a round that has reached a quorum. It answers the round's messages and
 // continues with the next ones. Replicas that have not acknowledged a commit are sent the state
 // again later.
@@ -236,7 +214,6 @@ func (o *owner) committed(a *activation) {
 	o.rounds--
 	a.committed, a.sure = r.stamp, r.began
 	o.starts.begun(a)
-	o.readLeases.grant(a)
 	if commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage)) {
 		o.publish(a.slot, r.stamp)
 	}

@@ -118,7 +118,7 @@ func IsInternal(name string) bool { return name != "" && name[0] == '@' }
 
 // ActivePage is the name of the marker page of a key whose activation has background work, and so
 // must run even without calls. The sweep restarts such an activation on whichever member owns the
-// key.
+// key. The runner sets it, see kinds.UpdateActiveMarker.
 const ActivePage = "@active"
 
 // Name prefixes of the bookkeeping pages that a key stores beside the actor's state. See
@@ -153,12 +153,12 @@ func RemembersRequests(page string) bool { return strings.HasPrefix(page, Reques
 // types that embed it (Call, Ask, Execute) add the fields that are specific to one hop, such as
 // the deadline.
 type Request struct {
-	Key            Key
-	Method         string
-	Body           []byte // must not be modified
-	IdempotencyKey string // generated for one call and its automatic retries; "" for none
+	Key       Key
+	Method    string
+	Body      []byte // must not be modified
+	RequestID string // generated for one call and its automatic retries; "" for none
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
-	// client session with lower numbers. See kinds.ClientSession. It is 0 if IdempotencyKey has no
+	// client session with lower numbers. See kinds.ClientSession. It is 0 if RequestID has no
 	// sequence number.
 	AckedSeq   uint64
 	Path       []Key         // call chain: the keys whose handlers wait for the answer, outermost first

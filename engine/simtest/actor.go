@@ -3,6 +3,7 @@ package simtest
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
@@ -11,8 +12,8 @@ import (
 // The simulated actors are pure functions of a state, which is a string. Their types are:
 //
 //	list, act, box   a list of call IDs, 4 bytes each: append and get; box also has delete,
-//	                 and act does background work (core.TypeConfig.Active)
-//	all, loc         also lists; writes to "all" need every replica, "loc" allows local reads
+//	                 and act does background work (see workOf)
+//	loc              also a list; half of its reads are local
 //	cnt              a counter of adds, 8 bytes: add, get, delete
 //	reg              a register with the call ID of the last set, 4 bytes: set, get, delete
 //
@@ -33,6 +34,26 @@ const statePage = "v"
 func valueOf(state core.Pages) string {
 	p, _ := state.Get(statePage)
 	return string(p.Data)
+}
+
+// valueAfter returns an actor's state once the changes of a handler are applied.
+func valueAfter(e *core.Execute, done *core.Executed) string {
+	for _, ch := range slices.Backward(done.Changes) {
+		if ch.Name == statePage || ch.Name == "" {
+			return string(ch.Data)
+		}
+	}
+	return valueOf(e.State)
+}
+
+// workOf returns the background work of an actor. For the type act it depends on the length of the
+// list, so that the @active marker comes and goes.
+func workOf(k core.Key, state string) kinds.Work {
+	if k.Type != "act" {
+		return kinds.NoWork
+	}
+	cycle := [...]kinds.Work{kinds.StoppableWork, kinds.PendingWork, kinds.NoWork, kinds.PendingWork}
+	return cycle[len(state)/4%len(cycle)]
 }
 
 // apply returns an actor's state after a call.
@@ -61,7 +82,7 @@ const refusedCode = 7
 // The call may have been executed before.
 const expiredCode = 8
 
-// execute runs a handler, at most once for each idempotency key.
+// execute runs a handler, at most once for each request ID.
 func (h *host) execute(e *core.Execute) *core.Executed {
 	switch {
 	case e.Key.Type == msgType || e.Key.Type == core.PreImageType:
@@ -70,6 +91,7 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 		return kinds.RunWatch(e)
 	}
 	done := executeOnce(e, h.s.o.Load.Window)
+	kinds.UpdateActiveMarker(e, done, workOf(e.Key, valueAfter(e, done)))
 	kinds.Record(e, done)
 	return done
 }
@@ -77,7 +99,7 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 // executeOnce is the part of execute for ordinary calls. window is the capacity of the key's dedup table;
 // with 0 nothing is retained.
 func executeOnce(e *core.Execute, window int) *core.Executed {
-	if e.IdempotencyKey == "" {
+	if e.RequestID == "" {
 		return handle(e)
 	}
 	w := kinds.LoadDedupTable(e, window)
@@ -94,38 +116,13 @@ func executeOnce(e *core.Execute, window int) *core.Executed {
 	return done
 }
 
-// shown is the cached state of an activation, from which local reads are served.
-type shown struct {
-	activation uint64
-	state      string
-	// settled is GrantLease.Since of the read lease, or 0 if there is no lease. With a lease, the
-	// state is committed, and its epoch was confirmed after this time.
-	settled core.Time
-}
-
-// ran records the result of a handler: whether it had a side effect, and the new state for local
-// reads. Nothing is cached if there is a state size limit, because the core may reject the state.
+// ran records whether a handler had a side effect, and which activations serve local reads.
 func (h *host) ran(e *core.Execute, done *core.Executed) {
 	if e.Method == refuse && done.HasSideEffects {
 		h.s.left[binary.BigEndian.Uint32(e.Body)] = true
 	}
-	if e.Key.Type != "loc" || h.s.o.Cluster.Limits.State > 0 {
-		return
-	}
-	x := &shown{activation: e.Activation, state: valueOf(e.State)}
-	for _, ch := range done.Changes {
-		if ch.Name == statePage {
-			x.state = string(ch.Data)
-		}
-	}
-	h.shown[e.Key] = x
-}
-
-func (h *host) settled(e *core.GrantLease) {
-	for _, x := range h.shown { // there is one for each activation
-		if x.activation == e.Activation {
-			x.settled = e.Since
-		}
+	if e.Key.Type == "loc" {
+		h.localKeys[e.Key] = true
 	}
 }
 
@@ -135,12 +132,7 @@ func handle(e *core.Execute) *core.Executed {
 	done := &core.Executed{Activation: e.Activation, Seq: e.Seq}
 	state := valueOf(e.State)
 	switch e.Method {
-	case core.TouchMethod:
-		return done
-	case core.IdleMethod:
-		if done.Stop = e.Seq%3 == 0; done.Stop {
-			done.Changes = []core.Change{{Name: core.ActivePage, Delete: true}}
-		}
+	case core.TouchMethod, core.IdleMethod:
 		return done
 	case get:
 		done.Body = []byte(state)

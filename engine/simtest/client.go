@@ -38,7 +38,7 @@ type op struct {
 	limit   core.Time  // deadline of this attempt
 	minimum int        // acknowledged length of the list in bytes when the call began
 	floor   core.Stamp // newest acknowledged stamp when the call began
-	request string     // idempotency key, "" for none
+	request string     // request ID, "" for none
 
 	over  uint64     // acknowledged sequence number, see core.Request.AckedSeq
 	call  *core.Call // of the last attempt
@@ -96,10 +96,6 @@ func (c *client) call() {
 		}
 	}
 	o.local = o.reads() && hist.grows && (s.now < h.exile || s.chance(localFraction(hist.key.Type)))
-	if o.local && s.readHere(h, o) {
-		c.next()
-		return
-	}
 	s.invoke(h, o, s.o.Load.Limit)
 }
 
@@ -108,20 +104,6 @@ func localFraction(typ string) float64 {
 		return 0.5
 	}
 	return 0.1
-}
-
-// readHere serves a local read from the member's cached state, if that has a valid read lease. It
-// reports whether it did.
-func (s *Sim) readHere(h *host, o *op) bool {
-	x := h.shown[o.key]
-	if x == nil || x.settled <= h.revokedUntil || s.now < h.delayed()+2*core.Time(tickEvery) {
-		return false
-	}
-	s.reach("local-read")
-	o.first = s.now
-	s.checks.made(o)
-	s.checks.answered(o, core.Result{Body: []byte(x.state)})
-	return true
 }
 
 // blindUp returns a running member that is currently cut off from placement updates, or nil.
@@ -189,7 +171,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
 	o.call = &core.Call{ID: id.id, First: first, Deadline: o.limit, Request: core.Request{
 		Key: o.key, Method: o.method, Body: body, ReadLocal: o.local,
-		IdempotencyKey: o.request, AckedSeq: o.over,
+		RequestID: o.request, AckedSeq: o.over,
 	}}
 	h.step(o.call)
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })

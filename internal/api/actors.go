@@ -33,8 +33,6 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case err != nil:
 		return err
-	case m != nil && m.Open != nil:
-		return h.stream(w, r, m)
 	case r.Method != http.MethodPost && !h.types.reads(typ, name): // GET and HEAD need only the right Read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
@@ -73,20 +71,11 @@ func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q core.Req
 	return nil
 }
 
-// readMessage returns the JSON body of r as an encoded message of m.
-func readMessage(r *http.Request, m *host.Method) ([]byte, error) {
-	var text json.RawMessage
-	if err := readBodyAs(r, &text, m.Message); err != nil {
-		return nil, err
-	}
-	return m.FromJSON(text)
-}
-
 const (
 	// idHeader has the caller's idempotency key, see rpc.WithIdempotencyKey.
 	idHeader = "Idempotency-Key"
 	// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
-	// client does. It has a generated idempotency key, a blank, and the time since the first attempt, or 0s.
+	// client does. It has a request ID, a blank, and the time since the first attempt, or 0s.
 	attemptHeader = "Chainmail-Attempt"
 )
 
@@ -116,7 +105,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if c.IdempotencyKey = id; age > 0 {
+	if c.RequestID = id; age > 0 {
 		c.First = time.Now().Add(-age)
 	}
 	return nil

@@ -169,8 +169,8 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any, idemp
 	return c.do(ctx, method, path, "", in, out, idempotent)
 }
 
-// do sends a JSON request with failover and retries, as Do does. id is a generated idempotency
-// key, or "". With a key, the request takes effect at most once, however often it is sent.
+// do sends a JSON request with failover and retries, as Do does. id is a request ID, or "".
+// With an ID, the request takes effect at most once, however often it is sent.
 func (c *Client) do(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
 	err := c.doWithRetries(ctx, method, path, id, in, out, idempotent)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
@@ -280,7 +280,7 @@ func mayRetry(err error, idempotent bool) bool {
 	switch {
 	case errors.As(err, &n):
 		return true
-	case !errors.As(err, &p) || p.Expired || errors.Is(err, errStreamBroken):
+	case !errors.As(err, &p) || p.Expired:
 		return false
 	case p.Code == "unavailable" || p.Code == "closed":
 		return true
@@ -308,9 +308,6 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 	var b []byte
 	if err == nil {
 		defer resp.Body.Close()
-		if lines, ok := out.(*Lines); ok && resp.Header.Get("Content-Type") == "text/event-stream" {
-			return lines.stream(resp.Body)
-		}
 		if b, err = io.ReadAll(resp.Body); err != nil {
 			err = sendError(method, path, base, err)
 		}

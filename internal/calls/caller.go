@@ -44,7 +44,7 @@ type Caller struct {
 
 	closing atomic.Bool
 	limits  atomic.Pointer[core.Limits] // nil: only the hard limits
-	// sessions generate idempotency keys. The hash of a call's key selects one, so that a slow request
+	// sessions generate request IDs. The hash of a call's key selects one, so that a slow request
 	// delays only one session's acknowledgements.
 	sessions [64]kinds.ClientSession
 }
@@ -81,7 +81,7 @@ type exchange struct {
 	handler Handler // that makes the call; nil for other callers
 	result  core.Result
 	wrapped *core.Request // what is sent instead of a request with a CallerKey
-	ownsKey bool          // Do has generated the idempotency key, so nobody else makes attempts with it
+	ownsKey bool          // Do has generated the request ID, so nobody else makes attempts with it
 }
 
 // hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
@@ -110,11 +110,11 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	if why := e.optionProblem(); why != "" {
 		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
-	if e.Idempotent && !e.OneWay && e.IdempotencyKey+e.CallerKey == "" {
+	if e.Idempotent && !e.OneWay && e.RequestID+e.CallerKey == "" {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
-		e.IdempotencyKey, e.AckedSeq = session.Begin()
+		e.RequestID, e.AckedSeq = session.Begin()
 		e.ownsKey = true
-		defer session.End(e.IdempotencyKey)
+		defer session.End(e.RequestID)
 	}
 	if len(x.Outgoing) == 0 {
 		err = x.send(ctx, e)
@@ -126,9 +126,8 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 }
 
 // send makes a call, with retries, and records its metrics. If a handler made it and the callee
-// may have changed, send records that side effect. That includes ErrFailed, because some types
-// keep the changes of a failed handler. It also includes a one-way query, which may itself send
-// messages.
+// may have changed, send records that side effect. That includes a one-way query, which may itself
+// send messages.
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
@@ -137,7 +136,7 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 	}
 	err := x.retry(ctx, e)
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
-		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) || errors.Is(err, rpc.ErrFailed) {
+		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) {
 			e.handler.NoteSideEffect()
 		}
 	}
@@ -164,7 +163,7 @@ const (
 // fails with ErrUnavailable, because it changes nothing.
 func (x *Caller) retry(ctx context.Context, e *exchange) error {
 	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
-	ranBefore := repeatable && !e.ReadOnly && (e.Continues || !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge)
+	ranBefore := repeatable && !e.ReadOnly && !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := x.attempt(ctx, e)
 		if err == nil {
@@ -220,8 +219,8 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // final returns the error of a call whose last attempt has failed with err. That error may guarantee
-// that the attempt had no effect. If an earlier attempt, or an earlier chunk of the stream, may have
-// run, the guarantee does not hold for the call, and its outcome is unknown.
+// that the attempt had no effect. If an earlier attempt may have run, the guarantee does not hold
+// for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
 	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
 		ranBefore = e.result.Code != core.CodeApp && rpc.ClassOf(err).Transient()
@@ -230,12 +229,8 @@ func (e *exchange) final(err error, ranBefore bool) error {
 	if !ranBefore || !hadNoEffect(err) {
 		return err
 	}
-	why := "repeated: "
-	if e.Continues {
-		why = "parts before this one were taken: "
-	}
 	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
-		Version: e.result.Version, Text: why + err.Error()}
+		Version: e.result.Version, Text: "repeated: " + err.Error()}
 	if call, ok := errors.AsType[*rpc.Error](err); ok {
 		unknown.AppCode = handlerCode(call.AppCode)
 	} else if errors.Is(err, rpc.ErrClosed) { // a closing member refuses calls before Caller.Closed is canceled

@@ -25,14 +25,13 @@ import (
 
 // Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one at a
 // time. A handler runs on its own goroutine, unless its type is Inline. An Inline handler also
-// gets a goroutine if a local read holds the actor's lock, so that the engine does not block.
+// gets a goroutine if the actor's lock is taken, so that the engine does not block.
 //
 //	goroutine          started by           ended by               waited for by
 //	handler            Host.Run             its return             Close
 //	Run function       the first message    end of the activation  Close
 //	timer message      the timer            the answer             Close
 //	delivery call      an endpoint          the answer             Close
-//	idle stream close  the next new stream  the answer             Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
 	Scanner Scanner // must be set before the first call of Run; it needs the Host, so it is not in Config
@@ -54,13 +53,11 @@ type Host struct {
 
 	stats Stats
 
-	revokedUntil atomic.Int64  // see RevokeLeases
-	process      atomic.Uint64 // see messages.Env.Process
+	process atomic.Uint64 // see messages.Env.Process
 
 	mu        sync.RWMutex
 	closed    bool
 	instances map[uint64]*instance
-	byKey     map[core.Key]*instance       // instances of types with LocalReads
 	dedup     map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
 	endpoints map[uint64]*endpoint         // by activation
 	jobs      map[uint64]*job              // pending Self.Do calls, by job ID
@@ -72,7 +69,7 @@ type Config struct {
 	Types        []*Type       // a result of TypesOf
 	Caller       *calls.Caller // has the member's ID and limits
 	Node         calls.Holder  // makes the calls of actors
-	Clock        Clock         // nil: time.Now, and only RevokeLeases limits the age of local reads
+	Clock        Clock         // nil: time.Now
 	Retention    time.Duration // of the outcomes of calls with a caller's idempotency key
 	Incoming     []rpc.Interceptor
 	Dependencies []any
@@ -81,7 +78,6 @@ type Config struct {
 
 // Clock is the engine's clock.
 type Clock interface {
-	Now() core.Time
 	Wall() uint64 // Unix time in nanoseconds
 }
 
@@ -112,7 +108,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		instances: map[uint64]*instance{}, byKey: map[core.Key]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
+		instances: map[uint64]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
 		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
@@ -168,8 +164,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	if i == nil {
 		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
-	i.lease.Store(nil)
-	if d.Inline && i.mu.TryLock() { // the engine must not block on a lock held by a local read
+	if d.Inline && i.mu.TryLock() { // the engine must not block
 		return i.runToEnd(e, done)
 	}
 	h.wg.Go(func() {
@@ -190,7 +185,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 			return
 		}
 		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = i.h.exited(e, i.displayName(e.Method))
+		x = i.h.exited(e, displayName(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
@@ -201,7 +196,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && (e.Method == core.DueMethod || e.Method == core.DeliverMethod) {
 		i.startRun() // these methods may run no handler, and the core sends no core.TouchMethod after them
 	}
-	x.Pinned = len(i.timers)+len(i.streams) > 0
+	x.Pinned = len(i.timers) > 0
 	return x
 }
 
@@ -229,9 +224,6 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 		i.background = Turn{i: i, isBackground: true}
 		i.ctx = lazyCtx{Context: h.ctx, of: &i.background}
 		h.instances[e.Activation] = i
-		if d.LocalReads && len(h.cfg.Incoming)+len(h.cfg.Caller.Outgoing) == 0 { // the fast path would bypass interceptors
-			h.byKey[e.Key] = i
-		}
 	}
 	return i
 }
@@ -251,9 +243,6 @@ func (h *Host) Ended(e *core.Ended) {
 		return
 	}
 	delete(h.instances, e.Activation)
-	if h.byKey[i.key] == i {
-		delete(h.byKey, i.key)
-	}
 	i.ctx.end()
 	if !h.closed {
 		h.wg.Go(func() { i.end(e.Reason) })
@@ -328,7 +317,7 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	switch {
 	case allowed && (err == nil || x.AppCode != 0):
 		return x
-	case e.IdempotencyKey != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
+	case e.RequestID != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
 		return failed(e, core.Errorf(core.AppUnknown,
 			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
@@ -347,7 +336,7 @@ func refused(e *core.Execute, err error) *core.Executed {
 func checkAnswer(k core.Key, method string, body []byte) error {
 	if maximum := core.MaxStateBytes; len(body) > maximum {
 		return core.Errorf(core.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
-			"return it in parts, or as a Stream", method, k, len(body), maximum)
+			"return it in parts", method, k, len(body), maximum)
 	}
 	return nil
 }
@@ -362,7 +351,7 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 		}
 	}
 	var w *kinds.DedupTable
-	if e.IdempotencyKey != "" { // a retry must not overwrite later writes
+	if e.RequestID != "" { // a retry must not overwrite later writes
 		w = kinds.LoadDedupTable(e, kinds.DedupAnswers)
 		defer w.Free()
 		if x := findDuplicate(w, e); x != nil {
@@ -441,11 +430,11 @@ func (i *instance) protect(what string, err *error) {
 		return
 	}
 	i.h.stats.Panics.Add(1)
-	if i.h.mayLog(i.d.Name + "." + i.displayName(what)) {
+	if i.h.mayLog(i.d.Name + "." + displayName(what)) {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),
 			"error", i.redact(p), "stack", string(debug.Stack()))
 	}
-	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", i.displayName(what), i.key, p)
+	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", displayName(what), i.key, p)
 	if cause, ok := p.(error); ok {
 		*err = &withCause{*err, cause} // cause may be the error of a call, and carry its class
 	}

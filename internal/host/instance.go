@@ -16,32 +16,26 @@ import (
 	"chainmail/internal/syncx"
 )
 
-// instance is the in-memory object of one activation: the actor's decoded state, its timers, its
-// streams and its background work.
+// instance is the in-memory object of one activation: the actor's decoded state, its timers and
+// its background work.
 type instance struct {
 	h   *Host
 	d   *Type
 	key core.Key
 	ctx lazyCtx // ends with the activation; its Turn is &background
 
-	lease      atomic.Pointer[core.GrantLease] // the read lease; non-nil only while all executed messages are committed
-	mu         syncx.Mutex                     // held while a message is running
-	ended      bool                            // the activation has ended
-	st         *state                          // nil: not loaded yet
-	dedup      *kinds.DedupTable               // dedup table, cached only if it is large; see dedupTable
-	activated  bool                            // OnActivate has been called on st
-	unsaved    bool                            // st has changes of OnActivate that were not committed, because the key does not exist
-	turn       atomic.Pointer[Turn]            // of the running message, or nil
-	background Turn                            // Turn of code that runs outside a message, see Turn.isBackground
-	runStarted bool                            // Type.Run was started
-	runDone    bool                            // Run has returned nil
-	hasWork    bool                            // the last result of Type.RunWhile
-	changed    chan struct{}                   // see Turn.Changed; capacity 1, or nil
+	mu         syncx.Mutex       // held while a message is running
+	ended      bool              // the activation has ended
+	st         *state            // nil: not loaded yet
+	dedup      *kinds.DedupTable // dedup table, cached only if it is large; see dedupTable
+	activated  bool              // OnActivate has been called on st
+	unsaved    bool              // st has changes of OnActivate that were not committed, because the key does not exist
+	background Turn              // Turn of code that runs outside a message, see Turn.isBackground
+	runStarted bool              // Type.Run was started
+	hasWork    bool              // the last message left work for Run
+	changed    chan struct{}     // see Turn.Changed; capacity 1, or nil
 
-	timers     map[string]*timer
-	expiry     kinds.Wall // of st, for local reads; 0: none
-	streams    map[string]*stream
-	lastStream string // method of the last stream that ran; see displayName
+	timers map[string]*timer
 
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
@@ -88,11 +82,10 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
-	i.turn.Store(t)
 	i.running.Store(ctx)
-	defer func() { i.turn.Store(nil); i.running.Store(nil); ctx.end(); t.end() }()
+	defer func() { i.running.Store(nil); ctx.end(); t.end() }()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
-		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal), false)
+		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal))
 	}
 	if i.unsaved && !i.d.reads(e.Method) {
 		i.st = nil
@@ -102,12 +95,12 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	}
 	first, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
-		return i.failed(t, e, err, false)
+		return i.failed(t, e, err)
 	}
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)
 	x := i.message(ctx, e)
-	if !st.exists && !changesState(x.Changes) { // a query or a failed handler must not create the key
+	if !st.exists && !kinds.ChangesState(x.Changes) { // a query or a failed handler must not create the key
 		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
 		return x
 	}
@@ -120,34 +113,26 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	if isWrite || len(first) > 0 || e.Method == convertMethod {
 		if err := i.updateIndexes(ctx, &indexUpdate{e: e, x: x, isWrite: isWrite, unindexed: unindexed}); err != nil {
 			i.st = nil // the next message loads the state without these changes
-			return i.failed(t, e, err, false)
+			return i.failed(t, e, err)
 		}
 	}
-	i.updateActiveMarker(e, x)
+	i.updateBackgroundWork(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
 	settleTimers(t, e, x.Changes)
-	if i.d.LocalReads {
-		i.expiry = kinds.ExpiryAfter(e.State, x.Changes)
-	}
 	return x
 }
 
 // reads reports whether method is read-only.
 func (d *Type) reads(method string) bool {
 	m := d.methods[method]
-	return method == calls.NextMethod || method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
+	return method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
 }
 
 // isWrite reports whether a method may change the state, in contrast to a query. A successful call
 // of such a method creates the key and renews its TTL.
 func (d *Type) isWrite(method string) bool {
 	m := d.methods[method]
-	return m != nil && !m.ReadOnly || method == calls.PushMethod
-}
-
-// changesState reports whether changes touch a page of the actor's state.
-func changesState(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(ch core.Change) bool { return core.IsStatePage(ch.Name) })
+	return m != nil && !m.ReadOnly
 }
 
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
@@ -168,9 +153,6 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 	}
 	i.st, st.exists = st, e.State.HasState()
 	st.bound(int64(i.h.cfg.Caller.MaxState()))
-	for id := range i.streams { // they use the previous state
-		i.dropStream(id)
-	}
 	i.dedup = nil
 	if i.d.OnActivate == nil {
 		return out, nil
@@ -203,7 +185,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
 	reads := i.d.reads(e.Method)
 	var w *kinds.DedupTable
-	if e.IdempotencyKey != "" && !reads {
+	if e.RequestID != "" && !reads {
 		w = i.dedupTable(e)
 	}
 	if w != nil {
@@ -224,7 +206,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 			body, err = i.intercepted(ctx, t, e)
 		}
 		if err == nil {
-			err = checkAnswer(i.key, i.displayName(e.Method), body)
+			err = checkAnswer(i.key, displayName(e.Method), body)
 		}
 		return err
 	}
@@ -239,7 +221,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		})
 	}
 	if err != nil {
-		return recordRequest(w, e, i.failure(t, e, reads, err))
+		i.undo()
+		return i.failed(t, e, err)
 	}
 	x := e.Outcome()
 	x.Body, x.HasSideEffects = body, t.hasSideEffects()
@@ -248,7 +231,7 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	exists := i.st.exists
 	x.Changes = append(changes, i.apply(t)...)
-	if !exists && !changesState(x.Changes) && i.d.isWrite(e.Method) {
+	if !exists && !kinds.ChangesState(x.Changes) && i.d.isWrite(e.Method) {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
 	x.Stop, x.Reason = t.stop, t.reason
@@ -279,7 +262,7 @@ func (i *instance) query(t *Turn, method string, f func() error) error {
 		err = asked
 	}
 	if name := i.st.changedField(); err == nil && name != "" {
-		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", i.displayName(method), i.d.Name, name)
+		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", displayName(method), i.d.Name, name)
 	}
 	return err
 }
@@ -298,10 +281,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	state := i.st.ptr.Interface()
 	t.called = true
 	switch e.Method {
-	case core.TouchMethod: // loading the state starts Run
-		return nil, nil
-	case core.IdleMethod:
-		t.stop = i.d.RunWhile == nil
+	case core.TouchMethod, core.IdleMethod: // updateBackgroundWork acts on these
 		return nil, nil
 	case convertMethod:
 		_, active := e.State.Get(core.ActivePage)
@@ -310,108 +290,77 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	case holdsMethod:
 		return i.holds(e)
 	case doneMethod:
-		i.runDone, t.stop = true, true
+		t.stop = true
 		return nil, nil
 	case doMethod:
 		return nil, i.h.do(ctx, i, e.Body, state)
 	case timerMethod, pollMethod:
 		return i.timerFired(ctx, e.Body)
-	case calls.NextMethod:
-		return i.streamNext(e.Body)
-	case calls.PushMethod:
-		return i.streamPush(ctx, state, e.Body)
 	}
 	m := i.d.methods[e.Method]
-	switch {
-	case m == nil || m.Collect != nil:
+	if m == nil {
 		return nil, i.d.NoMethod(e.Method)
-	case m.Open != nil:
-		return i.streamOpen(ctx, e.Method, m, state, e.Body)
 	}
 	return m.Handle(ctx, state, e.Body)
 }
 
-// displayName returns the method name to use in error messages. The internal methods for streams and
-// Self.Do are replaced with names that the user knows.
-func (i *instance) displayName(method string) string {
-	switch {
-	case (method == calls.NextMethod || method == calls.PushMethod) && i.lastStream != "":
-		return i.lastStream
-	case method == doMethod:
+// displayName returns the method name to use in error messages. The internal method for Self.Do is
+// replaced with the name that the user knows.
+func displayName(method string) string {
+	if method == doMethod {
 		return doShown
 	}
 	return method
 }
 
 // failed returns the outcome of a handler that returned err. If err came from a call to another
-// actor, the body holds its error class. kept means that the handler's changes will be committed
-// despite the error. That alone does not set HasSideEffects, because the commit may still be rejected.
-func (i *instance) failed(t *Turn, e *core.Execute, err error, kept bool) *core.Executed {
+// actor, the body holds its error class.
+func (i *instance) failed(t *Turn, e *core.Execute, err error) *core.Executed {
 	x := failed(e, err)
 	x.AppCode = i.d.CodeOf(err)
-	x.HasSideEffects, x.Skipped = t.hasSideEffects(), !t.called && !kept
-	if kept && x.AppCode < core.AppListed && x.AppCode != core.AppPanic && x.AppCode != core.AppUnknown {
-		x.AppCode = core.AppFailed // the other codes promise that nothing has changed
-	}
-	if m := t.received; m != nil && !kept && t.IsListedOnlyBy(m.Origin.Type, err) {
+	x.HasSideEffects = t.hasSideEffects()
+	x.Skipped = !t.called
+	if m := t.received; m != nil && t.IsListedOnlyBy(m.Origin.Type, err) {
 		x.AppCode = CodeUnlisted
 	}
-	x.Body = calls.PassOn(err, kept || x.HasSideEffects)
-	return x
-}
-
-// failure keeps or rolls back the changes of a failed handler, as the type's OnFailure option
-// says, and returns the outcome. Changes made by a query are never kept.
-func (i *instance) failure(t *Turn, e *core.Execute, reads bool, err error) *core.Executed {
-	x := i.failed(t, e, err, false)
-	if i.d.OnFailure == Keep && !reads {
-		var changes []core.Change
-		if i.protected(e.Method, func() (err error) { changes, err = i.st.take(nil); return err }) == nil {
-			if changes = append(changes, i.apply(t)...); len(changes) > 0 {
-				x = i.failed(t, e, err, true)
-				x.Changes = changes
-			}
-			return x
-		}
-	}
-	if i.d.OnFailure == Stop {
-		x.Stop, x.Reason = true, stopped
-	}
-	i.undo()
+	x.Body = calls.PassOn(err, x.HasSideEffects)
 	return x
 }
 
 // undo rolls back the changes of a failed handler.
 func (i *instance) undo() {
-	if i.d.OnFailure == Reset || i.protected("undo", func() error { return i.st.undo() }) != nil {
+	if i.protected("undo", i.st.undo) != nil {
 		i.st = nil // the next message loads the state again and reports what is wrong
 	}
 }
 
-// updateActiveMarker adds or removes the @active marker, which makes a new owner restart the
-// actor's background Run function, so that it is present while Run has work. It also starts Run if
-// necessary. Without Type.RunWhile, Run has work until it returns nil, which ends the activation.
-// With it, the state decides, and Run may start many times in one activation.
-func (i *instance) updateActiveMarker(e *core.Execute, x *core.Executed) {
-	if kinds.Deletes(x.Changes) {
-		return
+// updateBackgroundWork applies the rule for the @active marker to the outcome of a message, and
+// starts or wakes the actor's Run function.
+func (i *instance) updateBackgroundWork(e *core.Execute, x *core.Executed) {
+	if e.Method != doMethod && len(x.Changes) > 0 { // Run knows its own changes
+		syncx.Signal(i.changed)
 	}
-	_, marked := e.State.Get(core.ActivePage)
-	want := i.d.Run != nil && !i.runDone && (!x.Stop || x.AppCode != 0)
-	if i.d.RunWhile != nil {
-		if want = marked; i.st != nil {
-			want = i.d.RunWhile(i.st.ptr.Interface())
-		}
-		if i.hasWork = want; e.Method != doMethod && len(x.Changes) > 0 {
-			syncx.Signal(i.changed)
-		}
-	}
-	if want != marked {
-		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !want})
-	}
-	if i.st != nil && !x.Stop && (want || i.d.RunWhile == nil) {
+	i.hasWork = kinds.UpdateActiveMarker(e, x, i.backgroundWork(e))
+	if i.hasWork && i.st != nil {
 		i.startRun()
 	}
+}
+
+// backgroundWork returns the work that the actor has after message e.
+func (i *instance) backgroundWork(e *core.Execute) kinds.Work {
+	switch {
+	case i.d.Run == nil:
+		return kinds.NoWork
+	case i.d.HasWork == nil:
+		return kinds.StoppableWork
+	case i.st == nil: // a failure has discarded the state, so the stored marker still describes it
+		if _, isMarked := e.State.Get(core.ActivePage); isMarked {
+			return kinds.PendingWork
+		}
+	case i.d.HasWork(i.st.ptr.Interface()):
+		return kinds.PendingWork
+	}
+	return kinds.NoWork
 }
 
 // startRun starts the actor's background function, Type.Run, unless it has none or it was started.
@@ -422,9 +371,8 @@ func (i *instance) startRun() {
 	}
 }
 
-// work returns the parent context for the Run function, streams and local queries. It is cancelled
-// when the activation ends or by interrupt. Work that begins after an interrupt gets a new
-// context.
+// work returns the parent context for the Run function. It is cancelled when the activation ends
+// or by interrupt. Work that begins after an interrupt gets a new context.
 func (i *instance) work() context.Context {
 	i.workMu.Lock()
 	defer i.workMu.Unlock()
@@ -434,8 +382,8 @@ func (i *instance) work() context.Context {
 	return i.workCtx
 }
 
-// interrupt cancels the contexts of the actor's running handler, background Run function, streams
-// and local queries. What starts later is not affected.
+// interrupt cancels the contexts of the actor's running handler and background Run function.
+// What starts later is not affected.
 func (i *instance) interrupt() {
 	i.interrupts.Add(1)
 	if ctx := i.running.Load(); ctx != nil {
@@ -449,7 +397,7 @@ func (i *instance) interrupt() {
 	}
 }
 
-// end cleans up after the activation has ended: it stops timers and streams and calls
+// end cleans up after the activation has ended: it stops timers and calls
 // OnDeactivate. Repeated calls have no effect.
 func (i *instance) end(reason string) {
 	i.ctx.end()
@@ -460,9 +408,6 @@ func (i *instance) end(reason string) {
 	}
 	i.ended = true
 	disarmAll(i.timers)
-	for id := range i.streams {
-		i.dropStream(id)
-	}
 	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.activated == (i.d.OnActivate != nil) {
 		if err := i.protected("OnDeactivate", func() error { f(&i.ctx, i.st.ptr.Interface(), reason); return nil }); err != nil {
 			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.redact(err))

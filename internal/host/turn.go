@@ -18,10 +18,10 @@ import (
 // code that runs outside a message. Turn implements actor.Turn and calls.Handler.
 type Turn struct {
 	i            *instance
-	e            *core.Execute     // valid until the turn has ended; nil outside a message and for a local read
+	e            *core.Execute     // valid until the turn has ended; nil outside a message
 	received     *messages.Message // the durable message that it runs, or nil
 	path         []core.Key        // the call chain: keys that are waiting for this turn's answer
-	isBackground bool              // it belongs to Run, to OnDeactivate or to an ended stream, not to a message
+	isBackground bool              // it belongs to Run or to OnDeactivate, not to a message
 	freeBytes    int               // see FreeBytes
 
 	mu          sync.Mutex // needed because a handler's goroutines may outlive it
@@ -80,7 +80,7 @@ func (t *Turn) Now() time.Time { return t.i.h.Now().Time() }
 func (t *Turn) WaitForChange() { t.waits = true }
 
 // Changed returns a channel that receives a value after a handler has changed the state. Only the Run
-// function of a type with RunWhile may call it.
+// function may call it.
 func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
 
 // Count adds 1 to a metric that the actor's type defines. event must be listed in Type.Events.
@@ -343,7 +343,7 @@ func (i *instance) superviseRun() {
 			return
 		case ctx.Err() != nil:
 			pause, err = maxRunPause, ctx.Err()
-		case err == nil && i.d.RunWhile != nil:
+		case err == nil && i.d.HasWork != nil:
 			if !i.keepsRunning() {
 				return
 			}

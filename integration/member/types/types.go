@@ -6,20 +6,18 @@ package types
 import (
 	"context"
 	"fmt"
-	"iter"
 	"os"
 	"time"
 
 	"chainmail/actor"
 	"chainmail/actor/cron"
-	"chainmail/actor/dict"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 )
 
 // All returns the types of this package, and the optional built-in ones.
 func All() []actor.Registered {
-	return []actor.Registered{lock.Type, queue.Type, dict.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls}
+	return []actor.Registered{lock.Type, queue.Type, ledgers, readers, accounts, cron.Type, books, orders, stalls}
 }
 
 // Mail is what a sender writes into a ledger: its own numbers, in order.
@@ -46,14 +44,11 @@ var Post = actor.Handle(ledgers, "post", func(_ context.Context, s *ledger, m Ma
 })
 
 // Tail returns the mails of a ledger from a position on.
-var Tail = actor.Stream(ledgers, "tail", func(_ context.Context, s *ledger, from uint64) iter.Seq2[Mail, error] {
-	return func(yield func(Mail, error) bool) {
-		for ; ; from++ {
-			if m, ok := s.Log.At(from); !ok || !yield(m, nil) {
-				return
-			}
-		}
+var Tail = actor.Query(ledgers, "tail", func(_ context.Context, s *ledger, from uint64) (out []Mail, _ error) {
+	for _, m := range s.Log.From(from) {
+		out = append(out, m)
 	}
+	return out, nil
 })
 
 func init() {
