@@ -7,7 +7,6 @@ START ?= 1
 DURATION ?= 2h
 WHOLE_FOR ?= 5m
 FUZZTIME ?= 30s
-DIFFERENCES ?= 2
 RANDOM_START := $(shell date +%s)000
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
@@ -149,13 +148,10 @@ planted: simtest ## the simulator against every planted bug, up to 2,000 seeds e
 	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
 
 planted-known: simtest ## the same, with the seeds of docs/planted.md first
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$|TestSearchFinds$$' -planted 2000 -known
+	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -known
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
 	CI=true $(GO) test -tags nightly ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
-
-search: ## a few members of the real core, one key, one change: all runs that differ in up to DIFFERENCES places, for DURATION
-	$(GO) test ./engine/simtest -count=1 -timeout 0 -v -run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION)
 
 # Go's fuzzer sometimes reports the end of -fuzztime as a failure, with a bare "context deadline exceeded".
 # What a target reports always begins with a file and a line.
@@ -170,12 +166,11 @@ fuzz: ## every fuzz target for FUZZTIME
 # Beyond the tiers.
 
 soak: export CHAINMAIL_SEED = $(RANDOM_START)
-soak: simtest wholetest ## hours: whole members, the simulator and the search for DURATION each, then the rest at its largest
+soak: simtest wholetest ## hours: whole members and the simulator for DURATION each, then the rest at its largest
 	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
 	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
 	$(MAKE) planted-known
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION) -parts 2
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSearch$$' -differences $(DIFFERENCES) -search $(DURATION) -parts 2
+	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
 	$(MAKE) model
 	$(GO) test -tags soak -count=1 -timeout 0 ./engine/model -v -run 'TestModel$$' -soak
 	$(GO) test -tags soak -count=1 -timeout 0 ./engine/simtest -upgrades 500
@@ -199,4 +194,4 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	gofmt -w . # the imports may have another order now
 
 .PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
-	vet-macos hundred simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module
+	vet-macos hundred simtest sim wholetest whole planted planted-known model fuzz soak bench cover module

@@ -29,7 +29,6 @@ var (
 	length  = flag.Duration("length", 0, "of the first phase, as Shrink names it; 0: as the seed says")
 	shrink  = flag.Bool("shrink", false, "turn off what a failing seed does not need to fail")
 	limit   = flag.Duration("for", 0, "stop after so long; 0: when all seeds have run")
-	parts   = flag.Int("parts", 1, "-for and -search are divided by so many")
 	maximum = flag.Int("failures", 3, "stop after so many failing seeds")
 )
 
@@ -135,7 +134,7 @@ func TestSim(t *testing.T) {
 	begin := time.Now()
 	var until time.Time
 	if *limit != 0 {
-		until = begin.Add(*limit / time.Duration(*parts))
+		until = begin.Add(*limit)
 	}
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
