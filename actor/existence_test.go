@@ -47,7 +47,7 @@ func newWallets(o actor.Options[wallet]) *wallets {
 // wantExists checks that a watcher, a list and a Getter agree on whether a key exists.
 func (w *wallets) wantExists(t *testing.T, c *chainmailtest.Cluster, key string, want bool, when string) {
 	t.Helper()
-	watched := !must(testenv.First(w.Watch(t.Context(), c, key, ""))).Deleted
+	watched := !must(testenv.First(w.Watch(t.Context(), c, key))).Deleted
 	listed := len(must(c.Any().List(t.Context(), admin.ListQuery{Type: "wallet", Prefix: key, Limit: 1})).Items) > 0
 	if watched != want || listed != want {
 		t.Errorf("%s: got exists %t for a watcher and %t for a list, want %t", when, watched, listed, want)
@@ -119,7 +119,7 @@ func TestObservingCreatesNoKey(t *testing.T) {
 				}
 				observe("at first")
 				must(w.set.Ask(ctx, c, "k", 5, rpc.WithIdempotencyKey("create")))
-				if got := must(testenv.First(w.Watch(ctx, c, "k", ""))).State; (got.Owner != "") != (o.OnActivate != nil) {
+				if got := must(testenv.First(w.Watch(ctx, c, "k"))).State; (got.Owner != "") != (o.OnActivate != nil) {
 					t.Errorf("got %+v, want the first write to commit what OnActivate sets", got)
 				}
 				must(w.remove.Ask(ctx, c, "k", actor.None{}))
@@ -139,36 +139,11 @@ func TestWatcherDoesNotDelayReminders(t *testing.T) {
 	bubble(t, 3, []actor.Registered{w}, func(t *testing.T, c *chainmailtest.Cluster) {
 		key := keyOwnedBy(c, "wallet", 0)
 		must(plan.Ask(t.Context(), c, key, actor.None{}))
-		for e, err := range w.Watch(within(t, time.Minute), c.Node(1), key, "") {
+		for e, err := range w.Watch(within(t, time.Minute), c.Node(1), key) {
 			if must(e, err).State.Balance == 7 {
 				return
 			}
 			c.Kill(0)
-		}
-	})
-}
-
-func TestHistoryEndsAfterItsWatcher(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
-	bubble(t, 1, nil, func(t *testing.T, c *chainmailtest.Cluster) {
-		kv, ctx := c.Node(0).KV(), t.Context()
-		pages := func(key string) int { return must(c.Node(0).Admin().Explain(ctx, "kv", key))[0].Pages }
-		keys := []string{"idle", "busy", "watched"}
-		for _, key := range keys {
-			must(testenv.First(kv.Watch(ctx, key, "")))
-			for range 100 {
-				must(kv.Put(ctx, key, []byte("v")))
-			}
-		}
-		for range 7 {
-			time.Sleep(9 * time.Minute)
-			must(kv.Put(ctx, "busy", []byte("v")))
-			must(testenv.First(kv.Watch(ctx, "watched", "")))
-		}
-		for _, key := range keys {
-			if got, keeps := pages(key), key == "watched"; (got > 100) != keeps {
-				t.Errorf("key %s after an hour: got %d pages, want its history kept: %t", key, got, keeps)
-			}
 		}
 	})
 }
@@ -178,7 +153,7 @@ func TestProgressShowsThatAWatcherIsConnected(t *testing.T) {
 		kv := c.Node(0).KV()
 		must(kv.Put(t.Context(), "k", nil))
 		var events []rpc.Event[[]byte]
-		for e, err := range kv.Watch(within(t, time.Minute), "k", "", rpc.WithProgress()) {
+		for e, err := range kv.Watch(within(t, time.Minute), "k", rpc.WithProgress()) {
 			if err != nil {
 				break
 			}
@@ -186,8 +161,8 @@ func TestProgressShowsThatAWatcherIsConnected(t *testing.T) {
 				c.Pause(0)
 			}
 		}
-		if len(events) != 3 || events[0].Progress || !events[2].Progress || events[2].Token != events[0].Token {
-			t.Errorf("got %+v, want the value, two notifications with its token, and none after the member was cut off", events)
+		if len(events) != 3 || events[0].Progress || !events[2].Progress || !events[1].Progress {
+			t.Errorf("got %+v, want the value, two notifications, and none after the member was cut off", events)
 		}
 	})
 }

@@ -78,7 +78,7 @@ func TestExpiryWithSkewedClocks(t *testing.T) {
 		must(store.Put(ctx, slow, nil, kv.WithTTL(20*time.Second), rpc.WithIdempotencyKey("id")))
 		deleted := make(chan time.Time, 1)
 		go func() {
-			for e, err := range store.Watch(ctx, slow, "") {
+			for e, err := range store.Watch(ctx, slow) {
 				if err != nil || e.Deleted {
 					deleted <- time.Now()
 					return

@@ -8,25 +8,23 @@ import (
 	"chainmail/rpc"
 )
 
-// Watch yields a key's state after each change. Every change is delivered once and in order, even
-// across member failures and membership changes. If token is empty, the first event is the current
-// state. Otherwise token is the resume token of an event or the stamp of a write, and Watch
-// continues after it. A key starts recording its history when it is first watched, and stops after
-// an hour without watchers.
+// Watch yields the current state of a key, and then its latest state whenever that has changed.
+// It shows only committed states, never goes back, and always reaches the latest state, even across
+// member failures and membership changes. It may skip the states in between. To get every change,
+// use a change feed of package topic.
 //
-// While the key is unavailable, Watch waits. It ends with an error when ctx ends, and with
-// rpc.ErrCompacted if the changes after token are no longer retained. In that case, watch
-// again without a token.
-func (t *Type[S]) Watch(ctx context.Context, a Asker, key, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
-	return calls.Decode(calls.Watch(ctx, calls.Of(a), t.d.Name, key, token), t.read, opts)
+// Each event transfers the whole state. While the key is unavailable, Watch waits. It ends with an
+// error when ctx ends.
+func (t *Type[S]) Watch(ctx context.Context, a Asker, key string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[*S], error] {
+	return calls.Decode(calls.Watch(ctx, calls.Of(a), t.d.Name, key), t.read, opts)
 }
 
 // WatchAll follows the current state of all keys that begin with prefix, like an informer of Kubernetes. The
 // prefix "" selects all keys of the type. It yields the existing keys, and then each key whose state has changed
 // or that was deleted. With rpc.WithProgress, a progress notification follows the existing keys.
 //
-// For each key, WatchAll never goes back, and always reaches the latest state. It may skip the states in between,
-// so its events have no resume token. To get every change, use a change feed of package topic.
+// For each key, WatchAll never goes back, and always reaches the latest state. It may skip the states in between.
+// To get every change, use a change feed of package topic.
 //
 // WatchAll writes nothing. It remembers about 150 bytes for each key, and lists the prefix again after a member
 // has failed, after its consumer has fallen behind, and periodically, with pauses of 30 s or more. While the keys are

@@ -44,7 +44,7 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 				_, errs[name+".Invoke"] = a.Invoke(ctx, call)
 				errs[name+".Tell"] = a.Tell(ctx, call)
 				if call.Method == "get" {
-					_, errs[name+" watches"] = testenv.First(calls.Watch(ctx, calls.Of(a), call.Type, call.Key, ""))
+					_, errs[name+" watches"] = testenv.First(calls.Watch(ctx, calls.Of(a), call.Type, call.Key))
 				}
 				if call.Type != "kv" {
 					_, errs[name+" watches a prefix"] = testenv.First(calls.WatchAll(ctx, calls.Of(a), call.Type, "", nil))
@@ -125,7 +125,7 @@ func TestWatchersDoNotStarveOtherRequests(t *testing.T) {
 		}
 		for i := range 1500 {
 			wg.Go(func() {
-				for range kv.Watch(ctx, fmt.Sprint("k", i), "") {
+				for range kv.Watch(ctx, fmt.Sprint("k", i)) {
 				}
 			})
 		}

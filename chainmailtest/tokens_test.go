@@ -3,6 +3,7 @@ package chainmailtest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync"
@@ -107,7 +108,6 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 		fresh, ctx := chainmailtest.New(t, o), within(t, time.Minute)
 		var stamps []string
 		for _, c := range []*chainmailtest.Cluster{old, fresh} {
-			must(testenv.First(c.Any().KV().Watch(ctx, "k", "")))
 			for range 3 {
 				stamps = append(stamps, must(c.Any().KV().Put(ctx, "k", nil)))
 			}
@@ -116,16 +116,12 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 			if _, err := fresh.Any().KV().CompareAndSwap(ctx, "k", stamp, nil); !errors.Is(err, rpc.ErrStampMismatch) {
 				t.Errorf("swap with stamp %s: got %v, want ErrStampMismatch", stamp, err)
 			}
-			if _, err := testenv.First(fresh.Any().KV().Watch(ctx, "k", stamp)); !errors.Is(err, rpc.ErrCompacted) {
-				t.Errorf("watch from stamp %s: got %v, want ErrCompacted", stamp, err)
-			}
 		}
 	})
 }
 
-// After a declared loss, a key goes back to an earlier state. A watcher that has seen a lost write
-// must end. One that has not seen any continues with its token.
-func TestWatcherOfALostWriteEnds(t *testing.T) {
+// After a declared loss, a key goes back to an earlier state. Its watchers go back with it.
+func TestWatcherGoesBackAfterALoss(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx := within(t, 10*time.Minute)
@@ -137,20 +133,21 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		n := c.Node(slices.IndexFunc([]int{0, 1, 2, 3, 4}, func(i int) bool { return !slices.Contains(replicas, i) }))
 		counters := n.Counter()
 		must(counters.Add(ctx, "k", 1))
-		early := must(testenv.First(counters.Watch(ctx, "k", ""))).Token
 
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			var seen []int64
-			for e, err := range counters.Watch(ctx, "k", "") {
-				if err == nil {
-					seen = append(seen, e.State)
-				} else if !errors.Is(err, rpc.ErrCompacted) || !slices.Equal(seen, []int64{1, 101}) {
-					t.Errorf("got the sums %v and then %v, want 1, 101 and ErrCompacted", seen, err)
+			for e, err := range counters.Watch(ctx, "k") {
+				seen = append(seen, must(e, err).State)
+				if e.State == 2 {
+					break
 				}
 			}
+			if got := fmt.Sprint(seen); got != "[1 101 1 2]" && got != "[1 101 2]" {
+				t.Errorf("got the sums %s, want 1, 101, possibly 1, and 2", got)
+			}
 		})
-		wg.Go(func() { // the watcher of a prefix goes back with the key
+		wg.Go(func() {
 			for e, err := range counters.WatchAll(ctx, "") {
 				if must(e, err).State == 2 {
 					break
@@ -168,8 +165,5 @@ func TestWatcherOfALostWriteEnds(t *testing.T) {
 		c.Remove(replicas[0], replicas[1])
 		must(counters.Add(ctx, "k", 1))
 		wg.Wait()
-		if e, err := testenv.First(counters.Watch(ctx, "k", early)); err != nil || e.State != 2 {
-			t.Errorf("from a token before the loss: got %d, %v, want 2", e.State, err)
-		}
 	})
 }

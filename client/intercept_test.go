@@ -142,13 +142,13 @@ func TestInterceptors(t *testing.T) {
 		if _, err := from.Counter().Add(t.Context(), "barred", 1); err == nil || !strings.Contains(err.Error(), "no entry") {
 			t.Errorf("a refused message to a counter from %s: %v", name, err)
 		}
-		for e, err := range from.Counter().Watch(t.Context(), "barred", "") {
+		for e, err := range from.Counter().Watch(t.Context(), "barred") {
 			if err == nil || !strings.Contains(err.Error(), "no entry") {
 				t.Errorf("a refused watcher of a counter from %s: %+v, %v", name, e, err)
 			}
 			break
 		}
-		for e, err := range g.t.Watch(t.Context(), from, "barred", "") {
+		for e, err := range g.t.Watch(t.Context(), from, "barred") {
 			if err == nil || !strings.Contains(err.Error(), "no entry") {
 				t.Errorf("a refused watcher from %s: %+v, %v", name, e, err)
 			}

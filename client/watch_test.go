@@ -18,8 +18,8 @@ type diary struct {
 	All  actor.List[string]
 }
 
-// TestWatch watches keys while their owner dies and all members are replaced. Every change must be
-// seen once and in order, also after a pause.
+// TestWatch watches keys while their owner dies and all members are replaced. Each event must have
+// a later state than the one before, also after a pause, and the last write must arrive.
 func TestWatch(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		diaries := actor.NewType("diary", actor.Options[diary]{})
@@ -29,7 +29,7 @@ func TestWatch(t *testing.T) {
 			return d.All.Len(), nil
 		})
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{diaries}})
-		x, ctx := c.Client(), t.Context()
+		x, ctx := c.Client(), within(t, 10*time.Minute)
 		const writes = 60
 		go func() {
 			for i := range writes {
@@ -45,39 +45,44 @@ func TestWatch(t *testing.T) {
 		seen := make(chan string)
 		go func() {
 			defer close(seen)
-			for token, sum := "", int64(0); sum < writes; {
-				for e, err := range x.Counter().Watch(ctx, "c", token) {
-					if err != nil || e.State != sum && e.State != sum+1 || e.State == sum && token != "" {
-						t.Errorf("after %d came %d, %v", sum, e.State, err)
-						return
-					}
-					if token, sum = e.Token, e.State; sum%20 == 0 {
-						time.Sleep(time.Second) // then continue with the token
-						break
-					}
+			sum := int64(-1)
+			for e, err := range x.Counter().Watch(ctx, "c") {
+				if err != nil || e.State <= sum {
+					t.Errorf("after %d came %d, %v", sum, e.State, err)
+					return
+				}
+				sum = e.State
+				if sum == writes {
+					return
+				}
+				if sum%20 == 0 {
+					time.Sleep(time.Second) // a slow consumer
 				}
 			}
 		}()
 		lines := 0
-		for e, err := range diaries.Watch(ctx, x, "d", "") {
+		for e, err := range diaries.Watch(ctx, x, "d") {
 			if err != nil {
 				t.Fatal(err)
 			}
 			if e.Deleted && lines == 0 {
 				continue // before the first line
 			}
-			if lines++; e.State.Last != fmt.Sprint(lines) || e.State.All.Len() != lines {
-				t.Fatalf("event %d has the last line %q of %d", lines, e.State.Last, e.State.All.Len())
+			before := lines
+			lines = e.State.All.Len()
+			if lines <= before || e.State.Last != fmt.Sprint(lines) {
+				t.Fatalf("after %d lines came %d, and the last one is %q", before, lines, e.State.Last)
 			}
-			switch lines {
-			case 10:
+			if before < 10 && lines >= 10 {
 				owner := c.Owner("diary", "d")
 				c.Kill(owner)
 				c.Restart(owner)
 				c.Settle()
-			case 20:
+			}
+			if before < 20 && lines >= 20 {
 				c.Change(3, 0, 1, 2)
-			case writes:
+			}
+			if lines == writes {
 				<-seen
 				return
 			}
@@ -91,18 +96,16 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// TestWatchValue watches a value that is deleted, and continues with a stamp that the key does not
-// know any more.
+// TestWatchValue watches a value that is deleted and written again.
 func TestWatchValue(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		kv, ctx := c.Client().KV(), t.Context()
-		first, err := kv.Put(ctx, "k", []byte("1"))
-		if err != nil {
+		if _, err := kv.Put(ctx, "k", []byte("1")); err != nil {
 			t.Fatal(err)
 		}
 		var seen []string
-		for e, err := range kv.Watch(ctx, "k", "") {
+		for e, err := range kv.Watch(ctx, "k") {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -125,15 +128,9 @@ func TestWatchValue(t *testing.T) {
 		if got := fmt.Sprint(seen); got != "[1 false 2 false  true 3 false]" {
 			t.Errorf("seen %s", got)
 		}
-		if err := firstError(kv.Watch(ctx, "k", first)); !errors.Is(err, rpc.ErrCompacted) {
-			t.Errorf("a stamp from before the history has the error %v", err)
-		}
-		if firstError(kv.Watch(ctx, "k", "yesterday")) == nil {
-			t.Error("a token may be any text")
-		}
 		brief, done := context.WithTimeout(ctx, time.Minute)
 		defer done()
-		for _, err := range kv.Watch(brief, "nobody writes this", "") {
+		for _, err := range kv.Watch(brief, "nobody writes this") {
 			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("after a minute without changes: %v", err)
 			}
@@ -149,7 +146,7 @@ func TestCloseWithWatchers(t *testing.T) {
 		for k := range 10 {
 			ready := make(chan bool)
 			go func() {
-				for _, err := range n.Counter().Watch(t.Context(), fmt.Sprint("c", k), "") {
+				for _, err := range n.Counter().Watch(t.Context(), fmt.Sprint("c", k)) {
 					if err != nil {
 						ended <- err
 						return
@@ -174,29 +171,24 @@ func TestCloseWithWatchers(t *testing.T) {
 	})
 }
 
-// A watcher continues from the stamp that Get has returned. The key itself has a later stamp,
-// because it got a new owner, or because another watcher has begun its history.
-func TestWatchAfterGet(t *testing.T) {
+// A new owner gives the key a new stamp, which is no event. A watcher that was not polling gets only
+// the latest state, from whichever member owns the key by then.
+func TestWatchAcrossOwners(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{})
 		x := c.Client()
-		put(t, x, "moved", []byte("old"))
-		put(t, x, "watched", []byte("old"))
-		c.Kill(c.Owner("kv", "moved"))
-		c.Settle()
-		pulled(t, x.KV().Watch(t.Context(), "watched", ""))()
-		for _, key := range []string{"moved", "watched"} {
-			_, stamp, err := x.KV().Get(t.Context(), key)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := firstError(x.KV().Watch(within(t, time.Second), key, stamp)); !errors.Is(err, context.DeadlineExceeded) {
-				t.Fatalf("%s has not changed, and its watcher gets %v", key, err)
-			}
-			put(t, x, key, []byte("new"))
-			if e := pulled(t, x.KV().Watch(t.Context(), key, stamp))(); string(e.State) != "new" {
-				t.Errorf("the first event is %+v", e)
-			}
+		put(t, x, "k", []byte("old"))
+		next := pulled(t, x.KV().Watch(within(t, time.Hour), "k", rpc.WithProgress()))
+		next()
+		c.Change(3, 0, 1, 2)
+		if e := next(); !e.Progress {
+			t.Fatalf("got %+v, want a progress notification", e)
+		}
+		put(t, x, "k", []byte("skipped"))
+		put(t, x, "k", []byte("new"))
+		c.Kill(c.Owner("kv", "k"))
+		if e := next(); string(e.State) != "new" {
+			t.Errorf("got %+v, want the value new", e)
 		}
 	})
 }

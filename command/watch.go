@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -14,24 +13,20 @@ import (
 
 func watchKeyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("watch TYPE [KEY]", cobra.RangeArgs(1, 2),
-		"Show the state of a key, or of all keys with a prefix, now and after each change")
+		"Follow the current state of a key, or of all keys with a prefix")
 	cmd.ValidArgsFunction = c.complete(typeArg)
-	from := cmd.Flags().String("from", "", "continue after the change with this token, which is the first word of a line")
-	prefix := cmd.Flags().String("prefix", "", "follow the current state of all keys that begin with this; it may skip states")
+	prefix := cmd.Flags().String("prefix", "", "follow all keys that begin with this")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		many := cmd.Flags().Changed("prefix")
 		if many == (len(args) == 2) {
 			return usage("name either a key or --prefix; for all keys of the type, give --prefix ''")
 		}
-		if many && *from != "" {
-			return usage("--prefix has no resume tokens; to get every change, read a change feed with: cluster topic read")
-		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			line := func(e api.Watched) string { return cmp.Or(e.Token, oneLine(e.Key)) + "  " + oneLine(string(e.Value)) }
+			line := func(e api.Watched) string { return oneLine(e.Key) + "  " + oneLine(string(e.Value)) }
 			if many {
 				return printStream(ctx, c, cl.WatchAll(ctx, args[0], *prefix), 0, line)
 			}
-			return printStream(ctx, c, cl.Watch(ctx, args[0], args[1], *from), 0, line)
+			return printStream(ctx, c, cl.Watch(ctx, args[0], args[1]), 0, line)
 		})
 	}
 	return cmd

@@ -7,28 +7,26 @@ import (
 	"testing"
 )
 
-// TestWatchKey checks that the command shows changes, continues at the same place when a stream
-// breaks off, and ends when the history is compacted.
+// TestWatchKey checks that the command shows changes, continues when a stream breaks off, and ends
+// with an error that is final.
 func TestWatchKey(t *testing.T) {
-	asked := ""
+	streams := []string{
+		"data: {\"key\":\"a/b\",\"value\":{\"value\":\"x\"}}\n\nevent: progress\ndata:\n\n",
+		"data: {\"key\":\"a/b\",\"value\":null}\n\n" +
+			"event: problem\ndata: {\"code\":\"rejected\",\"detail\":\"no more\"}\n\n",
+	}
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		from := r.URL.Query().Get("from")
-		asked += r.URL.EscapedPath() + " " + from + ";"
-		switch from {
-		case "1.1.1@a":
-			w.Write([]byte("id: 1.1.2@a\ndata: {\"key\":\"a/b\",\"token\":\"1.1.2@a\",\"value\":{\"value\":\"x\"}}\n\n"))
-		case "1.1.2@a":
-			w.Write([]byte("id: 1.1.3@a\ndata: {\"key\":\"a/b\",\"token\":\"1.1.3@a\",\"value\":null}\n\n" +
-				"event: problem\ndata: {\"code\":\"compacted\",\"detail\":\"too late\"}\n\n"))
+		if r.RequestURI != "/v1/watch/kv/a%2Fb" {
+			t.Errorf("it asked for %s", r.RequestURI)
 		}
+		w.Write([]byte(streams[0]))
+		streams = streams[1:]
 	}))
 	defer h.Close()
-	code, out := ask(t, "watch", "kv", "a/b", "--from", "1.1.1@a", "--http-addr", h.URL)
-	if code != exitFailed || !strings.HasPrefix(out, "1.1.2@a  {\"value\":\"x\"}\n1.1.3@a  null\n") || !strings.Contains(out, "too late") {
+	code, out := ask(t, "watch", "kv", "a/b", "--http-addr", h.URL)
+	const want = "a/b  {\"value\":\"x\"}\na/b  null\n"
+	if code != exitFailed || !strings.HasPrefix(out, want) || !strings.Contains(out, "no more") {
 		t.Errorf("code %d, %s", code, out)
-	}
-	if want := "/v1/watch/kv/a%2Fb 1.1.1@a;/v1/watch/kv/a%2Fb 1.1.2@a;"; asked != want {
-		t.Errorf("it asked for %s, not %s", asked, want)
 	}
 }
 
@@ -50,7 +48,7 @@ func TestWatchPrefix(t *testing.T) {
 		t.Error(out)
 	}
 	for _, args := range [][]string{
-		{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"}, {"watch", "kv", "--prefix", "a", "--from", "1"},
+		{"watch", "kv"}, {"watch", "kv", "a", "--prefix", "a"},
 	} {
 		if code, out := ask(t, args...); code != exitUsage {
 			t.Errorf("%v: code %d, %s", args, code, out)

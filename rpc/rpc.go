@@ -98,9 +98,8 @@ type Interceptor func(ctx context.Context, m Message, next func(context.Context)
 // Event is the state of a watched key after a change.
 type Event[T any] struct {
 	Key     string
-	Token   string // resume token: pass it to Watch to continue after this event; "" for WatchAll
-	Deleted bool   // the key has no state: it was deleted, or never written
-	State   T      // the zero value if Deleted is true
+	Deleted bool // the key has no state: it was deleted, or never written
+	State   T    // the zero value if Deleted is true
 	// Progress marks a progress notification, which has no Key and no State; see WithProgress.
 	Progress bool
 }
@@ -110,7 +109,7 @@ type Event[T any] struct {
 type WatchOption struct{ progress bool }
 
 // WithProgress makes a watch yield a progress notification, an Event with Progress set, about
-// every 5 seconds while nothing changes. As in etcd, it confirms that the watcher has seen all
-// changes. A longer silence means that the watcher is disconnected or the key is unavailable, so
+// every 5 seconds while nothing changes. As in etcd, it confirms that the watcher has the latest
+// state. A longer silence means that the watcher is disconnected or the key is unavailable, so
 // the last state may be stale. For WatchAll, the first notification follows the initial states.
 func WithProgress() WatchOption { return WatchOption{progress: true} }

@@ -193,7 +193,7 @@ func TestReadersSeeNoMetadataAndNoHiddenFields(t *testing.T) {
 			Input    string
 			Metadata string `page:"@metadata"`
 		}
-		for e, err := range actor.NewType("order", actor.Options[spy]{}).Watch(t.Context(), c.Client(), "1", "") {
+		for e, err := range actor.NewType("order", actor.Options[spy]{}).Watch(t.Context(), c.Client(), "1") {
 			want(t, "a watcher sees the run", must(e, err).State.Input != "", true)
 			want(t, "metadata that a watcher sees", e.State.Metadata, "")
 			break

@@ -38,9 +38,9 @@ func sum(r core.Result, err error) (int64, error) {
 	return kinds.ParseInt(r.Body)
 }
 
-// Watch yields the sum of a counter after each change. It behaves like actor.Type.Watch.
-func (c Client) Watch(ctx context.Context, key, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[int64], error] {
-	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.Counter, key, token), kinds.SumIn, opts)
+// Watch follows the current sum of a counter. It behaves like actor.Type.Watch.
+func (c Client) Watch(ctx context.Context, key string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[int64], error] {
+	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.Counter, key), kinds.SumIn, opts)
 }
 
 // WatchAll follows the current state of all counters that begin with prefix. It behaves like actor.Type.WatchAll.

@@ -62,9 +62,9 @@ func (c Client) Delete(ctx context.Context, key string, opts ...rpc.Option) (boo
 	return err == nil && len(r.Body) == 1 && r.Body[0] == 1, err
 }
 
-// Watch yields the value of a key after each change. It behaves like actor.Type.Watch.
-func (c Client) Watch(ctx context.Context, key, token string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[[]byte], error] {
-	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.KV, key, token), valueIn, opts)
+// Watch follows the current value of a key. It behaves like actor.Type.Watch.
+func (c Client) Watch(ctx context.Context, key string, opts ...rpc.WatchOption) iter.Seq2[rpc.Event[[]byte], error] {
+	return calls.Decode(calls.Watch(ctx, calls.Of(c.a), kinds.KV, key), valueIn, opts)
 }
 
 // WatchAll follows the current state of all keys that begin with prefix. It behaves like actor.Type.WatchAll.

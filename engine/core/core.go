@@ -231,7 +231,7 @@ func (c *Core) learnReach(r Reach) {
 	if !c.cluster.connect(r) || c.cluster.placement == nil {
 		return
 	}
-	c.owner.doubtOwnership()
+	c.owner.readLeases.doubt()
 	c.owner.review()
 	c.router.review()
 	c.sweep.restartPasses()
@@ -250,7 +250,7 @@ func (c *Core) adopt(p *Placement) {
 	c.copies.assumeFloor(Epoch{Version: p.Lost})
 	c.receiver.review(old)
 	if old == nil || !c.cluster.placement.sameOwners(old) {
-		c.owner.doubtOwnership()
+		c.owner.readLeases.doubt()
 	}
 	if old == nil || !c.cluster.placement.sameQuorums(old) {
 		c.owner.review()

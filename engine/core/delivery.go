@@ -64,14 +64,13 @@ func (d *Delivery) equal(o *Delivery) bool {
 
 // IsMessagePage reports whether the named page holds durable messages or the key's next wake-up
 // time (DuePage). Such pages are not part of the actor's state, and remain when it is deleted.
-// Unlike dedup and history pages, they keep a key from being garbage-collected, and snapshots have
-// them.
+// Unlike dedup pages, they keep a key from being garbage-collected, and snapshots have them.
 func IsMessagePage(page string) bool {
 	return strings.HasPrefix(page, MessagePrefix) || page == DuePage
 }
 
 // IsStatePage reports whether the named page belongs to the actor's state.
-func IsStatePage(page string) bool { return !IsAuxiliaryPage(page) && !IsMessagePage(page) }
+func IsStatePage(page string) bool { return !IsDedupPage(page) && !IsMessagePage(page) }
 
 // BypassesActor reports whether the runner handles a method without loading the actor's state.
 func BypassesActor(method string) bool {

@@ -22,7 +22,7 @@ const (
 	AppNotFound      uint16 = 1 // the key has no value
 	AppStampMismatch uint16 = 2 // the value changed since the expected stamp
 	AppInvalid       uint16 = 3 // the message or its changes are refused
-	AppCompacted     uint16 = 7 // the changes after the stamp or resume token were compacted
+	AppCompacted     uint16 = 7 // the events at a topic's offset are no longer retained
 	AppDuplicate     uint16 = 8 // another key has a value of a unique index
 
 	AppFailed      uint16 = 100 // an error without a code

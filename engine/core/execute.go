@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // expiredText is the error text for a message whose deadline has passed before it could run.
@@ -27,9 +26,6 @@ func (o *owner) enqueue(h *held) {
 	a.mailbox = append(a.mailbox, h)
 	a.used = o.env.now
 	o.hot.add(&s.id, o.env.now)
-	if h.Method == WatchMethod {
-		o.histories.noteWatcher(s.id, o.env.now)
-	}
 	until := h.until // read now: pump may answer the message, after which h may be reused
 	if a.state == active {
 		o.pump(a)
@@ -76,14 +72,6 @@ func (o *owner) tell(a *activation, method string) {
 	o.pump(a)
 }
 
-// tellIfFree sends an activation an internal message, unless the activation is ending or has
-// queued messages, or the member's queue is full. It is for messages that the sweep will repeat.
-func (o *owner) tellIfFree(a *activation, method string) {
-	if a = o.renewed(a.id); a != nil && a.ending == "" && len(a.mailbox) == 0 && o.env.total.below(o.env.cfg.Limits.Queued) {
-		o.tell(a, method)
-	}
-}
-
 // pump drives an activation forward. It executes the next message if none is running, and starts a
 // round for the executed messages if none is in flight.
 func (o *owner) pump(a *activation) {
@@ -101,10 +89,6 @@ func (o *owner) pump(a *activation) {
 		}
 		if h.Method == StampMethod {
 			a.batch.add(pendingAnswer{held: h, result: Result{Stamp: a.stamp}})
-			continue
-		}
-		if h.Method == expireMethod {
-			o.expireHistory(a, h)
 			continue
 		}
 		if h.Method == TouchMethod {
@@ -170,9 +154,8 @@ func (o *owner) executed(in *Executed) {
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
 		a.size = size
-		// A message that changed only history pages is safe to execute again.
-		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, HistoryPrefix) })
-		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return RemembersRequests(ch.Name) }) {
+		writes = true
+		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return IsDedupPage(ch.Name) }) {
 			a.since = e.Now
 		}
 		a.advance()

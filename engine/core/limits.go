@@ -25,11 +25,9 @@ const (
 	MaxDedupBytes = 1536 << 10
 	// MaxKeyBytes bounds a key's state and its message pages together, see IsMessagePage.
 	MaxKeyBytes = MaxStateBytes + 2<<20
-	// MaxHistoryBytes bounds the pages in which a watched key keeps its recent changes.
-	MaxHistoryBytes = 3 << 20
 	// MaxMessageBytes is the maximum size of a message between members. The worst case is a nearly
 	// full Offer or answer to a Pull, followed by one copy of the maximum size.
-	MaxMessageBytes = max(pullBytes, offerBytes) + MaxKeyBytes + MaxDedupBytes + MaxHistoryBytes + maxNamesBytes
+	MaxMessageBytes = max(pullBytes, offerBytes) + MaxKeyBytes + MaxDedupBytes + maxNamesBytes
 	// maxNamesBytes bounds the rest of a message: keys that did not fit, names of removed pages, the
 	// path of waiting callers, and metadata.
 	maxNamesBytes = 512 << 10

@@ -18,7 +18,7 @@ const (
 	// DueMethod tells the runner that the time in the key's DuePage has come. If the runner writes
 	// that page, the next DueMethod follows only after the commit.
 	DueMethod = "@wake"
-	// WatchMethod asks the runner what has changed since a stamp. Callers send it.
+	// WatchMethod is a long poll for the latest state of a key. Callers send it.
 	WatchMethod = "@watch"
 	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
 	// the current state, confirmed by a quorum of the replicas.
@@ -172,7 +172,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 		return false
 	}
 	for _, x := range a.mailbox {
-		own := slices.Contains([]string{TouchMethod, expireMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
+		own := slices.Contains([]string{TouchMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
 		earlier := h.IdempotencyKey != "" && x.IdempotencyKey == h.IdempotencyKey
 		if own || earlier || x.Method == WatchMethod || IsDeliveryRequest(x.Method) != IsDeliveryRequest(h.Method) {
 			n--

@@ -8,7 +8,7 @@ import (
 // The requests that the runtime sends to a key do not take the places of calls in its mailbox. Calls do
 // not keep a key's outgoing messages from being fetched.
 func TestMailboxCountsCallsSeparately(t *testing.T) {
-	internal := []string{TouchMethod, expireMethod, IdleMethod, DueMethod, WatchMethod,
+	internal := []string{TouchMethod, IdleMethod, DueMethod, WatchMethod,
 		ResumeMethod, NotifyMethod, FetchMethod, ControlMethod, DeliverMethod}
 	for _, waiting := range internal {
 		for _, call := range []string{"put", CallMethod} {

@@ -6,8 +6,8 @@ import (
 )
 
 // owner runs the activations of the keys that this member owns. It has a method for each step in
-// the life cycle of an activation. Related methods are grouped in execute.go, round.go, review.go
-// and expire.go.
+// the life cycle of an activation. Related methods are grouped in execute.go, round.go and
+// review.go.
 type owner struct {
 	env        *env
 	cluster    *cluster
@@ -26,7 +26,6 @@ type owner struct {
 	starts             startLimiter
 	remoteStartLimiter remoteStartLimiter
 	hot                hot
-	histories          histories
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
@@ -37,7 +36,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		proposer:   newProposer(e, view, store),
 		readLeases: newReadLeases(e),
 
-		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, histories: histories{},
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{},
 		starts:             startLimiter{wave: 1, fewest: e.each(minSweepStarts), maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
@@ -63,14 +62,6 @@ func (o *owner) tick() {
 	o.readLeases.tell(revokeInterval)
 	o.hot.turn(o.env.now)
 	o.reviewSome()
-}
-
-// doubtOwnership discards what relies on this member having owned its keys without interruption,
-// because others may have owned them. It revokes the read leases, and restarts the expiry of the
-// changes that are kept for watchers.
-func (o *owner) doubtOwnership() {
-	o.readLeases.doubt()
-	clear(o.histories)
 }
 
 // activate starts an activation of a key that this member owns.

@@ -92,7 +92,7 @@ func (l Pages) has(match func(page string) bool) bool {
 	if l.many != nil {
 		last = l.many.blocks[len(l.many.blocks)-1]
 	}
-	if len(last) > 0 && match(last[len(last)-1].Name) { // fast path: avoids scanning a long history
+	if len(last) > 0 && match(last[len(last)-1].Name) { // fast path: avoids scanning a long dedup table
 		return true
 	}
 	for p := range l.Each() {

@@ -173,11 +173,11 @@ func TestPageSum(t *testing.T) {
 
 func TestHasState(t *testing.T) {
 	for names, want := range map[string]bool{
-		"":                     false,
-		"@past @req":           false,
-		"@active @past @req":   true,
-		"@past @remind/x @req": true,
-		"@past @req value":     true,
+		"":               false,
+		"@req":           false,
+		"@active @req":   true,
+		"@remind/x @req": true,
+		"@req value":     true,
 	} {
 		var pages []Page
 		for name := range strings.FieldsSeq(names) {

@@ -7,7 +7,7 @@ import (
 )
 
 // copySize holds the sizes in bytes of a key's state and of its durable messages, to check them
-// against their limits. Dedup and history pages do not count.
+// against their limits. Dedup pages do not count.
 type copySize struct{ state, messages int32 }
 
 // add adds n bytes to the size of the state or to that of the durable messages, whichever the
@@ -16,7 +16,7 @@ func (s *copySize) add(page string, n int) {
 	switch {
 	case IsMessagePage(page):
 		s.messages += int32(n)
-	case !IsAuxiliaryPage(page):
+	case !IsDedupPage(page):
 		s.state += int32(n)
 	}
 }
@@ -77,7 +77,7 @@ func (e *Execute) sizeAfter(changes []Change) copySize {
 			maps.DeleteFunc(changed, func(page string, _ int) bool { return IsStatePage(page) })
 			continue
 		}
-		if IsAuxiliaryPage(ch.Name) {
+		if IsDedupPage(ch.Name) {
 			continue
 		}
 		old, again := changed[ch.Name]
@@ -89,7 +89,7 @@ func (e *Execute) sizeAfter(changes []Change) copySize {
 			n = PageSize(ch.Name, ch.Data)
 		}
 		size.add(ch.Name, n-old)
-		if changed == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsAuxiliaryPage(later.Name) }) {
+		if changed == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsDedupPage(later.Name) }) {
 			changed = make(map[string]int, len(changes))
 		}
 		if changed != nil {

@@ -64,7 +64,7 @@ func (r *replica) hasSpaceToAccept(s *slot, owner string, b *Accept) bool {
 }
 
 func containsState(pages []Page) bool {
-	return slices.ContainsFunc(pages, func(p Page) bool { return !IsAuxiliaryPage(p.Name) })
+	return slices.ContainsFunc(pages, func(p Page) bool { return !IsDedupPage(p.Name) })
 }
 
 // addedBytes returns by how much a commit would make a copy with the given pages grow.

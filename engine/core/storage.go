@@ -51,7 +51,7 @@ type StoredCopy struct {
 	Key     Key
 	Meta    CopyMeta
 	Changed Uptime // when the copy last changed, including its promise
-	Pages   []Page // sorted by name; a tombstone has only dedup and history pages
+	Pages   []Page // sorted by name; a tombstone has only dedup pages
 }
 
 // Put updates one stored copy. The store must update the indexes in the same atomic write.
@@ -80,7 +80,6 @@ type Summary struct {
 	Pending     bool  // it has pages under PendingPrefix
 	DeadLetters int32 // number of its pages under DeadLetterPrefix
 	Background  bool  // it has an ActivePage
-	HasHistory  bool  // it has the change history of a watched key
 	Large       bool  // its pages are stored separately, so that a small change writes little
 	Pages       int   // number of pages
 	Bytes       int   // size of their names and data
@@ -100,7 +99,7 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 		return Summary{}
 	}
 	s := Summary{Exists: true, Pages: pages.Len(), Bytes: pages.Bytes(), Changed: changed}
-	s.HasState = pages.has(func(page string) bool { return !IsAuxiliaryPage(page) })
+	s.HasState = pages.has(func(page string) bool { return !IsDedupPage(page) })
 	for range pages.Under(DeadLetterPrefix, "") {
 		s.DeadLetters++
 	}
@@ -108,7 +107,6 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	s.Large = s.Pages > maxBlockPages || s.Bytes > maxInlineBytes
 	s.Background, s.IndexSet = isActive(pages), IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)
-	_, s.HasHistory = pages.Data(HistoryPrefix)
 	return s
 }
 
@@ -121,7 +119,6 @@ const (
 	ByToken     Index = iota // all copies, by token
 	ByName                   // copies with a state; At is 0
 	Background               // copies with background work, by token
-	Histories                // copies with a state and a change history, by token
 	Tombstones               // copies without a state, by Changed
 	ByDueTime                // copies with a DuePage, by its time, except those in ByExpiry
 	Pending                  // copies with pages under PendingPrefix; At is 0
@@ -139,8 +136,6 @@ func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 		return 0, s.HasState
 	case Background:
 		return token, s.Background
-	case Histories:
-		return token, s.HasState && s.HasHistory
 	case Tombstones:
 		return uint64(s.Changed), s.Exists && !s.HasState
 	case ByDueTime, ByExpiry:

@@ -151,7 +151,7 @@ func TestScansSeeUnwrittenChanges(t *testing.T) {
 	for i := range uint64(3000) {
 		s, at := c.copies.slot(Key{"t", fmt.Sprint(r.IntN(40))}), Stamp{Epoch{1, i + 1, "a"}, 1}
 		var pages []Page
-		for _, name := range []string{ActivePage, DuePage, HistoryPrefix, "p", "q"} {
+		for _, name := range []string{ActivePage, DuePage, RequestPrefix, "p", "q"} {
 			data := append(make([]byte, 7+r.IntN(8)/7*maxInlineBytes), byte(r.IntN(4)))
 			if r.IntN(3) == 0 {
 				pages = append(pages, Page{name, at, PageSum(name, data), data})

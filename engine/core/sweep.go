@@ -31,11 +31,9 @@ const (
 //   - It starts the activations of keys that have background work, are due, or have undelivered messages.
 //   - It hands over and drops the copies that no longer belong on this member (orphans).
 //   - It repairs copies that other members may have missed.
-//   - It expires the histories of keys that are no longer watched.
 //
-// Activations and the expiry of histories use indexes, which are scanned periodically. Orphans and
-// repairs need a scan of the copies, which begins after a change of the placement and is repeated
-// until no work is left.
+// Activations use indexes, which are scanned periodically. Orphans and repairs need a scan of the
+// copies, which begins after a change of the placement and is repeated until no work is left.
 type sweep struct {
 	env      *env
 	cluster  *cluster
@@ -45,9 +43,9 @@ type sweep struct {
 	owner    *owner
 	replica  *replica
 
-	background, due, expired, pending, histories pass
-	nextExpiry                                   Time // see expiryPause
-	drained                                      bool // see Drain
+	background, due, expired, pending pass
+	nextExpiry                        Time // see expiryPause
+	drained                           bool // see Drain
 
 	// The scan of the copies:
 	comparison  comparison
@@ -89,9 +87,6 @@ func (w *sweep) tick(busy bool) {
 	if w.pending.isDue(now) {
 		w.pending.advance(w.copies, Pending, lastAt, resumeInterval, w.resumeDelivery)
 	}
-	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
-		w.owner.histories.prune()
-	}
 	if w.swept && (w.lastOrphans > 0 && w.handover.offers == 0 || now >= w.again && w.lastOrphans+len(w.handover.postponed) > 0) {
 		w.rescan()
 	}
@@ -122,13 +117,6 @@ func (w *sweep) start(k Key, method string) bool {
 // running. It reports false if the scan must try the key again later.
 func (w *sweep) startBackground(e *Entry) bool {
 	return w.owner.activationOf(e.Key) != nil || w.drained || !w.canRun(e.Key) || w.start(e.Key, TouchMethod)
-}
-
-func (w *sweep) checkHistory(e *Entry) bool {
-	if w.canRun(e.Key) {
-		w.owner.checkHistory(e.Key)
-	}
-	return true
 }
 
 // urgent reports whether handovers and repairs must go on even while this member is busy: other

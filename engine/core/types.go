@@ -122,12 +122,8 @@ func IsInternal(name string) bool { return name != "" && name[0] == '@' }
 // key.
 const ActivePage = "@active"
 
-// Name prefixes of the bookkeeping pages that a key stores beside the actor's state. See
-// IsAuxiliaryPage.
-const (
-	RequestPrefix = "@req"  // pages of the key's dedup table
-	HistoryPrefix = "@past" // pages with the recent changes of a watched key
-)
+// RequestPrefix is the name prefix of the pages of a key's dedup table.
+const RequestPrefix = "@req"
 
 // FirstRequestPage is the name of the first page of a key's dedup table. Most keys have no other
 // dedup page.
@@ -140,15 +136,9 @@ func isActive(pages Pages) bool {
 	return active
 }
 
-// IsAuxiliaryPage reports whether the named page holds bookkeeping instead of the actor's state:
-// the dedup table, or the recent changes that are kept for watchers. Such pages have their own
-// size limits, and they remain when the state is deleted.
-func IsAuxiliaryPage(page string) bool {
-	return strings.HasPrefix(page, RequestPrefix) || strings.HasPrefix(page, HistoryPrefix)
-}
-
-// RemembersRequests reports whether the named page belongs to a key's dedup table.
-func RemembersRequests(page string) bool { return strings.HasPrefix(page, RequestPrefix) }
+// IsDedupPage reports whether the named page belongs to a key's dedup table. Such pages have their
+// own size limit, and they remain when the state is deleted.
+func IsDedupPage(page string) bool { return strings.HasPrefix(page, RequestPrefix) }
 
 // Stage is the stage of the active step in a placement.
 type Stage uint8

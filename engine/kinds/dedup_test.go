@@ -42,7 +42,7 @@ func (k *keeper) wait(d time.Duration) { k.real += core.Time(d) }
 
 // delete deletes the key's state, as the Core does: the pages of requests stay.
 func (k *keeper) delete() {
-	maps.DeleteFunc(k.state, func(name string, _ core.Page) bool { return !core.RemembersRequests(name) })
+	maps.DeleteFunc(k.state, func(name string, _ core.Page) bool { return !core.IsDedupPage(name) })
 	k.changed = k.real
 	k.stamp.Seq++
 }

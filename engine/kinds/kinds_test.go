@@ -109,20 +109,20 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// FuzzWatch parses a resume token, the request of a watcher, and the answer to it.
+// FuzzWatch parses a stamp, the request of a watcher, and the answer to it.
 func FuzzWatch(f *testing.F) {
 	f.Add([]byte("1.2.3@m"))
-	f.Add(AppendWatch(nil, core.Stamp{Seq: 1}, true))
-	f.Add((&Event{Whole: true, Pages: map[string][]byte{"N": {1}, "gone": nil}}).append(nil))
+	f.Add(make([]byte, etagBytes))
+	f.Add(RunWatch(&core.Execute{State: core.NewPages([]core.Page{{Name: "N", Data: []byte{1}}})}).Body)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if stamp, err := ParseStamp(string(b)); err == nil {
-			if x := RunWatch(&core.Execute{Request: core.Request{Body: AppendWatch(nil, stamp, false)}}); x.AppCode == core.AppInvalid {
-				t.Errorf("the request for the token %q is refused: %s", b, x.Text)
-			}
-		}
+		ParseStamp(string(b))
 		RunWatch(&core.Execute{Request: core.Request{Body: b}})
-		if events, _ := ParseEvents(b); len(events) > len(b) {
-			t.Errorf("%d bytes have %d events", len(b), len(events))
+		state, _ := ParseWatchedState(b)
+		if len(state.Pages) > len(b) {
+			t.Errorf("%d bytes have %d pages", len(b), len(state.Pages))
+		}
+		if x := RunWatch(&core.Execute{Request: core.Request{Body: state.ETag}}); x.AppCode != 0 {
+			t.Errorf("the request with the ETag %q is refused: %s", state.ETag, x.Text)
 		}
 	})
 }

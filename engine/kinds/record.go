@@ -142,5 +142,3 @@ func (r *reader) short() []byte { return r.Take(uint64(r.Byte())) }
 func (r *reader) epoch() core.Epoch {
 	return core.Epoch{Version: r.Number(), Number: r.Number(), Member: string(r.short())}
 }
-
-func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.Number()} }

@@ -49,7 +49,7 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	var pages []core.Page
 	for r.More() {
 		p := core.Page{Name: r.Text(), Data: r.Bytes()}
-		if n := len(pages); p.Name == "" || core.IsAuxiliaryPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
+		if n := len(pages); p.Name == "" || core.IsDedupPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
 			r.Fail()
 		}
 		pages = append(pages, p)
@@ -108,12 +108,12 @@ func IsIndexPage(page string) bool {
 }
 
 // isEqual reports whether a key already has the given pages from a snapshot and no others, so that
-// it needs no restore. It ignores tokenPage, core.DuePage, and the pages of indexes, dedup and
-// change history. Unless isExact is set, the key may have more messages, such as the one with
+// it needs no restore. It ignores tokenPage, core.DuePage, and the pages of indexes and of the
+// dedup table. Unless isExact is set, the key may have more messages, such as the one with
 // which a change feed learns of an earlier restore.
 func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
 	compared := func(name string) bool {
-		return !core.IsAuxiliaryPage(name) && !IsIndexPage(name) && name != tokenPage && name != core.DuePage
+		return !core.IsDedupPage(name) && !IsIndexPage(name) && name != tokenPage && name != core.DuePage
 	}
 	counted := func(name string) bool { return compared(name) && (isExact || !core.IsMessagePage(name)) }
 	now, then := 0, 0

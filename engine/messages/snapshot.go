@@ -37,7 +37,7 @@ func PagesIn(preImage map[string][]byte) map[string][]byte {
 
 // appendPages encodes the pages of a key that belong in a snapshot.
 func appendPages(dst []byte, state core.Pages) []byte {
-	pages := slices.DeleteFunc(slices.Clone(state.All()), func(p core.Page) bool { return core.IsAuxiliaryPage(p.Name) })
+	pages := slices.DeleteFunc(slices.Clone(state.All()), func(p core.Page) bool { return core.IsDedupPage(p.Name) })
 	dst = binenc.AppendNumber(dst, uint64(len(pages)))
 	for _, p := range pages {
 		dst = binenc.Append(binenc.Append(dst, p.Name), p.Data)

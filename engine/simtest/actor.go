@@ -69,9 +69,7 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 	case e.Method == core.WatchMethod:
 		return kinds.RunWatch(e)
 	}
-	done := executeOnce(e, h.s.o.Load.Window)
-	kinds.Record(e, done)
-	return done
+	return executeOnce(e, h.s.o.Load.Window)
 }
 
 // executeOnce is the part of execute for ordinary calls. window is the capacity of the key's dedup table;

@@ -13,14 +13,13 @@ import (
 
 // checks verifies the invariants of a run, event by event.
 type checks struct {
-	s       *Sim
-	keys    map[core.Key]*history
-	order   []*history // in the order in which the keys were first used
-	gens    []int      // by key number: how often the key was replaced by a fresh one
-	stamps  map[stampOf]stored
-	shown   map[stampOf]shownAs
-	last    map[epochOf]uint64 // the highest sequence number that was stored
-	watched []*watched
+	s      *Sim
+	keys   map[core.Key]*history
+	order  []*history // in the order in which the keys were first used
+	gens   []int      // by key number: how often the key was replaced by a fresh one
+	stamps map[stampOf]stored
+	shown  map[stampOf]shownAs
+	last   map[epochOf]uint64 // the highest sequence number that was stored
 
 	newestPublished map[core.Key]core.Stamp // see core.Committed
 }
@@ -129,10 +128,20 @@ func (c *checks) answered(o *op, r core.Result) {
 		return
 	}
 	h.noteGrowth(c.s.now)
+	c.notStale(h, o, r)
+	c.committed(h, o, r)
+}
+
+// notStale checks that the stamp of a reply includes all that was acknowledged before its call.
+func (c *checks) notStale(h *history, o *op, r core.Result) {
 	purged := r.Stamp.IsZero() && !h.purged.Less(o.floor)
 	if !purged && (r.Stamp.Less(o.floor) || o.writes() && !o.floor.Less(r.Stamp)) {
 		c.s.fail("#%d of %s was answered with stamp %s, but %s had been answered when it began", o.id, o.key, r.Stamp, o.floor)
 	}
+}
+
+// committed checks that the state in a reply is committed, and records it as acknowledged.
+func (c *checks) committed(h *history, o *op, r core.Result) {
 	if o.writes() && c.newestPublished[o.key].Less(r.Stamp) && o.method != del { // a key that does not exist is not deleted
 		c.s.fail("#%d of %s was answered with stamp %s, which no owner has published", o.id, o.key, r.Stamp)
 	}
@@ -395,12 +404,8 @@ func (c *checks) thorough() bool { return c.s.Events%64 == 0 }
 // state checksums the state that is passed to a handler. The returned function fails the run if
 // that state has been modified since.
 func (c *checks) state(e *core.Execute) (check func()) {
-	all := c.thorough()
 	sum := func() (n uint64) {
 		for p := range e.State.Each() {
-			if !all && strings.HasPrefix(p.Name, core.HistoryPrefix) {
-				continue
-			}
 			x := core.PageSum(p.Name, p.Data)
 			if x != p.Sum {
 				c.s.fail("a handler of %s was given page %q, which does not match its checksum", e.Key, p.Name)
@@ -569,5 +574,4 @@ func (c *checks) final() {
 			c.s.fail("%v", err)
 		}
 	}
-	c.watchedAll()
 }

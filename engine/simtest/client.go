@@ -175,7 +175,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	if o.then != nil {
 		body = o.body
 	} else if o.watcher != nil {
-		body = o.watcher.message()
+		body = o.watcher.state.ETag
 	} else if o.method != get {
 		body = binary.BigEndian.AppendUint32(make([]byte, 0, 4+s.o.Load.Body), o.id)
 		if n := s.o.Load.Body; n > 0 {
@@ -279,7 +279,7 @@ func (s *Sim) over(o *op, r core.Result) {
 		return
 	}
 	if o.watcher != nil {
-		o.watcher.answered(r)
+		o.watcher.answered(o, r)
 		return
 	}
 	if o.over > 0 {

@@ -24,7 +24,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // under which they are counted.
 var reachKinds = []string{
 	"drain", "early-copy", "evicted", "farewell", "fetch-cut", "floor-restored", "left", "load",
-	"local-read", "overload", "passed-on", "compacted", "pull-cut", "snapshot", "together", "too-large", "watched", "write-to-all",
+	"local-read", "overload", "passed-on", "pull-cut", "snapshot", "together", "too-large", "watched", "write-to-all",
 }
 
 // reach counts a hit of a coverage point.

@@ -152,9 +152,8 @@ func (s *Sim) runPermanentFailure() {
 }
 
 // copyTime returns the time needed to transfer all copies of all members at the configured rate
-// limit. The change history of one watched key alone can take minutes. The result allows for the
-// fact that a shard gets only its fraction of the rate until the other shards have accumulated 1
-// MiB of unused budget.
+// limit. The result allows for the fact that a shard gets only its fraction of the rate until the
+// other shards have accumulated 1 MiB of unused budget.
 func (s *Sim) copyTime() time.Duration {
 	c, bytes := &s.o.Cluster, 0
 	if c.Rate == 0 {

@@ -89,7 +89,7 @@ func (c *checks) put(h *host, p *core.Put, by origin, before, after core.StoredC
 		c.held(k)
 	}
 	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 {
-		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p core.Page) bool { return core.IsAuxiliaryPage(p.Name) })
+		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p core.Page) bool { return core.IsDedupPage(p.Name) })
 		if n := weigh(own); n > maximum+len(core.ActivePage) {
 			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, maximum)
 		}
@@ -157,7 +157,7 @@ func (c *checks) stamped(h *host, r core.StoredCopy) {
 }
 
 func hasState(ps []core.Page) bool {
-	return slices.ContainsFunc(ps, func(p core.Page) bool { return !core.IsAuxiliaryPage(p.Name) })
+	return slices.ContainsFunc(ps, func(p core.Page) bool { return !core.IsDedupPage(p.Name) })
 }
 
 // stateOf returns the data of statePage, or nil.

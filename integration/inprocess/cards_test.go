@@ -238,20 +238,39 @@ func (p *pair) finishJob(id string) int {
 	return must(p.job.Result(p.ctx, p, id))
 }
 
-// watch begins the history of a card, and returns a function that returns the sums since then. -1
-// stands for a delete.
+// watch follows a card until the test ends. The function sums returns what the watcher has seen
+// since the last call, up to a second from now. -1 stands for a delete.
 func (p *pair) watch(key string) (sums func() []int) {
-	token := must(testenv.First(p.cards.Watch(p.ctx, p, key, ""))).Token
+	const maxUnread = 16 // beyond that, the watcher pauses
+	ctx, events := p.t.Context(), make(chan int, maxUnread)
+	watcher := p.cards.Watch(ctx, p.Client(), key)
+	go func() {
+		for e, err := range watcher {
+			if ctx.Err() != nil {
+				return
+			}
+			events <- sumOf(must(e, err).State)
+		}
+	}()
+	<-events // the current state
 	return func() (sums []int) {
-		for e, err := range p.cards.Watch(withTimeout(p.t, time.Second), p, key, token) {
-			if err != nil {
-				p.wantError("the end of the watch", err, context.DeadlineExceeded)
-			} else {
-				sums = append(sums, sumOf(e.State))
+		for end := time.After(time.Second); ; {
+			select {
+			case sum := <-events:
+				sums = append(sums, sum)
+			case <-end:
+				return sums
 			}
 		}
-		return sums
 	}
+}
+
+// wantWatched checks that a watcher has seen some of the sums in order, and the last one.
+func (p *pair) wantWatched(got []int, sums ...int) {
+	p.t.Helper()
+	last := sums[len(sums)-1]
+	wasSkipped := func(sum int) bool { return sum != last && !slices.Contains(got, sum) }
+	p.want("changes", got, slices.DeleteFunc(sums, wasSkipped))
 }
 
 // changes returns the sums of a card in the change feed, like watch.

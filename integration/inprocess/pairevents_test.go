@@ -46,11 +46,13 @@ var rolloutPairs = map[string]func(*pair, string){
 		p.next()
 		sums := p.watch(key)
 		p.write(key, edit{Add: 1})
+		p.want("changes in the earlier schema", sums(), []int{200})
 		p.next()
 		must(p.get.Ask(p.ctx, p, key, actor.None{}))
+		p.want("changes by the conversion", sums(), []int{200})
 		p.write(key, edit{Add: 1})
-		p.want("changes", sums(), []int{200, 200, 201})
-		_, err := testenv.First(cardsV0.cards.Watch(p.ctx, p, key, ""))
+		p.want("changes in the new schema", sums(), []int{201})
+		_, err := testenv.First(cardsV0.cards.Watch(p.ctx, p, key))
 		p.want("a watcher with the earlier program fails", err != nil, true)
 	},
 	"index": func(p *pair, key string) {

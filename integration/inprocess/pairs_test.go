@@ -36,10 +36,9 @@ func TestDeletePairs(t *testing.T) {
 			p.wantSum(key, -1)
 		},
 		"message": func(p *pair, key string) { // the cursor of the receiver outlives its state
-			sums := p.watch(key)
 			p.post("sender", order{To: key, Edits: []edit{{Add: 1}, {Deletes: true}, {Add: 2}, {Deletes: true}}})
 			p.wantSum(key, -1)
-			p.want("changes", sums(), []int{1, -1, 2, -1})
+			p.want("changes", p.changes(key), []int{1, -1, 2, -1})
 		},
 		"workflow": func(p *pair, key string) {
 			p.write(key, edit{Add: 1})
@@ -108,38 +107,40 @@ func TestWatchPairs(t *testing.T) {
 		"idempotency key": func(p *pair, key string) {
 			sums := p.watch(key)
 			p.write(key, edit{Add: 1}, once)
-			p.write(key, edit{Add: 1}, once)
 			p.want("changes", sums(), []int{1})
+			p.write(key, edit{Add: 1}, once)
+			p.want("changes by the repeat", sums(), []int{})
 		},
 		"message": func(p *pair, key string) {
 			p.write("sender", edit{Add: 9})
 			sent, received := p.watch("sender"), p.watch(key)
 			p.post("sender", order{To: key, Edits: []edit{{Add: 1}, {Add: 2}, {Add: 4}}})
-			p.want("changes of the receiver", received(), []int{1, 3, 7})
+			p.wantWatched(received(), 1, 3, 7)
 			p.want("changes of the sender", sent(), []int{})
 		},
 		"workflow": func(p *pair, key string) {
 			sums := p.watch(key)
 			p.startJob("run", key, edit{Add: 1}, edit{Add: 2})
 			p.finishJob("run")
-			p.want("changes", sums(), []int{1, 3})
+			p.wantWatched(sums(), 1, 3)
 		},
 		"topic": func(p *pair, key string) {
 			sums := p.watch(key)
 			p.write(key, edit{Add: 1})
 			p.write(key, edit{Add: 2})
+			p.wantWatched(sums(), 1, 3)
 			p.write(key, edit{Deletes: true})
-			p.want("changes of the watcher and the feed", [][]int{sums(), p.changes(key)}, "[[1 3 -1] [1 3 -1]]")
-			stamp := must(testenv.First(p.feed.Read(p.ctx, p, nil))).Value.Stamp
-			p.want("the change after a stamp of the feed", must(testenv.First(p.cards.Watch(p.ctx, p, key, stamp))).State.Sum, 3)
+			p.wantWatched(sums(), -1)
+			p.want("changes of the feed", p.changes(key), []int{1, 3, -1})
 		},
 		"restore": func(p *pair, key string) { // indexing the key again is no change
 			sums := p.watch(key)
 			p.write(key, edit{Add: 1, Mail: "a"})
 			saved := p.backup("card", key, 0)
 			p.write(key, edit{Add: 2, Mail: "b"})
+			p.wantWatched(sums(), 1, 3)
 			p.restore("card", key, saved)
-			p.want("changes", sums(), []int{1, 3, 1})
+			p.want("changes by the restore", sums(), []int{1})
 		},
 	})
 }
@@ -255,7 +256,7 @@ func TestPermissionPairs(t *testing.T) {
 				return failure(p.edit.Ask(ctx, x, "once", edit{Add: 1, Mail: "m"}, once))
 			},
 			"card.send":      func(x *client.Client) error { return failure(p.send.Ask(ctx, x, "k", order{To: "sent", Edits: one})) },
-			"card.watch":     func(x *client.Client) error { return failure(testenv.First(p.cards.Watch(ctx, x, "k", ""))) },
+			"card.watch":     func(x *client.Client) error { return failure(testenv.First(p.cards.Watch(ctx, x, "k"))) },
 			"card.find:mail": func(x *client.Client) error { return failure(p.byMail.Count(ctx, x, "m")) },
 			"job.start":      func(x *client.Client) error { return p.job.Start(ctx, x, "run", order{To: "called", Edits: one}) },
 			"log.subscribe":  func(x *client.Client) error { return p.onLog.Subscribe(ctx, x, "told") },

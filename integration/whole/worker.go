@@ -210,7 +210,7 @@ func (w *worker) get(n *chainmail.Node) {
 func (w *worker) observe(n *chainmail.Node) {
 	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
-	for e, err := range accountsV1.Watch(ctx, n, w.key, "") {
+	for e, err := range accountsV1.Watch(ctx, n, w.key) {
 		if err == nil {
 			w.check("a new watcher", stateOf(e), func(s accountState) bool { return s == stateOf(e) })
 		}
@@ -230,26 +230,19 @@ func stateOf(e rpc.Event[*accountV1]) accountState {
 
 // watch follows the account until ctx ends. Each state must be one that the account may have had.
 func (w *worker) watch(ctx context.Context) {
-	var last accountState
-	for ctx.Err() == nil {
-		began := w.f.phase()
-		for e, err := range accountsV1.Watch(ctx, w.f.client, w.key, "") {
-			if err != nil {
-				// The tombstone of a key may be garbage-collected while the key is unavailable.
-				expected := errors.Is(err, rpc.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.noFaultSince(began))
-				if !expected && ctx.Err() == nil {
-					w.f.found.add("watch", "the watcher of %s has ended: %v", w.key, err)
-					return
-				}
-				break
+	for e, err := range accountsV1.Watch(ctx, w.f.client, w.key) {
+		if err != nil {
+			if ctx.Err() == nil {
+				w.f.found.add("watch", "the watcher of %s has ended: %v", w.key, err)
 			}
-			last = stateOf(e)
-			w.mu.Lock()
-			if w.watched = last; !w.written[last] {
-				w.f.found.add("watch", "the watcher of %s shows %+v, which the key never had", w.key, w.watched)
-			}
-			w.mu.Unlock()
+			return
 		}
+		w.mu.Lock()
+		w.watched = stateOf(e)
+		if !w.written[w.watched] {
+			w.f.found.add("watch", "the watcher of %s shows %+v, which the key never had", w.key, w.watched)
+		}
+		w.mu.Unlock()
 	}
 }
 

@@ -72,9 +72,9 @@ func CopiesPath(typ, key string) string {
 	return "/v1/copies/" + escapeSegment(typ) + "/" + escapeSegment(key)
 }
 
-// WatchPath returns the URL path that watches a key. from is a resume token, or "".
-func WatchPath(typ, key, from string) string {
-	return "/v1/watch/" + escapeSegment(typ) + "/" + escapeSegment(key) + "?" + url.Values{"from": {from}}.Encode()
+// WatchPath returns the URL path that watches a key.
+func WatchPath(typ, key string) string {
+	return "/v1/watch/" + escapeSegment(typ) + "/" + escapeSegment(key)
 }
 
 // WatchAllPath returns the path that watches all keys with a prefix.

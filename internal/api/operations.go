@@ -35,8 +35,6 @@ var (
 		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.", false}
 	streamTimeout = parameter{"timeout", "string",
 		"How long the whole stream may take, for example 10m. The default is no limit.", false}
-	fromParameter = parameter{"from", "string",
-		"Continue after the change with this token. Browsers send it as Last-Event-ID.", false}
 	typeParameter   = parameter{"type", "string", "The actor type.", true}
 	afterParameter  = parameter{"after", "string", "Only keys after this one.", false}
 	prefixParameter = parameter{"prefix", "string", "Only keys that begin with this.", false}
@@ -119,8 +117,8 @@ var operations = map[string]operation{
 	"GET /v1/copies/{type}/{key...}": {name: "explain", summary: "The copies of a key, and what it waits for",
 		answer: reflect.TypeFor[[]admin.Explanation]()},
 	"GET /v1/watch/{type}/{key...}": {name: "watch", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
-		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON. " +
-			"The last one has the type problem.", query: []parameter{fromParameter}},
+		summary: "The current state of a key, as server-sent events. States in between may be skipped. " +
+			"The last event has the type problem."},
 	"GET /v1/watch/{type}": {name: "watchAll", media: "text/event-stream", answer: reflect.TypeFor[Watched](),
 		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be skipped. " +
 			"An event of the type progress follows the existing keys.",

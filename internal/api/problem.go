@@ -63,7 +63,7 @@ var codes = map[string]codeInfo{
 	"duplicate":      {http.StatusConflict, "Another key has this value of a unique index", "choose another value"},
 	"stale":          {http.StatusConflict, "Placement has another version", "cluster change plan"},
 	"change-running": {http.StatusConflict, "Another change is running", "cluster change watch"},
-	"compacted":      {http.StatusGone, "History is compacted", "watch without a token, or take an offset from: cluster topic show"},
+	"compacted":      {http.StatusGone, "History is compacted", "take an offset from: cluster topic show"},
 	"types": {http.StatusConflict, "The member lacks actor types",
 		"start the member with the same program as the others; --allow-missing-types adds it anyway"},
 	"cluster-version": {http.StatusConflict, "A member's program does not support the cluster version", "cluster upgrade status"},

@@ -154,7 +154,7 @@ func (g *gate) state() string {
 }
 
 // ending makes the answer end if it is a stream that would not: with the events so far, or because
-// the history is compacted.
+// the route has no such parameter.
 func ending(path string) string {
 	switch {
 	case path == "/v1/events":

@@ -14,6 +14,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/internal/testenv"
 )
 
 // countType counts in streams.
@@ -157,16 +158,20 @@ func TestWatch(t *testing.T) {
 	a, b := serve(t, first), serve(t, second)
 	c := NewClient([]string{a.URL, b.URL}, "", nil)
 	defer c.Close()
-	ctx, want, from := t.Context(), 0, ""
-	for e, err := range c.Watch(ctx, "kv", "a/b", "") {
+	ctx, want, last := t.Context(), 0, ""
+	for e, err := range c.Watch(ctx, "kv", "a/b") {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := string(e.Value); e.Key != "a/b" || want > 0 && got != fmt.Sprintf(`{"value":"%d"}`, want) || want == 0 && got != "null" {
+		got := string(e.Value)
+		if want > 1 && got == last { // the second server begins with the current state
+			continue
+		}
+		last = got
+		if e.Key != "a/b" || want > 0 && got != fmt.Sprintf(`{"value":"%d"}`, want) || want == 0 && got != "null" {
 			t.Fatalf("event %d is %+v", want, e)
 		}
 		if want == 1 {
-			from = e.Token
 			first.Close()
 		}
 		if want++; want == 4 {
@@ -176,21 +181,9 @@ func TestWatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for e, err := range c.Watch(ctx, "kv", "a/b", from) {
-		if err != nil || string(e.Value) != `{"value":"2"}` {
-			t.Errorf("after the first value comes %s, %v", e.Value, err)
-		}
-		break
-	}
-	for _, x := range []struct{ typ, from, code string }{
-		{"kv", "1.1.1@m", "compacted"}, {"kv", "now", "bad-request"}, {"vk", "", "rejected"},
-	} {
-		for e, err := range c.Watch(ctx, x.typ, "a/b", x.from) {
-			var p *Problem
-			if !errors.As(err, &p) || p.Code != x.code {
-				t.Errorf("%+v: %+v, %v", x, e, err)
-			}
-		}
+	_, err := testenv.First(c.Watch(ctx, "vk", "a/b"))
+	if p, ok := errors.AsType[*Problem](err); !ok || p.Code != "rejected" {
+		t.Errorf("unknown type: got %v, want rejected", err)
 	}
 }
 

@@ -22,28 +22,20 @@ const lastEventHeader = "Last-Event-ID"
 // Item, and is null if the key has no state.
 type Watched struct {
 	Name
-	Token string          `json:"token,omitempty"` // resume token; a prefix watch has none
 	Value json.RawMessage `json:"value"`
 }
 
-// progressEvent is the server-sent event type with which a watch of a key prefix reports that it
-// is up to date. The first such event marks the end of the keys that already existed.
+// progressEvent is the server-sent event type with which a watch reports that it is up to date.
+// For a prefix, the first such event marks the end of the keys that already existed.
 const progressEvent = "progress"
 
-// event formats w as a server-sent event. The progress notification of a single key has no data, so
-// browsers only record its resume token.
-func (w Watched) event() (text string) {
-	if w.Token != "" {
-		text = "id: " + w.Token + "\n"
+// event formats w as a server-sent event. Without a key, it is a progress notification.
+func (w Watched) event() string {
+	if w.Key == "" {
+		return "event: " + progressEvent + "\ndata:\n\n"
 	}
-	switch {
-	case w.Key != "":
-		data, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
-		text += fmt.Sprintf("data: %s\n", data)
-	case w.Token == "":
-		text = "event: " + progressEvent + "\ndata:\n"
-	}
-	return text + "\n"
+	data, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
+	return fmt.Sprintf("data: %s\n\n", data)
 }
 
 // resumeToken returns the position at which the client wants to resume a stream: the Last-Event-ID
@@ -52,10 +44,10 @@ func resumeToken(r *http.Request) string {
 	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
 }
 
-// watch streams the state of a key after each change.
+// watch streams the current state of a key.
 func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
 	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
-		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"), resumeToken(r))
+		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"))
 	})
 }
 
@@ -79,7 +71,7 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 	defer done()
 	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
 		for e, err := range events(ctx, typ) {
-			out := Watched{MakeName(e.Key), e.Token, json.RawMessage("null")}
+			out := Watched{MakeName(e.Key), json.RawMessage("null")}
 			if err == nil && len(e.State) > 0 {
 				out.Value, err = h.types.itemValue(typ, e.State)
 			}
@@ -97,11 +89,10 @@ const watchResumeTimeout = 10 * time.Second
 // events. After a healthy connection, the client gets the full watchResumeTimeout to reconnect.
 const minHealthyWatch = time.Second
 
-// Watch yields the current state of a key, and then its state after each change. Given a resume
-// token (the argument from), it starts after that change instead. If the member stops or becomes
-// unreachable, the watch resumes at another one.
-func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
-	return decodeEvents[Watched](c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) }))
+// Watch yields the current state of a key, and then its new states. If the member stops or becomes
+// unreachable, the watch continues at another one, and yields the current state again.
+func (c *Client) Watch(ctx context.Context, typ, key string) iter.Seq2[Watched, error] {
+	return decodeEvents[Watched](c.follow(ctx, "", func(string) string { return WatchPath(typ, key) }))
 }
 
 // WatchAll yields the current state of all keys that begin with prefix, and then their new states. After a
@@ -184,8 +175,8 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 	}
 }
 
-// watchIdleTimeout is the idle timeout of a watch connection. A healthy member resends the resume
-// token every 5 s as a heartbeat.
+// watchIdleTimeout is the idle timeout of a watch connection. A healthy member sends an event
+// without data every 5 s as a heartbeat.
 const watchIdleTimeout = 15 * time.Second
 
 // idleTimeoutReader detects a watch connection that has gone silent. It runs the idle timer only

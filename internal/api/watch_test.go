@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
@@ -15,8 +16,7 @@ type hanging struct{}
 func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 	in, out := io.Pipe()
 	go func() {
-		event := Watched{Name: MakeName(r.URL.Host + " from " + r.URL.Query().Get("from")), Token: "old", Value: []byte("1")}
-		io.WriteString(out, event.event()+Watched{Token: "new"}.event())
+		fmt.Fprintf(out, "id: old\ndata: \"%s from %s\"\n\nid: new\n\n", r.URL.Host, r.URL.Query().Get("from"))
 		<-r.Context().Done()
 		out.Close()
 	}()
@@ -30,8 +30,9 @@ func TestWatchLeavesSilentMember(t *testing.T) {
 		c := NewClient([]string{"inside://a", "inside://b"}, "", inside)
 		defer c.Close()
 		var seen []string
-		for e, err := range c.Watch(t.Context(), "kv", "k", "first") {
-			if seen = append(seen, e.Key); err != nil || len(seen) == 2 {
+		path := func(from string) string { return "/?from=" + from }
+		for e, err := range decodeEvents[string](c.follow(t.Context(), "first", path)) {
+			if seen = append(seen, e); err != nil || len(seen) == 2 {
 				break
 			}
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // PageEvent is a watch event with the raw pages of a state, which must not be modified. While nothing
-// changes, there is an event with only a Token every few seconds.
+// changes, there is an event without a key every few seconds.
 type PageEvent = rpc.Event[map[string][]byte]
 
 // watchTimeout is the timeout of a watcher's long poll: a key that has not changed by then sends an empty
@@ -21,32 +21,31 @@ type PageEvent = rpc.Event[map[string][]byte]
 // been replaced.
 const watchTimeout = 5 * time.Second
 
-// Watch yields the states of one key as it changes, as undecoded pages. token is the resume token
-// of an earlier event, or "".
-func Watch(ctx context.Context, s Sender, typ, key, token string) iter.Seq2[PageEvent, error] {
+// Watch yields the current state of one key, and then its latest state whenever that has changed,
+// as undecoded pages.
+func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
-		at, err := parseToken(token)
-		var state map[string][]byte
-		for err == nil {
-			var b []byte
-			q := core.Request{Key: core.Key{Type: typ, Name: key}, Method: core.WatchMethod, Body: kinds.AppendWatch(nil, at, state != nil)}
-			b, err = Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
+		q := core.Request{Key: core.Key{Type: typ, Name: key}, Method: core.WatchMethod}
+		for {
+			answer, err := Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
 			if err != nil {
-				break
-			}
-			var events []kinds.Event
-			events, err = kinds.ParseEvents(b)
-			if len(b) == 0 && !at.IsZero() && !yield(PageEvent{Token: at.String()}, nil) {
+				yield(PageEvent{Key: key}, err)
 				return
 			}
-			for _, e := range events {
-				state, at = e.Apply(state), e.Stamp // Apply copies: the caller may still hold the previous state
-				if !yield(PageEvent{Key: key, Token: at.String(), Deleted: len(state) == 0, State: state}, nil) {
+			var event PageEvent // a progress notification, if the poll has timed out
+			if len(answer) > 0 {
+				state, err := kinds.ParseWatchedState(answer)
+				if err != nil {
+					yield(PageEvent{Key: key}, err)
 					return
 				}
+				q.Body = state.ETag
+				event = PageEvent{Key: key, Deleted: len(state.Pages) == 0, State: state.Pages}
+			}
+			if !yield(event, nil) {
+				return
 			}
 		}
-		yield(PageEvent{Key: key}, err)
 	}
 }
 
@@ -58,7 +57,7 @@ func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]
 	progress := slices.Contains(opts, rpc.WithProgress())
 	return func(yield func(rpc.Event[T], error) bool) {
 		for e, err := range in {
-			out := rpc.Event[T]{Key: e.Key, Token: e.Token, Deleted: e.Deleted && e.Key != "", Progress: e.Key == "" && err == nil}
+			out := rpc.Event[T]{Key: e.Key, Deleted: e.Deleted && e.Key != "", Progress: e.Key == "" && err == nil}
 			if out.Progress && !progress {
 				continue
 			}
@@ -70,18 +69,6 @@ func Decode[T any](in iter.Seq2[PageEvent, error], read func(pages map[string][]
 			}
 		}
 	}
-}
-
-// parseToken returns the stamp in a resume token, or the zero stamp for "".
-func parseToken(token string) (core.Stamp, error) {
-	if token == "" {
-		return core.Stamp{}, nil
-	}
-	at, err := kinds.ParseStamp(token)
-	if err != nil {
-		return at, core.Errorf(core.AppBadBody, "%v", err)
-	}
-	return at, nil
 }
 
 // Poll makes a read-only call, which may be a long poll, and returns the answer. It retries after

@@ -54,8 +54,8 @@ func (h *Host) env(a messages.Actor) messages.Env {
 }
 
 // finish adds to a handler's write the bookkeeping that is committed with it, such as the key's
-// next due time, its watch history and its change feed messages. It also notifies the receivers of
-// new durable messages.
+// next due time and its change feed messages. It also notifies the receivers of new durable
+// messages.
 func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 	kinds.UpdateDueTime(e, x)
 	h.record(e, x)

@@ -64,7 +64,7 @@ func (m Model) RandomPuts(r *rand.Rand, round uint64) (puts []core.Put) {
 }
 
 func randomPages(r *rand.Rand, old core.Pages, at core.Stamp) (pages []core.Page) {
-	for _, name := range []string{"", "\x00", core.ActivePage, core.DuePage, core.HistoryPrefix, "p", "pq", "\xff"} {
+	for _, name := range []string{"", "\x00", core.ActivePage, core.DuePage, core.RequestPrefix, "p", "pq", "\xff"} {
 		switch was, ok := old.Get(name); r.IntN(4) {
 		case 0:
 			data := strings.Repeat(fmt.Sprintf("%8d", r.IntN(3)), []int{0, 1, 1, 1, 1000}[r.IntN(5)])

@@ -16,8 +16,8 @@ type Feed struct {
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
 }
 
-// record adds to a write what tells others about it: an entry in the key's log of changes for
-// watchers, and durable messages for change feeds and for releasing values of unique indexes.
+// record adds to a write what tells others about it: durable messages for change feeds and for
+// releasing values of unique indexes.
 func (h *Host) record(e *core.Execute, x *core.Executed) {
 	if len(x.Changes) == 0 {
 		return
@@ -33,7 +33,6 @@ func (h *Host) record(e *core.Execute, x *core.Executed) {
 	if len(all) > 0 {
 		x.Changes = messages.AppendSent(e, h.env(nil), x.Changes, all)
 	}
-	kinds.Record(e, x)
 }
 
 // runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
