@@ -227,7 +227,8 @@ func TestGuaranteesAreTestedInTheGate(t *testing.T) {
 	}
 }
 
-// Each section and file of the documentation that a text, an error or a comment names exists.
+// Each section and file of the documentation that a text, an error or a comment names exists. So
+// does the code that a document links to.
 func TestLinks(t *testing.T) {
 	testenv.SkipIfRace(t)
 	t.Parallel()
@@ -258,6 +259,9 @@ func TestLinks(t *testing.T) {
 		if err != nil {
 			continue // deleted, and not committed yet
 		}
+		if path.Ext(file) == ".md" {
+			checkCodeLinks(t, file, string(text))
+		}
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
 			to, section := m[3], m[4]
 			if to == "" {
@@ -269,6 +273,28 @@ func TestLinks(t *testing.T) {
 			if all := anchors(to); all == "" || section != "" && !strings.Contains(all, "#"+section+"#") {
 				t.Errorf("%s: nothing is at %s", file, m[0])
 			}
+		}
+	}
+}
+
+// codeLink matches a relative link to a Go file or to test data, and its text if that is an
+// identifier in backquotes.
+var codeLink = regexp.MustCompile("(?:\\[`(\\w+)`)?" + `\]\(([\w./-]+\.go|[\w./-]*testdata/[\w./-]+)\)`)
+
+// checkCodeLinks checks that each source file that a document links to exists, and declares the
+// identifier that the link names.
+func checkCodeLinks(t *testing.T, file, text string) {
+	t.Helper()
+	for _, m := range codeLink.FindAllStringSubmatch(text, -1) {
+		name, target := m[1], path.Join(path.Dir(file), m[2])
+		source, err := os.ReadFile(target)
+		if err != nil {
+			t.Errorf("%s: nothing is at %s", file, target)
+			continue
+		}
+		declaration := regexp.MustCompile(`(?m)^(func|type|var|const) (\([^)]*\) )?` + name + `\b`)
+		if name != "" && !declaration.Match(source) {
+			t.Errorf("%s: %s does not declare %s", file, target, name)
 		}
 	}
 }
