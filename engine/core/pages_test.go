@@ -188,3 +188,16 @@ func TestHasState(t *testing.T) {
 		}
 	}
 }
+
+// Without its dedup table, a deleted key would run a repeated call again.
+func TestDeleteKeepsDedupAndMessagePages(t *testing.T) {
+	a := &activation{work: new(work)}
+	a.putPages(Change{Name: FirstRequestPage}, Change{Name: DuePage}, Change{Name: "value"})
+	const marked = false
+	a.change([]Change{{Delete: true}}, marked)
+	for name, want := range map[string]bool{FirstRequestPage: true, DuePage: true, "value": false} {
+		if _, got := a.pages.Get(name); got != want {
+			t.Errorf("page %s exists: got %t, want %t", name, got, want)
+		}
+	}
+}
