@@ -31,7 +31,9 @@ func TestWatch(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{diaries}})
 		x, ctx := c.Client(), within(t, 10*time.Minute)
 		const writes = 60
+		written := make(chan struct{})
 		go func() {
+			defer close(written)
 			for i := range writes {
 				if _, err := write.Ask(within(t, time.Minute), x, "d", fmt.Sprint(i+1)); err != nil {
 					t.Error(err)
@@ -84,6 +86,7 @@ func TestWatch(t *testing.T) {
 			}
 			if lines == writes {
 				<-seen
+				<-written
 				return
 			}
 		}
