@@ -173,11 +173,11 @@ func TestPageSum(t *testing.T) {
 
 func TestHasState(t *testing.T) {
 	for names, want := range map[string]bool{
-		"":                     false,
-		"@past @req":           false,
-		"@active @past @req":   true,
-		"@past @remind/x @req": true,
-		"@past @req value":     true,
+		"":               false,
+		"@req":           false,
+		"@active @req":   true,
+		"@remind/x @req": true,
+		"@req value":     true,
 	} {
 		var pages []Page
 		for name := range strings.FieldsSeq(names) {
@@ -185,6 +185,19 @@ func TestHasState(t *testing.T) {
 		}
 		if got := NewPages(pages).HasState(); got != want {
 			t.Errorf("pages %q: got %t, want %t", names, got, want)
+		}
+	}
+}
+
+// Without its dedup table, a deleted key would run a repeated call again.
+func TestDeleteKeepsDedupAndMessagePages(t *testing.T) {
+	a := &activation{work: new(work)}
+	a.putPages(Change{Name: FirstRequestPage}, Change{Name: DuePage}, Change{Name: "value"})
+	const marked = false
+	a.change([]Change{{Delete: true}}, marked)
+	for name, want := range map[string]bool{FirstRequestPage: true, DuePage: true, "value": false} {
+		if _, got := a.pages.Get(name); got != want {
+			t.Errorf("page %s exists: got %t, want %t", name, got, want)
 		}
 	}
 }

@@ -92,7 +92,6 @@ func (h *host) execute(e *core.Execute) *core.Executed {
 	}
 	done := executeOnce(e, h.s.o.Load.Window)
 	kinds.UpdateActiveMarker(e, done, workOf(e.Key, valueAfter(e, done)))
-	kinds.Record(e, done)
 	return done
 }
 
