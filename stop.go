@@ -34,7 +34,7 @@ func (n *parts) close(orderly bool) error {
 	case <-limit.C:
 		n.stop()
 		if n.transport != nil {
-			n.transport.Silence(true)
+			n.transport.Silence()
 		}
 		n.closeErr = fmt.Errorf("close member %s: a write hangs and is left behind; end the process", n.id)
 	}

@@ -129,13 +129,19 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if len(peerCertificates(conn)) > 0 && !t.cfg.TLS.AnyRole {
 		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
-		maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate), wake: make(chan struct{}, 1)}
+	s := &controlServer{
+		t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
+		maximum: maxFrame, code: clientCode,
+		Service: t.cfg.Clients(client, certificate),
+		wake:    make(chan struct{}, 1),
+	}
 	s.capacity = func() (int, int) {
 		l := t.conns.limits.Load()
 		return l.ClientCalls, l.ClientBytes
 	}
 	if t.cfg.AnyClient != nil {
+		// The handshake has not authenticated this client, so one of its requests must. Until then it
+		// may send no large request and gets no client slot, and it is cut off after helloTimeout.
 		s.begun = func(f frame) error {
 			payload, err := t.checkLargeRequest(certificate, f)
 			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
@@ -143,8 +149,8 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 			}
 			return err
 		}
-		late := time.AfterFunc(helloTimeout, func() { raw.Close() })
-		defer late.Stop()
+		authTimer := time.AfterFunc(helloTimeout, func() { raw.Close() })
+		defer authTimer.Stop()
 		s.admit = func(payload []byte) error {
 			if !t.cfg.AnyClient(certificate, payload) {
 				return nil // the service will reject the request and give the reason
@@ -153,8 +159,8 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 				t.stats.refuse(err)
 				return err
 			}
-			late.Stop()
-			s.admit = nil
+			authTimer.Stop()
+			s.admit = nil // a connection is admitted only once
 			return nil
 		}
 	}
@@ -175,14 +181,18 @@ func (t *Transport) checkLargeRequest(certificate string, f frame) ([]byte, erro
 func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
-	s.writeLock, s.running = make(chan struct{}, 1), map[uint64]*served{}
-	if s.wake != nil {
+	s.writeLock = make(chan struct{}, 1)
+	s.running = map[uint64]*served{}
+	if !s.isMember() {
+		// Only clients have non-blocking requests. These have no goroutine that sends their answer, and
+		// no context that ends with the connection.
 		s.t.wg.Go(func() { s.sendCalls(ctx) })
 		defer s.cancelAll()
 	}
 	fr := newFrameReader(s.conn, s.maximum)
 	fr.begun = s.begun
-	s.t.stats.lost(s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) }))
+	err := s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) })
+	s.t.stats.lost(err)
 }
 
 // read handles frames until the connection ends, and returns the reason.
@@ -196,6 +206,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 			return err
 		}
 		if !fr.ready() {
+			// The next read may block, so the service must not hold back the calls that it has batched.
 			s.Pause()
 		}
 	}
@@ -221,25 +232,29 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	if err != nil {
 		return err
 	}
-	if s.admit != nil {
+	if s.admit != nil { // the client has no slot yet
 		if err := s.admit(payload); err != nil {
 			return s.write(s.failed(f, err))
 		}
 	}
 	mode := s.Mode(f.kind)
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.isWatch(f.kind, mode)}
+	r := &served{
+		answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
+		size:   len(payload),
+		watch:  s.isWatch(f.kind, mode),
+	}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
 		return s.write(s.failed(f, err))
 	case err != nil:
-		return err
+		return err // the peer has violated the protocol, which ends the connection
 	case mode != ModeBlocking:
 		return s.start(r, payload)
 	}
 	ctx, done := withTimeout(ctx, left)
 	r.cancel = done
-	payload = append([]byte(nil), payload...)
+	payload = append([]byte(nil), payload...) // the reader reuses its buffer for the next frame
 	s.t.wg.Go(func() {
 		b, err := s.handle(ctx, f.kind, payload)
 		done()
@@ -251,7 +266,7 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 
 // isWatch reports whether a request is a long poll, which has a limit of its own.
 func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
-	return mode == ModeWatch || s.isMember() && kind != 0 && kind == s.t.cfg.Watches
+	return mode == ModeWatch || s.isMember() && s.t.isWatchKind(kind)
 }
 
 func (s *controlServer) isMember() bool { return s.wake == nil }
@@ -289,12 +304,14 @@ func (s *controlServer) sendCalls(ctx context.Context) {
 // done queues the answer to a request.
 func (s *controlServer) done(r *served, b []byte, err error) {
 	if err == nil && len(b) > s.maximum {
+		// The peer would close the connection on such a frame, and its other requests would fail too.
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maximum, errNoAnswer)
 	}
 	if err == nil && len(b) > maxBatchBytes {
 		err = s.reserve(r, len(b))
 	}
-	if r.answer.payload = b; err != nil {
+	r.answer.payload = b
+	if err != nil {
 		r.answer = s.failed(r.answer, err)
 	}
 	s.mu.Lock()
@@ -309,11 +326,13 @@ func (s *controlServer) reserve(r *served, size int) error {
 	_, maximum := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// One answer is always allowed. Otherwise one that exceeds the budget could never be sent.
 	if s.unsent > 0 && s.unsent+size > maximum {
 		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; "+
 			"ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
 	}
-	r.reserved, s.unsent = size, s.unsent+size
+	r.reserved = size
+	s.unsent += size
 	return nil
 }
 
@@ -328,19 +347,22 @@ func (s *controlServer) sendReady() {
 	runtime.Gosched() // lets answers that are almost ready join this write
 	s.mu.Lock()
 	ready := s.ready
-	s.ready, s.sent = s.sent[:0], ready
+	s.ready = s.sent[:0]
+	s.sent = ready
 	s.mu.Unlock()
 	defer clear(ready)
 	for len(ready) > 0 {
-		b, n := s.spare[:0], 0
-		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= maxBatchBytes); n++ {
+		b := appendFrame(s.spare[:0], ready[0].answer) // the first answer may have any size
+		n := 1
+		for n < len(ready) && len(b)+len(ready[n].answer.payload) <= maxBatchBytes {
 			b = appendFrame(b, ready[n].answer)
+			n++
 		}
 		s.removeRunning(ready[:n]) // free the slots first: the next request may follow the answer immediately
 		ready = ready[n:]
 		s.send(b)
 		s.spare = nil
-		if cap(b) <= 2*maxBatchBytes {
+		if cap(b) <= 2*maxBatchBytes { // an idle connection must not keep the buffer of a large answer
 			s.spare = b
 		}
 	}
@@ -364,32 +386,39 @@ const maxMemberWatches = 1 << 16
 // addRunning registers a request as in progress on the connection. It returns ErrBusy if that
 // would exceed a limit, and ErrFrame if the correlation ID is in use.
 func (s *controlServer) addRunning(r *served) error {
-	id, size := r.answer.correlation, r.size
-	requests, bytes := s.capacity()
+	id := r.answer.correlation
+	maxCount, maxBytes := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.running[id]; ok {
 		return fmt.Errorf("request %d is being answered already: %w", id, ErrFrame)
 	}
-	alike := len(s.running) - s.watches
+	// Watches wait for long, so they are counted separately. Otherwise they would crowd out calls.
+	count := len(s.running) - s.watches
 	if r.watch {
-		if alike, requests = s.watches, requests*watchesPerCall; s.isMember() {
-			requests = maxMemberWatches
+		count = s.watches
+		maxCount *= watchesPerCall
+		if s.isMember() {
+			maxCount = maxMemberWatches
 		}
 	}
-	if alike >= requests || len(s.running) > 0 && s.bytes+size > bytes {
-		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w",
-			alike, s.peer.Member, s.bytes, requests, bytes, ErrBusy)
+	// One request is always allowed. Otherwise one that exceeds the budget could never be served.
+	overBudget := len(s.running) > 0 && s.bytes+r.size > maxBytes
+	if count >= maxCount || overBudget {
+		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; "+
+			"at most %d with %d bytes are allowed: %w", count, s.peer.Member, s.bytes, maxCount, maxBytes, ErrBusy)
 	}
 	if r.watch {
 		s.watches++
 	}
-	s.running[id], s.bytes = r, s.bytes+size
+	s.running[id] = r
+	s.bytes += r.size
 	return nil
 }
 
 func (s *controlServer) failed(f frame, err error) frame {
-	return frame{kind: f.kind, typ: failure, correlation: f.correlation, payload: appendFailure(nil, s.code(err), err.Error())}
+	payload := appendFailure(nil, s.code(err), err.Error())
+	return frame{kind: f.kind, typ: failure, correlation: f.correlation, payload: payload}
 }
 
 func (s *controlServer) write(f frame) error {
@@ -446,7 +475,8 @@ func (s *controlServer) removeRunning(answered []*served) {
 	defer s.mu.Unlock()
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
-		s.bytes, s.unsent = s.bytes-r.size, s.unsent-r.reserved
+		s.bytes -= r.size
+		s.unsent -= r.reserved
 		if r.watch {
 			s.watches--
 		}

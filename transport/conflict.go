@@ -23,9 +23,9 @@ func (c Conflict) IsSplit() bool { return c.ClusterID == c.Own }
 // Error names the peer, its address and its cluster.
 func (c Conflict) Error() string {
 	if c.IsSplit() {
-		return fmt.Sprintf("there are two logs: member %s at %s follows another Raft log of cluster %s, because members "+
-			"that `cluster operator recover` left out have elected a leader; stop the members that were left out, and keep their data",
-			c.Member, c.Address, c.Own)
+		return fmt.Sprintf("there are two logs: member %s at %s follows another Raft log of cluster %s, "+
+			"because members that `cluster operator recover` left out have elected a leader; "+
+			"stop the members that were left out, and keep their data", c.Member, c.Address, c.Own)
 	}
 	return fmt.Sprintf("member %s at %s belongs to cluster %s, not to %s", c.Member, c.Address, c.ClusterID, c.Own)
 }
@@ -40,7 +40,8 @@ func (id Identity) conflictsWith(peer Identity) bool {
 	if id.ClusterID == "" || peer.ClusterID == "" {
 		return false
 	}
-	return id.ClusterID != peer.ClusterID || id.Generation != 0 && peer.Generation != 0 && id.Generation != peer.Generation
+	bothHaveLeaders := id.Generation != 0 && peer.Generation != 0
+	return id.ClusterID != peer.ClusterID || bothHaveLeaders && id.Generation != peer.Generation
 }
 
 const (
@@ -68,7 +69,8 @@ type seenConflict struct {
 func (cs *conflicts) add(c Conflict) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	cs.seen = slices.DeleteFunc(cs.seen, func(s seenConflict) bool { return s.Address == c.Address && s.Member == c.Member })
+	samePeer := func(s seenConflict) bool { return s.Address == c.Address && s.Member == c.Member }
+	cs.seen = slices.DeleteFunc(cs.seen, samePeer)
 	cs.seen = append(cs.seen, seenConflict{c, time.Now()})
 	cs.seen = slices.Delete(cs.seen, 0, max(len(cs.seen)-maxConflicts, 0))
 }
@@ -101,7 +103,8 @@ func (t *Transport) Conflicts() []Conflict {
 func (t *Transport) DropOtherClusters() {
 	own := t.cfg.Identity().ClusterID
 	t.conns.drop(func(_ net.Conn, info connInfo) bool {
-		return info.clusterID != own && (info.clusterID != "" || !info.isClient())
+		acceptsAnyCluster := info.isClient() && info.clusterID == ""
+		return info.clusterID != own && !acceptsAnyCluster
 	})
 }
 

@@ -89,8 +89,11 @@ func (t *connTable) remove(c net.Conn) {
 func (t *connTable) identify(c net.Conn, h hello, chain []*x509.Certificate) connInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	info := cmp.Or(t.all[c], &connInfo{})
-	info.class, info.member, info.clusterID, info.chain = h.class, h.id.Member, h.id.ClusterID, chain
+	info := cmp.Or(t.all[c], &connInfo{}) // Close may have emptied the table
+	info.class = h.class
+	info.member = h.id.Member
+	info.clusterID = h.id.ClusterID
+	info.chain = chain
 	return *info
 }
 
@@ -103,48 +106,52 @@ func (t *connTable) identify(c net.Conn, h hello, chain []*x509.Certificate) con
 func (t *connTable) admit(c net.Conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	me, limits := t.all[c], t.limits.Load()
-	if me == nil {
+	limits := t.limits.Load()
+	info := t.all[c]
+	if info == nil { // Close has emptied the table
 		return ErrClosed
 	}
-	total, mine, byClass := 0, 0, map[Class][]net.Conn{}
-	for x, info := range t.all {
-		if !info.admitted || info.isClient() != me.isClient() {
+	var total, fromPeer int
+	byClass := map[Class][]net.Conn{} // the connections of the same peer
+	for conn, other := range t.all {
+		// Clients and members have separate limits, so that clients cannot lock members out.
+		if !other.admitted || other.isClient() != info.isClient() {
 			continue
 		}
 		total++
-		if info.member == me.member {
-			mine++
-			byClass[info.class] = append(byClass[info.class], x)
+		if other.member == info.member {
+			fromPeer++
+			byClass[other.class] = append(byClass[other.class], conn)
 		}
 	}
 	switch {
-	case me.isClient() && total >= limits.Clients:
-		return fmt.Errorf("clients have %d connections here, and at most %d are allowed; raise limits.client_connections: %w",
-			total, limits.Clients, ErrLimit)
-	case me.isClient():
-	case mine >= limits.OneMember:
-		conns := slices.MaxFunc(slices.Collect(maps.Values(byClass)), func(a, b []net.Conn) int { return len(a) - len(b) })
-		oldest := slices.MinFunc(conns, func(a, b net.Conn) int { return cmp.Compare(t.all[a].number, t.all[b].number) })
+	case info.isClient():
+		if total >= limits.Clients {
+			return fmt.Errorf("clients have %d connections here, and at most %d are allowed; "+
+				"raise limits.client_connections: %w", total, limits.Clients, ErrLimit)
+		}
+	case fromPeer >= limits.OneMember:
+		// One connection replaces another, so the total does not grow and needs no check.
+		byCount := func(a, b []net.Conn) int { return len(a) - len(b) }
+		byArrival := func(a, b net.Conn) int { return cmp.Compare(t.all[a].number, t.all[b].number) }
+		largestClass := slices.MaxFunc(slices.Collect(maps.Values(byClass)), byCount)
+		oldest := slices.MinFunc(largestClass, byArrival)
 		t.all[oldest].admitted = false
 		t.stats.refuse(ErrLimit)
 		oldest.Close()
 	case total >= limits.Members:
-		return fmt.Errorf("members have %d connections here, and at most %d are allowed: %w", total, limits.Members, ErrLimit)
+		return fmt.Errorf("members have %d connections here, and at most %d are allowed: %w",
+			total, limits.Members, ErrLimit)
 	}
-	me.admitted = true
+	info.admitted = true
 	t.pending.remove(c)
 	return nil
 }
 
-// refuseAll closes all connections, and refuses new ones with the given reason. A nil reason closes
-// nothing, and accepts connections again. ErrClosed is final.
+// refuseAll closes all connections, and refuses new ones with the given reason. ErrClosed is final.
 func (t *connTable) refuseAll(reason error) {
 	t.mu.Lock()
-	var conns []net.Conn
-	if reason != nil {
-		conns = slices.Collect(maps.Keys(t.all))
-	}
+	conns := slices.Collect(maps.Keys(t.all))
 	if reason == ErrClosed {
 		clear(t.all)
 	}
@@ -188,7 +195,8 @@ func (t *connTable) countSkipped(from Peer) bool {
 		if !info.isFrom(c, from) {
 			continue
 		}
-		if info.skipped++; info.skipped >= maxSkipped && !t.newer[from.Member] {
+		info.skipped++
+		if info.skipped >= maxSkipped && !t.newer[from.Member] {
 			t.newer[from.Member] = true
 			return true
 		}
@@ -219,7 +227,7 @@ func (t *Transport) DropRevoked() {
 // from clients.
 func (t *Transport) DropUnlisted(unlisted func(member string) bool) {
 	t.conns.drop(func(_ net.Conn, info connInfo) bool {
-		return info.class != ClassRaft && info.class != ClassControl && !info.isClient() && unlisted(info.member)
+		return !info.class.isForJoining() && !info.isClient() && unlisted(info.member)
 	})
 }
 
@@ -234,7 +242,8 @@ func (t *Transport) Reject(from Peer) {
 // a connection closes it, as Reject does, but only once per member.
 func (t *Transport) Skipped(from Peer) {
 	if t.conns.countSkipped(from) {
-		t.log.Warn("a member sends messages that this version does not know: upgrade this one, too", "peer", from.Member)
+		t.log.Warn("a member sends messages that this version does not know: upgrade this one, too",
+			"peer", from.Member)
 		t.Reject(from)
 	}
 }

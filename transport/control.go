@@ -37,6 +37,28 @@ type control struct {
 	err   error     // why no more requests can be sent
 }
 
+// newControl returns a request connection to addr that is not dialed yet.
+func newControl(t *Transport, addr string) *control {
+	class := ClassControl
+	maxInFlight := maxRequests
+	if t.isClient() {
+		class = ClassClient
+		maxInFlight = t.conns.limits.Load().ClientCalls
+	}
+	return &control{
+		t:     t,
+		class: class,
+		addr:  addr,
+		up:    make(chan struct{}),
+		over:  make(chan struct{}),
+		free:  make(chan struct{}, maxInFlight),
+		wake:  make(chan struct{}, 1),
+		wait:  map[uint64]chan frame{},
+		used:  time.Now(),
+		began: time.Now(),
+	}
+}
+
 // errNotSent means that the connection ended before the request was queued, so another connection
 // may be tried.
 var errNotSent = errors.New("connection has ended")
@@ -81,16 +103,19 @@ func appendPayload(payload []byte) func([]byte) []byte {
 
 func (t *Transport) request(ctx context.Context, until time.Time,
 	addr, member string, kind uint8, add func([]byte) []byte) ([]byte, Peer, error) {
-	for again := true; ; again = false {
+	for attempt := 1; ; attempt++ {
 		c, err := t.control(ctx, until, addr)
 		if err != nil {
 			return nil, Peer{}, err
 		}
 		if member != "" && c.peer.Member != member {
-			return nil, c.peer, fmt.Errorf("wanted member %s at %s, %s answers: %w", member, addr, c.peer.Member, ErrWrongMember)
+			err := fmt.Errorf("wanted member %s at %s, %s answers: %w", member, addr, c.peer.Member, ErrWrongMember)
+			return nil, c.peer, err
 		}
 		b, err := c.request(ctx, until, kind, add)
-		if again && errors.Is(err, errNotSent) {
+		if attempt == 1 && errors.Is(err, errNotSent) {
+			// The connection has ended since it was looked up. Nothing was sent, so a retry cannot run
+			// the request twice.
 			continue
 		}
 		return b, c.peer, err
@@ -103,16 +128,11 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 	t.mu.Lock()
 	c := t.controls[addr]
 	if c == nil {
-		if t.closed {
+		if t.closed { // Close may already be waiting for the goroutines, so start no more
 			t.mu.Unlock()
 			return nil, ErrClosed
 		}
-		class, maximum := ClassControl, maxRequests
-		if t.cfg.Listener == nil {
-			class, maximum = ClassClient, t.conns.limits.Load().ClientCalls
-		}
-		c = &control{t: t, class: class, addr: addr, up: make(chan struct{}), over: make(chan struct{}), free: make(chan struct{}, maximum),
-			wake: make(chan struct{}, 1), wait: map[uint64]chan frame{}, used: time.Now(), began: time.Now()}
+		c = newControl(t, addr)
 		t.controls[addr] = c
 		t.wg.Go(c.run)
 	}
@@ -120,7 +140,7 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 	if err := c.awaitDial(ctx, until); err != nil {
 		return nil, fmt.Errorf("%s at %s: %w: %w", c.class, addr, ErrUnreachable, err)
 	}
-	if c.conn == nil { // the dial failed: err is set before up is closed
+	if c.conn == nil { // the dial has failed, and has set c.err
 		return nil, c.failure()
 	}
 	return c, nil
@@ -130,7 +150,7 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 // because it can try another member.
 func (c *control) awaitDial(ctx context.Context, until time.Time) error {
 	select {
-	case <-c.up:
+	case <-c.up: // the usual case needs no timer
 		return nil
 	default:
 	}
@@ -163,7 +183,9 @@ func (c *control) run() {
 		close(c.up)
 		return
 	}
-	c.conn, c.raw, c.peer = conn, raw, h.id.peer(c.addr)
+	c.conn = conn
+	c.raw = raw
+	c.peer = h.id.peer(c.addr)
 	close(c.up)
 	c.t.wg.Go(c.send)
 	err = c.read()
@@ -172,6 +194,8 @@ func (c *control) run() {
 	c.end(fmt.Errorf("%s connection to %s: %w", c.class, c.addr, err))
 }
 
+// read passes each response to the request that waits for it, and returns the error that has ended
+// the connection.
 func (c *control) read() error {
 	fr := newFrameReader(readTracker{c.conn, c}, limit(c.class))
 	for {
@@ -181,17 +205,17 @@ func (c *control) read() error {
 		}
 		switch f.typ {
 		case pong:
-			continue
+			continue // it only shows that the peer is alive, which readTracker has recorded
 		case response, failure:
 		default:
 			return fmt.Errorf("frame of type %d: %w", f.typ, ErrFrame)
 		}
-		f.payload = append([]byte(nil), f.payload...)
+		f.payload = append([]byte(nil), f.payload...) // the reader reuses its buffer for the next frame
 		c.mu.Lock()
 		ch := c.wait[f.correlation]
 		delete(c.wait, f.correlation)
 		if len(c.wait) == 0 {
-			c.used = time.Now()
+			c.used = time.Now() // the idle timeout begins; see retire
 		}
 		c.mu.Unlock()
 		if ch != nil { // nil: its caller has given up
@@ -203,7 +227,7 @@ func (c *control) read() error {
 // end removes the connection from the Transport and fails all pending requests.
 func (c *control) end(err error) {
 	c.t.mu.Lock()
-	if c.t.controls[c.addr] == c {
+	if c.t.controls[c.addr] == c { // a retired connection may already have a successor
 		delete(c.t.controls, c.addr)
 	}
 	c.t.mu.Unlock()
@@ -226,14 +250,18 @@ func (c *control) retire() bool {
 	defer c.t.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.old = c.old || c.t.isDueForRenewal(c.began); !c.old && (len(c.wait) > 0 || time.Since(c.used) < idleTimeout) {
+	if c.t.isDueForRenewal(c.began) {
+		c.old = true
+	}
+	isIdle := len(c.wait) == 0 && time.Since(c.used) >= idleTimeout
+	if !c.old && !isIdle {
 		return false
 	}
 	if c.t.controls[c.addr] == c {
 		delete(c.t.controls, c.addr)
 	}
 	if len(c.wait) > 0 {
-		return false
+		return false // closing now would leave the outcome of these requests unknown
 	}
 	c.err = fmt.Errorf("control connection to %s was idle or old: %w", c.addr, ErrUnreachable)
 	return true
@@ -274,14 +302,16 @@ type pingState struct {
 // records it as sent.
 func (v *pingState) check(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
-	if time.Duration(c.heard.Load()) < v.pinged {
-		silent := (now - v.pinged).Round(clientPingInterval) // rounded, so that a slightly early tick does not delay detection
-		return silent >= hungTimeout+time.Duration(v.wrote/writeStep)*time.Second, false
+	if unanswered := time.Duration(c.heard.Load()) < v.pinged; unanswered {
+		// Round, so that a slightly early tick does not delay detection.
+		silent := (now - v.pinged).Round(clientPingInterval)
+		timeout := hungTimeout + time.Duration(v.wrote/writeStep)*time.Second
+		return silent >= timeout, false
 	}
 	c.mu.Lock()
-	waits := len(c.wait) > 0
+	hasPending := len(c.wait) > 0
 	c.mu.Unlock()
-	if waits || now-v.pinged >= maxPingInterval {
+	if hasPending || now-v.pinged >= maxPingInterval {
 		*v = pingState{pinged: now}
 		return false, true
 	}
@@ -291,14 +321,14 @@ func (v *pingState) check(c *control) (hangs, due bool) {
 // send writes the queued frames, and sends pings.
 func (c *control) send() {
 	defer c.raw.Close() // this also ends the reader, which cleans up
-	every := c.t.pingInterval()
+	interval := c.t.pingInterval()
 	if c.class == ClassClient {
-		every = min(every, clientPingInterval)
+		interval = min(interval, clientPingInterval)
 	}
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	var spare []byte
-	var v pingState
+	var pings pingState
 	for {
 		select {
 		case <-c.wake:
@@ -308,9 +338,10 @@ func (c *control) send() {
 				return
 			}
 			if c.class == ClassClient {
-				hangs, due := v.check(c)
+				// A client has no failure detector, so it uses pings to notice a hung member.
+				hangs, due := pings.check(c)
 				if hangs {
-					return
+					return // fails the pending requests, so that their callers can try another member
 				}
 				if !due {
 					continue
@@ -320,6 +351,7 @@ func (c *control) send() {
 		case <-c.over:
 			return
 		}
+		// Swap the buffers, so that callers can queue requests during the write.
 		c.mu.Lock()
 		data := c.queue
 		c.queue = spare[:0]
@@ -327,9 +359,9 @@ func (c *control) send() {
 		if writeAll(c.conn, data) != nil {
 			return
 		}
-		v.wrote += len(data)
+		pings.wrote += len(data)
 		spare = nil
-		if cap(data) <= maxControl {
+		if cap(data) <= maxControl { // an idle connection must not keep a large buffer
 			spare = data
 		}
 	}
@@ -358,14 +390,16 @@ func ended(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// request sends one request on this connection, and waits for its response.
 func (c *control) request(ctx context.Context, until time.Time, kind uint8, add func([]byte) []byte) ([]byte, error) {
-	if kind == 0 || kind != c.t.cfg.Watches {
+	if !c.t.isWatchKind(kind) { // long polls take no slot, because they would crowd out other requests
 		if err := c.acquireSlot(ctx, until); err != nil {
 			return nil, err
 		}
 		defer func() { <-c.free }()
 	}
 	if ctx.Err() != nil {
+		// Nothing was sent, so the caller can still be told that the request has not run.
 		return nil, fmt.Errorf("request to %s is too late: %w: %w", c.addr, ErrUnreachable, context.Cause(ctx))
 	}
 	id, ch, err := c.enqueue(ctx, kind, add)
@@ -376,7 +410,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 	defer done()
 	select {
 	case f, open := <-ch:
-		if !open {
+		if !open { // the connection has ended, and the request may have run
 			return nil, c.failure()
 		}
 		if f.typ == failure {
@@ -403,7 +437,7 @@ func (c *control) abandon(id uint64) {
 // fail and release their slots.
 func (c *control) acquireSlot(ctx context.Context, until time.Time) error {
 	select {
-	case c.free <- struct{}{}:
+	case c.free <- struct{}{}: // the usual case needs no timer
 		return nil
 	default:
 	}
@@ -413,7 +447,8 @@ func (c *control) acquireSlot(ctx context.Context, until time.Time) error {
 	case c.free <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%d requests to %s are on their way: %w: %w", cap(c.free), c.addr, ErrBusy, context.Cause(ctx))
+		return fmt.Errorf("%d requests to %s are on their way: %w: %w",
+			cap(c.free), c.addr, ErrBusy, context.Cause(ctx))
 	}
 }
 
@@ -429,28 +464,34 @@ func withDeadline(ctx context.Context, until time.Time) (context.Context, contex
 func (c *control) enqueue(ctx context.Context, kind uint8, add func([]byte) []byte) (uint64, chan frame, error) {
 	var left time.Duration
 	if d, ok := ctx.Deadline(); ok {
-		left = max(time.Until(d), time.Millisecond)
+		left = max(time.Until(d), time.Millisecond) // 0 would mean no deadline
 	}
 	ch := make(chan frame, 1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err != nil {
+		// The connection has ended, so nothing would answer or fail this request.
 		return 0, nil, fmt.Errorf("%w: %w: %w", ErrUnreachable, errNotSent, c.err)
 	}
 	if c.old {
+		// The connection must drain, or steady traffic would put off its TLS renewal forever.
 		return 0, nil, fmt.Errorf("%w: %w: it needs a new handshake", ErrUnreachable, errNotSent)
 	}
-	if len(c.queue) > queueBytes {
+	if len(c.queue) > queueBytes { // backpressure: the peer reads too slowly
 		return 0, nil, fmt.Errorf("requests to %s: %d bytes wait: %w", c.addr, len(c.queue), ErrBusy)
 	}
 	c.next++
 	start := len(c.queue)
-	q := add(appendRequest(beginFrame(c.queue, kind, request, c.next), left, nil))
+	q := beginFrame(c.queue, kind, request, c.next)
+	q = appendRequest(q, left, nil)
+	q = add(q)
 	if size := len(q) - start - headerSize; size > limit(c.class) {
+		// The peer would close the connection on this frame. c.queue does not include it yet.
 		return 0, nil, fmt.Errorf("request of %d bytes, at most %d: %w", size, limit(c.class), ErrTooBig)
 	}
 	endFrame(q, start)
-	c.queue, c.wait[c.next] = q, ch
+	c.queue = q
+	c.wait[c.next] = ch
 	if start == 0 { // otherwise an earlier frame has already woken the writer
 		wake(c.wake)
 	}

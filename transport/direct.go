@@ -9,8 +9,9 @@ const directBytes = 16 << 10
 // meanwhile, are left to the writer, so the order of frames is preserved. The caller holds mu and
 // has set sleep to false. mu is released during the write.
 func (p *pipe) writeNow() {
-	write, data := p.direct, p.queue
-	p.queue, p.spare, p.senderWrites = p.spare[:0], nil, true
+	write := p.direct
+	data := p.takeQueue()
+	p.senderWrites = true
 	p.mu.Unlock()
 	n := write(data)
 	p.mu.Lock()
@@ -20,7 +21,8 @@ func (p *pipe) writeNow() {
 	} else {
 		p.spare = data[:0]
 	}
-	if p.awaited || p.rest != nil || len(p.queue) > 0 {
+	hasUnsent := p.rest != nil || len(p.queue) > 0
+	if p.awaited || hasUnsent {
 		p.awaited = false
 		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
 		return

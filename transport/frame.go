@@ -93,7 +93,8 @@ type frameReader struct {
 // buffer, because a member has several to each other member.
 func newFrameReader(conn net.Conn, limit int) *frameReader {
 	const minBufferBytes = 512
-	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, min(max(limit/16, minBufferBytes), readStep)), limit: limit}
+	bufferBytes := min(max(limit/16, minBufferBytes), readStep)
+	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, bufferBytes), limit: limit}
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow
@@ -124,6 +125,7 @@ func (fr *frameReader) ready() bool {
 	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
 }
 
+// next reads and verifies the next frame. The package comment has its layout.
 func (fr *frameReader) next() (frame, error) {
 	h := fr.head[:]
 	if err := fr.fill(h); err != nil {
@@ -131,7 +133,9 @@ func (fr *frameReader) next() (frame, error) {
 	}
 	f := frame{kind: h[0], typ: frameType(h[1]), correlation: binary.BigEndian.Uint64(h[8:])}
 	size := binary.BigEndian.Uint32(h[4:])
-	if f.typ > pong || h[2]|h[3] != 0 {
+	knownType := f.typ <= pong
+	reservedAreZero := h[2] == 0 && h[3] == 0
+	if !knownType || !reservedAreZero {
 		return frame{}, fmt.Errorf("frame header %x: %w", h, ErrFrame)
 	}
 	if size > uint32(fr.limit) {
@@ -139,6 +143,8 @@ func (fr *frameReader) next() (frame, error) {
 	}
 	n := int(size)
 	buf := fr.buf[:0]
+	// Grow the buffer only as bytes arrive. Otherwise a header alone would let a peer allocate the
+	// maximum size.
 	for len(buf) < n {
 		old := len(buf)
 		// Take larger steps if the buffer already has the capacity.
@@ -147,15 +153,20 @@ func (fr *frameReader) next() (frame, error) {
 		if err := fr.fill(buf[old:]); err != nil {
 			return frame{}, short(err)
 		}
-		if f.payload = buf; old == 0 && n > readStep && fr.begun != nil {
+		beginsLargeFrame := old == 0 && n > readStep
+		if beginsLargeFrame && fr.begun != nil {
+			f.payload = buf
 			if err := fr.begun(f); err != nil {
 				return frame{}, err
 			}
 		}
 	}
 	fr.buf = buf
-	// A bulk transfer keeps its buffer until the next ping.
-	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) {
+	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way frames, so
+	// it keeps up to keepBytes until the next ping.
+	oversized := cap(fr.buf) > readStep && n < readStep/4
+	keepForBulk := f.typ == oneWay && cap(fr.buf) <= keepBytes
+	if oversized && !keepForBulk {
 		fr.buf = nil
 	}
 	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)

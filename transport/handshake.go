@@ -25,7 +25,7 @@ func (h *handshake) accept() error {
 	cfg := &h.t.cfg
 	h.raw.SetDeadline(time.Now().Add(helloTimeout))
 	if cfg.TLS != nil {
-		tc := tls.Server(h.raw, cfg.TLS.server(cfg.AnyClient != nil))
+		tc := tls.Server(h.raw, cfg.TLS.server(cfg.clientAuth()))
 		if err := tc.HandshakeContext(h.t.ctx); err != nil {
 			return refuseTLS(h.raw, err)
 		}
@@ -35,31 +35,40 @@ func (h *handshake) accept() error {
 	if err == nil {
 		h.peer, err = readHello(h.conn)
 	}
-	if err != nil && !isRefusal(err) {
-		return err
-	}
-	self := cfg.Identity()
-	if err == nil {
-		err = h.checkProtocolAndCertificate(self)
-	}
-	if err == nil {
-		if err := h.checkCluster(); err != nil {
-			h.sendHello(h.peer.class, cfg.Identity()) // lets the dialer detect the conflict too
-			return err
-		}
-		err = h.authorize(self)
-	}
-	// With AnyClient, a client gets its slot only after it has authenticated.
-	if err == nil && (h.peer.class != ClassClient || cfg.AnyClient == nil) {
-		err = h.t.conns.admit(h.raw)
+	if isRefusal(err) {
+		return h.refuse(err)
 	}
 	if err != nil {
-		h.conn.Write(appendRefused(nil, err))
+		return err // the connection has failed, so nobody would read a refusal
+	}
+	self := cfg.Identity()
+	if err := h.checkProtocolAndCertificate(self); err != nil {
+		return h.refuse(err)
+	}
+	if err := h.checkCluster(); err != nil {
+		h.sendHello(h.peer.class, cfg.Identity()) // lets the dialer detect the conflict too
 		return err
+	}
+	if err := h.authorize(self); err != nil {
+		return h.refuse(err)
+	}
+	// With AnyClient, a client gets its slot only after a request has authenticated it. Otherwise
+	// anybody could use up the slots.
+	authenticatesLater := h.peer.class == ClassClient && cfg.AnyClient != nil
+	if !authenticatesLater {
+		if err := h.t.conns.admit(h.raw); err != nil {
+			return h.refuse(err)
+		}
 	}
 	err = h.sendHello(h.peer.class, self)
 	h.raw.SetDeadline(time.Time{})
 	return err
+}
+
+// refuse tells the dialer why its connection is refused, and returns that reason.
+func (h *handshake) refuse(reason error) error {
+	h.conn.Write(appendRefused(nil, reason))
+	return reason
 }
 
 // open performs the dialer's side of the handshake. member is the expected peer, or "" for any.
@@ -77,9 +86,12 @@ func (h *handshake) open(ctx context.Context, class Class, member string) error 
 	self := cfg.Identity()
 	err := h.exchangeHellos(class, self)
 	if err != nil && cfg.TLS != nil && !isRefusal(err) {
+		// In TLS 1.3, the dialer finishes its handshake before the listener checks its certificate. So
+		// a rejection arrives only with the first read.
 		err = certificateError(err)
 	}
 	if errors.Is(err, ErrRingDiverged) {
+		// The listener has found the difference, but this member may be the one that is wrong.
 		h.reportDiverged(member, err)
 	}
 	if err != nil {
@@ -88,6 +100,7 @@ func (h *handshake) open(ctx context.Context, class Class, member string) error 
 	if h.peer.class != class {
 		return fmt.Errorf("asked for %s, the answer is %s: %w", class, h.peer.class, ErrFrame)
 	}
+	// Trust is mutual: the dialer makes the same checks as the listener.
 	if err := h.checkProtocolAndCertificate(self); err != nil {
 		return err
 	}
@@ -95,6 +108,7 @@ func (h *handshake) open(ctx context.Context, class Class, member string) error 
 		return err
 	}
 	if member != "" && h.peer.id.Member != member {
+		// Another member has this address now. It must not get the frames of the one that had it.
 		return fmt.Errorf("wanted member %s, %s answered: %w", member, h.peer.id.Member, ErrWrongMember)
 	}
 	if err := h.authorize(self); err != nil {
@@ -109,11 +123,11 @@ func (h *handshake) exchangeHellos(class Class, self Identity) (err error) {
 	if err := prove(h.conn, h.t.cfg.ClusterKeys); err != nil {
 		return err
 	}
-	lost := h.sendHello(class, self)
+	writeErr := h.sendHello(class, self)
 	// Read even after a failed write: a listener that rejects the certificate sends the reason
 	// before it closes the connection.
 	h.peer, err = readAnswer(h.conn)
-	return cmp.Or(err, lost)
+	return cmp.Or(err, writeErr)
 }
 
 func (h *handshake) sendHello(class Class, self Identity) error {
@@ -133,13 +147,14 @@ func (h *handshake) checkProtocolAndCertificate(self Identity) error {
 		return nil
 	}
 	role := RoleMember
-	if h.peer.class == ClassClient && h.t.cfg.Listener != nil {
+	if h.peer.class == ClassClient && !h.t.isClient() { // a client's peer is always a member
 		role = RoleClient
 	}
 	if chain := peerCertificates(h.conn); len(chain) > 0 {
 		return h.t.cfg.TLS.check(chain[0], role, name)
 	}
 	if role != RoleClient {
+		// With Config.AnyClient, TLS lets anybody in without a certificate. Only clients may use that.
 		return fmt.Errorf("%s has no certificate, and a %s needs one: %w", name, role, ErrWrongMember)
 	}
 	return nil
@@ -152,16 +167,19 @@ func (h *handshake) checkCluster() error {
 	// either the check below sees it, or DropOtherClusters sees this connection. The same holds
 	// for authorize and DropRevoked.
 	h.info = h.t.conns.identify(h.raw, h.peer, peerCertificates(h.conn))
-	self, peer := h.t.cfg.Identity(), h.peer.id
+	self := h.t.cfg.Identity()
+	peer := h.peer.id
 	if !self.conflictsWith(peer) {
 		h.t.conflicts.resolve(h.addr)
 		return nil
 	}
 	c := Conflict{Member: peer.Member, Address: h.addr, ClusterID: peer.ClusterID, Own: self.ClusterID}
-	if h.addr == "" {
+	if h.addr == "" { // the port of an inbound connection differs each time
 		c.Address = hostOf(h.raw.RemoteAddr().String())
 	}
-	if h.addr != "" || h.peer.class != ClassClient {
+	// A client with a wrong address does not show that the members of two clusters meet.
+	fromClient := h.addr == "" && h.peer.class == ClassClient
+	if !fromClient {
 		h.t.conflicts.add(c)
 	}
 	return c
@@ -169,25 +187,30 @@ func (h *handshake) checkCluster() error {
 
 // authorize checks whether a peer of this member's cluster may open or accept a connection.
 func (h *handshake) authorize(self Identity) error {
-	cfg, peer, class := &h.t.cfg, h.peer.id, h.peer.class
+	cfg := &h.t.cfg
+	peer := h.peer.id
+	class := h.peer.class
 	if err := h.t.checkRevoked(h.info); err != nil {
 		return err
 	}
-	forJoining := class == ClassRaft || class == ClassControl
+	bothHaveJoined := self.ClusterID != "" && peer.ClusterID != ""
+	ringsDiffer := self.Version != 0 && self.Version == peer.Version && self.RingDigest != peer.RingDigest
 	switch {
 	case class == ClassClient: // a client has no ring and is not in the placement
-		if cfg.Listener != nil && cfg.Clients == nil {
+		if !h.t.isClient() && cfg.Clients == nil {
 			return fmt.Errorf("member %s serves no clients here: %w", self.Member, ErrUnlisted)
 		}
 		return nil
-	case !forJoining && (self.ClusterID == "" || peer.ClusterID == ""):
+	case !bothHaveJoined && !class.isForJoining():
+		// Without both cluster IDs, checkCluster could not rule out that the peer is of another cluster.
 		return fmt.Errorf("peer %s, member %s: %w", peer.Member, self.Member, ErrNoCluster)
-	case self.Version == peer.Version && self.Version != 0 && self.RingDigest != peer.RingDigest &&
-		cfg.Handler.Admit(peer, ClassMessages) == nil: // ignore the rings of a process that is not admitted
+	case ringsDiffer && cfg.Handler.Admit(peer, ClassMessages) == nil:
+		// The two would compute different replica sets, whose quorums need not overlap. The rings of a
+		// process that may only join do not matter.
 		err := fmt.Errorf("peer %s has ring %x at placement version %d, member %s has %x: %w",
 			peer.Member, peer.RingDigest, peer.Version, self.Member, self.RingDigest, ErrRingDiverged)
 		h.reportDiverged(peer.Member, err)
-		if !forJoining {
+		if !class.isForJoining() { // Raft and requests are needed to find out which ring is wrong
 			return err
 		}
 	}

@@ -130,6 +130,8 @@ func (w *watcher) setConn(raw net.Conn) {
 	w.raw = raw
 }
 
+// run keeps a heartbeat connection to the member open until the watcher is stopped. It redials with
+// exponential backoff, and tells the failure detector each time that a connection or dial ends.
 func (w *watcher) run() {
 	defer w.stop()
 	pause := time.Duration(0)
@@ -147,13 +149,13 @@ func (w *watcher) run() {
 			}
 		}
 		if w.ctx.Err() != nil {
-			return
+			return // this side has stopped, which says nothing about the member's health
 		}
 		w.t.cfg.HeartbeatHandler.Ended(w.member, isDead(err))
 		if pause > 0 {
 			select {
 			case <-time.After(pause):
-			case <-w.redial:
+			case <-w.redial: // the member has connected to this one, so it is back
 			case <-w.ctx.Done():
 				return
 			}
@@ -177,30 +179,21 @@ func (w *watcher) connect() (conn, raw net.Conn, err error) {
 // address, or the process there takes no part in the cluster as that member. Temporary refusals do
 // not count, such as that of a process that has just started and does not know its cluster yet.
 func isDead(err error) bool {
-	soon := isAny(err, ErrLimit, ErrFrame, ErrNoCluster, ErrUnlisted)
-	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !soon
+	temporary := isAny(err, ErrLimit, ErrFrame, ErrNoCluster, ErrUnlisted)
+	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !temporary
 }
 
 // sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is
 // unanswered at a time. Updates requested by Transport.Tell are sent as one-way frames, which need
 // no answer.
 func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
-	p := w.t.cfg.HeartbeatHandler
+	handler := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
 	var unanswered atomic.Bool
 	w.t.wg.Go(func() {
 		defer close(ended)
-		fr := newFrameReader(conn, maxHeartbeatBytes)
-		for {
-			f, err := fr.next()
-			if err != nil || f.typ != pong {
-				w.t.stats.lost(err)
-				raw.Close()
-				return
-			}
-			unanswered.Store(false)
-			p.Answered(w.member, f.payload)
-		}
+		defer raw.Close()
+		w.readAnswers(conn, &unanswered)
 	})
 	defer func() {
 		raw.Close()
@@ -209,42 +202,57 @@ func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
 	began := time.Now()
 	tick := time.NewTicker(w.t.cfg.Beat)
 	defer tick.Stop()
-	for typ := ping; ; {
+	send := func(typ frameType) error {
 		if typ == ping {
+			// Record the ping first, because its answer may arrive before the write returns.
 			unanswered.Store(true)
-			p.Asked(w.member)
+			handler.Asked(w.member)
 		}
-		if writeAll(conn, appendFrame(nil, frame{typ: typ, payload: p.Tell()})) != nil {
-			return
-		}
-		for {
-			select {
-			case <-tick.C:
-				typ = ping
-				if unanswered.Load() {
-					continue
-				}
-				if w.t.isDueForRenewal(began) {
-					w.t.stats.renewed.Add(1)
-					return
-				}
-			case <-w.tell:
-				typ = oneWay
-			case <-ended:
-				return
-			case <-w.ctx.Done():
+		return writeAll(conn, appendFrame(nil, frame{typ: typ, payload: handler.Tell()}))
+	}
+	err := send(ping)
+	for err == nil {
+		select {
+		case <-tick.C:
+			if unanswered.Load() {
+				continue // pings have no IDs, so an answer must belong to the last one
+			}
+			if w.t.isDueForRenewal(began) {
+				// No answer is outstanding, so none is lost when run replaces the connection.
+				w.t.stats.renewed.Add(1)
 				return
 			}
-			break
+			err = send(ping)
+		case <-w.tell:
+			err = send(oneWay)
+		case <-ended:
+			return
+		case <-w.ctx.Done():
+			return
 		}
+	}
+}
+
+// readAnswers passes the answers to heartbeats to the failure detector, until the connection ends or
+// carries any other frame.
+func (w *watcher) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
+	fr := newFrameReader(conn, maxHeartbeatBytes)
+	for {
+		f, err := fr.next()
+		if err != nil || f.typ != pong {
+			w.t.stats.lost(err)
+			return
+		}
+		unanswered.Store(false)
+		w.t.cfg.HeartbeatHandler.Answered(w.member, f.payload)
 	}
 }
 
 // serveHeartbeats answers the heartbeats on an inbound connection. The connection shows that the
 // peer is reachable, so this member redials it without waiting for its backoff.
 func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
-	p := t.cfg.HeartbeatHandler
-	if p == nil {
+	handler := t.cfg.HeartbeatHandler
+	if handler == nil {
 		return
 	}
 	t.clearBackoff(peer.Member)
@@ -264,8 +272,11 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 			t.stats.lost(err)
 			return
 		}
-		p.Told(peer.Member, f.payload)
-		if f.typ == ping && writeAll(conn, appendFrame(nil, frame{typ: pong, payload: p.Tell()})) != nil {
+		handler.Told(peer.Member, f.payload)
+		if f.typ == oneWay {
+			continue // an update between two heartbeats needs no answer
+		}
+		if writeAll(conn, appendFrame(nil, frame{typ: pong, payload: handler.Tell()})) != nil {
 			return
 		}
 	}

@@ -30,6 +30,9 @@ func (c Class) String() string {
 	return [...]string{"raft", "control", "messages", "replication", "bulk", "heartbeat", "client"}[c-1]
 }
 
+// isForJoining reports whether a process needs connections of this class in order to join a cluster.
+func (c Class) isForJoining() bool { return c == ClassRaft || c == ClassControl }
+
 // Identity is what a member or a client sends about itself when a connection opens.
 type Identity struct {
 	ClusterID   string // "" until the process has joined or formed a cluster
@@ -88,14 +91,14 @@ func (h hello) append(dst []byte) []byte {
 }
 
 // parseHello decodes and verifies a complete HELLO, the handshake message in which a peer
-// identifies itself.
+// identifies itself. The package comment has its layout.
 func parseHello(b []byte) (hello, error) {
 	var h hello
 	bad := func(why string) (hello, error) { return h, fmt.Errorf("hello: %s: %w", why, ErrFrame) }
 	if len(b) < helloFixed+4 || len(b) > maxHello {
 		return bad("length")
 	}
-	if string(b[:4]) != helloMagic || b[7] != 0 {
+	if string(b[:4]) != helloMagic || b[7] != 0 { // byte 7 is reserved
 		return bad("first bytes")
 	}
 	if int(binary.BigEndian.Uint16(b[8:])) != len(b)-helloFixed {
@@ -105,9 +108,12 @@ func parseHello(b []byte) (hello, error) {
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(sum) {
 		return bad("checksum")
 	}
-	h.lowest, h.highest, h.class = b[4], b[5], Class(b[6])
+	h.lowest = b[4]
+	h.highest = b[5]
+	h.class = Class(b[6])
 	rest := body[helloFixed:]
 	for _, s := range []*string{&h.id.ClusterID, &h.id.Member} {
+		// Each name follows a byte with its length.
 		if len(rest) < 1 || len(rest) < 1+int(rest[0]) || rest[0] > maxIdent {
 			return bad("names")
 		}
@@ -189,6 +195,8 @@ func readHello(r io.Reader) (hello, error) {
 	return readHelloAfter(r, head)
 }
 
+// readHelloAfter reads the rest of a HELLO that begins with head. It recognizes a dialer with other
+// settings for TLS or the cluster key, so that the error can tell the operator what to fix.
 func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 	if head[0] == tlsHandshake {
 		return hello{}, fmt.Errorf("the dialer uses TLS and the listener does not: %w", ErrProtocol)
@@ -206,7 +214,7 @@ func readHelloAfter(r io.Reader, head []byte) (hello, error) {
 		return hello{}, err
 	}
 	n := int(binary.BigEndian.Uint16(b[8:]))
-	if n > maxHello-helloFixed {
+	if n > maxHello-helloFixed { // check before allocating: the peer may be anybody
 		return hello{}, fmt.Errorf("hello of %d bytes: %w", n, ErrFrame)
 	}
 	if b, err = readMore(r, b, n); err != nil {

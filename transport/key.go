@@ -31,19 +31,22 @@ func prove(conn net.Conn, keys [][]byte) error {
 		return nil
 	}
 	mine := nonce()
-	_, lost := conn.Write(challenge(mine))
+	_, writeErr := conn.Write(challenge(mine))
+	// Read even after a failed write: the listener may have sent a refusal before it closed.
 	theirs, proof, err := readProof(conn)
 	if err != nil {
-		return errors.Join(err, lost)
+		return errors.Join(err, writeErr)
 	}
-	i := slices.IndexFunc(keys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, listenerProves, mine, theirs)) })
+	i := slices.IndexFunc(keys, func(k []byte) bool {
+		return hmac.Equal(proof, proofOf(k, listenerProves, mine, theirs))
+	})
 	key := keys[max(i, 0)]
 	// Send a proof even if there is no common key, so that the listener logs the mismatch too.
-	_, lost = conn.Write(proofOf(key, dialerProves, mine, theirs))
+	_, writeErr = conn.Write(proofOf(key, dialerProves, mine, theirs))
 	if i < 0 {
 		return errOtherKey
 	}
-	return lost
+	return writeErr
 }
 
 // demandProof runs the listener's side of the cluster key exchange, which precedes the HELLO. It
@@ -65,7 +68,8 @@ func demandProof(conn net.Conn, keys [][]byte) error {
 	if _, err := io.ReadFull(conn, proof); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(keys, func(k []byte) bool { return hmac.Equal(proof, proofOf(k, dialerProves, theirs, mine)) }) {
+	isProved := func(k []byte) bool { return hmac.Equal(proof, proofOf(k, dialerProves, theirs, mine)) }
+	if !slices.ContainsFunc(keys, isProved) {
 		return errOtherKey
 	}
 	return nil
@@ -130,7 +134,9 @@ func readProof(r io.Reader) (nonce, proof []byte, err error) {
 	}
 	if !bytes.HasPrefix(head, []byte(keyMagic)) {
 		_, err := readAnswerAfter(r, head)
-		if err == nil || isRefusal(err) && !errors.Is(err, ErrProtocol) && !errors.Is(err, ErrClusterKey) {
+		skippedProof := err == nil // it has sent a HELLO
+		untrustedRefusal := isRefusal(err) && !isAny(err, ErrProtocol, ErrClusterKey)
+		if skippedProof || untrustedRefusal {
 			err = fmt.Errorf("the listener has not proved that it has the cluster key (%v): %w", err, ErrClusterKey)
 		}
 		return nil, nil, err

@@ -29,14 +29,22 @@ type Limits struct {
 // limit is enough for several hundred members. It must not be tight: if heartbeat connections were
 // refused, healthy members would be considered unreachable. ClientBytes fits several messages of
 // the maximum size.
-var DefaultLimits = Limits{Members: 4096, OneMember: 16, Silent: 64, SilentFrom: 8, Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20}
+var DefaultLimits = Limits{
+	Members: 4096, OneMember: 16,
+	Silent: 64, SilentFrom: 8,
+	Clients: 1024, ClientCalls: 1024, ClientBytes: 64 << 20,
+}
 
 func (l Limits) withDefaults() Limits {
 	d := DefaultLimits
 	return Limits{
-		cmp.Or(l.Members, d.Members), cmp.Or(l.OneMember, d.OneMember),
-		cmp.Or(l.Silent, d.Silent), cmp.Or(l.SilentFrom, d.SilentFrom),
-		cmp.Or(l.Clients, d.Clients), cmp.Or(l.ClientCalls, d.ClientCalls), cmp.Or(l.ClientBytes, d.ClientBytes),
+		Members:     cmp.Or(l.Members, d.Members),
+		OneMember:   cmp.Or(l.OneMember, d.OneMember),
+		Silent:      cmp.Or(l.Silent, d.Silent),
+		SilentFrom:  cmp.Or(l.SilentFrom, d.SilentFrom),
+		Clients:     cmp.Or(l.Clients, d.Clients),
+		ClientCalls: cmp.Or(l.ClientCalls, d.ClientCalls),
+		ClientBytes: cmp.Or(l.ClientBytes, d.ClientBytes),
 	}
 }
 
@@ -97,25 +105,29 @@ type pendingConn struct {
 // Without eviction, an attacker could lock out members by holding idle connections. Members send
 // their HELLO immediately, so they are rarely evicted.
 func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
-	mine, maximum := s.from[from], l.SilentFrom
+	count := s.from[from]
+	maximum := l.SilentFrom
 	if !from.IsValid() || isLocalHost(c) {
+		// Many members may share such an origin and start together, so only the total limit applies.
 		maximum = l.Silent
 	}
-	if mine >= maximum || len(s.conns) >= l.Silent {
-		top := 0
+	if count >= maximum || len(s.conns) >= l.Silent {
+		highest := 0
 		for _, n := range s.from {
-			top = max(top, n)
+			highest = max(highest, n)
 		}
+		mayEvictOthers := count < maximum && count < highest
 		i := slices.IndexFunc(s.conns, func(x pendingConn) bool {
-			return x.from == from && time.Since(x.since) >= s.evictAfter || mine < maximum && mine < top && s.from[x.from] == top
+			ownAndOverdue := x.from == from && time.Since(x.since) >= s.evictAfter
+			return ownAndOverdue || mayEvictOthers && s.from[x.from] == highest
 		})
 		if i < 0 {
-			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; at most %d and %d are allowed: %w",
-				len(s.conns), mine, from, l.Silent, maximum, ErrLimit)
+			return fmt.Errorf("%d connections have not said who they are, %d of them from %s; "+
+				"at most %d and %d are allowed: %w", len(s.conns), count, from, l.Silent, maximum, ErrLimit)
 		}
-		out := s.conns[i].c
-		s.remove(out)
-		out.Close()
+		evicted := s.conns[i].c
+		s.remove(evicted)
+		evicted.Close()
 	}
 	s.conns = append(s.conns, pendingConn{c, from, time.Now()})
 	s.from[from]++
@@ -129,7 +141,8 @@ func (s *pendingConns) remove(c net.Conn) {
 		return
 	}
 	from := s.conns[i].from
-	if s.from[from]--; s.from[from] == 0 {
+	s.from[from]--
+	if s.from[from] == 0 {
 		delete(s.from, from)
 	}
 	s.conns = slices.Delete(s.conns, i, i+1)

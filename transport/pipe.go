@@ -27,7 +27,7 @@ type pipe struct {
 	spare        []byte
 	sleep        bool      // the writer waits on wake; whoever clears this must send on wake or set it again
 	backoffUntil time.Time // no dial before this time; frames are refused until then
-	reason       error
+	reason       error     // why the last dial or connection has failed; nil once the member is reachable
 	heard        time.Time // when the member last opened a connection to this one
 	addr         string    // address of the current connection
 	raw          net.Conn  // the current connection
@@ -74,31 +74,35 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 	return p, nil
 }
 
+// send queues one frame, and makes sure that somebody writes it. See SendFunc for the arguments.
 func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.reason != nil && time.Now().Before(p.backoffUntil) {
-		return p.reason
+		return p.reason // fail fast, so that frames do not pile up for an unreachable member
 	}
 	start := len(p.queue)
-	if start > queueBytes {
+	if start > queueBytes { // backpressure: a sender must never block
 		return fmt.Errorf("member %s, %s: %d bytes wait: %w", p.key.member, p.key.lane.class(), start, ErrBusy)
 	}
 	q := beginFrame(p.queue, kind, oneWay, 0)
 	q = add(q)
-	if len(q)-start-headerSize > maxFrame {
-		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", len(q)-start-headerSize, p.key.member, maxFrame, ErrTooBig)
+	size := len(q) - start - headerSize
+	if size > maxFrame {
+		// The peer would close the connection on this frame. p.queue does not include it yet.
+		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", size, p.key.member, maxFrame, ErrTooBig)
 	}
 	endFrame(q, start)
 	p.queue = q
-	p.t.stats.out(p.key.lane, len(q)-start-headerSize)
-	switch {
-	case !p.sleep:
-	case alone && p.direct != nil && len(q) <= directBytes:
-		p.sleep = false
+	p.t.stats.out(p.key.lane, size)
+	if !p.sleep {
+		return nil // whoever is writing looks at the queue again afterwards
+	}
+	p.sleep = false
+	if alone && p.direct != nil && len(q) <= directBytes {
+		// There is nothing to batch this frame with, so waking the writer would only add latency.
 		p.writeNow()
-	default:
-		p.sleep = false
+	} else {
 		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
 	}
 	return nil
@@ -119,13 +123,14 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 	for {
 		p.mu.Lock()
 		if p.rest != nil {
-			data, p.rest = p.rest, nil
+			// A sender has left a frame half written, so its rest must precede the queue.
+			data = p.rest
+			p.rest = nil
 			p.mu.Unlock()
 			return data, false
 		}
 		if len(p.queue) > 0 {
-			data = p.queue
-			p.queue, p.spare = p.spare[:0], nil
+			data = p.takeQueue()
 			p.mu.Unlock()
 			return data, false
 		}
@@ -137,14 +142,24 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 			continue
 		case <-tick:
 		case <-dead:
-		case <-p.over:
+		case <-p.over: // the member has left the cluster
 			p.clearSleep()
 			return nil, true
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
-		return nil, !p.clearSleep()
+		// A sender may be writing to the socket. Wait for it, or a ping could land inside its frame.
+		isOpen := p.clearSleep()
+		return nil, !isOpen
 	}
+}
+
+// takeQueue returns the queued frames, and makes the spare buffer the new queue. The caller holds mu.
+func (p *pipe) takeQueue() []byte {
+	data := p.queue
+	p.queue = p.spare[:0]
+	p.spare = nil
+	return data
 }
 
 // clearSleep takes back the right to write to the socket, when the writer goroutine has woken for
@@ -153,10 +168,11 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 // the transport is closed first.
 func (p *pipe) clearSleep() bool {
 	p.mu.Lock()
-	pending := !p.sleep
-	p.awaited, p.sleep = p.senderWrites, false
+	signalPending := !p.sleep
+	p.awaited = p.senderWrites
+	p.sleep = false
 	p.mu.Unlock()
-	if !pending {
+	if !signalPending {
 		return true
 	}
 	select {
@@ -188,8 +204,10 @@ func (p *pipe) shrink() {
 	}
 }
 
+// run is the writer goroutine. It dials only when there are frames to send, and writes to each
+// connection until that ends.
 func (p *pipe) run() {
-	fails := 0
+	fails := 0 // consecutive failures, which determine the backoff
 	for {
 		p.shrink()
 		data, closed := p.take(nil, nil)
@@ -202,6 +220,7 @@ func (p *pipe) run() {
 			err = p.writeLoop(conn, raw, addr, data)
 			p.t.conns.remove(raw)
 			if errors.Is(err, errRenewed) {
+				// No frame was lost, so keep the queue and report no failure.
 				p.t.stats.renewed.Add(1)
 				fails = 0
 				continue
@@ -211,7 +230,7 @@ func (p *pipe) run() {
 			}
 		}
 		if p.t.ctx.Err() != nil || p.removed() {
-			return
+			return // this side has closed the connection, which is no failure of the member
 		}
 		fails++
 		p.failed(err, fails)
@@ -249,7 +268,9 @@ func (p *pipe) removed() bool {
 func (t *Transport) clearBackoff(member string) {
 	for _, p := range t.pipesTo(member) {
 		p.mu.Lock()
-		p.heard, p.backoffUntil, p.reason = time.Now(), time.Time{}, nil
+		p.heard = time.Now()
+		p.backoffUntil = time.Time{}
+		p.reason = nil
 		p.mu.Unlock()
 	}
 }
@@ -275,16 +296,20 @@ func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
 // starts are not lost. It does not retry after a permanent error or if the pipe was already
 // failing, unless the member has just come back (see isBack).
 func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
-	begin, wait := time.Now(), minDialBackoff/4
+	begin := time.Now()
+	wait := minDialBackoff / 4
 	for {
-		if addr, err = p.t.resolve(p.key.member); err == nil {
+		addr, err = p.t.resolve(p.key.member)
+		if err == nil {
 			conn, raw, _, err = p.t.dial(p.t.ctx, addr, p.key.lane.class(), p.key.member)
 		}
 		p.mu.Lock()
 		failedBefore := p.reason != nil // earlier attempts have failed too
 		back := p.isBack()
 		p.mu.Unlock()
-		if err == nil || p.t.ctx.Err() != nil || !back && (failedBefore || isPermanent(err) || time.Since(begin) > firstDialTimeout) {
+		mayBeStarting := !failedBefore && !isPermanent(err) && time.Since(begin) <= firstDialTimeout
+		worthRetrying := back || mayBeStarting
+		if err == nil || p.t.ctx.Err() != nil || !worthRetrying {
 			return conn, raw, addr, err
 		}
 		select {
@@ -325,7 +350,7 @@ func (p *pipe) failed(err error, fails int) {
 	p.mu.Lock()
 	if !p.isBack() {
 		p.queue = p.queue[:0]
-		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1))
+		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1)) // jitter keeps members from dialing in step
 		p.reason = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
 		if !errors.Is(err, ErrUnreachable) && !isPermanent(err) {
 			p.reason = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
@@ -333,7 +358,8 @@ func (p *pipe) failed(err error, fails int) {
 	}
 	p.mu.Unlock()
 	p.t.stats.reconnects.Add(1)
-	p.t.log.Debug("connection failed", "peer", p.key.member, "lane", p.key.lane.class().String(), "attempt", fails, "error", err)
+	p.t.log.Debug("connection failed",
+		"peer", p.key.member, "lane", p.key.lane.class().String(), "attempt", fails, "error", err)
 	if p.key.lane == Messages {
 		p.t.cfg.Handler.OnPeerDown(p.key.member)
 	}
@@ -343,23 +369,27 @@ func (p *pipe) failed(err error, fails int) {
 func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 	p.mu.Lock()
 	p.reason = nil
-	p.direct, p.addr, p.raw = directTo(conn), addr, raw
-	now, ok := p.t.cfg.Resolve(p.key.member)
-	moved := ok && now != addr // the address changed before Readdress could see this connection
+	p.direct = directTo(conn)
+	p.addr = addr
+	p.raw = raw
+	current, ok := p.t.cfg.Resolve(p.key.member)
+	moved := ok && current != addr // the address changed before Readdress could see this connection
 	p.mu.Unlock()
 	if moved {
 		raw.Close()
 	}
-	var lost error // set before dead is closed
+	var readErr error // set before dead is closed
 	dead := make(chan struct{})
 	p.t.wg.Go(func() {
 		defer close(dead)
-		lost = readPongs(conn)
-		raw.Close()
+		readErr = readPongs(conn)
+		raw.Close() // ends a write that is blocked
 	})
 	defer func() {
 		p.mu.Lock()
-		p.direct, p.rest, p.raw = nil, nil, nil
+		p.direct = nil
+		p.raw = nil
+		p.rest = nil // the next connection must not begin in the middle of a frame
 		p.mu.Unlock()
 		raw.Close()
 		<-dead
@@ -373,17 +403,18 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 		}
 		p.recycle(data)
 		var closed bool
-		if data, closed = p.take(tick.C, dead); closed {
+		data, closed = p.take(tick.C, dead)
+		if closed {
 			return ErrClosed
 		}
 		select {
 		case <-dead:
-			return lost
+			return readErr
 		default:
 		}
-		if data == nil {
+		if pingIsDue := data == nil; pingIsDue {
 			p.shrink()
-			data = p.takeRest()
+			data = p.takeRest() // complete a sender's half-written frame first
 			if p.t.isDueForRenewal(began) {
 				return finish(conn, data, dead)
 			}

@@ -42,7 +42,9 @@ type transfer struct {
 // bytes of data, because the garbage collector cannot stop a goroutine during a raw system call.
 func (x *transfer) begin(data []byte) {
 	x.mu.Lock()
-	x.data, x.moved, x.err = data[:min(len(data), writeStep)], 0, nil
+	x.data = data[:min(len(data), writeStep)]
+	x.moved = 0
+	x.err = nil
 }
 
 func (x *transfer) end() {
@@ -68,17 +70,21 @@ func newSocket(c net.Conn, t *wakeup) net.Conn {
 			read = rawRead
 		}
 		s.in.moved, s.in.err = read(int(fd), s.in.data)
-		return s.in.err != syscall.EAGAIN
+		return s.in.err != syscall.EAGAIN // on false, package net waits for data and calls again
 	}
 	s.offer = func(fd uintptr) { s.out.moved, s.out.err = rawWrite(int(fd), s.out.data) }
-	s.write = func(fd uintptr) bool { s.offer(fd); return true }
+	s.write = func(fd uintptr) bool {
+		s.offer(fd)
+		return true // do not wait: Write leaves the rest to package net
+	}
 	return s
 }
 
 func (s *socket) Read(b []byte) (int, error) {
 	s.in.begin(b)
 	defer s.in.end()
-	if s.raw.Read(s.read); s.in.moved > 0 {
+	s.raw.Read(s.read)
+	if s.in.moved > 0 {
 		return s.in.moved, nil
 	}
 	if err := s.failure("read", s.in.err); err != nil {

@@ -69,9 +69,15 @@ func (t *Transport) Stats() Stats {
 		Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}
 	for l := Messages; l < lanes; l++ {
 		c := &t.stats.lanes[l]
-		s.Lanes[l.class().String()] = LaneStats{c.framesIn.Load(), c.framesOut.Load(), c.bytesIn.Load(), c.bytesOut.Load()}
+		s.Lanes[l.class().String()] = LaneStats{
+			FramesIn: c.framesIn.Load(), FramesOut: c.framesOut.Load(),
+			BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
+		}
 	}
-	s.Refused = map[string]uint64{"other": t.stats.refused[0].Load(), ErrCertificate.Error(): t.stats.badCertificates.Load()}
+	s.Refused = map[string]uint64{
+		"other":                t.stats.refused[0].Load(),
+		ErrCertificate.Error(): t.stats.badCertificates.Load(),
+	}
 	for code, err := range refusals {
 		s.Refused[err.Error()] = t.stats.refused[code].Load()
 	}

@@ -140,7 +140,8 @@ func (c *renewedConn) renew() error {
 		return err
 	}
 	c.Close()
-	c.streamConn, c.began = next, time.Now()
+	c.streamConn = next
+	c.began = time.Now()
 	c.t.stats.renewed.Add(1)
 	return next.SetDeadline(c.deadline)
 }

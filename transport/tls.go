@@ -49,10 +49,12 @@ func Roles() []string { return []string{RoleMember, RoleAdmin, RoleClient} }
 // an error if members would not accept that URI.
 func Name(cluster, role, id string) (*url.URL, error) {
 	u := &url.URL{Scheme: "chainmail", Host: cluster, Path: "/" + role + "/" + id}
-	back, err := url.Parse(u.String())
+	// Read the URI back as a member would.
+	parsed, err := url.Parse(u.String())
 	if err == nil {
-		r, i, ok := (&TLS{Cluster: cluster}).name(back)
-		if ok && r == role && i == id && cluster != "" && slices.Contains(Roles(), role) {
+		parsedRole, parsedID, ok := (&TLS{Cluster: cluster}).name(parsed)
+		roundTrips := ok && parsedRole == role && parsedID == id
+		if roundTrips && cluster != "" && slices.Contains(Roles(), role) {
 			return u, nil
 		}
 	}
@@ -61,13 +63,17 @@ func Name(cluster, role, id string) (*url.URL, error) {
 		role, id, cluster, strings.Join(Roles(), ", "))
 }
 
-// server returns the listener's TLS configuration. If anyClient is true, the dialer need not
-// present a certificate.
-func (t *TLS) server(anyClient bool) *tls.Config {
-	auth := tls.RequireAndVerifyClientCert
-	if anyClient {
-		auth = tls.VerifyClientCertIfGiven
+// clientAuth returns the listener's policy for the certificates of dialers. With AnyClient they are
+// optional, because TLS cannot tell a client from a member.
+func (c *Config) clientAuth() tls.ClientAuthType {
+	if c.AnyClient != nil {
+		return tls.VerifyClientCertIfGiven
 	}
+	return tls.RequireAndVerifyClientCert
+}
+
+// server returns the listener's TLS configuration.
+func (t *TLS) server(auth tls.ClientAuthType) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: auth, ClientCAs: t.Roots(),
 		SessionTicketsDisabled: true, NextProtos: []string{alpn}, VerifyConnection: checkALPN,
@@ -182,7 +188,8 @@ func (t *TLS) check(c *x509.Certificate, role, id string) error {
 // name returns the role and the id in a certificate's URI. It returns false if the URI has another
 // form or names another cluster.
 func (t *TLS) name(u *url.URL) (role, id string, ok bool) {
-	if u.Scheme != "chainmail" || u.Host != t.Cluster || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" {
+	hasExtraParts := u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != ""
+	if u.Scheme != "chainmail" || u.Host != t.Cluster || hasExtraParts {
 		return "", "", false
 	}
 	path, ok := strings.CutPrefix(u.Path, "/")
@@ -202,6 +209,6 @@ func ClientID(c *x509.Certificate, cluster string) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("%w: the certificate is for %v, not for a client of %q; create one with: cluster tls cert NAME --role %s",
-		ErrWrongMember, c.URIs, cluster, RoleClient)
+	return "", fmt.Errorf("%w: the certificate is for %v, not for a client of %q; "+
+		"create one with: cluster tls cert NAME --role %s", ErrWrongMember, c.URIs, cluster, RoleClient)
 }

@@ -368,7 +368,7 @@ func TestTLSIsOutermost(t *testing.T) {
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(5 * time.Second))
 		f := &firstBytes{Conn: c}
-		tc := tls.Server(f, conf.server(false))
+		tc := tls.Server(f, conf.server(tls.RequireAndVerifyClientCert))
 		b := make([]byte, 4)
 		if _, err := io.ReadFull(tc, b); err != nil {
 			t.Error(err)

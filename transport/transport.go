@@ -138,6 +138,28 @@ type Config struct {
 	Limits Limits
 }
 
+// validate returns an error if a required field is missing, or a cluster key is too short.
+func (c *Config) validate() error {
+	isClient := c.Listener == nil && c.Handler == nil
+	isMember := c.Listener != nil && c.Handler != nil && c.Resolve != nil
+	if c.Identity == nil || !isClient && !isMember {
+		return errors.New("transport: a member needs a listener, an identity, a resolver and a handler, " +
+			"and a client needs an identity")
+	}
+	if c.TLS != nil {
+		lacksName := c.TLS.Cluster == "" && !c.TLS.AnyRole // AnyRole checks no names
+		if c.TLS.Roots == nil || c.TLS.Certificate == nil || lacksName {
+			return errors.New("transport: TLS needs the roots, a certificate and the name of the cluster")
+		}
+	}
+	for _, k := range c.ClusterKeys {
+		if len(k) < MinClusterKey {
+			return fmt.Errorf("transport: a cluster key has %d bytes, at least %d are needed", len(k), MinClusterKey)
+		}
+	}
+	return nil
+}
+
 const (
 	helloTimeout     = 5 * time.Second
 	maxPingInterval  = 15 * time.Second
@@ -165,7 +187,7 @@ const (
 //	inbound request      its connection    the handler's return; ctx      Close
 //	writer of a pipe     first SendFunc    Close                          Close
 //	reader of a pipe     its pipe          its connection's end           Close
-//	control's run, send  Request           its connection's end           Close
+//	control's two loops  Request           its connection's end           Close
 //	heartbeat sender     Watch             Watch without it, or Close     Close
 //	  and its reader     the one above     its connection's end           Close
 type Transport struct {
@@ -209,23 +231,14 @@ type inbound struct {
 // New returns a Transport. If cfg.Listener is set, the Transport takes ownership of it and starts
 // to accept connections.
 func New(cfg Config) (*Transport, error) {
-	client := cfg.Listener == nil && cfg.Handler == nil
-	if cfg.Identity == nil || !client && (cfg.Listener == nil || cfg.Resolve == nil || cfg.Handler == nil) {
-		return nil, errors.New("transport: a member needs a listener, an identity, a resolver and a handler, " +
-			"and a client needs an identity")
-	}
-	if cfg.TLS != nil && (cfg.TLS.Roots == nil || cfg.TLS.Certificate == nil || cfg.TLS.Cluster == "" && !cfg.TLS.AnyRole) {
-		return nil, errors.New("transport: TLS needs the roots, a certificate and the name of the cluster")
-	}
-	for _, k := range cfg.ClusterKeys {
-		if len(k) < MinClusterKey {
-			return nil, fmt.Errorf("transport: a cluster key has %d bytes, at least %d are needed", len(k), MinClusterKey)
-		}
+	if err := cfg.validate(); err != nil {
+		return nil, err
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	cfg.Beat, cfg.Renew = cmp.Or(cfg.Beat, defaultBeat), cmp.Or(cfg.Renew, defaultRenew)
+	cfg.Beat = cmp.Or(cfg.Beat, defaultBeat)
+	cfg.Renew = cmp.Or(cfg.Renew, defaultRenew)
 	if cfg.Dial == nil {
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
@@ -240,7 +253,7 @@ func New(cfg Config) (*Transport, error) {
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.raft = &StreamLayer{t: t, in: make(chan net.Conn)}
 	t.raft.ctx, t.raft.stop = context.WithCancel(t.ctx)
-	if !client {
+	if !t.isClient() {
 		t.wg.Go(t.accept)
 	}
 	return t, nil
@@ -265,16 +278,15 @@ func (t *Transport) Close() (err error) {
 
 var errSilent = fmt.Errorf("this member cannot serve and has closed its connections: %w", ErrUnreachable)
 
-// Silence(true) closes all connections, including those of Raft, and prevents new ones until
-// Silence(false) is called. To other members it looks as if this process had exited. Frames sent
-// meanwhile are delayed or lost, as in a network outage.
-func (t *Transport) Silence(on bool) {
-	if on {
-		t.conns.refuseAll(errSilent)
-	} else {
-		t.conns.refuseAll(nil)
-	}
-}
+// Silence closes all connections, including those of Raft, and prevents new ones. To other members
+// it looks as if this process had exited. Frames that are sent afterwards are lost.
+func (t *Transport) Silence() { t.conns.refuseAll(errSilent) }
+
+// isClient reports whether the Transport is a client's, and not a member's.
+func (t *Transport) isClient() bool { return t.cfg.Listener == nil }
+
+// isWatchKind reports whether requests of the given kind are long polls; see Config.Watches.
+func (t *Transport) isWatchKind(kind uint8) bool { return kind != 0 && kind == t.cfg.Watches }
 
 // resolve returns the address of a member, or ErrUnknownMember.
 func (t *Transport) resolve(member string) (string, error) {
@@ -301,6 +313,7 @@ func (t *Transport) accept() {
 			if t.ctx.Err() != nil {
 				return
 			}
+			// The cause may pass, like a lack of file descriptors. Pause, so that the loop does not spin.
 			t.log.Warn("accept failed", "error", err)
 			select {
 			case <-t.ctx.Done():
@@ -327,9 +340,9 @@ func (t *Transport) serve(c net.Conn) {
 			t.logPanic("panic in a connection", c.RemoteAddr().String(), p)
 		}
 	}()
-	keep := false
+	raftOwnsConn := false // if so, the connection outlives this function, and Raft closes it
 	defer func() {
-		if !keep {
+		if !raftOwnsConn {
 			t.conns.remove(c)
 		}
 	}()
@@ -339,20 +352,23 @@ func (t *Transport) serve(c net.Conn) {
 		t.logRefusal("connection refused", c.RemoteAddr().String(), err)
 		return
 	}
-	var late *time.Timer
+	var renewTimer *time.Timer
 	if t.cfg.TLS != nil {
-		late = time.AfterFunc(t.cfg.Renew+renewGrace, func() { c.Close() })
+		// Certificates are verified only in the handshake. A dialer that never renews its connection
+		// must not keep its access after its certificate has expired.
+		renewTimer = time.AfterFunc(t.cfg.Renew+renewGrace, func() { c.Close() })
 		defer func() {
-			if !keep {
-				late.Stop()
+			if !raftOwnsConn {
+				renewTimer.Stop()
 			}
 		}()
 	}
-	conn, h := hs.conn, hs.peer
+	conn := hs.conn
+	h := hs.peer
 	peer := h.id.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
-		keep = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, peer: h.id, late: late})
+		raftOwnsConn = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, peer: h.id, late: renewTimer})
 	case ClassControl:
 		t.serveControl(conn, c, peer)
 	case ClassClient:
@@ -360,19 +376,24 @@ func (t *Transport) serve(c net.Conn) {
 	case ClassHeartbeat:
 		t.serveHeartbeats(conn, peer)
 	default:
-		lane := Lane(h.class - ClassMessages)
-		done := t.takeOver(c, pipeKey{peer.Member, lane})
-		defer done()
-		t.clearBackoff(peer.Member)
-		if lane == Messages {
-			t.noteReconnected(peer.Member)
-		}
-		fr := newFrameReader(conn, maxFrame)
-		err := t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
-		renewed := err == io.EOF && t.cfg.TLS != nil
-		if lane == Messages && !renewed {
-			t.noteBroken(peer.Member)
-		}
+		t.serveLane(conn, c, peer, Lane(h.class-ClassMessages))
+	}
+}
+
+// serveLane passes the one-way frames of an inbound connection to the Handler, until it ends.
+func (t *Transport) serveLane(conn, raw net.Conn, peer Peer, lane Lane) {
+	done := t.takeOver(raw, pipeKey{peer.Member, lane})
+	defer done()
+	t.clearBackoff(peer.Member)
+	if lane == Messages {
+		t.noteReconnected(peer.Member)
+	}
+	fr := newFrameReader(conn, maxFrame)
+	err := t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
+	// A dialer that renews a TLS connection ends it between two frames, and loses none.
+	renewed := err == io.EOF && t.cfg.TLS != nil
+	if lane == Messages && !renewed {
+		t.noteBroken(peer.Member)
 	}
 }
 
@@ -389,10 +410,10 @@ func (t *Transport) noteBroken(member string) {
 // previous one had broken, it tells the Handler again that frames may have been lost.
 func (t *Transport) noteReconnected(member string) {
 	t.mu.Lock()
-	was := t.broken[member]
+	wasBroken := t.broken[member]
 	delete(t.broken, member)
 	t.mu.Unlock()
-	if was {
+	if wasBroken {
 		t.cfg.Handler.OnMissed(member)
 	}
 }
@@ -412,7 +433,7 @@ func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 	}
 	return func() {
 		t.mu.Lock()
-		if t.inbound[k] == in {
+		if t.inbound[k] == in { // otherwise a newer connection has taken over
 			delete(t.inbound, k)
 		}
 		t.mu.Unlock()
@@ -423,7 +444,8 @@ func (t *Transport) takeOver(c net.Conn, k pipeKey) (done func()) {
 // dial opens a connection and performs the handshake. member is the expected peer, or "" for any.
 // It returns the connection to use and the raw one beneath TLS. The handshake needs only a
 // deadline and no cancellation, because Close closes every tracked connection.
-func (t *Transport) dial(ctx context.Context, addr string, class Class, member string) (net.Conn, net.Conn, hello, error) {
+func (t *Transport) dial(ctx context.Context,
+	addr string, class Class, member string) (net.Conn, net.Conn, hello, error) {
 	ctx, done := context.WithTimeout(ctx, helloTimeout)
 	defer done()
 	raw, err := t.cfg.Dial(ctx, addr)
@@ -437,11 +459,11 @@ func (t *Transport) dial(ctx context.Context, addr string, class Class, member s
 	hs := &handshake{t: t, raw: raw, conn: raw, addr: addr}
 	if err := hs.open(ctx, class, member); err != nil {
 		t.conns.remove(raw)
-		if Lasting(err) {
+		if Lasting(err) { // an operator must fix it, so keep it for Refused
 			t.refused.Store(&err)
 		}
 		t.logRefusal("connection to a member failed", addr, err)
-		if !isRefusal(err) {
+		if !isRefusal(err) { // callers treat a broken handshake like a failed dial
 			err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 		return nil, nil, hs.peer, fmt.Errorf("%s at %s: %w", class, addr, err)
@@ -462,10 +484,12 @@ func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
 			defer func() {
 				if p := recover(); p != nil {
 					t.logPanic("panic in a connection", peer.Addr, p)
-					err, returned = fmt.Errorf("panic: %v", p), true
+					err = fmt.Errorf("panic: %v", p)
+					returned = true
 				}
 			}()
-			err, returned = read(), true
+			err = read()
+			returned = true // not reached after runtime.Goexit
 		}()
 		<-ended
 	}

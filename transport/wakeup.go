@@ -27,13 +27,17 @@ const timeSlice = 10 * time.Millisecond
 // keep reports whether a socket read may use a raw system call, which is safe only if the wakeup
 // timer is already pending. It records the read, and starts the timer if necessary.
 func (t *wakeup) keep() bool {
-	if t.state.Load() == wasRead || t.state.Swap(wasRead) != noTimer {
+	if t.state.Load() == wasRead { // the usual case needs no write to shared memory
+		return true
+	}
+	if previous := t.state.Swap(wasRead); previous != noTimer {
 		return true
 	}
 	t.tick()
 	return false
 }
 
+// tick moves from wasRead to notRead and sets the timer, or from notRead to noTimer.
 func (t *wakeup) tick() {
 	if t.state.Add(-1) != noTimer {
 		time.AfterFunc(timeSlice, t.tick)

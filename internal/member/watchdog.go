@@ -159,7 +159,7 @@ func (g *supervisor) fail(err error) {
 		g.lifecycle.stopped(ctx)
 		done()
 	}
-	g.Transport.Silence(true)
+	g.Transport.Silence()
 	g.end(err) // first, so that Err has the reason when calls begin to fail
 	close(g.failed)
 }
