@@ -45,33 +45,33 @@ func parseFailure(b []byte) error {
 
 // controlServer serves the requests on one inbound connection from a member or a client.
 type controlServer struct {
-	t        *Transport
-	conn     net.Conn
-	raw      net.Conn // closed after a failed write, because half a frame may have been sent
-	peer     Peer
-	capacity func() (requests, bytes int) // limits on the number and total size of concurrent requests
-	maximum  int                          // maximum payload size of a request or response
+	t          *Transport
+	conn       net.Conn
+	raw        net.Conn // closed after a failed write, because half a frame may have been sent
+	peer       Peer
+	capacity   func() (requests, bytes int) // limits on the number and total size of concurrent requests
+	maxPayload int                          // maximum payload size of a request or response
 	Service
-	begun func(frame) error  // see frameReader
-	admit func([]byte) error // takes a client slot once a request authenticates; nil if not needed
-	code  func(error) uint16 // maps an error to its wire code
+	checkLarge func(frame) error  // see frameReader
+	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
+	code       func(error) uint16 // maps an error to its wire code
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
-	writeLock chan struct{}
-	spare     []byte    // buffer for the next write; guarded by writeLock
-	sent      []*served // slice to reuse as the next ready; guarded by writeLock
+	writeLock  chan struct{}
+	spare      []byte            // buffer for the next write; guarded by writeLock
+	spareReady []*inboundRequest // slice to reuse as the next ready; guarded by writeLock
 
 	mu      sync.Mutex
-	running map[uint64]*served // requests in progress, by correlation ID
-	bytes   int                // total size of the requests in running
-	watches int                // number of watch requests in running
-	unsent  int                // total size of the large answers that are not sent yet
-	ready   []*served          // requests in running whose answers wait to be sent
-	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready; nil for a member
+	running map[uint64]*inboundRequest // requests in progress, by correlation ID
+	bytes   int                        // total size of the requests in running
+	watches int                        // number of watch requests in running
+	unsent  int                        // total size of the large answers that are not sent yet
+	ready   []*inboundRequest          // requests in running whose answers wait to be sent
+	wake    chan struct{}              // capacity 1; signals answerLoop that answers are ready; nil for a member
 }
 
-// served tracks one inbound request from its arrival until its answer is sent.
-type served struct {
+// inboundRequest tracks one inbound request from its arrival until its answer is sent.
+type inboundRequest struct {
 	answer   frame
 	size     int
 	watch    bool   // it has ModeWatch
@@ -80,7 +80,7 @@ type served struct {
 }
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maximum: maxControl, code: t.cfg.Handler.ErrorCode}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maxPayload: maxControl, code: t.cfg.Handler.ErrorCode}
 	s.capacity = func() (int, int) { return maxServed, maxServed * maxControl }
 	s.Service = memberService{t.cfg.Handler, peer}
 	s.serve()
@@ -131,7 +131,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	}
 	s := &controlServer{
 		t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
-		maximum: maxFrame, code: clientCode,
+		maxPayload: maxFrame, code: clientCode,
 		Service: t.cfg.Clients(client, certificate),
 		wake:    make(chan struct{}, 1),
 	}
@@ -142,7 +142,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if t.cfg.AnyClient != nil {
 		// The handshake has not authenticated this client, so one of its requests must. Until then it
 		// may send no large request and gets no client slot, and it is cut off after helloTimeout.
-		s.begun = func(f frame) error {
+		s.checkLarge = func(f frame) error {
 			payload, err := t.checkLargeRequest(certificate, f)
 			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
 				err = s.admit(payload)
@@ -156,7 +156,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 				return nil // the service will reject the request and give the reason
 			}
 			if err := t.conns.admit(raw); err != nil {
-				t.stats.refuse(err)
+				t.stats.countRefusal(err)
 				return err
 			}
 			authTimer.Stop()
@@ -182,21 +182,21 @@ func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
 	s.writeLock = make(chan struct{}, 1)
-	s.running = map[uint64]*served{}
+	s.running = map[uint64]*inboundRequest{}
 	if !s.isMember() {
 		// Only clients have non-blocking requests. These have no goroutine that sends their answer, and
 		// no context that ends with the connection.
-		s.t.wg.Go(func() { s.sendCalls(ctx) })
+		s.t.wg.Go(func() { s.answerLoop(ctx) })
 		defer s.cancelAll()
 	}
-	fr := newFrameReader(s.conn, s.maximum)
-	fr.begun = s.begun
-	err := s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) })
-	s.t.stats.lost(err)
+	fr := newFrameReader(s.conn, s.maxPayload)
+	fr.checkLarge = s.checkLarge
+	err := s.t.runReadLoop(s.peer, func() error { return s.readLoop(ctx, fr) })
+	s.t.stats.countIfBadFrame(err)
 }
 
-// read handles frames until the connection ends, and returns the reason.
-func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
+// readLoop handles frames until the connection ends, and returns the reason.
+func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 	for {
 		f, err := fr.next()
 		if err == nil {
@@ -205,7 +205,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 		if err != nil {
 			return err
 		}
-		if !fr.ready() {
+		if !fr.hasFrame() {
 			// The next read may block, so the service must not hold back the calls that it has batched.
 			s.Pause()
 		}
@@ -215,7 +215,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	switch f.typ {
 	case request:
-		return s.begin(ctx, f)
+		return s.serveRequest(ctx, f)
 	case cancel:
 		s.cancel(f.correlation)
 		return nil
@@ -225,20 +225,20 @@ func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	return fmt.Errorf("frame of type %d: %w", f.typ, ErrFrame)
 }
 
-// begin starts to serve a request. If too many are in progress, it responds with ErrBusy instead
+// serveRequest starts to serve a request. If too many are in progress, it responds with ErrBusy instead
 // of waiting, because the reader must keep handling cancels and pings.
-func (s *controlServer) begin(ctx context.Context, f frame) error {
+func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	left, payload, err := parseRequest(f.payload)
 	if err != nil {
 		return err
 	}
 	if s.admit != nil { // the client has no slot yet
 		if err := s.admit(payload); err != nil {
-			return s.write(s.failed(f, err))
+			return s.write(s.errorFrame(f, err))
 		}
 	}
 	mode := s.Mode(f.kind)
-	r := &served{
+	r := &inboundRequest{
 		answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
 		size:   len(payload),
 		watch:  s.isWatch(f.kind, mode),
@@ -246,11 +246,11 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
-		return s.write(s.failed(f, err))
+		return s.write(s.errorFrame(f, err))
 	case err != nil:
 		return err // the peer has violated the protocol, which ends the connection
 	case mode != ModeBlocking:
-		return s.start(r, payload)
+		return s.serveInline(r, payload)
 	}
 	ctx, done := withTimeout(ctx, left)
 	r.cancel = done
@@ -258,7 +258,7 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 	s.t.wg.Go(func() {
 		b, err := s.handle(ctx, f.kind, payload)
 		done()
-		s.done(r, b, err)
+		s.queueAnswer(r, b, err)
 		s.sendReady()
 	})
 	return nil
@@ -271,10 +271,10 @@ func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
 
 func (s *controlServer) isMember() bool { return s.wake == nil }
 
-// start passes a non-blocking request to the service, on the connection's reader goroutine. If the
+// serveInline passes a non-blocking request to the service, on the connection's reader goroutine. If the
 // service panics, start returns an error. That closes the connection, so the client is not left
 // waiting.
-func (s *controlServer) start(r *served, payload []byte) (err error) {
+func (s *controlServer) serveInline(r *inboundRequest, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.t.logPanic("panic in a request", s.peer.Member, p)
@@ -282,15 +282,15 @@ func (s *controlServer) start(r *served, payload []byte) (err error) {
 		}
 	}()
 	r.cancel = s.Start(r.answer.kind, payload, func(b []byte, err error) {
-		s.done(r, b, err)
+		s.queueAnswer(r, b, err)
 		wake(s.wake)
 	})
 	return nil
 }
 
-// sendCalls sends the answers to a client's non-blocking requests as they become ready, until ctx
+// answerLoop sends the answers to a client's non-blocking requests as they become ready, until ctx
 // ends.
-func (s *controlServer) sendCalls(ctx context.Context) {
+func (s *controlServer) answerLoop(ctx context.Context) {
 	for {
 		select {
 		case <-s.wake:
@@ -301,18 +301,18 @@ func (s *controlServer) sendCalls(ctx context.Context) {
 	}
 }
 
-// done queues the answer to a request.
-func (s *controlServer) done(r *served, b []byte, err error) {
-	if err == nil && len(b) > s.maximum {
+// queueAnswer queues the answer to a request.
+func (s *controlServer) queueAnswer(r *inboundRequest, b []byte, err error) {
+	if err == nil && len(b) > s.maxPayload {
 		// The peer would close the connection on such a frame, and its other requests would fail too.
-		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maximum, errNoAnswer)
+		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maxPayload, errNoAnswer)
 	}
 	if err == nil && len(b) > maxBatchBytes {
 		err = s.reserve(r, len(b))
 	}
 	r.answer.payload = b
 	if err != nil {
-		r.answer = s.failed(r.answer, err)
+		r.answer = s.errorFrame(r.answer, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -322,7 +322,7 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 // reserve charges a large answer to the connection's byte budget until it is sent, and fails if
 // that would exceed the budget. Otherwise a client that sends small requests and never reads the
 // answers could exhaust the member's memory.
-func (s *controlServer) reserve(r *served, size int) error {
+func (s *controlServer) reserve(r *inboundRequest, size int) error {
 	_, maximum := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -347,8 +347,8 @@ func (s *controlServer) sendReady() {
 	runtime.Gosched() // lets answers that are almost ready join this write
 	s.mu.Lock()
 	ready := s.ready
-	s.ready = s.sent[:0]
-	s.sent = ready
+	s.ready = s.spareReady[:0]
+	s.spareReady = ready
 	s.mu.Unlock()
 	defer clear(ready)
 	for len(ready) > 0 {
@@ -385,7 +385,7 @@ const maxMemberWatches = 1 << 16
 
 // addRunning registers a request as in progress on the connection. It returns ErrBusy if that
 // would exceed a limit, and ErrFrame if the correlation ID is in use.
-func (s *controlServer) addRunning(r *served) error {
+func (s *controlServer) addRunning(r *inboundRequest) error {
 	id := r.answer.correlation
 	maxCount, maxBytes := s.capacity()
 	s.mu.Lock()
@@ -416,7 +416,7 @@ func (s *controlServer) addRunning(r *served) error {
 	return nil
 }
 
-func (s *controlServer) failed(f frame, err error) frame {
+func (s *controlServer) errorFrame(f frame, err error) frame {
 	payload := appendFailure(nil, s.code(err), err.Error())
 	return frame{kind: f.kind, typ: failure, correlation: f.correlation, payload: payload}
 }
@@ -470,7 +470,7 @@ func (s *controlServer) cancelAll() {
 
 // removeRunning unregisters requests that have been answered, so that they no longer count against
 // the connection's limits.
-func (s *controlServer) removeRunning(answered []*served) {
+func (s *controlServer) removeRunning(answered []*inboundRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range answered {

@@ -137,7 +137,7 @@ func (t *connTable) admit(c net.Conn) error {
 		largestClass := slices.MaxFunc(slices.Collect(maps.Values(byClass)), byCount)
 		oldest := slices.MinFunc(largestClass, byArrival)
 		t.all[oldest].admitted = false
-		t.stats.refuse(ErrLimit)
+		t.stats.countRefusal(ErrLimit)
 		oldest.Close()
 	case total >= limits.Members:
 		return fmt.Errorf("members have %d connections here, and at most %d are allowed: %w",

@@ -15,26 +15,26 @@ import (
 // if the Transport is a client's. Callers queue their requests as frames, and one writer goroutine
 // sends them. So a stuck connection never blocks a caller for longer than its context allows.
 type control struct {
-	t     *Transport
-	class Class
-	addr  string
-	up    chan struct{} // closed when the dial has ended; raw, conn and peer are set before that
-	over  chan struct{} // closed when the connection has ended
-	free  chan struct{} // semaphore: holds one element per request in flight
-	wake  chan struct{} // capacity 1; signals the writer that queue is not empty
-	raw   net.Conn
-	conn  net.Conn
-	peer  Peer
-	began time.Time
-	heard atomic.Int64 // when bytes last arrived, in nanoseconds since began
+	t        *Transport
+	class    Class
+	addr     string
+	dialed   chan struct{} // closed when the dial has ended; raw, conn and peer are set before that
+	ended    chan struct{} // closed when the connection has ended
+	slots    chan struct{} // semaphore: holds one element per request in flight
+	wake     chan struct{} // capacity 1; signals the writer that queue is not empty
+	raw      net.Conn
+	conn     net.Conn
+	peer     Peer
+	began    time.Time
+	lastRead atomic.Int64 // when bytes last arrived, in nanoseconds since began
 
-	mu    sync.Mutex
-	next  uint64
-	wait  map[uint64]chan frame // requests that wait for their response; each channel has capacity 1
-	queue []byte
-	old   bool      // the connection is due for TLS renewal and accepts no more requests
-	used  time.Time // when the last request ended
-	err   error     // why no more requests can be sent
+	mu       sync.Mutex
+	lastID   uint64
+	pending  map[uint64]chan frame // requests that wait for their response; each channel has capacity 1
+	queue    []byte
+	draining bool      // the connection is due for TLS renewal and accepts no more requests
+	lastUsed time.Time // when the last request ended
+	err      error     // why no more requests can be sent
 }
 
 // newControl returns a request connection to addr that is not dialed yet.
@@ -46,16 +46,16 @@ func newControl(t *Transport, addr string) *control {
 		maxInFlight = t.conns.limits.Load().ClientCalls
 	}
 	return &control{
-		t:     t,
-		class: class,
-		addr:  addr,
-		up:    make(chan struct{}),
-		over:  make(chan struct{}),
-		free:  make(chan struct{}, maxInFlight),
-		wake:  make(chan struct{}, 1),
-		wait:  map[uint64]chan frame{},
-		used:  time.Now(),
-		began: time.Now(),
+		t:        t,
+		class:    class,
+		addr:     addr,
+		dialed:   make(chan struct{}),
+		ended:    make(chan struct{}),
+		slots:    make(chan struct{}, maxInFlight),
+		wake:     make(chan struct{}, 1),
+		pending:  map[uint64]chan frame{},
+		lastUsed: time.Now(),
+		began:    time.Now(),
 	}
 }
 
@@ -150,7 +150,7 @@ func (t *Transport) control(ctx context.Context, until time.Time, addr string) (
 // because it can try another member.
 func (c *control) awaitDial(ctx context.Context, until time.Time) error {
 	select {
-	case <-c.up: // the usual case needs no timer
+	case <-c.dialed: // the usual case needs no timer
 		return nil
 	default:
 	}
@@ -161,7 +161,7 @@ func (c *control) awaitDial(ctx context.Context, until time.Time) error {
 		defer done()
 	}
 	select {
-	case <-c.up:
+	case <-c.dialed:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -170,7 +170,7 @@ func (c *control) awaitDial(ctx context.Context, until time.Time) error {
 
 // run dials, reads responses until the connection ends, and then fails the pending requests.
 func (c *control) run() {
-	defer close(c.over)
+	defer close(c.ended)
 	conn, raw, h, err := c.t.dial(c.t.ctx, c.addr, c.class, "")
 	if err != nil {
 		switch {
@@ -180,24 +180,24 @@ func (c *control) run() {
 			err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 		c.end(err)
-		close(c.up)
+		close(c.dialed)
 		return
 	}
 	c.conn = conn
 	c.raw = raw
 	c.peer = h.id.peer(c.addr)
-	close(c.up)
-	c.t.wg.Go(c.send)
-	err = c.read()
-	c.t.stats.lost(err)
+	close(c.dialed)
+	c.t.wg.Go(c.writeLoop)
+	err = c.readLoop()
+	c.t.stats.countIfBadFrame(err)
 	c.t.conns.remove(raw)
 	c.end(fmt.Errorf("%s connection to %s: %w", c.class, c.addr, err))
 }
 
-// read passes each response to the request that waits for it, and returns the error that has ended
+// readLoop passes each response to the request that waits for it, and returns the error that has ended
 // the connection.
-func (c *control) read() error {
-	fr := newFrameReader(readTracker{c.conn, c}, limit(c.class))
+func (c *control) readLoop() error {
+	fr := newFrameReader(readTracker{c.conn, c}, maxPayloadOf(c.class))
 	for {
 		f, err := fr.next()
 		if err != nil {
@@ -212,10 +212,10 @@ func (c *control) read() error {
 		}
 		f.payload = append([]byte(nil), f.payload...) // the reader reuses its buffer for the next frame
 		c.mu.Lock()
-		ch := c.wait[f.correlation]
-		delete(c.wait, f.correlation)
-		if len(c.wait) == 0 {
-			c.used = time.Now() // the idle timeout begins; see retire
+		ch := c.pending[f.correlation]
+		delete(c.pending, f.correlation)
+		if len(c.pending) == 0 {
+			c.lastUsed = time.Now() // the idle timeout begins; see retire
 		}
 		c.mu.Unlock()
 		if ch != nil { // nil: its caller has given up
@@ -236,9 +236,9 @@ func (c *control) end(err error) {
 	if c.err == nil {
 		c.err = err
 	}
-	for id, ch := range c.wait {
+	for id, ch := range c.pending {
 		close(ch)
-		delete(c.wait, id)
+		delete(c.pending, id)
 	}
 }
 
@@ -251,16 +251,16 @@ func (c *control) retire() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.t.isDueForRenewal(c.began) {
-		c.old = true
+		c.draining = true
 	}
-	isIdle := len(c.wait) == 0 && time.Since(c.used) >= idleTimeout
-	if !c.old && !isIdle {
+	isIdle := len(c.pending) == 0 && time.Since(c.lastUsed) >= idleTimeout
+	if !c.draining && !isIdle {
 		return false
 	}
 	if c.t.controls[c.addr] == c {
 		delete(c.t.controls, c.addr)
 	}
-	if len(c.wait) > 0 {
+	if len(c.pending) > 0 {
 		return false // closing now would leave the outcome of these requests unknown
 	}
 	c.err = fmt.Errorf("control connection to %s was idle or old: %w", c.addr, ErrUnreachable)
@@ -277,7 +277,7 @@ const (
 	hungTimeout = 1500 * time.Millisecond
 )
 
-// readTracker wraps a connection to record in control.heard when bytes last arrived.
+// readTracker wraps a connection to record in control.lastRead when bytes last arrived.
 type readTracker struct {
 	net.Conn
 	c *control
@@ -286,7 +286,7 @@ type readTracker struct {
 func (h readTracker) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	if n > 0 {
-		h.c.heard.Store(int64(time.Since(h.c.began)))
+		h.c.lastRead.Store(int64(time.Since(h.c.began)))
 	}
 	return n, err
 }
@@ -302,14 +302,14 @@ type pingState struct {
 // records it as sent.
 func (v *pingState) check(c *control) (hangs, due bool) {
 	now := time.Since(c.began)
-	if unanswered := time.Duration(c.heard.Load()) < v.pinged; unanswered {
+	if unanswered := time.Duration(c.lastRead.Load()) < v.pinged; unanswered {
 		// Round, so that a slightly early tick does not delay detection.
 		silent := (now - v.pinged).Round(clientPingInterval)
 		timeout := hungTimeout + time.Duration(v.wrote/writeStep)*time.Second
 		return silent >= timeout, false
 	}
 	c.mu.Lock()
-	hasPending := len(c.wait) > 0
+	hasPending := len(c.pending) > 0
 	c.mu.Unlock()
 	if hasPending || now-v.pinged >= maxPingInterval {
 		*v = pingState{pinged: now}
@@ -318,8 +318,8 @@ func (v *pingState) check(c *control) (hangs, due bool) {
 	return false, false
 }
 
-// send writes the queued frames, and sends pings.
-func (c *control) send() {
+// writeLoop writes the queued frames, and sends pings.
+func (c *control) writeLoop() {
 	defer c.raw.Close() // this also ends the reader, which cleans up
 	interval := c.t.pingInterval()
 	if c.class == ClassClient {
@@ -348,7 +348,7 @@ func (c *control) send() {
 				}
 			}
 			c.push(frame{typ: ping})
-		case <-c.over:
+		case <-c.ended:
 			return
 		}
 		// Swap the buffers, so that callers can queue requests during the write.
@@ -380,10 +380,10 @@ func (c *control) failure() error {
 	return c.err
 }
 
-// ended returns the error for a request whose context ended after it was sent. The context's cause
+// contextError returns the error for a request whose context ended after it was sent. The context's cause
 // is included as text but not wrapped. It may be another request's error, such as ErrUnreachable,
 // which would wrongly tell the caller that nothing was sent.
-func ended(ctx context.Context) error {
+func contextError(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != ctx.Err() {
 		return fmt.Errorf("%w: %v", ctx.Err(), cause)
 	}
@@ -396,7 +396,7 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 		if err := c.acquireSlot(ctx, until); err != nil {
 			return nil, err
 		}
-		defer func() { <-c.free }()
+		defer func() { <-c.slots }()
 	}
 	if ctx.Err() != nil {
 		// Nothing was sent, so the caller can still be told that the request has not run.
@@ -419,15 +419,15 @@ func (c *control) request(ctx context.Context, until time.Time, kind uint8, add 
 		return f.payload, nil
 	case <-ctx.Done():
 		c.abandon(id)
-		return nil, ended(ctx)
+		return nil, contextError(ctx)
 	}
 }
 
 // abandon stops waiting for a request, and sends a cancel frame to the peer.
 func (c *control) abandon(id uint64) {
 	c.mu.Lock()
-	delete(c.wait, id)
-	c.used = time.Now()
+	delete(c.pending, id)
+	c.lastUsed = time.Now()
 	c.mu.Unlock()
 	c.push(frame{typ: cancel, correlation: id})
 }
@@ -437,18 +437,18 @@ func (c *control) abandon(id uint64) {
 // fail and release their slots.
 func (c *control) acquireSlot(ctx context.Context, until time.Time) error {
 	select {
-	case c.free <- struct{}{}: // the usual case needs no timer
+	case c.slots <- struct{}{}: // the usual case needs no timer
 		return nil
 	default:
 	}
 	ctx, done := withDeadline(ctx, until)
 	defer done()
 	select {
-	case c.free <- struct{}{}:
+	case c.slots <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("%d requests to %s are on their way: %w: %w",
-			cap(c.free), c.addr, ErrBusy, context.Cause(ctx))
+			cap(c.slots), c.addr, ErrBusy, context.Cause(ctx))
 	}
 }
 
@@ -473,27 +473,27 @@ func (c *control) enqueue(ctx context.Context, kind uint8, add func([]byte) []by
 		// The connection has ended, so nothing would answer or fail this request.
 		return 0, nil, fmt.Errorf("%w: %w: %w", ErrUnreachable, errNotSent, c.err)
 	}
-	if c.old {
+	if c.draining {
 		// The connection must drain, or steady traffic would put off its TLS renewal forever.
 		return 0, nil, fmt.Errorf("%w: %w: it needs a new handshake", ErrUnreachable, errNotSent)
 	}
 	if len(c.queue) > queueBytes { // backpressure: the peer reads too slowly
 		return 0, nil, fmt.Errorf("requests to %s: %d bytes wait: %w", c.addr, len(c.queue), ErrBusy)
 	}
-	c.next++
+	c.lastID++
 	start := len(c.queue)
-	q := beginFrame(c.queue, kind, request, c.next)
+	q := beginFrame(c.queue, kind, request, c.lastID)
 	q = appendRequest(q, left, nil)
 	q = add(q)
-	if size := len(q) - start - headerSize; size > limit(c.class) {
+	if size := len(q) - start - headerSize; size > maxPayloadOf(c.class) {
 		// The peer would close the connection on this frame. c.queue does not include it yet.
-		return 0, nil, fmt.Errorf("request of %d bytes, at most %d: %w", size, limit(c.class), ErrTooBig)
+		return 0, nil, fmt.Errorf("request of %d bytes, at most %d: %w", size, maxPayloadOf(c.class), ErrTooBig)
 	}
 	endFrame(q, start)
 	c.queue = q
-	c.wait[c.next] = ch
+	c.pending[c.lastID] = ch
 	if start == 0 { // otherwise an earlier frame has already woken the writer
 		wake(c.wake)
 	}
-	return c.next, ch, nil
+	return c.lastID, ch, nil
 }

@@ -7,7 +7,7 @@ const directBytes = 16 << 10
 // writeNow writes the queue from the sender's goroutine, which saves waking the writer goroutine.
 // It never blocks. Bytes that the socket does not accept immediately, and frames that others queue
 // meanwhile, are left to the writer, so the order of frames is preserved. The caller holds mu and
-// has set sleep to false. mu is released during the write.
+// has set writerIdle to false. mu is released during the write.
 func (p *pipe) writeNow() {
 	write := p.direct
 	data := p.takeQueue()
@@ -22,12 +22,12 @@ func (p *pipe) writeNow() {
 		p.spare = data[:0]
 	}
 	hasUnsent := p.rest != nil || len(p.queue) > 0
-	if p.awaited || hasUnsent {
-		p.awaited = false
-		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
+	if p.writerWaits || hasUnsent {
+		p.writerWaits = false
+		p.wake <- struct{}{} // never blocks: capacity is 1, and only the one that cleared writerIdle sends
 		return
 	}
-	p.sleep = true
+	p.writerIdle = true
 }
 
 // takeRest removes and returns the bytes that are left over from a sender's partial write to the

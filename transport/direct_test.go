@@ -48,7 +48,7 @@ func joined(t *testing.T, n *network, r *recorder, set ...func(*member, *Config)
 
 func asleep(t *testing.T, p *pipe) {
 	t.Helper()
-	eventually(t, "the writer sleeps", func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.sleep })
+	eventually(t, "the writer sleeps", func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.writerIdle })
 }
 
 // instead replaces the function with which senders write. f gets the original one.
@@ -68,7 +68,7 @@ func TestSenderWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.mu.Lock()
-		if !p.sleep {
+		if !p.writerIdle {
 			t.Error("the writer was woken")
 		}
 		p.mu.Unlock()
@@ -203,7 +203,7 @@ func TestCloseWhileASenderWrites(t *testing.T) {
 		<-begun
 		if connectionEndsFirst {
 			closeSoon(t, b.Transport)
-			eventually(t, "the writer waits for the sender", func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.awaited })
+			eventually(t, "the writer waits for the sender", func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.writerWaits })
 		}
 		closeSoon(t, a.Transport)
 		a.alone("later")

@@ -30,17 +30,17 @@ const (
 	readStep = 64 << 10
 	// writeStep is how many bytes a connection must accept within one writeTimeout.
 	writeStep = 256 << 10
-	// deadStep is how stale the read deadline may get before it is extended. This saves a call of
+	// deadlineSlack is how stale the read deadline may get before it is extended. This saves a call of
 	// SetReadDeadline on most reads.
-	deadStep   = 100 * time.Millisecond
-	maxControl = 1 << 20
-	maxFrame   = 16 << 20
+	deadlineSlack = 100 * time.Millisecond
+	maxControl    = 1 << 20
+	maxFrame      = 16 << 20
 )
 
 // MaxPayload is the largest payload of a one-way frame, in bytes.
 const MaxPayload = maxFrame
 
-func limit(c Class) int {
+func maxPayloadOf(c Class) int {
 	if c == ClassControl {
 		return maxControl
 	}
@@ -80,13 +80,13 @@ func appendFrame(dst []byte, f frame) []byte {
 
 // frameReader reads the frames of one connection. A payload is valid until the next call.
 type frameReader struct {
-	conn  net.Conn // nil: no deadlines
-	r     *bufio.Reader
-	limit int
-	begun func(frame) error // if set, may reject a frame larger than readStep after its first chunk
-	head  [headerSize]byte
-	buf   []byte
-	until time.Time // the deadline that was set last
+	conn       net.Conn // nil: no deadlines
+	r          *bufio.Reader
+	limit      int
+	checkLarge func(frame) error // if set, may reject a frame larger than readStep after its first chunk
+	head       [headerSize]byte
+	buf        []byte
+	deadline   time.Time // the deadline that was set last
 }
 
 // newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames get a small
@@ -98,11 +98,11 @@ func newFrameReader(conn net.Conn, limit int) *frameReader {
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow
-// connection is not mistaken for a dead one. A deadline set within the last deadStep is reused.
+// connection is not mistaken for a dead one. A deadline set within the last deadlineSlack is reused.
 func (fr *frameReader) fill(b []byte) error {
 	if fr.conn != nil && fr.r.Buffered() < len(b) {
-		if until := time.Now().Add(idleTimeout); until.Sub(fr.until) > deadStep {
-			fr.until = until
+		if until := time.Now().Add(idleTimeout); until.Sub(fr.deadline) > deadlineSlack {
+			fr.deadline = until
 			fr.conn.SetReadDeadline(until)
 		}
 	}
@@ -110,17 +110,17 @@ func (fr *frameReader) fill(b []byte) error {
 	return err
 }
 
-// short converts io.EOF to io.ErrUnexpectedEOF. It is used for reads inside a frame, to
+// noEOF converts io.EOF to io.ErrUnexpectedEOF. It is used for reads inside a frame, to
 // distinguish a truncated frame from a clean close between frames.
-func short(err error) error {
+func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// ready reports whether the next frame is completely buffered.
-func (fr *frameReader) ready() bool {
+// hasFrame reports whether the next frame is completely buffered.
+func (fr *frameReader) hasFrame() bool {
 	b, _ := fr.r.Peek(fr.r.Buffered())
 	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
 }
@@ -151,12 +151,12 @@ func (fr *frameReader) next() (frame, error) {
 		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep)))
 		buf = slices.Grow(buf, step)[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
-			return frame{}, short(err)
+			return frame{}, noEOF(err)
 		}
 		beginsLargeFrame := old == 0 && n > readStep
-		if beginsLargeFrame && fr.begun != nil {
+		if beginsLargeFrame && fr.checkLarge != nil {
 			f.payload = buf
-			if err := fr.begun(f); err != nil {
+			if err := fr.checkLarge(f); err != nil {
 				return frame{}, err
 			}
 		}

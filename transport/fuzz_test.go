@@ -155,7 +155,7 @@ func FuzzTLSName(f *testing.F) {
 		if err != nil {
 			return
 		}
-		role, id, ok := tl.name(u)
+		role, id, ok := tl.parseName(u)
 		// In the other direction: an accepted URI is in its canonical form, apart from escapes and
 		// the case of the scheme.
 		canonical := url.URL{Scheme: "chainmail", Host: "prod", Path: "/" + role + "/" + id}

@@ -254,7 +254,7 @@ func TestBrokenRulesWithGoodChecksums(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if limit(ClassControl) != maxControl || limit(ClassBulk) != maxFrame {
+	if maxPayloadOf(ClassControl) != maxControl || maxPayloadOf(ClassBulk) != maxFrame {
 		t.Error("limits of the classes")
 	}
 	unsealed := func(h hello, change func([]byte) []byte) []byte {

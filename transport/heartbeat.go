@@ -40,8 +40,8 @@ const (
 	maxRedialDelay = 500 * time.Millisecond
 )
 
-// watcher sends heartbeats to one member.
-type watcher struct {
+// heartbeatSender sends heartbeats to one member.
+type heartbeatSender struct {
 	t      *Transport
 	member string
 	ctx    context.Context
@@ -61,20 +61,20 @@ func (t *Transport) Watch(members []string) {
 	if t.closed || t.cfg.HeartbeatHandler == nil {
 		return
 	}
-	for id, w := range t.watchers {
+	for id, w := range t.heartbeats {
 		if !slices.Contains(members, id) {
 			w.stop()
 			w.drop()
-			delete(t.watchers, id)
+			delete(t.heartbeats, id)
 		}
 	}
 	for _, id := range members {
-		if t.watchers[id] != nil {
+		if t.heartbeats[id] != nil {
 			continue
 		}
-		w := &watcher{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
+		w := &heartbeatSender{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
 		w.ctx, w.stop = context.WithCancel(t.ctx)
-		t.watchers[id] = w
+		t.heartbeats[id] = w
 		t.wg.Go(w.run)
 	}
 }
@@ -84,7 +84,7 @@ func (t *Transport) Watch(members []string) {
 func (t *Transport) Tell() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, w := range t.watchers {
+	for _, w := range t.heartbeats {
 		wake(w.tell)
 	}
 }
@@ -102,7 +102,7 @@ func wake(ch chan struct{}) {
 // deliver.
 func (t *Transport) Drop(member string) {
 	t.mu.Lock()
-	w := t.watchers[member]
+	w := t.heartbeats[member]
 	t.mu.Unlock()
 	if w != nil {
 		w.drop()
@@ -116,7 +116,7 @@ func (t *Transport) Drop(member string) {
 	}
 }
 
-func (w *watcher) drop() {
+func (w *heartbeatSender) drop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.raw != nil {
@@ -124,15 +124,15 @@ func (w *watcher) drop() {
 	}
 }
 
-func (w *watcher) setConn(raw net.Conn) {
+func (w *heartbeatSender) setConn(raw net.Conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.raw = raw
 }
 
-// run keeps a heartbeat connection to the member open until the watcher is stopped. It redials with
+// run keeps a heartbeat connection to the member open until it is stopped. It redials with
 // exponential backoff, and tells the failure detector each time that a connection or dial ends.
-func (w *watcher) run() {
+func (w *heartbeatSender) run() {
 	defer w.stop()
 	pause := time.Duration(0)
 	for {
@@ -164,7 +164,7 @@ func (w *watcher) run() {
 	}
 }
 
-func (w *watcher) connect() (conn, raw net.Conn, err error) {
+func (w *heartbeatSender) connect() (conn, raw net.Conn, err error) {
 	addr, err := w.t.resolve(w.member)
 	if err != nil {
 		return nil, nil, err
@@ -186,7 +186,7 @@ func isDead(err error) bool {
 // sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is
 // unanswered at a time. Updates requested by Transport.Tell are sent as one-way frames, which need
 // no answer.
-func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
+func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
 	handler := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
 	var unanswered atomic.Bool
@@ -235,12 +235,12 @@ func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
 
 // readAnswers passes the answers to heartbeats to the failure detector, until the connection ends or
 // carries any other frame.
-func (w *watcher) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
+func (w *heartbeatSender) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
 	fr := newFrameReader(conn, maxHeartbeatBytes)
 	for {
 		f, err := fr.next()
 		if err != nil || f.typ != pong {
-			w.t.stats.lost(err)
+			w.t.stats.countIfBadFrame(err)
 			return
 		}
 		unanswered.Store(false)
@@ -257,7 +257,7 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 	}
 	t.clearBackoff(peer.Member)
 	t.mu.Lock()
-	w := t.watchers[peer.Member]
+	w := t.heartbeats[peer.Member]
 	t.mu.Unlock()
 	if w != nil {
 		wake(w.redial)
@@ -269,7 +269,7 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 			err = ErrFrame
 		}
 		if err != nil {
-			t.stats.lost(err)
+			t.stats.countIfBadFrame(err)
 			return
 		}
 		handler.Told(peer.Member, f.payload)

@@ -155,7 +155,7 @@ func readHead(r io.Reader) ([]byte, error) {
 func readMore(r io.Reader, b []byte, n int) ([]byte, error) {
 	all := append(b, make([]byte, n)...)
 	_, err := io.ReadFull(r, all[len(b):])
-	return all, short(err)
+	return all, noEOF(err)
 }
 
 // readAnswer reads the listener's HELLO. If the listener refuses, readAnswer returns its reason

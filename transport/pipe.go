@@ -25,18 +25,18 @@ type pipe struct {
 	mu           sync.Mutex
 	queue        []byte
 	spare        []byte
-	sleep        bool      // the writer waits on wake; whoever clears this must send on wake or set it again
+	writerIdle   bool      // the writer waits on wake; whoever clears this must send on wake or set it again
 	backoffUntil time.Time // no dial before this time; frames are refused until then
-	reason       error     // why the last dial or connection has failed; nil once the member is reachable
-	heard        time.Time // when the member last opened a connection to this one
+	lastErr      error     // why the last dial or connection has failed; nil once the member is reachable
+	reachableAt  time.Time // when the member last opened a connection to this one
 	addr         string    // address of the current connection
 	raw          net.Conn  // the current connection
 	wake         chan struct{}
-	over         chan struct{} // closed when the member has left: see RemovePeer
+	removed      chan struct{} // closed when the member has left: see RemovePeer
 
 	direct       func(data []byte) int // non-blocking write to the current connection (see directTo), or nil
 	senderWrites bool                  // a sender is writing in writeNow
-	awaited      bool                  // the writer is waiting for that sender to finish
+	writerWaits  bool                  // the writer is waiting for that sender to finish
 	rest         []byte                // bytes that writeNow could not write
 }
 
@@ -67,7 +67,7 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 		if _, err := t.resolve(to); err != nil {
 			return nil, err
 		}
-		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), over: make(chan struct{})}
+		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), removed: make(chan struct{})}
 		t.pipes[k] = p
 		t.wg.Go(p.run)
 	}
@@ -78,8 +78,8 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.reason != nil && time.Now().Before(p.backoffUntil) {
-		return p.reason // fail fast, so that frames do not pile up for an unreachable member
+	if p.lastErr != nil && time.Now().Before(p.backoffUntil) {
+		return p.lastErr // fail fast, so that frames do not pile up for an unreachable member
 	}
 	start := len(p.queue)
 	if start > queueBytes { // backpressure: a sender must never block
@@ -95,15 +95,15 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	endFrame(q, start)
 	p.queue = q
 	p.t.stats.out(p.key.lane, size)
-	if !p.sleep {
+	if !p.writerIdle {
 		return nil // whoever is writing looks at the queue again afterwards
 	}
-	p.sleep = false
+	p.writerIdle = false
 	if alone && p.direct != nil && len(q) <= directBytes {
 		// There is nothing to batch this frame with, so waking the writer would only add latency.
 		p.writeNow()
 	} else {
-		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
+		p.wake <- struct{}{} // never blocks: capacity is 1, and only the one that cleared writerIdle sends
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 			p.mu.Unlock()
 			return data, false
 		}
-		p.sleep = true
+		p.writerIdle = true
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
@@ -142,14 +142,14 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 			continue
 		case <-tick:
 		case <-dead:
-		case <-p.over: // the member has left the cluster
-			p.clearSleep()
+		case <-p.removed: // the member has left the cluster
+			p.reclaimSocket()
 			return nil, true
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
 		// A sender may be writing to the socket. Wait for it, or a ping could land inside its frame.
-		isOpen := p.clearSleep()
+		isOpen := p.reclaimSocket()
 		return nil, !isOpen
 	}
 }
@@ -162,15 +162,15 @@ func (p *pipe) takeQueue() []byte {
 	return data
 }
 
-// clearSleep takes back the right to write to the socket, when the writer goroutine has woken for
-// a reason other than a sender's signal. If a sender cleared p.sleep first, clearSleep consumes
+// reclaimSocket takes back the right to write to the socket, when the writer goroutine has woken for
+// a reason other than a sender's signal. If a sender cleared writerIdle first, reclaimSocket consumes
 // that sender's signal, which may mean waiting for its direct write to finish. It returns false if
 // the transport is closed first.
-func (p *pipe) clearSleep() bool {
+func (p *pipe) reclaimSocket() bool {
 	p.mu.Lock()
-	signalPending := !p.sleep
-	p.awaited = p.senderWrites
-	p.sleep = false
+	signalPending := !p.writerIdle
+	p.writerWaits = p.senderWrites
+	p.writerIdle = false
 	p.mu.Unlock()
 	if !signalPending {
 		return true
@@ -214,7 +214,7 @@ func (p *pipe) run() {
 		if closed {
 			return
 		}
-		conn, raw, addr, err := p.connectSoon()
+		conn, raw, addr, err := p.dialWithRetry()
 		if err == nil {
 			begin := time.Now()
 			err = p.writeLoop(conn, raw, addr, data)
@@ -229,11 +229,11 @@ func (p *pipe) run() {
 				fails = -1 // the connection had worked, so try again immediately
 			}
 		}
-		if p.t.ctx.Err() != nil || p.removed() {
+		if p.t.ctx.Err() != nil || p.isRemoved() {
 			return // this side has closed the connection, which is no failure of the member
 		}
 		fails++
-		p.failed(err, fails)
+		p.handleFailure(err, fails)
 	}
 }
 
@@ -247,15 +247,15 @@ func (t *Transport) RemovePeer(member string) {
 		k := pipeKey{member, lane}
 		if p := t.pipes[k]; p != nil {
 			delete(t.pipes, k)
-			close(p.over)
+			close(p.removed)
 		}
 	}
 	delete(t.broken, member)
 }
 
-func (p *pipe) removed() bool {
+func (p *pipe) isRemoved() bool {
 	select {
-	case <-p.over:
+	case <-p.removed:
 		return true
 	default:
 		return false
@@ -268,9 +268,9 @@ func (p *pipe) removed() bool {
 func (t *Transport) clearBackoff(member string) {
 	for _, p := range t.pipesTo(member) {
 		p.mu.Lock()
-		p.heard = time.Now()
+		p.reachableAt = time.Now()
 		p.backoffUntil = time.Time{}
-		p.reason = nil
+		p.lastErr = nil
 		p.mu.Unlock()
 	}
 }
@@ -290,12 +290,12 @@ func (t *Transport) pipesTo(member string) (pipes []*pipe) {
 // isBack reports whether the member has just become reachable again: a connection to or from it
 // was opened within the last firstDialTimeout. If so, a failed dial or a closed connection is
 // attributed to the member's previous process. The caller holds mu.
-func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
+func (p *pipe) isBack() bool { return time.Since(p.reachableAt) < firstDialTimeout }
 
-// connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member
+// dialWithRetry dials, and retries for about firstDialTimeout so that frames sent while the member
 // starts are not lost. It does not retry after a permanent error or if the pipe was already
 // failing, unless the member has just come back (see isBack).
-func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
+func (p *pipe) dialWithRetry() (conn, raw net.Conn, addr string, err error) {
 	begin := time.Now()
 	wait := minDialBackoff / 4
 	for {
@@ -304,7 +304,7 @@ func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
 			conn, raw, _, err = p.t.dial(p.t.ctx, addr, p.key.lane.class(), p.key.member)
 		}
 		p.mu.Lock()
-		failedBefore := p.reason != nil // earlier attempts have failed too
+		failedBefore := p.lastErr != nil // earlier attempts have failed too
 		back := p.isBack()
 		p.mu.Unlock()
 		mayBeStarting := !failedBefore && !isPermanent(err) && time.Since(begin) <= firstDialTimeout
@@ -336,10 +336,10 @@ func (t *Transport) Readdress() {
 	}
 }
 
-// failed handles a failed dial or connection. It drops the queued frames and starts a backoff,
+// handleFailure handles a failed dial or connection. It drops the queued frames and starts a backoff,
 // unless the member has just come back (see isBack). Senders must resend or give up. fails is the
 // number of consecutive failures.
-func (p *pipe) failed(err error, fails int) {
+func (p *pipe) handleFailure(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
 		wait = min(minDialBackoff<<min(fails-1, 10), maxDialBackoff)
@@ -351,9 +351,9 @@ func (p *pipe) failed(err error, fails int) {
 	if !p.isBack() {
 		p.queue = p.queue[:0]
 		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1)) // jitter keeps members from dialing in step
-		p.reason = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
+		p.lastErr = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
 		if !errors.Is(err, ErrUnreachable) && !isPermanent(err) {
-			p.reason = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
+			p.lastErr = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
 		}
 	}
 	p.mu.Unlock()
@@ -368,7 +368,7 @@ func (p *pipe) failed(err error, fails int) {
 // writeLoop writes the queue to a connection until it fails.
 func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 	p.mu.Lock()
-	p.reason = nil
+	p.lastErr = nil
 	p.direct = directTo(conn)
 	p.addr = addr
 	p.raw = raw
@@ -416,7 +416,7 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 			p.shrink()
 			data = p.takeRest() // complete a sender's half-written frame first
 			if p.t.isDueForRenewal(began) {
-				return finish(conn, data, dead)
+				return closeForRenewal(conn, data, dead)
 			}
 			data = appendFrame(data, frame{typ: ping})
 		}
@@ -426,10 +426,10 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 // errRenewed means that a connection was closed gracefully for TLS renewal. No frames were lost.
 var errRenewed = errors.New("connection needs a new handshake")
 
-// finish closes a TLS connection gracefully, so that it can be renewed without losing frames. It
+// closeForRenewal closes a TLS connection gracefully, so that it can be renewed without losing frames. It
 // writes the remaining bytes, closes the write side, and waits until the peer has handled all
 // frames and closed its side. It returns errRenewed on success.
-func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
+func closeForRenewal(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func TestTimerRunsOnlyWithTraffic(t *testing.T) {
 		var tr wakeup
 		for range 2 {
 			for i := range 10 {
-				if got := tr.keep(); got != (i > 0) {
+				if got := tr.allowRawRead(); got != (i > 0) {
 					t.Errorf("at read %d, the timer is running: %v", i, got)
 				}
 				time.Sleep(timeSlice - 1)

@@ -25,7 +25,7 @@ type socket struct {
 
 	// Callbacks for raw, created once to avoid an allocation per call.
 	read, write func(fd uintptr) (done bool)
-	offer       func(fd uintptr)
+	tryWrite    func(fd uintptr)
 }
 
 // transfer holds the buffer and the result of a socket's current read or write.
@@ -66,15 +66,15 @@ func newSocket(c net.Conn, t *wakeup) net.Conn {
 	s := &socket{TCPConn: tcp, raw: raw}
 	s.read = func(fd uintptr) bool {
 		read := syscall.Read
-		if t.keep() {
+		if t.allowRawRead() {
 			read = rawRead
 		}
 		s.in.moved, s.in.err = read(int(fd), s.in.data)
 		return s.in.err != syscall.EAGAIN // on false, package net waits for data and calls again
 	}
-	s.offer = func(fd uintptr) { s.out.moved, s.out.err = rawWrite(int(fd), s.out.data) }
+	s.tryWrite = func(fd uintptr) { s.out.moved, s.out.err = rawWrite(int(fd), s.out.data) }
 	s.write = func(fd uintptr) bool {
-		s.offer(fd)
+		s.tryWrite(fd)
 		return true // do not wait: Write leaves the rest to package net
 	}
 	return s
@@ -126,7 +126,7 @@ func directTo(c net.Conn) func(data []byte) int {
 	return func(b []byte) int {
 		s.out.begin(b)
 		defer s.out.end()
-		s.raw.Control(s.offer) // RawConn.Write would use the deadline of the previous write
+		s.raw.Control(s.tryWrite) // RawConn.Write would use the deadline of the previous write
 		return max(s.out.moved, 0)
 	}
 }

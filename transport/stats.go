@@ -46,8 +46,8 @@ func (c *counters) out(l Lane, n int) {
 	c.lanes[l].bytesOut.Add(uint64(n + headerSize))
 }
 
-// refuse counts an inbound connection that was refused, or whose handshake failed.
-func (c *counters) refuse(err error) {
+// countRefusal counts an inbound connection that was refused, or whose handshake failed.
+func (c *counters) countRefusal(err error) {
 	if code := codeOf(err); code == 0 && errors.Is(err, ErrCertificate) {
 		c.badCertificates.Add(1)
 	} else {
@@ -55,9 +55,9 @@ func (c *counters) refuse(err error) {
 	}
 }
 
-// lost counts a connection that has ended in Stats.BadFrames, if err shows that an invalid frame
+// countIfBadFrame counts a connection that has ended in Stats.BadFrames, if err shows that an invalid frame
 // was the cause.
-func (c *counters) lost(err error) {
+func (c *counters) countIfBadFrame(err error) {
 	if errors.Is(err, ErrFrame) && !isAny(err, io.EOF, net.ErrClosed) {
 		c.bad.Add(1)
 	}

@@ -81,10 +81,10 @@ func (a address) String() string  { return string(a) }
 // streamConn is a connection of class raft. It informs the Transport when it is closed.
 type streamConn struct {
 	net.Conn
-	raw  net.Conn
-	t    *Transport
-	peer Identity
-	late *time.Timer // closes an inbound connection that is not renewed in time; nil if outbound
+	raw        net.Conn
+	t          *Transport
+	peer       Identity
+	renewTimer *time.Timer // closes an inbound connection that is not renewed in time; nil if outbound
 }
 
 // Member returns the id of the member at the other end. With TLS, its certificate has proved the
@@ -95,8 +95,8 @@ func (c *streamConn) Member() string { return c.peer.Member }
 func (c *streamConn) ClusterID() string { return c.peer.ClusterID }
 
 func (c *streamConn) Close() error {
-	if c.late != nil {
-		c.late.Stop()
+	if c.renewTimer != nil {
+		c.renewTimer.Stop()
 	}
 	c.t.conns.remove(c.raw)
 	return nil

@@ -52,7 +52,7 @@ func Name(cluster, role, id string) (*url.URL, error) {
 	// Read the URI back as a member would.
 	parsed, err := url.Parse(u.String())
 	if err == nil {
-		parsedRole, parsedID, ok := (&TLS{Cluster: cluster}).name(parsed)
+		parsedRole, parsedID, ok := (&TLS{Cluster: cluster}).parseName(parsed)
 		roundTrips := ok && parsedRole == role && parsedID == id
 		if roundTrips && cluster != "" && slices.Contains(Roles(), role) {
 			return u, nil
@@ -170,7 +170,7 @@ func (t *TLS) check(c *x509.Certificate, role, id string) error {
 	}
 	why := "it has no URI chainmail://CLUSTER_NAME/ROLE/ID; create one with: cluster tls cert"
 	for _, u := range c.URIs {
-		itsRole, itsID, ok := t.name(u)
+		itsRole, itsID, ok := t.parseName(u)
 		switch {
 		case ok && itsRole == role && itsID == id:
 			return nil
@@ -185,9 +185,9 @@ func (t *TLS) check(c *x509.Certificate, role, id string) error {
 	return fmt.Errorf("certificate of %s %q: %s: %w", role, id, why, ErrWrongMember)
 }
 
-// name returns the role and the id in a certificate's URI. It returns false if the URI has another
+// parseName returns the role and the id in a certificate's URI. It returns false if the URI has another
 // form or names another cluster.
-func (t *TLS) name(u *url.URL) (role, id string, ok bool) {
+func (t *TLS) parseName(u *url.URL) (role, id string, ok bool) {
 	hasExtraParts := u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != ""
 	if u.Scheme != "chainmail" || u.Host != t.Cluster || hasExtraParts {
 		return "", "", false
@@ -205,7 +205,7 @@ func (t *TLS) name(u *url.URL) (role, id string, ok bool) {
 func ClientID(c *x509.Certificate, cluster string) (string, error) {
 	t := TLS{Cluster: cluster}
 	for _, u := range c.URIs {
-		if role, id, ok := t.name(u); ok && role == RoleClient {
+		if role, id, ok := t.parseName(u); ok && role == RoleClient {
 			return id, nil
 		}
 	}

@@ -207,13 +207,13 @@ type Transport struct {
 	conns     connTable
 	closeOnce sync.Once
 
-	mu       sync.Mutex
-	closed   bool
-	pipes    map[pipeKey]*pipe
-	controls map[string]*control
-	inbound  map[pipeKey]*inbound
-	watchers map[string]*watcher
-	broken   map[string]bool // members whose inbound Messages connection has broken
+	mu         sync.Mutex
+	closed     bool
+	pipes      map[pipeKey]*pipe
+	controls   map[string]*control
+	inbound    map[pipeKey]*inbound
+	heartbeats map[string]*heartbeatSender
+	broken     map[string]bool // members whose inbound Messages connection has broken
 }
 
 type pipeKey struct {
@@ -245,7 +245,7 @@ func New(cfg Config) (*Transport, error) {
 		}
 	}
 	t := &Transport{cfg: cfg, log: cfg.Logger.Named("transport"),
-		pipes: map[pipeKey]*pipe{}, controls: map[string]*control{}, watchers: map[string]*watcher{},
+		pipes: map[pipeKey]*pipe{}, controls: map[string]*control{}, heartbeats: map[string]*heartbeatSender{},
 		inbound: map[pipeKey]*inbound{}, broken: map[string]bool{}}
 	t.conns = connTable{stats: &t.stats, all: map[net.Conn]*connInfo{}, newer: map[string]bool{},
 		pending: pendingConns{from: map[netip.Prefix]int{}, evictAfter: evictAfter}}
@@ -254,7 +254,7 @@ func New(cfg Config) (*Transport, error) {
 	t.raft = &StreamLayer{t: t, in: make(chan net.Conn)}
 	t.raft.ctx, t.raft.stop = context.WithCancel(t.ctx)
 	if !t.isClient() {
-		t.wg.Go(t.accept)
+		t.wg.Go(t.acceptLoop)
 	}
 	return t, nil
 }
@@ -306,7 +306,7 @@ func (t *Transport) isDueForRenewal(began time.Time) bool {
 // pingInterval returns the interval at which a connection is checked for a due ping or renewal.
 func (t *Transport) pingInterval() time.Duration { return min(maxPingInterval, t.cfg.Renew) }
 
-func (t *Transport) accept() {
+func (t *Transport) acceptLoop() {
 	for {
 		c, err := t.cfg.Listener.Accept()
 		if err != nil {
@@ -324,7 +324,7 @@ func (t *Transport) accept() {
 		}
 		c = newSocket(c, &t.wakeup)
 		if err := t.conns.addInbound(c); err != nil {
-			t.stats.refuse(err)
+			t.stats.countRefusal(err)
 			t.log.Debug("connection refused", "peer", c.RemoteAddr().String(), "error", err)
 			c.Close()
 			continue
@@ -348,7 +348,7 @@ func (t *Transport) serve(c net.Conn) {
 	}()
 	hs := &handshake{t: t, raw: c, conn: c}
 	if err := hs.accept(); err != nil {
-		t.stats.refuse(err)
+		t.stats.countRefusal(err)
 		t.logRefusal("connection refused", c.RemoteAddr().String(), err)
 		return
 	}
@@ -368,7 +368,7 @@ func (t *Transport) serve(c net.Conn) {
 	peer := h.id.peer(c.RemoteAddr().String())
 	switch h.class {
 	case ClassRaft:
-		raftOwnsConn = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, peer: h.id, late: renewTimer})
+		raftOwnsConn = t.raft.deliver(&streamConn{Conn: conn, raw: c, t: t, peer: h.id, renewTimer: renewTimer})
 	case ClassControl:
 		t.serveControl(conn, c, peer)
 	case ClassClient:
@@ -389,7 +389,7 @@ func (t *Transport) serveLane(conn, raw net.Conn, peer Peer, lane Lane) {
 		t.noteReconnected(peer.Member)
 	}
 	fr := newFrameReader(conn, maxFrame)
-	err := t.untilReturn(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
+	err := t.runReadLoop(peer, func() error { return t.readFrames(fr, conn, peer, lane) })
 	// A dialer that renews a TLS connection ends it between two frames, and loses none.
 	renewed := err == io.EOF && t.cfg.TLS != nil
 	if lane == Messages && !renewed {
@@ -472,11 +472,11 @@ func (t *Transport) dial(ctx context.Context,
 	return hs.conn, raw, hs.peer, nil
 }
 
-// untilReturn runs a connection's read loop in a new goroutine, and restarts it if that goroutine
+// runReadLoop runs a connection's read loop in a new goroutine, and restarts it if that goroutine
 // exits before the loop returns. That can happen because the loop may run an actor's handler,
-// which may call runtime.Goexit. untilReturn returns the loop's error. A panic is logged and
+// which may call runtime.Goexit. runReadLoop returns the loop's error. A panic is logged and
 // returned as an error.
-func (t *Transport) untilReturn(peer Peer, read func() error) (err error) {
+func (t *Transport) runReadLoop(peer Peer, read func() error) (err error) {
 	for returned := false; !returned; {
 		ended := make(chan struct{})
 		go func() {
@@ -501,7 +501,7 @@ func (t *Transport) readFrames(fr *frameReader, conn net.Conn, peer Peer, lane L
 	for t.ctx.Err() == nil { // without this check, buffered frames could delay Close for long
 		f, err := fr.next()
 		if err != nil {
-			t.stats.lost(err)
+			t.stats.countIfBadFrame(err)
 			return err
 		}
 		switch f.typ {
@@ -513,7 +513,7 @@ func (t *Transport) readFrames(fr *frameReader, conn net.Conn, peer Peer, lane L
 				return err
 			}
 		default:
-			t.stats.lost(ErrFrame)
+			t.stats.countIfBadFrame(ErrFrame)
 			return ErrFrame
 		}
 	}
