@@ -81,9 +81,9 @@ func (j *Aggregator) report(x *Report) bool {
 	switch {
 	case x.What == ReportSingle:
 		return true
-	case x.StageBegan < r.began:
+	case x.StageBegan < r.began: // this shard is still in an earlier stage
 		return false
-	case x.StageBegan > r.began:
+	case x.StageBegan > r.began: // reports of different stages must not add up
 		*r = joined{began: x.StageBegan}
 	}
 	r.by |= 1 << x.Shard

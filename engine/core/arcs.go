@@ -15,6 +15,7 @@ func (a *arc) has(t ring.Token, w width) bool { return a.first <= t && t <= a.la
 // narrow shrinks the arc so that it lies within the range of ring r that contains token t.
 func (a *arc) narrow(r *ring.Ring, t ring.Token) {
 	x := r.Arc(t)
+	// A range may wrap around, but an arc does not. So a bound on the wrong side of t is ignored.
 	if x.Lo < t {
 		a.first = max(a.first, x.Lo+1)
 	}

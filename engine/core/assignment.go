@@ -39,8 +39,13 @@ type assignedRange struct {
 	pull           uint64 // in bulkCopy.missing: Seq of the last Pull that asked for it
 }
 
-// isEarly reports whether the member gains the range only in a later step.
-func (x *assignedRange) isEarly() bool { return !x.inBase && !x.inNext }
+// phase returns copyingEarly if the member gains the range only in a later step, and otherwise copying.
+func (x *assignedRange) phase() phase {
+	if x.inBase || x.inNext {
+		return copying
+	}
+	return copyingEarly
+}
 
 // RingBuilder returns the ring for a list of members. It is ring.New, or a function that returns
 // the same rings from a cache.
@@ -53,12 +58,17 @@ func Assign(v *Placement, member string, previous *Assignment, build RingBuilder
 	if previous != nil && sameRings(previous.source, v) {
 		return previous, nil
 	}
-	a, b := &Assignment{holder: member, source: v, widths: v.distinctWidths()}, layoutBuilder{params: v.Ring, build: build}
+	a := &Assignment{holder: member, source: v, widths: v.distinctWidths()}
+	b := layoutBuilder{params: v.Ring, build: build}
 	if previous != nil {
 		b.built = previous.rings()
 	}
-	a.now, a.then = b.layout(v.Base, v.Kept), b.layout(v.Next, v.NextKept)
-	a.base, a.next, a.target = a.now.Ring, a.then.Ring, b.ring(v.Target)
+	a.now = b.layout(v.Base, v.Kept)
+	a.then = b.layout(v.Next, v.NextKept)
+	a.base = a.now.Ring
+	a.next = a.then.Ring
+	a.target = b.ring(v.Target)
+	// Early copies need the rings of the later steps.
 	steps, _ := ring.Chain(v.Next, v.Target, v.isDown) // none before the first ring
 	for _, members := range ring.Peaks(steps, member) {
 		a.later = append(a.later, b.layout(members, v.NextKept))
@@ -69,14 +79,15 @@ func Assign(v *Placement, member string, previous *Assignment, build RingBuilder
 	for _, w := range a.widths {
 		a.addRanges(w)
 	}
-	a.stepNeeds, a.refillNeeds = distinctSets(a.stepNeeds), distinctSets(a.refillNeeds)
+	a.stepNeeds = distinctSets(a.stepNeeds)
+	a.refillNeeds = distinctSets(a.refillNeeds)
 	return a, nil
 }
 
 // sameRings reports whether two placements assign the same ranges.
 func sameRings(a, b *Placement) bool {
-	return a.Ring == b.Ring && slices.Equal(a.Base, b.Base) && slices.Equal(a.Next, b.Next) && slices.Equal(a.Target, b.Target) &&
-		a.NoSingles == b.NoSingles && sameLayout(a, b)
+	sameMembers := slices.Equal(a.Base, b.Base) && slices.Equal(a.Next, b.Next) && slices.Equal(a.Target, b.Target)
+	return sameMembers && a.Ring == b.Ring && a.NoSingles == b.NoSingles && sameLayout(a, b)
 }
 
 // layoutBuilder builds the rings of a placement. It builds each ring only once, and records the
@@ -95,7 +106,8 @@ func (b *layoutBuilder) ring(members []ring.Member) *ring.Ring {
 		}
 	}
 	r, err := b.build(b.params, members)
-	if b.err = cmp.Or(b.err, err); err == nil {
+	b.err = cmp.Or(b.err, err)
+	if err == nil {
 		b.built = append(b.built, r)
 	}
 	return r
@@ -123,32 +135,47 @@ func (a *Assignment) rings() []*ring.Ring {
 
 // holdsLater reports whether the member is a replica of a token after some later step of the change.
 func (a *Assignment) holdsLater(t ring.Token, w width) bool {
-	return slices.ContainsFunc(a.later, func(l ring.Layout) bool { return slices.Contains(l.Replicas(t, w.next), a.holder) })
+	return slices.ContainsFunc(a.later, func(l ring.Layout) bool {
+		return slices.Contains(l.Replicas(t, w.next), a.holder)
+	})
 }
 
 // addRanges computes the ranges that the member holds for the actor types with the replica counts
 // w, and the replica sets from which it must fill them. In the switch stage the member must fill
 // the ranges that it gains, and those that it keeps while their replica set shrinks.
 func (a *Assignment) addRanges(w width) {
-	rings, mayHaveKeys := distinctRings(a.rings()), w.base != 1 || !a.source.NoSingles
-	for next, done := ring.Token(0), false; !done; {
+	rings := distinctRings(a.rings())
+	// If no key with one replica was ever used, such ranges are empty, and no step needs to move them.
+	mayHaveKeys := w.base != 1 || !a.source.NoSingles
+	next := ring.Token(0)
+	for {
+		// End the range at the next token of any ring, so that all its keys have the same replica sets.
 		bounds := arc{last: lastToken}
 		for _, r := range rings {
 			bounds.narrow(r, next)
 		}
 		x := assignedRange{TokenRange: TokenRange{next, bounds.last}, width: w, from: a.now.Replicas(next, w.base)}
 		to := a.then.Replicas(next, w.next)
-		x.inBase, x.inNext = slices.Contains(x.from, a.holder), mayHaveKeys && slices.Contains(to, a.holder)
+		x.inBase = slices.Contains(x.from, a.holder)
+		x.inNext = mayHaveKeys && slices.Contains(to, a.holder)
 		if x.inBase || x.inNext || mayHaveKeys && a.holdsLater(next, w) {
 			a.ranges = append(a.ranges, x)
 		}
 		if x.inBase {
 			a.refillNeeds = append(a.refillNeeds, x.from)
 		}
-		if x.inNext && (!x.inBase || len(to) < len(x.from)) {
-			a.stepNeeds, a.gains = append(a.stepNeeds, x.from), a.gains || !x.inBase
+		gains := x.inNext && !x.inBase
+		// A majority of a smaller set need not overlap the quorum of an earlier write. So the members
+		// that stay must catch up too.
+		staysInSmallerSet := x.inNext && x.inBase && len(to) < len(x.from)
+		if gains || staysInSmallerSet {
+			a.stepNeeds = append(a.stepNeeds, x.from)
 		}
-		next, done = x.Last+1, x.Last == lastToken
+		a.gains = a.gains || gains
+		if x.Last == lastToken {
+			return
+		}
+		next = x.Last + 1
 	}
 }
 
@@ -180,7 +207,8 @@ func distinctSets(sets [][]string) [][]string {
 // by t. It returns -1 if the range comes before, 0 if it contains the token, and 1 if it comes
 // after.
 func (x *assignedRange) compare(w width, t ring.Token) int {
-	return cmp.Or(x.width.compare(w), cmp.Compare(min(max(t, x.First), x.Last), t))
+	nearest := min(max(t, x.First), x.Last) // t itself if the range contains it
+	return cmp.Or(x.width.compare(w), cmp.Compare(nearest, t))
 }
 
 // subtract returns the parts of the ranges a that are not in the ranges b. All are sorted like
@@ -190,13 +218,15 @@ func subtract(a, b []assignedRange) (out []assignedRange) {
 		for len(b) > 0 && b[0].compare(x.width, x.First) < 0 {
 			b = b[1:]
 		}
+		// Cut each overlapping range out of x: keep the part before it, and go on with the part after.
 		isCovered := false
 		for i := 0; i < len(b) && b[i].compare(x.width, x.Last) <= 0 && !isCovered; i++ {
 			if x.First < b[i].First {
 				out = append(out, x)
 				out[len(out)-1].Last = b[i].First - 1
 			}
-			x.First, isCovered = b[i].Last+1, b[i].Last >= x.Last
+			isCovered = b[i].Last >= x.Last
+			x.First = b[i].Last + 1
 		}
 		if !isCovered {
 			out = append(out, x)

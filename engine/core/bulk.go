@@ -54,11 +54,23 @@ type bulkProgress struct {
 // this member was a replica.
 func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkCopy {
 	p := r.cluster.placement
-	b := bulkCopy{change: p.ChangeBegan, planned: p.Assignment, missing: wanted, leftovers: slices.Clone(wanted),
-		maxBytes: max(previous.maxBytes, minBulkBytes), maxRanges: maxBulkRanges, progress: bulkProgress{began: r.env.now}}
-	if len(wanted) > 0 && b.change != 0 && b.change == previous.change && sameCounts(previous.planned.source, p.Placement) {
-		b.missing = subtract(wanted, subtract(previous.planned.ranges, previous.missing))
-		b.leftovers = subtract(wanted, subtract(previous.planned.ranges, previous.leftovers))
+	b := bulkCopy{
+		change:    p.ChangeBegan,
+		planned:   p.Assignment,
+		missing:   wanted,
+		leftovers: slices.Clone(wanted),
+		maxBytes:  max(previous.maxBytes, minBulkBytes),
+		maxRanges: maxBulkRanges,
+		progress:  bulkProgress{began: r.env.now},
+	}
+	// No tombstone is collected during a change, so what was copied in it cannot bring a deleted key
+	// back. The ranges of the two plans are comparable only if the replica counts are the same.
+	sameChange := b.change != 0 && b.change == previous.change
+	if len(wanted) > 0 && sameChange && sameCounts(previous.planned.source, p.Placement) {
+		copied := subtract(previous.planned.ranges, previous.missing)
+		b.missing = subtract(wanted, copied)
+		clean := subtract(previous.planned.ranges, previous.leftovers)
+		b.leftovers = subtract(wanted, clean)
 		if len(previous.missing) > 0 {
 			b.progress = previous.progress
 		}
@@ -85,12 +97,12 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 		return true
 	}
 	budget := r.env.cfg.Sizes.Walk
-	if r.busy || r.throttled {
+	if r.busy || r.throttled { // leave the store to calls and compactions
 		budget = budget/slowDiscardDivisor + 1
 	}
 	covered := rangeWalk{
 		from: b.discarded, to: lastToken, budget: budget,
-		selects: func(p *placed) bool { return !p.inBase },
+		selects: func(p *placed) bool { return !p.inBase }, // quorums rely on the copies of a member of S
 		visit: func(e *Entry, _ *placed) bool {
 			w := r.cluster.placement.width(e.Key.Type)
 			compare := func(x assignedRange, t ring.Token) int { return x.compare(w, t) }
@@ -100,50 +112,54 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 			return true
 		},
 	}.run(r.cluster, r.copies)
-	if b.discarded = covered + 1; covered == lastToken {
+	b.discarded = covered + 1
+	if covered == lastToken {
 		b.leftovers = nil
 	}
 	return covered == lastToken
 }
 
-// isCopying reports whether the bulk copy b still has ranges to transfer: those of later steps if
-// early is true, and otherwise those that are needed now. It ignores ranges of which no replica is
-// available.
-func (c *cluster) isCopying(b *bulkCopy, early bool) bool {
+// isCopying reports whether the bulk copy b still has ranges to transfer in phase p. It ignores
+// ranges of which no replica is available.
+func (c *cluster) isCopying(b *bulkCopy, p phase) bool {
 	for i := range b.missing {
-		if x := &b.missing[i]; x.isEarly() == early && slices.ContainsFunc(x.from, c.mayAnswer) {
+		if x := &b.missing[i]; x.phase() == p && slices.ContainsFunc(x.from, c.mayAnswer) {
 			return true
 		}
 	}
 	return false
 }
 
-// askForRanges chooses the ranges that a pull of the bulk copy asks for, and reports whether there
-// are any. It takes missing ranges that the source holds, that no other pull in flight asks for,
-// and that have the same replica counts. If early is true it takes ranges of later steps, and
-// otherwise those that are needed now.
-func (f *session) askForRanges(source string, pull *Pull, early bool) bool {
+// askForRanges adds to a pull of the bulk copy the missing ranges of phase p that the source holds.
+func (f *session) askForRanges(source string, pull *Pull, p phase) {
 	pull.MaxBytes = f.bulk.maxBytes
 	for i := 0; i < len(f.bulk.missing) && len(pull.Ranges) < f.bulk.maxRanges; i++ {
 		x := &f.bulk.missing[i]
-		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].seq == x.pull }
-		if x.isEarly() != early || !slices.Contains(x.from, source) || x.pull != 0 && slices.ContainsFunc(x.from, isAsked) {
+		if x.phase() != p || !slices.Contains(x.from, source) {
 			continue
 		}
-		if len(pull.Ranges) > 0 && x.width != pull.width() {
-			break
+		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].seq == x.pull }
+		if x.pull != 0 && slices.ContainsFunc(x.from, isAsked) {
+			continue // a pull in flight asks another replica for it
 		}
-		pull.Replicas, pull.NextReplicas = x.width.base, x.width.next
-		pull.Ranges, x.pull = append(pull.Ranges, x.TokenRange), pull.Seq
+		if len(pull.Ranges) > 0 && x.width != pull.width() {
+			break // a Pull names only one pair of replica counts
+		}
+		pull.Replicas = x.width.base
+		pull.NextReplicas = x.width.next
+		pull.Ranges = append(pull.Ranges, x.TokenRange)
+		x.pull = pull.Seq
 	}
-	return len(pull.Ranges) > 0
 }
 
 // copied marks the ranges that an answer covers as copied, and adapts the size of the next pull to
 // how long this one took.
 func (b *bulkCopy) copied(answer *Pulled, took Time) {
-	size, count := sizeOf(b.missing), len(b.missing)
-	b.missing = slices.DeleteFunc(b.missing, func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To })
+	size := sizeOf(b.missing)
+	count := len(b.missing)
+	isCovered := func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To }
+	b.missing = slices.DeleteFunc(b.missing, isCovered)
+	// The answer may end within a range.
 	for i := range b.missing {
 		if x := &b.missing[i]; x.pull == answer.Seq {
 			x.First = max(x.First, answer.To+1)

@@ -102,7 +102,8 @@ func (c *cache) reweigh(s *slot) {
 
 func (c *cache) setWeight(s *slot, weight int) {
 	if d := weight - s.weight; d != 0 {
-		s.weight, c.bytes = weight, c.bytes+d
+		s.weight = weight
+		c.bytes += d
 		c.env.total.cached.Add(int64(d))
 	}
 }
@@ -111,7 +112,10 @@ func (c *cache) setWeight(s *slot, weight int) {
 func (c *cache) isDirty(s *slot) bool { return s.seq > c.written }
 
 func (c *cache) isPinned(s *slot) bool {
-	return c.isDirty(s) || s.act != nil || s.offer != nil || s.want != nil || s.loading != nil || s.one != nil && c.env.now < s.one.until
+	hasWork := s.act != nil || s.offer != nil || s.want != nil || s.loading != nil
+	awaitsRetry := s.one != nil && c.env.now < s.one.until
+	// If a dirty slot were evicted, the next read would find an older promise or state in the store.
+	return c.isDirty(s) || hasWork || awaitsRetry
 }
 
 // evict removes a slot unless it is pinned. It reports whether it did.
@@ -152,7 +156,8 @@ func (c *Core) shrinkCache(maximum int) {
 	cache := &c.copies.cache
 	for n := min(maximum, cache.lru.Len()); n > 0 && cache.overBudget(); n-- {
 		s := cache.lru.Front().Value.(*slot)
-		if c.owner.evict(s); cache.evict(s) {
+		c.owner.evict(s)
+		if cache.evict(s) {
 			cache.lru.Remove(s.lru)
 		} else {
 			cache.lru.MoveToBack(s.lru)

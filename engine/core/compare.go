@@ -27,25 +27,35 @@ type comparedRange struct {
 	differs bool
 }
 
-func (c *comparison) reset() { c.ranges, c.waiting, c.late = nil, nil, 0 }
+func (c *comparison) reset() {
+	c.ranges = nil
+	c.waiting = nil
+	c.late = 0
+}
 
 // next tells the sweep whether the range that begins at the given token may need repair, because
 // another replica may have different copies in it, and where that range ends. If that is not known
 // yet, ok is false, and next must be called again later. The token must not decrease between two
 // calls of reset.
 func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
+	// Discard the ranges that the sweep has passed.
 	for len(c.ranges) > 0 && c.ranges[0].to < from {
 		c.ranges = c.ranges[1:]
 	}
 	if len(c.ranges) == 0 {
 		c.begin(from)
 	}
-	if len(c.waiting) > 0 && c.env.now-c.sent < transferTimeout(c.late) {
-		return r, false
-	} else if len(c.waiting) > 0 { // all ranges count as different, which costs many offers
+	if len(c.waiting) > 0 {
+		if c.env.now-c.sent < transferTimeout(c.late) {
+			return comparedRange{}, false
+		}
+		// A replica that does not answer may lack any copy, so all ranges count as different. That
+		// costs many offers, so wait longer next time.
 		c.late++
-		c.ranges, c.waiting = []comparedRange{{c.ranges[len(c.ranges)-1].to, true}}, nil
+		c.waiting = nil
+		c.ranges = []comparedRange{{to: c.ranges[len(c.ranges)-1].to, differs: true}}
 	}
+	// Merge neighbours with the same result, because the sweep handles one range in each tick.
 	for len(c.ranges) > 1 && c.ranges[0].differs == c.ranges[1].differs {
 		c.ranges = c.ranges[1:]
 	}
@@ -56,23 +66,33 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 // divides them into ranges, and sends each live member with disk space the digests of the copies
 // that both should hold.
 func (c *comparison) begin(from ring.Token) {
-	sizes, sums, n := &c.env.cfg.Sizes, map[string][]uint64{}, 0
+	sizes := &c.env.cfg.Sizes
+	sums := map[string][]uint64{} // by member, its digest for each range
+	n := 0                        // copies in the last range
 	c.ranges = []comparedRange{{to: from}}
-	covered := c.walk(from, lastToken, sizes.PullScan/4+1, func(t ring.Token, hash uint64, p *placed) {
-		if n++; n > sizes.copiesPerDigest() && t != c.ranges[len(c.ranges)-1].to {
-			c.ranges, n = append(c.ranges, comparedRange{}), 1
+	budget := sizes.PullScan/4 + 1 // less than that of the replicas, which may have more copies to scan
+	covered := c.walk(from, lastToken, budget, func(t ring.Token, hash uint64, p *placed) {
+		// Ranges are bounded by tokens, so copies with the same token must share one.
+		if n >= sizes.copiesPerDigest() && t != c.ranges[len(c.ranges)-1].to {
+			c.ranges = append(c.ranges, comparedRange{})
+			n = 0
 		}
+		n++
 		i := len(c.ranges) - 1
 		c.ranges[i].to = t
 		for _, id := range union(p.s, p.sn) {
-			if id != c.env.cfg.Self && !c.cluster.isDown(id) && !c.cluster.isFull(id) {
-				sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
-				sums[id][i] += hash
+			if id == c.env.cfg.Self || c.cluster.isDown(id) || c.cluster.isFull(id) {
+				continue // a member that is down or full is repaired when it has recovered
 			}
+			// Add zeros for the ranges in which the two have shared no key so far.
+			sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
+			sums[id][i] += hash
 		}
 	})
 	c.ranges[len(c.ranges)-1].to = covered
-	c.seq, c.sent, c.waiting = c.env.nextOp(), c.env.now, sortedKeys(sums)
+	c.seq = c.env.nextOp()
+	c.sent = c.env.now
+	c.waiting = sortedKeys(sums)
 	for _, id := range c.waiting {
 		b := &Compare{Seq: c.seq, From: from}
 		for i, sum := range sums[id] {
@@ -85,7 +105,8 @@ func (c *comparison) begin(from ring.Token) {
 // walk calls visit with the hash of each copy between two tokens, to build range digests. It skips
 // keys that were never written, and those in whose quorums this member does not count. It stops
 // after about budget copies, and returns the last token that it has covered.
-func (c *comparison) walk(from, to ring.Token, budget int, visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
+func (c *comparison) walk(from, to ring.Token, budget int,
+	visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
 	return rangeWalk{
 		from: from, to: to, budget: budget,
 		selects: func(p *placed) bool { return p.counts },
@@ -104,18 +125,23 @@ func (c *comparison) compare(m *Message, b *Compare) {
 	if len(b.Digests) == 0 {
 		return
 	}
-	sums, i := make([]uint64, len(b.Digests)), 0
-	covered := c.walk(b.From, b.Digests[len(sums)-1].To, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, p *placed) {
+	sums := make([]uint64, len(b.Digests))
+	end := b.Digests[len(b.Digests)-1].To
+	i := 0 // the range that the walk is in
+	covered := c.walk(b.From, end, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, p *placed) {
 		for b.Digests[i].To < t {
 			i++
 		}
+		// The sender's digests cover only the keys of which both are replicas.
 		if slices.Contains(p.s, m.From) || slices.Contains(p.sn, m.From) {
 			sums[i] += hash
 		}
 	})
 	ans := &Compared{Seq: b.Seq}
 	for i, d := range b.Digests {
-		ans.Differs = append(ans.Differs, d.To > covered || d.Sum != sums[i])
+		// A range beyond the budget counts as different. That costs offers, but misses no repair.
+		unchecked := d.To > covered
+		ans.Differs = append(ans.Differs, unchecked || d.Sum != sums[i])
 	}
 	c.cluster.send(m.From, ans)
 }
@@ -125,7 +151,7 @@ func (c *comparison) compare(m *Message, b *Compare) {
 func (c *comparison) compared(m *Message, b *Compared) {
 	at := slices.Index(c.waiting, m.From)
 	if b.Seq != c.seq || at < 0 || len(b.Differs) > len(c.ranges) {
-		return
+		return // the answer is late, a duplicate, or malformed
 	}
 	c.waiting = slices.Delete(c.waiting, at, at+1)
 	for i, differs := range b.Differs {

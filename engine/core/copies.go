@@ -49,7 +49,10 @@ func newCopies(e *env, storage Storage, saved Uptime) *copies {
 func (c *copies) readMark(k Key) Epoch { return c.read(c.env.ownMark(k)).Meta.Promised }
 
 func (c *copies) writeMark(k Key, e Epoch) {
-	c.env.put(Put{Key: c.env.ownMark(k), Shard: c.env.shard, Meta: CopyMeta{Promised: e}, Full: true, After: Summary{Exists: true}})
+	c.env.put(Put{
+		Key: c.env.ownMark(k), Shard: c.env.shard,
+		Meta: CopyMeta{Promised: e}, Full: true, After: Summary{Exists: true},
+	})
 }
 
 func (c *copies) uptime() Uptime { return Uptime(c.env.now - c.origin) }
@@ -120,7 +123,8 @@ func (c *copies) load(s *slot) {
 // unloadLarge frees the pages of a large copy that was read only to compare its stamp. Slots are evicted only
 // at the next tick, and a message may list hundreds of large copies.
 func (c *copies) unloadLarge(s *slot) {
-	if s.summary.Large && s.lru == nil && !c.cache.isPinned(s) {
+	usedByCalls := s.lru != nil
+	if s.summary.Large && !usedByCalls && !c.cache.isPinned(s) {
 		s.set(StoredCopy{})
 		s.loaded = false
 		c.cache.reweigh(s)
@@ -135,8 +139,12 @@ func (c *copies) fill(s *slot, stored StoredCopy, err error) {
 }
 
 func (s *slot) set(stored StoredCopy) {
-	s.loaded, s.promised, s.stamp, s.pages = true, stored.Meta.Promised, stored.Meta.Stamp, NewPages(stored.Pages)
-	s.summary, s.terms = Summarize(stored.Meta, stored.Changed, s.pages), Terms(s.pages)
+	s.loaded = true
+	s.promised = stored.Meta.Promised
+	s.stamp = stored.Meta.Stamp
+	s.pages = NewPages(stored.Pages)
+	s.summary = Summarize(stored.Meta, stored.Changed, s.pages)
+	s.terms = Terms(s.pages)
 }
 
 // save asks for a slot's changed copy to be written to the store. The arguments list the pages
@@ -144,21 +152,30 @@ func (s *slot) set(stored StoredCopy) {
 func (c *copies) save(s *slot, changed []Page, removed []string) {
 	c.seq++
 	p := Put{Key: s.id, Shard: c.env.shard, Seq: c.seq, Meta: s.meta(), Pages: changed, Removed: removed}
-	p.Before, p.After = s.summary, Summarize(p.Meta, c.uptime(), s.pages)
-	if p.Full = !p.Before.Large || !p.After.Large; p.Full {
-		p.Pages, p.Removed = s.pages.All(), nil
-		if p.Before.Large {
+	p.Before = s.summary
+	p.After = Summarize(p.Meta, c.uptime(), s.pages)
+	// A large copy has a record for each page, and a small one is a single record. So the changed
+	// pages are enough only if the copy was large and still is.
+	p.Full = !p.Before.Large || !p.After.Large
+	if p.Full {
+		p.Pages = s.pages.All()
+		p.Removed = nil
+		if p.Before.Large { // it has become small, so the records of its pages must go
 			p.Removed = slices.Concat(removed, pageNames(p.Pages))
 		}
 	}
+	// Scans begin at c.lowest, and would miss a new entry below it.
 	for x := range Indexes {
 		if at, ok := p.After.At(x, uint64(s.token)); ok {
 			c.lowest[x] = min(c.lowest[x], at)
 		}
 	}
 	terms := Terms(s.pages)
-	p.AddedTerms, p.RemovedTerms = subtractSorted(terms, s.terms), subtractSorted(s.terms, terms)
-	s.summary, s.seq, s.terms = p.After, p.Seq, terms
+	p.AddedTerms = subtractSorted(terms, s.terms)
+	p.RemovedTerms = subtractSorted(s.terms, terms)
+	s.terms = terms
+	s.summary = p.After
+	s.seq = p.Seq // pins the slot until the store has this change
 	c.unwritten.push(change{s, p.Seq})
 	c.cache.reweigh(s)
 	c.env.put(p)
@@ -175,19 +192,23 @@ func (c *copies) promise(s *slot, e Epoch) {
 // commit applies an owner's write, a delta of pages, to the local copy and saves it. The argument
 // result is the copy's pages after the write.
 func (c *copies) commit(s *slot, b *Accept, result Pages) {
-	s.promised, s.stamp, s.pages = higher(s.promised, b.Stamp.Epoch), b.Stamp, result
+	s.promised = higher(s.promised, b.Stamp.Epoch)
+	s.stamp = b.Stamp
+	s.pages = result
 	c.save(s, b.Pages, b.Removed)
 }
 
 // install replaces the whole copy with a newer one.
 func (c *copies) install(s *slot, promised Epoch, stamp Stamp, pages []Page) {
-	s.promised, s.stamp = higher(s.promised, higher(promised, stamp.Epoch)), stamp
+	s.promised = higher(s.promised, higher(promised, stamp.Epoch)) // a promise never goes back
+	s.stamp = stamp
 	c.replacePages(s, pages)
 }
 
 // drop removes a copy, including its promise.
 func (c *copies) drop(s *slot) {
-	s.promised, s.stamp = Epoch{}, Stamp{}
+	s.promised = Epoch{}
+	s.stamp = Stamp{}
 	c.replacePages(s, nil)
 }
 
@@ -209,14 +230,17 @@ func diffPages(old, now []Page) (changed []Page, removed []string) {
 	for len(old) > 0 && len(now) > 0 {
 		switch order := strings.Compare(old[0].Name, now[0].Name); {
 		case order < 0:
-			removed, old = append(removed, old[0].Name), old[1:]
+			removed = append(removed, old[0].Name)
+			old = old[1:]
 		case order > 0:
-			changed, now = append(changed, now[0]), now[1:]
+			changed = append(changed, now[0])
+			now = now[1:]
 		default:
 			if old[0].Stamp != now[0].Stamp || old[0].Sum != now[0].Sum {
 				changed = append(changed, now[0])
 			}
-			old, now = old[1:], now[1:]
+			old = old[1:]
+			now = now[1:]
 		}
 	}
 	return append(changed, now...), append(removed, pageNames(old)...)
@@ -287,19 +311,27 @@ func (c *copies) raiseCollected(e Epoch) {
 // for the answer to a pull. One applies to all keys (c.floor), and one to all keys without a copy
 // (c.collected). Zero epochs are left out.
 func (c *copies) floors() (out []SentCopy) {
-	for _, e := range [...]SentCopy{{Meta: CopyMeta{Promised: c.floor}}, {Key: collectedMark, Meta: CopyMeta{Promised: c.collected}}} {
-		if !e.Meta.Promised.IsZero() {
-			out = append(out, e)
-		}
+	if !c.floor.IsZero() {
+		out = append(out, SentCopy{Meta: CopyMeta{Promised: c.floor}})
+	}
+	if !c.collected.IsZero() {
+		out = append(out, SentCopy{Key: collectedMark, Meta: CopyMeta{Promised: c.collected}})
 	}
 	return out
 }
 
-// sent returns a slot's copy in the form that is sent to other members, with its pages if
-// withPages is true.
-func (c *copies) sent(s *slot, withPages bool) SentCopy {
-	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: withPages}
-	if withPages {
+// copyDetail is how much of a copy is sent to another member.
+type copyDetail uint8
+
+const (
+	withoutPages copyDetail = iota // only its promise and stamp
+	withPages
+)
+
+// sent returns a slot's copy in the form that is sent to other members.
+func (c *copies) sent(s *slot, detail copyDetail) SentCopy {
+	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: detail == withPages}
+	if e.Has {
 		e.Pages = c.give(s)
 	}
 	return e

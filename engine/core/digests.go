@@ -53,7 +53,12 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 	if mode == PullRefill {
 		return slices.Contains(p.s, to)
 	}
-	return slices.Contains(p.coming, to) && (!slices.Contains(p.s, to) || len(p.coming) < len(p.s))
+	if !slices.Contains(p.coming, to) {
+		return false
+	}
+	gains := !slices.Contains(p.s, to)
+	setShrinks := len(p.coming) < len(p.s) // see Assignment.addRanges
+	return gains || setShrinks
 }
 
 // digests hashes this member's copies for the next pull from src, so that the source can skip the
@@ -61,20 +66,29 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // they cover.
 func (r *receiver) digests(f *session, src *reading) (out []Digest) {
 	sizes := &r.env.cfg.Sizes
-	perDigest, n := sizes.copiesPerDigest(), 0
+	n := 0 // copies in the last range
 	end := rangeWalk{
 		from: src.from, to: lastToken, budget: sizes.PullScan,
 		selects: func(p *placed) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
 		visit: func(e *Entry, _ *placed) bool {
-			if n == 0 || n >= perDigest && ring.Token(e.At) != out[len(out)-1].To {
-				out, n = append(out, Digest{}), 0
+			t := ring.Token(e.At)
+			// Ranges are bounded by tokens, so copies with the same token must share one.
+			lastIsFull := len(out) > 0 && n >= sizes.copiesPerDigest() && t != out[len(out)-1].To
+			if len(out) == 0 || lastIsFull {
+				out = append(out, Digest{})
+				n = 0
 			}
 			d := &out[len(out)-1]
-			d.To, d.Sum, n = ring.Token(e.At), d.Sum+r.copies.hashCopy(e), n+1
-			return src.stride == 0 || len(out) <= 2*src.stride // at most twice as many as the source's last answer reached
+			d.To = t
+			d.Sum += r.copies.hashCopy(e)
+			n++
+			// Digests beyond the end of the answer are wasted. So send about twice as many as the
+			// source's last answer has reached.
+			return src.stride == 0 || len(out) <= 2*src.stride
 		},
 	}.run(r.cluster, r.copies)
 	if len(out) == 0 || out[len(out)-1].To < end {
+		// This member has no copies in the rest of the scanned tokens, but the source may.
 		out = append(out, Digest{To: end})
 	}
 	return out

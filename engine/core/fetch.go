@@ -22,6 +22,7 @@ type naming struct {
 	stamp Stamp
 }
 
+// name records that a source has a state with the given stamp.
 func (w *want) name(from string, stamp Stamp) {
 	i := slices.IndexFunc(w.named, func(n naming) bool { return n.from == from })
 	if i < 0 {
@@ -80,6 +81,8 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 // absorb merges one copy from a source into the local one. It keeps the higher promise and the
 // newer state, and schedules a fetch if that state came without its pages.
 func (r *receiver) absorb(f *session, from string, e *SentCopy) {
+	// Two pseudo-entries carry promises for many keys: for all, and for those without a copy. This
+	// member must refuse the epochs that its source refuses.
 	if e.Key == (Key{}) {
 		r.copies.raiseFloor(e.Meta.Promised)
 		return
@@ -90,23 +93,27 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	}
 	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.copies.cache.entry(e.Key)
-	if !r.cluster.place(s).stays { // the source has a newer placement, with which this session will start over
+	if !r.cluster.place(s).stays {
+		// The source has a newer placement, with which this session will start over.
 		return
 	}
 	r.copies.load(s)
 	defer r.copies.unloadLarge(s)
 	newer := s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
+		// Take the promise even without a state. Otherwise this member could help an owner to commit
+		// whom the old replicas have already replaced.
 		r.copies.promise(s, e.Meta.Promised)
 	}
 	switch {
-	case !newer:
-	case e.Has:
+	case !newer: // a stamp never goes back
+	case e.Has: // the entry has the pages
 		r.taken++
 		f.bulk.progress.keys++
 		f.bulk.progress.bytes += e.Size()
 		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, clonePages(e.Pages))
 	default:
+		// The key does not count as filled until the pages have been fetched.
 		r.noteWant(f, s, from, e.Meta.Stamp)
 	}
 }
@@ -140,43 +147,53 @@ func (r *receiver) fetchPending(f *session) {
 	if f.pendingFetches.len() == 0 {
 		return
 	}
-	ask, lost, losses := map[string][]Key{}, map[string][]Key{}, r.lostSource()
+	ask := map[string][]Key{}  // by source, the keys to fetch from it
+	lost := map[string][]Key{} // by source that is down, the keys that were to be fetched from it
+	anySourceLost := r.lostSource()
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
-		if !s.hasPendingFetch() {
+		if !s.hasPendingFetch() { // the state has arrived, or its source was given up
 			s.want = nil
 			continue
 		}
-		f.pendingFetches.push(s)
-		if losses {
+		f.pendingFetches.push(s) // it stays queued until then
+		if anySourceLost {
 			r.addLost(lost, s)
 		}
 		if r.fetching(f, s) || r.cluster.isFull(r.env.cfg.Self) {
 			continue
 		}
 		from := first(s.want.newest())
-		if src := f.sources[from]; src != nil && src.mayFetch(r.env.now) && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
-			s.want.tries++
+		src := f.sources[from]
+		isReady := src != nil && src.mayFetch(r.env.now)
+		if isReady && len(ask[from]) < r.env.cfg.Sizes.FetchKeys {
+			s.want.tries++ // a retry goes to another source, if there is one
 			ask[from] = append(ask[from], s.id)
 		}
 	}
 	for _, id := range sortedKeys(ask) {
-		if lost[id] != nil {
-			continue
+		if lost[id] == nil {
+			r.sendFetch(f, f.sources[id], ask[id])
 		}
-		src := f.sources[id]
-		if src.fetch != 0 {
-			src.late++
-		}
-		src.fetch, src.fetchT, src.keys = r.env.nextOp(), r.env.now, ask[id]
-		for _, k := range ask[id] {
-			r.copies.cached(k).want.fetch = src.fetch
-		}
-		r.cluster.send(id, &Fetch{Session: f.id, Seq: src.fetch, Keys: ask[id]})
 	}
+	// Do not wait for a source that is down. It stops counting, so others must answer in its place.
 	for _, id := range sortedKeys(lost) {
 		r.vanished(id, lost[id], nil)
 	}
+}
+
+// sendFetch asks src for the whole copies of some keys.
+func (r *receiver) sendFetch(f *session, src *reading, keys []Key) {
+	if src.fetch != 0 { // the previous Fetch has timed out
+		src.late++
+	}
+	src.fetch = r.env.nextOp()
+	src.fetchT = r.env.now
+	src.keys = keys
+	for _, k := range keys {
+		r.copies.cached(k).want.fetch = src.fetch
+	}
+	r.cluster.send(src.id, &Fetch{Session: f.id, Seq: src.fetch, Keys: keys})
 }
 
 // fetchAgain is how long to wait for a Fetch before its keys are fetched from another source.
@@ -190,19 +207,24 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 	})
 }
 
+// fetched handles a source's answer to a Fetch.
 func (r *receiver) fetched(m *Message, b *Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
-		if !f.on || src == nil || src.fetch != b.Seq || f.id != b.Session {
+		isAwaited := f.on && f.id == b.Session && src != nil && src.fetch == b.Seq
+		if !isAwaited {
 			continue
 		}
 		keys := src.keys
-		src.fetch, src.keys, src.late = 0, nil, lateAfter(src.late, r.env.now-src.fetchT)
+		src.keys = nil
+		src.fetch = 0
+		src.late = lateAfter(src.late, r.env.now-src.fetchT)
 		r.credit.charge(b.Entries)
-		if !r.absorbAll(f, m.From, b.Entries) {
-			src.next = r.env.now + pullAgain
-		} else {
+		if r.absorbAll(f, m.From, b.Entries) {
+			// The source has lost any state that it has neither sent nor left for the next Fetch.
 			r.vanished(m.From, keys, b.Rest)
+		} else {
+			src.next = r.env.now + pullAgain // a page is corrupt, so fetch again later
 		}
 		r.fetchPending(f)
 		r.checkSession(f)
@@ -215,23 +237,28 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 // are discarded: it is pulled again from the beginning, and counts only once it has answered
 // again.
 func (r *receiver) vanished(from string, keys, rest []Key) {
-	gone := false
+	anyVanished := false
 	for _, k := range keys {
 		s := r.copies.cached(k)
 		if s == nil || !s.hasPendingFetch() || slices.Contains(rest, k) {
-			continue
+			continue // the state has arrived, or has not fit into the answer
 		}
-		gone = true
+		anyVanished = true
 		s.want.named = slices.DeleteFunc(s.want.named, func(n naming) bool { return n.from == from })
-		if s.one != nil {
+		if s.one != nil { // its answer to a pull of this single key must not count either
 			s.one.by = slices.DeleteFunc(s.one.by, func(id string) bool { return id == from })
 		}
 		if !s.hasPendingFetch() {
 			s.want = nil
 		}
 	}
+	if !anyVanished {
+		return
+	}
+	// The state may be committed. If the source still counted, a read quorum could fill the key
+	// without it.
 	for _, f := range []*session{&r.step, &r.refill} {
-		if src := f.sources[from]; gone && src != nil {
+		if src := f.sources[from]; src != nil {
 			src.restart()
 			src.next = r.env.now + pullAgain
 		}

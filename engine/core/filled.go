@@ -16,17 +16,22 @@ func (r *receiver) filledKey(s *slot) bool {
 	switch {
 	case p.inBase:
 		return !r.cluster.placement.self.Refilling || r.covered(&r.refill, s)
-	case p.counts:
+	case p.counts: // this member is only in S'
 		return r.step.mode == PullSwitch && r.covered(&r.step, s)
 	}
 	return false
 }
 
+// covered reports whether the fill f has filled a key. That may be so before f is done.
 func (r *receiver) covered(f *session, s *slot) bool {
-	if !f.on || f.done {
-		return f.on
+	if !f.on {
+		return false
+	}
+	if f.done {
+		return true
 	}
 	if s.hasPendingFetch() || len(f.bulk.leftovers) > 0 {
+		// The local copy lacks a state that may be committed, or it may be from before the change.
 		return false
 	}
 	return r.answers(f, s) >= r.enough(f, r.cluster.place(s).s)
@@ -38,7 +43,8 @@ func (r *receiver) answers(f *session, s *slot) int {
 	n := r.own(f, r.cluster.place(s).s)
 	for _, id := range r.cluster.place(s).s {
 		src := f.sources[id]
-		if src != nil && (src.done || s.token < src.from) || s.answered(f.serial, id) {
+		answeredRange := src != nil && (src.done || s.token < src.from)
+		if answeredRange || s.answered(f.serial, id) {
 			n++
 		}
 	}
@@ -61,47 +67,53 @@ func (r *receiver) own(f *session, set []string) int {
 // the set lost, it is at most the number of remaining members.
 func (r *receiver) enough(f *session, set []string) int {
 	minimum := R(len(set))
-	if r.cluster.placement.Lost == 0 {
+	if r.cluster.placement.Lost == 0 { // no loss was ever declared
 		return minimum
 	}
-	gone, left := false, r.own(f, set)
+	anyLost := false
+	remaining := r.own(f, set)
 	for _, id := range set {
 		m, _ := r.cluster.placement.Member(id)
-		gone = gone || m.GivenUp
+		anyLost = anyLost || m.GivenUp
 		if id != r.env.cfg.Self && !m.GivenUp {
-			left++
+			remaining++
 		}
 	}
-	if !gone {
+	if !anyLost {
 		return minimum
 	}
-	return min(minimum, left)
+	return min(minimum, remaining)
 }
 
 // checkSession marks a fill as done once enough sources have answered, and reports that to Raft.
 // It repeats the report until the placement reflects it.
 func (r *receiver) checkSession(f *session) {
-	switch {
-	// States that are advertised after the session is done do not delay its report.
-	case !f.on || len(f.needs) > 0 && len(f.bulk.leftovers) > 0 || !f.done && f.pendingFetches.len() > 0:
+	if !f.on {
 		return
-	case f.mode == PullCopy:
+	}
+	if len(f.needs) > 0 && len(f.bulk.leftovers) > 0 {
+		return // copies from before the change could bring deleted keys back
+	}
+	if !f.done && f.pendingFetches.len() > 0 {
+		// A source has listed a state that may be committed, and it has not arrived. Those that are
+		// listed after the fill is done do not matter, because a read quorum had answered by then.
+		return
+	}
+	if f.mode == PullCopy {
+		// The copy stage fills no key. It waits only for the bulk copies of members that gain ranges.
 		if r.cluster.placement.gains && r.phaseOf(f) != copying {
 			r.report(ReportCopied)
 		}
 		return
-	case !f.done:
+	}
+	if !f.done {
+		// Each replica set needs its own read quorum, to overlap the write quorums of its keys.
 		for _, set := range f.needs {
 			if !r.satisfied(f, set) {
 				return
 			}
 		}
-		f.done, f.any = true, true
-		if f.mode == PullSwitch {
-			r.mark = f.id
-			r.copies.writeMark(filledMark, Epoch{Version: f.id})
-		}
-		r.reported[ReportFilled], r.reported[ReportRefilled] = 0, 0
+		r.finishSession(f)
 	}
 	switch {
 	case f.mode == PullRefill:
@@ -109,8 +121,24 @@ func (r *receiver) checkSession(f *session) {
 			r.report(ReportRefilled)
 		}
 	case r.complete() && r.cluster.placement.holdsNext(r.env.cfg.Self):
+		// The report claims all of this member's keys on the next ring, so it waits for a refill too.
+		// A member that has only early copies has nothing to report.
 		r.report(ReportFilled)
 	}
+}
+
+// finishSession marks a fill as done, so that this member counts for all of its keys.
+func (r *receiver) finishSession(f *session) {
+	f.done = true
+	f.any = true
+	if f.mode == PullSwitch {
+		// Raft may end the step on this member's report. So a restart must not discard the copies.
+		r.mark = f.id
+		r.copies.writeMark(filledMark, Epoch{Version: f.id})
+	}
+	// Report at once.
+	r.reported[ReportFilled] = 0
+	r.reported[ReportRefilled] = 0
 }
 
 // satisfied reports whether the keys of a replica set are filled: enough of its members have
@@ -128,6 +156,7 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 	if f.mode != PullRefill || !r.allLost(f, set) {
 		return false
 	}
+	// The promises are lost with the data, so refuse the epochs of all earlier versions.
 	r.copies.raiseFloor(Epoch{Version: r.cluster.placement.Version})
 	f.startsEmpty = true
 	return true
@@ -143,14 +172,17 @@ func (r *receiver) vouched(f *session) bool {
 		return true
 	}
 	for _, set := range f.needs {
-		k := 0
+		complete := 0
 		for _, id := range set {
 			m, ok := r.cluster.placement.Member(id)
-			if src := f.sources[id]; id == r.env.cfg.Self || ok && !m.Refilling || src != nil && src.done {
-				k++
+			src := f.sources[id]
+			hasAnswered := src != nil && src.done // only a complete member answers a pull of ranges
+			hasReported := ok && !m.Refilling
+			if id == r.env.cfg.Self || hasReported || hasAnswered {
+				complete++
 			}
 		}
-		if k < R(len(set)) {
+		if complete < R(len(set)) {
 			return false
 		}
 	}
@@ -165,18 +197,22 @@ func (r *receiver) allLost(f *session, set []string) bool {
 		if m, ok := r.cluster.placement.Member(id); !ok || !m.Refilling {
 			return false
 		}
-		if src := f.sources[id]; id != r.env.cfg.Self && (src == nil || !src.done && !src.empty) {
+		// A member that is refilling may already have pulled states that now exist nowhere else.
+		src := f.sources[id]
+		hasNothingMore := src != nil && (src.done || src.empty)
+		if id != r.env.cfg.Self && !hasNothingMore {
 			return false
 		}
 	}
 	return true
 }
 
+// report sends a report to Raft, at most once in reportAgain.
 func (r *receiver) report(what Reported) {
 	last := &r.reported[what]
 	if *last != 0 && r.env.now-*last < reportAgain {
 		return
 	}
-	*last = max(r.env.now, 1)
+	*last = max(r.env.now, 1) // 0 means never
 	r.env.emit(&Report{What: what, StageBegan: r.cluster.placement.StageBegan, Shard: r.env.shard})
 }

@@ -32,7 +32,10 @@ type handover struct {
 func newHandover(e *env, view *cluster, store *copies) *handover {
 	return &handover{
 		env: e, cluster: view, copies: store,
-		streams: map[string]*offerStream{}, back: map[string]bool{}, gone: map[string]bool{}, postponed: map[string]bool{},
+		streams:   map[string]*offerStream{},
+		back:      map[string]bool{},
+		gone:      map[string]bool{},
+		postponed: map[string]bool{},
 	}
 }
 
@@ -56,12 +59,12 @@ type offer struct {
 	stamp  Stamp
 	since  Time
 	sent   Time
-	queued map[string]bool // by member whose offerStream holds it: whether to send the pages
-	acked  []string        // members that hold the stamp or a newer one
-	repair bool            // the copy is not dropped afterwards; it goes to members that may have missed it
-	to     []string        // recipients of a repair; nil: all other members of S and S'
-	fence  uint64          // the key's placed.fence when the offer was made
-	bytes  int             // size of the copy
+	queued map[string]copyDetail // what to send, by member whose offerStream holds it
+	acked  []string              // members that hold the stamp or a newer one
+	repair bool                  // the copy is not dropped afterwards; it goes to members that may have missed it
+	to     []string              // recipients of a repair; nil: all other members of S and S'
+	fence  uint64                // the key's placed.fence when the offer was made
+	bytes  int                   // size of the copy
 }
 
 // offerStream queues the copies that wait to be offered to one member, for a handover or a repair.
@@ -83,25 +86,33 @@ type offerStream struct {
 // replicas do not cover them. So another one follows when the change has ended.
 func (h *handover) noteOutages(old, p *Placement) {
 	for _, m := range p.Members {
-		o, ok := old.Member(m.ID)
-		if !ok || m.Marked == o.Marked || !h.cluster.hasCounted(m.ID) {
+		before, wasListed := old.Member(m.ID)
+		healthChanged := wasListed && m.Marked != before.Marked
+		if !healthChanged || !h.cluster.hasCounted(m.ID) {
 			continue
 		}
 		lost := m.Down || m.Refilling
 		switch {
 		case m.ID == h.env.cfg.Self:
+			// Once this member is back, it may hold commits that it could not pass on.
 			h.resumed = !lost
 		case lost:
+			// It can no longer repair the replicas that have missed its last commits.
 			h.gone[m.ID] = true
 		default:
+			// It may have missed commits. If this member has not seen it go, as after a quick restart,
+			// then its own last commits have not been repaired either.
 			h.back[m.ID] = true
-			h.gone[m.ID] = h.gone[m.ID] || !o.Down && !o.Refilling
+			outageWasUnseen := !before.Down && !before.Refilling
+			h.gone[m.ID] = h.gone[m.ID] || outageWasUnseen
 		}
 	}
 	if p.Stage != Stable {
 		h.deferred = h.deferred || h.repairing()
 	} else if h.deferred {
-		h.deferred, h.resumed = false, true
+		// The change has ended, so compare all copies once more, now with the early ones.
+		h.deferred = false
+		h.resumed = true
 	}
 }
 
@@ -110,8 +121,10 @@ func (h *handover) noteOutages(old, p *Placement) {
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
 func (h *handover) repairs(stamp Stamp, p *placed) bool {
-	return p.counts && !stamp.IsZero() &&
-		(h.owed(stamp) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack))
+	if !p.counts || stamp.IsZero() { // an early copy, or only a promise
+		return false
+	}
+	return h.owed(stamp) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack)
 }
 
 func (h *handover) isBack(id string) bool { return h.back[id] }
@@ -142,22 +155,35 @@ func (h *handover) missed(s *slot, p *placed) (ids []string) {
 // Otherwise the new offer replaces it and inherits its recipients. If too many offers are open,
 // the repair is left to the sweep.
 func (h *handover) startRepair(s *slot, to []string) {
-	o, fence := s.offer, h.cluster.place(s).fence
-	// A lost member may also have lost copies that it had acknowledged.
-	lost := func(id string) bool { return h.back[id] || h.gone[id] }
-	if s.stamp.IsZero() || o != nil && (o.to == nil && o.stamp == s.stamp && o.fence == fence && !slices.ContainsFunc(o.acked, lost)) {
-		return
+	if s.stamp.IsZero() {
+		return // the key was never written, so no replica has missed a commit
 	}
-	if o == nil && !h.isBelow(repairHeadroom) {
-		h.postpone(&offer{slot: s, repair: true, to: to})
+	fence := h.cluster.place(s).fence
+	switch o := s.offer; {
+	case o == nil:
+		if !h.isBelow(repairHeadroom) { // each offer pins its copy in the cache
+			h.postpone(&offer{slot: s, repair: true, to: to})
+			return
+		}
+	case o.to == nil && h.isCurrent(o) && !slices.ContainsFunc(o.acked, h.hadOutage):
+		// The open offer does the same. That would not hold after an outage of a member that has
+		// acknowledged it, because that member may have lost the copy again.
 		return
-	}
-	if o != nil && (o.to == nil || to == nil) {
-		to = nil
-	} else if o != nil {
+	case o.to == nil || to == nil:
+		to = nil // one of the two is for all replicas
+	default:
 		to = union(o.to, to)
 	}
 	h.open(&offer{slot: s, stamp: s.stamp, since: h.env.now, repair: true, to: to, fence: fence})
+}
+
+// hadOutage reports whether a member was lost or has come back since the last complete repair.
+func (h *handover) hadOutage(id string) bool { return h.back[id] || h.gone[id] }
+
+// isCurrent reports whether the copy and its replica sets are the same as when the offer was made.
+// Otherwise its acknowledgements do not show that the present replicas hold the present state.
+func (h *handover) isCurrent(o *offer) bool {
+	return o.stamp == o.slot.stamp && o.fence == h.cluster.place(o.slot).fence
 }
 
 // isBelow reports whether more copies may be offered to other members: the number and size of the
@@ -176,6 +202,7 @@ func (h *handover) postpone(o *offer) {
 	}
 }
 
+// startOffer begins to hand over a copy that is to be dropped, unless it is being offered already.
 func (h *handover) startOffer(s *slot) {
 	if s.offer != nil {
 		return
@@ -187,7 +214,9 @@ func (h *handover) startOffer(s *slot) {
 // replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
 	h.close(o.slot)
-	o.slot.offer, o.bytes, o.queued = o, o.slot.summary.Bytes, map[string]bool{}
+	o.slot.offer = o
+	o.bytes = o.slot.summary.Bytes
+	o.queued = map[string]copyDetail{}
 	h.offers++
 	h.bytes += o.bytes
 	h.offered.push(o)
@@ -215,7 +244,7 @@ func (h *handover) sendOffer(s *slot) {
 		// A copy is dropped only after some acknowledgement. A full member can give one if it has the copy.
 		needsAnyAck := !s.offer.repair && len(s.offer.acked) == 0
 		if h.awaits(s.offer, id) || needsAnyAck && !h.cluster.isDown(id) {
-			h.queueOffer(id, s.offer, false)
+			h.queueOffer(id, s.offer, withoutPages) // a recipient that lacks the copy asks for them
 		}
 	}
 }
@@ -229,7 +258,8 @@ func (h *handover) recipients(o *offer) iter.Seq[string] {
 	}
 	return func(yield func(string) bool) {
 		for _, id := range ids {
-			if id != h.env.cfg.Self && (o.to == nil || slices.Contains(o.to, id)) && !yield(id) {
+			isRecipient := id != h.env.cfg.Self && (o.to == nil || slices.Contains(o.to, id))
+			if isRecipient && !yield(id) {
 				return
 			}
 		}
@@ -242,14 +272,16 @@ func (h *handover) awaits(o *offer, id string) bool {
 	return !h.cluster.isDown(id) && h.cluster.hasSpaceFor(id, o.slot.summary.HasState) && !slices.Contains(o.acked, id)
 }
 
-// queueOffer queues a copy to be offered to a member, unless it is queued already. If pages is
-// true, its pages are sent too.
-func (h *handover) queueOffer(to string, o *offer, pages bool) {
+// queueOffer queues a copy to be offered to a member, unless it is queued already.
+func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
 	if h.streams[to] == nil {
 		h.streams[to] = &offerStream{}
 	}
-	hadPages, isQueued := o.queued[to]
-	if o.queued[to] = pages || hadPages; !isQueued {
+	previous, isQueued := o.queued[to]
+	if previous != withPages { // a resend must not cancel the pages that the member has asked for
+		o.queued[to] = detail
+	}
+	if !isQueued {
 		h.streams[to].pending.push(o)
 	}
 }
@@ -264,17 +296,23 @@ func (h *handover) flush() {
 	}
 }
 
+// flushStream sends a member the next batch of the copies that are queued for it.
 func (h *handover) flushStream(to string) {
-	stream, sizes := h.streams[to], &h.env.cfg.Sizes
+	stream := h.streams[to]
 	if h.env.now < stream.timeout.at {
-		return
+		return // an Offer is in flight, and more would flood a busy member
 	}
+	sizes := &h.env.cfg.Sizes
 	var entries []SentCopy
-	for bytes := 0; stream.pending.len() > 0 && len(entries) < sizes.OfferEntries && bytes < sizes.OfferBytes; {
+	bytes := 0
+	for stream.pending.len() > 0 && len(entries) < sizes.OfferEntries && bytes < sizes.OfferBytes {
 		o := stream.pending.pop()
-		if o.slot.offer == o && !slices.Contains(o.acked, to) {
+		// The offer may have been closed or acknowledged while it was queued.
+		isOpen := o.slot.offer == o
+		if isOpen && !slices.Contains(o.acked, to) {
 			e := h.copies.sent(o.slot, o.queued[to])
-			entries, bytes = append(entries, e), bytes+e.Size()
+			entries = append(entries, e)
+			bytes += e.Size()
 		}
 		delete(o.queued, to)
 	}
@@ -294,16 +332,18 @@ func (h *handover) reoffer() {
 		o := h.offered.pop()
 		s := o.slot
 		if s.offer != o {
-			continue
+			continue // it was closed or replaced
 		}
-		if o.stamp != s.stamp || o.fence != h.cluster.place(s).fence || h.stale(o) {
+		if !h.isCurrent(o) || h.stale(o) {
 			h.abandon(s)
 			continue
 		}
 		if h.env.now-o.sent >= offerAgain {
 			h.sendOffer(s)
 		}
-		if h.check(s); s.offer == o {
+		// An offer can complete without an answer, if a recipient has gone down or become full.
+		h.check(s)
+		if s.offer == o {
 			h.offered.push(o)
 		}
 	}
@@ -326,7 +366,8 @@ func (h *handover) stale(o *offer) bool {
 // replica sets. If the repair timed out, the next sweep offers the copy again instead.
 func (h *handover) abandon(s *slot) {
 	o := s.offer
-	if o == nil || !o.repair || o.stamp != s.stamp || !h.cluster.place(s).stays {
+	stillNeedsRepair := o != nil && o.repair && o.stamp == s.stamp && h.cluster.place(s).stays
+	if !stillNeedsRepair {
 		h.close(s)
 		return
 	}
@@ -345,15 +386,23 @@ func (h *handover) abandon(s *slot) {
 func (h *handover) answered(m *Message, b *Offered) {
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
-		if s == nil || s.offer == nil || s.stamp != a.Offer || s.offer.stamp != a.Offer {
+		if s == nil || s.offer == nil {
+			continue // the offer is closed
+		}
+		if s.stamp != a.Offer || s.offer.stamp != a.Offer {
+			// If an answer about another state counted, a copy that no replica has could be dropped.
 			continue
 		}
 		if a.Code != CodeOK && !h.cluster.hasSpaceFor(m.From, s.summary.HasState) {
-			continue
+			continue // neither the pages nor a rewrite would help a member whose disk is full
 		}
+		// After any other code the member is not ready for the key, and the offer is repeated later.
 		switch a.Code {
 		case CodeOK:
-			if s.offer.repair && s.stamp.Less(a.Stamp) && h.cluster.place(s).counts { // this copy is behind
+			// A repair may find that this member is the one that is behind. A rewrite fixes that, but it
+			// would never reach a member that has only an early copy.
+			isBehind := s.offer.repair && s.stamp.Less(a.Stamp)
+			if isBehind && h.cluster.place(s).counts {
 				h.touchOwner(s)
 				continue
 			}
@@ -362,11 +411,14 @@ func (h *handover) answered(m *Message, b *Offered) {
 			}
 			h.check(s)
 		case CodeNeedFull:
-			h.queueOffer(m.From, s.offer, true)
+			h.queueOffer(m.From, s.offer, withPages)
 		case CodeRefused:
+			// The member has promised a higher epoch, so it takes the state only from a newer write.
 			h.touchOwner(s)
 		}
 	}
+	// Only the answer to the Offer in flight lets the next one go. Otherwise late answers would
+	// multiply the Offers in flight.
 	if stream := h.streams[m.From]; stream != nil && stream.seq == b.Seq {
 		stream.timeout = retry{}
 		h.flushStream(m.From)
@@ -387,23 +439,23 @@ func (h *handover) touchOwner(s *slot) {
 // It then drops the copy if the current placement no longer puts it on this member. In that case
 // at least one recipient must have acknowledged.
 func (h *handover) check(s *slot) {
-	p := h.cluster.place(s)
 	o := s.offer
-	if o == nil || o.stamp != s.stamp || o.fence != p.fence {
+	if o == nil || !h.isCurrent(o) {
 		return
 	}
-	some := false
+	hasAck := false
 	for id := range h.recipients(o) {
 		if h.awaits(o, id) {
 			return
 		}
-		some = some || slices.Contains(o.acked, id)
+		hasAck = hasAck || slices.Contains(o.acked, id)
 	}
 	if o.repair {
 		h.close(s)
 		return
 	}
-	if some && !p.stays {
+	// If all recipients are down or full, none is awaited, but this may be the last copy.
+	if hasAck && !h.cluster.place(s).stays {
 		h.drop(s)
 	}
 }

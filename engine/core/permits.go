@@ -41,12 +41,15 @@ func (t *shardPermits) take(now Time, maximum int) bool {
 		t.queue = append(t.queue, t.shard)
 	}
 	if !t.isAvailable(i, maximum) {
-		t.queued, t.denied = true, true
+		t.queued = true
+		t.denied = true
 		return false
 	}
 	t.queue = slices.Delete(t.queue, i, i+1)
 	t.taken++
-	t.held, t.since, t.queued = t.held+1, now, false
+	t.held++
+	t.since = now
+	t.queued = false
 	return true
 }
 

@@ -39,9 +39,10 @@ func newCluster(e *env) *cluster {
 func (c *cluster) enter(v *Placement) bool {
 	old := c.placement
 	if old != nil && v.Revision <= old.Revision {
-		return false
+		return false // placements come from Raft and from other members, so also late or twice
 	}
 	if old != nil && v.Version < old.Version {
+		// Raft never produces this. It would lower the fences, which keep out outdated requests.
 		c.env.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
 		return false
 	}
@@ -57,14 +58,20 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
+	// An owner that does not know the new settings for durable messages, such as a pause for a
+	// restore, must not commit any more.
 	p.fencesAll = old != nil && !old.Delivery.equal(&v.Delivery)
 	c.hist = append(c.hist, p)
-	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
+	p.trimmed = len(c.hist) > maxHist
+	if p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)
 	}
 	c.listRings()
 	c.arcs.divideBy(slices.MaxFunc(c.rings, func(a, b *ring.Ring) int { return a.Len() - b.Len() }))
-	maps.DeleteFunc(c.pushed, func(id string, _ pushMark) bool { _, listed := v.Member(id); return !listed })
+	maps.DeleteFunc(c.pushed, func(id string, _ pushMark) bool {
+		_, listed := v.Member(id)
+		return !listed
+	})
 	c.env.putPlacement(v)
 	return true
 }
@@ -99,7 +106,8 @@ type placed struct {
 // locates their keys, so that they can share one value. The fields that it does not compare are
 // derived from those that it does.
 func (p *placed) sameSets(o *placed) bool {
-	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays && equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
+	return p.gen == o.gen && p.fence == o.fence && p.stays == o.stays &&
+		equalSets(p.s, o.s) && equalSets(p.coming, o.coming)
 }
 
 // recentPlaces is the size of the cache that lets token ranges with equal replica sets share one
@@ -118,7 +126,7 @@ func (c *cluster) shared(p placed) *placed {
 	}
 	recent := &c.recent[mix(h)%recentPlaces]
 	if *recent == nil || !p.sameSets(*recent) {
-		q := p
+		q := p // a copy, so that only a miss allocates
 		c.derive(&q, "")
 		*recent = &q
 	}
@@ -204,18 +212,21 @@ const askPlacementEvery = 10 * ms
 // requested immediately. The message that revealed it may be the only one to arrive before its
 // sender gives up, so there may be no later trigger.
 func (c *cluster) wantNewer(peer string, version uint64) {
-	if c.wantAt != 0 && c.env.now-c.wantAt < askPlacementEvery && version <= c.wantV {
+	askedRecently := c.wantAt != 0 && c.env.now-c.wantAt < askPlacementEvery
+	if askedRecently && version <= c.wantV {
 		return
 	}
-	c.wantAt, c.wantV = c.env.now, version
+	c.wantAt = c.env.now
+	c.wantV = version
 	c.env.emit(&WantPlacement{})
 	c.send(peer, &WantNewPlacement{Revision: c.revision()})
 }
 
 // pushPlacement sends the current placement to a peer that is behind.
 func (c *cluster) pushPlacement(peer string) {
-	p := c.pushed[peer]
-	if peer == c.env.cfg.Self || p.revision == c.placement.Revision && c.env.now-p.at < askPlacementEvery {
+	last := c.pushed[peer]
+	pushedRecently := last.revision == c.placement.Revision && c.env.now-last.at < askPlacementEvery
+	if peer == c.env.cfg.Self || pushedRecently {
 		return
 	}
 	c.pushed[peer] = pushMark{c.placement.Revision, c.env.now}
@@ -227,8 +238,10 @@ func (c *cluster) pushPlacement(peer string) {
 func (c *cluster) send(to string, b Body) {
 	m := Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Body: b}
 	if c.placement != nil {
-		m.Version, m.Cluster = c.placement.Version, uint8(c.placement.Cluster)
+		m.Version = c.placement.Version
+		m.Cluster = uint8(c.placement.Cluster)
 	}
+	// This member's own promises and acknowledgements count in quorums, so they too wait for the disk.
 	if to == c.env.cfg.Self && (!c.env.cfg.Durable || early(b)) {
 		c.own = append(c.own, m)
 	} else {
@@ -285,12 +298,15 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	if v.base.Has(id) || v.next.Has(id) || v.target.Has(id) {
 		p.s = []string{id}
 	}
-	p.sn, p.coming = p.s, p.s
+	p.sn = p.s
+	p.coming = p.s
 	p.stays = len(p.s) > 0 && id == c.env.cfg.Self
 	c.derive(p, typ)
+	// The key never moves, so its fence is the last version at which its member may have lost its data.
 	for i := len(c.hist) - 1; i > 0; i-- {
-		x, _ := c.hist[i].Member(id)
-		if y, _ := c.hist[i-1].Member(id); x.Incarnation != y.Incarnation || c.hist[i].jump {
+		after, _ := c.hist[i].Member(id)
+		before, _ := c.hist[i-1].Member(id)
+		if after.Incarnation != before.Incarnation || c.hist[i].jump {
 			p.fence = c.hist[i].Version
 			break
 		}
@@ -298,6 +314,8 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	return p
 }
 
+// placeToken returns the replica sets of token t for the replica counts w. It caches them for the
+// whole arc around t, which it leaves in c.arcs.last.
 func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	if a := &c.arcs.last; a.has(t, w) {
 		return a.placed
@@ -306,8 +324,10 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 	if !a.has(t, w) {
 		p := placed{coming: c.placement.then.Replicas(t, w.next), fence: c.fence(t, w), gen: c.gen}
 		p.s, p.sn = c.placement.sets(t, w)
-		p.stays = slices.Contains(p.s, c.env.cfg.Self) || slices.Contains(p.coming, c.env.cfg.Self) || c.placement.holdsLater(t, w)
-		*a = arc{0, lastToken, w, c.shared(p)}
+		self := c.env.cfg.Self
+		p.stays = slices.Contains(p.s, self) || slices.Contains(p.coming, self) || c.placement.holdsLater(t, w)
+		*a = arc{first: 0, last: lastToken, width: w, placed: c.shared(p)}
+		// The fence depends on earlier rings too, so the arc must lie within one range of each.
 		for _, r := range c.rings {
 			a.narrow(r, t)
 		}
@@ -318,39 +338,54 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 
 // hasCounted reports whether a member was part of quorums in the current or a recent placement.
 func (c *cluster) hasCounted(id string) bool {
-	return slices.ContainsFunc(c.hist, func(h *placement) bool { return h.base.Has(id) || h.Stage == Switch && h.next.Has(id) })
+	return slices.ContainsFunc(c.hist, func(h *placement) bool {
+		return h.base.Has(id) || h.Stage == Switch && h.next.Has(id)
+	})
 }
 
 // fence returns the last placement version at which the replica sets of token t changed, or may
 // have. Replicas reject requests that were sent under an older version.
 func (c *cluster) fence(t ring.Token, w width) uint64 {
-	i := len(c.hist) - 1
-	for ; i > 0; i-- {
-		if c.hist[i].Version == c.hist[i-1].Version {
-			continue
+	for i := len(c.hist) - 1; i > 0; i-- {
+		after := c.hist[i]
+		before := c.hist[i-1]
+		if after.Version == before.Version {
+			continue // replica sets change only with the version
 		}
-		if c.hist[i].jump || c.hist[i].relaid || c.hist[i].fencesAll || !sameSets(c.hist[i], c.hist[i-1], t, w) {
-			break
+		// A fence that is too high only makes owners resend. One that is too low lets an outdated
+		// quorum commit. So assume a change wherever this member cannot rule it out.
+		affectsAllKeys := after.jump || after.relaid || after.fencesAll
+		if affectsAllKeys || !sameSets(after, before, t, w) {
+			return after.Version
 		}
 	}
-	return c.hist[i].Version
+	return c.hist[0].Version // nothing is known about earlier versions
 }
 
 // formerOwner returns the most recent owner of a key other than this member, or "" if none is
 // known. It searches the history of placements and reachability changes, newest first.
 func (c *cluster) formerOwner(s *slot) string {
 	if c.placement.pinned(s.id.Type) {
-		return ""
+		return "" // a pinned key never moves
 	}
-	past, known := len(c.past), &c.links
-	for i := len(c.hist) - 1; ; {
-		if past > 0 && c.past[past-1].gen > c.hist[i].gen && c.env.now-c.past[past-1].until < formerFor {
-			past--
-			known = &c.past[past].links
-		} else if i--; i < 0 {
+	i := len(c.hist) - 1
+	past := c.past
+	reachability := &c.links
+	for {
+		// Undo the more recent of the two changes. One of reachability matters only for a while,
+		// after which the former owner's activation has ended.
+		last := len(past) - 1
+		linksChangedLast := last >= 0 && past[last].gen > c.hist[i].gen
+		switch {
+		case linksChangedLast && c.env.now-past[last].until < formerFor:
+			reachability = &past[last].links
+			past = past[:last]
+		case i > 0:
+			i--
+		default:
 			return ""
 		}
-		if o := c.ownerThen(c.hist[i], known, s); o != c.env.cfg.Self {
+		if o := c.ownerThen(c.hist[i], reachability, s); o != c.env.cfg.Self {
 			return o
 		}
 	}

@@ -38,20 +38,26 @@ const surplusSeconds = 0.1
 // limit lets a transfer begin. Overflow goes to the pool that the shards share, and debt is paid
 // off from that pool. A rate of 0 is no limit.
 func (c *credit) earn(bytesPerSecond int64) bool {
-	if c.isOn = bytesPerSecond > 0; !c.isOn {
+	c.isOn = bytesPerSecond > 0
+	if !c.isOn {
 		c.forgive()
 		return true
 	}
-	rate, s := float64(bytesPerSecond), c.surplus
-	has := c.bytes + float64(c.env.now-c.earned)/1e9*rate/float64(c.env.shards)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.bytes = min(s.bytes, rate*surplusSeconds)
-	c.bytes, c.earned = min(has, float64(c.env.each(rateBurst))), c.env.now
-	if has < 0 {
-		c.bytes = min(has+s.bytes, 0)
+	rate := float64(bytesPerSecond)
+	seconds := float64(c.env.now-c.earned) / 1e9
+	c.earned = c.env.now
+	balance := c.bytes + seconds*rate/float64(c.env.shards)
+
+	pool := c.surplus
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+	pool.bytes = min(pool.bytes, rate*surplusSeconds)
+	if balance < 0 {
+		c.bytes = min(balance+pool.bytes, 0) // take no more from the pool than the debt
+	} else {
+		c.bytes = min(balance, float64(c.env.each(rateBurst)))
 	}
-	s.bytes += has - c.bytes
+	pool.bytes += balance - c.bytes
 	return c.bytes >= 0
 }
 
@@ -62,7 +68,10 @@ func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
 // of single keys, which callers wait for. Those bypass the rate limit, so they could otherwise use
 // up all credit and stall the fill.
 func (c *credit) charge(entries []SentCopy) {
-	for i := 0; c.isOn && i < len(entries); i++ {
+	if !c.isOn {
+		return
+	}
+	for i := range entries {
 		c.bytes -= float64(entries[i].Size())
 	}
 }

@@ -56,14 +56,17 @@ func (r *receiver) review(old *placement) {
 	r.reviewStep()
 	r.reviewRefill(old)
 	if old == nil || old.Version != r.cluster.placement.Version {
-		clear(r.reported[:])
+		clear(r.reported[:]) // the report for a new stage must not wait for reportAgain
 	}
 	r.tick()
 }
 
+// reviewStep starts, continues or ends the fill for the active step.
 func (r *receiver) reviewStep() {
-	v, f := r.cluster.placement, &r.step
-	if v.Stage == Stable || !r.cluster.registered() || !v.holdsNext(r.env.cfg.Self) && len(v.later) == 0 {
+	v := r.cluster.placement
+	f := &r.step
+	willHoldKeys := v.holdsNext(r.env.cfg.Self) || len(v.later) > 0
+	if v.Stage == Stable || !r.cluster.registered() || !willHoldKeys {
 		f.replace(session{})
 		return
 	}
@@ -72,31 +75,48 @@ func (r *receiver) reviewStep() {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
+		// Answers from an earlier step lack the writes since then, so each step has its own session.
 		next := newSession(r.env, v.StepBegan, mode, v.Version)
 		if mode == PullSwitch && r.mark == v.StepBegan {
-			next.done, next.any = true, true
+			// This member has filled this very step before it restarted. The mark was stored after the
+			// copies, so it still has them.
+			next.done = true
+			next.any = true
 		}
-		next.bulk = r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return !x.inBase && !(x.inNext && next.done) }), f.bulk)
+		wanted := v.rangesWhere(func(x *assignedRange) bool {
+			alreadyFilled := x.inNext && next.done
+			return !x.inBase && !alreadyFilled
+		})
+		next.bulk = r.planBulkCopy(wanted, f.bulk)
 		f.replace(next)
 	}
 	if f.mode != mode {
-		f.mode, f.done, f.started = mode, false, v.Version
+		// The stage has changed. However much was copied, no key is filled yet: writes in the copy
+		// stage have not reached this member.
+		f.mode = mode
+		f.done = false
+		f.started = v.Version
 		r.credit.forgive() // rate limit debt from the bulk copy must not delay the switch
 	}
 	f.need(v.stepNeeds, r.env.cfg.Self)
 }
 
+// reviewRefill starts, restarts or ends the refill. old is the previous placement, which is not nil
+// if a refill is running.
 func (r *receiver) reviewRefill(old *placement) {
-	v, f := r.cluster.placement, &r.refill
+	v := r.cluster.placement
+	f := &r.refill
 	if !v.self.Refilling || !r.cluster.registered() || !v.base.Has(r.env.cfg.Self) {
 		f.replace(session{})
 		return
 	}
 	// Start over if the replica sets have changed. The sources' earlier answers cover only the keys that
 	// they held at the time, not keys that they have gained since.
-	if !f.on || !f.done && (old.base != v.base || v.relaid) {
+	outdated := f.on && !f.done && (old.base != v.base || v.relaid)
+	if !f.on || outdated {
 		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
-		next.any, next.bulk = f.any, r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return x.inBase }), f.bulk)
+		next.any = f.any
+		next.bulk = r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return x.inBase }), f.bulk)
 		next.bulk.leftovers = nil // nothing is collected while a replica refills
 		f.replace(next)
 	}
@@ -117,8 +137,8 @@ func (r *receiver) tick() {
 // canGetPermit reports whether a fill that was held back by the limit on concurrent pulls may now
 // send one.
 func (r *receiver) canGetPermit(f *session) bool {
-	t := r.permitsOf(f)
-	return t.queued && t.due(r.maxPulls())
+	permits := r.permitsOf(f)
+	return permits.queued && permits.due(r.maxPulls())
 }
 
 // usePermits resumes the fills that were held back by the limit on concurrent pulls and may now
@@ -147,6 +167,7 @@ func (r *receiver) advance(f *session) {
 	if !f.on {
 		return
 	}
+	// Pull only after the leftovers are gone. Discarding cannot tell them from pulled copies.
 	if r.discardLeftovers(&f.bulk) {
 		r.askSources(f)
 		r.fetchPending(f)
@@ -170,11 +191,12 @@ const (
 
 func (r *receiver) phaseOf(f *session) phase {
 	switch {
-	case !f.done && r.cluster.isCopying(&f.bulk, false):
+	case !f.done && r.cluster.isCopying(&f.bulk, copying):
 		return copying
 	case f.mode != PullCopy && (!f.done || !r.vouched(f)):
+		// A refill that has started empty goes on asking, to learn when the others are complete.
 		return comparing
-	case r.cluster.isCopying(&f.bulk, true):
+	case r.cluster.isCopying(&f.bulk, copyingEarly):
 		return copyingEarly
 	}
 	return finished
@@ -184,10 +206,12 @@ func (r *receiver) phaseOf(f *session) phase {
 // a refill or the switch stage needs does not pause for memory, because requests may be waiting for
 // it. On a full disk, only a comparison goes on, until it finds states to fetch.
 func (r *receiver) waits(f *session, p phase) bool {
-	if r.cluster.isFull(r.env.cfg.Self) && (p == copying || f.pendingFetches.len() > 0) {
+	wouldStoreStates := p == copying || f.pendingFetches.len() > 0
+	if wouldStoreStates && r.cluster.isFull(r.env.cfg.Self) {
 		return true
 	}
-	return r.isShort() && (f.mode == PullCopy || p == copyingEarly)
+	noRequestNeedsIt := f.mode == PullCopy || p == copyingEarly
+	return noRequestNeedsIt && r.isShort()
 }
 
 // askSources sends a fill's next pulls to the sources that have none in flight, as far as the
@@ -200,37 +224,60 @@ func (r *receiver) askSources(f *session) {
 	}
 	var idle []*reading
 	for _, src := range f.sources {
-		if src.seq != 0 && r.env.now-src.sent > transferTimeout(src.late) {
-			src.seq = 0
-			if src.late++; src.digests != nil || r.cluster.placement.Rate <= 0 { // otherwise it may wait for the source's rate limit
-				src.fail("no answer in time", r.env.now)
-			}
-		}
-		if src.seq == 0 && r.env.now >= src.next && (phase != comparing || src.isNeeded && !src.done) {
+		r.expirePull(src)
+		isReady := src.seq == 0 && r.env.now >= src.next
+		// Any source may serve a bulk copy. A comparison needs only those that fill keys.
+		isUseful := phase != comparing || src.isNeeded && !src.done
+		if isReady && isUseful {
 			idle = append(idle, src)
 		}
 	}
-	t, open := r.permitsOf(f), f.pulls()
-	if r.env.now-t.since > maxPermitTime {
-		t.keep(open)
+	permits := r.permitsOf(f)
+	inFlight := f.pulls()
+	if r.env.now-permits.since > maxPermitTime {
+		permits.keep(inFlight) // other shards get their turn
 	}
 	// Ask the least recently asked source first, so that none starves. Begin at another source in each
 	// shard and member, so that they do not all ask the same one.
 	order := func(src *reading) uint64 { return mix(sumText(f.serial, src.id)) }
-	slices.SortFunc(idle, func(a, b *reading) int { return cmp.Or(cmp.Compare(a.sent, b.sent), cmp.Compare(order(a), order(b))) })
+	slices.SortFunc(idle, func(a, b *reading) int {
+		return cmp.Or(cmp.Compare(a.sent, b.sent), cmp.Compare(order(a), order(b)))
+	})
 	if phase != comparing { // any source will do, so prefer those that answer
 		slices.SortStableFunc(idle, func(a, b *reading) int { return cmp.Compare(a.late, b.late) })
 	}
 	for _, src := range idle {
-		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() || open == t.held && !t.take(r.env.now, r.maxPulls()) {
+		// Backpressure from memory or disk, from pending fetches, or from the rate limit.
+		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() {
 			return
 		}
-		if r.askSource(f, src, phase); src.seq != 0 {
-			open++
+		// Each pull in flight holds one of the member's permits.
+		needsPermit := inFlight == permits.held
+		if needsPermit && !permits.take(r.env.now, r.maxPulls()) {
+			return
+		}
+		r.askSource(f, src, phase)
+		if wasAsked := src.seq != 0; wasAsked {
+			inFlight++
 		}
 	}
 }
 
+// expirePull gives up the pull in flight to src if it has timed out, so that it can be repeated.
+func (r *receiver) expirePull(src *reading) {
+	if src.seq == 0 || r.env.now-src.sent <= transferTimeout(src.late) {
+		return
+	}
+	src.seq = 0
+	src.late++
+	// A bulk copy may only be waiting for the source's rate limit, which is no error.
+	mayBeThrottled := src.digests == nil && r.cluster.placement.Rate > 0
+	if !mayBeThrottled {
+		src.fail("no answer in time", r.env.now)
+	}
+}
+
+// askSource sends src the next pull of phase p, unless src is down or has nothing to give.
 func (r *receiver) askSource(f *session, src *reading, p phase) {
 	pull := &Pull{Session: f.id, Mode: f.mode, Seq: r.env.nextOp(), From: src.from}
 	switch {
@@ -239,22 +286,34 @@ func (r *receiver) askSource(f *session, src *reading, p phase) {
 		src.fail("down", r.env.now)
 		return
 	case p == comparing:
-		pull.Digests, f.comparesSince = r.digests(f, src), cmp.Or(f.comparesSince, r.env.now)
-	case !r.cluster.mayAnswer(src.id) || !f.askForRanges(src.id, pull, p == copyingEarly):
-		return
-	case f.mode == PullSwitch:
-		pull.Mode = PullCopy // the source throttles it as such
+		pull.Digests = r.digests(f, src)
+		f.comparesSince = cmp.Or(f.comparesSince, r.env.now)
+	case !r.cluster.mayAnswer(src.id):
+		return // it is refilling, so leave the bulk copy to another replica
+	default:
+		f.askForRanges(src.id, pull, p)
+		if len(pull.Ranges) == 0 {
+			return
+		}
+		if f.mode == PullSwitch {
+			pull.Mode = PullCopy // the mode of a change's bulk copy, in either stage
+		}
 	}
-	src.seq, src.sent, src.digests = pull.Seq, r.env.now, pull.Digests
+	src.seq = pull.Seq
+	src.sent = r.env.now
+	src.digests = pull.Digests
 	r.cluster.send(src.id, pull)
 }
 
+// sessionOf returns the fill to which an answer belongs, or nil if that fill has ended.
 func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 	f := &r.step
 	if mode == PullRefill {
 		f = &r.refill
 	}
-	if !f.on || f.id != id || f.mode != mode && mode != PullCopy {
+	// A bulk copy may go on in the switch stage, so its answers fit either mode.
+	modeFits := mode == f.mode || mode == PullCopy
+	if !f.on || f.id != id || !modeFits {
 		return nil
 	}
 	return f
@@ -265,6 +324,7 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 func (r *receiver) pulled(m *Message, b *Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
+		// An answer from an earlier step lacks the writes since then, so it must not count.
 		return
 	}
 	if b.One {
@@ -273,23 +333,33 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	}
 	src := f.sources[m.From]
 	if src == nil || src.seq != b.Seq || src.from != b.From {
+		// Only the pull in flight counts. Another answer may cover other tokens than it asks for.
 		return
 	}
-	src.seq, src.late = 0, lateAfter(src.late, r.env.now-src.sent)
+	took := r.env.now - src.sent
+	src.seq = 0
+	src.late = lateAfter(src.late, took)
 	r.credit.charge(b.Entries)
+	// Release the permit only at the end, so that the next pull can reuse it.
 	defer func() { r.permitsOf(f).keep(f.pulls()) }()
-	src.empty = src.empty || b.Code == CodeReceiving && b.Empty
-	if b.Code != CodeOK || !r.absorbAll(f, m.From, b.Entries) {
+	if b.Code == CodeReceiving && b.Empty {
+		src.empty = true // the source has lost its data too
+	}
+	merged := b.Code == CodeOK && r.absorbAll(f, m.From, b.Entries)
+	if !merged {
+		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
 		src.next = r.env.now + pullAgain
 		src.fail(b.Code.String(), r.env.now)
-		r.checkSession(f)
+		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
 	}
 	src.why = ""
 	switch {
 	case src.digests == nil:
-		f.bulk.copied(b, r.env.now-src.sent)
+		// A bulk copy may be stale or incomplete, so the source does not count as having answered.
+		f.bulk.copied(b, took)
 	case !b.Done:
+		// The source counts for the tokens up to b.To. The next pull continues after them.
 		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].To > b.To })
 		src.from = b.To + 1
 	default:
@@ -300,8 +370,10 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	r.askSources(f)
 }
 
+// pulledOne handles a source's answer to the pull of a single key; see fillOne.
 func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
-	if b.Seq != f.serial || b.Mode != f.mode { // sent by an earlier process or for other replica sets, so it proves too little
+	if b.Seq != f.serial || b.Mode != f.mode {
+		// The pull was sent by an earlier process or for other replica sets, so it proves too little.
 		return
 	}
 	delete(f.singles, single{b.Key, from})
@@ -309,7 +381,7 @@ func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 		return
 	}
 	s := r.copies.cache.use(b.Key)
-	if s.one == nil || s.one.session != f.serial {
+	if s.one == nil || s.one.session != f.serial { // answers of different fills must not add up
 		s.one = &answered{session: f.serial}
 	}
 	s.one.until = r.env.now + 2*pullTimeout
@@ -327,16 +399,22 @@ func (r *receiver) fillOne(s *slot) {
 		f = &r.step
 	}
 	if !f.on || f.mode == PullCopy || len(f.bulk.leftovers) > 0 {
+		// No answer can fill a key in the copy stage, or before the leftovers are discarded.
 		return
 	}
 	// A full member that gains the key pulls it only if the step would otherwise cost the key its quorum.
-	if r.cluster.isFull(r.env.cfg.Self) && (p.inBase || r.cluster.neededFullReplica(s, p.owner) == "") {
-		return
+	if r.cluster.isFull(r.env.cfg.Self) {
+		quorumNeedsIt := !p.inBase && r.cluster.neededFullReplica(s, p.owner) != ""
+		if !quorumNeedsIt {
+			return
+		}
 	}
 	for _, id := range p.s {
-		if id == r.env.cfg.Self || s.answered(f.serial, id) || !f.mayAsk(single{s.id, id}, r.env.now) {
+		if id == r.env.cfg.Self || s.answered(f.serial, id) {
 			continue
 		}
-		r.cluster.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
+		if f.mayAsk(single{s.id, id}, r.env.now) {
+			r.cluster.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
+		}
 	}
 }

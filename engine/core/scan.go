@@ -22,26 +22,38 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 	if fromStart {
 		c.lowest[x] = to // assume that the range is empty; the first entry corrects this
 	}
-	dirty, more := c.dirtyEntries(x, from, to), true
-	next := func(e *Entry) bool {
+	// Merge the store's entries with the changes that it lacks. Without these, a source could leave a
+	// promise or a write out of an answer that counts as complete.
+	dirty := c.dirtyEntries(x, from, to)
+	more := true
+	emit := func(e *Entry) bool {
 		c.lowest[x] = min(c.lowest[x], e.At)
 		more = visit(e)
 		return more
 	}
 	err := c.storage.Scan(c.env.shard, x, from, to, func(e *Entry) bool {
 		for ; len(dirty) > 0 && dirty[0].Compare(e.Position) < 0; dirty = dirty[1:] {
-			if !next(&dirty[0]) {
+			if !emit(&dirty[0]) {
 				return false
 			}
 		}
-		s := c.cache.slots[x.KeyOf(e.Key)]
-		return s != nil && c.cache.isDirty(s) || next(e)
+		if c.isOutdatedInStore(x.KeyOf(e.Key)) {
+			return true // dirty has its current entry, if there is one
+		}
+		return emit(e)
 	})
+	// An error stops the Core, so that a scan that has failed never counts as complete.
 	c.env.checkRead(Key{}, err)
 	for ; more && len(dirty) > 0; dirty = dirty[1:] {
-		next(&dirty[0])
+		emit(&dirty[0])
 	}
 	return more
+}
+
+// isOutdatedInStore reports whether the store may lack the last change of a key's copy.
+func (c *copies) isOutdatedInStore(k Key) bool {
+	s := c.cached(k)
+	return s != nil && c.cache.isDirty(s)
 }
 
 // scanBackward is like scan, but visits the positions in [from, before), in descending order.
@@ -49,7 +61,8 @@ func (c *copies) scanBackward(x Index, from, before Position, visit func(Positio
 	if from.Compare(before) >= 0 {
 		return
 	}
-	dirty := slices.DeleteFunc(c.dirtyEntries(x, from, before.At), func(e Entry) bool { return e.Compare(before) >= 0 })
+	dirty := c.dirtyEntries(x, from, before.At)
+	dirty = slices.DeleteFunc(dirty, func(e Entry) bool { return e.Compare(before) >= 0 })
 	slices.Reverse(dirty)
 	more := true
 	visitDirtyDownTo := func(p Position) {
@@ -59,8 +72,7 @@ func (c *copies) scanBackward(x Index, from, before Position, visit func(Positio
 	}
 	failure := c.storage.ScanBackward(c.env.shard, x, from, before, func(p Position) bool {
 		visitDirtyDownTo(p)
-		s := c.cache.slots[x.KeyOf(p.Key)]
-		if isOutdated := s != nil && c.cache.isDirty(s); more && !isOutdated {
+		if more && !c.isOutdatedInStore(x.KeyOf(p.Key)) {
 			more = visit(p)
 		}
 		return more
@@ -74,16 +86,21 @@ func (c *copies) scanBackward(x Index, from, before Position, visit func(Positio
 func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 	for change := range c.unwritten.all() {
 		s := change.slot
+		if change.seq != s.seq {
+			continue // a later change of the same copy follows, and a copy must be listed only once
+		}
 		add := func(p Position) {
-			if change.seq == s.seq && p.At <= to && from.Compare(p) <= 0 {
+			if from.Compare(p) <= 0 && p.At <= to {
 				out = append(out, Entry{p, s.meta(), s.summary.Changed, s.summary.Large, s})
 			}
 		}
 		if at, ok := s.summary.At(x, uint64(s.token)); ok {
 			add(Position{at, s.id})
 		}
-		for i := 0; x == ByTerm && i < len(s.terms); i++ {
-			add(TermPosition(s.id, s.terms[i]))
+		if x == ByTerm { // the only index with several entries for a copy
+			for _, term := range s.terms {
+				add(TermPosition(s.id, term))
+			}
 		}
 	}
 	slices.SortFunc(out, func(a, b Entry) int { return a.Compare(b.Position) })
@@ -97,15 +114,18 @@ func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 func (c *copies) prefetch(entries []SentCopy) {
 	var wanted []Position
 	for i := range entries {
-		if k := entries[i].Key; k != (Key{}) && k != collectedMark {
+		k := entries[i].Key
+		isFloor := k == (Key{}) || k == collectedMark // a promise for many keys, not a copy; see floors
+		if !isFloor {
 			wanted = append(wanted, Position{uint64(k.Token()), k})
 		}
 	}
 	if len(wanted) < 2 {
-		return
+		return // a scan would save no seek
 	}
 	slices.SortFunc(wanted, Position.Compare)
 	wanted = slices.Compact(wanted)
+	// A key that the scan has passed has no copy. Caching that saves its seek too.
 	markMissing := func() {
 		if s := c.cache.entry(wanted[0].Key); !s.loaded {
 			c.fill(s, StoredCopy{}, nil)
@@ -117,13 +137,15 @@ func (c *copies) prefetch(entries []SentCopy) {
 			markMissing()
 		}
 		if len(wanted) > 0 && wanted[0] == e.Position {
-			if wanted = wanted[1:]; !e.Large {
+			wanted = wanted[1:]
+			if !e.Large { // hundreds of large copies would take too much memory
 				c.slotOf(e)
 			}
 		}
 		budget--
 		return budget > 0
 	})
+	// Only a complete scan shows that the remaining keys have no copy.
 	for ; done && len(wanted) > 0; wanted = wanted[1:] {
 		markMissing()
 	}
@@ -179,31 +201,38 @@ const seekCost = 8
 // That is w.to if the scan is complete, and at least w.from. It seeks past the arcs that have no
 // selected keys. It never ends between two copies with the same token.
 func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
-	next, last := w.from, w.from
+	from := w.from
+	previous := w.from // token of the last copy that was read
 	for {
-		skip := false
-		done := store.scan(ByToken, Position{At: uint64(next)}, uint64(w.to), func(e *Entry) bool {
-			if next = ring.Token(e.At); w.budget <= 0 && next != last {
+		seeks := false // the scan has stopped in order to seek past covered
+		done := store.scan(ByToken, Position{At: uint64(from)}, uint64(w.to), func(e *Entry) bool {
+			t := ring.Token(e.At)
+			// The caller resumes after the covered token, and would miss further copies that have it.
+			if w.budget <= 0 && t != previous {
+				covered = t - 1
 				return false
 			}
-			last = next
+			previous = t
 			w.budget--
-			if p := view.placeKey(next, e.Key); !w.selects(p) {
-				next, skip = w.skip(view, next)
-			} else if !w.visit(e, p) {
-				w.budget = 0
+			p := view.placeKey(t, e.Key)
+			if !w.selects(p) {
+				covered, seeks = w.skip(view, t)
+				return !seeks
 			}
-			return !skip
+			if !w.visit(e, p) {
+				w.budget = 0 // stop at the next token
+			}
+			return true
 		})
-		switch w.budget -= seekCost; {
-		case done || skip && next >= w.to:
+		w.budget -= seekCost
+		reachedEnd := done || seeks && covered >= w.to
+		if reachedEnd {
 			return w.to
-		case !skip:
-			return next - 1
-		case w.budget <= 0:
-			return next
 		}
-		next++
+		if w.budget <= 0 {
+			return covered
+		}
+		from = covered + 1
 	}
 }
 
@@ -215,7 +244,7 @@ func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool)
 		if w.selects(view.placeToken(t, width)) {
 			return t, false
 		}
-		last = min(last, view.arcs.last.last)
+		last = min(last, view.arcs.last.last) // the end of the arc that placeToken has just looked up
 	}
 	return last, true
 }

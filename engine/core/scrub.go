@@ -40,7 +40,7 @@ func (b *scrub) tick() {
 		stored, err := e.Copy.ReadPages()
 		b.env.checkRead(e.Key, err)
 		if s := b.copies.cached(e.Key); s != nil {
-			b.copies.give(s)
+			b.copies.give(s) // the pages in memory can become corrupt too
 		}
 		bytes += (&SentCopy{Key: e.Key, Pages: stored}).Size()
 		b.checked++

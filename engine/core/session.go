@@ -35,24 +35,29 @@ func newSession(e *env, id uint64, mode PullMode, started uint64) session {
 // need sets the replica sets from which a fill needs a read quorum. It adds their members as
 // sources, and also those that hold ranges for the bulk copy.
 func (f *session) need(sets [][]string, self string) {
-	add := func(set []string, isNeeded bool) {
-		for _, id := range set {
-			if id == self {
-				continue
-			}
-			if f.sources[id] == nil {
-				f.sources[id] = &reading{id: id}
-			}
-			f.sources[id].isNeeded = f.sources[id].isNeeded || isNeeded
-		}
-	}
 	f.needs = sets
 	for _, set := range sets {
-		add(set, true)
+		for _, id := range set {
+			if id != self {
+				f.addSource(id).isNeeded = true
+			}
+		}
 	}
 	for i := range f.bulk.missing {
-		add(f.bulk.missing[i].from, false)
+		for _, id := range f.bulk.missing[i].from {
+			if id != self {
+				f.addSource(id)
+			}
+		}
 	}
+}
+
+// addSource makes a member a source of the fill, unless it is one already, and returns its state.
+func (f *session) addSource(id string) *reading {
+	if f.sources[id] == nil {
+		f.sources[id] = &reading{id: id}
+	}
+	return f.sources[id]
 }
 
 // replace abandons this fill and begins the given one in its place. It cancels the pending fetches
@@ -62,7 +67,8 @@ func (f *session) replace(next session) {
 		if s.want == nil {
 			continue
 		}
-		if s.want.lists = slices.DeleteFunc(s.want.lists, func(serial uint64) bool { return serial == f.serial }); len(s.want.lists) == 0 {
+		s.want.lists = slices.DeleteFunc(s.want.lists, func(serial uint64) bool { return serial == f.serial })
+		if len(s.want.lists) == 0 {
 			s.want = nil
 		}
 	}
@@ -166,7 +172,9 @@ func (s *reading) mayFetch(now Time) bool {
 
 // fail records why the pull from this source is stalled.
 func (s *reading) fail(why string, now Time) {
-	s.why, s.lastError, s.failedAt = why, why, now
+	s.why = why
+	s.lastError = why
+	s.failedAt = now
 }
 
 // restart makes the pull from this source begin again, by discarding its answers and the requests

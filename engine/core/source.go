@@ -32,11 +32,12 @@ const (
 // pull answers another member's request for copies. Only bulk copies wait for the rate limit,
 // because calls may depend on the other pulls.
 func (src *source) pull(m *Message, b *Pull) {
-	if len(b.Ranges) == 0 {
+	if isBulk := len(b.Ranges) > 0; !isBulk {
 		src.answer(m, b)
 		return
 	}
-	if i := slices.IndexFunc(src.waiting, func(x Message) bool { return x.From == m.From && x.Body.(*Pull).Mode == b.Mode }); i >= 0 {
+	sameFill := func(x Message) bool { return x.From == m.From && x.Body.(*Pull).Mode == b.Mode }
+	if i := slices.IndexFunc(src.waiting, sameFill); i >= 0 {
 		src.waiting[i] = *m // the earlier one has timed out
 	} else {
 		src.waiting = append(src.waiting, *m)
@@ -46,7 +47,15 @@ func (src *source) pull(m *Message, b *Pull) {
 
 // answerWaiting answers as many of the queued pulls of bulk copies as the rate limit allows.
 func (src *source) answerWaiting() {
-	for src.cluster.registered() && src.credit.earn(src.cluster.placement.Rate) && len(src.waiting) > 0 {
+	if !src.cluster.registered() {
+		return
+	}
+	for {
+		// Earn credit even if no pull waits, so that an idle shard passes it on to the others.
+		hasCredit := src.credit.earn(src.cluster.placement.Rate)
+		if !hasCredit || len(src.waiting) == 0 {
+			return
+		}
 		m := src.waiting[0]
 		src.waiting = slices.Delete(src.waiting, 0, 1)
 		src.answer(&m, m.Body.(*Pull))
@@ -56,8 +65,10 @@ func (src *source) answerWaiting() {
 // answer responds to a Pull with the copies that it asks for, in token order.
 func (src *source) answer(m *Message, b *Pull) {
 	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
-	switch ans.Code = src.pullable(m, b); {
+	ans.Code = src.pullable(m, b)
+	switch {
 	case ans.Code != CodeOK:
+		// This lets replicas that have all lost their data stop waiting for each other; see allLost.
 		ans.Empty = !src.receiver.refill.any
 	case b.One:
 		src.pullOne(b, ans)
@@ -83,6 +94,8 @@ func (src *source) pullable(m *Message, b *Pull) Code {
 	case PullCopy:
 		stale = v.Stage == Stable || b.Session != v.StepBegan
 	case PullSwitch:
+		// The answer fills keys, so this member must already refuse writes from before the switch
+		// stage. Otherwise one could be committed after the answer, without the receiver.
 		stale = v.Stage != Switch || b.Session != v.StepBegan
 	}
 	if stale {
@@ -90,11 +103,14 @@ func (src *source) pullable(m *Message, b *Pull) Code {
 		return CodeStale
 	}
 	if !b.One && !src.receiver.complete() {
+		// An answer without copies would claim that there are none. pullOne checks this for its key.
 		return CodeReceiving
 	}
 	return CodeOK
 }
 
+// pullOne answers the pull of a single key. An answer without a copy says that the key is absent, so
+// only a member of S that has filled the key may give one.
 func (src *source) pullOne(b *Pull, ans *Pulled) {
 	s := src.copies.slot(b.Key)
 	switch {
@@ -104,8 +120,9 @@ func (src *source) pullOne(b *Pull, ans *Pulled) {
 		ans.Code = CodeReceiving
 	default:
 		ans.Entries = src.copies.floors()
+		// Send even a copy that is only a promise, because the receiver must honor it.
 		if s.hasCopy() {
-			ans.Entries = append(ans.Entries, src.copies.sent(s, true))
+			ans.Entries = append(ans.Entries, src.copies.sent(s, withPages))
 		}
 	}
 	ans.Done = true
@@ -113,7 +130,8 @@ func (src *source) pullOne(b *Pull, ans *Pulled) {
 
 // pullBulk adds the whole copies in the ranges of a Pull to the answer, until that is full.
 func (src *source) pullBulk(b *Pull, ans *Pulled) {
-	sizes, bytes := &src.env.cfg.Sizes, 0
+	sizes := &src.env.cfg.Sizes
+	bytes := 0
 	budget := sizes.PullScan
 	hasSpace := func() bool {
 		return bytes < min(b.MaxBytes, sizes.PullBytes) && len(ans.Entries) < sizes.PullEntries && budget > 0
@@ -123,16 +141,21 @@ func (src *source) pullBulk(b *Pull, ans *Pulled) {
 			from: r.First, to: r.Last, budget: budget,
 			selects: func(*placed) bool { return true }, // so that all ranges share the budget
 			visit: func(e *Entry, p *placed) bool {
-				if budget--; p.inBase && src.cluster.placement.width(e.Key.Type) == b.width() {
+				budget--
+				// The ranges apply only to actor types with the replica counts that the Pull names.
+				isRequested := p.inBase && src.cluster.placement.width(e.Key.Type) == b.width()
+				if isRequested {
 					x := src.copies.listed(e)
-					x.Has, x.Pages = true, src.copies.pagesOf(e)
-					ans.Entries, bytes = append(ans.Entries, x), bytes+x.Size()
+					x.Has = true
+					x.Pages = src.copies.pagesOf(e)
+					ans.Entries = append(ans.Entries, x)
+					bytes += x.Size()
 				}
 				return hasSpace()
 			},
 		}.run(src.cluster, src.copies)
 		if ans.To < r.Last || !hasSpace() {
-			return
+			return // the answer covers all ranges up to ans.To, so it must leave no gap
 		}
 	}
 }
@@ -151,24 +174,33 @@ type rangeAnswer struct {
 	firstBytes int // value of bytes before that entry
 }
 
+// pullRange answers a pull with range digests from the member to. It lists the copies of the ranges
+// that differ, without their pages. That includes tombstones, which replace the states of deleted
+// keys, and copies that are only a promise, which the receiver must honor.
 func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 	if b.From == 0 {
+		// The first answer carries the promises that belong to no copy, before any key is filled.
 		ans.Entries = src.copies.floors()
 	}
 	a := rangeAnswer{Pulled: ans, digests: b.Digests, first: len(ans.Entries)}
-	self, sizes := src.env.cfg.Self, &src.env.cfg.Sizes
-	if ans.To = lastToken; len(b.Digests) > 0 {
-		ans.To = b.Digests[len(b.Digests)-1].To
+	sizes := &src.env.cfg.Sizes
+	end := lastToken
+	if len(b.Digests) > 0 {
+		end = b.Digests[len(b.Digests)-1].To
 	}
 	ans.To = rangeWalk{
-		from: b.From, to: ans.To, budget: 2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
-		selects: func(p *placed) bool { return needs(p, self, to, b.Mode) },
+		from: b.From, to: end,
+		budget:  2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
+		selects: func(p *placed) bool { return needs(p, src.env.cfg.Self, to, b.Mode) },
 		visit: func(e *Entry, _ *placed) bool {
+			// The digests of the ranges that end before this copy are complete now.
 			if e.At > 0 {
 				a.compareUpTo(ring.Token(e.At - 1))
 			}
 			x := src.copies.listed(e)
-			a.Entries, a.bytes, a.sum = append(a.Entries, x), a.bytes+x.Size(), a.sum+src.copies.hashCopy(e)
+			a.Entries = append(a.Entries, x)
+			a.bytes += x.Size()
+			a.sum += src.copies.hashCopy(e)
 			return a.bytes < sizes.PullBytes && len(a.Entries) < sizes.PullEntries
 		},
 	}.run(src.cluster, src.copies)
@@ -181,9 +213,13 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 func (a *rangeAnswer) compareUpTo(last ring.Token) {
 	for ; len(a.digests) > 0 && a.digests[0].To <= last; a.digests = a.digests[1:] {
 		if a.sum == a.digests[0].Sum {
-			a.Entries, a.bytes = a.Entries[:a.first], a.firstBytes
+			// The receiver has the same promises and stamps, so the answer is complete without them.
+			a.Entries = a.Entries[:a.first]
+			a.bytes = a.firstBytes
 		}
-		a.sum, a.first, a.firstBytes = 0, len(a.Entries), a.bytes
+		a.sum = 0
+		a.first = len(a.Entries)
+		a.firstBytes = a.bytes
 	}
 }
 
@@ -196,8 +232,9 @@ func (src *source) fetch(m *Message, b *Fetch) {
 			ans.Rest = b.Keys[i:]
 			break
 		}
+		// If a key is left out, the receiver stops counting this member's earlier answers.
 		if s := src.copies.slot(k); s.hasCopy() && src.receiver.filledKey(s) {
-			e := src.copies.sent(s, true)
+			e := src.copies.sent(s, withPages)
 			bytes += e.Size()
 			ans.Entries = append(ans.Entries, e)
 		}

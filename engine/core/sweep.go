@@ -62,12 +62,18 @@ type sweep struct {
 // restartPasses restarts the scans for keys that need an activation without a call, because keys
 // may have other owners now.
 func (w *sweep) restartPasses() {
-	w.background, w.due, w.expired, w.pending = pass{}, pass{}, pass{}, pass{}
+	w.background = pass{}
+	w.due = pass{}
+	w.expired = pass{}
+	w.pending = pass{}
 }
 
 // rescan restarts the scan for copies that must be handed over or repaired.
 func (w *sweep) rescan() {
-	w.next, w.swept, w.orphans, w.sample = 0, false, 0, nil
+	w.next = 0
+	w.swept = false
+	w.orphans = 0
+	w.sample = nil
 	w.handover.resumePostponed()
 	w.comparison.reset()
 }
@@ -75,7 +81,8 @@ func (w *sweep) rescan() {
 // tick does a bounded part of each of the sweep's scans. If the member is busy with calls, only
 // urgent handovers and repairs are started.
 func (w *sweep) tick(busy bool) {
-	now, every := w.env.now, Time(w.env.cfg.SweepEvery)
+	now := w.env.now
+	every := Time(w.env.cfg.SweepEvery)
 	w.owner.starts.adapt(now)
 	if w.background.isDue(now) {
 		w.background.advance(w.copies, Background, lastAt, every, w.startBackground)
@@ -92,14 +99,29 @@ func (w *sweep) tick(busy bool) {
 	if w.histories.isDue(now) && w.histories.advance(w.copies, Histories, lastAt, every, w.checkHistory) {
 		w.owner.histories.prune()
 	}
-	if w.swept && (w.lastOrphans > 0 && w.handover.offers == 0 || now >= w.again && w.lastOrphans+len(w.handover.postponed) > 0) {
+	if w.needsRescan() {
 		w.rescan()
 	}
-	if !w.swept && (!busy || w.urgent()) && w.mayOffer() {
+	yieldsToCalls := busy && !w.urgent()
+	if !w.swept && !yieldsToCalls && w.mayOffer() {
 		w.scanCopies()
 	}
 	w.handover.reoffer()
 	w.handover.flush()
+}
+
+// needsRescan reports whether the scan of the copies has ended and must be repeated now.
+func (w *sweep) needsRescan() bool {
+	if !w.swept {
+		return false
+	}
+	if w.lastOrphans > 0 && w.handover.offers == 0 {
+		// The handovers have ended, but only a scan can show that no orphan is left. A draining
+		// member waits for that.
+		return true
+	}
+	hasWorkLeft := w.lastOrphans > 0 || len(w.handover.postponed) > 0
+	return hasWorkLeft && w.env.now >= w.again
 }
 
 // canRun reports whether this member owns a key, and a quorum of its replicas is up.
@@ -121,7 +143,11 @@ func (w *sweep) start(k Key, method string) bool {
 // startBackground activates a key that has background work, if this member owns it and it is not
 // running. It reports false if the scan must try the key again later.
 func (w *sweep) startBackground(e *Entry) bool {
-	return w.owner.activationOf(e.Key) != nil || w.drained || !w.canRun(e.Key) || w.start(e.Key, TouchMethod)
+	isRunning := w.owner.activationOf(e.Key) != nil
+	if isRunning || w.drained || !w.canRun(e.Key) {
+		return true
+	}
+	return w.start(e.Key, TouchMethod)
 }
 
 func (w *sweep) checkHistory(e *Entry) bool {
@@ -143,22 +169,26 @@ func (w *sweep) mayOffer() bool { return w.handover.isBelow(1) }
 // scanCopies continues the scan for copies that no longer belong on this member, and for those
 // that other replicas may have missed.
 func (w *sweep) scanCopies() {
-	part, ok := comparedRange{to: lastToken}, true
+	part := comparedRange{to: lastToken} // without a repair, the scan looks only for orphans
 	if w.handover.repairing() {
-		if part, ok = w.comparison.next(w.next); !ok {
-			return
+		compared, ok := w.comparison.next(w.next)
+		if !ok {
+			return // the other replicas have not answered yet
 		}
+		part = compared
 	}
 	covered := rangeWalk{
 		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
 		selects: func(p *placed) bool { return !p.stays || part.differs },
 		visit:   w.sweepCopy,
 	}.run(w.cluster, w.copies)
-	if covered < lastToken {
+	if covered < lastToken { // continue at the next tick
 		w.next = covered + 1
 		return
 	}
-	w.swept, w.lastOrphans, w.again = true, w.orphans, w.env.now.Add(w.env.cfg.SweepEvery)
+	w.swept = true
+	w.lastOrphans = w.orphans
+	w.again = w.env.now.Add(w.env.cfg.SweepEvery)
 	w.handover.done()
 }
 
@@ -177,12 +207,16 @@ func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 		}
 		return w.mayOffer()
 	}
-	if w.orphans++; len(w.sample) < maxSampledOrphans {
+	w.orphans++
+	if len(w.sample) < maxSampledOrphans {
 		w.sample = append(w.sample, e.Key)
 	}
-	if s := w.copies.slotOf(e); s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) { // no other member takes over a pinned copy
+	s := w.copies.slotOf(e)
+	if s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) {
+		// There is nothing to hand over: the copy is only a promise, or no other member may hold it.
 		w.handover.drop(s)
 	} else {
+		// A replica may lack this state, so the copy stays until the replicas have acknowledged it.
 		w.handover.startOffer(s)
 	}
 	return w.mayOffer()
@@ -196,18 +230,21 @@ func (w *sweep) offered(m *Message, b *Offer) {
 	for _, e := range b.Entries {
 		s := w.copies.slot(e.Key)
 		a := OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
+		// If the local copy is not older, the answer stays CodeOK, and the sender may drop its own.
 		if a.Code == CodeOK && s.stamp.Less(e.Meta.Stamp) {
 			switch {
 			case e.Has && !w.cluster.hasSpaceFor(w.env.cfg.Self, containsState(e.Pages)):
-				a.Code = CodeReceiving
+				a.Code = CodeReceiving // the disk is full
 			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
+				// An owner relies on the promise that this member accepts nothing from a lower epoch.
 				a.Code = CodeRefused
 			case !e.Has || !SoundPages(e.Pages):
+				// The first offer has no pages. Corrupt ones are asked for again.
 				a.Code = CodeNeedFull
 			default:
 				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, clonePages(e.Pages))
 				if s.summary.Background {
-					w.background.again = 0
+					w.background.again = 0 // this member may own the key, and must then start it soon
 				}
 			}
 		}

@@ -54,20 +54,31 @@ func (f *tombstoneGC) tick() {
 	switch {
 	case f.asked == nil:
 	case f.asked.version != f.cluster.placement.Version:
-		f.asked = nil
+		f.asked = nil // the replica sets may have changed
 	case f.env.now-f.asked.began > transferTimeout(f.late):
-		f.asked, f.late = nil, f.late+1
+		f.asked = nil
+		f.late++
 	}
-	// Do not collect during a repair: a copy being repaired may have an epoch below
-	// copies.collected.
-	now, wait := uint64(f.copies.uptime()), uint64(f.env.cfg.PurgeAfter)
-	if f.asked != nil || f.handover.repairing() || f.cluster.placement.Stage != Stable || now < wait || !f.pass.isDue(f.env.now) {
+	if f.asked != nil {
+		return // one poll at a time
+	}
+	if f.handover.repairing() {
+		return // a copy that is being repaired may have an epoch below copies.collected
+	}
+	if f.cluster.placement.Stage != Stable {
+		return // without the tombstone, an early copy could bring the deleted state back
+	}
+	now := uint64(f.copies.uptime())
+	wait := uint64(f.env.cfg.PurgeAfter) // for so long, a tombstone must recognize repeated requests
+	if now < wait || !f.pass.isDue(f.env.now) {
 		return
 	}
 	var due []*slot
 	f.pass.advance(f.copies, Tombstones, now-wait, Time(wait/2), func(e *Entry) bool {
 		p := f.cluster.placeKey(e.Key.Token(), e.Key)
-		if f.allAnswer(p) && (p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now) {
+		// The owner polls first. The others do so later, in case they have missed its Purge.
+		isOwnTurn := p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now
+		if isOwnTurn && f.allAnswer(p) {
 			if s := f.slot(e.Key); f.mayCollect(s) {
 				due = append(due, s)
 			}
@@ -91,7 +102,8 @@ func (f *tombstoneGC) slot(k Key) *slot {
 // garbage-collected now.
 func (f *tombstoneGC) mayCollect(s *slot) bool {
 	isTombstone := s.hasCopy() && !s.summary.HasState
-	return isTombstone && s.act == nil && s.want == nil && f.cluster.placement.Stage == Stable && f.allAnswer(f.cluster.place(s))
+	isInUse := s.act != nil || s.want != nil
+	return isTombstone && !isInUse && f.cluster.placement.Stage == Stable && f.allAnswer(f.cluster.place(s))
 }
 
 // allAnswer reports whether this member is a replica of the keys at p, and all replicas are up.
@@ -99,6 +111,7 @@ func (f *tombstoneGC) allAnswer(p *placed) bool {
 	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.cluster.mayAnswer(id) })
 }
 
+// ask asks the other replicas whether the given tombstones may be garbage-collected.
 func (f *tombstoneGC) ask(due []*slot) {
 	a := &gcPoll{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
 	a.wait = map[string]bool{}
@@ -113,7 +126,7 @@ func (f *tombstoneGC) ask(due []*slot) {
 			f.cluster.send(id, &Empty{Seq: a.seq, Copies: ask[id]})
 		}
 	}
-	f.end()
+	f.end() // keys with one replica need no answer
 }
 
 // byMember groups the tombstones of a poll by the members that replicate them. It includes only
@@ -144,6 +157,8 @@ func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
 	f.cluster.send(m.From, ans)
 }
 
+// agrees reports whether this member agrees to collect a tombstone that the sender of m holds with
+// the given promise and stamp.
 func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 	if f.replica.admit(m, s) != CodeOK || s.act != nil || f.handover.repairing() {
 		return false
@@ -152,6 +167,7 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 		return true // already collected here
 	}
 	if s.stamp != with.Stamp {
+		// One of the two has missed a write. Its older state must not outlive the tombstone.
 		f.repair(s, with.Stamp, m.From)
 		return false
 	}
@@ -191,15 +207,18 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 func (f *tombstoneGC) end() {
 	a := f.asked
 	if len(a.wait) > 0 {
+		// A majority is not enough: a replica that has missed the delete would bring the state back.
 		return
 	}
-	f.asked, f.late = nil, lateAfter(f.late, f.env.now-a.began)
+	f.asked = nil
+	f.late = lateAfter(f.late, f.env.now-a.began)
 	if a.version != f.cluster.placement.Version {
-		return
+		return // the members that have agreed may no longer be all replicas
 	}
 	collectable := f.byMember(a, func(x *tombstone) bool {
 		s := f.slot(x.key)
-		return !x.kept && f.mayCollect(s) && x.meta == s.meta()
+		isUnchanged := x.meta == s.meta() // the key may have been used during the poll
+		return !x.kept && isUnchanged && f.mayCollect(s)
 	})
 	for _, id := range sortedKeys(collectable) {
 		f.cluster.send(id, &Purge{Copies: collectable[id]})
@@ -214,6 +233,7 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	}
 	for _, e := range b.Copies {
 		if s := f.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
+			// The promise must outlive the tombstone, or a late write of an old epoch would be accepted.
 			f.copies.raiseCollected(e.Meta.beyond())
 			f.handover.drop(s)
 		}
