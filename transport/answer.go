@@ -140,8 +140,9 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		return l.ClientCalls, l.ClientBytes
 	}
 	if t.cfg.AnyClient != nil {
-		// The handshake has not authenticated this client, so one of its requests must. Until then it
-		// may send no large request and gets no client slot, and it is cut off after helloTimeout.
+		// The handshake has not authenticated this client, so one of its requests must. Until then
+		// it may send no large request and gets no client slot, and it is cut off after
+		// helloTimeout.
 		s.checkLarge = func(f frame) error {
 			payload, err := t.checkLargeRequest(certificate, f)
 			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
@@ -184,8 +185,8 @@ func (s *controlServer) serve() {
 	s.writeLock = make(chan struct{}, 1)
 	s.running = map[uint64]*inboundRequest{}
 	if !s.isMember() {
-		// Only clients have non-blocking requests. These have no goroutine that sends their answer, and
-		// no context that ends with the connection.
+		// Only clients have non-blocking requests. These have no goroutine that sends their
+		// answer, and no context that ends with the connection.
 		s.t.wg.Go(func() { s.answerLoop(ctx) })
 		defer s.cancelAll()
 	}
@@ -206,7 +207,8 @@ func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 			return err
 		}
 		if !fr.hasFrame() {
-			// The next read may block, so the service must not hold back the calls that it has batched.
+			// The next read may block, so the service must not hold back the calls that it has
+			// batched.
 			s.Pause()
 		}
 	}
@@ -225,8 +227,8 @@ func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	return fmt.Errorf("frame of type %d: %w", f.typ, ErrFrame)
 }
 
-// serveRequest starts to serve a request. If too many are in progress, it responds with ErrBusy instead
-// of waiting, because the reader must keep handling cancels and pings.
+// serveRequest starts to serve a request. If too many are in progress, it responds with ErrBusy
+// instead of waiting, because the reader must keep handling cancels and pings.
 func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	left, payload, err := parseRequest(f.payload)
 	if err != nil {
@@ -271,9 +273,9 @@ func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
 
 func (s *controlServer) isMember() bool { return s.wake == nil }
 
-// serveInline passes a non-blocking request to the service, on the connection's reader goroutine. If the
-// service panics, start returns an error. That closes the connection, so the client is not left
-// waiting.
+// serveInline passes a non-blocking request to the service, on the connection's reader goroutine.
+// If the service panics, start returns an error. That closes the connection, so the client is not
+// left waiting.
 func (s *controlServer) serveInline(r *inboundRequest, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -304,7 +306,8 @@ func (s *controlServer) answerLoop(ctx context.Context) {
 // queueAnswer queues the answer to a request.
 func (s *controlServer) queueAnswer(r *inboundRequest, b []byte, err error) {
 	if err == nil && len(b) > s.maxPayload {
-		// The peer would close the connection on such a frame, and its other requests would fail too.
+		// The peer would close the connection on such a frame, and its other requests would fail
+		// too.
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maxPayload, errNoAnswer)
 	}
 	if err == nil && len(b) > maxBatchBytes {

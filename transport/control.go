@@ -114,8 +114,8 @@ func (t *Transport) request(ctx context.Context, until time.Time,
 		}
 		b, err := c.request(ctx, until, kind, add)
 		if attempt == 1 && errors.Is(err, errNotSent) {
-			// The connection has ended since it was looked up. Nothing was sent, so a retry cannot run
-			// the request twice.
+			// The connection has ended since it was looked up. Nothing was sent, so a retry cannot
+			// run the request twice.
 			continue
 		}
 		return b, c.peer, err
@@ -194,8 +194,8 @@ func (c *control) run() {
 	c.end(fmt.Errorf("%s connection to %s: %w", c.class, c.addr, err))
 }
 
-// readLoop passes each response to the request that waits for it, and returns the error that has ended
-// the connection.
+// readLoop passes each response to the request that waits for it, and returns the error that has
+// ended the connection.
 func (c *control) readLoop() error {
 	fr := newFrameReader(readTracker{c.conn, c}, maxPayloadOf(c.class))
 	for {
@@ -380,9 +380,9 @@ func (c *control) failure() error {
 	return c.err
 }
 
-// contextError returns the error for a request whose context ended after it was sent. The context's cause
-// is included as text but not wrapped. It may be another request's error, such as ErrUnreachable,
-// which would wrongly tell the caller that nothing was sent.
+// contextError returns the error for a request whose context ended after it was sent. The
+// context's cause is included as text but not wrapped. It may be another request's error, such as
+// ErrUnreachable, which would wrongly tell the caller that nothing was sent.
 func contextError(ctx context.Context) error {
 	if cause := context.Cause(ctx); cause != ctx.Err() {
 		return fmt.Errorf("%w: %v", ctx.Err(), cause)

@@ -30,8 +30,8 @@ const (
 	readStep = 64 << 10
 	// writeStep is how many bytes a connection must accept within one writeTimeout.
 	writeStep = 256 << 10
-	// deadlineSlack is how stale the read deadline may get before it is extended. This saves a call of
-	// SetReadDeadline on most reads.
+	// deadlineSlack is how stale the read deadline may get before it is extended. This saves a
+	// call of SetReadDeadline on most reads.
 	deadlineSlack = 100 * time.Millisecond
 	maxControl    = 1 << 20
 	maxFrame      = 16 << 20
@@ -89,8 +89,8 @@ type frameReader struct {
 	deadline   time.Time // the deadline that was set last
 }
 
-// newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames get a small
-// buffer, because a member has several to each other member.
+// newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames
+// get a small buffer, because a member has several to each other member.
 func newFrameReader(conn net.Conn, limit int) *frameReader {
 	const minBufferBytes = 512
 	bufferBytes := min(max(limit/16, minBufferBytes), readStep)
@@ -98,7 +98,8 @@ func newFrameReader(conn net.Conn, limit int) *frameReader {
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow
-// connection is not mistaken for a dead one. A deadline set within the last deadlineSlack is reused.
+// connection is not mistaken for a dead one. A deadline set within the last deadlineSlack is
+// reused.
 func (fr *frameReader) fill(b []byte) error {
 	if fr.conn != nil && fr.r.Buffered() < len(b) {
 		if until := time.Now().Add(idleTimeout); until.Sub(fr.deadline) > deadlineSlack {
@@ -162,8 +163,8 @@ func (fr *frameReader) next() (frame, error) {
 		}
 	}
 	fr.buf = buf
-	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way frames, so
-	// it keeps up to keepBytes until the next ping.
+	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way
+	// frames, so it keeps up to keepBytes until the next ping.
 	oversized := cap(fr.buf) > readStep && n < readStep/4
 	keepForBulk := f.typ == oneWay && cap(fr.buf) <= keepBytes
 	if oversized && !keepForBulk {

@@ -86,8 +86,8 @@ func (h *handshake) open(ctx context.Context, class Class, member string) error 
 	self := cfg.Identity()
 	err := h.exchangeHellos(class, self)
 	if err != nil && cfg.TLS != nil && !isRefusal(err) {
-		// In TLS 1.3, the dialer finishes its handshake before the listener checks its certificate. So
-		// a rejection arrives only with the first read.
+		// In TLS 1.3, the dialer finishes its handshake before the listener checks its
+		// certificate. So a rejection arrives only with the first read.
 		err = certificateError(err)
 	}
 	if errors.Is(err, ErrRingDiverged) {
@@ -154,7 +154,8 @@ func (h *handshake) checkProtocolAndCertificate(self Identity) error {
 		return h.t.cfg.TLS.check(chain[0], role, name)
 	}
 	if role != RoleClient {
-		// With Config.AnyClient, TLS lets anybody in without a certificate. Only clients may use that.
+		// With Config.AnyClient, TLS lets anybody in without a certificate. Only clients may use
+		// that.
 		return fmt.Errorf("%s has no certificate, and a %s needs one: %w", name, role, ErrWrongMember)
 	}
 	return nil
@@ -202,11 +203,12 @@ func (h *handshake) authorize(self Identity) error {
 		}
 		return nil
 	case !bothHaveJoined && !class.isForJoining():
-		// Without both cluster IDs, checkCluster could not rule out that the peer is of another cluster.
+		// Without both cluster IDs, checkCluster could not rule out that the peer is of another
+		// cluster.
 		return fmt.Errorf("peer %s, member %s: %w", peer.Member, self.Member, ErrNoCluster)
 	case ringsDiffer && cfg.Handler.Admit(peer, ClassMessages) == nil:
-		// The two would compute different replica sets, whose quorums need not overlap. The rings of a
-		// process that may only join do not matter.
+		// The two would compute different replica sets, whose quorums need not overlap. The rings
+		// of a process that may only join do not matter.
 		err := fmt.Errorf("peer %s has ring %x at placement version %d, member %s has %x: %w",
 			peer.Member, peer.RingDigest, peer.Version, self.Member, self.RingDigest, ErrRingDiverged)
 		h.reportDiverged(peer.Member, err)

@@ -233,8 +233,8 @@ func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
 	}
 }
 
-// readAnswers passes the answers to heartbeats to the failure detector, until the connection ends or
-// carries any other frame.
+// readAnswers passes the answers to heartbeats to the failure detector, until the connection ends
+// or carries any other frame.
 func (w *heartbeatSender) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
 	fr := newFrameReader(conn, maxHeartbeatBytes)
 	for {

@@ -30,7 +30,8 @@ func (c Class) String() string {
 	return [...]string{"raft", "control", "messages", "replication", "bulk", "heartbeat", "client"}[c-1]
 }
 
-// isForJoining reports whether a process needs connections of this class in order to join a cluster.
+// isForJoining reports whether a process needs connections of this class in order to join a
+// cluster.
 func (c Class) isForJoining() bool { return c == ClassRaft || c == ClassControl }
 
 // Identity is what a member or a client sends about itself when a connection opens.

@@ -108,7 +108,8 @@ func (s *pendingConns) add(c net.Conn, from netip.Prefix, l Limits) error {
 	count := s.from[from]
 	maximum := l.SilentFrom
 	if !from.IsValid() || isLocalHost(c) {
-		// Many members may share such an origin and start together, so only the total limit applies.
+		// Many members may share such an origin and start together, so only the total limit
+		// applies.
 		maximum = l.Silent
 	}
 	if count >= maximum || len(s.conns) >= l.Silent {

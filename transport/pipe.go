@@ -148,13 +148,15 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
-		// A sender may be writing to the socket. Wait for it, or a ping could land inside its frame.
+		// A sender may be writing to the socket. Wait for it, or a ping could land inside its
+		// frame.
 		isOpen := p.reclaimSocket()
 		return nil, !isOpen
 	}
 }
 
-// takeQueue returns the queued frames, and makes the spare buffer the new queue. The caller holds mu.
+// takeQueue returns the queued frames, and makes the spare buffer the new queue. The caller holds
+// mu.
 func (p *pipe) takeQueue() []byte {
 	data := p.queue
 	p.queue = p.spare[:0]
@@ -162,10 +164,10 @@ func (p *pipe) takeQueue() []byte {
 	return data
 }
 
-// reclaimSocket takes back the right to write to the socket, when the writer goroutine has woken for
-// a reason other than a sender's signal. If a sender cleared writerIdle first, reclaimSocket consumes
-// that sender's signal, which may mean waiting for its direct write to finish. It returns false if
-// the transport is closed first.
+// reclaimSocket takes back the right to write to the socket, when the writer goroutine has woken
+// for a reason other than a sender's signal. If a sender cleared writerIdle first, reclaimSocket
+// consumes that sender's signal, which may mean waiting for its direct write to finish. It returns
+// false if the transport is closed first.
 func (p *pipe) reclaimSocket() bool {
 	p.mu.Lock()
 	signalPending := !p.writerIdle
@@ -336,9 +338,9 @@ func (t *Transport) Readdress() {
 	}
 }
 
-// handleFailure handles a failed dial or connection. It drops the queued frames and starts a backoff,
-// unless the member has just come back (see isBack). Senders must resend or give up. fails is the
-// number of consecutive failures.
+// handleFailure handles a failed dial or connection. It drops the queued frames and starts a
+// backoff, unless the member has just come back (see isBack). Senders must resend or give up.
+// fails is the number of consecutive failures.
 func (p *pipe) handleFailure(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
@@ -426,9 +428,9 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 // errRenewed means that a connection was closed gracefully for TLS renewal. No frames were lost.
 var errRenewed = errors.New("connection needs a new handshake")
 
-// closeForRenewal closes a TLS connection gracefully, so that it can be renewed without losing frames. It
-// writes the remaining bytes, closes the write side, and waits until the peer has handled all
-// frames and closed its side. It returns errRenewed on success.
+// closeForRenewal closes a TLS connection gracefully, so that it can be renewed without losing
+// frames. It writes the remaining bytes, closes the write side, and waits until the peer has
+// handled all frames and closed its side. It returns errRenewed on success.
 func closeForRenewal(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err

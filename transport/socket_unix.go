@@ -111,7 +111,8 @@ func (s *socket) failure(op string, err error) error {
 	if err == nil || err == syscall.EAGAIN || err == syscall.EINTR {
 		return nil
 	}
-	return &net.OpError{Op: op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError(op, err)}
+	err = os.NewSyscallError(op, err)
+	return &net.OpError{Op: op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: err}
 }
 
 // directTo returns a non-blocking write function for c, or nil if c is not plain TCP. The function

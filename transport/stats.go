@@ -55,8 +55,8 @@ func (c *counters) countRefusal(err error) {
 	}
 }
 
-// countIfBadFrame counts a connection that has ended in Stats.BadFrames, if err shows that an invalid frame
-// was the cause.
+// countIfBadFrame counts a connection that has ended in Stats.BadFrames, if err shows that an
+// invalid frame was the cause.
 func (c *counters) countIfBadFrame(err error) {
 	if errors.Is(err, ErrFrame) && !isAny(err, io.EOF, net.ErrClosed) {
 		c.bad.Add(1)

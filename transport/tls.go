@@ -95,7 +95,9 @@ func (t *TLS) client() *tls.Config {
 		MinVersion: tls.VersionTLS13, NextProtos: []string{alpn},
 		// Unlike Certificates, this callback sends the certificate even if the listener will not
 		// accept it, so the listener can report what is wrong with it.
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.Certificate(), nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return t.Certificate(), nil
+		},
 		// Members are identified by URI, not by host name, so VerifyConnection checks the chain.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
@@ -185,8 +187,8 @@ func (t *TLS) check(c *x509.Certificate, role, id string) error {
 	return fmt.Errorf("certificate of %s %q: %s: %w", role, id, why, ErrWrongMember)
 }
 
-// parseName returns the role and the id in a certificate's URI. It returns false if the URI has another
-// form or names another cluster.
+// parseName returns the role and the id in a certificate's URI. It returns false if the URI has
+// another form or names another cluster.
 func (t *TLS) parseName(u *url.URL) (role, id string, ok bool) {
 	hasExtraParts := u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != ""
 	if u.Scheme != "chainmail" || u.Host != t.Cluster || hasExtraParts {

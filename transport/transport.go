@@ -67,10 +67,10 @@ type Service interface {
 	Mode(kind uint8) Mode
 	// Answer answers a request of ModeBlocking, as [Handler.OnRequest] does.
 	Answer(ctx context.Context, kind uint8, payload []byte) ([]byte, error)
-	// Start starts a request of another mode on the connection's reader goroutine, and returns without
-	// waiting for the result. It must call answer exactly once, possibly before it returns; answer does
-	// not block. It must not retain payload. The transport calls cancel, which may be nil, when the
-	// client no longer waits for the answer.
+	// Start starts a request of another mode on the connection's reader goroutine, and returns
+	// without waiting for the result. It must call answer exactly once, possibly before it
+	// returns; answer does not block. It must not retain payload. The transport calls cancel,
+	// which may be nil, when the client no longer waits for the answer.
 	Start(kind uint8, payload []byte, answer func([]byte, error)) (cancel func())
 	// Pause is called when no further complete request is buffered, so that the service can flush
 	// the calls that arrived together as one batch.
@@ -126,8 +126,9 @@ type Config struct {
 	// request, authenticates the client. Until it returns true, the connection counts against
 	// Limits.Silent instead of Limits.Clients, and may not send a request of more than 64 KiB.
 	AnyClient func(certificate string, start []byte) bool
-	// Watches is the kind of the long polls that this Transport sends, or 0. It does not limit how many
-	// of these are in flight. A member also serves those of other members under a limit of their own.
+	// Watches is the kind of the long polls that this Transport sends, or 0. It does not limit how
+	// many of these are in flight. A member also serves those of other members under a limit of
+	// their own.
 	Watches uint8
 	Logger  hclog.Logger // should rate-limit repeated lines, because any peer can cause a warning
 	// HeartbeatHandler receives the events of the heartbeats with the members passed to Watch. If
@@ -313,7 +314,8 @@ func (t *Transport) acceptLoop() {
 			if t.ctx.Err() != nil {
 				return
 			}
-			// The cause may pass, like a lack of file descriptors. Pause, so that the loop does not spin.
+			// The cause may pass, like a lack of file descriptors. Pause, so that the loop does
+			// not spin.
 			t.log.Warn("accept failed", "error", err)
 			select {
 			case <-t.ctx.Done():
@@ -354,8 +356,8 @@ func (t *Transport) serve(c net.Conn) {
 	}
 	var renewTimer *time.Timer
 	if t.cfg.TLS != nil {
-		// Certificates are verified only in the handshake. A dialer that never renews its connection
-		// must not keep its access after its certificate has expired.
+		// Certificates are verified only in the handshake. A dialer that never renews its
+		// connection must not keep its access after its certificate has expired.
 		renewTimer = time.AfterFunc(t.cfg.Renew+renewGrace, func() { c.Close() })
 		defer func() {
 			if !raftOwnsConn {

@@ -24,8 +24,8 @@ const (
 // timeSlice is how long the Go scheduler lets a goroutine run before it preempts it.
 const timeSlice = 10 * time.Millisecond
 
-// allowRawRead reports whether a socket read may use a raw system call, which is safe only if the wakeup
-// timer is already pending. It records the read, and starts the timer if necessary.
+// allowRawRead reports whether a socket read may use a raw system call, which is safe only if the
+// wakeup timer is already pending. It records the read, and starts the timer if necessary.
 func (t *wakeup) allowRawRead() bool {
 	if t.state.Load() == wasRead { // the usual case needs no write to shared memory
 		return true

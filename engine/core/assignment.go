@@ -7,21 +7,23 @@ import (
 	"chainmail/ring"
 )
 
-// Assignment has the rings of a placement, and the token ranges that they assign to one member. It is
-// immutable. Computing it takes milliseconds in a large cluster, so the caller of a Core should do that
-// beforehand, see Placement.Prebuilt.
+// Assignment has the rings of a placement, and the token ranges that they assign to one member. It
+// is immutable. Computing it takes milliseconds in a large cluster, so the caller of a Core should
+// do that beforehand, see Placement.Prebuilt.
 type Assignment struct {
 	holder string     // the member
 	source *Placement // any placement for which it is valid
 
 	base, next, target *ring.Ring
 	now, then          ring.Layout // before and after the active step
-	// later has the rings of the remaining steps on which the member holds the most, see ring.Peaks.
+	// later has the rings of the remaining steps on which the member holds the most, see
+	// ring.Peaks.
 	later  []ring.Layout
 	widths []width // see distinctWidths
 
 	ranges []assignedRange // sorted by width, then by token
-	// The distinct replica sets from which the member must fill in the switch stage, and in a refill.
+	// The distinct replica sets from which the member must fill in the switch stage, and in a
+	// refill.
 	stepNeeds, refillNeeds [][]string
 	gains                  bool // the member gains ranges in the active step
 }
@@ -39,7 +41,8 @@ type assignedRange struct {
 	pull           uint64 // in bulkCopy.missing: Seq of the last Pull that asked for it
 }
 
-// phase returns copyingEarly if the member gains the range only in a later step, and otherwise copying.
+// phase returns copyingEarly if the member gains the range only in a later step, and otherwise
+// copying.
 func (x *assignedRange) phase() phase {
 	if x.inBase || x.inNext {
 		return copying
@@ -133,7 +136,8 @@ func (a *Assignment) rings() []*ring.Ring {
 	return out
 }
 
-// holdsLater reports whether the member is a replica of a token after some later step of the change.
+// holdsLater reports whether the member is a replica of a token after some later step of the
+// change.
 func (a *Assignment) holdsLater(t ring.Token, w width) bool {
 	return slices.ContainsFunc(a.later, func(l ring.Layout) bool {
 		return slices.Contains(l.Replicas(t, w.next), a.holder)
@@ -145,11 +149,13 @@ func (a *Assignment) holdsLater(t ring.Token, w width) bool {
 // the ranges that it gains, and those that it keeps while their replica set shrinks.
 func (a *Assignment) addRanges(w width) {
 	rings := distinctRings(a.rings())
-	// If no key with one replica was ever used, such ranges are empty, and no step needs to move them.
+	// If no key with one replica was ever used, such ranges are empty, and no step needs to move
+	// them.
 	mayHaveKeys := w.base != 1 || !a.source.NoSingles
 	next := ring.Token(0)
 	for {
-		// End the range at the next token of any ring, so that all its keys have the same replica sets.
+		// End the range at the next token of any ring, so that all its keys have the same replica
+		// sets.
 		bounds := arc{last: lastToken}
 		for _, r := range rings {
 			bounds.narrow(r, next)
@@ -165,8 +171,8 @@ func (a *Assignment) addRanges(w width) {
 			a.refillNeeds = append(a.refillNeeds, x.from)
 		}
 		gains := x.inNext && !x.inBase
-		// A majority of a smaller set need not overlap the quorum of an earlier write. So the members
-		// that stay must catch up too.
+		// A majority of a smaller set need not overlap the quorum of an earlier write. So the
+		// members that stay must catch up too.
 		staysInSmallerSet := x.inNext && x.inBase && len(to) < len(x.from)
 		if gains || staysInSmallerSet {
 			a.stepNeeds = append(a.stepNeeds, x.from)
@@ -218,7 +224,8 @@ func subtract(a, b []assignedRange) (out []assignedRange) {
 		for len(b) > 0 && b[0].compare(x.width, x.First) < 0 {
 			b = b[1:]
 		}
-		// Cut each overlapping range out of x: keep the part before it, and go on with the part after.
+		// Cut each overlapping range out of x: keep the part before it, and go on with the part
+		// after.
 		isCovered := false
 		for i := 0; i < len(b) && b[i].compare(x.width, x.Last) <= 0 && !isCovered; i++ {
 			if x.First < b[i].First {

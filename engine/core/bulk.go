@@ -6,22 +6,24 @@ import (
 	"chainmail/ring"
 )
 
-// A session begins with a bulk copy. It transfers the copies of each range that this member lacks, from any one
-// replica. That is only an optimization: it fills no key. The comparison of range digests that follows does,
-// and it has to fetch only what has changed since.
+// A session begins with a bulk copy. It transfers the copies of each range that this member lacks,
+// from any one replica. That is only an optimization: it fills no key. The comparison of range
+// digests that follows does, and it has to fetch only what has changed since.
 //
-// When the active step needs nothing else, the member copies the ranges that it gains in later steps (early
-// copies). So all members copy in parallel from the start, although the steps run one after the other.
+// When the active step needs nothing else, the member copies the ranges that it gains in later
+// steps (early copies). So all members copy in parallel from the start, although the steps run one
+// after the other.
 
 const (
 	// maxBulkRanges is the maximum number of ranges in a Pull. Each one costs the source a seek.
 	maxBulkRanges = 64
-	// The size of an answer begins at minBulkBytes. It adapts between that and Sizes.PullBytes,
-	// so that answers take about bulkLatency. Larger ones would only fill the queues of a slow link or a busy
-	// source, and time out.
+	// The size of an answer begins at minBulkBytes. It adapts between that and Sizes.PullBytes, so
+	// that answers take about bulkLatency. Larger ones would only fill the queues of a slow link
+	// or a busy source, and time out.
 	minBulkBytes = 4 << 10
 	bulkLatency  = pullTimeout / 4
-	// slowDiscardDivisor makes discardLeftovers this much slower while the member is busy or throttled.
+	// slowDiscardDivisor makes discardLeftovers this much slower while the member is busy or
+	// throttled.
 	slowDiscardDivisor = 16
 )
 
@@ -35,8 +37,9 @@ type bulkCopy struct {
 	maxRanges int             // of the next Pull: twice as many as the last answer has reached
 	progress  bulkProgress
 
-	// leftovers are the ranges in which this member may still have copies from before the change. Nothing is
-	// pulled until discardLeftovers has dropped them. It resumes at the token discarded.
+	// leftovers are the ranges in which this member may still have copies from before the change.
+	// Nothing is pulled until discardLeftovers has dropped them. It resumes at the token
+	// discarded.
 	leftovers []assignedRange
 	discarded ring.Token
 }
@@ -63,8 +66,9 @@ func (r *receiver) planBulkCopy(wanted []assignedRange, previous bulkCopy) bulkC
 		maxRanges: maxBulkRanges,
 		progress:  bulkProgress{began: r.env.now},
 	}
-	// No tombstone is collected during a change, so what was copied in it cannot bring a deleted key
-	// back. The ranges of the two plans are comparable only if the replica counts are the same.
+	// No tombstone is collected during a change, so what was copied in it cannot bring a deleted
+	// key back. The ranges of the two plans are comparable only if the replica counts are the
+	// same.
 	sameChange := b.change != 0 && b.change == previous.change
 	if len(wanted) > 0 && sameChange && sameCounts(previous.planned.source, p.Placement) {
 		copied := subtract(previous.planned.ranges, previous.missing)
@@ -86,10 +90,11 @@ func (b *bulkCopy) fraction() float64 {
 	return b.progress.done / (b.progress.done + sizeOf(b.missing))
 }
 
-// discardLeftovers drops the copies of gained keys that this member has from before the change. The other
-// members may have garbage-collected such a key since. A leftover state would then bring it back. A leftover
-// promise would override copies.collected, and could be lower than what the others have promised. Nothing is
-// collected during a change, so copies that this member has held or received since it began are safe.
+// discardLeftovers drops the copies of gained keys that this member has from before the change.
+// The other members may have garbage-collected such a key since. A leftover state would then bring
+// it back. A leftover promise would override copies.collected, and could be lower than what the
+// others have promised. Nothing is collected during a change, so copies that this member has held
+// or received since it began are safe.
 //
 // Each call does a bounded amount of work, and reports whether all of it is done.
 func (r *receiver) discardLeftovers(b *bulkCopy) bool {
@@ -138,7 +143,7 @@ func (f *session) askForRanges(source string, pull *Pull, p phase) {
 		if x.phase() != p || !slices.Contains(x.from, source) {
 			continue
 		}
-		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].seq == x.pull }
+		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].pullSeq == x.pull }
 		if x.pull != 0 && slices.ContainsFunc(x.from, isAsked) {
 			continue // a pull in flight asks another replica for it
 		}

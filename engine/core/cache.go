@@ -40,8 +40,8 @@ func (s *slot) meta() CopyMeta { return CopyMeta{s.promised, s.stamp} }
 // ReadPages returns the pages of the cached copy, in name order. It implements PageReader.
 func (s *slot) ReadPages() ([]Page, error) { return s.pages.All(), nil }
 
-// cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and until
-// the store has its last change. Any other slot can be evicted without losing information.
+// cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and
+// until the store has its last change. Any other slot can be evicted without losing information.
 //
 // Slots that calls have used are retained, and the least recently used one is evicted first. Slots
 // that only background work has used are transient, so that a transfer does not evict the hot keys.
@@ -114,7 +114,8 @@ func (c *cache) isDirty(s *slot) bool { return s.seq > c.written }
 func (c *cache) isPinned(s *slot) bool {
 	hasWork := s.act != nil || s.offer != nil || s.want != nil || s.loading != nil
 	awaitsRetry := s.one != nil && c.env.now < s.one.until
-	// If a dirty slot were evicted, the next read would find an older promise or state in the store.
+	// If a dirty slot were evicted, the next read would find an older promise or state in the
+	// store.
 	return c.isDirty(s) || hasWork || awaitsRetry
 }
 

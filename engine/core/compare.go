@@ -15,11 +15,11 @@ type comparison struct {
 	cluster *cluster
 	copies  *copies
 
-	seq     uint64
-	sent    Time
-	late    int             // comparisons of this sweep that were not answered in time
-	ranges  []comparedRange // consecutive; the sweep has not passed them yet
-	waiting []string        // members that have not answered
+	seq      uint64
+	sent     Time
+	timeouts int             // comparisons of this sweep that were not answered in time
+	ranges   []comparedRange // consecutive; the sweep has not passed them yet
+	waiting  []string        // members that have not answered
 }
 
 type comparedRange struct {
@@ -30,7 +30,7 @@ type comparedRange struct {
 func (c *comparison) reset() {
 	c.ranges = nil
 	c.waiting = nil
-	c.late = 0
+	c.timeouts = 0
 }
 
 // next tells the sweep whether the range that begins at the given token may need repair, because
@@ -46,12 +46,12 @@ func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
 		c.begin(from)
 	}
 	if len(c.waiting) > 0 {
-		if c.env.now-c.sent < transferTimeout(c.late) {
+		if c.env.now-c.sent < transferTimeout(c.timeouts) {
 			return comparedRange{}, false
 		}
 		// A replica that does not answer may lack any copy, so all ranges count as different. That
 		// costs many offers, so wait longer next time.
-		c.late++
+		c.timeouts++
 		c.waiting = nil
 		c.ranges = []comparedRange{{to: c.ranges[len(c.ranges)-1].to, differs: true}}
 	}

@@ -96,8 +96,8 @@ func (c *copies) slotOf(e *Entry) *slot {
 	return s
 }
 
-// cached returns the slot of k if it is in the cache, and nil otherwise. That is enough to find work
-// in progress, because such work pins its slot.
+// cached returns the slot of k if it is in the cache, and nil otherwise. That is enough to find
+// work in progress, because such work pins its slot.
 func (c *copies) cached(k Key) *slot { return c.cache.slots[k] }
 
 // peek returns a key's copy, from the cache or the store, without changing the cache. The result
@@ -120,8 +120,8 @@ func (c *copies) load(s *slot) {
 	}
 }
 
-// unloadLarge frees the pages of a large copy that was read only to compare its stamp. Slots are evicted only
-// at the next tick, and a message may list hundreds of large copies.
+// unloadLarge frees the pages of a large copy that was read only to compare its stamp. Slots are
+// evicted only at the next tick, and a message may list hundreds of large copies.
 func (c *copies) unloadLarge(s *slot) {
 	usedByCalls := s.lru != nil
 	if s.summary.Large && !usedByCalls && !c.cache.isPinned(s) {

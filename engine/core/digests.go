@@ -6,13 +6,14 @@ import (
 	"chainmail/ring"
 )
 
-// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It covers
-// only the keys that a given receiver needs from a given source. If both compute the same digest, the
-// receiver already has every entry that the source would send, even if the two use different
-// placements. The source then sends no entries for the range, and its answer still counts as complete.
+// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It
+// covers only the keys that a given receiver needs from a given source. If both compute the same
+// digest, the receiver already has every entry that the source would send, even if the two use
+// different placements. The source then sends no entries for the range, and its answer still
+// counts as complete.
 //
-// Pages need not be hashed, because copies that differ have different epochs or sequence numbers. Two
-// different sets of copies collide with probability 2^-64.
+// Pages need not be hashed, because copies that differ have different epochs or sequence numbers.
+// Two different sets of copies collide with probability 2^-64.
 type Digest struct {
 	To  ring.Token // last token of the range, which begins after the previous one
 	Sum uint64     // total of the hashes of its copies; 0 if there are none
@@ -64,7 +65,7 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // digests hashes this member's copies for the next pull from src, so that the source can skip the
 // ranges that are equal. The range digests begin at src.from, and the pull asks for no more than
 // they cover.
-func (r *receiver) digests(f *session, src *reading) (out []Digest) {
+func (r *receiver) digests(f *session, src *sourceState) (out []Digest) {
 	sizes := &r.env.cfg.Sizes
 	n := 0 // copies in the last range
 	end := rangeWalk{

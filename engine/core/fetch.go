@@ -10,25 +10,25 @@ import (
 // state advertised by another source is sufficient: that source still counts as having answered,
 // and it had nothing newer.
 type want struct {
-	named []naming
-	tries int
-	fetch uint64   // Seq of the last Fetch that asked for the key
-	lists []uint64 // serials of the sessions that cannot finish until the state arrives
+	advertised []advertisement
+	tries      int
+	fetch      uint64   // Seq of the last Fetch that asked for the key
+	sessions   []uint64 // serials of the sessions that cannot finish until the state arrives
 }
 
-// naming is the newest stamp that one source has advertised for a key.
-type naming struct {
+// advertisement is the newest stamp that one source has advertised for a key.
+type advertisement struct {
 	from  string
 	stamp Stamp
 }
 
-// name records that a source has a state with the given stamp.
-func (w *want) name(from string, stamp Stamp) {
-	i := slices.IndexFunc(w.named, func(n naming) bool { return n.from == from })
+// advertise records that a source has a state with the given stamp.
+func (w *want) advertise(from string, stamp Stamp) {
+	i := slices.IndexFunc(w.advertised, func(n advertisement) bool { return n.from == from })
 	if i < 0 {
-		w.named = append(w.named, naming{from, stamp})
-	} else if w.named[i].stamp.Less(stamp) {
-		w.named[i].stamp = stamp
+		w.advertised = append(w.advertised, advertisement{from, stamp})
+	} else if w.advertised[i].stamp.Less(stamp) {
+		w.advertised[i].stamp = stamp
 	}
 }
 
@@ -37,13 +37,13 @@ func (w *want) name(from string, stamp Stamp) {
 func (w *want) newest() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		var top Stamp
-		for _, n := range w.named {
+		for _, n := range w.advertised {
 			if top.Less(n.stamp) {
 				top = n.stamp
 			}
 		}
-		for i := range w.named {
-			if n := w.named[(w.tries+i)%len(w.named)]; n.stamp == top && !yield(n.from) {
+		for i := range w.advertised {
+			if n := w.advertised[(w.tries+i)%len(w.advertised)]; n.stamp == top && !yield(n.from) {
 				return
 			}
 		}
@@ -59,12 +59,13 @@ func first(ids iter.Seq[string]) string {
 
 // hasPendingFetch reports whether a source has advertised a newer state than the local copy.
 func (s *slot) hasPendingFetch() bool {
-	return s.want != nil && slices.ContainsFunc(s.want.named, func(n naming) bool { return s.stamp.Less(n.stamp) })
+	isNewer := func(n advertisement) bool { return s.stamp.Less(n.stamp) }
+	return s.want != nil && slices.ContainsFunc(s.want.advertised, isNewer)
 }
 
-// absorbAll merges the copies in a source's answer into the local ones. If any page fails its
+// mergeCopies merges the copies in a source's answer into the local ones. If any page fails its
 // checksum, it merges none of them and returns false.
-func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
+func (r *receiver) mergeCopies(f *session, from string, entries []SentCopy) bool {
 	for i := range entries {
 		if e := &entries[i]; !SoundPages(e.Pages) {
 			r.env.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
@@ -73,14 +74,14 @@ func (r *receiver) absorbAll(f *session, from string, entries []SentCopy) bool {
 	}
 	r.copies.prefetch(entries)
 	for i := range entries {
-		r.absorb(f, from, &entries[i])
+		r.mergeCopy(f, from, &entries[i])
 	}
 	return true
 }
 
-// absorb merges one copy from a source into the local one. It keeps the higher promise and the
+// mergeCopy merges one copy from a source into the local one. It keeps the higher promise and the
 // newer state, and schedules a fetch if that state came without its pages.
-func (r *receiver) absorb(f *session, from string, e *SentCopy) {
+func (r *receiver) mergeCopy(f *session, from string, e *SentCopy) {
 	// Two pseudo-entries carry promises for many keys: for all, and for those without a copy. This
 	// member must refuse the epochs that its source refuses.
 	if e.Key == (Key{}) {
@@ -91,7 +92,7 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 		r.copies.raiseCollected(e.Meta.Promised)
 		return
 	}
-	f.any = f.any || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
+	f.hasFilled = f.hasFilled || !e.Meta.Stamp.IsZero() // a promise alone is not state that could be lost
 	s := r.copies.cache.entry(e.Key)
 	if !r.cluster.place(s).stays {
 		// The source has a newer placement, with which this session will start over.
@@ -101,8 +102,8 @@ func (r *receiver) absorb(f *session, from string, e *SentCopy) {
 	defer r.copies.unloadLarge(s)
 	newer := s.stamp.Less(e.Meta.Stamp)
 	if !newer || !e.Has {
-		// Take the promise even without a state. Otherwise this member could help an owner to commit
-		// whom the old replicas have already replaced.
+		// Take the promise even without a state. Otherwise this member could help an owner to
+		// commit whom the old replicas have already replaced.
 		r.copies.promise(s, e.Meta.Promised)
 	}
 	switch {
@@ -124,11 +125,11 @@ func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
 	if s.want == nil {
 		s.want = &want{}
 	}
-	if !slices.Contains(s.want.lists, f.serial) {
-		s.want.lists = append(s.want.lists, f.serial)
+	if !slices.Contains(s.want.sessions, f.serial) {
+		s.want.sessions = append(s.want.sessions, f.serial)
 		f.pendingFetches.push(s)
 	}
-	s.want.name(from, stamp)
+	s.want.advertise(from, stamp)
 }
 
 // maxFetchBacklog limits how many keys may wait to be fetched before a fill stops pulling. It
@@ -149,7 +150,7 @@ func (r *receiver) fetchPending(f *session) {
 	}
 	ask := map[string][]Key{}  // by source, the keys to fetch from it
 	lost := map[string][]Key{} // by source that is down, the keys that were to be fetched from it
-	anySourceLost := r.lostSource()
+	anySourceLost := r.isAnySourceLost()
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
 		if !s.hasPendingFetch() { // the state has arrived, or its source was given up
@@ -178,32 +179,33 @@ func (r *receiver) fetchPending(f *session) {
 	}
 	// Do not wait for a source that is down. It stops counting, so others must answer in its place.
 	for _, id := range sortedKeys(lost) {
-		r.vanished(id, lost[id], nil)
+		r.discardIfVanished(id, lost[id], nil)
 	}
 }
 
 // sendFetch asks src for the whole copies of some keys.
-func (r *receiver) sendFetch(f *session, src *reading, keys []Key) {
-	if src.fetch != 0 { // the previous Fetch has timed out
-		src.late++
+func (r *receiver) sendFetch(f *session, src *sourceState, keys []Key) {
+	if src.fetchSeq != 0 { // the previous Fetch has timed out
+		src.timeouts++
 	}
-	src.fetch = r.env.nextOp()
-	src.fetchT = r.env.now
-	src.keys = keys
+	src.fetchSeq = r.env.nextOp()
+	src.fetchSent = r.env.now
+	src.askedKeys = keys
 	for _, k := range keys {
-		r.copies.cached(k).want.fetch = src.fetch
+		r.copies.cached(k).want.fetch = src.fetchSeq
 	}
-	r.cluster.send(src.id, &Fetch{Session: f.id, Seq: src.fetch, Keys: keys})
+	r.cluster.send(src.id, &Fetch{Session: f.id, Seq: src.fetchSeq, Keys: keys})
 }
 
-// fetchAgain is how long to wait for a Fetch before its keys are fetched from another source.
-const fetchAgain = 300 * ms
+// fetchTimeout is how long to wait for a Fetch before its keys are fetched from another source.
+const fetchTimeout = 300 * ms
 
 // fetching reports whether a recent Fetch for the key is outstanding.
 func (r *receiver) fetching(f *session, s *slot) bool {
-	return slices.ContainsFunc(s.want.named, func(n naming) bool {
+	return slices.ContainsFunc(s.want.advertised, func(n advertisement) bool {
 		src := f.sources[n.from]
-		return src != nil && src.fetch != 0 && src.fetch == s.want.fetch && r.env.now-src.fetchT < fetchAgain
+		inFlight := src != nil && src.fetchSeq != 0 && src.fetchSeq == s.want.fetch
+		return inFlight && r.env.now-src.fetchSent < fetchTimeout
 	})
 }
 
@@ -211,20 +213,20 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 func (r *receiver) fetched(m *Message, b *Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
-		isAwaited := f.on && f.id == b.Session && src != nil && src.fetch == b.Seq
+		isAwaited := f.on && f.id == b.Session && src != nil && src.fetchSeq == b.Seq
 		if !isAwaited {
 			continue
 		}
-		keys := src.keys
-		src.keys = nil
-		src.fetch = 0
-		src.late = lateAfter(src.late, r.env.now-src.fetchT)
+		keys := src.askedKeys
+		src.askedKeys = nil
+		src.fetchSeq = 0
+		src.timeouts = decayTimeouts(src.timeouts, r.env.now-src.fetchSent)
 		r.credit.charge(b.Entries)
-		if r.absorbAll(f, m.From, b.Entries) {
+		if r.mergeCopies(f, m.From, b.Entries) {
 			// The source has lost any state that it has neither sent nor left for the next Fetch.
-			r.vanished(m.From, keys, b.Rest)
+			r.discardIfVanished(m.From, keys, b.Rest)
 		} else {
-			src.next = r.env.now + pullAgain // a page is corrupt, so fetch again later
+			src.notBefore = r.env.now + pullRetryDelay // a page is corrupt, so fetch again later
 		}
 		r.fetchPending(f)
 		r.checkSession(f)
@@ -232,11 +234,11 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 	}
 }
 
-// vanished handles keys that a source advertised but can no longer supply, for instance because it
-// lost its data. Keys in rest are exempt. If any key has vanished, the source's earlier answers
-// are discarded: it is pulled again from the beginning, and counts only once it has answered
-// again.
-func (r *receiver) vanished(from string, keys, rest []Key) {
+// discardIfVanished handles keys that a source advertised but can no longer supply, for instance
+// because it lost its data. Keys in rest are exempt. If any key has vanished, the source's earlier
+// answers are discarded: it is pulled again from the beginning, and counts only once it has
+// answered again.
+func (r *receiver) discardIfVanished(from string, keys, rest []Key) {
 	anyVanished := false
 	for _, k := range keys {
 		s := r.copies.cached(k)
@@ -244,7 +246,7 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 			continue // the state has arrived, or has not fit into the answer
 		}
 		anyVanished = true
-		s.want.named = slices.DeleteFunc(s.want.named, func(n naming) bool { return n.from == from })
+		s.want.advertised = slices.DeleteFunc(s.want.advertised, func(n advertisement) bool { return n.from == from })
 		if s.one != nil { // its answer to a pull of this single key must not count either
 			s.one.by = slices.DeleteFunc(s.one.by, func(id string) bool { return id == from })
 		}
@@ -260,15 +262,15 @@ func (r *receiver) vanished(from string, keys, rest []Key) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		if src := f.sources[from]; src != nil {
 			src.restart()
-			src.next = r.env.now + pullAgain
+			src.notBefore = r.env.now + pullRetryDelay
 		}
 	}
 }
 
-// lostSource reports whether any member from which this one may have to fetch states is down or
-// removed. It is a cheap test that usually saves calling addLost for each of the many pending
+// isAnySourceLost reports whether any member from which this one may have to fetch states is down
+// or removed. It is a cheap test that usually saves calling addLost for each of the many pending
 // fetches.
-func (r *receiver) lostSource() bool {
+func (r *receiver) isAnySourceLost() bool {
 	for _, m := range r.cluster.placement.Members {
 		if m.Down {
 			return true

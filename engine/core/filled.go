@@ -15,15 +15,15 @@ func (r *receiver) filledKey(s *slot) bool {
 	p := r.cluster.place(s)
 	switch {
 	case p.inBase:
-		return !r.cluster.placement.self.Refilling || r.covered(&r.refill, s)
+		return !r.cluster.placement.self.Refilling || r.isFilledBy(&r.refill, s)
 	case p.counts: // this member is only in S'
-		return r.step.mode == PullSwitch && r.covered(&r.step, s)
+		return r.step.mode == PullSwitch && r.isFilledBy(&r.step, s)
 	}
 	return false
 }
 
-// covered reports whether the fill f has filled a key. That may be so before f is done.
-func (r *receiver) covered(f *session, s *slot) bool {
+// isFilledBy reports whether the fill f has filled a key. That may be so before f is done.
+func (r *receiver) isFilledBy(f *session, s *slot) bool {
 	if !f.on {
 		return false
 	}
@@ -34,13 +34,13 @@ func (r *receiver) covered(f *session, s *slot) bool {
 		// The local copy lacks a state that may be committed, or it may be from before the change.
 		return false
 	}
-	return r.answers(f, s) >= r.enough(f, r.cluster.place(s).s)
+	return r.countAnswers(f, s) >= r.answersNeeded(f, r.cluster.place(s).s)
 }
 
-// answers returns how many members of a key's replica set on the base ring have told the fill f
-// what they hold of that key.
-func (r *receiver) answers(f *session, s *slot) int {
-	n := r.own(f, r.cluster.place(s).s)
+// countAnswers returns how many members of a key's replica set on the base ring have told the fill
+// f what they hold of that key.
+func (r *receiver) countAnswers(f *session, s *slot) int {
+	n := r.ownAnswers(f, r.cluster.place(s).s)
 	for _, id := range r.cluster.place(s).s {
 		src := f.sources[id]
 		answeredRange := src != nil && (src.done || s.token < src.from)
@@ -51,27 +51,27 @@ func (r *receiver) answers(f *session, s *slot) int {
 	return n
 }
 
-// own returns 1 if this member's own copies count toward the read quorum of a fill from the given
-// replica set, and 0 otherwise. They count in the switch stage for keys that it keeps, unless it
-// must refill them first. Without this, a set could not shrink after a member is permanently lost:
-// a set of three needs R(S) = 2 answers, but only one other member is left.
-func (r *receiver) own(f *session, set []string) int {
+// ownAnswers returns 1 if this member's own copies count toward the read quorum of a fill from the
+// given replica set, and 0 otherwise. They count in the switch stage for keys that it keeps,
+// unless it must refill them first. Without this, a set could not shrink after a member is
+// permanently lost: a set of three needs R(S) = 2 answers, but only one other member is left.
+func (r *receiver) ownAnswers(f *session, set []string) int {
 	if f.mode == PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
 		return 1
 	}
 	return 0
 }
 
-// enough returns how many members of a replica set must answer before its keys are filled. That is
-// normally a read quorum, however many members are missing. If an operator has declared members of
-// the set lost, it is at most the number of remaining members.
-func (r *receiver) enough(f *session, set []string) int {
+// answersNeeded returns how many members of a replica set must answer before its keys are filled.
+// That is normally a read quorum, however many members are missing. If an operator has declared
+// members of the set lost, it is at most the number of remaining members.
+func (r *receiver) answersNeeded(f *session, set []string) int {
 	minimum := R(len(set))
 	if r.cluster.placement.Lost == 0 { // no loss was ever declared
 		return minimum
 	}
 	anyLost := false
-	remaining := r.own(f, set)
+	remaining := r.ownAnswers(f, set)
 	for _, id := range set {
 		m, _ := r.cluster.placement.Member(id)
 		anyLost = anyLost || m.GivenUp
@@ -100,7 +100,8 @@ func (r *receiver) checkSession(f *session) {
 		return
 	}
 	if f.mode == PullCopy {
-		// The copy stage fills no key. It waits only for the bulk copies of members that gain ranges.
+		// The copy stage fills no key. It waits only for the bulk copies of members that gain
+		// ranges.
 		if r.cluster.placement.gains && r.phaseOf(f) != copying {
 			r.report(ReportCopied)
 		}
@@ -109,7 +110,7 @@ func (r *receiver) checkSession(f *session) {
 	if !f.done {
 		// Each replica set needs its own read quorum, to overlap the write quorums of its keys.
 		for _, set := range f.needs {
-			if !r.satisfied(f, set) {
+			if !r.tryFillSet(f, set) {
 				return
 			}
 		}
@@ -117,12 +118,12 @@ func (r *receiver) checkSession(f *session) {
 	}
 	switch {
 	case f.mode == PullRefill:
-		if r.vouched(f) {
+		if r.mayReportRefill(f) {
 			r.report(ReportRefilled)
 		}
 	case r.complete() && r.cluster.placement.holdsNext(r.env.cfg.Self):
-		// The report claims all of this member's keys on the next ring, so it waits for a refill too.
-		// A member that has only early copies has nothing to report.
+		// The report claims all of this member's keys on the next ring, so it waits for a refill
+		// too. A member that has only early copies has nothing to report.
 		r.report(ReportFilled)
 	}
 }
@@ -130,10 +131,10 @@ func (r *receiver) checkSession(f *session) {
 // finishSession marks a fill as done, so that this member counts for all of its keys.
 func (r *receiver) finishSession(f *session) {
 	f.done = true
-	f.any = true
+	f.hasFilled = true
 	if f.mode == PullSwitch {
 		// Raft may end the step on this member's report. So a restart must not discard the copies.
-		r.mark = f.id
+		r.filledStep = f.id
 		r.copies.writeMark(filledMark, Epoch{Version: f.id})
 	}
 	// Report at once.
@@ -141,16 +142,16 @@ func (r *receiver) finishSession(f *session) {
 	r.reported[ReportRefilled] = 0
 }
 
-// satisfied reports whether the keys of a replica set are filled: enough of its members have
+// tryFillSet reports whether the keys of a replica set are filled: enough of its members have
 // answered for all of them or, in a refill, all have lost their data.
-func (r *receiver) satisfied(f *session, set []string) bool {
-	n := r.own(f, set)
+func (r *receiver) tryFillSet(f *session, set []string) bool {
+	n := r.ownAnswers(f, set)
 	for _, id := range set {
 		if src := f.sources[id]; src != nil && src.done {
 			n++
 		}
 	}
-	if n >= r.enough(f, set) {
+	if n >= r.answersNeeded(f, set) {
 		return true
 	}
 	if f.mode != PullRefill || !r.allLost(f, set) {
@@ -162,12 +163,12 @@ func (r *receiver) satisfied(f *session, set []string) bool {
 	return true
 }
 
-// vouched reports whether this member may report its refill as finished, which clears its
+// mayReportRefill reports whether this member may report its refill as finished, which clears its
 // Refilling flag. This matters only if all members of a replica set lost their data. Each of them
 // detects that by seeing the flag on all (see allLost). If one cleared its flag immediately, the
 // others would never detect it, and would wait for each other. So the flag stays until R members
 // of each set are complete. The remaining members can fill from those.
-func (r *receiver) vouched(f *session) bool {
+func (r *receiver) mayReportRefill(f *session) bool {
 	if !f.startsEmpty {
 		return true
 	}
@@ -207,10 +208,10 @@ func (r *receiver) allLost(f *session, set []string) bool {
 	return true
 }
 
-// report sends a report to Raft, at most once in reportAgain.
+// report sends a report to Raft, at most once in reportInterval.
 func (r *receiver) report(what Reported) {
 	last := &r.reported[what]
-	if *last != 0 && r.env.now-*last < reportAgain {
+	if *last != 0 && r.env.now-*last < reportInterval {
 		return
 	}
 	*last = max(r.env.now, 1) // 0 means never

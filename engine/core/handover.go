@@ -14,18 +14,18 @@ type handover struct {
 	cluster *cluster
 	copies  *copies
 
-	offers  int                     // number of open offers
-	bytes   int                     // size of their copies
-	offered queue[*offer]           // open offers; closed ones are removed lazily
-	streams map[string]*offerStream // by recipient
-	back    map[string]bool         // members that were down or refilling and may have missed commits
-	// gone lists members that went down or lost their data. Their last commits may have reached
+	offers   int                     // number of open offers
+	bytes    int                     // size of their copies
+	offered  queue[*offer]           // open offers; closed ones are removed lazily
+	streams  map[string]*offerStream // by recipient
+	returned map[string]bool         // members that were down or refilling and may have missed commits
+	// lost lists members that went down or lost their data. Their last commits may have reached
 	// only a minority of the remaining replicas.
-	gone     map[string]bool
+	lost     map[string]bool
 	resumed  bool // this member was down or refilling, so others may lack copies that it holds
 	deferred bool // a repair was under way during the running change
 	// postponed lists members whose repairs were postponed. The next sweep treats them like the
-	// members in back.
+	// members in returned.
 	postponed map[string]bool
 }
 
@@ -33,23 +33,23 @@ func newHandover(e *env, view *cluster, store *copies) *handover {
 	return &handover{
 		env: e, cluster: view, copies: store,
 		streams:   map[string]*offerStream{},
-		back:      map[string]bool{},
-		gone:      map[string]bool{},
+		returned:  map[string]bool{},
+		lost:      map[string]bool{},
 		postponed: map[string]bool{},
 	}
 }
 
 // resumePostponed hands the postponed repairs of replicas to the sweep that is beginning.
 func (h *handover) resumePostponed() {
-	maps.Copy(h.back, h.postponed)
+	maps.Copy(h.returned, h.postponed)
 	clear(h.postponed)
 }
 
-// done records that the repair of replicas has finished, by forgetting which members were lost or
-// came back. It is called once every copy that they may have missed has been offered.
-func (h *handover) done() {
-	clear(h.back)
-	clear(h.gone)
+// finishRepair records that the repair of replicas has finished, by forgetting which members were
+// lost or came back. It is called once every copy that they may have missed has been offered.
+func (h *handover) finishRepair() {
+	clear(h.returned)
+	clear(h.lost)
 	h.resumed = false
 }
 
@@ -82,8 +82,8 @@ type offerStream struct {
 // member skipped. A repair reads all copies, so noteOutages ignores standbys, and joining members
 // before the switch stage.
 //
-// A repair leaves out the copies that this member keeps only for a later step, because the digests of the
-// replicas do not cover them. So another one follows when the change has ended.
+// A repair leaves out the copies that this member keeps only for a later step, because the digests
+// of the replicas do not cover them. So another one follows when the change has ended.
 func (h *handover) noteOutages(old, p *Placement) {
 	for _, m := range p.Members {
 		before, wasListed := old.Member(m.ID)
@@ -98,13 +98,13 @@ func (h *handover) noteOutages(old, p *Placement) {
 			h.resumed = !lost
 		case lost:
 			// It can no longer repair the replicas that have missed its last commits.
-			h.gone[m.ID] = true
+			h.lost[m.ID] = true
 		default:
-			// It may have missed commits. If this member has not seen it go, as after a quick restart,
-			// then its own last commits have not been repaired either.
-			h.back[m.ID] = true
+			// It may have missed commits. If this member has not seen it go, as after a quick
+			// restart, then its own last commits have not been repaired either.
+			h.returned[m.ID] = true
 			outageWasUnseen := !before.Down && !before.Refilling
-			h.gone[m.ID] = h.gone[m.ID] || outageWasUnseen
+			h.lost[m.ID] = h.lost[m.ID] || outageWasUnseen
 		}
 	}
 	if p.Stage != Stable {
@@ -116,34 +116,34 @@ func (h *handover) noteOutages(old, p *Placement) {
 	}
 }
 
-// repairs reports whether a copy that this member keeps should be offered to other replicas,
+// needsRepair reports whether a copy that this member keeps should be offered to other replicas,
 // because they may lack it. A commit needs only a majority. The owner normally sends it to the
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
-func (h *handover) repairs(stamp Stamp, p *placed) bool {
+func (h *handover) needsRepair(stamp Stamp, p *placed) bool {
 	if !p.counts || stamp.IsZero() { // an early copy, or only a promise
 		return false
 	}
-	return h.owed(stamp) || slices.ContainsFunc(p.s, h.isBack) || slices.ContainsFunc(p.sn, h.isBack)
+	return h.anyMayLack(stamp) || slices.ContainsFunc(p.s, h.hasReturned) || slices.ContainsFunc(p.sn, h.hasReturned)
 }
 
-func (h *handover) isBack(id string) bool { return h.back[id] }
+func (h *handover) hasReturned(id string) bool { return h.returned[id] }
 
-// owed reports whether any other member may lack a copy, because this member or the last writer of
-// the copy was lost.
-func (h *handover) owed(stamp Stamp) bool { return h.resumed || h.gone[stamp.Epoch.Member] }
+// anyMayLack reports whether any other member may lack a copy, because this member or the last
+// writer of the copy was lost.
+func (h *handover) anyMayLack(stamp Stamp) bool { return h.resumed || h.lost[stamp.Epoch.Member] }
 
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
-func (h *handover) repairing() bool { return len(h.back) > 0 || len(h.gone) > 0 || h.resumed }
+func (h *handover) repairing() bool { return len(h.returned) > 0 || len(h.lost) > 0 || h.resumed }
 
-// missed returns the replicas that may lack a copy, and so should be offered it. A nil result
-// means all replicas.
-func (h *handover) missed(s *slot, p *placed) (ids []string) {
-	if h.owed(s.stamp) {
+// repairRecipients returns the replicas that may lack a copy, and so should be offered it. A nil
+// result means all replicas.
+func (h *handover) repairRecipients(s *slot, p *placed) (ids []string) {
+	if h.anyMayLack(s.stamp) {
 		return nil
 	}
 	for _, id := range union(p.s, p.sn) {
-		if h.back[id] {
+		if h.returned[id] {
 			ids = append(ids, id)
 		}
 	}
@@ -161,7 +161,7 @@ func (h *handover) startRepair(s *slot, to []string) {
 	fence := h.cluster.place(s).fence
 	switch o := s.offer; {
 	case o == nil:
-		if !h.isBelow(repairHeadroom) { // each offer pins its copy in the cache
+		if !h.hasOfferCapacity(repairHeadroom) { // each offer pins its copy in the cache
 			h.postpone(&offer{slot: s, repair: true, to: to})
 			return
 		}
@@ -178,7 +178,7 @@ func (h *handover) startRepair(s *slot, to []string) {
 }
 
 // hadOutage reports whether a member was lost or has come back since the last complete repair.
-func (h *handover) hadOutage(id string) bool { return h.back[id] || h.gone[id] }
+func (h *handover) hadOutage(id string) bool { return h.returned[id] || h.lost[id] }
 
 // isCurrent reports whether the copy and its replica sets are the same as when the offer was made.
 // Otherwise its acknowledgements do not show that the present replicas hold the present state.
@@ -186,9 +186,9 @@ func (h *handover) isCurrent(o *offer) bool {
 	return o.stamp == o.slot.stamp && o.fence == h.cluster.place(o.slot).fence
 }
 
-// isBelow reports whether more copies may be offered to other members: the number and size of the
-// open offers are below the given multiple of their limits.
-func (h *handover) isBelow(multiple int) bool {
+// hasOfferCapacity reports whether more copies may be offered to other members: the number and
+// size of the open offers are below the given multiple of their limits.
+func (h *handover) hasOfferCapacity(multiple int) bool {
 	return h.offers < multiple*h.env.each(maxOffers) && h.bytes < multiple*h.env.each(maxOfferedBytes)
 }
 
@@ -202,8 +202,9 @@ func (h *handover) postpone(o *offer) {
 	}
 }
 
-// startOffer begins to hand over a copy that is to be dropped, unless it is being offered already.
-func (h *handover) startOffer(s *slot) {
+// startHandover begins to hand over a copy that is to be dropped, unless it is being offered
+// already.
+func (h *handover) startHandover(s *slot) {
 	if s.offer != nil {
 		return
 	}
@@ -241,7 +242,8 @@ func (h *handover) drop(s *slot) {
 func (h *handover) sendOffer(s *slot) {
 	s.offer.sent = h.env.now
 	for id := range h.recipients(s.offer) {
-		// A copy is dropped only after some acknowledgement. A full member can give one if it has the copy.
+		// A copy is dropped only after some acknowledgement. A full member can give one if it has
+		// the copy.
 		needsAnyAck := !s.offer.repair && len(s.offer.acked) == 0
 		if h.awaits(s.offer, id) || needsAnyAck && !h.cluster.isDown(id) {
 			h.queueOffer(id, s.offer, withoutPages) // a recipient that lacks the copy asks for them
@@ -321,7 +323,7 @@ func (h *handover) flushStream(to string) {
 		return
 	}
 	stream.seq = h.env.nextOp()
-	stream.timeout.backOff(h.env.now, offerAgain, maxOfferTimeout)
+	stream.timeout.backOff(h.env.now, offerInterval, maxOfferTimeout)
 	h.cluster.send(to, &Offer{Seq: stream.seq, Entries: entries})
 }
 
@@ -334,30 +336,30 @@ func (h *handover) reoffer() {
 		if s.offer != o {
 			continue // it was closed or replaced
 		}
-		if !h.isCurrent(o) || h.stale(o) {
+		if !h.isCurrent(o) || h.isObsolete(o) {
 			h.abandon(s)
 			continue
 		}
-		if h.env.now-o.sent >= offerAgain {
+		if h.env.now-o.sent >= offerInterval {
 			h.sendOffer(s)
 		}
 		// An offer can complete without an answer, if a recipient has gone down or become full.
-		h.check(s)
+		h.completeIfAcked(s)
 		if s.offer == o {
 			h.offered.push(o)
 		}
 	}
 }
 
-// repairLimit is how long a copy is offered to replicas that may have missed it, if they do not
+// repairTimeout is how long a copy is offered to replicas that may have missed it, if they do not
 // acknowledge it. The repair is then abandoned, so that it does not hold up other offers.
-const repairLimit = 10000 * ms
+const repairTimeout = 10000 * ms
 
-// stale reports whether an offer is obsolete: it is a repair older than repairLimit, or its copy
-// was to be dropped but now belongs on this member again.
-func (h *handover) stale(o *offer) bool {
+// isObsolete reports whether an offer is obsolete: it is a repair older than repairTimeout, or its
+// copy was to be dropped but now belongs on this member again.
+func (h *handover) isObsolete(o *offer) bool {
 	if o.repair {
-		return h.env.now-o.since > repairLimit
+		return h.env.now-o.since > repairTimeout
 	}
 	return h.cluster.place(o.slot).stays
 }
@@ -371,7 +373,7 @@ func (h *handover) abandon(s *slot) {
 		h.close(s)
 		return
 	}
-	if !h.stale(o) {
+	if !h.isObsolete(o) {
 		h.close(s)
 		h.startRepair(s, nil)
 		return
@@ -390,17 +392,19 @@ func (h *handover) answered(m *Message, b *Offered) {
 			continue // the offer is closed
 		}
 		if s.stamp != a.Offer || s.offer.stamp != a.Offer {
-			// If an answer about another state counted, a copy that no replica has could be dropped.
+			// If an answer about another state counted, a copy that no replica has could be
+			// dropped.
 			continue
 		}
 		if a.Code != CodeOK && !h.cluster.hasSpaceFor(m.From, s.summary.HasState) {
 			continue // neither the pages nor a rewrite would help a member whose disk is full
 		}
-		// After any other code the member is not ready for the key, and the offer is repeated later.
+		// After any other code the member is not ready for the key, and the offer is repeated
+		// later.
 		switch a.Code {
 		case CodeOK:
-			// A repair may find that this member is the one that is behind. A rewrite fixes that, but it
-			// would never reach a member that has only an early copy.
+			// A repair may find that this member is the one that is behind. A rewrite fixes that,
+			// but it would never reach a member that has only an early copy.
 			isBehind := s.offer.repair && s.stamp.Less(a.Stamp)
 			if isBehind && h.cluster.place(s).counts {
 				h.touchOwner(s)
@@ -409,11 +413,12 @@ func (h *handover) answered(m *Message, b *Offered) {
 			if !slices.Contains(s.offer.acked, m.From) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}
-			h.check(s)
+			h.completeIfAcked(s)
 		case CodeNeedFull:
 			h.queueOffer(m.From, s.offer, withPages)
 		case CodeRefused:
-			// The member has promised a higher epoch, so it takes the state only from a newer write.
+			// The member has promised a higher epoch, so it takes the state only from a newer
+			// write.
 			h.touchOwner(s)
 		}
 	}
@@ -431,14 +436,15 @@ func (h *handover) answered(m *Message, b *Offered) {
 // answer repeats the request until the local copy changes.
 func (h *handover) touchOwner(s *slot) {
 	if o := h.cluster.place(s).owner; o != "" {
-		h.cluster.send(o, &Ask{Request: Request{Key: s.id, Method: TouchMethod}, Deadline: h.env.now + 10*offerAgain})
+		touch := Request{Key: s.id, Method: TouchMethod}
+		h.cluster.send(o, &Ask{Request: touch, Deadline: h.env.now + 10*offerInterval})
 	}
 }
 
-// check completes the handover or repair of a copy once every live recipient has acknowledged it.
-// It then drops the copy if the current placement no longer puts it on this member. In that case
-// at least one recipient must have acknowledged.
-func (h *handover) check(s *slot) {
+// completeIfAcked completes the handover or repair of a copy once every live recipient has
+// acknowledged it. It then drops the copy if the current placement no longer puts it on this
+// member. In that case at least one recipient must have acknowledged.
+func (h *handover) completeIfAcked(s *slot) {
 	o := s.offer
 	if o == nil || !h.isCurrent(o) {
 		return

@@ -65,9 +65,9 @@ func (t *shardPermits) due(maximum int) bool {
 // after those ahead of it have been served. The caller must hold mu.
 func (t *permitPool) isAvailable(position, maximum int) bool { return t.taken+position < maximum }
 
-// keep releases the shard's idle pull permits. The argument is the number of pulls in flight, each
-// of which keeps its permit.
-func (t *shardPermits) keep(open int) {
+// releaseIdle releases the shard's idle pull permits. The argument is the number of pulls in
+// flight, each of which keeps its permit.
+func (t *shardPermits) releaseIdle(open int) {
 	if t.held == open {
 		return
 	}
@@ -80,7 +80,7 @@ func (t *shardPermits) keep(open int) {
 // tick gives up what the shard no longer needs, at the end of each tick: its idle pull permits,
 // and its place in the queue unless it was denied a permit since the last tick.
 func (t *shardPermits) tick(open int) {
-	t.keep(open)
+	t.releaseIdle(open)
 	if t.queued && !t.denied {
 		t.mu.Lock()
 		defer t.mu.Unlock()

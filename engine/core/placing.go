@@ -115,9 +115,9 @@ func (p *placed) sameSets(o *placed) bool {
 // few distinct values.
 const recentPlaces = 256
 
-// shared interns p, so that token ranges with equal replica sets share one value. The result also
+// intern interns p, so that token ranges with equal replica sets share one value. The result also
 // has the owner and the other derived fields set.
-func (c *cluster) shared(p placed) *placed {
+func (c *cluster) intern(p placed) *placed {
 	h := p.fence
 	for _, set := range [...][]string{p.s, p.coming} {
 		for _, id := range set {
@@ -241,7 +241,8 @@ func (c *cluster) send(to string, b Body) {
 		m.Version = c.placement.Version
 		m.Cluster = uint8(c.placement.Cluster)
 	}
-	// This member's own promises and acknowledgements count in quorums, so they too wait for the disk.
+	// This member's own promises and acknowledgements count in quorums, so they too wait for the
+	// disk.
 	if to == c.env.cfg.Self && (!c.env.cfg.Durable || early(b)) {
 		c.own = append(c.own, m)
 	} else {
@@ -302,7 +303,8 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	p.coming = p.s
 	p.stays = len(p.s) > 0 && id == c.env.cfg.Self
 	c.derive(p, typ)
-	// The key never moves, so its fence is the last version at which its member may have lost its data.
+	// The key never moves, so its fence is the last version at which its member may have lost its
+	// data.
 	for i := len(c.hist) - 1; i > 0; i-- {
 		after, _ := c.hist[i].Member(id)
 		before, _ := c.hist[i-1].Member(id)
@@ -326,7 +328,7 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 		p.s, p.sn = c.placement.sets(t, w)
 		self := c.env.cfg.Self
 		p.stays = slices.Contains(p.s, self) || slices.Contains(p.coming, self) || c.placement.holdsLater(t, w)
-		*a = arc{first: 0, last: lastToken, width: w, placed: c.shared(p)}
+		*a = arc{first: 0, last: lastToken, width: w, placed: c.intern(p)}
 		// The fence depends on earlier rings too, so the arc must lie within one range of each.
 		for _, r := range c.rings {
 			a.narrow(r, t)

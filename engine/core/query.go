@@ -331,7 +331,7 @@ func (r *receiver) progress(f *session) FillProgress {
 	if p.Copying = time.Duration(r.env.now - f.bulk.progress.began); f.comparesSince != 0 {
 		p.Comparing = time.Duration(r.env.now - f.comparesSince)
 	}
-	holdsMissing, isPaused := map[string]bool{}, f.on && r.waits(f, r.phaseOf(f))
+	holdsMissing, isPaused := map[string]bool{}, f.on && r.isPaused(f, r.phaseOf(f))
 	for i := range f.bulk.missing {
 		for _, id := range f.bulk.missing[i].from {
 			holdsMissing[id] = true

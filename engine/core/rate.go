@@ -12,9 +12,9 @@ const rateBurst = 1 << 20
 // not zero, because the writes of callers alone may keep a store behind.
 const throttledBytesPerSecond = 1 << 20
 
-// credit is a shard's token bucket for the transfer rate limit in one direction: how many bytes it may
-// transfer now. It goes negative after a large response. Each shard's bucket fills at an equal fraction of
-// the rate, so no shard can starve another.
+// credit is a shard's token bucket for the transfer rate limit in one direction: how many bytes it
+// may transfer now. It goes negative after a large response. Each shard's bucket fills at an equal
+// fraction of the rate, so no shard can starve another.
 type credit struct {
 	env     *env
 	surplus *surplus

@@ -77,7 +77,7 @@ func (c *Core) receive(m *Message) {
 	case *Purge:
 		c.tombstoneGC.purge(m, b)
 	case *Empty:
-		c.tombstoneGC.isEmpty(m, b)
+		c.tombstoneGC.answerPoll(m, b)
 	case *Emptied:
 		c.tombstoneGC.answered(m, b)
 	}

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	pullTimeout  = 1000 * ms // initial timeout of a Pull or Fetch; see transferTimeout
-	pullAgain    = 30 * ms   // delay before retrying a source that was not ready
-	reportAgain  = 1000 * ms
-	fetchKeys    = 128        // maximum number of keys in one Fetch
-	defaultPulls = 2 * Shards // shards pull independently; equals the default in the configuration file
+	pullTimeout    = 1000 * ms // initial timeout of a Pull or Fetch; see transferTimeout
+	pullRetryDelay = 30 * ms   // delay before retrying a source that was not ready
+	reportInterval = 1000 * ms
+	fetchKeys      = 128        // maximum number of keys in one Fetch
+	defaultPulls   = 2 * Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -23,7 +23,7 @@ type receiver struct {
 	handover *handover
 
 	step, refill session
-	mark         uint64                 // StepBegan of the last step filled here; survives restarts
+	filledStep   uint64                 // StepBegan of the last step filled here; survives restarts
 	reported     [ReportSingle + 1]Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls
@@ -36,7 +36,7 @@ type receiver struct {
 
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
-		env: e, cluster: view, copies: store, handover: h, mark: store.readMark(filledMark).Version,
+		env: e, cluster: view, copies: store, handover: h, filledStep: store.readMark(filledMark).Version,
 		credit:        credit{env: e, surplus: &e.total.received},
 		stepPermits:   shardPermits{permitPool: &e.total.steps, shard: e.shard},
 		refillPermits: shardPermits{permitPool: &e.total.refills, shard: e.shard},
@@ -56,7 +56,7 @@ func (r *receiver) review(old *placement) {
 	r.reviewStep()
 	r.reviewRefill(old)
 	if old == nil || old.Version != r.cluster.placement.Version {
-		clear(r.reported[:]) // the report for a new stage must not wait for reportAgain
+		clear(r.reported[:]) // the report for a new stage must not wait for reportInterval
 	}
 	r.tick()
 }
@@ -75,13 +75,14 @@ func (r *receiver) reviewStep() {
 		mode = PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
-		// Answers from an earlier step lack the writes since then, so each step has its own session.
+		// Answers from an earlier step lack the writes since then, so each step has its own
+		// session.
 		next := newSession(r.env, v.StepBegan, mode, v.Version)
-		if mode == PullSwitch && r.mark == v.StepBegan {
-			// This member has filled this very step before it restarted. The mark was stored after the
-			// copies, so it still has them.
+		if mode == PullSwitch && r.filledStep == v.StepBegan {
+			// This member has filled this very step before it restarted. The mark was stored after
+			// the copies, so it still has them.
 			next.done = true
-			next.any = true
+			next.hasFilled = true
 		}
 		wanted := v.rangesWhere(func(x *assignedRange) bool {
 			alreadyFilled := x.inNext && next.done
@@ -98,7 +99,7 @@ func (r *receiver) reviewStep() {
 		f.started = v.Version
 		r.credit.forgive() // rate limit debt from the bulk copy must not delay the switch
 	}
-	f.need(v.stepNeeds, r.env.cfg.Self)
+	f.setNeeds(v.stepNeeds, r.env.cfg.Self)
 }
 
 // reviewRefill starts, restarts or ends the refill. old is the previous placement, which is not nil
@@ -110,17 +111,17 @@ func (r *receiver) reviewRefill(old *placement) {
 		f.replace(session{})
 		return
 	}
-	// Start over if the replica sets have changed. The sources' earlier answers cover only the keys that
-	// they held at the time, not keys that they have gained since.
+	// Start over if the replica sets have changed. The sources' earlier answers cover only the
+	// keys that they held at the time, not keys that they have gained since.
 	outdated := f.on && !f.done && (old.base != v.base || v.relaid)
 	if !f.on || outdated {
 		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
-		next.any = f.any
+		next.hasFilled = f.hasFilled
 		next.bulk = r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return x.inBase }), f.bulk)
 		next.bulk.leftovers = nil // nothing is collected while a replica refills
 		f.replace(next)
 	}
-	f.need(v.refillNeeds, r.env.cfg.Self)
+	f.setNeeds(v.refillNeeds, r.env.cfg.Self)
 }
 
 // tick drives this member's fills. It sends the pulls that are due, checks whether a fill is
@@ -158,7 +159,7 @@ func (r *receiver) maxPulls() int { return cmp.Or(max(r.cluster.placement.Stream
 
 func (r *receiver) tickSession(f *session) {
 	r.advance(f)
-	r.permitsOf(f).tick(f.pulls())
+	r.permitsOf(f).tick(f.pullsInFlight())
 }
 
 // advance does the next part of a fill: it drops outdated local copies, sends pulls and fetches,
@@ -175,8 +176,8 @@ func (r *receiver) advance(f *session) {
 	r.checkSession(f)
 }
 
-// isShort reports whether this member is low on memory (see SaveMemory) or on disk space.
-func (r *receiver) isShort() bool { return r.saving || r.cluster.isFull(r.env.cfg.Self) }
+// isLowOnSpace reports whether this member is low on memory (see SaveMemory) or on disk space.
+func (r *receiver) isLowOnSpace() bool { return r.saving || r.cluster.isFull(r.env.cfg.Self) }
 
 // phase is how far a fill has progressed, which determines what it asks its sources for. Earlier
 // phases are served first.
@@ -193,7 +194,7 @@ func (r *receiver) phaseOf(f *session) phase {
 	switch {
 	case !f.done && r.cluster.isCopying(&f.bulk, copying):
 		return copying
-	case f.mode != PullCopy && (!f.done || !r.vouched(f)):
+	case f.mode != PullCopy && (!f.done || !r.mayReportRefill(f)):
 		// A refill that has started empty goes on asking, to learn when the others are complete.
 		return comparing
 	case r.cluster.isCopying(&f.bulk, copyingEarly):
@@ -202,16 +203,16 @@ func (r *receiver) phaseOf(f *session) phase {
 	return finished
 }
 
-// waits reports whether a fill is paused because this member is low on memory or disk space. What
-// a refill or the switch stage needs does not pause for memory, because requests may be waiting for
-// it. On a full disk, only a comparison goes on, until it finds states to fetch.
-func (r *receiver) waits(f *session, p phase) bool {
+// isPaused reports whether a fill is paused because this member is low on memory or disk space.
+// What a refill or the switch stage needs does not pause for memory, because requests may be
+// waiting for it. On a full disk, only a comparison goes on, until it finds states to fetch.
+func (r *receiver) isPaused(f *session, p phase) bool {
 	wouldStoreStates := p == copying || f.pendingFetches.len() > 0
 	if wouldStoreStates && r.cluster.isFull(r.env.cfg.Self) {
 		return true
 	}
 	noRequestNeedsIt := f.mode == PullCopy || p == copyingEarly
-	return noRequestNeedsIt && r.isShort()
+	return noRequestNeedsIt && r.isLowOnSpace()
 }
 
 // askSources sends a fill's next pulls to the sources that have none in flight, as far as the
@@ -222,10 +223,10 @@ func (r *receiver) askSources(f *session) {
 		f.abandonPulls()
 		return
 	}
-	var idle []*reading
+	var idle []*sourceState
 	for _, src := range f.sources {
 		r.expirePull(src)
-		isReady := src.seq == 0 && r.env.now >= src.next
+		isReady := src.pullSeq == 0 && r.env.now >= src.notBefore
 		// Any source may serve a bulk copy. A comparison needs only those that fill keys.
 		isUseful := phase != comparing || src.isNeeded && !src.done
 		if isReady && isUseful {
@@ -233,22 +234,22 @@ func (r *receiver) askSources(f *session) {
 		}
 	}
 	permits := r.permitsOf(f)
-	inFlight := f.pulls()
+	inFlight := f.pullsInFlight()
 	if r.env.now-permits.since > maxPermitTime {
-		permits.keep(inFlight) // other shards get their turn
+		permits.releaseIdle(inFlight) // other shards get their turn
 	}
-	// Ask the least recently asked source first, so that none starves. Begin at another source in each
-	// shard and member, so that they do not all ask the same one.
-	order := func(src *reading) uint64 { return mix(sumText(f.serial, src.id)) }
-	slices.SortFunc(idle, func(a, b *reading) int {
-		return cmp.Or(cmp.Compare(a.sent, b.sent), cmp.Compare(order(a), order(b)))
+	// Ask the least recently asked source first, so that none starves. Begin at another source in
+	// each shard and member, so that they do not all ask the same one.
+	order := func(src *sourceState) uint64 { return mix(sumText(f.serial, src.id)) }
+	slices.SortFunc(idle, func(a, b *sourceState) int {
+		return cmp.Or(cmp.Compare(a.pullSent, b.pullSent), cmp.Compare(order(a), order(b)))
 	})
 	if phase != comparing { // any source will do, so prefer those that answer
-		slices.SortStableFunc(idle, func(a, b *reading) int { return cmp.Compare(a.late, b.late) })
+		slices.SortStableFunc(idle, func(a, b *sourceState) int { return cmp.Compare(a.timeouts, b.timeouts) })
 	}
 	for _, src := range idle {
 		// Backpressure from memory or disk, from pending fetches, or from the rate limit.
-		if r.waits(f, phase) || r.backlogged(f) || !r.mayPull() {
+		if r.isPaused(f, phase) || r.backlogged(f) || !r.mayPull() {
 			return
 		}
 		// Each pull in flight holds one of the member's permits.
@@ -257,19 +258,19 @@ func (r *receiver) askSources(f *session) {
 			return
 		}
 		r.askSource(f, src, phase)
-		if wasAsked := src.seq != 0; wasAsked {
+		if wasAsked := src.pullSeq != 0; wasAsked {
 			inFlight++
 		}
 	}
 }
 
 // expirePull gives up the pull in flight to src if it has timed out, so that it can be repeated.
-func (r *receiver) expirePull(src *reading) {
-	if src.seq == 0 || r.env.now-src.sent <= transferTimeout(src.late) {
+func (r *receiver) expirePull(src *sourceState) {
+	if src.pullSeq == 0 || r.env.now-src.pullSent <= transferTimeout(src.timeouts) {
 		return
 	}
-	src.seq = 0
-	src.late++
+	src.pullSeq = 0
+	src.timeouts++
 	// A bulk copy may only be waiting for the source's rate limit, which is no error.
 	mayBeThrottled := src.digests == nil && r.cluster.placement.Rate > 0
 	if !mayBeThrottled {
@@ -278,11 +279,11 @@ func (r *receiver) expirePull(src *reading) {
 }
 
 // askSource sends src the next pull of phase p, unless src is down or has nothing to give.
-func (r *receiver) askSource(f *session, src *reading, p phase) {
+func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 	pull := &Pull{Session: f.id, Mode: f.mode, Seq: r.env.nextOp(), From: src.from}
 	switch {
 	case r.cluster.isDown(src.id):
-		src.next = r.env.now + pullAgain
+		src.notBefore = r.env.now + pullRetryDelay
 		src.fail("down", r.env.now)
 		return
 	case p == comparing:
@@ -299,8 +300,8 @@ func (r *receiver) askSource(f *session, src *reading, p phase) {
 			pull.Mode = PullCopy // the mode of a change's bulk copy, in either stage
 		}
 	}
-	src.seq = pull.Seq
-	src.sent = r.env.now
+	src.pullSeq = pull.Seq
+	src.pullSent = r.env.now
 	src.digests = pull.Digests
 	r.cluster.send(src.id, pull)
 }
@@ -320,7 +321,8 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 }
 
 // pulled handles a source's response to a Pull. An entry replaces the local copy only if it is
-// newer. Except in the bulk copy, the source then counts as having answered for all tokens up to b.To.
+// newer. Except in the bulk copy, the source then counts as having answered for all tokens up to
+// b.To.
 func (r *receiver) pulled(m *Message, b *Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
@@ -332,23 +334,23 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 		return
 	}
 	src := f.sources[m.From]
-	if src == nil || src.seq != b.Seq || src.from != b.From {
+	if src == nil || src.pullSeq != b.Seq || src.from != b.From {
 		// Only the pull in flight counts. Another answer may cover other tokens than it asks for.
 		return
 	}
-	took := r.env.now - src.sent
-	src.seq = 0
-	src.late = lateAfter(src.late, took)
+	took := r.env.now - src.pullSent
+	src.pullSeq = 0
+	src.timeouts = decayTimeouts(src.timeouts, took)
 	r.credit.charge(b.Entries)
 	// Release the permit only at the end, so that the next pull can reuse it.
-	defer func() { r.permitsOf(f).keep(f.pulls()) }()
+	defer func() { r.permitsOf(f).releaseIdle(f.pullsInFlight()) }()
 	if b.Code == CodeReceiving && b.Empty {
 		src.empty = true // the source has lost its data too
 	}
-	merged := b.Code == CodeOK && r.absorbAll(f, m.From, b.Entries)
+	merged := b.Code == CodeOK && r.mergeCopies(f, m.From, b.Entries)
 	if !merged {
 		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
-		src.next = r.env.now + pullAgain
+		src.notBefore = r.env.now + pullRetryDelay
 		src.fail(b.Code.String(), r.env.now)
 		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
@@ -373,11 +375,12 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 // pulledOne handles a source's answer to the pull of a single key; see fillOne.
 func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
 	if b.Seq != f.serial || b.Mode != f.mode {
-		// The pull was sent by an earlier process or for other replica sets, so it proves too little.
+		// The pull was sent by an earlier process or for other replica sets, so it proves too
+		// little.
 		return
 	}
-	delete(f.singles, single{b.Key, from})
-	if b.Code != CodeOK || !r.absorbAll(f, from, b.Entries) {
+	delete(f.singles, singlePull{b.Key, from})
+	if b.Code != CodeOK || !r.mergeCopies(f, from, b.Entries) {
 		return
 	}
 	s := r.copies.cache.use(b.Key)
@@ -402,7 +405,8 @@ func (r *receiver) fillOne(s *slot) {
 		// No answer can fill a key in the copy stage, or before the leftovers are discarded.
 		return
 	}
-	// A full member that gains the key pulls it only if the step would otherwise cost the key its quorum.
+	// A full member that gains the key pulls it only if the step would otherwise cost the key its
+	// quorum.
 	if r.cluster.isFull(r.env.cfg.Self) {
 		quorumNeedsIt := !p.inBase && r.cluster.neededFullReplica(s, p.owner) != ""
 		if !quorumNeedsIt {
@@ -413,7 +417,7 @@ func (r *receiver) fillOne(s *slot) {
 		if id == r.env.cfg.Self || s.answered(f.serial, id) {
 			continue
 		}
-		if f.mayAsk(single{s.id, id}, r.env.now) {
+		if f.trySinglePull(singlePull{s.id, id}, r.env.now) {
 			r.cluster.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
 		}
 	}

@@ -11,7 +11,8 @@ import (
 // Storage.Scan, it also reflects the changes that the store does not have yet. It reports whether
 // it reached the end. visit may change only the copy that it is given.
 func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool) (done bool) {
-	// Begin at c.lowest[x]. Below it there are only deleted entries, which Pebble would have to step over.
+	// Begin at c.lowest[x]. Below it there are only deleted entries, which Pebble would have to
+	// step over.
 	fromStart := from.Compare(Position{At: c.lowest[x]}) <= 0
 	if fromStart {
 		from = Position{At: c.lowest[x]}
@@ -22,8 +23,8 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 	if fromStart {
 		c.lowest[x] = to // assume that the range is empty; the first entry corrects this
 	}
-	// Merge the store's entries with the changes that it lacks. Without these, a source could leave a
-	// promise or a write out of an answer that counts as complete.
+	// Merge the store's entries with the changes that it lacks. Without these, a source could
+	// leave a promise or a write out of an answer that counts as complete.
 	dirty := c.dirtyEntries(x, from, to)
 	more := true
 	emit := func(e *Entry) bool {
@@ -207,7 +208,8 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 		seeks := false // the scan has stopped in order to seek past covered
 		done := store.scan(ByToken, Position{At: uint64(from)}, uint64(w.to), func(e *Entry) bool {
 			t := ring.Token(e.At)
-			// The caller resumes after the covered token, and would miss further copies that have it.
+			// The caller resumes after the covered token, and would miss further copies that have
+			// it.
 			if w.budget <= 0 && t != previous {
 				covered = t - 1
 				return false

@@ -11,9 +11,9 @@ const (
 	scrubBatchBytes = 32 << 10
 )
 
-// scrub periodically reads all copies and verifies their checksums. Pages are also verified when they
-// are used, but an unused copy could otherwise become corrupt on one replica after another until no
-// intact one is left. If a page is corrupt, the Core stops.
+// scrub periodically reads all copies and verifies their checksums. Pages are also verified when
+// they are used, but an unused copy could otherwise become corrupt on one replica after another
+// until no intact one is left. If a page is corrupt, the Core stops.
 type scrub struct {
 	env    *env
 	copies *copies

@@ -20,21 +20,24 @@ type session struct {
 	comparesSince  Time       // when its first Pull with digests was sent; 0 before that
 	needs          [][]string // replica sets to fill from; each needs a read quorum
 	bulk           bulkCopy
-	sources        map[string]*reading
-	pendingFetches queue[*slot]     // slots for which a source has a newer state; checked round-robin
-	singles        map[single]retry // unanswered single-key pulls
+	sources        map[string]*sourceState
+	pendingFetches queue[*slot]         // slots for which a source has a newer state; checked round-robin
+	singles        map[singlePull]retry // unanswered single-key pulls
 	done           bool
-	any            bool // this member has filled something
+	hasFilled      bool // this member has filled something
 	startsEmpty    bool // a whole replica set lost its data, so its keys start out empty
 }
 
 func newSession(e *env, id uint64, mode PullMode, started uint64) session {
-	return session{on: true, serial: e.nextOp(), id: id, mode: mode, started: started, sources: map[string]*reading{}}
+	return session{
+		on: true, serial: e.nextOp(), id: id, mode: mode, started: started,
+		sources: map[string]*sourceState{},
+	}
 }
 
-// need sets the replica sets from which a fill needs a read quorum. It adds their members as
+// setNeeds sets the replica sets from which a fill needs a read quorum. It adds their members as
 // sources, and also those that hold ranges for the bulk copy.
-func (f *session) need(sets [][]string, self string) {
+func (f *session) setNeeds(sets [][]string, self string) {
 	f.needs = sets
 	for _, set := range sets {
 		for _, id := range set {
@@ -53,9 +56,9 @@ func (f *session) need(sets [][]string, self string) {
 }
 
 // addSource makes a member a source of the fill, unless it is one already, and returns its state.
-func (f *session) addSource(id string) *reading {
+func (f *session) addSource(id string) *sourceState {
 	if f.sources[id] == nil {
-		f.sources[id] = &reading{id: id}
+		f.sources[id] = &sourceState{id: id}
 	}
 	return f.sources[id]
 }
@@ -67,8 +70,8 @@ func (f *session) replace(next session) {
 		if s.want == nil {
 			continue
 		}
-		s.want.lists = slices.DeleteFunc(s.want.lists, func(serial uint64) bool { return serial == f.serial })
-		if len(s.want.lists) == 0 {
+		s.want.sessions = slices.DeleteFunc(s.want.sessions, func(serial uint64) bool { return serial == f.serial })
+		if len(s.want.sessions) == 0 {
 			s.want = nil
 		}
 	}
@@ -89,8 +92,8 @@ func (s *slot) answered(session uint64, source string) bool {
 	return s.one != nil && s.one.session == session && slices.Contains(s.one.by, source)
 }
 
-// single identifies the pull of one key from one source.
-type single struct {
+// singlePull identifies the pull of one key from one source.
+type singlePull struct {
 	key  Key
 	from string
 }
@@ -104,43 +107,43 @@ func (r *retry) backOff(now, minimum, maximum Time) {
 	r.at = now + r.pause
 }
 
-// singleAgain is the initial delay before a single-key pull is retried.
-const singleAgain = 2 * receivingWait
+// singleRetryDelay is the initial delay before a single-key pull is retried.
+const singleRetryDelay = 2 * receivingWait
 
-// mayAsk reports whether a single-key pull may be sent now, and if so records it. Retries back off
-// exponentially, because each response carries the key's whole state and one may still be in
-// transit.
-func (f *session) mayAsk(x single, now Time) bool {
+// trySinglePull reports whether a single-key pull may be sent now, and if so records it. Retries
+// back off exponentially, because each response carries the key's whole state and one may still be
+// in transit.
+func (f *session) trySinglePull(x singlePull, now Time) bool {
 	last := f.singles[x]
 	if now < last.at {
 		return false
 	}
 	if f.singles == nil {
-		f.singles = map[single]retry{}
+		f.singles = map[singlePull]retry{}
 	}
-	last.backOff(now, singleAgain, pullTimeout)
+	last.backOff(now, singleRetryDelay, pullTimeout)
 	f.singles[x] = last
 	return true
 }
 
-// reading tracks the progress of pulling from one source. The comparison scans the source's copies
-// in token order.
-type reading struct {
-	id       string
-	isNeeded bool       // it is in one of session.needs; other sources serve only the bulk copy
-	from     ring.Token // the source has answered for all tokens below this, unless done
-	done     bool
-	stride   int    // number of digests that the last response reached; 0: no response yet
-	seq      uint64 // Seq of the Pull in flight, 0 if none
-	fetch    uint64 // Seq of the Fetch in flight, 0 if none
-	keys     []Key  // keys that this Fetch asks for
-	sent     Time
-	fetchT   Time
-	next     Time     // the source is not asked before this time
-	late     int      // grows with each timeout, and shrinks with each quick answer
-	digests  []Digest // of the Pull in flight; nil if that is for the bulk copy
-	empty    bool     // it reported that it is refilling too and has filled nothing
-	why      string   // why the pull is stalled, "" if it is not
+// sourceState tracks the progress of pulling from one source. The comparison scans the source's
+// copies in token order.
+type sourceState struct {
+	id        string
+	isNeeded  bool       // it is in one of session.needs; other sources serve only the bulk copy
+	from      ring.Token // the source has answered for all tokens below this, unless done
+	done      bool
+	stride    int    // number of digests that the last response reached; 0: no response yet
+	pullSeq   uint64 // Seq of the Pull in flight, 0 if none
+	fetchSeq  uint64 // Seq of the Fetch in flight, 0 if none
+	askedKeys []Key  // keys that this Fetch asks for
+	pullSent  Time
+	fetchSent Time
+	notBefore Time     // the source is not asked before this time
+	timeouts  int      // grows with each timeout, and shrinks with each quick answer
+	digests   []Digest // of the Pull in flight; nil if that is for the bulk copy
+	empty     bool     // it reported that it is refilling too and has filled nothing
+	why       string   // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
 	failedAt  Time
@@ -150,28 +153,28 @@ type reading struct {
 // pull. It doubles with each earlier timeout, which the argument counts. A response may carry a
 // large copy or wait behind throttled messages, so a fixed timeout could keep expiring before the
 // response arrives.
-func transferTimeout(late int) Time { return pullTimeout << min(late, maxTimeoutDoublings) }
+func transferTimeout(timeouts int) Time { return pullTimeout << min(timeouts, maxTimeoutDoublings) }
 
 const maxTimeoutDoublings = 5
 
-// lateAfter lets the timeout of background requests shrink again after a quick response. It
+// decayTimeouts lets the timeout of background requests shrink again after a quick response. It
 // returns the new count of timeouts for transferTimeout, which is one less if the response took
 // well under the timeout.
-func lateAfter(late int, took Time) int {
-	if took < transferTimeout(late)/4 {
-		return max(min(late, maxTimeoutDoublings)-1, 0)
+func decayTimeouts(timeouts int, took Time) int {
+	if took < transferTimeout(timeouts)/4 {
+		return max(min(timeouts, maxTimeoutDoublings)-1, 0)
 	}
-	return late
+	return timeouts
 }
 
 // mayFetch reports whether the source may be asked for more whole copies now: its backoff is over,
 // and no Fetch is in flight that may still be answered.
-func (s *reading) mayFetch(now Time) bool {
-	return now >= s.next && (s.fetch == 0 || now-s.fetchT > transferTimeout(s.late))
+func (s *sourceState) mayFetch(now Time) bool {
+	return now >= s.notBefore && (s.fetchSeq == 0 || now-s.fetchSent > transferTimeout(s.timeouts))
 }
 
 // fail records why the pull from this source is stalled.
-func (s *reading) fail(why string, now Time) {
+func (s *sourceState) fail(why string, now Time) {
 	s.why = why
 	s.lastError = why
 	s.failedAt = now
@@ -179,12 +182,14 @@ func (s *reading) fail(why string, now Time) {
 
 // restart makes the pull from this source begin again, by discarding its answers and the requests
 // in flight.
-func (s *reading) restart() { *s = reading{id: s.id, isNeeded: s.isNeeded, sent: s.sent} }
+func (s *sourceState) restart() {
+	*s = sourceState{id: s.id, isNeeded: s.isNeeded, pullSent: s.pullSent}
+}
 
-// pulls returns how many pulls are in progress.
-func (f *session) pulls() (n int) {
+// pullsInFlight returns how many pulls are in progress.
+func (f *session) pullsInFlight() (n int) {
 	for _, src := range f.sources {
-		if src.seq != 0 {
+		if src.pullSeq != 0 {
 			n++
 		}
 	}
@@ -195,7 +200,7 @@ func (f *session) pulls() (n int) {
 // against the member's limit on concurrent pulls.
 func (f *session) abandonPulls() {
 	for _, src := range f.sources {
-		src.seq = 0
+		src.pullSeq = 0
 	}
 }
 

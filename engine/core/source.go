@@ -65,11 +65,12 @@ func (src *source) answerWaiting() {
 // answer responds to a Pull with the copies that it asks for, in token order.
 func (src *source) answer(m *Message, b *Pull) {
 	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
-	ans.Code = src.pullable(m, b)
+	ans.Code = src.validatePull(m, b)
 	switch {
 	case ans.Code != CodeOK:
-		// This lets replicas that have all lost their data stop waiting for each other; see allLost.
-		ans.Empty = !src.receiver.refill.any
+		// This lets replicas that have all lost their data stop waiting for each other; see
+		// allLost.
+		ans.Empty = !src.receiver.refill.hasFilled
 	case b.One:
 		src.pullOne(b, ans)
 	case len(b.Ranges) > 0:
@@ -81,10 +82,10 @@ func (src *source) answer(m *Message, b *Pull) {
 	src.cluster.send(m.From, ans)
 }
 
-// pullable returns CodeOK if this member can serve a pull. It returns CodeStale if the pull is for
-// a step or refill that does not match the current placement, and CodeReceiving if a range is
+// validatePull returns CodeOK if this member can serve a pull. It returns CodeStale if the pull is
+// for a step or refill that does not match the current placement, and CodeReceiving if a range is
 // requested while this member is itself still refilling.
-func (src *source) pullable(m *Message, b *Pull) Code {
+func (src *source) validatePull(m *Message, b *Pull) Code {
 	v := src.cluster.placement.Placement
 	var stale bool
 	switch b.Mode {
@@ -103,14 +104,15 @@ func (src *source) pullable(m *Message, b *Pull) Code {
 		return CodeStale
 	}
 	if !b.One && !src.receiver.complete() {
-		// An answer without copies would claim that there are none. pullOne checks this for its key.
+		// An answer without copies would claim that there are none. pullOne checks this for its
+		// key.
 		return CodeReceiving
 	}
 	return CodeOK
 }
 
-// pullOne answers the pull of a single key. An answer without a copy says that the key is absent, so
-// only a member of S that has filled the key may give one.
+// pullOne answers the pull of a single key. An answer without a copy says that the key is absent,
+// so only a member of S that has filled the key may give one.
 func (src *source) pullOne(b *Pull, ans *Pulled) {
 	s := src.copies.slot(b.Key)
 	switch {
@@ -213,7 +215,8 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 func (a *rangeAnswer) compareUpTo(last ring.Token) {
 	for ; len(a.digests) > 0 && a.digests[0].To <= last; a.digests = a.digests[1:] {
 		if a.sum == a.digests[0].Sum {
-			// The receiver has the same promises and stamps, so the answer is complete without them.
+			// The receiver has the same promises and stamps, so the answer is complete without
+			// them.
 			a.Entries = a.Entries[:a.first]
 			a.bytes = a.firstBytes
 		}

@@ -15,12 +15,14 @@ const (
 	sweepEvery      = 5 * time.Second
 	offerEntries    = 128
 	offerBytes      = 256 << 10
-	// offerAgain is the interval at which an unacknowledged copy is offered again. It is also the timeout of
-	// an Offer, which doubles up to maxOfferTimeout while the recipient does not answer.
-	offerAgain      = 500 * ms
+	// offerInterval is the interval at which an unacknowledged copy is offered again. It is also
+	// the timeout of an Offer, which doubles up to maxOfferTimeout while the recipient does not
+	// answer.
+	offerInterval   = 500 * ms
 	maxOfferTimeout = 4000 * ms
-	// Each open offer pins its copy in the cache. The sweep of a member opens none beyond maxOffers or
-	// maxOfferedBytes. The repairs of owners may reach repairHeadroom times these limits.
+	// Each open offer pins its copy in the cache. The sweep of a member opens none beyond
+	// maxOffers or maxOfferedBytes. The repairs of owners may reach repairHeadroom times these
+	// limits.
 	maxOffers       = 1024
 	maxOfferedBytes = 16 << 20
 	repairHeadroom  = 2
@@ -116,8 +118,7 @@ func (w *sweep) needsRescan() bool {
 		return false
 	}
 	if w.lastOrphans > 0 && w.handover.offers == 0 {
-		// The handovers have ended, but only a scan can show that no orphan is left. A draining
-		// member waits for that.
+		// The handovers have ended, but only a scan can show that no orphan is left.
 		return true
 	}
 	hasWorkLeft := w.lastOrphans > 0 || len(w.handover.postponed) > 0
@@ -161,10 +162,10 @@ func (w *sweep) checkHistory(e *Entry) bool {
 // members may lack copies, this member is low on memory or disk space, or it is not on the base
 // ring and may be leaving.
 func (w *sweep) urgent() bool {
-	return w.handover.repairing() || w.receiver.isShort() || !w.cluster.placement.base.Has(w.env.cfg.Self)
+	return w.handover.repairing() || w.receiver.isLowOnSpace() || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
-func (w *sweep) mayOffer() bool { return w.handover.isBelow(1) }
+func (w *sweep) mayOffer() bool { return w.handover.hasOfferCapacity(1) }
 
 // scanCopies continues the scan for copies that no longer belong on this member, and for those
 // that other replicas may have missed.
@@ -189,7 +190,7 @@ func (w *sweep) scanCopies() {
 	w.swept = true
 	w.lastOrphans = w.orphans
 	w.again = w.env.now.Add(w.env.cfg.SweepEvery)
-	w.handover.done()
+	w.handover.finishRepair()
 }
 
 // maxSampledOrphans is how many keys the sweep remembers, for diagnostics, of the copies that no
@@ -201,9 +202,9 @@ const maxSampledOrphans = 16
 // copies.
 func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 	if p.stays {
-		if w.handover.repairs(e.Meta.Stamp, p) {
+		if w.handover.needsRepair(e.Meta.Stamp, p) {
 			s := w.copies.slotOf(e)
-			w.handover.startRepair(s, w.handover.missed(s, p))
+			w.handover.startRepair(s, w.handover.repairRecipients(s, p))
 		}
 		return w.mayOffer()
 	}
@@ -213,11 +214,12 @@ func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 	}
 	s := w.copies.slotOf(e)
 	if s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) {
-		// There is nothing to hand over: the copy is only a promise, or no other member may hold it.
+		// There is nothing to hand over: the copy is only a promise, or no other member may hold
+		// it.
 		w.handover.drop(s)
 	} else {
 		// A replica may lack this state, so the copy stays until the replicas have acknowledged it.
-		w.handover.startOffer(s)
+		w.handover.startHandover(s)
 	}
 	return w.mayOffer()
 }
@@ -236,7 +238,8 @@ func (w *sweep) offered(m *Message, b *Offer) {
 			case e.Has && !w.cluster.hasSpaceFor(w.env.cfg.Self, containsState(e.Pages)):
 				a.Code = CodeReceiving // the disk is full
 			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
-				// An owner relies on the promise that this member accepts nothing from a lower epoch.
+				// An owner relies on the promise that this member accepts nothing from a lower
+				// epoch.
 				a.Code = CodeRefused
 			case !e.Has || !SoundPages(e.Pages):
 				// The first offer has no pages. Corrupt ones are asked for again.

@@ -150,7 +150,7 @@ func TestNewerRepair(t *testing.T) {
 	if len(k.offer.acked) != 1 {
 		t.Error("an offer that is answered in part was made again without need")
 	}
-	c.handover.back["b"] = true
+	c.handover.returned["b"] = true
 	c.handover.startRepair(k, nil)
 	if len(k.offer.acked) != 0 {
 		t.Error("what b said before it came back is taken for what it holds")

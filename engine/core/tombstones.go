@@ -25,9 +25,9 @@ type tombstoneGC struct {
 	replica  *replica
 	handover *handover
 
-	pass  pass
-	late  int     // see transferTimeout; polls wait behind throttled messages
-	asked *gcPoll // the poll in progress, or nil
+	pass     pass
+	timeouts int     // see transferTimeout; polls wait behind throttled messages
+	poll     *gcPoll // the poll in progress, or nil
 }
 
 // gcPoll is one poll that decides whether some tombstones may be garbage-collected. It asks the
@@ -52,14 +52,14 @@ type tombstone struct {
 // collected.
 func (f *tombstoneGC) tick() {
 	switch {
-	case f.asked == nil:
-	case f.asked.version != f.cluster.placement.Version:
-		f.asked = nil // the replica sets may have changed
-	case f.env.now-f.asked.began > transferTimeout(f.late):
-		f.asked = nil
-		f.late++
+	case f.poll == nil:
+	case f.poll.version != f.cluster.placement.Version:
+		f.poll = nil // the replica sets may have changed
+	case f.env.now-f.poll.began > transferTimeout(f.timeouts):
+		f.poll = nil
+		f.timeouts++
 	}
-	if f.asked != nil {
+	if f.poll != nil {
 		return // one poll at a time
 	}
 	if f.handover.repairing() {
@@ -78,7 +78,7 @@ func (f *tombstoneGC) tick() {
 		p := f.cluster.placeKey(e.Key.Token(), e.Key)
 		// The owner polls first. The others do so later, in case they have missed its Purge.
 		isOwnTurn := p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now
-		if isOwnTurn && f.allAnswer(p) {
+		if isOwnTurn && f.allReplicasUp(p) {
 			if s := f.slot(e.Key); f.mayCollect(s) {
 				due = append(due, s)
 			}
@@ -86,12 +86,12 @@ func (f *tombstoneGC) tick() {
 		return true
 	})
 	if len(due) > 0 {
-		f.ask(due)
+		f.startPoll(due)
 	}
 }
 
-// slot returns the slot of a tombstone, and retains it in the cache. Otherwise each message of a poll would
-// read it from the disk again.
+// slot returns the slot of a tombstone, and retains it in the cache. Otherwise each message of a
+// poll would read it from the disk again.
 func (f *tombstoneGC) slot(k Key) *slot {
 	s := f.copies.cache.use(k)
 	f.copies.load(s)
@@ -103,22 +103,22 @@ func (f *tombstoneGC) slot(k Key) *slot {
 func (f *tombstoneGC) mayCollect(s *slot) bool {
 	isTombstone := s.hasCopy() && !s.summary.HasState
 	isInUse := s.act != nil || s.want != nil
-	return isTombstone && !isInUse && f.cluster.placement.Stage == Stable && f.allAnswer(f.cluster.place(s))
+	return isTombstone && !isInUse && f.cluster.placement.Stage == Stable && f.allReplicasUp(f.cluster.place(s))
 }
 
-// allAnswer reports whether this member is a replica of the keys at p, and all replicas are up.
-func (f *tombstoneGC) allAnswer(p *placed) bool {
+// allReplicasUp reports whether this member is a replica of the keys at p, and all replicas are up.
+func (f *tombstoneGC) allReplicasUp(p *placed) bool {
 	return p.inBase && !slices.ContainsFunc(p.s, func(id string) bool { return !f.cluster.mayAnswer(id) })
 }
 
-// ask asks the other replicas whether the given tombstones may be garbage-collected.
-func (f *tombstoneGC) ask(due []*slot) {
+// startPoll asks the other replicas whether the given tombstones may be garbage-collected.
+func (f *tombstoneGC) startPoll(due []*slot) {
 	a := &gcPoll{seq: f.env.nextOp(), version: f.cluster.placement.Version, began: f.env.now}
 	a.wait = map[string]bool{}
 	for _, s := range due {
 		a.copies = append(a.copies, &tombstone{key: s.id, meta: s.meta()})
 	}
-	f.asked = a
+	f.poll = a
 	ask := f.byMember(a, func(*tombstone) bool { return true })
 	for _, id := range sortedKeys(ask) {
 		if id != f.env.cfg.Self {
@@ -126,7 +126,7 @@ func (f *tombstoneGC) ask(due []*slot) {
 			f.cluster.send(id, &Empty{Seq: a.seq, Copies: ask[id]})
 		}
 	}
-	f.end() // keys with one replica need no answer
+	f.finishPoll() // keys with one replica need no answer
 }
 
 // byMember groups the tombstones of a poll by the members that replicate them. It includes only
@@ -143,10 +143,10 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 	return out
 }
 
-// isEmpty answers another member's question whether some tombstones may be garbage-collected, by
+// answerPoll answers another member's question whether some tombstones may be garbage-collected, by
 // listing those that must be kept. It first adopts the sender's promises where they are higher,
 // because a tombstone may be collected only when all replicas hold the same one.
-func (f *tombstoneGC) isEmpty(m *Message, b *Empty) {
+func (f *tombstoneGC) answerPoll(m *Message, b *Empty) {
 	ans := &Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
 		s := f.slot(e.Key)
@@ -185,7 +185,7 @@ func (f *tombstoneGC) repair(s *slot, theirs Stamp, member string) {
 // answered records which tombstones a replica does not agree to garbage-collect yet. It adopts
 // higher promises from the answer, so that the next poll includes them.
 func (f *tombstoneGC) answered(m *Message, b *Emptied) {
-	a := f.asked
+	a := f.poll
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
 		return
 	}
@@ -199,19 +199,20 @@ func (f *tombstoneGC) answered(m *Message, b *Emptied) {
 		}
 	}
 	delete(a.wait, m.From)
-	f.end()
+	f.finishPoll()
 }
 
-// end finishes a poll about tombstones once all members have answered. It tells every replica to
-// drop those on which all agree.
-func (f *tombstoneGC) end() {
-	a := f.asked
+// finishPoll finishes a poll about tombstones once all members have answered. It tells every
+// replica to drop those on which all agree.
+func (f *tombstoneGC) finishPoll() {
+	a := f.poll
 	if len(a.wait) > 0 {
-		// A majority is not enough: a replica that has missed the delete would bring the state back.
+		// A majority is not enough: a replica that has missed the delete would bring the state
+		// back.
 		return
 	}
-	f.asked = nil
-	f.late = lateAfter(f.late, f.env.now-a.began)
+	f.poll = nil
+	f.timeouts = decayTimeouts(f.timeouts, f.env.now-a.began)
 	if a.version != f.cluster.placement.Version {
 		return // the members that have agreed may no longer be all replicas
 	}
@@ -233,7 +234,8 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 	}
 	for _, e := range b.Copies {
 		if s := f.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
-			// The promise must outlive the tombstone, or a late write of an old epoch would be accepted.
+			// The promise must outlive the tombstone, or a late write of an old epoch would be
+			// accepted.
 			f.copies.raiseCollected(e.Meta.beyond())
 			f.handover.drop(s)
 		}

@@ -126,7 +126,7 @@ func TestPullsOfAMemberCountTogether(t *testing.T) {
 						asked[i] = true
 					}
 				}
-				open += c.receiver.step.pulls()
+				open += c.receiver.step.pullsInFlight()
 			}
 			if open > maximum {
 				t.Fatalf("%d pulls are in progress, and %d are allowed", open, maximum)

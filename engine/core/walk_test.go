@@ -19,7 +19,7 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, changed), newSingle(Config{Self: "b", Incarnation: 1}, 0, same)
 	a.cluster.enter(joinOfB(0))
 	b.cluster.enter(joinOfB(0))
-	listed, src := map[Key]bool{}, &reading{id: "a"}
+	listed, src := map[Key]bool{}, &sourceState{id: "a"}
 	for ans := (Pulled{}); !ans.Done; src.from = ans.To + 1 {
 		ans = Pulled{}
 		a.source.pullRange("b", &Pull{Mode: PullSwitch, From: src.from, Digests: b.receiver.digests(&session{mode: PullSwitch}, src)}, &ans)
