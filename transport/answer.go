@@ -45,33 +45,33 @@ func parseFailure(b []byte) error {
 
 // controlServer serves the requests on one inbound connection from a member or a client.
 type controlServer struct {
-	t        *Transport
-	conn     net.Conn
-	raw      net.Conn // closed after a failed write, because half a frame may have been sent
-	peer     Peer
-	capacity func() (requests, bytes int) // limits on the number and total size of concurrent requests
-	maximum  int                          // maximum payload size of a request or response
+	t          *Transport
+	conn       net.Conn
+	raw        net.Conn // closed after a failed write, because half a frame may have been sent
+	peer       Peer
+	capacity   func() (requests, bytes int) // limits on the number and total size of concurrent requests
+	maxPayload int                          // maximum payload size of a request or response
 	Service
-	begun func(frame) error  // see frameReader
-	admit func([]byte) error // takes a client slot once a request authenticates; nil if not needed
-	code  func(error) uint16 // maps an error to its wire code
+	checkLarge func(frame) error  // see frameReader
+	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
+	code       func(error) uint16 // maps an error to its wire code
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
 	// block, and time does not advance in a synctest bubble while a goroutine waits for a mutex.
-	writeLock chan struct{}
-	spare     []byte    // buffer for the next write; guarded by writeLock
-	sent      []*served // slice to reuse as the next ready; guarded by writeLock
+	writeLock  chan struct{}
+	spare      []byte            // buffer for the next write; guarded by writeLock
+	spareReady []*inboundRequest // slice to reuse as the next ready; guarded by writeLock
 
 	mu      sync.Mutex
-	running map[uint64]*served // requests in progress, by correlation ID
-	bytes   int                // total size of the requests in running
-	watches int                // number of watch requests in running
-	unsent  int                // total size of the large answers that are not sent yet
-	ready   []*served          // requests in running whose answers wait to be sent
-	wake    chan struct{}      // capacity 1; signals sendCalls that answers are ready; nil for a member
+	running map[uint64]*inboundRequest // requests in progress, by correlation ID
+	bytes   int                        // total size of the requests in running
+	watches int                        // number of watch requests in running
+	unsent  int                        // total size of the large answers that are not sent yet
+	ready   []*inboundRequest          // requests in running whose answers wait to be sent
+	wake    chan struct{}              // capacity 1; signals answerLoop that answers are ready; nil for a member
 }
 
-// served tracks one inbound request from its arrival until its answer is sent.
-type served struct {
+// inboundRequest tracks one inbound request from its arrival until its answer is sent.
+type inboundRequest struct {
 	answer   frame
 	size     int
 	watch    bool   // it has ModeWatch
@@ -80,7 +80,7 @@ type served struct {
 }
 
 func (t *Transport) serveControl(conn, raw net.Conn, peer Peer) {
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maximum: maxControl, code: t.cfg.Handler.ErrorCode}
+	s := &controlServer{t: t, conn: conn, raw: raw, peer: peer, maxPayload: maxControl, code: t.cfg.Handler.ErrorCode}
 	s.capacity = func() (int, int) { return maxServed, maxServed * maxControl }
 	s.Service = memberService{t.cfg.Handler, peer}
 	s.serve()
@@ -129,32 +129,39 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 	if len(peerCertificates(conn)) > 0 && !t.cfg.TLS.AnyRole {
 		certificate = RoleClient + "/" + client.Member // the handshake has verified this name
 	}
-	s := &controlServer{t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
-		maximum: maxFrame, code: clientCode, Service: t.cfg.Clients(client, certificate), wake: make(chan struct{}, 1)}
+	s := &controlServer{
+		t: t, conn: conn, raw: raw, peer: client.peer(raw.RemoteAddr().String()),
+		maxPayload: maxFrame, code: clientCode,
+		Service: t.cfg.Clients(client, certificate),
+		wake:    make(chan struct{}, 1),
+	}
 	s.capacity = func() (int, int) {
 		l := t.conns.limits.Load()
 		return l.ClientCalls, l.ClientBytes
 	}
 	if t.cfg.AnyClient != nil {
-		s.begun = func(f frame) error {
+		// The handshake has not authenticated this client, so one of its requests must. Until then
+		// it may send no large request and gets no client slot, and it is cut off after
+		// helloTimeout.
+		s.checkLarge = func(f frame) error {
 			payload, err := t.checkLargeRequest(certificate, f)
 			if err == nil && s.admit != nil { // admit now: reading the rest may take longer than helloTimeout
 				err = s.admit(payload)
 			}
 			return err
 		}
-		late := time.AfterFunc(helloTimeout, func() { raw.Close() })
-		defer late.Stop()
+		authTimer := time.AfterFunc(helloTimeout, func() { raw.Close() })
+		defer authTimer.Stop()
 		s.admit = func(payload []byte) error {
 			if !t.cfg.AnyClient(certificate, payload) {
 				return nil // the service will reject the request and give the reason
 			}
 			if err := t.conns.admit(raw); err != nil {
-				t.stats.refuse(err)
+				t.stats.countRefusal(err)
 				return err
 			}
-			late.Stop()
-			s.admit = nil
+			authTimer.Stop()
+			s.admit = nil // a connection is admitted only once
 			return nil
 		}
 	}
@@ -175,18 +182,22 @@ func (t *Transport) checkLargeRequest(certificate string, f frame) ([]byte, erro
 func (s *controlServer) serve() {
 	ctx, done := context.WithCancel(s.t.ctx)
 	defer done()
-	s.writeLock, s.running = make(chan struct{}, 1), map[uint64]*served{}
-	if s.wake != nil {
-		s.t.wg.Go(func() { s.sendCalls(ctx) })
+	s.writeLock = make(chan struct{}, 1)
+	s.running = map[uint64]*inboundRequest{}
+	if !s.isMember() {
+		// Only clients have non-blocking requests. These have no goroutine that sends their
+		// answer, and no context that ends with the connection.
+		s.t.wg.Go(func() { s.answerLoop(ctx) })
 		defer s.cancelAll()
 	}
-	fr := newFrameReader(s.conn, s.maximum)
-	fr.begun = s.begun
-	s.t.stats.lost(s.t.untilReturn(s.peer, func() error { return s.read(ctx, fr) }))
+	fr := newFrameReader(s.conn, s.maxPayload)
+	fr.checkLarge = s.checkLarge
+	err := s.t.runReadLoop(s.peer, func() error { return s.readLoop(ctx, fr) })
+	s.t.stats.countIfBadFrame(err)
 }
 
-// read handles frames until the connection ends, and returns the reason.
-func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
+// readLoop handles frames until the connection ends, and returns the reason.
+func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 	for {
 		f, err := fr.next()
 		if err == nil {
@@ -195,7 +206,9 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 		if err != nil {
 			return err
 		}
-		if !fr.ready() {
+		if !fr.hasFrame() {
+			// The next read may block, so the service must not hold back the calls that it has
+			// batched.
 			s.Pause()
 		}
 	}
@@ -204,7 +217,7 @@ func (s *controlServer) read(ctx context.Context, fr *frameReader) error {
 func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	switch f.typ {
 	case request:
-		return s.begin(ctx, f)
+		return s.serveRequest(ctx, f)
 	case cancel:
 		s.cancel(f.correlation)
 		return nil
@@ -214,36 +227,40 @@ func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
 	return fmt.Errorf("frame of type %d: %w", f.typ, ErrFrame)
 }
 
-// begin starts to serve a request. If too many are in progress, it responds with ErrBusy instead
-// of waiting, because the reader must keep handling cancels and pings.
-func (s *controlServer) begin(ctx context.Context, f frame) error {
+// serveRequest starts to serve a request. If too many are in progress, it responds with ErrBusy
+// instead of waiting, because the reader must keep handling cancels and pings.
+func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	left, payload, err := parseRequest(f.payload)
 	if err != nil {
 		return err
 	}
-	if s.admit != nil {
+	if s.admit != nil { // the client has no slot yet
 		if err := s.admit(payload); err != nil {
-			return s.write(s.failed(f, err))
+			return s.write(s.errorFrame(f, err))
 		}
 	}
 	mode := s.Mode(f.kind)
-	r := &served{answer: frame{kind: f.kind, typ: response, correlation: f.correlation}, size: len(payload), watch: s.isWatch(f.kind, mode)}
+	r := &inboundRequest{
+		answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
+		size:   len(payload),
+		watch:  s.isWatch(f.kind, mode),
+	}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
 		s.t.stats.busy.Add(1)
-		return s.write(s.failed(f, err))
+		return s.write(s.errorFrame(f, err))
 	case err != nil:
-		return err
+		return err // the peer has violated the protocol, which ends the connection
 	case mode != ModeBlocking:
-		return s.start(r, payload)
+		return s.serveInline(r, payload)
 	}
 	ctx, done := withTimeout(ctx, left)
 	r.cancel = done
-	payload = append([]byte(nil), payload...)
+	payload = append([]byte(nil), payload...) // the reader reuses its buffer for the next frame
 	s.t.wg.Go(func() {
 		b, err := s.handle(ctx, f.kind, payload)
 		done()
-		s.done(r, b, err)
+		s.queueAnswer(r, b, err)
 		s.sendReady()
 	})
 	return nil
@@ -251,15 +268,15 @@ func (s *controlServer) begin(ctx context.Context, f frame) error {
 
 // isWatch reports whether a request is a long poll, which has a limit of its own.
 func (s *controlServer) isWatch(kind uint8, mode Mode) bool {
-	return mode == ModeWatch || s.isMember() && kind != 0 && kind == s.t.cfg.Watches
+	return mode == ModeWatch || s.isMember() && s.t.isWatchKind(kind)
 }
 
 func (s *controlServer) isMember() bool { return s.wake == nil }
 
-// start passes a non-blocking request to the service, on the connection's reader goroutine. If the
-// service panics, start returns an error. That closes the connection, so the client is not left
-// waiting.
-func (s *controlServer) start(r *served, payload []byte) (err error) {
+// serveInline passes a non-blocking request to the service, on the connection's reader goroutine.
+// If the service panics, start returns an error. That closes the connection, so the client is not
+// left waiting.
+func (s *controlServer) serveInline(r *inboundRequest, payload []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.t.logPanic("panic in a request", s.peer.Member, p)
@@ -267,15 +284,15 @@ func (s *controlServer) start(r *served, payload []byte) (err error) {
 		}
 	}()
 	r.cancel = s.Start(r.answer.kind, payload, func(b []byte, err error) {
-		s.done(r, b, err)
+		s.queueAnswer(r, b, err)
 		wake(s.wake)
 	})
 	return nil
 }
 
-// sendCalls sends the answers to a client's non-blocking requests as they become ready, until ctx
+// answerLoop sends the answers to a client's non-blocking requests as they become ready, until ctx
 // ends.
-func (s *controlServer) sendCalls(ctx context.Context) {
+func (s *controlServer) answerLoop(ctx context.Context) {
 	for {
 		select {
 		case <-s.wake:
@@ -286,16 +303,19 @@ func (s *controlServer) sendCalls(ctx context.Context) {
 	}
 }
 
-// done queues the answer to a request.
-func (s *controlServer) done(r *served, b []byte, err error) {
-	if err == nil && len(b) > s.maximum {
-		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maximum, errNoAnswer)
+// queueAnswer queues the answer to a request.
+func (s *controlServer) queueAnswer(r *inboundRequest, b []byte, err error) {
+	if err == nil && len(b) > s.maxPayload {
+		// The peer would close the connection on such a frame, and its other requests would fail
+		// too.
+		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maxPayload, errNoAnswer)
 	}
 	if err == nil && len(b) > maxBatchBytes {
 		err = s.reserve(r, len(b))
 	}
-	if r.answer.payload = b; err != nil {
-		r.answer = s.failed(r.answer, err)
+	r.answer.payload = b
+	if err != nil {
+		r.answer = s.errorFrame(r.answer, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -305,15 +325,17 @@ func (s *controlServer) done(r *served, b []byte, err error) {
 // reserve charges a large answer to the connection's byte budget until it is sent, and fails if
 // that would exceed the budget. Otherwise a client that sends small requests and never reads the
 // answers could exhaust the member's memory.
-func (s *controlServer) reserve(r *served, size int) error {
+func (s *controlServer) reserve(r *inboundRequest, size int) error {
 	_, maximum := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// One answer is always allowed. Otherwise one that exceeds the budget could never be sent.
 	if s.unsent > 0 && s.unsent+size > maximum {
 		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; "+
 			"ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
 	}
-	r.reserved, s.unsent = size, s.unsent+size
+	r.reserved = size
+	s.unsent += size
 	return nil
 }
 
@@ -328,19 +350,22 @@ func (s *controlServer) sendReady() {
 	runtime.Gosched() // lets answers that are almost ready join this write
 	s.mu.Lock()
 	ready := s.ready
-	s.ready, s.sent = s.sent[:0], ready
+	s.ready = s.spareReady[:0]
+	s.spareReady = ready
 	s.mu.Unlock()
 	defer clear(ready)
 	for len(ready) > 0 {
-		b, n := s.spare[:0], 0
-		for ; n < len(ready) && (n == 0 || len(b)+len(ready[n].answer.payload) <= maxBatchBytes); n++ {
+		b := appendFrame(s.spare[:0], ready[0].answer) // the first answer may have any size
+		n := 1
+		for n < len(ready) && len(b)+len(ready[n].answer.payload) <= maxBatchBytes {
 			b = appendFrame(b, ready[n].answer)
+			n++
 		}
 		s.removeRunning(ready[:n]) // free the slots first: the next request may follow the answer immediately
 		ready = ready[n:]
 		s.send(b)
 		s.spare = nil
-		if cap(b) <= 2*maxBatchBytes {
+		if cap(b) <= 2*maxBatchBytes { // an idle connection must not keep the buffer of a large answer
 			s.spare = b
 		}
 	}
@@ -363,33 +388,40 @@ const maxMemberWatches = 1 << 16
 
 // addRunning registers a request as in progress on the connection. It returns ErrBusy if that
 // would exceed a limit, and ErrFrame if the correlation ID is in use.
-func (s *controlServer) addRunning(r *served) error {
-	id, size := r.answer.correlation, r.size
-	requests, bytes := s.capacity()
+func (s *controlServer) addRunning(r *inboundRequest) error {
+	id := r.answer.correlation
+	maxCount, maxBytes := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.running[id]; ok {
 		return fmt.Errorf("request %d is being answered already: %w", id, ErrFrame)
 	}
-	alike := len(s.running) - s.watches
+	// Watches wait for long, so they are counted separately. Otherwise they would crowd out calls.
+	count := len(s.running) - s.watches
 	if r.watch {
-		if alike, requests = s.watches, requests*watchesPerCall; s.isMember() {
-			requests = maxMemberWatches
+		count = s.watches
+		maxCount *= watchesPerCall
+		if s.isMember() {
+			maxCount = maxMemberWatches
 		}
 	}
-	if alike >= requests || len(s.running) > 0 && s.bytes+size > bytes {
-		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; at most %d with %d bytes are allowed: %w",
-			alike, s.peer.Member, s.bytes, requests, bytes, ErrBusy)
+	// One request is always allowed. Otherwise one that exceeds the budget could never be served.
+	overBudget := len(s.running) > 0 && s.bytes+r.size > maxBytes
+	if count >= maxCount || overBudget {
+		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; "+
+			"at most %d with %d bytes are allowed: %w", count, s.peer.Member, s.bytes, maxCount, maxBytes, ErrBusy)
 	}
 	if r.watch {
 		s.watches++
 	}
-	s.running[id], s.bytes = r, s.bytes+size
+	s.running[id] = r
+	s.bytes += r.size
 	return nil
 }
 
-func (s *controlServer) failed(f frame, err error) frame {
-	return frame{kind: f.kind, typ: failure, correlation: f.correlation, payload: appendFailure(nil, s.code(err), err.Error())}
+func (s *controlServer) errorFrame(f frame, err error) frame {
+	payload := appendFailure(nil, s.code(err), err.Error())
+	return frame{kind: f.kind, typ: failure, correlation: f.correlation, payload: payload}
 }
 
 func (s *controlServer) write(f frame) error {
@@ -441,12 +473,13 @@ func (s *controlServer) cancelAll() {
 
 // removeRunning unregisters requests that have been answered, so that they no longer count against
 // the connection's limits.
-func (s *controlServer) removeRunning(answered []*served) {
+func (s *controlServer) removeRunning(answered []*inboundRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
-		s.bytes, s.unsent = s.bytes-r.size, s.unsent-r.reserved
+		s.bytes -= r.size
+		s.unsent -= r.reserved
 		if r.watch {
 			s.watches--
 		}

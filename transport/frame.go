@@ -30,17 +30,17 @@ const (
 	readStep = 64 << 10
 	// writeStep is how many bytes a connection must accept within one writeTimeout.
 	writeStep = 256 << 10
-	// deadStep is how stale the read deadline may get before it is extended. This saves a call of
-	// SetReadDeadline on most reads.
-	deadStep   = 100 * time.Millisecond
-	maxControl = 1 << 20
-	maxFrame   = 16 << 20
+	// deadlineSlack is how stale the read deadline may get before it is extended. This saves a
+	// call of SetReadDeadline on most reads.
+	deadlineSlack = 100 * time.Millisecond
+	maxControl    = 1 << 20
+	maxFrame      = 16 << 20
 )
 
 // MaxPayload is the largest payload of a one-way frame, in bytes.
 const MaxPayload = maxFrame
 
-func limit(c Class) int {
+func maxPayloadOf(c Class) int {
 	if c == ClassControl {
 		return maxControl
 	}
@@ -80,28 +80,30 @@ func appendFrame(dst []byte, f frame) []byte {
 
 // frameReader reads the frames of one connection. A payload is valid until the next call.
 type frameReader struct {
-	conn  net.Conn // nil: no deadlines
-	r     *bufio.Reader
-	limit int
-	begun func(frame) error // if set, may reject a frame larger than readStep after its first chunk
-	head  [headerSize]byte
-	buf   []byte
-	until time.Time // the deadline that was set last
+	conn       net.Conn // nil: no deadlines
+	r          *bufio.Reader
+	limit      int
+	checkLarge func(frame) error // if set, may reject a frame larger than readStep after its first chunk
+	head       [headerSize]byte
+	buf        []byte
+	deadline   time.Time // the deadline that was set last
 }
 
-// newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames get a small
-// buffer, because a member has several to each other member.
+// newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames
+// get a small buffer, because a member has several to each other member.
 func newFrameReader(conn net.Conn, limit int) *frameReader {
 	const minBufferBytes = 512
-	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, min(max(limit/16, minBufferBytes), readStep)), limit: limit}
+	bufferBytes := min(max(limit/16, minBufferBytes), readStep)
+	return &frameReader{conn: conn, r: bufio.NewReaderSize(conn, bufferBytes), limit: limit}
 }
 
 // fill reads the next len(b) bytes of a frame. Each chunk gets a new read deadline, so that a slow
-// connection is not mistaken for a dead one. A deadline set within the last deadStep is reused.
+// connection is not mistaken for a dead one. A deadline set within the last deadlineSlack is
+// reused.
 func (fr *frameReader) fill(b []byte) error {
 	if fr.conn != nil && fr.r.Buffered() < len(b) {
-		if until := time.Now().Add(idleTimeout); until.Sub(fr.until) > deadStep {
-			fr.until = until
+		if until := time.Now().Add(idleTimeout); until.Sub(fr.deadline) > deadlineSlack {
+			fr.deadline = until
 			fr.conn.SetReadDeadline(until)
 		}
 	}
@@ -109,21 +111,22 @@ func (fr *frameReader) fill(b []byte) error {
 	return err
 }
 
-// short converts io.EOF to io.ErrUnexpectedEOF. It is used for reads inside a frame, to
+// noEOF converts io.EOF to io.ErrUnexpectedEOF. It is used for reads inside a frame, to
 // distinguish a truncated frame from a clean close between frames.
-func short(err error) error {
+func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// ready reports whether the next frame is completely buffered.
-func (fr *frameReader) ready() bool {
+// hasFrame reports whether the next frame is completely buffered.
+func (fr *frameReader) hasFrame() bool {
 	b, _ := fr.r.Peek(fr.r.Buffered())
 	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
 }
 
+// next reads and verifies the next frame. The package comment has its layout.
 func (fr *frameReader) next() (frame, error) {
 	h := fr.head[:]
 	if err := fr.fill(h); err != nil {
@@ -131,7 +134,9 @@ func (fr *frameReader) next() (frame, error) {
 	}
 	f := frame{kind: h[0], typ: frameType(h[1]), correlation: binary.BigEndian.Uint64(h[8:])}
 	size := binary.BigEndian.Uint32(h[4:])
-	if f.typ > pong || h[2]|h[3] != 0 {
+	knownType := f.typ <= pong
+	reservedAreZero := h[2] == 0 && h[3] == 0
+	if !knownType || !reservedAreZero {
 		return frame{}, fmt.Errorf("frame header %x: %w", h, ErrFrame)
 	}
 	if size > uint32(fr.limit) {
@@ -139,23 +144,30 @@ func (fr *frameReader) next() (frame, error) {
 	}
 	n := int(size)
 	buf := fr.buf[:0]
+	// Grow the buffer only as bytes arrive. Otherwise a header alone would let a peer allocate the
+	// maximum size.
 	for len(buf) < n {
 		old := len(buf)
 		// Take larger steps if the buffer already has the capacity.
 		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep)))
 		buf = slices.Grow(buf, step)[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
-			return frame{}, short(err)
+			return frame{}, noEOF(err)
 		}
-		if f.payload = buf; old == 0 && n > readStep && fr.begun != nil {
-			if err := fr.begun(f); err != nil {
+		beginsLargeFrame := old == 0 && n > readStep
+		if beginsLargeFrame && fr.checkLarge != nil {
+			f.payload = buf
+			if err := fr.checkLarge(f); err != nil {
 				return frame{}, err
 			}
 		}
 	}
 	fr.buf = buf
-	// A bulk transfer keeps its buffer until the next ping.
-	if cap(fr.buf) > readStep && n < readStep/4 && (f.typ != oneWay || cap(fr.buf) > keepBytes) {
+	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way
+	// frames, so it keeps up to keepBytes until the next ping.
+	oversized := cap(fr.buf) > readStep && n < readStep/4
+	keepForBulk := f.typ == oneWay && cap(fr.buf) <= keepBytes
+	if oversized && !keepForBulk {
 		fr.buf = nil
 	}
 	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)

@@ -40,8 +40,8 @@ const (
 	maxRedialDelay = 500 * time.Millisecond
 )
 
-// watcher sends heartbeats to one member.
-type watcher struct {
+// heartbeatSender sends heartbeats to one member.
+type heartbeatSender struct {
 	t      *Transport
 	member string
 	ctx    context.Context
@@ -61,20 +61,20 @@ func (t *Transport) Watch(members []string) {
 	if t.closed || t.cfg.HeartbeatHandler == nil {
 		return
 	}
-	for id, w := range t.watchers {
+	for id, w := range t.heartbeats {
 		if !slices.Contains(members, id) {
 			w.stop()
 			w.drop()
-			delete(t.watchers, id)
+			delete(t.heartbeats, id)
 		}
 	}
 	for _, id := range members {
-		if t.watchers[id] != nil {
+		if t.heartbeats[id] != nil {
 			continue
 		}
-		w := &watcher{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
+		w := &heartbeatSender{t: t, member: id, tell: make(chan struct{}, 1), redial: make(chan struct{}, 1)}
 		w.ctx, w.stop = context.WithCancel(t.ctx)
-		t.watchers[id] = w
+		t.heartbeats[id] = w
 		t.wg.Go(w.run)
 	}
 }
@@ -84,7 +84,7 @@ func (t *Transport) Watch(members []string) {
 func (t *Transport) Tell() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, w := range t.watchers {
+	for _, w := range t.heartbeats {
 		wake(w.tell)
 	}
 }
@@ -102,7 +102,7 @@ func wake(ch chan struct{}) {
 // deliver.
 func (t *Transport) Drop(member string) {
 	t.mu.Lock()
-	w := t.watchers[member]
+	w := t.heartbeats[member]
 	t.mu.Unlock()
 	if w != nil {
 		w.drop()
@@ -116,7 +116,7 @@ func (t *Transport) Drop(member string) {
 	}
 }
 
-func (w *watcher) drop() {
+func (w *heartbeatSender) drop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.raw != nil {
@@ -124,13 +124,15 @@ func (w *watcher) drop() {
 	}
 }
 
-func (w *watcher) setConn(raw net.Conn) {
+func (w *heartbeatSender) setConn(raw net.Conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.raw = raw
 }
 
-func (w *watcher) run() {
+// run keeps a heartbeat connection to the member open until it is stopped. It redials with
+// exponential backoff, and tells the failure detector each time that a connection or dial ends.
+func (w *heartbeatSender) run() {
 	defer w.stop()
 	pause := time.Duration(0)
 	for {
@@ -147,13 +149,13 @@ func (w *watcher) run() {
 			}
 		}
 		if w.ctx.Err() != nil {
-			return
+			return // this side has stopped, which says nothing about the member's health
 		}
 		w.t.cfg.HeartbeatHandler.Ended(w.member, isDead(err))
 		if pause > 0 {
 			select {
 			case <-time.After(pause):
-			case <-w.redial:
+			case <-w.redial: // the member has connected to this one, so it is back
 			case <-w.ctx.Done():
 				return
 			}
@@ -162,7 +164,7 @@ func (w *watcher) run() {
 	}
 }
 
-func (w *watcher) connect() (conn, raw net.Conn, err error) {
+func (w *heartbeatSender) connect() (conn, raw net.Conn, err error) {
 	addr, err := w.t.resolve(w.member)
 	if err != nil {
 		return nil, nil, err
@@ -177,30 +179,21 @@ func (w *watcher) connect() (conn, raw net.Conn, err error) {
 // address, or the process there takes no part in the cluster as that member. Temporary refusals do
 // not count, such as that of a process that has just started and does not know its cluster yet.
 func isDead(err error) bool {
-	soon := isAny(err, ErrLimit, ErrFrame, ErrNoCluster, ErrUnlisted)
-	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !soon
+	temporary := isAny(err, ErrLimit, ErrFrame, ErrNoCluster, ErrUnlisted)
+	return errors.Is(err, syscall.ECONNREFUSED) || isRefusal(err) && !temporary
 }
 
 // sendHeartbeats sends heartbeats on a connection until it ends. At most one heartbeat is
 // unanswered at a time. Updates requested by Transport.Tell are sent as one-way frames, which need
 // no answer.
-func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
-	p := w.t.cfg.HeartbeatHandler
+func (w *heartbeatSender) sendHeartbeats(conn, raw net.Conn) {
+	handler := w.t.cfg.HeartbeatHandler
 	ended := make(chan struct{})
 	var unanswered atomic.Bool
 	w.t.wg.Go(func() {
 		defer close(ended)
-		fr := newFrameReader(conn, maxHeartbeatBytes)
-		for {
-			f, err := fr.next()
-			if err != nil || f.typ != pong {
-				w.t.stats.lost(err)
-				raw.Close()
-				return
-			}
-			unanswered.Store(false)
-			p.Answered(w.member, f.payload)
-		}
+		defer raw.Close()
+		w.readAnswers(conn, &unanswered)
 	})
 	defer func() {
 		raw.Close()
@@ -209,47 +202,62 @@ func (w *watcher) sendHeartbeats(conn, raw net.Conn) {
 	began := time.Now()
 	tick := time.NewTicker(w.t.cfg.Beat)
 	defer tick.Stop()
-	for typ := ping; ; {
+	send := func(typ frameType) error {
 		if typ == ping {
+			// Record the ping first, because its answer may arrive before the write returns.
 			unanswered.Store(true)
-			p.Asked(w.member)
+			handler.Asked(w.member)
 		}
-		if writeAll(conn, appendFrame(nil, frame{typ: typ, payload: p.Tell()})) != nil {
-			return
-		}
-		for {
-			select {
-			case <-tick.C:
-				typ = ping
-				if unanswered.Load() {
-					continue
-				}
-				if w.t.isDueForRenewal(began) {
-					w.t.stats.renewed.Add(1)
-					return
-				}
-			case <-w.tell:
-				typ = oneWay
-			case <-ended:
-				return
-			case <-w.ctx.Done():
+		return writeAll(conn, appendFrame(nil, frame{typ: typ, payload: handler.Tell()}))
+	}
+	err := send(ping)
+	for err == nil {
+		select {
+		case <-tick.C:
+			if unanswered.Load() {
+				continue // pings have no IDs, so an answer must belong to the last one
+			}
+			if w.t.isDueForRenewal(began) {
+				// No answer is outstanding, so none is lost when run replaces the connection.
+				w.t.stats.renewed.Add(1)
 				return
 			}
-			break
+			err = send(ping)
+		case <-w.tell:
+			err = send(oneWay)
+		case <-ended:
+			return
+		case <-w.ctx.Done():
+			return
 		}
+	}
+}
+
+// readAnswers passes the answers to heartbeats to the failure detector, until the connection ends
+// or carries any other frame.
+func (w *heartbeatSender) readAnswers(conn net.Conn, unanswered *atomic.Bool) {
+	fr := newFrameReader(conn, maxHeartbeatBytes)
+	for {
+		f, err := fr.next()
+		if err != nil || f.typ != pong {
+			w.t.stats.countIfBadFrame(err)
+			return
+		}
+		unanswered.Store(false)
+		w.t.cfg.HeartbeatHandler.Answered(w.member, f.payload)
 	}
 }
 
 // serveHeartbeats answers the heartbeats on an inbound connection. The connection shows that the
 // peer is reachable, so this member redials it without waiting for its backoff.
 func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
-	p := t.cfg.HeartbeatHandler
-	if p == nil {
+	handler := t.cfg.HeartbeatHandler
+	if handler == nil {
 		return
 	}
 	t.clearBackoff(peer.Member)
 	t.mu.Lock()
-	w := t.watchers[peer.Member]
+	w := t.heartbeats[peer.Member]
 	t.mu.Unlock()
 	if w != nil {
 		wake(w.redial)
@@ -261,11 +269,14 @@ func (t *Transport) serveHeartbeats(conn net.Conn, peer Peer) {
 			err = ErrFrame
 		}
 		if err != nil {
-			t.stats.lost(err)
+			t.stats.countIfBadFrame(err)
 			return
 		}
-		p.Told(peer.Member, f.payload)
-		if f.typ == ping && writeAll(conn, appendFrame(nil, frame{typ: pong, payload: p.Tell()})) != nil {
+		handler.Told(peer.Member, f.payload)
+		if f.typ == oneWay {
+			continue // an update between two heartbeats needs no answer
+		}
+		if writeAll(conn, appendFrame(nil, frame{typ: pong, payload: handler.Tell()})) != nil {
 			return
 		}
 	}

@@ -25,18 +25,18 @@ type pipe struct {
 	mu           sync.Mutex
 	queue        []byte
 	spare        []byte
-	sleep        bool      // the writer waits on wake; whoever clears this must send on wake or set it again
+	writerIdle   bool      // the writer waits on wake; whoever clears this must send on wake or set it again
 	backoffUntil time.Time // no dial before this time; frames are refused until then
-	reason       error
-	heard        time.Time // when the member last opened a connection to this one
+	lastErr      error     // why the last dial or connection has failed; nil once the member is reachable
+	reachableAt  time.Time // when the member last opened a connection to this one
 	addr         string    // address of the current connection
 	raw          net.Conn  // the current connection
 	wake         chan struct{}
-	over         chan struct{} // closed when the member has left: see RemovePeer
+	removed      chan struct{} // closed when the member has left: see RemovePeer
 
 	direct       func(data []byte) int // non-blocking write to the current connection (see directTo), or nil
 	senderWrites bool                  // a sender is writing in writeNow
-	awaited      bool                  // the writer is waiting for that sender to finish
+	writerWaits  bool                  // the writer is waiting for that sender to finish
 	rest         []byte                // bytes that writeNow could not write
 }
 
@@ -67,39 +67,43 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 		if _, err := t.resolve(to); err != nil {
 			return nil, err
 		}
-		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), over: make(chan struct{})}
+		p = &pipe{t: t, key: k, wake: make(chan struct{}, 1), removed: make(chan struct{})}
 		t.pipes[k] = p
 		t.wg.Go(p.run)
 	}
 	return p, nil
 }
 
+// send queues one frame, and makes sure that somebody writes it. See SendFunc for the arguments.
 func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.reason != nil && time.Now().Before(p.backoffUntil) {
-		return p.reason
+	if p.lastErr != nil && time.Now().Before(p.backoffUntil) {
+		return p.lastErr // fail fast, so that frames do not pile up for an unreachable member
 	}
 	start := len(p.queue)
-	if start > queueBytes {
+	if start > queueBytes { // backpressure: a sender must never block
 		return fmt.Errorf("member %s, %s: %d bytes wait: %w", p.key.member, p.key.lane.class(), start, ErrBusy)
 	}
 	q := beginFrame(p.queue, kind, oneWay, 0)
 	q = add(q)
-	if len(q)-start-headerSize > maxFrame {
-		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", len(q)-start-headerSize, p.key.member, maxFrame, ErrTooBig)
+	size := len(q) - start - headerSize
+	if size > maxFrame {
+		// The peer would close the connection on this frame. p.queue does not include it yet.
+		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", size, p.key.member, maxFrame, ErrTooBig)
 	}
 	endFrame(q, start)
 	p.queue = q
-	p.t.stats.out(p.key.lane, len(q)-start-headerSize)
-	switch {
-	case !p.sleep:
-	case alone && p.direct != nil && len(q) <= directBytes:
-		p.sleep = false
+	p.t.stats.out(p.key.lane, size)
+	if !p.writerIdle {
+		return nil // whoever is writing looks at the queue again afterwards
+	}
+	p.writerIdle = false
+	if alone && p.direct != nil && len(q) <= directBytes {
+		// There is nothing to batch this frame with, so waking the writer would only add latency.
 		p.writeNow()
-	default:
-		p.sleep = false
-		p.wake <- struct{}{} // never blocks: capacity is 1, and only the goroutine that cleared sleep sends
+	} else {
+		p.wake <- struct{}{} // never blocks: capacity is 1, and only the one that cleared writerIdle sends
 	}
 	return nil
 }
@@ -119,17 +123,18 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 	for {
 		p.mu.Lock()
 		if p.rest != nil {
-			data, p.rest = p.rest, nil
+			// A sender has left a frame half written, so its rest must precede the queue.
+			data = p.rest
+			p.rest = nil
 			p.mu.Unlock()
 			return data, false
 		}
 		if len(p.queue) > 0 {
-			data = p.queue
-			p.queue, p.spare = p.spare[:0], nil
+			data = p.takeQueue()
 			p.mu.Unlock()
 			return data, false
 		}
-		p.sleep = true
+		p.writerIdle = true
 		p.mu.Unlock()
 		select {
 		case <-p.wake:
@@ -137,26 +142,39 @@ func (p *pipe) take(tick <-chan time.Time, dead <-chan struct{}) (data []byte, c
 			continue
 		case <-tick:
 		case <-dead:
-		case <-p.over:
-			p.clearSleep()
+		case <-p.removed: // the member has left the cluster
+			p.reclaimSocket()
 			return nil, true
 		case <-p.t.ctx.Done():
 			return nil, true
 		}
-		return nil, !p.clearSleep()
+		// A sender may be writing to the socket. Wait for it, or a ping could land inside its
+		// frame.
+		isOpen := p.reclaimSocket()
+		return nil, !isOpen
 	}
 }
 
-// clearSleep takes back the right to write to the socket, when the writer goroutine has woken for
-// a reason other than a sender's signal. If a sender cleared p.sleep first, clearSleep consumes
-// that sender's signal, which may mean waiting for its direct write to finish. It returns false if
-// the transport is closed first.
-func (p *pipe) clearSleep() bool {
+// takeQueue returns the queued frames, and makes the spare buffer the new queue. The caller holds
+// mu.
+func (p *pipe) takeQueue() []byte {
+	data := p.queue
+	p.queue = p.spare[:0]
+	p.spare = nil
+	return data
+}
+
+// reclaimSocket takes back the right to write to the socket, when the writer goroutine has woken
+// for a reason other than a sender's signal. If a sender cleared writerIdle first, reclaimSocket
+// consumes that sender's signal, which may mean waiting for its direct write to finish. It returns
+// false if the transport is closed first.
+func (p *pipe) reclaimSocket() bool {
 	p.mu.Lock()
-	pending := !p.sleep
-	p.awaited, p.sleep = p.senderWrites, false
+	signalPending := !p.writerIdle
+	p.writerWaits = p.senderWrites
+	p.writerIdle = false
 	p.mu.Unlock()
-	if !pending {
+	if !signalPending {
 		return true
 	}
 	select {
@@ -188,20 +206,23 @@ func (p *pipe) shrink() {
 	}
 }
 
+// run is the writer goroutine. It dials only when there are frames to send, and writes to each
+// connection until that ends.
 func (p *pipe) run() {
-	fails := 0
+	fails := 0 // consecutive failures, which determine the backoff
 	for {
 		p.shrink()
 		data, closed := p.take(nil, nil)
 		if closed {
 			return
 		}
-		conn, raw, addr, err := p.connectSoon()
+		conn, raw, addr, err := p.dialWithRetry()
 		if err == nil {
 			begin := time.Now()
 			err = p.writeLoop(conn, raw, addr, data)
 			p.t.conns.remove(raw)
 			if errors.Is(err, errRenewed) {
+				// No frame was lost, so keep the queue and report no failure.
 				p.t.stats.renewed.Add(1)
 				fails = 0
 				continue
@@ -210,11 +231,11 @@ func (p *pipe) run() {
 				fails = -1 // the connection had worked, so try again immediately
 			}
 		}
-		if p.t.ctx.Err() != nil || p.removed() {
-			return
+		if p.t.ctx.Err() != nil || p.isRemoved() {
+			return // this side has closed the connection, which is no failure of the member
 		}
 		fails++
-		p.failed(err, fails)
+		p.handleFailure(err, fails)
 	}
 }
 
@@ -228,15 +249,15 @@ func (t *Transport) RemovePeer(member string) {
 		k := pipeKey{member, lane}
 		if p := t.pipes[k]; p != nil {
 			delete(t.pipes, k)
-			close(p.over)
+			close(p.removed)
 		}
 	}
 	delete(t.broken, member)
 }
 
-func (p *pipe) removed() bool {
+func (p *pipe) isRemoved() bool {
 	select {
-	case <-p.over:
+	case <-p.removed:
 		return true
 	default:
 		return false
@@ -249,7 +270,9 @@ func (p *pipe) removed() bool {
 func (t *Transport) clearBackoff(member string) {
 	for _, p := range t.pipesTo(member) {
 		p.mu.Lock()
-		p.heard, p.backoffUntil, p.reason = time.Now(), time.Time{}, nil
+		p.reachableAt = time.Now()
+		p.backoffUntil = time.Time{}
+		p.lastErr = nil
 		p.mu.Unlock()
 	}
 }
@@ -269,22 +292,26 @@ func (t *Transport) pipesTo(member string) (pipes []*pipe) {
 // isBack reports whether the member has just become reachable again: a connection to or from it
 // was opened within the last firstDialTimeout. If so, a failed dial or a closed connection is
 // attributed to the member's previous process. The caller holds mu.
-func (p *pipe) isBack() bool { return time.Since(p.heard) < firstDialTimeout }
+func (p *pipe) isBack() bool { return time.Since(p.reachableAt) < firstDialTimeout }
 
-// connectSoon dials, and retries for about firstDialTimeout so that frames sent while the member
+// dialWithRetry dials, and retries for about firstDialTimeout so that frames sent while the member
 // starts are not lost. It does not retry after a permanent error or if the pipe was already
 // failing, unless the member has just come back (see isBack).
-func (p *pipe) connectSoon() (conn, raw net.Conn, addr string, err error) {
-	begin, wait := time.Now(), minDialBackoff/4
+func (p *pipe) dialWithRetry() (conn, raw net.Conn, addr string, err error) {
+	begin := time.Now()
+	wait := minDialBackoff / 4
 	for {
-		if addr, err = p.t.resolve(p.key.member); err == nil {
+		addr, err = p.t.resolve(p.key.member)
+		if err == nil {
 			conn, raw, _, err = p.t.dial(p.t.ctx, addr, p.key.lane.class(), p.key.member)
 		}
 		p.mu.Lock()
-		failedBefore := p.reason != nil // earlier attempts have failed too
+		failedBefore := p.lastErr != nil // earlier attempts have failed too
 		back := p.isBack()
 		p.mu.Unlock()
-		if err == nil || p.t.ctx.Err() != nil || !back && (failedBefore || isPermanent(err) || time.Since(begin) > firstDialTimeout) {
+		mayBeStarting := !failedBefore && !isPermanent(err) && time.Since(begin) <= firstDialTimeout
+		worthRetrying := back || mayBeStarting
+		if err == nil || p.t.ctx.Err() != nil || !worthRetrying {
 			return conn, raw, addr, err
 		}
 		select {
@@ -311,10 +338,10 @@ func (t *Transport) Readdress() {
 	}
 }
 
-// failed handles a failed dial or connection. It drops the queued frames and starts a backoff,
-// unless the member has just come back (see isBack). Senders must resend or give up. fails is the
-// number of consecutive failures.
-func (p *pipe) failed(err error, fails int) {
+// handleFailure handles a failed dial or connection. It drops the queued frames and starts a
+// backoff, unless the member has just come back (see isBack). Senders must resend or give up.
+// fails is the number of consecutive failures.
+func (p *pipe) handleFailure(err error, fails int) {
 	var wait time.Duration
 	if fails > 0 {
 		wait = min(minDialBackoff<<min(fails-1, 10), maxDialBackoff)
@@ -325,15 +352,16 @@ func (p *pipe) failed(err error, fails int) {
 	p.mu.Lock()
 	if !p.isBack() {
 		p.queue = p.queue[:0]
-		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1))
-		p.reason = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
+		p.backoffUntil = time.Now().Add(wait/2 + rand.N(wait/2+1)) // jitter keeps members from dialing in step
+		p.lastErr = fmt.Errorf("member %s, %s: %w", p.key.member, p.key.lane.class(), err)
 		if !errors.Is(err, ErrUnreachable) && !isPermanent(err) {
-			p.reason = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
+			p.lastErr = fmt.Errorf("member %s, %s: %w: %w", p.key.member, p.key.lane.class(), ErrUnreachable, err)
 		}
 	}
 	p.mu.Unlock()
 	p.t.stats.reconnects.Add(1)
-	p.t.log.Debug("connection failed", "peer", p.key.member, "lane", p.key.lane.class().String(), "attempt", fails, "error", err)
+	p.t.log.Debug("connection failed",
+		"peer", p.key.member, "lane", p.key.lane.class().String(), "attempt", fails, "error", err)
 	if p.key.lane == Messages {
 		p.t.cfg.Handler.OnPeerDown(p.key.member)
 	}
@@ -342,24 +370,28 @@ func (p *pipe) failed(err error, fails int) {
 // writeLoop writes the queue to a connection until it fails.
 func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 	p.mu.Lock()
-	p.reason = nil
-	p.direct, p.addr, p.raw = directTo(conn), addr, raw
-	now, ok := p.t.cfg.Resolve(p.key.member)
-	moved := ok && now != addr // the address changed before Readdress could see this connection
+	p.lastErr = nil
+	p.direct = directTo(conn)
+	p.addr = addr
+	p.raw = raw
+	current, ok := p.t.cfg.Resolve(p.key.member)
+	moved := ok && current != addr // the address changed before Readdress could see this connection
 	p.mu.Unlock()
 	if moved {
 		raw.Close()
 	}
-	var lost error // set before dead is closed
+	var readErr error // set before dead is closed
 	dead := make(chan struct{})
 	p.t.wg.Go(func() {
 		defer close(dead)
-		lost = readPongs(conn)
-		raw.Close()
+		readErr = readPongs(conn)
+		raw.Close() // ends a write that is blocked
 	})
 	defer func() {
 		p.mu.Lock()
-		p.direct, p.rest, p.raw = nil, nil, nil
+		p.direct = nil
+		p.raw = nil
+		p.rest = nil // the next connection must not begin in the middle of a frame
 		p.mu.Unlock()
 		raw.Close()
 		<-dead
@@ -373,19 +405,20 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 		}
 		p.recycle(data)
 		var closed bool
-		if data, closed = p.take(tick.C, dead); closed {
+		data, closed = p.take(tick.C, dead)
+		if closed {
 			return ErrClosed
 		}
 		select {
 		case <-dead:
-			return lost
+			return readErr
 		default:
 		}
-		if data == nil {
+		if pingIsDue := data == nil; pingIsDue {
 			p.shrink()
-			data = p.takeRest()
+			data = p.takeRest() // complete a sender's half-written frame first
 			if p.t.isDueForRenewal(began) {
-				return finish(conn, data, dead)
+				return closeForRenewal(conn, data, dead)
 			}
 			data = appendFrame(data, frame{typ: ping})
 		}
@@ -395,10 +428,10 @@ func (p *pipe) writeLoop(conn, raw net.Conn, addr string, data []byte) error {
 // errRenewed means that a connection was closed gracefully for TLS renewal. No frames were lost.
 var errRenewed = errors.New("connection needs a new handshake")
 
-// finish closes a TLS connection gracefully, so that it can be renewed without losing frames. It
-// writes the remaining bytes, closes the write side, and waits until the peer has handled all
-// frames and closed its side. It returns errRenewed on success.
-func finish(conn net.Conn, rest []byte, dead <-chan struct{}) error {
+// closeForRenewal closes a TLS connection gracefully, so that it can be renewed without losing
+// frames. It writes the remaining bytes, closes the write side, and waits until the peer has
+// handled all frames and closed its side. It returns errRenewed on success.
+func closeForRenewal(conn net.Conn, rest []byte, dead <-chan struct{}) error {
 	if err := writeAll(conn, rest); err != nil {
 		return err
 	}

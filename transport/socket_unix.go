@@ -25,7 +25,7 @@ type socket struct {
 
 	// Callbacks for raw, created once to avoid an allocation per call.
 	read, write func(fd uintptr) (done bool)
-	offer       func(fd uintptr)
+	tryWrite    func(fd uintptr)
 }
 
 // transfer holds the buffer and the result of a socket's current read or write.
@@ -42,7 +42,9 @@ type transfer struct {
 // bytes of data, because the garbage collector cannot stop a goroutine during a raw system call.
 func (x *transfer) begin(data []byte) {
 	x.mu.Lock()
-	x.data, x.moved, x.err = data[:min(len(data), writeStep)], 0, nil
+	x.data = data[:min(len(data), writeStep)]
+	x.moved = 0
+	x.err = nil
 }
 
 func (x *transfer) end() {
@@ -64,21 +66,25 @@ func newSocket(c net.Conn, t *wakeup) net.Conn {
 	s := &socket{TCPConn: tcp, raw: raw}
 	s.read = func(fd uintptr) bool {
 		read := syscall.Read
-		if t.keep() {
+		if t.allowRawRead() {
 			read = rawRead
 		}
 		s.in.moved, s.in.err = read(int(fd), s.in.data)
-		return s.in.err != syscall.EAGAIN
+		return s.in.err != syscall.EAGAIN // on false, package net waits for data and calls again
 	}
-	s.offer = func(fd uintptr) { s.out.moved, s.out.err = rawWrite(int(fd), s.out.data) }
-	s.write = func(fd uintptr) bool { s.offer(fd); return true }
+	s.tryWrite = func(fd uintptr) { s.out.moved, s.out.err = rawWrite(int(fd), s.out.data) }
+	s.write = func(fd uintptr) bool {
+		s.tryWrite(fd)
+		return true // do not wait: Write leaves the rest to package net
+	}
 	return s
 }
 
 func (s *socket) Read(b []byte) (int, error) {
 	s.in.begin(b)
 	defer s.in.end()
-	if s.raw.Read(s.read); s.in.moved > 0 {
+	s.raw.Read(s.read)
+	if s.in.moved > 0 {
 		return s.in.moved, nil
 	}
 	if err := s.failure("read", s.in.err); err != nil {
@@ -105,7 +111,8 @@ func (s *socket) failure(op string, err error) error {
 	if err == nil || err == syscall.EAGAIN || err == syscall.EINTR {
 		return nil
 	}
-	return &net.OpError{Op: op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError(op, err)}
+	err = os.NewSyscallError(op, err)
+	return &net.OpError{Op: op, Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: err}
 }
 
 // directTo returns a non-blocking write function for c, or nil if c is not plain TCP. The function
@@ -120,7 +127,7 @@ func directTo(c net.Conn) func(data []byte) int {
 	return func(b []byte) int {
 		s.out.begin(b)
 		defer s.out.end()
-		s.raw.Control(s.offer) // RawConn.Write would use the deadline of the previous write
+		s.raw.Control(s.tryWrite) // RawConn.Write would use the deadline of the previous write
 		return max(s.out.moved, 0)
 	}
 }

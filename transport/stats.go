@@ -46,8 +46,8 @@ func (c *counters) out(l Lane, n int) {
 	c.lanes[l].bytesOut.Add(uint64(n + headerSize))
 }
 
-// refuse counts an inbound connection that was refused, or whose handshake failed.
-func (c *counters) refuse(err error) {
+// countRefusal counts an inbound connection that was refused, or whose handshake failed.
+func (c *counters) countRefusal(err error) {
 	if code := codeOf(err); code == 0 && errors.Is(err, ErrCertificate) {
 		c.badCertificates.Add(1)
 	} else {
@@ -55,9 +55,9 @@ func (c *counters) refuse(err error) {
 	}
 }
 
-// lost counts a connection that has ended in Stats.BadFrames, if err shows that an invalid frame
-// was the cause.
-func (c *counters) lost(err error) {
+// countIfBadFrame counts a connection that has ended in Stats.BadFrames, if err shows that an
+// invalid frame was the cause.
+func (c *counters) countIfBadFrame(err error) {
 	if errors.Is(err, ErrFrame) && !isAny(err, io.EOF, net.ErrClosed) {
 		c.bad.Add(1)
 	}
@@ -69,9 +69,15 @@ func (t *Transport) Stats() Stats {
 		Reconnects: t.stats.reconnects.Load(), Renewed: t.stats.renewed.Load()}
 	for l := Messages; l < lanes; l++ {
 		c := &t.stats.lanes[l]
-		s.Lanes[l.class().String()] = LaneStats{c.framesIn.Load(), c.framesOut.Load(), c.bytesIn.Load(), c.bytesOut.Load()}
+		s.Lanes[l.class().String()] = LaneStats{
+			FramesIn: c.framesIn.Load(), FramesOut: c.framesOut.Load(),
+			BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
+		}
 	}
-	s.Refused = map[string]uint64{"other": t.stats.refused[0].Load(), ErrCertificate.Error(): t.stats.badCertificates.Load()}
+	s.Refused = map[string]uint64{
+		"other":                t.stats.refused[0].Load(),
+		ErrCertificate.Error(): t.stats.badCertificates.Load(),
+	}
 	for code, err := range refusals {
 		s.Refused[err.Error()] = t.stats.refused[code].Load()
 	}

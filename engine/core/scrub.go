@@ -11,9 +11,9 @@ const (
 	scrubBatchBytes = 32 << 10
 )
 
-// scrub periodically reads all copies and verifies their checksums. Pages are also verified when they
-// are used, but an unused copy could otherwise become corrupt on one replica after another until no
-// intact one is left. If a page is corrupt, the Core stops.
+// scrub periodically reads all copies and verifies their checksums. Pages are also verified when
+// they are used, but an unused copy could otherwise become corrupt on one replica after another
+// until no intact one is left. If a page is corrupt, the Core stops.
 type scrub struct {
 	env    *env
 	copies *copies
@@ -40,7 +40,7 @@ func (b *scrub) tick() {
 		stored, err := e.Copy.ReadPages()
 		b.env.checkRead(e.Key, err)
 		if s := b.copies.cached(e.Key); s != nil {
-			b.copies.give(s)
+			b.copies.give(s) // the pages in memory can become corrupt too
 		}
 		bytes += (&SentCopy{Key: e.Key, Pages: stored}).Size()
 		b.checked++
