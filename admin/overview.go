@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"slices"
 	"time"
 )
 
@@ -22,17 +21,6 @@ type Ownership struct {
 	Members []string `json:"members"`        // member IDs
 	Owners  []int    `json:"owners"`         // the owner of each part, as an index into Members; -1: none
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
-}
-
-// Fraction returns the fraction of the token space that a member owns, from 0 to 1.
-func (c Ownership) Fraction(member string) float64 {
-	i, n := slices.Index(c.Members, member), 0
-	for _, owner := range c.Owners {
-		if owner == i && i >= 0 {
-			n++
-		}
-	}
-	return float64(n) / max(float64(len(c.Owners)), 1)
 }
 
 // Minute summarizes one minute of calls from local callers and clients, over all members. P50 and

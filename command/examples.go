@@ -44,10 +44,8 @@ var examples = []example{
 	{"members --detailed", "See what each member holds and waits for"},
 	{"ring show", "See how evenly the keys are spread"},
 	{"ring locate kv greeting", "Find the members that hold a key"},
-	{"ring diff base..target", "See what the running change still has to move"},
 	{"status", "Check the cluster; the exit code is 0 if it is healthy"},
 	{"status --wait-ready --timeout 2m", "Wait for a member after its restart"},
-	{"top", "Watch the load and the busiest keys"},
 	{"ui", "Get the address to open in a browser"},
 
 	{"actors list kv --prefix user/", "List the keys that begin with user/"},

@@ -112,7 +112,7 @@ func TestOneAgentIsNamed(t *testing.T) {
 }
 
 func TestNoAgentIsNamed(t *testing.T) {
-	for _, args := range [][]string{{"bootstrap", "--voter", "a=127.0.0.1:1"}, {"status"}, {"top"}} {
+	for _, args := range [][]string{{"bootstrap", "--voter", "a=127.0.0.1:1"}, {"status"}, {"events"}} {
 		if code, out := ask(t, append(args, "--http-addr", "")...); code != exitUsage || !strings.Contains(out, "--http-addr is empty") {
 			t.Errorf("%v: code %d, %s", args, code, out)
 		}

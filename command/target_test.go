@@ -11,6 +11,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/testenv"
 )
 
@@ -130,7 +131,12 @@ func TestStatusShowsAwayAndHeldBackMembers(t *testing.T) {
 		s.Kill(2)
 		s.until("a change is held back", func() bool { return s.placement().HeldBack.Check != "" })
 		s.expect("status", exitUnhealthy, "removal of m2 is held back: 2 members cannot hold", "Next:  start m2 again")
-		s.expect("top", exitOK, "The automatic removal of m2 is held back")
+		overview := httptest.NewRecorder()
+		api.NewServer(s.Node(0), api.Options{}).ServeHTTP(overview,
+			httptest.NewRequest("GET", "http://localhost/v1/overview", nil))
+		if want := "The automatic removal of m2 is held back"; !strings.Contains(overview.Body.String(), want) {
+			t.Errorf("got the overview %s, want %q in it", overview.Body, want)
+		}
 		s.expect("events", exitOK, "m3 is leaving (down)", "is held back")
 		for _, m := range s.Node(0).Admin().Metrics() {
 			if m.Name == "chainmail_change_held_back" && (m.Value != 1 || m.Labels["check"] != "replicas") {

@@ -84,8 +84,6 @@ func TestCommandLine(t *testing.T) {
 		{0, "COPIES", []string{"members", "-detailed"}},
 		{0, "m3", []string{"ring", "show"}},
 		{0, "REPLICAS", []string{"ring", "locate", "kv", "a", "b"}},
-		{0, "of the circle", []string{"ring", "diff", "m1,m2..m1,m2,m3"}},
-		{2, "no member", []string{"ring", "diff", "base..m1,zz"}},
 		{0, "@", []string{"kv", "put", "a/b c", "hello"}},
 		{0, "hello", []string{"kv", "get", "a/b c"}},
 		{5, "stamp", []string{"kv", "put", "a/b c", "x", "--expect", ""}},

@@ -9,8 +9,8 @@ import (
 	"chainmail/admin"
 )
 
-// Overview describes the health and current activity of a cluster, for the web console and the
-// command "top". It includes the caller's access level, which determines the actions on offer.
+// Overview describes the health and current activity of a cluster, for the web console.
+// It includes the caller's access level, which determines the actions on offer.
 type Overview struct {
 	Health Health `json:"health"`
 	Status Status `json:"status"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -69,7 +70,8 @@ func TestOverview(t *testing.T) {
 		t.Errorf("the last minute: %+v", m)
 	}
 	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 ||
-		o.Ownership.Fraction("dev") != 1 || o.Ownership.Fraction("other") != 0 || len(o.Events) == 0 {
+		!slices.Equal(o.Ownership.Members, []string{"dev"}) ||
+		!slices.Equal(slices.Compact(o.Ownership.Owners), []int{0}) || len(o.Events) == 0 {
 		t.Errorf("members %+v, events %v", o.Members, o.Events)
 	}
 	if o.Right != "operate" || o.Status.Program != "7" ||
