@@ -19,6 +19,7 @@ import (
 	"chainmail/command/internal/config"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
+	"chainmail/internal/report"
 )
 
 func statusCmd(c *cli) *cobra.Command {
@@ -77,7 +78,7 @@ func statusError(s api.Status) error {
 			plural.List(s.Down, " "), plural.List(s.Refilling, " "))
 	case len(s.Keepers) > 0:
 		return fail(exitUnhealthy,
-			"start them again, or if their disks are lost: cluster operator declare-lost "+strings.Join(s.Keepers, " "),
+			"start them again, or if their disks are lost: "+report.DeclareLostCommand(s.Keepers...),
 			"removed members are down, and have the only copies of some keys: %v", s.Keepers)
 	case s.DiskWarning() != "":
 		return fail(exitUnhealthy, "see docs/operations.md#a-disk-is-full", "%s", s.DiskWarning())

@@ -44,7 +44,7 @@ var (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	for _, variable := range os.Environ() { // they could point commands to a real cluster
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "CLUSTER_") {
+		if name, _, _ := strings.Cut(variable, "="); process.IsClusterVariable(name) {
 			os.Unsetenv(name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/internal/plural"
+	"chainmail/internal/report"
 )
 
 // Health is a one-line summary of a cluster's health.
@@ -51,7 +52,7 @@ func healthOf(o Overview) Health {
 			"start it again, or: cluster change apply --remove " + strings.Join(s.Down, " --remove ")}
 	case len(s.Keepers) > 0:
 		return Health{levelBad, subjectOf(s.Keepers) + " down, with the only copies of some keys",
-			"start it again, or if its disk is lost: cluster operator declare-lost " + strings.Join(s.Keepers, " ")}
+			"start it again, or if its disk is lost: " + report.DeclareLostCommand(s.Keepers...)}
 	case s.DiskWarning() != "":
 		return Health{levelBad, capitalize(s.DiskWarning()), "see docs/operations.md#a-disk-is-full"}
 	case len(s.Conflicts) > 0:
@@ -116,8 +117,7 @@ func (s Status) StoreMissingHint() string {
 // declareLostHint names all members that may have the only copies, as a declaration must.
 func (s Status) declareLostHint() string {
 	lost := slices.Concat(s.StoreMissing, s.Down, s.Refilling)
-	slices.Sort(lost)
-	return "if the data is gone for good: cluster operator declare-lost " + strings.Join(slices.Compact(lost), " ")
+	return "if the data is gone for good: " + report.DeclareLostCommand(lost...)
 }
 
 // HeldBackHint returns what to do about s.HeldBack.

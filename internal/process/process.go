@@ -157,8 +157,7 @@ func (m *Member) Start() error {
 		args = append(slices.Clone(m.place.Wrap), args...)
 	}
 	cmd := exec.Command(args[0], args[1:]...)
-	// Variables such as CLUSTER_JOIN would override the file, and lead the member into the user's own cluster.
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CLUSTER_") })
+	cmd.Env = slices.DeleteFunc(os.Environ(), IsClusterVariable)
 	cmd.Stdout, cmd.Stderr = log, log
 	// In its own process group, the member does not get the terminal's interrupts.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -279,3 +278,7 @@ func (m *Member) Stop(timeout time.Duration) error {
 		return m.Kill()
 	}
 }
+
+// IsClusterVariable reports whether an environment variable configures the program. Demos and tests
+// must not pass on those of the user: CLUSTER_JOIN, for example, would lead into a real cluster.
+func IsClusterVariable(variable string) bool { return strings.HasPrefix(variable, "CLUSTER_") }

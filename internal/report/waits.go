@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -179,7 +180,8 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 	}
 	switch {
 	case m.StoreMissing:
-		return one(v.ages[isDown+w.Member], startHint(m.Member)+"; if the store is lost: "+v.declareLostCommand(),
+		return one(v.ages[isDown+w.Member],
+			startHint(m.Member)+"; if the store is lost: "+DeclareLostCommand(v.unavailable()...),
 			"it has started without its store")
 	case w.Down && m.Problem != "":
 		return one(v.ages[isDown+w.Member], v.withRemovalHint(w.Member, "look at its disk, and "+restartHint),
@@ -203,7 +205,8 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 			}
 			why := fmt.Sprintf("member %s needs its copies, and gets none: %s", w.Member, s.Why)
 			age := v.ages[isDown+s.Member]
-			help := startHint(from) + "; if its disk is lost, give up what is missing: " + v.declareLostCommand()
+			help := startHint(from) + "; if its disk is lost, give up what is missing: " +
+				DeclareLostCommand(v.unavailable()...)
 			if !from.Down && from.Refilling {
 				age, help = v.ages[isRefilling+s.Member], progressHint
 			} else if !from.Down {
@@ -225,17 +228,21 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 
 const progressHint = "wait; the lines \"filling\" of cluster change status show how far it is"
 
-// declareLostCommand returns the command line with which an operator gives up the data of all
-// members that are down or refilling. It has to name them all, because each may have the only
-// copies of some keys.
-func (v *view) declareLostCommand() string {
-	out := "cluster operator declare-lost"
+// DeclareLostCommand returns the command line with which an operator gives up the data of members.
+func DeclareLostCommand(ids ...string) string {
+	sorted := slices.Sorted(slices.Values(ids))
+	return "cluster operator declare-lost " + strings.Join(slices.Compact(sorted), " ")
+}
+
+// unavailable returns the members that are down or refilling. A declaration of loss has to name
+// them all, because each may have the only copies of some keys.
+func (v *view) unavailable() (ids []string) {
 	for _, m := range v.p.Members {
 		if m.Down || m.Refilling {
-			out += " " + m.ID
+			ids = append(ids, m.ID)
 		}
 	}
-	return out
+	return ids
 }
 
 // pendingSources returns the stalled sources that block a fill. It returns nil while any
@@ -293,7 +300,7 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	if v.p.Keeps(m.ID) {
 		help := "keep it running until its keys have moved; those of members that were down later move first"
 		if m.Down {
-			help = startHint(m) + "; if its disk is lost, give its copies up: cluster operator declare-lost " + m.ID
+			help = startHint(m) + "; if its disk is lost, give its copies up: " + DeclareLostCommand(m.ID)
 		}
 		return one(help, "it was removed, and has the only copies of keys with one replica")
 	}
