@@ -56,7 +56,6 @@ var direction = []struct{ pkg, not, why string }{
 	{".", "./internal/api", "only applications that import httpapi get the HTTP API"},
 	{"./httpapi", "./command", "the HTTP API does not need the command"},
 	{"./httpapi", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
-	{"./httpapi", "./metrics", "only programs that import metrics export them"},
 	{"./command", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
 	{"./command", "./command/demo", "only programs that import command/demo get the demo and its data"},
 	{"./cmd/cluster", "./integration", "tests are no part of the command"},

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"reflect"
@@ -23,7 +22,6 @@ import (
 	sink "github.com/hashicorp/go-metrics/compat/prometheus"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
 	"chainmail"
@@ -244,7 +242,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		l = listenTLS(l, set, a.cfg.TokenFile != "")
 	}
 	a.api = api.NewServer(a.node, api.Options{
-		Grants: grants, Metrics: a.metricsHandler(), Leave: a.requestLeave, Version: chosen.Version,
+		Grants: grants, Metrics: a.gatherer(), Leave: a.requestLeave, Version: chosen.Version,
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
 		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename,
 	})
@@ -335,7 +333,7 @@ func (a *agent) bridgeRaftMetrics() {
 	}
 }
 
-func (a *agent) metricsHandler() http.Handler {
+func (a *agent) gatherer() prometheus.Gatherer {
 	if !a.cfg.Prometheus {
 		return nil
 	}
@@ -347,5 +345,5 @@ func (a *agent) metricsHandler() http.Handler {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chainmail_http_limit", Help: "How many connections to the API may be open."},
 			func() float64 { return float64(a.http.callers.limit()) }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(prometheus.Gatherers{own, a.raftSink}, promhttp.HandlerOpts{})
+	return prometheus.Gatherers{own, a.raftSink}
 }

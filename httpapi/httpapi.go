@@ -25,8 +25,11 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"chainmail"
 	"chainmail/internal/api"
+	"chainmail/metrics"
 )
 
 // Right is the access level of a request's sender. Each right includes the lower ones.
@@ -81,7 +84,9 @@ func New(node *chainmail.Node, o Options) *Handler {
 		panic("httpapi: Options.Allow is nil; return httpapi.Operate from it if everybody who reaches the handler may do everything")
 	}
 	allow := func(r *http.Request) api.Right { return rights[o.Allow(r)] }
-	in := api.Options{Allow: allow, Leave: o.Leave, Version: o.Version, Metrics: metricsOf(node)}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(metrics.Collector(node))
+	in := api.Options{Allow: allow, Leave: o.Leave, Version: o.Version, Metrics: registry}
 	for _, h := range o.Hosts {
 		if h == "" || strings.ContainsAny(h, "/*@ ") {
 			panic(fmt.Sprintf("httpapi: Options.Hosts has %q; write a host name, such as shop.example", h))

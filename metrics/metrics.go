@@ -2,8 +2,7 @@
 //
 //	prometheus.MustRegister(metrics.Collector(node))
 //
-// Only programs that import this package link the Prometheus client library. Package httpapi
-// serves the same metrics at /metrics without that library.
+// The route /metrics of the HTTP API serves the same collector.
 package metrics
 
 import (

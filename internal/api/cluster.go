@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator"
@@ -212,7 +214,7 @@ func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error 
 	if h.opt.Metrics == nil {
 		return problem("unknown-path", "telemetry.prometheus is off on member %s", h.node.ID())
 	}
-	h.opt.Metrics.ServeHTTP(w, r)
+	promhttp.HandlerFor(h.opt.Metrics, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	return nil
 }
 

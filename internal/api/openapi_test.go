@@ -220,7 +220,7 @@ func lookUp(whole any, ref string) any {
 
 // What the member answers has the form that the document describes.
 func TestAnswersFitTheDocument(t *testing.T) {
-	s := NewServer(ownTypes(t), Options{Metrics: http.NotFoundHandler(), Leave: func(bool) {}})
+	s := NewServer(ownTypes(t), Options{Leave: func(bool) {}})
 	d := documentOf(t, s)
 	for _, x := range []struct {
 		verb, path, sent, body string

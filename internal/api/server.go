@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
@@ -22,7 +24,7 @@ type Options struct {
 	// Cluster is the cluster name in client certificates, which are required if there are no Grants.
 	// If it is "", certificates grant nothing, and without Grants all callers have all rights.
 	Cluster string
-	Metrics http.Handler          // serves /metrics; may be nil
+	Metrics prometheus.Gatherer   // served at /metrics; may be nil
 	Leave   func(dropPinned bool) // starts leaving in the background; may be called more than once
 	Version string                // version of the binary
 	Rename  Renamer               // puts the name of the binary into hints
