@@ -11,6 +11,7 @@ DIFFERENCES ?= 2
 RANDOM_START := $(shell date +%s)000
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
+APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 
 # All targets use these build flags, and so do the go commands that tests start. So each package is
 # compiled once. Debug information and Pebble's C version of zstd would slow down each build and
@@ -190,6 +191,13 @@ bench: ## numbers, each beside something measured in the same run
 cover: ## statement coverage of the gate, including the processes that it starts
 	.ci/cover $(GOTEST)
 
+apidiff: BASE ?= main
+apidiff: ## how the Go API differs from that of a commit: make apidiff BASE=main
+	@old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
+		git archive -o "$$old/source.tar" $(BASE) && \
+		(cd "$$old" && tar -xf source.tar && $(GO) run $(APIDIFF) -m -w api.export $$($(GO) list -m)) && \
+		$(GO) run $(APIDIFF) -m "$$old/api.export" $$($(GO) list -m)
+
 module: export OLD = $(shell $(GO) list -m)
 module: export NEW = $(MODULE)
 module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all imports here, so that others can go get what you push
@@ -198,5 +206,5 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	find . -name go.mod -exec perl -pi -e 's{\s\K\Q$$ENV{OLD}\E(?=[/\s])}{$$ENV{NEW}}g' {} +
 	gofmt -w . # the imports may have another order now
 
-.PHONY: help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
+.PHONY: apidiff help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
 	vet-macos hundred simtest sim wholetest whole planted planted-known model search fuzz soak bench cover module
