@@ -28,7 +28,7 @@ type LossPlan struct {
 // LossMember is a member whose copies would be declared lost.
 type LossMember struct {
 	ID          string `json:"id"`
-	Incarnation uint64 `json:"incarnation,string"`
+	Incarnation uint64 `json:"incarnation"`
 	Down        bool   `json:"down"`     // false: it is running, but has lost its data
 	GivenUp     bool   `json:"given_up"` // its copies were already declared lost
 	OnRing      bool   `json:"on_ring"`  // it must fill again, or be removed

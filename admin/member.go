@@ -18,7 +18,7 @@ type Member struct {
 	Start uint64 `json:"start,omitempty"`
 	// Nonce is a random number that the member has written to its store after a copy of that store
 	// was started. Copies lack it, and are refused. It is 0 if there was none since the last start.
-	Nonce   uint64 `json:"nonce,omitempty,string"`
+	Nonce   uint64 `json:"nonce,omitempty"`
 	Durable bool   `json:"durable,omitempty"` // its store survives a restart
 	// StoreMissing is set if the member has started with an empty store, and the others cannot
 	// supply all keys of its durable one. It is down until that store is back, the others can supply

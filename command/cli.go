@@ -249,7 +249,6 @@ func (c *cli) UsageError(format string, args ...any) error { return usage(format
 
 // Print writes a result in the chosen format: the API's JSON object, or a table.
 func (c *cli) Print(v any, table func(w io.Writer)) error {
-	v = api.Exact(v)
 	switch c.format {
 	case formatJSON:
 		e := json.NewEncoder(c.stdout)

@@ -21,8 +21,8 @@ func TestListsSayWhatIsMissing(t *testing.T) {
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/placement":
-			json.NewEncoder(w).Encode(api.Exact(&membership.Placement{Version: 1,
-				Members: []membership.Member{{ID: "a"}}, Base: []ring.Member{{ID: "a"}}}))
+			json.NewEncoder(w).Encode(&membership.Placement{Version: 1,
+				Members: []membership.Member{{ID: "a"}}, Base: []ring.Member{{ID: "a"}}})
 		case "/v1/actors":
 			p := api.Page{}
 			for i := range keys {

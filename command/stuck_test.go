@@ -22,7 +22,6 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/store"
-	"chainmail/internal/api"
 	"chainmail/internal/testenv"
 )
 
@@ -312,7 +311,7 @@ func (x *stuck) test(t *testing.T) {
 	}
 	time.Sleep(10 * time.Second)
 	after := time.Since(began)
-	var p api.ChangeProgress
+	var p admin.ChangeProgress
 	if err := json.Unmarshal([]byte(s.do("cluster change status "+s.change+" --format json")), &p); err != nil {
 		t.Fatal(err)
 	}

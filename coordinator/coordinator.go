@@ -261,8 +261,8 @@ type Status struct {
 	Member      string        `json:"member"`
 	Address     string        `json:"address"` // as advertised
 	Process     string        `json:"process"`
-	Incarnation uint64        `json:"incarnation,string"`
-	Start       uint64        `json:"start,string"`
+	Incarnation uint64        `json:"incarnation"`
+	Start       uint64        `json:"start"`
 	ClusterName string        `json:"cluster_name"`
 	ClusterID   string        `json:"cluster_id"`
 	State       string        `json:"state"` // follower, candidate, leader, shutdown

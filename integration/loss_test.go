@@ -13,7 +13,6 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -140,7 +139,7 @@ func TestDeclareLost(t *testing.T) {
 		t.Errorf("something was changed: %s, %+v", &now, now.Lost)
 	}
 
-	var l api.Loss
+	var l membership.Loss
 	out := expect(t, c, 0, "", "operator", "declare-lost", a.ID, b.ID,
 		"--why", "the power went", "--by", "me", "--yes", "--format", "json")
 	c.must(json.Unmarshal([]byte(out), &l))

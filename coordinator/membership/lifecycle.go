@@ -188,9 +188,9 @@ func (p *Placement) Wanted() (ids []string) {
 // Departure is what the placement remembers of a member that has left and is no longer listed.
 type Departure struct {
 	Member      string `json:"member"`
-	Incarnation uint64 `json:"incarnation,string"`
-	Start       uint64 `json:"start,string"`
-	Nonce       uint64 `json:"nonce,omitempty,string"`
+	Incarnation uint64 `json:"incarnation"`
+	Start       uint64 `json:"start"`
+	Nonce       uint64 `json:"nonce,omitempty"`
 	Cause       Cause  `json:"cause,omitempty"`
 }
 

@@ -121,11 +121,12 @@ func (s *Store) AddStart(ctx context.Context, nonce uint64) error {
 	return s.explain("write", s.writeIdentity(ctx, id))
 }
 
-// NewIncarnation returns a random number for an incarnation. It is never zero.
+// NewIncarnation returns a random number for an incarnation. It is never zero. It has 53 bits,
+// because JavaScript and jq round larger numbers in JSON.
 func NewIncarnation() uint64 {
 	var b [8]byte
 	rand.Read(b[:])
-	return binary.BigEndian.Uint64(b[:]) | 1<<56
+	return binary.BigEndian.Uint64(b[:])>>11 | 1<<52
 }
 
 // NewStart returns a random ID for one start of a member's process. It is never zero.

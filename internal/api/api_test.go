@@ -306,7 +306,7 @@ func TestCalls(t *testing.T) {
 	if err != nil || len(p.Base) != 1 || p.Members[0].State != membership.Active {
 		t.Errorf("%+v %v", p, err)
 	}
-	var blocked Placement
+	var blocked membership.Placement
 	go coordinator.Of(n).SetLimits(ctx, membership.Limits{Rate: 1 << 30})
 	if err := c.Do(ctx, "GET", fmt.Sprintf("/v1/placement?index=%d&wait=5s", p.Revision), nil, &blocked, true); err != nil ||
 		blocked.Revision <= p.Revision {

@@ -16,16 +16,16 @@ import (
 
 // Placement returns the placement as the queried member knows it.
 func (c *Client) Placement(ctx context.Context) (membership.Placement, error) {
-	var p Placement
+	var p membership.Placement
 	err := c.Do(ctx, http.MethodGet, "/v1/placement", nil, &p, true)
-	return p.plain(), err
+	return p, err
 }
 
 // Members returns the status of each member.
 func (c *Client) Members(ctx context.Context) ([]admin.MemberStatus, error) {
-	var m []MemberStatus
+	var m []admin.MemberStatus
 	err := c.Do(ctx, http.MethodGet, "/v1/members", nil, &m, true)
-	return mapSlice(m, MemberStatus.plain), err
+	return m, err
 }
 
 // Status returns an overview of the cluster.
@@ -93,16 +93,16 @@ func (c *Client) Recover(ctx context.Context, q admin.RecoveryRequest) (r member
 // DeclareLost permanently gives up the copies stored on the members in q. q.ExpectVersion must be
 // the version from PlanLoss, which makes retries safe.
 func (c *Client) DeclareLost(ctx context.Context, q admin.LossRequest) (membership.Loss, error) {
-	var l Loss
+	var l membership.Loss
 	err := c.Do(ctx, http.MethodPost, "/v1/operator/losses", q, &l, true)
-	return l.plain(), err
+	return l, err
 }
 
 // Progress returns the progress of a change. An empty id means the running one.
 func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
-	var p ChangeProgress
+	var p admin.ChangeProgress
 	err := c.Do(ctx, http.MethodGet, "/v1/changes/"+escapeSegment(cmp.Or(id, "running")), nil, &p, true)
-	return p.plain(), err
+	return p, err
 }
 
 // Steer pauses, resumes or aborts a membership change, and returns its new state. The last

@@ -16,8 +16,6 @@ type Overview struct {
 	Status Status `json:"status"`
 	Right  string `json:"right"` // of the caller: read, write or operate
 	admin.Overview
-	Members []MemberStatus  `json:"members"`
-	Change  *ChangeProgress `json:"change,omitempty"`
 }
 
 const (
@@ -87,11 +85,7 @@ func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
 	all = h.opt.Rename.overview(all)
-	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: mapSlice(all.Members, exactStatus)}
-	if all.Change != nil {
-		change := exactProgress(*all.Change)
-		out.Change = &change
-	}
+	out := Overview{Status: h.statusNow(ctx), Overview: all}
 	out.Health = healthOf(out)
 	out.Health.Next = h.opt.Rename.Text(out.Health.Next)
 	return out, err

@@ -117,3 +117,16 @@ func (r Renamer) overview(o admin.Overview) admin.Overview {
 	}
 	return o
 }
+
+// mapSlice returns the results of applying f to each element of list. A nil list stays nil, which is
+// null in JSON.
+func mapSlice[A, B any](list []A, f func(A) B) []B {
+	if list == nil {
+		return nil
+	}
+	out := make([]B, len(list))
+	for i, a := range list {
+		out[i] = f(a)
+	}
+	return out
+}

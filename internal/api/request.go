@@ -20,7 +20,7 @@ import (
 
 // reply sends v as a JSON response.
 func reply(w http.ResponseWriter, status int, v any) error {
-	body, err := json.Marshal(Exact(v))
+	body, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}

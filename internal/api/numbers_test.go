@@ -14,7 +14,7 @@ import (
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/admin"
-	"chainmail/coordinator/membership"
+	"chainmail/engine/store"
 	"chainmail/internal/host"
 )
 
@@ -26,13 +26,23 @@ var counts = strings.Fields(`after age_ns applied_index at before began bulk_byt
 	refused_messages reserve_bytes resumed revision sends_bytes seq skipped_entries snapshot started_at started_version
 	step sum taken_keys term time_left_ns token types uptime_ns version`)
 
+// ids are the random numbers in answers. They come from store.NewIncarnation and store.NewStart.
+var ids = []string{"incarnation", "nonce", "start"}
+
 const large = 1<<53 + 1
 
 var largeNumber = regexp.MustCompile(`"(\w+)":\[?9007199254740993`)
 
-// Programs that keep only 53 bits of a number lose nothing of an answer, because each number that is
-// not a count is a string.
-func TestLargeNumbersAreStrings(t *testing.T) {
+// Programs that keep only 53 bits of a number lose nothing of an answer, because each number is a
+// count or an ID of that size.
+func TestNumbersFit53Bits(t *testing.T) {
+	for range 100 {
+		for _, id := range []uint64{store.NewIncarnation(), store.NewStart()} {
+			if id == 0 || id >= 1<<53 {
+				t.Fatalf("got the ID %d, want one from 1 to 2^53-1", id)
+			}
+		}
+	}
 	answers := []reflect.Type{reflect.TypeFor[admin.Event](), reflect.TypeFor[Problem]()}
 	for _, o := range operations {
 		if o.answer != nil {
@@ -50,30 +60,12 @@ func TestLargeNumbersAreStrings(t *testing.T) {
 			numbers[x[1]] = true
 		}
 	}
+	for _, name := range ids {
+		delete(numbers, name)
+	}
 	if got := slices.Sorted(maps.Keys(numbers)); !slices.Equal(got, counts) {
-		t.Errorf("answers have the numbers\n%s\nbut these are known to be counts:\n%s\nWrite ids as strings, as in exact.go.",
+		t.Errorf("answers have the numbers\n%s\nbut these are known to be counts:\n%s\nDraw IDs of 53 bits.",
 			strings.Join(got, " "), strings.Join(counts, " "))
-	}
-}
-
-// What the client reads is what the member has written.
-func TestExactIsUndone(t *testing.T) {
-	undone[Placement](t, filled(reflect.TypeFor[*membership.Placement]()), Placement.plain)
-	undone[Loss](t, filled(reflect.TypeFor[membership.Loss]()), Loss.plain)
-	undone[ChangeProgress](t, filled(reflect.TypeFor[admin.ChangeProgress]()), ChangeProgress.plain)
-	undone[[]MemberStatus](t, filled(reflect.TypeFor[[]admin.MemberStatus]()),
-		func(s []MemberStatus) []admin.MemberStatus { return mapSlice(s, MemberStatus.plain) })
-}
-
-func undone[E, P any](t *testing.T, value any, plain func(E) P) {
-	t.Helper()
-	var e E
-	written := text(t, Exact(value))
-	if err := json.Unmarshal([]byte(written), &e); err != nil {
-		t.Fatal(err)
-	}
-	if got, want := text(t, plain(e)), text(t, value); got != want || written == want {
-		t.Errorf("%s\nis read as\n%s\nnot\n%s", written, got, want)
 	}
 }
 
