@@ -110,7 +110,8 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 					e := errand{way[1:], class, how}
 					_, err := run.Ask(ctx, c.Node(0), way[0], e)
 					oneClass(t, what, err, want)
-					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.ActorPath("errands", way[0], "run"), e), want)
+					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.AskActor.At("errands", way[0], "run").Path(), e),
+						want)
 					if how == "write" {
 						if want != rpc.ErrUnknownOutcome && want != rpc.ErrNotFound && want != rpc.ErrStampMismatch {
 							want = rpc.ErrFailed

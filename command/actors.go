@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/api"
 	"chainmail/internal/plural"
@@ -78,7 +76,7 @@ func actorsListCmd(c *cli) *cobra.Command {
 // checkRolloutEnded returns an error while members have different schema versions of a type. Which
 // keys count as old would then depend on the member that is asked.
 func checkRolloutEnded(ctx context.Context, cl *api.Client, typ string) error {
-	u, err := cl.Upgrade(ctx)
+	u, err := api.GetUpgrade.Call(ctx, cl, nil)
 	if slices.ContainsFunc(u.Rollouts, func(r membership.Rollout) bool { return r.Type == typ }) {
 		return fail(exitConflict, "cluster upgrade status",
 			"the members have different schema versions of type %s; end the rollout first", typ)
@@ -93,8 +91,8 @@ func actorsShowCmd(c *cli) *cobra.Command {
 	cmd := newCommand("show TYPE KEY", cobra.ExactArgs(2), "Show what every replica knows of a key, and why it waits")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		var es []admin.Explanation
-		if err := cl.Do(ctx, http.MethodGet, api.CopiesPath(args[0], args[1]), nil, &es, true); err != nil {
+		es, err := api.Explain.At(args[0], args[1]).Call(ctx, cl, nil)
+		if err != nil {
 			return err
 		}
 		return c.Print(es, func(w io.Writer) {

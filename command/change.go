@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -163,7 +162,7 @@ func (c *cli) apply(ctx context.Context, q admin.ChangeRequest, wait bool) error
 
 // submit checks and submits a change, after confirmation if it removes members.
 func (c *cli) submit(ctx context.Context, cl *api.Client, q admin.ChangeRequest) (membership.Change, error) {
-	p, err := cl.Plan(ctx, q)
+	p, err := api.PlanChange.Call(ctx, cl, q)
 	if err == nil {
 		err = preflight(p)
 	}
@@ -194,10 +193,10 @@ func isSubmitted(ctx context.Context, cl *api.Client, key string) bool {
 	if key == "" {
 		return false
 	}
-	if _, err := cl.CurrentStatus(ctx); err != nil { // makes the member catch up with the leader
+	if _, err := api.GetCurrentStatus.Call(ctx, cl, nil); err != nil { // makes the member catch up with the leader
 		return false
 	}
-	p, err := cl.Placement(ctx)
+	p, err := api.GetPlacement.Call(ctx, cl, nil)
 	same := func(ch membership.Change) bool { return ch.Key == key }
 	return err == nil && slices.ContainsFunc(p.Changes(), same)
 }
@@ -417,8 +416,8 @@ func (c *cli) printOutcome(p admin.ChangeProgress) error {
 func changeListCmd(c *cli) *cobra.Command {
 	cmd := newCommand("list", cobra.NoArgs, "List the running change and earlier ones")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		var l api.ChangeList
-		if err := cl.Do(ctx, http.MethodGet, "/v1/changes", nil, &l, true); err != nil {
+		l, err := api.ListChanges.Call(ctx, cl, nil)
+		if err != nil {
 			return err
 		}
 		if len(l.Changes) >= membership.MaxHistory {
@@ -454,7 +453,7 @@ func steerCmd(c *cli, what, short string) *cobra.Command {
 		}
 		ctx, done := c.afterConfirm(ctx)
 		defer done()
-		ch, err := cl.Steer(ctx, p.ID, what)
+		ch, err := api.SteerChange.At(p.ID+":"+what).Call(ctx, cl, nil)
 		return c.printResult(ch, err, func(w io.Writer) { changeTable(w, ch) })
 	})
 	return cmd

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -22,7 +21,7 @@ func indexCmd(c *cli) *cobra.Command {
 func indexStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they have")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		all, err := listIndexes(ctx, cl)
+		all, err := api.ListIndexes.Call(ctx, cl, nil)
 		return c.printResult(all, err, func(w io.Writer) {
 			fmt.Fprintln(w, "TYPE\tINDEX\tUNIQUE\tCOPIES\tLEFT\tSTATE")
 			for _, x := range all {
@@ -31,11 +30,6 @@ func indexStatusCmd(c *cli) *cobra.Command {
 		})
 	})
 	return cmd
-}
-
-func listIndexes(ctx context.Context, cl *api.Client) (all []admin.IndexStatus, err error) {
-	err = cl.Do(ctx, http.MethodGet, "/v1/indexes", nil, &all, true)
-	return all, err
 }
 
 func indexState(x admin.IndexStatus) (text string) {
@@ -74,11 +68,11 @@ func indexFindCmd(c *cli) *cobra.Command {
 		}
 		hits := []api.Hit{}
 		for {
-			var page api.HitPage
 			if q.Set("limit", "1000"); *limit > 0 {
 				q.Set("limit", fmt.Sprint(*limit-len(hits)))
 			}
-			if err := cl.Do(ctx, http.MethodGet, api.IndexPath(args[0], args[1], q), nil, &page, true); err != nil || *count {
+			page, err := api.Find.At(args[0], args[1]).Query(q).Call(ctx, cl, nil)
+			if err != nil || *count {
 				return c.printResult(page.Count, err, func(w io.Writer) { fmt.Fprintln(w, *page.Count) })
 			}
 			if hits = append(hits, page.Hits...); page.Next == "" {
@@ -112,9 +106,8 @@ func indexDropCmd(c *cli) *cobra.Command {
 		}
 		ctx, done := c.afterConfirm(ctx)
 		defer done()
-		var answer struct{}
 		q := url.Values{"type": {typ}, "index": {index}}
-		err := cl.Do(ctx, http.MethodPost, "/v1/indexes:drop?"+q.Encode(), nil, &answer, true)
+		answer, err := api.DropIndex.Query(q).Call(ctx, cl, nil)
 		return c.printResult(answer, err, func(w io.Writer) {
 			fmt.Fprintf(w, "index %s of type %s is not enforced\n", index, typ)
 		})

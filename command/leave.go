@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
+	"net/url"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -20,7 +20,7 @@ func leaveCmd(c *cli) *cobra.Command {
 	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
-			s, err := cl.Status(ctx)
+			s, err := api.GetStatus.Call(ctx, cl, nil)
 			if err != nil {
 				return err
 			}
@@ -32,11 +32,12 @@ func leaveCmd(c *cli) *cobra.Command {
 			}
 			ctx, done := c.afterConfirm(ctx)
 			defer done()
-			p, err := cl.Placement(ctx)
+			p, err := api.GetPlacement.Call(ctx, cl, nil)
 			if err != nil {
 				return err
 			}
-			if err := cl.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/leave?drop_pinned=%t", *dropPinned), nil, nil, false); err != nil {
+			query := url.Values{"drop_pinned": {fmt.Sprint(*dropPinned)}}
+			if _, err := api.Leave.Query(query).Call(ctx, cl, nil); err != nil {
 				return err
 			}
 			if !*wait {
@@ -68,7 +69,7 @@ func (c *cli) waitGone(ctx context.Context, cl *api.Client, d departure) error {
 	err := poll(ctx, func() (bool, error) {
 		ctx, done := context.WithTimeout(ctx, c.timeout)
 		defer done()
-		p, err := cl.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
 		if errors.Is(err, context.DeadlineExceeded) { // the client asks another member next
 			c.progress("no answer: %v", err)
 			return false, nil

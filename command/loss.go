@@ -38,7 +38,7 @@ func declareLostCmd(c *cli) *cobra.Command {
 			return usage("use --why to state the reason; the log keeps it")
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.PlanLoss(ctx, q)
+			p, err := api.PlanLoss.Call(ctx, cl, q)
 			if err != nil {
 				return err
 			}
@@ -74,7 +74,7 @@ func (c *cli) declareLost(ctx context.Context, cl *api.Client, q admin.LossReque
 	q.ExpectVersion = p.Version
 	ctx, done := c.afterConfirm(ctx)
 	defer done()
-	l, err := cl.DeclareLost(ctx, q)
+	l, err := api.DeclareLost.Call(ctx, cl, q)
 	if err != nil {
 		return err
 	}

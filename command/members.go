@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +43,11 @@ func bootstrapCmd(c *cli) *cobra.Command {
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			c.say("waiting for the agent at %s, and for each voter at its cluster port", c.addrs[0])
 			cl.FailFast = false // the agent may still be starting
-			if err := cl.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, q.IfNeeded); err != nil {
+			route := api.Bootstrap
+			if q.IfNeeded {
+				route = route.Idempotent()
+			}
+			if _, err := route.Call(ctx, cl, q); err != nil {
 				if p, ok := errors.AsType[*api.Problem](err); ok && p.UnknownOutcome {
 					p.Hint = "check that --http-addr is the agent's HTTP port, not its cluster port; " +
 						"then: cluster status"
@@ -64,7 +67,7 @@ func bootstrapCmd(c *cli) *cobra.Command {
 // waitBootstrapped waits until the member is ready after a bootstrap. With --if-needed, the cluster
 // may exist without it. It may then still join, through retry_join or a leader that lists it.
 func (c *cli) waitBootstrapped(ctx context.Context, cl *api.Client) error {
-	s, err := cl.Status(ctx)
+	s, err := api.GetStatus.Call(ctx, cl, nil)
 	if err != nil || s.ClusterID != "" || s.Forming {
 		return c.waitReady(ctx, cl, "")
 	}
@@ -87,7 +90,7 @@ func joinCmd(c *cli) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
 			cl.FailFast = false // the agent may still be starting
-			if err := cl.Do(ctx, http.MethodPost, "/v1/join", api.JoinRequest{Addresses: args}, nil, true); err != nil {
+			if _, err := api.Join.Call(ctx, cl, api.JoinRequest{Addresses: args}); err != nil {
 				return err
 			}
 			if *wait {
@@ -97,7 +100,7 @@ func joinCmd(c *cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p, err := cl.Placement(ctx)
+			p, err := api.GetPlacement.Call(ctx, cl, nil)
 			switch {
 			case err != nil:
 				return err
@@ -136,7 +139,7 @@ func poll(ctx context.Context, f func() (done bool, err error)) error {
 func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, error) {
 	var last api.Status
 	err := poll(ctx, func() (bool, error) {
-		s, err := cl.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, cl, nil)
 		if err != nil {
 			return false, err
 		}
@@ -160,7 +163,7 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 		q, done := context.WithTimeout(ctx, pollTimeout)
 		defer done()
 		why := ""
-		s, err := cl.CurrentStatus(q)
+		s, err := api.GetCurrentStatus.Call(q, cl, nil)
 		if err == nil {
 			why, err = whyNotReady(q, cl, s, zone)
 		}
@@ -195,7 +198,7 @@ func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string)
 	if !s.Ready {
 		return firstFailed(s.Checks), nil
 	}
-	members, err := cl.Members(ctx)
+	members, err := api.ListMembers.Call(ctx, cl, nil)
 	if err != nil {
 		return "", err
 	}
@@ -212,7 +215,7 @@ func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string)
 	if zone == "" {
 		return "", nil
 	}
-	p, err := cl.Placement(ctx)
+	p, err := api.GetPlacement.Call(ctx, cl, nil)
 	if err != nil {
 		return "", err
 	}
@@ -250,11 +253,11 @@ func membersCmd(c *cli) *cobra.Command {
 	cmd := newCommand("members", cobra.NoArgs, "List the members")
 	detailed := cmd.Flags().Bool("detailed", false, "also show what each member holds and waits for")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		ms, err := cl.Members(ctx)
+		ms, err := api.ListMembers.Call(ctx, cl, nil)
 		if err := c.printResult(ms, err, func(w io.Writer) { membersTable(w, ms, *detailed) }); err != nil {
 			return err
 		}
-		p, err := cl.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
 		if away := api.AwayMembers(&p); len(away) > 0 && c.format == formatTable {
 			c.say("away, and back on the ring when started again: %s", plural.List(away, ", "))
 		}

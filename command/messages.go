@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -16,27 +15,36 @@ import (
 )
 
 func messagesCmd(c *cli) *cobra.Command {
-	deadLetter := func(args []string) any {
+	deadLetter := func(args []string) api.MessageRef {
 		return api.MessageRef{From: admin.Address{Type: args[0], Key: args[1]}, ID: args[2]}
 	}
-	queue := func(args []string) any {
+	queue := func(args []string) api.MessageRef {
 		return api.MessageRef{From: admin.Address{Type: args[0], Key: args[1]}, To: &admin.Address{Type: args[2], Key: args[3]}}
 	}
-	action := func(use string, args int, short, action string, request func(args []string) any) *cobra.Command {
-		cmd := newCommand(use, cobra.ExactArgs(args), short)
-		cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-			return cl.Do(ctx, http.MethodPost, "/v1/messages:"+action, request(args), nil, len(args) == 0)
-		})
-		return cmd
-	}
-	none := func([]string) any { return nil }
+	none := func([]string) api.NoBody { return nil }
 	return newGroup("messages", "Durable messages that wait or have failed", messagesListCmd(c),
-		action("retry TYPE KEY ID", 3, "Send a dead letter of a key again", "retry", deadLetter),
-		action("discard TYPE KEY ID", 3, "Delete a dead letter of a key", "discard", deadLetter),
-		action("discard-queue TYPE KEY TO-TYPE TO-KEY", 4,
-			"Delete all messages that wait between two keys; the first ones may have run", "discard", queue),
-		action("pause", 0, "Stop all durable messages, and refuse calls with a new idempotency key", "pause", none),
-		action("resume", 0, "Resume delivery; if a restore was interrupted, complete it first", "resume", none))
+		messagesActionCmd(c, "retry TYPE KEY ID", 3, "Send a dead letter of a key again", api.RetryMessage,
+			deadLetter),
+		messagesActionCmd(c, "discard TYPE KEY ID", 3,
+			"Delete a dead letter of a key", api.DiscardMessages, deadLetter),
+		messagesActionCmd(c, "discard-queue TYPE KEY TO-TYPE TO-KEY", 4,
+			"Delete all messages that wait between two keys; the first ones may have run", api.DiscardMessages, queue),
+		messagesActionCmd(c, "pause", 0,
+			"Stop all durable messages, and refuse calls with a new idempotency key", api.PauseMessages, none),
+		messagesActionCmd(c, "resume", 0,
+			"Resume delivery; if a restore was interrupted, complete it first", api.ResumeMessages, none))
+}
+
+// messagesActionCmd returns a command that builds a request from its arguments, and sends it.
+func messagesActionCmd[In any](
+	c *cli, use string, args int, short string, route api.Route[In, struct{}], request func(args []string) In,
+) *cobra.Command {
+	cmd := newCommand(use, cobra.ExactArgs(args), short)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		_, err := route.Call(ctx, cl, request(args))
+		return err
+	})
+	return cmd
 }
 
 func messagesListCmd(c *cli) *cobra.Command {
@@ -49,8 +57,9 @@ func messagesListCmd(c *cli) *cobra.Command {
 		all, page := []admin.Message{}, admin.MessagePage{}
 		for more := true; more; more = page.Next != "" && (*limit == 0 || len(all) < *limit) {
 			q := url.Values{"dead": {strconv.FormatBool(*dead)}, "type": {sender[0]}, "key": {sender[1]}, "after": {page.Next}}
-			page = admin.MessagePage{}
-			if err := cl.Do(ctx, http.MethodGet, "/v1/messages?"+q.Encode(), nil, &page, true); err != nil {
+			var err error
+			page, err = api.ListMessages.Query(q).Call(ctx, cl, nil)
+			if err != nil {
 				return err
 			}
 			all = append(all, page.Messages...)

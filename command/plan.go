@@ -39,7 +39,7 @@ func changePlanCmd(c *cli) *cobra.Command {
 			return usage("--rate: %v", err)
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.Plan(ctx, q)
+			p, err := api.PlanChange.Call(ctx, cl, q)
 			if err != nil {
 				return err
 			}

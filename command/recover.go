@@ -34,7 +34,7 @@ func recoverCmd(c *cli) *cobra.Command {
 			return usage("use --why to state the reason; the log keeps it")
 		}
 		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			p, err := cl.PlanRecovery(ctx)
+			p, err := api.PlanRecovery.Call(ctx, cl, nil)
 			if err != nil {
 				return err
 			}
@@ -59,7 +59,7 @@ func (c *cli) recover(ctx context.Context, cl *api.Client, q admin.RecoveryReque
 	q.Plan = p.ID
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), max(c.timeout, minRecoveryTimeout))
 	defer done()
-	r, err := cl.Recover(ctx, q)
+	r, err := api.Recover.Call(ctx, cl, q)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -114,7 +113,7 @@ func (c *cli) warnOfUniqueIndexes(ctx context.Context, cl *api.Client, only []st
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	isAffected := func(x admin.IndexStatus) bool { return x.Unique && (len(only) == 0 || x.Type == only[0]) }
-	if all, _ := listIndexes(ctx, cl); slices.ContainsFunc(all, isAffected) {
+	if all, _ := api.ListIndexes.Call(ctx, cl, nil); slices.ContainsFunc(all, isAffected) {
 		c.say("unique indexes are rebuilt from the keys, and two keys may share a value until they are ready; see cluster index status")
 	}
 }
@@ -149,23 +148,24 @@ type restorer struct {
 // restoreAll restores the keys of a snapshot file that want selects. If pause is true, it pauses
 // the delivery of durable messages meanwhile, so that none reaches a key that is not restored yet.
 func (r *restorer) restoreAll(ctx context.Context, path string, want func(string, *snapshot.Key) bool, pause bool) (api.Restored, error) {
-	control := func(action string) error {
+	control := func(route api.Route[api.NoBody, struct{}]) error {
 		ctx, done := context.WithTimeout(ctx, r.timeout)
 		defer done()
-		return r.client.Do(ctx, http.MethodPost, "/v1/messages:"+action, nil, nil, true)
+		_, err := route.Call(ctx, r.client, nil)
+		return err
 	}
 	var out api.Restored
 	var err error
 	hint := repeatHint(r.overwrite)
 	if pause {
 		hint += "; durable messages stay paused until you run: cluster messages resume"
-		err = control("pause")
+		err = control(api.PauseMessages)
 	}
 	if err == nil {
 		out, err = r.restore(ctx, path, want)
 	}
 	if err == nil && pause {
-		err = control("resume")
+		err = control(api.ResumeMessages)
 	}
 	if err != nil {
 		return out, fail(exitFailed, hint, "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)

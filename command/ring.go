@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -33,7 +32,7 @@ type ringRow struct {
 func ringShowCmd(c *cli) *cobra.Command {
 	cmd := newCommand("show", cobra.NoArgs, "Show the members of the ring and their shares")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		p, err := cl.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
@@ -66,16 +65,16 @@ func ringLocateCmd(c *cli) *cobra.Command {
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		out := []admin.Location{}
 		for _, key := range args[1:] {
-			var l admin.Location
 			q := url.Values{"type": {args[0]}, "key": {key}}
-			if err := cl.Do(ctx, http.MethodGet, "/v1/ring/locate?"+q.Encode(), nil, &l, true); err != nil {
+			l, err := api.Locate.Query(q).Call(ctx, cl, nil)
+			if err != nil {
 				return err
 			}
 			out = append(out, l)
 		}
 		// Validate the type last, so that a member that has not joined a cluster reports that
 		// instead of an unknown type.
-		p, err := cl.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}

@@ -158,7 +158,8 @@ func TestOwnCommandGetsItsArguments(t *testing.T) {
 	load := Command{Name: "ui", Summary: "Play visitors", Run: func(_ context.Context, args []string) error {
 		return fmt.Errorf("got %v", args)
 	}}
-	for line, want := range map[string]string{"ui -rate 2 --timeout x -5": "got [-rate 2 --timeout x -5]", "--help": "Play visitors"} {
+	for line, want := range map[string]string{"ui -rate 2 --timeout x -5": "got [-rate 2 --timeout x -5]",
+		"--help": "Play visitors"} {
 		var out bytes.Buffer
 		newCLI("shop", Program{Commands: []Command{load}}, nil, &out, &out).run(t.Context(), strings.Fields(line))
 		if !strings.Contains(out.String(), want) {

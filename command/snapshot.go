@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -159,7 +158,7 @@ func replaceFile(path string, write func(f *os.File) error) error {
 func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
 	ctx, done := context.WithTimeout(ctx, c.timeout)
 	defer done()
-	return cl.Placement(ctx)
+	return api.GetPlacement.Call(ctx, cl, nil)
 }
 
 // saver reads the keys of a cluster and writes them to a snapshot file, for "snapshot save".
@@ -181,7 +180,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	var why *api.Problem
 	first, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
-	if _, err := s.client.CurrentStatus(first); err != nil && !(errors.As(err, &why) && exitCodeOf(why) == exitNoLeader) {
+	if _, err := api.GetCurrentStatus.Call(first, s.client, nil); err != nil &&
+		!(errors.As(err, &why) && exitCodeOf(why) == exitNoLeader) {
 		return err
 	}
 	p, err := s.placement(ctx, s.client)
@@ -238,7 +238,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 func (s *saver) begin(ctx context.Context) error {
 	ctx, done := context.WithTimeout(ctx, s.timeout)
 	defer done()
-	err := s.client.Do(ctx, http.MethodPost, "/v1/snapshot:begin", nil, &s.running, true)
+	var err error
+	s.running, err = api.BeginSnapshot.Call(ctx, s.client, nil)
 	if why, ok := errors.AsType[*api.Problem](err); ok && (exitCodeOf(why) == exitNoLeader || why.UnknownOutcome) {
 		s.say("warning: %s: %v", uncoordinatedWarning, err)
 		return nil
@@ -256,7 +257,7 @@ func (s *saver) end(ctx context.Context) {
 	if s.running.Snapshot == 0 {
 		return
 	}
-	if err := s.client.Do(ctx, http.MethodPost, "/v1/snapshot:end", s.running, nil, true); err != nil {
+	if _, err := api.EndSnapshot.Call(ctx, s.client, s.running); err != nil {
 		s.say("warning: the cluster still keeps data for this snapshot: %v; to free it, run: cluster snapshot abort", err)
 	}
 }
@@ -312,12 +313,12 @@ func (s *saver) advanceBase() (err error) {
 func snapshotAbortCmd(c *cli) *cobra.Command {
 	cmd := newCommand("abort", cobra.NoArgs, "End all running snapshots, such as that of a save that was killed")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		p, err := cl.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
 		for _, s := range p.Delivery.Snapshots {
-			if err := cl.Do(ctx, http.MethodPost, "/v1/snapshot:end", api.SnapshotRef{Snapshot: s.Version}, nil, true); err != nil {
+			if _, err := api.EndSnapshot.Call(ctx, cl, api.SnapshotRef{Snapshot: s.Version}); err != nil {
 				return err
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -41,7 +41,7 @@ func statusCmd(c *cli) *cobra.Command {
 				return err
 			}
 		}
-		s, err := cl.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func statusError(s api.Status) error {
 func healthCmd(c *cli) *cobra.Command {
 	cmd := newCommand("health", cobra.NoArgs, "Show whether the asked member is ready, with a line for each check")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		s, err := cl.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
@@ -197,11 +197,11 @@ func limitsCmd(c *cli) *cobra.Command {
 	rate := cmd.Flags().String("rate", "", "bytes per second into one member, and out of it, for example 64MiB; 0: no limit")
 	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		read := cl.Status
+		read := api.GetStatus
 		if cmd.Flags().Changed("rate") || cmd.Flags().Changed("max-concurrent") {
-			read = cl.CurrentStatus // a member that has just started knows no limits yet
+			read = api.GetCurrentStatus // a member that has just started knows no limits yet
 		}
-		s, err := read(ctx)
+		s, err := read.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
@@ -215,7 +215,7 @@ func limitsCmd(c *cli) *cobra.Command {
 			l.MaxConcurrent = *streams
 		}
 		if l != s.Limits {
-			if err := cl.Do(ctx, http.MethodPut, "/v1/limits", l, nil, true); err != nil {
+			if _, err := api.SetLimits.Call(ctx, cl, l); err != nil {
 				return err
 			}
 		}
@@ -235,7 +235,7 @@ func eventsCmd(c *cli) *cobra.Command {
 	follow := cmd.Flags().Bool("follow", false, "continue with new events")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			body, err := cl.Stream(ctx, fmt.Sprintf("/v1/events?follow=%t", *follow))
+			body, err := cl.Stream(ctx, api.StreamEvents.Query(url.Values{"follow": {fmt.Sprint(*follow)}}).Path())
 			if err != nil {
 				return err
 			}

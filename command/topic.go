@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -25,8 +24,7 @@ func topicCmd(c *cli) *cobra.Command {
 func topicListCmd(c *cli) *cobra.Command {
 	cmd := newCommand("list", cobra.NoArgs, "List the topics, and the lag of their subscribers")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		var all []api.TopicStatus
-		err := cl.Do(ctx, http.MethodGet, "/v1/topics", nil, &all, true)
+		all, err := api.ListTopics.Call(ctx, cl, nil)
 		return c.printResult(all, err, func(w io.Writer) {
 			fmt.Fprintln(w, "TOPIC\tEVENTS\tBYTES\tSUBSCRIBER\tLAG\tERROR")
 			for _, t := range all {
@@ -62,8 +60,7 @@ func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo) {
 func topicShowCmd(c *cli) *cobra.Command {
 	cmd := newCommand("show TOPIC", cobra.ExactArgs(1), "Show the offsets of a topic's partitions and subscribers")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		var info topic.Info
-		err := cl.Do(ctx, http.MethodGet, api.TopicPath(args[0], "describe"), nil, &info, true)
+		info, err := api.DescribeTopic.At(args[0]).Call(ctx, cl, nil)
 		return c.printResult(info, err, func(w io.Writer) {
 			fmt.Fprintln(w, "PARTITION\tFIRST\tNEXT\tBYTES\tSUBSCRIBER\tOFFSET\tERROR")
 			for n, p := range info.Partitions {
@@ -83,7 +80,9 @@ func topicPublishCmd(c *cli) *cobra.Command {
 		if err := checkJSON([]byte(args[2])); err != nil {
 			return err
 		}
-		return cl.Publish(ctx, args[0], []api.TopicRecord{{Key: args[1], Value: json.RawMessage(args[2])}})
+		_, err := api.Publish.At(args[0]).Call(ctx, cl,
+			[]api.TopicRecord{{Key: args[1], Value: json.RawMessage(args[2])}})
+		return err
 	})
 	return cmd
 }
@@ -109,7 +108,12 @@ func topicSubscribeCmd(c *cli) *cobra.Command {
 	at := cmd.Flags().String("at", "", "continue at oldest, end, or offsets such as 0:17,1:4; this skips or repeats events")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := api.Subscription{Subscriber: topic.Subscriber{Type: args[1], Key: args[2]}, Offsets: *at}
-		return cl.Do(ctx, http.MethodPost, api.TopicPath(args[0], "subscribe"), q, nil, *at == "")
+		route := api.Subscribe.At(args[0])
+		if *at == "" { // setting the offsets twice would repeat or skip events
+			route = route.Idempotent()
+		}
+		_, err := route.Call(ctx, cl, q)
+		return err
 	})
 	return cmd
 }
@@ -117,7 +121,8 @@ func topicSubscribeCmd(c *cli) *cobra.Command {
 func topicUnsubscribeCmd(c *cli) *cobra.Command {
 	cmd := newCommand("unsubscribe TOPIC TYPE KEY", cobra.ExactArgs(3), "End a subscription, which then holds back no events")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
-		return cl.Do(ctx, http.MethodPost, api.TopicPath(args[0], "unsubscribe"), topic.Subscriber{Type: args[1], Key: args[2]}, nil, true)
+		_, err := api.Unsubscribe.At(args[0]).Call(ctx, cl, topic.Subscriber{Type: args[1], Key: args[2]})
+		return err
 	})
 	return cmd
 }

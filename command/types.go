@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -78,8 +77,9 @@ func actorsSchemaCmd(c *cli) *cobra.Command {
 		}
 		out := slices.DeleteFunc(api.TypeMethods(c.types), other)
 		if len(out) == 0 {
-			err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-				return cl.Do(ctx, http.MethodGet, "/v1/types", nil, &out, true)
+			err := c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) (err error) {
+				out, err = api.ListTypes.Call(ctx, cl, nil)
+				return err
 			})
 			if out = slices.DeleteFunc(out, other); err != nil {
 				return usage("this program does not know %s, and no member can be asked: %v", strings.Join(args, " "), err)

@@ -13,7 +13,7 @@ import (
 func uiCmd(c *cli) *cobra.Command {
 	cmd := newCommand("ui", cobra.NoArgs, "Print the address of the console, a page for browsers")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		if err := cl.Do(ctx, "GET", "/livez", nil, nil, true); err != nil {
+		if _, err := api.Livez.Call(ctx, cl, nil); err != nil {
 			return err
 		}
 		address := cl.Endpoints()[0] + "/ui/" // the first endpoint is the one that answered

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -21,7 +22,7 @@ func upgradeCmd(c *cli) *cobra.Command {
 func upgradeStatusCmd(c *cli) *cobra.Command {
 	cmd := newCommand("status", cobra.NoArgs, "Show the version of the cluster, the members' programs, and what prevents a newer version")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
-		u, err := cl.Upgrade(ctx)
+		u, err := api.GetUpgrade.Call(ctx, cl, nil)
 		return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
 	})
 	return cmd
@@ -37,7 +38,7 @@ func upgradeFinalizeCmd(c *cli) *cobra.Command {
 		if *typ != "" {
 			return c.finalizeSchema(ctx, cl, *typ)
 		}
-		u, err := cl.Upgrade(ctx)
+		u, err := api.GetUpgrade.Call(ctx, cl, nil)
 		if err != nil {
 			return err
 		}
@@ -49,7 +50,7 @@ func upgradeFinalizeCmd(c *cli) *cobra.Command {
 		}
 		ctx, done := c.afterConfirm(ctx)
 		defer done()
-		u, err = cl.FinalizeUpgrade(ctx)
+		u, err = api.FinalizeUpgrade.Call(ctx, cl, nil)
 		return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
 	})
 	return cmd
@@ -61,7 +62,7 @@ func (c *cli) finalizeSchema(ctx context.Context, cl *api.Client, typ string) er
 	}
 	ctx, done := c.afterConfirm(ctx)
 	defer done()
-	u, err := cl.FinalizeSchema(ctx, typ)
+	u, err := api.FinalizeUpgrade.Query(url.Values{"type": {typ}}).Call(ctx, cl, nil)
 	return c.printResult(u, err, func(w io.Writer) { upgradeTable(c.rename.Writer(w), u) })
 }
 

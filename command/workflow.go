@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -192,8 +191,8 @@ func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, 
 	c.defaultTimeout(cmd, bulkTimeout)
 	return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 		for q.Set("limit", "1000"); ; {
-			var page api.RunPage
-			if err := cl.Do(ctx, http.MethodGet, "/v1/workflows?"+q.Encode(), nil, &page, true); err != nil {
+			page, err := api.ListRuns.Query(q).Call(ctx, cl, nil)
+			if err != nil {
 				return err
 			}
 			for _, run := range page.Runs {

@@ -83,14 +83,15 @@ func TestOwnTypeUnderPrefix(t *testing.T) {
 	if err != nil || len(keys) != 1 || keys[0] != `a/../b{"Visits":3}` {
 		t.Errorf("keys: %q, %v", keys, err)
 	}
-	var why []admin.Explanation
-	if err := c.Do(ctx, http.MethodGet, api.CopiesPath("guest", "a/../b"), nil, &why, true); err != nil || len(why) != 1 || !why[0].Filled {
+	why, err := api.Explain.At("guest", "a/../b").Call(ctx, c, nil)
+	if err != nil || len(why) != 1 || !why[0].Filled {
 		t.Errorf("why it waits: %+v, %v", why, err)
 	}
-	if st, err := c.Status(ctx); err != nil || !st.Ready || st.Program != "shop 7" {
+	if st, err := api.GetStatus.Call(ctx, c, nil); err != nil || !st.Ready || st.Program != "shop 7" {
 		t.Errorf("status: %+v, %v", st, err)
 	}
-	if _, err := c.Plan(ctx, admin.ChangeRequest{Add: []string{"nobody"}}); err == nil || !strings.Contains(err.Error(), "nobody") {
+	if _, err := api.PlanChange.Call(ctx, c, admin.ChangeRequest{Add: []string{"nobody"}}); err == nil ||
+		!strings.Contains(err.Error(), "nobody") {
 		t.Errorf("plan: %v", err)
 	}
 	if list, _ := n.Admin().Events(0); len(list) == 0 {

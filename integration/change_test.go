@@ -25,7 +25,8 @@ func (c *cluster) throttleTransfers() {
 
 func (c *cluster) setTransferLimits(l membership.Limits) {
 	c.t.Helper()
-	c.must(c.client.Do(waitContext(c.t), "PUT", "/v1/limits", l, nil, true))
+	_, err := api.SetLimits.Call(waitContext(c.t), c.client, l)
+	c.must(err)
 }
 
 // manyRows is how many rows keep a change in the copy stage. They have more bytes than the burst of
@@ -69,7 +70,8 @@ func TestReplaceOne(t *testing.T) {
 	c.importRows(1000)
 	c.startLoad()
 	d := c.join(1)[0]
-	plan, err := c.client.Plan(waitContext(t), admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
+	plan, err := api.PlanChange.Call(waitContext(t), c.client,
+		admin.ChangeRequest{Add: []string{d.ID}, Remove: []string{"m1"}})
 	c.must(err)
 	if len(plan.Steps) != 2 || plan.Steps[0].Step != "+m4" || plan.Steps[1].Step != "-m1" || !plan.OK() {
 		t.Errorf("plan: %+v", plan)
@@ -131,7 +133,7 @@ func TestLastMemberCannotLeave(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 1, process.Settings{})
 	var p *api.Problem
-	if err := c.client.Do(waitContext(t), "POST", "/v1/leave", nil, nil, false); !errors.As(err, &p) || p.Code != "last-member" {
+	if _, err := api.Leave.Call(waitContext(t), c.client, nil); !errors.As(err, &p) || p.Code != "last-member" {
 		t.Errorf("leave gives %v", err)
 	}
 	c.must(c.members[0].Signal(syscall.SIGTERM))
@@ -176,7 +178,8 @@ func (c *cluster) checkSecondChangeRefused(running string) {
 
 func (c *cluster) abort(id string) {
 	c.t.Helper()
-	if ch, err := c.client.Steer(waitContext(c.t), id, "abort"); err != nil || ch.Outcome != membership.Aborted {
+	if ch, err := api.SteerChange.At(id+":abort").Call(waitContext(c.t), c.client, nil); err != nil ||
+		ch.Outcome != membership.Aborted {
 		c.t.Fatalf("abort of change %s: %+v, %v", id, ch, err)
 	}
 	if p := c.awaitChange(id); p.Outcome != membership.Aborted {
@@ -259,7 +262,7 @@ func TestPauseAndResume(t *testing.T) {
 	c.startLoad()
 	d := c.join(1)
 	ch := c.submit(admin.ChangeRequest{Add: ids(d)})
-	if ch, err := c.client.Steer(waitContext(t), ch.ID, "pause"); err != nil || !ch.Paused {
+	if ch, err := api.SteerChange.At(ch.ID+":pause").Call(waitContext(t), c.client, nil); err != nil || !ch.Paused {
 		t.Fatalf("pause: %+v, %v", ch, err)
 	}
 	c.setTransferLimits(membership.Limits{})
@@ -273,7 +276,7 @@ func TestPauseAndResume(t *testing.T) {
 		t.Errorf("a paused change is at %s", &p)
 	}
 	c.withoutErrors(func() {
-		_, err := c.client.Steer(waitContext(t), ch.ID, "resume")
+		_, err := api.SteerChange.At(ch.ID+":resume").Call(waitContext(t), c.client, nil)
 		c.must(err)
 		c.awaitChange(ch.ID)
 	})
@@ -310,8 +313,8 @@ func TestIdempotencyKeyAndExpectedVersion(t *testing.T) {
 	if _, err := c.client.Submit(ctx, q); !errors.As(err, &p) || p.Code != "invalid" {
 		t.Errorf("removing everybody gives %v", err)
 	}
-	list := api.ChangeList{}
-	c.must(c.client.Do(ctx, "GET", "/v1/changes", nil, &list, true))
+	list, err := api.ListChanges.Call(ctx, c.client, nil)
+	c.must(err)
 	if len(list.Changes) < 2 || list.Changes[0].ID != first.ID || list.Changes[0].Outcome != membership.Done ||
 		list.Changes[0].EndedAt < list.Changes[0].StartedAt {
 		t.Errorf("history: %+v", list)

@@ -311,7 +311,7 @@ func (c *cluster) until(what string, f func(ctx context.Context) (ok bool, why s
 
 func (c *cluster) placement() membership.Placement {
 	c.t.Helper()
-	p, err := c.client.Placement(waitContext(c.t))
+	p, err := api.GetPlacement.Call(waitContext(c.t), c.client, nil)
 	c.must(err)
 	return p
 }
@@ -320,7 +320,7 @@ func (c *cluster) placement() membership.Placement {
 func (c *cluster) awaitPlacement(what string, f func(p *membership.Placement) bool) {
 	c.t.Helper()
 	c.until(what, func(ctx context.Context) (bool, string) {
-		p, err := c.client.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, c.client, nil)
 		return err == nil && f(&p), fmt.Sprint(p.String(), err)
 	})
 }
@@ -338,11 +338,11 @@ func (c *cluster) awaitReady(ms ...*process.Member) {
 	for _, m := range ms {
 		cl := c.clientOf(c.url(m))
 		c.until(m.ID+" is ready", func(ctx context.Context) (bool, string) {
-			s, err := cl.Status(ctx)
+			s, err := api.GetStatus.Call(ctx, cl, nil)
 			if err != nil || !s.Ready || len(s.Refilling)+len(s.Down) > 0 {
 				return false, fmt.Sprintf("%+v %v", s, err)
 			}
-			members, err := cl.Members(ctx)
+			members, err := api.ListMembers.Call(ctx, cl, nil)
 			err = cmp.Or(err, report.CheckOwnership(members))
 			return err == nil, fmt.Sprint(err)
 		})
@@ -451,7 +451,7 @@ func (c *cluster) awaitStage(s membership.Stage) {
 func (c *cluster) leader() (leader, other *process.Member) {
 	c.t.Helper()
 	c.until("a leader is known", func(ctx context.Context) (bool, string) {
-		s, err := c.client.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, c.client, nil)
 		for _, m := range c.members {
 			switch {
 			case !m.Running():

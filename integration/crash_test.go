@@ -50,7 +50,8 @@ func checkBatches(r types.Read) string {
 
 func (c *cluster) explanations(typ, key string) (es []admin.Explanation) {
 	c.t.Helper()
-	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/copies/"+typ+"/"+key, nil, &es, true))
+	es, err := api.Explain.At(typ, key).Call(waitContext(c.t), c.client, nil)
+	c.must(err)
 	return es
 }
 
@@ -175,7 +176,7 @@ func (c *actorCluster) attemptedBatches(but *process.Member, key string) (out []
 func (c *actorCluster) rawPost(key, id string, m types.Mail) int {
 	c.t.Helper()
 	body := bytes.NewBufferString(fmt.Sprintf(`{"from":%q,"seq":%d}`, m.From, m.Seq))
-	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.ActorPath("ledger", key, "post"), body)
+	q, err := http.NewRequest("POST", "http://"+c.endpoints()[0]+api.AskActor.At("ledger", key, "post").Path(), body)
 	c.must(err)
 	q.Header.Set("Idempotency-Key", id)
 	resp, err := http.DefaultClient.Do(q)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )
@@ -86,7 +86,7 @@ func TestDiskIsFull(t *testing.T) {
 		written++
 		put(first + written%(keys-first))
 		// A full member ignores writes that need space, but its Raft log must grow.
-		c.client.Do(ctx, http.MethodPut, "/v1/limits", admin.TransferLimits{Rate: 1<<30 + int64(written)}, nil, true)
+		api.SetLimits.Call(ctx, c.client, admin.TransferLimits{Rate: 1<<30 + int64(written)})
 		return !m.Running(), fmt.Sprint("it has survived ", written, " writes")
 	})
 	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "no space left on device") ||
@@ -185,7 +185,8 @@ func TestDiskHangs(t *testing.T) {
 	l.awaitMails(100)
 	limits := c.placement().Limits
 	limits.Rate++
-	c.must(c.client.Do(waitContext(t), http.MethodPut, "/v1/limits", limits, nil, true)) // Raft still commits
+	_, err := api.SetLimits.Call(waitContext(t), c.client, limits)
+	c.must(err) // Raft still commits
 	c.must(thaw.Wait())
 	if err := m.Wait(waitContext(t)); err == nil || !strings.Contains(err.Error(), "cannot serve") {
 		t.Errorf("the member with the disk that hung ended with %v", err)

@@ -102,7 +102,7 @@ func TestFailoverTimes(t *testing.T) {
 				}
 			}
 			c.until("there is another leader", func(ctx context.Context) (bool, string) {
-				s, err := c.client.Status(ctx)
+				s, err := api.GetStatus.Call(ctx, c.client, nil)
 				return err == nil && s.Leader != "" && (s.Leader != m.ID || !x.lead), s.Leader
 			})
 			led = append(led, time.Since(began))

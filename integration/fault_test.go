@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -204,7 +205,7 @@ func TestWithoutVoters(t *testing.T) {
 	c.must(c.apply(admin.ChangeRequest{Add: ids(c.join(3))}))
 	c.awaitReady(c.members...)
 	c.importRows(200)
-	s, err := c.client.Status(waitContext(t))
+	s, err := api.GetStatus.Call(waitContext(t), c.client, nil)
 	c.must(err)
 	var voter *process.Member
 	for _, m := range c.members {
@@ -242,14 +243,15 @@ func TestWithoutVoters(t *testing.T) {
 
 func (c *cluster) locate(typ, key string) (l admin.Location) {
 	c.t.Helper()
-	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/ring/locate?type="+typ+"&key="+key, nil, &l, true))
+	l, err := api.Locate.Query(url.Values{"type": {typ}, "key": {key}}).Call(waitContext(c.t), c.client, nil)
+	c.must(err)
 	return l
 }
 
 func (c *cluster) raft() []coordinator.Server {
 	c.t.Helper()
-	var s coordinator.Status
-	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/operator/raft", nil, &s, true))
+	s, err := api.GetRaft.Call(waitContext(c.t), c.client, nil)
+	c.must(err)
 	return s.Servers
 }
 
@@ -328,7 +330,7 @@ func (c *cluster) checkReadFails(joiner *process.Member, key string) (text strin
 	cl := api.NewClient([]string{joiner.HTTP}, "", nil)
 	defer cl.Close()
 	began := time.Now()
-	err := cl.Do(c.t.Context(), "GET", "/v1/actors/kv/"+key+"/get?timeout=1500ms", nil, nil, true)
+	_, err := api.ReadActor.At("kv", key, "get").Query(url.Values{"timeout": {"1500ms"}}).Call(c.t.Context(), cl, nil)
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != "unavailable" && !p.UnknownOutcome || !strings.Contains(p.Detail, key) {
 		c.t.Errorf("get %s with one of three replicas gives %v", key, err)

@@ -25,6 +25,7 @@ import (
 	"chainmail/engine/core"
 	"chainmail/engine/wire"
 	"chainmail/integration/hostile"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/transport"
@@ -162,7 +163,7 @@ func (s *attackedCluster) refresh(ctx context.Context) {
 	defer done()
 	now := &hostile.Cluster{}
 	var err error
-	if now.Placement, err = s.client.Placement(ctx); err != nil {
+	if now.Placement, err = api.GetPlacement.Call(ctx, s.client, nil); err != nil {
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			s.t.Errorf("no member tells the placement: %v", err)
 		}
@@ -171,7 +172,7 @@ func (s *attackedCluster) refresh(ctx context.Context) {
 	for _, m := range s.founders {
 		x := hostile.Target{Cluster: m.Cluster, HTTP: m.HTTP}
 		c := s.clientOf(s.url(m))
-		err := c.Do(ctx, "GET", "/v1/operator/raft", nil, &x.Raft, true)
+		x.Raft, err = api.GetRaft.Call(ctx, c, nil)
 		c.Close()
 		if err != nil {
 			if !errors.Is(ctx.Err(), context.Canceled) {

@@ -13,6 +13,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
+	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -35,8 +36,7 @@ func (c *cluster) writeKeys(n int) map[string]string {
 	}
 	for key := range out {
 		c.until(key+" is everywhere", func(ctx context.Context) (bool, string) {
-			var es []admin.Explanation
-			err := c.client.Do(ctx, "GET", "/v1/copies/kv/"+key, nil, &es, true)
+			es, err := api.Explain.At("kv", key).Call(ctx, c.client, nil)
 			ok := err == nil && len(es) > 0
 			for _, e := range es {
 				ok = ok && e.Stamp == es[0].Stamp && e.Stamp != ""
@@ -73,8 +73,8 @@ func (c *cluster) checkBlocked(key string, members ...string) {
 	if b, _, err := c.client.Get(ctx, key); err == nil || errors.Is(err, rpc.ErrNotFound) {
 		c.t.Errorf("%s is served as %q, %v", key, b, err)
 	}
-	var es []admin.Explanation
-	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/copies/kv/"+key, nil, &es, true))
+	es, err := api.Explain.At("kv", key).Call(waitContext(c.t), c.client, nil)
+	c.must(err)
 	for _, m := range members {
 		found := false
 		for _, e := range es {
@@ -149,7 +149,7 @@ func TestDeclareLost(t *testing.T) {
 	c.awaitReady(c.members...)
 	c.checkKeys(want)
 	expect(t, c, 0, "", "status")
-	again, err := c.client.DeclareLost(waitContext(t),
+	again, err := api.DeclareLost.Call(waitContext(t), c.client,
 		admin.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
 	if err != nil || again.Version != l.Version || len(c.placement().Lost) != 1 {
 		t.Errorf("sent again it is %+v, %v", again, err)

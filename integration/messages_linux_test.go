@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -25,8 +24,7 @@ import (
 func (c *cluster) sumOfAccounts() (sum types.Account) {
 	c.t.Helper()
 	c.until("all messages are delivered", func(ctx context.Context) (bool, string) {
-		var page admin.MessagePage
-		err := c.client.Do(ctx, http.MethodGet, "/v1/messages", nil, &page, true)
+		page, err := api.ListMessages.Call(ctx, c.client, nil)
 		return err == nil && len(page.Messages) == 0 && page.Next == "", fmt.Sprint(page, err)
 	})
 	c.must(c.client.Each(waitContext(c.t), "account", "", func(it api.Item) error {

@@ -16,7 +16,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -199,7 +198,7 @@ func (d *demo) start(ctx context.Context, n int) error {
 	}
 	d.client = api.NewClient(d.endpoints(), "", nil)
 	q := api.BootstrapRequest{Voters: voters, IfNeeded: true}
-	if err := d.client.Do(ctx, http.MethodPost, "/v1/bootstrap", q, nil, true); err != nil {
+	if _, err := api.Bootstrap.Idempotent().Call(ctx, d.client, q); err != nil {
 		return err
 	}
 	for _, m := range d.all {
@@ -258,7 +257,7 @@ func (d *demo) awaitStatus(ctx context.Context, m *process.Member, what string, 
 	c.FailFast = true
 	defer c.Close()
 	err := d.until(ctx, m.ID+" "+what, func() bool {
-		s, err := c.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, c, nil)
 		return err == nil && ok(s) || !m.Running()
 	})
 	if !m.Running() {
@@ -323,7 +322,7 @@ func clusterAddrs(ms []*process.Member) (out []string) {
 
 func (d *demo) registered(ctx context.Context, ids []string) error {
 	return d.until(ctx, fmt.Sprintf("%v are registered", ids), func() bool {
-		p, err := d.client.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, d.client, nil)
 		for _, id := range ids {
 			if m, ok := p.Member(id); !ok || m.Incarnation == 0 {
 				return false
@@ -475,7 +474,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 
 func (d *demo) leader(ctx context.Context) (id string, err error) {
 	err = d.until(ctx, "Raft has a leader", func() bool {
-		s, err := d.client.Status(ctx)
+		s, err := api.GetStatus.Call(ctx, d.client, nil)
 		id = s.Leader
 		return err == nil && id != ""
 	})
@@ -492,7 +491,7 @@ func (d *demo) removeDead(ctx context.Context, id string) error {
 		d.moved.lost(id)
 		d.untrack(m)
 		err := d.until(ctx, id+" is seen to be down", func() bool {
-			p, err := d.client.Placement(ctx)
+			p, err := api.GetPlacement.Call(ctx, d.client, nil)
 			x, ok := p.Member(id)
 			return err == nil && ok && x.Down
 		})
@@ -510,13 +509,13 @@ func (d *demo) leave(ctx context.Context, id string) error {
 	return d.event(ctx, "leave "+id, true, func(ctx context.Context) (string, error) {
 		c := api.NewClient([]string{m.HTTP}, "", nil)
 		defer c.Close()
-		if err := c.Do(ctx, http.MethodPost, "/v1/leave", struct{}{}, nil, false); err != nil {
+		if _, err := api.Leave.Call(ctx, c, nil); err != nil {
 			return "", err
 		}
 		if err := d.ended(ctx, id); err != nil {
 			return "", err
 		}
-		p, err := d.client.Placement(ctx)
+		p, err := api.GetPlacement.Call(ctx, d.client, nil)
 		if err != nil {
 			return "", err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/api"
 	"chainmail/internal/plural"
 )
 
@@ -189,7 +190,7 @@ func (d *demo) watchHandoff(ctx context.Context) {
 
 // sampleMoved updates d.moved, and returns the status of each member that has answered.
 func (d *demo) sampleMoved(ctx context.Context) (reachable []admin.MemberStatus) {
-	members, err := d.client.Members(ctx)
+	members, err := api.ListMembers.Call(ctx, d.client, nil)
 	if err != nil {
 		return nil
 	}

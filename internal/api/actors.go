@@ -141,15 +141,15 @@ func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m metho
 }
 
 // explain reports the state of a key on each of its replicas.
-func (h *actorHandlers) explain(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) explain(_ context.Context, r *http.Request, _ NoBody) ([]admin.Explanation, error) {
 	if typ := r.PathValue("type"); !h.types.has(typ) {
-		return h.types.unknownType(typ)
+		return nil, h.types.unknownType(typ)
 	}
 	e, err := h.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return reply(w, http.StatusOK, renameEach(h.rename, e, func(x *admin.Explanation) *string { return &x.Why }))
+	return renameEach(h.rename, e, func(x *admin.Explanation) *string { return &x.Why }), nil
 }
 
 // Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.
@@ -193,24 +193,23 @@ type Page struct {
 
 // list serves one page of the keys of ?type= that start with ?prefix= and sort after ?after=. The
 // page has no gaps: it never skips a key.
-func (h *actorHandlers) list(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Page, error) {
 	q := r.URL.Query()
 	member := q.Get("member")
 	if _, ok := coordinator.Of(h.node).Placement().Member(member); member != "" && !ok {
-		return problem("unknown-member", "no member %s", member)
+		return Page{}, problem("unknown-member", "no member %s", member)
 	}
 	typ := q.Get("type")
 	if !h.types.has(typ) {
-		return problem("bad-request", "list needs a type: %s, not %q", strings.Join(h.types.typeNames(), ", "), typ)
+		return Page{}, problem("bad-request", "list needs a type: %s, not %q",
+			strings.Join(h.types.typeNames(), ", "), typ)
 	}
 	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
-	return respond(w, r, func(ctx context.Context) (any, error) {
-		p, err := h.node.List(ctx, query)
-		if err != nil {
-			return nil, listHints.apply(err)
-		}
-		return h.types.page(typ, p)
-	})
+	p, err := h.node.List(ctx, query)
+	if err != nil {
+		return Page{}, listHints.apply(err)
+	}
+	return h.types.page(typ, p)
 }
 
 // listHints replaces the advice in the error of a failed listing. It points to the members,

@@ -231,7 +231,7 @@ func TestForeignErrorIsUnknown(t *testing.T) {
 	if _, err := c.Put(t.Context(), "k", nil); !errors.Is(err, rpc.ErrUnknownOutcome) || !strings.Contains(err.Error(), "oops") {
 		t.Errorf("a write: %v", err)
 	}
-	if _, err := c.Placement(t.Context()); err == nil || errors.Is(err, rpc.ErrUnknownOutcome) {
+	if _, err := GetPlacement.Call(t.Context(), c, nil); err == nil || errors.Is(err, rpc.ErrUnknownOutcome) {
 		t.Errorf("a read: %v", err)
 	}
 }
@@ -242,7 +242,7 @@ func TestMissingPrefix(t *testing.T) {
 	t.Cleanup(h.Close)
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
-	_, read := c.Placement(t.Context())
+	_, read := GetPlacement.Call(t.Context(), c, nil)
 	_, write := c.Put(t.Context(), "k", nil)
 	for _, err := range []error{read, write} {
 		var p *Problem

@@ -114,7 +114,7 @@ func TestRetries(t *testing.T) {
 		if x.id {
 			_, err = c.Put(ctx, "k", []byte("v"))
 		} else {
-			err = c.Do(ctx, "POST", "/v1/anything", nil, nil, false)
+			err = c.do(ctx, "POST", "/v1/anything", retryIfNotExecuted, nil, nil)
 		}
 		done()
 		if (err == nil) != x.more || asked > 2 {
@@ -178,7 +178,7 @@ func TestPlanThatIsNotAnswered(t *testing.T) {
 	c := NewClient([]string{h.URL}, "", nil)
 	defer c.Close()
 	var p *Problem
-	if _, err := c.PlanLoss(ctx, admin.LossRequest{}); !errors.As(err, &p) || p.Code != "no-leader" {
+	if _, err := PlanLoss.Call(ctx, c, admin.LossRequest{}); !errors.As(err, &p) || p.Code != "no-leader" {
 		t.Errorf("%v", err)
 	}
 }
@@ -205,8 +205,8 @@ func TestNastyKeys(t *testing.T) {
 		if b, _, err := c.Get(ctx, key); err != nil || string(b) != key {
 			t.Errorf("get %q: %q, %v", key, b, err)
 		}
-		var es []admin.Explanation
-		if err := c.Do(ctx, http.MethodGet, CopiesPath("kv", key), nil, &es, false); err != nil || len(es) != 1 || es[0].Pages == 0 {
+		es, err := Explain.At("kv", key).Call(ctx, c, nil)
+		if err != nil || len(es) != 1 || es[0].Pages == 0 {
 			t.Errorf("copies of %q: %+v, %v", key, es, err)
 		}
 		if n, err := c.Add(ctx, key, 2); err != nil || n != 2 {
@@ -237,7 +237,8 @@ func TestNastyKeys(t *testing.T) {
 		"/v1/actors//k/get": "unknown-path", "/v1/actors/kv/k/": "unknown-path",
 		"/v1/copies/kv": "unknown-path", "/v1/actors/": "unknown-path"} {
 		var p *Problem
-		if err := c.Do(ctx, http.MethodGet, path, nil, nil, false); !errors.As(err, &p) || p.Code != code {
+		if err := c.do(ctx, http.MethodGet, path, retryIfNotExecuted, nil, nil); !errors.As(err, &p) ||
+			p.Code != code {
 			t.Errorf("%s: %v, want %s", path, err, code)
 		}
 	}
@@ -302,13 +303,14 @@ func TestCalls(t *testing.T) {
 	if err := c.Each(ctx, "kv", "", func(it Item) error { seen[it.Key] = true; return nil }); err != nil || len(seen) != 6 {
 		t.Errorf("%v %v", seen, err)
 	}
-	p, err := c.Placement(ctx)
+	p, err := GetPlacement.Call(ctx, c, nil)
 	if err != nil || len(p.Base) != 1 || p.Members[0].State != membership.Active {
 		t.Errorf("%+v %v", p, err)
 	}
-	var blocked membership.Placement
 	go coordinator.Of(n).SetLimits(ctx, membership.Limits{Rate: 1 << 30})
-	if err := c.Do(ctx, "GET", fmt.Sprintf("/v1/placement?index=%d&wait=5s", p.Revision), nil, &blocked, true); err != nil ||
+	q := url.Values{"index": {fmt.Sprint(p.Revision)}, "wait": {"5s"}}
+	blocked, err := GetPlacement.Query(q).Call(ctx, c, nil)
+	if err != nil ||
 		blocked.Revision <= p.Revision {
 		t.Errorf("a blocking query gave revision %d after %d, %v", blocked.Revision, p.Revision, err)
 	}

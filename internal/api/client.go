@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/rpc"
 )
@@ -85,7 +86,7 @@ func (c *Client) Endpoints() []string {
 // Refresh replaces the endpoints with those of the members that are up, according to the
 // placement. It uses members off the ring only if none on the ring is available.
 func (c *Client) Refresh(ctx context.Context) error {
-	p, err := c.Placement(ctx)
+	p, err := GetPlacement.Call(ctx, c, nil)
 	if err != nil {
 		return err
 	}
@@ -137,7 +138,7 @@ func (c *Client) SkipSilent(ctx context.Context) {
 	}
 	for _, base := range bases {
 		try, done := context.WithTimeout(ctx, wait)
-		resp, err := c.send(try, http.MethodGet, base, base+"/livez", nil, nil)
+		resp, err := c.send(try, http.MethodGet, base, base+Livez.Path(), nil, nil)
 		if err == nil { // any answer will do
 			io.Copy(io.Discard, resp.Body) // keeps the connection usable
 			resp.Body.Close()
@@ -160,19 +161,19 @@ func (c *Client) demote(base string) {
 	}
 }
 
-// Do sends a request with in as its JSON body, and decodes the JSON response into out. Either may
-// be nil. As long as the request was certainly not executed, Do tries the endpoints in turn: until
-// ctx's deadline, or once each if ctx has none. If idempotent is set, Do
-// also retries when the outcome is unknown. A failed request returns a *Problem or an error that
-// matches ErrNoEndpoint.
-func (c *Client) Do(ctx context.Context, method, path string, in, out any, idempotent bool) error {
-	return c.do(ctx, method, path, "", in, out, idempotent)
-}
+// retryPolicy says when a client may send a request again.
+type retryPolicy uint8
 
-// do sends a JSON request with failover and retries, as Do does. id is a generated idempotency
-// key, or "". With a key, the request takes effect at most once, however often it is sent.
-func (c *Client) do(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
-	err := c.doWithRetries(ctx, method, path, id, in, out, idempotent)
+const (
+	retryIfNotExecuted retryPolicy = iota // only if it certainly had no effect
+	retryAlways                           // also after an unknown outcome, because it is idempotent
+	retryWithKey                          // likewise, because the client adds an idempotency key
+)
+
+// do sends a request with in as its JSON body, and decodes the JSON response into out. Either may
+// be nil. Route.Call describes its retries and errors.
+func (c *Client) do(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
+	err := c.doWithRetries(ctx, method, path, retry, in, out)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return &contextError{err, ctx.Err()}
 	}
@@ -188,7 +189,11 @@ func (e *contextError) Unwrap() []error { return []error{e.err, e.cause} }
 
 // doWithRetries sends a request to the endpoints in turn until it succeeds, fails with an error
 // that is not retryable, or runs out of time.
-func (c *Client) doWithRetries(ctx context.Context, method, path, id string, in, out any, idempotent bool) error {
+func (c *Client) doWithRetries(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
+	id := ""
+	if retry == retryWithKey {
+		id = coordinator.NewKey()
+	}
 	began, uncertain := time.Now(), false // uncertain: an attempt may have taken effect
 	var payload []byte
 	if in != nil {
@@ -221,7 +226,7 @@ func (c *Client) doWithRetries(ctx context.Context, method, path, id string, in,
 		if err == nil {
 			return nil
 		}
-		if !mayRetry(err, idempotent) {
+		if !mayRetry(err, retry) {
 			return unknownIf(uncertain, err)
 		}
 		if p := (*Problem)(nil); errors.As(err, &p) {
@@ -274,7 +279,7 @@ func (e *errNotSent) Unwrap() []error { return []error{ErrNoEndpoint, e.err} }
 
 // mayRetry reports whether a request that failed with err may be retried, possibly at another
 // member.
-func mayRetry(err error, idempotent bool) bool {
+func mayRetry(err error, retry retryPolicy) bool {
 	var p *Problem
 	var n *errNotSent
 	switch {
@@ -285,7 +290,7 @@ func mayRetry(err error, idempotent bool) bool {
 	case p.Code == "unavailable" || p.Code == "closed":
 		return true
 	case p.Code == "no-leader" || p.UnknownOutcome:
-		return idempotent
+		return retry != retryIfNotExecuted
 	}
 	return false
 }

@@ -85,16 +85,16 @@ func (s Status) DiskWarning() string {
 	return ""
 }
 
-func (h *clusterHandlers) status(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) status(_ context.Context, r *http.Request, _ NoBody) (Status, error) {
 	if boolParam(r, "current", false) && h.coord.Joined() { // without a cluster, there is no leader to wait for
 		if err := h.catchUp(r); err != nil {
 			if why := h.coord.Alone(); why != "" && errors.Is(err, coordinator.ErrNoLeader) {
-				return problem("no-leader", "%s", why)
+				return Status{}, problem("no-leader", "%s", why)
 			}
-			return err
+			return Status{}, err
 		}
 	}
-	return reply(w, http.StatusOK, h.statusNow(r.Context()))
+	return h.statusNow(r.Context()), nil
 }
 
 func (h *clusterHandlers) statusNow(ctx context.Context) Status {
@@ -218,19 +218,16 @@ func (h *clusterHandlers) metrics(w http.ResponseWriter, r *http.Request) error 
 	return nil
 }
 
-func (h *clusterHandlers) members(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, h.opt.Rename.members(h.node.Admin().Members(r.Context())))
+func (h *clusterHandlers) members(_ context.Context, r *http.Request, _ NoBody) ([]admin.MemberStatus, error) {
+	return h.opt.Rename.members(h.node.Admin().Members(r.Context())), nil
 }
 
-func (h *clusterHandlers) placement(w http.ResponseWriter, r *http.Request) error {
-	if err := h.long.block(w, r); err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, h.coord.Placement())
+func (h *clusterHandlers) placement(_ context.Context, _ *http.Request, _ NoBody) (membership.Placement, error) {
+	return *h.coord.Placement(), nil
 }
 
-func (h *clusterHandlers) raft(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, h.coord.Status())
+func (h *clusterHandlers) raft(_ context.Context, _ *http.Request, _ NoBody) (coordinator.Status, error) {
+	return h.coord.Status(), nil
 }
 
 // BootstrapRequest asks the member to form the cluster.
@@ -239,25 +236,19 @@ type BootstrapRequest struct {
 	IfNeeded bool              `json:"if_needed,omitempty"`
 }
 
-func (h *clusterHandlers) bootstrap(w http.ResponseWriter, r *http.Request) error {
-	var q BootstrapRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
+func (h *clusterHandlers) bootstrap(ctx context.Context, _ *http.Request, q BootstrapRequest) (struct{}, error) {
 	if len(q.Voters) == 0 {
-		return problem("bad-request", "a bootstrap needs voters: an object with the address of each id")
+		return struct{}{}, problem("bad-request", "a bootstrap needs voters: an object with the address of each id")
 	}
-	err := respond(w, r, func(ctx context.Context) (any, error) {
-		return struct{}{}, h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
-	})
+	err := h.coord.Bootstrap(ctx, q.Voters, q.IfNeeded)
 	if errors.Is(err, context.DeadlineExceeded) { // the default code would blame a missing leader
 		err = problem("not-ready", "%v", err)
 	}
 	if errors.Is(err, coordinator.ErrFormed) && h.coord.Joined() {
-		return formedMemberHints.apply(err)
+		return struct{}{}, formedMemberHints.apply(err)
 	}
 	const again = "nothing was written; correct that, and run cluster bootstrap again"
-	return hints{"bad-request": again, "not-ready": again}.apply(err)
+	return struct{}{}, hints{"bad-request": again, "not-ready": again}.apply(err)
 }
 
 // formedMemberHints replaces the advice to join, which a member of a cluster would refuse.
@@ -270,24 +261,20 @@ type JoinRequest struct {
 	Addresses []string `json:"addresses"` // host:port of the cluster ports of existing members
 }
 
-func (h *clusterHandlers) join(w http.ResponseWriter, r *http.Request) error {
-	var q JoinRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
+func (h *clusterHandlers) join(ctx context.Context, _ *http.Request, q JoinRequest) (struct{}, error) {
 	if len(q.Addresses) == 0 {
-		return problem("bad-request", "a join needs addresses of the cluster's members")
+		return struct{}{}, problem("bad-request", "a join needs addresses of the cluster's members")
 	}
 	if id := h.coord.Placement().ClusterID; id != "" {
-		return formedMemberHints.apply(problem("formed", "member %s already belongs to cluster %s; "+
+		return struct{}{}, formedMemberHints.apply(problem("formed", "member %s already belongs to cluster %s; "+
 			"to let another member join, ask that one, with --http-addr", h.node.ID(), id))
 	}
-	err := respond(w, r, func(ctx context.Context) (any, error) { return struct{}{}, h.coord.Join(ctx, q.Addresses) })
+	err := h.coord.Join(ctx, q.Addresses)
 	if errors.Is(err, coordinator.ErrHandshake) && problemOf(err).Code == "internal" {
 		err = problem("bad-request", "%v", err)
 	}
 	const checkPort = "name the cluster port of a running member, not its HTTP port"
-	return hints{
+	return struct{}{}, hints{
 		"bad-request": checkPort + "; both members need the same cluster key and CA",
 		"no-leader":   checkPort + "; its cluster needs a leader",
 		"internal":    checkPort + "; or look at the member's log",
@@ -299,19 +286,20 @@ type Leaving struct {
 	Member string `json:"member"`
 }
 
-func (h *clusterHandlers) leave(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) leave(_ context.Context, r *http.Request, _ NoBody) (Leaving, error) {
 	if h.opt.Leave == nil {
-		return problem("rejected", "member %s cannot leave through the API; its program has to call Node.Leave", h.node.ID())
+		return Leaving{}, problem("rejected",
+			"member %s cannot leave through the API; its program has to call Node.Leave", h.node.ID())
 	}
 	if !h.coord.Joined() {
-		return fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrNoCluster)
+		return Leaving{}, fmt.Errorf("leave as member %s: %w; stop it instead", h.node.ID(), chainmail.ErrNoCluster)
 	}
 	dropPinned := boolParam(r, "drop_pinned", false)
 	if err := CheckLeave(h.coord.Placement(), h.node.ID(), dropPinned); err != nil {
-		return err
+		return Leaving{}, err
 	}
 	h.opt.Leave(dropPinned)
-	return reply(w, http.StatusAccepted, Leaving{h.node.ID()})
+	return Leaving{h.node.ID()}, nil
 }
 
 // CheckLeave returns why the departure of a member would be refused, or nil.
@@ -340,27 +328,25 @@ func (h *clusterHandlers) limits(w http.ResponseWriter, r *http.Request) error {
 	return respond(w, r, func(ctx context.Context) (any, error) { return l, h.coord.SetLimits(ctx, l) })
 }
 
-func (h *clusterHandlers) upgrade(w http.ResponseWriter, r *http.Request) error {
-	return respond(w, r, h.coord.Upgrade)
+func (h *clusterHandlers) upgrade(ctx context.Context, _ *http.Request, _ NoBody) (membership.UpgradeStatus, error) {
+	return h.coord.Upgrade(ctx)
 }
 
-func (h *clusterHandlers) finalizeUpgrade(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) finalizeUpgrade(
+	ctx context.Context, r *http.Request, _ NoBody,
+) (membership.UpgradeStatus, error) {
 	if typ := r.URL.Query().Get("type"); typ != "" {
-		return respond(w, r, func(ctx context.Context) (any, error) { return h.coord.FinalizeSchema(ctx, typ) })
+		return h.coord.FinalizeSchema(ctx, typ)
 	}
-	return respond(w, r, h.coord.FinalizeUpgrade)
+	return h.coord.FinalizeUpgrade(ctx)
 }
 
-func (h *clusterHandlers) locate(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) locate(_ context.Context, r *http.Request, _ NoBody) (admin.Location, error) {
 	q := r.URL.Query()
 	if q.Get("type") == "" || q.Get("key") == "" {
-		return problem("bad-request", "locate needs type and key")
+		return admin.Location{}, problem("bad-request", "locate needs type and key")
 	}
-	l, err := h.node.Admin().Locate(q.Get("type"), q.Get("key"))
-	if err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, l)
+	return h.node.Admin().Locate(q.Get("type"), q.Get("key"))
 }
 
 // ChangeList lists the running change first, then the ended ones, newest first.
@@ -368,27 +354,20 @@ type ChangeList struct {
 	Changes []membership.Change `json:"changes"`
 }
 
-func (h *clusterHandlers) changes(w http.ResponseWriter, r *http.Request) error {
-	if err := h.long.block(w, r); err != nil {
-		return err
-	}
-	return reply(w, http.StatusOK, ChangeList{append([]membership.Change{}, h.coord.Placement().Changes()...)})
+func (h *clusterHandlers) changes(_ context.Context, _ *http.Request, _ NoBody) (ChangeList, error) {
+	return ChangeList{append([]membership.Change{}, h.coord.Placement().Changes()...)}, nil
 }
 
-func (h *clusterHandlers) plan(w http.ResponseWriter, r *http.Request) error {
-	var q admin.ChangeRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
+func (h *clusterHandlers) plan(_ context.Context, r *http.Request, q admin.ChangeRequest) (admin.ChangePlan, error) {
 	p, err := h.node.Coordinator().Plan(r.Context(), q)
 	if err != nil && problemOf(err).Code == "unknown-member" && h.catchUp(r) == nil {
 		p, err = h.node.Coordinator().Plan(r.Context(), q) // the member may have joined a moment ago
 	}
 	if err != nil {
-		return err
+		return admin.ChangePlan{}, err
 	}
 	p.Checks = renameEach(h.opt.Rename, p.Checks, func(x *admin.PlanCheck) *string { return &x.Why })
-	return reply(w, http.StatusOK, p)
+	return p, nil
 }
 
 func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
@@ -408,35 +387,29 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	w.Header().Set("Location", withMountPrefix(r, "/v1/changes/"+ch.ID))
+	w.Header().Set("Location", withMountPrefix(r, GetProgress.At(ch.ID).Path()))
 	return reply(w, http.StatusAccepted, ch)
 }
 
-func (h *clusterHandlers) progress(w http.ResponseWriter, r *http.Request) error {
-	if err := h.long.block(w, r); err != nil {
-		return err
-	}
+func (h *clusterHandlers) progress(ctx context.Context, r *http.Request, _ NoBody) (admin.ChangeProgress, error) {
 	id := changeRef(r.PathValue("id"))
-	return respond(w, r, func(ctx context.Context) (any, error) {
-		p, err := h.node.Coordinator().Progress(ctx, id)
-		return h.opt.Rename.progress(p), err
-	})
+	p, err := h.node.Coordinator().Progress(ctx, id)
+	return h.opt.Rename.progress(p), err
 }
 
 // steer pauses, resumes or aborts a change: POST /v1/changes/{id}:pause and so on.
-func (h *clusterHandlers) steer(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) steer(ctx context.Context, r *http.Request, _ NoBody) (membership.Change, error) {
 	id, action, _ := strings.Cut(r.PathValue("id"), ":")
-	return respond(w, r, func(ctx context.Context) (any, error) {
-		switch action {
-		case "pause":
-			return h.coord.Pause(ctx, changeRef(id))
-		case "resume":
-			return h.coord.Resume(ctx, changeRef(id))
-		case "abort":
-			return h.coord.Abort(ctx, changeRef(id))
-		}
-		return nil, problem("unknown-path", "unknown action; use POST %s:pause, :resume or :abort", withMountPrefix(r, "/v1/changes/"+id))
-	})
+	switch action {
+	case "pause":
+		return h.coord.Pause(ctx, changeRef(id))
+	case "resume":
+		return h.coord.Resume(ctx, changeRef(id))
+	case "abort":
+		return h.coord.Abort(ctx, changeRef(id))
+	}
+	return membership.Change{}, problem("unknown-path",
+		"unknown action; use POST %s:pause, :resume or :abort", withMountPrefix(r, "/v1/changes/"+id))
 }
 
 // changeRef converts the ID of a change in a path to the coordinator's notation. The running change

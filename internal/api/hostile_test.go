@@ -64,6 +64,10 @@ type probe struct {
 	path, query, header map[string]string
 }
 
+func routeOf(pattern string) route {
+	return routes[slices.IndexFunc(routes, func(r route) bool { return r.pattern == pattern })]
+}
+
 // send sends a request, and hangs up if it waits.
 func (s featureServer) send(p probe) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
@@ -95,7 +99,7 @@ func (s featureServer) probes(yield func(probe, reflect.Type) bool) {
 		for i, typ := range s.actors.types.typeNames() {
 			p := probe{pattern: r.pattern, path: map[string]string{"type": typ, "key": "0", "index": "age", "id": "running"},
 				query: map[string]string{}, header: map[string]string{}}
-			for _, x := range operations[r.pattern].query {
+			for _, x := range r.query {
 				if x.required {
 					p.query[x.name] = "person"
 				}
@@ -107,7 +111,7 @@ func (s featureServer) probes(yield func(probe, reflect.Type) bool) {
 					}
 				}
 			} else if strings.Contains(r.pattern, " /v1/") && (i == 0 || strings.Contains(r.pattern, "{type}")) {
-				yield(p, operations[r.pattern].message)
+				yield(p, r.message)
 			}
 		}
 	}
@@ -170,7 +174,7 @@ func (s featureServer) sweep(token string, check func(probe, *httptest.ResponseR
 		for _, name := range pathParameter.FindAllStringSubmatch(strings.Replace(p.pattern, "...", "", 1), -1) {
 			vary(p.path, name[1])
 		}
-		for _, x := range operations[p.pattern].query {
+		for _, x := range routeOf(p.pattern).query {
 			vary(p.query, x.name)
 		}
 		if strings.HasPrefix(p.pattern, "POST") {
@@ -221,7 +225,7 @@ func TestPermissionsRevealNoOtherType(t *testing.T) {
 func TestEveryRouteValidatesItsQuery(t *testing.T) {
 	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 		for p := range s.probes {
-			for _, x := range append(slices.Clone(operations[p.pattern].query), parameter{name: "misspelt"}) {
+			for _, x := range append(slices.Clone(routeOf(p.pattern).query), parameter{name: "misspelt"}) {
 				if p.query = map[string]string{x.name: "yes"}; x.kind == "string" {
 					continue
 				}
@@ -232,7 +236,7 @@ func TestEveryRouteValidatesItsQuery(t *testing.T) {
 		}
 	})
 	for _, query := range []string{"prefix=a&prefix=b", "prefix=%zz", "prefix=a;b", "timeout=1s"} {
-		if operations["GET /v1/watch/{type}"].validateQuery(httptest.NewRequest("GET", "/?"+query, nil)) == nil {
+		if routeOf("GET /v1/watch/{type}").validateQuery(httptest.NewRequest("GET", "/?"+query, nil)) == nil {
 			t.Errorf("%s is accepted", query)
 		}
 	}
@@ -274,10 +278,11 @@ func TestInternalMethodsAreUnreachable(t *testing.T) {
 			"kv @msg.control", "@call @msg.call", "person topic:events"} {
 			typ, method, _ := strings.Cut(target, " ")
 			job, _ := json.Marshal(cron.Job{Expression: "@daily", Type: typ, Key: "0", Method: method, Body: []byte{0}})
-			all := []probe{{pattern: "POST " + ActorPath(typ, "0", method)},
-				{pattern: "POST " + ActorPath(typ, "0", method), header: map[string]string{idHeader: target}}}
+			all := []probe{{pattern: "POST " + AskActor.At(typ, "0", method).Path()},
+				{pattern: "POST " + AskActor.At(typ, "0", method).Path(), header: map[string]string{idHeader: target}}}
 			if strings.HasPrefix(method, "@") {
-				all = append(all, probe{pattern: "POST " + ActorPath("cron", "job", "set"), body: string(job)})
+				all = append(all, probe{pattern: "POST " + AskActor.At("cron", "job", "set").Path(),
+					body: string(job)})
 			}
 			for _, p := range all {
 				if w := s.send(p); !strings.Contains(w.Body.String(), `"code":"rejected"`) {
@@ -292,7 +297,7 @@ func TestListingContinuesAfterBinaryKey(t *testing.T) {
 	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 		ids := []string{"\x80", "\x81", "\xfe", "\xff"}
 		for _, id := range ids {
-			s.send(probe{pattern: "POST " + ActorPath("flow", id, "start"), body: "null"})
+			s.send(probe{pattern: "POST " + AskActor.At("flow", id, "start").Path(), body: "null"})
 		}
 		listed := 0
 		for query := map[string]string{"limit": "1"}; listed <= len(ids); {

@@ -28,65 +28,57 @@ type HitPage struct {
 	Count *int   `json:"count,omitempty"`
 }
 
-// IndexPath returns the path that queries an index.
-func IndexPath(typ, index string, query url.Values) string {
-	return "/v1/indexes/" + escapeSegment(typ) + "/" + escapeSegment(index) + "?" + query.Encode()
+func (h *actorHandlers) listIndexes(ctx context.Context, _ *http.Request, _ NoBody) ([]admin.IndexStatus, error) {
+	return h.node.Admin().Indexes(ctx), nil
 }
 
-func (h *actorHandlers) listIndexes(w http.ResponseWriter, r *http.Request) error {
-	return respond(w, r, func(ctx context.Context) ([]admin.IndexStatus, error) { return h.node.Admin().Indexes(ctx), nil })
-}
-
-func (h *clusterHandlers) dropIndex(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) dropIndex(ctx context.Context, r *http.Request, _ NoBody) (struct{}, error) {
 	typ, index := r.URL.Query().Get("type"), r.URL.Query().Get("index")
 	if !host.IsIndexName(index) || typ == "" || len(typ) > calls.MaxMethodBytes {
-		return problem("bad-request", "give the names of a type and of its index")
+		return struct{}{}, problem("bad-request", "give the names of a type and of its index")
 	}
-	return respond(w, r, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, h.coord.DropIndex(ctx, typ, index)
-	})
+	return struct{}{}, h.coord.DropIndex(ctx, typ, index)
 }
 
 // find serves a query of a secondary index: one page of the keys whose indexed value equals
 // ?value=, or lies between ?from= and ?to=.
-func (h *actorHandlers) find(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (HitPage, error) {
 	typ, name := r.PathValue("type"), r.PathValue("index")
 	t := h.types.custom[typ]
 	if t == nil || t.Index(name) == nil {
 		unknown := problem("rejected", "member %s has no type %q with an index %q", h.node.ID(), typ, name)
 		unknown.Hint = "cluster index status"
-		return h.types.missing(typ, calls.FindPrefix+name, unknown)
+		return HitPage{}, h.types.missing(typ, calls.FindPrefix+name, unknown)
 	}
 	q, err := readFindQuery(t.Index(name), r.URL.Query())
 	if err != nil {
-		return err
+		return HitPage{}, err
 	}
 	q.IsBackward = boolParam(r, "backward", false)
 	counts, limit := boolParam(r, "count", false), limitParam(r)
-	return respond(w, r, func(ctx context.Context) (page HitPage, err error) {
-		if page.Hits = []Hit{}; counts {
-			n, err := t.Count(ctx, h.node, q)
-			page.Count = &n
+	page := HitPage{Hits: []Hit{}}
+	if counts {
+		n, err := t.Count(ctx, h.node, q)
+		page.Count = &n
+		return page, findHints.apply(err)
+	}
+	size, last := 0, ""
+	for x, err := range t.Find(ctx, h.node, q) {
+		if err != nil {
 			return page, findHints.apply(err)
 		}
-		size, last := 0, ""
-		for x, err := range t.Find(ctx, h.node, q) {
-			if err != nil {
-				return page, findHints.apply(err)
-			}
-			if len(page.Hits) == limit || size > calls.MaxPageBytes {
-				page.Next = last
-				break
-			}
-			hit := Hit{Name: MakeName(x.Key), Stamp: x.Stamp}
-			hit.Indexed, _ = json.Marshal(q.Index.Show(x.Value)) // a string or an integer
-			if hit.Value, err = t.ShowState(x.Pages); err != nil {
-				return page, err
-			}
-			page.Hits, size, last = append(page.Hits, hit), size+len(hit.Value), x.Cursor
+		if len(page.Hits) == limit || size > calls.MaxPageBytes {
+			page.Next = last
+			break
 		}
-		return page, nil
-	})
+		hit := Hit{Name: MakeName(x.Key), Stamp: x.Stamp}
+		hit.Indexed, _ = json.Marshal(q.Index.Show(x.Value)) // a string or an integer
+		if hit.Value, err = t.ShowState(x.Pages); err != nil {
+			return page, err
+		}
+		page.Hits, size, last = append(page.Hits, hit), size+len(hit.Value), x.Cursor
+	}
+	return page, nil
 }
 
 var findHints = hints{"unavailable": "cluster index status"}

@@ -3,47 +3,40 @@ package api
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 )
 
-// actorsPath is the path prefix of the routes that call actors.
-//
 // A key may contain any text, even "/" and "..", which http.ServeMux would clean from the path.
 // Routes that contain a key are therefore matched in this file. Slashes in a key may be literal or
 // escaped as %2F. This is unambiguous, because type and method names contain no slashes.
 
+// actorsPath is the path prefix of the routes that call actors.
 const actorsPath = "/v1/actors/"
 
-// keyedPaths has the path prefixes of the routes that contain a key. The value is true if a method
-// name follows the key.
-var keyedPaths = map[string]bool{actorsPath: true, "/v1/copies/": false, "/v1/watch/": false}
-
-// keyedPath recognizes the routes whose URL contains an actor's key. It returns the prefix of such
-// a route that path begins with, such as "/v1/actors/", or "".
-func keyedPath(path string) string {
-	for prefix := range keyedPaths {
-		if strings.HasPrefix(path, prefix) {
-			return prefix
-		}
-	}
-	return ""
+// keyedRoute is a route whose path contains a key.
+type keyedRoute struct {
+	prefix    string // the part of the pattern before {type}/{key}, such as "GET /v1/actors/"
+	hasMethod bool   // a method name follows the key
+	handler   http.Handler
 }
 
 // byKey routes the requests whose path contains an actor's key, which http.ServeMux could alter.
 // It sets the path values of r and returns its handler, or nil for other requests.
 func (s *Server) byKey(r *http.Request) http.Handler {
-	path := r.URL.EscapedPath()
-	prefix := keyedPath(path)
-	if prefix == "" {
-		return nil
-	}
 	verb := r.Method
 	if verb == http.MethodHead {
 		verb = http.MethodGet
 	}
-	typ, key, ok := strings.Cut(path[len(prefix):], "/")
+	line := verb + " " + r.URL.EscapedPath()
+	i := slices.IndexFunc(s.keyed, func(k keyedRoute) bool { return strings.HasPrefix(line, k.prefix) })
+	if i < 0 {
+		return nil
+	}
+	to := s.keyed[i]
+	typ, key, ok := strings.Cut(line[len(to.prefix):], "/")
 	values := map[string]string{"type": typ, "key": key}
-	if ok && keyedPaths[prefix] {
+	if ok && to.hasMethod {
 		end := strings.LastIndexByte(key, '/')
 		if ok = end >= 0; ok {
 			values["key"], values["method"] = key[:end], key[end+1:]
@@ -59,27 +52,7 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 	if !ok {
 		return nil
 	}
-	return s.keyed[verb+" "+prefix]
-}
-
-// ActorPath returns the path that calls a method of an actor.
-func ActorPath(typ, key, method string) string {
-	return actorsPath + escapeSegment(typ) + "/" + escapeSegment(key) + "/" + escapeSegment(method)
-}
-
-// CopiesPath returns the path that reports the state of a key on each replica.
-func CopiesPath(typ, key string) string {
-	return "/v1/copies/" + escapeSegment(typ) + "/" + escapeSegment(key)
-}
-
-// WatchPath returns the URL path that watches a key. from is a resume token, or "".
-func WatchPath(typ, key, from string) string {
-	return "/v1/watch/" + escapeSegment(typ) + "/" + escapeSegment(key) + "?" + url.Values{"from": {from}}.Encode()
-}
-
-// WatchAllPath returns the path that watches all keys with a prefix.
-func WatchAllPath(typ, prefix string) string {
-	return "/v1/watch/" + escapeSegment(typ) + "?" + url.Values{"prefix": {prefix}}.Encode()
+	return to.handler
 }
 
 // escapeSegment escapes s as one path segment. Unlike url.PathEscape, it also escapes "." and "..".

@@ -44,7 +44,7 @@ func TestNumbersFit53Bits(t *testing.T) {
 		}
 	}
 	answers := []reflect.Type{reflect.TypeFor[admin.Event](), reflect.TypeFor[Problem]()}
-	for _, o := range operations {
+	for _, o := range routes {
 		if o.answer != nil {
 			answers = append(answers, o.answer)
 		}

@@ -32,23 +32,8 @@ type document struct {
 func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	d := document{s.auth, map[string]object{}, schema.NewComponents("#/components/schemas/")}
 	d.parts.Of(reflect.TypeFor[admin.Event]())
-	types := Signatures(s.actors.types.customTypes())
-	for _, to := range s.routes {
-		verb, path, _ := strings.Cut(strings.ReplaceAll(to.pattern, "...", ""), " ")
-		if keyedPath(path) == actorsPath {
-			d.addCalls(to, verb, types)
-			continue
-		}
-		o, found := operations[to.pattern]
-		if found && o.actions == nil {
-			d.add(to, verb, path, o)
-		}
-		for _, action := range o.actions {
-			one := o
-			one.name, one.summary = action, fmt.Sprintf(o.summary, action)
-			d.add(to, verb, path+":"+action, one)
-		}
-	}
+	d.parts.Of(reflect.TypeFor[Status]()) // before coordinator.Status takes the name
+	d.addRoutes(s.routes, Signatures(s.actors.types.customTypes()))
 	problem := object{
 		"description": "An error. Its code is one of these, and later versions may add others: " +
 			strings.Join(slices.Sorted(maps.Keys(codes)), ", "),
@@ -70,17 +55,37 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	return reply(w, http.StatusOK, out)
 }
 
+// addRoutes adds the operations of all routes. Of two Go types with one name, the first keeps it in
+// the document. So the routes are sorted, and the application's types come last.
+func (d *document) addRoutes(all []route, types map[string][]*host.Method) {
+	byPattern := func(a, b route) int { return cmp.Compare(a.pattern, b.pattern) }
+	for _, to := range slices.SortedFunc(slices.Values(all), byPattern) {
+		verb, path, _ := strings.Cut(strings.ReplaceAll(to.pattern, "...", ""), " ")
+		if to.actions == nil && !strings.HasPrefix(path, actorsPath) {
+			d.add(verb, path, to)
+		}
+		for _, action := range to.actions {
+			one := to
+			one.name = action
+			one.summary = fmt.Sprintf(to.summary, action)
+			d.add(verb, path+":"+action, one)
+		}
+	}
+	d.addCalls(http.MethodPost, types)
+	d.addCalls(http.MethodGet, types)
+}
+
 // addCalls adds an operation to the OpenAPI document for each actor method that is called with the
 // given HTTP verb. Only read-only methods without a message use GET, because browsers cannot send
 // a body with GET.
-func (d *document) addCalls(to route, verb string, types map[string][]*host.Method) {
+func (d *document) addCalls(verb string, types map[string][]*host.Method) {
 	for _, typ := range slices.Sorted(maps.Keys(types)) { // sorted, because schema names depend on the order
 		for _, m := range types[typ] {
 			empty := m.Message == reflect.TypeFor[actor.None]()
 			if m.Collect != nil || (m.ReadOnly && empty) != (verb == http.MethodGet) {
 				continue
 			}
-			o := operation{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ),
+			o := route{name: typ + "/" + m.Name, summary: fmt.Sprintf("Call the method %s of a %s", m.Name, typ),
 				query: []parameter{timeoutParameter}, answer: m.Answer}
 			if m.Open != nil {
 				o.summary += ". The answer is a stream of server-sent events, and the data of each is JSON. " +
@@ -90,13 +95,15 @@ func (d *document) addCalls(to route, verb string, types map[string][]*host.Meth
 			if !empty {
 				o.message = m.Message
 			}
-			if to.right = Read; !m.ReadOnly {
-				to.right, o.headers = Write, idHeaders
+			o.right = Read
+			if !m.ReadOnly {
+				o.right = Write
+				o.headers = idHeaders
 			}
 			if typ == kinds.KV && (m.Name == kinds.Put || m.Name == kinds.CAS) {
 				o.query = append(slices.Clip(o.query), ttlParameter)
 			}
-			d.add(to, verb, actorsPath+escapeSegment(typ)+"/{key}/"+escapeSegment(m.Name), o)
+			d.add(verb, actorsPath+escapeSegment(typ)+"/{key}/"+escapeSegment(m.Name), o)
 		}
 	}
 }
@@ -106,7 +113,7 @@ var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
 // add adds one operation (an HTTP verb and a path) to the OpenAPI document, with its parameters,
 // bodies and security requirements.
-func (d *document) add(to route, verb, path string, o operation) {
+func (d *document) add(verb, path string, o route) {
 	given := []object{}
 	for _, p := range pathParameter.FindAllStringSubmatch(path, -1) {
 		given = append(given, parameter{p[1], "string", "Escape it as one segment of the path: / is %2F.", true}.in("path"))
@@ -122,7 +129,7 @@ func (d *document) add(to route, verb, path string, o operation) {
 		content = object{cmp.Or(o.media, "application/json"): object{"schema": d.parts.Of(o.answer)}}
 	}
 	out := object{
-		"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.auth.security(to.right),
+		"operationId": o.name, "summary": o.summary, "parameters": given, "security": d.auth.security(o.right),
 		"responses": object{
 			fmt.Sprint(cmp.Or(o.status, http.StatusOK)): object{"description": "The answer", "content": content},
 			"default": object{"$ref": "#/components/responses/Problem"},

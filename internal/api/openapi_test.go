@@ -109,11 +109,6 @@ func TestDocumentHasTheRoutes(t *testing.T) {
 			t.Errorf("the document lacks the route %s", r.pattern)
 		}
 	}
-	for pattern := range operations {
-		if !reached[pattern] {
-			t.Errorf("%s is described, but it is not a route", pattern)
-		}
-	}
 	want := map[[2]string]bool{}
 	for typ, all := range Signatures(member.Of(n).Host.Types()) {
 		for _, m := range all {

@@ -66,20 +66,20 @@ func (o *overviews) get(create func(context.Context) (Overview, error)) *overvie
 	return x
 }
 
-func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) overview(_ context.Context, r *http.Request, _ NoBody) (Overview, error) {
 	x := h.overviews.get(h.overviewNow)
 	select {
 	case <-x.ready:
 	case <-r.Context().Done():
-		return nil
+		return Overview{}, r.Context().Err()
 	}
 	if x.err != nil {
-		return x.err
+		return Overview{}, x.err
 	}
 	out := x.Overview
 	has, _, _ := h.auth.rights(r)
 	out.Right = has.String()
-	return reply(w, http.StatusOK, out)
+	return out, nil
 }
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {

@@ -47,7 +47,7 @@ func TestOverview(t *testing.T) {
 	defer close(goOn)
 	c := NewClient([]string{serve(t, NewServer(n, Options{Version: "7"})).URL}, "", nil)
 	defer c.Close()
-	first, err := c.Overview(patient) // keys are hot only for some seconds
+	first, err := GetOverview.Call(patient, c, nil) // keys are hot only for some seconds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestOverview(t *testing.T) {
 		return len(o.Late) > 0 && o.Late[0].Calls >= 3 && len(o.Minutes) > 0 && o.Minutes[0].Calls >= 20
 	}
 	for end := time.Now().Add(time.Minute); !complete(); time.Sleep(50 * time.Millisecond) {
-		if o, err = c.Overview(patient); err != nil || time.Now().After(end) {
+		if o, err = GetOverview.Call(patient, c, nil); err != nil || time.Now().After(end) {
 			t.Fatalf("%v: %+v", err, o)
 		}
 	}

@@ -148,7 +148,7 @@ func TestReadersCallWhatOnlyReads(t *testing.T) {
 	g := &gate{t: t, s: NewServer(ownTypes(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}})}
 	for typ, all := range Signatures(g.s.actors.types.customTypes()) {
 		for _, m := range append(all, &host.Method{Name: "unknown"}) {
-			status := g.send(http.MethodPost, ActorPath(typ, "k", m.Name)+"?timeout=100ms", readToken, "")
+			status := g.send(http.MethodPost, AskActor.At(typ, "k", m.Name).Path()+"?timeout=100ms", readToken, "")
 			if (status != http.StatusForbidden) != m.ReadOnly {
 				t.Errorf("%s.%s only reads: %t; a reader's POST is answered %d", typ, m.Name, m.ReadOnly, status)
 			}

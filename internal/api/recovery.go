@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"chainmail/admin"
+	"chainmail/coordinator/membership"
 )
 
 // These maps give, by error code, the command that an operator should run after a request in this
@@ -14,41 +15,38 @@ var (
 	recoveryHints = hints{"stale": "cluster operator recover --plan", "invalid": "cluster status"}
 )
 
-func (h *clusterHandlers) planLoss(w http.ResponseWriter, r *http.Request) error {
-	var q admin.LossRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
-	return lossHints.apply(respond(w, r, func(ctx context.Context) (any, error) { return h.node.Admin().PlanLoss(ctx, q) }))
+func (h *clusterHandlers) planLoss(ctx context.Context, _ *http.Request, q admin.LossRequest) (admin.LossPlan, error) {
+	plan, err := h.node.Admin().PlanLoss(ctx, q)
+	return plan, lossHints.apply(err)
 }
 
 // declareLost serves an operator's request to give up the copies on some members permanently. The
 // request must carry the placement version from a plan, so that the operator has seen what will be
 // lost.
-func (h *clusterHandlers) declareLost(w http.ResponseWriter, r *http.Request) error {
-	var q admin.LossRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
+func (h *clusterHandlers) declareLost(
+	ctx context.Context, _ *http.Request, q admin.LossRequest,
+) (membership.Loss, error) {
 	if q.ExpectVersion == 0 || q.Why == "" {
-		return problem("bad-request", "a loss needs members, why, and expect_version of its plan")
+		return membership.Loss{}, problem("bad-request", "a loss needs members, why, and expect_version of its plan")
 	}
-	return lossHints.apply(respond(w, r, func(ctx context.Context) (any, error) { return h.node.Admin().DeclareLost(ctx, q) }))
+	loss, err := h.node.Admin().DeclareLost(ctx, q)
+	return loss, lossHints.apply(err)
 }
 
-func (h *clusterHandlers) planRecovery(w http.ResponseWriter, r *http.Request) error {
-	return recoveryHints.apply(respond(w, r, h.node.Admin().PlanRecovery))
+func (h *clusterHandlers) planRecovery(ctx context.Context, _ *http.Request, _ NoBody) (admin.RecoveryPlan, error) {
+	plan, err := h.node.Admin().PlanRecovery(ctx)
+	return plan, recoveryHints.apply(err)
 }
 
 // recover re-forms the Raft cluster from the surviving members. The request must carry the ID of a
 // plan, so that the operator has seen what may be lost.
-func (h *clusterHandlers) recover(w http.ResponseWriter, r *http.Request) error {
-	var q admin.RecoveryRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
+func (h *clusterHandlers) recover(
+	ctx context.Context, _ *http.Request, q admin.RecoveryRequest,
+) (membership.Recovery, error) {
 	if q.Plan == "" || q.Why == "" {
-		return problem("bad-request", "to form the log again, the id of its plan and why are needed")
+		return membership.Recovery{}, problem("bad-request",
+			"to form the log again, the id of its plan and why are needed")
 	}
-	return recoveryHints.apply(respond(w, r, func(ctx context.Context) (any, error) { return h.node.Admin().Recover(ctx, q) }))
+	recovery, err := h.node.Admin().Recover(ctx, q)
+	return recovery, recoveryHints.apply(err)
 }

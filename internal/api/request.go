@@ -116,28 +116,28 @@ func uncappedDurationParam(r *http.Request, name string, fallback time.Duration)
 	return d, nil
 }
 
-// validateQuery checks the query parameters of r against the route's description o. It rejects
+// validateQuery checks the query parameters of r against the route's declaration. It rejects
 // unknown, repeated and wrongly typed ones. An empty value stands for the default. Client adds a
 // timeout to each request, so all routes except streams accept one.
-func (o operation) validateQuery(r *http.Request) error {
+func (to route) validateQuery(r *http.Request) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return problem("bad-request", "the query is malformed: %v; percent-encode its values", err)
 	}
 	for name, values := range query {
-		i := slices.IndexFunc(o.query, func(p parameter) bool { return p.name == name })
+		i := slices.IndexFunc(to.query, func(p parameter) bool { return p.name == name })
 		text := values[0]
 		_, notInteger := strconv.ParseUint(text, 10, 64)
 		switch {
-		case i < 0 && (name != timeoutParameter.name || o.media == "text/event-stream"):
+		case i < 0 && (name != timeoutParameter.name || to.media == "text/event-stream"):
 			return problem("bad-request", "%s has no parameter %.64q; it has %q", requestLine(r), name,
-				mapSlice(o.query, func(p parameter) string { return p.name }))
+				mapSlice(to.query, func(p parameter) string { return p.name }))
 		case len(values) > 1:
 			return problem("bad-request", "the parameter %s is given %d times; give it once", name, len(values))
 		case i < 0 || text == "":
-		case o.query[i].kind == "boolean" && text != "true" && text != "false":
+		case to.query[i].kind == "boolean" && text != "true" && text != "false":
 			return problem("bad-request", "%s=%.64q is neither true nor false", name, text)
-		case o.query[i].kind == "integer" && notInteger != nil:
+		case to.query[i].kind == "integer" && notInteger != nil:
 			return problem("bad-request", "%s=%.64q is not a number", name, text)
 		}
 	}

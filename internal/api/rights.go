@@ -90,7 +90,7 @@ func (a *authorizer) authorizeCall(r *http.Request, m rpc.Message) error {
 	r.SetPathValue("type", m.Type)
 	r.SetPathValue("key", m.Key)
 	r.SetPathValue("method", m.Method)
-	return a.authorize(r, route{pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write})
+	return a.authorize(r, route{right: Write, permission: methodInPath})
 }
 
 // rights returns the right of a request's sender, and its per-method permissions.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"crypto/tls"
 	"net/http"
 	"strings"
@@ -12,7 +13,6 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/calls"
 )
 
 // Options configure a Server.
@@ -46,7 +46,7 @@ type Server struct {
 	actors  *actorHandlers
 	routes  []route
 	mux     *http.ServeMux
-	keyed   map[string]http.Handler // routes that contain a key, by "METHOD path-prefix"; see byKey
+	keyed   []keyedRoute // see byKey
 	budget  budget
 	closing sync.Once
 }
@@ -61,107 +61,6 @@ const (
 	defaultTimeout = 5 * time.Second
 )
 
-// handle serves a route. It returns an error only if it has written nothing, so that the server can
-// send that error as the response.
-type handle func(s *Server, w http.ResponseWriter, r *http.Request) error
-
-// onCluster adapts a method of clusterHandlers to the handler type of the route table. onActors
-// does the same for actorHandlers.
-func onCluster(f func(*clusterHandlers, http.ResponseWriter, *http.Request) error) handle {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) error { return f(s.cluster, w, r) }
-}
-
-func onActors(f func(*actorHandlers, http.ResponseWriter, *http.Request) error) handle {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) error { return f(s.actors, w, r) }
-}
-
-type route struct {
-	pattern string
-	right   Right
-	handle  handle
-}
-
-// calledMethod returns the actor method for which a caller needs a permission to make request q,
-// such as "watch" for a watch. ok is false if per-method permissions do not apply to the route.
-func (r route) calledMethod(q *http.Request) (method string, ok bool) {
-	_, method, isTopic := strings.Cut(r.pattern, " /v1/topics/{type}/")
-	switch {
-	case strings.Contains(r.pattern, " /v1/actors/{type}/"):
-		return q.PathValue("method"), true
-	case strings.Contains(r.pattern, " /v1/watch/"):
-		return "watch", true
-	case strings.Contains(r.pattern, " /v1/indexes/"):
-		return calls.FindPrefix + q.PathValue("index"), true
-	}
-	return method, isTopic
-}
-
-// maxBodyBytes returns the maximum size of the route's request body, in bytes.
-func (r route) maxBodyBytes() int64 {
-	if r.pattern == "POST /v1/snapshot" {
-		return maxRestore
-	}
-	return maxBody
-}
-
-// routes lists all routes of the API. A test checks that each one rejects callers without the
-// required right.
-var routes = []route{
-	{"GET /livez", Open, onCluster((*clusterHandlers).livez)},
-	{"GET /readyz", Open, onCluster((*clusterHandlers).readyz)},
-	{"GET /metrics", Read, onCluster((*clusterHandlers).metrics)},
-	{"GET /ui/", Open, (*Server).ui},
-	{"GET /v1/openapi.json", Read, (*Server).openapi},
-	{"GET /v1/status", Read, onCluster((*clusterHandlers).status)},
-	{"GET /v1/overview", Read, onCluster((*clusterHandlers).overview)},
-	{"GET /v1/members", Read, onCluster((*clusterHandlers).members)},
-	{"GET /v1/placement", Read, onCluster((*clusterHandlers).placement)},
-	{"GET /v1/events", Read, onCluster((*clusterHandlers).events)},
-	{"GET /v1/operator/raft", Read, onCluster((*clusterHandlers).raft)},
-	{"POST /v1/bootstrap", Operate, onCluster((*clusterHandlers).bootstrap)},
-	{"POST /v1/join", Operate, onCluster((*clusterHandlers).join)},
-	{"POST /v1/leave", Operate, onCluster((*clusterHandlers).leave)},
-	{"PUT /v1/limits", Operate, onCluster((*clusterHandlers).limits)},
-	{"GET /v1/upgrade", Read, onCluster((*clusterHandlers).upgrade)},
-	{"POST /v1/indexes:drop", Operate, onCluster((*clusterHandlers).dropIndex)},
-	{"POST /v1/upgrade:finalize", Operate, onCluster((*clusterHandlers).finalizeUpgrade)},
-	{"GET /v1/ring/locate", Read, onCluster((*clusterHandlers).locate)},
-	{"GET /v1/changes", Read, onCluster((*clusterHandlers).changes)},
-	{"POST /v1/changes:plan", Read, onCluster((*clusterHandlers).plan)},
-	{"POST /v1/changes", Operate, onCluster((*clusterHandlers).submit)},
-	{"GET /v1/changes/{id}", Read, onCluster((*clusterHandlers).progress)},
-	{"POST /v1/changes/{id}", Operate, onCluster((*clusterHandlers).steer)}, // {id}:pause, :resume, :abort
-	{"POST /v1/operator/losses:plan", Read, onCluster((*clusterHandlers).planLoss)},
-	{"POST /v1/operator/losses", Operate, onCluster((*clusterHandlers).declareLost)},
-	{"POST /v1/operator/recovery:plan", Read, onCluster((*clusterHandlers).planRecovery)},
-	{"POST /v1/operator/recovery", Operate, onCluster((*clusterHandlers).recover)},
-	{"GET /v1/copies/{type}/{key...}", Read, onActors((*actorHandlers).explain)},
-	{"GET /v1/watch/{type}/{key...}", Read, onActors((*actorHandlers).watch)},
-	{"GET /v1/watch/{type}", Read, onActors((*actorHandlers).watchAll)},
-	{"GET /v1/types", Read, onActors((*actorHandlers).typeMethods)},
-	{"GET /v1/actors", Read, onActors((*actorHandlers).list)},
-	{"GET /v1/snapshot", Operate, onActors((*actorHandlers).save)},
-	{"POST /v1/snapshot", Operate, onActors((*actorHandlers).restore)},
-	{"POST /v1/snapshot:begin", Operate, onActors((*actorHandlers).beginSnapshot)},
-	{"POST /v1/snapshot:end", Operate, onActors((*actorHandlers).endSnapshot)},
-	{"GET /v1/messages", Read, onActors((*actorHandlers).listMessages)},
-	{"POST /v1/messages:retry", Operate, onActors((*actorHandlers).retryMessage)},
-	{"POST /v1/messages:discard", Operate, onActors((*actorHandlers).discardMessages)},
-	{"POST /v1/messages:pause", Operate, onActors((*actorHandlers).pauseMessages)},
-	{"POST /v1/messages:resume", Operate, onActors((*actorHandlers).resumeMessages)},
-	{"GET /v1/workflows", Read, onActors((*actorHandlers).listRuns)},
-	{"GET /v1/indexes", Read, onActors((*actorHandlers).listIndexes)},
-	{"GET /v1/indexes/{type}/{index}", Read, onActors((*actorHandlers).find)},
-	{"GET /v1/topics", Read, onActors((*actorHandlers).listTopics)},
-	{"GET /v1/topics/{type}/describe", Read, onTopic((*actorHandlers).describeTopic)},
-	{"GET /v1/topics/{type}/read", Read, onTopic((*actorHandlers).readTopic)},
-	{"POST /v1/topics/{type}/publish", Write, onTopic((*actorHandlers).publish)},
-	{"POST /v1/topics/{type}/subscribe", Write, onTopic((*actorHandlers).subscribe)},
-	{"POST /v1/topics/{type}/unsubscribe", Write, onTopic((*actorHandlers).unsubscribe)},
-	{"POST /v1/actors/{type}/{key}/{method}", Write, onActors((*actorHandlers).ask)},
-	{"GET /v1/actors/{type}/{key}/{method}", Read, onActors((*actorHandlers).ask)}, // methods that only read
-}
-
 // NewServer returns the API server of a node.
 func NewServer(node *chainmail.Node, opt Options) *Server {
 	coord, types := coordinator.Of(node), newCatalog(node)
@@ -172,7 +71,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
 		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
-		routes:  routes, mux: http.NewServeMux(), keyed: map[string]http.Handler{},
+		routes:  routes, mux: http.NewServeMux(),
 	}
 	s.budget.name = "limits.queued_bytes of this member"
 	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
@@ -183,9 +82,8 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 				writeProblem(w, opt.Rename.problem(err))
 			}
 		})
-		verb, path, _ := strings.Cut(r.pattern, " ")
-		if prefix := keyedPath(path); prefix != "" && strings.Contains(path, "{key") {
-			s.keyed[verb+" "+prefix] = h
+		if prefix, rest, hasKey := strings.Cut(r.pattern, "{type}/{key"); hasKey {
+			s.keyed = append(s.keyed, keyedRoute{prefix, strings.HasSuffix(rest, "/{method}"), h})
 		} else {
 			s.mux.Handle(r.pattern, h)
 		}
@@ -247,14 +145,19 @@ func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
 	}
 	// Probes, scrapers and browsers add parameters of their own to the routes outside /v1/.
 	if strings.Contains(to.pattern, " /v1/") {
-		if err := operations[to.pattern].validateQuery(r); err != nil {
+		if err := to.validateQuery(r); err != nil {
 			return err
 		}
 	}
 	held := &reservation{budget: &s.budget}
 	defer held.release()
-	if !held.admit(w, r, to.maxBodyBytes()) {
+	if !held.admit(w, r, cmp.Or(to.maxBodyBytes, maxBody)) {
 		return s.overloaded()
+	}
+	if to.isBlocking {
+		if err := s.long.block(w, r); err != nil {
+			return err
+		}
 	}
 	err := to.handle(s, w, r)
 	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"chainmail/admin"
-	"chainmail/coordinator"
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/internal/calls"
@@ -53,61 +52,48 @@ type SnapshotRef struct {
 	Snapshot uint64 `json:"snapshot"`
 }
 
-func (h *actorHandlers) beginSnapshot(w http.ResponseWriter, r *http.Request) error {
-	return respond(w, r, func(ctx context.Context) (SnapshotRef, error) {
-		id, err := h.node.Admin().BeginSnapshot(ctx)
-		return SnapshotRef{id}, err
-	})
+func (h *actorHandlers) beginSnapshot(ctx context.Context, _ *http.Request, _ NoBody) (SnapshotRef, error) {
+	id, err := h.node.Admin().BeginSnapshot(ctx)
+	return SnapshotRef{id}, err
 }
 
-func (h *actorHandlers) endSnapshot(w http.ResponseWriter, r *http.Request) error {
-	return perform(w, r, func(ctx context.Context, q SnapshotRef) error { return h.node.Admin().EndSnapshot(ctx, q.Snapshot) })
+func (h *actorHandlers) endSnapshot(ctx context.Context, _ *http.Request, q SnapshotRef) (struct{}, error) {
+	return struct{}{}, h.node.Admin().EndSnapshot(ctx, q.Snapshot)
 }
 
 // save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
-func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) save(ctx context.Context, r *http.Request, _ NoBody) (SnapshotPart, error) {
 	q := r.URL.Query()
 	id := uintParam(r, "snapshot", 0)
 	query := admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true, Snapshot: id}
-	return respond(w, r, func(ctx context.Context) (any, error) {
-		list, err := h.node.List(ctx, query)
-		if err != nil {
-			return nil, listHints.apply(err)
-		}
-		p := snapshot.Part{Type: q.Get("type"), More: list.More}
-		for _, x := range list.Items {
-			p.Keys = append(p.Keys, snapshot.Key{Name: x.Key, Stamp: x.Stamp, Pages: x.Pages})
-		}
-		b, err := p.Append(nil)
-		return SnapshotPart{b}, err
-	})
+	list, err := h.node.List(ctx, query)
+	if err != nil {
+		return SnapshotPart{}, listHints.apply(err)
+	}
+	p := snapshot.Part{Type: q.Get("type"), More: list.More}
+	for _, x := range list.Items {
+		p.Keys = append(p.Keys, snapshot.Key{Name: x.Key, Stamp: x.Stamp, Pages: x.Pages})
+	}
+	b, err := p.Append(nil)
+	return SnapshotPart{b}, err
 }
 
 // maxSnapshotKeys is the maximum number of keys in one part of a snapshot.
 const maxSnapshotKeys = 1 << 14
 
 // restore writes the keys of a part of a snapshot. It is safe to repeat.
-func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
-	ctx, done, err := requestContext(r)
-	if err != nil {
-		return err
-	}
-	defer done()
+func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
 	var call calls.Call
 	if err := readCallOptions(r, &call); err != nil {
-		return err
+		return Restored{}, err
 	}
 	call.CallerKey = "" // it would turn each key into a durable message, and delivery is paused
-	var q RestoreRequest
-	if err := readBody(r, &q); err != nil {
-		return err
-	}
 	p, err := snapshot.ParsePart(q.Part)
 	if err != nil {
-		return problem("bad-request", "%v", err)
+		return Restored{}, problem("bad-request", "%v", err)
 	}
 	if !h.types.has(p.Type) && p.Type != core.CallType {
-		return h.types.missing(p.Type, "", h.types.unknownType(p.Type))
+		return Restored{}, h.types.missing(p.Type, "", h.types.unknownType(p.Type))
 	}
 	keys := make(chan snapshot.Key)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -147,11 +133,11 @@ func (h *actorHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	wg.Wait()
 	switch {
 	case ctx.Err() == nil:
-		return reply(w, http.StatusOK, out)
+		return out, nil
 	case q.Overwrite:
-		return partialRestoreError(context.Cause(ctx))
+		return Restored{}, partialRestoreError(context.Cause(ctx))
 	}
-	return context.Cause(ctx)
+	return Restored{}, context.Cause(ctx)
 }
 
 // partialRestoreError returns the error for a restore that failed after it may have overwritten some
@@ -176,8 +162,9 @@ const (
 func (c *Client) Snapshot(ctx context.Context, id uint64, typ, after string) (*snapshot.Part, error) {
 	q := url.Values{"type": {typ}, "after": {after}, "snapshot": {fmt.Sprint(id)}}
 	var p SnapshotPart
-	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
-		return c.Do(ctx, http.MethodGet, "/v1/snapshot?"+q.Encode(), nil, &p, true)
+	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) (err error) {
+		p, err = savePart.Query(q).Call(ctx, c, nil)
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read keys of type %s after %q: %w", typ, after, err)
@@ -193,12 +180,15 @@ func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) 
 		return out, err
 	}
 	send := func(ctx context.Context) error {
-		return c.do(ctx, http.MethodPost, "/v1/snapshot", coordinator.NewKey(), q, &out, true)
+		out, err = restorePart.Call(ctx, c, q)
+		return err
 	}
 	if !overwrite { // without overwrite, a retry with a new idempotency key is harmless
-		return out, c.withGrowingTimeout(ctx, firstRestoreTimeout, restoreTimeout, send)
+		err = c.withGrowingTimeout(ctx, firstRestoreTimeout, restoreTimeout, send)
+		return out, err
 	}
 	ctx, done := context.WithTimeout(ctx, restoreTimeout)
 	defer done()
-	return out, send(ctx)
+	err = send(ctx)
+	return out, err
 }

@@ -143,7 +143,7 @@ func TestWatchAllHasABudget(t *testing.T) {
 		}
 	}
 	w := httptest.NewRecorder()
-	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+WatchAllPath("kv", ""), nil))
+	s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost"+watchPrefix.At("kv").Path(), nil))
 	got, used := w.Body.String(), s.long.views.used.Load()
 	if !strings.Contains(got, "no memory for more than 3 of the keys") || used != 0 {
 		t.Errorf("got %d bytes in use after the stream %s", used, got)

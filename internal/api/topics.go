@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/coordinator"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -64,78 +63,86 @@ func (c *catalog) topics() []string {
 	return slices.DeleteFunc(c.typeNames(), func(name string) bool { return c.custom[name] == nil || c.custom[name].Topic == nil })
 }
 
-// onTopic adapts f to a route handler that first looks up the topic named in the request's path.
-func onTopic(f func(*actorHandlers, anyTopic, http.ResponseWriter, *http.Request) error) handle {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) error {
-		h, name := s.actors, r.PathValue("type")
-		if t := h.types.custom[name]; t != nil && t.Topic != nil {
-			return f(h, t.Topic.(anyTopic), w, r)
-		}
-		return h.types.missing(name, "describe",
-			problem("rejected", "member %s has no topic %q; it has %q", h.node.ID(), name, h.types.topics()))
+// topicInPath returns the topic that the path of r names.
+func (h *actorHandlers) topicInPath(r *http.Request) (anyTopic, error) {
+	name := r.PathValue("type")
+	if t := h.types.custom[name]; t != nil && t.Topic != nil {
+		return t.Topic.(anyTopic), nil
 	}
+	return nil, h.types.missing(name, "describe",
+		problem("rejected", "member %s has no topic %q; it has %q", h.node.ID(), name, h.types.topics()))
 }
 
-func (h *actorHandlers) listTopics(w http.ResponseWriter, r *http.Request) error {
-	return respond(w, r, func(ctx context.Context) ([]TopicStatus, error) {
-		names := h.types.topics()
-		all := make([]TopicStatus, len(names))
-		var wg sync.WaitGroup
-		for i, name := range names {
-			wg.Go(func() {
-				var err error
-				if all[i].Info, err = h.types.custom[name].Topic.(anyTopic).Describe(ctx, h.node); err != nil {
-					all[i].Error = err.Error()
-				}
-			})
-		}
-		wg.Wait()
-		return all, nil
-	})
+func (h *actorHandlers) listTopics(ctx context.Context, _ *http.Request, _ NoBody) ([]TopicStatus, error) {
+	names := h.types.topics()
+	all := make([]TopicStatus, len(names))
+	var wg sync.WaitGroup
+	for i, name := range names {
+		wg.Go(func() {
+			var err error
+			if all[i].Info, err = h.types.custom[name].Topic.(anyTopic).Describe(ctx, h.node); err != nil {
+				all[i].Error = err.Error()
+			}
+		})
+	}
+	wg.Wait()
+	return all, nil
 }
 
-func (h *actorHandlers) describeTopic(t anyTopic, w http.ResponseWriter, r *http.Request) error {
-	return respond(w, r, func(ctx context.Context) (topic.Info, error) { return t.Describe(ctx, h.node) })
+func (h *actorHandlers) describeTopic(ctx context.Context, r *http.Request, _ NoBody) (topic.Info, error) {
+	t, err := h.topicInPath(r)
+	if err != nil {
+		return topic.Info{}, err
+	}
+	return t.Describe(ctx, h.node)
 }
 
-func (h *actorHandlers) publish(t anyTopic, w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) publish(ctx context.Context, r *http.Request, records []TopicRecord) (struct{}, error) {
+	t, err := h.topicInPath(r)
+	if err != nil {
+		return struct{}{}, err
+	}
 	var c calls.Call
 	if err := readCallOptions(r, &c); err != nil {
-		return err
+		return struct{}{}, err
 	}
-	return perform(w, r, func(ctx context.Context, records []TopicRecord) error {
-		if i := slices.IndexFunc(records, func(x TopicRecord) bool { return x.Value == nil }); i >= 0 {
-			return problem("bad-request", "record %d has no value", i)
-		}
-		return t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.IdempotencyKey)))
-	})
+	if i := slices.IndexFunc(records, func(x TopicRecord) bool { return x.Value == nil }); i >= 0 {
+		return struct{}{}, problem("bad-request", "record %d has no value", i)
+	}
+	return struct{}{}, t.PublishJSON(ctx, h.node, records,
+		rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.IdempotencyKey)))
 }
 
-func (h *actorHandlers) subscribe(t anyTopic, w http.ResponseWriter, r *http.Request) error {
-	return perform(w, r, func(ctx context.Context, s Subscription) (err error) {
-		var to topic.Offsets
-		if s.Offsets != "" {
-			if err := h.auth.authorizeCall(r, rpc.Message{Type: r.PathValue("type"), Method: "seek"}); err != nil {
-				return err
-			}
-			if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
-				return err
-			}
+func (h *actorHandlers) subscribe(ctx context.Context, r *http.Request, s Subscription) (struct{}, error) {
+	t, err := h.topicInPath(r)
+	if err != nil {
+		return struct{}{}, err
+	}
+	var to topic.Offsets
+	if s.Offsets != "" {
+		if err := h.auth.authorizeCall(r, rpc.Message{Type: r.PathValue("type"), Method: "seek"}); err != nil {
+			return struct{}{}, err
 		}
-		return t.Subscribe(ctx, h.node, s.Subscriber, to)
-	})
+		if to, err = t.StartOffsets(ctx, h.node, s.Offsets, false); err != nil {
+			return struct{}{}, err
+		}
+	}
+	return struct{}{}, t.Subscribe(ctx, h.node, s.Subscriber, to)
 }
 
-func (h *actorHandlers) unsubscribe(t anyTopic, w http.ResponseWriter, r *http.Request) error {
-	return perform(w, r, func(ctx context.Context, s topic.Subscriber) error {
-		info, err := t.Describe(ctx, h.node)
-		if err == nil && !slices.ContainsFunc(info.Partitions, func(p topic.PartitionInfo) bool {
-			return slices.ContainsFunc(p.Subscribers, func(x topic.SubscriberInfo) bool { return x.Subscriber == s })
-		}) {
-			return problem("not-found", "topic %s has no subscriber %.64q with the key %.64q", info.Name, s.Type, s.Key)
-		}
-		return t.Unsubscribe(ctx, h.node, s)
-	})
+func (h *actorHandlers) unsubscribe(ctx context.Context, r *http.Request, s topic.Subscriber) (struct{}, error) {
+	t, err := h.topicInPath(r)
+	if err != nil {
+		return struct{}{}, err
+	}
+	info, err := t.Describe(ctx, h.node)
+	if err == nil && !slices.ContainsFunc(info.Partitions, func(p topic.PartitionInfo) bool {
+		return slices.ContainsFunc(p.Subscribers, func(x topic.SubscriberInfo) bool { return x.Subscriber == s })
+	}) {
+		return struct{}{}, problem("not-found", "topic %s has no subscriber %.64q with the key %.64q",
+			info.Name, s.Type, s.Key)
+	}
+	return struct{}{}, t.Unsubscribe(ctx, h.node, s)
 }
 
 // heartbeatInterval is how often the HTTP stream of a topic sends its current offsets as a
@@ -143,7 +150,11 @@ func (h *actorHandlers) unsubscribe(t anyTopic, w http.ResponseWriter, r *http.R
 const heartbeatInterval = 5 * time.Second
 
 // readTopic streams the events of a topic. The ID of each server-sent event has the offsets at which to resume.
-func (h *actorHandlers) readTopic(t anyTopic, w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error {
+	t, err := h.topicInPath(r)
+	if err != nil {
+		return err
+	}
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
 	isBackward := boolParam(r, "backward", false)
@@ -215,19 +226,11 @@ func (c *catalog) eventJSON(t anyTopic, e *topic.Event[any]) []byte {
 	return text
 }
 
-// TopicPath returns the path of a method of a topic.
-func TopicPath(name, method string) string { return "/v1/topics/" + escapeSegment(name) + "/" + method }
-
-// Publish appends records to a topic, at most once.
-func (c *Client) Publish(ctx context.Context, name string, records []TopicRecord) error {
-	return c.do(ctx, http.MethodPost, TopicPath(name, "publish"), coordinator.NewKey(), records, nil, true)
-}
-
 // ReadTopic yields the events of a topic. The argument from is the starting point: "oldest",
 // "end", or offsets such as "0:17,1:4". If the member stops or becomes unreachable, the stream
 // resumes at another one.
 func (c *Client) ReadTopic(ctx context.Context, name, from string, isBackward bool) iter.Seq2[TopicEvent, error] {
 	return decodeEvents[TopicEvent](c.follow(ctx, from, func(from string) string {
-		return TopicPath(name, "read") + "?" + url.Values{"from": {from}, "backward": {fmt.Sprint(isBackward)}}.Encode()
+		return readTopic.At(name).Query(url.Values{"from": {from}, "backward": {fmt.Sprint(isBackward)}}).Path()
 	}))
 }

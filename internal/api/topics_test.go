@@ -25,7 +25,7 @@ func TestTopicStreamResumes(t *testing.T) {
 	defer web.Close()
 	defer s.Close()
 	get := func(id string) *http.Response {
-		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, web.URL+TopicPath("numbers", "read"), nil)
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, web.URL+readTopic.At("numbers").Path(), nil)
 		r.Header.Set(lastEventHeader, id)
 		response, err := web.Client().Do(r)
 		if err != nil {

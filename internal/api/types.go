@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"maps"
 	"net/http"
 	"slices"
@@ -62,6 +63,6 @@ func streamed(stream bool, s *schema.Schema) string {
 	return s.String()
 }
 
-func (h *actorHandlers) typeMethods(w http.ResponseWriter, r *http.Request) error {
-	return reply(w, http.StatusOK, TypeMethods(h.types.customTypes()))
+func (h *actorHandlers) typeMethods(_ context.Context, _ *http.Request, _ NoBody) ([]TypeMethod, error) {
+	return TypeMethods(h.types.customTypes()), nil
 }

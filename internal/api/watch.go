@@ -10,6 +10,7 @@ import (
 	"iter"
 	"maps"
 	"net/http"
+	"net/url"
 	"time"
 
 	"chainmail/internal/calls"
@@ -101,15 +102,18 @@ const minHealthyWatch = time.Second
 // token (the argument from), it starts after that change instead. If the member stops or becomes
 // unreachable, the watch resumes at another one.
 func (c *Client) Watch(ctx context.Context, typ, key, from string) iter.Seq2[Watched, error] {
-	return decodeEvents[Watched](c.follow(ctx, from, func(from string) string { return WatchPath(typ, key, from) }))
+	return decodeEvents[Watched](c.follow(ctx, from, func(from string) string {
+		return watchKey.At(typ, key).Query(url.Values{"from": {from}}).Path()
+	}))
 }
 
 // WatchAll yields the current state of all keys that begin with prefix, and then their new states. After a
 // lost connection it yields all states again, and the keys that were deleted meanwhile.
 func (c *Client) WatchAll(ctx context.Context, typ, prefix string) iter.Seq2[Watched, error] {
 	return func(yield func(Watched, error) bool) {
+		path := watchPrefix.At(typ).Query(url.Values{"prefix": {prefix}}).Path()
 		existing, unseen := map[string]bool{}, map[string]bool{}
-		for e, err := range c.follow(ctx, "", func(string) string { return WatchAllPath(typ, prefix) }) {
+		for e, err := range c.follow(ctx, "", func(string) string { return path }) {
 			if e.isFirst {
 				maps.Copy(unseen, existing)
 			}
@@ -168,7 +172,7 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 			switch {
 			case err == nil:
 				return
-			case ctx.Err() != nil, !mayRetry(err, true), time.Since(lastHealthy) > watchResumeTimeout,
+			case ctx.Err() != nil, !mayRetry(err, retryAlways), time.Since(lastHealthy) > watchResumeTimeout,
 				c.FailFast && fresh && tries >= len(all):
 				yield(sentEvent{}, err)
 				return

@@ -43,39 +43,38 @@ type runQuery struct {
 // listRuns serves one page of a listing of workflow runs, filtered by ?workflow=, ?status= and
 // ?prefix=. Statuses are not indexed, so a page scans at most calls.MaxListItems runs of one
 // workflow.
-func (h *actorHandlers) listRuns(w http.ResponseWriter, r *http.Request) error {
+func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody) (RunPage, error) {
 	v, all := r.URL.Query(), h.types.workflows()
 	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: calls.MaxListItems}, nil, limitParam(r)}
 	for status := range strings.FieldsFuncSeq(v.Get("status"), func(r rune) bool { return r == ',' }) {
 		if q.statuses = append(q.statuses, status); !slices.Contains(RunStatuses, status) {
-			return problem("bad-request", "status=%q is none of %s", status, strings.Join(RunStatuses, ", "))
+			return RunPage{}, problem("bad-request", "status=%q is none of %s", status,
+				strings.Join(RunStatuses, ", "))
 		}
 	}
 	names := all
 	if name := v.Get("workflow"); name != "" {
 		if names = []string{name}; !slices.Contains(all, name) {
-			return problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
+			return RunPage{}, problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
 		}
 	}
 	after, err := cursorParam(r)
 	if err != nil {
-		return err
+		return RunPage{}, err
 	}
 	afterName, afterID, _ := strings.Cut(after, "/")
-	return respond(w, r, func(ctx context.Context) (RunPage, error) {
-		page := RunPage{Workflows: all, Runs: []workflow.Info{}}
-		for _, name := range names {
-			if q.Type, q.After = name, ""; name < afterName {
-				continue
-			} else if name == afterName {
-				q.After = afterID
-			}
-			if err := h.appendRuns(ctx, &page, h.types.custom[name], q); err != nil || page.Next != "" {
-				return page, listHints.apply(err)
-			}
+	page := RunPage{Workflows: all, Runs: []workflow.Info{}}
+	for _, name := range names {
+		if q.Type, q.After = name, ""; name < afterName {
+			continue
+		} else if name == afterName {
+			q.After = afterID
 		}
-		return page, nil
-	})
+		if err := h.appendRuns(ctx, &page, h.types.custom[name], q); err != nil || page.Next != "" {
+			return page, listHints.apply(err)
+		}
+	}
+	return page, nil
 }
 
 func (h *actorHandlers) appendRuns(ctx context.Context, page *RunPage, t *host.Type, q runQuery) error {

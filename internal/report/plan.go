@@ -66,7 +66,8 @@ func (r *Reporter) PlanLoss(ctx context.Context, q admin.LossRequest) (admin.Los
 	if err != nil {
 		return plan, err
 	}
-	return plan, r.setTotals(ctx, &plan)
+	err = r.setTotals(ctx, &plan)
+	return plan, err
 }
 
 // PlanRecovery returns the consequences of re-forming the Raft cluster after a loss of quorum. It

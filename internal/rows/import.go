@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"net/http"
 	"sync"
 	"time"
 
@@ -55,7 +54,8 @@ func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], time
 func put(ctx context.Context, c *api.Client, r Row, timeout time.Duration) error {
 	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
-	return c.Do(ctx, http.MethodPost, api.ActorPath("kv", r.Key, "put"), api.MakeMessage(r.Value), nil, true)
+	_, err := api.AskActor.At("kv", r.Key, "put").Idempotent().Call(ctx, c, api.MakeMessage(r.Value))
+	return err
 }
 
 // Each returns an iterator over list, for use with Import.

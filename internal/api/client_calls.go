@@ -14,101 +14,21 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// Placement returns the placement as the queried member knows it.
-func (c *Client) Placement(ctx context.Context) (membership.Placement, error) {
-	var p membership.Placement
-	err := c.Do(ctx, http.MethodGet, "/v1/placement", nil, &p, true)
-	return p, err
-}
-
-// Members returns the status of each member.
-func (c *Client) Members(ctx context.Context) ([]admin.MemberStatus, error) {
-	var m []admin.MemberStatus
-	err := c.Do(ctx, http.MethodGet, "/v1/members", nil, &m, true)
-	return m, err
-}
-
-// Status returns an overview of the cluster.
-func (c *Client) Status(ctx context.Context) (s Status, err error) {
-	return s, c.Do(ctx, http.MethodGet, "/v1/status", nil, &s, true)
-}
-
-// Overview returns what the members are doing now.
-func (c *Client) Overview(ctx context.Context) (o Overview, err error) {
-	return o, c.Do(ctx, http.MethodGet, "/v1/overview", nil, &o, true)
-}
-
-// CurrentStatus is like Status, but the queried member first catches up with the leader.
-func (c *Client) CurrentStatus(ctx context.Context) (s Status, err error) {
-	return s, c.Do(ctx, http.MethodGet, "/v1/status?current=true", nil, &s, true)
-}
+// GetCurrentStatus is like GetStatus, but the queried member first catches up with the leader.
+var GetCurrentStatus = GetStatus.Query(url.Values{"current": {"true"}})
 
 // Submit starts a membership change. If q has no idempotency key, Submit generates one, so that
 // retries are safe.
-func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (ch membership.Change, err error) {
+func (c *Client) Submit(ctx context.Context, q admin.ChangeRequest) (membership.Change, error) {
 	if q.Key == "" {
 		q.Key = coordinator.NewKey()
 	}
-	return ch, c.Do(ctx, http.MethodPost, "/v1/changes", q, &ch, true)
-}
-
-// Plan returns what a membership change would do, without starting it.
-func (c *Client) Plan(ctx context.Context, q admin.ChangeRequest) (p admin.ChangePlan, err error) {
-	return p, c.Do(ctx, http.MethodPost, "/v1/changes:plan", q, &p, true)
-}
-
-// Upgrade returns the cluster version, and what prevents raising it.
-func (c *Client) Upgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
-	return u, c.Do(ctx, http.MethodGet, "/v1/upgrade", nil, &u, true)
-}
-
-// FinalizeSchema finishes the rollout of the newest schema version of an actor type.
-func (c *Client) FinalizeSchema(ctx context.Context, typ string) (u membership.UpgradeStatus, err error) {
-	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize?type="+url.QueryEscape(typ), nil, &u, true)
-}
-
-// FinalizeUpgrade ends a rolling upgrade by raising the cluster version to the newest one that the
-// members support. Older binaries cannot be started afterwards.
-func (c *Client) FinalizeUpgrade(ctx context.Context) (u membership.UpgradeStatus, err error) {
-	return u, c.Do(ctx, http.MethodPost, "/v1/upgrade:finalize", nil, &u, true)
-}
-
-// PlanLoss estimates the data that DeclareLost would give up. It changes nothing.
-func (c *Client) PlanLoss(ctx context.Context, q admin.LossRequest) (p admin.LossPlan, err error) {
-	return p, c.Do(ctx, http.MethodPost, "/v1/operator/losses:plan", q, &p, true)
-}
-
-// PlanRecovery returns the plan for re-forming the Raft cluster after the loss of a majority of
-// its voters. It changes nothing.
-func (c *Client) PlanRecovery(ctx context.Context) (p admin.RecoveryPlan, err error) {
-	return p, c.Do(ctx, http.MethodPost, "/v1/operator/recovery:plan", nil, &p, true)
-}
-
-// Recover re-forms the Raft cluster from the surviving members. q.Plan must be the ID of a plan
-// from PlanRecovery.
-func (c *Client) Recover(ctx context.Context, q admin.RecoveryRequest) (r membership.Recovery, err error) {
-	return r, c.Do(ctx, http.MethodPost, "/v1/operator/recovery", q, &r, false)
-}
-
-// DeclareLost permanently gives up the copies stored on the members in q. q.ExpectVersion must be
-// the version from PlanLoss, which makes retries safe.
-func (c *Client) DeclareLost(ctx context.Context, q admin.LossRequest) (membership.Loss, error) {
-	var l membership.Loss
-	err := c.Do(ctx, http.MethodPost, "/v1/operator/losses", q, &l, true)
-	return l, err
+	return submitChange.Call(ctx, c, q)
 }
 
 // Progress returns the progress of a change. An empty id means the running one.
 func (c *Client) Progress(ctx context.Context, id string) (admin.ChangeProgress, error) {
-	var p admin.ChangeProgress
-	err := c.Do(ctx, http.MethodGet, "/v1/changes/"+escapeSegment(cmp.Or(id, "running")), nil, &p, true)
-	return p, err
-}
-
-// Steer pauses, resumes or aborts a membership change, and returns its new state. The last
-// argument is "pause", "resume" or "abort". An empty id means the running change.
-func (c *Client) Steer(ctx context.Context, id, what string) (ch membership.Change, err error) {
-	return ch, c.Do(ctx, http.MethodPost, "/v1/changes/"+escapeSegment(cmp.Or(id, "running"))+":"+what, nil, &ch, true)
+	return GetProgress.At(cmp.Or(id, "running")).Call(ctx, c, nil)
 }
 
 // CallOptions set the idempotency key and the TTL of a Client's writes to actors. The zero value
@@ -139,13 +59,13 @@ func (c *Client) Ask(ctx context.Context, typ, key, method string, read bool, in
 		return problem("rejected", "%s %s: the key is empty", method, typ)
 	}
 	if read {
-		return c.Do(ctx, http.MethodGet, ActorPath(typ, key, method), in, out, true)
+		return ReadActor.At(typ, key, method).callInto(ctx, c, in, out)
 	}
-	path := ActorPath(typ, key, method)
+	to := AskActor.At(typ, key, method)
 	if ttl := optionsOf(ctx).TTL; ttl != 0 {
-		path += "?ttl=" + url.QueryEscape(ttl.String())
+		to = to.Query(url.Values{"ttl": {ttl.String()}})
 	}
-	return c.do(ctx, http.MethodPost, path, coordinator.NewKey(), in, out, true)
+	return to.callInto(ctx, c, in, out)
 }
 
 // Get returns a kv value and its stamp, or rpc.ErrNotFound.
@@ -199,9 +119,11 @@ func (c *Client) Count(ctx context.Context, key string) (int64, error) {
 // prefix, and continue after the given last key of the previous page.
 func (c *Client) List(ctx context.Context, typ, prefix, after string, limit int) (p Page, err error) {
 	q := url.Values{"type": {typ}, "prefix": {prefix}, "after": {after}, "limit": {fmt.Sprint(limit)}}
-	return p, c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
-		return c.Do(ctx, http.MethodGet, "/v1/actors?"+q.Encode(), nil, &p, true)
+	err = c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
+		p, err = listKeys.Query(q).Call(ctx, c, nil)
+		return err
 	})
+	return p, err
 }
 
 // Stream opens a stream of server-sent events at the first endpoint, without retries. The stream

@@ -1,0 +1,421 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+)
+
+// This file declares all routes. To add one, declare it here and write its handler.
+
+const indexAbout = "Answer when the index is above this one. Send the " + indexHeader + " of your last answer."
+
+// Descriptions of the query parameters that several routes share, for the OpenAPI document and for
+// validation.
+var (
+	timeoutParameter = optional("timeout", "string",
+		"How long the member tries, for example 1.5s. The default is 5s, and the most is 5m.")
+	streamTimeout = optional("timeout", "string",
+		"How long the whole stream may take, for example 10m. The default is no limit.")
+	fromParameter = optional("from", "string",
+		"Continue after the change with this token. Browsers send it as Last-Event-ID.")
+	typeParameter   = required("type", "string", "The actor type.")
+	afterParameter  = optional("after", "string", "Only keys after this one.")
+	prefixParameter = optional("prefix", "string", "Only keys that begin with this.")
+
+	timeoutOnly        = []parameter{timeoutParameter}
+	blockingParameters = []parameter{optional("index", "integer", indexAbout),
+		optional("wait", "string",
+			"How long to wait for that, for example 30s. The default is 5s, and the most is 5m.")}
+)
+
+var (
+	idHeaders = []parameter{optional(idHeader, "string", "A unique key for this request, of up to 128 bytes. "+
+		"The request then takes effect at most once, and a repeat returns the first outcome.")}
+	ttlParameter = optional("ttl", "string",
+		"The value expires after this time, for example 30m. The default is never.")
+)
+
+// Probes, metrics and documents.
+var (
+	Livez = rawRoute[NoBody, NoBody]((*clusterHandlers).livez, route{
+		pattern: "GET /livez", name: "livez", right: Open,
+		summary: "Check that the member has not failed",
+	})
+	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).readyz, route{
+		pattern: "GET /readyz", name: "readyz", right: Open,
+		summary: "Check that the member is ready; 503 with the reasons if not",
+		query:   []parameter{optional("verbose", "string", "List all checks.")},
+	})
+	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).metrics, route{
+		pattern: "GET /metrics", name: "metrics", right: Read,
+		summary: "Metrics in the text format of Prometheus",
+	})
+	_ = rawRoute[NoBody, NoBody]((*Server).ui, route{
+		pattern: "GET /ui/", name: "ui", right: Open,
+		summary: "The console, a page for browsers",
+		media:   "text/html",
+	})
+	_ = rawRoute[NoBody, map[string]any]((*Server).openapi, route{
+		pattern: "GET /v1/openapi.json", name: "openapi", right: Read,
+		summary: "This document",
+	})
+)
+
+// The state of the cluster, and its members.
+var (
+	GetStatus = jsonRoute((*clusterHandlers).status, route{
+		pattern: "GET /v1/status", name: "status", right: Read,
+		summary: "Overview of the cluster, as this member sees it",
+		query: []parameter{
+			optional("current", "boolean", "First catch up with the leader."),
+			timeoutParameter,
+		},
+	})
+	GetOverview = jsonRoute((*clusterHandlers).overview, route{
+		pattern: "GET /v1/overview", name: "overview", right: Read,
+		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
+			"events. It is at most a second old.",
+	})
+	ListMembers = jsonRoute((*clusterHandlers).members, route{
+		pattern: "GET /v1/members", name: "members", right: Read,
+		summary: "Status of each member",
+	})
+	GetPlacement = jsonRoute((*clusterHandlers).placement, route{
+		pattern: "GET /v1/placement", name: "placement", right: Read,
+		summary:    "Who the members are, and which of them hold keys",
+		isBlocking: true,
+	})
+	StreamEvents = rawRoute[NoBody, NoBody]((*clusterHandlers).events, route{
+		pattern: "GET /v1/events", name: "events", right: Read,
+		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
+		query: []parameter{
+			optional("after", "integer", "Only events with a larger seq."),
+			optional("follow", "boolean", "false: end after the stored events."),
+		},
+		media: "text/event-stream",
+	})
+	GetRaft = jsonRoute((*clusterHandlers).raft, route{
+		pattern: "GET /v1/operator/raft", name: "raft", right: Read,
+		summary: "State of the replicated log at this member",
+	})
+	Bootstrap = jsonRoute((*clusterHandlers).bootstrap, route{
+		pattern: "POST /v1/bootstrap", name: "bootstrap", right: Operate,
+		summary: "Form a cluster",
+		query:   timeoutOnly,
+	})
+	Join = jsonRoute((*clusterHandlers).join, route{
+		pattern: "POST /v1/join", name: "join", right: Operate,
+		summary: "Join a cluster",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	Leave = jsonRoute((*clusterHandlers).leave, route{
+		pattern: "POST /v1/leave", name: "leave", right: Operate,
+		summary: "Leave the cluster and stop",
+		query:   []parameter{optional("drop_pinned", "boolean", "Give up the pinned keys of the member.")},
+		status:  http.StatusAccepted,
+	})
+	SetLimits = rawRoute[membership.Limits, membership.Limits]((*clusterHandlers).limits, route{
+		pattern: "PUT /v1/limits", name: "limits", right: Operate,
+		summary: "Change the cluster's limits; fields that are left out stay",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	GetUpgrade = jsonRoute((*clusterHandlers).upgrade, route{
+		pattern: "GET /v1/upgrade", name: "upgrade", right: Read,
+		summary: "The version of the cluster, and what prevents a newer one",
+		query:   timeoutOnly,
+	})
+	DropIndex = jsonRoute((*clusterHandlers).dropIndex, route{
+		pattern: "POST /v1/indexes:drop", name: "dropIndex", right: Operate,
+		summary: "Stop enforcing a unique index that some members lack",
+		query: []parameter{
+			required("type", "string", "The actor type."),
+			required("index", "string", "The unique index."),
+			timeoutParameter,
+		},
+		retry: retryAlways,
+	})
+	FinalizeUpgrade = jsonRoute((*clusterHandlers).finalizeUpgrade, route{
+		pattern: "POST /v1/upgrade:finalize", name: "finalizeUpgrade", right: Operate,
+		summary: "Raise the version of the cluster; no older program can be started afterwards",
+		query: []parameter{
+			optional("type", "string", "Finish the rollout of this actor type's newest schema version instead."),
+			timeoutParameter,
+		},
+		retry: retryAlways,
+	})
+	Locate = jsonRoute((*clusterHandlers).locate, route{
+		pattern: "GET /v1/ring/locate", name: "locate", right: Read,
+		summary: "Where a key is",
+		query:   []parameter{typeParameter, required("key", "string", "The key.")},
+	})
+)
+
+// Membership changes, and recovery from losses.
+var (
+	ListChanges = jsonRoute((*clusterHandlers).changes, route{
+		pattern: "GET /v1/changes", name: "changes", right: Read,
+		summary:    "The running change, then ended ones",
+		isBlocking: true,
+	})
+	PlanChange = jsonRoute((*clusterHandlers).plan, route{
+		pattern: "POST /v1/changes:plan", name: "plan", right: Read,
+		summary: "What a change would do",
+		query:   timeoutOnly,
+	})
+	submitChange = rawRoute[admin.ChangeRequest, membership.Change]((*clusterHandlers).submit, route{
+		pattern: "POST /v1/changes", name: "change", right: Operate,
+		summary: "Start a change; members names the whole ring instead of add and remove, and is safe to repeat",
+		query:   timeoutOnly,
+		headers: idHeaders,
+		retry:   retryAlways,
+		status:  http.StatusAccepted,
+	})
+	GetProgress = jsonRoute((*clusterHandlers).progress, route{
+		pattern: "GET /v1/changes/{id}", name: "progress", right: Read,
+		summary:    "Progress of a change; the id running is the running one",
+		query:      timeoutOnly,
+		isBlocking: true,
+	})
+	SteerChange = jsonRoute((*clusterHandlers).steer, route{
+		pattern: "POST /v1/changes/{id}", right: Operate,
+		summary: "Tell a change to %s; the id running is the running one",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+		actions: []string{"pause", "resume", "abort"},
+	})
+	PlanLoss = jsonRoute((*clusterHandlers).planLoss, route{
+		pattern: "POST /v1/operator/losses:plan", name: "planLoss", right: Read,
+		summary: "What would be lost if members never came back",
+		query:   timeoutOnly,
+	})
+	DeclareLost = jsonRoute((*clusterHandlers).declareLost, route{
+		pattern: "POST /v1/operator/losses", name: "declareLost", right: Operate,
+		summary: "Give up the copies of members that never come back",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	PlanRecovery = jsonRoute((*clusterHandlers).planRecovery, route{
+		pattern: "POST /v1/operator/recovery:plan", name: "planRecovery", right: Read,
+		summary: "What it would mean to form the log again without the voters that do not answer",
+		query:   timeoutOnly,
+	})
+	Recover = jsonRoute((*clusterHandlers).recover, route{
+		pattern: "POST /v1/operator/recovery", name: "recover", right: Operate,
+		summary: "Form the log again from the members that are left",
+		query:   timeoutOnly,
+	})
+)
+
+// Keys and their types.
+var (
+	Explain = jsonRoute((*actorHandlers).explain, route{
+		pattern: "GET /v1/copies/{type}/{key...}", name: "explain", right: Read,
+		summary: "The copies of a key, and what it waits for",
+	})
+	watchKey = rawRoute[NoBody, Watched]((*actorHandlers).watch, route{
+		pattern: "GET /v1/watch/{type}/{key...}", name: "watch", right: Read,
+		summary: "The state of a key now and after each change, as server-sent events. The data of each is JSON." +
+			" The last one has the type problem.",
+		permission: methodNamed("watch"),
+		query:      []parameter{fromParameter},
+		media:      "text/event-stream",
+	})
+	watchPrefix = rawRoute[NoBody, Watched]((*actorHandlers).watchAll, route{
+		pattern: "GET /v1/watch/{type}", name: "watchAll", right: Read,
+		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be " +
+			"skipped. An event of the type progress follows the existing keys.",
+		permission: methodNamed("watch"),
+		query:      []parameter{prefixParameter},
+		media:      "text/event-stream",
+	})
+	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
+		pattern: "GET /v1/types", name: "types", right: Read,
+		summary: "The methods of the actor types that this member knows",
+	})
+	listKeys = jsonRoute((*actorHandlers).list, route{
+		pattern: "GET /v1/actors", name: "list", right: Read,
+		summary: "Keys of a type in their order, with their states. None is missing in between",
+		query: []parameter{
+			typeParameter,
+			optional("member", "string", "Only keys that this member owns."),
+			prefixParameter,
+			afterParameter,
+			optional("limit", "integer", "How many keys; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+)
+
+// Snapshots.
+var (
+	savePart = jsonRoute((*actorHandlers).save, route{
+		pattern: "GET /v1/snapshot", name: "save", right: Operate,
+		summary: "Keys of a type in their order with all that they hold, as a part of a snapshot",
+		query: []parameter{
+			typeParameter,
+			afterParameter,
+			timeoutParameter,
+			optional("snapshot", "integer",
+				"The answer of snapshot:begin. Without it, keys may disagree on durable messages."),
+		},
+	})
+	restorePart = jsonRoute((*actorHandlers).restore, route{
+		pattern: "POST /v1/snapshot", name: "restore", right: Operate,
+		summary:      "Give keys the states that they have in a part of a snapshot",
+		query:        timeoutOnly,
+		retry:        retryWithKey,
+		maxBodyBytes: maxRestore,
+	})
+	BeginSnapshot = jsonRoute((*actorHandlers).beginSnapshot, route{
+		pattern: "POST /v1/snapshot:begin", name: "beginSnapshot", right: Operate,
+		summary: "Begin a snapshot",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	EndSnapshot = jsonRoute((*actorHandlers).endSnapshot, route{
+		pattern: "POST /v1/snapshot:end", name: "endSnapshot", right: Operate,
+		summary: "End a snapshot, and free what keys keep for it",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+)
+
+// Durable messages, workflows and indexes.
+var (
+	ListMessages = jsonRoute((*actorHandlers).listMessages, route{
+		pattern: "GET /v1/messages", name: "messages", right: Read,
+		summary: "The first message of each queue and why it waits, or the dead letters",
+		query: []parameter{
+			optional("dead", "boolean", "List dead letters."),
+			optional("type", "string", "Only senders of this type."),
+			optional("key", "string", "With type: only this sender, and also its delayed messages and reminders."),
+			optional("after", "string", "The field next of the previous page."),
+			optional("limit", "integer", "How many senders; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+	RetryMessage = jsonRoute((*actorHandlers).retryMessage, route{
+		pattern: "POST /v1/messages:retry", name: "retryMessage", right: Operate,
+		summary: "Send a dead letter again",
+		query:   timeoutOnly,
+	})
+	DiscardMessages = jsonRoute((*actorHandlers).discardMessages, route{
+		pattern: "POST /v1/messages:discard", name: "discardMessages", right: Operate,
+		summary: "Delete a dead letter, or all messages that wait for a receiver",
+		query:   timeoutOnly,
+	})
+	PauseMessages = jsonRoute((*actorHandlers).pauseMessages, route{
+		pattern: "POST /v1/messages:pause", name: "pauseMessages", right: Operate,
+		summary: "Stop delivering durable messages",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	ResumeMessages = jsonRoute((*actorHandlers).resumeMessages, route{
+		pattern: "POST /v1/messages:resume", name: "resumeMessages", right: Operate,
+		summary: "Deliver durable messages again",
+		query:   timeoutOnly,
+		retry:   retryAlways,
+	})
+	ListRuns = jsonRoute((*actorHandlers).listRuns, route{
+		pattern: "GET /v1/workflows", name: "runs", right: Read,
+		summary: "Runs of workflows, and what they wait for",
+		query: []parameter{
+			optional("workflow", "string", "Only runs of this workflow."),
+			optional("status", "string", "Only runs with these statuses, separated by commas."),
+			prefixParameter,
+			optional("after", "string", "The field next of the previous page."),
+			optional("limit", "integer", "How many runs; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+	ListIndexes = jsonRoute((*actorHandlers).listIndexes, route{
+		pattern: "GET /v1/indexes", name: "indexes", right: Read,
+		summary: "The secondary indexes, and how far they are built",
+		query:   timeoutOnly,
+	})
+	Find = jsonRoute((*actorHandlers).find, route{
+		pattern: "GET /v1/indexes/{type}/{index}", name: "find", right: Read,
+		summary:    "Keys by their values in an index",
+		permission: indexInPath,
+		query: []parameter{
+			optional("value", "string", "Only keys with this value."),
+			optional("from", "string", "Without value: the lowest value."),
+			optional("to", "string", "Without value: the highest value."),
+			optional("backward", "boolean", "Begin with the highest value."),
+			optional("count", "boolean", "Only count the hits."),
+			optional("after", "string", "The field next of the previous page."),
+			optional("limit", "integer", "How many hits; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+)
+
+// Topics.
+var (
+	ListTopics = jsonRoute((*actorHandlers).listTopics, route{
+		pattern: "GET /v1/topics", name: "topics", right: Read,
+		summary: "The topics, with their offsets and subscribers",
+		query:   timeoutOnly,
+	})
+	DescribeTopic = jsonRoute((*actorHandlers).describeTopic, route{
+		pattern: "GET /v1/topics/{type}/describe", name: "describeTopic", right: Read,
+		summary:    "The offsets and subscribers of a topic",
+		permission: methodNamed("describe"),
+		query:      timeoutOnly,
+	})
+	readTopic = rawRoute[NoBody, TopicEvent]((*actorHandlers).readTopic, route{
+		pattern: "GET /v1/topics/{type}/read", name: "readTopic", right: Read,
+		summary: "The events of a topic, as server-sent events. The ID of each has the offsets at which to " +
+			"resume.",
+		permission: methodNamed("read"),
+		query: []parameter{
+			optional("from", "string", "oldest, end, or the offsets of some partitions, as in 0:17,1:4. "+
+				"The default is oldest, and end for backward. Browsers send it as Last-Event-ID."),
+			optional("backward", "boolean",
+				"Send the events before the offsets, latest first, and then one of the type end."),
+		},
+		media: "text/event-stream",
+	})
+	Publish = jsonRoute((*actorHandlers).publish, route{
+		pattern: "POST /v1/topics/{type}/publish", name: "publish", right: Write,
+		summary:    "Append events to a topic",
+		permission: methodNamed("publish"),
+		query:      timeoutOnly,
+		headers:    idHeaders,
+		retry:      retryWithKey,
+	})
+	Subscribe = jsonRoute((*actorHandlers).subscribe, route{
+		pattern: "POST /v1/topics/{type}/subscribe", name: "subscribe", right: Write,
+		summary:    "Subscribe an actor to a topic, or set its offsets",
+		permission: methodNamed("subscribe"),
+		query:      timeoutOnly,
+	})
+	Unsubscribe = jsonRoute((*actorHandlers).unsubscribe, route{
+		pattern: "POST /v1/topics/{type}/unsubscribe", name: "unsubscribe", right: Write,
+		summary:    "End a subscription",
+		permission: methodNamed("unsubscribe"),
+		query:      timeoutOnly,
+		retry:      retryAlways,
+	})
+)
+
+// Calls of actors. GET is for methods that only read. The OpenAPI document describes each method;
+// see addCalls.
+var (
+	AskActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
+		pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write,
+		permission: methodInPath,
+		query:      []parameter{timeoutParameter, ttlParameter},
+		retry:      retryWithKey,
+	})
+	ReadActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
+		pattern: "GET /v1/actors/{type}/{key}/{method}", right: Read,
+		permission: methodInPath,
+		query:      timeoutOnly,
+	})
+)
