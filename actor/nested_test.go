@@ -109,7 +109,7 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 					e := errand{way[1:], class, how}
 					_, err := run.Ask(ctx, c.Node(0), way[0], e)
 					oneClass(t, what, err, want)
-					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.ActorPath("errands", way[0], "run"), e), want)
+					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.AskActor.At("errands", way[0], "run").Path(), e), want)
 					if how == "add" {
 						for range 2 { // the second time, the key returns the remembered error
 							_, err = run.Ask(ctx, c.Node(0), way[0], e, rpc.WithIdempotencyKey(what))

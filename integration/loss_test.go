@@ -36,8 +36,7 @@ func (c *cluster) writeKeys(n int) map[string]string {
 	}
 	for key := range out {
 		c.until(key+" is everywhere", func(ctx context.Context) (bool, string) {
-			var es []admin.Explanation
-			err := c.client.Do(ctx, "GET", "/v1/copies/kv/"+key, nil, &es, true)
+			es, err := api.Explain.At("kv", key).Call(ctx, c.client, nil)
 			ok := err == nil && len(es) > 0
 			for _, e := range es {
 				ok = ok && e.Stamp == es[0].Stamp && e.Stamp != ""
@@ -74,8 +73,8 @@ func (c *cluster) checkBlocked(key string, members ...string) {
 	if b, _, err := c.client.Get(ctx, key); err == nil || errors.Is(err, rpc.ErrNotFound) {
 		c.t.Errorf("%s is served as %q, %v", key, b, err)
 	}
-	var es []admin.Explanation
-	c.must(c.client.Do(waitContext(c.t), "GET", "/v1/copies/kv/"+key, nil, &es, true))
+	es, err := api.Explain.At("kv", key).Call(waitContext(c.t), c.client, nil)
+	c.must(err)
 	for _, m := range members {
 		found := false
 		for _, e := range es {
@@ -140,7 +139,7 @@ func TestDeclareLost(t *testing.T) {
 		t.Errorf("something was changed: %s, %+v", &now, now.Lost)
 	}
 
-	var l api.Loss
+	var l membership.Loss
 	out := expect(t, c, 0, "", "operator", "declare-lost", a.ID, b.ID,
 		"--why", "the power went", "--by", "me", "--yes", "--format", "json")
 	c.must(json.Unmarshal([]byte(out), &l))
@@ -150,7 +149,7 @@ func TestDeclareLost(t *testing.T) {
 	c.awaitReady(c.members...)
 	c.checkKeys(want)
 	expect(t, c, 0, "", "status")
-	again, err := c.client.DeclareLost(waitContext(t),
+	again, err := api.DeclareLost.Call(waitContext(t), c.client,
 		admin.LossRequest{Members: []string{b.ID, a.ID}, ExpectVersion: p.Version, By: "me", Why: "the power went"})
 	if err != nil || again.Version != l.Version || len(c.placement().Lost) != 1 {
 		t.Errorf("sent again it is %+v, %v", again, err)

@@ -193,8 +193,7 @@ func TestHasState(t *testing.T) {
 func TestDeleteKeepsDedupAndMessagePages(t *testing.T) {
 	a := &activation{work: new(work)}
 	a.putPages(Change{Name: FirstRequestPage}, Change{Name: DuePage}, Change{Name: "value"})
-	const marked = false
-	a.change([]Change{{Delete: true}}, marked)
+	a.change([]Change{{Delete: true}})
 	for name, want := range map[string]bool{FirstRequestPage: true, DuePage: true, "value": false} {
 		if _, got := a.pages.Get(name); got != want {
 			t.Errorf("page %s exists: got %t, want %t", name, got, want)

@@ -9,15 +9,13 @@ import (
 	"chainmail/admin"
 )
 
-// Overview describes the health and current activity of a cluster, for the web console and the
-// command "top". It includes the caller's access level, which determines the actions on offer.
+// Overview describes the health and current activity of a cluster, for the web console.
+// It includes the caller's access level, which determines the actions on offer.
 type Overview struct {
 	Health Health `json:"health"`
 	Status Status `json:"status"`
 	Right  string `json:"right"` // of the caller: read, write or operate
 	admin.Overview
-	Members []MemberStatus  `json:"members"`
-	Change  *ChangeProgress `json:"change,omitempty"`
 }
 
 const (
@@ -68,30 +66,26 @@ func (o *overviews) get(create func(context.Context) (Overview, error)) *overvie
 	return x
 }
 
-func (h *clusterHandlers) overview(w http.ResponseWriter, r *http.Request) error {
+func (h *clusterHandlers) overview(_ context.Context, r *http.Request, _ NoBody) (Overview, error) {
 	x := h.overviews.get(h.overviewNow)
 	select {
 	case <-x.ready:
 	case <-r.Context().Done():
-		return nil
+		return Overview{}, r.Context().Err()
 	}
 	if x.err != nil {
-		return x.err
+		return Overview{}, x.err
 	}
 	out := x.Overview
 	has, _, _ := h.auth.rights(r)
 	out.Right = has.String()
-	return reply(w, http.StatusOK, out)
+	return out, nil
 }
 
 func (h *clusterHandlers) overviewNow(ctx context.Context) (Overview, error) {
 	all, err := h.node.Admin().Overview(ctx)
 	all = h.opt.Rename.overview(all)
-	out := Overview{Status: h.statusNow(ctx), Overview: all, Members: mapSlice(all.Members, exactStatus)}
-	if all.Change != nil {
-		change := exactProgress(*all.Change)
-		out.Change = &change
-	}
+	out := Overview{Status: h.statusNow(ctx), Overview: all}
 	out.Health = healthOf(out)
 	out.Health.Next = h.opt.Rename.Text(out.Health.Next)
 	return out, err
