@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -87,7 +86,6 @@ type Cluster struct {
 	opts   Options
 	timing timing
 	net    *Network
-	dir    string
 	clock  clock
 
 	mu      sync.Mutex
@@ -97,7 +95,6 @@ type Cluster struct {
 
 type member struct {
 	id      string
-	host    *host
 	node    *chainmail.Node
 	dead    bool
 	removed bool
@@ -122,7 +119,7 @@ func New(t TB, o Options) *Cluster {
 	if o.Latency < 0 {
 		t.Fatalf("chainmailtest: Latency is %s; it must not be negative", o.Latency)
 	}
-	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(), dir: t.TempDir()}
+	c := &Cluster{t: t, opts: o, timing: currentTiming(), net: NewNetwork(t)}
 	c.net.latency = o.Latency
 	c.handle = calls.Via(anyMember{c})
 	c.timing.heartbeat = cmp.Or(o.Heartbeat, c.timing.heartbeat)
@@ -157,36 +154,35 @@ func New(t TB, o Options) *Cluster {
 	return c
 }
 
-func (c *Cluster) config(i int, h *host) chainmail.Config {
-	cfg := chainmail.Config{
-		NodeID: h.name, ClusterName: c.t.Name(), BindAddr: Address(h.name), Network: h,
-		DataDir: filepath.Join(c.dir, h.name), Store: chainmail.StoreMemory,
-		Replicas: c.opts.Replicas, Types: c.opts.Types, Raft: chainmail.Raft{Heartbeat: c.timing.heartbeat},
-		Membership: chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter},
-		TLS:        chainmail.TLS{Mode: chainmail.TLSInsecure},
-	}
-	coordinator.SetCommitTimeout(&cfg.Raft, c.timing.commit)
+// configure applies the cluster's options to the configuration of member i.
+func (c *Cluster) configure(i int, cfg *chainmail.Config) {
+	cfg.ClusterName = c.t.Name()
+	cfg.Store = chainmail.StoreMemory
 	if c.opts.Durable {
 		cfg.Store = chainmail.StorePebble
 	}
-	cfg.Workers, cfg.Dependencies, cfg.Clock = c.timing.workers, c.opts.Dependencies, &c.clock
+	cfg.Replicas = c.opts.Replicas
+	cfg.Types = c.opts.Types
+	cfg.Dependencies = c.opts.Dependencies
+	cfg.Raft.Heartbeat = c.timing.heartbeat
+	cfg.Membership = chainmail.Membership{DownAfter: c.timing.downAfter, RemoveDownAfter: c.opts.RemoveDownAfter}
+	cfg.Workers = c.timing.workers
+	cfg.Clock = &c.clock
 	cfg.OnRemoved = func(ctx context.Context) { c.drain(ctx, i) }
 	if c.opts.Config != nil {
-		c.opts.Config(i, &cfg)
+		c.opts.Config(i, cfg)
 	}
-	return cfg
 }
 
 // start starts or restarts member i.
 func (c *Cluster) start(i int) *member {
 	c.t.Helper()
 	name := fmt.Sprintf("m%d", i)
-	h := c.net.host(name)
-	node, err := chainmail.Start(context.WithoutCancel(c.t.Context()), c.config(i, h))
+	node, err := c.net.Start(name, func(cfg *chainmail.Config) { c.configure(i, cfg) })
 	if err != nil {
 		c.t.Fatalf("chainmailtest: %v", err)
 	}
-	m := &member{id: name, host: h, node: node}
+	m := &member{id: name, node: node}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if i < len(c.members) {
@@ -201,18 +197,9 @@ func (c *Cluster) start(i int) *member {
 // close kills all members. A graceful stop is not possible, because no member would be left to
 // take over the keys.
 func (c *Cluster) close() {
-	var wg sync.WaitGroup
-	for _, m := range c.all() {
-		m.host.kill()
+	if err := c.net.killAll(); err != nil {
+		c.t.Errorf("chainmailtest: %v", err)
 	}
-	for _, m := range c.all() {
-		wg.Go(func() {
-			if err := m.node.Admin().Crash(); err != nil {
-				c.t.Errorf("chainmailtest: close %s: %v", m.id, err)
-			}
-		})
-	}
-	wg.Wait()
 }
 
 // all returns a snapshot of all members, including dead and removed ones.

@@ -5,19 +5,17 @@ import "time"
 // kill kills a member, without a handover.
 func (c *Cluster) kill(i int) {
 	c.t.Helper()
-	c.stopWith(i, func(m *member) error { m.host.kill(); return m.node.Admin().Crash() })
+	if err := c.net.Kill(c.markDead(i).id); err != nil {
+		c.t.Errorf("chainmailtest: %v", err)
+	}
 }
 
-// stopWith marks member i as dead, and stops its process with the given function.
-func (c *Cluster) stopWith(i int, end func(*member) error) {
-	c.t.Helper()
+// markDead stops Any from returning member i, and returns that member.
+func (c *Cluster) markDead(i int) *member {
 	c.mu.Lock()
-	m := c.members[i]
-	m.dead = true
-	c.mu.Unlock()
-	if err := end(m); err != nil {
-		c.t.Errorf("chainmailtest: close %s: %v", m.id, err)
-	}
+	defer c.mu.Unlock()
+	c.members[i].dead = true
+	return c.members[i]
 }
 
 // Stop stops members one after the other with Node.Close, as a planned restart does. Each member
@@ -26,9 +24,14 @@ func (c *Cluster) Stop(which ...int) {
 	c.t.Helper()
 	c.checkIndexes("Stop", which...)
 	for _, i := range which {
-		if !c.all()[i].dead {
-			c.stopWith(i, func(m *member) error { defer m.host.kill(); return m.node.Close() })
+		if c.all()[i].dead {
+			continue
 		}
+		m := c.markDead(i)
+		if err := m.node.Close(); err != nil {
+			c.t.Errorf("chainmailtest: close %s: %v", m.id, err)
+		}
+		c.net.Kill(m.id) // for the connections that are left
 	}
 }
 

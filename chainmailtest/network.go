@@ -8,13 +8,21 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"chainmail"
 )
 
-// Network connects members in memory, for tests that start their members themselves. A Cluster has
-// its own. Data that is sent over a broken link waits until the link works again. As with TCP,
-// nothing is lost and no connection is reset.
+// Network runs members on named hosts, and connects them in memory. A Cluster is built on one. Use
+// a Network directly to test how members find each other, or to move their disks and addresses.
+//
+// Data that is sent over a broken link waits until the link works again. As with TCP, nothing is
+// lost and no connection is reset. All methods are safe for concurrent use.
 type Network struct {
+	ctx context.Context // for the start of members
+	dir string
+
 	mu        sync.Mutex
+	processes map[string]process   // by host: the last one that has started
 	listeners map[string]*listener // by address
 	cut       map[link]bool
 	delay     map[link]time.Duration
@@ -28,10 +36,23 @@ type Network struct {
 // link is a directed link from one host to another.
 type link struct{ from, to string }
 
-// NewNetwork returns a network without hosts. All its links work.
-func NewNetwork() *Network {
-	return &Network{listeners: map[string]*listener{}, cut: map[link]bool{}, delay: map[link]time.Duration{}, paused: map[string]bool{},
-		pipes: map[*pipe]bool{}, cards: map[string]*card{}, changed: make(chan struct{})}
+// NewNetwork returns a network without hosts. All its links work. The members that Start has
+// started are killed when the test ends.
+func NewNetwork(t TB) *Network {
+	n := &Network{
+		ctx:       context.WithoutCancel(t.Context()),
+		dir:       t.TempDir(),
+		processes: map[string]process{},
+		listeners: map[string]*listener{},
+		cut:       map[link]bool{},
+		delay:     map[link]time.Duration{},
+		paused:    map[string]bool{},
+		pipes:     map[*pipe]bool{},
+		cards:     map[string]*card{},
+		changed:   make(chan struct{}),
+	}
+	t.Cleanup(func() { n.killAll() })
+	return n
 }
 
 // Cut breaks the link from one host to another, or repairs it if broken is false. The other
@@ -104,16 +125,9 @@ const port = "1"
 // Address returns the listen address of the host with the given name.
 func Address(name string) string { return net.JoinHostPort(name, port) }
 
-// Host is one process's access to a Network. Set it as that process's chainmail.Config.Network.
-type Host struct{ *host }
-
-// Host returns a Host for a process that listens at Address(name). Each start of a process needs a
-// new Host.
-func (n *Network) Host(name string) *Host { return &Host{n.host(name)} }
-
-// Kill closes everything that the process has open, like a kernel when a process ends. Close its
-// node afterwards.
-func (h *Host) Kill() { h.kill() }
+// Host returns access to the network from the host with the given name, for a client or another
+// program that Start does not run.
+func (n *Network) Host(name string) chainmail.Network { return n.host(name) }
 
 // host is one member's access to the in-memory network, from its start until it is killed. It
 // implements chainmail.Network.

@@ -34,27 +34,27 @@ type agents struct {
 const bootstrapThree = "bootstrap --voter n1=n1:1,n2=n2:1,n3=n3:1"
 
 func withAgents(t *testing.T, f func(*testing.T, *agents)) {
-	testenv.VirtualTime(t, func(t *testing.T) { f(t, &agents{t: t, net: chainmailtest.NewNetwork()}) })
+	testenv.VirtualTime(t, func(t *testing.T) { f(t, &agents{t: t, net: chainmailtest.NewNetwork(t)}) })
 }
 
-type aliasHost struct{ *chainmailtest.Host }
+type aliasHost struct{ chainmail.Network }
 
 func (h aliasHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return h.Host.Dial(ctx, strings.TrimPrefix(addr, "alias-"))
+	return h.Network.Dial(ctx, strings.TrimPrefix(addr, "alias-"))
 }
 
 // start starts a member. edit may be nil.
 func (a *agents) start(id string, edit func(*chainmail.Config)) *chainmail.Node {
-	cfg := chainmail.Config{NodeID: id, BindAddr: chainmailtest.Address(id), Network: aliasHost{a.net.Host(id)},
-		TLS: chainmail.TLS{Mode: chainmail.TLSInsecure}}
-	if edit != nil {
-		edit(&cfg)
-	}
-	n, err := chainmail.Start(a.t.Context(), cfg)
+	n, err := a.net.Start(id, func(c *chainmail.Config) {
+		c.Network = aliasHost{c.Network}
+		c.DataDir = ""
+		if edit != nil {
+			edit(c)
+		}
+	})
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	a.t.Cleanup(func() { n.Close() })
 	a.nodes.Store(id, n)
 	return n
 }

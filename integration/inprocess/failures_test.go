@@ -153,13 +153,13 @@ func TestLeaveAfterRestart(t *testing.T) {
 		g := newGroup(t)
 		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StorePebble }
 		leader, id, _ := g.three(set)
-		g.kill(id)
+		g.Kill(id)
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
 		defer done()
 		if err := g.start(id, id, set).Leave(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if p := coordinator.Of(g.nodes[leader]).Placement(); p.Places(id) {
+		if p := coordinator.Of(g.Node(leader)).Placement(); p.Places(id) {
 			t.Errorf("%s is still on the ring: %s", id, p)
 		}
 	})
@@ -195,8 +195,8 @@ func TestLostMemberIsRemoved(t *testing.T) {
 			c.Replicas = 2
 			c.Membership.RemoveDownAfter = time.Minute
 		})
-		n := g.nodes[leader]
-		g.kill(dead)
+		n := g.Node(leader)
+		g.Kill(dead)
 		g.until(10*time.Second, "it is down", func() bool { m, _ := coordinator.Of(n).Placement().Member(dead); return m.Down })
 		if _, err := n.Admin().DeclareLost(t.Context(), admin.LossRequest{Members: []string{dead}, Why: "fire"}); err != nil {
 			t.Fatal(err)

@@ -2,7 +2,6 @@ package inprocess
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -22,47 +21,27 @@ func joinFounders(c *chainmail.Config) {
 	}
 }
 
-// group is a set of members that the test starts itself. Their network can lose links.
+// group has shorthands for tests in which the members on a network find each other by themselves.
 type group struct {
-	t     *testing.T
-	net   *chainmailtest.Network
-	dir   string
-	hosts map[string]*chainmailtest.Host
-	nodes map[string]*chainmail.Node
+	*chainmailtest.Network
+	t *testing.T
 }
 
-func newGroup(t *testing.T) *group {
-	g := &group{t: t, net: chainmailtest.NewNetwork(), dir: t.TempDir(),
-		hosts: map[string]*chainmailtest.Host{}, nodes: map[string]*chainmail.Node{}}
-	t.Cleanup(func() {
-		for at := range g.nodes {
-			g.kill(at)
-		}
-	})
-	return g
-}
+func newGroup(t *testing.T) *group { return &group{chainmailtest.NewNetwork(t), t} }
 
-// start starts a process as member id on a host of the network. Each host has its own disk.
+// start starts the member id on a host, with a store in memory.
 func (g *group) start(id, at string, set func(*chainmail.Config)) *chainmail.Node {
 	g.t.Helper()
-	h := g.net.Host(at)
-	cfg := chainmail.Config{NodeID: id, ClusterName: "group", BindAddr: chainmailtest.Address(at), Network: h,
-		DataDir: filepath.Join(g.dir, at),
-		Store:   chainmail.StoreMemory,
-		TLS:     chainmail.TLS{Mode: chainmail.TLSInsecure}}
-	coordinator.SetCommitTimeout(&cfg.Raft, 250*time.Millisecond)
-	set(&cfg)
-	n, err := chainmail.Start(g.t.Context(), cfg)
+	n, err := g.Start(at, func(c *chainmail.Config) {
+		c.NodeID = id
+		c.ClusterName = "group"
+		c.Store = chainmail.StoreMemory
+		set(c)
+	})
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	g.hosts[at], g.nodes[at] = h, n
 	return n
-}
-
-func (g *group) kill(at string) {
-	g.hosts[at].Kill()
-	g.nodes[at].Admin().Crash()
 }
 
 // three starts three members that form a cluster. It returns their ids, with the leader first.
@@ -74,15 +53,15 @@ func (g *group) three(set func(*chainmail.Config)) (leader, second, third string
 	for _, id := range founders {
 		g.ready(id)
 	}
-	i := slices.IndexFunc(founders, func(id string) bool { return coordinator.Of(g.nodes[id]).IsLeader() })
+	i := slices.IndexFunc(founders, func(id string) bool { return coordinator.Of(g.Node(id)).IsLeader() })
 	return founders[i], founders[(i+1)%3], founders[(i+2)%3]
 }
 
 // cut breaks all links between a host and others, or repairs them.
 func (g *group) cut(at string, broken bool, from ...string) {
 	for _, o := range from {
-		g.net.Cut(at, o, broken)
-		g.net.Cut(o, at, broken)
+		g.Cut(at, o, broken)
+		g.Cut(o, at, broken)
 	}
 }
 
@@ -99,7 +78,7 @@ func (g *group) ready(at string) {
 	g.t.Helper()
 	ctx, done := context.WithTimeout(g.t.Context(), time.Minute)
 	defer done()
-	if err := g.nodes[at].WaitReady(ctx); err != nil {
+	if err := g.Node(at).WaitReady(ctx); err != nil {
 		g.t.Fatalf("%s: %v", at, err)
 	}
 }

@@ -72,7 +72,7 @@ func (w *twoClusters) certificate(role, id string) certs.Pair {
 func (w *twoClusters) run(disk, host string, expect int, seeds ...string) *chainmail.Node {
 	w.t.Helper()
 	return w.start("m"+disk[1:], host, func(c *chainmail.Config) {
-		c.DataDir, c.Store = filepath.Join(w.dir, disk), chainmail.StorePebble
+		c.DataDir, c.Store = w.Dir(disk), chainmail.StorePebble
 		c.BootstrapExpect, c.RetryJoin = expect, hostAddrs(seeds...)
 		c.Logger = slog.New(slog.NewTextHandler(&w.logs, nil))
 		if w.ca != "" {
@@ -91,11 +91,11 @@ func (w *twoClusters) formCluster(disks ...string) string {
 	for _, disk := range disks {
 		w.ready(disk)
 	}
-	return coordinator.Of(w.nodes[disks[0]]).ClusterID()
+	return coordinator.Of(w.Node(disks[0])).ClusterID()
 }
 
 func (w *twoClusters) wipe(disk string) {
-	if err := os.RemoveAll(filepath.Join(w.dir, disk)); err != nil {
+	if err := os.RemoveAll(w.Dir(disk)); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -115,7 +115,7 @@ func (w *twoClusters) wantConflict(n *chainmail.Node, clusterID, host string) {
 }
 
 func (w *twoClusters) dial(clusterID string, seeds ...string) (*client.Client, error) {
-	cfg := client.Config{Members: hostAddrs(seeds...), ClusterName: "group", ClusterID: clusterID, Dial: w.net.Host("client").Dial}
+	cfg := client.Config{Members: hostAddrs(seeds...), ClusterName: "group", ClusterID: clusterID, Dial: w.Host("client").Dial}
 	if w.ca != "" {
 		files := w.certificate(transport.RoleClient, "app")
 		cfg.TLS = client.TLS{CAFile: certs.CA(w.ca).Cert, CertFile: files.Cert, KeyFile: files.Key}
@@ -132,14 +132,14 @@ func (w *twoClusters) dial(clusterID string, seeds ...string) (*client.Client, e
 func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 		w.formCluster("x1", "x2", "x3")
-		if _, err := w.nodes["x1"].Counter().Add(t.Context(), "balance", 100); err != nil {
+		if _, err := w.Node("x1").Counter().Add(t.Context(), "balance", 100); err != nil {
 			t.Fatal(err)
 		}
-		revision := coordinator.Of(w.nodes["x1"]).Placement().Revision
+		revision := coordinator.Of(w.Node("x1")).Placement().Revision
 		incarnations := map[string]uint64{}
 		for _, disk := range []string{"x1", "x2", "x3"} {
-			incarnations[disk] = w.nodes[disk].Admin().Incarnation()
-			w.kill(disk)
+			incarnations[disk] = w.Node(disk).Admin().Incarnation()
+			w.Kill(disk)
 		}
 		other := coordinator.Of(w.run("y3", "x3", 1))
 		w.ready("x3")
@@ -155,9 +155,9 @@ func TestOtherClusterCannotRemoveMembers(t *testing.T) {
 				t.Errorf("%s has archived its copies: got incarnation %x, want %x", disk, got, incarnations[disk])
 			}
 		}
-		w.wantConflict(w.nodes["x1"], other.ClusterID(), "x3")
+		w.wantConflict(w.Node("x1"), other.ClusterID(), "x3")
 		w.ready("new")
-		if sum, err := w.nodes["new"].Counter().Get(t.Context(), "balance"); sum != 100 || err != nil {
+		if sum, err := w.Node("new").Counter().Get(t.Context(), "balance"); sum != 100 || err != nil {
 			t.Errorf("got counter %d, %v, want 100", sum, err)
 		}
 		if got := other.Status().LastIndex; got != before {
@@ -175,41 +175,41 @@ func TestNoClusterFormsBesideSilentMembers(t *testing.T) {
 		old, fresh := []string{"x1", "x2", "x3"}, []string{"y4", "y5", "y6"}
 		all := slices.Concat(old, fresh)
 		oldID := w.formCluster(old...)
-		if _, err := w.nodes["x1"].KV().Put(t.Context(), "k", []byte("v")); err != nil {
+		if _, err := w.Node("x1").KV().Put(t.Context(), "k", []byte("v")); err != nil {
 			t.Fatal(err)
 		}
 		voters := map[string]string{}
 		for i, disk := range fresh {
-			w.kill(old[i])
+			w.Kill(old[i])
 			w.cut(disk, true, "x1") // the others refuse connections
 			n := w.run(disk, disk, 3, all...)
 			voters[n.ID()] = n.Addr()
 		}
 		time.Sleep(30 * time.Second)
 		for _, disk := range fresh {
-			err := coordinator.Of(w.nodes[disk]).NotJoined()
+			err := coordinator.Of(w.Node(disk)).NotJoined()
 			if !strings.Contains(fmt.Sprint(err), "cluster bootstrap --voter m4=y4:1") {
 				t.Fatalf("%s: got %v, want an error with the command that forms the cluster", disk, err)
 			}
 			w.cut(disk, false, "x1")
 		}
 
-		if err := coordinator.Of(w.nodes["y4"]).Bootstrap(waitContext(t), voters, false); err != nil {
+		if err := coordinator.Of(w.Node("y4")).Bootstrap(waitContext(t), voters, false); err != nil {
 			t.Fatal(err)
 		}
 		for _, disk := range fresh {
 			w.ready(disk)
 		}
-		freshID := coordinator.Of(w.nodes["y4"]).ClusterID()
+		freshID := coordinator.Of(w.Node("y4")).ClusterID()
 		for _, disk := range old {
 			w.run(disk, disk, 3, all...)
 		}
 		w.ready("x1")
-		if value, _, err := w.nodes["x1"].KV().Get(t.Context(), "k"); string(value) != "v" {
+		if value, _, err := w.Node("x1").KV().Get(t.Context(), "k"); string(value) != "v" {
 			t.Errorf("got %q, %v from the old cluster, want v", value, err)
 		}
-		w.wantConflict(w.nodes["x1"], freshID, "y5")
-		w.wantConflict(w.nodes["y4"], oldID, "x2")
+		w.wantConflict(w.Node("x1"), freshID, "y5")
+		w.wantConflict(w.Node("y4"), oldID, "x2")
 
 		// Whoever finds both clusters chooses neither.
 		joiner := coordinator.Of(w.run("z7", "z7", 0, all...))
@@ -240,27 +240,27 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 			}
 			withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 				x, y := w.formCluster("x1", "x2", "x3"), w.formCluster("y1", "y2", "y3")
-				w.kill("x3")
-				w.kill("y3")
+				w.Kill("x3")
+				w.Kill("y3")
 				if wiped {
 					w.wipe("x3")
 					w.wipe("y3")
 				}
 				time.Sleep(5 * time.Second)
-				before := coordinator.Of(w.nodes["y1"]).Placement().Revision
+				before := coordinator.Of(w.Node("y1")).Placement().Revision
 				w.cut("y3", true, "x1", "x2") // at first only the wrong cluster talks to it
 				w.run("x3", "y3", 3, "x1", "x2")
 				time.Sleep(15 * time.Second)
 				w.cut("y3", false, "x1", "x2")
 				w.ready("y3")
-				if got := coordinator.Of(w.nodes["y1"]).Placement().Revision; got != before {
+				if got := coordinator.Of(w.Node("y1")).Placement().Revision; got != before {
 					t.Errorf("the other cluster has changed: got revision %d, want %d", got, before)
 				}
-				w.wantConflict(w.nodes["y1"], x, "y3")
+				w.wantConflict(w.Node("y1"), x, "y3")
 				w.run("y3", "x3", 3, "y1", "y2")
 				w.ready("x3")
 				for host, want := range map[string]string{"y3": x, "x3": y} {
-					if got := coordinator.Of(w.nodes[host]).Placement().ClusterID; got != want {
+					if got := coordinator.Of(w.Node(host)).Placement().ClusterID; got != want {
 						t.Errorf("the member at %s: got cluster %s, want %s", host, got, want)
 					}
 				}
@@ -274,17 +274,17 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 func TestSplitAfterRecoveryIsReported(t *testing.T) {
 	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
 		w.formCluster("x1", "x2", "x3")
-		w.kill("x1")
-		w.kill("x2")
-		w.recover(w.nodes["x3"], "m1", "m2")
+		w.Kill("x1")
+		w.Kill("x2")
+		w.recover(w.Node("x3"), "m1", "m2")
 		w.cut("x3", true, "x1", "x2")
 		w.run("x1", "x1", 3, "x1", "x2", "x3")
 		w.run("x2", "x2", 3, "x1", "x2", "x3")
-		w.until(time.Minute, "the old log has a leader", coordinator.Of(w.nodes["x1"]).Led)
+		w.until(time.Minute, "the old log has a leader", coordinator.Of(w.Node("x1")).Led)
 		w.cut("x3", false, "x1", "x2")
-		for host, n := range w.nodes {
+		for _, host := range []string{"x1", "x2", "x3"} {
 			w.until(10*time.Second, host+" reports the split", func() bool {
-				return slices.ContainsFunc(n.Admin().Conflicts(), admin.Conflict.IsSplit)
+				return slices.ContainsFunc(w.Node(host).Admin().Conflicts(), admin.Conflict.IsSplit)
 			})
 		}
 		if !strings.Contains(w.logs.String(), "there are two logs") {
@@ -299,14 +299,14 @@ func TestRecoveryBesideWipedMembers(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
 		w.formCluster("x1", "x2", "x3")
 		for _, disk := range []string{"x1", "x2"} {
-			w.kill(disk)
+			w.Kill(disk)
 			w.wipe(disk)
 		}
 		for _, disk := range []string{"x1", "x2"} {
 			w.run(disk, disk, 3, "x1", "x2", "x3")
 		}
-		w.recover(w.nodes["x3"], "m1", "m2")
-		for host := range w.nodes {
+		w.recover(w.Node("x3"), "m1", "m2")
+		for _, host := range []string{"x1", "x2", "x3"} {
 			w.ready(host)
 		}
 	})
@@ -339,7 +339,7 @@ func TestClientNamesTheNewCluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.kill("x1")
+		w.Kill("x1")
 		w.wipe("x1")
 		fresh := w.formCluster("x1")
 		_, err = c.KV().Put(t.Context(), "k", nil)
@@ -355,13 +355,13 @@ func TestMixedDataDirectoryIsRefused(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		w := &twoClusters{group: newGroup(t)}
 		x, y := w.formCluster("x1"), w.formCluster("y1")
-		w.kill("x1")
-		w.kill("y1")
-		raft := filepath.Join(w.dir, "x1", "raft")
-		if err := errors.Join(os.RemoveAll(raft), os.Rename(filepath.Join(w.dir, "y1", "raft"), raft)); err != nil {
+		w.Kill("x1")
+		w.Kill("y1")
+		raft := filepath.Join(w.Dir("x1"), "raft")
+		if err := errors.Join(os.RemoveAll(raft), os.Rename(filepath.Join(w.Dir("y1"), "raft"), raft)); err != nil {
 			t.Fatal(err)
 		}
-		_, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "m1", ClusterName: "group", DataDir: filepath.Join(w.dir, "x1")})
+		_, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "m1", ClusterName: "group", DataDir: w.Dir("x1")})
 		if text := fmt.Sprint(err); !strings.Contains(text, x) || !strings.Contains(text, y) {
 			t.Errorf("got %v, want an error that names both clusters", err)
 		}

@@ -115,7 +115,7 @@ func removeUnnoticed(t *testing.T, network *chainmailtest.Network, a *chainmail.
 func TestStandbyComesBack(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		first, c := startPair(t, chainmailtest.NewNetwork())
+		first, c := startPair(t, chainmailtest.NewNetwork(t))
 		standby := start(t, c)
 		ready(t, standby)
 		c.RetryJoin = nil // its store knows the others
@@ -145,7 +145,7 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 			}
 			n.Close()
 		}
-		network := chainmailtest.NewNetwork()
+		network := chainmailtest.NewNetwork(t)
 		first, c := startPair(t, network)
 		b := start(t, c)
 		ctx := waitContext(t)
@@ -171,7 +171,7 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 func TestJoinRingLearnsOfRemoval(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		network := chainmailtest.NewNetwork()
+		network := chainmailtest.NewNetwork(t)
 		first, c := startPair(t, network)
 		b := start(t, c)
 		ready(t, b)
@@ -187,7 +187,7 @@ func TestJoinRingLearnsOfRemoval(t *testing.T) {
 func TestRemovalDuringOnRemoved(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		network := chainmailtest.NewNetwork()
+		network := chainmailtest.NewNetwork(t)
 		first, c := startPair(t, network)
 		called, resume := make(chan struct{}), make(chan struct{})
 		c.OnRemoved = func(context.Context) { close(called); <-resume }
@@ -211,7 +211,7 @@ func TestLeaveEndsWithoutError(t *testing.T) {
 	t.Parallel()
 	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {
 		testenv.VirtualTime(t, func(t *testing.T) {
-			network := chainmailtest.NewNetwork()
+			network := chainmailtest.NewNetwork(t)
 			first, c := startPair(t, network)
 			b := start(t, c)
 			ready(t, b)

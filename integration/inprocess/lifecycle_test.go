@@ -76,11 +76,11 @@ var lifeCycleEvents = []struct {
 	happen func(*lifeCycleCase)
 }{
 	{"restart", func(c *lifeCycleCase) {
-		c.kill("x")
+		c.Kill("x")
 		c.start("x")
 	}},
 	{"wipe", func(c *lifeCycleCase) {
-		c.kill("x")
+		c.Kill("x")
 		c.move("x", "clone")
 		c.refused = "clone"
 		c.start("x")
@@ -97,14 +97,14 @@ var lifeCycleEvents = []struct {
 		time.Sleep(2 * removeDownAfter)
 	}},
 	{"slow link", func(c *lifeCycleCase) { // it stays slow, and x starts over it
-		c.kill("x")
-		c.eachLink("x", func(from, to string) { c.network.Delay(from, to, 300*time.Millisecond) })
+		c.Kill("x")
+		c.eachLink("x", func(from, to string) { c.Delay(from, to, 300*time.Millisecond) })
 		c.start("x")
 	}},
 	{"new leader", func(c *lifeCycleCase) {
 		leader := c.log().Status().LeaderID
 		c.resume()
-		c.kill(leader)
+		c.Kill(leader)
 		c.start(leader)
 	}},
 	{"abort", func(c *lifeCycleCase) {
@@ -132,15 +132,15 @@ var lifeCycleEvents = []struct {
 // looks like a disk that was moved to a new machine, so the copy replaces x.
 func (c *lifeCycleCase) clone() {
 	m := c.record("x")
-	coordinator.Of(c.nodes["x"]).CatchUp(c.t.Context())
+	coordinator.Of(c.Node("x")).CatchUp(c.t.Context())
 	c.copy("x", "clone")
 	err := c.startAs("x", "clone")
 	if m.Down || m.State == admin.Left {
 		c.must(err)
-		until(c.t, "the copy has registered", func() bool { return c.record("x").Address == c.nodes["clone"].Addr() })
+		until(c.t, "the copy has registered", func() bool { return c.record("x").Address == c.Node("clone").Addr() })
 		c.reconnect("x")
 		until(c.t, "the replaced process has ended", func() bool { return c.hasEnded("x") })
-		c.kill("x")
+		c.Kill("x")
 		c.host = "clone"
 		c.refused = "x"
 		return
@@ -158,12 +158,12 @@ func (c *lifeCycleCase) resume() {
 // isSettled reports whether the ring is what the operator has asked for, and x is listed or has left.
 // Like a supervisor, it starts x again after ErrRemoved and after a shutdown.
 func (c *lifeCycleCase) isSettled() bool {
-	n, m, p := c.nodes[c.host], c.record("x"), c.log().Placement()
+	n, m, p := c.Node(c.host), c.record("x"), c.log().Placement()
 	if len(p.Base) > 0 && len(p.Target) < 3 {
 		c.t.Fatalf("got %s, want enough members for three replicas", p)
 	}
 	if c.hasEnded(c.host) && (errors.Is(n.Err(), chainmail.ErrRemoved) || m.Cause == admin.CauseShutdown) {
-		c.kill(c.host)
+		c.Kill(c.host)
 		c.must(c.startAs("x", c.host))
 		return false
 	}
@@ -190,7 +190,7 @@ func TestEachStateWithEachEvent(t *testing.T) {
 				testenv.VirtualTime(t, func(t *testing.T) {
 					c := &lifeCycleCase{supervised: newSupervised(t), host: "x"}
 					c.enter(state)
-					old := c.nodes["x"].Admin().Incarnation()
+					old := c.Node("x").Admin().Incarnation()
 					event.happen(c)
 					c.checkOutcome(old)
 				})
@@ -218,9 +218,9 @@ func (c *lifeCycleCase) checkOutcome(old uint64) {
 	if c.refused == "" {
 		return
 	}
-	c.kill(c.host)
+	c.Kill(c.host)
 	// The process may come back with an empty store, but not with the old one.
-	if err := c.startAs("x", c.refused); err != nil || c.nodes[c.refused].Admin().Incarnation() == old {
+	if err := c.startAs("x", c.refused); err != nil || c.Node(c.refused).Admin().Incarnation() == old {
 		c.wantSuperseded(c.refused, err)
 	}
 }
@@ -231,8 +231,8 @@ func (s *supervised) wantSuperseded(host string, startErr error) {
 	err := startErr
 	if err == nil {
 		until(s.t, "the process on "+host+" has ended", func() bool { return s.hasEnded(host) })
-		err = s.nodes[host].Err()
-		s.kill(host)
+		err = s.Node(host).Err()
+		s.Kill(host)
 	}
 	if !errors.Is(err, chainmail.ErrSuperseded) {
 		s.t.Fatalf("the process on %s: got %v, want ErrSuperseded", host, err)
@@ -242,7 +242,7 @@ func (s *supervised) wantSuperseded(host string, startErr error) {
 // startWithoutStores restarts members as if the volumes of their stores were not mounted. The first
 // of them must then wait for its store.
 func (s *supervised) startWithoutStores(ids ...string) {
-	s.kill(ids...)
+	s.Kill(ids...)
 	for _, id := range ids {
 		s.move(id+"/copies", id+"/unmounted")
 	}
@@ -251,7 +251,7 @@ func (s *supervised) startWithoutStores(ids ...string) {
 }
 
 func (s *supervised) restoreStores(ids ...string) {
-	s.kill(ids...)
+	s.Kill(ids...)
 	for _, id := range ids {
 		s.move(id+"/unmounted", id+"/copies")
 	}
@@ -271,7 +271,7 @@ func TestMissingStoresAreNotEmpty(t *testing.T) {
 		if s.read(2*removeDownAfter) == nil {
 			t.Error("got answers without any store")
 		}
-		if err := s.nodes["a"].WaitReady(withTimeout(t, time.Second)); !strings.Contains(fmt.Sprint(err), "without its store") {
+		if err := s.Node("a").WaitReady(withTimeout(t, time.Second)); !strings.Contains(fmt.Sprint(err), "without its store") {
 			t.Errorf("WaitReady: got %v, want an error about the store", err)
 		}
 		s.restoreStores(ring...)
@@ -279,7 +279,7 @@ func TestMissingStoresAreNotEmpty(t *testing.T) {
 
 		s.startWithoutStores(ring...)
 		until(t, "the copies are declared lost", func() bool {
-			_, err := s.nodes["a"].Admin().DeclareLost(waitContext(t), admin.LossRequest{Members: ring})
+			_, err := s.Node("a").Admin().DeclareLost(waitContext(t), admin.LossRequest{Members: ring})
 			return err == nil
 		})
 		s.write("second")
@@ -294,17 +294,17 @@ func TestRefusedCloneNeverGetsTheID(t *testing.T) {
 			inSupervised(t, func(t *testing.T, s *supervised) {
 				s.copy("c", "clone")
 				s.copy("c", "second")
-				s.network.Cut("clone", "c", isCut)
-				s.network.Cut(s.log().Status().LeaderID, "c", isCut)
+				s.Cut("clone", "c", isCut)
+				s.Cut(s.log().Status().LeaderID, "c", isCut)
 				s.wantSuperseded("clone", s.startAs("c", "clone"))
 				until(t, "c has a nonce", func() bool { return s.record("c").Nonce != 0 })
 				s.write("second")
-				s.kill("c")
+				s.Kill("c")
 				s.wantSuperseded("clone", s.startAs("c", "clone"))
 				s.wantSuperseded("second", s.startAs("c", "second"))
 				s.reconnect("c")
 				s.start("c")
-				ready(t, s.nodes["c"])
+				ready(t, s.Node("c"))
 			})
 		})
 	}
@@ -317,7 +317,7 @@ func TestAutomaticRemovalWaitsForDiskSpace(t *testing.T) {
 		s.await("x", "active")
 		s.write(strings.Repeat("v", 64<<10))
 		s.disks.setFree("b", diskReserveBytes+1<<10)
-		s.kill("x")
+		s.Kill("x")
 		until(t, "the removal is held back", func() bool { return s.log().Placement().HeldBack.Check == "disk b" })
 		s.await("x", "active")
 		s.disks.setFree("b", diskBytes)
@@ -333,11 +333,11 @@ func TestAutomaticRemovalIsCalledOff(t *testing.T) {
 		s.await("x", "active")
 		s.write(strings.Repeat("v", 64<<10))
 		s.must(s.log().SetLimits(waitContext(t), membership.Limits{Rate: 1 << 10}))
-		s.kill("x")
+		s.Kill("x")
 		s.await("x", "leaving (down)")
 		removal := s.log().Placement().Running.ID
 		s.start("x")
-		if ch := waitChange(t, s.nodes["a"], removal); ch.Because != "x came back" || s.record("x").State != admin.Active {
+		if ch := waitChange(t, s.Node("a"), removal); ch.Because != "x came back" || s.record("x").State != admin.Active {
 			t.Errorf("got %+v and %s, want the removal to be called off", ch, s.record("x").StateText())
 		}
 	})
@@ -345,9 +345,9 @@ func TestAutomaticRemovalIsCalledOff(t *testing.T) {
 
 func TestLeaveReportsAbort(t *testing.T) {
 	inSupervised(t, func(t *testing.T, s *supervised) {
-		s.must(s.nodes["x"].JoinRing(waitContext(t)))
+		s.must(s.Node("x").JoinRing(waitContext(t)))
 		left := make(chan error)
-		go func() { left <- s.nodes["x"].Leave(waitContext(t)) }()
+		go func() { left <- s.Node("x").Leave(waitContext(t)) }()
 		s.await("x", "leaving (requested)")
 		_, err := s.log().Abort(waitContext(t), "")
 		s.must(err)
@@ -361,9 +361,9 @@ func TestLeaveReportsAbort(t *testing.T) {
 func TestLeaveWithoutLinkToLeader(t *testing.T) {
 	inSupervised(t, func(t *testing.T, s *supervised) {
 		leader := s.log().Status().LeaderID
-		s.network.Cut("x", leader, true)
-		s.network.Cut(leader, "x", true)
-		s.must(s.nodes["x"].Leave(waitContext(t)))
+		s.Cut("x", leader, true)
+		s.Cut(leader, "x", true)
+		s.must(s.Node("x").Leave(waitContext(t)))
 	})
 }
 
@@ -373,7 +373,7 @@ func TestAutomaticRemovalWaitsForJoin(t *testing.T) {
 		s.write(strings.Repeat("v", 64<<10))
 		s.must(s.log().SetLimits(waitContext(t), membership.Limits{Rate: 1 << 10}))
 		s.must(s.submit(addX))
-		s.kill("c")
+		s.Kill("c")
 		until(t, "the removal is held back", func() bool { return s.log().Placement().HeldBack.Check == "replicas" })
 		s.must(s.log().SetLimits(waitContext(t), membership.Limits{}))
 		s.await("c", "left (down)")
@@ -385,7 +385,7 @@ func TestAutomaticRemovalWaitsForJoin(t *testing.T) {
 func TestFullJoinerBlocksNoWrite(t *testing.T) {
 	inSupervised(t, func(t *testing.T, s *supervised) {
 		ctx := waitContext(t)
-		change(t, s.nodes["a"], admin.ChangeRequest{Replicas: []admin.Count{{Replicas: 2}}})
+		change(t, s.Node("a"), admin.ChangeRequest{Replicas: []admin.Count{{Replicas: 2}}})
 		s.must(s.submit(addX))
 		s.must(s.log().Await(ctx, func(p *membership.Placement) bool { return p.Stage == membership.StageSwitch }))
 		_, err := s.log().Pause(ctx, "")
@@ -408,25 +408,25 @@ func TestReplacedRaftLogDoesNotVote(t *testing.T) {
 	for _, order := range [][]string{{"b", "c"}, {"c", "b"}} {
 		t.Run(order[0]+" first", func(t *testing.T) {
 			inSupervised(t, func(t *testing.T, s *supervised) {
-				s.kill("c", "x")
+				s.Kill("c", "x")
 				s.move("c", "unmounted")
 				s.start("c")
-				ready(t, s.nodes["c"])
-				s.kill("b")
+				ready(t, s.Node("c"))
+				s.Kill("b")
 				limits := membership.Limits{Rate: 1 << 30}
 				s.must(s.log().SetLimits(waitContext(t), limits))
-				s.kill("a", "c")
+				s.Kill("a", "c")
 				s.move("unmounted", "c")
 				s.start(order...)
 				for range 2 {
 					time.Sleep(8 * time.Second) // enough for an election
 					if s.hasEnded("c") {
-						s.kill("c")
+						s.Kill("c")
 						s.start("c")
 					}
 				}
 				s.start("a")
-				ready(t, s.nodes["a"], s.nodes["b"], s.nodes["c"])
+				ready(t, s.Node("a"), s.Node("b"), s.Node("c"))
 				if got := s.log().Placement().Limits; got != limits {
 					t.Errorf("got the limits %+v, want %+v", got, limits)
 				}

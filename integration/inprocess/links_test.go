@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -48,7 +47,7 @@ func TestStrayWhileCutOff(t *testing.T) {
 				stray := g.start(victim, "stray", joinFounders)
 				for range 60 {
 					time.Sleep(time.Second)
-					if at := addresses(g.nodes[leader], victim); !slices.Equal(at, []string{chainmailtest.Address(victim)}) {
+					if at := addresses(g.Node(leader), victim); !slices.Equal(at, []string{chainmailtest.Address(victim)}) {
 						t.Fatalf("%s is cut off and a stray process took its place: its addresses are %s", victim, at)
 					}
 				}
@@ -93,7 +92,7 @@ func TestJoinWhileFounderIsDown(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
-					g.kill("a")
+					g.Kill("a")
 					d := g.start("d", "d", joiner)
 					time.Sleep(away)
 					g.start("a", "a", founder)
@@ -116,11 +115,11 @@ func TestMovesWithoutLink(t *testing.T) {
 		g := newGroup(t)
 		set := func(c *chainmail.Config) { joinFounders(c); c.Store = chainmail.StorePebble }
 		leader, away, _ := g.three(set)
-		g.kill(away)
+		g.Kill(away)
 		g.cut("moved", true, leader)
 		moved := g.start(away, "moved", func(c *chainmail.Config) {
 			set(c)
-			c.BootstrapExpect, c.DataDir = len(founders), filepath.Join(g.dir, away)
+			c.BootstrapExpect, c.DataDir = len(founders), g.Dir(away)
 		})
 		g.until(time.Minute, "it serves at its new address", func() bool {
 			ctx, done := context.WithTimeout(t.Context(), time.Second)
@@ -146,14 +145,14 @@ func TestRestartWithoutLink(t *testing.T) {
 					t.Helper()
 					for i := range 20 {
 						ctx, done := context.WithTimeout(t.Context(), within)
-						if _, err := g.nodes[from].KV().Put(ctx, fmt.Sprint("k", i), nil); err != nil {
+						if _, err := g.Node(from).KV().Put(ctx, fmt.Sprint("k", i), nil); err != nil {
 							t.Errorf("k%d takes no write from %s: %v", i, from, err)
 						}
 						done()
 					}
 				}
 				write(away, time.Second)
-				g.kill(away)
+				g.Kill(away)
 				g.cut(away, true, leader)
 				time.Sleep(5 * time.Second)
 				g.start(away, away, func(c *chainmail.Config) { set(c); c.BootstrapExpect = len(founders) })
@@ -207,9 +206,9 @@ func TestNewMemberWithoutLink(t *testing.T) {
 		if err := g.start("d", "d", joinFounders).JoinRing(ctx); err != nil {
 			t.Fatal(err)
 		}
-		writeAll(t, g.nodes[away], 10*time.Second)
+		writeAll(t, g.Node(away), 10*time.Second)
 		time.Sleep(2 * time.Minute)
-		writeAll(t, g.nodes[away], 10*time.Second)
+		writeAll(t, g.Node(away), 10*time.Second)
 	})
 }
 
@@ -225,12 +224,12 @@ func TestReadyNamesMissingFounder(t *testing.T) {
 		g.start(founders[1], founders[1], joinFounders)
 		g.start(founders[2], founders[2], joinFounders)
 		// With these delays, the third founder is killed before a Raft message reaches it.
-		g.net.Delay(founders[0], founders[2], 10*time.Millisecond)
-		g.net.Delay(founders[0], founders[1], 10*time.Millisecond)
+		g.Delay(founders[0], founders[2], 10*time.Millisecond)
+		g.Delay(founders[0], founders[1], 10*time.Millisecond)
 		if err := coordinator.Of(first).Bootstrap(waitContext(t), voters, true); err != nil {
 			t.Fatal(err)
 		}
-		g.kill(founders[2])
+		g.Kill(founders[2])
 		g.until(time.Minute, "two members have registered", func() bool {
 			return len(coordinator.Of(first).Placement().Members) == 2
 		})

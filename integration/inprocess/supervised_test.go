@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -21,13 +20,10 @@ import (
 // supervised is a cluster in virtual time whose processes and data directories a test manages itself.
 // Each host has a directory of its own name. Members a, b and c form the ring, and x is a standby.
 type supervised struct {
-	t       *testing.T
-	network *chainmailtest.Network
-	dir     string
-	disks   disks
-	nodes   map[string]*chainmail.Node // the last process on each host
-	hosts   map[string]*chainmailtest.Host
-	value   string // of all keys
+	*chainmailtest.Network
+	t     *testing.T
+	disks disks
+	value string // of all keys
 }
 
 const (
@@ -36,23 +32,18 @@ const (
 )
 
 func newSupervised(t *testing.T) *supervised {
-	s := &supervised{t: t, network: chainmailtest.NewNetwork(), dir: t.TempDir(),
-		nodes: map[string]*chainmail.Node{}, hosts: map[string]*chainmailtest.Host{}}
-	t.Cleanup(func() {
-		for host := range s.nodes {
-			s.kill(host)
-		}
-		time.Sleep(time.Minute) // Raft's goroutines may be in a backoff, and the bubble must outlast them
-	})
+	// Raft's goroutines may be in a backoff when the members are killed. The bubble must outlast them.
+	t.Cleanup(func() { time.Sleep(time.Minute) })
+	s := &supervised{Network: chainmailtest.NewNetwork(t), t: t}
 	s.start("a", "b", "c")
 	voters := map[string]string{}
-	for id, n := range s.nodes {
-		voters[id] = n.Addr()
+	for _, id := range founders {
+		voters[id] = chainmailtest.Address(id)
 	}
 	s.must(s.log().Bootstrap(waitContext(t), voters, false))
-	ready(t, s.nodes["a"], s.nodes["b"], s.nodes["c"])
+	ready(t, s.Node("a"), s.Node("b"), s.Node("c"))
 	s.start("x")
-	ready(t, s.nodes["x"])
+	ready(t, s.Node("x"))
 	s.write("first")
 	return s
 }
@@ -66,16 +57,15 @@ func (s *supervised) must(err error) {
 
 // startAs starts the member id on a host.
 func (s *supervised) startAs(id, host string) error {
-	c := chainmail.Config{NodeID: id, BindAddr: chainmailtest.Address(host), DataDir: filepath.Join(s.dir, host), Workers: 1,
-		RetryJoin: []string{chainmailtest.Address("a"), chainmailtest.Address("b")}, Logger: testLogger(host),
-		TLS: chainmail.TLS{Mode: chainmail.TLSInsecure}, Membership: chainmail.Membership{RemoveDownAfter: removeDownAfter}}
-	s.hosts[host] = s.network.Host(host)
-	c.Network = s.hosts[host]
-	s.disks.use(0, &c)
-	n, err := chainmail.Start(s.t.Context(), c)
-	if err == nil {
-		s.nodes[host] = n
-	}
+	_, err := s.Start(host, func(c *chainmail.Config) {
+		c.NodeID = id
+		c.Workers = 1
+		c.RetryJoin = hostAddrs("a", "b")
+		c.Logger = testLogger(host)
+		c.Membership.RemoveDownAfter = removeDownAfter
+		c.Raft = chainmail.Raft{} // followers must learn of each short-lived state in time
+		s.disks.use(0, c)
+	})
 	return err
 }
 
@@ -86,18 +76,9 @@ func (s *supervised) start(ids ...string) {
 	}
 }
 
-func (s *supervised) kill(hosts ...string) {
-	for _, host := range hosts {
-		s.hosts[host].Kill()
-	}
-	for _, host := range hosts {
-		s.nodes[host].Admin().Crash()
-	}
-}
-
 func (s *supervised) hasEnded(host string) bool {
 	select {
-	case <-s.nodes[host].Done():
+	case <-s.Node(host).Done():
 		return true
 	default:
 		return false
@@ -115,27 +96,27 @@ func (s *supervised) eachLink(host string, f func(from, to string)) {
 }
 
 func (s *supervised) isolate(host string) {
-	s.eachLink(host, func(from, to string) { s.network.Cut(from, to, true) })
+	s.eachLink(host, func(from, to string) { s.Cut(from, to, true) })
 }
 
 func (s *supervised) reconnect(host string) {
-	s.eachLink(host, func(from, to string) { s.network.Cut(from, to, false) })
+	s.eachLink(host, func(from, to string) { s.Cut(from, to, false) })
 }
 
-// move replaces one directory by another. The paths are relative to s.dir.
+// move replaces one directory by another. The paths begin with a host.
 func (s *supervised) move(from, to string) {
-	s.must(os.RemoveAll(filepath.Join(s.dir, to)))
-	s.must(os.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
+	s.must(os.RemoveAll(s.Dir(to)))
+	s.must(os.Rename(s.Dir(from), s.Dir(to)))
 }
 
-// copy makes a snapshot of a directory. The path is relative to s.dir.
+// copy makes a snapshot of a directory. The paths begin with a host.
 func (s *supervised) copy(from, to string) {
 	synctest.Wait() // no process is in the middle of a write
-	s.must(os.CopyFS(filepath.Join(s.dir, to), os.DirFS(filepath.Join(s.dir, from))))
+	s.must(os.CopyFS(s.Dir(to), os.DirFS(s.Dir(from))))
 }
 
 // log returns the coordinator of member a.
-func (s *supervised) log() *coordinator.Coordinator { return coordinator.Of(s.nodes["a"]) }
+func (s *supervised) log() *coordinator.Coordinator { return coordinator.Of(s.Node("a")) }
 
 func (s *supervised) record(id string) membership.Member {
 	m, _ := s.log().Placement().Record(id)
@@ -173,7 +154,7 @@ func (s *supervised) write(value string) {
 	s.t.Helper()
 	s.value = value
 	s.must(s.eachKey(func(key string) error {
-		_, err := s.nodes["a"].KV().Put(waitContext(s.t), key, []byte(value))
+		_, err := s.Node("a").KV().Put(waitContext(s.t), key, []byte(value))
 		return err
 	}))
 }
@@ -183,7 +164,7 @@ func (s *supervised) write(value string) {
 func (s *supervised) read(timeout time.Duration) error {
 	ctx := withTimeout(s.t, timeout)
 	return s.eachKey(func(key string) error {
-		got, _, err := s.nodes["a"].KV().Get(ctx, key)
+		got, _, err := s.Node("a").KV().Get(ctx, key)
 		if err == nil && string(got) != s.value || errors.Is(err, rpc.ErrNotFound) {
 			s.t.Errorf("key %s: got %.20q, %v; want %.20q", key, got, err, s.value)
 		}

@@ -80,7 +80,7 @@ type badgeRun struct {
 
 // changeIndexes runs a step in which the members' programs differ in their indexes. No such step gives up
 // the constraint, so no duplicate may be acknowledged. It is the last step of its script.
-func (f *fleet) changeIndexes(kind StepKind, first *process) bool {
+func (f *fleet) changeIndexes(kind StepKind, first int) bool {
 	next := badgeVersion{name: 1}
 	switch kind {
 	case TryIndexes:
@@ -100,25 +100,22 @@ func (f *fleet) changeIndexes(kind StepKind, first *process) bool {
 			return false
 		}
 	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
+	load := newTasks()
+	defer load.stop()
 	for i := range wearers {
-		wg.Go(func() { r.wear(ctx, i) })
+		load.start(func(ctx context.Context) { r.wear(ctx, i) })
 	}
 	return r.deploy(kind, first, next) && f.until("use the index again", func(ctx context.Context) error {
 		_, err := set.Ask(ctx, f.client, "last", badgeNumbers)
-		return errors.Join(err, r.checkQuery(ctx, first.badges, 0, "idle0"))
+		return errors.Join(err, r.checkQuery(ctx, f.snapshot(first).program.badges, 0, "idle0"))
 	})
 }
 
 // deploy starts a program on the member first. It then rolls it back or out, as kind says.
-func (r *badgeRun) deploy(kind StepKind, first *process, next badgeVersion) bool {
+func (r *badgeRun) deploy(kind StepKind, first int, next badgeVersion) bool {
 	f := r.f
-	restart := func(p *process, v badgeVersion) bool {
-		p.badges = v
-		return f.restart(p, p.schema)
+	restart := func(i int, v badgeVersion) bool {
+		return f.restart(i, func(m *member) { m.program.badges = v })
 	}
 	if !restart(first, next) {
 		return false
@@ -128,13 +125,13 @@ func (r *badgeRun) deploy(kind StepKind, first *process, next badgeVersion) bool
 		return restart(first, badgeVersion{})
 	}
 	drop := func(ctx context.Context) error {
-		return coordinator.Of(first.node).DropIndex(ctx, badgeType, badgeVersion{}.indexName())
+		return coordinator.Of(f.snapshot(first).node).DropIndex(ctx, badgeType, badgeVersion{}.indexName())
 	}
 	if kind == RenameIndex && f.rnd.IntN(2) == 0 && !f.until("drop the former index", drop) {
 		return false
 	}
-	for _, p := range f.members {
-		if p != first && !restart(p, next) {
+	for i := range f.script.Founders {
+		if i != first && !restart(i, next) {
 			return false
 		}
 	}

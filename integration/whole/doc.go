@@ -1,36 +1,47 @@
 // Package whole runs whole members through the public API, in virtual time and over a network in
 // memory. One seed decides everything: the cluster, its options, the work, and the faults. Every
-// answer is compared with a model. Each seed has two runs.
+// answer is compared with a model.
 //
-// The run "faults" has overlapping faults, low limits and long idle periods. It checks how long calls take.
+// Two workloads run side by side. Callers use plain keys; their model knows which calls must
+// succeed, how fast, and what the limits may refuse. Workers use watchers, locks, queues, reminders,
+// durable messages, TTL, workflows, indexes, topics and restores. Both meet every kind of fault.
+// But a script with low limits has no workers, and callers stop before a loss is declared.
 //
-//	script.go   draws a script from a seed
-//	world.go    the members, their network, clocks and disks
-//	events.go   runs the faults and changes of a script
-//	incidents.go  long outages, and removals by an operator
-//	stores.go   missing and cloned stores
+// The run:
+//
+//	script.go      draws a script from a seed
+//	run.go         runs it
+//	world.go       the model of the members, which run on a chainmailtest.Network
+//	links.go       which links are broken or slow
 //	supervisor.go  restarts processes, and checks why they have ended
-//	ring.go     checks that the ring is what the operator last asked for
-//	links.go    which links are broken or slow
+//	ring.go        checks that the ring is what the operator last asked for
+//	final.go       what must hold after the last fault, and after an idle period
+//
+// The faults. A script has events, and may have either incidents or steps:
+//
+//	events.go      overlapping faults of links, disks and processes
+//	incidents.go   long outages, and removals by an operator
+//	stores.go      incidents with missing and cloned stores
+//	steps.go       rollouts, lost stores, and a second cluster at a member's address
+//
+// The callers:
+//
 //	calls.go, deleter.go, web.go  the workload
-//	register.go, ledger.go  the models that answers are compared with
-//	limits.go   the model of which errors the limits may cause
-//	progress.go which calls must succeed, and how fast
-//	final.go    what must hold after the last fault, and after an idle period
+//	register.go, ledger.go        the models that answers are compared with
+//	limits.go      which errors the limits may cause
+//	progress.go    which calls must succeed, and how fast
 //
-// The run "features" uses deletes, watchers, locks, queues, reminders, durable messages, TTL, workflows, indexes,
-// topics and restores, beside a second cluster and the actions of an operator.
+// The workers:
 //
-//	features.go draws a script from a seed, and runs it
-//	fleet.go    the processes of both clusters
-//	steps.go    runs the faults and the operator's actions
-//	accounts.go an actor type in two schema versions
-//	purses.go   an actor type that sends durable messages, and values with a TTL
-//	tills.go    an actor type whose programs differ in the fields of a message
-//	trips.go    a workflow in two programs, and its model
-//	citizens.go an actor type with indexes, a change feed and a watcher of all its keys
-//	badges.go   an actor type whose programs differ in their indexes, and its model
-//	worker.go   the workload and its model
+//	features.go    starts them, and has what they share
+//	worker.go      the workload and its model
+//	periods.go     when calls may fail, and when writes may be lost
+//	accounts.go  an actor type in two schema versions
+//	purses.go  durable messages, and values with a TTL
+//	tills.go  repeated calls whose programs differ in the fields of the message
+//	trips.go  a workflow in two programs
+//	citizens.go  indexes, a change feed and a watcher of all keys
+//	badges.go  programs that differ in their indexes
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not
 // fixed, so a rare failure may need several runs of its seed.

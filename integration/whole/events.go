@@ -20,6 +20,9 @@ type injector struct{ *world }
 func (w injector) runEvent(e Event) {
 	time.Sleep(time.Until(w.began.Add(e.At)))
 	w.log.Info("event", "what", e.String())
+	if !e.isHarmless() {
+		defer w.beginFault()()
+	}
 	id, to := fmt.Sprint("m", e.Who), fmt.Sprint("m", e.Whom)
 	switch e.What {
 	case Cut:
@@ -202,9 +205,10 @@ func (w *world) leave(i int, opts ...chainmail.ChangeOption) {
 
 // shutDown stops a member gracefully, and ends its process.
 func (w *world) shutDown(i int) {
+	defer w.lockProcess(i)()
 	w.update(i, func(m *member) { m.stopping = true })
 	w.snapshot(i).node.Close()
-	w.kill(i)
+	w.endProcess(i)
 }
 
 // joinRing starts a new member and puts it on the ring. It asks only once, because the cluster must
@@ -286,17 +290,14 @@ func (w injector) setReplicas(replicas int) {
 func (w injector) runStray(e Event) {
 	w.mu.Lock()
 	m := w.members[e.Who]
-	s := &member{id: m.id, host: w.net.Host(fmt.Sprint("stray", e.Who))}
-	c := w.config(e.Who, s)
+	s := w.newMember(m.id, fmt.Sprint("stray", e.Who))
 	isMember := m.up && coordinator.Of(m.node).Joined() // before that, either process may become the member
 	w.mu.Unlock()
 	if !isMember || w.script.Founders == 1 {
 		return
 	}
-	c.BindAddr = chainmailtest.Address(fmt.Sprint("stray", e.Who))
-	c.DataDir += "-stray"
-	node, err := chainmail.Start(context.Background(), c)
-	if err != nil {
+	addr := chainmailtest.Address(s.host)
+	if _, err := w.startNode(e.Who, s); err != nil {
 		return // it was refused
 	}
 	for end := time.Now().Add(e.Lasts); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
@@ -309,16 +310,15 @@ func (w injector) runStray(e Event) {
 			break
 		}
 		for _, x := range coordinator.Of(n).Status().Servers {
-			if x.ID == s.id && x.Address == c.BindAddr {
+			if x.ID == s.id && x.Address == addr {
 				w.found.add("stray", "a stray process took the place of %s, which runs: Raft has its address %s", s.id, x.Address)
 			}
 		}
-		if x, ok := coordinator.Of(n).Placement().Member(s.id); ok && x.Address == c.BindAddr {
+		if x, ok := coordinator.Of(n).Placement().Member(s.id); ok && x.Address == addr {
 			w.found.add("stray", "a stray process took the place of %s, which runs: the placement has its address %s", s.id, x.Address)
 		}
 	}
-	s.host.Kill()
-	node.Admin().Crash()
+	w.net.Kill(s.host)
 }
 
 // fillDisk makes a disk full. Calls must fare no worse than if its member had crashed.
@@ -378,7 +378,7 @@ func (w injector) injectDiskFault(e Event) {
 		time.Sleep(30 * time.Second)
 	}
 	select {
-	case <-m.node.Done(): // a supervisor starts it again
+	case <-w.snapshot(e.Who).node.Done(): // a supervisor starts it again
 		w.kill(e.Who)
 		w.start(e.Who)
 	default:

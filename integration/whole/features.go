@@ -2,122 +2,206 @@ package whole
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"math/rand/v2"
-	"strings"
+	"slices"
 	"sync"
-	"testing"
+	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/chainmailtest"
+	"chainmail/client"
+	"chainmail/coordinator"
+	"chainmail/rpc"
 )
 
-// FeatureScript is a run that combines features with each other and with the actions of an
-// operator. Workers use all features all the time, while the steps run one after the other.
-type FeatureScript struct {
-	Seed    uint64
-	Members int
-	Workers int
-	Steps   []Step
+// fleet is what the workers and the steps of a script share.
+type fleet struct {
+	*world
+	rnd       *rand.Rand // for the goroutine that carries out the steps
+	callers   *tasks
+	client    *client.Client
+	clusterID string
+
+	other  *member  // the only member of another cluster with the same name
+	stamps []string // issued by the other cluster for stampKey
+
+	restored sync.Map // the keys of the citizens that were restored
+	// hasTwoSchemas is set from an early finalization until the citizens are converted. Members with both
+	// schema versions own keys meanwhile, so none can tell whether a name is free.
+	hasTwoSchemas atomic.Bool
 }
 
-// Step is a fault, or an action of an operator.
-type Step struct {
-	Kind StepKind
-	Who  int // number of a member; other members that the step needs follow it
+// program is the version of the application that a member runs.
+type program struct {
+	schema int
+	badges badgeVersion
 }
 
-// StepKind tells what a Step does.
-type StepKind string
-
-// Kinds of steps.
-const (
-	CorrectClock  StepKind = "restart with a corrected clock"
-	Partition     StepKind = "partition"
-	SwapAddress   StepKind = "swap addresses with the other cluster while all members are dead"
-	SwapWiped     StepKind = "lose the disk, and swap addresses with the other cluster"
-	LoseWALBlocks StepKind = "lose blocks at the end of the WAL"
-	DeclareLost   StepKind = "lose two members and their newest writes"
-	Canary        StepKind = "try a new schema version and roll it back"
-	RollOut       StepKind = "roll a new schema version out"
-	JoinAndLeave  StepKind = "add a member and remove it"
-	TryIndexes    StepKind = "try a program with other indexes and roll it back"
-	RenameIndex   StepKind = "rename a unique index"
-	MigrateIndex  StepKind = "roll out a schema version with other indexed values"
-)
-
-// NewFeatureScript draws the script of a seed.
-func NewFeatureScript(seed uint64) *FeatureScript {
-	r := rand.New(rand.NewPCG(seed, 4))
-	s := &FeatureScript{Seed: seed, Members: pick(r, 3, 3, 5), Workers: 2 + r.IntN(3)}
-	for range 1 + r.IntN(4) {
-		kind := pick(r, CorrectClock, Partition, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
-			Canary, RollOut, JoinAndLeave)
-		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Members)})
-	}
-	if kind := pick(r, TryIndexes, RenameIndex, MigrateIndex, "", ""); kind != "" {
-		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Members)})
-	}
-	return s
+// featureTypes returns the types of a program that the workers use.
+func (w *world) featureTypes(p program) []actor.Registered {
+	return append(citizens[p.schema].types(), lock.Type, queue.Type, purses, logbooks,
+		errands, agencyLimit, trips[p.schema],
+		accounts[p.schema].typ, w.till(p.schema).typ, p.badges.program().typ)
 }
 
-// String describes the script for the report of a failure.
-func (s *FeatureScript) String() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %d members, %d workers\n", s.Seed, s.Members, s.Workers)
-	for _, x := range s.Steps {
-		fmt.Fprintf(&b, "  m%d: %s\n", x.Who, x.Kind)
+// runFeatures runs the workers until all events, incidents and steps have ended, and checks their
+// keys. It reports whether the cluster has healed.
+func (w *world) runFeatures(callers *tasks) bool {
+	f := &fleet{world: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 5)), callers: callers}
+	f.other = w.newMember(memberID(f.rnd.IntN(w.script.Founders)), "other")
+	defer func() { w.net.Kill(f.other.host) }()
+	if !f.formOtherCluster() || !w.retry("connect the client", healTimeout, f.dial) {
+		return false
 	}
-	return b.String()
-}
+	defer f.client.Close()
 
-// stepPause is the time for which the workers run undisturbed before and after each step.
-const stepPause = 4 * time.Second
-
-// RunFeatures carries out a script in a synctest bubble. It returns what was wrong, or "".
-func RunFeatures(t testing.TB, s *FeatureScript, log hclog.Logger) string {
-	f := newFleet(t, s, log)
-	defer f.close()
-	if !f.bootstrap() {
-		return f.found.String()
-	}
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	var wg, watcher sync.WaitGroup
-	defer watcher.Wait()
-	watching, stopWatching := context.WithCancel(context.Background())
-	defer stopWatching()
+	watcher := newTasks()
+	defer watcher.stop()
 	view := &citizenView{all: map[string]citizen{}}
-	watcher.Go(func() { f.watchCitizens(watching, view) })
-	if err := citizens[0].counter.Subscribe(ctx, f.client, "all"); err != nil {
-		f.found.add("form", "the census cannot subscribe: %v", err)
+	watcher.start(func(ctx context.Context) { f.watchCitizens(ctx, view) })
+	subscribe := func(ctx context.Context) error { return citizens[0].counter.Subscribe(ctx, f.client, "all") }
+	if !w.retry("subscribe to the change feed", healTimeout, subscribe) {
+		return false
 	}
 	var workers []*worker
-	for i := range s.Workers {
-		w := f.newWorker(i)
-		defer w.close()
-		workers = append(workers, w)
-		wg.Go(func() { w.run(ctx) })
+	load := newTasks()
+	for i := range w.script.Workers {
+		x := f.newWorker(i)
+		defer x.close()
+		workers = append(workers, x)
+		load.start(x.run)
 	}
-	healthy := true
-	for i := 0; i < len(s.Steps) && healthy; i++ {
-		time.Sleep(stepPause)
-		healthy = f.runStep(s.Steps[i])
-	}
+
+	healthy := f.runSteps()
+	w.wg.Wait()
 	time.Sleep(stepPause)
-	stop()
-	for _, x := range s.Steps { // what is due on a clock that was set back need not be waited for
+	load.cancel()
+	for _, x := range w.script.Steps { // what is due on a clock that was set back need not be waited for
 		if x.Kind == CorrectClock {
-			f.skipped.Add(int64(clockCorrection))
+			w.skipped.Add(int64(clockCorrection))
 		}
 	}
-	wg.Wait()
-	if healthy {
-		for _, w := range workers {
-			w.finish()
-		}
-		f.checkPurses()
-		f.checkCitizens(view, workers)
+	healthy = healthy && w.settle()
+	load.stop()
+	if !healthy {
+		return false
 	}
-	return f.found.String()
+	for _, x := range workers {
+		x.finish()
+	}
+	f.checkPurses()
+	f.checkCitizens(view, workers)
+	return true
+}
+
+// formOtherCluster starts the other cluster and collects stamps from it.
+func (f *fleet) formOtherCluster() bool {
+	if !f.startOther() {
+		return false
+	}
+	for range 5 {
+		stamp, err := f.other.node.KV().Put(context.Background(), stampKey, nil)
+		if err != nil {
+			f.found.add("form", "the other cluster takes no write: %v", err)
+		}
+		f.stamps = append(f.stamps, stamp)
+	}
+	return true
+}
+
+// startOther starts the member of the other cluster, and reports whether it has become ready.
+func (f *fleet) startOther() bool {
+	m := f.other
+	node, err := f.net.Start(m.host, func(c *chainmail.Config) {
+		f.configure(0, m, c)
+		c.BootstrapExpect = 1
+		c.RetryJoin = nil
+		c.Workers = 1
+	})
+	if err != nil {
+		f.found.add("start", "the other cluster does not start: %v", err)
+		return false
+	}
+	if m.incarnation != 0 && node.Admin().Incarnation() != m.incarnation {
+		f.found.add("archived", "the member of the other cluster has archived its copies")
+	}
+	m.node = node
+	m.incarnation = node.Admin().Incarnation()
+	return f.until("wait for the other cluster", node.WaitReady)
+}
+
+// dial connects the client. It knows the hosts of both clusters, so it meets both wherever their
+// members are.
+func (f *fleet) dial(ctx context.Context) (err error) {
+	if len(f.placement().Base) == 0 {
+		return errors.New("the cluster has not formed")
+	}
+	f.clusterID = coordinator.Of(f.newest()).ClusterID()
+	cfg := client.Config{ClusterID: f.clusterID, Dial: f.net.Host("client").Dial}
+	for _, m := range append(f.running(), f.other) {
+		cfg.Members = append(cfg.Members, chainmailtest.Address(m.host))
+	}
+	f.client, err = client.Dial(ctx, cfg)
+	return err
+}
+
+// node returns the running member with the number i modulo their count, or nil if none runs.
+func (f *fleet) node(i int) *chainmail.Node {
+	all := f.running()
+	if len(all) == 0 {
+		return nil
+	}
+	return all[i%len(all)].node
+}
+
+// serves reports whether a member or the client has become ready, and has not begun to stop.
+func (f *fleet) serves(a actor.Asker) bool {
+	return a == f.client || slices.ContainsFunc(f.running(), func(m *member) bool { return a == m.node && m.serves() })
+}
+
+// delayedMethods are the methods that a restart may wait for, so that the member stops during a
+// handler. Handlers take no virtual time, so otherwise none would be running.
+var delayedMethods = []rpc.Message{
+	{Type: citizens[0].typ.Name(), Method: citizens[0].set.Name()},
+	{Type: accountType, Method: accounts[0].set.Name()},
+	{Type: accountType, Method: accounts[0].remind.Name()},
+	{Type: purses.Name(), Method: remit.Name()},
+	{Type: logbooks.Name(), Method: enter.Name()},
+}
+
+// handlerGate lets a step wait for a handler on one member. It has a channel for each of
+// delayedMethods.
+type handlerGate map[rpc.Message]chan struct{}
+
+func newHandlerGate() handlerGate {
+	g := handlerGate{}
+	for _, method := range delayedMethods {
+		g[method] = make(chan struct{})
+	}
+	return g
+}
+
+// intercept is an Incoming interceptor. If await is waiting for the method, intercept
+// lets it return, and sleeps before it calls the handler.
+func (g handlerGate) intercept(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+	select {
+	case g[rpc.Message{Type: m.Type, Method: m.Method}] <- struct{}{}:
+		time.Sleep(20 * time.Millisecond)
+	default:
+	}
+	return next(ctx)
+}
+
+// await returns when the member starts to handle a call of the method, or after stepPause.
+// The timeout is needed because a member that owns no key of the type never gets such a call.
+func (g handlerGate) await(method rpc.Message) {
+	select {
+	case <-g[method]:
+	case <-time.After(stepPause):
+	}
 }

@@ -82,7 +82,12 @@ func (s *Script) drawIncidents(r *rand.Rand) {
 		}
 		s.Incidents = append(s.Incidents, x)
 	}
-	s.Events = slices.DeleteFunc(s.Events, func(e Event) bool { return !slices.Contains(overlapping, e.What) })
+	s.keepEvents(overlapping...)
+}
+
+// keepEvents drops the events of all other kinds. The script has several founders by now.
+func (s *Script) keepEvents(kinds ...What) {
+	s.Events = slices.DeleteFunc(s.Events, func(e Event) bool { return !slices.Contains(kinds, e.What) })
 	for i, e := range s.Events {
 		if e.Who == e.Whom { // drawn for a single founder
 			s.Events[i].Whom++
@@ -102,6 +107,7 @@ func (w injector) runIncidents() {
 }
 
 func (w injector) runIncident(x Incident) {
+	defer w.beginFault()()
 	ring := w.wanted()
 	var victims []int
 	for k := range min(x.Count, len(ring)) {
@@ -147,16 +153,21 @@ func (w injector) linksOf(numbers []int) (out []link) {
 	return out
 }
 
-func (w injector) killAll(numbers []int) {
+func (w *world) killAll(numbers []int) {
 	for _, i := range numbers {
 		w.kill(i)
 	}
 }
 
-func (w injector) startAll(numbers []int) {
+// startAll starts members, and reports whether all of them run.
+func (w *world) startAll(numbers []int) bool {
+	ok := true
 	for _, i := range numbers {
-		w.start(i)
+		if w.start(i) == nil {
+			ok = false
+		}
 	}
+	return ok
 }
 
 // awaitRemoval waits until the removal of member i has reached the state x.Until, and after Left

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -111,7 +110,7 @@ func (w *worker) expire(n *chainmail.Node) {
 		return
 	}
 	// A key expires late if it moves to a member whose clock is behind.
-	clocksAgree := !slices.ContainsFunc(w.f.script.Steps, func(s Step) bool { return s.Kind == CorrectClock })
+	clocksAgree := w.f.script.clocksAgree()
 	for range 2 {
 		time.Sleep(ttl)
 		_, _, err := w.f.client.KV().Get(ctx, key)

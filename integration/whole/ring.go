@@ -2,6 +2,7 @@ package whole
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -97,20 +98,29 @@ func (w *world) confirmRemoval() {
 func (w injector) submit(q admin.ChangeRequest) {
 	q.By = "whole"
 	q.Key = coordinator.NewKey()
-	var err error
-	for end := time.Now().Add(healTimeout); time.Now().Before(end); time.Sleep(time.Second) {
+	w.retry(fmt.Sprintf("submit %+v", q), healTimeout, func(ctx context.Context) error {
 		n := w.newest()
 		if n == nil {
-			continue
+			return errors.New("no member runs")
 		}
+		_, err := n.Coordinator().Submit(ctx, q)
+		return err
+	})
+}
+
+// retry repeats an operator's command until it succeeds, and reports whether it has in time.
+func (w *world) retry(what string, timeout time.Duration, try func(context.Context) error) bool {
+	var err error
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
 		ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
-		_, err = n.Coordinator().Submit(ctx, q)
+		err = try(ctx)
 		done()
 		if err == nil {
-			return
+			return true
 		}
 	}
-	w.found.add("operator", "submit %+v: %v", q, err)
+	w.found.add("operator", "%s: %v", what, err)
+	return false
 }
 
 // awaitRecord waits until the record of member i meets a condition, or until the timeout.

@@ -16,33 +16,73 @@ import (
 func Run(t testing.TB, s *Script, log hclog.Logger) string {
 	w := newWorld(t, s, log)
 	defer w.close()
+	w.run()
+	return w.found.String()
+}
+
+func (w *world) run() {
 	w.bootstrap()
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	var callers sync.WaitGroup
-	for i := range s.Callers {
-		callers.Go(func() { newCaller(w, i).run(ctx) })
-	}
-	callers.Go(func() { // the operator
+	callers := w.startCallers()
+	defer callers.stop()
+	operator := newTasks()
+	defer operator.stop()
+	operator.start(func(ctx context.Context) {
 		for calls.Sleep(ctx, 5*time.Second) {
 			w.confirmRemoval()
 		}
 	})
-	for _, e := range s.Events {
+	for _, e := range w.script.Events {
 		w.wg.Go(func() { injector{w}.runEvent(e) })
 	}
 	w.wg.Go(injector{w}.runIncidents)
-	time.Sleep(s.Length)
-	w.wg.Wait()
-	healed := w.settle()
-	stop()
-	callers.Wait()
-	if healed {
-		w.readAll()
-		w.checkIdle()
-		w.settle() // the ring must not have changed by itself since
+	if w.script.Workers > 0 && !w.runFeatures(callers) {
+		return
 	}
-	return w.found.String()
+	time.Sleep(time.Until(w.began.Add(w.script.Length)))
+	w.wg.Wait()
+	if !w.settle() {
+		return
+	}
+	operator.stop()
+	w.finishCallers(callers)
+	w.checkIdle()
+	w.settle() // the ring must not have changed by itself since
+}
+
+func (w *world) startCallers() *tasks {
+	callers := newTasks()
+	for i := range w.script.Callers {
+		callers.start(newCaller(w, i).run)
+	}
+	return callers
+}
+
+// finishCallers stops the callers and checks their keys, unless that has been done.
+func (w *world) finishCallers(callers *tasks) {
+	if callers.ctx.Err() == nil {
+		callers.stop()
+		w.readAll()
+	}
+}
+
+// tasks are goroutines that are stopped together.
+type tasks struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+func newTasks() *tasks {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &tasks{ctx: ctx, cancel: cancel}
+}
+
+func (t *tasks) start(f func(context.Context)) { t.wg.Go(func() { f(t.ctx) }) }
+
+// stop cancels the tasks, and waits for them.
+func (t *tasks) stop() {
+	t.cancel()
+	t.wg.Wait()
 }
 
 // bootstrap starts the founders. The last one starts after Script.Late.
@@ -55,7 +95,9 @@ func (w *world) bootstrap() {
 	for i := range last {
 		w.start(i)
 	}
+	endFault := w.beginFault()
 	w.wg.Go(func() {
+		defer endFault()
 		time.Sleep(w.script.Late)
 		w.start(last)
 	})

@@ -3,6 +3,7 @@ package whole
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,6 +40,10 @@ type Script struct {
 
 	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
 	Incidents       []Incident
+
+	Workers int // they use all features, beside the callers
+	Shards  int // of each member; 0: as in production
+	Steps   []Step
 }
 
 // TypeOptions are the options of the script's actor type.
@@ -119,11 +124,15 @@ func (s *Script) String() string {
 	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; "+
 		"%s of work, %s idle, %d visitors; timers %t; idempotency keys %t\n",
 		s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers, s.Keyed)
+	fmt.Fprintf(&b, "%d workers\n", s.Workers)
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
 	for _, x := range s.Incidents {
 		fmt.Fprintf(&b, "%+v, remove_down_after %s\n", x, s.RemoveDownAfter)
+	}
+	for _, x := range s.Steps {
+		fmt.Fprintf(&b, "m%d: %s\n", x.Who, x.Kind)
 	}
 	return b.String()
 }
@@ -174,19 +183,53 @@ func NewScript(seed uint64) *Script {
 	if s.Keyed = r.IntN(3) == 0; s.Keyed { // each call makes several commits
 		s.Pause *= 3
 	}
-	s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
+	isLight := s.Type.Body == 0 && !s.Timers
+	hasSteps := seed%3 == 1 && isLight
+	if !hasSteps && seed%6 != 0 { // so most scripts with incidents have workers
+		s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
+	}
 	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
-	if seed%3 == 0 && s.Type.Body == 0 && !s.Timers {
+	if seed%3 == 0 && isLight {
 		s.drawIncidents(rand.New(rand.NewPCG(seed, 8)))
 	}
 	if r := rand.New(rand.NewPCG(seed, 7)); s.Durable && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(50)) * time.Second, What: Fill,
 			Who: r.IntN(s.Founders), Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
+	if hasSteps {
+		s.drawSteps(rand.New(rand.NewPCG(seed, 4)))
+	}
+	// The model of the limits must know every queued message, and features send their own.
+	if s.Limits == (chainmail.Limits{}) {
+		s.drawWorkers(rand.New(rand.NewPCG(seed, 9)))
+	}
 	return s
+}
+
+// drawWorkers adds the workload that uses all features.
+func (s *Script) drawWorkers(r *rand.Rand) {
+	s.Workers = 2 + r.IntN(3)
+	if r.IntN(2) == 0 {
+		clear(s.Clocks) // only then can a worker tell that a key expires late
+	}
+}
+
+// clocksAgree reports whether all members always have the same time.
+func (s *Script) clocksAgree() bool {
+	return !slices.ContainsFunc(s.Clocks, func(c Clock) bool { return c != Clock{} }) &&
+		!slices.ContainsFunc(s.Steps, func(x Step) bool { return x.Kind == CorrectClock })
+}
+
+// isHarmless reports whether all calls must succeed during an event, whichever keys they need.
+func (e Event) isHarmless() bool {
+	switch e.What {
+	case JoinRing, MissingType, Standby, Stray, SetReplicas:
+		return true
+	}
+	return false
 }
 
 // withKey returns the option for the idempotency key id. It has no effect unless s.Keyed is set.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,47 +16,139 @@ import (
 	"chainmail/engine/store"
 )
 
-// runStep runs a step. It reports whether the cluster is healthy afterwards.
+// Step is a fault, or an action of an operator, that changes the program, address or store of
+// founders. The steps of a script run one after the other.
+type Step struct {
+	Kind StepKind
+	Who  int // number of a member; other members that the step needs follow it
+}
+
+// StepKind tells what a Step does.
+type StepKind string
+
+// Kinds of steps.
+const (
+	CorrectClock  StepKind = "restart with a corrected clock"
+	SwapAddress   StepKind = "swap addresses with the other cluster while all members are dead"
+	SwapWiped     StepKind = "lose the disk, and swap addresses with the other cluster"
+	LoseWALBlocks StepKind = "lose blocks at the end of the WAL"
+	DeclareLost   StepKind = "lose two members and their newest writes"
+	Canary        StepKind = "try a new schema version and roll it back"
+	RollOut       StepKind = "roll a new schema version out"
+	JoinAndLeave  StepKind = "add a member and remove it"
+	TryIndexes    StepKind = "try a program with other indexes and roll it back"
+	RenameIndex   StepKind = "rename a unique index"
+	MigrateIndex  StepKind = "roll out a schema version with other indexed values"
+)
+
+// drawSteps turns s into a script with steps.
+func (s *Script) drawSteps(r *rand.Rand) {
+	// Steps restart members and destroy stores. Each key must survive that.
+	s.Founders = max(s.Founders, 3)
+	s.Durable = true
+	s.Replicas = 3
+	s.Type.Replicas = 0
+	// Less work and idle time pay for the disks.
+	s.Pause = max(s.Pause, time.Second)
+	s.Big = min(s.Big, 10_000)
+	s.Length = 0
+	s.Rest = stepPause
+	s.Visitors = 0
+	s.Shards = 1
+
+	s.keepEvents(Cut, CutBoth, Slow, Isolate, Split, Kill, Terminate, Hang, Break, Fill)
+	for i := range s.Events { // steps wait for events, so those are short, and all members return
+		e := &s.Events[i]
+		e.At /= 2
+		e.Lasts = max(e.Lasts/4, time.Second)
+	}
+	for range 2 + r.IntN(4) {
+		kind := pick(r, CorrectClock, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
+			Canary, RollOut, JoinAndLeave)
+		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Founders)})
+	}
+	if kind := pick(r, TryIndexes, RenameIndex, MigrateIndex, ""); kind != "" {
+		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Founders)})
+	}
+}
+
+// runSteps runs the script's steps, and reports whether all of them have succeeded.
+func (f *fleet) runSteps() bool {
+	for _, s := range f.script.Steps {
+		time.Sleep(stepPause)
+		f.log.Info("step", "what", s.Kind, "member", s.Who)
+		if !f.runStep(s) {
+			return false
+		}
+	}
+	return true
+}
+
 func (f *fleet) runStep(s Step) bool {
-	f.log.Info("step", "what", s.Kind, "member", s.Who)
-	member := func(offset int) *process { return f.members[(s.Who+offset)%len(f.members)] }
-	var ok bool
-	switch s.Kind { // these steps are planned, so no call may fail
+	switch s.Kind { // these steps are planned, so no call may fail because of them
 	case CorrectClock:
-		member(0).clockOffset -= clockCorrection
-		return f.restart(member(0), member(0).schema)
+		return f.restart(s.Who, func(m *member) { m.clockShift -= clockCorrection })
 	case Canary:
-		old := member(0).schema
-		return old > 0 || f.restart(member(0), 1) && f.stayOnSchema(0) && f.restart(member(0), 0)
+		if f.snapshot(s.Who).program.schema > 0 {
+			return true
+		}
+		return f.restart(s.Who, withSchema(1)) && f.stayOnSchema(0) && f.restart(s.Who, withSchema(0))
 	case RollOut:
-		return f.rollOut(member(0))
+		return f.rollOut(s.Who)
 	case TryIndexes, RenameIndex, MigrateIndex:
-		return f.changeIndexes(s.Kind, member(0))
+		return f.changeIndexes(s.Kind, s.Who)
 	case JoinAndLeave:
 		return f.joinAndLeave()
 	}
-	defer f.during(&f.faults)()
+
+	// The other steps need members to stay dead, and an event might start them.
+	f.wg.Wait()
+	if !f.settle() {
+		return false
+	}
+	if s.Kind == DeclareLost {
+		f.finishCallers(f.callers) // unlike those of the workers, their models allow no lost write
+		defer f.losses.begin()()
+	}
+	defer f.beginFault()()
+	var ok bool
 	switch s.Kind {
-	case Partition:
-		ok = f.partition(member(0))
 	case SwapAddress, SwapWiped:
-		ok = f.swapAddresses(member(0), s.Kind == SwapWiped)
+		ok = f.swapAddresses(s)
 	case LoseWALBlocks:
-		ok = f.loseWALBlocks(member(0))
+		ok = f.loseWALBlocks(s.Who)
 	case DeclareLost:
-		defer f.during(&f.losses)()
-		ok = f.declareLost(member(0), member(1), member(2))
+		ok = f.declareLost(s.Who, (s.Who+1)%f.script.Founders, (s.Who+2)%f.script.Founders)
 	}
 	time.Sleep(reconnectDelay)
-	return ok && f.awaitReady(f.members...) && f.checkIdentities()
+	if !ok || !f.settle() {
+		return false
+	}
+	f.checkIdentities()
+	return true
 }
 
-// restart gracefully restarts a member with a schema version, if possible during a handler.
-func (f *fleet) restart(p *process, schema int) bool {
-	p.awaitHandler(pick(f.rnd, delayedMethods...))
-	f.end(p, true)
-	p.schema = schema
-	return f.start(p) && f.awaitReady(p)
+// until repeats a command of a step until it succeeds, and reports whether it has.
+func (f *fleet) until(what string, try func(context.Context) error) bool {
+	return f.retry(what, 2*time.Minute, try)
+}
+
+func withSchema(version int) func(*member) {
+	return func(m *member) { m.program.schema = version }
+}
+
+// restart gracefully restarts member i with changed settings, if possible during a handler. Like
+// an operator, it first waits until the cluster is healthy.
+func (f *fleet) restart(i int, change func(*member)) bool {
+	f.snapshot(i).handlers.await(pick(f.rnd, delayedMethods...))
+	if !f.settle() {
+		return false
+	}
+	f.update(i, change)
+	f.shutDown(i)
+	return f.start(i) != nil && f.until("wait for "+memberID(i), func(ctx context.Context) error {
+		return f.snapshot(i).node.WaitReady(ctx)
+	})
 }
 
 // stayOnSchema lets the workers run for a while, and checks that no later schema version is written.
@@ -73,27 +166,28 @@ func (f *fleet) stayOnSchema(version int) bool {
 }
 
 // rollOut restarts all members with schema version 1. The canary is the first.
-func (f *fleet) rollOut(canary *process) bool {
-	if canary.schema > 0 {
+func (f *fleet) rollOut(canary int) bool {
+	if f.snapshot(canary).program.schema > 0 {
 		return true
 	}
-	if !f.restart(canary, 1) || !f.stayOnSchema(0) {
+	if !f.restart(canary, withSchema(1)) || !f.stayOnSchema(0) {
 		return false
 	}
-	if len(f.members) > 3 { // otherwise keys whose replicas all have the new version would wait
+	if f.script.Founders > 3 { // otherwise keys whose replicas all have the new version would wait
 		f.hasTwoSchemas.Store(true)
 		defer f.hasTwoSchemas.Store(false)
 		finalize := func(ctx context.Context) error {
-			_, err := coordinator.Of(canary.node).FinalizeSchema(ctx, accountType)
-			_, err2 := coordinator.Of(canary.node).FinalizeSchema(ctx, citizens[1].typ.Name())
+			c := coordinator.Of(f.snapshot(canary).node)
+			_, err := c.FinalizeSchema(ctx, accountType)
+			_, err2 := c.FinalizeSchema(ctx, citizens[1].typ.Name())
 			return errors.Join(err, err2)
 		}
 		if !f.until("finalize the schemas", finalize) {
 			return false
 		}
 	}
-	for _, p := range f.members {
-		if p != canary && !f.restart(p, 1) {
+	for i := range f.script.Founders {
+		if i != canary && !f.restart(i, withSchema(1)) {
 			return false
 		}
 	}
@@ -104,93 +198,84 @@ func (f *fleet) rollOut(canary *process) bool {
 }
 
 func (f *fleet) joinAndLeave() bool {
-	name := fmt.Sprint("guest", time.Since(f.found.began).Milliseconds())
-	guest := f.newProcess(name, name)
-	guest.schema = f.members[0].schema
-	defer f.kill(guest)
-	return f.start(guest) &&
-		f.until("join the ring", func(ctx context.Context) error { return guest.node.JoinRing(ctx) }) &&
-		f.until("leave", func(ctx context.Context) error { return guest.node.Leave(ctx) })
+	i := f.add(false)
+	f.joinRing(i)
+	f.update(i, func(m *member) { m.stopping = true })
+	guest := f.snapshot(i)
+	ok := guest.up && f.until("leave", func(ctx context.Context) error { return guest.node.Leave(ctx) })
+	f.kill(i)
+	f.allowOffRing(i)
+	return ok
 }
 
-// partition cuts a member off from the other members for a while.
-func (f *fleet) partition(p *process) bool {
-	for _, broken := range []bool{true, false} {
-		for _, o := range f.members {
-			f.net.Cut(p.at, o.at, broken)
-			f.net.Cut(o.at, p.at, broken)
-		}
-		time.Sleep(2 * stepPause)
-	}
-	return true
-}
-
-// swapAddresses lets a member and the other cluster's member exchange their hosts. With wiped, the
-// member loses its disk. Otherwise all members are dead meanwhile, so that only the other cluster answers
-// the first one that starts.
-func (f *fleet) swapAddresses(p *process, wiped bool) bool {
+// swapAddresses lets a member and the other cluster's member exchange their hosts. With SwapWiped,
+// the member loses its disk. Otherwise all members are dead meanwhile, so that only the other
+// cluster answers the first one that starts.
+func (f *fleet) swapAddresses(s Step) bool {
 	// The other cluster has the longer history, so its answers do not look outdated.
-	other, revision := coordinator.Of(f.other.node), coordinator.Of(p.node).Placement().Revision
-	revision = min(revision, 100) // a recovery skips a million
+	other := coordinator.Of(f.other.node)
+	revision := min(f.placement().Revision, 100) // a recovery skips a million
 	for limits := other.Placement().Limits; other.Placement().Revision < revision+5; {
 		limits.Rate += 1 << 20
 		if !f.until("set limits", func(ctx context.Context) error { return other.SetLimits(ctx, limits) }) {
 			return false
 		}
 	}
-	dead := f.members
-	if wiped {
-		dead = []*process{p}
+	dead := f.wanted()
+	if s.Kind == SwapWiped {
+		dead = []int{s.Who}
 	}
-	f.kill(f.other)
-	f.kill(dead...)
-	if wiped {
-		f.wipe(p)
+	f.net.Kill(f.other.host)
+	f.killAll(dead)
+	if s.Kind == SwapWiped {
+		f.wipe(s.Who)
 	}
-	p.at, f.other.at = f.other.at, p.at
-	if !f.start(f.other) || !f.awaitReady(f.other) {
+	f.update(s.Who, func(m *member) { m.host, f.other.host = f.other.host, m.host })
+	if !f.startOther() {
 		return false
 	}
 	time.Sleep(stepPause) // for the entries that its own start causes
 	other = coordinator.Of(f.other.node)
 	before := other.Status().LastIndex
-	if !f.start(dead...) || !f.awaitReady(f.members...) {
+	if !f.startAll(dead) || !f.settle() {
 		return false
 	}
 	if now := other.Status().LastIndex; now != before {
 		f.found.add("foreign", "the Raft log of the other cluster has grown from %d to %d entries", before, now)
 	}
 	want := func(c admin.Conflict) bool {
-		return c.ClusterID == other.ClusterID() && c.Address == chainmailtest.Address(f.other.at)
+		return c.ClusterID == other.ClusterID() && c.Address == chainmailtest.Address(f.other.host)
 	}
-	if !slices.ContainsFunc(f.members, func(m *process) bool { return slices.ContainsFunc(m.node.Admin().Conflicts(), want) }) {
-		f.found.add("foreign", "no member reports the other cluster at the former address of %s", p.id)
+	reports := func(m *member) bool { return slices.ContainsFunc(m.node.Admin().Conflicts(), want) }
+	if !slices.ContainsFunc(f.running(), reports) {
+		f.found.add("foreign", "no member reports the other cluster at the former address of m%d", s.Who)
 	}
 	return true
 }
 
 // checkIdentities checks that each cluster lists exactly its own processes.
-func (f *fleet) checkIdentities() bool {
-	for _, cluster := range [][]*process{f.members, {f.other}} {
+func (f *fleet) checkIdentities() {
+	for _, cluster := range [][]*member{f.running(), {f.other}} {
 		placement := coordinator.Of(cluster[0].node).Placement()
 		for _, p := range cluster {
 			if id := coordinator.Of(p.node).ClusterID(); (id == f.clusterID) == (p == f.other) {
-				f.found.add("foreign", "%s at %s has joined the wrong cluster %s", p.id, p.at, id)
+				f.found.add("foreign", "%s at %s has joined the wrong cluster %s", p.id, p.host, id)
 			}
 			if m, _ := placement.Member(p.id); m.Incarnation != p.incarnation {
-				f.found.add("foreign", "%s at %s has incarnation %x, but its cluster lists %x", p.id, p.at, p.incarnation, m.Incarnation)
+				f.found.add("foreign", "%s at %s has incarnation %x, but its cluster lists %x",
+					p.id, p.host, p.incarnation, m.Incarnation)
 			}
 		}
 	}
-	return true
 }
 
-// wipe deletes the data directory of a dead process.
-func (f *fleet) wipe(p *process) {
-	if err := os.RemoveAll(p.disk); err != nil {
+// wipe deletes the data directory of a dead member.
+func (f *fleet) wipe(i int) {
+	p := f.snapshot(i)
+	if err := os.RemoveAll(p.dir); err != nil {
 		f.found.add("operator", "wipe %s: %v", p.id, err)
 	}
-	p.incarnation = 0
+	f.update(i, func(m *member) { m.incarnation = 0 })
 }
 
 // zeroEndOfWAL zeroes the second half of each WAL file in the directory of a store, and at least its
@@ -207,12 +292,17 @@ func zeroEndOfWAL(dir string) error {
 
 // loseWALBlocks zeroes the end of a member's WAL. The member must refuse
 // to start with it. Then it gets a new store.
-func (f *fleet) loseWALBlocks(p *process) bool {
-	f.end(p, f.script.Seed%2 == 0)
-	dir := filepath.Join(p.disk, "copies")
+func (f *fleet) loseWALBlocks(i int) bool {
+	if f.script.Seed%2 == 0 {
+		f.shutDown(i)
+	} else {
+		f.kill(i)
+	}
+	p := f.snapshot(i)
+	dir := filepath.Join(p.dir, "copies")
 	err := zeroEndOfWAL(dir)
 	if err == nil {
-		err = f.tryStart(p)
+		_, err = f.startNode(i, &p)
 	}
 	if !errors.Is(err, store.ErrDamaged) {
 		f.found.add("wal", "%s has lost synced writes: got %v at its start, want ErrDamaged", p.id, err)
@@ -221,25 +311,26 @@ func (f *fleet) loseWALBlocks(p *process) bool {
 	if err := errors.Join(os.RemoveAll(dir+".damaged"), os.Rename(dir, dir+".damaged")); err != nil {
 		f.found.add("operator", "move the store of %s away: %v", p.id, err)
 	}
-	p.incarnation = 0
-	return f.start(p)
+	f.update(i, func(m *member) { m.incarnation = 0 })
+	return f.start(i) != nil
 }
 
 // declareLost loses two members with their disks, while a third one has missed their newest writes.
 // If that leaves no majority of voters, the Raft cluster is recovered.
-func (f *fleet) declareLost(stale *process, lost ...*process) bool {
+func (f *fleet) declareLost(stale int, lost ...int) bool {
 	f.kill(stale)
 	time.Sleep(2 * stepPause)
-	f.kill(lost...)
+	f.killAll(lost)
 	var ids []string
-	for _, p := range lost {
-		f.wipe(p)
-		ids = append(ids, p.id)
+	for _, i := range lost {
+		f.wipe(i)
+		ids = append(ids, memberID(i))
 	}
-	if !f.start(stale) {
+	if f.start(stale) == nil {
 		return false
 	}
-	c := coordinator.Of(stale.node)
+	node := f.snapshot(stale).node
+	c := coordinator.Of(node)
 	recovered := f.until("recover", func(ctx context.Context) error {
 		if c.Led() {
 			return nil
@@ -251,12 +342,14 @@ func (f *fleet) declareLost(stale *process, lost ...*process) bool {
 		return err
 	})
 	return recovered && f.until("declare a loss", func(ctx context.Context) error {
-		_, err := stale.node.Admin().DeclareLost(ctx, admin.LossRequest{Members: ids, Why: fmt.Sprint(time.Now().Unix())})
+		_, err := node.Admin().DeclareLost(ctx, admin.LossRequest{Members: ids, Why: fmt.Sprint(time.Now().Unix())})
 		return err
-	}) && f.start(lost...) && f.awaitReady(f.members...)
+	}) && f.startAll(lost)
 }
 
 const (
+	// stepPause is the time between two steps, and between two incidents.
+	stepPause = 4 * time.Second
 	// clockCorrection is by how much the step CorrectClock sets a clock back.
 	clockCorrection = 10 * time.Minute
 	// dueTimeout is how late a reminder or a delayed message may be.

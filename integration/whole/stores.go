@@ -1,7 +1,6 @@
 package whole
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/internal/logging"
 )
 
 // runWithoutStores restarts members as if the volumes of their stores were not mounted. After
@@ -20,7 +18,7 @@ func (w injector) runWithoutStores(x Incident, victims []int) {
 	restart := func(move func(store, volume string) error) {
 		w.killAll(victims)
 		for _, i := range victims {
-			dir := filepath.Join(w.dir, memberID(i))
+			dir := w.net.Dir(memberID(i))
 			if err := move(filepath.Join(dir, "copies"), dir+"-volume"); err != nil {
 				w.found.add("operator", "move the store of %s: %v", memberID(i), err)
 			}
@@ -43,7 +41,7 @@ func (w injector) runClones(x Incident, i int) {
 	second := first + "b"
 	time.Sleep(7 * time.Nanosecond) // no other goroutine runs at such an instant, so the image is consistent
 	for _, clone := range []string{first, second} {
-		if err := os.CopyFS(filepath.Join(w.dir, clone), os.DirFS(filepath.Join(w.dir, id))); err != nil {
+		if err := os.CopyFS(w.net.Dir(clone), os.DirFS(w.net.Dir(id))); err != nil {
 			w.found.add("operator", "copy the data directory of %s: %v", id, err)
 			return
 		}
@@ -65,24 +63,17 @@ func (w injector) runClones(x Incident, i int) {
 
 // runClone runs a clone of member i until it is refused. name is its host and its data directory.
 func (w injector) runClone(i int, name string) {
-	clone := &member{id: memberID(i), host: w.net.Host(name)}
-	defer clone.host.Kill()
-	w.mu.Lock()
-	c := w.config(i, clone)
-	w.mu.Unlock()
-	c.BindAddr = chainmailtest.Address(name)
-	c.DataDir = filepath.Join(w.dir, name)
-	c.Logger = logging.Slog(w.log.Named(name))
-	node, err := chainmail.Start(context.Background(), c)
+	clone := w.newMember(memberID(i), name)
+	node, err := w.startNode(i, clone)
 	if err == nil {
 		select {
 		case <-node.Done():
 		case <-time.After(refusalTimeout):
 		}
 		err = node.Err()
-		node.Admin().Crash()
+		w.net.Kill(name)
 	}
-	if record, _ := w.placement().Member(clone.id); record.Address == c.BindAddr {
+	if record, _ := w.placement().Member(clone.id); record.Address == chainmailtest.Address(name) {
 		w.found.add("clone", "%s has taken the place of %s", name, clone.id)
 	}
 	if !errors.Is(err, chainmail.ErrSuperseded) {

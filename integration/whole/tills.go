@@ -64,8 +64,8 @@ func newTillProgram[M any](message func(cents int) M) tillProgram {
 }
 
 // till returns the program that the seed has drawn for the members with a schema version.
-func (f *fleet) till(schema int) tillProgram {
-	return tills[rand.New(rand.NewPCG(f.script.Seed, 5)).Perm(len(tills))[schema]]
+func (w *world) till(schema int) tillProgram {
+	return tills[rand.New(rand.NewPCG(w.script.Seed, 5)).Perm(len(tills))[schema]]
 }
 
 // sale is a request with an idempotency key.

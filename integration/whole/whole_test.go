@@ -35,20 +35,14 @@ func TestWhole(t *testing.T) {
 	began := time.Now()
 	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Run("faults", func(t *testing.T) {
-				s := NewScript(seed)
-				s.Rest = cmp.Or(*rest, s.Rest)
-				runSeed(t, seed, s, func(t *testing.T, log hclog.Logger) string { return Run(t, s, log) })
-			})
-			t.Run("features", func(t *testing.T) {
-				s := NewFeatureScript(seed)
-				runSeed(t, seed, s, func(t *testing.T, log hclog.Logger) string { return RunFeatures(t, s, log) })
-			})
+			s := NewScript(seed)
+			s.Rest = cmp.Or(*rest, s.Rest)
+			runScript(t, s)
 		})
 	}
 }
 
-func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hclog.Logger) string) {
+func runScript(t *testing.T, s *Script) {
 	began, name := time.Now(), t.Name()
 	stuck := time.AfterFunc(stuckAfter+*rest/minIdleSpeedup, func() {
 		debug.SetTraceback("all") // the stacks tell a deadlock from an overloaded machine
@@ -61,10 +55,10 @@ func runSeed(t *testing.T, seed uint64, s fmt.Stringer, run func(*testing.T, hcl
 	}
 	testenv.VirtualTime(t, func(t *testing.T) {
 		virtual := time.Now()
-		if wrong := run(t, log); wrong != "" {
-			t.Errorf("%s\n%sagain: go test ./integration/whole -run %s -start %d -seeds 1 -logs", wrong, s, name, seed)
+		if wrong := Run(t, s, log); wrong != "" {
+			t.Errorf("%s\nagain: go test ./integration/whole -run %s -start %d -seeds 1 -logs", wrong, name, s.Seed)
 		}
-		t.Logf("%s took %s", time.Since(virtual).Truncate(time.Second), time.Since(virtual))
+		t.Logf("%svirtual time %s", s, time.Since(virtual).Truncate(time.Second))
 	})
 	t.Logf("real time %s", time.Since(began).Truncate(time.Millisecond))
 }

@@ -82,7 +82,7 @@ func (w *worker) close() { w.stopWatcher() }
 
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
+		if n := w.f.node(w.rnd.Int()); n != nil {
 			pick(w.rnd, w.sell, w.sell,
 				w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
 				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,

@@ -16,9 +16,9 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/coordinator"
 	"chainmail/internal/logging"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // world is the state of a running Script. Its methods run the events, and check the calls and the
@@ -26,7 +26,8 @@ import (
 type world struct {
 	script      *Script
 	log         hclog.Logger
-	dir         string
+	ctx         context.Context // ends when the world is closed
+	cancel      context.CancelFunc
 	began       time.Time
 	found       findings
 	net         *chainmailtest.Network
@@ -38,6 +39,11 @@ type world struct {
 	wg          sync.WaitGroup // events under way
 
 	watches sync.WaitGroup // waits for members to become ready, and supervisors
+
+	stepIDs stepIDs
+	skipped atomic.Int64 // nanoseconds by which the time of day has jumped forward
+	faults  periods      // in which the calls of workers may fail
+	losses  periods      // in which acknowledged writes may be lost
 
 	mu             sync.Mutex
 	members        []*member
@@ -54,7 +60,12 @@ type path struct{ from, typ, key string }
 // member is one member of the cluster. Its processes may come and go. The world's mu guards it.
 type member struct {
 	id          string
-	host        *chainmailtest.Host
+	host        string // at first its ID
+	dir         string // its data directory
+	program     program
+	clockShift  time.Duration // added to the offset of its clock
+	incarnation uint64        // of its last process; 0 after it has lost its store
+	handlers    handlerGate
 	node        *chainmail.Node
 	disk        *disk
 	up          bool
@@ -78,8 +89,10 @@ type member struct {
 func memberID(i int) string { return fmt.Sprint("m", i) }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
-	w := &world{script: s, log: log, dir: fastDir(t), began: time.Now(), net: chainmailtest.NewNetwork(), links: newLinkStates(s),
-		soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{}, records: map[path]bool{}}
+	w := &world{script: s, log: log, began: time.Now(), net: chainmailtest.NewNetwork(memoryDirs{t}),
+		links: newLinkStates(s), soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{},
+		records: map[path]bool{}}
+	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.found.began = w.began
 	w.types = newLedgers(w)
 	w.limitModel = newLimitModel(s)
@@ -91,12 +104,14 @@ func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	return w
 }
 
-// fastDir returns a directory in memory if the system has one, because a run waits for thousands of
-// writes.
-func fastDir(t testing.TB) string {
+// memoryDirs is a test whose temporary directories are in memory if the system allows it, because
+// a run waits for thousands of writes.
+type memoryDirs struct{ testing.TB }
+
+func (t memoryDirs) TempDir() string {
 	dir, err := os.MkdirTemp("/dev/shm", "whole")
 	if err != nil {
-		return t.TempDir()
+		return t.TB.TempDir()
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
@@ -106,52 +121,78 @@ func fastDir(t testing.TB) string {
 // when a later member starts. So that member also gets the addresses of running members, as from an
 // operator. The caller holds mu.
 func (w *world) seedAddresses(i int) []string {
-	out := w.script.founderAddresses()
+	var out []string
 	for j, m := range w.members {
-		if i >= w.script.Founders && j >= w.script.Founders && m.up {
-			out = append(out, chainmailtest.Address(m.id))
+		if j < w.script.Founders || i >= w.script.Founders && m.up {
+			out = append(out, chainmailtest.Address(m.host))
 		}
 	}
 	return out
 }
 
-func (w *world) config(i int, m *member) chainmail.Config {
-	c := chainmail.Config{
-		NodeID: m.id, ClusterName: "whole", BindAddr: chainmailtest.Address(m.id), Network: m.host,
-		DataDir: filepath.Join(w.dir, m.id), Store: chainmail.StoreMemory,
-		RetryJoin: w.seedAddresses(i), Limits: w.script.Limits, Transfer: w.script.Transfer, Replicas: w.script.Replicas,
-		Logger: logging.Slog(w.log.Named(m.id)),
-		TLS:    chainmail.TLS{Mode: chainmail.TLSInsecure},
-	}
-	c.Membership.RemoveDownAfter = w.script.RemoveDownAfter
-	// With the default, Raft sends more messages just because time passes. Each of them makes a
-	// virtual hour take longer. Incidents need the default: they slow all links during a change, and
+// newMember returns a member that does not run yet, with the data directory of its host.
+func (w *world) newMember(id, host string) *member {
+	return &member{id: id, host: host, dir: w.net.Dir(host), handlers: newHandlerGate(),
+		processLock: make(chan struct{}, 1)}
+}
+
+// startNode starts a process of m with the settings of member i. The model does not learn of it.
+func (w *world) startNode(i int, m *member) (*chainmail.Node, error) {
+	return w.net.Start(m.host, func(c *chainmail.Config) { w.configure(i, m, c) })
+}
+
+func (w *world) configure(i int, m *member, c *chainmail.Config) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := w.script
+	c.NodeID = m.id
+	c.ClusterName = "whole"
+	c.DataDir = m.dir
+	c.Logger = logging.Slog(w.log.Named(filepath.Base(m.dir)))
+	c.RetryJoin = w.seedAddresses(i)
+	c.Limits = s.Limits
+	c.Transfer = s.Transfer
+	c.Replicas = s.Replicas
+	c.Workers = s.Shards
+	c.Membership.RemoveDownAfter = s.RemoveDownAfter
+	// Incidents need the commit timeout of production: they slow all links during a change, and
 	// calls would wait for followers that learn each placement late.
-	if len(w.script.Incidents) == 0 {
-		coordinator.SetCommitTimeout(&c.Raft, 250*time.Millisecond)
+	if len(s.Incidents) > 0 {
+		c.Raft = chainmail.Raft{}
 	}
-	if i < w.script.Founders && !w.script.ByHand {
-		c.BootstrapExpect = w.script.Founders
+	if i < s.Founders && !s.ByHand {
+		c.BootstrapExpect = s.Founders
+	}
+	if s.Workers > 0 {
+		c.Types = w.featureTypes(m.program)
+		c.Dependencies = []any{&w.stepIDs}
+		c.Incoming = []rpc.Interceptor{m.handlers.intercept}
 	}
 	if !m.missingType {
-		c.Types = []actor.Registered{w.types.typ}
+		c.Types = append(c.Types, w.types.typ)
 	}
-	if w.script.Durable {
+	c.Store = chainmail.StoreMemory
+	if s.Durable {
 		m.disk = newDisk()
-		c.Store, c.Disk = chainmail.StorePebble, m.disk
+		c.Store = chainmail.StorePebble
+		c.Disk = m.disk
 	}
-	if w.script.Seed%2 == 1 {
+	if s.Seed%2 == 1 {
 		c.Memory = testenv.TinyMemory{}
 	}
-	c.Clock = clock{w.script.Clocks[i%len(w.script.Clocks)], w.began}
-	return c
+	skew := s.Clocks[i%len(s.Clocks)]
+	skew.Offset += m.clockShift
+	c.Clock = clock{skew, w.began, &w.skipped}
 }
 
 // clock is a member's clock, which has drifted since began.
 type clock struct {
 	Clock
-	began time.Time
+	began   time.Time
+	skipped *atomic.Int64 // see world
 }
+
+func (c clock) Wall() time.Time { return c.Now().Add(time.Duration(c.skipped.Load())) }
 
 func (c clock) Now() time.Time {
 	now := time.Now()
@@ -180,17 +221,22 @@ func (w *world) startProcess(i int) *member {
 		w.mu.Unlock()
 		return m
 	}
-	m.host = w.net.Host(m.id)
-	c := w.config(i, m)
 	w.mu.Unlock()
-	node, err := chainmail.Start(context.Background(), c)
+	node, err := w.startNode(i, m)
 	if err != nil {
 		w.found.add("start", "member %s does not start: %v", m.id, err)
 		return nil
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m.node, m.up, m.stopping = node, true, false
+	mustKeepStore := len(w.script.Steps) > 0 && m.incarnation != 0 // such a script removes no founder
+	if mustKeepStore && node.Admin().Incarnation() != m.incarnation {
+		w.found.add("archived", "%s was never removed, but has archived its copies", m.id)
+	}
+	m.incarnation = node.Admin().Incarnation()
+	m.node = node
+	m.up = true
+	m.stopping = false
 	killed := make(chan struct{})
 	m.killed = killed
 	w.watches.Go(func() { w.supervise(i, node, killed) })
@@ -226,7 +272,12 @@ func (w *world) awaitReady(m *member) {
 func (w *world) add(missingType bool) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m := &member{id: memberID(len(w.members)), missingType: missingType, processLock: make(chan struct{}, 1)}
+	id := memberID(len(w.members))
+	m := w.newMember(id, id)
+	m.missingType = missingType
+	if len(w.members) > 0 {
+		m.program = w.members[0].program
+	}
 	w.members = append(w.members, m)
 	return len(w.members) - 1
 }
@@ -235,7 +286,7 @@ func (w *world) add(missingType bool) int {
 func (w *world) endProcess(i int) {
 	w.mu.Lock()
 	m := w.members[i]
-	node, host, up := m.node, m.host, m.up
+	up := m.up
 	m.up = false
 	m.wasAway = true
 	if up && !m.stopping { // otherwise others have its keys already
@@ -249,11 +300,10 @@ func (w *world) endProcess(i int) {
 	close(m.killed)
 	w.noteLostMajorities()
 	w.noteSoleReplicas(m)
-	host.Kill()
 	if m.disk != nil {
 		m.disk.hang(false) // the kernel ends what a dead process waits for
 	}
-	node.Admin().Crash()
+	w.net.Kill(m.host)
 	time.Sleep(time.Nanosecond) // virtual time passes only when the goroutines that waited for the disk have released it
 }
 
@@ -337,6 +387,7 @@ func (w *world) running() (out []*member) {
 // close waits until all events have ended, and ends all members.
 func (w *world) close() {
 	w.wg.Wait()
+	w.cancel()
 	var wg sync.WaitGroup
 	for i := range w.members {
 		wg.Go(func() { w.kill(i) })
