@@ -31,7 +31,7 @@ export CHAINMAIL_SEED ?= 1
 export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages start first, so that none of them runs alone at the end.
-SLOWEST := ./integration/whole ./integration/inprocess ./chainmailtest ./engine/simtest
+SLOWEST := ./integration/inprocess ./integration/whole ./engine/simtest
 # These packages have no goroutines, no clock and no I/O.
 PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
 # These packages start the goroutines of members and clients, and the tests of ./client run whole
@@ -127,7 +127,7 @@ integration-all: ## all tests of the production binary; some are skipped without
 	$(GOTEST) $(TIER) ./integration
 
 hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; needs 12 GB of memory
-	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./chainmailtest -members 50
+	$(GOTEST) -v -timeout 40m -run TestDoubleHalveAndLoseZone ./integration/inprocess -members 50
 
 SIMTEST := $(CURDIR)/bin/simtest
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,10 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/coordinator"
-	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -130,26 +126,6 @@ func TestAllAreKilled(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A member that hangs does not keep Explain from returning what the others know about a key.
-func TestExplainBesideAHungMember(t *testing.T) {
-	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
-		if _, err := c.Node(2).Counter().Add(t.Context(), "a", 1); err != nil {
-			t.Fatal(err)
-		}
-		c.Pause(0)
-		es, err := c.Node(2).Admin().Explain(t.Context(), "counter", "a")
-		if err != nil || len(es) != 3 {
-			t.Fatalf("%d of 3 members: %v", len(es), err)
-		}
-		for _, e := range es {
-			if hung := e.Member == c.Node(0).ID(); hung != (e.Error != "") {
-				t.Errorf("%s, hung: %t, error: %q", e.Member, hung, e.Error)
-			}
-		}
-		c.Resume(0)
-	})
 }
 
 // A paused member is marked down. It answers its own callers when it resumes. By then the retention
@@ -276,37 +252,6 @@ func TestCutAndDelay(t *testing.T) {
 	})
 }
 
-// All members show a broken link between two members. A settled cluster shows none.
-func TestBrokenLinkIsShown(t *testing.T) {
-	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
-		ctx, done := context.WithTimeout(t.Context(), time.Minute)
-		defer done()
-		shown := func() (members int) {
-			for _, m := range c.Node(0).Admin().Members(ctx) {
-				if slices.Equal(m.BrokenLinks, [][2]string{{"m1", "m2"}}) {
-					members++
-				} else if len(m.BrokenLinks) > 0 {
-					t.Errorf("%s shows %v", m.ID, m.BrokenLinks)
-				}
-			}
-			return members
-		}
-		c.Cut(1, 2)
-		for shown() < 3 {
-			select {
-			case <-time.After(10 * time.Millisecond):
-			case <-ctx.Done():
-				t.Fatalf("%d members know of the broken link", shown())
-			}
-		}
-		c.Heal()
-		c.Settle()
-		if n := shown(); n != 0 {
-			t.Errorf("%d members still show it", n)
-		}
-	})
-}
-
 // No call fails because of planned changes under load.
 func TestChangeUnderLoad(t *testing.T) {
 	inBubble(t, chainmailtest.Options{Members: 1}, func(t *testing.T, c *chainmailtest.Cluster) {
@@ -331,59 +276,6 @@ func TestChangeUnderLoad(t *testing.T) {
 	})
 }
 
-// After a long outage of most members, they start one after the other. The first leader must not remove
-// the ones that start later.
-func TestTimeWithoutLeaderDoesNotRemove(t *testing.T) {
-	testenv.SkipIfShort(t)
-	const limit = 10 * time.Second
-	options := chainmailtest.Options{Members: 3, Replicas: 2, Durable: true, RemoveDownAfter: limit}
-	inBubble(t, options, func(t *testing.T, c *chainmailtest.Cluster) {
-		co := coordinator.Of(c.Node(0))
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		check := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		c.Kill(2) // first, so that the log of m0 is the longest, and m0 is elected
-		check(co.Await(ctx, func(p *membership.Placement) bool { m, _ := p.Member("m2"); return m.Down }))
-		c.Kill(1)
-		time.Sleep(2 * limit)
-		c.Restart(1)
-		check(c.Node(1).WaitReady(ctx))
-		time.Sleep(limit / 4)
-		if p := co.Placement(); p.Running != nil || !p.Places("m2") {
-			t.Errorf("got %s, want m2 on the ring, and no change", p)
-		}
-		check(co.Await(ctx, func(p *membership.Placement) bool { return !p.Places("m2") }))
-	})
-}
-
-// An activation without calls ends after its idle time. Its state stays.
-func TestIdle(t *testing.T) {
-	testenv.SkipIfRace(t)
-	testenv.SkipIfShort(t)
-	type visits struct{ N int }
-	var ended atomic.Int64
-	typ := actor.NewType("visits", actor.Options[visits]{Idle: 2 * time.Minute,
-		OnDeactivate: func(context.Context, *visits, string) { ended.Add(1) }})
-	visit := actor.Handle(typ, "visit", func(_ context.Context, v *visits, _ actor.None) (int, error) { v.N++; return v.N, nil })
-	inBubble(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
-		for i := range 3 {
-			if n, err := visit.Ask(t.Context(), c, "a", actor.None{}); err != nil || n != i+1 || ended.Load() != int64(i) {
-				t.Errorf("visit %d: %v, %d ends", n, err, ended.Load())
-			}
-			time.Sleep(114 * time.Second)
-			if ended.Load() != int64(i) {
-				t.Error("it ended too early")
-			}
-			time.Sleep(12 * time.Second)
-		}
-	})
-}
-
 // A test cluster also works in real time, outside a bubble.
 func TestInRealTime(t *testing.T) {
 	c := chainmailtest.New(t, chainmailtest.Options{})
@@ -394,22 +286,4 @@ func TestInRealTime(t *testing.T) {
 	c.Add(1)
 	c.Settle()
 	l.stop(c, 3)
-}
-
-// All members lose their memory at the same time, and learn that from each other at different
-// times. The first member to know must not keep the others from learning it.
-func TestAllLoseTheirMemory(t *testing.T) {
-	testenv.SkipIfShort(t)
-	for first := range 3 {
-		t.Run(fmt.Sprint("first", first), func(t *testing.T) {
-			inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
-				a, b := (first+1)%3, (first+2)%3
-				c.Kill(0, 1, 2)
-				c.Delay(a, b, 400*time.Millisecond)
-				c.Delay(b, a, 400*time.Millisecond)
-				c.Restart(0, 1, 2)
-				c.Settle()
-			})
-		})
-	}
 }

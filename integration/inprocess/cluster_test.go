@@ -17,10 +17,12 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
+	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/logging"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
 
@@ -261,4 +263,10 @@ func (l *load) stop(t *testing.T, n *chainmail.Node, errorsAllowed bool) {
 	if e := l.first.Load(); e != nil && !errorsAllowed {
 		t.Errorf("callers saw errors, the first: %v", *e)
 	}
+}
+
+// inBubble runs a test with a cluster in virtual time.
+func inBubble(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c *chainmailtest.Cluster)) {
+	t.Helper()
+	testenv.VirtualTime(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
 }

@@ -27,42 +27,6 @@ import (
 	_ "chainmail/store/postgres"
 )
 
-// A member with a store on disk has its copies and its incarnation after a restart.
-func TestRestartFromDisk(t *testing.T) {
-	t.Parallel()
-	c := testConfig(t, "m1")
-	c.DataDir, c.Store = t.TempDir(), chainmail.StorePebble
-	n := start(t, c)
-	bootstrap(t, n)
-	ready(t, n)
-	ctx := waitContext(t)
-	for i := range 50 {
-		if _, err := n.Counter().Add(ctx, fmt.Sprint("c", i), int64(i)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := n.KV().Delete(ctx, "nothing"); err != nil {
-		t.Fatal(err)
-	}
-	inc := n.Admin().Incarnation()
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	again := start(t, c)
-	ready(t, again)
-	if again.Admin().Incarnation() != inc {
-		t.Errorf("incarnation %x, was %x", again.Admin().Incarnation(), inc)
-	}
-	for i := range 50 {
-		if sum, err := again.Counter().Get(ctx, fmt.Sprint("c", i)); err != nil || sum != int64(i) {
-			t.Fatalf("c%d is %d, %v", i, sum, err)
-		}
-	}
-	if _, err := chainmail.Start(ctx, c); err == nil {
-		t.Error("a second process on the same directory and address has started")
-	}
-}
-
 // Close succeeds at any moment of a start, even with running calls, and leaves no goroutines behind
 // (goleak checks that). A test in chainmailtest checks in virtual time how long Close may take.
 func TestCloseAtAnyInstant(t *testing.T) {
@@ -215,6 +179,9 @@ func TestAllStopAndStartAgain(t *testing.T) {
 					t.Errorf("the log lists start %x of %s, which is %x now", m.Start, n.ID(), member.Of(n).StartNumber())
 				}
 				check(t, n, sums)
+			}
+			if _, err := chainmail.Start(t.Context(), configs[0]); err == nil {
+				t.Error("a second process on the same directory and address has started")
 			}
 		})
 	}

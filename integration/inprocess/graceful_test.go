@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -30,9 +30,9 @@ type pauses struct {
 	errs    []error
 }
 
-// write starts one caller for each key. The caller writes the key again and again through running
+// startWriters starts one caller for each key. The caller writes the key again and again through running
 // members.
-func write(c *chainmailtest.Cluster, keys int) *pauses {
+func startWriters(c *chainmailtest.Cluster, keys int) *pauses {
 	p := &pauses{c: c, stop: make(chan struct{})}
 	for k := range keys {
 		p.wg.Go(func() { p.one(fmt.Sprint("key-", k)) })
@@ -90,7 +90,7 @@ func TestRestartsPauseNothing(t *testing.T) {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				c := chainmailtest.New(t, chainmailtest.Options{Durable: x.durable})
 				for i := range c.Len() {
-					p := write(c, 8)
+					p := startWriters(c, 8)
 					time.Sleep(300 * time.Millisecond)
 					began := time.Now()
 					c.Stop(i)
@@ -100,7 +100,7 @@ func TestRestartsPauseNothing(t *testing.T) {
 					time.Sleep(300 * time.Millisecond)
 					p.end(t, fmt.Sprintf("m%d stops", i), maxRestartPause)
 					time.Sleep(x.away)
-					p = write(c, 8)
+					p = startWriters(c, 8)
 					c.Restart(i)
 					c.Settle()
 					time.Sleep(300 * time.Millisecond)
@@ -131,7 +131,7 @@ func TestRestartsOnSlowDisks(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Config: slow})
 		for i := range c.Len() {
-			p := write(c, 32)
+			p := startWriters(c, 32)
 			time.Sleep(200 * time.Millisecond)
 			c.Stop(i)
 			time.Sleep(200 * time.Millisecond)

@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -47,16 +47,6 @@ func answersAfter(t *testing.T, c *chainmailtest.Cluster, from ...int) time.Dura
 	return slices.Max(took)
 }
 
-func leader(c *chainmailtest.Cluster) int {
-	id := coordinator.Of(c.Any()).Status().LeaderID
-	for i := range c.Len() {
-		if c.Node(i).ID() == id {
-			return i
-		}
-	}
-	return -1
-}
-
 func others(c *chainmailtest.Cluster, not int) (out []int) {
 	for i := range c.Len() {
 		if i != not {
@@ -86,7 +76,7 @@ func TestFailover(t *testing.T) {
 				inBubble(t, chainmailtest.Options{Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
 					answersAfter(t, c, 0, 1, 2)
 					for range 3 {
-						i := leader(c)
+						i := leaderOf(c)
 						if !lead {
 							i = (i + 1) % 3
 						}
@@ -99,7 +89,7 @@ func TestFailover(t *testing.T) {
 						}
 						if lead {
 							began := time.Now()
-							for l := leader(c); l == i || l < 0; l = leader(c) {
+							for l := leaderOf(c); l == i || l < 0; l = leaderOf(c) {
 								time.Sleep(10 * time.Millisecond)
 							}
 							t.Logf("next leader after %s more", time.Since(began))
@@ -192,4 +182,73 @@ func TestCallLeavesOwnerWithoutMajority(t *testing.T) {
 			t.Errorf("got %d, %v; want 2", got, err)
 		}
 	})
+}
+
+// A member that hangs does not keep Explain from returning what the others know about a key.
+func TestExplainBesideAHungMember(t *testing.T) {
+	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
+		if _, err := c.Node(2).Counter().Add(t.Context(), "a", 1); err != nil {
+			t.Fatal(err)
+		}
+		c.Pause(0)
+		es, err := c.Node(2).Admin().Explain(t.Context(), "counter", "a")
+		if err != nil || len(es) != 3 {
+			t.Fatalf("%d of 3 members: %v", len(es), err)
+		}
+		for _, e := range es {
+			if hung := e.Member == c.Node(0).ID(); hung != (e.Error != "") {
+				t.Errorf("%s, hung: %t, error: %q", e.Member, hung, e.Error)
+			}
+		}
+		c.Resume(0)
+	})
+}
+
+// All members show a broken link between two members. A settled cluster shows none.
+func TestBrokenLinkIsShown(t *testing.T) {
+	inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx, done := context.WithTimeout(t.Context(), time.Minute)
+		defer done()
+		shown := func() (members int) {
+			for _, m := range c.Node(0).Admin().Members(ctx) {
+				if slices.Equal(m.BrokenLinks, [][2]string{{"m1", "m2"}}) {
+					members++
+				} else if len(m.BrokenLinks) > 0 {
+					t.Errorf("%s shows %v", m.ID, m.BrokenLinks)
+				}
+			}
+			return members
+		}
+		c.Cut(1, 2)
+		for shown() < 3 {
+			select {
+			case <-time.After(10 * time.Millisecond):
+			case <-ctx.Done():
+				t.Fatalf("%d members know of the broken link", shown())
+			}
+		}
+		c.Heal()
+		c.Settle()
+		if n := shown(); n != 0 {
+			t.Errorf("%d members still show it", n)
+		}
+	})
+}
+
+// All members lose their memory at the same time, and learn that from each other at different
+// times. The first member to know must not keep the others from learning it.
+func TestAllLoseTheirMemory(t *testing.T) {
+	testenv.SkipIfShort(t)
+	for first := range 3 {
+		t.Run(fmt.Sprint("first", first), func(t *testing.T) {
+			inBubble(t, chainmailtest.Options{}, func(t *testing.T, c *chainmailtest.Cluster) {
+				a, b := (first+1)%3, (first+2)%3
+				c.Kill(0, 1, 2)
+				c.Delay(a, b, 400*time.Millisecond)
+				c.Delay(b, a, 400*time.Millisecond)
+				c.Restart(0, 1, 2)
+				c.Settle()
+			})
+		})
+	}
 }

@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"testing"
@@ -23,7 +23,7 @@ func TestRestartWithCorrectedClock(t *testing.T) {
 			c.Stop(0)
 			c.Restart(0)
 			c.Settle()
-			if _, err := c.Node(0).Counter().Add(within(t, time.Second), key, 1); err != nil {
+			if _, err := c.Node(0).Counter().Add(withTimeout(t, time.Second), key, 1); err != nil {
 				t.Errorf("with a clock that is off by %s: %v", offset, err)
 			}
 		}

@@ -1,7 +1,6 @@
-package chainmailtest_test
+package inprocess
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strconv"
@@ -18,20 +17,6 @@ import (
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
-
-// must returns v, and panics if there is an error.
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func within(t *testing.T, d time.Duration) context.Context {
-	ctx, done := context.WithTimeout(t.Context(), d)
-	t.Cleanup(done)
-	return ctx
-}
 
 // save returns a function that restores the keys which a type has now.
 func save(t *testing.T, from *chainmailtest.Cluster, typ string) (restore func(to *chainmailtest.Cluster)) {
@@ -104,7 +89,7 @@ func TestRestoredLeaseGetsANewToken(t *testing.T) {
 func TestNewClusterRefusesOldStamps(t *testing.T) {
 	o := chainmailtest.Options{Members: 1}
 	inBubble(t, o, func(t *testing.T, old *chainmailtest.Cluster) {
-		fresh, ctx := chainmailtest.New(t, o), within(t, time.Minute)
+		fresh, ctx := chainmailtest.New(t, o), withTimeout(t, time.Minute)
 		var stamps []string
 		for _, c := range []*chainmailtest.Cluster{old, fresh} {
 			must(testenv.First(c.Any().KV().Watch(ctx, "k", "")))
@@ -128,7 +113,7 @@ func TestNewClusterRefusesOldStamps(t *testing.T) {
 func TestWatcherOfALostWriteEnds(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
-		ctx := within(t, 10*time.Minute)
+		ctx := withTimeout(t, 10*time.Minute)
 		ids := must(c.Any().Admin().Locate("counter", "k")).Replicas
 		var replicas []int
 		for _, id := range ids {

@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -230,4 +230,27 @@ func eachOf(t *testing.T, keys []string, f func(key string) error) {
 	if err := errors.Join(all...); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// An activation without calls ends after its idle time. Its state stays.
+func TestIdle(t *testing.T) {
+	testenv.SkipIfRace(t)
+	testenv.SkipIfShort(t)
+	type visits struct{ N int }
+	var ended atomic.Int64
+	typ := actor.NewType("visits", actor.Options[visits]{Idle: 2 * time.Minute,
+		OnDeactivate: func(context.Context, *visits, string) { ended.Add(1) }})
+	visit := actor.Handle(typ, "visit", func(_ context.Context, v *visits, _ actor.None) (int, error) { v.N++; return v.N, nil })
+	inBubble(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for i := range 3 {
+			if n, err := visit.Ask(t.Context(), c, "a", actor.None{}); err != nil || n != i+1 || ended.Load() != int64(i) {
+				t.Errorf("visit %d: %v, %d ends", n, err, ended.Load())
+			}
+			time.Sleep(114 * time.Second)
+			if ended.Load() != int64(i) {
+				t.Error("it ended too early")
+			}
+			time.Sleep(12 * time.Second)
+		}
+	})
 }

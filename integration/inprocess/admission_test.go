@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -83,7 +83,7 @@ func TestOneCallerCannotFillAMember(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			inBubble(t, o, func(t *testing.T, c *chainmailtest.Cluster) {
-				ctx, hog := within(t, time.Hour), actor.Asker(c.Node(0))
+				ctx, hog := withTimeout(t, time.Hour), actor.Asker(c.Node(0))
 				if x.fromClient {
 					hog = c.Client()
 				}
@@ -137,10 +137,10 @@ func TestWatchersDoNotStarveOtherRequests(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		if _, err := kv.Put(within(t, 100*time.Millisecond), "unrelated", nil); err != nil {
+		if _, err := kv.Put(withTimeout(t, 100*time.Millisecond), "unrelated", nil); err != nil {
 			t.Errorf("a write beside 1,500 watchers of the same client: %v", err)
 		}
-		if code := get(within(t, time.Second), "/v1/events"); code != http.StatusOK {
+		if code := get(withTimeout(t, time.Second), "/v1/events"); code != http.StatusOK {
 			t.Errorf("events beside 200 watchers: got status %d, want 200", code)
 		}
 	})

@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -89,7 +89,7 @@ func TestReadyDespiteUnreachableMember(t *testing.T) {
 	for _, fault := range []string{"dead", "silent", "own link", "other link"} {
 		t.Run(fault, func(t *testing.T) {
 			inBubble(t, chainmailtest.Options{Members: 5, Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
-				followers := others(c, leader(c))
+				followers := others(c, leaderOf(c))
 				restarted, faulty := followers[0], followers[1]
 				switch fault {
 				case "dead":
@@ -112,7 +112,7 @@ func TestReadyDespiteUnreachableMember(t *testing.T) {
 // Load balancers must not take a member out of service because of what happens to another one.
 func TestReadinessIgnoresOtherMembers(t *testing.T) {
 	inBubble(t, chainmailtest.Options{Durable: true}, func(t *testing.T, c *chainmailtest.Cluster) {
-		watched := leader(c)
+		watched := leaderOf(c)
 		node, other := c.Node(watched), (watched+1)%3
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan struct{})

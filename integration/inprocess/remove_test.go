@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -128,5 +128,35 @@ func TestAllMembersShutDown(t *testing.T) {
 		if len(errs) != 1 || !errors.Is(errs[0], chainmail.ErrLastMember) || ctx.Err() != nil {
 			t.Errorf("got the errors %v, want one ErrLastMember before the deadline", errs)
 		}
+	})
+}
+
+// After a long outage of most members, they start one after the other. The first leader must not remove
+// the ones that start later.
+func TestTimeWithoutLeaderDoesNotRemove(t *testing.T) {
+	testenv.SkipIfShort(t)
+	const limit = 10 * time.Second
+	options := chainmailtest.Options{Members: 3, Replicas: 2, Durable: true, RemoveDownAfter: limit}
+	inBubble(t, options, func(t *testing.T, c *chainmailtest.Cluster) {
+		co := coordinator.Of(c.Node(0))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		check := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.Kill(2) // first, so that the log of m0 is the longest, and m0 is elected
+		check(co.Await(ctx, func(p *membership.Placement) bool { m, _ := p.Member("m2"); return m.Down }))
+		c.Kill(1)
+		time.Sleep(2 * limit)
+		c.Restart(1)
+		check(c.Node(1).WaitReady(ctx))
+		time.Sleep(limit / 4)
+		if p := co.Placement(); p.Running != nil || !p.Places("m2") {
+			t.Errorf("got %s, want m2 on the ring, and no change", p)
+		}
+		check(co.Await(ctx, func(p *membership.Placement) bool { return !p.Places("m2") }))
 	})
 }

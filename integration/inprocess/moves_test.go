@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -80,9 +80,9 @@ func (s *sender) post(l *ledgers, a actor.Asker, key string, seq int) {
 	}
 }
 
-// check compares a log with the answers that the senders got. An acknowledged mail must be there
+// checkDelivery compares a log with the answers that the senders got. An acknowledged mail must be there
 // once. A refused mail must not be there. The numbers of each sender must be in order.
-func check(t *testing.T, log []mail, senders []*sender) {
+func checkDelivery(t *testing.T, log []mail, senders []*sender) {
 	t.Helper()
 	seen, last := map[mail]int{}, map[string]int{}
 	for _, m := range log {
@@ -171,7 +171,7 @@ func TestBackAndForth(t *testing.T) {
 		over.Store(true)
 		wg.Wait()
 		drain()
-		check(t, log, all)
+		checkDelivery(t, log, all)
 		sent := 0
 		for i, s := range all {
 			sent += len(s.acked)

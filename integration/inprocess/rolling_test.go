@@ -1,4 +1,4 @@
-package chainmailtest_test
+package inprocess
 
 import (
 	"context"
@@ -26,7 +26,7 @@ import (
 type moveRecorder struct {
 	t    *testing.T
 	c    *chainmailtest.Cluster
-	typ  *actor.Type[alarm]
+	typ  *actor.Type[touchedState]
 	move *actor.Method[actor.None, actor.None]
 	keys []string
 
@@ -39,15 +39,15 @@ type moveRecorder struct {
 func newMoveRecorder(t *testing.T, keys int) *moveRecorder {
 	v := &moveRecorder{t: t, activated: map[string][]string{}, epochs: map[string]map[string]bool{},
 		seen: map[uint64]*membership.Placement{}}
-	v.typ = actor.NewType("traveller", actor.Options[alarm]{Idle: -1, OnActivate: func(ctx context.Context, _ *alarm) error {
+	v.typ = actor.NewType("traveller", actor.Options[touchedState]{Idle: -1, OnActivate: func(ctx context.Context, _ *touchedState) error {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		turn := actor.Current(ctx)
 		v.activated[turn.Key()] = append(v.activated[turn.Key()], turn.Member())
 		return nil
 	}})
-	v.move = actor.Handle(v.typ, "move", func(_ context.Context, a *alarm, _ actor.None) (actor.None, error) {
-		a.Rang = a.Rang.Add(1)
+	v.move = actor.Handle(v.typ, "move", func(_ context.Context, a *touchedState, _ actor.None) (actor.None, error) {
+		a.Calls++
 		return actor.None{}, nil
 	})
 	for i := range keys {
@@ -205,3 +205,6 @@ func TestRollingMovesNoKeyTwice(t *testing.T) {
 		})
 	}
 }
+
+// touchedState is a state that each call changes.
+type touchedState struct{ Calls int }
