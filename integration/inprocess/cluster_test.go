@@ -159,11 +159,17 @@ func keyOf(t testing.TB, n *chainmail.Node, typ, owner string) string {
 // until waits for a condition.
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
+	untilWithin(t, waitTimeout, what, ok)
+}
+
+// untilWithin waits for a condition that must hold within the timeout.
+func untilWithin(t *testing.T, timeout time.Duration, what string, ok func() bool) {
+	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for end := time.Now().Add(waitTimeout); !ok(); <-look.C {
+	for end := time.Now().Add(timeout); !ok(); <-look.C {
 		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", waitTimeout, what)
+			t.Fatalf("not within %s: %s", timeout, what)
 		}
 	}
 }

@@ -67,11 +67,7 @@ func (g *group) cut(at string, broken bool, from ...string) {
 
 func (g *group) until(maximum time.Duration, what string, ok func() bool) {
 	g.t.Helper()
-	for end := time.Now().Add(maximum); !ok(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			g.t.Fatalf("not within %s: %s", maximum, what)
-		}
-	}
+	untilWithin(g.t, maximum, what, ok)
 }
 
 func (g *group) ready(at string) {

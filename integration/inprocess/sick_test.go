@@ -92,11 +92,9 @@ func (c *sickCluster) changeUntil(q admin.ChangeRequest, stage membership.Stage)
 }
 
 func (c *sickCluster) awaitStage(stage membership.Stage) {
-	for end := time.Now().Add(time.Minute); coordinator.Of(c.healthy).Placement().Stage != stage; {
-		if time.Now().After(end) {
-			c.t.Fatalf("the change does not reach the stage %v", stage)
-		}
-		time.Sleep(time.Millisecond)
+	inStage := func(p *membership.Placement) bool { return p.Stage == stage }
+	if err := coordinator.Of(c.healthy).Await(withTimeout(c.t, time.Minute), inStage); err != nil {
+		c.t.Fatalf("the change does not reach the stage %v: %v", stage, err)
 	}
 }
 
@@ -231,7 +229,7 @@ func TestFullMemberKeepsReserveAndCatchesUp(t *testing.T) {
 			}
 		}
 		c.setFree(c.Node(other).ID(), diskBytes)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // repairs get the time to store what they must not
 		if got := c.storedBytes(c.sick); got > before*11/10 {
 			t.Errorf("the full member stores %d bytes, want about %d", got, before)
 		}
@@ -241,16 +239,14 @@ func TestFullMemberKeepsReserveAndCatchesUp(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(time.Second)
-		if got := c.storedBytes(c.sick); got > before/4 {
-			t.Errorf("after deletes, the full member stores %d bytes, want at most %d", got, before/4)
-		}
+		untilWithin(t, time.Second, "the full member applies the deletes", func() bool {
+			return c.storedBytes(c.sick) <= before/4
+		})
 
 		c.free.Clear()
-		time.Sleep(15 * time.Second)
-		if got, want := c.storedBytes(c.sick), c.storedBytes(other); got != want {
-			t.Errorf("with enough space, the member stores %d bytes, want %d", got, want)
-		}
+		untilWithin(t, 15*time.Second, "the member stores as much as the others", func() bool {
+			return c.storedBytes(c.sick) == c.storedBytes(other)
+		})
 	})
 }
 
@@ -290,7 +286,10 @@ func TestMemberEndsWithoutItsFiles(t *testing.T) {
 				if x.write != nil && x.write(ctx, n) == nil {
 					t.Error("a write was acknowledged")
 				}
-				<-ctx.Done()
+				select {
+				case <-n.Done():
+				case <-ctx.Done():
+				}
 				if err := n.Err(); !errors.Is(err, disk.ErrUnlinked) {
 					t.Errorf("the member's error: got %v, want %v", err, disk.ErrUnlinked)
 				}
