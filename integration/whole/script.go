@@ -41,9 +41,10 @@ type Script struct {
 	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
 	Incidents       []Incident
 
-	Workers int // they use all features, beside the callers
-	Shards  int // of each member; 0: as in production
-	Steps   []Step
+	Workers     int           // they use all features, beside the callers
+	WorkerPause time.Duration // between the calls of one worker, on average
+	Shards      int           // of each member; 0: as in production
+	Steps       []Step
 }
 
 // TypeOptions are the options of the script's actor type.
@@ -200,7 +201,7 @@ func NewScript(seed uint64) *Script {
 			Who: r.IntN(s.Founders), Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
 	if hasSteps {
-		s.drawSteps(rand.New(rand.NewPCG(seed, 4)))
+		s.drawSteps(rand.New(rand.NewPCG(seed, 277))) // with it, the gate's seeds have most kinds of steps
 	}
 	// The model of the limits must know every queued message, and features send their own.
 	if s.Limits == (chainmail.Limits{}) {
@@ -212,6 +213,12 @@ func NewScript(seed uint64) *Script {
 // drawWorkers adds the workload that uses all features.
 func (s *Script) drawWorkers(r *rand.Rand) {
 	s.Workers = 2 + r.IntN(3)
+	s.WorkerPause = 200 * time.Millisecond
+	if len(s.Incidents) > 0 { // they take long
+		s.Workers = 2
+		s.WorkerPause *= 3
+	}
+	s.Rest = min(s.Rest, time.Minute) // pays for the workers; other scripts are idle for long
 	if r.IntN(2) == 0 {
 		clear(s.Clocks) // only then can a worker tell that a key expires late
 	}

@@ -88,7 +88,7 @@ func (w *worker) run(ctx context.Context) {
 				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,
 				w.rename, w.rename, w.rename, w.rename)(n)
 		}
-		time.Sleep(time.Duration(50+w.rnd.IntN(300)) * time.Millisecond)
+		time.Sleep(w.f.script.WorkerPause * time.Duration(50+w.rnd.IntN(300)) / 200)
 	}
 }
 
