@@ -17,10 +17,12 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
+	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/internal/logging"
 	"chainmail/internal/process"
+	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
 
@@ -157,11 +159,17 @@ func keyOf(t testing.TB, n *chainmail.Node, typ, owner string) string {
 // until waits for a condition.
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
+	untilWithin(t, waitTimeout, what, ok)
+}
+
+// untilWithin waits for a condition that must hold within the timeout.
+func untilWithin(t *testing.T, timeout time.Duration, what string, ok func() bool) {
+	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for end := time.Now().Add(waitTimeout); !ok(); <-look.C {
+	for end := time.Now().Add(timeout); !ok(); <-look.C {
 		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", waitTimeout, what)
+			t.Fatalf("not within %s: %s", timeout, what)
 		}
 	}
 }
@@ -261,4 +269,10 @@ func (l *load) stop(t *testing.T, n *chainmail.Node, errorsAllowed bool) {
 	if e := l.first.Load(); e != nil && !errorsAllowed {
 		t.Errorf("callers saw errors, the first: %v", *e)
 	}
+}
+
+// inBubble runs a test with a cluster in virtual time.
+func inBubble(t *testing.T, o chainmailtest.Options, f func(t *testing.T, c *chainmailtest.Cluster)) {
+	t.Helper()
+	testenv.VirtualTime(t, func(t *testing.T) { f(t, chainmailtest.New(t, o)) })
 }

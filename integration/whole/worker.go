@@ -82,13 +82,13 @@ func (w *worker) close() { w.stopWatcher() }
 
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		if n := w.f.node(w.rnd.IntN(len(w.f.members))); n != nil {
+		if n := w.f.node(w.rnd.Int()); n != nil {
 			pick(w.rnd, w.sell, w.sell,
 				w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
 				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,
 				w.rename, w.rename, w.rename, w.rename)(n)
 		}
-		time.Sleep(time.Duration(50+w.rnd.IntN(300)) * time.Millisecond)
+		time.Sleep(w.f.script.WorkerPause * time.Duration(50+w.rnd.IntN(300)) / 200)
 	}
 }
 
