@@ -9,39 +9,39 @@
 //
 // The run:
 //
-//	script.go      draws a script from a seed
-//	run.go         runs it
-//	world.go       the model of the members, which run on a chainmailtest.Network
-//	links.go       which links are broken or slow
-//	supervisor.go  restarts processes, and checks why they have ended
-//	ring.go        checks that the ring is what the operator last asked for
-//	final.go       what must hold after the last fault, and after an idle period
+//	script.go        draws a script from a seed
+//	run.go           runs it
+//	world.go         the model of the members, which run on a chainmailtest.Network
+//	links.go         which links are broken or slow
+//	supervisor.go    restarts processes, and checks why they have ended
+//	ring.go          checks that the ring is what the operator last asked for
+//	final.go         what must hold after the last fault, and after an idle period
 //
 // The faults. A script has events, and may have either incidents or steps:
 //
-//	events.go      overlapping faults of links, disks and processes
-//	incidents.go   long outages, and removals by an operator
-//	stores.go      incidents with missing and cloned stores
-//	steps.go       rollouts, lost stores, and a second cluster at a member's address
+//	events.go        overlapping faults of links, disks and processes
+//	incidents.go     long outages, and removals by an operator
+//	stores.go        incidents with missing and cloned stores
+//	steps.go         rollouts, lost stores, and a second cluster at a member's address
 //
 // The callers:
 //
-//	calls.go, deleter.go, web.go  the workload
+//	calls.go, deleter.go, http.go  the workload
 //	register.go, ledger.go        the models that answers are compared with
-//	limits.go      which errors the limits may cause
-//	progress.go    which calls must succeed, and how fast
+//	limits.go        which errors the limits may cause
+//	progress.go      which calls must succeed, and how fast
 //
 // The workers:
 //
-//	features.go    starts them, and has what they share
-//	worker.go      the workload and its model
-//	periods.go     when calls may fail, and when writes may be lost
-//	accounts.go  an actor type in two schema versions
-//	purses.go  durable messages, and values with a TTL
-//	tills.go  repeated calls whose programs differ in the fields of the message
-//	trips.go  a workflow in two programs
-//	citizens.go  indexes, a change feed and a watcher of all keys
-//	badges.go  programs that differ in their indexes
+//	features.go      starts them, and has what they share
+//	worker.go        the workload and its model
+//	periods.go       when calls may fail, and when writes may be lost
+//	schemas.go       an actor type in two schema versions
+//	messages.go      durable messages, and values with a TTL
+//	idempotency.go   repeated calls whose programs differ in the fields of the message
+//	workflows.go     a workflow in two programs
+//	indexes.go       indexes, a change feed and a watcher of all keys
+//	indexchanges.go  programs that differ in their indexes
 //
 // The same seed always leads to the same script. But the order in which goroutines run is not
 // fixed, so a rare failure may need several runs of its seed.

@@ -19,8 +19,8 @@ import (
 	"chainmail/rpc"
 )
 
-// fleet is what the workers and the steps of a script share.
-type fleet struct {
+// featureRun is what the workers and the steps of a script share.
+type featureRun struct {
 	*world
 	rnd       *rand.Rand // for the goroutine that carries out the steps
 	callers   *tasks
@@ -30,29 +30,29 @@ type fleet struct {
 	other  *member  // the only member of another cluster with the same name
 	stamps []string // issued by the other cluster for stampKey
 
-	restored sync.Map // the keys of the citizens that were restored
-	// hasTwoSchemas is set from an early finalization until the citizens are converted. Members with both
+	restored sync.Map // the keys of the indexed keys that were restored
+	// hasTwoSchemas is set from an early finalization until the indexed keys are converted. Members with both
 	// schema versions own keys meanwhile, so none can tell whether a name is free.
 	hasTwoSchemas atomic.Bool
 }
 
 // program is the version of the application that a member runs.
 type program struct {
-	schema int
-	badges badgeVersion
+	schema  int
+	indexes indexVersion
 }
 
 // featureTypes returns the types of a program that the workers use.
 func (w *world) featureTypes(p program) []actor.Registered {
-	return append(citizens[p.schema].types(), lock.Type, queue.Type, purses, logbooks,
-		errands, agencyLimit, trips[p.schema],
-		accounts[p.schema].typ, w.till(p.schema).typ, p.badges.program().typ)
+	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs,
+		childWorkflow, stepLimit, sagas[p.schema],
+		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.indexes.program().typ)
 }
 
 // runFeatures runs the workers until all events, incidents and steps have ended, and checks their
 // keys. It reports whether the cluster has healed.
 func (w *world) runFeatures(callers *tasks) bool {
-	f := &fleet{world: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 5)), callers: callers}
+	f := &featureRun{world: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 5)), callers: callers}
 	f.other = w.newMember(memberID(f.rnd.IntN(w.script.Founders)), "other")
 	defer func() { w.net.Kill(f.other.host) }()
 	if !f.formOtherCluster() || !w.retry("connect the client", healTimeout, f.dial) {
@@ -62,9 +62,9 @@ func (w *world) runFeatures(callers *tasks) bool {
 
 	watcher := newTasks()
 	defer watcher.stop()
-	view := &citizenView{all: map[string]citizen{}}
-	watcher.start(func(ctx context.Context) { f.watchCitizens(ctx, view) })
-	subscribe := func(ctx context.Context) error { return citizens[0].counter.Subscribe(ctx, f.client, "all") }
+	view := &watchedStates{all: map[string]indexedState{}}
+	watcher.start(func(ctx context.Context) { f.watchIndexed(ctx, view) })
+	subscribe := func(ctx context.Context) error { return indexedPrograms[0].counter.Subscribe(ctx, f.client, "all") }
 	if !w.retry("subscribe to the change feed", healTimeout, subscribe) {
 		return false
 	}
@@ -94,13 +94,13 @@ func (w *world) runFeatures(callers *tasks) bool {
 	for _, x := range workers {
 		x.finish()
 	}
-	f.checkPurses()
-	f.checkCitizens(view, workers)
+	f.checkMessages()
+	f.checkIndexed(view, workers)
 	return true
 }
 
 // formOtherCluster starts the other cluster and collects stamps from it.
-func (f *fleet) formOtherCluster() bool {
+func (f *featureRun) formOtherCluster() bool {
 	if !f.startOther() {
 		return false
 	}
@@ -115,7 +115,7 @@ func (f *fleet) formOtherCluster() bool {
 }
 
 // startOther starts the member of the other cluster, and reports whether it has become ready.
-func (f *fleet) startOther() bool {
+func (f *featureRun) startOther() bool {
 	m := f.other
 	node, err := f.net.Start(m.host, func(c *chainmail.Config) {
 		f.configure(0, m, c)
@@ -137,7 +137,7 @@ func (f *fleet) startOther() bool {
 
 // dial connects the client. It knows the hosts of both clusters, so it meets both wherever their
 // members are.
-func (f *fleet) dial(ctx context.Context) (err error) {
+func (f *featureRun) dial(ctx context.Context) (err error) {
 	if len(f.placement().Base) == 0 {
 		return errors.New("the cluster has not formed")
 	}
@@ -151,7 +151,7 @@ func (f *fleet) dial(ctx context.Context) (err error) {
 }
 
 // node returns the running member with the number i modulo their count, or nil if none runs.
-func (f *fleet) node(i int) *chainmail.Node {
+func (f *featureRun) node(i int) *chainmail.Node {
 	all := f.running()
 	if len(all) == 0 {
 		return nil
@@ -160,18 +160,18 @@ func (f *fleet) node(i int) *chainmail.Node {
 }
 
 // serves reports whether a member or the client has become ready, and has not begun to stop.
-func (f *fleet) serves(a actor.Asker) bool {
+func (f *featureRun) serves(a actor.Asker) bool {
 	return a == f.client || slices.ContainsFunc(f.running(), func(m *member) bool { return a == m.node && m.serves() })
 }
 
 // delayedMethods are the methods that a restart may wait for, so that the member stops during a
 // handler. Handlers take no virtual time, so otherwise none would be running.
 var delayedMethods = []rpc.Message{
-	{Type: citizens[0].typ.Name(), Method: citizens[0].set.Name()},
-	{Type: accountType, Method: accounts[0].set.Name()},
-	{Type: accountType, Method: accounts[0].remind.Name()},
-	{Type: purses.Name(), Method: remit.Name()},
-	{Type: logbooks.Name(), Method: enter.Name()},
+	{Type: indexedPrograms[0].typ.Name(), Method: indexedPrograms[0].set.Name()},
+	{Type: versionedType, Method: versionedPrograms[0].set.Name()},
+	{Type: versionedType, Method: versionedPrograms[0].remind.Name()},
+	{Type: senders.Name(), Method: sendTransfer.Name()},
+	{Type: callLogs.Name(), Method: logCall.Name()},
 }
 
 // handlerGate lets a step wait for a handler on one member. It has a channel for each of

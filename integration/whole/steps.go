@@ -73,7 +73,7 @@ func (s *Script) drawSteps(r *rand.Rand) {
 }
 
 // runSteps runs the script's steps, and reports whether all of them have succeeded.
-func (f *fleet) runSteps() bool {
+func (f *featureRun) runSteps() bool {
 	for _, s := range f.script.Steps {
 		time.Sleep(stepPause)
 		f.log.Info("step", "what", s.Kind, "member", s.Who)
@@ -84,7 +84,7 @@ func (f *fleet) runSteps() bool {
 	return true
 }
 
-func (f *fleet) runStep(s Step) bool {
+func (f *featureRun) runStep(s Step) bool {
 	switch s.Kind { // these steps are planned, so no call may fail because of them
 	case CorrectClock:
 		return f.restart(s.Who, func(m *member) { m.clockShift -= clockCorrection })
@@ -129,7 +129,7 @@ func (f *fleet) runStep(s Step) bool {
 }
 
 // until repeats a command of a step until it succeeds, and reports whether it has.
-func (f *fleet) until(what string, try func(context.Context) error) bool {
+func (f *featureRun) until(what string, try func(context.Context) error) bool {
 	return f.retry(what, 2*time.Minute, try)
 }
 
@@ -139,7 +139,7 @@ func withSchema(version int) func(*member) {
 
 // restart gracefully restarts member i with changed settings, if possible during a handler. Like
 // an operator, it first waits until the cluster is healthy.
-func (f *fleet) restart(i int, change func(*member)) bool {
+func (f *featureRun) restart(i int, change func(*member)) bool {
 	f.snapshot(i).handlers.await(pick(f.rnd, delayedMethods...))
 	if !f.settle() {
 		return false
@@ -152,10 +152,10 @@ func (f *fleet) restart(i int, change func(*member)) bool {
 }
 
 // stayOnSchema lets the workers run for a while, and checks that no later schema version is written.
-func (f *fleet) stayOnSchema(version int) bool {
+func (f *featureRun) stayOnSchema(version int) bool {
 	time.Sleep(stepPause)
-	return f.until("list the accounts", func(ctx context.Context) error {
-		page, err := f.node(0).List(ctx, admin.ListQuery{Type: accountType, Limit: 100})
+	return f.until("list the versioned keys", func(ctx context.Context) error {
+		page, err := f.node(0).List(ctx, admin.ListQuery{Type: versionedType, Limit: 100})
 		for _, x := range page.Items {
 			if schemaVersion := string(x.Pages["@schema"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
 				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, schemaVersion)
@@ -166,7 +166,7 @@ func (f *fleet) stayOnSchema(version int) bool {
 }
 
 // rollOut restarts all members with schema version 1. The canary is the first.
-func (f *fleet) rollOut(canary int) bool {
+func (f *featureRun) rollOut(canary int) bool {
 	if f.snapshot(canary).program.schema > 0 {
 		return true
 	}
@@ -178,8 +178,8 @@ func (f *fleet) rollOut(canary int) bool {
 		defer f.hasTwoSchemas.Store(false)
 		finalize := func(ctx context.Context) error {
 			c := coordinator.Of(f.snapshot(canary).node)
-			_, err := c.FinalizeSchema(ctx, accountType)
-			_, err2 := c.FinalizeSchema(ctx, citizens[1].typ.Name())
+			_, err := c.FinalizeSchema(ctx, versionedType)
+			_, err2 := c.FinalizeSchema(ctx, indexedPrograms[1].typ.Name())
 			return errors.Join(err, err2)
 		}
 		if !f.until("finalize the schemas", finalize) {
@@ -191,13 +191,13 @@ func (f *fleet) rollOut(canary int) bool {
 			return false
 		}
 	}
-	return f.until("query the converted citizens", func(ctx context.Context) error {
-		_, err := citizens[1].byName.Count(ctx, f.client, citizenNames[0])
+	return f.until("query the converted indexed keys", func(ctx context.Context) error {
+		_, err := indexedPrograms[1].byName.Count(ctx, f.client, uniqueNames[0])
 		return err
 	})
 }
 
-func (f *fleet) joinAndLeave() bool {
+func (f *featureRun) joinAndLeave() bool {
 	i := f.add(false)
 	f.joinRing(i)
 	f.update(i, func(m *member) { m.stopping = true })
@@ -211,7 +211,7 @@ func (f *fleet) joinAndLeave() bool {
 // swapAddresses lets a member and the other cluster's member exchange their hosts. With SwapWiped,
 // the member loses its disk. Otherwise all members are dead meanwhile, so that only the other
 // cluster answers the first one that starts.
-func (f *fleet) swapAddresses(s Step) bool {
+func (f *featureRun) swapAddresses(s Step) bool {
 	// The other cluster has the longer history, so its answers do not look outdated.
 	other := coordinator.Of(f.other.node)
 	revision := min(f.placement().Revision, 100) // a recovery skips a million
@@ -254,7 +254,7 @@ func (f *fleet) swapAddresses(s Step) bool {
 }
 
 // checkIdentities checks that each cluster lists exactly its own processes.
-func (f *fleet) checkIdentities() {
+func (f *featureRun) checkIdentities() {
 	for _, cluster := range [][]*member{f.running(), {f.other}} {
 		placement := coordinator.Of(cluster[0].node).Placement()
 		for _, p := range cluster {
@@ -270,7 +270,7 @@ func (f *fleet) checkIdentities() {
 }
 
 // wipe deletes the data directory of a dead member.
-func (f *fleet) wipe(i int) {
+func (f *featureRun) wipe(i int) {
 	p := f.snapshot(i)
 	if err := os.RemoveAll(p.dir); err != nil {
 		f.found.add("operator", "wipe %s: %v", p.id, err)
@@ -292,7 +292,7 @@ func zeroEndOfWAL(dir string) error {
 
 // loseWALBlocks zeroes the end of a member's WAL. The member must refuse
 // to start with it. Then it gets a new store.
-func (f *fleet) loseWALBlocks(i int) bool {
+func (f *featureRun) loseWALBlocks(i int) bool {
 	if f.script.Seed%2 == 0 {
 		f.shutDown(i)
 	} else {
@@ -317,7 +317,7 @@ func (f *fleet) loseWALBlocks(i int) bool {
 
 // declareLost loses two members with their disks, while a third one has missed their newest writes.
 // If that leaves no majority of voters, the Raft cluster is recovered.
-func (f *fleet) declareLost(stale int, lost ...int) bool {
+func (f *featureRun) declareLost(stale int, lost ...int) bool {
 	f.kill(stale)
 	time.Sleep(2 * stepPause)
 	f.killAll(lost)

@@ -29,44 +29,44 @@ const (
 	unknownType = "nobody"
 )
 
-// accountState is what a key of type account holds.
-type accountState struct {
+// versionedState is what a key of type "versioned" holds.
+type versionedState struct {
 	exists bool
 	balances
 }
 
 // worker uses all features. It is the only writer of its keys, so it knows which states they may have.
 type worker struct {
-	f   *fleet
+	f   *featureRun
 	key string
 	rnd *rand.Rand
 	n   int // the last number that was used as a value
 
-	possible map[accountState]bool // states that its account may have, as of the phase seen
-	seen     phase
-	saved    map[string]snapshot // by type
-	tokens   map[string]uint64   // the highest so far, by kind
-	stamps   map[string]bool     // issued by kv for stampKey
-	oldStamp string              // of a value that was replaced
-	sales    []*sale
-	trips    []*startedTrip
-	citizen  citizenLog
+	possible   map[versionedState]bool // states that its versioned key may have, as of the phase seen
+	seen       phase
+	saved      map[string]snapshot // by type
+	tokens     map[string]uint64   // the highest so far, by kind
+	stamps     map[string]bool     // issued by kv for stampKey
+	oldStamp   string              // of a value that was replaced
+	keyedCalls []*keyedCall
+	sagas      []*startedSaga
+	indexed    indexedLog
 
 	stopWatcher func()
 	mu          sync.Mutex
-	written     map[accountState]bool // all states that its account may ever have had
-	watched     accountState          // the last state that its watcher has shown
+	written     map[versionedState]bool // all states that its versioned key may ever have had
+	watched     versionedState          // the last state that its watcher has shown
 }
 
 // snapshot is the saved state of a key.
 type snapshot struct {
 	pages map[string][]byte
-	state accountState
+	state versionedState
 }
 
-func (f *fleet) newWorker(i int) *worker {
+func (f *featureRun) newWorker(i int) *worker {
 	w := &worker{f: f, key: fmt.Sprint("w", i), rnd: rand.New(rand.NewPCG(f.script.Seed, uint64(2000+i))),
-		possible: map[accountState]bool{{}: true}, written: map[accountState]bool{{}: true},
+		possible: map[versionedState]bool{{}: true}, written: map[versionedState]bool{{}: true},
 		saved: map[string]snapshot{}, tokens: map[string]uint64{}, stamps: map[string]bool{}}
 	for _, stamp := range f.stamps {
 		w.stamps[stamp] = true
@@ -83,10 +83,10 @@ func (w *worker) close() { w.stopWatcher() }
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n := w.f.node(w.rnd.Int()); n != nil {
-			pick(w.rnd, w.sell, w.sell,
+			pick(w.rnd, w.repeatCall, w.repeatCall,
 				w.set, w.set, w.set, w.set, w.remove, w.get, w.observe, w.observe, w.save, w.restore,
-				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.travel,
-				w.rename, w.rename, w.rename, w.rename)(n)
+				w.remind, w.lock, w.queue, w.swap, w.callInvalid, w.pay, w.pay, w.pay, w.pay, w.expire, w.driveSaga,
+				w.writeIndexed, w.writeIndexed, w.writeIndexed, w.writeIndexed)(n)
 		}
 		time.Sleep(w.f.script.WorkerPause * time.Duration(50+w.rnd.IntN(300)) / 200)
 	}
@@ -126,7 +126,7 @@ func post(ctx context.Context, n *chainmail.Node, typ, key, method string, messa
 	return fmt.Errorf("status %d: %.200s", answer.Code, answer.Body)
 }
 
-// allowLosses lets the account have any earlier state, if writes may have been lost since its last
+// allowLosses lets the versioned key have any earlier state, if writes may have been lost since its last
 // call.
 func (w *worker) allowLosses() {
 	now := w.f.phase()
@@ -138,11 +138,11 @@ func (w *worker) allowLosses() {
 	w.seen = now
 }
 
-// write makes a call that changes the account. next returns the state after the call, given the
+// write makes a call that changes the versioned key. next returns the state after the call, given the
 // state before it.
-func (w *worker) write(next func(accountState) accountState, call func() error) {
+func (w *worker) write(next func(versionedState) versionedState, call func() error) {
 	w.allowLosses()
-	after := map[accountState]bool{}
+	after := map[versionedState]bool{}
 	w.mu.Lock()
 	for s := range w.written { // a loss may bring back any of them during the call
 		w.written[next(s)] = true
@@ -160,11 +160,11 @@ func (w *worker) write(next func(accountState) accountState, call func() error) 
 }
 
 // check compares what a read has shown with the possible states.
-func (w *worker) check(what string, shown any, matches func(accountState) bool) {
+func (w *worker) check(what string, shown any, matches func(versionedState) bool) {
 	w.allowLosses()
 	before := slices.Collect(maps.Keys(w.possible))
 	if !slices.ContainsFunc(before, matches) {
-		w.f.found.add("state", "%s of %s/%s: got %+v, want one of %+v", what, accountType, w.key, shown, before)
+		w.f.found.add("state", "%s of %s/%s: got %+v, want one of %+v", what, versionedType, w.key, shown, before)
 	}
 }
 
@@ -176,21 +176,21 @@ func (w *worker) set(n *chainmail.Node) {
 	}
 	b := pick(w.rnd, balances{}, balances{w.n, last.B}, balances{w.n, last.B}, balances{last.A, w.n}, balances{last.A, w.n})
 	overHTTP := w.rnd.IntN(4) == 0
-	w.write(func(accountState) accountState { return accountState{true, b} }, func() error {
+	w.write(func(versionedState) versionedState { return versionedState{true, b} }, func() error {
 		return w.call(n, "set", func(ctx context.Context, a actor.Asker) error {
 			if overHTTP {
-				return post(ctx, n, accountType, w.key, "set", b)
+				return post(ctx, n, versionedType, w.key, "set", b)
 			}
-			_, err := accounts[0].set.Ask(ctx, a, w.key, b)
+			_, err := versionedPrograms[0].set.Ask(ctx, a, w.key, b)
 			return err
 		})
 	})
 }
 
 func (w *worker) remove(n *chainmail.Node) {
-	w.write(func(accountState) accountState { return accountState{} }, func() error {
+	w.write(func(versionedState) versionedState { return versionedState{} }, func() error {
 		return w.call(n, "remove", func(ctx context.Context, a actor.Asker) error {
-			_, err := accounts[0].remove.Ask(ctx, a, w.key, actor.None{})
+			_, err := versionedPrograms[0].remove.Ask(ctx, a, w.key, actor.None{})
 			return err
 		})
 	})
@@ -198,42 +198,42 @@ func (w *worker) remove(n *chainmail.Node) {
 
 func (w *worker) get(n *chainmail.Node) {
 	w.call(n, "get", func(ctx context.Context, a actor.Asker) error {
-		b, err := accounts[0].get.Ask(ctx, a, w.key, actor.None{})
+		b, err := versionedPrograms[0].get.Ask(ctx, a, w.key, actor.None{})
 		if err == nil {
-			w.check("a query", b, func(s accountState) bool { return s.balances == b })
+			w.check("a query", b, func(s versionedState) bool { return s.balances == b })
 		}
 		return err
 	})
 }
 
-// observe checks that a new watcher and a list agree with the model on whether the account exists.
+// observe checks that a new watcher and a list agree with the model on whether the versioned key exists.
 func (w *worker) observe(n *chainmail.Node) {
 	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
 	defer done()
-	for e, err := range accountsV1.Watch(ctx, n, w.key, "") {
+	for e, err := range versionedV1.Watch(ctx, n, w.key, "") {
 		if err == nil {
-			w.check("a new watcher", stateOf(e), func(s accountState) bool { return s == stateOf(e) })
+			w.check("a new watcher", stateOf(e), func(s versionedState) bool { return s == stateOf(e) })
 		}
 		break
 	}
-	if page, err := n.List(ctx, admin.ListQuery{Type: accountType, Prefix: w.key, Limit: 1}); err == nil {
-		w.check("a list", len(page.Items), func(s accountState) bool { return s.exists == (len(page.Items) > 0) })
+	if page, err := n.List(ctx, admin.ListQuery{Type: versionedType, Prefix: w.key, Limit: 1}); err == nil {
+		w.check("a list", len(page.Items), func(s versionedState) bool { return s.exists == (len(page.Items) > 0) })
 	}
 }
 
-func stateOf(e rpc.Event[*accountV1]) accountState {
+func stateOf(e rpc.Event[*stateV1]) versionedState {
 	if e.Deleted {
-		return accountState{}
+		return versionedState{}
 	}
-	return accountState{true, e.State.get()}
+	return versionedState{true, e.State.get()}
 }
 
-// watch follows the account until ctx ends. Each state must be one that the account may have had.
+// watch follows the versioned key until ctx ends. Each state must be one that the versioned key may have had.
 func (w *worker) watch(ctx context.Context) {
-	var last accountState
+	var last versionedState
 	for ctx.Err() == nil {
 		began := w.f.phase()
-		for e, err := range accountsV1.Watch(ctx, w.f.client, w.key, "") {
+		for e, err := range versionedV1.Watch(ctx, w.f.client, w.key, "") {
 			if err != nil {
 				// The tombstone of a key may be garbage-collected while the key is unavailable.
 				expected := errors.Is(err, rpc.ErrCompacted) && (w.f.lostSince(began) || !last.exists && !w.f.noFaultSince(began))
@@ -255,10 +255,10 @@ func (w *worker) watch(ctx context.Context) {
 
 // save takes a snapshot of one of the worker's keys.
 func (w *worker) save(n *chainmail.Node) {
-	typ := pick(w.rnd, accountType, "lock", "queue")
+	typ := pick(w.rnd, versionedType, "lock", "queue")
 	page, err := n.List(context.Background(), admin.ListQuery{Type: typ, Limit: 100, Backup: true})
 	i := slices.IndexFunc(page.Items, func(x admin.Item) bool { return x.Key == w.key })
-	if w.allowLosses(); err != nil || i < 0 || typ == accountType && len(w.possible) > 1 {
+	if w.allowLosses(); err != nil || i < 0 || typ == versionedType && len(w.possible) > 1 {
 		return
 	}
 	w.saved[typ] = snapshot{page.Items[i].Pages, slices.Collect(maps.Keys(w.possible))[0]}
@@ -266,7 +266,7 @@ func (w *worker) save(n *chainmail.Node) {
 
 // restore restores one of the worker's keys.
 func (w *worker) restore(n *chainmail.Node) {
-	typ, overwrite := pick(w.rnd, accountType, "lock", "queue"), w.rnd.IntN(2) == 0
+	typ, overwrite := pick(w.rnd, versionedType, "lock", "queue"), w.rnd.IntN(2) == 0
 	saved, ok := w.saved[typ]
 	if !ok {
 		return
@@ -280,11 +280,11 @@ func (w *worker) restore(n *chainmail.Node) {
 			return err
 		})
 	}
-	if typ != accountType {
+	if typ != versionedType {
 		restore()
 		return
 	}
-	w.write(func(s accountState) accountState {
+	w.write(func(s versionedState) versionedState {
 		if s.exists && !overwrite {
 			return s
 		}
@@ -296,15 +296,15 @@ func (w *worker) restore(n *chainmail.Node) {
 func (w *worker) remind(n *chainmail.Node) {
 	w.n++
 	began, err := w.f.phase(), error(nil)
-	w.write(func(s accountState) accountState { return accountState{true, s.balances} }, func() error {
+	w.write(func(s versionedState) versionedState { return versionedState{true, s.balances} }, func() error {
 		err = w.call(n, "remind", func(ctx context.Context, a actor.Asker) error {
-			_, err := accounts[0].remind.Ask(ctx, a, w.key, w.n)
+			_, err := versionedPrograms[0].remind.Ask(ctx, a, w.key, w.n)
 			return err
 		})
 		return err
 	})
 	for end := time.Now().Add(dueTimeout); err == nil && !w.f.lostSince(began); time.Sleep(time.Second) {
-		got, err := accounts[0].reminded.Ask(context.Background(), w.f.client, w.key, actor.None{})
+		got, err := versionedPrograms[0].reminded.Ask(context.Background(), w.f.client, w.key, actor.None{})
 		if err == nil && got == w.n {
 			return
 		}
@@ -391,9 +391,9 @@ func (w *worker) finish() {
 	w.mu.Lock()
 	watched := w.watched
 	w.mu.Unlock()
-	w.check("the last event of a watcher", watched, func(s accountState) bool { return s == watched })
-	for _, trip := range w.trips {
-		w.checkTrip(trip)
+	w.check("the last event of a watcher", watched, func(s versionedState) bool { return s == watched })
+	for _, saga := range w.sagas {
+		w.checkSaga(saga)
 	}
 	all, _ := n.Admin().Explain(ctx, unknownType, w.key)
 	for _, x := range all {

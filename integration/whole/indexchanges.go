@@ -14,11 +14,11 @@ import (
 	"chainmail/rpc"
 )
 
-// badge is the state of a key whose number is unique, under whichever name a program has the index.
-type badge struct{ Number int }
+// reindexedState is the state of a key whose number is unique, under whichever name a program has the index.
+type reindexedState struct{ Number int }
 
-// badgeVersion describes one program's definition of the badges. All members begin with the zero value.
-type badgeVersion struct {
+// indexVersion describes one program's definition of the reindexed keys. All members begin with the zero value.
+type indexVersion struct {
 	name   int // of the index
 	kind   indexKind
 	schema int // each schema version has other indexed values
@@ -33,35 +33,35 @@ const (
 )
 
 const (
-	badgeType = "badge"
-	// The numbers below idleBadges belong to keys that are written once, so that only a backfill
-	// brings them into a new index. The wearers compete for all badgeNumbers.
-	idleBadges   = 3
-	badgeNumbers = 8
-	wearers      = 3
+	reindexedType = "reindexed"
+	// The numbers below idleNumbers belong to keys that are written once, so that only a backfill
+	// brings them into a new index. The claimants compete for all uniqueNumbers.
+	idleNumbers   = 3
+	uniqueNumbers = 8
+	claimants     = 3
 )
 
-type badgeProgram struct {
-	typ      *actor.Type[badge]
+type reindexedProgram struct {
+	typ      *actor.Type[reindexedState]
 	set      *actor.Method[int, actor.None]
-	byNumber *actor.SecondaryIndex[badge, int]
+	byNumber *actor.SecondaryIndex[reindexedState, int]
 }
 
-func (v badgeVersion) indexName() string { return fmt.Sprint("number", v.name) }
+func (v indexVersion) indexName() string { return fmt.Sprint("number", v.name) }
 
-func (v badgeVersion) indexedValue(number int) int { return number + v.schema }
+func (v indexVersion) indexedValue(number int) int { return number + v.schema }
 
-func (v badgeVersion) program() (p badgeProgram) {
-	o := actor.Options[badge]{SchemaVersion: v.schema}
+func (v indexVersion) program() (p reindexedProgram) {
+	o := actor.Options[reindexedState]{SchemaVersion: v.schema}
 	if v.schema > 0 {
-		o.Migrate = func(*actor.PreviousState, *badge) error { return nil }
+		o.Migrate = func(*actor.PreviousState, *reindexedState) error { return nil }
 	}
-	p.typ = actor.NewType(badgeType, o)
-	p.set = actor.Handle(p.typ, "set", func(_ context.Context, b *badge, number int) (actor.None, error) {
+	p.typ = actor.NewType(reindexedType, o)
+	p.set = actor.Handle(p.typ, "set", func(_ context.Context, b *reindexedState, number int) (actor.None, error) {
 		b.Number = number
 		return actor.None{}, nil
 	})
-	values := func(b *badge) []int { return []int{v.indexedValue(b.Number)} }
+	values := func(b *reindexedState) []int { return []int{v.indexedValue(b.Number)} }
 	switch v.kind {
 	case uniqueIndex:
 		p.byNumber = actor.Unique(p.typ, v.indexName(), values).SecondaryIndex
@@ -71,29 +71,29 @@ func (v badgeVersion) program() (p badgeProgram) {
 	return p
 }
 
-// badgeRun is the workload and the model of a step that changes the indexes of the badges.
-type badgeRun struct {
-	f        *fleet
-	versions []badgeVersion // with which it queries
+// indexChange is the workload and the model of a step that changes the indexes of the reindexed keys.
+type indexChange struct {
+	f        *featureRun
+	versions []indexVersion // with which it queries
 	holders  sync.Map       // by number: a key that certainly has it
 }
 
 // changeIndexes runs a step in which the members' programs differ in their indexes. No such step gives up
 // the constraint, so no duplicate may be acknowledged. It is the last step of its script.
-func (f *fleet) changeIndexes(kind StepKind, first int) bool {
-	next := badgeVersion{name: 1}
+func (f *featureRun) changeIndexes(kind StepKind, first int) bool {
+	next := indexVersion{name: 1}
 	switch kind {
 	case TryIndexes:
-		next = pick(f.rnd, next, badgeVersion{kind: plainIndex}, badgeVersion{kind: noIndex})
+		next = pick(f.rnd, next, indexVersion{kind: plainIndex}, indexVersion{kind: noIndex})
 	case MigrateIndex:
-		next = badgeVersion{name: f.rnd.IntN(2), schema: 1}
+		next = indexVersion{name: f.rnd.IntN(2), schema: 1}
 	}
-	r := &badgeRun{f: f, versions: []badgeVersion{{}, {name: next.name, schema: next.schema}}}
+	r := &indexChange{f: f, versions: []indexVersion{{}, {name: next.name, schema: next.schema}}}
 	set := next.program().set
-	for number := range idleBadges {
+	for number := range idleNumbers {
 		key := fmt.Sprint("idle", number)
 		r.holders.Store(number, key)
-		if !f.until("issue a badge", func(ctx context.Context) error {
+		if !f.until("claim a number", func(ctx context.Context) error {
 			_, err := set.Ask(ctx, f.client, key, number)
 			return err
 		}) {
@@ -102,30 +102,30 @@ func (f *fleet) changeIndexes(kind StepKind, first int) bool {
 	}
 	load := newTasks()
 	defer load.stop()
-	for i := range wearers {
-		load.start(func(ctx context.Context) { r.wear(ctx, i) })
+	for i := range claimants {
+		load.start(func(ctx context.Context) { r.claimNumbers(ctx, i) })
 	}
 	return r.deploy(kind, first, next) && f.until("use the index again", func(ctx context.Context) error {
-		_, err := set.Ask(ctx, f.client, "last", badgeNumbers)
-		return errors.Join(err, r.checkQuery(ctx, f.snapshot(first).program.badges, 0, "idle0"))
+		_, err := set.Ask(ctx, f.client, "last", uniqueNumbers)
+		return errors.Join(err, r.checkQuery(ctx, f.snapshot(first).program.indexes, 0, "idle0"))
 	})
 }
 
 // deploy starts a program on the member first. It then rolls it back or out, as kind says.
-func (r *badgeRun) deploy(kind StepKind, first int, next badgeVersion) bool {
+func (r *indexChange) deploy(kind StepKind, first int, next indexVersion) bool {
 	f := r.f
-	restart := func(i int, v badgeVersion) bool {
-		return f.restart(i, func(m *member) { m.program.badges = v })
+	restart := func(i int, v indexVersion) bool {
+		return f.restart(i, func(m *member) { m.program.indexes = v })
 	}
 	if !restart(first, next) {
 		return false
 	}
 	time.Sleep(stepPause)
 	if kind == TryIndexes {
-		return restart(first, badgeVersion{})
+		return restart(first, indexVersion{})
 	}
 	drop := func(ctx context.Context) error {
-		return coordinator.Of(f.snapshot(first).node).DropIndex(ctx, badgeType, badgeVersion{}.indexName())
+		return coordinator.Of(f.snapshot(first).node).DropIndex(ctx, reindexedType, indexVersion{}.indexName())
 	}
 	if kind == RenameIndex && f.rnd.IntN(2) == 0 && !f.until("drop the former index", drop) {
 		return false
@@ -138,14 +138,14 @@ func (r *badgeRun) deploy(kind StepKind, first int, next badgeVersion) bool {
 	return true
 }
 
-// wear gives random numbers to one key, of which it is the only writer, until ctx ends.
-func (r *badgeRun) wear(ctx context.Context, i int) {
+// claimNumbers gives random numbers to one key, of which it is the only writer, until ctx ends.
+func (r *indexChange) claimNumbers(ctx context.Context, i int) {
 	rnd := rand.New(rand.NewPCG(r.f.script.Seed, uint64(7000+i)))
-	key := fmt.Sprint("wearer", i)
-	set := badgeVersion{}.program().set
+	key := fmt.Sprint("claimant", i)
+	set := indexVersion{}.program().set
 	for held := -1; ctx.Err() == nil; time.Sleep(time.Duration(50+rnd.IntN(300)) * time.Millisecond) {
 		r.holders.CompareAndDelete(held, key)
-		number := rnd.IntN(badgeNumbers)
+		number := rnd.IntN(uniqueNumbers)
 		call, done := context.WithTimeout(context.Background(), time.Second)
 		_, err := set.Ask(call, r.f.client, key, number)
 		if err == nil {
@@ -158,14 +158,14 @@ func (r *badgeRun) wear(ctx context.Context, i int) {
 			time.Sleep(defaultTimeout) // until the write can no longer take effect
 		}
 		done()
-		idle := rnd.IntN(idleBadges)
+		idle := rnd.IntN(idleNumbers)
 		r.checkQuery(ctx, pick(rnd, r.versions...), idle, fmt.Sprint("idle", idle))
 	}
 }
 
 // checkQuery checks that a program finds exactly the key that has a number, unless its query fails. It
 // returns the error of the query.
-func (r *badgeRun) checkQuery(ctx context.Context, v badgeVersion, number int, holder string) error {
+func (r *indexChange) checkQuery(ctx context.Context, v indexVersion, number int, holder string) error {
 	ctx, done := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer done()
 	keys, err := keysOf(v.program().byNumber.Find(ctx, r.f.client, v.indexedValue(number)))

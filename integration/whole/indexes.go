@@ -19,42 +19,42 @@ import (
 	"chainmail/topic"
 )
 
-// citizen is the state of a key with indexes and a change feed. Each worker writes one, and numbers its writes.
-type citizen struct {
+// indexedState is the state of a key with indexes and a change feed. Each worker writes one, and numbers its writes.
+type indexedState struct {
 	Name   string // unique; "" deletes the key
 	Number int
 	TTL    time.Duration
 }
 
-// census subscribes to the change feed of the citizens.
-type census struct {
+// feedSubscriber subscribes to the change feed of the indexed keys.
+type feedSubscriber struct {
 	Next   map[int]uint64 // by partition
 	Broken string         // why events have not come once and in order
 }
 
-// citizenProgram has the types for citizens in one schema version. The later one has one more index.
-type citizenProgram struct {
-	typ     *actor.Type[citizen]
-	set     *actor.Method[citizen, actor.None]
-	byName  *actor.UniqueIndex[citizen, string]
-	byOdd   *actor.SecondaryIndex[citizen, int]
-	feed    *topic.Topic[topic.Change[*citizen]]
-	census  *actor.Type[census]
-	counter *topic.Handler
+// indexedProgram has the types for indexed keys in one schema version. The later one has one more index.
+type indexedProgram struct {
+	typ            *actor.Type[indexedState]
+	set            *actor.Method[indexedState, actor.None]
+	byName         *actor.UniqueIndex[indexedState, string]
+	byOdd          *actor.SecondaryIndex[indexedState, int]
+	feed           *topic.Topic[topic.Change[*indexedState]]
+	feedSubscriber *actor.Type[feedSubscriber]
+	counter        *topic.Handler
 }
 
 var (
-	citizens     = [...]citizenProgram{newCitizenProgram(0), newCitizenProgram(1)}
-	citizenNames = []string{"ada", "bob", "cy"}
+	indexedPrograms = [...]indexedProgram{newIndexedProgram(0), newIndexedProgram(1)}
+	uniqueNames     = []string{"ada", "bob", "cy"}
 )
 
-func newCitizenProgram(schema int) (p citizenProgram) {
-	o := actor.Options[citizen]{Idle: 2 * time.Second, SchemaVersion: schema}
+func newIndexedProgram(schema int) (p indexedProgram) {
+	o := actor.Options[indexedState]{Idle: 2 * time.Second, SchemaVersion: schema}
 	if schema > 0 {
-		o.Migrate = func(*actor.PreviousState, *citizen) error { return nil }
+		o.Migrate = func(*actor.PreviousState, *indexedState) error { return nil }
 	}
-	p.typ = actor.NewType("citizen", o)
-	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, c *citizen, to citizen) (actor.None, error) {
+	p.typ = actor.NewType("indexed", o)
+	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, c *indexedState, to indexedState) (actor.None, error) {
 		if *c = to; to.Name == "" {
 			actor.Current(ctx).Delete()
 		} else if actor.ExpireAt(ctx, time.Time{}); to.TTL > 0 {
@@ -62,31 +62,32 @@ func newCitizenProgram(schema int) (p citizenProgram) {
 		}
 		return actor.None{}, nil
 	})
-	p.byName = actor.Unique(p.typ, "name", func(c *citizen) []string { return []string{c.Name} })
+	p.byName = actor.Unique(p.typ, "name", func(c *indexedState) []string { return []string{c.Name} })
 	if schema > 0 {
-		p.byOdd = actor.Index(p.typ, "odd", func(c *citizen) []int { return []int{c.Number % 2} })
+		p.byOdd = actor.Index(p.typ, "odd", func(c *indexedState) []int { return []int{c.Number % 2} })
 	}
-	p.feed = topic.NewFeed("citizens", p.typ, topic.Options{Partitions: 2, Retention: 30 * 24 * time.Hour})
-	p.census = actor.NewType("census", actor.Options[census]{})
-	p.counter = topic.Handle(p.feed, p.census, func(_ context.Context, c *census, e topic.Event[topic.Change[*citizen]]) error {
-		if c.Next == nil {
-			c.Next = map[int]uint64{}
-		}
-		if e.Offset != c.Next[e.Partition] {
-			c.Broken = fmt.Sprintf("offset %d of partition %d has come in place of %d", e.Offset, e.Partition, c.Next[e.Partition])
-		}
-		c.Next[e.Partition] = e.Offset + 1
-		return nil
-	})
+	p.feed = topic.NewFeed("changes", p.typ, topic.Options{Partitions: 2, Retention: 30 * 24 * time.Hour})
+	p.feedSubscriber = actor.NewType("subscriber", actor.Options[feedSubscriber]{})
+	p.counter = topic.Handle(p.feed, p.feedSubscriber,
+		func(_ context.Context, c *feedSubscriber, e topic.Event[topic.Change[*indexedState]]) error {
+			if c.Next == nil {
+				c.Next = map[int]uint64{}
+			}
+			if e.Offset != c.Next[e.Partition] {
+				c.Broken = fmt.Sprintf("offset %d of partition %d has come in place of %d", e.Offset, e.Partition, c.Next[e.Partition])
+			}
+			c.Next[e.Partition] = e.Offset + 1
+			return nil
+		})
 	return p
 }
 
-func (p *citizenProgram) types() []actor.Registered {
-	return []actor.Registered{p.typ, p.feed, p.census}
+func (p *indexedProgram) types() []actor.Registered {
+	return []actor.Registered{p.typ, p.feed, p.feedSubscriber}
 }
 
-// citizenLog is what a worker knows of its citizen.
-type citizenLog struct {
+// indexedLog is what a worker knows of its indexed key.
+type indexedLog struct {
 	saved   map[string][]byte
 	written []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
 }
@@ -95,9 +96,9 @@ type citizenLog struct {
 // It is below minHoldsTimeout of package host, because an owner answers a little before a deadline.
 const minSwapWait = 400 * time.Millisecond
 
-// rename writes, deletes, saves or restores the worker's citizen. After a write, the indexes must have it.
-func (w *worker) rename(n *chainmail.Node) {
-	ctx, p, log, began := context.Background(), &citizens[1], &w.citizen, w.f.phase()
+// writeIndexed writes, deletes, saves or restores the worker's indexed key. After a write, the indexes must have it.
+func (w *worker) writeIndexed(n *chainmail.Node) {
+	ctx, p, log, began := context.Background(), &indexedPrograms[1], &w.indexed, w.f.phase()
 	switch w.n++; w.rnd.IntN(8) {
 	case 0:
 		if page, _ := n.List(ctx, admin.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
@@ -117,7 +118,7 @@ func (w *worker) rename(n *chainmail.Node) {
 		}
 		return
 	}
-	to := citizen{pick(w.rnd, append(citizenNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
+	to := indexedState{pick(w.rnd, append(uniqueNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
 	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
 		asked := time.Now()
 		hadTwoSchemas := w.f.hasTwoSchemas.Load()
@@ -162,19 +163,19 @@ func keysOf[S any, V actor.MapKey](hits func(func(actor.Hit[S, V], error) bool))
 	return keys, nil
 }
 
-// citizenView is what a watcher of all citizens has seen.
-type citizenView struct {
+// watchedStates is what a watcher of all indexed keys has seen.
+type watchedStates struct {
 	mu  sync.Mutex
-	all map[string]citizen
+	all map[string]indexedState
 }
 
-// watchCitizens keeps a view up to date until ctx ends. A key goes back only with a restore or a loss.
-func (f *fleet) watchCitizens(ctx context.Context, v *citizenView) {
+// watchIndexed keeps a view up to date until ctx ends. A key goes back only with a restore or a loss.
+func (f *featureRun) watchIndexed(ctx context.Context, v *watchedStates) {
 	highest := map[string]int{}
-	for e, err := range citizens[1].typ.WatchAll(ctx, f.client, "") {
+	for e, err := range indexedPrograms[1].typ.WatchAll(ctx, f.client, "") {
 		if err != nil {
 			if ctx.Err() == nil {
-				f.found.add("watch", "the watcher of all citizens has ended: %v", err)
+				f.found.add("watch", "the watcher of all indexed keys has ended: %v", err)
 			}
 			return
 		}
@@ -182,7 +183,7 @@ func (f *fleet) watchCitizens(ctx context.Context, v *citizenView) {
 		if delete(v.all, e.Key); !e.Deleted {
 			_, wasRestored := f.restored.Load(e.Key)
 			if v.all[e.Key] = *e.State; e.State.Number < highest[e.Key] && !wasRestored && !f.lostSince(phase{}) {
-				f.found.add("watch", "citizen %s has gone back from %d to %d", e.Key, highest[e.Key], e.State.Number)
+				f.found.add("watch", "indexed key %s has gone back from %d to %d", e.Key, highest[e.Key], e.State.Number)
 			}
 			highest[e.Key] = e.State.Number
 		}
@@ -190,19 +191,19 @@ func (f *fleet) watchCitizens(ctx context.Context, v *citizenView) {
 	}
 }
 
-// checkCitizens waits until the watcher, the change feed and its subscriber agree with a listing.
-func (f *fleet) checkCitizens(v *citizenView, workers []*worker) {
+// checkIndexed waits until the watcher, the change feed and its subscriber agree with a listing.
+func (f *featureRun) checkIndexed(v *watchedStates, workers []*worker) {
 	var err error
 	for end := time.Now().Add(dueTimeout); time.Now().Before(end); time.Sleep(2 * time.Second) {
-		if err = f.compareCitizens(v, workers); err == nil {
+		if err = f.compareIndexed(v, workers); err == nil {
 			return
 		}
 	}
-	f.found.add("citizens", "%v", err)
+	f.found.add("changes", "%v", err)
 }
 
-func (f *fleet) compareCitizens(v *citizenView, workers []*worker) error {
-	ctx, p, listed := context.Background(), &citizens[1], map[string]citizen{}
+func (f *featureRun) compareIndexed(v *watchedStates, workers []*worker) error {
+	ctx, p, listed := context.Background(), &indexedPrograms[1], map[string]indexedState{}
 	for e, err := range p.typ.List(ctx, f.client, "") {
 		if err != nil {
 			return err
@@ -219,7 +220,7 @@ func (f *fleet) compareCitizens(v *citizenView, workers []*worker) error {
 	if err != nil || f.lostSince(phase{}) {
 		return err
 	}
-	for e, err := range p.census.List(ctx, f.client, "") {
+	for e, err := range p.feedSubscriber.List(ctx, f.client, "") {
 		if err != nil || e.State.Broken != "" {
 			return fmt.Errorf("the subscriber has %+v: %v", e.State, err)
 		}
@@ -232,9 +233,9 @@ func (f *fleet) compareCitizens(v *citizenView, workers []*worker) error {
 }
 
 // compareFeed checks that the feed has each acknowledged write, in order, and ends with the listed states.
-func (f *fleet) compareFeed(ctx context.Context, listed map[string]citizen, workers []*worker) error {
-	last, later, numbers := map[string]citizen{}, map[string]core.Stamp{}, map[string][]int{}
-	for e, err := range citizens[1].feed.ReadBackward(ctx, f.client, nil) {
+func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedState, workers []*worker) error {
+	last, later, numbers := map[string]indexedState{}, map[string]core.Stamp{}, map[string][]int{}
+	for e, err := range indexedPrograms[1].feed.ReadBackward(ctx, f.client, nil) {
 		if err != nil {
 			return err
 		}
@@ -251,8 +252,8 @@ func (f *fleet) compareFeed(ctx context.Context, listed map[string]citizen, work
 		}
 	}
 	for _, w := range workers {
-		if i := slices.IndexFunc(w.citizen.written, func(n int) bool { return !slices.Contains(numbers[w.key], n) }); i >= 0 {
-			return fmt.Errorf("the feed lacks write %d of %s", w.citizen.written[i], w.key)
+		if i := slices.IndexFunc(w.indexed.written, func(n int) bool { return !slices.Contains(numbers[w.key], n) }); i >= 0 {
+			return fmt.Errorf("the feed lacks write %d of %s", w.indexed.written[i], w.key)
 		}
 	}
 	if !maps.Equal(last, listed) {

@@ -8,47 +8,47 @@ import (
 	"chainmail/actor"
 )
 
-const accountType = "account"
+const versionedType = "versioned"
 
-// balances are the values of an account that a worker sets. They are two pages, so that a watcher
+// balances are the values of a versioned key that a worker sets. They are two pages, so that a watcher
 // which applies a change to the wrong state shows a pair that was never written.
 type balances struct {
 	A int `json:"a"`
 	B int `json:"b"`
 }
 
-// The state of an account in schema versions 0 and 1.
+// The state of a versioned key in schema versions 0 and 1.
 type (
-	accountV0 struct {
+	stateV0 struct {
 		A, B, Reminded int
 		Activated      bool
 	}
-	accountV1 struct {
+	stateV1 struct {
 		A           string
 		B, Reminded int
 		Activated   bool
 	}
 )
 
-func (a *accountV0) get() balances        { return balances{a.A, a.B} }
-func (a *accountV0) set(b balances)       { a.A, a.B = b.A, b.B }
-func (a *accountV0) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
+func (a *stateV0) get() balances        { return balances{a.A, a.B} }
+func (a *stateV0) set(b balances)       { a.A, a.B = b.A, b.B }
+func (a *stateV0) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
 
-func (a *accountV1) get() balances {
+func (a *stateV1) get() balances {
 	n, _ := strconv.Atoi(a.A)
 	return balances{n, a.B}
 }
 
-func (a *accountV1) set(b balances) {
+func (a *stateV1) set(b balances) {
 	if a.A, a.B = strconv.Itoa(b.A), b.B; b.A == 0 {
 		a.A = ""
 	}
 }
 
-func (a *accountV1) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
+func (a *stateV1) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
 
-// accountProgram is the type account in one schema version. Both versions have the same messages.
-type accountProgram struct {
+// versionedProgram is the type "versioned" in one schema version. Both versions have the same messages.
+type versionedProgram struct {
 	typ      actor.Registered
 	set      *actor.Method[balances, actor.None]
 	remove   *actor.Method[actor.None, actor.None]
@@ -58,29 +58,29 @@ type accountProgram struct {
 }
 
 var (
-	accountsV1 = actor.NewType(accountType, accountOptions[accountV1](actor.Options[accountV1]{SchemaVersion: 1,
-		Migrate: func(old *actor.PreviousState, a *accountV1) error {
-			var was accountV0
+	versionedV1 = actor.NewType(versionedType, versionedOptions[stateV1](actor.Options[stateV1]{SchemaVersion: 1,
+		Migrate: func(old *actor.PreviousState, a *stateV1) error {
+			var was stateV0
 			err := old.Read(&was)
 			a.set(was.get())
 			return err
 		}}))
-	// accounts has the programs by schema version.
-	accounts = [...]accountProgram{
-		newAccountProgram(actor.NewType(accountType, accountOptions[accountV0](actor.Options[accountV0]{}))),
-		newAccountProgram(accountsV1),
+	// versionedPrograms has the programs by schema version.
+	versionedPrograms = [...]versionedProgram{
+		newVersionedProgram(actor.NewType(versionedType, versionedOptions[stateV0](actor.Options[stateV0]{}))),
+		newVersionedProgram(versionedV1),
 	}
 )
 
-type account[S any] interface {
+type anyVersion[S any] interface {
 	*S
 	get() balances
 	set(balances)
 	flags() (reminded *int, activated *bool)
 }
 
-// accountOptions adds an OnActivate that changes the state. It must not create a key.
-func accountOptions[S any, P account[S]](o actor.Options[S]) actor.Options[S] {
+// versionedOptions adds an OnActivate that changes the state. It must not create a key.
+func versionedOptions[S any, P anyVersion[S]](o actor.Options[S]) actor.Options[S] {
 	o.Idle = 2 * time.Second
 	o.OnActivate = func(_ context.Context, s *S) error {
 		_, activated := P(s).flags()
@@ -90,8 +90,8 @@ func accountOptions[S any, P account[S]](o actor.Options[S]) actor.Options[S] {
 	return o
 }
 
-func newAccountProgram[S any, P account[S]](typ *actor.Type[S]) accountProgram {
-	p := accountProgram{typ: typ}
+func newVersionedProgram[S any, P anyVersion[S]](typ *actor.Type[S]) versionedProgram {
+	p := versionedProgram{typ: typ}
 	p.set = actor.Handle(typ, "set", func(_ context.Context, s *S, b balances) (actor.None, error) {
 		if b == (balances{}) {
 			*s = *new(S) // the zero value of the whole state

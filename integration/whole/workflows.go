@@ -1,0 +1,203 @@
+package whole
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"sync"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+// sagaPlan is the input of the workflow saga.
+type sagaPlan struct {
+	VersionedKey string
+	Fails        bool
+	Continues    bool // it continues as new once, before its first call
+}
+
+// callLog has the calls that one saga has made, in the order of their effects.
+type callLog struct{ Text string }
+
+// stepIDs is what steps change outside the cluster: the IDs with which each has run.
+type stepIDs struct {
+	mu  sync.Mutex
+	all map[string]map[string]bool
+}
+
+func (s *stepIDs) note(step, id string) (count int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = map[string]map[string]bool{}
+	}
+	if s.all[step] == nil {
+		s.all[step] = map[string]bool{}
+	}
+	if id != "" {
+		s.all[step][id] = true
+	}
+	return len(s.all[step])
+}
+
+var (
+	callLogs = actor.NewType("calllog", actor.Options[callLog]{Idle: 2 * time.Second})
+	logCall  = actor.Handle(callLogs, "log", func(_ context.Context, j *callLog, text string) (string, error) {
+		j.Text += text
+		return j.Text, nil
+	})
+	confirmed   = workflow.NewSignal[actor.None]("confirmed")
+	stepLimit   = workflow.NewLimit("steps", 2)
+	undoPayment = workflow.NewUndoFunc("refund", func(ctx context.Context, stepID, saga string) error {
+		actor.Dependency[*stepIDs](ctx).note("refund "+saga, stepID)
+		return nil
+	}, stepLimit)
+	// childWorkflow makes one call for a saga.
+	childWorkflow = workflow.New("child", func(ctx workflow.Context, call [2]string) (string, error) {
+		return workflow.Call(ctx, "log", logCall, call[0], call[1])
+	}, workflow.Options{})
+	// sagas has the programs by schema version. The later one adds, removes and reorders steps.
+	sagas = [...]*workflow.Workflow[sagaPlan, actor.None]{newSaga("a", "old", "pay", "b", "wait"), newSaga("new", "b", "wait", "a", "pay")}
+)
+
+// newSaga returns a program that takes the given steps. Step a enters "a" into the call log, and its
+// compensation "A". The same holds for b.
+func newSaga(steps ...string) *workflow.Workflow[sagaPlan, actor.None] {
+	take := func(ctx workflow.Context, name string, p sagaPlan) (err error) {
+		switch id := workflow.ID(ctx); name {
+		case "a":
+			_, err = workflow.Call(ctx, name, logCall, id, "a", workflow.Undo(childWorkflow, "", [2]string{id, "A"}))
+		case "b":
+			_, err = workflow.Call(ctx, name, logCall, id, "b", workflow.Undo(logCall, id, "B"))
+		case "pay":
+			child := workflow.Go(ctx, func() (string, error) {
+				return workflow.Child(ctx, "child", childWorkflow, "", [2]string{id, ""})
+			})
+			_, err = workflow.Step(ctx, name, func(ctx context.Context) (int, error) {
+				time.Sleep(100 * time.Millisecond)
+				return actor.Dependency[*stepIDs](ctx).note(id, workflow.StepID(ctx)), nil
+			}, stepLimit, undoPayment.With(id))
+			_, childErr := child.Wait()
+			err = errors.Join(err, childErr)
+		case "wait":
+			if _, err = workflow.Await(ctx, name, confirmed, 3*time.Second); errors.Is(err, workflow.ErrTimeout) {
+				err = nil
+			}
+		default:
+			_, err = workflow.Call(ctx, name, versionedPrograms[0].get, p.VersionedKey, actor.None{})
+		}
+		return err
+	}
+	return workflow.New("saga", func(ctx workflow.Context, p sagaPlan) (none actor.None, err error) {
+		if p.Continues {
+			p.Continues = false
+			return none, workflow.ContinueAsNew(p)
+		}
+		for _, name := range steps {
+			if err := take(ctx, name, p); err != nil {
+				return none, err
+			}
+		}
+		if p.Fails {
+			err = errDeclined
+		}
+		return none, err
+	}, workflow.Options{Signals: []workflow.AnySignal{confirmed}, UndoFuncs: []workflow.AnyUndoFunc{undoPayment},
+		Errors: map[uint16]error{1: errDeclined}})
+}
+
+// startedSaga is what a worker knows of one of its runs.
+type startedSaga struct {
+	id         string
+	plan       sagaPlan
+	began      phase
+	saved      map[string][]byte // its pages at some time
+	isCanceled bool
+	isRestored bool
+}
+
+// driveSaga starts a saga, or does something to the last one.
+func (w *worker) driveSaga(n *chainmail.Node) {
+	if len(w.sagas) == 0 || w.rnd.IntN(2) == 0 {
+		w.n++
+		t := &startedSaga{id: fmt.Sprint(w.key, "/", w.n, "."), plan: sagaPlan{w.key, w.rnd.IntN(2) == 0, w.rnd.IntN(4) == 0},
+			began: w.f.phase()}
+		if w.call(n, "start", func(ctx context.Context, a actor.Asker) error { return sagas[0].Start(ctx, a, t.id, t.plan) }) != nil {
+			return
+		}
+		w.sagas = append(w.sagas, t)
+		time.Sleep(time.Duration(w.rnd.IntN(300)) * time.Millisecond)
+	}
+	t := w.sagas[len(w.sagas)-1]
+	w.call(n, "steer the saga of", func(ctx context.Context, a actor.Asker) (err error) {
+		switch w.rnd.IntN(6) {
+		case 0:
+			return sagas[0].Start(ctx, a, t.id, t.plan)
+		case 1:
+			return confirmed.Send(ctx, a, sagas[0], t.id, actor.None{})
+		case 2:
+			t.isCanceled = true
+			return sagas[0].Cancel(ctx, a, t.id)
+		case 3:
+			return sagas[0].Resume(ctx, a, t.id)
+		}
+		if t.saved != nil {
+			t.isRestored = true
+			n.Admin().Restore(ctx, "saga", t.id, t.saved, true)
+		} else if page, _ := n.List(ctx, admin.ListQuery{Type: "saga", Prefix: t.id, Backup: true}); len(page.Items) > 0 {
+			t.saved = page.Items[0].Pages
+		}
+		return nil
+	})
+}
+
+// isValidCallLog reports whether a saga that has ended may have entered a text.
+func isValidCallLog(h workflow.History, text string) bool {
+	valid, ok := map[workflow.Status]string{
+		workflow.Succeeded: `ab|ba`, workflow.Failed: `abBA|baAB`, workflow.Canceled: `|aA|bB|abBA|baAB`,
+	}[h.Status]
+	return ok && regexp.MustCompile(`^(`+valid+`)$`).MatchString(text)
+}
+
+// checkSaga waits until a run has ended, and checks its effects. A run whose history has gone back must end too,
+// after an operator has resumed it.
+func (w *worker) checkSaga(t *startedSaga) {
+	ctx, n := context.Background(), w.f.node(0)
+	hasGoneBack := t.isRestored || w.f.lostSince(t.began)
+	var h workflow.History
+	for end := time.Now().Add(dueTimeout); !h.Status.HasEnded(); time.Sleep(time.Second) {
+		var err error
+		if h, err = sagas[0].Describe(ctx, n, t.id); hasGoneBack && (errors.Is(err, rpc.ErrNotFound) || h.Status == workflow.Pending) {
+			return
+		}
+		if h.Status.HasEnded() {
+			break
+		}
+		if time.Now().After(end) || h.Status == workflow.Paused && !hasGoneBack {
+			w.f.found.add("workflow", "saga %s does not end: %+v, %v", t.id, h.Info, err)
+			return
+		}
+		if hasGoneBack {
+			sagas[0].Resume(ctx, n, t.id)
+			time.Sleep(5 * time.Second)
+		}
+	}
+	text, err := logCall.Ask(ctx, n, t.id, "")
+	want := map[bool]workflow.Status{false: workflow.Succeeded, true: workflow.Failed}[t.plan.Fails]
+	isRefunded := w.f.stepIDs.note("refund "+t.id, "") > 0
+	switch ids := w.f.stepIDs.note(t.id, ""); {
+	case hasGoneBack || err != nil:
+	case h.Status != want && !(t.isCanceled && h.Status == workflow.Canceled) || !isValidCallLog(h, text):
+		w.f.found.add("workflow", "saga %s with the plan %+v has entered %q: %+v", t.id, t.plan, text, h.Info)
+	case ids > 1 || ids == 0 && h.Status != workflow.Canceled:
+		w.f.found.add("workflow", "the external step of saga %s has run with %d IDs", t.id, ids)
+	case ids > 0 && isRefunded == (h.Status == workflow.Succeeded):
+		w.f.found.add("workflow", "saga %s was paid and has %s; refunded: %t", t.id, h.Status, isRefunded)
+	}
+}
