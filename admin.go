@@ -87,7 +87,7 @@ type Admin interface {
 	// unavailable, the field Why in the owner's Explanation has the reason.
 	Explain(ctx context.Context, typ, key string) ([]admin.Explanation, error)
 
-	// Indexes reports how far the secondary indexes of this member's types are built.
+	// Indexes reports how far the secondary indexes of all members' programs are built.
 	Indexes(ctx context.Context) []admin.IndexStatus
 	// Messages returns the interface to durable messages.
 	Messages() Messages

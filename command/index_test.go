@@ -31,7 +31,7 @@ func TestIndexDropEndsEnforcement(t *testing.T) {
 	c.Stop(2)
 	c.Restart(2)
 	c.Settle()
-	s := api.NewServer(c.Node(0), api.Options{})
+	s := api.NewServer(c.Node(2), api.Options{}) // its program lacks the index
 	defer s.Close()
 	web := httptest.NewServer(s)
 	defer web.Close()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"chainmail/admin"
@@ -36,19 +37,13 @@ func checkIndex(c *calls.Caller, q listQuery) error {
 	return nil
 }
 
-// Indexes returns how far each secondary index that this member defines has been built, summed
+// Indexes returns how far each secondary index that any member defines has been built, summed
 // over the members that answer in time.
 func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	ctx, done := context.WithTimeout(ctx, countTimeout)
 	defer done()
-	all := []admin.IndexStatus{}
 	p := r.Log.Placement()
-	for _, t := range r.Host.Types() {
-		for _, x := range t.Indexes() {
-			all = append(all, admin.IndexStatus{Type: t.Name, Index: x.Name, Unique: x.IsUnique})
-		}
-	}
-	return fanOut(all, func(sum admin.IndexStatus) admin.IndexStatus {
+	return fanOut(definedIndexes(p), func(sum admin.IndexStatus) admin.IndexStatus {
 		name := sum.Type + "/" + core.IndexMark(sum.Index, p.Schemas[sum.Type])
 		sum.MissingOn = r.Caller.OwnersWithout(sum.Type, calls.FindPrefix+sum.Index)
 		if _, isEnforced := p.Constraints.Get(sum.Type, sum.Index); isEnforced {
@@ -70,6 +65,28 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 		}
 		return sum
 	})
+}
+
+// definedIndexes returns the indexes of all members' programs, sorted by type and name. An index is
+// unique if it is so in any of them.
+func definedIndexes(p *membership.Placement) (all []admin.IndexStatus) {
+	for _, m := range p.Members {
+		types, _ := p.TypesOf(m)
+		for _, t := range types {
+			for _, method := range t.Methods {
+				index, isIndex := strings.CutPrefix(method, calls.FindPrefix)
+				isSame := func(s admin.IndexStatus) bool { return s.Type == t.Name && s.Index == index }
+				if isIndex && !slices.ContainsFunc(all, isSame) {
+					isUnique := len(p.Knowing(t.Name, membership.UniquePrefix+index)) > 0
+					all = append(all, admin.IndexStatus{Type: t.Name, Index: index, Unique: isUnique})
+				}
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b admin.IndexStatus) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Index, b.Index))
+	})
+	return all
 }
 
 // localIndexStatus returns how many of this member's copies are in a secondary index, and how many
