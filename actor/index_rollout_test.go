@@ -200,3 +200,71 @@ func TestIndexIsUnavailableUntilAllKeysAreMigrated(t *testing.T) {
 		setUser(t, r, "eve", user{Mail: "TAKEN"}, nil)
 	})
 }
+
+// suffixedUsers returns the type user in a schema version that appends "+" to each mail address.
+// Its Migrate fails while isBroken is true.
+func suffixedUsers(isBroken *atomic.Bool) (p userProgram) {
+	p.typ = actor.NewType("user", actor.Options[user]{SchemaVersion: 1,
+		Migrate: func(_ *actor.PreviousState, u *user) error {
+			if isBroken.Load() {
+				return errors.New("not yet")
+			}
+			u.Mail += "+"
+			return nil
+		}})
+	p.set = actor.Handle(p.typ, "set", func(_ context.Context, u *user, to user) (actor.None, error) {
+		*u = to
+		return actor.None{}, nil
+	})
+	p.byMail = actor.Unique(p.typ, "mail", func(u *user) []string { return []string{u.Mail} })
+	return p
+}
+
+// Bob still has the page and the claim of the value that Migrate gives to ada.
+func TestUniqueValueOfFormerSchemaVersionIsNotKept(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		setUser(t, r, "bob", user{Mail: "TAKEN+"}, nil)
+		var isBroken atomic.Bool
+		isBroken.Store(true) // so that the write migrates bob, and not the backfill
+		r.deploy(suffixedUsers(&isBroken), 0, 1, 2)
+		isBroken.Store(false)
+		setUser(t, r, "bob", user{Mail: "TAKEN+"}, rpc.ErrDuplicate)
+		wantHits(t, r.next.byMail.Range(within(t, time.Minute), r, "A", "z"), "ada=TAKEN+ bob=TAKEN++")
+	})
+}
+
+// An owner that has not heard of the new schema version must not take a value that nobody has
+// claimed, because Migrate may turn it into a duplicate.
+func TestStaleOwnerTakesNoUniqueValueOfFormerSchemaVersion(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		r := newUserRollout(t)
+		stale := r.Owner("user.unique", "mail/FREE")
+		leader := (stale + 1) % 3
+		r.deploy(suffixedUsers(new(atomic.Bool)), leader, (stale+2)%3)
+		if old := coordinator.Of(r.Node(stale)); old.IsLeader() {
+			if err := old.TransferLeadership(); err != nil {
+				t.Fatal(err)
+			}
+			r.Settle()
+		}
+		if !coordinator.Of(r.Node(leader)).IsLeader() {
+			leader = (stale + 2) % 3
+		}
+		r.Cut(leader, stale)
+		if _, err := coordinator.Of(r.Node(leader)).FinalizeSchema(t.Context(), "user"); err != nil {
+			t.Fatal(err)
+		}
+		third := coordinator.Of(r.Node(3 - leader - stale))
+		testenv.Eventually(t, "the third member has the new version", func() bool {
+			return third.Placement().Schemas["user"] == 1
+		})
+		setUser(t, r.Node(leader), "ada", user{Mail: "TAKEN+"}, nil)
+		setUser(t, r.Node(leader), "bob", user{Mail: "FREE+"}, nil)
+		// The write may fail, or run in the new schema version, in which its value is free.
+		_, _ = users.set.Ask(t.Context(), r.Node(stale), "eve", user{Mail: "FREE"})
+		r.Heal()
+		r.Settle()
+		wantHits(t, r.next.byMail.Find(within(t, time.Minute), r, "FREE+"), "bob=FREE+")
+	})
+}

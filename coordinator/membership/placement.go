@@ -35,7 +35,8 @@ type Placement struct {
 	At int64 `json:"-"`
 	// Version grows whenever quorums may change: when Stage, Base, Next or the replica counts
 	// change, when a member of Base or Next gets a new incarnation or starts or stops refilling,
-	// and when copies are declared lost.
+	// and when copies are declared lost. It also grows when Constraints, or the schema version of a
+	// type in it, changes.
 	Version uint64 `json:"version"`
 
 	// Previous and Target are the member sets before and after the running change. They are equal

@@ -141,6 +141,11 @@ func (p *draft) setSchema(typ string, version int) {
 	maps.Copy(schemas, p.Schemas)
 	schemas[typ] = version
 	p.Schemas = schemas
+	// Claims do not protect the values of the former schema version any more. An owner that has not
+	// heard of that sees the new placement version in the answer to its claim, and gives up.
+	if slices.ContainsFunc(p.Constraints, func(c Constraint) bool { return c.Type == typ }) {
+		p.Version = max(p.Version, p.old.Version+1)
+	}
 }
 
 // MayOwn reports whether a member's definition of an actor type, given in t, allows it to own keys

@@ -17,7 +17,8 @@ type placement struct {
 	gen  uint64 // value of cluster.gen when this placement was adopted
 	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
 	relaid bool
-	// fencesAll is true if Delivery differs from the previous placement.
+	// fencesAll is true if Delivery or Types differs from the previous placement. An owner must
+	// hear of a version that takes a type from it before it commits again.
 	fencesAll bool
 	// jump is true if this member skipped versions between the previous placement and this one.
 	// The replica sets of every key are then assumed to have changed.

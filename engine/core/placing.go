@@ -57,7 +57,7 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placement = p
 	c.placeAgain()
 	p.gen = c.gen
-	p.fencesAll = old != nil && !old.Delivery.equal(&v.Delivery)
+	p.fencesAll = old != nil && (!old.Delivery.equal(&v.Delivery) || !sameTypes(old.Placement, v))
 	c.hist = append(c.hist, p)
 	if p.trimmed = len(c.hist) > maxHist; p.trimmed {
 		c.hist = slices.Delete(c.hist, 0, len(c.hist)-maxHist/2)

@@ -86,7 +86,9 @@ func unindexedTerms(i *instance, e *core.Execute) (terms []string) {
 func checkUnclaimed(ctx context.Context, i *instance, p *membership.Placement, x *Index, value string) error {
 	c, _ := p.Constraints.Get(i.d.Name, x.Name)
 	// Claims suffice only in the cluster's schema version, because Migrate may change values.
-	if _, isClaimed := i.h.claimed.Load(c); isClaimed && p.Schemas[c.Type] == x.schema {
+	// If the engine has a newer placement than p, that version may have changed.
+	hasClusterSchema := p.Schemas[c.Type] == x.schema && p.Version >= Current(ctx).e.Version
+	if _, isClaimed := i.h.claimed.Load(c); isClaimed && hasClusterSchema {
 		return nil
 	}
 	ctx, done := context.WithTimeout(ctx, lookupTimeout)

@@ -165,12 +165,15 @@ func (i *instance) addTerms(ctx context.Context, u *indexUpdate, index *Index) (
 	// The claim of a value that Migrate has not changed stays valid.
 	storedMark := core.IndexMark(index.Name, kinds.SchemaVersion(u.e.State))
 	wasClaimed := !core.IndexSetOf(u.e.State).IsMissing(storedMark + core.ClaimedSuffix)
+	// A page from before Migrate does not show that the key has the value. Another key may have it now.
+	wasIndexed := !core.IndexSetOf(u.e.State).IsMissing(index.termsMark())
 	for _, value := range values {
 		term := core.Term(index.Name, value)
 		page := core.Change{Name: core.TermPrefix + term}
 		exists := u.obsolete[page.Name]
 		delete(u.obsolete, page.Name)
-		isNew := u.isWrite && !exists && !slices.Contains(u.unindexed, term)
+		hadValue := exists && wasIndexed || slices.Contains(u.unindexed, term)
+		isNew := u.isWrite && !hadValue
 		if isEnforced && isNew && err == nil {
 			err = checkUnclaimed(ctx, i, u.placement, index, value)
 		}
