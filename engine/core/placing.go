@@ -59,8 +59,8 @@ func (c *cluster) enter(v *Placement) bool {
 	c.placeAgain()
 	p.gen = c.gen
 	// An owner that does not know the new settings for durable messages, such as a pause for a
-	// restore, must not commit any more.
-	p.fencesAll = old != nil && !old.Delivery.Equal(&v.Delivery)
+	// restore, must not commit any more. Nor must one that may have lost its type.
+	p.fencesAll = old != nil && (!old.Delivery.Equal(&v.Delivery) || !sameTypes(old.Placement, v))
 	c.hist = append(c.hist, p)
 	p.trimmed = len(c.hist) > maxHist
 	if p.trimmed {
