@@ -108,8 +108,12 @@ func (o *owner) has(k Key, origin string, id uint64) bool {
 	}
 	is := func(h *held) bool { return h.origin == origin && h.id == id }
 	sent := func(x pendingAnswer) bool { return is(x.held) }
-	return slices.ContainsFunc(a.mailbox, is) || slices.ContainsFunc(a.waiting, is) || a.executing != nil && is(a.executing) ||
-		slices.ContainsFunc(a.batch.answers, sent) || a.round != nil && slices.ContainsFunc(a.round.batch.answers, sent)
+	isQueued := slices.ContainsFunc(a.mailbox, is) || slices.ContainsFunc(a.waiting, is)
+	isRunning := a.executing != nil && is(a.executing)
+	if isQueued || isRunning || slices.ContainsFunc(a.batch.answers, sent) {
+		return true
+	}
+	return a.round != nil && slices.ContainsFunc(a.round.batch.answers, sent)
 }
 
 // awaited reports whether anyone still needs the activation's work: a handler is running, or a

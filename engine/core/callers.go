@@ -67,7 +67,8 @@ const timerGranularity = 250 * ms
 func (c *callers) add(p *Call) {
 	c.calls[p.ID] = p
 	c.order.add(&p.listNode, p)
-	p.Deadline, p.came = min(p.Deadline, c.env.now.Add(MaxWait)), c.env.now
+	p.Deadline = min(p.Deadline, c.env.now.Add(MaxWait))
+	p.came = c.env.now
 	c.watchCall(p)
 }
 
@@ -98,14 +99,17 @@ func (c *callers) recall(p *Call) {
 	}
 	delete(c.asks, p.ask)
 	delete(c.asks, p.again)
-	p.ask, p.again = 0, 0
+	p.ask = 0
+	p.again = 0
 }
 
 // wait schedules the call to be routed again, with exponential backoff. If the call expires first,
 // it fails with the given text.
 func (c *callers) wait(p *Call, why string) {
 	c.recall(p)
-	p.waiting, p.sentTo, p.why = true, "", why
+	p.waiting = true
+	p.sentTo = ""
+	p.why = why
 	p.held.came = cmp.Or(p.held.came, c.env.now)
 	d := min(retryFirst<<min(p.attempts, 10), maxRetryDelay)
 	p.attempts++
@@ -132,10 +136,13 @@ func (c *callers) finish(p *Call, r Result) {
 // had side effects, a result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
 	if p.hasSideEffects {
+		// These codes would tell the caller that nothing has happened, which is known only of the
+		// last attempt.
 		r.HasSideEffects = true
 		switch r.Code {
 		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:
-			r.Code, r.Text = CodeUnknownOutcome, "an earlier attempt may have run the handler: "+r.Text
+			r.Code = CodeUnknownOutcome
+			r.Text = "an earlier attempt may have run the handler: " + r.Text
 		}
 	}
 	c.recall(p)
@@ -152,6 +159,7 @@ func (c *callers) answer(h *held, r Result) {
 		return // a message of the engine itself: nobody waits for the answer
 	}
 	if h.origin == c.env.cfg.Self {
+		// The call may have expired, or may have been routed elsewhere since.
 		if p := c.calls[h.id]; p != nil && p.sentTo == c.env.cfg.Self {
 			c.finish(p, r)
 		}
@@ -165,7 +173,7 @@ func (c *callers) answer(h *held, r Result) {
 func (c *callers) expired(id uint64) {
 	p := c.calls[id]
 	if p == nil {
-		return
+		return // it has been answered
 	}
 	if p.Deadline > c.env.now {
 		c.watchCall(p)
@@ -173,6 +181,7 @@ func (c *callers) expired(id uint64) {
 	}
 	r := c.cluster.result(CodeUnavailable, p.why)
 	if p.sentTo != "" {
+		// The owner may have run the message, so the caller must not assume that it has failed.
 		why := fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where())
 		r = c.cluster.result(CodeUnknownOutcome, why)
 	}
@@ -183,6 +192,7 @@ func (c *callers) expired(id uint64) {
 // attempt.
 func (p *Call) tried(now Time) time.Duration {
 	if p.First == 0 {
+		// A client may have retried at another member while its first attempt waited here.
 		if waited := time.Duration(now - p.came); p.Afar && waited > freshWaiting {
 			return waited
 		}

@@ -29,15 +29,19 @@ type Core struct {
 // from storage. The argument saved is what the store held at startup. The Cores do not serve other
 // members until a placement lists this process, that is, cfg.Incarnation and cfg.Start.
 func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) []*Core {
-	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
-	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
+	cfg.Limits = cfg.Limits.WithDefaults()
+	cfg.Sizes = cfg.Sizes.withDefaults().divide(shards)
+	cfg.PurgeAfter = cmp.Or(cfg.PurgeAfter, purgeAfter)
+	cfg.SweepEvery = cmp.Or(cfg.SweepEvery, sweepEvery)
 	cores := make([]*Core, shards)
 	common := &total{}
 	for i := range cores {
 		e := newEnv(cfg, now, portion{shard: i, shards: shards, total: common})
 		cores[i] = newCore(e, newCopies(e, storage, saved.Uptime))
+		// Pending repairs were only in memory, so other replicas may lack any stored copy.
 		cores[i].handover.resumed = saved.HasCopies
 		if saved.Placement != nil {
+			// Fences must not go back with a restart, even if the local Raft log is behind.
 			cores[i].adopt(saved.Placement)
 			e.keepPersists()
 		}
@@ -79,11 +83,13 @@ func (c *Core) Placement() *Placement {
 // extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	if c.env.fatal != nil {
+		// A member that cannot trust its copies must not answer anybody.
 		return c.stop(out)
 	}
 	c.env.now = max(c.env.now, now)
 	c.copies.noteWritten()
-	c.env.given, c.env.saves = len(out), nil
+	c.env.given = len(out)
+	c.env.saves = nil
 	if len(c.env.out) > 0 { // see keepPersists
 		out = append(out, c.env.out...)
 	}
@@ -93,6 +99,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.take(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
+			// The other shards get the same Group, and handle their own messages.
 			if int(in.Msgs[i].Shard) == c.env.shard {
 				c.take(&in.Msgs[i])
 			}
@@ -125,6 +132,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.env.cfg.Limits = in.Limits.WithDefaults()
 	}
 	c.takeOwn()
+	// Every Step does a bounded part of the deferred work, so that it need not wait for a tick.
 	if c.env.timers.due(c.env.now) {
 		c.fireTimers()
 	}
@@ -136,19 +144,23 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	}
 	c.shrinkCache(evictionsPerStep)
 	c.takeOwn()
-	out, c.env.out = c.env.out, nil
+	out = c.env.out
+	c.env.out = nil
 	if c.env.fatal != nil {
+		// Discard the effects of this Step: they may rest on a corrupt page or a failed read.
 		return c.stop(out[:c.env.given])
 	}
 	return out
 }
 
 func (c *Core) tick(in *Tick) {
-	c.env.wallOffset, c.receiver.busy = Time(in.Wall)-c.env.now, in.Busy
+	c.env.wallOffset = Time(in.Wall) - c.env.now
+	c.receiver.busy = in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
 	c.receiver.tick()
 	c.source.answerWaiting()
+	// A placement that does not list this process is no basis for offering or dropping copies.
 	if c.cluster.registered() {
 		c.sweep.tick(in.Busy)
 		if !in.Busy {
@@ -200,7 +212,9 @@ func (c *Core) learn(in *PlacementChanged) {
 	old := c.Placement()
 	c.adopt(in.Placement)
 	formed := old != nil && len(old.Base) > 0
-	if !in.Lead || c.env.shard != 0 || !formed || c.Placement() != in.Placement || !urgent(old, in.Placement) {
+	isSender := in.Lead && c.env.shard == 0 // the recipient gives a placement to all its shards
+	adopted := c.Placement() == in.Placement
+	if !isSender || !formed || !adopted || !urgent(old, in.Placement) {
 		return
 	}
 	for _, m := range c.cluster.placement.Members {
@@ -228,7 +242,8 @@ func urgent(old, p *Placement) bool {
 // owners as a result.
 func (c *Core) learnReach(r Reach) {
 	c.handover.noteFreedDisks(r.Full)
-	if !c.cluster.connect(r) || c.cluster.placement == nil {
+	changed := c.cluster.connect(r)
+	if !changed || c.cluster.placement == nil {
 		return
 	}
 	c.owner.readLeases.doubt()
@@ -244,19 +259,25 @@ func (c *Core) adopt(p *Placement) {
 	if !c.cluster.enter(p) {
 		return
 	}
+	// Members that were down may have missed commits, and need repairs.
 	if old != nil {
 		c.handover.noteOutages(old.Placement, p)
 	}
+	// Promises may have vanished with a declared loss, so refuse all epochs from before it.
 	c.copies.assumeFloor(Epoch{Version: p.Lost})
 	c.receiver.review(old)
 	if old == nil || !c.cluster.placement.sameOwners(old) {
+		// Another owner may have committed writes that a local read would miss.
 		c.owner.readLeases.doubt()
 	}
 	if old == nil || !c.cluster.placement.sameQuorums(old) {
+		// Activations may have to end, or to repeat their requests with the new replica sets.
 		c.owner.review()
 	}
 	c.router.review()
-	if old == nil || !c.cluster.placement.sameSweep(old) || c.sweep.swept && c.handover.repairing() {
+	// A sweep reads all copies, so begin a new one only if it may find new work.
+	repairNeedsScan := c.sweep.swept && c.handover.repairing()
+	if old == nil || !c.cluster.placement.sameSweep(old) || repairNeedsScan {
 		c.sweep.restartPasses()
 		c.sweep.rescan()
 	}

@@ -84,9 +84,11 @@ func (w *sweep) resumeDelivery(e *Entry) bool {
 	a := w.owner.activationOf(e.Key)
 	switch {
 	case w.cluster.placement.Delivery.Paused:
+		// The messages stay in the index, where a scan finds them after the pause.
 	case a == nil:
 		return !w.canRun(e.Key) || w.start(e.Key, ResumeMethod)
 	case w.owner.renewed(a.id) == nil || a.ending != "":
+		// The activation runs no more messages. A later scan of the key's owner starts another.
 	case !slices.ContainsFunc(a.mailbox, func(h *held) bool { return h.Method == ResumeMethod }):
 		w.owner.tell(a, ResumeMethod)
 	}

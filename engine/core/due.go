@@ -46,8 +46,11 @@ func changesDueTime(changes []Change) bool {
 // message.
 func (m *mailboxes) checkDue(a *activation) {
 	due, _ := DueTime(a.pages)
-	switch now := m.env.wallTime(); {
-	case due == 0 || due > now+uint64(dueHorizon) || a.state != active || a.ending != "":
+	now := m.env.wallTime()
+	isNear := due != 0 && due <= now+uint64(dueHorizon)
+	switch {
+	case !isNear || a.state != active || a.ending != "":
+		// The time stays in the index, where a later scan finds it.
 	case due > now:
 		m.env.timers.set(m.env.now+Time(due-now), timer{kind: timerDue, id: a.id})
 	case a.woken == 0 || m.env.now-a.woken >= dueAgain:
@@ -93,7 +96,9 @@ func (w *sweep) startDue(e *Entry) bool {
 func (w *sweep) scanExpired() {
 	now := w.env.wallTime()
 	w.expired.advance(w.copies, ByExpiry, now, dueInterval, func(e *Entry) bool {
-		if e.At+uint64(maxExpiryDelay) < now || w.owner.activationOf(e.Key) != nil || !w.canRun(e.Key) {
+		// The pause limits only the activations that this member starts in order to delete keys.
+		isOverdue := e.At+uint64(maxExpiryDelay) < now
+		if isOverdue || w.owner.activationOf(e.Key) != nil || !w.canRun(e.Key) {
 			return w.startDue(e)
 		}
 		if w.env.now < w.nextExpiry {

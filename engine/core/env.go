@@ -154,7 +154,8 @@ func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
 // processing one message looks it up several times.
 func (e *env) configOf(typ string) *TypeConfig {
 	if e.lastType != typ {
-		e.lastType, e.lastConfig = typ, e.cfg.Types[typ]
+		e.lastType = typ
+		e.lastConfig = e.cfg.Types[typ]
 	}
 	return &e.lastConfig
 }

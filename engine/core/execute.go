@@ -30,7 +30,8 @@ func (o *owner) enqueue(h *held) {
 	if a.state == active {
 		o.pump(a)
 	}
-	if len(a.mailbox) > 0 || a.round != nil && a.round.slow {
+	// Most messages run and commit at once. Only one that has to wait needs a timer.
+	if len(a.mailbox) > 0 || a.hasSlowRound() {
 		o.mailboxes.watchDeadline(a, until)
 	}
 }
@@ -39,7 +40,8 @@ func (o *owner) enqueue(h *held) {
 // for it. If the message cannot be queued, it returns the answer to it instead, whose code is not
 // CodeOK.
 func (o *owner) admit(s *slot, h *held) Result {
-	a, limits := s.act, &o.env.cfg.Limits
+	a := s.act
+	limits := &o.env.cfg.Limits
 	switch {
 	case o.env.now >= h.until:
 		return Result{Code: CodeUnavailable, Text: expiredText}
@@ -47,19 +49,23 @@ func (o *owner) admit(s *slot, h *held) Result {
 		// A Load outlives a message that expires, so the limits on messages do not bound the Loads.
 		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
 	case a == nil:
+		// The message starts an activation. One peer must not use up this member with those.
 		starts := o.env.each(limits.Starts)
 		if h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, starts) {
 			const format = "messages of member %s started %d activations in this shard of the keys in this second"
 			return Result{Code: CodeRedirect, Text: fmt.Sprintf(format, h.origin, starts)} // the sender retries
 		}
 	case a.ending != "":
+		// This activation runs no more messages. The sender retries, and reaches the next one.
 		return Result{Code: CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}
 	case a.crowded(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)):
 		return overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
 	case o.mailboxes.exceedsKeyBytes(a, h):
+		// One busy key must not take the queue capacity of all others.
 		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
 	}
-	if maxMessages, maxBytes := o.mailboxes.limitsFor(a, h); !o.mailboxes.hold(h, maxMessages, maxBytes) {
+	maxMessages, maxBytes := o.mailboxes.limitsFor(a, h)
+	if !o.mailboxes.hold(h, maxMessages, maxBytes) {
 		return o.mailboxes.full()
 	}
 	return Result{}
@@ -76,25 +82,31 @@ func (o *owner) tell(a *activation, method string) {
 // round for the executed messages if none is in flight.
 func (o *owner) pump(a *activation) {
 	if a.state != active {
+		// The latest state is not known until a quorum has promised.
 		return
 	}
+	// An actor has one turn at a time. A full batch waits for its round, which bounds a commit.
 	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && !a.batch.isFull(&o.env.cfg.Sizes) {
 		h := a.mailbox[0]
 		a.mailbox[0] = nil
 		a.mailbox = a.mailbox[1:]
 		o.mailboxes.unhold(h)
 		if o.env.now >= h.until {
+			// The caller is about to give up, and can still be told that the message has not run.
 			o.callers.answer(h, Result{Code: CodeUnavailable, Text: expiredText})
 			continue
 		}
 		if h.Method == StampMethod {
+			// The stamp is known without the runner, but like any read it needs a quorum.
 			a.batch.add(pendingAnswer{held: h, result: Result{Stamp: a.stamp}})
 			continue
 		}
 		if h.Method == TouchMethod {
+			// Commit all pages under a new stamp, which every replica can take whatever it has.
 			a.full = true
 			a.advance()
 			if !isActive(a.pages) {
+				// The runner has no background work to resume, so rewriting the state is all.
 				a.batch.add(pendingAnswer{held: h})
 				continue
 			}
@@ -102,7 +114,7 @@ func (o *owner) pump(a *activation) {
 		o.execute(a, h)
 	}
 	if len(a.mailbox) == 0 {
-		a.mailbox = a.first[:0]
+		a.mailbox = a.first[:0] // the next message needs no allocation
 	}
 	o.flush(a)
 	o.settle(a)
@@ -137,6 +149,7 @@ func (o *owner) execute(a *activation, h *held) {
 func (o *owner) executed(in *Executed) {
 	a := o.renewedIn(o.running, in.Activation)
 	if a == nil || a.execSeq != in.Seq {
+		// The activation has ended while the handler ran, and has answered the message then.
 		return
 	}
 	h, e := a.executing, a.execute
@@ -144,12 +157,18 @@ func (o *owner) executed(in *Executed) {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
-	r, writes, again, waits := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}, false, false, in.Waits
+	r := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
+	waits := in.Waits
+	var writes, again bool
 	if in.AppCode != 0 {
-		r.Code, r.AppCode, r.Text = CodeApp, in.AppCode, in.Text
+		r.Code = CodeApp
+		r.AppCode = in.AppCode
+		r.Text = in.Text
 	}
 	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
-		r, r.HasSideEffects = refusal, in.HasSideEffects
+		// The changes exceed a limit and are dropped. What the handler did to other actors remains.
+		r = refusal
+		r.HasSideEffects = in.HasSideEffects
 		waits = false    // nothing was stored, so there is nothing to wait for
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
@@ -157,27 +176,36 @@ func (o *owner) executed(in *Executed) {
 		// A message that changed only the @active marker is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return ch.Name != ActivePage })
 		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return IsDedupPage(ch.Name) }) {
-			a.since = e.Now
+			a.since = e.Now // the dedup table may have a new request
 		}
 		a.advance()
 		a.change(in.Changes)
-		o.mailboxes.resume(a)
+		o.mailboxes.resume(a) // long polls must see the new state
 		again = in.Again
 	}
-	if r.Stamp = in.Stamp; r.Stamp.IsZero() {
+	// A duplicate request gets the stamp of its original write, any other that of the state.
+	r.Stamp = in.Stamp
+	if r.Stamp.IsZero() {
 		r.Stamp = a.stamp
 	}
-	if again {
+	switch {
+	case again:
+		// The runner has asked to run the message once more, on top of these changes.
 		o.mailboxes.putBack(a, h)
-	} else if h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a) {
+	case h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a):
+		// The caller accepts a stale state, and the read lease bounds how stale it is.
 		o.callers.answer(h, r)
-	} else {
+	default:
+		// Even a read or an error waits for a quorum. It may reflect writes that are not committed
+		// yet, or miss those of a newer owner.
 		a.batch.add(pendingAnswer{held: h, result: r, writes: writes, waits: waits})
-		if a.round != nil && a.round.slow { // deadlines are not watched while a handler runs
+		if a.hasSlowRound() { // deadlines are not watched while a handler runs
 			o.mailboxes.watchDeadline(a, h.until)
 		}
 	}
-	if in.Stop || again && a.ending != "" {
+	// An ending activation would never run the message that was put back, so it must redirect it.
+	mustRedirect := again && a.ending != ""
+	if in.Stop || mustRedirect {
 		o.windDown(a, cmp.Or(in.Reason, "idle"))
 		return
 	}
@@ -198,6 +226,7 @@ func (o *owner) expireHeld(a *activation) {
 		o.mailboxes.expireSent(a, &a.batch)
 	}
 	if len(a.mailbox) == 0 && a.state != active && a.ending == "" {
+		// Nobody waits for the activation any more. Without a quorum it would prepare forever.
 		o.end(a, "idle")
 		return
 	}

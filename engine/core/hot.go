@@ -45,7 +45,8 @@ const (
 
 // add counts a message for a key.
 func (h *hot) add(k *Key, now Time) {
-	if h.skip--; h.skip <= 0 {
+	h.skip--
+	if h.skip <= 0 {
 		h.take(k, now)
 	}
 }
@@ -53,8 +54,10 @@ func (h *hot) add(k *Key, now Time) {
 func (h *hot) take(k *Key, now Time) {
 	h.turn(now)
 	h.now.add(k, float64(h.weight))
-	if h.taken++; h.taken == hotTaken {
-		h.taken, h.weight = 0, 2*h.weight
+	h.taken++
+	if h.taken == hotTaken {
+		h.taken = 0
+		h.weight *= 2
 	}
 	// The sampling interval is pseudo-random, because callers may cycle through their keys.
 	h.random = h.random*6364136223846793005 + 1442695040888963407
@@ -70,7 +73,10 @@ func (h *hot) turn(now Time) {
 	if now-h.last.began >= 2*hotWindow {
 		h.last = window{began: now}
 	}
-	h.now, h.weight, h.taken, h.skip = window{began: now}, 1, 0, 0
+	h.now = window{began: now}
+	h.weight = 1
+	h.taken = 0
+	h.skip = 0
 }
 
 func (w *window) add(k *Key, n float64) {
@@ -78,7 +84,8 @@ func (w *window) add(k *Key, n float64) {
 	for i := range w.places {
 		p := &w.places[i]
 		if p.key == *k {
-			p.count, p.seen = p.count+n, p.seen+1
+			p.count += n
+			p.seen++
 			return
 		}
 		if p.count < w.places[minimum].count {

@@ -37,7 +37,9 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 // it starts to read the copy from the store and returns nil, and m is handled again afterwards. If
 // too many messages are waiting, m is dropped, and its sender will repeat it.
 func (c *copies) await(m *Message, k Key) *slot {
-	if s := c.cached(k); c.env.cfg.Durable && (s == nil || !s.isReady()) && !c.env.total.loading.take(maxParked) {
+	cached := c.cached(k)
+	mustWait := c.env.cfg.Durable && (cached == nil || !cached.isReady())
+	if mustWait && !c.env.total.loading.take(maxParked) {
 		return nil
 	}
 	s := c.cache.use(k)
@@ -65,7 +67,9 @@ func (c *Core) loaded(in *Loaded) {
 		c.receive(&requests[i])
 	}
 	c.copies.cache.hits = hits // these requests were misses
-	if c.owner.renew(s.act); s.act != nil {
+	// The key may have moved during the read, which ends the activation that waited for it.
+	c.owner.renew(s.act)
+	if s.act != nil {
 		c.owner.acquire(s.act)
 	}
 }

@@ -42,7 +42,9 @@ type held struct {
 // fences this activation.
 func (h *held) age(opened, now Time) time.Duration {
 	waited := time.Duration(now - h.came)
-	if h.tried <= 0 && (h.RequestID == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
+	waitedForActivation := min(waited, time.Duration(opened-h.came))
+	mayBeRetried := h.RequestID != "" && waitedForActivation > freshWaiting
+	if h.tried <= 0 && !mayBeRetried {
 		return 0
 	}
 	return longer(h.tried, waited)
@@ -126,9 +128,12 @@ const reserveFraction = 4
 // message for an activation, which may be nil. They are lower for a busy activation, so that some
 // capacity remains for the others.
 func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
-	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
-	if a != nil && (a.executing != nil || len(a.mailbox) > 0) {
-		messages, bytes = messages-messages/reserveFraction, bytes-bytes/reserveFraction
+	messages = m.env.cfg.Limits.Queued
+	bytes = m.env.cfg.Limits.QueuedBytes
+	isBusy := a != nil && (a.executing != nil || len(a.mailbox) > 0)
+	if isBusy {
+		messages -= messages / reserveFraction
+		bytes -= bytes / reserveFraction
 	}
 	return messages, bytes + h.extraBytes()
 }
@@ -147,6 +152,7 @@ func (h *held) extraBytes() int {
 // Limits.QueuedBytes. An empty mailbox always accepts a message.
 func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.size()
+	// If the messages of all keys together fit, those of this key need not be added up.
 	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
@@ -185,7 +191,10 @@ func (a *activation) crowded(h *held, maximum int) bool {
 // than the given time. One timer serves all of its messages. Timers cannot be cancelled, so none
 // is set more than maxTimerDelay ahead.
 func (m *mailboxes) watchDeadline(a *activation, at Time) {
-	if at = min(at, m.env.now+maxTimerDelay); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
+	at = min(at, m.env.now+maxTimerDelay)
+	hasWork := a.work != &m.env.noWork
+	isEarliest := a.watched == 0 || at < a.watched
+	if hasWork && isEarliest {
 		a.watched = max(at, 1)
 		m.env.timers.set(at, timer{kind: timerHeld, id: a.id})
 	}
@@ -200,7 +209,7 @@ func (m *mailboxes) watchDeadlines(a *activation) {
 	for _, h := range a.waiting {
 		first = min(first, h.waitEnd())
 	}
-	if a.round != nil && a.round.slow {
+	if a.hasSlowRound() {
 		for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
 			if x.held.id != 0 {
 				first = min(first, x.held.until)
@@ -214,7 +223,8 @@ func (m *mailboxes) watchDeadlines(a *activation) {
 
 // expireMailbox fails the unexecuted messages whose deadline has passed.
 func (m *mailboxes) expireMailbox(a *activation) {
-	keep, why := a.mailbox[:0], ""
+	keep := a.mailbox[:0]
+	why := ""
 	for _, h := range a.mailbox {
 		if h.until > m.env.now {
 			keep = append(keep, h)

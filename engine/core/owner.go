@@ -88,11 +88,14 @@ func (o *owner) activationOf(k Key) *activation {
 func (o *owner) acquire(a *activation) {
 	former := o.cluster.formerOwner(a.slot)
 	if !o.cluster.canRelease(former) {
+		// Safety needs no Release: the new epoch fences a former owner. A Release only lets that
+		// owner finish its writes, whose outcome would otherwise be unknown.
 		o.proposer.startPrepare(a)
 		return
 	}
 	a.state = releasing
-	a.former, a.giveUp = former, o.env.now+releaseWait
+	a.former = former
+	a.giveUp = o.env.now + releaseWait
 	o.proposer.newOp(a)
 	o.proposer.askRelease(a)
 }
@@ -102,27 +105,35 @@ func (o *owner) acquire(a *activation) {
 func (o *owner) release(m *Message, b *Release) {
 	s := o.copies.cached(b.Key)
 	o.renewAt(s)
-	if s != nil && s.act != nil {
-		moved, revision := o.cluster.place(s).owner != o.env.cfg.Self, o.cluster.placement.Revision
-		if moved || b.Revision >= revision {
-			s.act.begin(o.env)
-			if r := (releaser{m.From, b.Op}); !slices.Contains(s.act.releasers, r) {
-				s.act.releasers = append(s.act.releasers, r)
-			}
-			if moved && b.Revision <= revision {
-				o.windDown(s.act, "moved")
-				return
-			}
-			// The sender has a newer placement or newer reachability information. Once this member
-			// catches up, the activation ends and the sender is answered.
-			if b.Revision > revision {
-				o.cluster.send(m.From, &WantNewPlacement{Revision: revision})
-			}
-			return
-		}
-		o.cluster.pushPlacement(m.From)
+	if s == nil || s.act == nil {
+		// Nothing runs here, so the new owner need not wait.
+		o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
+		return
 	}
-	o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
+	moved := o.cluster.place(s).owner != o.env.cfg.Self
+	revision := o.cluster.placement.Revision
+	if !moved && b.Revision < revision {
+		// The sender's placement is outdated, so the activation stays. If the sender activates the
+		// key all the same, epochs decide which of the two commits.
+		o.cluster.pushPlacement(m.From)
+		o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
+		return
+	}
+	// The sender is answered when the activation ends. Meanwhile it repeats its request.
+	s.act.begin(o.env)
+	if r := (releaser{m.From, b.Op}); !slices.Contains(s.act.releasers, r) {
+		s.act.releasers = append(s.act.releasers, r)
+	}
+	switch {
+	case b.Revision > revision:
+		// The activation ends when this member has the placement that moves the key.
+		o.cluster.send(m.From, &WantNewPlacement{Revision: revision})
+	case moved:
+		o.windDown(s.act, "moved")
+	default:
+		// The two have the same placement, but differ on reachability. Either this member's failure
+		// detector catches up, or the sender stops waiting after releaseWait.
+	}
 }
 
 func (o *owner) released(_ *Message, b *Released) {
@@ -135,27 +146,36 @@ func (o *owner) released(_ *Message, b *Released) {
 func (o *owner) promised(m *Message, b *Promise) {
 	a := o.activationByOp(b.Op)
 	if a == nil || a.state != preparing {
+		// The Prepare has its quorum or was abandoned. A promise counts only for its own epoch.
 		return
 	}
 	if a.agrees(m.From) {
+		// A duplicate must not replace the promise that is already counted.
 		return
 	}
 	if !SoundPages(b.Pages) {
+		// The write-back would spread the page. Nor may the promise count without its state, which
+		// may be the only one in the quorum with the last commit.
 		o.env.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
 		return // the replica is asked again later
 	}
 	a.answered(replicaAnswer{from: m.From, code: b.Code, promise: b})
 	switch b.Code {
 	case CodeRefused:
+		// A higher epoch is promised. Try again above it, after a backoff, so that two owners do
+		// not keep overtaking each other.
 		o.env.observe(b.Promised)
 		if b.Promised.Version > o.cluster.placement.Version {
+			// Epochs are ordered by version first, so no number is high enough at this version.
 			o.cluster.wantNewer(m.From, b.Promised.Version)
 		}
 		o.proposer.pause(a, refusedPause<<min(a.tries, 5))
 		a.tries++
 	case CodeReceiving:
+		// The replica counts once it has filled the key, so ask it again soon.
 		o.proposer.wake(a, receivingWait)
 	case CodeOK:
+		// A majority overlaps the quorum of every commit, and leaves no quorum to an older epoch.
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.opened(a)
 		}
@@ -166,26 +186,40 @@ func (o *owner) promised(m *Message, b *Promise) {
 // state among the promises. The first commit writes that state back under the new epoch before any
 // message is answered. The write-back is skipped if the key was never written.
 func (o *owner) opened(a *activation) {
-	best, pages := a.slot.stamp, []Page(nil)
+	// The highest stamp in a quorum is that of the last commit, or of a later write that was never
+	// acknowledged. Either is correct.
+	best := a.slot.stamp
+	var pages []Page
 	for _, x := range a.answers {
 		if x.code == CodeOK && best.Less(x.promise.Stamp) {
-			best, pages = x.promise.Stamp, x.promise.Pages
+			best = x.promise.Stamp
+			pages = x.promise.Pages
 		}
 	}
 	if best == a.slot.stamp {
+		// No replica has sent a newer state than the local copy.
 		pages = o.copies.give(a.slot)
 	}
-	if best != a.have || best.IsZero() { // this member did not have the state when it prepared
+	if best != a.have || best.IsZero() {
+		// This member did not have the state when it prepared, so it cannot tell how old the
+		// requests in the dedup table are. Assume that they are new, so that none expires early.
 		a.since = o.env.now
 	}
-	a.state, a.tries, a.opened = active, 0, o.env.now
-	a.stamp, a.committed, a.full = best, best, !best.IsZero()
-	a.pages, a.size = NewPages(pages), copySize{}
+	a.state = active
+	a.tries = 0
+	a.opened = o.env.now
+	a.stamp = best
+	a.committed = best
+	// Perhaps only a minority has this state. Without the write-back, a caller could read it, and a
+	// later activation could then choose another one.
+	a.full = !best.IsZero()
+	a.pages = NewPages(pages)
+	a.size = copySize{}
 	for _, p := range pages {
 		a.size.add(p.Name, PageSize(p.Name, p.Data))
 	}
 	if a.full {
-		a.advance()
+		a.advance() // the write-back needs a stamp of the new epoch
 	}
 	o.proposer.closeOp(a)
 	if d := o.idleTimeout(a); d > 0 {
@@ -222,24 +256,30 @@ func (o *owner) again(op uint64) {
 			o.proposer.askRelease(a)
 			return
 		}
+		// The former owner is slow or gone. It is safe to go on, because the new epoch fences it.
 		o.proposer.startPrepare(a)
 	case preparing:
 		if a.epoch.IsZero() {
+			// The backoff after a refused epoch is over.
 			o.proposer.startPrepare(a)
 			return
 		}
-		o.proposer.sendPrepare(a, func(x *replicaAnswer) bool { return x.code != CodeOK })
+		o.proposer.sendPrepare(a)
 	case active:
 		if a.round == nil {
+			// The last round has its quorum, but some replica may not have acknowledged it.
 			o.proposer.repair(a)
 			return
 		}
-		if a.ending != "" && o.env.now-a.round.began > lastRoundWait && !a.awaited(o.env.now) {
+		lastRoundTimedOut := a.ending != "" && o.env.now-a.round.began > lastRoundWait
+		if lastRoundTimedOut && !a.awaited(o.env.now) {
+			// The replicas may be gone permanently, and no caller waits for the outcome.
 			o.end(a, a.ending)
 			return
 		}
 		o.proposer.sendRound(a)
 		if !a.round.slow {
+			// The round may outlast its callers, who must be told in time what it waits for.
 			a.round.slow = true
 			o.mailboxes.watchDeadlines(a)
 		}
@@ -255,13 +295,14 @@ func (o *owner) windDown(a *activation, reason string) {
 		a.ending = reason
 	}
 	owner := o.cluster.place(a.slot).owner
-	o.mailboxes.resume(a)
+	o.mailboxes.resume(a) // long polls are redirected too
 	for _, h := range a.mailbox {
 		o.mailboxes.unhold(h)
 		o.callers.answer(h, Result{Code: CodeRedirect, Owner: owner, Text: "the key moved"})
 	}
 	a.mailbox = nil
 	if a.state != active {
+		// Nothing has been executed, so there is nothing to commit.
 		o.end(a, reason)
 		return
 	}
@@ -272,7 +313,7 @@ func (o *owner) windDown(a *activation, reason string) {
 // settle cleans up once an activation has no work in progress. It ends the activation if that is
 // winding down, and otherwise frees the memory that only a busy one needs.
 func (o *owner) settle(a *activation) {
-	if a.ending != "" && a.executing == nil && a.round == nil && a.batch.empty() && o.acts[a.id] == a {
+	if a.ending != "" && !a.hasUncommitted() && o.acts[a.id] == a {
 		o.end(a, a.ending)
 	}
 	a.rest(o.env)
@@ -285,7 +326,7 @@ func (o *owner) settle(a *activation) {
 // does not succeed in time. It is assumed true for a handler that is still running.
 func (o *owner) end(a *activation, reason string) {
 	if o.acts[a.id] != a {
-		return
+		return // it has ended already, and its messages must not be answered twice
 	}
 	delete(o.acts, a.id)
 	o.order.remove(&a.listNode)
@@ -294,36 +335,45 @@ func (o *owner) end(a *activation, reason string) {
 	a.slot.act = nil
 	o.copies.cache.reweigh(a.slot)
 	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
-	ran := func(left bool) Result { r := retry; r.HasSideEffects = left; return r }
 	if a.round != nil {
 		o.rounds--
 		for _, x := range a.round.batch.answers {
-			r := ran(x.result.HasSideEffects)
+			r := retry
+			r.HasSideEffects = x.result.HasSideEffects
 			if x.writes {
+				// A replica may have stored the write, and the next activation may adopt it. After
+				// a redirect, it could take effect twice.
 				r = Result{Code: CodeUnknownOutcome, Text: "the activation ended while the write was being committed: " + reason}
 			}
 			o.callers.answer(x.held, r)
 		}
 	}
+	// These changes were sent to no replica, so even a write can run again.
 	for _, x := range a.batch.answers {
-		o.callers.answer(x.held, ran(x.result.HasSideEffects))
+		r := retry
+		r.HasSideEffects = x.result.HasSideEffects
+		o.callers.answer(x.held, r)
 	}
 	if a.executing != nil {
 		delete(o.running, a.id)
-		o.callers.answer(a.executing, ran(true))
+		r := retry
+		r.HasSideEffects = true // the handler may have called other actors
+		o.callers.answer(a.executing, r)
 	}
-	o.mailboxes.resume(a)
+	o.mailboxes.resume(a) // long polls are redirected too
 	for _, h := range a.mailbox {
 		o.mailboxes.unhold(h)
 		o.callers.answer(h, retry)
 	}
+	// New owners have waited for this activation to finish.
 	for _, r := range a.releasers {
 		o.cluster.send(r.member, &Released{Op: r.op, Key: a.slot.id})
 	}
 	o.env.emit(&Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
 	// Repair the replicas: the write in flight may have reached only some of them. A copy that
 	// this member does not keep needs no repair, because it is handed over anyway.
-	if (a.missed || a.round != nil && a.round.commit) && o.cluster.place(a.slot).stays {
+	commitInFlight := a.round != nil && a.round.commit
+	if (a.missed || commitInFlight) && o.cluster.place(a.slot).stays {
 		o.handover.startRepair(a.slot, nil)
 	}
 }
@@ -364,8 +414,8 @@ func (o *owner) idle(a *activation) {
 
 // isIdle reports whether an activation has nothing to do.
 func (o *owner) isIdle(a *activation) bool {
-	busy := len(a.mailbox)+len(a.waiting) > 0 || a.executing != nil || a.round != nil || !a.batch.empty()
-	return a.state == active && !busy && (a.fetched == 0 || o.env.now-a.fetched > fetchWait)
+	awaitsDelivery := a.fetched != 0 && o.env.now-a.fetched <= fetchWait
+	return a.state == active && !a.hasMessages() && !awaitsDelivery
 }
 
 // evict ends the activation of a slot to free memory, unless it has messages or background work.

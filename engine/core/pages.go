@@ -77,7 +77,8 @@ func (l Pages) HasPrefix(prefix string) bool {
 
 // Last returns the last page whose name begins with prefix, or nil. The names under prefix must be ASCII.
 func (l Pages) Last(prefix string) *Page {
-	ps, end := l.one, prefix+"\xff"
+	end := prefix + "\xff"
+	ps := l.one
 	if l.many != nil {
 		ps = l.many.blocks[l.many.blockOf(end)]
 	}
@@ -146,7 +147,8 @@ func (l Pages) Each() iter.Seq[*Page] {
 // greater than after.
 func (l Pages) Under(prefix, after string) iter.Seq[*Page] {
 	return func(yield func(*Page) bool) {
-		b, from := 0, max(prefix, after)
+		from := max(prefix, after)
+		b := 0
 		if l.many != nil {
 			b = l.many.blockOf(from)
 		}
@@ -154,7 +156,11 @@ func (l Pages) Under(prefix, after string) iter.Seq[*Page] {
 			var ps []Page
 			ps, more = l.blockAt(b)
 			for i, _ := searchPages(ps, from); i < len(ps); i++ {
-				if p := &ps[i]; !strings.HasPrefix(p.Name, prefix) || p.Name != after && !yield(p) {
+				p := &ps[i]
+				if !strings.HasPrefix(p.Name, prefix) {
+					return // names are sorted, so no later one has the prefix
+				}
+				if p.Name != after && !yield(p) {
 					return
 				}
 			}
@@ -252,7 +258,8 @@ func (l Pages) merge(changed []Page, removed []string) Pages {
 			r, _ = slices.BinarySearch(removed, l.many.blocks[next][0].Name)
 		}
 		l.many.mergeBlock(b, changed[:c], removed[:r])
-		changed, removed = changed[c:], removed[r:]
+		changed = changed[c:]
+		removed = removed[r:]
 	}
 	if l.many.n <= maxBlockPages {
 		return Pages{one: l.All()}
@@ -278,17 +285,20 @@ func sameNames(a, b []Page) bool {
 // large, and joins it with the previous one if it gets small.
 func (m *pageBlocks) mergeBlock(b int, changed []Page, removed []string) {
 	block := m.blocks[b]
-	n, size := len(block), pageBytes(block)
+	oldLen := len(block)
+	oldBytes := pageBytes(block)
 	if len(changed)+len(removed) <= editFew {
 		block = editPages(block, changed, removed)
 	} else {
 		block = mergePages(block, changed, removed)
 	}
-	m.n, m.bytes = m.n+len(block)-n, m.bytes+pageBytes(block)-size
+	m.n += len(block) - oldLen
+	m.bytes += pageBytes(block) - oldBytes
 	switch {
 	case len(block) > maxBlockPages:
 		m.blocks = slices.Replace(m.blocks, b, b+1, split(nil, block)...)
 	case len(block) == 0 && len(m.blocks) > 1:
+		// blockOf reads the first page of each block.
 		m.blocks = slices.Delete(m.blocks, b, b+1)
 	case len(block) <= blockFew && b > 0 && len(m.blocks[b-1])+len(block) <= blockFill:
 		m.blocks[b-1] = append(m.blocks[b-1], block...)
@@ -327,8 +337,10 @@ func firstName(changed []Page, removed []string) string {
 // named in removed deleted. All three must be sorted by name. old is not modified.
 func mergePages(old, changed []Page, removed []string) []Page {
 	if len(removed) == 0 && sameNames(old, changed) {
+		// Fast path: every page is replaced.
 		return append(make([]Page, 0, len(changed)), changed...)
 	}
+	// Count the new names first, so that the result takes one allocation.
 	n := len(old)
 	for i := range changed {
 		if _, found := searchPages(old, changed[i].Name); !found {
@@ -340,14 +352,16 @@ func mergePages(old, changed []Page, removed []string) []Page {
 		name := firstName(changed, removed)
 		i, found := searchPages(old, name)
 		out = append(out, old[:i]...)
-		if old = old[i:]; found {
-			old = old[1:]
+		old = old[i:]
+		if found {
+			old = old[1:] // the page is replaced or removed
 		}
 		if len(removed) > 0 && removed[0] == name {
 			removed = removed[1:]
 		}
 		if len(changed) > 0 && changed[0].Name == name {
-			out, changed = append(out, changed[0]), changed[1:]
+			out = append(out, changed[0])
+			changed = changed[1:]
 		}
 	}
 	return append(out, old...)

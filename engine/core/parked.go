@@ -79,6 +79,7 @@ func (p *parked) expire() {
 	p.messages = slices.DeleteFunc(p.messages, func(m Message) bool {
 		b, ask := m.Body.(*Ask)
 		if !ask {
+			// Only calls have deadlines.
 			return false
 		}
 		if b.Deadline > p.env.now || left == 0 {

@@ -52,12 +52,15 @@ func newPlacement(v *Placement, old *placement, self string) (p *placement, err 
 	var previous *Assignment
 	if old != nil {
 		previous = old.Assignment
-		p.relaid, p.jump, p.sameRuns = !sameLayout(old.Placement, v), v.Version > old.Version+1, sameRuns(old.Placement, v)
+		p.relaid = !sameLayout(old.Placement, v)
+		p.jump = v.Version > old.Version+1
+		p.sameRuns = sameRuns(old.Placement, v)
 	}
 	if prebuilt, _ := v.Prebuilt.(*Assignment); prebuilt != nil && prebuilt.holder == self {
 		previous = prebuilt
 	}
-	if p.Assignment, err = Assign(v, self, previous, ring.New); err != nil {
+	p.Assignment, err = Assign(v, self, previous, ring.New)
+	if err != nil {
 		return nil, err
 	}
 	p.self, _ = v.Member(self)
@@ -126,7 +129,8 @@ func countOf(counts map[string]int, typ string) int {
 // width returns the replica counts of an actor type.
 func (p *placement) width(typ string) width {
 	if p.lastWidth.base == 0 || p.lastType != typ {
-		p.lastType, p.lastWidth = typ, widthOf(p.Placement, typ)
+		p.lastType = typ
+		p.lastWidth = widthOf(p.Placement, typ)
 	}
 	return p.lastWidth
 }
@@ -208,6 +212,7 @@ func sameSets(a, b *placement, t ring.Token, w width) bool {
 	if a.sameRuns {
 		return true
 	}
+	// A new incarnation has lost what the old one acknowledged, so it is another replica.
 	for _, set := range [2][]string{as, asn} {
 		for _, id := range set {
 			x, _ := a.Member(id)
@@ -222,7 +227,8 @@ func sameSets(a, b *placement, t ring.Token, w width) bool {
 
 // equalSets compares two sets, which are often the same slice of a ring's table.
 func equalSets(a, b []string) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) || slices.Equal(a, b)
+	isSameSlice := len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
+	return isSameSlice || slices.Equal(a, b)
 }
 
 // quiet reports whether the new placement p needs no action, because it equals the old one in
@@ -261,5 +267,7 @@ func (p *placement) sameQuorums(old *placement) bool {
 // this member owns the same keys and may drop the same copies. A join changes neither until it
 // completes.
 func (p *placement) sameSweep(old *placement) bool {
-	return p.sameOwners(old) && (p.next == old.next && p.target == old.target || old.next == old.base && old.target == old.base)
+	sameRings := p.next == old.next && p.target == old.target
+	hadOneRing := old.next == old.base && old.target == old.base
+	return p.sameOwners(old) && (sameRings || hadOneRing)
 }

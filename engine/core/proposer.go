@@ -80,14 +80,15 @@ func (pr *proposer) startPrepare(a *activation) {
 	}
 	a.have = a.slot.stamp
 	pr.newOp(a)
-	pr.sendPrepare(a, nil)
+	pr.sendPrepare(a)
 	pr.wake(a, a.resendAfter())
 }
 
-func (pr *proposer) sendPrepare(a *activation, only func(*replicaAnswer) bool) {
+// sendPrepare sends the Prepare to the members of both replica sets that have not promised yet.
+func (pr *proposer) sendPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
-		if x := a.answer(id); x == nil || only != nil && only(x) {
+		if !a.agrees(id) {
 			pr.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
 		}
 	}
@@ -118,7 +119,7 @@ func (pr *proposer) sendRounds() {
 	for _, op := range pr.unsent {
 		a := pr.byOp[op]
 		if a == nil || a.round == nil {
-			continue
+			continue // the round was completed or abandoned within this Step
 		}
 		p := pr.cluster.place(a.slot)
 		for _, id := range union(p.s, p.sn) {
@@ -154,11 +155,15 @@ func (pr *proposer) sendWhole(to string, k Key, op uint64) {
 		return
 	}
 	a := s.act
-	if isWaiting := a.round != nil && a.round.slow; !isWaiting && !pr.cluster.hasSpaceFor(to, s.summary.HasState) {
+	if !a.hasSlowRound() && !pr.cluster.hasSpaceFor(to, s.summary.HasState) {
 		return // it would probably ignore the state, after each write again
 	}
 	a.begin(pr.env)
-	if a.round != nil && a.round.commit && s.stamp == a.round.stamp || a.round == nil && s.stamp == a.committed {
+	// The answer counts as an acknowledgement of a.op, so the local copy must be exactly the state
+	// that this operation commits.
+	isBeingCommitted := a.round != nil && a.round.commit && s.stamp == a.round.stamp
+	isLastCommit := a.round == nil && s.stamp == a.committed
+	if isBeingCommitted || isLastCommit {
 		pr.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
@@ -168,12 +173,9 @@ func (pr *proposer) sendWhole(to string, k Key, op uint64) {
 	a.rest(pr.env)
 }
 
-// caughtUp records a replica's answer to the last round, unless from is "". It reports whether all
-// replicas have acknowledged that round, and if so closes the operation.
-func (pr *proposer) caughtUp(a *activation, from string, code Code) bool {
-	if from != "" {
-		a.answered(replicaAnswer{from: from, code: code})
-	}
+// caughtUp closes the operation if all replicas have acknowledged the last round, and
+// reports whether they have.
+func (pr *proposer) caughtUp(a *activation) bool {
 	p := pr.cluster.place(a.slot)
 	if len(a.answers) < len(p.s) {
 		return false
@@ -190,7 +192,8 @@ func (pr *proposer) caughtUp(a *activation, from string, code Code) bool {
 // agreed records a replica's answer that arrives after its round has reached a quorum. Once all
 // replicas have acknowledged the round, none needs a repair any more.
 func (pr *proposer) agreed(a *activation, from string, code Code) {
-	if pr.caughtUp(a, from, code) {
+	a.answered(replicaAnswer{from: from, code: code})
+	if pr.caughtUp(a) {
 		a.missed = false
 		a.rest(pr.env)
 	}
@@ -198,7 +201,8 @@ func (pr *proposer) agreed(a *activation, from string, code Code) {
 
 // repair sends the last committed state to the replicas that have not confirmed that they hold it.
 func (pr *proposer) repair(a *activation) {
-	if pr.caughtUp(a, "", CodeOK) || a.committed.IsZero() {
+	allAcked := pr.caughtUp(a)
+	if allAcked || a.committed.IsZero() {
 		return
 	}
 	p := pr.cluster.place(a.slot)
@@ -214,11 +218,13 @@ func (pr *proposer) repair(a *activation) {
 // reviewRound restarts the activation's request in flight if the key's quorums have changed.
 // Answers given under different quorum configurations must not be counted together.
 func (pr *proposer) reviewRound(a *activation, p *placed) {
-	if a.version == p.fence || a.round == nil && a.op == 0 {
+	awaitsAnswers := a.round != nil || a.op != 0
+	if a.version == p.fence || !awaitsAnswers {
 		return
 	}
 	a.version = p.fence
 	if a.round == nil {
+		// The round has had its quorum. Only the repair of the other replicas begins again.
 		pr.newOp(a)
 		pr.wake(a, repairFirst)
 		return

@@ -49,7 +49,8 @@ func (c *Core) Stats() Stats {
 		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked, Postponed: c.owner.remoteStartLimiter.refused,
 	}
 	if c.cluster.placement != nil {
-		s.Version, s.Revision = c.cluster.placement.Version, c.cluster.placement.Revision
+		s.Version = c.cluster.placement.Version
+		s.Revision = c.cluster.placement.Revision
 		s.Registered = c.cluster.registered()
 		s.Complete = s.Registered && c.receiver.complete()
 	}
@@ -59,15 +60,24 @@ func (c *Core) Stats() Stats {
 // Add merges o, the Stats of another shard of the same member, into s. Counters are summed,
 // Version and Revision take the minimum, and a flag stays true only if it is true in both.
 func (s *Stats) Add(o Stats) {
-	s.Version, s.Revision = min(s.Version, o.Version), min(s.Revision, o.Revision)
-	s.Registered, s.Complete, s.Swept = s.Registered && o.Registered, s.Complete && o.Complete, s.Swept && o.Swept
-	for _, n := range [...][2]*int{{&s.Activations, &o.Activations}, {&s.Calls, &o.Calls}, {&s.Queued, &o.Queued},
-		{&s.QueuedBytes, &o.QueuedBytes}, {&s.Orphans, &o.Orphans}, {&s.HandingOver, &o.HandingOver}, {&s.Wanted, &o.Wanted},
-		{&s.CacheBytes, &o.CacheBytes}} {
-		*n[0] += *n[1]
-	}
-	s.Taken, s.Scrubbed, s.Postponed = s.Taken+o.Taken, s.Scrubbed+o.Scrubbed, s.Postponed+o.Postponed
-	s.CacheHits, s.CacheMisses = s.CacheHits+o.CacheHits, s.CacheMisses+o.CacheMisses
+	s.Version = min(s.Version, o.Version)
+	s.Revision = min(s.Revision, o.Revision)
+	s.Registered = s.Registered && o.Registered
+	s.Complete = s.Complete && o.Complete
+	s.Swept = s.Swept && o.Swept
+	s.Activations += o.Activations
+	s.Calls += o.Calls
+	s.Queued += o.Queued
+	s.QueuedBytes += o.QueuedBytes
+	s.Orphans += o.Orphans
+	s.HandingOver += o.HandingOver
+	s.Wanted += o.Wanted
+	s.CacheBytes += o.CacheBytes
+	s.Taken += o.Taken
+	s.Scrubbed += o.Scrubbed
+	s.Postponed += o.Postponed
+	s.CacheHits += o.CacheHits
+	s.CacheMisses += o.CacheMisses
 }
 
 // Busy returns how much work the activations here have in progress: the messages that are queued
@@ -119,20 +129,29 @@ func (c *Core) Explain(k Key) Explanation {
 	}
 	s := c.copies.peek(k)
 	p := c.cluster.place(s)
-	e.Version, e.Stage = c.cluster.placement.Version, c.cluster.placement.Stage
-	e.Owner, e.Base, e.Next, e.Stays = p.owner, p.s, p.coming, p.stays
+	e.Version = c.cluster.placement.Version
+	e.Stage = c.cluster.placement.Stage
+	e.Owner = p.owner
+	e.Base = p.s
+	e.Next = p.coming
+	e.Stays = p.stays
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
-	e.Copy, e.Pages = CopyMeta{c.copies.effective(s), s.stamp}, s.pages.Len()
+	e.Copy = CopyMeta{c.copies.effective(s), s.stamp}
+	e.Pages = s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
 		e.Why = c.cluster.nobody(k, p)
 	case s.act != nil:
-		e.Activation, e.Epoch, e.Waiting = s.act.state.String(), s.act.epoch, len(s.act.mailbox)
-		if s.act.state != active || s.act.round != nil || s.act.executing != nil {
+		e.Activation = s.act.state.String()
+		e.Epoch = s.act.epoch
+		e.Waiting = len(s.act.mailbox)
+		isWaiting := s.act.state != active || s.act.round != nil || s.act.executing != nil
+		if isWaiting {
 			e.Why = s.act.why(c.cluster)
 		}
 	case !e.Filled && p.counts:
+		// A member of S gets a missing key by a refill, and a new member of S' by the step's fill.
 		f := &c.receiver.step
 		if p.inBase {
 			f = &c.receiver.refill
@@ -219,7 +238,9 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		return out
 	}
 	out.Next = q.After
-	if out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, q.Mark); out.IsPartial {
+	out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, q.Mark)
+	if out.IsPartial {
+		// The index may lack matching keys, so this member must not count toward a majority.
 		return out
 	}
 	budget := c.env.walkAlone() / 2
@@ -229,18 +250,22 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix) || isPastEnd:
 			return false
 		case e.Key.Name == q.After:
+			// The scan includes its start, but After is exclusive.
 			return true
 		}
-		if out.More = len(out.Copies) >= q.Limit || budget < 0; out.More {
+		out.More = len(out.Copies) >= q.Limit || budget < 0
+		if out.More {
 			return false
 		}
 		s := c.copies.peek(q.Index.KeyOf(e.Key))
 		x := ListedCopy{Name: e.Key.Name, Stamp: s.stamp}
 		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
+			// One replica sends the pages. The stamps of the others show whether they are current.
 			x.Pages = s.pages.All()
 		}
 		budget -= 1 + s.summary.Bytes/bytesPerCopy
-		out.Next, out.Copies = x.Name, append(out.Copies, x)
+		out.Next = x.Name
+		out.Copies = append(out.Copies, x)
 		return true
 	}
 	start := Position{Key: Key{q.Type, max(q.Prefix, q.After)}}
@@ -286,7 +311,9 @@ func (c *Core) Left(maximum int) []string {
 		out = append(out, fmt.Sprintf("%s (%s)", a.slot.id.Hashed(), what))
 	}
 	for _, k := range c.sweep.sample {
-		if s := c.copies.peek(k); len(out) < maximum && s.hasCopy() && s.act == nil && !c.cluster.place(s).stays {
+		s := c.copies.peek(k)
+		isOnlyStored := s.hasCopy() && s.act == nil // activations are listed above
+		if len(out) < maximum && isOnlyStored && !c.cluster.place(s).stays {
 			out = append(out, fmt.Sprintf("%s (not taken by all of %v)", s.id.Hashed(), c.cluster.place(s).s))
 		}
 	}
@@ -327,11 +354,15 @@ func (c *Core) Progress() (step, refill FillProgress) {
 
 func (r *receiver) progress(f *session) FillProgress {
 	p := FillProgress{Active: f.on, Mode: f.mode, Started: f.started, Done: f.done, Copied: f.bulk.fraction()}
-	p.Wanted, p.Keys, p.Bytes = f.pendingFetches.len(), f.bulk.progress.keys, f.bulk.progress.bytes
-	if p.Copying = time.Duration(r.env.now - f.bulk.progress.began); f.comparesSince != 0 {
+	p.Wanted = f.pendingFetches.len()
+	p.Keys = f.bulk.progress.keys
+	p.Bytes = f.bulk.progress.bytes
+	p.Copying = time.Duration(r.env.now - f.bulk.progress.began)
+	if f.comparesSince != 0 {
 		p.Comparing = time.Duration(r.env.now - f.comparesSince)
 	}
-	holdsMissing, isPaused := map[string]bool{}, f.on && r.isPaused(f, r.phaseOf(f))
+	isPaused := f.on && r.isPaused(f, r.phaseOf(f))
+	holdsMissing := map[string]bool{} // the sources of ranges that the bulk copy still lacks
 	for i := range f.bulk.missing {
 		for _, id := range f.bulk.missing[i].from {
 			holdsMissing[id] = true
@@ -340,7 +371,10 @@ func (r *receiver) progress(f *session) FillProgress {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		s := SourceProgress{Member: id, Fraction: float64(src.from) / float64(lastToken), Why: src.why, LastError: src.lastError}
-		if s.Done = src.done || !holdsMissing[id] && (f.mode == PullCopy || !src.isNeeded); src.done {
+		mustCompare := f.mode != PullCopy && src.isNeeded
+		hasWork := holdsMissing[id] || mustCompare
+		s.Done = src.done || !hasWork
+		if src.done {
 			s.Fraction = 1
 		}
 		if !s.Done && isPaused {
@@ -376,25 +410,37 @@ func (p FillProgress) TimeLeft() time.Duration {
 // JoinProgress merges the progress of a member's shards into one FillProgress. Shards without an
 // active fill are ignored.
 func JoinProgress(shards []FillProgress) FillProgress {
-	out, sources, n := FillProgress{Done: true}, map[string]*SourceProgress{}, 0.0
+	out := FillProgress{Done: true}
+	sources := map[string]*SourceProgress{}
+	n := 0.0 // shards with an active fill
 	for _, p := range shards {
 		if !p.Active {
 			continue
 		}
 		n++
-		out.Active, out.Mode, out.Started, out.Done = true, p.Mode, p.Started, out.Done && p.Done
-		out.Wanted, out.Keys, out.Bytes = out.Wanted+p.Wanted, out.Keys+p.Keys, out.Bytes+p.Bytes
-		out.Copied += (p.Copied - out.Copied) / n
-		out.Copying, out.Comparing = max(out.Copying, p.Copying), max(out.Comparing, p.Comparing)
+		out.Active = true
+		out.Mode = p.Mode
+		out.Started = p.Started
+		out.Done = out.Done && p.Done
+		out.Wanted += p.Wanted
+		out.Keys += p.Keys
+		out.Bytes += p.Bytes
+		out.Copied += (p.Copied - out.Copied) / n // running mean
+		out.Copying = max(out.Copying, p.Copying)
+		out.Comparing = max(out.Comparing, p.Comparing)
 		for _, s := range p.Sources {
 			x := sources[s.Member]
 			if x == nil {
 				x = &SourceProgress{Member: s.Member, Done: true}
 				sources[s.Member] = x
 			}
-			x.Fraction, x.Done, x.Why = x.Fraction+s.Fraction, x.Done && s.Done, cmp.Or(x.Why, s.Why)
-			if s.LastError != "" && (x.LastError == "" || s.ErrorAge < x.ErrorAge) {
-				x.LastError, x.ErrorAge = s.LastError, s.ErrorAge
+			x.Fraction += s.Fraction
+			x.Done = x.Done && s.Done
+			x.Why = cmp.Or(x.Why, s.Why)
+			isLatestError := s.LastError != "" && (x.LastError == "" || s.ErrorAge < x.ErrorAge)
+			if isLatestError {
+				x.LastError = s.LastError
+				x.ErrorAge = s.ErrorAge
 			}
 		}
 	}

@@ -41,11 +41,15 @@ func (q *queue[T]) pop() T {
 	q.n--
 	switch {
 	case q.taken < len(first):
+		// The first block has more elements.
 	case q.n == 0 && cap(first) <= queueKept:
-		q.blocks[0], q.taken = first[:0], 0
+		// Keep a small block, so that a queue that is often empty does not allocate each time.
+		q.blocks[0] = first[:0]
+		q.taken = 0
 	default:
 		q.blocks[0] = nil
-		q.blocks, q.taken = q.blocks[1:], 0
+		q.blocks = q.blocks[1:]
+		q.taken = 0
 	}
 	return x
 }

@@ -15,9 +15,12 @@ func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool)
 		}
 		return n
 	}
+	// S takes part in every quorum, because an abort returns to it. Members that are down still
+	// count toward its size, or two quorums might not overlap.
 	if count(p.s) < need(len(p.s)) {
 		return false
 	}
+	// S' must have every write of the switch stage, because it decides alone after the step.
 	return c.placement.Stage != Switch || count(p.sn) >= need(len(p.sn))
 }
 

@@ -127,7 +127,8 @@ func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fi
 	for _, id := range p.up {
 		m, _ := c.placement.Member(id)
 		if f := c.fitness(l, &m, p); f < how && c.placement.runs(m, typ) {
-			owner, how = id, f
+			owner = id
+			how = f
 		}
 	}
 	return owner, how
@@ -143,7 +144,8 @@ func (c *cluster) way(l *links, to string, first []string) string {
 	}
 	passes := func(id string) bool {
 		m, ok := c.placement.Member(id)
-		return ok && id != to && id != self && !m.Down && m.Incarnation != 0 && l.join(self, id) && l.join(id, to)
+		isUp := ok && !m.Down && m.Incarnation != 0
+		return isUp && id != to && id != self && l.join(self, id) && l.join(id, to)
 	}
 	if i := slices.IndexFunc(first, passes); i >= 0 {
 		return first[i]

@@ -4,6 +4,7 @@ package core
 // sender with a newer placement version waits until this member has that placement. Replication
 // messages are dropped if the placement does not list this process or the sender's incarnation.
 func (c *Core) receive(m *Message) {
+	// Placements are exchanged at any version, because that is how a member catches up.
 	switch b := m.Body.(type) {
 	case *NewPlacement:
 		c.adopt(b.Placement)
@@ -17,6 +18,8 @@ func (c *Core) receive(m *Message) {
 	if c.cluster.placement == nil || m.Version > c.cluster.placement.Version {
 		c.cluster.wantNewer(m.From, m.Version)
 		if !isAnswer(m.Body) {
+			// Under its old placement, this member would use the wrong replica sets and fences. An
+			// answer need not wait: it belongs to a request that this member has made.
 			c.parked.add(*m)
 			return
 		}
@@ -24,6 +27,7 @@ func (c *Core) receive(m *Message) {
 			return
 		}
 	}
+	// Calls and their answers count in no quorum, so the sender's incarnation does not matter.
 	switch b := m.Body.(type) {
 	case *Ask:
 		c.router.ask(m, b)
@@ -33,8 +37,12 @@ func (c *Core) receive(m *Message) {
 		return
 	}
 	if !c.cluster.registered() || !c.cluster.placement.lists(m.From, m.FromInc) {
+		// Only the listed incarnation and start count in a quorum. What another one has promised
+		// or stored may be lost.
 		return
 	}
+	// A request whose copy is not in memory comes here again when that is loaded. One that needs
+	// space on a full disk is ignored, which is safe because any message may be lost.
 	switch b := m.Body.(type) {
 	case *Prepare:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
@@ -95,7 +103,8 @@ func isAnswer(b Body) bool {
 // wait for a placement, have not been handled yet. That keeps each member's requests in arrival
 // order.
 func (c *Core) take(m *Message) {
-	if _, placement := m.Body.(*NewPlacement); c.parked.ready.len() == 0 || placement || isAnswer(m.Body) {
+	_, isPlacement := m.Body.(*NewPlacement)
+	if c.parked.ready.len() == 0 || isPlacement || isAnswer(m.Body) {
 		c.receive(m)
 		return
 	}

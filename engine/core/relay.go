@@ -45,7 +45,7 @@ func (r *relays) remove(op uint64) *relay {
 // passOn forwards a call to the key's owner, on behalf of a member that cannot reach the owner.
 func (r *router) passOn(m *Message, b *Ask, owner string) {
 	x := *b
-	x.Pass = false
+	x.Pass = false // at most one hop, so that members with different views cannot form a loop
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.take(r.env.cfg.Limits.Queued) {
 			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)
@@ -103,7 +103,9 @@ func (r *router) reviewSomeRelays() {
 			r.relays.lost = nil
 			return
 		}
-		if last, lost := r.relays.lost[x.to]; lost && x.op <= last || r.cluster.unreachable(x.to, x.inc) {
+		last, lost := r.relays.lost[x.to]
+		sentBeforeLoss := lost && x.op <= last
+		if sentBeforeLoss || r.cluster.unreachable(x.to, x.inc) {
 			r.relayed(x.op, r.cluster.result(CodeUnknownOutcome, "the connection of "+r.env.cfg.Self+" to "+x.to+" was lost"))
 		}
 	}

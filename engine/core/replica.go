@@ -17,17 +17,23 @@ type replica struct {
 func (r *replica) admit(m *Message, s *slot) Code {
 	p := r.cluster.place(s)
 	if m.Version < p.fence {
+		// The sender counts quorums of outdated replica sets. A receiver may have pulled this copy
+		// already, and would miss a write that was committed at the old version.
 		r.cluster.pushPlacement(m.From)
 		return CodeStale
 	}
 	if !p.counts {
+		// This member is in neither S nor S'.
 		return CodeMoved
 	}
 	if !r.receiver.filledKey(s) {
+		// The copy may lack commits and promises, so it must not count in a quorum yet.
 		r.receiver.fillOne(s)
 		return CodeReceiving
 	}
 	if r.cluster.placement.NoSingles && r.cluster.placement.width(s.id.Type).base == 1 {
+		// Handoff skips the ranges of single-replica keys until Raft has recorded that one is
+		// used. What this member stored before that would not move with the key.
 		r.receiver.report(ReportSingle)
 		return CodeReceiving
 	}
@@ -38,13 +44,16 @@ func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
 	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
 	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
-		if b.Epoch.Less(r.copies.effective(s)) || b.Epoch == s.promised && b.Epoch.Member != m.From {
+		// A Prepare may be repeated, but only by the member whose epoch it has.
+		promisedToOther := b.Epoch == s.promised && b.Epoch.Member != m.From
+		if b.Epoch.Less(r.copies.effective(s)) || promisedToOther {
 			ans.Code = CodeRefused
 		} else {
 			r.copies.promise(s, b.Epoch)
 			r.owner.overtaken(s)
 			ans.Stamp = s.stamp
 			if b.Have.Less(s.stamp) {
+				// The owner lacks this state, which may be the last commit.
 				ans.Pages = r.copies.give(s)
 			}
 		}
@@ -62,6 +71,7 @@ func (r *replica) accept(m *Message, s *slot, b *Accept) {
 		r.env.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
 		ans.Code = CodeNeedFull // the owner's own copy may be intact
 		if m.From == r.env.cfg.Self {
+			// The page has crossed no network, so this member's memory is damaged.
 			r.env.spoiled(s, "commit")
 		}
 	case ans.Code == CodeOK:
@@ -69,9 +79,12 @@ func (r *replica) accept(m *Message, s *slot, b *Accept) {
 		r.owner.overtaken(s)
 	}
 	if ans.Code != CodeOK {
-		ans.Key, ans.Promised = b.Key, r.copies.effective(s)
+		// The owner needs these to send the whole state, or to choose a higher epoch.
+		ans.Key = b.Key
+		ans.Promised = r.copies.effective(s)
 	}
 	if m.From == r.env.cfg.Self && !r.env.cfg.Durable {
+		// There is no disk to wait for, so the owner's own answer needs no message.
 		r.owner.roundAnswer(m.From, &ans)
 	} else {
 		r.cluster.send(m.From, new(ans))
@@ -83,16 +96,19 @@ func (r *replica) accept(m *Message, s *slot, b *Accept) {
 // b.Prev.
 func (r *replica) acceptCommit(s *slot, b *Accept) Code {
 	if b.Stamp.Epoch.Less(r.copies.effective(s)) {
+		// A newer owner may have read this copy already, and would miss the write.
 		return r.copies.refusal(s, b.Stamp.Epoch)
 	}
 	if !s.stamp.Less(b.Stamp) {
 		return CodeOK // the copy has this commit or a newer one
 	}
 	if b.Full {
+		// A whole state does not depend on what the copy had before.
 		r.copies.install(s, b.Stamp.Epoch, b.Stamp, slices.Clone(b.Pages))
 		return CodeOK
 	}
 	if s.stamp != b.Prev {
+		// On top of another state, the delta would produce one that the owner never had.
 		return CodeNeedFull
 	}
 	if a := s.act; a != nil && a.stamp == b.Stamp && a.pages.many == nil {
@@ -112,6 +128,7 @@ func (r *replica) confirm(m *Message, s *slot, b *Confirm) {
 	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == CodeOK {
 		if b.Epoch.Less(r.copies.effective(s)) {
+			// A newer owner may have committed writes that the read would miss.
 			ans.Code = r.copies.refusal(s, b.Epoch)
 		} else {
 			r.copies.promise(s, b.Epoch)

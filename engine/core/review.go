@@ -16,7 +16,10 @@ func (o *owner) renew(a *activation) {
 		o.end(a, "overtaken")
 		return
 	}
-	if p := o.cluster.place(a.slot); p.owner != o.env.cfg.Self || a.ending != "" || a.version != p.fence {
+	p := o.cluster.place(a.slot)
+	moved := p.owner != o.env.cfg.Self
+	quorumsChanged := a.version != p.fence
+	if moved || quorumsChanged || a.ending != "" {
 		o.reviewActivation(a)
 	}
 }
@@ -57,7 +60,12 @@ func (o *owner) review() {
 // continuing the scan that review started. It stops early once it has produced many messages.
 func (o *owner) reviewSome() {
 	had := len(o.env.out)
-	for n := 0; n < o.env.cfg.Sizes.Walk && len(o.env.out)-had+2*len(o.proposer.unsent) < 2*o.env.cfg.Sizes.Walk; n++ {
+	for range o.env.cfg.Sizes.Walk {
+		// An unsent round usually becomes two messages, one for each other replica.
+		effects := len(o.env.out) - had + 2*len(o.proposer.unsent)
+		if effects >= 2*o.env.cfg.Sizes.Walk {
+			return
+		}
 		a := o.order.take()
 		if a == nil {
 			return
@@ -77,11 +85,14 @@ func (o *owner) reviewActivation(a *activation) {
 		// until their deadlines, although the next owner can serve them.
 		o.end(a, "moved")
 	case p.owner != o.env.cfg.Self:
+		// Commit what has been executed, with the new quorums, so that callers learn the outcome.
 		o.proposer.reviewRound(a, p)
 		o.windDown(a, "moved")
 	case a.ending != "":
+		// Its last round needs the new quorums too.
 		o.proposer.reviewRound(a, p)
 	case a.state == preparing && a.version < p.fence:
+		// Promises from before and after a change of the replica sets must not add up to a quorum.
 		o.proposer.startPrepare(a)
 	case a.state == active:
 		o.proposer.reviewRound(a, p)
@@ -93,7 +104,7 @@ func (o *owner) reviewActivation(a *activation) {
 // the key's replicas. An activation with work in progress needs no such check, because the
 // replicas will refuse that work if its epoch is outdated.
 func (o *owner) overtakenSince(a *activation, gen uint64) bool {
-	if len(o.cluster.past) == 0 || a.state != active || a.round != nil || a.executing != nil || !a.batch.empty() {
+	if len(o.cluster.past) == 0 || a.state != active || a.hasUncommitted() {
 		return false
 	}
 	for i := range o.cluster.past {
@@ -101,8 +112,10 @@ func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 		if was.gen <= gen || was.whole() {
 			continue
 		}
-		p, self := o.cluster.place(a.slot), &o.cluster.placement.self
-		if o.cluster.fitness(&was.links, self, p) == fitAlone && o.cluster.fitness(&o.cluster.links, self, p) < fitAlone {
+		p := o.cluster.place(a.slot)
+		self := &o.cluster.placement.self
+		wasCutOff := o.cluster.fitness(&was.links, self, p) == fitAlone
+		if wasCutOff && o.cluster.fitness(&o.cluster.links, self, p) < fitAlone {
 			return true
 		}
 	}

@@ -42,19 +42,22 @@ func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 // change applies a handler's changes to the activation's state, before they are committed. The
 // caller has already advanced a.stamp to the stamp of this write.
 func (a *activation) change(changes []Change) {
-	a.batch.writes, a.batch.due = true, a.batch.due || changesDueTime(changes)
+	a.batch.writes = true
+	a.batch.due = a.batch.due || changesDueTime(changes)
 	var puts []Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
 		if !ch.Delete {
 			puts = changes[i-len(puts) : i+1]
 			continue
 		}
-		a.putPages(puts...)
+		a.putPages(puts...) // first, because the delete may remove one of them
 		puts = nil
 		if ch.Name != "" {
 			a.removePages(ch.Name)
 			continue
 		}
+		// A delete without a name removes the whole state. The dedup table and the durable
+		// messages stay, or a retry would run twice and messages would be lost.
 		var names []string
 		for p := range a.pages.Each() {
 			if IsStatePage(p.Name) {
@@ -115,9 +118,14 @@ func (o *owner) flush(a *activation) {
 		return
 	}
 	r := &a.sent
-	*r, a.batch = round{batch: a.batch, stamp: a.stamp, began: o.env.now}, batch{}
-	if r.commit = r.batch.writes || a.full; r.commit {
-		r.full, a.full = a.full || r.batch.removed > maxRemovedBytes, false
+	*r = round{batch: a.batch, stamp: a.stamp, began: o.env.now}
+	a.batch = batch{}
+	// Reads need only a confirmation, unless the state has yet to be written under this epoch.
+	r.commit = r.batch.writes || a.full
+	if r.commit {
+		// A delta that names too many removed pages might not fit into a message.
+		r.full = a.full || r.batch.removed > maxRemovedBytes
+		a.full = false
 		r.listChanges(a.pages)
 	}
 	o.follow(r)
@@ -136,7 +144,8 @@ func (r *round) listChanges(state Pages) {
 	b := &r.batch
 	slices.Sort(b.changed)
 	b.changed = slices.Compact(b.changed)
-	if r.full || b.removed == 0 && len(b.changed) == state.Len() {
+	allChanged := b.removed == 0 && len(b.changed) == state.Len()
+	if r.full || allChanged {
 		r.pages = state.All()
 		return
 	}
@@ -154,37 +163,48 @@ func (r *round) listChanges(state Pages) {
 // round.
 func (o *owner) roundAnswer(from string, b *Accepted) {
 	if b.Code == CodeNeedFull {
+		// Do this even for an earlier round. A slow replica of a busy key answers only those, and
+		// would never catch up.
 		o.proposer.sendWhole(from, b.Key, b.Op)
 	}
 	a := o.activationByOp(b.Op)
 	if a == nil || a.state != active {
+		// An answer counts only for the round and the replica sets that it was requested for.
 		return
 	}
-	if b.Code == CodeRefused { // even after the commit: the replica rejects this epoch from now on
+	if b.Code == CodeRefused {
+		// A higher epoch is promised. End even if the round has its quorum, because the replica
+		// rejects this epoch from now on.
 		o.env.observe(b.Promised)
 		o.end(a, "fenced")
 		return
 	}
 	if b.Code == CodeCollected {
+		// The replica refuses this epoch because it has collected tombstones. That does not prove
+		// that there is a newer owner, so the round may still finish with the others.
 		o.endAfterCollected(a, from)
 		return
 	}
-	known := a.agrees(from)
-	if b.Code == CodeOK && !known {
+	alreadyAcked := a.agrees(from)
+	if b.Code == CodeOK && !alreadyAcked {
 		o.agreedSpan(a, from)
 	}
 	if a.round == nil {
+		// The round has its quorum. The answer only tells whether this replica needs a repair.
 		o.proposer.agreed(a, from, b.Code)
 		return
 	}
-	if known {
+	if alreadyAcked {
+		// A duplicate must not replace the acknowledgement that is already counted.
 		return
 	}
 	a.answered(replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
 	case CodeReceiving:
+		// The replica counts once it has filled the key, so ask it again soon.
 		o.proposer.wake(a, receivingWait)
 	case CodeOK:
+		// Reads need a majority too, which overlaps the promises to any newer owner.
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
 			o.committed(a)
 		}
@@ -209,35 +229,46 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 // continues with the next ones. Replicas that have not acknowledged a commit are sent the state
 // again later.
 func (o *owner) committed(a *activation) {
-	r, commit := a.round, a.round.commit
-	a.round, a.tries = nil, 0
+	r := a.round
+	commit := r.commit // read now: pump reuses r for the next round
+	a.round = nil
+	a.tries = 0
 	o.rounds--
-	a.committed, a.sure = r.stamp, r.began
+	a.committed = r.stamp
+	a.sure = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.begun(a)
-	if commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage)) {
+	// Watchers need only changes of the state. A write-back may complete a former owner's change.
+	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage))
+	if mayChangeState {
 		o.publish(a.slot, r.stamp)
 	}
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]
 		if x.waits {
+			// A long poll has no answer yet, and waits for a change of the state.
 			o.mailboxes.wait(a, x)
 		} else {
 			o.callers.answer(x.held, x.result)
 		}
 	}
 	if r.batch.due {
+		// The key has a new wake-up time, which may come before the next scan for due keys.
 		a.woken = 0
 		o.mailboxes.checkDue(a)
 	}
 	r.batch = batch{}
-	all := o.proposer.caughtUp(a, "", CodeOK)
+	allAcked := o.proposer.caughtUp(a)
 	if commit {
-		a.missed = !all
-	} else if a.missed { // this confirmation replaced the last commit, so late answers to it are ignored
+		a.missed = !allAcked
+	} else if a.missed {
+		// A replica may lack the last commit. This confirmation has replaced that operation, so its
+		// answers no longer tell which one. Offer the copy to all.
 		o.handover.startRepair(a.slot, nil)
 	}
 	o.pump(a)
-	if a.slot.act == a && a.round == nil && a.missed && commit {
+	// If pump has ended the activation or begun another round, that takes care of the repair.
+	isLastRound := a.slot.act == a && a.round == nil
+	if isLastRound && commit && a.missed {
 		o.proposer.wake(a, repairFirst)
 	}
 }

@@ -40,7 +40,9 @@ func (r *router) call(p *Call) {
 // route sends a call to the owner of its key, directly or through a forwarding member. If that is
 // not possible now, the call waits and is routed again later.
 func (r *router) route(p *Call) {
-	p.waiting, p.sentTo, p.gen = false, "", r.cluster.gen
+	p.waiting = false
+	p.sentTo = ""
+	p.gen = r.cluster.gen
 	r.callers.recall(p)
 	if r.cluster.placement == nil {
 		r.callers.wait(p, "no placement is known yet")
@@ -52,6 +54,7 @@ func (r *router) route(p *Call) {
 	}
 	pl := r.cluster.placeKey(p.token.of(&p.Key), p.Key)
 	if pl.owner == "" {
+		// No replica can run the key now. One may come back before the call's deadline.
 		r.callers.wait(p, r.cluster.nobody(p.Key, pl))
 		return
 	}
@@ -63,23 +66,26 @@ func (r *router) route(p *Call) {
 	r.callers.beforeSending(p)
 	p.sentTo = to
 	if to == r.env.cfg.Self {
+		// This member is the owner, so the call goes straight into the mailbox.
 		now := r.env.now
 		p.held = held{Request: &p.Request, origin: to, id: p.ID, tried: p.tried(now), came: now, until: margin(now, p.Deadline)}
 		r.owner.enqueue(&p.held)
 		return
 	}
 	m, _ := r.cluster.placement.Member(to)
-	p.sentInc = m.Incarnation
+	p.sentInc = m.Incarnation // if that is replaced, no answer will come; see reviewCall
 	p.ask = r.callers.newAttempt(p, 0)
 	p.asked = cmp.Or(p.asked, r.env.now)
-	r.sendAsk(p, p.ask, 0, to != pl.owner)
+	r.sendAsk(p, &Ask{ID: p.ask, Pass: to != pl.owner})
 }
 
-// sendAsk sends one attempt of a call to the member that it was routed to. The other arguments are
-// fields of the Ask.
-func (r *router) sendAsk(p *Call, id, again uint64, pass bool) {
-	tried, deadline := p.tried(r.env.now), margin(r.env.now, p.Deadline)
-	r.cluster.send(p.sentTo, &Ask{ID: id, Again: again, Request: p.Request, Tried: tried, Pass: pass, Deadline: deadline})
+// sendAsk completes ask, one attempt of a call, with the call's request, age and deadline. It sends
+// it to the member that the call was routed to.
+func (r *router) sendAsk(p *Call, ask *Ask) {
+	ask.Request = p.Request
+	ask.Tried = p.tried(r.env.now)
+	ask.Deadline = margin(r.env.now, p.Deadline)
+	r.cluster.send(p.sentTo, ask)
 }
 
 // ask handles a call that another member has sent here. It queues the call if this member owns the
@@ -93,9 +99,12 @@ func (r *router) ask(m *Message, b *Ask) {
 	}
 	if pl.owner != r.env.cfg.Self {
 		if m.Version < r.cluster.placement.Version {
+			// With its old placement, the sender would route the call here again.
 			r.cluster.pushPlacement(m.From)
 		}
-		if b.Pass && pl.owner != "" && pl.owner != m.From && r.cluster.links.join(r.env.cfg.Self, pl.owner) {
+		// Relay the call if the sender asks for that, because it may not reach the owner itself.
+		ownerIsThirdMember := pl.owner != "" && pl.owner != m.From
+		if b.Pass && ownerIsThirdMember && r.cluster.links.join(r.env.cfg.Self, pl.owner) {
 			r.passOn(m, b, pl.owner)
 			return
 		}
@@ -103,7 +112,9 @@ func (r *router) ask(m *Message, b *Ask) {
 		return
 	}
 	if b.Again != 0 && r.owner.has(b.Key, m.From, b.Again) {
-		return // the first attempt will be answered
+		// The sender suspects that an answer was lost, but its first attempt is still here and will
+		// be answered.
+		return
 	}
 	r.owner.enqueue(h)
 }
@@ -115,9 +126,12 @@ func (r *router) answered(m *Message, b *Answer) {
 	}
 	p := r.callers.asks[b.ID]
 	if p == nil || p.sentTo != m.From {
+		// The call is finished, or this attempt was abandoned.
 		return
 	}
-	if c := b.Result.Code; b.ID == p.again && c != CodeOK && c != CodeApp && c != CodeRedirect {
+	code := b.Result.Code
+	failed := code != CodeOK && code != CodeApp && code != CodeRedirect
+	if b.ID == p.again && failed {
 		return // the answer to the first attempt may still come
 	}
 	r.callers.finish(p, b.Result)
@@ -169,7 +183,8 @@ func (r *router) reviewSomeCalls() {
 	for n := 0; n < r.env.cfg.Sizes.Walk*callsPerWalkStep; n++ {
 		p := r.callers.order.take()
 		if p == nil {
-			r.lost, r.answersLostAt = nil, nil
+			r.lost = nil
+			r.answersLostAt = nil
 			return
 		}
 		r.reviewCall(p)
@@ -178,20 +193,25 @@ func (r *router) reviewSomeCalls() {
 
 func (r *router) reviewCall(p *Call) {
 	last, lost := r.lost[p.sentTo]
+	latestAttempt := max(p.ask, p.again)
 	switch {
 	case p.waiting:
 		if p.gen != r.cluster.gen { // otherwise nothing has changed since it was last routed
 			r.route(p)
 		}
 	case p.sentTo == r.env.cfg.Self:
-	case lost && max(p.ask, p.again) <= last:
+		// The local activation answers or redirects it.
+	case lost && latestAttempt <= last:
+		// It was sent before the connection broke, so it may or may not have run.
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.RequestID != "" && max(p.ask, p.again) <= r.answersLostAt[p.sentTo]:
+	case p.RequestID != "" && latestAttempt <= r.answersLostAt[p.sentTo]:
+		// The answer may be lost. Asking again is safe, because the owner detects a duplicate by
+		// its request ID.
 		p.again = r.callers.newAttempt(p, p.again)
 		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
-		r.sendAsk(p, p.again, p.ask, true)
+		r.sendAsk(p, &Ask{ID: p.again, Again: p.ask, Pass: true})
 	}
 }

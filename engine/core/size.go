@@ -55,12 +55,17 @@ func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result)
 		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
 			"delete keys without an idempotency key, add a member or enlarge that disk", e.fullReplica)
 	case !hasLimits(e.Key):
+		// The size of such an internal key follows from states and messages that have limits.
 	case grows && int(size.state) > e.maxStateBytes:
+		// Only growth is refused, so that a state above a lowered limit can still shrink.
 		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.state, e.maxStateBytes)
 	case size.total() > max(e.size.total(), MaxKeyBytes):
+		// A copy must fit into one message between members, or it could not be handed off.
 		return refuse(CodeOverloaded, "%s would take %d bytes with its undelivered messages; at most %d are allowed; "+
 			"to see what they wait for, run: cluster messages list", e.Key, size.total(), MaxKeyBytes)
 	case grows && e.fullReplica != "" && slices.ContainsFunc(changes, isOfActor):
+		// The key has no quorum without the full replica, which relies on the owner to refuse
+		// this.
 		return refuse(CodeOverloaded, "state of %s cannot grow, because the disk of its replica %s is almost full; "+
 			"delete keys, add a member or enlarge that disk", e.Key, e.fullReplica)
 	}
@@ -69,19 +74,24 @@ func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result)
 
 // sizeAfter returns the size that the key would have after changes.
 func (e *Execute) sizeAfter(changes []Change) copySize {
-	size, deleted := e.size, false
+	size := e.size
+	stateDeleted := false
 	var changed map[string]int // sizes of the pages changed so far; nil if only one is changed
 	for i, ch := range changes {
 		if ch.Name == "" && ch.Delete {
-			size.state, deleted = 0, true
+			// This deletes the whole state, including earlier changes, but no durable messages.
+			size.state = 0
+			stateDeleted = true
 			maps.DeleteFunc(changed, func(page string, _ int) bool { return IsStatePage(page) })
 			continue
 		}
 		if IsDedupPage(ch.Name) {
-			continue
+			continue // the dedup table has its own limit
 		}
-		old, again := changed[ch.Name]
-		if data, ok := e.State.Data(ch.Name); ok && !again && (!deleted || IsMessagePage(ch.Name)) {
+		// The change replaces the result of an earlier change, or else the page in e.State.
+		old, changedBefore := changed[ch.Name]
+		deletedBefore := stateDeleted && !IsMessagePage(ch.Name)
+		if data, ok := e.State.Data(ch.Name); ok && !changedBefore && !deletedBefore {
 			old = PageSize(ch.Name, data)
 		}
 		n := 0
@@ -89,7 +99,9 @@ func (e *Execute) sizeAfter(changes []Change) copySize {
 			n = PageSize(ch.Name, ch.Data)
 		}
 		size.add(ch.Name, n-old)
-		if changed == nil && slices.ContainsFunc(changes[i+1:], func(later Change) bool { return !IsDedupPage(later.Name) }) {
+		// Most writes change one page, so allocate the map only if a later change will read it.
+		counts := func(later Change) bool { return !IsDedupPage(later.Name) }
+		if changed == nil && slices.ContainsFunc(changes[i+1:], counts) {
 			changed = make(map[string]int, len(changes))
 		}
 		if changed != nil {

@@ -32,6 +32,7 @@ func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 		}
 		i, ok := at[p.Key]
 		if !ok && len(out) == maximum {
+			// There is no room for another key, but later calls may count for the listed ones.
 			continue
 		}
 		if !ok {

@@ -39,7 +39,10 @@ func (c *cluster) neededFullReplica(s *slot, owner string) string {
 // tombstone. A full member takes a tombstone while it can be garbage-collected, because that needs
 // the same one on all replicas.
 func (c *cluster) hasSpaceFor(id string, hasState bool) bool {
-	return !c.isFull(id) || !hasState && c.placement.Stage == Stable && c.mayAnswer(id)
+	if !c.isFull(id) {
+		return true
+	}
+	return !hasState && c.placement.Stage == Stable && c.mayAnswer(id)
 }
 
 // hasSpaceToPromise reports whether this member may store a promise to owner. Only the first

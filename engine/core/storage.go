@@ -105,7 +105,8 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
 	s.Large = s.Pages > maxBlockPages || s.Bytes > maxInlineBytes
-	s.Background, s.IndexSet = isActive(pages), IndexSetOf(pages)
+	s.Background = isActive(pages)
+	s.IndexSet = IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)
 	return s
 }

@@ -59,7 +59,7 @@ func (w *wheel) run(now Time, maximum int, fire func(timer) int) {
 			maximum -= fire(q.pop())
 		}
 		if q != nil && q.len() > 0 {
-			w.done--
+			w.done-- // the budget is used up, so the next call continues with this slot
 			return
 		}
 		delete(w.slots, w.done)
@@ -74,12 +74,14 @@ const maxTimersPerStep = 1024
 // once. Each effect that a timer emits is charged like a visit to one copy. Timers that exceed the
 // budget are left for the next Step, and Overdue then reports true.
 func (c *Core) fireTimers() {
-	maximum, fired := c.env.cfg.Sizes.Walk*lookupsPerVisit, 0
+	maximum := c.env.cfg.Sizes.Walk * lookupsPerVisit
+	fired := 0
 	c.env.timers.run(c.env.now, maximum, func(t timer) int {
 		had := len(c.env.out)
 		c.fire(t)
-		if fired++; fired == maxTimersPerStep {
-			return maximum
+		fired++
+		if fired == maxTimersPerStep {
+			return maximum // uses up the budget
 		}
 		return 1 + lookupsPerVisit*(len(c.env.out)-had)
 	})
@@ -93,6 +95,7 @@ func (c *Core) Overdue() bool {
 	return c.env.fatal == nil && (c.env.timers.due(c.env.now) || r.canGetPermit(&r.step) || r.canGetPermit(&r.refill))
 }
 
+// fire handles one timer. Timers are never cancelled, so its call or activation may be gone.
 func (c *Core) fire(t timer) {
 	switch t.kind {
 	case timerCall:

@@ -16,11 +16,13 @@ func sameTypes(a, b *Placement) bool {
 // case all members can run all types, and it is nil and costs nothing.
 type knowing map[string][]uint64
 
+// knowingOf returns the actor types that some member with keys cannot run, or nil.
 func knowingOf(p *placement) knowing {
 	v := p.Placement
-	known, sets := map[string][]uint64{}, map[uint64]bool{}
-	for typ := range v.Replicas { // includes types that no member has any more
-		if typ != "" {
+	known := map[string][]uint64{} // by actor type, the TypeSets that include it
+	sets := map[uint64]bool{}      // the TypeSets of the members that may own keys
+	for typ := range v.Replicas {  // includes types that no member has any more
+		if typ != "" { // "" stands for the default replica count
 			known[typ] = []uint64{}
 		}
 	}
@@ -31,7 +33,8 @@ func knowingOf(p *placement) knowing {
 	}
 	for _, m := range v.Members {
 		kept := func(k Kept) bool { return k.Member == m.ID }
-		if m.Types != 0 && (p.base.Has(m.ID) || p.next.Has(m.ID) || slices.ContainsFunc(v.Kept, kept)) {
+		holdsKeys := p.base.Has(m.ID) || p.next.Has(m.ID) || slices.ContainsFunc(v.Kept, kept)
+		if holdsKeys && m.Types != 0 { // a member that has not reported its types can run all
 			sets[m.Types] = true
 		}
 	}

@@ -21,11 +21,12 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	// Long polls may use only half of the queue capacity; the other half is reserved for other
 	// messages. But a single message may always wait, whatever its size, if nothing else is
 	// queued. Otherwise its caller would retry forever.
-	maxMessages, maxBytes := (m.env.cfg.Limits.Queued+1)/2, max(m.env.cfg.Limits.QueuedBytes/2, h.size())
-	switch {
-	case h.id == 0: // already answered, because its deadline passed
-		return
-	case !m.hold(h, maxMessages, maxBytes):
+	maxMessages := (m.env.cfg.Limits.Queued + 1) / 2
+	maxBytes := max(m.env.cfg.Limits.QueuedBytes/2, h.size())
+	if h.id == 0 {
+		return // already answered, because its deadline passed
+	}
+	if !m.hold(h, maxMessages, maxBytes) {
 		m.callers.answer(h, m.full())
 		return
 	}
@@ -33,6 +34,7 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	h.until = min(h.until, h.came.Add(2*maxChangeWait)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
+		// The state has changed since the handler saw it, and no further write may come.
 		m.resume(a)
 	}
 	m.watchDeadline(a, h.waitEnd())

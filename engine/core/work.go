@@ -24,6 +24,15 @@ type work struct {
 	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }
 
+// hasUncommitted reports whether a handler is running, or an executed message waits for a quorum.
+func (w *work) hasUncommitted() bool { return w.executing != nil || w.round != nil || !w.batch.empty() }
+
+// hasMessages reports whether a message is queued, running, or waiting for a change or a quorum.
+func (w *work) hasMessages() bool { return len(w.mailbox)+len(w.waiting) > 0 || w.hasUncommitted() }
+
+// hasSlowRound reports whether a round is in flight that has been resent after a timeout.
+func (w *work) hasSlowRound() bool { return w.round != nil && w.round.slow }
+
 // begin gives an idle activation its own struct for work in progress, in place of the empty one
 // that idle activations share. It must be called before any field of work is modified.
 func (a *activation) begin(e *env) {
@@ -39,8 +48,12 @@ func (a *activation) begin(e *env) {
 // actor's state remains, which all replicas have by then.
 func (a *activation) rest(e *env) {
 	w := a.work
-	if w == &e.noWork || a.state != active || a.full || len(w.mailbox)+len(w.waiting) > 0 || w.executing != nil || !w.batch.empty() ||
-		w.round != nil || w.op != 0 || w.ending != "" || len(w.releasers) > 0 {
+	if w == &e.noWork || a.state != active || w.hasMessages() {
+		return
+	}
+	needsReplicas := a.full || w.op != 0 // for the write-back, or for their late answers
+	isEnding := w.ending != "" || len(w.releasers) > 0
+	if needsReplicas || isEnding {
 		return
 	}
 	a.work = &e.noWork
