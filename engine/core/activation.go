@@ -12,26 +12,26 @@ import (
 //	    the copy is    the former owner  W(S) and W(S')   moved, fenced,
 //	    in the cache   released the key  have promised    idle, evicted
 type activation struct {
-	id       uint64
-	slot     *slot
-	listNode listNode[activation]
-	gen      uint64 // value of cluster.gen when it was last updated, see owner.renew
-	epoch    Epoch
-	execSeq  uint64
-	used     Time
-	sure     Time // the replicas last confirmed the epoch at or after this time
-	woken    Time // when it was last sent DueMethod; 0 if DuePage was written since
-	fetched  Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
-	state    actState
-	missed   bool  // some replica has not acknowledged the last commit yet
-	full     bool  // the next commit carries all pages, to write them under this epoch
-	loaded   bool  // the runner has loaded the current state
-	pinned   bool  // Executed.Pinned of the last message
-	pages    Pages // speculative state: includes writes that are not committed yet
-	size     copySize
-	stamp    Stamp // stamp of pages; each write has its own stamp
-	since    Time  // no request in the dedup table was executed after this time
-	*work          // points to env.noWork while idle, see begin
+	id          uint64
+	slot        *slot
+	listNode    listNode[activation]
+	gen         uint64 // value of cluster.gen when it was last updated, see owner.renew
+	epoch       Epoch
+	execSeq     uint64
+	used        Time
+	confirmedAt Time // the replicas last confirmed the epoch at or after this time
+	woken       Time // when it was last sent DueMethod; 0 if DuePage was written since
+	fetched     Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
+	state       actState
+	missed      bool  // some replica has not acknowledged the last commit yet
+	full        bool  // the next commit carries all pages, to write them under this epoch
+	loaded      bool  // the runner has loaded the current state
+	pinned      bool  // Executed.Pinned of the last message
+	pages       Pages // speculative state: includes writes that are not committed yet
+	size        copySize
+	stamp       Stamp // stamp of pages; each write has its own stamp
+	since       Time  // no request in the dedup table was executed after this time
+	*work             // points to env.noWork while idle, see begin
 }
 
 // operation tracks an activation's outstanding request to other members, and their answers. The
@@ -77,13 +77,13 @@ func (o *operation) answer(from string) *replicaAnswer {
 	return nil
 }
 
-// agrees reports whether the replica with the given ID has acknowledged the request with CodeOK.
-func (o *operation) agrees(id string) bool {
+// hasAcked reports whether the replica with the given ID has acknowledged the request with CodeOK.
+func (o *operation) hasAcked(id string) bool {
 	x := o.answer(id)
 	return x != nil && x.code == CodeOK
 }
 
-func (o *operation) answered(x replicaAnswer) {
+func (o *operation) recordAnswer(x replicaAnswer) {
 	if old := o.answer(x.from); old != nil {
 		*old = x
 		return
@@ -140,10 +140,10 @@ func (a *activation) next() Stamp {
 	return Stamp{a.epoch, a.stamp.Seq + 1}
 }
 
-// why describes, for error messages, what an activation is waiting for: its handler or its
+// waitReason describes, for error messages, what an activation is waiting for: its handler or its
 // replicas. In the second case it names the step, the quorum needed, and the members that have not
 // agreed.
-func (a *activation) why(view *cluster) string {
+func (a *activation) waitReason(view *cluster) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
 	}

@@ -27,7 +27,7 @@ func TestAgeOfRequests(t *testing.T) {
 	} {
 		a := Ask{Request: Request{RequestID: "r"}, Tried: c.tried}
 		a.Delayed(c.transit)
-		h := held{Request: &a.Request, tried: a.Tried, came: 5}
+		h := held{Request: &a.Request, tried: a.Tried, arrived: 5}
 		if got := h.age(5+c.opened, 5+Time(c.waited)); got != c.want {
 			t.Errorf("%+v: age %v", c, got)
 		}

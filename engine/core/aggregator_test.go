@@ -78,7 +78,7 @@ func TestShardsDivideAMember(t *testing.T) {
 	}
 	take := func(shard, bytes int) bool {
 		l := cores[shard].env.cfg.Limits
-		return cores[shard].env.total.take(bytes, l.Queued, l.QueuedBytes)
+		return cores[shard].env.total.tryReserve(bytes, l.Queued, l.QueuedBytes)
 	}
 	if !take(0, 8) || take(1, 3) || !take(2, 2) || take(3, 0) {
 		t.Error("the limits of a member do not hold for its shards together")

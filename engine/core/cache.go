@@ -143,7 +143,7 @@ func (c *cache) overBudget() bool {
 		return c.lru.Len() > n
 	}
 	budget := c.env.cfg.Limits.CacheBytes
-	return c.bytes > c.env.each(budget/2) && c.env.total.cached.Load() > int64(budget)
+	return c.bytes > c.env.perShard(budget/2) && c.env.total.cached.Load() > int64(budget)
 }
 
 // evictionsPerStep is the maximum number of cache slots that one call of Step tries to evict. A

@@ -34,8 +34,8 @@ const (
 // progress is the routing and retry state of a Call. It is embedded in the Call to save an
 // allocation.
 type progress struct {
-	token   hashed
-	came    Time
+	token   cachedToken
+	arrived Time
 	sentTo  string // the member it was sent to; "" while it waits to be routed
 	sentInc uint64
 	ask     uint64 // ID of the current attempt at another member; 0: none
@@ -50,7 +50,7 @@ type progress struct {
 	listNode       listNode[Call]
 	gen            uint64 // value of cluster.gen when it was last routed
 
-	held  held // the mailbox entry if this member owns the key; held.came is set when the call first waits
+	held  held // the mailbox entry if this member owns the key; held.arrived is set when the call first waits
 	reply Reply
 }
 
@@ -68,7 +68,7 @@ func (c *callers) add(p *Call) {
 	c.calls[p.ID] = p
 	c.order.add(&p.listNode, p)
 	p.Deadline = min(p.Deadline, c.env.now.Add(MaxWait))
-	p.came = c.env.now
+	p.arrived = c.env.now
 	c.watchCall(p)
 }
 
@@ -91,9 +91,9 @@ func (c *callers) watchCall(p *Call) {
 	c.env.timers.set(at, timer{kind: timerCall, id: p.ID})
 }
 
-// recall abandons the call's current attempt, so that further answers to it are ignored. Otherwise
-// a duplicated redirect would resend the message while the owner already has it.
-func (c *callers) recall(p *Call) {
+// abandonAttempt abandons the call's current attempt, so that further answers to it are ignored.
+// Otherwise a duplicated redirect would resend the message while the owner already has it.
+func (c *callers) abandonAttempt(p *Call) {
 	if p.ask == 0 {
 		return
 	}
@@ -103,14 +103,14 @@ func (c *callers) recall(p *Call) {
 	p.again = 0
 }
 
-// wait schedules the call to be routed again, with exponential backoff. If the call expires first,
-// it fails with the given text.
-func (c *callers) wait(p *Call, why string) {
-	c.recall(p)
+// retryLater schedules the call to be routed again, with exponential backoff. If the call expires
+// first, it fails with the given text.
+func (c *callers) retryLater(p *Call, why string) {
+	c.abandonAttempt(p)
 	p.waiting = true
 	p.sentTo = ""
 	p.why = why
-	p.held.came = cmp.Or(p.held.came, c.env.now)
+	p.held.arrived = cmp.Or(p.held.arrived, c.env.now)
 	d := min(retryFirst<<min(p.attempts, 10), maxRetryDelay)
 	p.attempts++
 	c.env.timers.set(c.env.now+d, timer{kind: timerRetry, id: p.ID})
@@ -126,7 +126,7 @@ func (c *callers) finish(p *Call, r Result) {
 		if r.Owner != "" && r.Owner != p.sentTo {
 			c.cluster.wantNewer(p.sentTo, r.Version)
 		}
-		c.wait(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
+		c.retryLater(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
 		return
 	}
 	c.done(p, r)
@@ -145,7 +145,7 @@ func (c *callers) done(p *Call, r Result) {
 			r.Text = "an earlier attempt may have run the handler: " + r.Text
 		}
 	}
-	c.recall(p)
+	c.abandonAttempt(p)
 	delete(c.calls, p.ID)
 	c.order.remove(&p.listNode)
 	p.reply = Reply{ID: p.ID, Result: r}
@@ -193,7 +193,7 @@ func (c *callers) expired(id uint64) {
 func (p *Call) tried(now Time) time.Duration {
 	if p.First == 0 {
 		// A client may have retried at another member while its first attempt waited here.
-		if waited := time.Duration(now - p.came); p.Afar && waited > freshWaiting {
+		if waited := time.Duration(now - p.arrived); p.Afar && waited > freshWaiting {
 			return waited
 		}
 		return 0
@@ -201,6 +201,6 @@ func (p *Call) tried(now Time) time.Duration {
 	return min(time.Duration(max(now-p.First, 1)), MaxWait)
 }
 
-// margin returns the deadline for the owner's answer. It is a little before the caller's deadline,
-// so that the answer arrives in time.
-func margin(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }
+// answerDeadline returns the deadline for the owner's answer. It is a little before the caller's
+// deadline, so that the answer arrives in time.
+func answerDeadline(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }

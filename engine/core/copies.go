@@ -348,7 +348,7 @@ func (c *copies) listed(e *Entry) SentCopy {
 func (c *copies) give(s *slot) []Page {
 	pages := s.pages.All()
 	if !SoundPages(pages) {
-		c.env.spoiled(s, "copy")
+		c.env.failCorrupt(s, "copy")
 	}
 	return pages
 }

@@ -96,12 +96,12 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	c.env.out = out
 	switch in := in.(type) {
 	case *Recv:
-		c.take(&in.Msg)
+		c.receiveInOrder(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
 			// The other shards get the same Group, and handle their own messages.
 			if int(in.Msgs[i].Shard) == c.env.shard {
-				c.take(&in.Msgs[i])
+				c.receiveInOrder(&in.Msgs[i])
 			}
 		}
 	case *Call:
@@ -131,7 +131,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	case *SetLimits:
 		c.env.cfg.Limits = in.Limits.WithDefaults()
 	}
-	c.takeOwn()
+	c.receiveOwn()
 	// Every Step does a bounded part of the deferred work, so that it need not wait for a tick.
 	if c.env.timers.due(c.env.now) {
 		c.fireTimers()
@@ -143,7 +143,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.tick(tick)
 	}
 	c.shrinkCache(evictionsPerStep)
-	c.takeOwn()
+	c.receiveOwn()
 	out = c.env.out
 	c.env.out = nil
 	if c.env.fatal != nil {
@@ -169,7 +169,7 @@ func (c *Core) tick(in *Tick) {
 	}
 	c.scrub.tick()
 	c.copies.cache.evictTransient()
-	c.shrinkCache(c.env.walkAlone())
+	c.shrinkCache(c.env.memberWalkBudget())
 }
 
 // stop appends to out the effect that reports the Core's fatal error, a corrupt page or a failed
@@ -187,9 +187,9 @@ func (c *Core) stop(out []Effect) []Effect {
 // returns the reason as an effect.
 func (c *Core) Failed() bool { return c.env.fatal != nil }
 
-// takeOwn processes the messages that this member has sent to itself, including any that are
+// receiveOwn processes the messages that this member has sent to itself, including any that are
 // queued while it does so. Then it sends the pending rounds to the other replicas.
-func (c *Core) takeOwn() {
+func (c *Core) receiveOwn() {
 	if len(c.cluster.own)+len(c.owner.proposer.unsent) == 0 {
 		return
 	}
@@ -214,7 +214,7 @@ func (c *Core) learn(in *PlacementChanged) {
 	formed := old != nil && len(old.Base) > 0
 	isSender := in.Lead && c.env.shard == 0 // the recipient gives a placement to all its shards
 	adopted := c.Placement() == in.Placement
-	if !isSender || !formed || !adopted || !urgent(old, in.Placement) {
+	if !isSender || !formed || !adopted || !isUrgent(old, in.Placement) {
 		return
 	}
 	for _, m := range c.cluster.placement.Members {
@@ -224,15 +224,15 @@ func (c *Core) learn(in *PlacementChanged) {
 	}
 }
 
-// urgent reports whether the new placement p should be pushed to all members at once, because
+// isUrgent reports whether the new placement p should be pushed to all members at once, because
 // calls may stall while some still use the old one. That is the case when a change enters a new
 // stage, when members start, stop or go down, when a key with one replica is about to be used for
 // the first time, and when the settings for durable messages change.
-func urgent(old, p *Placement) bool {
+func isUrgent(old, p *Placement) bool {
 	switch {
 	case old.NoSingles && !p.NoSingles, !old.Delivery.Equal(&p.Delivery):
 		return true
-	case quiet(old, p):
+	case needsNoAction(old, p):
 		return false
 	}
 	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
@@ -242,11 +242,11 @@ func urgent(old, p *Placement) bool {
 // owners as a result.
 func (c *Core) learnReach(r Reach) {
 	c.handover.noteFreedDisks(r.Full)
-	changed := c.cluster.connect(r)
+	changed := c.cluster.setReach(r)
 	if !changed || c.cluster.placement == nil {
 		return
 	}
-	c.owner.readLeases.doubt()
+	c.owner.readLeases.revokeAll()
 	c.owner.review()
 	c.router.review()
 	c.sweep.restartPasses()
@@ -268,7 +268,7 @@ func (c *Core) adopt(p *Placement) {
 	c.receiver.review(old)
 	if old == nil || !c.cluster.placement.sameOwners(old) {
 		// Another owner may have committed writes that a local read would miss.
-		c.owner.readLeases.doubt()
+		c.owner.readLeases.revokeAll()
 	}
 	if old == nil || !c.cluster.placement.sameQuorums(old) {
 		// Activations may have to end, or to repeat their requests with the new replica sets.

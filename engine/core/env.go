@@ -146,9 +146,9 @@ func (z Sizes) divide(shards int) Sizes {
 	return z
 }
 
-// walkAlone returns how many elements a scan may visit in one Step if all its work may fall on one
-// shard. That is the budget of the whole member; Sizes.Walk is that of one shard.
-func (e *env) walkAlone() int { return e.cfg.Sizes.Walk * e.shards }
+// memberWalkBudget returns how many elements a scan may visit in one Step if all its work may fall
+// on one shard. That is the budget of the whole member; Sizes.Walk is that of one shard.
+func (e *env) memberWalkBudget() int { return e.cfg.Sizes.Walk * e.shards }
 
 // configOf returns the configuration of an actor type. It caches the last result, because
 // processing one message looks it up several times.
@@ -166,8 +166,8 @@ func (e *env) note(what string, k Key, peer, text string) {
 	e.emit(&Note{What: what, Key: k, Peer: peer, Text: text})
 }
 
-// spoiled records that a copy or a commit is corrupt, which stops the Core.
-func (e *env) spoiled(s *slot, what string) {
+// failCorrupt records that a copy or a commit is corrupt, which stops the Core.
+func (e *env) failCorrupt(s *slot, what string) {
 	e.fatal = cmp.Or[Effect](e.fatal, &Corrupt{Key: s.id, Stamp: s.stamp, What: what})
 }
 

@@ -50,7 +50,7 @@ func (o *owner) admit(s *slot, h *held) Result {
 		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
 	case a == nil:
 		// The message starts an activation. One peer must not use up this member with those.
-		starts := o.env.each(limits.Starts)
+		starts := o.env.perShard(limits.Starts)
 		if h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, starts) {
 			const format = "messages of member %s started %d activations in this shard of the keys in this second"
 			return Result{Code: CodeRedirect, Text: fmt.Sprintf(format, h.origin, starts)} // the sender retries
@@ -65,7 +65,7 @@ func (o *owner) admit(s *slot, h *held) Result {
 		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
 	}
 	maxMessages, maxBytes := o.mailboxes.limitsFor(a, h)
-	if !o.mailboxes.hold(h, maxMessages, maxBytes) {
+	if !o.mailboxes.reserve(h, maxMessages, maxBytes) {
 		return o.mailboxes.full()
 	}
 	return Result{}
@@ -90,7 +90,7 @@ func (o *owner) pump(a *activation) {
 		h := a.mailbox[0]
 		a.mailbox[0] = nil
 		a.mailbox = a.mailbox[1:]
-		o.mailboxes.unhold(h)
+		o.mailboxes.unreserve(h)
 		if o.env.now >= h.until {
 			// The caller is about to give up, and can still be told that the message has not run.
 			o.callers.answer(h, Result{Code: CodeUnavailable, Text: expiredText})
@@ -166,7 +166,8 @@ func (o *owner) executed(in *Executed) {
 		r.Text = in.Text
 	}
 	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
-		// The changes exceed a limit and are dropped. What the handler did to other actors remains.
+		// The changes exceed a limit and are dropped. What the handler did to other actors
+		// remains.
 		r = refusal
 		r.HasSideEffects = in.HasSideEffects
 		waits = false    // nothing was stored, so there is nothing to wait for

@@ -189,7 +189,7 @@ func (h *handover) isCurrent(o *offer) bool {
 // hasOfferCapacity reports whether more copies may be offered to other members: the number and
 // size of the open offers are below the given multiple of their limits.
 func (h *handover) hasOfferCapacity(multiple int) bool {
-	return h.offers < multiple*h.env.each(maxOffers) && h.bytes < multiple*h.env.each(maxOfferedBytes)
+	return h.offers < multiple*h.env.perShard(maxOffers) && h.bytes < multiple*h.env.perShard(maxOfferedBytes)
 }
 
 // postpone leaves the repair of a copy to the next sweep. It records the live recipients that have

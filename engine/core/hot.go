@@ -47,12 +47,12 @@ const (
 func (h *hot) add(k *Key, now Time) {
 	h.skip--
 	if h.skip <= 0 {
-		h.take(k, now)
+		h.sample(k, now)
 	}
 }
 
-func (h *hot) take(k *Key, now Time) {
-	h.turn(now)
+func (h *hot) sample(k *Key, now Time) {
+	h.rotate(now)
 	h.now.add(k, float64(h.weight))
 	h.taken++
 	if h.taken == hotTaken {
@@ -64,8 +64,8 @@ func (h *hot) take(k *Key, now Time) {
 	h.skip = 1 + int(h.random>>33)%(2*h.weight-1)
 }
 
-// turn starts a new interval of counting messages per key, if the current one has ended.
-func (h *hot) turn(now Time) {
+// rotate starts a new interval of counting messages per key, if the current one has ended.
+func (h *hot) rotate(now Time) {
 	if h.weight != 0 && now-h.now.began < hotWindow {
 		return
 	}
@@ -109,7 +109,7 @@ type HotKey struct {
 // Hot returns the keys that this member owns and that get the most messages, the busiest first.
 func (c *Core) Hot() []HotKey {
 	h := &c.owner.hot
-	h.turn(c.env.now)
+	h.rotate(c.env.now)
 	sum := map[Key]place{}
 	for _, w := range []window{h.last, h.now} {
 		for _, p := range w.places {

@@ -11,7 +11,7 @@ import (
 func hotAfter(seconds int, rates map[string]int) map[string]float64 {
 	c := newSingle(Config{}, 0, nil)
 	for ; c.env.now < Time(seconds)*1000*ms; c.env.now += 100 * ms {
-		c.owner.hot.turn(c.env.now)
+		c.owner.hot.rotate(c.env.now)
 		for name, n := range rates {
 			for range n / 10 {
 				c.owner.hot.add(&Key{"kv", name}, c.env.now)

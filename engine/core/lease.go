@@ -6,9 +6,9 @@ import "time"
 // without consulting their replicas.
 type readLeases struct {
 	env *env
-	// doubted is the last time at which, as far as this member knows, another member may have
+	// revokedAt is the last time at which, as far as this member knows, another member may have
 	// owned its keys.
-	doubted Time
+	revokedAt Time
 }
 
 // LocalFor is the duration of a read lease, and so bounds how stale a local read can be. An owner
@@ -16,16 +16,16 @@ type readLeases struct {
 // locally only within this time after the replicas last confirmed its epoch.
 const LocalFor = 2 * time.Second
 
-// doubt revokes all read leases, because other members may have owned this member's keys until
+// revokeAll revokes all read leases, because other members may have owned this member's keys until
 // now.
-func (t *readLeases) doubt() { t.doubted = t.env.now }
+func (t *readLeases) revokeAll() { t.revokedAt = t.env.now }
 
 // since returns the cutoff for read leases: a lease is valid only if its epoch was confirmed after
 // this time.
-func (t *readLeases) since() Time { return max(t.doubted, t.env.now.Add(-LocalFor)) }
+func (t *readLeases) since() Time { return max(t.revokedAt, t.env.now.Add(-LocalFor)) }
 
 // covers reports whether an activation may answer reads without its replicas: everything that it
 // has executed is committed, and the replicas have confirmed its epoch recently enough.
 func (t *readLeases) covers(a *activation) bool {
-	return a.round == nil && a.batch.empty() && !a.full && a.sure > t.since()
+	return a.round == nil && a.batch.empty() && !a.full && a.confirmedAt > t.since()
 }

@@ -71,7 +71,7 @@ func (t Time) Add(d time.Duration) Time {
 	return sum
 }
 
-// longer returns a+b, capped at MaxWait. Negative arguments count as 0.
-func longer(a, b time.Duration) time.Duration {
+// addCapped returns a+b, capped at MaxWait. Negative arguments count as 0.
+func addCapped(a, b time.Duration) time.Duration {
 	return min(min(max(a, 0), MaxWait)+min(max(b, 0), MaxWait), MaxWait)
 }

@@ -22,7 +22,7 @@ func TestLongTimes(t *testing.T) {
 	}
 	for _, a := range waits {
 		for _, b := range waits {
-			if sum := longer(a, b); sum < 0 || sum > MaxWait || sum < min(max(a, b), MaxWait) {
+			if sum := addCapped(a, b); sum < 0 || sum > MaxWait || sum < min(max(a, b), MaxWait) {
 				t.Errorf("%s and %s are %s", a, b, sum)
 			}
 		}

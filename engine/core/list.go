@@ -5,55 +5,55 @@ package core
 // element that stays in the list.
 type linkedList[T any] struct {
 	first, last *listNode[T]
-	next        *listNode[T] // the cursor; nil when the iteration has ended
+	cursor      *listNode[T] // the cursor; nil when the iteration has ended
 }
 
 // listNode links an element into a linkedList. It is a field of the element.
 type listNode[T any] struct {
-	of           *T
-	before, then *listNode[T]
+	value      *T
+	prev, next *listNode[T]
 }
 
 func (r *linkedList[T]) add(s *listNode[T], of *T) {
-	*s = listNode[T]{of: of, before: r.last}
+	*s = listNode[T]{value: of, prev: r.last}
 	if r.last == nil {
 		r.first = s
 	} else {
-		r.last.then = s
+		r.last.next = s
 	}
 	r.last = s
 }
 
 // remove removes an element. Removing it again is harmless.
 func (r *linkedList[T]) remove(s *listNode[T]) {
-	if s.of == nil {
+	if s.value == nil {
 		return
 	}
-	if r.next == s {
-		r.next = s.then
+	if r.cursor == s {
+		r.cursor = s.next
 	}
-	if s.before == nil {
-		r.first = s.then
+	if s.prev == nil {
+		r.first = s.next
 	} else {
-		s.before.then = s.then
+		s.prev.next = s.next
 	}
-	if s.then == nil {
-		r.last = s.before
+	if s.next == nil {
+		r.last = s.prev
 	} else {
-		s.then.before = s.before
+		s.next.prev = s.prev
 	}
 	*s = listNode[T]{}
 }
 
 // begin moves the cursor to the first element.
-func (r *linkedList[T]) begin() { r.next = r.first }
+func (r *linkedList[T]) begin() { r.cursor = r.first }
 
 // take returns the element at the cursor and advances the cursor. It returns nil at the end.
 func (r *linkedList[T]) take() *T {
-	s := r.next
+	s := r.cursor
 	if s == nil {
 		return nil
 	}
-	r.next = s.then
-	return s.of
+	r.cursor = s.next
+	return s.value
 }

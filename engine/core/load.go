@@ -39,7 +39,7 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 func (c *copies) await(m *Message, k Key) *slot {
 	cached := c.cached(k)
 	mustWait := c.env.cfg.Durable && (cached == nil || !cached.isReady())
-	if mustWait && !c.env.total.loading.take(maxParked) {
+	if mustWait && !c.env.total.loading.tryAcquire(maxParked) {
 		return nil
 	}
 	s := c.cache.use(k)
@@ -61,7 +61,7 @@ func (c *Core) loaded(in *Loaded) {
 	requests := s.loading.requests
 	s.loading = nil
 	c.env.total.loads.Add(-1)
-	c.env.total.loading.leave(len(requests))
+	c.env.total.loading.release(len(requests))
 	hits := c.copies.cache.hits
 	for i := range requests {
 		c.receive(&requests[i])

@@ -28,11 +28,11 @@ const (
 // held is a message that has arrived at the owner of its key and has not been answered yet.
 type held struct {
 	*Request
-	origin string        // the member that sent it
-	id     uint64        // its ID at origin; 0: nobody waits for an answer
-	tried  time.Duration // as in Execute, on arrival
-	came   Time
-	until  Time // deadline for answering, executed or not; just before the caller's deadline
+	origin  string        // the member that sent it
+	id      uint64        // its ID at origin; 0: nobody waits for an answer
+	tried   time.Duration // as in Execute, on arrival
+	arrived Time
+	until   Time // deadline for answering, executed or not; just before the caller's deadline
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see
@@ -41,13 +41,13 @@ type held struct {
 // retried it elsewhere meanwhile. Waiting after that is harmless, because a later commit elsewhere
 // fences this activation.
 func (h *held) age(opened, now Time) time.Duration {
-	waited := time.Duration(now - h.came)
-	waitedForActivation := min(waited, time.Duration(opened-h.came))
+	waited := time.Duration(now - h.arrived)
+	waitedForActivation := min(waited, time.Duration(opened-h.arrived))
 	mayBeRetried := h.RequestID != "" && waitedForActivation > freshWaiting
 	if h.tried <= 0 && !mayBeRetried {
 		return 0
 	}
-	return longer(h.tried, waited)
+	return addCapped(h.tried, waited)
 }
 
 // mailboxes enforces the capacity limits and the deadlines of the messages that activations hold.
@@ -82,17 +82,17 @@ func (m *mailboxes) addOwn(a *activation, method string) {
 // Executed.Again). Nobody waits for the write that it has made.
 func (m *mailboxes) putBack(a *activation, h *held) {
 	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
-	m.hold(h, math.MaxInt, math.MaxInt)
+	m.reserve(h, math.MaxInt, math.MaxInt)
 	a.mailbox = slices.Insert(a.mailbox, 0, h)
 	if a.batch.isFull(&m.env.cfg.Sizes) {
 		m.watchDeadline(a, h.until)
 	}
 }
 
-// hold reserves queue capacity for the message h. It reports false, and counts nothing, if the
+// reserve reserves queue capacity for the message h. It reports false, and counts nothing, if the
 // member would exceed maxMessages or maxBytes.
-func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
-	if !m.env.total.take(h.size(), maxMessages, maxBytes) {
+func (m *mailboxes) reserve(h *held, maxMessages, maxBytes int) bool {
+	if !m.env.total.tryReserve(h.size(), maxMessages, maxBytes) {
 		return false
 	}
 	m.held++
@@ -100,8 +100,8 @@ func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
 	return true
 }
 
-// unhold releases the queue capacity of the message h.
-func (m *mailboxes) unhold(h *held) {
+// unreserve releases the queue capacity of the message h.
+func (m *mailboxes) unreserve(h *held) {
 	m.held--
 	m.heldBytes -= h.size()
 	m.env.total.add(-1, -h.size())
@@ -231,9 +231,9 @@ func (m *mailboxes) expireMailbox(a *activation) {
 			continue
 		}
 		if why == "" {
-			why = a.why(m.cluster)
+			why = a.waitReason(m.cluster)
 		}
-		m.unhold(h)
+		m.unreserve(h)
 		m.callers.answer(h, Result{Code: CodeUnavailable, Text: why})
 	}
 	clear(a.mailbox[len(keep):])
@@ -250,7 +250,8 @@ func (m *mailboxes) expireSent(a *activation, b *batch) {
 			if x.writes || x.result.HasSideEffects {
 				code = CodeUnknownOutcome
 			}
-			m.callers.answer(x.held, Result{Code: code, Text: a.why(m.cluster), HasSideEffects: x.result.HasSideEffects})
+			why := a.waitReason(m.cluster)
+			m.callers.answer(x.held, Result{Code: code, Text: why, HasSideEffects: x.result.HasSideEffects})
 			x.held.id = 0
 		}
 	}

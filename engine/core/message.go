@@ -15,7 +15,7 @@ type Message struct {
 	Cluster  uint8  // sender's cluster version, which determines the encoded fields; 0 means 1
 	Sent     Time   // send time on the sender's clock, monotonic across restarts; set outside the Core
 	Body     Body
-	came     Time // when it was parked to wait for a placement; 0: it was not
+	parkedAt Time // when it was parked to wait for a placement; 0: it was not
 }
 
 // Body is the payload of a message between members. Each kind of message has its own type.
@@ -75,7 +75,7 @@ const (
 // attempt.
 func (a *Ask) Delayed(d time.Duration) {
 	if a.RequestID != "" && (a.Tried > 0 || d > freshOnWay) {
-		a.Tried = longer(a.Tried, d)
+		a.Tried = addCapped(a.Tried, d)
 	}
 }
 

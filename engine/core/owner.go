@@ -29,7 +29,8 @@ type owner struct {
 }
 
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
-	maxStarts := e.each(sweepStarts)
+	minStarts := e.perShard(minSweepStarts)
+	maxStarts := e.perShard(sweepStarts)
 	return &owner{
 		env: e, cluster: view, copies: store, handover: h, callers: callers,
 		mailboxes:  &mailboxes{env: e, cluster: view, callers: callers},
@@ -37,7 +38,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		readLeases: &readLeases{env: e},
 
 		acts: map[uint64]*activation{}, running: map[uint64]*activation{},
-		starts:             startLimiter{wave: 1, fewest: e.each(minSweepStarts), maximum: maxStarts, allowed: maxStarts},
+		starts:             startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
 }
@@ -58,7 +59,7 @@ const (
 
 // tick expires old counts of hot keys, and continues to adapt the activations to a new placement.
 func (o *owner) tick() {
-	o.hot.turn(o.env.now)
+	o.hot.rotate(o.env.now)
 	o.reviewSome()
 }
 
@@ -131,8 +132,8 @@ func (o *owner) release(m *Message, b *Release) {
 	case moved:
 		o.windDown(s.act, "moved")
 	default:
-		// The two have the same placement, but differ on reachability. Either this member's failure
-		// detector catches up, or the sender stops waiting after releaseWait.
+		// The two have the same placement, but differ on reachability. Either this member's
+		// failure detector catches up, or the sender stops waiting after releaseWait.
 	}
 }
 
@@ -149,7 +150,7 @@ func (o *owner) promised(m *Message, b *Promise) {
 		// The Prepare has its quorum or was abandoned. A promise counts only for its own epoch.
 		return
 	}
-	if a.agrees(m.From) {
+	if a.hasAcked(m.From) {
 		// A duplicate must not replace the promise that is already counted.
 		return
 	}
@@ -159,7 +160,7 @@ func (o *owner) promised(m *Message, b *Promise) {
 		o.env.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
 		return // the replica is asked again later
 	}
-	a.answered(replicaAnswer{from: m.From, code: b.Code, promise: b})
+	a.recordAnswer(replicaAnswer{from: m.From, code: b.Code, promise: b})
 	switch b.Code {
 	case CodeRefused:
 		// A higher epoch is promised. Try again above it, after a backoff, so that two owners do
@@ -169,23 +170,23 @@ func (o *owner) promised(m *Message, b *Promise) {
 			// Epochs are ordered by version first, so no number is high enough at this version.
 			o.cluster.wantNewer(m.From, b.Promised.Version)
 		}
-		o.proposer.pause(a, refusedPause<<min(a.tries, 5))
+		o.proposer.backOff(a, refusedPause<<min(a.tries, 5))
 		a.tries++
 	case CodeReceiving:
 		// The replica counts once it has filled the key, so ask it again soon.
-		o.proposer.wake(a, receivingWait)
+		o.proposer.scheduleRetry(a, receivingWait)
 	case CodeOK:
 		// A majority overlaps the quorum of every commit, and leaves no quorum to an older epoch.
-		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
-			o.opened(a)
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.hasAcked) {
+			o.becomeActive(a)
 		}
 	}
 }
 
-// opened is called once a quorum has promised. It makes the activation active, with the newest
-// state among the promises. The first commit writes that state back under the new epoch before any
-// message is answered. The write-back is skipped if the key was never written.
-func (o *owner) opened(a *activation) {
+// becomeActive is called once a quorum has promised. It makes the activation active, with the
+// newest state among the promises. The first commit writes that state back under the new epoch
+// before any message is answered. The write-back is skipped if the key was never written.
+func (o *owner) becomeActive(a *activation) {
 	// The highest stamp in a quorum is that of the last commit, or of a later write that was never
 	// acknowledged. Either is correct.
 	best := a.slot.stamp
@@ -210,8 +211,8 @@ func (o *owner) opened(a *activation) {
 	a.opened = o.env.now
 	a.stamp = best
 	a.committed = best
-	// Perhaps only a minority has this state. Without the write-back, a caller could read it, and a
-	// later activation could then choose another one.
+	// Perhaps only a minority has this state. Without the write-back, a caller could read it, and
+	// a later activation could then choose another one.
 	a.full = !best.IsZero()
 	a.pages = NewPages(pages)
 	a.size = copySize{}
@@ -242,9 +243,9 @@ func (o *owner) resumeWork(a *activation) {
 	}
 }
 
-// again handles the retry timer of an activation's operation. Depending on the state, it resends
-// the request, moves on without an answer, or repairs lagging replicas.
-func (o *owner) again(op uint64) {
+// retryOperation handles the retry timer of an activation's operation. Depending on the state, it
+// resends the request, moves on without an answer, or repairs lagging replicas.
+func (o *owner) retryOperation(op uint64) {
 	a := o.activationByOp(op)
 	if a == nil || a.due == 0 || a.due > o.env.now {
 		return // the timer is stale
@@ -284,7 +285,7 @@ func (o *owner) again(op uint64) {
 			o.mailboxes.watchDeadlines(a)
 		}
 	}
-	o.proposer.wake(a, a.resendAfter())
+	o.proposer.scheduleRetry(a, a.resendAfter())
 }
 
 // windDown ends an activation gracefully. It redirects the messages that have not been executed,
@@ -297,7 +298,7 @@ func (o *owner) windDown(a *activation, reason string) {
 	owner := o.cluster.place(a.slot).owner
 	o.mailboxes.resume(a) // long polls are redirected too
 	for _, h := range a.mailbox {
-		o.mailboxes.unhold(h)
+		o.mailboxes.unreserve(h)
 		o.callers.answer(h, Result{Code: CodeRedirect, Owner: owner, Text: "the key moved"})
 	}
 	a.mailbox = nil
@@ -316,7 +317,7 @@ func (o *owner) settle(a *activation) {
 	if a.ending != "" && !a.hasUncommitted() && o.acts[a.id] == a {
 		o.end(a, a.ending)
 	}
-	a.rest(o.env)
+	a.freeWorkIfIdle(o.env)
 }
 
 // end removes an activation and answers all its messages. A write in flight may or may not be
@@ -331,7 +332,7 @@ func (o *owner) end(a *activation, reason string) {
 	delete(o.acts, a.id)
 	o.order.remove(&a.listNode)
 	o.proposer.closeOp(a)
-	o.starts.begun(a)
+	o.starts.release(a)
 	a.slot.act = nil
 	o.copies.cache.reweigh(a.slot)
 	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
@@ -362,7 +363,7 @@ func (o *owner) end(a *activation, reason string) {
 	}
 	o.mailboxes.resume(a) // long polls are redirected too
 	for _, h := range a.mailbox {
-		o.mailboxes.unhold(h)
+		o.mailboxes.unreserve(h)
 		o.callers.answer(h, retry)
 	}
 	// New owners have waited for this activation to finish.
@@ -391,9 +392,9 @@ func (o *owner) idleTimeout(a *activation) time.Duration {
 	return d
 }
 
-// idle ends an activation that has had no messages for its idle timeout. If the key has background
-// work, the runner is asked first.
-func (o *owner) idle(a *activation) {
+// endIfIdle ends an activation that has had no messages for its idle timeout. If the key has
+// background work, the runner is asked first.
+func (o *owner) endIfIdle(a *activation) {
 	d := o.idleTimeout(a)
 	if d == 0 {
 		return

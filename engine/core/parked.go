@@ -27,7 +27,7 @@ func (p *parked) release() {
 	for rest.len() > 0 {
 		p.ready.push(rest.pop())
 	}
-	p.env.total.parked.leave(len(p.messages))
+	p.env.total.parked.release(len(p.messages))
 	p.messages = nil
 }
 
@@ -41,8 +41,8 @@ const maxParked = 8192
 func (p *parked) add(m Message) {
 	b, ask := m.Body.(*Ask)
 	switch {
-	case p.env.total.parked.take(maxParked):
-		p.messages = append(p.messages, p.kept(m))
+	case p.env.total.parked.tryAcquire(maxParked):
+		p.messages = append(p.messages, p.withArrivalTime(m))
 		if ask {
 			p.watch(b.Deadline)
 		}
@@ -52,9 +52,10 @@ func (p *parked) add(m Message) {
 	}
 }
 
-// kept returns m stamped with the current time, as the start of its wait for a newer placement.
-func (p *parked) kept(m Message) Message {
-	m.came = max(p.env.now, 1)
+// withArrivalTime returns m stamped with the current time, as the start of its wait for a newer
+// placement.
+func (p *parked) withArrivalTime(m Message) Message {
+	m.parkedAt = max(p.env.now, 1)
 	return m
 }
 
@@ -75,7 +76,7 @@ func (p *parked) expire() {
 		return // stale timer: its deadline is no longer the earliest one
 	}
 	p.expires = 0
-	left := p.env.walkAlone()
+	left := p.env.memberWalkBudget()
 	p.messages = slices.DeleteFunc(p.messages, func(m Message) bool {
 		b, ask := m.Body.(*Ask)
 		if !ask {
@@ -87,7 +88,7 @@ func (p *parked) expire() {
 			return false
 		}
 		left--
-		p.env.total.parked.leave(1)
+		p.env.total.parked.release(1)
 		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
 		p.cluster.refuse(m.From, b.ID, CodeUnavailable, why)
 		return true

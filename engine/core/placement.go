@@ -15,21 +15,22 @@ type placement struct {
 	*Assignment
 	self MemberInfo
 	gen  uint64 // value of cluster.gen when this placement was adopted
-	// relaid is true if the replica counts or the Kept lists differ from the previous placement.
-	relaid bool
+	// layoutChanged is true if the replica counts or the Kept lists differ from the previous
+	// placement.
+	layoutChanged bool
 	// fencesAll is true if Delivery differs from the previous placement.
 	fencesAll bool
-	// jump is true if this member skipped versions between the previous placement and this one.
-	// The replica sets of every key are then assumed to have changed.
-	jump bool
+	// skippedVersions is true if this member skipped versions between the previous placement and
+	// this one. The replica sets of every key are then assumed to have changed.
+	skippedVersions bool
 	// trimmed is true if old placements were dropped from cluster.hist when this one was adopted.
 	// That may have raised the fences of keys (see placed.fence).
 	trimmed bool
-	// sameRuns is true if the members and their incarnations are the same as in the previous
-	// placement.
-	sameRuns bool
-	knowing  knowing
-	named    string // cached result of where, "" until the first call
+	// sameIncarnations is true if the members and their incarnations are the same as in the
+	// previous placement.
+	sameIncarnations bool
+	partialTypes     partialTypes
+	named            string // cached result of where, "" until the first call
 	// lastType and lastWidth cache the last result of width, because consecutive lookups are
 	// mostly for the same type.
 	lastType   string
@@ -52,9 +53,9 @@ func newPlacement(v *Placement, old *placement, self string) (p *placement, err 
 	var previous *Assignment
 	if old != nil {
 		previous = old.Assignment
-		p.relaid = !sameLayout(old.Placement, v)
-		p.jump = v.Version > old.Version+1
-		p.sameRuns = sameRuns(old.Placement, v)
+		p.layoutChanged = !sameLayout(old.Placement, v)
+		p.skippedVersions = v.Version > old.Version+1
+		p.sameIncarnations = sameIncarnations(old.Placement, v)
 	}
 	if prebuilt, _ := v.Prebuilt.(*Assignment); prebuilt != nil && prebuilt.holder == self {
 		previous = prebuilt
@@ -64,7 +65,7 @@ func newPlacement(v *Placement, old *placement, self string) (p *placement, err 
 		return nil, err
 	}
 	p.self, _ = v.Member(self)
-	p.knowing = knowingOf(p)
+	p.partialTypes = partialTypesOf(p)
 	return p, nil
 }
 
@@ -179,7 +180,7 @@ func (p *placement) owner(s []string, typ string) string {
 	owner := ""
 	for _, id := range s {
 		m, ok := p.Member(id)
-		if !ok || m.Down || m.Refilling || !p.runs(m, typ) {
+		if !ok || m.Down || m.Refilling || !p.canRun(m, typ) {
 			continue
 		}
 		if !m.Yields {
@@ -209,7 +210,7 @@ func sameSets(a, b *placement, t ring.Token, w width) bool {
 	if !equalSets(as, bs) || !equalSets(asn, bsn) {
 		return false
 	}
-	if a.sameRuns {
+	if a.sameIncarnations {
 		return true
 	}
 	// A new incarnation has lost what the old one acknowledged, so it is another replica.
@@ -231,17 +232,18 @@ func equalSets(a, b []string) bool {
 	return isSameSlice || slices.Equal(a, b)
 }
 
-// quiet reports whether the new placement p needs no action, because it equals the old one in
-// every field that this member acts on. That is true for most new revisions, for example when one
-// only records a progress report, or a submitted change that has not begun.
-func quiet(old, p *Placement) bool {
+// needsNoAction reports whether the new placement p needs no action, because it equals the old one
+// in every field that this member acts on. That is true for most new revisions, for example when
+// one only records a progress report, or a submitted change that has not begun.
+func needsNoAction(old, p *Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
 		sameTypes(old, p)
 }
 
-// sameRuns reports whether two placements have the same members with the same incarnations.
-func sameRuns(a, b *Placement) bool {
+// sameIncarnations reports whether two placements have the same members with the same
+// incarnations.
+func sameIncarnations(a, b *Placement) bool {
 	return slices.EqualFunc(a.Members, b.Members, func(x, y MemberInfo) bool { return x.ID == y.ID && x.Incarnation == y.Incarnation })
 }
 
@@ -251,7 +253,7 @@ func (p *placement) sameOwners(old *placement) bool {
 	if hasPinnedTypes(p.Placement) && (p.next != old.next || p.target != old.target) {
 		return false
 	}
-	return !p.jump && !p.relaid && p.sameRuns && p.base == old.base &&
+	return !p.skippedVersions && !p.layoutChanged && p.sameIncarnations && p.base == old.base &&
 		maps.Equal(p.Replicas, old.Replicas) && slices.Equal(p.Members, old.Members) &&
 		sameTypes(p.Placement, old.Placement)
 }

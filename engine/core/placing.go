@@ -14,12 +14,12 @@ type cluster struct {
 	env *env
 
 	placement *placement
-	gen       uint64                 // generation; incremented whenever keys may have moved
-	hist      []*placement           // adopted placements, oldest first; the last is the current one
-	arcs      arcs                   // locations by token range, cached for generation gen
-	known     map[knownPlace]*placed // locations that depend on the type or pinned member, for gen
-	recent    [recentPlaces]*placed  // interned locations, by a hash of their replica sets
-	rings     []*ring.Ring           // the distinct rings in hist, and those of later steps
+	gen       uint64                // generation; incremented whenever keys may have moved
+	hist      []*placement          // adopted placements, oldest first; the last is the current one
+	arcs      arcs                  // locations by token range, cached for generation gen
+	known     map[typePlace]*placed // locations that depend on the type or pinned member, for gen
+	recent    [recentPlaces]*placed // interned locations, by a hash of their replica sets
+	rings     []*ring.Ring          // the distinct rings in hist, and those of later steps
 	links     links
 	full      []string    // see Reach.Full
 	past      []pastLinks // earlier states of links, oldest first
@@ -31,7 +31,7 @@ type cluster struct {
 }
 
 func newCluster(e *env) *cluster {
-	return &cluster{env: e, pushed: map[string]pushMark{}, known: map[knownPlace]*placed{}}
+	return &cluster{env: e, pushed: map[string]pushMark{}, known: map[typePlace]*placed{}}
 }
 
 // enter makes v the current placement, unless it is outdated or invalid. It reports whether
@@ -46,7 +46,7 @@ func (c *cluster) enter(v *Placement) bool {
 		c.env.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
 		return false
 	}
-	if old != nil && quiet(old.Placement, v) {
+	if old != nil && needsNoAction(old.Placement, v) {
 		old.Placement = v // the rings and everything derived from them stay valid
 		return false
 	}
@@ -265,7 +265,7 @@ func (c *cluster) placeKey(t ring.Token, k Key) *placed {
 	if w.base == Pinned {
 		return c.placePinned(k)
 	}
-	return c.placeKnown(c.placeToken(t, w), k.Type)
+	return c.placeForType(c.placeToken(t, w), k.Type)
 }
 
 // Pinned is the special replica count that marks an actor type as having pinned keys. A pinned key
@@ -280,7 +280,7 @@ func PinnedTo(k Key) string { return k.Name[strings.LastIndexByte(k.Name, '@')+1
 // placePinned returns the replica set and owner of a pinned key. All keys of a type that are
 // pinned to the same member share one cached result.
 func (c *cluster) placePinned(k Key) *placed {
-	at := knownPlace{typ: k.Type, member: PinnedTo(k)}
+	at := typePlace{typ: k.Type, member: PinnedTo(k)}
 	if p := c.known[at]; p != nil {
 		return p
 	}
@@ -308,7 +308,7 @@ func (c *cluster) pinnedTo(id, typ string) *placed {
 	for i := len(c.hist) - 1; i > 0; i-- {
 		after, _ := c.hist[i].Member(id)
 		before, _ := c.hist[i-1].Member(id)
-		if after.Incarnation != before.Incarnation || c.hist[i].jump {
+		if after.Incarnation != before.Incarnation || c.hist[i].skippedVersions {
 			p.fence = c.hist[i].Version
 			break
 		}
@@ -356,7 +356,7 @@ func (c *cluster) fence(t ring.Token, w width) uint64 {
 		}
 		// A fence that is too high only makes owners resend. One that is too low lets an outdated
 		// quorum commit. So assume a change wherever this member cannot rule it out.
-		affectsAllKeys := after.jump || after.relaid || after.fencesAll
+		affectsAllKeys := after.skippedVersions || after.layoutChanged || after.fencesAll
 		if affectsAllKeys || !sameSets(after, before, t, w) {
 			return after.Version
 		}
@@ -396,14 +396,14 @@ func (c *cluster) formerOwner(s *slot) string {
 // ownerThen returns the owner of a key under an earlier placement h and earlier reachability l.
 func (c *cluster) ownerThen(h *placement, l *links, s *slot) string {
 	w := widthOf(h.Placement, s.id.Type)
-	if l.whole() {
+	if l.isHealthy() {
 		return h.owner(h.now.Replicas(s.token, w.base), s.id.Type)
 	}
 	p := &placed{} // has only what ownerBy needs
 	p.s, p.sn = h.sets(s.token, w)
 	p.up = h.up(p.s)
 	o, how := c.ownerBy(l, p, s.id.Type)
-	if o == c.env.cfg.Self && how >= fitAlone { // this member was cut off, so another one owned the key
+	if o == c.env.cfg.Self && how >= fitNoMajority { // this member was cut off, so another one owned the key
 		for _, id := range p.up {
 			if id != c.env.cfg.Self {
 				return id

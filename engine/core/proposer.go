@@ -53,9 +53,9 @@ func (pr *proposer) renumber(a *activation) {
 	a.due = 0
 }
 
-// wake sets the timer that retries the activation's outstanding request after d, unless it already
-// fires sooner. So several answers that ask for a retry cause only one resend.
-func (pr *proposer) wake(a *activation, d Time) {
+// scheduleRetry sets the timer that retries the activation's outstanding request after d, unless
+// it already fires sooner. So several answers that ask for a retry cause only one resend.
+func (pr *proposer) scheduleRetry(a *activation, d Time) {
 	if a.due != 0 && a.due <= pr.env.now+d {
 		return
 	}
@@ -65,7 +65,7 @@ func (pr *proposer) wake(a *activation, d Time) {
 
 func (pr *proposer) askRelease(a *activation) {
 	pr.cluster.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
-	pr.wake(a, releaseAgain)
+	pr.scheduleRetry(a, releaseAgain)
 }
 
 // startPrepare asks the replicas for a promise under a new epoch.
@@ -74,39 +74,39 @@ func (pr *proposer) startPrepare(a *activation) {
 	a.state = preparing
 	a.version = p.fence
 	a.epoch = Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
-	a.sure = pr.env.now
+	a.confirmedAt = pr.env.now
 	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also counts as a change
 		a.since = pr.copies.changedAt(a.slot)
 	}
 	a.have = a.slot.stamp
 	pr.newOp(a)
 	pr.sendPrepare(a)
-	pr.wake(a, a.resendAfter())
+	pr.scheduleRetry(a, a.resendAfter())
 }
 
 // sendPrepare sends the Prepare to the members of both replica sets that have not promised yet.
 func (pr *proposer) sendPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
-		if !a.agrees(id) {
+		if !a.hasAcked(id) {
 			pr.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
 		}
 	}
 }
 
-// pause backs off after a replica has refused to promise an epoch. It abandons the current
+// backOff backs off after a replica has refused to promise an epoch. It abandons the current
 // Prepare, and schedules one with a new epoch after about d.
-func (pr *proposer) pause(a *activation, d Time) {
+func (pr *proposer) backOff(a *activation, d Time) {
 	pr.renumber(a)
 	a.state = preparing
 	a.epoch = Epoch{}
-	pr.wake(a, d/2+Time(mix(a.op)%uint64(d)))
+	pr.scheduleRetry(a, d/2+Time(mix(a.op)%uint64(d)))
 }
 
 // sendRound sends the round to the members of both replica sets that have not acknowledged it. It
 // sends to this member at once, and to the others at the end of the Step (see sendRounds).
 func (pr *proposer) sendRound(a *activation) {
-	if pr.cluster.place(a.slot).counts && !a.agrees(pr.env.cfg.Self) {
+	if pr.cluster.place(a.slot).counts && !a.hasAcked(pr.env.cfg.Self) {
 		pr.sendRoundTo(a, pr.env.cfg.Self)
 	}
 	pr.unsent = append(pr.unsent, a.op)
@@ -123,7 +123,7 @@ func (pr *proposer) sendRounds() {
 		}
 		p := pr.cluster.place(a.slot)
 		for _, id := range union(p.s, p.sn) {
-			if id != pr.env.cfg.Self && !a.agrees(id) {
+			if id != pr.env.cfg.Self && !a.hasAcked(id) {
 				pr.sendRoundTo(a, id)
 			}
 		}
@@ -170,18 +170,18 @@ func (pr *proposer) sendWhole(to string, k Key, op uint64) {
 		}
 		a.wholes[to] = a.op
 	}
-	a.rest(pr.env)
+	a.freeWorkIfIdle(pr.env)
 }
 
-// caughtUp closes the operation if all replicas have acknowledged the last round, and
+// closeIfAllAcked closes the operation if all replicas have acknowledged the last round, and
 // reports whether they have.
-func (pr *proposer) caughtUp(a *activation) bool {
+func (pr *proposer) closeIfAllAcked(a *activation) bool {
 	p := pr.cluster.place(a.slot)
 	if len(a.answers) < len(p.s) {
 		return false
 	}
 	for _, id := range union(p.s, p.sn) {
-		if !a.agrees(id) {
+		if !a.hasAcked(id) {
 			return false
 		}
 	}
@@ -189,29 +189,29 @@ func (pr *proposer) caughtUp(a *activation) bool {
 	return true
 }
 
-// agreed records a replica's answer that arrives after its round has reached a quorum. Once all
-// replicas have acknowledged the round, none needs a repair any more.
-func (pr *proposer) agreed(a *activation, from string, code Code) {
-	a.answered(replicaAnswer{from: from, code: code})
-	if pr.caughtUp(a) {
+// recordLateAnswer records a replica's answer that arrives after its round has reached a quorum.
+// Once all replicas have acknowledged the round, none needs a repair any more.
+func (pr *proposer) recordLateAnswer(a *activation, from string, code Code) {
+	a.recordAnswer(replicaAnswer{from: from, code: code})
+	if pr.closeIfAllAcked(a) {
 		a.missed = false
-		a.rest(pr.env)
+		a.freeWorkIfIdle(pr.env)
 	}
 }
 
 // repair sends the last committed state to the replicas that have not confirmed that they hold it.
 func (pr *proposer) repair(a *activation) {
-	allAcked := pr.caughtUp(a)
+	allAcked := pr.closeIfAllAcked(a)
 	if allAcked || a.committed.IsZero() {
 		return
 	}
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
-		if !a.agrees(id) && !pr.cluster.isDown(id) {
+		if !a.hasAcked(id) && !pr.cluster.isDown(id) {
 			pr.sendWhole(id, a.slot.id, a.op)
 		}
 	}
-	pr.wake(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
+	pr.scheduleRetry(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
 	a.tries++
 }
 
@@ -226,10 +226,10 @@ func (pr *proposer) reviewRound(a *activation, p *placed) {
 	if a.round == nil {
 		// The round has had its quorum. Only the repair of the other replicas begins again.
 		pr.newOp(a)
-		pr.wake(a, repairFirst)
+		pr.scheduleRetry(a, repairFirst)
 		return
 	}
 	pr.newOp(a)
 	pr.sendRound(a)
-	pr.wake(a, a.resendAfter())
+	pr.scheduleRetry(a, a.resendAfter())
 }

@@ -86,7 +86,7 @@ func (s *Stats) Add(o Stats) {
 // counted.
 func (c *Core) Busy() int {
 	n := c.owner.mailboxes.queued() + len(c.owner.running) + c.owner.rounds
-	if c.owner.order.next != nil {
+	if c.owner.order.cursor != nil {
 		n++
 	}
 	return n
@@ -141,14 +141,14 @@ func (c *Core) Explain(k Key) Explanation {
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
 	case p.owner == "":
-		e.Why = c.cluster.nobody(k, p)
+		e.Why = c.cluster.noOwnerReason(k, p)
 	case s.act != nil:
 		e.Activation = s.act.state.String()
 		e.Epoch = s.act.epoch
 		e.Waiting = len(s.act.mailbox)
 		isWaiting := s.act.state != active || s.act.round != nil || s.act.executing != nil
 		if isWaiting {
-			e.Why = s.act.why(c.cluster)
+			e.Why = s.act.waitReason(c.cluster)
 		}
 	case !e.Filled && p.counts:
 		// A member of S gets a missing key by a refill, and a new member of S' by the step's fill.
@@ -243,7 +243,7 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		// The index may lack matching keys, so this member must not count toward a majority.
 		return out
 	}
-	budget := c.env.walkAlone() / 2
+	budget := c.env.memberWalkBudget() / 2
 	visit := func(e Position) bool {
 		isPastEnd := q.Before != "" && q.Direction.Compare(e.Key.Name, q.Before) >= 0
 		switch {
@@ -299,8 +299,8 @@ func (c *Core) State(k Key) (Stamp, []Page) {
 // found and whose handover is not finished.
 func (c *Core) Left(maximum int) []string {
 	var out []string
-	for at := c.owner.order.first; at != nil && len(out) < maximum; at = at.then {
-		a := at.of
+	for at := c.owner.order.first; at != nil && len(out) < maximum; at = at.next {
+		a := at.value
 		what := a.state.String()
 		switch {
 		case a.executing != nil:

@@ -55,7 +55,7 @@ func (c *credit) earn(bytesPerSecond int64) bool {
 	if balance < 0 {
 		c.bytes = min(balance+pool.bytes, 0) // take no more from the pool than the debt
 	} else {
-		c.bytes = min(balance, float64(c.env.each(rateBurst)))
+		c.bytes = min(balance, float64(c.env.perShard(rateBurst)))
 	}
 	pool.bytes += balance - c.bytes
 	return c.bytes >= 0

@@ -38,22 +38,24 @@ func newLinks(r Reach) links {
 
 func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
-// whole reports whether the cluster is fully connected, and no member has asked to avoid owning
-// keys.
-func (l *links) whole() bool { return len(l.apart)+len(l.yielding) == 0 }
+// isHealthy reports whether the cluster is fully connected, and no member has asked to avoid
+// owning keys.
+func (l *links) isHealthy() bool { return len(l.apart)+len(l.yielding) == 0 }
 
 func (l *links) equal(o *links) bool {
 	return maps.Equal(l.apart, o.apart) && maps.Equal(l.yielding, o.yielding)
 }
 
-// join reports whether two members can reach each other, as far as is known.
-func (l *links) join(a, b string) bool { return len(l.apart) == 0 || a == b || !l.apart[pair(a, b)] }
+// connected reports whether two members can reach each other, as far as is known.
+func (l *links) connected(a, b string) bool {
+	return len(l.apart) == 0 || a == b || !l.apart[pair(a, b)]
+}
 
 // reachesMajority reports whether a member can reach a majority of a set.
 func (l *links) reachesMajority(id string, set []string) bool {
 	n := 0
 	for _, x := range set {
-		if l.join(id, x) {
+		if l.connected(id, x) {
 			n++
 		}
 	}
@@ -65,10 +67,10 @@ func (l *links) reachesMajority(id string, set []string) bool {
 type fitness int
 
 const (
-	fit         fitness = iota
-	fitYielding         // it could commit, but prefers that others own its keys
-	fitAlone            // it cannot reach a majority of the key's replicas
-	fitNowhere          // this member cannot reach it, not even through another member
+	fit            fitness = iota
+	fitYielding            // it could commit, but prefers that others own its keys
+	fitNoMajority          // it cannot reach a majority of the key's replicas
+	fitUnreachable         // this member cannot reach it, not even through another member
 )
 
 // pastLinks is an earlier reachability view, which was replaced at time until.
@@ -86,8 +88,9 @@ const (
 	maxPastChanges = 8
 )
 
-// connect makes r the current reachability view. It reports whether keys may have other owners now.
-func (c *cluster) connect(r Reach) bool {
+// setReach makes r the current reachability view. It reports whether keys may have other owners
+// now.
+func (c *cluster) setReach(r Reach) bool {
 	c.full = r.Full
 	now := newLinks(r)
 	if now.equal(&c.links) {
@@ -107,10 +110,10 @@ func (c *cluster) connect(r Reach) bool {
 func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
 	id := m.ID
 	switch {
-	case c.way(l, id, nil) == "":
-		return fitNowhere
+	case c.nextHop(l, id, nil) == "":
+		return fitUnreachable
 	case !l.reachesMajority(id, p.s) || !l.reachesMajority(id, p.sn):
-		return fitAlone
+		return fitNoMajority
 	case l.yielding[id] || m.Yields:
 		return fitYielding
 	}
@@ -120,13 +123,13 @@ func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
 // ownerBy returns the owner of a key under the reachability view l, and that owner's fitness. typ
 // is the key's type, or "" if all members can run it.
 func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fitness) {
-	if l.whole() {
+	if l.isHealthy() {
 		return c.placement.owner(p.s, typ), fit
 	}
-	how = fitNowhere + 1
+	how = fitUnreachable + 1
 	for _, id := range p.up {
 		m, _ := c.placement.Member(id)
-		if f := c.fitness(l, &m, p); f < how && c.placement.runs(m, typ) {
+		if f := c.fitness(l, &m, p); f < how && c.placement.canRun(m, typ) {
 			owner = id
 			how = f
 		}
@@ -134,18 +137,18 @@ func (c *cluster) ownerBy(l *links, p *placed, typ string) (owner string, how fi
 	return owner, how
 }
 
-// way returns the next hop for a message to the given member: that member if it is directly
+// nextHop returns the next hop for a message to the given member: that member if it is directly
 // reachable, and otherwise one that can forward the message. The members listed in the last
 // argument are preferred, because they know the key. It returns "" if there is no route.
-func (c *cluster) way(l *links, to string, first []string) string {
+func (c *cluster) nextHop(l *links, to string, first []string) string {
 	self := c.env.cfg.Self
-	if l.join(self, to) {
+	if l.connected(self, to) {
 		return to
 	}
 	passes := func(id string) bool {
 		m, ok := c.placement.Member(id)
 		isUp := ok && !m.Down && m.Incarnation != 0
-		return isUp && id != to && id != self && l.join(self, id) && l.join(id, to)
+		return isUp && id != to && id != self && l.connected(self, id) && l.connected(id, to)
 	}
 	if i := slices.IndexFunc(first, passes); i >= 0 {
 		return first[i]
@@ -164,11 +167,11 @@ func (c *cluster) way(l *links, to string, first []string) string {
 // incarnation is 0.
 func (c *cluster) canRelease(id string) bool {
 	m, ok := c.placement.Member(id)
-	return ok && m.Incarnation != 0 && !m.Down && c.links.join(c.env.cfg.Self, id)
+	return ok && m.Incarnation != 0 && !m.Down && c.links.connected(c.env.cfg.Self, id)
 }
 
 // unreachable reports whether an incarnation of a member can no longer answer this member.
 func (c *cluster) unreachable(id string, inc uint64) bool {
 	m, ok := c.placement.Member(id)
-	return !ok || m.Down || m.Incarnation != inc || !c.links.join(c.env.cfg.Self, id)
+	return !ok || m.Down || m.Incarnation != inc || !c.links.connected(c.env.cfg.Self, id)
 }

@@ -99,22 +99,22 @@ func isAnswer(b Body) bool {
 	return false
 }
 
-// take handles an incoming message. A request is queued instead if earlier requests, which had to
-// wait for a placement, have not been handled yet. That keeps each member's requests in arrival
-// order.
-func (c *Core) take(m *Message) {
+// receiveInOrder handles an incoming message. A request is queued instead if earlier requests,
+// which had to wait for a placement, have not been handled yet. That keeps each member's requests
+// in arrival order.
+func (c *Core) receiveInOrder(m *Message) {
 	_, isPlacement := m.Body.(*NewPlacement)
 	if c.parked.ready.len() == 0 || isPlacement || isAnswer(m.Body) {
 		c.receive(m)
 		return
 	}
-	c.parked.ready.push(c.parked.kept(*m))
+	c.parked.ready.push(c.parked.withArrivalTime(*m))
 }
 
 // receiveParked handles a bounded number of the requests that had to wait for a newer placement,
 // now that it has arrived.
 func (c *Core) receiveParked() {
-	for n := min(c.parked.ready.len(), c.env.walkAlone()/4+1); n > 0; n-- {
+	for n := min(c.parked.ready.len(), c.env.memberWalkBudget()/4+1); n > 0; n-- {
 		m := c.parked.ready.pop()
 		c.receive(&m)
 	}

@@ -113,7 +113,7 @@ func (r *receiver) reviewRefill(old *placement) {
 	}
 	// Start over if the replica sets have changed. The sources' earlier answers cover only the
 	// keys that they held at the time, not keys that they have gained since.
-	outdated := f.on && !f.done && (old.base != v.base || v.relaid)
+	outdated := f.on && !f.done && (old.base != v.base || v.layoutChanged)
 	if !f.on || outdated {
 		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
 		next.hasFilled = f.hasFilled

@@ -37,17 +37,17 @@ func (r *relays) remove(op uint64) *relay {
 	if x != nil {
 		delete(r.open, op)
 		r.order.remove(&x.listNode)
-		r.permits.leave(1)
+		r.permits.release(1)
 	}
 	return x
 }
 
-// passOn forwards a call to the key's owner, on behalf of a member that cannot reach the owner.
-func (r *router) passOn(m *Message, b *Ask, owner string) {
+// forward forwards a call to the key's owner, on behalf of a member that cannot reach the owner.
+func (r *router) forward(m *Message, b *Ask, owner string) {
 	x := *b
 	x.Pass = false // at most one hop, so that members with different views cannot form a loop
 	if b.ID != 0 { // otherwise nobody waits for an answer
-		if !r.relays.permits.take(r.env.cfg.Limits.Queued) {
+		if !r.relays.permits.tryAcquire(r.env.cfg.Limits.Queued) {
 			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)
 			r.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
 			return
@@ -97,7 +97,7 @@ func (r *router) reviewRelays() {
 // reviewSomeRelays fails the forwarded calls that can no longer be answered, because the
 // connection to the owner is lost. It checks a bounded number at a time.
 func (r *router) reviewSomeRelays() {
-	for n := 0; n < r.env.walkAlone(); n++ {
+	for n := 0; n < r.env.memberWalkBudget(); n++ {
 		x := r.relays.order.take()
 		if x == nil {
 			r.relays.lost = nil

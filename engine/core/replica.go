@@ -50,7 +50,7 @@ func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
 			ans.Code = CodeRefused
 		} else {
 			r.copies.promise(s, b.Epoch)
-			r.owner.overtaken(s)
+			r.owner.endIfFenced(s)
 			ans.Stamp = s.stamp
 			if b.Have.Less(s.stamp) {
 				// The owner lacks this state, which may be the last commit.
@@ -72,11 +72,11 @@ func (r *replica) accept(m *Message, s *slot, b *Accept) {
 		ans.Code = CodeNeedFull // the owner's own copy may be intact
 		if m.From == r.env.cfg.Self {
 			// The page has crossed no network, so this member's memory is damaged.
-			r.env.spoiled(s, "commit")
+			r.env.failCorrupt(s, "commit")
 		}
 	case ans.Code == CodeOK:
 		ans.Code = r.acceptCommit(s, b)
-		r.owner.overtaken(s)
+		r.owner.endIfFenced(s)
 	}
 	if ans.Code != CodeOK {
 		// The owner needs these to send the whole state, or to choose a higher epoch.
@@ -132,7 +132,7 @@ func (r *replica) confirm(m *Message, s *slot, b *Confirm) {
 			ans.Code = r.copies.refusal(s, b.Epoch)
 		} else {
 			r.copies.promise(s, b.Epoch)
-			r.owner.overtaken(s)
+			r.owner.endIfFenced(s)
 		}
 	}
 	ans.Promised = r.copies.effective(s)

@@ -79,8 +79,9 @@ func (o *owner) reviewSome() {
 func (o *owner) reviewActivation(a *activation) {
 	p := o.cluster.place(a.slot)
 	hasSuccessor := p.owner != o.env.cfg.Self && p.owner != ""
+	self := &o.cluster.placement.self
 	switch {
-	case hasSuccessor && a.round != nil && o.cluster.fitness(&o.cluster.links, &o.cluster.placement.self, p) == fitAlone:
+	case hasSuccessor && a.round != nil && o.cluster.fitness(&o.cluster.links, self, p) == fitNoMajority:
 		// The round cannot reach a majority. Callers that still reach this member would wait for it
 		// until their deadlines, although the next owner can serve them.
 		o.end(a, "moved")
@@ -109,25 +110,25 @@ func (o *owner) overtakenSince(a *activation, gen uint64) bool {
 	}
 	for i := range o.cluster.past {
 		was := &o.cluster.past[i]
-		if was.gen <= gen || was.whole() {
+		if was.gen <= gen || was.isHealthy() {
 			continue
 		}
 		p := o.cluster.place(a.slot)
 		self := &o.cluster.placement.self
-		wasCutOff := o.cluster.fitness(&was.links, self, p) == fitAlone
-		if wasCutOff && o.cluster.fitness(&o.cluster.links, self, p) < fitAlone {
+		wasCutOff := o.cluster.fitness(&was.links, self, p) == fitNoMajority
+		if wasCutOff && o.cluster.fitness(&o.cluster.links, self, p) < fitNoMajority {
 			return true
 		}
 	}
 	return false
 }
 
-// overtaken ends the slot's activation if this member has promised a higher epoch while a handler
-// is running or messages are waiting for a change. The handler's changes can never be committed,
-// and it may be blocked. If a round is in flight, the activation stays until the round is
-// answered. The check runs on every request from the new owner, not only on its Prepare, which may
-// have been lost with a connection.
-func (o *owner) overtaken(s *slot) {
+// endIfFenced ends the slot's activation if this member has promised a higher epoch while a
+// handler is running or messages are waiting for a change. The handler's changes can never be
+// committed, and it may be blocked. If a round is in flight, the activation stays until the round
+// is answered. The check runs on every request from the new owner, not only on its Prepare, which
+// may have been lost with a connection.
+func (o *owner) endIfFenced(s *slot) {
 	a := s.act
 	if a == nil || a.state != active || a.round != nil {
 		return

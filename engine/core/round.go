@@ -105,10 +105,10 @@ type round struct {
 	// For a commit, pages and removed are the delta to the previous state. If full is set, pages
 	// is the whole state. The slices are immutable, because the messages to all replicas share
 	// them.
-	full     bool
-	pages    []Page
-	removed  []string
-	followed []string // see Span: metadata of the messages in the batch
+	full    bool
+	pages   []Page
+	removed []string
+	traced  []string // see Span: metadata of the messages in the batch
 }
 
 // flush starts a round that commits or confirms the messages executed since the last one. It does
@@ -128,14 +128,14 @@ func (o *owner) flush(a *activation) {
 		a.full = false
 		r.listChanges(a.pages)
 	}
-	o.follow(r)
+	o.traceRound(r)
 	a.round = r
 	o.rounds++
 	a.tries = 0
 	a.version = o.cluster.place(a.slot).fence
 	o.proposer.newOp(a)
 	o.proposer.sendRound(a)
-	o.proposer.wake(a, a.resendAfter())
+	o.proposer.scheduleRetry(a, a.resendAfter())
 }
 
 // listChanges works out which pages a commit sends to the replicas, and which it removes. The
@@ -185,27 +185,27 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		o.endAfterCollected(a, from)
 		return
 	}
-	alreadyAcked := a.agrees(from)
+	alreadyAcked := a.hasAcked(from)
 	if b.Code == CodeOK && !alreadyAcked {
-		o.agreedSpan(a, from)
+		o.emitAckSpans(a, from)
 	}
 	if a.round == nil {
 		// The round has its quorum. The answer only tells whether this replica needs a repair.
-		o.proposer.agreed(a, from, b.Code)
+		o.proposer.recordLateAnswer(a, from, b.Code)
 		return
 	}
 	if alreadyAcked {
 		// A duplicate must not replace the acknowledgement that is already counted.
 		return
 	}
-	a.answered(replicaAnswer{from: from, code: b.Code})
+	a.recordAnswer(replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
 	case CodeReceiving:
 		// The replica counts once it has filled the key, so ask it again soon.
-		o.proposer.wake(a, receivingWait)
+		o.proposer.scheduleRetry(a, receivingWait)
 	case CodeOK:
 		// Reads need a majority too, which overlaps the promises to any newer owner.
-		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.agrees) {
+		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.hasAcked) {
 			o.committed(a)
 		}
 	}
@@ -221,7 +221,7 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 		o.end(a, "fenced")
 		return
 	}
-	a.answered(replicaAnswer{from: from, code: CodeCollected})
+	a.recordAnswer(replicaAnswer{from: from, code: CodeCollected})
 	o.windDown(a, "fenced")
 }
 
@@ -235,8 +235,8 @@ func (o *owner) committed(a *activation) {
 	a.tries = 0
 	o.rounds--
 	a.committed = r.stamp
-	a.sure = r.began // not now: a replica may have promised a higher epoch since it answered
-	o.starts.begun(a)
+	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
+	o.starts.release(a)
 	// Watchers need only changes of the state. A write-back may complete a former owner's change.
 	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage))
 	if mayChangeState {
@@ -257,19 +257,19 @@ func (o *owner) committed(a *activation) {
 		o.mailboxes.checkDue(a)
 	}
 	r.batch = batch{}
-	allAcked := o.proposer.caughtUp(a)
+	allAcked := o.proposer.closeIfAllAcked(a)
 	if commit {
 		a.missed = !allAcked
 	} else if a.missed {
-		// A replica may lack the last commit. This confirmation has replaced that operation, so its
-		// answers no longer tell which one. Offer the copy to all.
+		// A replica may lack the last commit. This confirmation has replaced that operation, so
+		// its answers no longer tell which one. Offer the copy to all.
 		o.handover.startRepair(a.slot, nil)
 	}
 	o.pump(a)
 	// If pump has ended the activation or begun another round, that takes care of the repair.
 	isLastRound := a.slot.act == a && a.round == nil
 	if isLastRound && commit && a.missed {
-		o.proposer.wake(a, repairFirst)
+		o.proposer.scheduleRetry(a, repairFirst)
 	}
 }
 

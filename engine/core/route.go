@@ -43,24 +43,25 @@ func (r *router) route(p *Call) {
 	p.waiting = false
 	p.sentTo = ""
 	p.gen = r.cluster.gen
-	r.callers.recall(p)
+	r.callers.abandonAttempt(p)
 	if r.cluster.placement == nil {
-		r.callers.wait(p, "no placement is known yet")
+		r.callers.retryLater(p, "no placement is known yet")
 		return
 	}
 	if !r.cluster.registered() { // the owner would not know where to send the answer
-		r.callers.wait(p, "this member is not registered in the placement")
+		r.callers.retryLater(p, "this member is not registered in the placement")
 		return
 	}
 	pl := r.cluster.placeKey(p.token.of(&p.Key), p.Key)
 	if pl.owner == "" {
 		// No replica can run the key now. One may come back before the call's deadline.
-		r.callers.wait(p, r.cluster.nobody(p.Key, pl))
+		r.callers.retryLater(p, r.cluster.noOwnerReason(p.Key, pl))
 		return
 	}
-	to := r.cluster.way(&r.cluster.links, pl.owner, pl.up)
+	to := r.cluster.nextHop(&r.cluster.links, pl.owner, pl.up)
 	if to == "" {
-		r.callers.wait(p, fmt.Sprintf("%s, the owner of %s, cannot be reached from here: %s", pl.owner, p.Key, r.cluster.placement.where()))
+		const format = "%s, the owner of %s, cannot be reached from here: %s"
+		r.callers.retryLater(p, fmt.Sprintf(format, pl.owner, p.Key, r.cluster.placement.where()))
 		return
 	}
 	r.callers.beforeSending(p)
@@ -68,7 +69,10 @@ func (r *router) route(p *Call) {
 	if to == r.env.cfg.Self {
 		// This member is the owner, so the call goes straight into the mailbox.
 		now := r.env.now
-		p.held = held{Request: &p.Request, origin: to, id: p.ID, tried: p.tried(now), came: now, until: margin(now, p.Deadline)}
+		p.held = held{
+			Request: &p.Request, origin: to, id: p.ID,
+			tried: p.tried(now), arrived: now, until: answerDeadline(now, p.Deadline),
+		}
 		r.owner.enqueue(&p.held)
 		return
 	}
@@ -79,12 +83,12 @@ func (r *router) route(p *Call) {
 	r.sendAsk(p, &Ask{ID: p.ask, Pass: to != pl.owner})
 }
 
-// sendAsk completes ask, one attempt of a call, with the call's request, age and deadline. It sends
-// it to the member that the call was routed to.
+// sendAsk completes ask, one attempt of a call, with the call's request, age and deadline. It
+// sends it to the member that the call was routed to.
 func (r *router) sendAsk(p *Call, ask *Ask) {
 	ask.Request = p.Request
 	ask.Tried = p.tried(r.env.now)
-	ask.Deadline = margin(r.env.now, p.Deadline)
+	ask.Deadline = answerDeadline(r.env.now, p.Deadline)
 	r.cluster.send(p.sentTo, ask)
 }
 
@@ -92,7 +96,10 @@ func (r *router) sendAsk(p *Call, ask *Ask) {
 // key, and otherwise forwards or redirects it.
 func (r *router) ask(m *Message, b *Ask) {
 	pl := r.cluster.placeKey(b.Key.Token(), b.Key)
-	h := &held{Request: &b.Request, origin: m.From, id: b.ID, tried: b.Tried, came: cmp.Or(m.came, r.env.now), until: b.Deadline}
+	h := &held{
+		Request: &b.Request, origin: m.From, id: b.ID,
+		tried: b.Tried, arrived: cmp.Or(m.parkedAt, r.env.now), until: b.Deadline,
+	}
 	if !r.cluster.registered() { // an unregistered member must not ask replicas for promises either
 		r.callers.answer(h, Result{Code: CodeRedirect, Text: "member " + r.env.cfg.Self + " is not registered in the placement"})
 		return
@@ -104,16 +111,16 @@ func (r *router) ask(m *Message, b *Ask) {
 		}
 		// Relay the call if the sender asks for that, because it may not reach the owner itself.
 		ownerIsThirdMember := pl.owner != "" && pl.owner != m.From
-		if b.Pass && ownerIsThirdMember && r.cluster.links.join(r.env.cfg.Self, pl.owner) {
-			r.passOn(m, b, pl.owner)
+		if b.Pass && ownerIsThirdMember && r.cluster.links.connected(r.env.cfg.Self, pl.owner) {
+			r.forward(m, b, pl.owner)
 			return
 		}
 		r.callers.answer(h, Result{Code: CodeRedirect, Owner: pl.owner, Text: "another member owns the key"})
 		return
 	}
 	if b.Again != 0 && r.owner.has(b.Key, m.From, b.Again) {
-		// The sender suspects that an answer was lost, but its first attempt is still here and will
-		// be answered.
+		// The sender suspects that an answer was lost, but its first attempt is still here and
+		// will be answered.
 		return
 	}
 	r.owner.enqueue(h)

@@ -46,5 +46,5 @@ func (b *scrub) tick() {
 		b.checked++
 		return true
 	})
-	b.resume = b.env.now.Add(time.Duration(bytes) * time.Second / time.Duration(b.env.each(scrubBytesPerSecond)))
+	b.resume = b.env.now.Add(time.Duration(bytes) * time.Second / time.Duration(b.env.perShard(scrubBytesPerSecond)))
 }

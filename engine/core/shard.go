@@ -19,13 +19,13 @@ const Shards = 8
 // bits of the token. The ring uses the high bits, so each shard has an equal part of every range.
 func ShardOf(k Key, shards int) int { return ShardOfToken(k.Token(), shards) }
 
-// hashed caches the token of a call's key, because it is needed several times. 0 means that it is not
-// computed yet.
-type hashed ring.Token
+// cachedToken caches the token of a call's key, because it is needed several times. 0 means that
+// it is not computed yet.
+type cachedToken ring.Token
 
-func (h *hashed) of(k *Key) ring.Token {
+func (h *cachedToken) of(k *Key) ring.Token {
 	if *h == 0 {
-		*h = hashed(k.Token())
+		*h = cachedToken(k.Token())
 	}
 	return ring.Token(*h)
 }
@@ -69,9 +69,9 @@ type portion struct {
 	total         *total
 }
 
-// each returns one shard's equal part of a member-wide limit, at least 1. This is fair because
+// perShard returns one shard's equal part of a member-wide limit, at least 1. This is fair because
 // keys are spread evenly over the shards.
-func (p *portion) each(limit int) int { return max(1, limit/p.shards) }
+func (p *portion) perShard(limit int) int { return max(1, limit/p.shards) }
 
 // ownMark returns the store key of this shard's instance of the bookkeeping record k.
 func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard) }
@@ -98,20 +98,20 @@ type total struct {
 // semaphore is a non-blocking counting semaphore that the shards of a member share.
 type semaphore struct{ taken atomic.Int64 }
 
-// take acquires one of maximum permits. It reports false if none is available.
-func (p *semaphore) take(maximum int) bool {
+// tryAcquire acquires one of maximum permits. It reports false if none is available.
+func (p *semaphore) tryAcquire(maximum int) bool {
 	if p.taken.Add(1) <= int64(maximum) {
 		return true
 	}
-	p.leave(1)
+	p.release(1)
 	return false
 }
 
-func (p *semaphore) leave(n int) { p.taken.Add(-int64(n)) }
+func (p *semaphore) release(n int) { p.taken.Add(-int64(n)) }
 
-// take reserves capacity in the member's queues for one message of the given size. It reports
-// false if that would exceed maxMessages or maxBytes.
-func (t *total) take(bytes, maxMessages, maxBytes int) bool {
+// tryReserve reserves capacity in the member's queues for one message of the given size. It
+// reports false if that would exceed maxMessages or maxBytes.
+func (t *total) tryReserve(bytes, maxMessages, maxBytes int) bool {
 	t.add(1, bytes)
 	if t.messages.Load() <= int64(maxMessages) && t.bytes.Load() <= int64(maxBytes) {
 		return true

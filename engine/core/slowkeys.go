@@ -20,10 +20,10 @@ const lateWalk = 1 << 14
 func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 	at := map[Key]int{}
 	looked := 0
-	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.then {
+	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.next {
 		looked++
-		p := s.of
-		age := time.Duration(c.env.now - p.came)
+		p := s.value
+		age := time.Duration(c.env.now - p.arrived)
 		if age <= longer {
 			return out // later calls are younger
 		}

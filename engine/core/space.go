@@ -23,7 +23,7 @@ func (c *cluster) neededFullReplica(s *slot, owner string) string {
 		return ""
 	}
 	p := c.place(s)
-	hasSpace := func(id string) bool { return !c.isFull(id) && c.mayAnswer(id) && c.links.join(owner, id) }
+	hasSpace := func(id string) bool { return !c.isFull(id) && c.mayAnswer(id) && c.links.connected(owner, id) }
 	if c.quorum(p, W, hasSpace) {
 		return ""
 	}

@@ -23,8 +23,8 @@ const (
 // beforeSending emits a tracing span for the time that a call had to wait before it could be sent
 // to its owner.
 func (c *callers) beforeSending(p *Call) {
-	if c.env.cfg.Spans && p.Metadata != "" && p.held.came != 0 {
-		c.env.emit(&Span{SpanWaiting, c.env.cfg.Self, p.Key, p.Metadata, p.held.came, c.env.now})
+	if c.env.cfg.Spans && p.Metadata != "" && p.held.arrived != 0 {
+		c.env.emit(&Span{SpanWaiting, c.env.cfg.Self, p.Key, p.Metadata, p.held.arrived, c.env.now})
 	}
 }
 
@@ -34,33 +34,33 @@ func (o *owner) beforeRun(a *activation, h *held) {
 	if !o.env.cfg.Spans || h.Metadata == "" {
 		return
 	}
-	o.env.emit(&Span{SpanHeld, o.env.cfg.Self, h.Key, h.Metadata, h.came, o.env.now})
-	if a.opened > h.came {
-		o.env.emit(&Span{SpanActivation, o.env.cfg.Self, h.Key, h.Metadata, h.came, a.opened})
+	o.env.emit(&Span{SpanHeld, o.env.cfg.Self, h.Key, h.Metadata, h.arrived, o.env.now})
+	if a.opened > h.arrived {
+		o.env.emit(&Span{SpanActivation, o.env.cfg.Self, h.Key, h.Metadata, h.arrived, a.opened})
 	}
 }
 
-// follow saves the trace metadata of the messages in a round, so that each replica's
+// traceRound saves the trace metadata of the messages in a round, so that each replica's
 // acknowledgement can be reported as a span.
-func (o *owner) follow(r *round) {
+func (o *owner) traceRound(r *round) {
 	if !o.env.cfg.Spans {
 		return
 	}
 	for _, x := range r.batch.answers {
 		if x.held.Metadata != "" {
-			r.followed = append(r.followed, x.held.Metadata)
+			r.traced = append(r.traced, x.held.Metadata)
 		}
 	}
 }
 
-// agreedSpan emits tracing spans for the time that a replica took to acknowledge the latest round,
-// even if the round has already reached a quorum without that replica.
-func (o *owner) agreedSpan(a *activation, from string) {
+// emitAckSpans emits tracing spans for the time that a replica took to acknowledge the latest
+// round, even if the round has already reached a quorum without that replica.
+func (o *owner) emitAckSpans(a *activation, from string) {
 	name := SpanConfirm
 	if a.sent.commit {
 		name = SpanCommit
 	}
-	for _, m := range a.sent.followed {
+	for _, m := range a.sent.traced {
 		o.env.emit(&Span{name, from, a.slot.id, m, a.sent.began, o.env.now})
 	}
 }

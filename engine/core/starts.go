@@ -43,9 +43,9 @@ func (l *startLimiter) adapt(now Time) {
 
 func (l *startLimiter) hasCapacity() bool { return l.started < l.allowed }
 
-// begun stops counting an activation against the sweep's limit on concurrent starts. It is called
-// when the activation completes a round or ends.
-func (l *startLimiter) begun(a *activation) {
+// release stops counting an activation against the sweep's limit on concurrent starts. It is
+// called when the activation completes a round or ends.
+func (l *startLimiter) release(a *activation) {
 	if a.wave == l.wave {
 		l.started--
 		a.wave = 0

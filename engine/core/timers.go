@@ -113,12 +113,12 @@ func (c *Core) fire(t timer) {
 	case timerRelay:
 		c.router.expireRelay(t.id)
 	case timerAct:
-		c.owner.again(t.id)
+		c.owner.retryOperation(t.id)
 	case timerDue:
 		c.sweep.wakeIfDue(t.id)
 	case timerIdle:
 		if a := c.owner.renewed(t.id); a != nil {
-			c.owner.idle(a)
+			c.owner.endIfIdle(a)
 		}
 	}
 }

@@ -11,13 +11,13 @@ func sameTypes(a, b *Placement) bool {
 	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
 }
 
-// knowing records the actor types that only some members can run, so that the others do not become
-// their owners. It maps each such type to the IDs of the TypeSets that include it. In the usual
-// case all members can run all types, and it is nil and costs nothing.
-type knowing map[string][]uint64
+// partialTypes records the actor types that only some members can run, so that the others do not
+// become their owners. It maps each such type to the IDs of the TypeSets that include it. In the
+// usual case all members can run all types, and it is nil and costs nothing.
+type partialTypes map[string][]uint64
 
-// knowingOf returns the actor types that some member with keys cannot run, or nil.
-func knowingOf(p *placement) knowing {
+// partialTypesOf returns the actor types that some member with keys cannot run, or nil.
+func partialTypesOf(p *placement) partialTypes {
 	v := p.Placement
 	known := map[string][]uint64{} // by actor type, the TypeSets that include it
 	sets := map[uint64]bool{}      // the TypeSets of the members that may own keys
@@ -38,12 +38,12 @@ func knowingOf(p *placement) knowing {
 			sets[m.Types] = true
 		}
 	}
-	var out knowing
+	var out partialTypes
 	for typ, ids := range known {
 		for set := range sets {
 			if !slices.Contains(ids, set) {
 				if out == nil {
-					out = knowing{}
+					out = partialTypes{}
 				}
 				out[typ] = ids
 				break
@@ -53,47 +53,47 @@ func knowingOf(p *placement) knowing {
 	return out
 }
 
-// runs reports whether a member can run actors of a type. A member that has not reported its types
-// can run all.
-func (p *placement) runs(m MemberInfo, typ string) bool {
-	ids, partly := p.knowing[typ]
+// canRun reports whether a member can run actors of a type. A member that has not reported its
+// types can run all.
+func (p *placement) canRun(m MemberInfo, typ string) bool {
+	ids, partly := p.partialTypes[typ]
 	return !partly || m.Types == 0 || slices.Contains(ids, m.Types)
 }
 
-// knownPlace is the key for caching owners that depend on the actor type (cluster.known). It
+// typePlace is the key for caching owners that depend on the actor type (cluster.known). It
 // identifies the keys of one type, either in one token range or pinned to one member.
-type knownPlace struct {
+type typePlace struct {
 	arc    *placed
 	typ    string
 	member string
 }
 
-// placeKnown returns p with an owner that can run the given type, if only some members can. For
+// placeForType returns p with an owner that can run the given type, if only some members can. For
 // other types it returns p unchanged. Any member may hold copies. The result is cached, so that
 // the keys of a token range share it.
-func (c *cluster) placeKnown(p *placed, typ string) *placed {
-	if _, partly := c.placement.knowing[typ]; !partly {
+func (c *cluster) placeForType(p *placed, typ string) *placed {
+	if _, partly := c.placement.partialTypes[typ]; !partly {
 		return p
 	}
-	if q := c.known[knownPlace{arc: p, typ: typ}]; q != nil {
+	if q := c.known[typePlace{arc: p, typ: typ}]; q != nil {
 		return q
 	}
 	q := new(placed)
 	*q = *p
 	q.owner, _ = c.ownerBy(&c.links, p, typ)
-	c.known[knownPlace{arc: p, typ: typ}] = q
+	c.known[typePlace{arc: p, typ: typ}] = q
 	return q
 }
 
-// unknown returns the error text for a key that has no owner because none of its live replicas can
-// run its type. It returns "" if that is not the cause.
-func (c *cluster) unknown(k Key, p *placed) string {
-	if len(p.up) == 0 || c.placement.knowing[k.Type] == nil {
+// missingTypeReason returns the error text for a key that has no owner because none of its live
+// replicas can run its type. It returns "" if that is not the cause.
+func (c *cluster) missingTypeReason(k Key, p *placed) string {
+	if len(p.up) == 0 || c.placement.partialTypes[k.Type] == nil {
 		return ""
 	}
 	var others []string
 	for _, m := range c.placement.Members {
-		if c.placement.runs(m, k.Type) {
+		if c.placement.canRun(m, k.Type) {
 			others = append(others, m.ID)
 		}
 	}
@@ -103,8 +103,8 @@ func (c *cluster) unknown(k Key, p *placed) string {
 		strings.Join(p.up, ", "), k.Type, strings.Join(others, ", "))
 }
 
-// nobody returns an error text that explains why a key has no owner.
-func (c *cluster) nobody(k Key, p *placed) string {
+// noOwnerReason returns an error text that explains why a key has no owner.
+func (c *cluster) noOwnerReason(k Key, p *placed) string {
 	if len(c.placement.Base) == 0 {
 		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"
 	}
@@ -112,7 +112,7 @@ func (c *cluster) nobody(k Key, p *placed) string {
 		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member",
 			k, PinnedTo(k))
 	}
-	if why := c.unknown(k, p); why != "" {
+	if why := c.missingTypeReason(k, p); why != "" {
 		return why
 	}
 	return fmt.Sprintf("no member of %v is up and complete: %s", p.s, c.placement.where())

@@ -26,12 +26,12 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	if h.id == 0 {
 		return // already answered, because its deadline passed
 	}
-	if !m.hold(h, maxMessages, maxBytes) {
+	if !m.reserve(h, maxMessages, maxBytes) {
 		m.callers.answer(h, m.full())
 		return
 	}
 	m.waiting++
-	h.until = min(h.until, h.came.Add(2*maxChangeWait)) // leaves time to run it once more
+	h.until = min(h.until, h.arrived.Add(2*maxChangeWait)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
 		// The state has changed since the handler saw it, and no further write may come.
@@ -43,7 +43,9 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 // waitEnd returns when a long poll times out: after 7/8 of the time until its deadline, and after
 // maxChangeWait at most. "No change" is the usual answer, so it must reach the caller before the
 // deadline even on a slow network.
-func (h *held) waitEnd() Time { return min(h.until-(h.until-h.came)/8, h.came.Add(maxChangeWait)) }
+func (h *held) waitEnd() Time {
+	return min(h.until-(h.until-h.arrived)/8, h.arrived.Add(maxChangeWait))
+}
 
 // resume moves the messages that wait for a change back to the mailbox, so that they run again.
 func (m *mailboxes) resume(a *activation) {
@@ -62,11 +64,11 @@ func (m *mailboxes) expireWaiting(a *activation) {
 			keep = append(keep, h)
 			continue
 		}
-		m.unhold(h)
+		m.unreserve(h)
 		m.waiting--
 		m.callers.answer(h, Result{Stamp: a.stamp})
 	}
 	clear(a.waiting[len(keep):])
 	a.waiting = keep
-	a.rest(m.env)
+	a.freeWorkIfIdle(m.env)
 }

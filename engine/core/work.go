@@ -44,9 +44,9 @@ func (a *activation) begin(e *env) {
 	a.committed = a.stamp
 }
 
-// rest frees an activation's struct for work in progress if it is idle, to save memory. Only the
-// actor's state remains, which all replicas have by then.
-func (a *activation) rest(e *env) {
+// freeWorkIfIdle frees an activation's struct for work in progress if it is idle, to save memory.
+// Only the actor's state remains, which all replicas have by then.
+func (a *activation) freeWorkIfIdle(e *env) {
 	w := a.work
 	if w == &e.noWork || a.state != active || w.hasMessages() {
 		return
