@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -174,5 +175,26 @@ func TestScrub(t *testing.T) {
 		if found, _ := find(c); found != k {
 			t.Errorf("page %d of key %s is damaged, and the walk found %q", at.page, k, found)
 		}
+	}
+}
+
+// TestProgressNamesCorruptPull damages the pages in all answers to pulls. Their code is still
+// CodeOK, which must not become the reason for the stall.
+func TestProgressNamesCorruptPull(t *testing.T) {
+	s := newScene(4, aheadAtC)
+	s.drop = func(m Message) bool {
+		if b, ok := m.Body.(*Pulled); ok {
+			for i := range b.Entries {
+				b.Entries[i].Pages = []Page{{Name: "p", Sum: PageSum("p", []byte("state")), Data: []byte("stAte")}}
+			}
+		}
+		return false
+	}
+	s.run(200*ms, map[Time]*Placement{0: s.placement(1, 7, 7, Copy, "abc", "abcd", "", map[string]int{"": 3})})
+	step, _ := s.cores["d"].Progress()
+	const want = "sent a corrupt page"
+	hasReason := func(src SourceProgress) bool { return src.Why == want && src.LastError == want }
+	if !slices.ContainsFunc(step.Sources, hasReason) {
+		t.Errorf("got sources %+v, want one that is stalled with %q", step.Sources, want)
 	}
 }

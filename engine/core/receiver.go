@@ -351,7 +351,11 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	if !merged {
 		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
 		src.notBefore = r.env.now + pullRetryDelay
-		src.fail(b.Code.String(), r.env.now)
+		why := b.Code.String()
+		if b.Code == CodeOK {
+			why = "sent a corrupt page"
+		}
+		src.fail(why, r.env.now)
 		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
 	}
