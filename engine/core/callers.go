@@ -34,8 +34,8 @@ const (
 // progress is the routing and retry state of a Call. It is embedded in the Call to save an
 // allocation.
 type progress struct {
-	token   hashed
-	came    Time
+	token   cachedToken
+	arrived Time
 	sentTo  string // the member it was sent to; "" while it waits to be routed
 	sentInc uint64
 	ask     uint64 // ID of the current attempt at another member; 0: none
@@ -50,7 +50,7 @@ type progress struct {
 	listNode       listNode[Call]
 	gen            uint64 // value of cluster.gen when it was last routed
 
-	held  held // the mailbox entry if this member owns the key; held.came is set when the call first waits
+	held  held // the mailbox entry if this member owns the key; held.arrived is set when the call first waits
 	reply Reply
 }
 
@@ -67,7 +67,8 @@ const timerGranularity = 250 * ms
 func (c *callers) add(p *Call) {
 	c.calls[p.ID] = p
 	c.order.add(&p.listNode, p)
-	p.Deadline, p.came = min(p.Deadline, c.env.now.Add(MaxWait)), c.env.now
+	p.Deadline = min(p.Deadline, c.env.now.Add(MaxWait))
+	p.arrived = c.env.now
 	c.watchCall(p)
 }
 
@@ -90,23 +91,26 @@ func (c *callers) watchCall(p *Call) {
 	c.env.timers.set(at, timer{kind: timerCall, id: p.ID})
 }
 
-// recall abandons the call's current attempt, so that further answers to it are ignored. Otherwise
-// a duplicated redirect would resend the message while the owner already has it.
-func (c *callers) recall(p *Call) {
+// abandonAttempt abandons the call's current attempt, so that further answers to it are ignored.
+// Otherwise a duplicated redirect would resend the message while the owner already has it.
+func (c *callers) abandonAttempt(p *Call) {
 	if p.ask == 0 {
 		return
 	}
 	delete(c.asks, p.ask)
 	delete(c.asks, p.again)
-	p.ask, p.again = 0, 0
+	p.ask = 0
+	p.again = 0
 }
 
-// wait schedules the call to be routed again, with exponential backoff. If the call expires first,
-// it fails with the given text.
-func (c *callers) wait(p *Call, why string) {
-	c.recall(p)
-	p.waiting, p.sentTo, p.why = true, "", why
-	p.held.came = cmp.Or(p.held.came, c.env.now)
+// retryLater schedules the call to be routed again, with exponential backoff. If the call expires
+// first, it fails with the given text.
+func (c *callers) retryLater(p *Call, why string) {
+	c.abandonAttempt(p)
+	p.waiting = true
+	p.sentTo = ""
+	p.why = why
+	p.held.arrived = cmp.Or(p.held.arrived, c.env.now)
 	d := min(retryFirst<<min(p.attempts, 10), maxRetryDelay)
 	p.attempts++
 	c.env.timers.set(c.env.now+d, timer{kind: timerRetry, id: p.ID})
@@ -122,7 +126,7 @@ func (c *callers) finish(p *Call, r Result) {
 		if r.Owner != "" && r.Owner != p.sentTo {
 			c.cluster.wantNewer(p.sentTo, r.Version)
 		}
-		c.wait(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
+		c.retryLater(p, fmt.Sprintf("%s redirected to %q: %s", p.sentTo, r.Owner, r.Text))
 		return
 	}
 	c.done(p, r)
@@ -132,13 +136,16 @@ func (c *callers) finish(p *Call, r Result) {
 // had side effects, a result that means "not executed" becomes CodeUnknownOutcome.
 func (c *callers) done(p *Call, r Result) {
 	if p.hasSideEffects {
+		// These codes would tell the caller that nothing has happened, which is known only of the
+		// last attempt.
 		r.HasSideEffects = true
 		switch r.Code {
 		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:
-			r.Code, r.Text = CodeUnknownOutcome, "an earlier attempt may have run the handler: "+r.Text
+			r.Code = CodeUnknownOutcome
+			r.Text = "an earlier attempt may have run the handler: " + r.Text
 		}
 	}
-	c.recall(p)
+	c.abandonAttempt(p)
 	delete(c.calls, p.ID)
 	c.order.remove(&p.listNode)
 	p.reply = Reply{ID: p.ID, Result: r}
@@ -152,6 +159,7 @@ func (c *callers) answer(h *held, r Result) {
 		return // a message of the engine itself: nobody waits for the answer
 	}
 	if h.origin == c.env.cfg.Self {
+		// The call may have expired, or may have been routed elsewhere since.
 		if p := c.calls[h.id]; p != nil && p.sentTo == c.env.cfg.Self {
 			c.finish(p, r)
 		}
@@ -165,7 +173,7 @@ func (c *callers) answer(h *held, r Result) {
 func (c *callers) expired(id uint64) {
 	p := c.calls[id]
 	if p == nil {
-		return
+		return // it has been answered
 	}
 	if p.Deadline > c.env.now {
 		c.watchCall(p)
@@ -173,6 +181,7 @@ func (c *callers) expired(id uint64) {
 	}
 	r := c.cluster.result(CodeUnavailable, p.why)
 	if p.sentTo != "" {
+		// The owner may have run the message, so the caller must not assume that it has failed.
 		why := fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where())
 		r = c.cluster.result(CodeUnknownOutcome, why)
 	}
@@ -183,7 +192,8 @@ func (c *callers) expired(id uint64) {
 // attempt.
 func (p *Call) tried(now Time) time.Duration {
 	if p.First == 0 {
-		if waited := time.Duration(now - p.came); p.Afar && waited > freshWaiting {
+		// A client may have retried at another member while its first attempt waited here.
+		if waited := time.Duration(now - p.arrived); p.Afar && waited > freshWaiting {
 			return waited
 		}
 		return 0
@@ -191,6 +201,6 @@ func (p *Call) tried(now Time) time.Duration {
 	return min(time.Duration(max(now-p.First, 1)), MaxWait)
 }
 
-// margin returns the deadline for the owner's answer. It is a little before the caller's deadline,
-// so that the answer arrives in time.
-func margin(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }
+// answerDeadline returns the deadline for the owner's answer. It is a little before the caller's
+// deadline, so that the answer arrives in time.
+func answerDeadline(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }

@@ -29,15 +29,19 @@ type Core struct {
 // from storage. The argument saved is what the store held at startup. The Cores do not serve other
 // members until a placement lists this process, that is, cfg.Incarnation and cfg.Start.
 func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) []*Core {
-	cfg.Limits, cfg.Sizes = cfg.Limits.WithDefaults(), cfg.Sizes.withDefaults().divide(shards)
-	cfg.PurgeAfter, cfg.SweepEvery = cmp.Or(cfg.PurgeAfter, purgeAfter), cmp.Or(cfg.SweepEvery, sweepEvery)
+	cfg.Limits = cfg.Limits.WithDefaults()
+	cfg.Sizes = cfg.Sizes.withDefaults().divide(shards)
+	cfg.PurgeAfter = cmp.Or(cfg.PurgeAfter, purgeAfter)
+	cfg.SweepEvery = cmp.Or(cfg.SweepEvery, sweepEvery)
 	cores := make([]*Core, shards)
 	common := &total{}
 	for i := range cores {
 		e := newEnv(cfg, now, portion{shard: i, shards: shards, total: common})
 		cores[i] = newCore(e, newCopies(e, storage, saved.Uptime))
+		// Pending repairs were only in memory, so other replicas may lack any stored copy.
 		cores[i].handover.resumed = saved.HasCopies
 		if saved.Placement != nil {
+			// Fences must not go back with a restart, even if the local Raft log is behind.
 			cores[i].adopt(saved.Placement)
 			e.keepPersists()
 		}
@@ -79,22 +83,25 @@ func (c *Core) Placement() *Placement {
 // extended slice.
 func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	if c.env.fatal != nil {
+		// A member that cannot trust its copies must not answer anybody.
 		return c.stop(out)
 	}
 	c.env.now = max(c.env.now, now)
 	c.copies.noteWritten()
-	c.env.given, c.env.saves = len(out), nil
+	c.env.given = len(out)
+	c.env.saves = nil
 	if len(c.env.out) > 0 { // see keepPersists
 		out = append(out, c.env.out...)
 	}
 	c.env.out = out
 	switch in := in.(type) {
 	case *Recv:
-		c.take(&in.Msg)
+		c.receiveInOrder(&in.Msg)
 	case *Group:
 		for i := range in.Msgs {
+			// The other shards get the same Group, and handle their own messages.
 			if int(in.Msgs[i].Shard) == c.env.shard {
-				c.take(&in.Msgs[i])
+				c.receiveInOrder(&in.Msgs[i])
 			}
 		}
 	case *Call:
@@ -124,7 +131,8 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	case *SetLimits:
 		c.env.cfg.Limits = in.Limits.WithDefaults()
 	}
-	c.takeOwn()
+	c.receiveOwn()
+	// Every Step does a bounded part of the deferred work, so that it need not wait for a tick.
 	if c.env.timers.due(c.env.now) {
 		c.fireTimers()
 	}
@@ -135,20 +143,24 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		c.tick(tick)
 	}
 	c.shrinkCache(evictionsPerStep)
-	c.takeOwn()
-	out, c.env.out = c.env.out, nil
+	c.receiveOwn()
+	out = c.env.out
+	c.env.out = nil
 	if c.env.fatal != nil {
+		// Discard the effects of this Step: they may rest on a corrupt page or a failed read.
 		return c.stop(out[:c.env.given])
 	}
 	return out
 }
 
 func (c *Core) tick(in *Tick) {
-	c.env.wallOffset, c.receiver.busy = Time(in.Wall)-c.env.now, in.Busy
+	c.env.wallOffset = Time(in.Wall) - c.env.now
+	c.receiver.busy = in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
 	c.receiver.tick()
 	c.source.answerWaiting()
+	// A placement that does not list this process is no basis for offering or dropping copies.
 	if c.cluster.registered() {
 		c.sweep.tick(in.Busy)
 		if !in.Busy {
@@ -157,7 +169,7 @@ func (c *Core) tick(in *Tick) {
 	}
 	c.scrub.tick()
 	c.copies.cache.evictTransient()
-	c.shrinkCache(c.env.walkAlone())
+	c.shrinkCache(c.env.memberWalkBudget())
 }
 
 // stop appends to out the effect that reports the Core's fatal error, a corrupt page or a failed
@@ -175,9 +187,9 @@ func (c *Core) stop(out []Effect) []Effect {
 // returns the reason as an effect.
 func (c *Core) Failed() bool { return c.env.fatal != nil }
 
-// takeOwn processes the messages that this member has sent to itself, including any that are
+// receiveOwn processes the messages that this member has sent to itself, including any that are
 // queued while it does so. Then it sends the pending rounds to the other replicas.
-func (c *Core) takeOwn() {
+func (c *Core) receiveOwn() {
 	if len(c.cluster.own)+len(c.owner.proposer.unsent) == 0 {
 		return
 	}
@@ -200,7 +212,9 @@ func (c *Core) learn(in *PlacementChanged) {
 	old := c.Placement()
 	c.adopt(in.Placement)
 	formed := old != nil && len(old.Base) > 0
-	if !in.Lead || c.env.shard != 0 || !formed || c.Placement() != in.Placement || !urgent(old, in.Placement) {
+	isSender := in.Lead && c.env.shard == 0 // the recipient gives a placement to all its shards
+	adopted := c.Placement() == in.Placement
+	if !isSender || !formed || !adopted || !isUrgent(old, in.Placement) {
 		return
 	}
 	for _, m := range c.cluster.placement.Members {
@@ -210,15 +224,15 @@ func (c *Core) learn(in *PlacementChanged) {
 	}
 }
 
-// urgent reports whether the new placement p should be pushed to all members at once, because
+// isUrgent reports whether the new placement p should be pushed to all members at once, because
 // calls may stall while some still use the old one. That is the case when a change enters a new
 // stage, when members start, stop or go down, when a key with one replica is about to be used for
 // the first time, and when the settings for durable messages change.
-func urgent(old, p *Placement) bool {
+func isUrgent(old, p *Placement) bool {
 	switch {
 	case old.NoSingles && !p.NoSingles, !old.Delivery.Equal(&p.Delivery):
 		return true
-	case quiet(old, p):
+	case needsNoAction(old, p):
 		return false
 	}
 	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
@@ -228,10 +242,11 @@ func urgent(old, p *Placement) bool {
 // owners as a result.
 func (c *Core) learnReach(r Reach) {
 	c.handover.noteFreedDisks(r.Full)
-	if !c.cluster.connect(r) || c.cluster.placement == nil {
+	changed := c.cluster.setReach(r)
+	if !changed || c.cluster.placement == nil {
 		return
 	}
-	c.owner.readLeases.doubt()
+	c.owner.readLeases.revokeAll()
 	c.owner.review()
 	c.router.review()
 	c.sweep.restartPasses()
@@ -244,19 +259,25 @@ func (c *Core) adopt(p *Placement) {
 	if !c.cluster.enter(p) {
 		return
 	}
+	// Members that were down may have missed commits, and need repairs.
 	if old != nil {
 		c.handover.noteOutages(old.Placement, p)
 	}
+	// Promises may have vanished with a declared loss, so refuse all epochs from before it.
 	c.copies.assumeFloor(Epoch{Version: p.Lost})
 	c.receiver.review(old)
 	if old == nil || !c.cluster.placement.sameOwners(old) {
-		c.owner.readLeases.doubt()
+		// Another owner may have committed writes that a local read would miss.
+		c.owner.readLeases.revokeAll()
 	}
 	if old == nil || !c.cluster.placement.sameQuorums(old) {
+		// Activations may have to end, or to repeat their requests with the new replica sets.
 		c.owner.review()
 	}
 	c.router.review()
-	if old == nil || !c.cluster.placement.sameSweep(old) || c.sweep.swept && c.handover.repairing() {
+	// A sweep reads all copies, so begin a new one only if it may find new work.
+	repairNeedsScan := c.sweep.swept && c.handover.repairing()
+	if old == nil || !c.cluster.placement.sameSweep(old) || repairNeedsScan {
 		c.sweep.restartPasses()
 		c.sweep.rescan()
 	}

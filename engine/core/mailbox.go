@@ -28,11 +28,11 @@ const (
 // held is a message that has arrived at the owner of its key and has not been answered yet.
 type held struct {
 	*Request
-	origin string        // the member that sent it
-	id     uint64        // its ID at origin; 0: nobody waits for an answer
-	tried  time.Duration // as in Execute, on arrival
-	came   Time
-	until  Time // deadline for answering, executed or not; just before the caller's deadline
+	origin  string        // the member that sent it
+	id      uint64        // its ID at origin; 0: nobody waits for an answer
+	tried   time.Duration // as in Execute, on arrival
+	arrived Time
+	until   Time // deadline for answering, executed or not; just before the caller's deadline
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see
@@ -41,11 +41,13 @@ type held struct {
 // retried it elsewhere meanwhile. Waiting after that is harmless, because a later commit elsewhere
 // fences this activation.
 func (h *held) age(opened, now Time) time.Duration {
-	waited := time.Duration(now - h.came)
-	if h.tried <= 0 && (h.RequestID == "" || min(waited, time.Duration(opened-h.came)) <= freshWaiting) {
+	waited := time.Duration(now - h.arrived)
+	waitedForActivation := min(waited, time.Duration(opened-h.arrived))
+	mayBeRetried := h.RequestID != "" && waitedForActivation > freshWaiting
+	if h.tried <= 0 && !mayBeRetried {
 		return 0
 	}
-	return longer(h.tried, waited)
+	return addCapped(h.tried, waited)
 }
 
 // mailboxes enforces the capacity limits and the deadlines of the messages that activations hold.
@@ -80,17 +82,17 @@ func (m *mailboxes) addOwn(a *activation, method string) {
 // Executed.Again). Nobody waits for the write that it has made.
 func (m *mailboxes) putBack(a *activation, h *held) {
 	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
-	m.hold(h, math.MaxInt, math.MaxInt)
+	m.reserve(h, math.MaxInt, math.MaxInt)
 	a.mailbox = slices.Insert(a.mailbox, 0, h)
 	if a.batch.isFull(&m.env.cfg.Sizes) {
 		m.watchDeadline(a, h.until)
 	}
 }
 
-// hold reserves queue capacity for the message h. It reports false, and counts nothing, if the
+// reserve reserves queue capacity for the message h. It reports false, and counts nothing, if the
 // member would exceed maxMessages or maxBytes.
-func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
-	if !m.env.total.take(h.size(), maxMessages, maxBytes) {
+func (m *mailboxes) reserve(h *held, maxMessages, maxBytes int) bool {
+	if !m.env.total.tryReserve(h.size(), maxMessages, maxBytes) {
 		return false
 	}
 	m.held++
@@ -98,8 +100,8 @@ func (m *mailboxes) hold(h *held, maxMessages, maxBytes int) bool {
 	return true
 }
 
-// unhold releases the queue capacity of the message h.
-func (m *mailboxes) unhold(h *held) {
+// unreserve releases the queue capacity of the message h.
+func (m *mailboxes) unreserve(h *held) {
 	m.held--
 	m.heldBytes -= h.size()
 	m.env.total.add(-1, -h.size())
@@ -126,9 +128,12 @@ const reserveFraction = 4
 // message for an activation, which may be nil. They are lower for a busy activation, so that some
 // capacity remains for the others.
 func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
-	messages, bytes = m.env.cfg.Limits.Queued, m.env.cfg.Limits.QueuedBytes
-	if a != nil && (a.executing != nil || len(a.mailbox) > 0) {
-		messages, bytes = messages-messages/reserveFraction, bytes-bytes/reserveFraction
+	messages = m.env.cfg.Limits.Queued
+	bytes = m.env.cfg.Limits.QueuedBytes
+	isBusy := a != nil && (a.executing != nil || len(a.mailbox) > 0)
+	if isBusy {
+		messages -= messages / reserveFraction
+		bytes -= bytes / reserveFraction
 	}
 	return messages, bytes + h.extraBytes()
 }
@@ -147,6 +152,7 @@ func (h *held) extraBytes() int {
 // Limits.QueuedBytes. An empty mailbox always accepts a message.
 func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.size()
+	// If the messages of all keys together fit, those of this key need not be added up.
 	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
@@ -185,7 +191,10 @@ func (a *activation) crowded(h *held, maximum int) bool {
 // than the given time. One timer serves all of its messages. Timers cannot be cancelled, so none
 // is set more than maxTimerDelay ahead.
 func (m *mailboxes) watchDeadline(a *activation, at Time) {
-	if at = min(at, m.env.now+maxTimerDelay); a.work != &m.env.noWork && (a.watched == 0 || at < a.watched) {
+	at = min(at, m.env.now+maxTimerDelay)
+	hasWork := a.work != &m.env.noWork
+	isEarliest := a.watched == 0 || at < a.watched
+	if hasWork && isEarliest {
 		a.watched = max(at, 1)
 		m.env.timers.set(at, timer{kind: timerHeld, id: a.id})
 	}
@@ -200,7 +209,7 @@ func (m *mailboxes) watchDeadlines(a *activation) {
 	for _, h := range a.waiting {
 		first = min(first, h.waitEnd())
 	}
-	if a.round != nil && a.round.slow {
+	if a.hasSlowRound() {
 		for _, x := range slices.Concat(a.round.batch.answers, a.batch.answers) {
 			if x.held.id != 0 {
 				first = min(first, x.held.until)
@@ -214,16 +223,17 @@ func (m *mailboxes) watchDeadlines(a *activation) {
 
 // expireMailbox fails the unexecuted messages whose deadline has passed.
 func (m *mailboxes) expireMailbox(a *activation) {
-	keep, why := a.mailbox[:0], ""
+	keep := a.mailbox[:0]
+	why := ""
 	for _, h := range a.mailbox {
 		if h.until > m.env.now {
 			keep = append(keep, h)
 			continue
 		}
 		if why == "" {
-			why = a.why(m.cluster)
+			why = a.waitReason(m.cluster)
 		}
-		m.unhold(h)
+		m.unreserve(h)
 		m.callers.answer(h, Result{Code: CodeUnavailable, Text: why})
 	}
 	clear(a.mailbox[len(keep):])
@@ -240,7 +250,8 @@ func (m *mailboxes) expireSent(a *activation, b *batch) {
 			if x.writes || x.result.HasSideEffects {
 				code = CodeUnknownOutcome
 			}
-			m.callers.answer(x.held, Result{Code: code, Text: a.why(m.cluster), HasSideEffects: x.result.HasSideEffects})
+			why := a.waitReason(m.cluster)
+			m.callers.answer(x.held, Result{Code: code, Text: why, HasSideEffects: x.result.HasSideEffects})
 			x.held.id = 0
 		}
 	}

@@ -113,7 +113,7 @@ func (r *receiver) reviewRefill(old *placement) {
 	}
 	// Start over if the replica sets have changed. The sources' earlier answers cover only the
 	// keys that they held at the time, not keys that they have gained since.
-	outdated := f.on && !f.done && (old.base != v.base || v.relaid)
+	outdated := f.on && !f.done && (old.base != v.base || v.layoutChanged)
 	if !f.on || outdated {
 		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
 		next.hasFilled = f.hasFilled
@@ -351,7 +351,11 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	if !merged {
 		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
 		src.notBefore = r.env.now + pullRetryDelay
-		src.fail(b.Code.String(), r.env.now)
+		why := b.Code.String()
+		if b.Code == CodeOK {
+			why = "sent a corrupt page"
+		}
+		src.fail(why, r.env.now)
 		r.checkSession(f) // the refusal may show that all replicas have lost their data; see allLost
 		return
 	}
