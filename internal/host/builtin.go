@@ -126,7 +126,8 @@ func (h *Host) builtinDedupTable(e *core.Execute) (w *kinds.DedupTable, kept boo
 	h.mu.RUnlock()
 	if !kept {
 		w = kinds.LoadDedupTable(e, kinds.DedupAnswers) // built outside the lock, which all workers share
-		if kept = w.Big(); kept {
+		kept = w.Big()
+		if kept {
 			h.mu.Lock()
 			h.dedup[e.Activation] = w
 			h.mu.Unlock()

@@ -98,7 +98,8 @@ func localTime(t time.Time, zone *time.Location) time.Time {
 func firstInstant(local time.Time, zone *time.Location) time.Time {
 	for t := local.Add(-24 * time.Hour); ; { // no zone is that far ahead of UTC
 		end := nextTransition(t, zone)
-		if t = t.Add(max(local.Sub(localTime(t, zone)), 0)); end.IsZero() || t.Before(end) {
+		t = t.Add(max(local.Sub(localTime(t, zone)), 0))
+		if end.IsZero() || t.Before(end) {
 			return t
 		}
 		t = end

@@ -44,7 +44,8 @@ func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
 	if e.Method == core.DueMethod {
 		due := messages.RunDue(e, h.env(a), nextTime)
 		x.Changes = due.Changes
-		x.Stop, x.Reason = due.Stop, due.Reason
+		x.Stop = due.Stop
+		x.Reason = due.Reason
 	}
 	return x
 }

@@ -112,7 +112,8 @@ func New(cfg Config) *Host {
 		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
-		if h.types[d.Name] = d; d.Feed != nil {
+		h.types[d.Name] = d
+		if d.Feed != nil {
 			h.feeds[d.Feed.Source] = append(h.feeds[d.Feed.Source], d.Feed)
 		}
 		for _, name := range d.Events {
@@ -206,7 +207,8 @@ func (h *Host) exited(e *core.Execute, method string) *core.Executed {
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
 	h.process.Add(1)
-	x.Stop, x.Reason = e.Method == core.DeliverMethod || e.Method == core.DueMethod, stopped
+	x.Stop = e.Method == core.DeliverMethod || e.Method == core.DueMethod
+	x.Reason = stopped
 	return x
 }
 
@@ -309,7 +311,8 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	}()
 	allowed := false
 	err := calls.Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) error {
-		if allowed = true; x.AppCode != 0 {
+		allowed = true
+		if x.AppCode != 0 {
 			return &core.AppError{Code: x.AppCode, Text: x.Text}
 		}
 		return nil
@@ -346,7 +349,8 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	version := 0
 	if d != nil {
-		if version = d.SchemaVersion; d.isDerived {
+		version = d.SchemaVersion
+		if d.isDerived {
 			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}

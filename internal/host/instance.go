@@ -59,14 +59,16 @@ func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil
 // outcome, and a verdict on whether to retry.
 func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
 	inner := *e
-	if inner.Deadline = e.Now.Add(internalTimeout); m == nil {
+	inner.Deadline = e.Now.Add(internalTimeout)
+	if m == nil {
 		inner.Method, inner.Body = timerMethod, append(binenc.Append(nil, e.Method), e.Body...)
 	}
 	interrupts := i.interrupts.Load()
 	x := i.runTurn(&inner, m)
 	v := i.h.verdict(e, x)
 	if v == messages.Failed && i.interrupts.Load() != interrupts { // its member is leaving
-		x.AppCode, v = core.AppUnavailable, messages.Transient
+		x.AppCode = core.AppUnavailable
+		v = messages.Transient
 	}
 	return x, v
 }
@@ -144,7 +146,8 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 		}
 		return nil, nil
 	}
-	i.activated, i.unsaved = false, false
+	i.activated = false
+	i.unsaved = false
 	var st *state
 	var out []core.Change
 	err := i.protected("load", func() (err error) { st, out, err = i.d.loadAndMigrate(e.Key, e.State); return err })
@@ -226,7 +229,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	x := e.Outcome()
 	x.Body, x.HasSideEffects = body, t.hasSideEffects()
-	if x.Waits = t.waits; reads {
+	x.Waits = t.waits
+	if reads {
 		return x
 	}
 	exists := i.st.exists
@@ -234,7 +238,8 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 	if !exists && !kinds.ChangesState(x.Changes) && i.d.isWrite(e.Method) {
 		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
 	}
-	x.Stop, x.Reason = t.stop, t.reason
+	x.Stop = t.stop
+	x.Reason = t.reason
 	return recordRequest(w, e, x)
 }
 
@@ -366,7 +371,8 @@ func (i *instance) backgroundWork(e *core.Execute) kinds.Work {
 // startRun starts the actor's background function, Type.Run, unless it has none or it was started.
 func (i *instance) startRun() {
 	if i.d.Run != nil && !i.runStarted && !i.ended {
-		i.runStarted, i.changed = true, make(chan struct{}, 1)
+		i.runStarted = true
+		i.changed = make(chan struct{}, 1)
 		i.h.wg.Go(i.superviseRun)
 	}
 }

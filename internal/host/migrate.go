@@ -115,7 +115,8 @@ func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error)
 	_, changes, err := d.loadAndMigrate(d.anyKey(), pagesFrom(pages))
 	pages = maps.Clone(pages)
 	for _, ch := range changes {
-		if pages[ch.Name] = ch.Data; ch.Delete {
+		pages[ch.Name] = ch.Data
+		if ch.Delete {
 			delete(pages, ch.Name)
 		}
 	}

@@ -59,7 +59,8 @@ func (s *Names) remove(name string) {
 		return
 	}
 	s.n--
-	if s.blocks[b] = slices.Delete(s.blocks[b], i, i+1); len(s.blocks[b]) == 0 {
+	s.blocks[b] = slices.Delete(s.blocks[b], i, i+1)
+	if len(s.blocks[b]) == 0 {
 		s.blocks = slices.Delete(s.blocks, b, b+1)
 	}
 }
@@ -71,7 +72,8 @@ func (s *Names) From(name string, after bool) (string, bool) {
 		i++
 	}
 	if b < len(s.blocks) && i == len(s.blocks[b]) {
-		b, i = b+1, 0
+		b = b + 1
+		i = 0
 	}
 	if b >= len(s.blocks) {
 		return "", false

@@ -147,7 +147,8 @@ func (p *Pages) undo() {
 		p.updateIndex(strings.TrimPrefix(n, p.prefix), had)
 	}
 	p.dirty = emptied(p.dirty)
-	p.writtenFrozen, p.Header = false, Header{}
+	p.writtenFrozen = false
+	p.Header = Header{}
 }
 
 // Encode encodes the value of a Map or List entry. It panics if that fails, which stops the

@@ -132,7 +132,8 @@ func (t *Turn) ExpireAt(at time.Time) {
 	t.must("ExpireAt", t.thenLater(func() []core.Change {
 		x := kinds.Expiry{At: kinds.WallOf(at), IsFixed: true}
 		if at.IsZero() {
-			if x = (kinds.Expiry{}); t.i.d.TTL > 0 {
+			x = (kinds.Expiry{})
+			if t.i.d.TTL > 0 {
 				x.At = t.i.h.Now().Add(t.i.d.TTL)
 			}
 		}

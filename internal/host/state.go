@@ -407,7 +407,8 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 		if s.noUnknown == nil {
 			s.noUnknown = map[string]bool{}
 		}
-		s.noUnknown[f.name], b = !extra, with
+		s.noUnknown[f.name] = !extra
+		b = with
 	}
 	if v.IsZero() && !extra {
 		return core.Change{Name: f.name, Delete: true}, had, nil

@@ -19,7 +19,9 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 		return err
 	}
 	i, c := t.i, m.Call(t.Key(), append(binenc.Append(nil, m.Name), body...))
-	if c.Method, c.Shown = timerMethod, m.Name; c.ReadOnly {
+	c.Method = timerMethod
+	c.Shown = m.Name
+	if c.ReadOnly {
 		c.Method = pollMethod
 	}
 	return t.mutate(fmt.Sprintf("timer %q", name), t.thenTimer(func() {

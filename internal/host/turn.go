@@ -140,7 +140,12 @@ func (t *Turn) Delete() { t.must("Delete", func() { t.deleted = true }) }
 const stopped = "stopped"
 
 // Stop ends the activation after the handler has succeeded and its changes are committed.
-func (t *Turn) Stop() { t.must("Stop", func() { t.stop, t.reason = true, stopped }) }
+func (t *Turn) Stop() {
+	t.must("Stop", func() {
+		t.stop = true
+		t.reason = stopped
+	})
+}
 
 // mutate calls f under t.mu if the turn may still make changes. It returns an error in a query,
 // outside a message, and after the handler has returned. what names the operation in that error.
@@ -208,7 +213,8 @@ func (t *Turn) query(on bool) error {
 func (i *instance) apply(t *Turn) []core.Change {
 	t.end()
 	if t.deleted {
-		i.st, i.activated = nil, false
+		i.st = nil
+		i.activated = false
 		t.timers = []func(){func() { disarmAll(i.timers) }}
 		return append([]core.Change{{Delete: true}}, t.takeMessages()...)
 	}
@@ -310,7 +316,8 @@ func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) erro
 	var j *job
 	if len(body) == 8 {
 		h.mu.Lock()
-		if j = h.jobs[binary.BigEndian.Uint64(body)]; j != nil && j.i == i && !j.begun {
+		j = h.jobs[binary.BigEndian.Uint64(body)]
+		if j != nil && j.i == i && !j.begun {
 			j.begun = true
 		} else {
 			j = nil
@@ -342,7 +349,8 @@ func (i *instance) superviseRun() {
 		case i.ctx.Err() != nil:
 			return
 		case ctx.Err() != nil:
-			pause, err = maxRunPause, ctx.Err()
+			pause = maxRunPause
+			err = ctx.Err()
 		case err == nil && i.d.HasWork != nil:
 			if !i.keepsRunning() {
 				return

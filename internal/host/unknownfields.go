@@ -161,7 +161,8 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 	changed := false
 	for name, data := range was {
 		if !f.has(is, name) && !f.has(known, name) {
-			is[name], changed = data, true
+			is[name] = data
+			changed = true
 		}
 	}
 	inside, _ := encodedFields(f.codec, t)
@@ -171,7 +172,8 @@ func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) 
 			continue
 		}
 		if part, yes := f.merge(t, was[name], is[name]); yes {
-			is[name], changed = part, true
+			is[name] = part
+			changed = true
 		}
 	}
 	return f.rejoin(is, changed, b)
@@ -186,7 +188,8 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 			continue
 		}
 		if part, yes := f.merge(elem, was[key], data); yes {
-			is[key], changed = part, true
+			is[key] = part
+			changed = true
 		}
 	}
 	return f.rejoin(is, changed, b)
