@@ -44,7 +44,7 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 // target returns the member that can answer a request without forwarding it, or "" if any can.
 func (v *view) target(q *core.Request) string {
 	switch {
-	case q.Method == calls.ChangesMethod:
+	case q.Method == core.ChangesMethod:
 		member, _, _ := calls.ParseChangesQuery(q.Body)
 		return member
 	case calls.IsScan(q.Method):

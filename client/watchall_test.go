@@ -299,14 +299,14 @@ func TestScansAreAuthorized(t *testing.T) {
 		pulled(t, x.KV().WatchAll(t.Context(), "mine/"))()
 		poll, list := append(binenc.Append(nil, "m0"), 0, 0), []byte{0, 0, 0, 1}
 		for _, q := range []core.Request{
-			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: calls.ListMethod, Body: list},
-			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: calls.ChangesMethod, Body: poll},
-			{Key: core.Key{Type: "kv", Name: "mine"}, Method: calls.ListMethod, Body: list},
-			{Key: core.Key{Type: "kv"}, Method: calls.ChangesMethod, Body: poll},
+			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: core.ListMethod, Body: list},
+			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: core.ChangesMethod, Body: poll},
+			{Key: core.Key{Type: "kv", Name: "mine"}, Method: core.ListMethod, Body: list},
+			{Key: core.Key{Type: "kv"}, Method: core.ChangesMethod, Body: poll},
 			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: "@find:x", Body: list},
-			{Key: core.Key{Type: core.CallType, Name: "mine/"}, Method: calls.ListMethod, Body: list},
-			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: calls.ListMethod, Body: list[1:]},
-			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: calls.ChangesMethod},
+			{Key: core.Key{Type: core.CallType, Name: "mine/"}, Method: core.ListMethod, Body: list},
+			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: core.ListMethod, Body: list[1:]},
+			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: core.ChangesMethod},
 		} {
 			if _, err := calls.Of(x).Do(t.Context(), calls.Call{Request: q, ReadOnly: true}); !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("%s of %s: got %v, want ErrRejected", q.Method, q.Key, err)

@@ -15,22 +15,6 @@ const (
 	DeadLetterPrefix = MessagePrefix + "dead/"
 )
 
-// Names of the internal methods that deliver durable messages.
-const (
-	// ResumeMethod is sent about once per second to a key that has pages under PendingPrefix.
-	ResumeMethod = "@msg.resume"
-	// NotifyMethod tells a key that another one has messages for it.
-	NotifyMethod = "@msg.notify"
-	// FetchMethod asks a key for its messages to another one.
-	FetchMethod = "@msg.fetch"
-	// ControlMethod carries the other requests that need no handler of the actor.
-	ControlMethod = "@msg.control"
-	// DeliverMethod makes a key run the messages that it has fetched.
-	DeliverMethod = "@msg.deliver"
-	// CallMethod is a call with a caller's idempotency key. It is sent to a key of CallType.
-	CallMethod = "@msg.call"
-)
-
 // Internal actor types for the keys that support durable messages. All members can run them. The
 // sizes of their states follow from those of other keys and of messages, so Limits.State does not
 // apply.
@@ -59,21 +43,6 @@ func IsMessagePage(page string) bool {
 
 // IsStatePage reports whether the named page belongs to the actor's state.
 func IsStatePage(page string) bool { return !IsDedupPage(page) && !IsMessagePage(page) }
-
-// BypassesActor reports whether the runner handles a method without loading the actor's state.
-func BypassesActor(method string) bool {
-	return strings.HasPrefix(method, "@msg.") && method != DeliverMethod
-}
-
-// IsDeliveryRequest reports whether a method belongs to the delivery protocol of durable messages.
-// Package messages handles such requests.
-func IsDeliveryRequest(method string) bool {
-	switch method {
-	case ResumeMethod, NotifyMethod, FetchMethod, DeliverMethod, ControlMethod:
-		return true
-	}
-	return false
-}
 
 func hasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
 

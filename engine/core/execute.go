@@ -126,8 +126,8 @@ func (o *owner) execute(a *activation, h *held) {
 	}
 	a.execute = e
 	o.env.emit(e)
-	a.loaded = a.loaded || !BypassesActor(h.Method)
-	if h.Method == NotifyMethod || h.Method == FetchMethod || h.Method == DeliverMethod {
+	a.loaded = a.loaded || !MethodOf(h.Method).BypassesActor
+	if MethodOf(h.Method).DelaysEviction {
 		a.fetched = o.env.now
 	}
 }
@@ -140,7 +140,7 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	h, e := a.executing, a.execute
-	if a.executing, a.execute = nil, nil; !BypassesActor(h.Method) {
+	if a.executing, a.execute = nil, nil; !MethodOf(h.Method).BypassesActor {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)

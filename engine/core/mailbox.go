@@ -7,24 +7,6 @@ import (
 	"time"
 )
 
-// Method names that are reserved for the engine.
-const (
-	// TouchMethod makes the owner rewrite the whole state under a new epoch. The runner sees the
-	// message only if the key has an ActivePage, and then resumes the actor's background work.
-	TouchMethod = "@touch"
-	// IdleMethod asks the runner whether an idle activation whose key has an ActivePage may end.
-	// The runner agrees by setting Executed.Stop.
-	IdleMethod = "@idle"
-	// DueMethod tells the runner that the time in the key's DuePage has come. If the runner writes
-	// that page, the next DueMethod follows only after the commit.
-	DueMethod = "@wake"
-	// WatchMethod is a long poll for the latest state of a key. Callers send it.
-	WatchMethod = "@watch"
-	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
-	// the current state, confirmed by a quorum of the replicas.
-	StampMethod = "@stamp"
-)
-
 // held is a message that has arrived at the owner of its key and has not been answered yet.
 type held struct {
 	*Request
@@ -66,9 +48,9 @@ const ownDeadline = 1000 * 1000 * ms
 // addOwn queues an internal message, such as a wake-up, in an activation's mailbox. No capacity
 // limit applies to it.
 func (m *mailboxes) addOwn(a *activation, method string) {
-	r := &Request{Key: a.slot.id, Method: method, ReadLocal: method == IdleMethod || method == DueMethod || method == ResumeMethod}
+	r := &Request{Key: a.slot.id, Method: method, ReadLocal: MethodOf(method).ReadsLocally}
 	a.begin(m.env)
-	if method == DueMethod {
+	if MethodOf(method).IsWakeUp {
 		a.woken = m.env.now
 	}
 	a.mailbox = append(a.mailbox, &held{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
@@ -137,7 +119,7 @@ func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
 // durable messages carry committed answers and pre-images, which no caller can make smaller. So such
 // a request is admitted whatever its size, as long as the queue is within its limits.
 func (h *held) extraBytes() int {
-	if h.Method == FetchMethod || h.Method == ControlMethod {
+	if MethodOf(h.Method).HasCommittedBody {
 		return h.size()
 	}
 	return 0
@@ -165,16 +147,17 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
 // half full, with messages of any kind.
 func (a *activation) crowded(h *held, maximum int) bool {
 	n := len(a.mailbox)
-	if h.Method == NotifyMethod {
+	method := MethodOf(h.Method)
+	if method.Admission == AdmitUpToHalf {
 		return n > maximum/2
 	}
-	if n < maximum || h.Method == DeliverMethod {
+	if n < maximum || method.Admission == AdmitAlways {
 		return false
 	}
 	for _, x := range a.mailbox {
-		own := slices.Contains([]string{TouchMethod, IdleMethod, DueMethod, ResumeMethod}, x.Method)
+		queued := MethodOf(x.Method)
 		earlier := h.RequestID != "" && x.RequestID == h.RequestID
-		if own || earlier || x.Method == WatchMethod || IsDeliveryRequest(x.Method) != IsDeliveryRequest(h.Method) {
+		if queued.IsUncounted || earlier || queued.IsDelivery != method.IsDelivery {
 			n--
 		}
 	}

@@ -203,7 +203,8 @@ func (o *owner) resumeWork(a *activation) {
 	if a.ending != "" {
 		return
 	}
-	if watched := a.executing != nil && a.executing.Method == WatchMethod; isActive(a.pages) && (!a.loaded || watched) {
+	watched := a.executing != nil && MethodOf(a.executing.Method).OnlyObserves
+	if isActive(a.pages) && (!a.loaded || watched) {
 		o.tell(a, TouchMethod)
 	}
 }

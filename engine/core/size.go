@@ -51,7 +51,7 @@ func (e *Execute) checkChanges(changes []Change) (size copySize, refusal Result)
 	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && IsStatePage(ch.Name) } // even a read may add ActivePage
 	size = e.sizeAfter(changes)
 	switch grows := size.state > e.size.state; {
-	case grows && e.fullReplica != "" && e.Method == CallMethod:
+	case grows && e.fullReplica != "" && MethodOf(e.Method).StoresCall:
 		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
 			"delete keys without an idempotency key, add a member or enlarge that disk", e.fullReplica)
 	case !hasLimits(e.Key):

@@ -9,7 +9,7 @@ const maxChangeWait = 10 * time.Second
 // awaitsChange reports whether a request is a long poll, which may wait for a long time in normal
 // operation.
 func (r *Request) awaitsChange() bool {
-	return r.Method == WatchMethod || r.Method == CallMethod
+	return MethodOf(r.Method).AwaitsChange
 }
 
 // wait suspends a long poll until the state changes, because its handler found nothing new (see

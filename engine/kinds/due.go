@@ -127,7 +127,7 @@ func Deletes(changes []core.Change) bool {
 // writes only move that time earlier, so renewing a TTL does not write the store's index. Deletes
 // and wake-ups compute the exact time.
 func UpdateDueTime(e *core.Execute, x *core.Executed) {
-	isExact := e.Method == core.DueMethod || Deletes(x.Changes)
+	isExact := core.MethodOf(e.Method).IsWakeUp || Deletes(x.Changes)
 	if !isExact && !slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return isTimed(ch.Name) }) {
 		return
 	}
@@ -172,6 +172,9 @@ func UpdateDueTime(e *core.Execute, x *core.Executed) {
 // activation then runs e, unless e is only a wake-up (core.DueMethod).
 func Expire(e *core.Execute) *core.Executed {
 	x := e.Outcome()
-	x.Changes, x.Again, x.Stop, x.Reason = []core.Change{{Delete: true}}, e.Method != core.DueMethod, true, "expired"
+	x.Changes = []core.Change{{Delete: true}}
+	x.Again = !core.MethodOf(e.Method).IsWakeUp
+	x.Stop = true
+	x.Reason = "expired"
 	return x
 }

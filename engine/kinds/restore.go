@@ -12,10 +12,6 @@ import (
 	"chainmail/internal/binenc"
 )
 
-// RestoreMethod is the method that restores a key from a snapshot: its state, and its durable
-// messages and cursors. All actor types have this method.
-const RestoreMethod = "@restore"
-
 // Restored tells what a restore from a snapshot has done with one key.
 type Restored byte
 

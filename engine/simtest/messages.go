@@ -83,7 +83,7 @@ func (h *host) executeMessaging(e *core.Execute) *core.Executed {
 			out.Send(messages.Message{To: msgKey(to), Method: take, Body: marshal(l.Sent[to])})
 		}
 		x.Changes = append(out.Take(), core.Change{Name: statePage, Data: marshal(l)})
-	case core.IsDeliveryRequest(e.Method):
+	case core.MethodOf(e.Method).IsDelivery:
 		p := h.endpointOf(e)
 		x = p.Run(e, messages.Env{Now: now, Actor: msgActor{}, Stats: new(messages.Stats)})
 		h.makeCalls(p)

@@ -98,9 +98,9 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 
 		"a delivery":        frame(add(func(a *core.Ask) { a.Method = core.DeliverMethod })),
 		"a fetch":           frame(add(func(a *core.Ask) { a.Method = core.FetchMethod })),
-		"a list of calls":   frame(add(func(a *core.Ask) { a.Key.Type, a.Method = core.CallType, calls.ListMethod })),
-		"a wrapped restore": wrapped(func(a *core.Ask) { a.Method = kinds.RestoreMethod }, plain),
-		"a wrapped list":    wrapped(func(a *core.Ask) { a.Method = calls.ListMethod }, plain),
+		"a list of calls":   frame(add(func(a *core.Ask) { a.Key.Type, a.Method = core.CallType, core.ListMethod })),
+		"a wrapped restore": wrapped(func(a *core.Ask) { a.Method = core.RestoreMethod }, plain),
+		"a wrapped list":    wrapped(func(a *core.Ask) { a.Method = core.ListMethod }, plain),
 		"a wrapped mark":    wrapped(func(a *core.Ask) { a.Key.Type = core.MarkType }, plain),
 		"a wrapped path":    wrapped(plain, func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} }),
 		"another's record":  wrapped(plain, func(a *core.Ask) { a.Key.Name = "other" }),

@@ -145,7 +145,7 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 // set, a key that has a state is left unchanged. c has only the key and, for a retry, its
 // request ID.
 func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, overwrite bool) (kinds.Restored, error) {
-	c.Method, c.Shown, c.Body, c.Idempotent = kinds.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
+	c.Method, c.Shown, c.Body, c.Idempotent = core.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
 	r, err := s.Do(ctx, c)
 	if err != nil || len(r.Body) != 1 {
 		return 0, err

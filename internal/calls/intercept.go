@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -16,12 +17,10 @@ func Called(q *core.Request) rpc.Message {
 	if inner, ok := messages.UnwrapCall(q); ok {
 		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
 	}
-	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: q.Method}
-	switch {
-	case strings.HasPrefix(q.Method, findMethod):
-		m.Key, m.Method = "*", q.Method[len("@"):]
-	case IsScan(q.Method) || q.Method == core.WatchMethod:
-		m.Method = "watch"
+	method := cmp.Or(core.MethodOf(q.Method).PublicName, q.Method)
+	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: method}
+	if strings.HasPrefix(q.Method, core.FindMethodPrefix) { // an index query may return any key
+		m.Key = "*"
 	}
 	return m
 }

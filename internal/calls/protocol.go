@@ -45,11 +45,11 @@ import (
 const (
 	KindCall uint8 = 1 + iota
 	KindPlacement
-	KindWatch // like KindCall, for core.WatchMethod and ChangesMethod; these long polls have a separate limit
+	KindWatch // like KindCall, for watchers (see IsWatch); these long polls have a separate limit
 )
 
 // IsWatch reports whether a method is a watcher's long poll, which a client sends as KindWatch.
-func IsWatch(method string) bool { return method == core.WatchMethod || method == ChangesMethod }
+func IsWatch(method string) bool { return core.MethodOf(method).IsWatch }
 
 // MaxToken is the maximum length of an authentication token, in bytes.
 const MaxToken = 255

@@ -18,13 +18,9 @@ import (
 // A scan is a call about many keys of a type. Its Key.Name is a prefix, which may be empty. No actor runs
 // it: the member that gets it asks the other members. It is validated, authorized and intercepted like any
 // other call.
-
-// The internal methods of scans, which are calls that list or watch many keys of a type.
-const (
-	ListMethod    = "@list"          // the body is a ListQuery
-	ChangesMethod = "@changes"       // the body is a member and a changes.Cursor; the answer is a changes.Batch
-	findMethod    = "@" + FindPrefix // followed by the name of an index; otherwise like ListMethod
-)
+//
+// The body of a listing or an index query is a ListQuery. That of core.ChangesMethod is a member
+// and a changes.Cursor, and its answer is a changes.Batch.
 
 // FindPrefix begins the method name under which permissions and interceptors see a query of a
 // secondary index. The name of the index follows it. Members register that method with the others
@@ -37,9 +33,7 @@ const maxScanBytes = 8 << 10
 
 // IsScan reports whether a method is about many keys of a type: a listing, an index query or a
 // poll for changes under a prefix.
-func IsScan(method string) bool {
-	return method == ListMethod || method == ChangesMethod || strings.HasPrefix(method, findMethod)
-}
+func IsScan(method string) bool { return core.MethodOf(method).IsScan }
 
 // ListQuery requests one batch of a paginated listing of keys, in the order of their names or of a
 // secondary index.
@@ -64,9 +58,9 @@ type ListQuery struct {
 const MaxListItems = 1000
 
 func (q *ListQuery) call() Call {
-	c := Call{Request: core.Request{Key: core.Key{Type: q.Type, Name: q.Prefix}, Method: ListMethod}, Shown: "list", ReadOnly: true}
+	c := Call{Request: core.Request{Key: core.Key{Type: q.Type, Name: q.Prefix}, Method: core.ListMethod}, Shown: "list", ReadOnly: true}
 	if q.Index != "" {
-		c.Key.Name, c.Method, c.Shown = "", findMethod+q.Index, FindPrefix+q.Index
+		c.Key.Name, c.Method, c.Shown = "", core.FindMethodPrefix+q.Index, FindPrefix+q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
 	c.Body = binenc.AppendNumber(append(c.Body, byte(q.Direction)), uint64(q.Schema))
@@ -80,7 +74,7 @@ func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
 	q.Limit = int(min(in.Number(), MaxListItems))
 	q.Direction = core.Direction(in.Byte())
 	q.Schema = int(min(in.Number(), math.MaxInt32))
-	index, isFind := strings.CutPrefix(r.Method, findMethod)
+	index, isFind := strings.CutPrefix(r.Method, core.FindMethodPrefix)
 	if isFind {
 		q.Index = index
 	}
@@ -155,7 +149,7 @@ func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, erro
 
 func changesCall(prefix core.Key, member string, after changes.Cursor) Call {
 	body := after.Append(binenc.Append(nil, member))
-	return Call{Request: core.Request{Key: prefix, Method: ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
+	return Call{Request: core.Request{Key: prefix, Method: core.ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
 }
 
 // ParseChangesQuery decodes a prefix watcher's poll for changes: the member to ask, and the

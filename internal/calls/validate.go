@@ -39,7 +39,7 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 // Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
 // that free memory are always accepted: deletes of kv values, and an operator's commands for durable messages.
 func (x *Caller) Overloaded(to core.Key, method string) string {
-	freesMemory := to.Type == kinds.KV && method == kinds.Delete || method == core.ControlMethod
+	freesMemory := to.Type == kinds.KV && method == kinds.Delete || core.MethodOf(method).FreesMemory
 	if x.Memory == nil || freesMemory {
 		return ""
 	}
@@ -55,7 +55,7 @@ func (x *Caller) Validate(c *Call) error {
 	bad := func(format string, args ...any) error { return x.notSent(rpc.ErrRejected, c, format, args...) }
 	maximum := core.MaxStateBytes
 	switch {
-	case c.Method == kinds.RestoreMethod:
+	case core.MethodOf(c.Method).CarriesWholeKey:
 		maximum = core.MaxKeyBytes
 	case IsScan(c.Method):
 		maximum = maxScanBytes
@@ -94,7 +94,7 @@ func (x *Caller) Validate(c *Call) error {
 func (x *Caller) validateType(c *Call) error {
 	typ := c.Key.Type
 	switch {
-	case x.Known(typ), typ == core.CallType && (c.Method == kinds.RestoreMethod || c.Method == core.ControlMethod):
+	case x.Known(typ), typ == core.CallType && core.MethodOf(c.Method).ManagesCallRecords:
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
 		return x.notSent(rpc.ErrUnavailable, c,

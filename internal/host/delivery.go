@@ -41,7 +41,7 @@ func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 // run.
 func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
 	x := failed(e, core.Errorf(core.AppRetry, "%s has expired, and first runs its earlier reminders", e.Key))
-	if e.Method == core.DueMethod {
+	if core.MethodOf(e.Method).IsWakeUp {
 		due := messages.RunDue(e, h.env(a), nextTime)
 		x.Changes = due.Changes
 		x.Stop = due.Stop
@@ -64,7 +64,7 @@ func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 		if !ch.Delete && strings.HasPrefix(ch.Name, core.DeadLetterPrefix) && h.mayLog(e.Key.Type+" dead letter") {
 			h.log.Warn("message has become a dead letter; see: cluster messages list --dead", "key", e.Key.Hashed(), "version", e.Version)
 		}
-		hasExpired := ch.Delete && e.Method == core.DueMethod && strings.HasPrefix(ch.Name, core.DeadLetterPrefix)
+		hasExpired := ch.Delete && core.MethodOf(e.Method).IsWakeUp && strings.HasPrefix(ch.Name, core.DeadLetterPrefix)
 		if hasExpired && h.mayLog(e.Key.Type+" expired dead letter") {
 			h.log.Warn("dead letter has expired", "key", e.Key.Hashed(), "version", e.Version)
 		}
@@ -131,7 +131,7 @@ func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	if p == nil {
 		p = new(endpoint)
 		// A request that runs a handler may outlive its activation. An endpoint would then leak.
-		if h.instances[e.Activation] != nil || core.IsDeliveryRequest(e.Method) && e.Method != core.DeliverMethod {
+		if h.instances[e.Activation] != nil || needsOnlyEndpoint(e.Method) {
 			h.endpoints[e.Activation] = p
 		}
 	}
@@ -170,7 +170,7 @@ func (h *Host) makeCall(c *messages.Call) *core.Result {
 	ctx, r, send := h.ctx, new(core.Result), h.cfg.Caller.Router.Exchange
 	if c.IsOneWay() {
 		send = h.cfg.Caller.Router.Tell
-	} else if c.Method == core.DeliverMethod {
+	} else if core.MethodOf(c.Method).RunsStoredCalls {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, internalTimeout)
 		defer done()

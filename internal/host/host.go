@@ -148,12 +148,12 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	switch {
 	case e.Key.Type == core.PreImageType:
 		return messages.RunPreImage(e, h.Now())
-	case core.IsDeliveryRequest(e.Method) && e.Method != core.DeliverMethod: // first, because an expiry may need room for messages
+	case needsOnlyEndpoint(e.Method): // first, because an expiry may need room for messages
 		return h.finish(e, h.runEndpoint(e, nil))
 	case kinds.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		h.stats.Expired.Add(1)
 		return h.finish(e, messages.Expire(e, h.env(nil)))
-	case e.Method == kinds.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
+	case e.Method == core.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
 		return h.restore(d, e)
 	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0: // the interceptors of a repeat may block
 		h.wg.Go(func() { done(h.runBuiltin(e, done)) })
@@ -194,7 +194,7 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 		i.st = nil
 	}
 	x = i.h.finish(e, i.h.dispatch(e, i))
-	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && (e.Method == core.DueMethod || e.Method == core.DeliverMethod) {
+	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && core.MethodOf(e.Method).RunsStoredCalls {
 		i.startRun() // these methods may run no handler, and the core sends no core.TouchMethod after them
 	}
 	x.Pinned = len(i.timers) > 0
@@ -207,7 +207,7 @@ func (h *Host) exited(e *core.Execute, method string) *core.Executed {
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
 	h.process.Add(1)
-	x.Stop = e.Method == core.DeliverMethod || e.Method == core.DueMethod
+	x.Stop = core.MethodOf(e.Method).RunsStoredCalls
 	x.Reason = stopped
 	return x
 }

@@ -44,14 +44,6 @@ type instance struct {
 	stopWork   context.CancelFunc
 }
 
-// Internal methods of this package, in addition to those of package core.
-const (
-	doMethod    = "@do"    // body: ID of a Self.Do job on this member
-	doneMethod  = "@done"  // Run has returned nil
-	timerMethod = "@timer" // body: name of a method, and its message; interceptors do not see it
-	pollMethod  = "@poll"  // like timerMethod, for a query
-)
-
 // run runs a call, and returns its changes and its answer. The caller holds mu.
 func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil) }
 
@@ -112,7 +104,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	if len(first) > 0 {
 		x.Changes = append(first, x.Changes...)
 	}
-	if isWrite || len(first) > 0 || e.Method == convertMethod {
+	if isWrite || len(first) > 0 || hostMethodOf(e.Method).updatesIndexes {
 		if err := i.updateIndexes(ctx, &indexUpdate{e: e, x: x, isWrite: isWrite, unindexed: unindexed}); err != nil {
 			i.st = nil // the next message loads the state without these changes
 			return i.failed(t, e, err)
@@ -127,7 +119,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 // reads reports whether method is read-only.
 func (d *Type) reads(method string) bool {
 	m := d.methods[method]
-	return method == pollMethod || method == holdsMethod || m != nil && m.ReadOnly
+	return hostMethodOf(method).isReadOnly || m != nil && m.ReadOnly
 }
 
 // isWrite reports whether a method may change the state, in contrast to a query. A successful call
@@ -309,15 +301,6 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	return m.Handle(ctx, state, e.Body)
 }
 
-// displayName returns the method name to use in error messages. The internal method for Self.Do is
-// replaced with the name that the user knows.
-func displayName(method string) string {
-	if method == doMethod {
-		return doShown
-	}
-	return method
-}
-
 // failed returns the outcome of a handler that returned err. If err came from a call to another
 // actor, the body holds its error class.
 func (i *instance) failed(t *Turn, e *core.Execute, err error) *core.Executed {
@@ -342,7 +325,7 @@ func (i *instance) undo() {
 // updateBackgroundWork applies the rule for the @active marker to the outcome of a message, and
 // starts or wakes the actor's Run function.
 func (i *instance) updateBackgroundWork(e *core.Execute, x *core.Executed) {
-	if e.Method != doMethod && len(x.Changes) > 0 { // Run knows its own changes
+	if !hostMethodOf(e.Method).isJob && len(x.Changes) > 0 { // Run knows its own changes
 		syncx.Signal(i.changed)
 	}
 	i.hasWork = kinds.UpdateActiveMarker(e, x, i.backgroundWork(e))

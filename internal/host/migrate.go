@@ -15,11 +15,6 @@ import (
 // schemaPage is the name of the page that holds a state's schema version.
 const schemaPage = kinds.SchemaPage
 
-// convertMethod is the internal method that brings a key's schema version and indexes up to date,
-// by loading its state. It has no body. If the key was activated only for this message, the
-// activation then ends.
-const convertMethod = "@convert"
-
 // Migration gives an actor type's Migrate function access to a state that was stored in an earlier
 // schema version; see actor.PreviousState.
 type Migration struct {

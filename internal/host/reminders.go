@@ -105,7 +105,7 @@ func StopReminder(ctx context.Context, name string) {
 // reminder. Otherwise it returns the current time.
 func (t *Turn) PlannedTime(name string) time.Time {
 	data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
-	if r, ok := messages.ParseReminder(data); ok && t.e.Method == timerMethod {
+	if r, ok := messages.ParseReminder(data); ok && hostMethodOf(t.e.Method).mayBeReminder {
 		return r.Planned.Time()
 	}
 	return t.Now()

@@ -283,9 +283,6 @@ type job struct {
 	err   error // error of f; valid after ended is closed
 }
 
-// doShown is the method name that error messages show for a function run by actor.Self.Do.
-const doShown = "Do"
-
 // Do runs f on the actor's state in a new turn, like a handler, and returns after its changes are
 // committed. It is how background code changes the state; see actor.Self.Do.
 func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error {
@@ -296,7 +293,7 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 	id := h.lastJob
 	h.jobs[id] = j
 	h.mu.Unlock()
-	_, err := calls.Of(h.cfg.Node).Do(ctx, i.toSelf(doMethod, doShown, binary.BigEndian.AppendUint64(nil, id)))
+	_, err := calls.Of(h.cfg.Node).Do(ctx, i.toSelf(doMethod, binary.BigEndian.AppendUint64(nil, id)))
 	h.mu.Lock()
 	delete(h.jobs, id)
 	begun := j.begun
@@ -393,16 +390,17 @@ const (
 func (i *instance) sendInternal(method string, body []byte) {
 	for i.ctx.Err() == nil {
 		next := time.Now().Add(internalRetryInterval)
-		if err := i.ask(i.toSelf(method, "", body)); err == nil || calls.AppCode(err) != 0 {
+		if err := i.ask(i.toSelf(method, body)); err == nil || calls.AppCode(err) != 0 {
 			return
 		}
 		calls.Sleep(&i.ctx, time.Until(next))
 	}
 }
 
-// toSelf returns a call of an internal method of the actor itself. shown is its name in errors.
-func (i *instance) toSelf(method, shown string, body []byte) calls.Call {
-	return calls.Call{Request: core.Request{Key: i.key, Method: method, Body: body}, Shown: shown}
+// toSelf returns a call of an internal method of the actor itself.
+func (i *instance) toSelf(method string, body []byte) calls.Call {
+	q := core.Request{Key: i.key, Method: method, Body: body}
+	return calls.Call{Request: q, Shown: hostMethodOf(method).displayName}
 }
 
 // ask makes a call on behalf of the activation, and waits for the answer.

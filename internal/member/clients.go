@@ -248,7 +248,7 @@ func validateClientRequest(a *core.Request) error {
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
 	case core.IsInternal(a.Key.Type):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case core.IsInternal(a.Method) && !calls.IsScan(a.Method) && a.Method != core.WatchMethod:
+	case core.IsInternal(a.Method) && !core.MethodOf(a.Method).IsOpenToClients:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil

@@ -60,7 +60,7 @@ func (e *env) scan(ctx context.Context, q *core.Request) core.Result {
 }
 
 func (e *env) answerScan(ctx context.Context, q *core.Request) ([]byte, error) {
-	if q.Method == calls.ChangesMethod {
+	if q.Method == core.ChangesMethod {
 		if member, after, ok := calls.ParseChangesQuery(q.Body); ok {
 			return e.pollMember(ctx, member, q.Key, after)
 		}
@@ -104,7 +104,7 @@ func (conn *clientConn) startScan(q *core.Request, left time.Duration, answer fu
 	c.wg.Go(func() {
 		r := core.Result{Code: core.CodeUnavailable, Text: "the scan did not finish on member " + c.ID}
 		defer func() { cancel(); answer(r) }() // also if an interceptor calls runtime.Goexit
-		if q.Method != calls.ChangesMethod {
+		if !calls.IsWatch(q.Method) {
 			select {
 			case conn.lists <- struct{}{}:
 				defer func() { <-conn.lists }()
