@@ -122,7 +122,7 @@ func (b *Blob) Truncate(size int64) error {
 	if size < p.Size {
 		if last := (size + blockSize - 1) / blockSize; last <= (p.Size-1)/blockSize {
 			first := indexName(uint64(last)) // visit only existing blocks: most of a long blob may never have been written
-			for name, ok := p.Names().From(first, false); ok; name, ok = p.Names().From(name, true) {
+			for name, ok := p.Names().From(first); ok; name, ok = p.Names().After(name) {
 				p.Put(name, nil)
 			}
 		}

@@ -75,8 +75,8 @@ func (m *Map[K, V]) Before(k K) iter.Seq2[K, V] {
 }
 
 func (m *Map[K, V]) from(first string) iter.Seq2[K, V] {
-	return m.entries(func(all *host.Names) (string, bool) { return all.From(first, false) },
-		func(all *host.Names, name string) (string, bool) { return all.From(name, true) })
+	return m.entries(func(all *host.Names) (string, bool) { return all.From(first) },
+		func(all *host.Names, name string) (string, bool) { return all.After(name) })
 }
 
 // entries iterates over the map in the order that two functions define: one returns the first page

@@ -15,14 +15,14 @@ func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.E
 	defer func() {
 		if p := recover(); p != nil {
 			x = failed(e, core.Errorf(core.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
-		} else if x == nil {
-			done(h.exited(e, e.Method))
+		} else if x == nil { // neither a result nor a panic: runtime.Goexit
+			done(h.goexitOutcome(e, e.Method))
 		}
 	}()
-	if e.First {
+	if e.First { // the core may have refused the last write, which must not count as run
 		h.dropDedupTable(e.Activation)
 	}
-	return h.finish(e, h.dispatch(e, builtinActor{h}))
+	return h.finishWrite(e, h.dispatch(e, builtinActor{h}))
 }
 
 // builtinActor runs the handlers of the built-in types, which keep nothing in memory.
@@ -36,38 +36,40 @@ func (h builtinActor) Handle(e *core.Execute, _ *messages.Message) (*core.Execut
 }
 
 func (h builtinActor) run(e *core.Execute) *core.Executed {
-	f := builtin[e.Key.Type]
+	handler := builtin[e.Key.Type]
 	switch {
 	case e.Key.Type == core.CallType && e.Method == core.CallMethod:
-		if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) { // the record is a write, and the caller may only read
+		q, _ := messages.UnwrapCall(&e.Request)
+		if h.isQuery(q.Key.Type, q.Method) {
+			// Recording the call is a write, and the caller may be permitted only to read.
 			return failed(e, core.Errorf(core.AppInvalid,
 				"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
 		}
 		x, isRepeat := messages.RunCall(e, h.Now())
-		if isRepeat {
+		if isRepeat { // no handler will run, so nothing else would call the interceptors
 			return h.interceptDuplicate(h.incomingContext(e), e, x)
 		}
 		return x
-	case f == nil:
+	case handler == nil:
 		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there",
 			e.Key.Type, h.cfg.Caller.Self))
 	case e.Method == core.WatchMethod:
 		return h.runWatch(h.incomingContext(e), e)
 	}
-	w, kept := h.builtinDedupTable(e)
-	if w != nil {
-		if !kept {
-			defer w.Free()
+	dedup, isCached := h.builtinDedupTable(e)
+	if dedup != nil { // the call has a request ID, so a retry must not run it again
+		if !isCached {
+			defer dedup.Free()
 		}
-		if x := findDuplicate(w, e); x != nil {
+		if x := findDuplicate(dedup, e); x != nil {
 			return h.interceptDuplicate(h.incomingContext(e), e, x)
 		}
 	}
-	x := h.callBuiltin(f, e)
-	if len(x.Changes) > 0 && e.Key.Type == kinds.KV {
+	x := h.callBuiltin(handler, e)
+	if len(x.Changes) > 0 && e.Key.Type == kinds.KV { // each write of a kv value sets its TTL
 		x.Changes = kinds.RenewExpiry(x.Changes, e.State, e.TTL, h.Now)
 	}
-	return recordRequest(w, e, x)
+	return recordRequest(dedup, e, x)
 }
 
 // isQuery reports whether this member knows a method to be read-only.
@@ -79,16 +81,16 @@ func (h *Host) isQuery(typ, method string) bool {
 }
 
 // callBuiltin calls the handler of a built-in type, with the interceptors around it.
-func (h *Host) callBuiltin(f kinds.Handler, e *core.Execute) *core.Executed {
+func (h *Host) callBuiltin(handler kinds.Handler, e *core.Execute) *core.Executed {
 	x := e.Outcome()
 	var err error
 	if len(h.cfg.Incoming) == 0 {
-		x.Body, x.Changes, err = f(e.State, e.Method, e.Body)
+		x.Body, x.Changes, err = handler(e.State, e.Method, e.Body)
 	} else {
-		x.Skipped = true
+		x.Skipped = true // until the interceptors let the call through
 		err = calls.Intercept(h.incomingContext(e), h.cfg.Incoming, &e.Request, func(context.Context) (err error) {
 			x.Skipped = false
-			x.Body, x.Changes, err = f(e.State, e.Method, e.Body)
+			x.Body, x.Changes, err = handler(e.State, e.Method, e.Body)
 			return err
 		})
 	}
@@ -105,9 +107,9 @@ func (h *Host) callBuiltin(f kinds.Handler, e *core.Execute) *core.Executed {
 // blocking all workers.
 func (h *Host) dropDedupTable(activation uint64) {
 	h.mu.RLock()
-	_, kept := h.dedup[activation]
+	_, isCached := h.dedup[activation]
 	h.mu.RUnlock()
-	if kept {
+	if isCached {
 		h.mu.Lock()
 		delete(h.dedup, activation)
 		h.mu.Unlock()
@@ -115,23 +117,23 @@ func (h *Host) dropDedupTable(activation uint64) {
 }
 
 // builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
-// request ID. kept reports whether the table is cached for later messages; if not, the caller
+// request ID. isCached reports whether the table is cached for later messages; if not, the caller
 // must free it.
-func (h *Host) builtinDedupTable(e *core.Execute) (w *kinds.DedupTable, kept bool) {
+func (h *Host) builtinDedupTable(e *core.Execute) (dedup *kinds.DedupTable, isCached bool) {
 	if e.RequestID == "" {
 		return nil, false
 	}
 	h.mu.RLock()
-	w, kept = h.dedup[e.Activation]
+	dedup, isCached = h.dedup[e.Activation]
 	h.mu.RUnlock()
-	if !kept {
-		w = kinds.LoadDedupTable(e, kinds.DedupAnswers) // built outside the lock, which all workers share
-		kept = w.Big()
-		if kept {
+	if !isCached {
+		dedup = kinds.LoadDedupTable(e, kinds.DedupAnswers) // built outside the lock, which all workers share
+		isCached = dedup.Big()
+		if isCached {
 			h.mu.Lock()
-			h.dedup[e.Activation] = w
+			h.dedup[e.Activation] = dedup
 			h.mu.Unlock()
 		}
 	}
-	return w, kept
+	return dedup, isCached
 }

@@ -70,14 +70,14 @@ func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(byt
 type protobuf struct{}
 
 func (protobuf) Marshal(v any) ([]byte, error) {
-	if m, ok := pointee(v, false).(proto.Message); ok {
+	if m, ok := marshalSource(v).(proto.Message); ok {
 		return proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	}
 	return CBOR.Marshal(v)
 }
 
 func (protobuf) Unmarshal(data []byte, v any) error {
-	if m, ok := pointee(v, true).(proto.Message); ok {
+	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return proto.Unmarshal(data, m)
 	}
 	return CBOR.Unmarshal(data, v)
@@ -86,35 +86,43 @@ func (protobuf) Unmarshal(data []byte, v any) error {
 type binaryCodec struct{}
 
 func (binaryCodec) Marshal(v any) ([]byte, error) {
-	if m, ok := pointee(v, false).(encoding.BinaryMarshaler); ok {
+	if m, ok := marshalSource(v).(encoding.BinaryMarshaler); ok {
 		return m.MarshalBinary()
 	}
 	return CBOR.Marshal(v)
 }
 
 func (binaryCodec) Unmarshal(data []byte, v any) error {
-	if m, ok := pointee(v, true).(encoding.BinaryUnmarshaler); ok {
+	if m, ok := unmarshalTarget(v).(encoding.BinaryUnmarshaler); ok {
 		return m.UnmarshalBinary(data)
 	}
 	return CBOR.Unmarshal(data, v)
 }
 
-// pointee returns the pointer on which to look for marshaling methods: the *T if v is a **T, as
-// for a field of type *T, and otherwise v. If the *T is nil, pointee allocates a T, and stores the
-// new pointer through v if fill is true.
-func pointee(v any, fill bool) any {
+// marshalSource returns the pointer on which to look for marshaling methods: the *T if v is a **T,
+// as for a field of type *T, and otherwise v. For a nil *T, it returns a new T.
+func marshalSource(v any) any {
 	p := reflect.ValueOf(v)
-	if p.Kind() != reflect.Pointer || p.Elem().Kind() != reflect.Pointer {
+	if !isPointerToPointer(p) {
 		return v
 	}
-	if !p.Elem().IsNil() {
-		return p.Elem().Interface()
+	if p.Elem().IsNil() {
+		return reflect.New(p.Elem().Type().Elem()).Interface()
 	}
-	made := reflect.New(p.Elem().Type().Elem())
-	if fill {
-		p.Elem().Set(made)
+	return p.Elem().Interface()
+}
+
+// unmarshalTarget is like marshalSource, but stores the pointer to a new T through v.
+func unmarshalTarget(v any) any {
+	target := marshalSource(v)
+	if p := reflect.ValueOf(v); isPointerToPointer(p) && p.Elem().IsNil() {
+		p.Elem().Set(reflect.ValueOf(target))
 	}
-	return made.Interface()
+	return target
+}
+
+func isPointerToPointer(v reflect.Value) bool {
+	return v.Kind() == reflect.Pointer && v.Elem().Kind() == reflect.Pointer
 }
 
 // owned wraps c, if necessary, so that encoded bytes and Go values never alias. Otherwise

@@ -73,7 +73,8 @@ func Read[K, V any](c *Container[K, V]) *Pages {
 // write.
 func Write[K, V any](c *Container[K, V]) *Pages {
 	p := Read(c)
-	if p.read != nil && p.owner != c.slot() {
+	isInState := p.read != nil
+	if isInState && p.owner != c.slot() {
 		Fail("a copy of the container %s was changed; use a pointer to the original, or a new container", p.Field())
 	}
 	return p
@@ -82,28 +83,37 @@ func Write[K, V any](c *Container[K, V]) *Pages {
 // attach makes the Map, List or Blob c store its entries in the pages p, and copies its existing
 // entries there. If that panics, c is not attached.
 func attach(c anyContainer, p *Pages) {
-	p.Header = Header{}
+	p.Header = Header{} // it is decoded again from the copied page
 	if old := *c.slot(); old != nil {
-		layout, elem := c.layout(), c.elem()
-		if header, _ := old.Get(""); layout == "blob" {
-			if size, _ := binary.Uvarint(header); size > uint64(p.MaxBytes()) {
-				Fail("field %s: a blob would have %d bytes; at most %d are allowed", p.Field(), size, p.MaxBytes())
-			}
-		}
-		recode := elem != nil && reflect.TypeOf(p.codec) != reflect.TypeOf(old.codec)
-		for _, name := range old.Names().All() {
-			b, _ := old.Get(name)
-			if recode && (name != "" || layout != "list") {
-				v := reflect.New(elem).Interface()
-				old.Decode(b, v)
-				b = p.Encode(v)
-			} else if b == nil { // a stored page without bytes; nil would remove the entry
-				b = []byte{}
-			}
-			p.Put(name, b)
+		copyEntries(c, p, old)
+	}
+	*c.slot() = p
+	p.owner = c.slot()
+}
+
+// copyEntries copies the pages of the container c from src to dst, in the codec of dst.
+func copyEntries(c anyContainer, dst, src *Pages) {
+	layout := c.layout()
+	if layout == "blob" { // outside a state, a Blob has a higher limit
+		header, _ := src.Get("")
+		if size, _ := binary.Uvarint(header); size > uint64(dst.MaxBytes()) {
+			Fail("field %s: a blob would have %d bytes; at most %d are allowed", dst.Field(), size, dst.MaxBytes())
 		}
 	}
-	*c.slot(), p.owner = p, c.slot()
+	elem := c.elem()
+	changesCodec := elem != nil && reflect.TypeOf(dst.codec) != reflect.TypeOf(src.codec)
+	for _, name := range src.Names().All() {
+		b, _ := src.Get(name)
+		isHeader := name == "" && layout == "list" // no codec has written it
+		if changesCodec && !isHeader {
+			v := reflect.New(elem).Interface()
+			src.Decode(b, v)
+			b = dst.Encode(v)
+		} else if b == nil { // a stored page without bytes; nil would remove the entry
+			b = []byte{}
+		}
+		dst.Put(name, b)
+	}
 }
 
 // Fail ends the running handler with an error, by panicking. Unlike other panics, it is not logged.

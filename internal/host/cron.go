@@ -25,7 +25,7 @@ const allHours = 1<<24 - 1
 // matches once. An expression that matches every hour keeps its rhythm instead, as in Vixie cron.
 func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	location, err := time.LoadLocation(zone)
-	if err != nil || location == time.Local {
+	if err != nil || location == time.Local { // the local zone may change when the key moves
 		return time.Time{}, fmt.Errorf("the time zone %q is not known; use a name such as Europe/Oslo or UTC", zone)
 	}
 	parsed, err := cronParser.Parse(expression)
@@ -33,6 +33,7 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("the cron expression %q is invalid: %w", expression, err)
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
+	// An interval has no fixed times, and a zone in the expression would compete with the argument.
 	if !ok || strings.Contains(expression, "TZ=") {
 		return time.Time{}, fmt.Errorf("the cron expression %q must not have @every or a time zone", expression)
 	}
@@ -41,9 +42,11 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	// In other zones, the library skips a day without midnight, and hangs at a missing day.
 	schedule.Location = time.UTC
 	var next time.Time
-	if schedule.Hour&allHours == allHours {
-		next = nextShown(&schedule, location, after)
+	matchesEveryHour := schedule.Hour&allHours == allHours
+	if matchesEveryHour {
+		next = nextWallClockMatch(&schedule, location, after)
 	} else {
+		// In a repeated hour, the first instant of a match may be past. That tick has run already.
 		for local := localTime(after, location); !local.IsZero() && !next.After(after); {
 			local = schedule.Next(local)
 			next = firstInstant(local, location)
@@ -55,9 +58,9 @@ func NextTick(expression, zone string, after time.Time) (time.Time, error) {
 	return next, nil
 }
 
-// nextShown returns the first instant after the given one at which the clocks of a zone show a
+// nextWallClockMatch returns the first instant after the given one at which the clocks of a zone show a
 // time of the schedule, or the zero time. It searches each period with a constant offset in turn.
-func nextShown(schedule *cron.SpecSchedule, zone *time.Location, after time.Time) time.Time {
+func nextWallClockMatch(schedule *cron.SpecSchedule, zone *time.Location, after time.Time) time.Time {
 	limit := after.AddDate(schedule.MaxSearchYears, 0, 0) // each match may fall into a gap
 	for from := after.Add(time.Nanosecond); from.Before(limit); {
 		local := localTime(from, zone)

@@ -51,24 +51,30 @@ func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
 }
 
 func (h *Host) env(a messages.Actor) messages.Env {
-	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats}
+	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Process: h.process.Load(), Actor: a,
+		Stats: &h.stats.Stats}
 }
 
-// finish adds to a handler's write the bookkeeping that is committed with it, such as the key's
+// finishWrite adds to a handler's write the bookkeeping that is committed with it, such as the key's
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
-func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
+func (h *Host) finishWrite(e *core.Execute, x *core.Executed) *core.Executed {
 	kinds.UpdateDueTime(e, x)
-	h.record(e, x)
+	h.addChangeMessages(e, x)
 	for _, ch := range x.Changes {
-		if !ch.Delete && strings.HasPrefix(ch.Name, core.DeadLetterPrefix) && h.mayLog(e.Key.Type+" dead letter") {
-			h.log.Warn("message has become a dead letter; see: cluster messages list --dead", "key", e.Key.Hashed(), "version", e.Version)
+		if !strings.HasPrefix(ch.Name, core.DeadLetterPrefix) {
+			continue
 		}
-		hasExpired := ch.Delete && core.MethodOf(e.Method).IsWakeUp && strings.HasPrefix(ch.Name, core.DeadLetterPrefix)
+		if !ch.Delete && h.mayLog(e.Key.Type+" dead letter") {
+			h.log.Warn("message has become a dead letter; see: cluster messages list --dead",
+				"key", e.Key.Hashed(), "version", e.Version)
+		}
+		hasExpired := ch.Delete && core.MethodOf(e.Method).IsWakeUp // not removed by an operator
 		if hasExpired && h.mayLog(e.Key.Type+" expired dead letter") {
 			h.log.Warn("dead letter has expired", "key", e.Key.Hashed(), "version", e.Version)
 		}
 	}
+	// A notification may be lost: core.ResumeMethod repeats it while the message is in the outbox.
 	for _, q := range messages.Notifications(e, x.Changes) {
 		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(core.Result))
 	}
@@ -78,23 +84,24 @@ func (h *Host) finish(e *core.Execute, x *core.Executed) *core.Executed {
 // verdict decides whether a durable message or a reminder is retried, from the outcome of its
 // handler: the outcome is final, a transient error, or a failed attempt.
 func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
-	if x.AppCode == 0 || x.AppCode >= core.AppListed {
+	if x.AppCode == 0 || x.AppCode >= core.AppListed { // an error that the type lists is an answer
 		return messages.Final
 	}
 	if x.AppCode == core.AppNoMethod || x.AppCode == core.AppBadBody {
-		x.Skipped = true
+		x.Skipped = true // the application's function was never called
 	}
-	if x.AppCode == core.AppNoMethod && len(h.cfg.Caller.MembersWith(e.Key.Type, e.Method)) > 0 { // a rolling upgrade
+	if x.AppCode == core.AppNoMethod && len(h.cfg.Caller.MembersWith(e.Key.Type, e.Method)) > 0 {
+		// During a rolling upgrade, the message waits until its owner has the method too.
 		return messages.Transient
 	}
 	r := core.Result{Code: core.CodeApp, AppCode: x.AppCode, Body: x.Body, HasSideEffects: x.HasSideEffects}
 	switch rpc.ClassOf(calls.ResultError(e.Key, e.Method, &r)) {
-	case rpc.ErrUnavailable, rpc.ErrOverloaded:
+	case rpc.ErrUnavailable, rpc.ErrOverloaded: // an outage must not make dead letters
 		return messages.Transient
-	case rpc.ErrFailed, rpc.ErrUnknownOutcome:
+	case rpc.ErrFailed, rpc.ErrUnknownOutcome: // it may fail for ever, so the attempt counts
 		return messages.Failed
 	}
-	return messages.Final
+	return messages.Final // a rejection, which a retry would not change
 }
 
 // endpoint is the state with which one activation sends and receives durable messages, with a
@@ -139,8 +146,14 @@ func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
 	for _, c := range p.locked(func() { f(p) }) {
 		if c.IsOneWay() {
 			h.makeCall(&c)
-		} else if h.begin() {
-			go func() { defer h.wg.Done(); h.continueCalls(p, c) }()
+			continue
+		}
+		// Waiting for the answer here would block the key, which the request may be addressed to.
+		if h.addGoroutine() {
+			go func() {
+				defer h.wg.Done()
+				h.continueCalls(p, c)
+			}()
 		}
 	}
 }
@@ -167,15 +180,17 @@ func (h *Host) continueCalls(p *endpoint, c messages.Call) {
 // makeCall sends a request of the protocol for durable messages once. It bypasses the Caller,
 // whose retries, interceptors and limits are for the calls of applications.
 func (h *Host) makeCall(c *messages.Call) *core.Result {
-	ctx, r, send := h.ctx, new(core.Result), h.cfg.Caller.Router.Exchange
+	ctx := h.ctx
+	send := h.cfg.Caller.Router.Exchange
 	if c.IsOneWay() {
 		send = h.cfg.Caller.Router.Tell
-	} else if core.MethodOf(c.Method).RunsStoredCalls {
+	} else if core.MethodOf(c.Method).RunsStoredCalls { // the answer waits for handlers
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, internalTimeout)
 		defer done()
 	}
-	if send(ctx, &c.Request, time.Time{}, r) != nil {
+	r := new(core.Result)
+	if err := send(ctx, &c.Request, time.Time{}, r); err != nil {
 		r.Code = core.CodeClosing
 	}
 	return r

@@ -36,7 +36,7 @@ func marshalChecked(c Codec, marshal func(any) ([]byte, error), v any) ([]byte, 
 // checkValue returns an error if v is nested too deeply to encode, or if a value in an interface
 // would lose a field. left is the number of levels that are still allowed.
 func checkValue(c Codec, v reflect.Value, left int) error {
-	if !v.IsValid() || !mayBeDeep(c, v.Type()) {
+	if !v.IsValid() || !mayBeDeep(c, v.Type()) { // nil, or its type alone shows that it is safe
 		return nil
 	}
 	if left == 0 {
@@ -93,24 +93,24 @@ func mayBeDeep(c Codec, t reflect.Type) bool {
 	if known, ok := deepTypes.Load(codecType{c, t}); ok {
 		return known.(bool)
 	}
-	yes := isDeep(c, t, nil)
-	deepTypes.Store(codecType{c, t}, yes)
-	return yes
+	deep := isDeep(c, t, nil)
+	deepTypes.Store(codecType{c, t}, deep)
+	return deep
 }
 
-func isDeep(c Codec, t reflect.Type, above []reflect.Type) bool {
+func isDeep(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
 	switch {
 	case hasOwnEncoding(c, t):
 		return false
-	case t.Kind() == reflect.Interface || slices.Contains(above, t):
+	case t.Kind() == reflect.Interface || slices.Contains(enclosing, t):
 		return true
 	}
-	above = append(above, t)
+	enclosing = append(enclosing, t)
 	switch t.Kind() {
 	case reflect.Map:
-		return isDeep(c, t.Key(), above) || isDeep(c, t.Elem(), above)
+		return isDeep(c, t.Key(), enclosing) || isDeep(c, t.Elem(), enclosing)
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return isDeep(c, t.Elem(), above)
+		return isDeep(c, t.Elem(), enclosing)
 	}
-	return anyField(t, func(f reflect.StructField) bool { return isEncoded(c, f) && isDeep(c, f.Type, above) })
+	return anyField(t, func(f reflect.StructField) bool { return isEncoded(c, f) && isDeep(c, f.Type, enclosing) })
 }

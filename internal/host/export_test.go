@@ -25,14 +25,14 @@ func (d *Type) LoadAndMigrate(kept core.Pages) (*State, []core.Change, error) {
 }
 
 func (s *state) Value() any                   { return s.ptr.Interface() }
-func (s *state) Take() ([]core.Change, error) { return s.take(nil) }
+func (s *state) Take() ([]core.Change, error) { return s.takeChanges(nil) }
 func (s *state) On(kept core.Pages)           { s.rebase(kept) }
 func (s *state) Undo() error                  { return s.undo() }
-func (s *state) Bound(maximum int64)          { s.bound(maximum) }
+func (s *state) Bound(maximum int64)          { s.setMaxBytes(maximum) }
 
 // KeepUnknown returns the encoded value b of type t with the unknown fields of old.
 func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
-	return mergerOf(c, t).keep(t, old, b)
+	return mergerOf(c, t).keepUnknown(t, old, b)
 }
 
 // RunNow runs a message on the calling goroutine.

@@ -38,13 +38,16 @@ func (m *Method) fingerprint(body []byte, base *messages.Fingerprint) *messages.
 	}
 	// Unlike the caller's value, the decoded one has only what the handler will see.
 	message := reflect.New(m.Message)
-	if f.IsRepeatOnly || m.d.Decode(body, message.Interface()) != nil {
+	if f.IsRepeatOnly { // this program has refused the JSON, so there is no body
+		return &f
+	}
+	if err := m.d.Decode(body, message.Interface()); err != nil {
 		return &f
 	}
 	h := fieldHasher{isJSON: m.d.Codec == JSON, fields: map[string]*fieldHash{},
 		structs: map[reflect.Type][]reflect.StructField{}, enclosing: map[reflect.Type]string{}}
 	h.addField("", "", message.Elem(), 0)
-	if h.hasFailed {
+	if h.hasFailed { // with only some of the fields, different messages could seem the same
 		return &f
 	}
 	f.Type = sum64(h.declarations)
@@ -83,7 +86,9 @@ func (h *fieldHasher) addField(path, shape string, v reflect.Value, depth int) {
 		h.fields[path] = f
 	}
 	isContainer := path == "" || v.Kind() == reflect.Struct && !isOpaque(v.Type())
-	f.isSet = f.isSet || !isContainer && !v.IsZero()
+	if !isContainer && !v.IsZero() {
+		f.isSet = true
+	}
 	h.addValue(f, v, depth)
 }
 
@@ -92,6 +97,7 @@ func (h *fieldHasher) addValue(f *fieldHash, v reflect.Value, depth int) {
 	depth++
 	switch kind := v.Kind(); {
 	case h.hasFailed || depth > maxDepth || len(h.fields) > messages.MaxFields:
+		// The fingerprint is stored with the call, so its size must be bounded.
 		h.hasFailed = true
 	case (kind == reflect.Pointer || kind == reflect.Interface) && v.IsNil():
 		fmt.Fprint(f, "nil;")
@@ -103,7 +109,7 @@ func (h *fieldHasher) addValue(f *fieldHash, v reflect.Value, depth int) {
 	case kind == reflect.Struct && !isOpaque(v.Type()):
 		fmt.Fprint(f, "struct;")
 		h.addStruct(f.path, v, depth)
-	case kind == reflect.Map:
+	case kind == reflect.Map: // sorted, so that equal maps have equal hashes
 		fmt.Fprintf(f, "map %d;", v.Len())
 		values := map[string]reflect.Value{}
 		for key, value := range v.Seq2() {
@@ -118,7 +124,7 @@ func (h *fieldHasher) addValue(f *fieldHash, v reflect.Value, depth int) {
 		for i := range v.Len() {
 			h.addValue(f, v.Index(i), depth)
 		}
-	default:
+	default: // a scalar, bytes, or a struct that only its marshaler can read
 		f.Write(h.encode(v))
 	}
 }
@@ -152,14 +158,11 @@ func (h *fieldHasher) fieldsOf(t reflect.Type) []reflect.StructField {
 	for field := range t.Fields() {
 		h.declarations = fmt.Appendln(h.declarations, field.Name, field.Type, field.Tag)
 		tag := field.Tag.Get("json")
-		if !h.isJSON {
+		if !h.isJSON { // CBOR prefers its own tag
 			tag = cmp.Or(field.Tag.Get("cbor"), tag)
 		}
 		name, _, _ := strings.Cut(tag, ",")
-		target := field.Type
-		if target.Kind() == reflect.Pointer {
-			target = target.Elem()
-		}
+		target := deref(field.Type)
 		field.Anonymous = field.Anonymous && name == "" && target.Kind() == reflect.Struct && !isOpaque(target)
 		if (field.IsExported() || field.Anonymous) && tag != "-" {
 			field.Name = cmp.Or(name, field.Name)

@@ -146,26 +146,30 @@ func (h *Host) Now() kinds.Wall {
 func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	d := h.types[e.Key.Type]
 	switch {
-	case e.Key.Type == core.PreImageType:
+	case e.Key.Type == core.PreImageType: // it only stores another key's state, and has no actor
 		return messages.RunPreImage(e, h.Now())
-	case needsOnlyEndpoint(e.Method): // first, because an expiry may need room for messages
-		return h.finish(e, h.runEndpoint(e, nil))
+	case needsOnlyEndpoint(e.Method):
+		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
+		return h.finishWrite(e, h.runEndpoint(e, nil))
 	case kinds.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
+		// No message may see an expired state. The key is deleted, and then the core repeats e.
+		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
-		return h.finish(e, messages.Expire(e, h.env(nil)))
-	case e.Method == core.RestoreMethod && (d != nil || builtin[e.Key.Type] != nil || e.Key.Type == core.CallType):
+		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
+	case e.Method == core.RestoreMethod && h.canRestore(e.Key.Type):
 		return h.restore(d, e)
-	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0: // the interceptors of a repeat may block
+	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0:
+		// A repeated idempotency key calls the interceptors, which may block. The engine must not.
 		h.wg.Go(func() { done(h.runBuiltin(e, done)) })
 		return nil
-	case d == nil:
+	case d == nil: // a built-in type, or an unknown one, which runBuiltin refuses
 		return h.runBuiltin(e, done)
 	}
 	i := h.instance(d, e)
 	if i == nil {
 		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
-	if d.Inline && i.mu.TryLock() { // the engine must not block
+	if d.Inline && i.mu.TryLock() { // the engine must not wait for the lock
 		return i.runToEnd(e, done)
 	}
 	h.wg.Go(func() {
@@ -176,33 +180,41 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	return nil
 }
 
+// canRestore reports whether this member knows a type, and so which schema versions it can read.
+func (h *Host) canRestore(typ string) bool {
+	return h.types[typ] != nil || builtin[typ] != nil || typ == core.CallType
+}
+
 // runToEnd runs a message and releases mu, which the caller holds. If the handler calls
 // runtime.Goexit, as t.FailNow does, runToEnd does not return and passes a failure to done
 // instead.
 func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
 	defer func() {
-		if x != nil {
+		if x != nil { // the handler has returned
 			i.mu.Unlock()
 			return
 		}
 		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = i.h.exited(e, displayName(e.Method))
+		x = i.h.goexitOutcome(e, displayName(e.Method))
 		i.mu.Unlock()
 		done(x)
 	}()
-	if e.First {
+	if e.First { // the state in memory may have changes that the core has refused
 		i.st = nil
 	}
-	x = i.h.finish(e, i.h.dispatch(e, i))
-	if _, isActive := e.State.Get(core.ActivePage); isActive && !x.Stop && core.MethodOf(e.Method).RunsStoredCalls {
-		i.startRun() // these methods may run no handler, and the core sends no core.TouchMethod after them
+	x = i.h.finishWrite(e, i.h.dispatch(e, i))
+	_, isActive := e.State.Get(core.ActivePage)
+	if isActive && !x.Stop && core.MethodOf(e.Method).RunsStoredCalls {
+		// A key with the @active marker must run. These methods may have run no handler, which
+		// would start it, and the core sends no core.TouchMethod after them.
+		i.startRun()
 	}
-	x.Pinned = len(i.timers) > 0
+	x.Pinned = len(i.timers) > 0 // an eviction would lose the timers
 	return x
 }
 
-// exited returns the outcome of a message whose handler called runtime.Goexit.
-func (h *Host) exited(e *core.Execute, method string) *core.Executed {
+// goexitOutcome returns the outcome of a message whose handler called runtime.Goexit.
+func (h *Host) goexitOutcome(e *core.Execute, method string) *core.Executed {
 	x := failed(e, core.Errorf(core.AppPanic, "%s of %s ended its goroutine", method, e.Key))
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
@@ -246,7 +258,7 @@ func (h *Host) Ended(e *core.Ended) {
 	}
 	delete(h.instances, e.Activation)
 	i.ctx.end()
-	if !h.closed {
+	if !h.closed { // otherwise Close ends the instance, and may be waiting for wg already
 		h.wg.Go(func() { i.end(e.Reason) })
 	}
 }
@@ -271,22 +283,23 @@ const closeTimeout = 2 * time.Second
 func (h *Host) Close() error {
 	h.mu.Lock()
 	h.closed = true
-	left := slices.Collect(maps.Values(h.instances))
+	instances := slices.Collect(maps.Values(h.instances))
 	h.mu.Unlock()
 	h.stop()
-	gone := make(chan struct{})
+	finished := make(chan struct{})
 	go func() {
-		for _, i := range left {
+		for _, i := range instances {
 			i.end("closing")
 		}
 		h.wg.Wait()
-		close(gone)
+		close(finished)
 	}()
 	select {
-	case <-gone:
+	case <-finished:
 		return nil
 	case <-time.After(closeTimeout):
-		return fmt.Errorf("member %s: handlers did not return within %s after their contexts ended", h.cfg.Caller.Self, closeTimeout)
+		return fmt.Errorf("member %s: handlers did not return within %s after their contexts ended",
+			h.cfg.Caller.Self, closeTimeout)
 	}
 }
 
@@ -312,15 +325,17 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	allowed := false
 	err := calls.Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) error {
 		allowed = true
-		if x.AppCode != 0 {
+		if x.AppCode != 0 { // the interceptors see the stored failure as the handler's
 			return &core.AppError{Code: x.AppCode, Text: x.Text}
 		}
 		return nil
 	})
 	switch {
-	case allowed && (err == nil || x.AppCode != 0):
+	case allowed && (err == nil || x.AppCode != 0): // they have not turned a success into a failure
 		return x
-	case e.RequestID != "": // an automatic retry: a plain rejection would wrongly tell the caller that nothing changed
+	case e.RequestID != "":
+		// This is an automatic retry. A plain rejection would tell the caller that nothing has
+		// changed, but the first attempt may have taken effect.
 		return failed(e, core.Errorf(core.AppUnknown,
 			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
@@ -330,7 +345,7 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 // refused returns the outcome of a message that an interceptor or a watch has failed with err.
 func refused(e *core.Execute, err error) *core.Executed {
 	x := failed(e, err)
-	x.Body = calls.PassOn(err, false)
+	x.Body = calls.PassOn(err, x.HasSideEffects)
 	return x
 }
 
@@ -350,33 +365,36 @@ func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
 	version := 0
 	if d != nil {
 		version = d.SchemaVersion
-		if d.isDerived {
+		if d.isDerived { // claims are made again when the restored keys are indexed
 			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
-	var w *kinds.DedupTable
+	var dedup *kinds.DedupTable
 	if e.RequestID != "" { // a retry must not overwrite later writes
-		w = kinds.LoadDedupTable(e, kinds.DedupAnswers)
-		defer w.Free()
-		if x := findDuplicate(w, e); x != nil {
+		dedup = kinds.LoadDedupTable(e, kinds.DedupAnswers)
+		defer dedup.Free()
+		if x := findDuplicate(dedup, e); x != nil {
 			return x
 		}
 	}
-	x := recordRequest(w, e, kinds.RunRestore(e, version))
-	if x.Stop {
+	x := recordRequest(dedup, e, kinds.RunRestore(e, version))
+	if x.Stop { // the old instance's timers and Run function must not act on the restored state
 		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}
-	h.record(e, x)
-	if d != nil && len(d.indexes) > 0 && len(x.Changes) > 0 { // faster than BuildIndexes, which would scan the type
-		h.cfg.Caller.Router.Tell(h.ctx, &core.Request{Key: e.Key, Method: convertMethod}, time.Time{}, new(core.Result))
+	h.addChangeMessages(e, x)
+	hasIndexes := d != nil && len(d.indexes) > 0
+	if hasIndexes && len(x.Changes) > 0 {
+		// Index the key now. If this message is lost, BuildIndexes finds the key by a scan.
+		q := core.Request{Key: e.Key, Method: convertMethod}
+		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(core.Result))
 	}
 	return x
 }
 
 // findDuplicate looks e up in the dedup table. It returns nil if the message is new and must run.
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
-func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
-	x, found := w.Find(e)
+func findDuplicate(dedup *kinds.DedupTable, e *core.Execute) *core.Executed {
+	x, found := dedup.Find(e)
 	switch found {
 	case kinds.RanBefore:
 		// Not core.AppFailed: that would mean that the changes were undone, but they are committed.
@@ -392,11 +410,11 @@ func findDuplicate(w *kinds.DedupTable, e *core.Execute) *core.Executed {
 	return x
 }
 
-// recordRequest records the message in the dedup table w, as part of x.Changes, so that a retry is
-// recognized. A message that changed nothing can safely run again and is not recorded. w may be nil.
-func recordRequest(w *kinds.DedupTable, e *core.Execute, x *core.Executed) *core.Executed {
-	if w != nil && len(x.Changes) > 0 {
-		w.Note(e, x)
+// recordRequest records the message in the dedup table, as part of x.Changes, so that a retry is
+// recognized. A message that changed nothing can safely run again and is not recorded. dedup may be nil.
+func recordRequest(dedup *kinds.DedupTable, e *core.Execute, x *core.Executed) *core.Executed {
+	if dedup != nil && len(x.Changes) > 0 {
+		dedup.Note(e, x)
 	}
 	return x
 }
@@ -423,8 +441,8 @@ func (h *Host) mayLog(subject string) bool {
 	return limiter.(*rate.Limiter).Allow()
 }
 
-// protect recovers from a panic and stores it in *err. It must be deferred.
-func (i *instance) protect(what string, err *error) {
+// recoverPanic recovers from a panic and stores it in *err. It must be deferred.
+func (i *instance) recoverPanic(what string, err *error) {
 	p := recover()
 	if p == nil {
 		return

@@ -29,7 +29,7 @@ type instance struct {
 	st         *state            // nil: not loaded yet
 	dedup      *kinds.DedupTable // dedup table, cached only if it is large; see dedupTable
 	activated  bool              // OnActivate has been called on st
-	unsaved    bool              // st has changes of OnActivate that were not committed, because the key does not exist
+	unsaved    bool              // OnActivate's changes to st are uncommitted: the key does not exist
 	background Turn              // Turn of code that runs outside a message, see Turn.isBackground
 	runStarted bool              // Type.Run was started
 	hasWork    bool              // the last message left work for Run
@@ -40,7 +40,7 @@ type instance struct {
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
 	workMu     sync.Mutex
-	workCtx    context.Context // see work; created when needed
+	workCtx    context.Context // see workContext; created when needed
 	stopWork   context.CancelFunc
 }
 
@@ -52,13 +52,16 @@ func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil
 func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
 	inner := *e
 	inner.Deadline = e.Now.Add(internalTimeout)
-	if m == nil {
-		inner.Method, inner.Body = timerMethod, append(binenc.Append(nil, e.Method), e.Body...)
+	if m == nil { // a reminder has no caller, so it bypasses the interceptors as a timer does
+		inner.Method = timerMethod
+		inner.Body = append(binenc.Append(nil, e.Method), e.Body...)
 	}
 	interrupts := i.interrupts.Load()
 	x := i.runTurn(&inner, m)
 	v := i.h.verdict(e, x)
-	if v == messages.Failed && i.interrupts.Load() != interrupts { // its member is leaving
+	wasInterrupted := i.interrupts.Load() != interrupts
+	if v == messages.Failed && wasInterrupted {
+		// The member is leaving. That must not use up an attempt and lead to a dead letter.
 		x.AppCode = core.AppUnavailable
 		v = messages.Transient
 	}
@@ -77,34 +80,45 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
 	i.running.Store(ctx)
-	defer func() { i.running.Store(nil); ctx.end(); t.end() }()
+	defer func() {
+		i.running.Store(nil)
+		ctx.end()
+		t.end()
+	}()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
+		// The member that accepted the call may not have known yet that the method is private.
 		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal))
 	}
-	if i.unsaved && !i.d.reads(e.Method) {
+	if i.unsaved && !i.d.isReadOnly(e.Method) {
+		// This message may create the key. OnActivate runs again, so that its changes, which are
+		// only in memory so far, become part of that commit.
 		i.st = nil
 	}
 	if e.Method == core.WatchMethod { // it must not wake the actor, which could change its state
 		return i.h.runWatch(ctx, e)
 	}
-	first, err := i.ensureLoaded(ctx, t, e)
+	loadChanges, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
 		return i.failed(t, e, err)
 	}
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)
-	x := i.message(ctx, e)
-	if !st.exists && !kinds.ChangesState(x.Changes) { // a query or a failed handler must not create the key
-		i.unsaved, i.hasWork = i.d.OnActivate != nil, false // the write that brought work may have been refused
+	x := i.runHandler(ctx, e)
+	if !st.exists && !kinds.ChangesState(x.Changes) {
+		// A query or a failed handler must not create the key, so loadChanges are not committed.
+		i.unsaved = i.d.OnActivate != nil
+		i.hasWork = false // the write that brought work may have been refused
 		return x
 	}
-	isWrite := !st.exists || slices.ContainsFunc(x.Changes, func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) })
+	isVisible := func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) }
+	isWrite := !st.exists || slices.ContainsFunc(x.Changes, isVisible)
 	st.exists = true
-	i.renewExpiry(t, e, x)
-	if len(first) > 0 {
-		x.Changes = append(first, x.Changes...)
+	i.renewExpiry(t, e, x)    // without loadChanges, because loading a key must not extend its life
+	if len(loadChanges) > 0 { // the handler's changes come last, so that they win
+		x.Changes = append(loadChanges, x.Changes...)
 	}
-	if isWrite || len(first) > 0 || hostMethodOf(e.Method).updatesIndexes {
+	// Indexes change in the same commit as the state, so that they never disagree with it.
+	if isWrite || len(loadChanges) > 0 || hostMethodOf(e.Method).updatesIndexes {
 		if err := i.updateIndexes(ctx, &indexUpdate{e: e, x: x, isWrite: isWrite, unindexed: unindexed}); err != nil {
 			i.st = nil // the next message loads the state without these changes
 			return i.failed(t, e, err)
@@ -112,12 +126,12 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	}
 	i.updateBackgroundWork(e, x)
 	x.Changes = st.stampSchemaVersion(e.State, x.Changes)
-	settleTimers(t, e, x.Changes)
+	applyTimerChanges(t, e, x.Changes)
 	return x
 }
 
-// reads reports whether method is read-only.
-func (d *Type) reads(method string) bool {
+// isReadOnly reports whether method is read-only.
+func (d *Type) isReadOnly(method string) bool {
 	m := d.methods[method]
 	return hostMethodOf(method).isReadOnly || m != nil && m.ReadOnly
 }
@@ -133,7 +147,7 @@ func (d *Type) isWrite(method string) bool {
 // returns the changes that those two made.
 func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
 	if i.st != nil {
-		if !i.unsaved {
+		if !i.unsaved { // otherwise e.State lacks the changes of OnActivate, which queries must see
 			i.st.rebase(e.State)
 		}
 		return nil, nil
@@ -142,52 +156,54 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 	i.unsaved = false
 	var st *state
 	var out []core.Change
-	err := i.protected("load", func() (err error) { st, out, err = i.d.loadAndMigrate(e.Key, e.State); return err })
-	if err != nil {
-		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
-	}
-	i.st, st.exists = st, e.State.HasState()
-	st.bound(int64(i.h.cfg.Caller.MaxState()))
-	i.dedup = nil
-	if i.d.OnActivate == nil {
-		return out, nil
-	}
-	err = i.protected("OnActivate", func() (err error) {
-		if err = i.d.OnActivate(ctx, st.ptr.Interface()); err == nil {
-			var more []core.Change
-			more, err = st.take(nil)
-			out = append(out, more...)
-		}
+	err := i.protected("load", func() (err error) {
+		st, out, err = i.d.loadAndMigrate(e.Key, e.State)
 		return err
 	})
 	if err != nil {
-		i.st = nil
+		return nil, fmt.Errorf("load %s at stamp %s: %w", e.Key, e.Stamp, err)
+	}
+	i.st = st
+	st.exists = e.State.HasState()
+	st.setMaxBytes(int64(i.h.cfg.Caller.MaxState()))
+	i.dedup = nil // it may list a request whose write was discarded with the last state
+	if i.d.OnActivate == nil {
+		return out, nil
+	}
+	err = i.protected("OnActivate", func() error {
+		if err := i.d.OnActivate(ctx, st.ptr.Interface()); err != nil {
+			return err
+		}
+		changes, err := st.takeChanges(nil)
+		out = append(out, changes...)
+		return err
+	})
+	if err != nil {
+		i.st = nil // no handler may see a half-activated state; the next message tries again
 		return nil, err
 	}
 	i.activated = true
-	return append(out, t.doLater()...), nil
+	return append(out, t.runDeferred()...), nil
 }
 
 // protected calls f, and turns a panic into an error. what names f in that error.
 func (i *instance) protected(what string, f func() error) (err error) {
-	defer i.protect(what, &err)
+	defer i.recoverPanic(what, &err)
 	return f()
 }
 
-// message runs the handler of a message on the loaded state, unless the dedup table shows that it
+// runHandler runs the handler of a message on the loaded state, unless the dedup table shows that it
 // has run before. It returns the answer and the changed pages.
-func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
+func (i *instance) runHandler(ctx *turnCtx, e *core.Execute) *core.Executed {
 	t := &ctx.turn
-	reads := i.d.reads(e.Method)
-	var w *kinds.DedupTable
-	if e.RequestID != "" && !reads {
-		w = i.dedupTable(e)
-	}
-	if w != nil {
-		if w != i.dedup {
-			defer w.Free()
+	isQuery := i.d.isReadOnly(e.Method)
+	var dedup *kinds.DedupTable
+	if e.RequestID != "" && !isQuery { // a retried write must run once; a query may run again
+		dedup = i.dedupTable(e)
+		if isCached := dedup == i.dedup; !isCached {
+			defer dedup.Free()
 		}
-		if x := findDuplicate(w, e); x != nil {
+		if x := findDuplicate(dedup, e); x != nil {
 			return i.h.interceptDuplicate(ctx, e, x)
 		}
 	}
@@ -198,41 +214,44 @@ func (i *instance) message(ctx *turnCtx, e *core.Execute) *core.Executed {
 		if len(i.h.cfg.Incoming) == 0 {
 			body, err = i.call(ctx, t, e)
 		} else {
-			body, err = i.intercepted(ctx, t, e)
+			body, err = i.callIntercepted(ctx, t, e)
 		}
-		if err == nil {
-			err = checkAnswer(i.key, displayName(e.Method), body)
+		if err != nil {
+			return err
 		}
-		return err
+		return checkAnswer(i.key, displayName(e.Method), body)
 	}
-	if reads {
-		err = i.query(t, e.Method, answer)
+	if isQuery {
+		err = i.runQuery(t, e.Method, answer)
 	} else {
 		err = i.protected(e.Method, func() (err error) {
-			if err = answer(); err == nil {
-				changes, err = i.st.take(ctx.changes[:0])
+			if err := answer(); err != nil {
+				return err
 			}
+			changes, err = i.st.takeChanges(ctx.changes[:0])
 			return err
 		})
 	}
-	if err != nil {
+	if err != nil { // a failed handler changes nothing
 		i.undo()
 		return i.failed(t, e, err)
 	}
 	x := e.Outcome()
-	x.Body, x.HasSideEffects = body, t.hasSideEffects()
+	x.Body = body
+	x.HasSideEffects = t.hasSideEffects()
 	x.Waits = t.waits
-	if reads {
+	if isQuery {
 		return x
 	}
-	exists := i.st.exists
-	x.Changes = append(changes, i.apply(t)...)
-	if !exists && !kinds.ChangesState(x.Changes) && i.d.isWrite(e.Method) {
-		x.Changes = append(x.Changes, i.d.schemaChange()) // the first write creates the key, even with the zero value
+	existed := i.st.exists // a Delete discards i.st below
+	x.Changes = append(changes, i.applyDeferred(t)...)
+	if !existed && !kinds.ChangesState(x.Changes) && i.d.isWrite(e.Method) {
+		// The first write creates the key. A zero state has no pages, so it needs this one.
+		x.Changes = append(x.Changes, i.d.schemaChange())
 	}
 	x.Stop = t.stop
 	x.Reason = t.reason
-	return recordRequest(w, e, x)
+	return recordRequest(dedup, e, x)
 }
 
 // dedupTable returns the key's dedup table. A large table is cached in i.dedup; a small one is
@@ -241,31 +260,33 @@ func (i *instance) dedupTable(e *core.Execute) *kinds.DedupTable {
 	if i.dedup != nil {
 		return i.dedup
 	}
-	w := kinds.LoadDedupTable(e, kinds.DedupAnswers)
-	if w.Big() {
-		i.dedup = w
+	dedup := kinds.LoadDedupTable(e, kinds.DedupAnswers)
+	if dedup.Big() {
+		i.dedup = dedup
 	}
-	return w
+	return dedup
 }
 
-// query runs f as a read-only handler. It returns an error if it detects that f changed, or asked
+// runQuery runs f as a read-only handler. It returns an error if it detects that f changed, or asked
 // to change, anything.
-func (i *instance) query(t *Turn, method string, f func() error) error {
-	t.query(true)
-	i.st.freeze(true)
+func (i *instance) runQuery(t *Turn, method string, f func() error) error {
+	t.beginQuery()
+	i.st.freeze()
 	err := i.protected(method, f)
-	i.st.freeze(false)
-	if asked := t.query(false); err == nil {
-		err = asked
+	i.st.unfreeze()
+	misuse := t.endQuery()
+	if err == nil {
+		err = misuse
 	}
 	if name := i.st.changedField(); err == nil && name != "" {
-		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle", displayName(method), i.d.Name, name)
+		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle",
+			displayName(method), i.d.Name, name)
 	}
 	return err
 }
 
-// intercepted dispatches a message to its handler through the member's incoming interceptors.
-func (i *instance) intercepted(ctx context.Context, t *Turn, e *core.Execute) (body []byte, err error) {
+// callIntercepted dispatches a message to its handler through the member's incoming interceptors.
+func (i *instance) callIntercepted(ctx context.Context, t *Turn, e *core.Execute) (body []byte, err error) {
 	err = calls.Intercept(ctx, i.h.cfg.Incoming, &e.Request, func(ctx context.Context) (err error) {
 		body, err = i.call(ctx, t, e)
 		return err
@@ -281,18 +302,20 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 	case core.TouchMethod, core.IdleMethod: // updateBackgroundWork acts on these
 		return nil, nil
 	case convertMethod:
-		_, active := e.State.Get(core.ActivePage)
-		t.stop = e.First && !active
+		// Loading has done the work. A scan of all keys must not leave them all in memory, so the
+		// activation ends unless it was there before or has background work.
+		_, isActive := e.State.Get(core.ActivePage)
+		t.stop = e.First && !isActive
 		return nil, nil
 	case holdsMethod:
 		return i.holds(e)
-	case doneMethod:
+	case doneMethod: // stopping removes the @active marker, so the sweep does not restart Run
 		t.stop = true
 		return nil, nil
 	case doMethod:
-		return nil, i.h.do(ctx, i, e.Body, state)
+		return nil, i.h.runJob(ctx, i, e.Body, state)
 	case timerMethod, pollMethod:
-		return i.timerFired(ctx, e.Body)
+		return i.runTimerHandler(ctx, e.Body)
 	}
 	m := i.d.methods[e.Method]
 	if m == nil {
@@ -360,9 +383,9 @@ func (i *instance) startRun() {
 	}
 }
 
-// work returns the parent context for the Run function. It is cancelled when the activation ends
+// workContext returns the parent context for the Run function. It is cancelled when the activation ends
 // or by interrupt. Work that begins after an interrupt gets a new context.
-func (i *instance) work() context.Context {
+func (i *instance) workContext() context.Context {
 	i.workMu.Lock()
 	defer i.workMu.Unlock()
 	if i.workCtx == nil {
@@ -396,10 +419,17 @@ func (i *instance) end(reason string) {
 		return
 	}
 	i.ended = true
-	disarmAll(i.timers)
-	if f := i.d.OnDeactivate; f != nil && i.st != nil && i.activated == (i.d.OnActivate != nil) {
-		if err := i.protected("OnDeactivate", func() error { f(&i.ctx, i.st.ptr.Interface(), reason); return nil }); err != nil {
-			i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.redact(err))
-		}
+	cancelTimers(i.timers)
+	// OnDeactivate must not see a state that was discarded, or that OnActivate has not prepared.
+	isPrepared := i.st != nil && i.activated == (i.d.OnActivate != nil)
+	if i.d.OnDeactivate == nil || !isPrepared {
+		return
+	}
+	err := i.protected("OnDeactivate", func() error {
+		i.d.OnDeactivate(&i.ctx, i.st.ptr.Interface(), reason)
+		return nil
+	})
+	if err != nil {
+		i.h.log.Warn("deactivation failed", "key", i.key.Hashed(), "error", i.redact(err))
 	}
 }

@@ -58,20 +58,20 @@ func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (ans
 	}
 	c.Body = body
 	r, err := s.Do(ctx, c)
-	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody {
+	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody { // it was not a repeat
 		return nil, decodeErr
 	}
 	if err != nil {
 		return nil, m.d.withListed(err)
 	}
 	answer, err = m.toJSON(r.Body)
-	return answer, m.unreadable(c.Key.Name, &r, "cannot be written as JSON", err)
+	return answer, m.answerError(c.Key.Name, &r, "cannot be written as JSON", err)
 }
 
 // readJSON decodes JSON. It refuses unknown fields, because a misspelt field would be lost
 // silently.
 func readJSON(raw []byte, v any) error {
-	if m, ok := pointee(v, true).(proto.Message); ok {
+	if m, ok := unmarshalTarget(v).(proto.Message); ok {
 		return protojson.Unmarshal(raw, m)
 	}
 	r := json.NewDecoder(bytes.NewReader(raw))
@@ -87,7 +87,7 @@ func readJSON(raw []byte, v any) error {
 
 // MarshalJSON returns the JSON of the value that v points to, in the form that FromJSON reads.
 func MarshalJSON(v any) ([]byte, error) {
-	if m, ok := pointee(v, false).(proto.Message); ok {
+	if m, ok := marshalSource(v).(proto.Message); ok {
 		return protojson.Marshal(m)
 	}
 	return json.Marshal(v)
@@ -97,19 +97,21 @@ func MarshalJSON(v any) ([]byte, error) {
 // with the number of their pages. Values that JSON cannot represent are shown as text. The
 // tag json renames or hides a field; its options do not apply.
 func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
-	if d.IsNewer(pages) {
+	if d.IsNewer(pages) { // the fields may have changed their meaning
 		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
-			"knows only schema version %d; ask a member with the later program", pages[schemaPage], d.Name, d.SchemaVersion)
+			"knows only schema version %d; ask a member with the later program",
+			pages[schemaPage], d.Name, d.SchemaVersion)
 	}
 	if d.IsOld(pages) {
-		if converted, err := d.migratedPages(pages); err == nil { // if Migrate fails, show the old state to help debug it
+		// If Migrate fails, show the old state to help debug it.
+		if converted, err := d.migratedPages(pages); err == nil {
 			pages = converted
 		}
 	}
 	out := map[string]any{}
 	state := reflect.New(d.State).Elem()
 	for _, f := range d.plan {
-		if f.jsonName == "" {
+		if f.jsonName == "" { // hidden by its tag
 			continue
 		}
 		if f.isContainer {

@@ -46,7 +46,7 @@ type fieldCheck func(c Codec, in reflect.Type, f reflect.StructField) string
 // fieldProblem applies check to the fields of all structs that c visits when it encodes a t, and
 // returns the first problem.
 func fieldProblem(c Codec, t reflect.Type, seen map[reflect.Type]bool, check fieldCheck) string {
-	if seen[t] || hasOwnEncoding(c, t) {
+	if seen[t] || hasOwnEncoding(c, t) { // checked already, or c does not visit its fields
 		return ""
 	}
 	seen[t] = true
@@ -75,7 +75,7 @@ func fieldProblem(c Codec, t reflect.Type, seen map[reflect.Type]bool, check fie
 // programs use it to keep a field out of their HTTP answers.
 func whyLost(c Codec, in reflect.Type, f reflect.StructField) string {
 	isDeclared := f.Tag.Get("page") == "-" || c == CBOR && f.Tag.Get("cbor") == "-"
-	isGenerated := implements(in, message) && !embeds(in) // protoc adds caches, and nobody can tag them
+	isGenerated := implements(in, protoMessageType) && !embeds(in) // protoc adds caches, and nobody can tag them
 	isEmbeddedStruct := f.Anonymous && deref(f.Type).Kind() == reflect.Struct
 	switch {
 	case isDeclared || isGenerated || !holdsData(f):
@@ -110,7 +110,8 @@ func (d *Type) ignoredPageTag(t reflect.Type) string {
 	}
 	return fieldProblem(c, t, map[reflect.Type]bool{}, func(c Codec, _ reflect.Type, f reflect.StructField) string {
 		if f.Tag.Get("page") == "-" && f.IsExported() && isEncoded(c, f) {
-			return "is inside a page, so it would be stored in spite of `page:\"-\"`; add `json:\"-\"`, and no cbor tag"
+			return "is inside a page, so it would be stored in spite of `page:\"-\"`; " +
+				"add `json:\"-\"`, and no cbor tag"
 		}
 		return ""
 	})

@@ -54,10 +54,12 @@ func (d *Type) Define(m *Method, hasHandler bool) *Method {
 // DefineInternal adds a method for the library's own use, whose name begins with @. Applications
 // cannot call it, listings omit it, and interceptors do not see it.
 func (d *Type) DefineInternal(name string, handle func(ctx context.Context, state any, body []byte) error) *Method {
-	d.methods[name] = &Method{Name: name, d: d, Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {
+	m := &Method{Name: name, d: d}
+	m.Handle = func(ctx context.Context, state any, body []byte) ([]byte, error) {
 		return nil, handle(ctx, state, body)
-	}}
-	return d.methods[name]
+	}
+	d.methods[name] = m
+	return m
 }
 
 func (m *Method) isInternal() bool { return core.IsInternal(m.Name) }
@@ -110,7 +112,8 @@ func (d *Type) NoMethod(name string) error {
 			names = append(names, m.Name)
 		}
 	}
-	return core.Errorf(core.AppNoMethod, "type %s has no method %q; its methods are %s", d.Name, name, strings.Join(names, ", "))
+	return core.Errorf(core.AppNoMethod, "type %s has no method %q; its methods are %s",
+		d.Name, name, strings.Join(names, ", "))
 }
 
 // StartMethod is the method of a workflow that starts a run.
@@ -124,35 +127,40 @@ func (m *Method) Type() *Type { return m.d }
 
 // Call builds, but does not send, a call of m on the given key. body is the encoded message.
 func (m *Method) Call(key string, body []byte) calls.Call {
-	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body, ReadLocal: m.ReadOnly && m.d.LocalReads}
+	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body,
+		ReadLocal: m.ReadOnly && m.d.LocalReads}
 	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly}
 }
 
 // Ask makes a call of m, and decodes the answer into the value that answer points to.
 func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer any) error {
 	if c.CallerKey != "" && !c.ReadOnly {
+		// A repeat of the idempotency key must be recognized even if another version of the program
+		// encodes the same message differently.
 		c.Fingerprint = m.fingerprint(c.Body, c.Fingerprint)
 	}
 	r, err := s.Do(ctx, c)
 	if err != nil {
 		return m.d.withListed(err)
 	}
-	return m.unreadable(c.Key.Name, &r, "cannot be decoded", m.decodeAnswer(r.Body, answer))
+	err = m.decodeAnswer(r.Body, answer)
+	return m.answerError(c.Key.Name, &r, "cannot be decoded", err)
 }
 
 func (m *Method) decodeAnswer(body []byte, answer any) error {
-	if m.IsLongPoll && len(body) == 0 {
+	if m.IsLongPoll && len(body) == 0 { // the poll has timed out
 		return nil
 	}
 	return m.d.Decode(body, answer)
 }
 
-// unreadable returns the error for an answer that cannot be decoded or converted, or nil if err is nil.
+// answerError returns the error for an answer that cannot be decoded or converted, or nil if err is nil.
 // After a write it does not wrap err, because that would imply that nothing changed.
-func (m *Method) unreadable(key string, r *core.Result, what string, err error) error {
+func (m *Method) answerError(key string, r *core.Result, what string, err error) error {
 	if err == nil || m.ReadOnly {
 		return err
 	}
-	return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: m.d.Name, Key: key, Method: m.Name, Version: r.Version, AppCode: core.AppUnknown,
-		Text: fmt.Sprintf("it took effect, but its answer %s: %v; read what it changed", what, err)}
+	return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: m.d.Name, Key: key, Method: m.Name, Version: r.Version,
+		AppCode: core.AppUnknown,
+		Text:    fmt.Sprintf("it took effect, but its answer %s: %v; read what it changed", what, err)}
 }

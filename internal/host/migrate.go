@@ -88,8 +88,9 @@ func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Chang
 	have := kinds.SchemaVersion(base)
 	switch {
 	case have > d.SchemaVersion:
-		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, and this member's program "+
-			"knows only schema version %d: start the member with the later program, or stop it", k, have, d.SchemaVersion)
+		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, "+
+			"and this member's program knows only schema version %d: "+
+			"start the member with the later program, or stop it", k, have, d.SchemaVersion)
 	case have == d.SchemaVersion || !base.HasState():
 		s, err := d.load(base)
 		return s, nil, err
@@ -121,33 +122,36 @@ func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error)
 // convert migrates a state from an earlier schema version with the type's Migrate function. It
 // returns the new state and the page changes that store it.
 func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Change, error) {
-	var gone []string // pages that the new state does not have
-	s, err := d.loadInto(reflect.New(d.State), base, &gone)
+	var obsolete []string // pages that the new state does not have
+	s, err := d.loadInto(reflect.New(d.State), base, &obsolete)
 	if err != nil {
 		return nil, nil, err
 	}
 	old := &Migration{From: schemaVersion, d: d, into: s, base: base}
-	s.keepUnknown(false) // extra fields of old entries are obsolete, not from a newer version
+	s.dropUnknownFields() // extra fields of old entries are obsolete, not from a newer version
 	if err := d.Migrate(old, s.ptr.Interface()); err != nil {
 		return nil, nil, err
 	}
-	s.keepUnknown(true)
+	s.keepUnknownFields()
 	s.noUnknown = map[string]bool{}
+	// What Migrate has read and the new struct lacks is obsolete. Pages that it has not read stay.
 	for _, f := range old.read {
-		s.noUnknown[f.name] = true // fields missing from the new struct were migrated, so do not preserve them
+		s.noUnknown[f.name] = true
 		for p := range base.Each() {
-			if f.has(p.Name) && !slices.ContainsFunc(d.plan, func(x field) bool { return x.has(p.Name) }) {
-				gone = append(gone, p.Name)
+			storesPage := func(x field) bool { return x.has(p.Name) }
+			if storesPage(f) && !slices.ContainsFunc(d.plan, storesPage) {
+				obsolete = append(obsolete, p.Name)
 			}
 		}
 	}
-	changes, err := s.take(nil)
+	changes, err := s.takeChanges(nil)
 	if err != nil {
 		return nil, nil, err
 	}
-	slices.Sort(gone)
-	for _, name := range slices.Compact(gone) {
-		if !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == name }) {
+	slices.Sort(obsolete)
+	for _, name := range slices.Compact(obsolete) {
+		isRewritten := slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == name })
+		if !isRewritten {
 			ch := core.Change{Name: name, Delete: true}
 			changes = append(changes, ch)
 			s.recent.add([]core.Change{ch})
@@ -156,16 +160,21 @@ func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Chang
 	return s, append(changes, d.schemaChange()), nil
 }
 
-// keepUnknown sets whether replacing an entry of a Map or List preserves the stored struct fields
-// that this program does not know. A migration turns that off.
-func (s *state) keepUnknown(keep bool) {
-	for i, p := range s.containers {
-		switch {
-		case p == nil:
-		case keep:
-			p.merger = s.d.plan[i].merger
-		default:
+// dropUnknownFields makes a write of a Map or List entry drop the stored struct fields that this
+// program does not know.
+func (s *state) dropUnknownFields() {
+	for _, p := range s.containers {
+		if p != nil {
 			p.merger = nil
+		}
+	}
+}
+
+// keepUnknownFields undoes dropUnknownFields.
+func (s *state) keepUnknownFields() {
+	for i, p := range s.containers {
+		if p != nil {
+			p.merger = s.d.plan[i].merger
 		}
 	}
 }
@@ -187,21 +196,22 @@ func (d *Type) schemaChange() core.Change {
 // needed. Above version 0, every state has that page. At version 0, a state has it only while it
 // has no field pages, so that a key with a zero state still exists.
 func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []core.Change {
-	if len(changes) == 0 || kinds.Deletes(changes) {
+	if len(changes) == 0 || kinds.Deletes(changes) { // adding the page could create the key
 		return changes
 	}
-	_, has := base.Get(schemaPage)
+	_, hasPage := base.Get(schemaPage)
 	hasField := false
 	for _, ch := range changes {
-		has = has || ch.Name == schemaPage
+		hasPage = hasPage || ch.Name == schemaPage
 		if !hasField && !core.IsInternal(ch.Name) {
 			_, hasField = s.page(ch.Name) // a later change may have deleted it again
 		}
 	}
-	switch needs := s.d.SchemaVersion > 0 || !hasField && s.empty(); {
-	case needs && !has:
+	needsPage := s.d.SchemaVersion > 0 || !hasField && s.isEmpty()
+	switch {
+	case needsPage && !hasPage:
 		return append(changes, s.d.schemaChange())
-	case has && !needs:
+	case hasPage && !needsPage:
 		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == schemaPage })
 		if _, stored := base.Get(schemaPage); stored {
 			changes = append(changes, core.Change{Name: schemaPage, Delete: true})
@@ -210,10 +220,12 @@ func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []cor
 	return changes
 }
 
-// empty reports whether the state has no pages of fields.
-func (s *state) empty() bool {
+// isEmpty reports whether the state has no pages of fields.
+func (s *state) isEmpty() bool {
 	for p := range s.base.Each() {
-		if data, changed := s.recent.get(p.Name); !core.IsInternal(p.Name) && (!changed || data != nil) {
+		data, changed := s.recent.get(p.Name)
+		isRemoved := changed && data == nil
+		if !core.IsInternal(p.Name) && !isRemoved {
 			return false
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 const (
 	migrateInterval = 30 * time.Second // minimum pause between scans of this member's keys
-	pausePerScan    = 200              // a scan reads all keys of a type from the store, so the pause is this many times its duration
+	pausePerScan    = 200              // ratio of the pause to the duration of a scan, which reads all keys
 	maxMigrations   = 16               // concurrent migrations; bounds their memory use
 	migratePage     = 256              // keys per listing request
 	migrateTimeout  = time.Minute      // for migrating one key
@@ -29,7 +29,10 @@ type CopyLister interface {
 // last scan and have not been migrated since. Types with only one schema version are omitted.
 func (h *Host) OldStates() map[string]int64 {
 	out := map[string]int64{}
-	h.old.Range(func(typ, n any) bool { out[typ.(string)] = n.(*atomic.Int64).Load(); return true })
+	h.old.Range(func(typ, n any) bool {
+		out[typ.(string)] = n.(*atomic.Int64).Load()
+		return true
+	})
 	return out
 }
 
@@ -38,10 +41,13 @@ func (h *Host) OldStates() map[string]int64 {
 func (h *Host) MigrateIdle(ctx context.Context, copies CopyLister) {
 	types := slices.DeleteFunc(slices.Clone(h.cfg.Types), func(d *Type) bool { return d.SchemaVersion == 0 })
 	for len(types) > 0 {
-		schemas, pause := h.cfg.Caller.Placements.Placement().Schemas, migrateInterval
+		schemas := h.cfg.Caller.Placements.Placement().Schemas
+		pause := migrateInterval
 		for _, d := range types {
-			began, found := time.Now(), int64(0)
-			if h.eachOwned(ctx, copies, d, d.isOld, func(string) { found++ }) == nil {
+			began := time.Now()
+			var found int64
+			err := h.eachOwned(ctx, copies, d, d.isOld, func(string) { found++ })
+			if err == nil { // a failed scan counts too few keys; the next round repeats it
 				pause += pausePerScan * time.Since(began)
 				h.migrateType(ctx, copies, d, found)
 			}
@@ -66,7 +72,9 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	v, _ := h.old.LoadOrStore(typ, new(atomic.Int64))
 	left := v.(*atomic.Int64)
 	left.Store(found)
-	if found == 0 || h.cfg.Caller.Placements.Placement().Schemas[typ] < d.SchemaVersion {
+	// Until the rollout has finished, some members could not read a migrated state.
+	isRolledOut := h.cfg.Caller.Placements.Placement().Schemas[typ] >= d.SchemaVersion
+	if found == 0 || !isRolledOut {
 		return
 	}
 	h.convertAll(ctx, copies, d, d.isOld, func(_ string, err error) {
@@ -76,7 +84,8 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 	})
 	if n := left.Load(); n > 0 && ctx.Err() == nil {
 		h.log.Warn("some states are not converted to the new schema version yet; "+
-			"if cluster actors list --old keeps showing them, ask one of the keys for the reason", "type", typ, "keys", n)
+			"if cluster actors list --old keeps showing them, ask one of the keys for the reason",
+			"type", typ, "keys", n)
 	}
 }
 
@@ -87,13 +96,15 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 	ended func(key string, err error)) time.Duration {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	free, began, waited := make(chan struct{}, maxMigrations), time.Now(), time.Duration(0)
+	semaphore := make(chan struct{}, maxMigrations)
+	began := time.Now()
+	var waited time.Duration
 	h.eachOwned(ctx, copies, d, selects, func(key string) {
 		asked := time.Now()
-		free <- struct{}{}
+		semaphore <- struct{}{}
 		waited += time.Since(asked)
 		wg.Go(func() {
-			defer func() { <-free }()
+			defer func() { <-semaphore }()
 			ctx, done := context.WithTimeout(ctx, migrateTimeout)
 			defer done()
 			ended(key, d.Convert(ctx, calls.Of(h.cfg.Node), key))
@@ -104,18 +115,20 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 
 // eachOwned calls f for each key of type d that this member owns and whose pages pass the filter
 // selects.
-func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool, f func(key string)) error {
-	var others []string // Copies returns a key's pages only on its first replica that is not one of these
+func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool,
+	f func(key string)) error {
+	var nonOwners []string // Copies returns a key's pages only on its first replica that is not one of these
 	p := h.cfg.Caller.Placements.Placement()
 	for _, m := range p.Members {
-		if m.Down || !p.Runs(m, d.Name) {
-			others = append(others, m.ID)
+		if m.Down || !p.Runs(m, d.Name) { // it cannot own these keys
+			nonOwners = append(nonOwners, m.ID)
 		}
 	}
 	for page := (core.Listing{More: true}); page.More; {
 		var err error
-		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: others}
-		if page, err = copies.Copies(ctx, q); err != nil {
+		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: nonOwners}
+		page, err = copies.Copies(ctx, q)
+		if err != nil {
 			return err
 		}
 		for _, x := range page.Copies {
@@ -129,6 +142,7 @@ func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, select
 
 // Convert migrates the state of a key to the current schema version, unless it already has it.
 func (d *Type) Convert(ctx context.Context, s calls.Sender, key string) error {
-	_, err := s.Do(ctx, calls.Call{Request: core.Request{Key: core.Key{Type: d.Name, Name: key}, Method: convertMethod}, Shown: "convert"})
+	q := core.Request{Key: core.Key{Type: d.Name, Name: key}, Method: convertMethod}
+	_, err := s.Do(ctx, calls.Call{Request: q, Shown: "convert"})
 	return err
 }

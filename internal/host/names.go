@@ -24,9 +24,10 @@ func namesOf(all []string) *Names {
 	return s
 }
 
-// at returns the position of a name, or the position where it would be.
-func (s *Names) at(name string) (block, i int, found bool) {
-	block, found = slices.BinarySearchFunc(s.blocks, name, func(b []string, n string) int { return strings.Compare(b[0], n) })
+// search returns the position of a name, or the position where it would be.
+func (s *Names) search(name string) (block, i int, found bool) {
+	compareFirst := func(b []string, n string) int { return strings.Compare(b[0], n) }
+	block, found = slices.BinarySearchFunc(s.blocks, name, compareFirst)
 	if found || len(s.blocks) == 0 {
 		return block, 0, found
 	}
@@ -36,7 +37,7 @@ func (s *Names) at(name string) (block, i int, found bool) {
 }
 
 func (s *Names) add(name string) {
-	b, i, found := s.at(name)
+	b, i, found := s.search(name)
 	switch {
 	case found:
 		return
@@ -54,7 +55,7 @@ func (s *Names) add(name string) {
 }
 
 func (s *Names) remove(name string) {
-	b, i, found := s.at(name)
+	b, i, found := s.search(name)
 	if !found {
 		return
 	}
@@ -65,14 +66,25 @@ func (s *Names) remove(name string) {
 	}
 }
 
-// From returns the smallest name that is >= name, or > name if after is true.
-func (s *Names) From(name string, after bool) (string, bool) {
-	b, i, found := s.at(name)
-	if found && after {
+// From returns the smallest name that is not less than name.
+func (s *Names) From(name string) (string, bool) {
+	b, i, _ := s.search(name)
+	return s.nameAt(b, i)
+}
+
+// After returns the smallest name that is greater than name.
+func (s *Names) After(name string) (string, bool) {
+	b, i, found := s.search(name)
+	if found {
 		i++
 	}
+	return s.nameAt(b, i)
+}
+
+// nameAt returns name i of block b. The end of a block stands for the start of the next one.
+func (s *Names) nameAt(b, i int) (string, bool) {
 	if b < len(s.blocks) && i == len(s.blocks[b]) {
-		b = b + 1
+		b++
 		i = 0
 	}
 	if b >= len(s.blocks) {
@@ -83,7 +95,7 @@ func (s *Names) From(name string, after bool) (string, bool) {
 
 // Before returns the largest name that is less than name.
 func (s *Names) Before(name string) (string, bool) {
-	switch b, i, _ := s.at(name); {
+	switch b, i, _ := s.search(name); {
 	case i > 0:
 		return s.blocks[b][i-1], true
 	case b > 0:

@@ -26,7 +26,7 @@ func TestNames(t *testing.T) {
 		t.Fatalf("%d names (%d said), want %d", len(s.All()), s.n, len(all))
 	}
 	i := 0
-	for n, ok := s.From("", false); ok; n, ok = s.From(n, true) {
+	for n, ok := s.From(""); ok; n, ok = s.After(n) {
 		if n != all[i] {
 			t.Fatalf("%q follows, want %q", n, all[i])
 		}
@@ -46,7 +46,7 @@ func TestNames(t *testing.T) {
 	for _, n := range all {
 		s.remove(n)
 	}
-	if _, ok := s.From("", false); ok || s.n != 0 {
+	if _, ok := s.From(""); ok || s.n != 0 {
 		t.Error("names are left")
 	}
 }

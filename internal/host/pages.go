@@ -11,7 +11,7 @@ import (
 // names begin with the name of its field. Changes are collected until they are committed or
 // undone.
 type Pages struct {
-	read          func(name string) ([]byte, bool) // returns a page without the changes in dirty; nil: not attached to a state
+	read          func(name string) ([]byte, bool) // ignores the changes in dirty; nil: not attached to a state
 	each          func(prefix string) []string     // returns the names of the pages that read can return, unsorted
 	codec         Codec
 	prefix        string            // common to all names
@@ -99,7 +99,7 @@ func (p *Pages) Put(name string, b []byte) {
 func (p *Pages) Replace(name string, b []byte) {
 	if p.merger != nil {
 		if old, ok := p.Get(name); ok {
-			b = p.merger.keep(p.elem, old, b)
+			b = p.merger.keepUnknown(p.elem, old, b)
 		}
 	}
 	p.Put(name, b)
@@ -159,7 +159,7 @@ func (p *Pages) Encode(v any) []byte {
 	if err != nil {
 		Fail("page of %s: %v", p.prefix, err)
 	}
-	if b == nil {
+	if b == nil { // Put would remove the entry
 		b = []byte{}
 	}
 	return b

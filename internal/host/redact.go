@@ -44,7 +44,8 @@ var hashed = regexp.MustCompile(`^#[0-9a-f]{16}$`)
 
 // redact formats an error or panic value for log output, with key names replaced by hashes.
 func (i *instance) redact(v any) string {
-	text, keys := fmt.Sprint(v), []core.Key{i.key}
+	text := fmt.Sprint(v)
+	keys := []core.Key{i.key}
 	for _, m := range i.h.keys.called.FindAllStringSubmatch(text, -1) {
 		keys = append(keys, core.Key{Type: m[1], Name: m[2]})
 	}

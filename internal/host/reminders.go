@@ -23,7 +23,7 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 	case !time.Unix(0, at.UnixNano()).Equal(at):
 		return fmt.Errorf("reminder %q for %s: %s is not between 1678 and 2262", name, m.Name, at)
 	}
-	t, body, err := m.scheduled(ctx, message)
+	t, body, err := m.prepareTimer(ctx, message)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 // SetCron sets a reminder that calls m on the running actor whenever a cron expression matches.
 // message points to the method's argument. See actor.Cron.
 func (m *Method) SetCron(ctx context.Context, name, expression, zone string, message any) error {
-	t, body, err := m.scheduled(ctx, message)
+	t, body, err := m.prepareTimer(ctx, message)
 	if err != nil {
 		return err
 	}
@@ -54,14 +54,16 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 		return fmt.Errorf("reminder %q of %s would never run, because the handler has called Delete; "+
 			"use Send with Delay", name, t.i.key)
 	}
-	return t.mutate(fmt.Sprintf("reminder %q", name), t.thenLater(func() []core.Change {
+	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []core.Change {
 		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
 		old, _ := messages.ParseReminder(data)
-		isSameCron := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone && r.Method == old.Method &&
+		isSameSchedule := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone
+		isSameCron := isSameSchedule && r.Method == old.Method &&
 			(bytes.Equal(r.Body, old.Body) || bytes.Equal(r.Body, m.reencode(old.Body)))
-		// Keep the stored reminder, because replacing it would skip a tick that is due. Replace it only if it is
-		// planned after the next tick, which a wrong clock causes.
-		if isSameCron && old.Planned <= r.Planned && !slices.Contains(t.changedReminders, name) {
+		isStillStored := !slices.Contains(t.changedReminders, name)
+		// Keep the stored reminder, because replacing it would skip a tick that is due. Replace it
+		// only if it is planned after the next tick, which a wrong clock causes.
+		if isSameCron && isStillStored && old.Planned <= r.Planned {
 			return nil
 		}
 		t.changedReminders = append(t.changedReminders, name)
@@ -88,11 +90,12 @@ func (m *Method) reencode(body []byte) []byte {
 
 // StopReminder removes the running actor's reminder with the given name, if the handler succeeds.
 func StopReminder(ctx context.Context, name string) {
-	t, page := Current(ctx), kinds.ReminderPrefix+name
+	t := Current(ctx)
 	if t == nil {
 		return
 	}
-	t.must(fmt.Sprintf("StopReminder %q", name), t.thenLater(func() []core.Change {
+	page := kinds.ReminderPrefix + name
+	t.mutateOrReport(fmt.Sprintf("StopReminder %q", name), t.onSuccess(func() []core.Change {
 		if _, exists := t.e.State.Data(page); !exists && !slices.Contains(t.changedReminders, name) {
 			return nil
 		}
@@ -129,10 +132,10 @@ func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
 // ExpireAt makes the key expire at the given time, if the handler succeeds. With the zero time,
 // the type's TTL applies again.
 func (t *Turn) ExpireAt(at time.Time) {
-	t.must("ExpireAt", t.thenLater(func() []core.Change {
+	t.mutateOrReport("ExpireAt", t.onSuccess(func() []core.Change {
 		x := kinds.Expiry{At: kinds.WallOf(at), IsFixed: true}
 		if at.IsZero() {
-			x = (kinds.Expiry{})
+			x = kinds.Expiry{}
 			if t.i.d.TTL > 0 {
 				x.At = t.i.h.Now().Add(t.i.d.TTL)
 			}

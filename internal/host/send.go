@@ -48,7 +48,8 @@ func (t *Turn) checkCallback(option string, callback, to *Method, sent reflect.T
 	switch {
 	case callback == nil:
 	case callback.d != t.i.d:
-		return fmt.Errorf("%s: %s is a method of type %s, and the sender has type %s", option, callback.Name, callback.d.Name, t.i.d.Name)
+		return fmt.Errorf("%s: %s is a method of type %s, and the sender has type %s",
+			option, callback.Name, callback.d.Name, t.i.d.Name)
 	case callback.Message != sent:
 		return fmt.Errorf("%s: %s takes %s, and would be sent %s", option, callback.Name, callback.Message, sent)
 	case reflect.TypeOf(callback.d.Codec) != reflect.TypeOf(to.d.Codec):
@@ -58,7 +59,8 @@ func (t *Turn) checkCallback(option string, callback, to *Method, sent reflect.T
 }
 
 func rejected(c *calls.Call, format string, args ...any) error {
-	return &rpc.Error{Class: rpc.ErrRejected, Type: c.Key.Type, Key: c.Key.Name, Method: c.Method, Text: fmt.Sprintf(format, args...)}
+	return &rpc.Error{Class: rpc.ErrRejected, Type: c.Key.Type, Key: c.Key.Name, Method: c.Method,
+		Text: fmt.Sprintf(format, args...)}
 }
 
 // Send sends an encoded durable message from the running handler, to be committed with its
@@ -66,7 +68,7 @@ func rejected(c *calls.Call, format string, args ...any) error {
 func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	t := Current(ctx)
 	switch {
-	case t == nil:
+	case t == nil: // there is no commit that could store the message
 		return rejected(&c, "Send needs the context of a handler; elsewhere, use Ask with an idempotency key")
 	case o.Delay < 0:
 		return rejected(&c, "the delay is %s; it must not be negative", o.Delay)
@@ -81,6 +83,8 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 	if o.OnFailure != nil {
 		m.OnFailure = o.OnFailure.Name
 	}
+	// The interceptors run now, and not at the delivery, so that the metadata that they add is
+	// stored with the message.
 	err := calls.Intercept(ctx, t.i.h.cfg.Caller.Outgoing, &c.Request, func(ctx context.Context) error {
 		c.Metadata = calls.MetadataOf(ctx, calls.SentMetadata)
 		m.Metadata = c.Metadata
@@ -94,12 +98,14 @@ func Send(ctx context.Context, c calls.Call, o SendOptions) error {
 
 // Post sends a durable message to an internal method. It skips validation, interceptors and the
 // size limit of the outbox.
-func (t *Turn) Post(m messages.Message) { t.must("Post", func() { t.addMessage(m) }) }
+func (t *Turn) Post(m messages.Message) { t.mutateOrReport("Post", func() { t.addMessage(m) }) }
 
 // Withdraw makes the messages that earlier turns have sent with the given tags fail with cause, unless
 // they have run. See messages.Withdraw.
 func (t *Turn) Withdraw(tags map[string]bool, cause core.AppError) {
-	t.must("Withdraw", t.thenLater(func() []core.Change { return messages.Withdraw(t.e.State, tags, cause) }))
+	t.mutateOrReport("Withdraw", t.onSuccess(func() []core.Change {
+		return messages.Withdraw(t.e.State, tags, cause)
+	}))
 }
 
 // MessageBytes returns the size of the durable messages that the key stored when the turn began.
@@ -139,10 +145,18 @@ func (t *Turn) send(m messages.Message, isExempt bool) (err error) {
 			Text: fmt.Sprintf(format, args...)}
 	}
 	misuse := t.mutate("Send", func() {
-		switch sent, stored := t.sentBytes(), t.e.MessageBytes(); {
-		case !isExempt && sent >= messages.MaxOutboxBytes: // another attempt would not help
-			refuse(rpc.ErrRejected, "this handler of %s has sent %d bytes already; send the rest from a later message", t.i.key, sent)
-		case !isExempt && sent+stored >= messages.MaxOutboxBytes && t.Received() == nil:
+		sent := t.sentBytes()
+		stored := t.e.MessageBytes()
+		// The handler of a durable message may overfill the outbox. Otherwise two keys with full
+		// outboxes would wait for each other.
+		mayOverfill := t.Received() != nil
+		switch {
+		case isExempt:
+			t.addMessage(m)
+		case sent >= messages.MaxOutboxBytes: // a retry would fail even with an empty outbox
+			refuse(rpc.ErrRejected, "this handler of %s has sent %d bytes already; send the rest from a later message",
+				t.i.key, sent)
+		case sent+stored >= messages.MaxOutboxBytes && !mayOverfill: // backpressure on the caller
 			refuse(rpc.ErrOverloaded, "%s has %d bytes of waiting messages, delayed messages and dead letters; "+
 				"see: cluster messages list %s %q", t.i.key, sent+stored, t.i.key.Type, t.i.key.Name)
 		default:
@@ -188,7 +202,8 @@ func (t *Turn) takeMessages() []core.Change {
 
 // Received returns the durable message that the turn runs, or nil.
 func (t *Turn) Received() *messages.Message {
-	if t.received == nil || t.received.Origin.Type == core.CallType { // a call with an idempotency key travels as a message
+	// A call with an idempotency key travels as a message.
+	if t.received == nil || t.received.Origin.Type == core.CallType {
 		return nil
 	}
 	return t.received

@@ -48,41 +48,38 @@ func (d *Type) makePlan() error {
 // that of the struct and a dot. seen maps the page names in use to their fields.
 func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) error {
 	for f := range t.Fields() {
-		tag, named := f.Tag.Lookup("page")
-		switch {
-		case tag == "-":
-			continue
-		case f.IsExported():
-		case hasContainer(f.Type, nil):
-			return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; "+
-				"export it or tag it `page:\"-\"`", f.Name, t)
-		case f.Anonymous && promotes(f.Type):
-			return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; "+
-				"export it or tag it `page:\"-\"`", f.Name, t)
-		case holdsData(f):
-			return fmt.Errorf("field %s of %s is not exported, so it would not be kept; "+
-				"export it or tag it `page:\"-\"`", f.Name, t)
-		default:
+		tag, hasTag := f.Tag.Lookup("page")
+		if tag == "-" { // the application does not want it stored
 			continue
 		}
-		if !named {
+		if !f.IsExported() {
+			if err := checkUnexported(t, f); err != nil {
+				return err
+			}
+			continue
+		}
+		if !hasTag {
 			tag = f.Name
 		}
-		x := field{name: tag, index: slices.Concat(parent.index, f.Index)}
+		x := field{name: tag, jsonName: jsonName(f, tag, parent), index: slices.Concat(parent.index, f.Index)}
 		if parent.name != "" {
 			x.name = parent.name + "." + tag
 		}
-		x.jsonName = jsonName(f, tag, parent)
-		if tag == "" || len(x.name) > maxPageName || strings.ContainsAny(tag, "/@") && x.name != metadataPage {
-			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q", f.Name, t, maxPageName, x.name)
+		// Such a name could collide with the entry of a container, or with an internal page.
+		isReserved := strings.ContainsAny(tag, "/@") && x.name != metadataPage
+		if tag == "" || len(x.name) > maxPageName || isReserved {
+			return fmt.Errorf("field %s of %s: a page's name has 1 to %d bytes, without / and @: %q",
+				f.Name, t, maxPageName, x.name)
 		}
-		if o, twice := seen[x.name]; twice {
-			return fmt.Errorf("fields %s and %s of %s both have the page name %q", o, f.Name, t, x.name)
+		if other, isTaken := seen[x.name]; isTaken {
+			return fmt.Errorf("fields %s and %s of %s both have the page name %q", other, f.Name, t, x.name)
 		}
 		seen[x.name] = f.Name
-		inside := f.Type
-		if b, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
-			x.isContainer, x.elem, inside = true, b.elem(), b.elem()
+		pageType := f.Type // what one page holds; nil for the bytes of a Blob
+		if c, ok := reflect.New(f.Type).Interface().(anyContainer); ok && isOnlyContainer(f.Type) {
+			x.isContainer = true
+			x.elem = c.elem()
+			pageType = x.elem
 		} else if f.Type.Kind() == reflect.Struct && hasContainer(f.Type, nil) {
 			d.groups = append(d.groups, x.name)
 			if err := d.addFields(f.Type, x, seen); err != nil {
@@ -90,19 +87,36 @@ func (d *Type) addFields(t reflect.Type, parent field, seen map[string]string) e
 			}
 			continue
 		}
-		if inside != nil {
-			if hasContainer(inside, nil) {
+		if pageType != nil {
+			if hasContainer(pageType, nil) { // a page cannot hold other pages
 				return fmt.Errorf("field %s of %s contains a container; "+
 					"containers must be fields of the state or of its nested structs", f.Name, t)
 			}
-			if why := cmp.Or(d.encodingProblem(inside), d.ignoredPageTag(inside)); why != "" {
+			if why := cmp.Or(d.encodingProblem(pageType), d.ignoredPageTag(pageType)); why != "" {
 				return fmt.Errorf("field %s of %s cannot be kept: %s; to leave out all of %[1]s, tag it `page:\"-\"`",
 					f.Name, t, why)
 			}
-			x.merger = mergerOf(d.Codec, inside)
+			x.merger = mergerOf(d.Codec, pageType)
 		}
 		x.isComparable = !x.isContainer && isComparable(f.Type)
 		d.plan = append(d.plan, x)
+	}
+	return nil
+}
+
+// checkUnexported returns an error if the unexported field f of t has data, which would silently be
+// lost when the activation ends.
+func checkUnexported(t reflect.Type, f reflect.StructField) error {
+	const remedy = "export it or tag it `page:\"-\"`"
+	switch {
+	case hasContainer(f.Type, nil):
+		return fmt.Errorf("field %s of %s is a container but not exported, so it would not be kept; %s",
+			f.Name, t, remedy)
+	case f.Anonymous && promotes(f.Type):
+		return fmt.Errorf("%s is embedded in %s but not exported, so its fields would not be kept; %s",
+			f.Name, t, remedy)
+	case holdsData(f):
+		return fmt.Errorf("field %s of %s is not exported, so it would not be kept; %s", f.Name, t, remedy)
 	}
 	return nil
 }
@@ -122,7 +136,9 @@ func jsonName(f reflect.StructField, page string, parent field) string {
 
 // promotes reports whether an embedded type has exported fields.
 func promotes(t reflect.Type) bool {
-	return anyField(deref(t), func(f reflect.StructField) bool { return f.IsExported() || f.Anonymous && promotes(f.Type) })
+	return anyField(deref(t), func(f reflect.StructField) bool {
+		return f.IsExported() || f.Anonymous && promotes(f.Type)
+	})
 }
 
 var containerType = reflect.TypeFor[anyContainer]()
@@ -132,26 +148,27 @@ var containerType = reflect.TypeFor[anyContainer]()
 func isOnlyContainer(t reflect.Type) bool {
 	return !slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
 		excluded := f.Tag.Get("page") == "-" || t.Field(f.Index[0]).Tag.Get("page") == "-"
-		return f.IsExported() && !excluded && !(f.Anonymous && reflect.PointerTo(f.Type).Implements(containerType))
+		isTheContainer := f.Anonymous && reflect.PointerTo(f.Type).Implements(containerType)
+		return f.IsExported() && !excluded && !isTheContainer
 	})
 }
 
 // hasContainer reports whether a type is, or contains, an actor.Map, List or Blob.
-func hasContainer(t reflect.Type, above []reflect.Type) bool {
-	if slices.Contains(above, t) {
+func hasContainer(t reflect.Type, enclosing []reflect.Type) bool {
+	if slices.Contains(enclosing, t) {
 		return false
 	}
 	if reflect.PointerTo(t).Implements(containerType) {
 		return true
 	}
-	above = append(above, t)
+	enclosing = append(enclosing, t)
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return hasContainer(t.Elem(), above)
+		return hasContainer(t.Elem(), enclosing)
 	case reflect.Map:
-		return hasContainer(t.Elem(), above) || hasContainer(t.Key(), above)
+		return hasContainer(t.Elem(), enclosing) || hasContainer(t.Key(), enclosing)
 	}
-	return anyField(t, func(f reflect.StructField) bool { return hasContainer(f.Type, above) })
+	return anyField(t, func(f reflect.StructField) bool { return hasContainer(f.Type, enclosing) })
 }
 
 // isComparable reports whether == finds every difference between two values of a type that are encoded
@@ -190,7 +207,7 @@ type state struct {
 	last       reflect.Value // value of S when its changes were last taken; used for its comparable fields
 	containers []*Pages      // indexed like d.plan; nil for fields that are not containers
 	base       core.Pages
-	recent     changeSet       // changes returned by take that are not in base yet
+	recent     changeSet       // changes returned by takeChanges that are not in base yet
 	exists     bool            // the key has been written and not deleted
 	noUnknown  map[string]bool // pages that this binary has written and that have no unknown fields
 }
@@ -259,40 +276,47 @@ func (d *Type) load(base core.Pages) (*state, error) {
 }
 
 // loadInto decodes an actor's state from its pages into the struct that ptr points to. If the list
-// gone is nil, a page that cannot be decoded is an error. A migration passes a list: such a page
+// obsolete is nil, a page that cannot be decoded is an error. A migration passes a list: such a page
 // is then removed, its name is added to the list, and its field stays zero.
-func (d *Type) loadInto(ptr reflect.Value, base core.Pages, gone *[]string) (*state, error) {
+func (d *Type) loadInto(ptr reflect.Value, base core.Pages, obsolete *[]string) (*state, error) {
 	s := &state{d: d, ptr: ptr, base: base, containers: make([]*Pages, len(d.plan))}
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
+	isMigrating := obsolete != nil
 	for _, name := range d.groups {
-		if _, stored := base.Get(name); stored && gone == nil {
-			return nil, core.Errorf(core.AppFailed, "type %s: %s was stored as one page, and now has a page for each of its fields, "+
-				"because it has gained a container; raise Options.SchemaVersion and convert it with Options.Migrate", d.Name, name)
-		} else if stored {
-			*gone = append(*gone, name)
+		if _, isStored := base.Get(name); !isStored {
+			continue
 		}
+		if !isMigrating { // no field would read that page, so its data would seem lost
+			return nil, core.Errorf(core.AppFailed, "type %s: %s was stored as one page, "+
+				"and now has a page for each of its fields, because it has gained a container; "+
+				"raise Options.SchemaVersion and convert it with Options.Migrate", d.Name, name)
+		}
+		*obsolete = append(*obsolete, name)
 	}
 	for i, f := range d.plan {
-		if f.isContainer {
-			s.containers[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/", merger: f.merger, elem: f.elem}
+		if f.isContainer { // its entries are decoded when they are used
+			s.containers[i] = &Pages{read: s.page, each: s.names, codec: d.Codec, prefix: f.name + "/",
+				merger: f.merger, elem: f.elem}
 			attach(s.container(i), s.containers[i])
 			continue
 		}
-		if err := s.read(f); err != nil && gone == nil {
-			return nil, err
-		} else if err != nil {
+		if err := s.decodeField(f); err != nil {
+			if !isMigrating {
+				return nil, err
+			}
+			// The field has changed its type. Migrate can get the old value with Migration.Read.
 			s.ptr.Elem().FieldByIndex(f.index).SetZero()
 			s.recent.add([]core.Change{{Name: f.name, Delete: true}})
-			*gone = append(*gone, f.name)
+			*obsolete = append(*obsolete, f.name)
 		}
 	}
 	s.last.Set(s.ptr.Elem())
 	return s, nil
 }
 
-// bound tells the state's containers the maximum size of a state, in bytes, which limits how large
+// setMaxBytes tells the state's containers the maximum size of a state, in bytes, which limits how large
 // a Blob may grow.
-func (s *state) bound(maximum int64) {
+func (s *state) setMaxBytes(maximum int64) {
 	for _, p := range s.containers {
 		if p != nil {
 			p.maximum = maximum
@@ -304,8 +328,8 @@ func (s *state) container(i int) anyContainer {
 	return s.ptr.Elem().FieldByIndex(s.d.plan[i].index).Addr().Interface().(anyContainer)
 }
 
-// read sets a field of the state to the value in its page, or to zero if it has no page.
-func (s *state) read(f field) error {
+// decodeField sets a field of the state to the value in its page, or to zero if it has no page.
+func (s *state) decodeField(f field) error {
 	v := s.ptr.Elem().FieldByIndex(f.index)
 	v.SetZero()
 	b, ok := s.page(f.name)
@@ -313,13 +337,14 @@ func (s *state) read(f field) error {
 		return nil
 	}
 	if err := s.d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
-		return core.Errorf(core.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v", s.d.Name, f.name, len(b), v.Type(), err)
+		return core.Errorf(core.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v",
+			s.d.Name, f.name, len(b), v.Type(), err)
 	}
 	return nil
 }
 
 // rebase replaces the pages behind the in-memory state with the engine's current ones, without
-// decoding them again. They must include all changes that state.take has returned.
+// decoding them again. They must include all changes that state.takeChanges has returned.
 func (s *state) rebase(base core.Pages) {
 	s.base = base
 	s.recent.clear()
@@ -359,14 +384,15 @@ func (s *state) names(prefix string) []string {
 	return out
 }
 
-// take returns the page changes that store what was modified in the state since its last call. It
-// appends them to out, which must be empty. A field with its zero value has no page. If take
+// takeChanges returns the page changes that store what was modified in the state since its last call. It
+// appends them to out, which must be empty. A field with its zero value has no page. If it
 // fails, all changes remain pending.
-func (s *state) take(out []core.Change) ([]core.Change, error) {
+func (s *state) takeChanges(out []core.Change) ([]core.Change, error) {
 	s.rewriteReplaced() // first, because it may panic
 	for _, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
-		if f.isContainer || f.isComparable && v.Equal(s.last.FieldByIndex(f.index)) {
+		isUnchanged := f.isComparable && v.Equal(s.last.FieldByIndex(f.index)) // saves encoding it
+		if f.isContainer || isUnchanged {
 			continue
 		}
 		ch, changed, err := s.takeField(f, v)
@@ -378,6 +404,7 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 			out = append(out, ch)
 		}
 	}
+	// Containers come last: taking their changes clears them, so nothing may fail afterwards.
 	for i := range s.d.plan {
 		if s.d.plan[i].isContainer {
 			out = s.takeContainer(out, i)
@@ -388,48 +415,58 @@ func (s *state) take(out []core.Change) ([]core.Change, error) {
 	return out, nil
 }
 
+// takeField returns the change that stores the value v of the field f, and reports whether that
+// differs from what is stored.
 func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
-	old, had := s.page(f.name)
-	if v.IsZero() && (!had || f.merger == nil || s.noUnknown[f.name] || v.Kind() != reflect.Struct && v.Kind() != reflect.Array) {
-		return core.Change{Name: f.name, Delete: true}, had, nil
+	old, wasStored := s.page(f.name)
+	// During a rolling upgrade, the page may have struct fields that only a newer program knows.
+	// They must survive, even if all known fields are zero. A nil pointer, map or slice drops them.
+	mayHaveUnknown := wasStored && f.merger != nil && !s.noUnknown[f.name]
+	zeroHasFields := v.Kind() == reflect.Struct || v.Kind() == reflect.Array
+	needsMerge := mayHaveUnknown && zeroHasFields
+	if v.IsZero() && !needsMerge { // a zero value has no page
+		return core.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
 	b, err := s.d.Codec.Marshal(v.Addr().Interface())
 	if err != nil {
 		return ch, false, core.Errorf(core.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
 	}
-	if b == nil {
+	if b == nil { // nil would mean that the page is removed
 		b = []byte{}
 	}
-	extra := false
-	if had && !bytes.Equal(old, b) && f.merger != nil && !s.noUnknown[f.name] {
-		with := f.merger.keep(v.Type(), old, b)
-		extra = !bytes.Equal(with, b)
+	hasUnknown := false
+	if mayHaveUnknown && !bytes.Equal(old, b) {
+		merged := f.merger.keepUnknown(v.Type(), old, b)
+		hasUnknown = !bytes.Equal(merged, b)
 		if s.noUnknown == nil {
 			s.noUnknown = map[string]bool{}
 		}
-		s.noUnknown[f.name] = !extra
-		b = with
+		s.noUnknown[f.name] = !hasUnknown // later writes can then skip the merge
+		b = merged
 	}
-	if v.IsZero() && !extra {
-		return core.Change{Name: f.name, Delete: true}, had, nil
+	if v.IsZero() && !hasUnknown {
+		return core.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
-	return core.Change{Name: f.name, Data: b}, !had || !bytes.Equal(old, b), nil
+	return core.Change{Name: f.name, Data: b}, !wasStored || !bytes.Equal(old, b), nil
 }
+
+// isReplaced reports whether a handler has assigned another container to field i.
+func (s *state) isReplaced(i int) bool { return *s.container(i).slot() != s.containers[i] }
 
 // rewriteReplaced finds the container fields to which a handler has assigned another container, and
 // rewrites their pages with the new content. It first copies all new contents, because two
 // containers may have been swapped.
 func (s *state) rewriteReplaced() {
-	var which []int
+	var replaced []int
 	for i, f := range s.d.plan {
-		if f.isContainer && *s.container(i).slot() != s.containers[i] {
-			which = append(which, i)
+		if f.isContainer && s.isReplaced(i) {
+			replaced = append(replaced, i)
 			if old := *s.container(i).slot(); old != nil {
 				attach(s.container(i), &Pages{codec: old.codec})
 			}
 		}
 	}
-	for _, i := range which {
+	for _, i := range replaced {
 		for _, n := range s.containers[i].Names().All() {
 			s.containers[i].Put(n, nil)
 		}
@@ -443,8 +480,10 @@ func (s *state) takeContainer(out []core.Change, i int) []core.Change {
 	p := s.containers[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
 		data := p.dirty[n]
-		old, had := s.page(n)
-		if data == nil && !had || data != nil && had && bytes.Equal(data, old) {
+		old, wasStored := s.page(n)
+		staysAbsent := data == nil && !wasStored
+		staysEqual := data != nil && wasStored && bytes.Equal(data, old)
+		if staysAbsent || staysEqual {
 			continue
 		}
 		out = append(out, core.Change{Name: n, Data: data, Delete: data == nil})
@@ -460,16 +499,15 @@ func (s *state) undo() error {
 		v := s.ptr.Elem().FieldByIndex(f.index)
 		switch {
 		case f.isContainer:
-			b := s.container(i)
 			s.containers[i].undo()
-			if *b.slot() != s.containers[i] {
-				v.SetZero()
-				attach(b, s.containers[i])
+			if s.isReplaced(i) {
+				v.SetZero() // otherwise attach would copy the entries of the replacement
+				attach(s.container(i), s.containers[i])
 			}
 		case f.isComparable:
 			v.Set(s.last.FieldByIndex(f.index))
-		default:
-			if err := s.read(f); err != nil {
+		default: // s.last is a shallow copy, so the handler may have changed it too
+			if err := s.decodeField(f); err != nil {
 				return err
 			}
 		}
@@ -477,12 +515,21 @@ func (s *state) undo() error {
 	return nil
 }
 
-// freeze turns the detection of writes to Map, List and Blob fields on or off. It is on during a
-// query, which must not change the state.
-func (s *state) freeze(on bool) {
+// freeze starts to detect writes to Map, List and Blob fields, for a query, which must not change
+// the state.
+func (s *state) freeze() {
 	for _, p := range s.containers {
 		if p != nil {
-			p.frozen = on
+			p.frozen = true
+		}
+	}
+}
+
+// unfreeze undoes freeze.
+func (s *state) unfreeze() {
+	for _, p := range s.containers {
+		if p != nil {
+			p.frozen = false
 		}
 	}
 }
@@ -491,7 +538,7 @@ func (s *state) freeze(on bool) {
 func (s *state) changedField() string {
 	for i, f := range s.d.plan {
 		switch {
-		case f.isContainer && (s.containers[i].writtenFrozen || *s.container(i).slot() != s.containers[i]):
+		case f.isContainer && (s.containers[i].writtenFrozen || s.isReplaced(i)):
 			return f.name
 		case f.isComparable && !s.ptr.Elem().FieldByIndex(f.index).Equal(s.last.FieldByIndex(f.index)):
 			return f.name

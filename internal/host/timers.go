@@ -14,31 +14,35 @@ import (
 // repeatedly if the interval every is not 0. message points to the method's argument. See
 // actor.After.
 func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Duration, message any) error {
-	t, body, err := m.scheduled(ctx, message)
+	t, body, err := m.prepareTimer(ctx, message)
 	if err != nil {
 		return err
 	}
-	i, c := t.i, m.Call(t.Key(), append(binenc.Append(nil, m.Name), body...))
+	i := t.i
+	c := m.Call(t.Key(), append(binenc.Append(nil, m.Name), body...))
 	c.Method = timerMethod
 	c.Shown = m.Name
 	if c.ReadOnly {
 		c.Method = pollMethod
 	}
-	return t.mutate(fmt.Sprintf("timer %q", name), t.thenTimer(func() {
-		i.arm(name, first, every, c)
+	return t.mutate(fmt.Sprintf("timer %q", name), t.onAcceptedWrite(func() {
+		i.startTimer(name, first, every, c)
 	}))
 }
 
-// thenTimer returns a function for Turn.mutate that defers the timer change f until the handler
+// onAcceptedWrite returns a function for Turn.mutate that defers the timer change f until the handler
 // has succeeded and its write is known to be acceptable. Timers are not persisted, so a change to
 // one could not be rolled back if the write were then rejected.
-func (t *Turn) thenTimer(f func()) func() {
-	return t.thenLater(func() []core.Change { t.timers = append(t.timers, f); return nil })
+func (t *Turn) onAcceptedWrite(f func()) func() {
+	return t.onSuccess(func() []core.Change {
+		t.timers = append(t.timers, f)
+		return nil
+	})
 }
 
-// settleTimers applies the timer changes that a handler requested, unless the engine is going to reject the
+// applyTimerChanges applies the timer changes that a handler requested, unless the engine is going to reject the
 // message's changes.
-func settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
+func applyTimerChanges(t *Turn, e *core.Execute, changes []core.Change) {
 	if len(t.timers) > 0 && e.Check(changes).Code == core.CodeOK {
 		for _, change := range t.timers {
 			change()
@@ -46,9 +50,9 @@ func settleTimers(t *Turn, e *core.Execute, changes []core.Change) {
 	}
 }
 
-// scheduled prepares a timer or a reminder for m: it checks that ctx belongs to a handler of m's
+// prepareTimer prepares a timer or a reminder for m: it checks that ctx belongs to a handler of m's
 // actor type, and returns that handler's turn and the encoded message.
-func (m *Method) scheduled(ctx context.Context, message any) (*Turn, []byte, error) {
+func (m *Method) prepareTimer(ctx context.Context, message any) (*Turn, []byte, error) {
 	t := Current(ctx)
 	if t == nil {
 		return nil, nil, fmt.Errorf("timer for %s: the context does not belong to a handler", m.Name)
@@ -63,24 +67,26 @@ func (m *Method) scheduled(ctx context.Context, message any) (*Turn, []byte, err
 // StopTimer stops the running actor's timer with the given name, if the handler succeeds.
 func StopTimer(ctx context.Context, name string) {
 	if t := Current(ctx); t != nil {
-		t.must(fmt.Sprintf("StopTimer %q", name), t.thenTimer(func() { disarm(t.i.timers, name) }))
+		cancel := func() { cancelTimer(t.i.timers, name) }
+		t.mutateOrReport(fmt.Sprintf("StopTimer %q", name), t.onAcceptedWrite(cancel))
 	}
 }
 
-// send sends the message of a timer and waits for the answer.
-func (i *instance) send(c calls.Call) {
+// fireTimer sends the message of a timer and waits for the answer.
+func (i *instance) fireTimer(c calls.Call) {
 	if err := i.ask(c); err != nil && i.ctx.Err() == nil {
 		i.h.log.Warn("timer message failed", "key", i.key.Hashed(), "method", c.Shown, "error", i.redact(err))
 	}
 }
 
-// timerFired runs the message of a timer.
-func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) {
+// runTimerHandler runs the message of a timer.
+func (i *instance) runTimerHandler(ctx context.Context, body []byte) ([]byte, error) {
 	r := binenc.NewReader(body)
 	name := r.Text()
 	m := i.d.methods[name]
 	if m == nil {
-		return nil, core.Errorf(core.AppNoMethod, "a timer of %s needs method %q, which type %s does not have", i.key, name, i.d.Name)
+		return nil, core.Errorf(core.AppNoMethod, "a timer of %s needs method %q, which type %s does not have",
+			i.key, name, i.d.Name)
 	}
 	_, err := m.Handle(ctx, i.st.ptr.Interface(), r.Rest())
 	return nil, err
@@ -89,26 +95,26 @@ func (i *instance) timerFired(ctx context.Context, body []byte) ([]byte, error) 
 // timer sends its actor a message after some time.
 type timer struct{ t *time.Timer }
 
-// arm starts the named timer, which makes the call c after the delay first. If the interval every
+// startTimer starts the named timer, which makes the call c after the delay first. If the interval every
 // is not 0, it repeats that long after each answer. The caller holds mu.
-func (i *instance) arm(name string, first, every time.Duration, c calls.Call) {
+func (i *instance) startTimer(name string, first, every time.Duration, c calls.Call) {
 	if i.timers == nil {
 		i.timers = map[string]*timer{}
 	}
-	disarm(i.timers, name)
+	cancelTimer(i.timers, name) // a timer replaces that of the same name
 	t := new(timer)
 	i.timers[name] = t
 	t.t = time.AfterFunc(max(first, 0), func() {
-		if !i.h.begin() {
+		if !i.h.addGoroutine() { // the member is closing
 			return
 		}
 		defer i.h.wg.Done()
-		i.send(c)
+		i.fireTimer(c)
 		i.mu.Lock()
 		defer i.mu.Unlock()
 		switch {
-		case i.timers[name] != t || i.ended:
-		case every > 0:
+		case i.timers[name] != t || i.ended: // stopped or replaced while its message ran
+		case every > 0: // only after the answer, so that a slow handler gets no backlog
 			t.t.Reset(every)
 		default:
 			delete(i.timers, name)
@@ -116,22 +122,22 @@ func (i *instance) arm(name string, first, every time.Duration, c calls.Call) {
 	})
 }
 
-func disarm(in map[string]*timer, name string) {
+func cancelTimer(in map[string]*timer, name string) {
 	if t := in[name]; t != nil {
 		t.t.Stop()
 		delete(in, name)
 	}
 }
 
-func disarmAll(in map[string]*timer) {
+func cancelTimers(in map[string]*timer) {
 	for name := range in {
-		disarm(in, name)
+		cancelTimer(in, name)
 	}
 }
 
-// begin registers a goroutine that the engine did not start, so that Close waits for it. It
+// addGoroutine registers a goroutine that the engine did not start, so that Close waits for it. It
 // returns false, and registers nothing, if the Host is closed.
-func (h *Host) begin() bool {
+func (h *Host) addGoroutine() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {

@@ -10,17 +10,18 @@ import (
 // NextToken issues a fencing token: a number above all earlier ones of this key. It is stored if
 // the handler succeeds. See actor.Turn.NextToken.
 func (t *Turn) NextToken() (token uint64) {
-	t.must("NextToken", func() {
+	t.mutateOrReport("NextToken", func() {
+		// The clock keeps tokens rising after a Delete, which removes the stored one.
 		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
 		t.token = token
-		t.later = append(t.later, func() []core.Change { return []core.Change{kinds.TokenChange(token)} })
+		t.deferred = append(t.deferred, func() []core.Change { return []core.Change{kinds.TokenChange(token)} })
 	})
 	return token
 }
 
 // LastToken returns the last fencing token that this key has issued, or 0.
 func (t *Turn) LastToken() (token uint64) {
-	t.must("LastToken", func() { token = t.lastToken() })
+	t.mutateOrReport("LastToken", func() { token = t.lastToken() })
 	return token
 }
 

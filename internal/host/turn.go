@@ -25,7 +25,7 @@ type Turn struct {
 	freeBytes    int               // see FreeBytes
 
 	mu          sync.Mutex // needed because a handler's goroutines may outlive it
-	reads       bool       // it belongs to a query, which must not change anything
+	isQuery     bool       // it belongs to a query, which must not change anything
 	ended       bool       // the handler has returned, so it is too late for changes
 	misuse      error      // error if a query asked for a change anyway
 	stop        bool
@@ -33,7 +33,7 @@ type Turn struct {
 	deleted     bool                   // Delete was called
 	token       uint64                 // the last result of NextToken
 	sideEffects bool                   // the handler may have changed another actor
-	later       []func() []core.Change // deferred actions, run only if the handler succeeds
+	deferred    []func() []core.Change // deferred actions, run only if the handler succeeds
 	outgoing    *outgoing              // nil: no message was sent
 
 	// Only the goroutine that runs the message uses these.
@@ -134,14 +134,14 @@ func (t *Turn) IsListedOnlyBy(workflow string, err error) bool {
 }
 
 // Delete removes the key, with its state, timers and reminders, if the handler succeeds.
-func (t *Turn) Delete() { t.must("Delete", func() { t.deleted = true }) }
+func (t *Turn) Delete() { t.mutateOrReport("Delete", func() { t.deleted = true }) }
 
 // stopped is the reason that OnDeactivate gets after Turn.Stop or a failure.
 const stopped = "stopped"
 
 // Stop ends the activation after the handler has succeeded and its changes are committed.
 func (t *Turn) Stop() {
-	t.must("Stop", func() {
+	t.mutateOrReport("Stop", func() {
 		t.stop = true
 		t.reason = stopped
 	})
@@ -154,39 +154,41 @@ func (t *Turn) mutate(what string, f func()) error {
 	defer t.mu.Unlock()
 	switch {
 	case t.isBackground:
-		return fmt.Errorf("%s of %s: no message is running in this context; call it in a handler or in Self.Do", what, t.i.key)
+		return fmt.Errorf("%s of %s: no message is running in this context; call it in a handler or in Self.Do",
+			what, t.i.key)
 	case t.ended:
 		return fmt.Errorf("%s of %s: the handler of this context has already returned", what, t.i.key)
-	case t.reads:
-		return fmt.Errorf("%s of %s in a query, which must not change anything; define the method with Handle", what, t.i.key)
+	case t.isQuery:
+		return fmt.Errorf("%s of %s in a query, which must not change anything; define the method with Handle",
+			what, t.i.key)
 	}
 	f()
 	return nil
 }
 
-// must calls f if the turn may still make changes, for operations that cannot return an error. In
+// mutateOrReport calls f if the turn may still make changes, for operations that cannot return an error. In
 // a query, it makes the query fail later instead. Outside a message, or after the handler has
 // returned, it only logs a warning.
-func (t *Turn) must(what string, f func()) {
+func (t *Turn) mutateOrReport(what string, f func()) {
 	err := t.mutate(what, f)
 	if err == nil {
 		return
 	}
 	t.mu.Lock()
-	ended := t.ended || t.isBackground
+	canFail := !t.ended && !t.isBackground
 	if t.misuse == nil {
 		t.misuse = err
 	}
 	t.mu.Unlock()
-	if ended {
+	if !canFail {
 		t.i.h.log.Warn("call had no effect", "key", t.i.key.Hashed(), "error", t.i.redact(err))
 	}
 }
 
-// thenLater returns a function that queues f to run once the handler has succeeded. The page
+// onSuccess returns a function that queues f to run once the handler has succeeded. The page
 // changes that f returns join the handler's write. Pass the result to Turn.mutate.
-func (t *Turn) thenLater(f func() []core.Change) func() {
-	return func() { t.later = append(t.later, f) }
+func (t *Turn) onSuccess(f func() []core.Change) func() {
+	return func() { t.deferred = append(t.deferred, f) }
 }
 
 // end marks the handler as returned, so that later attempts to make changes through the turn fail.
@@ -196,39 +198,47 @@ func (t *Turn) end() {
 	t.ended = true
 }
 
-// query turns the read-only mode of a turn on or off, at the beginning and the end of a query. At
-// the end, it returns an error if the query asked for a change.
-func (t *Turn) query(on bool) error {
+// beginQuery makes the turn read-only.
+func (t *Turn) beginQuery() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.reads = on
+	t.isQuery = true
+}
+
+// endQuery undoes beginQuery. It returns an error if the query has asked for a change.
+func (t *Turn) endQuery() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.isQuery = false
 	if t.misuse != nil {
 		return &core.AppError{Code: core.AppFailed, Text: t.misuse.Error()}
 	}
 	return nil
 }
 
-// apply ends the turn and carries out the Delete or the deferred actions that the handler
+// applyDeferred ends the turn and carries out the Delete or the deferred actions that the handler
 // requested. It returns the resulting page changes.
-func (i *instance) apply(t *Turn) []core.Change {
+func (i *instance) applyDeferred(t *Turn) []core.Change {
 	t.end()
 	if t.deleted {
+		// Timers and reminders go with the key, including those that this handler has set. Its
+		// durable messages are still sent.
 		i.st = nil
 		i.activated = false
-		t.timers = []func(){func() { disarmAll(i.timers) }}
+		t.timers = []func(){func() { cancelTimers(i.timers) }}
 		return append([]core.Change{{Delete: true}}, t.takeMessages()...)
 	}
-	return t.doLater()
+	return t.runDeferred()
 }
 
-// doLater runs the actions that were deferred until the handler's success, such as setting
+// runDeferred runs the actions that were deferred until the handler's success, such as setting
 // reminders. It returns their page changes and those of the durable messages sent.
-func (t *Turn) doLater() (out []core.Change) {
+func (t *Turn) runDeferred() (out []core.Change) {
 	t.mu.Lock()
-	later := t.later
-	t.later = nil
+	deferred := t.deferred
+	t.deferred = nil
 	t.mu.Unlock()
-	for _, f := range later {
+	for _, f := range deferred {
 		out = append(out, f()...)
 	}
 	return append(out, t.takeMessages()...)
@@ -264,10 +274,11 @@ func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
 		return nil, fmt.Errorf("a handler of type %s asks %s, but the type is Inline, "+
 			"and Inline handlers must not wait; use Tell, or set Inline to false", t.i.d.Name, to)
 	case slices.Contains(path, to):
-		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); use Tell, or answer first",
-			t.i.key, to, path)
+		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); "+
+			"use Tell, or answer first", t.i.key, to, path)
 	case len(path) > maxPath:
-		return nil, fmt.Errorf("%d actors already wait for each other, which is the limit: %s asks %s", len(path), t.i.key, to)
+		return nil, fmt.Errorf("%d actors already wait for each other, which is the limit: %s asks %s",
+			len(path), t.i.key, to)
 	}
 	return path, nil
 }
@@ -286,7 +297,8 @@ type job struct {
 // Do runs f on the actor's state in a new turn, like a handler, and returns after its changes are
 // committed. It is how background code changes the state; see actor.Self.Do.
 func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error {
-	i, h := t.i, t.i.h
+	i := t.i
+	h := i.h
 	j := &job{i: i, f: f, ended: make(chan struct{})}
 	h.mu.Lock()
 	h.lastJob++
@@ -295,38 +307,44 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 	h.mu.Unlock()
 	_, err := calls.Of(h.cfg.Node).Do(ctx, i.toSelf(doMethod, binary.BigEndian.AppendUint64(nil, id)))
 	h.mu.Lock()
-	delete(h.jobs, id)
+	delete(h.jobs, id) // if the call has timed out, its message can no longer start f
 	begun := j.begun
 	h.mu.Unlock()
 	if begun {
-		<-j.ended
-		if calls.AppCode(err) != 0 && j.err != nil {
+		<-j.ended                                    // f may use the caller's variables, so it must not outlive Do
+		if calls.AppCode(err) != 0 && j.err != nil { // err has only the text and the code of j.err
 			return j.err
 		}
 	}
 	return err
 }
 
-// do runs a function that the actor's background code has submitted with Turn.Do. body has the ID
+// runJob runs a function that the actor's background code has submitted with Turn.Do. body has the ID
 // of that job. It rejects jobs of an earlier activation, whose Run function has been cancelled.
-func (h *Host) do(ctx context.Context, i *instance, body []byte, state any) error {
-	var j *job
-	if len(body) == 8 {
-		h.mu.Lock()
-		j = h.jobs[binary.BigEndian.Uint64(body)]
-		if j != nil && j.i == i && !j.begun {
-			j.begun = true
-		} else {
-			j = nil
-		}
-		h.mu.Unlock()
-	}
+func (h *Host) runJob(ctx context.Context, i *instance, body []byte, state any) error {
+	j := h.beginJob(i, body)
 	if j == nil {
 		return core.Errorf(core.AppGone, "the activation of %s has ended", i.key)
 	}
 	defer close(j.ended) // even if f panics
 	j.err = j.f(ctx, state)
 	return j.err
+}
+
+// beginJob marks the job with the encoded ID as begun, and returns it. It returns nil if Do has
+// given up on the job, if another activation has submitted it, or if the message is a duplicate.
+func (h *Host) beginJob(i *instance, id []byte) *job {
+	if len(id) != 8 {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	j := h.jobs[binary.BigEndian.Uint64(id)]
+	if j == nil || j.i != i || j.begun {
+		return nil
+	}
+	j.begun = true
+	return j
 }
 
 const (
@@ -340,27 +358,29 @@ const (
 // exists.
 func (i *instance) superviseRun() {
 	for pause := minRunPause; ; pause = min(2*pause, maxRunPause) {
-		began, ctx := time.Now(), i.work()
+		began := time.Now()
+		ctx := i.workContext()
 		err := i.protected("Run", func() error { return i.d.Run(ctx) })
 		switch {
-		case i.ctx.Err() != nil:
+		case i.ctx.Err() != nil: // the activation has ended; the @active marker starts the next one
 			return
-		case ctx.Err() != nil:
+		case ctx.Err() != nil: // interrupted, because the member is about to give up the key
 			pause = maxRunPause
 			err = ctx.Err()
-		case err == nil && i.d.HasWork != nil:
+		case err == nil && i.d.HasWork != nil: // the state decides whether the work is done
 			if !i.keepsRunning() {
 				return
 			}
-			pause = minRunPause / 2
+			pause = minRunPause / 2 // the loop doubles it
 			continue
-		case err == nil:
+		case err == nil: // the work is done, and only a turn can remove the @active marker
 			i.sendInternal(doneMethod, nil)
 			return
-		case time.Since(began) > maxRunPause:
+		case time.Since(began) > maxRunPause: // it has worked for a while, so the backoff starts anew
 			pause = minRunPause
 		}
-		i.h.log.Warn("background work failed and will be restarted", "key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
+		i.h.log.Warn("background work failed and will be restarted",
+			"key", i.key.Hashed(), "error", i.redact(err), "pause", pause)
 		if !calls.Sleep(&i.ctx, pause) {
 			return
 		}
@@ -390,7 +410,9 @@ const (
 func (i *instance) sendInternal(method string, body []byte) {
 	for i.ctx.Err() == nil {
 		next := time.Now().Add(internalRetryInterval)
-		if err := i.ask(i.toSelf(method, body)); err == nil || calls.AppCode(err) != 0 {
+		err := i.ask(i.toSelf(method, body))
+		wasHandled := err == nil || calls.AppCode(err) != 0
+		if wasHandled {
 			return
 		}
 		calls.Sleep(&i.ctx, time.Until(next))

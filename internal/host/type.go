@@ -66,11 +66,13 @@ const (
 // Init fills in the defaults of an actor type and validates its definition. An error is recorded
 // in d, and TypesOf reports it later.
 func (d *Type) Init() Ref {
-	d.Codec, d.methods = owned(d.Codec), map[string]*Method{}
-	if d.Idle == 0 && d.Run == nil {
+	d.Codec = owned(d.Codec)
+	d.methods = map[string]*Method{}
+	if d.Idle == 0 && d.Run == nil { // background work has no idle timeout unless the type sets one
 		d.Idle = DefaultIdle
 	}
-	switch err := d.makePlan(); {
+	err := d.makePlan()
+	switch {
 	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsAny(d.Name, "/@ \t\n"):
 		d.Fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
 	case err != nil:
@@ -156,12 +158,14 @@ func TypesOf[D Definer](types []D) (out []*Type, err error) {
 		}
 		d := t.definition()
 		for _, d := range []*Type{d, d.claims} {
-			switch {
-			case d == nil:
+			if d == nil { // no unique index
 				continue
+			}
+			hasSameName := func(o *Type) bool { return o.Name == d.Name }
+			switch {
 			case d.err != nil:
 				return nil, d.err
-			case builtin[d.Name] != nil || slices.ContainsFunc(out, func(o *Type) bool { return o.Name == d.Name }):
+			case builtin[d.Name] != nil || slices.ContainsFunc(out, hasSameName):
 				return nil, fmt.Errorf("actor type %q is registered twice; rename one of them", d.Name)
 			}
 			out = append(out, d)
@@ -178,18 +182,18 @@ func Describe(types []*Type) []membership.Type {
 	out := []membership.Type{{Name: kinds.KV}, {Name: kinds.Counter}}
 	for _, d := range types {
 		x := membership.Type{Name: d.Name, Replicas: d.Replicas}
-		for n := range d.SchemaVersion {
+		for n := range d.SchemaVersion { // it can read all earlier versions too
 			x.Methods = append(x.Methods, fmt.Sprint(membership.SchemaPrefix, n+1))
 		}
 		for _, m := range d.Methods() {
 			x.Methods = append(x.Methods, m.Name)
-			if m.IsPrivate {
+			if m.IsPrivate { // members without the type must refuse it to clients too
 				x.Methods = append(x.Methods, membership.PrivatePrefix+m.Name)
 			}
 		}
 		for _, index := range d.indexes {
 			x.Methods = append(x.Methods, calls.FindPrefix+index.Name)
-			if index.IsUnique {
+			if index.IsUnique { // the placement decides from these marks when it is enforced
 				x.Methods = append(x.Methods, membership.UniquePrefix+index.Name)
 			}
 		}
@@ -226,7 +230,8 @@ func (d *Type) Encode(v any) ([]byte, error) {
 // Decode decodes a message or an answer into the value that v points to.
 func (d *Type) Decode(body []byte, v any) error {
 	if err := d.Codec.Unmarshal(body, v); err != nil {
-		return core.Errorf(core.AppBadBody, "type %s: cannot decode %d bytes as %s: %v", d.Name, len(body), reflect.TypeOf(v).Elem(), err)
+		return core.Errorf(core.AppBadBody, "type %s: cannot decode %d bytes as %s: %v",
+			d.Name, len(body), reflect.TypeOf(v).Elem(), err)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func implements(t reflect.Type, some ...reflect.Type) bool {
 	})
 }
 
-var message = reflect.TypeFor[proto.Message]()
+var protoMessageType = reflect.TypeFor[proto.Message]()
 
 func writesBinary(t reflect.Type) bool {
 	return implements(t, reflect.TypeFor[encoding.BinaryMarshaler]())
@@ -42,9 +42,11 @@ func encodesItself(c Codec, t reflect.Type) bool {
 // hasOwnEncoding reports whether a type both encodes and decodes itself with CBOR or JSON.
 func hasOwnEncoding(c Codec, t reflect.Type) bool {
 	if c == JSON {
-		return encodesItself(c, t) && implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
+		return encodesItself(c, t) &&
+			implements(t, reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]())
 	}
-	writes, reads := implements(t, reflect.TypeFor[cbor.Marshaler]()), implements(t, reflect.TypeFor[cbor.Unmarshaler]())
+	writes := implements(t, reflect.TypeFor[cbor.Marshaler]())
+	reads := implements(t, reflect.TypeFor[cbor.Unmarshaler]())
 	if writes || reads {
 		return writes && reads // the library prefers these methods, in each direction separately
 	}
@@ -71,8 +73,16 @@ func baseCodec(c Codec) Codec {
 // CBOR.
 func encodesNatively(c Codec, t reflect.Type) bool {
 	t = deref(t)
-	x, copied := c.(copying)
-	return c == Protobuf && implements(t, message) || copied && x.Codec == Binary && writesBinary(t) && readsBinary(t)
+	if isBinaryCodec(c) {
+		return writesBinary(t) && readsBinary(t)
+	}
+	return c == Protobuf && implements(t, protoMessageType)
+}
+
+// isBinaryCodec reports whether c is Binary, in the wrapper that a Type gives it.
+func isBinaryCodec(c Codec) bool {
+	wrapper, ok := c.(copying)
+	return ok && wrapper.Codec == Binary
 }
 
 // embeds reports whether a struct, or a pointer to one, has an embedded field.
@@ -82,53 +92,55 @@ func embeds(t reflect.Type) bool {
 
 // encodingProblem returns why values of a type cannot be encoded, or would silently lose data. It returns ""
 // if the type is fine. c is CBOR or JSON.
-func encodingProblem(c Codec, t reflect.Type, above []reflect.Type) string {
+func encodingProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
 	switch {
-	case slices.Contains(above, t):
+	case slices.Contains(enclosing, t): // a recursive type, which a caller is checking already
 		return ""
-	case hasOwnEncoding(c, t):
+	case hasOwnEncoding(c, t): // its methods are trusted, unless they are an embedded field's
 		return shadowedFields(c, t, hasOwnEncoding)
 	case c == JSON && encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself as JSON but cannot decode it; add UnmarshalJSON or UnmarshalText", t)
 	case encodesItself(c, t):
 		return fmt.Sprintf("%s encodes itself but cannot decode itself; add the matching Unmarshal method", t)
 	}
-	above = append(above, t)
+	enclosing = append(enclosing, t)
 	switch t.Kind() {
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer, reflect.Complex64, reflect.Complex128:
 		return fmt.Sprintf("%s is a %s", t, t.Kind())
 	case reflect.Interface:
-		if t.NumMethod() > 0 {
+		if t.NumMethod() > 0 { // the content of an empty interface is checked when it is encoded
 			return fmt.Sprintf("%s is an interface, so its values cannot be decoded; use a concrete type", t)
 		}
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return encodingProblem(c, t.Elem(), above)
+		return encodingProblem(c, t.Elem(), enclosing)
 	case reflect.Map:
-		return cmp.Or(encodingProblem(c, t.Key(), above), encodingProblem(c, t.Elem(), above))
+		return cmp.Or(encodingProblem(c, t.Key(), enclosing), encodingProblem(c, t.Elem(), enclosing))
 	case reflect.Struct:
-		return structProblem(c, t, above)
+		return structProblem(c, t, enclosing)
 	}
 	return ""
 }
 
-func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
-	n := 0
+// structProblem is encodingProblem for a struct that has no encoding of its own.
+func structProblem(c Codec, t reflect.Type, enclosing []reflect.Type) string {
+	hasEncodedField := false
 	for f := range t.Fields() {
 		if !isEncoded(c, f) {
 			continue
 		}
 		if f.Anonymous && !f.IsExported() && f.Type.Kind() == reflect.Pointer {
-			return fmt.Sprintf("%s is embedded in %s as a pointer and not exported, so it cannot be decoded", f.Type, t)
+			return fmt.Sprintf("%s is embedded in %s as a pointer and not exported, so it cannot be decoded",
+				f.Type, t)
 		}
 		if f.Anonymous && (f.Type == reflect.TypeFor[big.Int]() || f.Type == reflect.TypeFor[*big.Int]()) {
 			return fmt.Sprintf("big.Int is embedded in %s, so it would not be encoded; give the field a name", t)
 		}
-		n++
-		if why := encodingProblem(c, f.Type, above); why != "" {
+		hasEncodedField = true
+		if why := encodingProblem(c, f.Type, enclosing); why != "" {
 			return fmt.Sprintf("field %s of %s: %s", f.Name, t, why)
 		}
 	}
-	if n == 0 && t.NumField() > 0 {
+	if !hasEncodedField && t.NumField() > 0 {
 		hint := ""
 		if c != JSON && encodesItself(JSON, t) {
 			hint = "; use the codec JSON, or add MarshalBinary and UnmarshalBinary"
@@ -136,7 +148,8 @@ func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 		return fmt.Sprintf("%s has no exported fields, so nothing of it would be encoded%s", t, hint)
 	}
 	if _, duplicate := encodedFields(c, t); duplicate != "" {
-		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name", t, duplicate)
+		return fmt.Sprintf("two fields of %s are encoded as %q, so one would be lost; give one another name",
+			t, duplicate)
 	}
 	return ""
 }
@@ -145,7 +158,8 @@ func structProblem(c Codec, t reflect.Type, above []reflect.Type) string {
 // shadows those that are embedded more deeply. duplicate is a name shared by two fields at any
 // depth, or "". A codec would drop one or both of those fields.
 func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, duplicate string) {
-	fields, seen := map[string]reflect.Type{}, map[reflect.Type]bool{}
+	fields = map[string]reflect.Type{}
+	seen := map[reflect.Type]bool{}
 	for level := []reflect.Type{t}; len(level) > 0; {
 		var deeper []reflect.Type
 		names := map[string]reflect.Type{}
@@ -154,10 +168,12 @@ func encodedFields(c Codec, t reflect.Type) (fields map[string]reflect.Type, dup
 			for f := range in.Fields() {
 				tagged, _, _ := strings.Cut(tagOf(c, f), ",")
 				inner := deref(f.Type)
-				switch name := cmp.Or(tagged, f.Name); {
+				name := cmp.Or(tagged, f.Name)
+				isFlattened := tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct
+				switch {
 				case !isEncoded(c, f):
-				case tagged == "" && f.Anonymous && inner.Kind() == reflect.Struct:
-					if !seen[inner] {
+				case isFlattened: // the codec treats its fields as those of t
+					if !seen[inner] { // a struct may embed a pointer to itself
 						deeper = append(deeper, inner)
 					}
 				case names[name] != nil || fields[name] != nil:
@@ -206,14 +222,15 @@ func isEncoded(c Codec, f reflect.StructField) bool {
 // encodingProblem returns why t cannot be encoded with this actor type's codec, or "" if it can. Types are
 // not checked for a custom codec, whose rules this package does not know.
 func (d *Type) encodingProblem(t reflect.Type) string {
-	c, one := baseCodec(d.Codec), deref(t)
-	switch x, copied := d.Codec.(copying); {
+	c := baseCodec(d.Codec)
+	target := deref(t)
+	switch {
 	case c == nil:
 		return ""
 	case encodesNatively(d.Codec, t):
-		return shadowedFields(d.Codec, one, encodesNatively)
-	case copied && x.Codec == Binary && writesBinary(one) != readsBinary(one):
-		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", one)
+		return shadowedFields(d.Codec, target, encodesNatively)
+	case isBinaryCodec(d.Codec) && writesBinary(target) != readsBinary(target):
+		return fmt.Sprintf("%s has only one of MarshalBinary and UnmarshalBinary; both are needed", target)
 	}
 	return cmp.Or(encodingProblem(c, t, nil), lostField(c, t))
 }

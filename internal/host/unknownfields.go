@@ -37,16 +37,26 @@ var (
 // With CBOR, it is the encoding of a key of any type.
 type rawKey string
 
-func (k rawKey) MarshalCBOR() ([]byte, error)  { return []byte(k), nil }
-func (k *rawKey) UnmarshalCBOR(b []byte) error { *k = rawKey(b); return nil }
+func (k rawKey) MarshalCBOR() ([]byte, error) { return []byte(k), nil }
+func (k *rawKey) UnmarshalCBOR(b []byte) error {
+	*k = rawKey(b)
+	return nil
+}
 
 // rawValue is an encoded value, like json.RawMessage and cbor.RawMessage.
 type rawValue []byte
 
-func (v rawValue) MarshalCBOR() ([]byte, error)  { return v, nil }
-func (v rawValue) MarshalJSON() ([]byte, error)  { return v, nil }
-func (v *rawValue) UnmarshalCBOR(b []byte) error { *v = bytes.Clone(b); return nil }
-func (v *rawValue) UnmarshalJSON(b []byte) error { *v = bytes.Clone(b); return nil }
+func (v rawValue) MarshalCBOR() ([]byte, error) { return v, nil }
+func (v rawValue) MarshalJSON() ([]byte, error) { return v, nil }
+func (v *rawValue) UnmarshalCBOR(b []byte) error {
+	*v = bytes.Clone(b)
+	return nil
+}
+
+func (v *rawValue) UnmarshalJSON(b []byte) error {
+	*v = bytes.Clone(b)
+	return nil
+}
 
 // uniqueKeysDecoder splits CBOR values into parts for preserving unknown fields. It refuses a map
 // in which a key occurs twice, as NaN may, because its entries could not be matched with those of
@@ -101,23 +111,23 @@ func mergerOf(c Codec, t reflect.Type) *fieldMerger {
 
 // hasFields reports whether a type is a struct, or contains structs where unknown fields can be
 // kept.
-func hasFields(c Codec, t reflect.Type, above []reflect.Type) bool {
+func hasFields(c Codec, t reflect.Type, enclosing []reflect.Type) bool {
 	switch {
 	case hasOwnEncoding(c, t):
 		return false
 	case slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array}, t.Kind()):
-		return len(above) < 8 && hasFields(c, t.Elem(), append(above, t))
+		return len(enclosing) < 8 && hasFields(c, t.Elem(), append(enclosing, t))
 	}
 	return t.Kind() == reflect.Struct
 }
 
-// keep returns b, the new encoding of a value of type t, with the unknown fields of its previous
+// keepUnknown returns b, the new encoding of a value of type t, with the unknown fields of its previous
 // encoding old added.
-func (f *fieldMerger) keep(t reflect.Type, old, b []byte) []byte {
+func (f *fieldMerger) keepUnknown(t reflect.Type, old, b []byte) []byte {
 	if f == nil || old == nil {
 		return b
 	}
-	if again, ok := f.reencode(t, old); !ok || bytes.Equal(again, old) {
+	if reencoded, ok := f.reencode(t, old); !ok || bytes.Equal(reencoded, old) {
 		return b // old has no unknown fields
 	}
 	if merged, changed := f.merge(t, old, b); changed {
@@ -136,6 +146,8 @@ func (f *fieldMerger) reencode(t reflect.Type, old []byte) ([]byte, bool) {
 	return b, err == nil
 }
 
+// merge returns b with the unknown fields of old, and reports whether it has added any. Both encode
+// a value of type t.
 func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -152,47 +164,53 @@ func (f *fieldMerger) merge(t reflect.Type, old, b []byte) ([]byte, bool) {
 	return b, false
 }
 
+// mergeStruct restores the unknown fields of a struct, and those inside its known fields.
 func (f *fieldMerger) mergeStruct(t reflect.Type, old, b []byte) ([]byte, bool) {
-	again, ok := f.reencode(t, old)
-	was, is, known := f.fields(old), f.fields(b), f.fields(again)
-	if !ok || was == nil || is == nil || known == nil {
+	reencoded, ok := f.reencode(t, old)
+	before := f.fields(old)
+	after := f.fields(b)
+	known := f.fields(reencoded)
+	if !ok || before == nil || after == nil || known == nil { // null, or not encoded by field name
 		return b, false
 	}
 	changed := false
-	for name, data := range was {
-		if !f.has(is, name) && !f.has(known, name) {
-			is[name] = data
+	for name, data := range before {
+		// A known field that b lacks was cleared by the handler, and must not come back.
+		if !f.has(after, name) && !f.has(known, name) {
+			after[name] = data
 			changed = true
 		}
 	}
 	inside, _ := encodedFields(f.codec, t)
 	for field, t := range inside {
 		name := f.key(field)
-		if was[name] == nil || is[name] == nil {
+		if before[name] == nil || after[name] == nil { // nothing to take from, or to add to
 			continue
 		}
-		if part, yes := f.merge(t, was[name], is[name]); yes {
-			is[name] = part
+		if part, hasAdded := f.merge(t, before[name], after[name]); hasAdded {
+			after[name] = part
 			changed = true
 		}
 	}
-	return f.rejoin(is, changed, b)
+	return f.rejoin(after, changed, b)
 }
 
 // mergeMap restores the unknown fields of a map's values, for the keys that are in both the old
 // and the new encoding. Keys with a different encoding are different keys.
 func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	was, is, changed := f.fields(old), f.fields(b), false
-	for key, data := range is {
-		if was[key] == nil {
+	before := f.fields(old)
+	after := f.fields(b)
+	changed := false
+	for key, data := range after {
+		if before[key] == nil {
 			continue
 		}
-		if part, yes := f.merge(elem, was[key], data); yes {
-			is[key] = part
+		if part, hasAdded := f.merge(elem, before[key], data); hasAdded {
+			after[key] = part
 			changed = true
 		}
 	}
-	return f.rejoin(is, changed, b)
+	return f.rejoin(after, changed, b)
 }
 
 // mergeList restores the unknown fields of list elements. It matches old and new elements by their
@@ -200,41 +218,43 @@ func (f *fieldMerger) mergeMap(elem reflect.Type, old, b []byte) ([]byte, bool) 
 // positions as before. Otherwise all its old elements must have the same unknown fields, and the
 // group must not have grown, because some of its elements would then be new.
 func (f *fieldMerger) mergeList(elem reflect.Type, old, b []byte) ([]byte, bool) {
-	var was, is []rawValue
-	if f.split(old, &was) != nil || f.split(b, &is) != nil {
+	var before, after []rawValue
+	if f.split(old, &before) != nil || f.split(b, &after) != nil {
 		return b, false
 	}
-	type alike struct{ was, is []int }
-	looks := map[string]*alike{}
-	for i, data := range was {
-		again, ok := f.reencode(elem, data)
+	type group struct{ before, after []int } // positions of the elements with the same known fields
+	groups := map[string]*group{}
+	for i, data := range before {
+		reencoded, ok := f.reencode(elem, data)
 		if !ok {
 			return b, false
 		}
-		if looks[string(again)] == nil {
-			looks[string(again)] = &alike{}
+		if groups[string(reencoded)] == nil {
+			groups[string(reencoded)] = &group{}
 		}
-		a := looks[string(again)]
-		a.was = append(a.was, i)
+		g := groups[string(reencoded)]
+		g.before = append(g.before, i)
 	}
-	for i, data := range is {
-		if a := looks[string(data)]; a != nil {
-			a.is = append(a.is, i)
+	for i, data := range after {
+		if g := groups[string(data)]; g != nil {
+			g.after = append(g.after, i)
 		}
 	}
 	changed := false
-	for _, a := range looks {
-		one := !slices.ContainsFunc(a.was, func(i int) bool { return !bytes.Equal(was[i], was[a.was[0]]) })
-		if !slices.Equal(a.was, a.is) && (!one || len(a.is) > len(a.was)) {
+	for _, g := range groups {
+		differsFromFirst := func(i int) bool { return !bytes.Equal(before[i], before[g.before[0]]) }
+		isInPlace := slices.Equal(g.before, g.after)
+		isAmbiguous := slices.ContainsFunc(g.before, differsFromFirst) || len(g.after) > len(g.before)
+		if !isInPlace && isAmbiguous { // an element could get the fields of another one
 			continue
 		}
-		for k, i := range a.is {
-			from := was[a.was[k]]
-			changed = changed || !bytes.Equal(is[i], from)
-			is[i] = from
+		for k, i := range g.after {
+			from := before[g.before[k]]
+			changed = changed || !bytes.Equal(after[i], from)
+			after[i] = from
 		}
 	}
-	return f.rejoin(is, changed, b)
+	return f.rejoin(after, changed, b)
 }
 
 // has reports whether the split encoding m of a struct has the named field. JSON compares the

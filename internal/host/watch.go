@@ -16,9 +16,9 @@ type Feed struct {
 	Message func(key, stamp string, pages map[string][]byte) messages.Message
 }
 
-// record adds to a write what tells others about it: durable messages for change feeds and for
+// addChangeMessages adds to a write what tells others about it: durable messages for change feeds and for
 // releasing values of unique indexes.
-func (h *Host) record(e *core.Execute, x *core.Executed) {
+func (h *Host) addChangeMessages(e *core.Execute, x *core.Executed) {
 	if len(x.Changes) == 0 {
 		return
 	}
@@ -37,7 +37,11 @@ func (h *Host) record(e *core.Execute, x *core.Executed) {
 
 // runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
 func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed) {
-	if err := h.intercept(ctx, &e.Request, func() error { x = kinds.RunWatch(e); return nil }); err != nil {
+	err := h.intercept(ctx, &e.Request, func() error {
+		x = kinds.RunWatch(e)
+		return nil
+	})
+	if err != nil {
 		return refused(e, err)
 	}
 	return x
