@@ -34,8 +34,9 @@ type proposer struct {
 func (c *proposer) propose(ctx context.Context, cmd membership.Command) (membership.Result, error) {
 	cmd.At = time.Now().UnixMilli()
 	b, err := msgpack.EncodeCommand(cmd)
-	if err != nil {
-		return membership.Result{}, err
+	if err != nil { // the caller's input is too large, or is not UTF-8
+		r := membership.Result{Code: membership.CodeInvalid, Text: err.Error()}
+		return r, refusal(r)
 	}
 	unknown := false // an attempt may have been appended to the Raft log
 	for {

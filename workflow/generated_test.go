@@ -138,7 +138,9 @@ func newScenario(t *testing.T, seed int) *scenario {
 	s.flow = newInterpreter(s.first, l, timeout)
 	s.nextFlow = newInterpreter(g.drawNextVersion(s.first), l, timeout)
 
-	limits := [2]int{pick(g, 48<<10, 48<<10, 4<<20), 48 << 10}
+	// A healthy scenario keeps its limit, because a lower one may be below what is stored already.
+	limit := pick(g, 48<<10, 48<<10, 4<<20)
+	limits := [2]int{limit, limit}
 	if !g.isHealthy {
 		limits = [2]int{pick(g, 8<<10, 24<<10, 48<<10, 4<<20), pick(g, 4<<10, 48<<10)}
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail"
-	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/internal/logging"
 	"chainmail/internal/testenv"
