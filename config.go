@@ -234,17 +234,20 @@ func (c *Config) complete() error {
 		if c.DataDir != "" || len(c.RetryJoin) > 0 || c.BootstrapExpect > 0 {
 			return errors.New("config: dev runs one member in memory; leave data_dir, retry_join and bootstrap_expect out")
 		}
-		c.BindAddr, c.Raft.Heartbeat = cmp.Or(c.BindAddr, "127.0.0.1:0"), cmp.Or(c.Raft.Heartbeat, 100*time.Millisecond)
+		c.BindAddr = cmp.Or(c.BindAddr, "127.0.0.1:0")
+		c.Raft.Heartbeat = cmp.Or(c.Raft.Heartbeat, 100*time.Millisecond)
 		c.Replicas = cmp.Or(c.Replicas, 1)
 	}
-	c.ClusterName, c.BindAddr = cmp.Or(c.ClusterName, transport.DefaultCluster), cmp.Or(c.BindAddr, defaultBind)
+	c.ClusterName = cmp.Or(c.ClusterName, transport.DefaultCluster)
+	c.BindAddr = cmp.Or(c.BindAddr, defaultBind)
 	if c.Store == "" {
 		c.Store = StoreMemory
 		if c.DataDir != "" {
 			c.Store = StorePebble
 		}
 	}
-	c.Weight, c.IdempotencyRetention = cmp.Or(c.Weight, 1), cmp.Or(c.IdempotencyRetention, messages.DefaultRetention)
+	c.Weight = cmp.Or(c.Weight, 1)
+	c.IdempotencyRetention = cmp.Or(c.IdempotencyRetention, messages.DefaultRetention)
 	c.Membership.DownAfter = cmp.Or(c.Membership.DownAfter, time.Second)
 	c.Membership.RemoveDownAfter = cmp.Or(c.Membership.RemoveDownAfter, 5*time.Minute)
 	if c.Network == nil {
@@ -350,7 +353,8 @@ func (c *Config) readFiles(id string) (secure *transport.TLS, revoked *pki.Revok
 	if err != nil {
 		return nil, revoked, err
 	}
-	t.Roots, t.Certificate = set.Roots, set.Certificate
+	t.Roots = set.Roots
+	t.Certificate = set.Certificate
 	return t, revoked, nil
 }
 
@@ -455,7 +459,8 @@ func (c *Config) advertised(l net.Listener) (string, error) {
 		adv = host
 	}
 	if host, ownPort, err := net.SplitHostPort(adv); err == nil {
-		adv, port = host, ownPort
+		adv = host
+		port = ownPort
 	}
 	if ip := net.ParseIP(adv); ip != nil && ip.IsUnspecified() {
 		return "", fmt.Errorf("config: advertise %s is a wildcard: name an address that others can dial", adv)

@@ -63,7 +63,8 @@ var errOverdrawn = errors.New("not enough money")
 var Accounts = actor.NewType("bank.account", actor.Options[Account]{Errors: map[uint16]error{1: errOverdrawn}})
 
 var Book = actor.Handle(Accounts, "book", func(ctx context.Context, a *Account, amount int64) (int64, error) {
-	if a.Balance += amount; a.Balance < 0 {
+	a.Balance += amount
+	if a.Balance < 0 {
 		return 0, errOverdrawn // the handler fails, so the balance stays as it was
 	}
 	return a.Balance, nil

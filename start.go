@@ -67,7 +67,8 @@ type parts struct {
 
 func newParts(id string, cfg Config) *parts {
 	n := &parts{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
-	n.cfg.Limits, n.watch.Disk = cfg.Limits.complete(), cfg.Disk
+	n.cfg.Limits = cfg.Limits.complete()
+	n.watch.Disk = cfg.Disk
 	n.limits.Store(&n.cfg.Limits)
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
@@ -83,7 +84,8 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	if err != nil {
 		return err
 	}
-	if n.tls, n.revoked, err = n.cfg.readFiles(n.id); err != nil {
+	n.tls, n.revoked, err = n.cfg.readFiles(n.id)
+	if err != nil {
 		return err
 	}
 	start, err := n.openStore(ctx)
@@ -118,7 +120,8 @@ func (n *parts) open(ctx context.Context, node *Node) error {
 	if err := n.openEngine(start); err != nil {
 		return err
 	}
-	n.caller.Router, n.caller.Placements = n.self.Router(n.engine), n.coord
+	n.caller.Router = n.self.Router(n.engine)
+	n.caller.Placements = n.coord
 	n.reporter = report.New(report.Config{ID: n.id, Address: n.self.Address, Began: began, Log: n.coord, Engine: n.engine,
 		Transport: n.transport, Store: n.store, Logger: n.log, Member: n.self, Caller: n.caller, Host: n.host, TLS: n.tls})
 	n.host.Scanner = n.reporter
@@ -200,7 +203,8 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts,
 		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
 		Revoked: n.revoked, Logger: n.log}
-	if mc.Address, err = n.cfg.advertised(l); err != nil {
+	mc.Address, err = n.cfg.advertised(l)
+	if err != nil {
 		l.Close()
 		return err
 	}

@@ -47,7 +47,8 @@ var (
 	countdowns = actor.NewType("countdown", actor.Options[steps]{})
 	// countDown schedules itself, although it is a package variable.
 	countDown = actor.Handle(countdowns, "down", func(ctx context.Context, s *steps, left int) (int, error) {
-		if s.N++; left == 0 {
+		s.N++
+		if left == 0 {
 			return s.N, nil
 		}
 		return s.N, actor.Remind(ctx, "next", time.Now().Add(time.Minute), 0, actor.MethodOf[int, int](ctx, "down"), left-1)
@@ -120,7 +121,8 @@ func TestNestedContainers(t *testing.T) {
 func TestListYieldsTypedStates(t *testing.T) {
 	typ := actor.NewType("listed", actor.Options[steps]{})
 	set := actor.Handle(typ, "set", func(ctx context.Context, s *steps, n int) (actor.None, error) {
-		if s.N = n; n < 0 {
+		s.N = n
+		if n < 0 {
 			actor.Current(ctx).Delete()
 		}
 		return actor.None{}, nil

@@ -27,7 +27,8 @@ func TestEvictionLosesNoWork(t *testing.T) {
 	}
 	tick, ring := counting("tick", &ticks), counting("ring", &reminded)
 	begin := actor.Handle(typ, "begin", func(ctx context.Context, s *steps, _ actor.None) (int, error) {
-		if s.N++; actor.Current(ctx).Key() == "timer" {
+		s.N++
+		if actor.Current(ctx).Key() == "timer" {
 			return 0, actor.Every(ctx, "t", 10*time.Second, tick, actor.None{})
 		}
 		return 0, actor.Remind(ctx, "r", time.Now().Add(10*time.Second), 10*time.Second, ring, actor.None{})

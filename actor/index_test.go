@@ -45,7 +45,8 @@ type userProgram struct {
 func newUserProgram(hasIndexes bool) (p userProgram) {
 	p.typ = actor.NewType("user", actor.Options[user]{})
 	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, u *user, to user) (actor.None, error) {
-		if *u = to; to.Deletes {
+		*u = to
+		if to.Deletes {
 			actor.Current(ctx).Delete()
 		} else if to.TTL > 0 {
 			actor.ExpireAt(ctx, actor.Now(ctx).Add(to.TTL))

@@ -65,7 +65,8 @@ func TestQueue(t *testing.T) {
 	var ids [3]uint64
 	for i := range ids {
 		var err error
-		if ids[i], err = queue.Push.Ask(ctx, n, "q", queue.Item{Data: fmt.Sprint(i)}); err != nil {
+		ids[i], err = queue.Push.Ask(ctx, n, "q", queue.Item{Data: fmt.Sprint(i)})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

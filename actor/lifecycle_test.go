@@ -196,7 +196,8 @@ func TestFailuresAreUndone(t *testing.T) {
 			}
 			before[3] = 100 // whether the state was built again is checked below
 			got := must(look.Ask(ctx, c, "a", actor.None{}))
-			if got[3] = 100; got != before {
+			got[3] = 100
+			if got != before {
 				t.Errorf("after a query: %v, want %v", got, before)
 			}
 		}

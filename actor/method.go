@@ -99,7 +99,8 @@ func define[S, Req, Resp any](t *Type[S], name string, readOnly bool, f func(con
 		if err = t.d.Decode(body, &x.req); err != nil {
 			return nil, err
 		}
-		if x.resp, err = f(ctx, state.(*S), x.req); err != nil {
+		x.resp, err = f(ctx, state.(*S), x.req)
+		if err != nil {
 			return nil, err
 		}
 		return t.d.Encode(&x.resp)

@@ -112,7 +112,8 @@ func (a *accounts) ask(ctx context.Context, i int, key string, cents int) (sum i
 	if err != nil {
 		return 0, err
 	}
-	return sum, actor.CBOR.Unmarshal(answer.Body, &sum)
+	err = actor.CBOR.Unmarshal(answer.Body, &sum)
+	return sum, err
 }
 
 func (a *accounts) add(key string, cents, want int) {

@@ -288,7 +288,8 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 			c.Kill(1 + i)
 			for page := (admin.ListPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
 				page = must(n.List(ctx, q))
-				if snapshots[i] = append(snapshots[i], page.Items...); page.More {
+				snapshots[i] = append(snapshots[i], page.Items...)
+				if page.More {
 					q.After = page.Items[len(page.Items)-1].Key
 				}
 			}

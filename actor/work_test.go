@@ -429,7 +429,8 @@ func TestLeaveInterrupts(t *testing.T) {
 		return nil
 	}})
 	wait := actor.Handle(typ, "wait", func(ctx context.Context, s *steps, until bool) (int, error) {
-		if s.N++; until {
+		s.N++
+		if until {
 			ended(ctx, "handler")
 		}
 		return s.N, ctx.Err()

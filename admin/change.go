@@ -127,7 +127,8 @@ func (p *ChangeProgress) EstimateTimeLeft() {
 	isUnknown := p.Paused || slices.ContainsFunc(p.Waiting, func(w Wait) bool { return w.Down })
 	for _, m := range p.Filling {
 		for _, f := range m.Filling {
-			longest, isUnknown = max(longest, f.TimeLeft), isUnknown || f.KeysLeft < 0
+			longest = max(longest, f.TimeLeft)
+			isUnknown = isUnknown || f.KeysLeft < 0
 		}
 	}
 	if !isUnknown {

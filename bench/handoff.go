@@ -85,7 +85,8 @@ func startThree() ([]*chainmail.Node, error) {
 		if err != nil {
 			return nil, err
 		}
-		nodes, voters[id] = append(nodes, n), n.Addr()
+		nodes = append(nodes, n)
+		voters[id] = n.Addr()
 	}
 	return nodes, bootstrapNodes(voters, nodes...)
 }

@@ -192,7 +192,9 @@ func (l *large) snapshot() error {
 		if err != nil {
 			return err
 		}
-		if saved, more = saved+len(page.Items), page.More; len(page.Items) > 0 {
+		saved = saved + len(page.Items)
+		more = page.More
+		if len(page.Items) > 0 {
 			q.After = page.Items[len(page.Items)-1].Key
 		}
 	}
@@ -272,7 +274,8 @@ func (l *large) awaitSpace(name string, nth int) error {
 	smallest := diskBytes(dir)
 	for since := time.Now(); time.Since(since) < reclaimWait; time.Sleep(warmUp) {
 		if size := diskBytes(dir); size < smallest-smallest/100 || l.anyMember(hasOrphans) {
-			smallest, since = size, time.Now()
+			smallest = size
+			since = time.Now()
 		}
 	}
 	l.values[name], l.values[name+"/live"] = float64(diskBytes(dir))/1e6, float64(held*(len(key(0))+largeValueSize))/1e6
@@ -317,7 +320,8 @@ func partReminders(keys int, dir string) (values, error) {
 	last := time.Now().Add(delay)
 	isActive := func(m admin.MemberStatus) bool { return m.Activations > 0 }
 	for l.anyMember(isActive) {
-		if time.Sleep(warmUp); time.Now().After(first) {
+		time.Sleep(warmUp)
+		if time.Now().After(first) {
 			return nil, errors.New("keys have stayed active until the first reminder was due")
 		}
 	}
@@ -342,7 +346,8 @@ func (l *large) checkAlarms() (late time.Duration, err error) {
 		} else if a.Fired < a.Due {
 			return 0, fmt.Errorf("the reminder of key %s was due at %s, but fired at %s", e.Key, time.Unix(0, a.Due), time.Unix(0, a.Fired))
 		}
-		listed, late = listed+1, max(late, time.Duration(e.State.Fired-e.State.Due))
+		listed = listed + 1
+		late = max(late, time.Duration(e.State.Fired-e.State.Due))
 	}
 	if listed != l.keys {
 		return 0, fmt.Errorf("%d keys were listed, not %d", listed, l.keys)

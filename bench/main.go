@@ -107,7 +107,8 @@ func run() error {
 			return err
 		}
 	}
-	if o.dir, err = os.MkdirTemp(o.dir, "chainmail-bench-"); err != nil {
+	o.dir, err = os.MkdirTemp(o.dir, "chainmail-bench-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.dir)
@@ -137,7 +138,8 @@ func measureAll(ctx context.Context, chosen []row, o options) error {
 		if err := out(got); err != nil {
 			return err
 		}
-		all, chosen = append(all, got...), chosen[n:]
+		all = append(all, got...)
+		chosen = chosen[n:]
 	}
 	if o.write {
 		return writePage(all)

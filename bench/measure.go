@@ -90,7 +90,8 @@ func measureParts(ctx context.Context, parts []string, o options) (map[string]va
 func measurePart(ctx context.Context, part, dir string) (v values, err error) {
 	args := strings.Fields(part)
 	if i := slices.Index(args, "DIR"); i >= 0 {
-		if args[i], err = os.MkdirTemp(dir, args[0]); err != nil {
+		args[i], err = os.MkdirTemp(dir, args[0])
+		if err != nil {
 			return nil, err
 		}
 		defer os.RemoveAll(args[i])
@@ -115,7 +116,8 @@ func (r row) result(rounds []map[string]values) result {
 		if r.theirs.part != "" {
 			b = got[r.theirs.part][r.theirs.value]
 		}
-		ours, theirs = append(ours, a), append(theirs, b)
+		ours = append(ours, a)
+		theirs = append(theirs, b)
 		if r.less {
 			a, b = b, a
 		}

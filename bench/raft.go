@@ -44,7 +44,8 @@ func raftServer(id string, timeout time.Duration) (*raft.Raft, raft.Server, erro
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(id)
 	c.LogOutput = io.Discard
-	c.HeartbeatTimeout, c.ElectionTimeout = timeout, timeout
+	c.HeartbeatTimeout = timeout
+	c.ElectionTimeout = timeout
 	c.MaxAppendEntries = 64
 	c.BatchApplyCh = true
 	s := raft.NewInmemStore()

@@ -175,7 +175,9 @@ func rebalanceRows(verb, what string) []row {
 			ours: source{part, "error/took"}, beside: wantedName, wanted: 30, target: 1},
 	}
 	for i := range rows {
-		rows[i].name, rows[i].less, rows[i].slow = "scale/"+verb+"/"+rows[i].name, true, "4 minutes"
+		rows[i].name = "scale/" + verb + "/" + rows[i].name
+		rows[i].less = true
+		rows[i].slow = "4 minutes"
 	}
 	return rows
 }
@@ -189,6 +191,8 @@ const (
 
 // largeRow completes a row that shows a value of largePart.
 func largeRow(r row, value string) row {
-	r.name, r.ours, r.slow = "large/"+r.name, source{largePart, value}, "two hours"
+	r.name = "large/" + r.name
+	r.ours = source{largePart, value}
+	r.slow = "two hours"
 	return r
 }

@@ -93,7 +93,8 @@ func measureSize(t *testing.T, members int) values {
 	k, v := newKit(t, members, members*keysPerMember, 64), values{}
 	copies, fullest := 0, 0
 	for _, m := range k.Node(0).Admin().Members(t.Context()) {
-		copies, fullest = copies+m.Copies, max(fullest, m.Copies)
+		copies = copies + m.Copies
+		fullest = max(fullest, m.Copies)
 	}
 	v["fullest"], v["mean"] = float64(fullest), float64(copies)/float64(members)
 
@@ -138,7 +139,8 @@ func measureRebalance(t *testing.T, adds bool) values {
 	const few, many, replicas = 24, 32, 3
 	members, part := many, replicas*(1.0/few-1.0/many) // of the keys, that a member gains
 	if adds {
-		members, part = few, replicas*1.0/many
+		members = few
+		part = replicas * 1.0 / many
 	}
 	keys := int(time.Minute.Seconds() * scaleBandwidth / scaleValueSize / part)
 	k := newKit(t, members, keys, scaleValueSize)
@@ -189,7 +191,8 @@ func (k kit) replicaSets(keys int) (out [][]string) {
 
 // traffic returns the bytes that each member sends and receives during f, beyond those of an idle cluster.
 func (k kit) traffic(f func()) (sent, received map[string]float64) {
-	sent, received = map[string]float64{}, map[string]float64{}
+	sent = map[string]float64{}
+	received = map[string]float64{}
 	add := func(factor float64) {
 		for i := range k.Len() {
 			out, in := k.Traffic(i)
@@ -201,13 +204,15 @@ func (k kit) traffic(f func()) (sent, received map[string]float64) {
 	time.Sleep(window)
 	add(1)
 	idleSent, idleReceived, began := sent, received, time.Now()
-	sent, received = map[string]float64{}, map[string]float64{}
+	sent = map[string]float64{}
+	received = map[string]float64{}
 	add(-1)
 	f()
 	add(1)
 	for id := range sent {
 		windows := float64(time.Since(began)) / float64(window)
-		sent[id], received[id] = sent[id]-windows*idleSent[id], received[id]-windows*idleReceived[id]
+		sent[id] = sent[id] - windows*idleSent[id]
+		received[id] = received[id] - windows*idleReceived[id]
 	}
 	return sent, received
 }

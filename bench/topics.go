@@ -49,7 +49,8 @@ func partWatch(inFlight int, dir string) (values, error) {
 	v := values{}
 	for range rounds {
 		r, err := load.Closed(inFlight, warmUp/rounds, window/2, put)
-		if v["alone"] += r.Rate / rounds; err != nil {
+		v["alone"] += r.Rate / rounds
+		if err != nil {
 			return nil, err
 		}
 		ctx, stop := context.WithCancel(context.Background())
@@ -57,7 +58,8 @@ func partWatch(inFlight int, dir string) (values, error) {
 		var seen atomic.Int64
 		go func() {
 			for e, err := range c.KV().WatchAll(ctx, "", rpc.WithProgress()) {
-				if seen.Add(1); err != nil {
+				seen.Add(1)
+				if err != nil {
 					ended <- err
 				} else if e.Progress && len(hasSynced) == 0 {
 					hasSynced <- struct{}{}
@@ -66,7 +68,8 @@ func partWatch(inFlight int, dir string) (values, error) {
 		}()
 		<-hasSynced
 		r, err = load.Closed(inFlight, warmUp/rounds, window/2, put)
-		if stop(); <-ended != context.Canceled || err != nil || seen.Load() < manyKeys+int64(r.Calls)/2 {
+		stop()
+		if <-ended != context.Canceled || err != nil || seen.Load() < manyKeys+int64(r.Calls)/2 {
 			return nil, fmt.Errorf("the watcher has seen %d events for %d writes: %v", seen.Load()-manyKeys, r.Calls, err)
 		}
 		v["watched"] += r.Rate / rounds
@@ -115,11 +118,14 @@ func partTopic(inFlight int, dir string) (values, error) {
 func awaitSubscriber(a actor.Asker) (count uint64, _ error) {
 	for lag := uint64(1); lag > 0; time.Sleep(time.Millisecond) {
 		info, err := events.Describe(context.Background(), a)
-		if count, lag = 0, 0; err != nil {
+		count = 0
+		lag = 0
+		if err != nil {
 			return 0, err
 		}
 		for _, p := range info.Partitions {
-			count, lag = count+p.Next, lag+p.Subscribers[0].Lag
+			count = count + p.Next
+			lag = lag + p.Subscribers[0].Lag
 		}
 	}
 	return count, nil
@@ -144,7 +150,8 @@ func partLargeTopic(count int, dir string) (values, error) {
 			return nil, fmt.Errorf("after %s, got offset %d of partition %d: %v", next, e.Offset, e.Partition, err)
 		}
 		next[e.Partition]++
-		if read++; read == count {
+		read++
+		if read == count {
 			break
 		}
 	}
@@ -167,7 +174,8 @@ func partFind(keys int, dir string) (values, error) {
 			_, err := setTag.Ask(ctx, l, key(have+i), int64(have/hits+i%tags))
 			return err
 		})
-		if have = count; err != nil {
+		have = count
+		if err != nil {
 			return nil, err
 		}
 		r, err := load.Closed(1, 3*warmUp, window, func(_ int, r *rand.Rand) error {
@@ -177,7 +185,8 @@ func partFind(keys int, dir string) (values, error) {
 			}
 			return err
 		})
-		if v[[]string{"few", "many"}[i]] = us(r.P50); err != nil {
+		v[[]string{"few", "many"}[i]] = us(r.P50)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -70,7 +70,8 @@ func partSleepers(runs int, dir string) (values, error) {
 	}
 	took := time.Since(began)
 	for l.anyMember(func(m admin.MemberStatus) bool { return m.Activations > 0 }) {
-		if time.Sleep(warmUp); time.Since(began) > took+waitTimeout {
+		time.Sleep(warmUp)
+		if time.Since(began) > took+waitTimeout {
 			return nil, fmt.Errorf("runs that wait are still active after %s", waitTimeout)
 		}
 	}

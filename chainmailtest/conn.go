@@ -83,7 +83,8 @@ type chunk struct {
 func (n *Network) newPipes(a, b string) (there, back *pipe) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	there, back = &pipe{n: n, link: link{a, b}}, &pipe{n: n, link: link{b, a}}
+	there = &pipe{n: n, link: link{a, b}}
+	back = &pipe{n: n, link: link{b, a}}
 	there.back, back.back = back, there
 	for _, l := range []*pipe{there, back} {
 		l.open, l.delay = n.open(l.link), n.delayOf(l.link)
@@ -125,7 +126,10 @@ func (l *pipe) isOpen() bool { l.mu.Lock(); defer l.mu.Unlock(); return l.open }
 // set opens or blocks the pipe and sets its delay. It also wakes the writer of the opposite
 // direction, which may now find out that its reader has closed the connection.
 func (l *pipe) set(open bool, delay time.Duration) {
-	l.do(func() { l.open, l.delay = open, delay })
+	l.do(func() {
+		l.open = open
+		l.delay = delay
+	})
 	l.back.do(func() {})
 }
 
@@ -141,7 +145,10 @@ func (l *pipe) closeWrite() {
 
 // closeRead closes the reading end and discards buffered data.
 func (l *pipe) closeRead() {
-	l.do(func() { l.readerClosed, l.chunks = true, nil })
+	l.do(func() {
+		l.readerClosed = true
+		l.chunks = nil
+	})
 	l.n.mu.Lock()
 	delete(l.n.pipes, l)
 	l.n.mu.Unlock()
@@ -223,7 +230,8 @@ func (l *pipe) write(b []byte) (n int, err error) {
 		l.size += k
 		l.wake()
 		l.mu.Unlock()
-		n, b = n+k, b[k:]
+		n = n + k
+		b = b[k:]
 	}
 	return n, nil
 }

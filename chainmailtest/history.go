@@ -115,7 +115,8 @@ func partition[I any](ops []porcupine.Operation, key func(I) string) (out [][]po
 func (h *History[I, O]) Do(client int, in I, f func() (O, error)) (O, error) {
 	x := porcupine.Operation{ClientId: client, Input: in, Call: h.clock.Add(1)}
 	value, err := f()
-	x.Return, x.Output = h.clock.Add(1), output[O]{err == nil, value, err}
+	x.Return = h.clock.Add(1)
+	x.Output = output[O]{err == nil, value, err}
 	if err != nil {
 		if rpc.ClassOf(err).NoEffect() || h.reads != nil && h.reads(in) {
 			return value, err

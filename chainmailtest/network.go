@@ -111,7 +111,8 @@ type direction struct {
 func (d *direction) pass(n int) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.bytes += int64(n); d.bytesPerSecond == 0 {
+	d.bytes += int64(n)
+	if d.bytesPerSecond == 0 {
 		return 0
 	}
 	wait := max(time.Until(d.free), 0) + time.Duration(n)*time.Second/time.Duration(d.bytesPerSecond)

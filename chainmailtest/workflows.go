@@ -66,7 +66,8 @@ func (c *Cluster) awaitIdle() (next time.Time) {
 		if err == nil && (before == nil || !maps.Equal(stamps, before)) {
 			err = errors.New("keys are still being written")
 		}
-		before, next = stamps, due
+		before = stamps
+		next = due
 		return err
 	})
 	return next
@@ -97,7 +98,8 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string,
 						next = due
 					}
 				}
-				if q.After = x.Key; isWorkflow || x.Pages[core.DuePage] != nil {
+				q.After = x.Key
+				if isWorkflow || x.Pages[core.DuePage] != nil {
 					stamps[core.Key{Type: typ, Name: x.Key}] = x.Stamp
 				}
 			}

@@ -30,7 +30,8 @@ type accounts struct {
 func newAccounts() *accounts {
 	a := &accounts{t: actor.NewType("account", actor.Options[account]{Errors: map[uint16]error{1: errPoor}})}
 	a.book = actor.Handle(a.t, "book", func(_ context.Context, s *account, n int) (int, error) {
-		if s.Balance += n; s.Balance < 0 {
+		s.Balance += n
+		if s.Balance < 0 {
 			return 0, errPoor
 		}
 		return s.Balance, nil

@@ -352,7 +352,8 @@ func (c *call) expired(ctx context.Context) bool {
 // route delivers a client's message to the cluster, and stores the outcome in c.result. It tries
 // each member at most once. If none accepts the message, the outcome is CodeRedirect.
 func (m *members) route(ctx context.Context, c *call) error {
-	if c.deadline, c.bound = ctx.Deadline(); !c.bound {
+	c.deadline, c.bound = ctx.Deadline()
+	if !c.bound {
 		c.deadline = time.Now().Add(core.DefaultTimeout)
 	}
 	if m.ctx.Err() == nil && m.try(ctx, m.view.Load(), c) {
@@ -489,9 +490,11 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 		r.Code, r.Text = core.CodeUnavailable, err.Error()
 		return r, false
 	case errors.As(err, &remote) && remote.Code == transport.ClientBusy:
-		r.Code, r.Text = core.CodeOverloaded, "member "+to.ID+": "+remote.Text
+		r.Code = core.CodeOverloaded
+		r.Text = "member " + to.ID + ": " + remote.Text
 	case errors.As(err, &remote) && remote.Code == transport.ClientLost:
-		r.Code, r.Text = core.CodeUnknownOutcome, "member "+to.ID+": "+remote.Text
+		r.Code = core.CodeUnknownOutcome
+		r.Text = "member " + to.ID + ": " + remote.Text
 	case errors.As(err, &remote), errors.Is(err, transport.ErrTooBig):
 		r.Code, r.Text = core.CodeRejected, err.Error()
 	case errors.Is(err, transport.ErrBusy):

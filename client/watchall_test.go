@@ -116,7 +116,8 @@ type gauge struct {
 var (
 	gauges   = actor.NewType("gauge", actor.Options[gauge]{})
 	setGauge = actor.Handle(gauges, "set", func(ctx context.Context, g *gauge, to gauge) (actor.None, error) {
-		if *g = to; to.N == 0 {
+		*g = to
+		if to.N == 0 {
 			actor.Current(ctx).Delete()
 		}
 		return actor.None{}, nil
@@ -152,7 +153,8 @@ func TestWatchAll(t *testing.T) {
 							t.Error(err)
 						}
 					}
-					if want[key] = to.N; to.N == 0 {
+					want[key] = to.N
+					if to.N == 0 {
 						delete(want, key)
 					}
 					time.Sleep(20 * time.Millisecond)

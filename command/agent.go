@@ -200,7 +200,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if a.cfg.Node.ClusterKeys, err = clusterKeys(a.cfg.ClusterKeyFile); err != nil {
+	a.cfg.Node.ClusterKeys, err = clusterKeys(a.cfg.ClusterKeyFile)
+	if err != nil {
 		return err
 	}
 	a.grants.Store(&grants)
@@ -225,7 +226,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 		copyChanged(&c.Limits, read.Limits, chosen.Limits)
 		copyChanged(&c.Transfer, read.Transfer, chosen.Transfer)
 	}
-	if a.node, err = chainmail.Start(ctx, a.cfg.Node); err != nil {
+	a.node, err = chainmail.Start(ctx, a.cfg.Node)
+	if err != nil {
 		return err
 	}
 	set, err := a.credentials()
@@ -327,7 +329,8 @@ func (a *agent) bridgeRaftMetrics() {
 		return
 	}
 	c := raftmetrics.DefaultConfig("cluster")
-	c.EnableHostname, c.EnableRuntimeMetrics = false, false
+	c.EnableHostname = false
+	c.EnableRuntimeMetrics = false
 	if _, err := raftmetrics.NewGlobal(c, s); err != nil {
 		a.log.Warn("raft metrics are off", "error", err)
 	}

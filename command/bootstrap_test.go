@@ -302,7 +302,8 @@ func TestStatusAgreesWithBootstrap(t *testing.T) {
 			rows := map[string]int{}
 			for line := range strings.Lines(out) {
 				name, _, _ := strings.Cut(line, "  ")
-				if rows[name]++; rows[name] > 1 {
+				rows[name]++
+				if rows[name] > 1 {
 					t.Errorf("got the row %s twice:\n%s", name, out)
 				}
 			}

@@ -60,12 +60,14 @@ func (f *changeFlags) request() (admin.ChangeRequest, error) {
 		if !ok || old == "" || next == "" {
 			return q, usage("--replace %s: write OLD=NEW", r)
 		}
-		q.Remove, q.Add = append(q.Remove, old), append(q.Add, next)
+		q.Remove = append(q.Remove, old)
+		q.Add = append(q.Add, next)
 	}
 	for _, r := range f.replicas {
 		typ, count, named := strings.Cut(r, "=")
 		if !named {
-			typ, count = "", r
+			typ = ""
+			count = r
 		}
 		n, err := strconv.Atoi(count)
 		if err != nil || named && typ == "" {
@@ -354,7 +356,8 @@ func (c *cli) followChange(ctx context.Context, cl *api.Client, id string) (admi
 			return p, nil
 		}
 		line, rest := watchLine(p)
-		line, rest = c.rename.Text(line), c.rename.Text(rest)
+		line = c.rename.Text(line)
+		rest = c.rename.Text(rest)
 		switch {
 		case tty:
 			fmt.Fprintf(c.stderr, "\r\x1b[K%s%s, %s", oneLine(line), oneLine(rest), elapsed(p.Change))

@@ -95,9 +95,11 @@ func (c *connLimiter) add(conn net.Conn, from netip.Prefix) (out net.Conn, limit
 	maxPerAddress := max(c.maximum/perAddressDivisor, 1)
 	switch {
 	case from.IsValid() && c.from[from] > maxPerAddress:
-		out, limit = conn, maxPerAddress
+		out = conn
+		limit = maxPerAddress
 	case c.all > c.maximum:
-		out, limit = c.silent[0], c.maximum
+		out = c.silent[0]
+		limit = c.maximum
 	default:
 		return nil, 0
 	}
@@ -118,7 +120,8 @@ func (c *connLimiter) remove(conn net.Conn, from netip.Prefix) {
 	defer c.mu.Unlock()
 	c.markActive(conn)
 	c.all--
-	if c.from[from]--; c.from[from] == 0 {
+	c.from[from]--
+	if c.from[from] == 0 {
 		delete(c.from, from)
 	}
 }

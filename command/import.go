@@ -44,7 +44,8 @@ func kvImportCmd(c *cli) *cobra.Command {
 				return usage("%v", err)
 			}
 			defer f.Close()
-			in, name = f, args[0]
+			in = f
+			name = args[0]
 		}
 		list := rows.ReadExported(in, name)
 		if *key != "" {

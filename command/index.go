@@ -33,7 +33,8 @@ func indexStatusCmd(c *cli) *cobra.Command {
 }
 
 func indexState(x admin.IndexStatus) (text string) {
-	switch text = "ready"; {
+	text = "ready"
+	switch {
 	case len(x.MissingOn) > 0:
 		text = "waits for the upgrade of " + strings.Join(x.MissingOn, ", ")
 	case x.Unindexed > 0:
@@ -68,14 +69,16 @@ func indexFindCmd(c *cli) *cobra.Command {
 		}
 		hits := []api.Hit{}
 		for {
-			if q.Set("limit", "1000"); *limit > 0 {
+			q.Set("limit", "1000")
+			if *limit > 0 {
 				q.Set("limit", fmt.Sprint(*limit-len(hits)))
 			}
 			page, err := api.Find.At(args[0], args[1]).Query(q).Call(ctx, cl, nil)
 			if err != nil || *count {
 				return c.printResult(page.Count, err, func(w io.Writer) { fmt.Fprintln(w, *page.Count) })
 			}
-			if hits = append(hits, page.Hits...); page.Next == "" {
+			hits = append(hits, page.Hits...)
+			if page.Next == "" {
 				break
 			} else if len(hits) == *limit {
 				defer c.say("there are more hits than these %d; to see all, use --limit 0", *limit)

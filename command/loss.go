@@ -94,7 +94,8 @@ func lossTable(w io.Writer, p admin.LossPlan) {
 	for _, m := range p.Members {
 		now, then := "up without its memory", "fills from the others"
 		if m.Down {
-			now, then = "down", "comes back without its old copies, or not at all"
+			now = "down"
+			then = "comes back without its old copies, or not at all"
 		}
 		if m.GivenUp {
 			now += ", given up before"

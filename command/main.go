@@ -184,7 +184,8 @@ func Run(p Program) int {
 func (c *cli) run(ctx context.Context, args []string) int {
 	root := c.root()
 	var err error
-	if c.types, err = host.TypesOf(c.program.Types); err != nil {
+	c.types, err = host.TypesOf(c.program.Types)
+	if err != nil {
 		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
 	}
 	if slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == "" || own.Run == nil }) {
@@ -294,23 +295,32 @@ func (c *cli) explain(cmd *cobra.Command, err error) int {
 	var p *api.Problem
 	switch {
 	case errors.As(err, &x):
-		code, next = x.code, x.next
+		code = x.code
+		next = x.next
 		if errors.As(err, &p) {
-			why, next = reasonOf(p), cmp.Or(next, p.Hint)
+			why = reasonOf(p)
+			next = cmp.Or(next, p.Hint)
 		}
 	case errors.As(err, &p):
 		code, why, next = exitCodeOf(p), reasonOf(p), p.Hint
 	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
 		code = exitDetached
 	case api.CertificateRefused(err):
-		code, why = exitNoLeader, "the API accepts only callers with a certificate of its CA"
+		code = exitNoLeader
+		why = "the API accepts only callers with a certificate of its CA"
 		next = "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		code, why, next = exitNoLeader, "the member's certificate is not accepted", "check --ca-file, and the host in --http-addr"
+		code = exitNoLeader
+		why = "the member's certificate is not accepted"
+		next = "check --ca-file, and the host in --http-addr"
 	case errors.Is(err, http.ErrSchemeMismatch):
-		code, why, next = exitNoLeader, "the API at this address has no TLS", "check --http-addr, or unset --ca-file"
+		code = exitNoLeader
+		why = "the API at this address has no TLS"
+		next = "check --http-addr, or unset --ca-file"
 	case errors.Is(err, api.ErrNoEndpoint):
-		code, why, next = exitNoLeader, "no endpoint of "+strings.Join(c.addrs, ", ")+" answers", "start an agent, or set --http-addr"
+		code = exitNoLeader
+		why = "no endpoint of " + strings.Join(c.addrs, ", ") + " answers"
+		next = "start an agent, or set --http-addr"
 	case errors.As(err, new(runError)):
 		code = exitFailed
 	default:

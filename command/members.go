@@ -170,10 +170,13 @@ func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error 
 		if ctx.Err() != nil {
 			return false, nil // keep the previous reason: the timeout may have made this attempt's checks fail
 		}
-		if failed = err; isTransient(err) {
+		failed = err
+		if isTransient(err) {
 			return false, nil
 		}
-		if waits, hint = why, "cluster status"; s.ClusterID == "" && s.NotJoined == "" {
+		waits = why
+		hint = "cluster status"
+		if s.ClusterID == "" && s.NotJoined == "" {
 			hint = api.NoClusterHint
 		}
 		return why == "", err

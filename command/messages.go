@@ -82,7 +82,8 @@ func printMessages(w io.Writer, all []admin.Message, dead bool) {
 	}
 	fmt.Fprintf(w, "TYPE\tKEY\t%s\tTO\tMETHOD\tSINCE\tWHY\n", column)
 	for _, m := range all {
-		if column = strconv.Itoa(m.Queued); dead {
+		column = strconv.Itoa(m.Queued)
+		if dead {
 			column = oneLine(m.ID)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.From.Type, oneLine(m.From.Key), column, oneLine(m.To.String()), m.Method,

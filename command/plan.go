@@ -82,7 +82,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\t%s\n",
 				name, n, senderList(m.From), m.To, 100*m.Fraction,
 				estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
-			name, n = "", ""
+			name = ""
+			n = ""
 		}
 		if name != "" {
 			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t-\t-\n", name, n)

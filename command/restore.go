@@ -77,7 +77,8 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, overwrite: overwrite}
-	if out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3 && !p.Delivery.Paused); err != nil {
+	out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3 && !p.Delivery.Paused)
+	if err != nil {
 		return err
 	}
 	out.Seconds = time.Since(began).Seconds()
@@ -192,7 +193,8 @@ func (r *restorer) restore(ctx context.Context, path string, want func(typ strin
 		if len(next.Keys) > 0 {
 			r.parts <- next
 		}
-		next, size = &snapshot.Part{}, 0
+		next = &snapshot.Part{}
+		size = 0
 		return context.Cause(ctx)
 	}
 	_, err := eachKey(path, func(typ string, k snapshot.Key) error {
@@ -205,7 +207,9 @@ func (r *restorer) restore(ctx context.Context, path string, want func(typ strin
 				return err
 			}
 		}
-		next.Type, next.Keys, size = typ, append(next.Keys, k), size+n
+		next.Type = typ
+		next.Keys = append(next.Keys, k)
+		size = size + n
 		return nil
 	})
 	if err == nil {

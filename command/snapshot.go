@@ -196,7 +196,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if err != nil {
 		return err
 	}
-	if types = append(types, admin.CallRecords); len(only) > 0 {
+	types = append(types, admin.CallRecords)
+	if len(only) > 0 {
 		types = only
 	}
 	types = slices.Compact(slices.Sorted(slices.Values(types)))
@@ -206,7 +207,8 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	defer s.end(ctx)
 	head.Uncoordinated = s.running.Snapshot == 0
 	s.client.FailFast = false // from now on, wait for members that restart
-	head.Cluster, head.Version = p.ClusterID, p.Version
+	head.Cluster = p.ClusterID
+	head.Version = p.Version
 	for _, m := range p.Base {
 		head.Members = append(head.Members, m.ID)
 	}
@@ -280,7 +282,8 @@ func (s *saver) saveType(ctx context.Context, w *snapshot.Writer, typ string) er
 				k.Pages = nil
 			}
 		}
-		if more = part.More; more && len(part.Keys) == 0 {
+		more = part.More
+		if more && len(part.Keys) == 0 {
 			return fail(exitFailed, "cluster members",
 				"a member has sent no keys of type %s after %q, although there are more", typ, after)
 		}

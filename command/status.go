@@ -207,7 +207,8 @@ func limitsCmd(c *cli) *cobra.Command {
 		}
 		l := s.Limits
 		if cmd.Flags().Changed("rate") {
-			if l.Rate, err = config.ParseSize(*rate); err != nil {
+			l.Rate, err = config.ParseSize(*rate)
+			if err != nil {
 				return usage("--rate: %v", err)
 			}
 		}

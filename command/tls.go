@@ -135,7 +135,8 @@ func tlsCertCmd(c *cli) *cobra.Command {
 				return fail(exitFailed, "", "%s exists and will not be overwritten", file)
 			}
 		}
-		r.ID, r.Lifetime = args[0], valid
+		r.ID = args[0]
+		r.Lifetime = valid
 		if target != "" {
 			return c.createInstallDir(r, caDir, target, join)
 		}
@@ -145,7 +146,8 @@ func tlsCertCmd(c *cli) *cobra.Command {
 		}
 		out := issued{ID: r.ID, Role: r.Role, Cluster: r.Cluster, Join: join}
 		for p, path := range map[*string]string{&out.CA: certs.CA(caDir).Cert, &out.Cert: files.Cert, &out.Key: files.Key} {
-			if *p, err = filepath.Abs(path); err != nil {
+			*p, err = filepath.Abs(path)
+			if err != nil {
 				return err
 			}
 		}

@@ -69,10 +69,12 @@ func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
 	}
 	text, err := os.ReadFile(f.path)
 	if err != nil {
-		changed, f.seen = f.seen != err.Error(), err.Error()
+		changed = f.seen != err.Error()
+		f.seen = err.Error()
 		return nil, changed, fmt.Errorf("acl.token_file: %w", err)
 	}
-	changed, f.seen = f.seen != string(text), string(text)
+	changed = f.seen != string(text)
+	f.seen = string(text)
 	g, err = parseGrants(f.path, f.seen)
 	return g, changed, err
 }
@@ -82,7 +84,8 @@ func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
 func secretLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for i, line := range strings.Split(text, "\n") {
-			if line = strings.TrimSpace(line); line != "" && line[0] != '#' && !yield(i+1, line) {
+			line = strings.TrimSpace(line)
+			if line != "" && line[0] != '#' && !yield(i+1, line) {
 				return
 			}
 		}
@@ -119,7 +122,8 @@ func parseGrant(line string) (g api.Grant, err error) {
 	case "ask":
 		var what string
 		what, holder, _ = strings.Cut(holder, " ")
-		if g.Permission, err = api.ParsePermission(what); err != nil {
+		g.Permission, err = api.ParsePermission(what)
+		if err != nil {
 			return g, err
 		}
 	default:

@@ -44,10 +44,13 @@ func topicListCmd(c *cli) *cobra.Command {
 func sumPartitions(all []topic.PartitionInfo) (sum topic.PartitionInfo) {
 	byName := map[string]topic.SubscriberInfo{}
 	for _, p := range all {
-		sum.First, sum.Next, sum.Bytes = sum.First+p.First, sum.Next+p.Next, sum.Bytes+p.Bytes
+		sum.First = sum.First + p.First
+		sum.Next = sum.Next + p.Next
+		sum.Bytes = sum.Bytes + p.Bytes
 		for _, s := range p.Subscribers {
 			name := s.Type + " " + s.Key
-			s.Lag, s.Error = s.Lag+byName[name].Lag, cmp.Or(byName[name].Error, s.Error)
+			s.Lag = s.Lag + byName[name].Lag
+			s.Error = cmp.Or(byName[name].Error, s.Error)
 			byName[name] = s
 		}
 	}

@@ -79,7 +79,8 @@ func actorsSchemaCmd(c *cli) *cobra.Command {
 				out, err = api.ListTypes.Call(ctx, cl, nil)
 				return err
 			})
-			if out = slices.DeleteFunc(out, other); err != nil {
+			out = slices.DeleteFunc(out, other)
+			if err != nil {
 				return usage("this program does not know %s, and no member can be asked: %v", strings.Join(args, " "), err)
 			}
 		}

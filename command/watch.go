@@ -44,7 +44,8 @@ func printStream[T any](ctx context.Context, c *cli, events iter.Seq2[T, error],
 		default:
 			err = json.NewEncoder(c.stdout).Encode(e)
 		}
-		if limit--; err != nil || limit == 0 {
+		limit--
+		if err != nil || limit == 0 {
 			return err
 		}
 	}

@@ -200,7 +200,8 @@ func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, 
 					return err
 				}
 			}
-			if q.Set("after", page.Next); page.Next == "" {
+			q.Set("after", page.Next)
+			if page.Next == "" {
 				return nil
 			}
 		}

@@ -61,7 +61,8 @@ type changingPeers struct {
 }
 
 func (p *changingPeers) isSure() bool {
-	if p.callsLeft--; p.callsLeft == -1 {
+	p.callsLeft--
+	if p.callsLeft == -1 {
 		p.sure = !p.sure
 	}
 	return p.sure

@@ -353,7 +353,8 @@ func (e *Engine) Do(ctx context.Context, shard int, f func(*core.Core)) error {
 	var taken atomic.Bool // set by whichever comes first: the worker, to run f, or Do, to give up
 	e.workers[shard%len(e.workers)].enqueue(item{shards: 1 << shard, do: func(c *core.Core) {
 		if taken.CompareAndSwap(false, true) {
-			if f(c); c.Failed() {
+			f(c)
+			if c.Failed() {
 				done <- ErrClosed
 			}
 			close(done)
@@ -394,7 +395,8 @@ func (e *Engine) With(ctx context.Context, k core.Key, f func(*core.Core)) error
 func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 	n := 0
 	err = e.Each(ctx, func(c *core.Core) {
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			s = c.Stats()
 		} else {
 			s.Add(c.Stats())
@@ -413,12 +415,15 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 	q.Limit = min(limit, limit/core.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
 		x := c.Copies(q)
-		out.Copies, out.IsPartial = append(out.Copies, x.Copies...), out.IsPartial || x.IsPartial
+		out.Copies = append(out.Copies, x.Copies...)
+		out.IsPartial = out.IsPartial || x.IsPartial
 		if x.More && (!out.More || compare(x.Next, out.Next) < 0) { // this shard has not listed the names after x.Next
-			out.Next, out.More = x.Next, true
+			out.Next = x.Next
+			out.More = true
 		}
 		if first {
-			out.Standing, first = x.Standing, false
+			out.Standing = x.Standing
+			first = false
 		}
 		out.Standing = out.Standing.And(x.Standing)
 	})

@@ -103,7 +103,8 @@ func (g *group) start(t *testing.T, id string, edit func(*Config)) *Engine {
 	if edit != nil {
 		edit(&c)
 	}
-	if c.Core.Durable = c.Store != nil; !c.Core.Durable {
+	c.Core.Durable = c.Store != nil
+	if !c.Core.Durable {
 		c.Store = newMemory(0)
 	}
 	e, err := Start(c)

@@ -54,7 +54,9 @@ type inbox struct {
 type load struct{ messages, data, pulls int }
 
 func (q *inbox) init(workers int) {
-	q.wake, q.from, q.workers = make(chan struct{}, 1), map[string]load{}, workers
+	q.wake = make(chan struct{}, 1)
+	q.from = map[string]load{}
+	q.workers = workers
 	q.pulls = maxQueuedPulls * core.Shards / workers
 }
 
@@ -189,8 +191,11 @@ func (q *inbox) takeOne() (out []item, ok bool) {
 func (q *inbox) swap() []item {
 	out := q.items
 	clear(q.spare)
-	q.items, q.spare = q.spare[:0], out
-	if q.messages, q.data = 0, 0; q.counted > 0 {
+	q.items = q.spare[:0]
+	q.spare = out
+	q.messages = 0
+	q.data = 0
+	if q.counted > 0 {
 		q.counted = 0
 		clear(q.from)
 	}

@@ -20,7 +20,8 @@ type loader struct {
 }
 
 func (l *loader) start(e *Engine) {
-	if l.notEmpty.L = &l.mu; !e.cfg.Core.Durable {
+	l.notEmpty.L = &l.mu
+	if !e.cfg.Core.Durable {
 		return
 	}
 	context.AfterFunc(e.ctx, func() {
@@ -55,6 +56,7 @@ func (l *loader) next(ctx context.Context) (k core.Key, ok bool) {
 	if ctx.Err() != nil {
 		return k, false
 	}
-	k, l.keys = l.keys[0], l.keys[1:]
+	k = l.keys[0]
+	l.keys = l.keys[1:]
 	return k, true
 }

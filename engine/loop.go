@@ -158,7 +158,8 @@ func (w *worker) finish() {
 			if it.shards == 0 {
 				w.batch = w.batch[1:]
 			}
-			w.local, w.localDone = w.local[:0], 0
+			w.local = w.local[:0]
+			w.localDone = 0
 			if it.do != nil {
 				it.do(w.cores[shard])
 				continue
@@ -176,7 +177,8 @@ func (w *worker) step(shard int, in core.Input) {
 	if w.sends.late(now) {
 		w.sends.flush(false)
 	}
-	w.out, w.outDone = w.cores[shard].Step(now, in, w.out[:0]), 0
+	w.out = w.cores[shard].Step(now, in, w.out[:0])
+	w.outDone = 0
 }
 
 // overdue returns a bit mask of this worker's shards that have work that should not wait for the

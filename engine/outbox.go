@@ -66,7 +66,8 @@ func (o *outbox) batchFor(to string, lane wire.Lane) *messageBatch {
 		o.batches = append(o.batches, messageBatch{})
 	}
 	p := &o.batches[n]
-	p.to, p.lane = to, lane
+	p.to = to
+	p.lane = lane
 	return p
 }
 
@@ -98,5 +99,6 @@ func (o *outbox) send(p *messageBatch, alone bool) {
 		o.e.cfg.Cluster.Send(p.messages, now, alone)
 	}
 	clear(p.messages)
-	p.messages, p.size = p.messages[:0], 0
+	p.messages = p.messages[:0]
+	p.size = 0
 }

@@ -20,6 +20,7 @@ func (t *ticks) next(shards, wall uint64) []item {
 	if !t.busy || turn == shards {
 		return []item{{in: &core.Tick{Wall: wall}, shards: shards}}
 	}
-	t.busy, t.waiting = false, t.waiting&^turn
+	t.busy = false
+	t.waiting = t.waiting &^ turn
 	return []item{{in: &core.Tick{Wall: wall}, shards: turn}, {in: &core.Tick{Busy: true, Wall: wall}, shards: shards &^ turn}}
 }

@@ -130,7 +130,8 @@ func (w *worker) transfer() {
 		now := time.Now()
 		t.until = now.Add(min(times*(t.spent+now.Sub(began)), maxThrottleDelay))
 	}
-	t.busy, t.spent = false, 0
+	t.busy = false
+	t.spent = 0
 	for _, x := range w.workers {
 		if x == w || endsPull { // for the next message, and for shards that wait to begin a pull
 			x.in.wakeLoop()

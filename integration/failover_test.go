@@ -47,7 +47,8 @@ func probe(t *testing.T, m *process.Member, keys int) time.Duration {
 				ctx, done := context.WithTimeout(t.Context(), 5*time.Second)
 				_, err := cl.Add(ctx, fmt.Sprint("probe-", i), 1)
 				done()
-				if took[i] = time.Since(began); err == nil {
+				took[i] = time.Since(began)
+				if err == nil {
 					return
 				}
 				time.Sleep(5 * time.Millisecond) // the pause of a caller that tries again

@@ -163,7 +163,8 @@ func (s *attackedCluster) refresh(ctx context.Context) {
 	defer done()
 	now := &hostile.Cluster{}
 	var err error
-	if now.Placement, err = api.GetPlacement.Call(ctx, s.client, nil); err != nil {
+	now.Placement, err = api.GetPlacement.Call(ctx, s.client, nil)
+	if err != nil {
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			s.t.Errorf("no member tells the placement: %v", err)
 		}

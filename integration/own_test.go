@@ -154,7 +154,8 @@ func (l *mailers) check() {
 				if x.From != m.name {
 					continue
 				}
-				if times[x.Seq]++; x.Seq <= last {
+				times[x.Seq]++
+				if x.Seq <= last {
 					t.Errorf("%s: %d of %s is logged after %d", key, x.Seq, m.name, last)
 				}
 				last = x.Seq

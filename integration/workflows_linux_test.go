@@ -84,8 +84,10 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 	for _, x := range externalSteps(t, c.members...) {
 		if first, ok := stepIDs[x[0]+x[1]]; ok && first != x[2] {
 			t.Errorf("step %s of run %s ran with two IDs", x[1], x[0])
-		} else if stepIDs[x[0]+x[1]] = x[2]; ok {
+		} else if ok {
 			repeats++
+		} else {
+			stepIDs[x[0]+x[1]] = x[2]
 		}
 	}
 	var books int64

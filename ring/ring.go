@@ -95,7 +95,8 @@ func (r *Ring) vnodes() (tokens []Token, owner []uint32) {
 	for _, m := range r.members {
 		n += r.params.VNodes * m.Weight
 	}
-	tokens, owner = make([]Token, 0, n), make([]uint32, 0, n)
+	tokens = make([]Token, 0, n)
+	owner = make([]uint32, 0, n)
 	for i, m := range r.members {
 		for k := range r.params.VNodes * m.Weight {
 			tokens = append(tokens, vnodeToken(m.ID, k))
@@ -136,9 +137,11 @@ func (r *Ring) arrange(tokens []Token, owner []uint32) {
 		t, m := r.tokens[i], r.owner[i]
 		k := i
 		for ; k > 0 && r.tokens[k-1] > t; k-- {
-			r.tokens[k], r.owner[k] = r.tokens[k-1], r.owner[k-1]
+			r.tokens[k] = r.tokens[k-1]
+			r.owner[k] = r.owner[k-1]
 		}
-		r.tokens[k], r.owner[k] = t, m
+		r.tokens[k] = t
+		r.owner[k] = m
 	}
 }
 

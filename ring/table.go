@@ -60,7 +60,8 @@ func (r *Ring) appendSet(dst []string, i, n int) []string {
 	others := max(0, n-r.nzones) // slots for further members of zones already in the set
 	for k := 0; k < n; {
 		m := r.owner[i]
-		if i++; i == len(r.tokens) {
+		i++
+		if i == len(r.tokens) {
 			i = 0
 		}
 		again, represented := false, false

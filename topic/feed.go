@@ -57,7 +57,8 @@ func NewCounterFeed(name string, o Options) *Topic[Change[int64]] {
 func newFeed[T any](name, source string, o Options, read func(pages map[string][]byte) (T, error)) *Topic[Change[T]] {
 	t := newTopic(name, o, converted(decodeRecords[rawChange], func(raw rawChange) (Change[T], error) { return readChange(raw, read) }))
 	d := t.d
-	d.typ.Topic, d.typ.Feed = untyped{d, boxed(decodeRecords[rawChange]), nil}, &host.Feed{Source: source, Message: d.changeMessage}
+	d.typ.Topic = untyped{d, boxed(decodeRecords[rawChange]), nil}
+	d.typ.Feed = &host.Feed{Source: source, Message: d.changeMessage}
 	d.internal(changeMethod, func(p *partition, body []byte) error { return p.append(body, 1) })
 	return t
 }
@@ -65,7 +66,8 @@ func newFeed[T any](name, source string, o Options, read func(pages map[string][
 // readChange converts a stored event of a change feed into a typed Change. The function read
 // decodes its state, if it has one.
 func readChange[T any](raw rawChange, read func(pages map[string][]byte) (T, error)) (c Change[T], err error) {
-	if c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted}); !c.Deleted && !c.Omitted {
+	c = (Change[T]{Stamp: raw.Stamp, Deleted: raw.Deleted, Omitted: raw.Omitted})
+	if !c.Deleted && !c.Omitted {
 		c.State, err = read(raw.State)
 	}
 	return c, err
@@ -77,7 +79,8 @@ func (d *definition) changeMessage(key, stamp string, pages map[string][]byte) m
 		size += core.PageSize(name, data) // more than its encoding takes
 	}
 	if size > kinds.MaxValue+1<<10 {
-		c.Omitted, c.State = true, nil
+		c.Omitted = true
+		c.State = nil
 	}
 	body, _ := actor.CBOR.Marshal([]Record[rawChange]{{key, c}}) // cannot fail
 	return messages.Message{To: core.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}, Method: changeMethod, Body: body}

@@ -37,7 +37,8 @@ func TestFeedHasEveryChangeUnderFaults(t *testing.T) {
 		c.Skip(0)
 		events, sums := take(t, -1, feed.ReadBackward(t.Context(), x, nil)), map[string]int64{}
 		for _, e := range slices.Backward(events) {
-			if sums[e.Key]++; e.Value.State != sums[e.Key] || len(events) != rounds*writers {
+			sums[e.Key]++
+			if e.Value.State != sums[e.Key] || len(events) != rounds*writers {
 				t.Fatalf("of %d events for %d writes, number %d of its key is %+v", len(events), rounds*writers, sums[e.Key], e)
 			}
 		}

@@ -105,7 +105,8 @@ func TestEveryFailureCanBeSkipped(t *testing.T) {
 		log := topic.New[item]("log", topic.Options{Partitions: 1})
 		counters := actor.NewType("handled", actor.Options[struct{ N int }]{})
 		handler := topic.Handle(log, counters, func(ctx context.Context, s *struct{ N int }, e topic.Event[item]) error {
-			if s.N++; e.Value.N == failing {
+			s.N++
+			if e.Value.N == failing {
 				return fail(ctx)
 			}
 			return nil

@@ -133,7 +133,8 @@ func (d *definition) definePartition(typ *actor.Type[state]) {
 	d.read = d.typ.Define(&host.Method{Name: "read", Message: reflect.TypeFor[readRequest](), Answer: reflect.TypeFor[chunk](),
 		ReadOnly: true, IsLongPoll: true, Handle: d.serveRead}, true)
 	own := d.typ.DefineInternal(ownReadMethod, nil)
-	own.ReadOnly, own.Handle = true, d.serveRead
+	own.ReadOnly = true
+	own.Handle = d.serveRead
 	d.describe = actor.Query(typ, "describe", func(ctx context.Context, s *state, _ actor.None) (PartitionInfo, error) {
 		_, err := d.partition(ctx, s)
 		return PartitionInfo{s.Head.First, s.Head.Next, s.Head.Bytes, s.subscribers()}, err
@@ -203,7 +204,8 @@ func (p *partition) maintain() error {
 	if at == h.RemindAt {
 		return nil
 	}
-	if h.RemindAt = at; at == 0 {
+	h.RemindAt = at
+	if at == 0 {
 		host.StopReminder(p.ctx, "maintain")
 		return nil
 	}
@@ -233,7 +235,8 @@ func (p *partition) sealIfDue() (next int64) {
 	if next == 0 || next > now {
 		return next
 	}
-	if h.SealedAt = now; h.SealTag == "" || !p.turn.OutboxIsFull() {
+	h.SealedAt = now
+	if h.SealTag == "" || !p.turn.OutboxIsFull() {
 		p.seal()
 	}
 	return after(now, resealAfter)
@@ -249,13 +252,15 @@ func (p *partition) seal() {
 	var all []batch
 	size := 0
 	for _, b := range p.Tail.All() {
-		if size += b.size(); size > segmentBytes && len(all) > 0 {
+		size += b.size()
+		if size > segmentBytes && len(all) > 0 {
 			break
 		}
 		all = append(all, b)
 	}
 	body, _ := actor.CBOR.Marshal(all) // cannot fail
-	p.Head.SealTag, p.Head.SealCount = strconv.FormatUint(p.turn.NextToken(), 10), len(all)
+	p.Head.SealTag = strconv.FormatUint(p.turn.NextToken(), 10)
+	p.Head.SealCount = len(all)
 	p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.Next()), Method: storeMethod, Body: body,
 		ReplyTo: storedMethod, Tag: p.Head.SealTag})
 }
@@ -274,7 +279,9 @@ func (p *partition) onStored([]byte) error {
 	}
 	p.Segments.Append(s)
 	first, _ := p.Tail.At(p.Tail.First())
-	h.SealTag, h.TailBytes, h.TailTime = "", h.TailBytes-s.Bytes, first.Time
+	h.SealTag = ""
+	h.TailBytes = h.TailBytes - s.Bytes
+	h.TailTime = first.Time
 	return p.maintain()
 }
 
@@ -303,7 +310,8 @@ func (p *partition) dropSegments() (next int64) {
 		}
 		p.turn.Post(messages.Message{To: p.segmentKey(p.Segments.First()), Method: dropMethod})
 		p.Segments.PopFront()
-		p.Head.First, p.Head.Bytes = s.End, p.Head.Bytes-int64(s.Bytes)
+		p.Head.First = s.End
+		p.Head.Bytes = p.Head.Bytes - int64(s.Bytes)
 	}
 }
 
@@ -378,7 +386,8 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 		if !exists {
 			break
 		}
-		if c.Batches, size = append(c.Batches, b), size+b.size(); q.Backward {
+		c.Batches, size = append(c.Batches, b), size+b.size()
+		if q.Backward {
 			n--
 		} else {
 			n++

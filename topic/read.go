@@ -123,7 +123,9 @@ func (d *definition) fetch(partition int, q readRequest, send func(calls.Call) (
 		if err == nil && len(answer) > 0 { // a long poll that times out has no answer
 			err = d.typ.Decode(answer, &c)
 		}
-		if key, q.End = c.Segment, c.End; key == "" || err != nil {
+		key = c.Segment
+		q.End = c.End
+		if key == "" || err != nil {
 			return c.Batches, err
 		}
 	}
@@ -239,7 +241,8 @@ func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event
 					return
 				}
 				c := &cursors[latest.Partition]
-				c.events, c.before = c.events[:len(c.events)-1], latest.Offset
+				c.events = c.events[:len(c.events)-1]
+				c.before = latest.Offset
 			}
 		}
 		yield(Event[T]{}, err)
@@ -251,7 +254,8 @@ func (r reader[T]) backward(ctx context.Context, before Offsets) iter.Seq2[Event
 func (r reader[T]) refill(ctx context.Context, partition int, c *backwardCursor[T]) (err error) {
 	for len(c.events) == 0 && c.before > 0 {
 		if len(c.batches) == 0 {
-			if c.batches, err = r.batchesBefore(ctx, partition, c.before); len(c.batches) == 0 {
+			c.batches, err = r.batchesBefore(ctx, partition, c.before)
+			if len(c.batches) == 0 {
 				c.before = 0
 				return err
 			}

@@ -106,7 +106,8 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 		if err != nil { // a final error, because the partition does the retries
 			return nil, core.Errorf(core.AppInvalid, "offset %d: %v", e.Offset, err)
 		}
-		if next++; turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
+		next++
+		if turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
 			break
 		}
 	}
@@ -280,7 +281,9 @@ func (p *partition) notifyAll() {
 // notify tells a subscriber to handle the events from its offset on, if there are any, and stores
 // its subscription. Replies to earlier notifications are then ignored.
 func (p *partition) notify(s subscription) {
-	if s.Token, s.IsPaused = 0, false; s.Offset < p.Head.Next {
+	s.Token = 0
+	s.IsPaused = false
+	if s.Offset < p.Head.Next {
 		count := min(s.Count, p.Head.Next-s.Offset) // a snapshot with this message may lack later events
 		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), count)
 		p.post(&s, messages.Message{To: core.Key{Type: s.Type, Name: s.Key}, Method: handlerPrefix + p.d.typ.Name, Body: body,
@@ -339,7 +342,8 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		return
 	}
 	at := p.turn.Now().Add(min(time.Second<<min(s.Failures, 16), maxRetryPause))
-	s.Failures, s.IsPaused = s.Failures+1, true
+	s.Failures = s.Failures + 1
+	s.IsPaused = true
 	p.post(&s, messages.Message{To: core.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: kinds.WallOf(at)})
 	p.Subscribers.Set(s.name(), s)
 }

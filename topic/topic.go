@@ -117,7 +117,8 @@ func New[T any](name string, o Options) *Topic[T] {
 
 func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 	typ := actor.NewType(name, actor.Options[state]{Replicas: o.Replicas})
-	o.Partitions, o.Retention = cmp.Or(o.Partitions, defaultPartitions), cmp.Or(o.Retention, defaultRetention)
+	o.Partitions = cmp.Or(o.Partitions, defaultPartitions)
+	o.Retention = cmp.Or(o.Retention, defaultRetention)
 	d := &definition{Options: o, typ: host.TypeOf(typ)}
 	d.typ.IsLarge = true
 	if o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {

@@ -97,7 +97,8 @@ func newTallies(log *topic.Topic[item]) (*actor.Type[tally], *topic.Handler) {
 		if s.Items == nil {
 			s.Items = map[string][]int{}
 		}
-		if s.Items[e.Key] = append(s.Items[e.Key], e.Value.N); int64(e.Value.N) == actor.Dependency[*atomic.Int64](ctx).Load() {
+		s.Items[e.Key] = append(s.Items[e.Key], e.Value.N)
+		if int64(e.Value.N) == actor.Dependency[*atomic.Int64](ctx).Load() {
 			panic("poison")
 		}
 		return nil

@@ -78,7 +78,8 @@ func Schedule[Req, Resp any](ctx context.Context, a actor.Asker, name, expressio
 	j := Job{Expression: expression, Zone: zone, Type: r.Type, Key: key, Method: r.Method, Body: r.Body,
 		StartsRun: host.MethodOf(m).StartsRun()}
 	if len(j.Body) == 0 { // a zero message of Protobuf, which would count as missing
-		if j.Message, err = host.MarshalJSON(&req); err != nil {
+		j.Message, err = host.MarshalJSON(&req)
+		if err != nil {
 			return err
 		}
 	}
@@ -113,7 +114,8 @@ func set(ctx context.Context, s *State, j Job) (next time.Time, err error) {
 	if j.Type == host.CronType && j.Method == host.CronSetMethod { // nobody would authorize the inner job
 		return next, fmt.Errorf("%w: a job cannot set another job; set that one directly", rpc.ErrRejected)
 	}
-	if j.Body, err = j.encodeMessage(t); err != nil {
+	j.Body, err = j.encodeMessage(t)
+	if err != nil {
 		return next, err
 	}
 	j.StartsRun = j.StartsRun || t.StartsRun(j.Type, j.Method)

@@ -72,7 +72,8 @@ var (
 		if l.Holder != h.Holder || l.Token != h.Token {
 			return actor.None{}, ErrNoHold
 		}
-		l.Holder, l.Until = "", 0
+		l.Holder = ""
+		l.Until = 0
 		return actor.None{}, nil
 	})
 	// Holder returns the current lease. Its Holder is empty if the lock is free.

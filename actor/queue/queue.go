@@ -118,7 +118,8 @@ var (
 			if len(out) == t.Max {
 				break
 			}
-			if it.Tries++; token == 0 {
+			it.Tries++
+			if token == 0 {
 				token = actor.Current(ctx).NextToken()
 			}
 			out = append(out, Delivery{id, it, token})

@@ -71,7 +71,8 @@ func run() error {
 	clients := make([]*clientv3.Client, min(s.InFlight, maxConn))
 	for i := range clients {
 		cfg := clientv3.Config{Endpoints: []string{leader}, DialTimeout: waitTimeout, Logger: zap.NewNop()}
-		if clients[i], err = clientv3.New(cfg); err != nil {
+		clients[i], err = clientv3.New(cfg)
+		if err != nil {
 			return err
 		}
 		defer clients[i].Close()

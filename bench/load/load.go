@@ -32,7 +32,8 @@ func Closed(inFlight int, warmUp, window time.Duration, call func(worker int, r 
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(rand.Uint64(), uint64(i)))
 			for began := time.Now(); began.Before(to); {
-				if w.err = call(i, r); w.err != nil {
+				w.err = call(i, r)
+				if w.err != nil {
 					return
 				}
 				w.calls++

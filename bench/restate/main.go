@@ -133,7 +133,8 @@ func post(target, body string) (err error) {
 			continue
 		}
 		io.Copy(io.Discard, r.Body) // so that the connection is used again
-		if r.Body.Close(); r.StatusCode < 300 {
+		r.Body.Close()
+		if r.StatusCode < 300 {
 			return nil
 		}
 		err = fmt.Errorf("POST %s: %s", target, r.Status)

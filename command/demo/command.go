@@ -38,7 +38,8 @@ func newCommand(c subcommand.CLI) *cobra.Command {
 			opt.Key = "id"
 		}
 		var err error
-		if opt.Binary, err = os.Executable(); err != nil {
+		opt.Binary, err = os.Executable()
+		if err != nil {
 			return err
 		}
 		ctx, done := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)

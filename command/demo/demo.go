@@ -80,12 +80,14 @@ type demo struct {
 // Run runs the demo. The verdict is complete only if the error is nil.
 func Run(ctx context.Context, opt Options) (Verdict, error) {
 	d := &demo{opt: opt, began: time.Now()}
-	d.verdict.Errors, d.verdict.Events = map[string]int64{}, []Event{}
+	d.verdict.Errors = map[string]int64{}
+	d.verdict.Events = []Event{}
 	if err := d.input(); err != nil {
 		return d.verdict, fmt.Errorf("%w: %w", ErrInput, err)
 	}
 	var err error
-	if d.dir, err = os.MkdirTemp("", "cluster-demo-"); err != nil {
+	d.dir, err = os.MkdirTemp("", "cluster-demo-")
+	if err != nil {
 		return d.verdict, err
 	}
 	defer d.cleanUp()
@@ -147,7 +149,8 @@ func (d *demo) input() error {
 			return err
 		}
 		defer f.Close()
-		src, name = f, filepath.Base(d.opt.Input)
+		src = f
+		name = filepath.Base(d.opt.Input)
 	}
 	var err error
 	d.rows, err = rows.Read(src, name, d.opt.Key)
@@ -217,7 +220,8 @@ func (d *demo) startMember(ctx context.Context, join []string) (*process.Member,
 	if err != nil {
 		return nil, err
 	}
-	d.all, d.live = append(d.all, m), append(d.live, m)
+	d.all = append(d.all, m)
+	d.live = append(d.live, m)
 	if err := m.Start(); err != nil {
 		return nil, err
 	}

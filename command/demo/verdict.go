@@ -57,7 +57,8 @@ func (v *Verdict) judge(rows int) {
 		v.failures = append(v.failures, "no write was acknowledged")
 	}
 	slices.Sort(v.failures)
-	if v.Verdict = "pass"; len(v.failures) > 0 {
+	v.Verdict = "pass"
+	if len(v.failures) > 0 {
 		v.Verdict = "fail"
 	}
 }

@@ -182,7 +182,8 @@ func (l *log) change() *membership.ChangeCommand {
 			c.Add = append(c.Add, id)
 		}
 	}
-	if c.Release = rapid.Bool().Draw(l.t, "release"); len(c.Add)+len(c.Remove) == 0 || rapid.IntRange(0, 9).Draw(l.t, "both") == 0 {
+	c.Release = rapid.Bool().Draw(l.t, "release")
+	if len(c.Add)+len(c.Remove) == 0 || rapid.IntRange(0, 9).Draw(l.t, "both") == 0 {
 		c.Replicas = l.counts()
 	}
 	switch rapid.IntRange(0, 9).Draw(l.t, "form") {

@@ -153,7 +153,9 @@ func (o *owner) executed(in *Executed) {
 		return
 	}
 	h, e := a.executing, a.execute
-	if a.executing, a.execute = nil, nil; !MethodOf(h.Method).BypassesActor {
+	a.executing = nil
+	a.execute = nil
+	if !MethodOf(h.Method).BypassesActor {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)

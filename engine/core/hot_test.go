@@ -67,10 +67,12 @@ func TestNothingIsHot(t *testing.T) {
 	for range 1000 {
 		c.owner.hot.add(&Key{"kv", "old"}, 0)
 	}
-	if c.env.now = hotWindow; len(c.Hot()) != 1 {
+	c.env.now = hotWindow
+	if len(c.Hot()) != 1 {
 		t.Errorf("after %d s: %v", hotWindow/1000/ms, c.Hot())
 	}
-	if c.env.now = 2 * hotWindow; len(c.Hot()) != 0 {
+	c.env.now = 2 * hotWindow
+	if len(c.Hot()) != 0 {
 		t.Errorf("after %d s: %v", c.env.now/1000/ms, c.Hot())
 	}
 }

@@ -24,7 +24,8 @@ func TestOwnAnswersWaitForTheDisk(t *testing.T) {
 	for replies == 0 {
 		for len(s.queue) > 0 {
 			m := s.queue[0]
-			if s.queue = s.queue[1:]; m.From == "a" && m.To == "a" {
+			s.queue = s.queue[1:]
+			if m.From == "a" && m.To == "a" {
 				own = append(own, m)
 				continue
 			}

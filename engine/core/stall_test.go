@@ -156,7 +156,8 @@ func (s *stalls) step(what string, in Input) {
 	var out []Effect
 	if in, ok := in.(*PlacementChanged); ok { // as in production
 		var err error
-		if in.Placement.Prebuilt, err = Assign(in.Placement, s.c.env.cfg.Self, nil, rings.Get); err != nil {
+		in.Placement.Prebuilt, err = Assign(in.Placement, s.c.env.cfg.Self, nil, rings.Get)
+		if err != nil {
 			s.t.Fatal(err)
 		}
 	}

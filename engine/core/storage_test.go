@@ -55,7 +55,8 @@ func (c *Core) count() int { return len(c.Snapshot()) }
 func (st *testStorage) set(c StoredCopy) {
 	st.index(st.copies[c.Key], (*btree.BTreeG[Position]).Delete)
 	st.index(c, (*btree.BTreeG[Position]).ReplaceOrInsert)
-	if st.copies[c.Key] = c; c.Meta == (CopyMeta{}) {
+	st.copies[c.Key] = c
+	if c.Meta == (CopyMeta{}) {
 		delete(st.copies, c.Key)
 	}
 }

@@ -77,7 +77,8 @@ func TestKeysAreForgotten(t *testing.T) {
 				if records[id] == nil {
 					records[id] = map[Key]bool{}
 				}
-				if records[id][put.Key] = true; !put.After.Exists {
+				records[id][put.Key] = true
+				if !put.After.Exists {
 					delete(records[id], put.Key)
 				}
 			}

@@ -71,7 +71,8 @@ func TestSlowTransfersGoOn(t *testing.T) {
 	c.receiver.credit.bytes = -100
 	began := c.env.now
 	for !c.receiver.mayPull() {
-		if c.env.now += 10 * ms; c.env.now-began > 60_000*ms {
+		c.env.now += 10 * ms
+		if c.env.now-began > 60_000*ms {
 			t.Fatalf("100 bytes at %d bytes a second are not over after a minute; %v are left", rate/shards, -c.receiver.credit.bytes)
 		}
 	}

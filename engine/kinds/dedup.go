@@ -130,7 +130,8 @@ func LoadDedupTable(e *core.Execute, answers int) *DedupTable {
 				w.noteAck(&rs[i])
 			}
 		} else {
-			w.unparsable, w.newest = append(w.unparsable, name), w.newest[:0]
+			w.unparsable = append(w.unparsable, name)
+			w.newest = w.newest[:0]
 		}
 	}
 	w.offset = newest - e.Since
@@ -166,7 +167,8 @@ func (w *DedupTable) noteAck(r *record) {
 		w.sessions = append(w.sessions, sessionAck{id: session})
 	}
 	x := &w.sessions[i]
-	x.below, x.at = max(x.below, r.acked), max(x.at, r.at)
+	x.below = max(x.below, r.acked)
+	x.at = max(x.at, r.at)
 }
 
 // isAcked reports whether a client session has acknowledged that its request with this sequence
@@ -203,7 +205,8 @@ func (w *DedupTable) Big() bool { return len(w.pages) > 1 }
 // parseRequests decodes a page of the dedup table. It returns a summary of the page, and buf with
 // the page's requests appended.
 func parseRequests(buf []record, name string, data []byte) (p requestPage, rs []record, ok bool) {
-	if p.first, ok = pageNumber(name); !ok {
+	p.first, ok = pageNumber(name)
+	if !ok {
 		return p, nil, false
 	}
 	if rs, ok = parseRecords(buf, data); !ok {

@@ -50,7 +50,8 @@ func (h *hashes) gone(xs []uint64) {
 	}
 	if h.count != nil {
 		for _, x := range xs {
-			if h.count[x]--; h.count[x] == 0 {
+			h.count[x]--
+			if h.count[x] == 0 {
 				delete(h.count, x)
 			}
 		}

@@ -141,7 +141,8 @@ func AppendCAS(dst []byte, expect string, value []byte) []byte {
 // ParseCAS decodes the body of a compare-and-swap request: the expected stamp and the new value.
 func ParseCAS(b []byte) (expect string, value []byte, err error) {
 	r := newReader(b)
-	if expect = r.Text(); r.Bad() {
+	expect = r.Text()
+	if r.Bad() {
 		return "", nil, core.Errorf(core.AppInvalid, "the compare-and-swap has no expected stamp")
 	}
 	return expect, r.Rest(), nil
@@ -170,7 +171,8 @@ func ParseStamp(text string) (s core.Stamp, err error) {
 	if len(parts) == 3 && len(member) <= math.MaxUint8 {
 		s.Epoch.Member = member
 		for i, n := range [...]*uint64{&s.Epoch.Version, &s.Epoch.Number, &s.Seq} {
-			if *n, err = strconv.ParseUint(parts[i], 10, 64); err != nil {
+			*n, err = strconv.ParseUint(parts[i], 10, 64)
+			if err != nil {
 				break
 			}
 		}

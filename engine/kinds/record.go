@@ -42,7 +42,8 @@ const recordOverhead = 64
 func newRecord(buf []byte, e *core.Execute, x *core.Executed, at core.Time) record {
 	r := record{at: at, acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.RequestID...)
-	r.id, buf = buf, buf[len(buf):]
+	r.id = buf
+	buf = buf[len(buf):]
 	r.epoch = appendEpoch(buf, e.Next.Epoch)
 	if e.AckedSeq > 0 {
 		r.flags |= flagNumbered

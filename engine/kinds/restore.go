@@ -51,7 +51,8 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 		pages = append(pages, p)
 	}
 	if r.Bad() || len(pages) == 0 {
-		x.AppCode, x.Text = core.AppInvalid, "the message does not have the pages of a snapshot"
+		x.AppCode = core.AppInvalid
+		x.Text = "the message does not have the pages of a snapshot"
 		return x
 	}
 	pages = slices.DeleteFunc(pages, func(p core.Page) bool { return IsIndexPage(p.Name) })
@@ -63,7 +64,9 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	}
 	// Stop the activation, so that nothing loaded or started from the old state keeps running.
 	done := func(what Restored) *core.Executed {
-		x.Body, x.Stop, x.Reason = []byte{byte(what)}, what == Written || e.First, "restored"
+		x.Body = []byte{byte(what)}
+		x.Stop = what == Written || e.First
+		x.Reason = "restored"
 		return x
 	}
 	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)

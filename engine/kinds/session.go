@@ -46,7 +46,9 @@ func (s *ClientSession) Begin() (id string, acked uint64) {
 	}
 	s.mu.Lock()
 	if s.name == 0 || len(s.open) == maxSessionSpan {
-		s.name, s.first, s.open = max(binary.BigEndian.Uint64(b[:])>>(64-numberBits), 1), 1, nil
+		s.name = max(binary.BigEndian.Uint64(b[:])>>(64-numberBits), 1)
+		s.first = 1
+		s.open = nil
 	}
 	name, number, acked := s.name, s.first+uint64(len(s.open)), s.first
 	s.open = append(s.open, true)

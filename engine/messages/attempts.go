@@ -88,7 +88,9 @@ func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failur
 	if a.Count >= MaxAttempts && !core.IsInternal(method) {
 		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
 	}
-	a.Count, a.Running, a.Process = a.Count+1, e.Next.Epoch.Number, process
+	a.Count = a.Count + 1
+	a.Running = e.Next.Epoch.Number
+	a.Process = process
 	return nil
 }
 
@@ -105,7 +107,9 @@ func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool)
 		a.Count--
 	}
 	a.RetryAt = now.Add(min(firstBackoff<<min(uint(a.Retries), 8), maxBackoff))
-	a.Retries, a.Running, a.Error = a.Retries+1, 0, x.Text
+	a.Retries = a.Retries + 1
+	a.Running = 0
+	a.Error = x.Text
 	return true
 }
 

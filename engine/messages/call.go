@@ -109,11 +109,16 @@ func UnwrapAnswer(r *core.Result) {
 		return
 	}
 	if !decode(r.Body, &o) {
-		r.Code, r.Text = core.CodeUnknownOutcome, "the request is stored, and will run when its key can; repeat it to get its outcome"
+		r.Code = core.CodeUnknownOutcome
+		r.Text = "the request is stored, and will run when its key can; repeat it to get its outcome"
 		return
 	}
-	r.AppCode, r.Text, r.Body, r.HasSideEffects = o.AppCode, o.Text, o.Body, o.HasSideEffects
-	if r.Stamp, _ = kinds.ParseStamp(o.Stamp); o.AppCode != 0 {
+	r.AppCode = o.AppCode
+	r.Text = o.Text
+	r.Body = o.Body
+	r.HasSideEffects = o.HasSideEffects
+	r.Stamp, _ = kinds.ParseStamp(o.Stamp)
+	if o.AppCode != 0 {
 		r.Code = core.CodeApp
 	}
 }

@@ -88,8 +88,10 @@ func control(e *core.Execute, env Env) *core.Executed {
 			return fail(e, core.AppNotFound, "%s has no dead letter %q; a message that still waits can be discarded only with its queue",
 				e.Key, b.ID)
 		}
-		if out.remove(page); b.Op == opRetry {
-			m.At, m.Error = 0, ""
+		out.remove(page)
+		if b.Op == opRetry {
+			m.At = 0
+			m.Error = ""
 			out.Send(m)
 		}
 	case opDiscardQueue:

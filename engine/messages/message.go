@@ -180,7 +180,8 @@ func (c *coder) flag(v *bool) {
 	if *v {
 		n = 1
 	}
-	if number(c, &n); c.decodes {
+	number(c, &n)
+	if c.decodes {
 		*v = n == 1
 	}
 }

@@ -93,7 +93,9 @@ func (o *Outbox) remove(page string) {
 
 // keepDeadLetter stores m as a dead letter. It replaces one with the same ID.
 func (o *Outbox) keepDeadLetter(m Message, why string) {
-	if m.At, m.Error = o.now, why; m.Tag != "" {
+	m.At = o.now
+	m.Error = why
+	if m.Tag != "" {
 		m.ID = "tag:" + m.Tag
 	}
 	o.put(core.DeadLetterPrefix+m.ID, &m)
@@ -108,11 +110,15 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	case o.e.Key.Type == core.CallType:
 		o.recordOutcome(result)
 	case result.AppCode == 0 && m.ReplyTo != "":
-		callback.Method, callback.Body = m.ReplyTo, result.Body
+		callback.Method = m.ReplyTo
+		callback.Body = result.Body
 		o.Send(callback)
 	case result.AppCode == 0:
 	case m.OnFailure != "":
-		callback.Method, callback.Body, callback.Cause, callback.CauseCode = m.OnFailure, m.Body, result.Text, result.AppCode
+		callback.Method = m.OnFailure
+		callback.Body = m.Body
+		callback.Cause = result.Text
+		callback.CauseCode = result.AppCode
 		o.Send(callback)
 	default:
 		o.keepDeadLetter(*m, result.Text)

@@ -96,7 +96,8 @@ func (p *Endpoint) schedule(s *session) {
 		in.waiting = append(in.waiting, s)
 	}
 	for len(in.waiting) > 0 && len(in.sessions)-len(in.waiting) < maxSessions {
-		s, in.waiting = in.waiting[0], in.waiting[1:]
+		s = in.waiting[0]
+		in.waiting = in.waiting[1:]
 		if s.isVerified {
 			p.fetch(s)
 		} else {
@@ -106,7 +107,8 @@ func (p *Endpoint) schedule(s *session) {
 }
 
 func (p *Endpoint) end(s *session) {
-	if delete(p.inbox.sessions, s.from); len(p.inbox.sessions) == 0 {
+	delete(p.inbox.sessions, s.from)
+	if len(p.inbox.sessions) == 0 {
 		p.inbox = inbox{}
 	}
 	p.schedule(nil)
@@ -118,7 +120,8 @@ func (p *Endpoint) fetch(s *session) {
 	s.notified = false
 	p.call(core.Request{Key: s.from, Method: core.FetchMethod, Body: encode(&f)}, func(r *core.Result) {
 		t := new(step)
-		s.version, s.continues = r.Version, true
+		s.version = r.Version
+		s.continues = true
 		if r.Code != core.CodeOK || !decode(r.Body, &t.batch) { // rule 4
 			p.end(s)
 			return
@@ -165,7 +168,8 @@ func (p *Endpoint) takeStep(s *session, t *step) {
 				}
 			})
 		case t.next == thenFetch || s.notified && !s.hasCursor:
-			s.version, s.isVerified = r.Version, true
+			s.version = r.Version
+			s.isVerified = true
 			p.schedule(s)
 		default:
 			p.end(s)
@@ -190,7 +194,9 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	}
 	switch {
 	case t.isRead:
-		s.cursor, s.hasCursor, t.next = c, hasCursor, thenFetch
+		s.cursor = c
+		s.hasCursor = hasCursor
+		t.next = thenFetch
 		return answer(e, nil)
 	case c.Last != s.cursor.Last || !mayStep(e, s.version): // rule 1
 		return fail(e, core.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
@@ -199,7 +205,8 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 		t.next = thenSave
 		return answer(e, nil)
 	case len(t.Messages) == 0:
-		s.cursor, s.hasCursor = cursor{}, false
+		s.cursor = cursor{}
+		s.hasCursor = false
 		return answer(e, nil, core.Change{Name: page, Delete: true})
 	case c.Next.ID == t.Messages[0].ID && c.Next.isBackingOff(env.Now):
 		s.notified = false
@@ -213,9 +220,12 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	}
 	x := t.runNext(e, env, &c)
 	data = encode(&c)
-	s.cursor, s.hasCursor, t.changed = c, true, true
+	s.cursor = c
+	s.hasCursor = true
+	t.changed = true
 	out := answer(e, nil, append(x.Changes, core.Change{Name: page, Data: data})...)
-	out.Stop, out.Reason = x.Stop, x.Reason
+	out.Stop = x.Stop
+	out.Reason = x.Reason
 	out.Again = len(t.Messages) > 0 && !x.Stop && c.Next.ID == "" && len(data) < maxBatchBytes && e.Now-t.began < maxBatchTime
 	return out
 }
@@ -233,7 +243,8 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 	if m.Method == withdrawnMethod {
 		x = fail(e, m.CauseCode, "%s", m.Cause)
 	} else if !isFirst && !a.hasBegun(e) {
-		if x = a.begin(e, env.Process, m.Method); x == nil {
+		x = a.begin(e, env.Process, m.Method)
+		if x == nil {
 			t.next = thenRepeat
 			return answer(e, nil)
 		}
@@ -253,7 +264,8 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 	}
 	t.next = thenFetch
 	again := !isCall && a.end(x, verdict, env.Now)
-	if env.Stats.noteAttempt(x.AppCode, again); again {
+	env.Stats.noteAttempt(x.AppCode, again)
+	if again {
 		return x
 	}
 	if maxAnswerBytes > 0 || x.AppCode != 0 {
@@ -262,6 +274,8 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 		o.HasSideEffects = x.HasSideEffects || o.NotRun && !isFirst // an interrupted attempt may have changed other keys
 		c.Outcomes = append(c.Outcomes, o)
 	}
-	c.Last, c.Next, t.Messages = m.ID, Attempts{}, t.Messages[1:]
+	c.Last = m.ID
+	c.Next = Attempts{}
+	t.Messages = t.Messages[1:]
 	return x
 }

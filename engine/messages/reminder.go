@@ -98,11 +98,13 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	if isExpired && r.attempts.Retries >= MaxAttempts { // more retries would block all calls of the key
 		again = false
 	}
-	if env.Stats.noteAttempt(x.AppCode, again); !again {
+	env.Stats.noteAttempt(x.AppCode, again)
+	if !again {
 		if x.AppCode != 0 {
 			out.keepFailedReminder(r.message(e.Key, name), x.Text)
 		}
-		r.Planned, r.attempts = next(&r, env.Now), Attempts{}
+		r.Planned = next(&r, env.Now)
+		r.attempts = Attempts{}
 		if r.Planned == 0 && r.Cron != "" { // for example, only the member that set it knows the zone
 			out.keepFailedReminder(r.message(e.Key, name),
 				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))

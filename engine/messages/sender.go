@@ -65,7 +65,8 @@ func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 	}
 	var head []*core.Page
 	for page := range e.State.Under(queueOf(f.Receiver), "") {
-		if head = append(head, page); len(head) == maxBatchMessages {
+		head = append(head, page)
+		if len(head) == maxBatchMessages {
 			break
 		}
 	}
@@ -115,7 +116,8 @@ func idOf(page *core.Page) string {
 func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batch {
 	b := new(batch)
 	if len(head) == 0 {
-		if delete(p.handedOut, f.Receiver); len(p.handedOut) == 0 {
+		delete(p.handedOut, f.Receiver)
+		if len(p.handedOut) == 0 {
 			p.handedOut = nil
 		}
 		return b
@@ -133,7 +135,9 @@ func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batc
 			break
 		}
 		m, _ := Parse(page.Name, page.Data)
-		b.Messages, h.last, size = append(b.Messages, m), position, size+len(page.Data)
+		b.Messages = append(b.Messages, m)
+		h.last = position
+		size = size + len(page.Data)
 	}
 	return b
 }

@@ -104,7 +104,9 @@ func (p *Endpoint) savePreImages(e *core.Execute) {
 	snapshot := e.Delivery.Snapshots[slices.IndexFunc(e.Delivery.Snapshots, func(s uint64) bool { return !slices.Contains(x.saved, s) })]
 	done := func(r *core.Result) {
 		waiting := x.waiting
-		if x.isSaving, x.waiting = false, nil; r.Code == core.CodeOK {
+		x.isSaving = false
+		x.waiting = nil
+		if r.Code == core.CodeOK {
 			x.saved = append(x.saved, snapshot)
 		}
 		for _, f := range waiting {

@@ -137,7 +137,8 @@ func handle(e *core.Execute) *core.Executed {
 		done.Body = []byte(state)
 		return done
 	case refuse:
-		done.AppCode, done.Text = refusedCode, "as asked"
+		done.AppCode = refusedCode
+		done.Text = "as asked"
 		done.HasSideEffects = true // as if it had already changed another actor
 		return done
 	case del:

@@ -102,7 +102,8 @@ func (c *checks) all() []*history { return c.order }
 // made records the start of a call, and the acknowledged state that its reply must include.
 func (c *checks) made(o *op) {
 	h := c.keys[o.key]
-	o.minimum, o.floor = len(h.longest), h.newest
+	o.minimum = len(h.longest)
+	o.floor = h.newest
 	if o.writes() {
 		h.open++
 		h.made[o.id] = true
@@ -478,9 +479,13 @@ func (c *checks) bounded(h *host, m core.Message) {
 		if len(b.Rest) > 0 {
 			c.s.reach("fetch-cut")
 		}
-		entries, bytes, maximum = cmp.Or(z.FetchKeys, 128), cmp.Or(z.PullBytes, 256<<10), len(b.Entries)
+		entries = cmp.Or(z.FetchKeys, 128)
+		bytes = cmp.Or(z.PullBytes, 256<<10)
+		maximum = len(b.Entries)
 	case *core.Offer:
-		entries, bytes, maximum = cmp.Or(z.OfferEntries, 128), cmp.Or(z.OfferBytes, 256<<10), len(b.Entries)
+		entries = cmp.Or(z.OfferEntries, 128)
+		bytes = cmp.Or(z.OfferBytes, 256<<10)
+		maximum = len(b.Entries)
 	default:
 		return
 	}

@@ -140,7 +140,8 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	o.tries++
 	if o.tries == 1 {
 		s.made++
-		o.id, o.begin = s.made, s.Events
+		o.id = s.made
+		o.begin = s.Events
 	}
 	if o.tries == 1 && o.watcher == nil && o.then == nil {
 		o.first = s.now

@@ -59,7 +59,8 @@ func (h *host) flip() {
 	r := h.disk.records[keys[h.s.rand.IntN(len(keys))]]
 	r.Pages = h.s.flipped(r.Pages)
 	h.disk.records[r.Key] = r
-	h.inc, h.bent = 0, true
+	h.inc = 0
+	h.bent = true
 	h.s.fault("flip-disk")
 	h.s.trace.add(h.s.now, "the disk of %s has another byte of %s", h.id, r.Key)
 }
@@ -88,7 +89,8 @@ func (h *host) open() {
 		h.s.fail("%s opens its disk: damaged %v, want %v", h.id, bad, h.bent)
 	}
 	if bad {
-		h.disk, h.bent = newDisk(h.s.o.Cluster.Shards), false
+		h.disk = newDisk(h.s.o.Cluster.Shards)
+		h.bent = false
 	}
 }
 
@@ -114,7 +116,10 @@ func (h *host) backUp() {
 // not count toward any quorum.
 func (h *host) putBack() {
 	b := h.older[h.s.rand.IntN(len(h.older))]
-	h.disk, h.inc, h.boot, h.stale = b.disk.clone(), b.inc, b.boot, true
+	h.disk = b.disk.clone()
+	h.inc = b.inc
+	h.boot = b.boot
+	h.stale = true
 	h.must = h.s.checks.answeredStamps()
 	h.s.fault("put-back")
 	h.s.trace.add(h.s.now, "%s has its disk of start %d of incarnation %x again", h.id, h.boot, h.inc)
@@ -251,7 +256,8 @@ func (h *host) drain() {
 	}
 	h.syncing = true
 	h.doAll(batch[:first])
-	if h.syncing = h.up(); !h.syncing {
+	h.syncing = h.up()
+	if !h.syncing {
 		return
 	}
 	batch = batch[first:]
@@ -265,7 +271,8 @@ func (h *host) drain() {
 		if h.run != run || !h.up() {
 			return
 		}
-		h.syncing, h.unsynced = false, nil
+		h.syncing = false
+		h.unsynced = nil
 		h.doAll(batch)
 		h.drain()
 	})

@@ -139,7 +139,8 @@ func (in injector) bloc(ids []string) {
 		if !slices.Contains(ids, h.id) {
 			continue
 		}
-		h.blind, h.deaf = max(h.blind, until), max(h.deaf, until)
+		h.blind = max(h.blind, until)
+		h.deaf = max(h.deaf, until)
 		for _, o := range s.hosts {
 			if !slices.Contains(ids, o.id) {
 				s.net.cut[link{o.id, h.id}], s.net.cut[link{h.id, o.id}] = until, until
@@ -216,7 +217,9 @@ func (in injector) exile() {
 	}
 	s.fault("exile")
 	until := s.now.Add(s.between(core.LocalFor+time.Second, 3*core.LocalFor))
-	h.blind, h.deaf, h.exile = until, until, until
+	h.blind = until
+	h.deaf = until
+	h.exile = until
 	in.cutOff(h, until, 2)
 	in.missed(h, until)
 }
@@ -421,7 +424,8 @@ func (s *Sim) heal() {
 		if s.now < h.awake && len(h.late.queue) > 0 { // the late shard would wait for the planned end of the pause
 			h.later(0, h.catchUp)
 		}
-		h.awake, h.stalled = min(h.awake, s.now), min(h.stalled, s.now)
+		h.awake = min(h.awake, s.now)
+		h.stalled = min(h.stalled, s.now)
 		run := h.run
 		s.after(0, func() { h.wake(run) })
 	}
@@ -436,7 +440,8 @@ func (in injector) killPermanently() {
 	for i := range s.hosts {
 		if h := s.hosts[(first+i)%len(s.hosts)]; s.dead == nil && h.inc != 0 && s.log.dispensable(h) {
 			s.fault("dead")
-			s.dead, s.died = h, s.now
+			s.dead = h
+			s.died = s.now
 			s.trace.add(s.now, "%s is gone for good", h.id)
 			if h.up() {
 				h.crash(true)

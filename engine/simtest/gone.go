@@ -187,7 +187,8 @@ func (s *Sim) die(h *host) {
 		return
 	}
 	s.fault("gone")
-	s.dead, s.died = h, s.now
+	s.dead = h
+	s.died = s.now
 	s.trace.add(s.now, "%s is gone for good", h.id)
 	h.crash(true)
 	for _, o := range s.hosts { // the dead member may have been the only relay between two others

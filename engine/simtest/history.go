@@ -143,7 +143,8 @@ func (h *history) record(o *op, r core.Result, event int) {
 	case r.Code == core.CodeOK && !o.local:
 		x.Output = seen{true, string(r.Body)}
 	case o.writes() && !certainlyNot(r.Code):
-		x.Output, x.Return = seen{}, math.MaxInt64
+		x.Output = seen{}
+		x.Return = math.MaxInt64
 	default:
 		return // a read that failed, or a call that was not run
 	}

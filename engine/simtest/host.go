@@ -111,7 +111,8 @@ func (h *host) start() {
 	if h.inc == 0 {
 		h.inc = 1 + h.s.rand.Uint64N(1<<40)
 		h.must = h.s.checks.answeredStamps()
-		h.boot, h.stale = 1, false
+		h.boot = 1
+		h.stale = false
 	} else if h.disk.floored() {
 		h.s.reach("floor-restored")
 	}
@@ -125,11 +126,18 @@ func (h *host) start() {
 		Types: allTypes, Limits: o.Limits, Sizes: o.Sizes,
 		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery,
 	}, o.Shards, h.s.now, h.storage, saved)
-	h.seen, h.awake, h.stalled = 0, 0, 0
+	h.seen = 0
+	h.awake = 0
+	h.stalled = 0
 	h.calls, h.endpoints = 0, map[core.Key]*endpoint{}
-	h.queue, h.late, h.out, h.syncing, h.unsynced = nil, late{}, nil, false, nil
+	h.queue = nil
+	h.late = late{}
+	h.out = nil
+	h.syncing = false
+	h.unsynced = nil
 	h.by = map[*core.Persist]origin{}
-	h.arrived, h.turns = map[uint32]arrival{}, map[fromTo]arrival{}
+	h.arrived = map[uint32]arrival{}
+	h.turns = map[fromTo]arrival{}
 	h.localKeys = map[core.Key]bool{}
 	h.drained = false
 	h.again = false
@@ -156,7 +164,8 @@ func (h *host) process() uint64 { return uint64(h.run) + 1 }
 // incarnation in the newest placement that the process knows.
 func (h *host) registration(seen uint64) *membership.Register {
 	m, n := h.member, len(h.disk.starts)-1
-	m.Incarnation, m.Start = h.inc, h.disk.starts[n]
+	m.Incarnation = h.inc
+	m.Start = h.disk.starts[n]
 	return &membership.Register{Member: m, Seen: seen, Starts: h.disk.starts[:n], Types: h.types()}
 }
 
@@ -263,7 +272,9 @@ func (h *host) crash(wipe bool) {
 	h.cores = nil
 	h.run++
 	h.tear()
-	h.unsynced, h.out, h.batches = nil, nil, nil
+	h.unsynced = nil
+	h.out = nil
+	h.batches = nil
 	if wipe {
 		h.inc, h.disk, h.stale = 0, newDisk(h.s.o.Cluster.Shards), false
 	}

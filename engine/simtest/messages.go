@@ -53,7 +53,8 @@ func (msgActor) Discard() {}
 func (msgActor) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
 	l, from, n := ledgerIn([]byte(valueOf(e.State))), msgIndex(m.Origin), numberIn(m.Body)
 	l.Repeated = l.Repeated || n <= l.Last[from]
-	l.Last[from], l.Taken[from] = n, l.Taken[from]+1
+	l.Last[from] = n
+	l.Taken[from] = l.Taken[from] + 1
 	return &core.Executed{Changes: []core.Change{{Name: statePage, Data: marshal(l)}}}, messages.Final
 }
 

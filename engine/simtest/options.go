@@ -252,7 +252,9 @@ func Draw(seed uint64) Options {
 	o.Faults.Gone = r.IntN(3) == 0 && !o.Faults.Loss && !o.Faults.Dead
 	o.Faults.Recounts = r.rate(0.5, 0.5)
 	if r.IntN(10) == 0 { // keys with one replica, whose members are down while the ring changes
-		o.Cluster.Counters, o.Load.Others, o.Faults.Dead = 1, true, false
+		o.Cluster.Counters = 1
+		o.Load.Others = true
+		o.Faults.Dead = false
 		o.Faults.Crashes = r.dur(300*time.Millisecond, 2*time.Second)
 		o.Faults.Changes = r.dur(300*time.Millisecond, 2*time.Second)
 		o.Faults.WrongMarks = r.dur(500*time.Millisecond, 3*time.Second)
@@ -270,7 +272,8 @@ func Draw(seed uint64) Options {
 	if r.IntN(8) > 0 {
 		o.Cluster.Sizes.CacheEntries = 1 + r.IntN(8)
 	}
-	if o.Load.Messages = r.IntN(4) == 0 && !o.Faults.Loss; o.Load.Messages {
+	o.Load.Messages = r.IntN(4) == 0 && !o.Faults.Loss
+	if o.Load.Messages {
 		o.Cluster.Limits = core.Limits{} // these keys have larger states and more calls
 	}
 	return o
@@ -306,10 +309,15 @@ func (o *Options) theme(r dice) {
 	switch r.IntN(14) {
 	case 0: // tombstones are collected while a member that missed the deletes is away
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
-		o.Cluster.Durable, o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = true, 4, 4, 3
+		o.Cluster.Durable = true
+		o.Cluster.Members = 4
+		o.Cluster.Start = 4
+		o.Cluster.Replicas = 3
 		o.Cluster.PurgeAfter = r.dur(minPurgeAfter, 1200*time.Millisecond)
 		o.Cluster.SweepEvery = r.dur(20*time.Millisecond, 200*time.Millisecond)
-		o.Faults.Crashes, o.Faults.Wipes, o.Faults.Loss = r.some(0.5, 300*time.Millisecond, time.Second), 0, false
+		o.Faults.Crashes = r.some(0.5, 300*time.Millisecond, time.Second)
+		o.Faults.Wipes = 0
+		o.Faults.Loss = false
 		o.Faults.Changes, o.Net.Cuts = r.some(0.3, 2*time.Second, 5*time.Second), r.dur(30*time.Millisecond, 300*time.Millisecond)
 	case 1:
 		// A member that has left the ring keeps using its old placement, in which one replica is
@@ -318,19 +326,28 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Counters, o.Cluster.Acts, o.Load.Keys, o.Load.Fresh = 0, 0, 2+r.IntN(4), 0
 		o.Load.Clients, o.Load.Gap = 8, r.dur(5*time.Millisecond, 20*time.Millisecond)
 		o.Log.Blind, o.Log.Lag, o.Log.Outages = 1, r.dur(time.Millisecond, 50*time.Millisecond), 0
-		o.Faults.Changes, o.Faults.Crashes = r.dur(500*time.Millisecond, 2*time.Second), 0
+		o.Faults.Changes = r.dur(500*time.Millisecond, 2*time.Second)
+		o.Faults.Crashes = 0
 	case 2: // some replica sets shrink while others change
 		o.Cluster.Members = 3 + r.IntN(3)
-		o.Cluster.Start, o.Cluster.Acts = o.Cluster.Members, o.Cluster.Members
+		o.Cluster.Start = o.Cluster.Members
+		o.Cluster.Acts = o.Cluster.Members
 		o.Cluster.Replicas, o.Cluster.VNodes = 2+r.IntN(2), 1+r.IntN(4)
 		o.Load.Others, o.Load.Keys, o.Net.Cuts = true, 4+r.IntN(12), r.dur(50*time.Millisecond, 300*time.Millisecond)
 		o.Faults.Changes = r.dur(300*time.Millisecond, time.Second)
 	case 3: // many replicas: some lose their data while others are unreachable
 		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas = 6, 6, 4+r.IntN(2)
-		o.Cluster.Durable, o.Faults.Wipes, o.Faults.Ambush, o.Faults.Loss = true, 0.5, 0.02, false
+		o.Cluster.Durable = true
+		o.Faults.Wipes = 0.5
+		o.Faults.Ambush = 0.02
+		o.Faults.Loss = false
 		o.Faults.Changes, o.Faults.Crashes, o.Log.Lag, o.Load.Limit = 0, 0, r.dur(time.Millisecond, 20*time.Millisecond), 3*time.Second
 	case 4: // few replicas know of a key's first use, and they lose their data
-		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 4, 4, 3, 0, 0
+		o.Cluster.Members = 4
+		o.Cluster.Start = 4
+		o.Cluster.Replicas = 3
+		o.Cluster.Counters = 0
+		o.Cluster.Acts = 0
 		o.Load.Others, o.Load.Keys, o.Load.Fresh, o.Faults.Ambush, o.Faults.Loss = true, 4+r.IntN(20), 0.3, 0.02, false
 		o.Faults.Changes = r.some(0.3, 2*time.Second, 5*time.Second)
 	case 6, 7:
@@ -339,35 +356,65 @@ func (o *Options) theme(r dice) {
 		o.Cluster.Members = 3 + r.IntN(3)
 		o.Cluster.Start, o.Cluster.Replicas = 2+r.IntN(o.Cluster.Members-1), [...]int{1, 2, 2, 2, 2, 4}[r.IntN(6)]
 		o.Cluster.Counters, o.Cluster.Acts, o.Cluster.VNodes, o.Cluster.Rate = 0, 0, 1+r.IntN(4), 0
-		o.Cluster.Limits, o.Cluster.Sizes = core.Limits{}, core.Sizes{}
+		o.Cluster.Limits = core.Limits{}
+		o.Cluster.Sizes = core.Sizes{}
 		o.Load.Looks, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Others = 0.7, 8, 2+r.IntN(5), 0, r.IntN(2) == 0
 		o.Load.Gap = r.dur(4*time.Millisecond, 15*time.Millisecond)
-		o.Load.Limit, o.Load.Body = r.dur(200*time.Millisecond, 400*time.Millisecond), 0
-		o.Load.Handler, o.Log.Blind, o.Log.Left, o.Log.Leave, o.Log.Behind = 0, 0, 1, 0, 0
-		o.Log.Lag, o.Log.Outages, o.Net.Isolations = r.dur(time.Millisecond, 20*time.Millisecond), 0, 0
-		o.Net.Delay, o.Net.Jitter = 200*time.Microsecond, time.Millisecond
-		o.Faults.Changes, o.Faults.Crashes, o.Faults.Pauses, o.Faults.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
+		o.Load.Limit = r.dur(200*time.Millisecond, 400*time.Millisecond)
+		o.Load.Body = 0
+		o.Load.Handler = 0
+		o.Log.Blind = 0
+		o.Log.Left = 1
+		o.Log.Leave = 0
+		o.Log.Behind = 0
+		o.Log.Lag = r.dur(time.Millisecond, 20*time.Millisecond)
+		o.Log.Outages = 0
+		o.Net.Isolations = 0
+		o.Net.Delay = 200 * time.Microsecond
+		o.Net.Jitter = time.Millisecond
+		o.Faults.Changes = r.dur(300*time.Millisecond, 2*time.Second)
+		o.Faults.Crashes = 0
+		o.Faults.Pauses = 0
+		o.Faults.Aborts = 0
 	case 8:
 		// After a step has ended, the old replicas of a key keep serving it among themselves,
 		// while the new replicas take it over.
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.VNodes, o.Cluster.Rate = 4+r.IntN(2), 3, 1+r.IntN(4), 0
-		o.Cluster.Start, o.Cluster.Counters, o.Cluster.Acts = 3+r.IntN(2), 0, 0
+		o.Cluster.Start = 3 + r.IntN(2)
+		o.Cluster.Counters = 0
+		o.Cluster.Acts = 0
 		o.Load.Looks, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Others = 0.7, 8, 2+r.IntN(6), 0, r.IntN(2) == 0
 		o.Load.Gap = r.dur(4*time.Millisecond, 15*time.Millisecond)
-		o.Load.Limit, o.Load.Body, o.Load.Handler = r.dur(200*time.Millisecond, 600*time.Millisecond), 0, 0
-		o.Cluster.Limits, o.Cluster.Sizes = core.Limits{}, core.Sizes{}
+		o.Load.Limit = r.dur(200*time.Millisecond, 600*time.Millisecond)
+		o.Load.Body = 0
+		o.Load.Handler = 0
+		o.Cluster.Limits = core.Limits{}
+		o.Cluster.Sizes = core.Sizes{}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Bloc: 0.9}
-		o.Net.Isolations, o.Net.Delay, o.Net.Jitter = 0, 200*time.Microsecond, time.Millisecond
-		o.Faults.Changes, o.Faults.Crashes, o.Faults.Pauses, o.Faults.Aborts = r.dur(300*time.Millisecond, 2*time.Second), 0, 0, 0
+		o.Net.Isolations = 0
+		o.Net.Delay = 200 * time.Microsecond
+		o.Net.Jitter = time.Millisecond
+		o.Faults.Changes = r.dur(300*time.Millisecond, 2*time.Second)
+		o.Faults.Crashes = 0
+		o.Faults.Pauses = 0
+		o.Faults.Aborts = 0
 	case 9:
 		// An owner that is cut off still answers local reads, while another member has taken its
 		// keys over.
 		o.Length = r.dur(12*time.Second, 24*time.Second)
-		o.Cluster.Members, o.Cluster.Start, o.Cluster.Replicas, o.Cluster.Counters, o.Cluster.Acts = 3+r.IntN(2), 3, 3, 0, 0
+		o.Cluster.Members = 3 + r.IntN(2)
+		o.Cluster.Start = 3
+		o.Cluster.Replicas = 3
+		o.Cluster.Counters = 0
+		o.Cluster.Acts = 0
 		o.Load.Local, o.Load.Clients, o.Load.Keys, o.Load.Fresh, o.Load.Looks = true, 8, 1+r.IntN(4), 0, 0.5
-		o.Load.Gap, o.Load.Limit, o.Cluster.Limits = r.dur(5*time.Millisecond, 30*time.Millisecond), 300*time.Millisecond, core.Limits{}
+		o.Load.Gap = r.dur(5*time.Millisecond, 30*time.Millisecond)
+		o.Load.Limit = 300 * time.Millisecond
+		o.Cluster.Limits = core.Limits{}
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Exiles: r.dur(2*time.Second, 4*time.Second)}
-		o.Log, o.Faults, o.Disk.Stalls = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}, 0
+		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
+		o.Faults = Faults{}
+		o.Disk.Stalls = 0
 	case 10:
 		// One replica misses writes during a short partition. Soon afterwards, another replica
 		// loses its data during handoff.
@@ -387,7 +434,10 @@ func (o *Options) theme(r dice) {
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 4, Gap: r.dur(50*time.Millisecond, 200*time.Millisecond),
 			Limit: 500 * time.Millisecond}
-		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
+		o.Load.Deletes = 0.3
+		o.Load.Others = true
+		o.Load.Fresh = 0.15
+		o.Load.Window = 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond), Left: 1}
 		o.Faults = Faults{Changes: r.dur(700*time.Millisecond, 2*time.Second), Crashes: r.some(0.3, 500*time.Millisecond, 3*time.Second)}
@@ -396,15 +446,21 @@ func (o *Options) theme(r dice) {
 		o.Cluster.PurgeAfter, o.Cluster.SweepEvery = minPurgeAfter, r.dur(50*time.Millisecond, 500*time.Millisecond)
 		o.Load = Load{Keys: 10 + r.IntN(20), Clients: 6, Gap: r.dur(30*time.Millisecond, 100*time.Millisecond),
 			Limit: 500 * time.Millisecond}
-		o.Load.Deletes, o.Load.Others, o.Load.Fresh, o.Load.Window = 0.3, true, 0.15, 1
+		o.Load.Deletes = 0.3
+		o.Load.Others = true
+		o.Load.Fresh = 0.15
+		o.Load.Window = 1
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}
-		o.Log, o.Faults = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}, Faults{}
+		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
+		o.Faults = Faults{}
 	case 5:
 		// More data is lost than the protocol tolerates, and members whose disks were wiped
 		// restart again with their new disks.
 		o.Cluster.Members, o.Cluster.Replicas, o.Cluster.Durable = 2+r.IntN(3), 2+r.IntN(2), true
 		o.Cluster.Start = o.Cluster.Members
-		o.Faults.Loss, o.Faults.Wipes, o.Faults.Twins = true, 0.5, 0.6
+		o.Faults.Loss = true
+		o.Faults.Wipes = 0.5
+		o.Faults.Twins = 0.6
 		o.Faults.Crashes, o.Faults.Changes = r.dur(200*time.Millisecond, time.Second), r.some(0.3, 2*time.Second, 5*time.Second)
 	}
 }
@@ -416,7 +472,8 @@ func (o *Options) dense(r dice) {
 	o.Cluster.Replicas = 1 + r.IntN(5)
 	o.Cluster.Members = max(2, o.Cluster.Replicas-1+r.IntN(4))
 	o.Cluster.Start = 1 + r.IntN(o.Cluster.Members)
-	o.Cluster.VNodes, o.Cluster.Rate = 1+r.IntN(4), 0
+	o.Cluster.VNodes = 1 + r.IntN(4)
+	o.Cluster.Rate = 0
 	o.Load.Keys, o.Load.Clients, o.Load.Gap = 1+r.IntN(8), 3+r.IntN(6), r.dur(5*time.Millisecond, 30*time.Millisecond)
 	o.Load.Limit = r.dur(300*time.Millisecond, time.Second)
 	o.Net.Delay = r.dur(time.Millisecond, 15*time.Millisecond)
@@ -464,7 +521,10 @@ var faultSwitches = []struct {
 	{"sharp", func(o *Options) { o.Faults.Sharp = 0 }},
 	{"pauses", func(o *Options) { o.Faults.Pauses = 0 }},
 	{"marks", func(o *Options) { o.Faults.WrongMarks = 0 }},
-	{"beliefs", func(o *Options) { o.Faults.Beliefs, o.Faults.Apart = 0, false }},
+	{"beliefs", func(o *Options) {
+		o.Faults.Beliefs = 0
+		o.Faults.Apart = false
+	}},
 	{"changes", func(o *Options) { o.Faults.Changes = 0 }},
 	{"aborts", func(o *Options) { o.Faults.Aborts = 0 }},
 	{"lacks", func(o *Options) { o.Faults.MissingTypes = 0 }},
@@ -474,7 +534,11 @@ var faultSwitches = []struct {
 	{"outages", func(o *Options) { o.Log.Outages = 0 }},
 	{"behind", func(o *Options) { o.Log.Behind = 0 }},
 	{"leave", func(o *Options) { o.Log.Leave = 0 }},
-	{"blind", func(o *Options) { o.Log.Blind, o.Log.Left, o.Load.Looks = 0, 0, 0 }},
+	{"blind", func(o *Options) {
+		o.Log.Blind = 0
+		o.Log.Left = 0
+		o.Load.Looks = 0
+	}},
 	{"bloc", func(o *Options) { o.Log.Bloc = 0 }},
 	{"spread", func(o *Options) { o.Log.Spread = false }},
 	{"lag", func(o *Options) { o.Log.Lag = time.Millisecond }},
@@ -489,7 +553,10 @@ var faultSwitches = []struct {
 	{"loss", func(o *Options) { o.Net.Loss = 0 }},
 	{"flips", func(o *Options) { o.Net.Flips, o.Disk.Flips = 0, 0 }},
 	{"older", func(o *Options) { o.Disk.Older = 0 }},
-	{"torn", func(o *Options) { o.Disk.Torn, o.Disk.Pieces = 0, false }},
+	{"torn", func(o *Options) {
+		o.Disk.Torn = 0
+		o.Disk.Pieces = false
+	}},
 	{"echo", func(o *Options) { o.Net.Echo = 0 }},
 	{"dup", func(o *Options) { o.Net.Dup = 0 }},
 	{"stragglers", func(o *Options) { o.Net.Stragglers = 0 }},
@@ -514,7 +581,10 @@ var faultSwitches = []struct {
 	{"dead", func(o *Options) { o.Faults.Dead = false }},
 	{"gone", func(o *Options) { o.Faults.Gone = false }},
 	{"drains", func(o *Options) { o.Faults.Drains = 0 }},
-	{"rate", func(o *Options) { o.Cluster.Rate, o.Cluster.Streams = 0, 0 }},
+	{"rate", func(o *Options) {
+		o.Cluster.Rate = 0
+		o.Cluster.Streams = 0
+	}},
 	{"readerrors", func(o *Options) { o.Disk.ReadErrors = 0 }},
 	{"cache", func(o *Options) { o.Cluster.Sizes.CacheEntries = 0 }},
 	{"shards", func(o *Options) { o.Cluster.Shards = 1 }},
@@ -588,12 +658,14 @@ func Shrink(o Options) (Options, []string) {
 			continue
 		}
 		if found, ok := failing(less); ok {
-			o, off = found, append(off, k.name)
+			o = found
+			off = append(off, k.name)
 		}
 	}
 	for {
 		less := o
-		less.Load.Keys, less.Length = max(1, o.Load.Keys/2), max(2*time.Second, o.Length*2/3)
+		less.Load.Keys = max(1, o.Load.Keys/2)
+		less.Length = max(2*time.Second, o.Length*2/3)
 		found, ok := failing(less)
 		if !ok || less == o {
 			return o, off

@@ -125,7 +125,8 @@ func (l *oracle) rings(old *membership.Placement) {
 		return
 	}
 	var err error
-	if l.base, l.next, err = l.p.Layouts(); err != nil {
+	l.base, l.next, err = l.p.Layouts()
+	if err != nil {
 		l.s.fail("placement has no ring: %v", err)
 	}
 }
@@ -339,8 +340,10 @@ func (l *oracle) submit() {
 	c := &membership.ChangeCommand{Add: pick(out, 3), Remove: pick(in, 2), Retarget: l.p.Running != nil, AllowMissingTypes: true}
 	if l.s.chance(l.s.o.Faults.Recounts) {
 		l.s.fault("recount")
-		if c.Replicas = l.recount(); r.IntN(2) == 0 {
-			c.Add, c.Remove = nil, nil
+		c.Replicas = l.recount()
+		if r.IntN(2) == 0 {
+			c.Add = nil
+			c.Remove = nil
 		}
 	}
 	for _, id := range c.Remove {

@@ -72,7 +72,9 @@ func (h *host) restless() string {
 	}
 	// Older copies of keys with one replica wait for the dead member.
 	if s.dead != nil && len(v.Kept) > 0 {
-		st.HandingOver, st.Orphans, st.Swept = 0, 0, true
+		st.HandingOver = 0
+		st.Orphans = 0
+		st.Swept = true
 	}
 	if st.Calls > 0 || st.Queued > 0 || st.QueuedBytes > 0 || st.HandingOver > 0 || st.Wanted > 0 || st.Orphans > 0 || !st.Swept {
 		return fmt.Sprintf("%s has something left to do: %+v", h.id, st)

@@ -64,7 +64,8 @@ func (st *storage) Scan(shard int, x core.Index, from core.Position, to uint64, 
 // write writes puts to the store. The cores of a member without a durable disk do not wait for that, so
 // its store lags until the next tick.
 func (st *storage) write(puts []core.Put) {
-	if st.unsaved = append(st.unsaved, puts...); st.h.s.o.Cluster.Durable {
+	st.unsaved = append(st.unsaved, puts...)
+	if st.h.s.o.Cluster.Durable {
 		st.flush()
 	}
 }

@@ -90,7 +90,8 @@ func (b *Batch) reset() {
 		*b = Batch{}
 	}
 	clear(b.Ops)
-	b.Ops, b.buf = b.Ops[:0], b.buf[:0]
+	b.Ops = b.Ops[:0]
+	b.buf = b.buf[:0]
 }
 
 func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }

@@ -23,7 +23,8 @@ func (r *record) parse(k core.Key, value []byte) error {
 	in := reader{binenc.NewReader(value)}
 	flags := in.Byte()
 	r.Key, r.large, r.Meta.Stamp = k, flags&largeCopy != 0, in.stamp()
-	if r.Meta.Promised = r.Meta.Stamp.Epoch; flags&promisedOwnEpoch == 0 {
+	r.Meta.Promised = r.Meta.Stamp.Epoch
+	if flags&promisedOwnEpoch == 0 {
 		r.Meta.Promised = in.epoch()
 	}
 	r.Changed, r.pages, r.inline = core.Uptime(in.Number()), in.Number(), in.Rest()
@@ -107,11 +108,15 @@ func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, vis
 	r := &record{store: s}
 	err := s.backend.Scan(appendIndexKey(nil, x, shard, from), end, func(key, value []byte) bool {
 		var ok bool
-		if e.Position, ok = parseIndexKey(key); !ok {
+		e.Position, ok = parseIndexKey(key)
+		if !ok {
 			damage = fmt.Errorf("an entry of index %d cannot be decoded: %w", x, ErrDamaged)
 		} else if x == core.ByToken {
 			damage = r.parse(e.Key, value)
-			e.Meta, e.Changed, e.Large, e.Copy = r.Meta, r.Changed, r.large, r
+			e.Meta = r.Meta
+			e.Changed = r.Changed
+			e.Large = r.large
+			e.Copy = r
 		}
 		return damage == nil && visit(&e)
 	})

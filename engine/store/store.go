@@ -62,7 +62,8 @@ func Open(ctx context.Context, backend Backend, owner Owner, shards int) (*Store
 }
 
 func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error) {
-	if start.Identity, err = s.readIdentity(owner); err != nil {
+	start.Identity, err = s.readIdentity(owner)
+	if err != nil {
 		return start, err
 	}
 	if _, err := s.readJSON(placementKey, &start.Saved.Placement); err != nil {
@@ -73,7 +74,8 @@ func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error)
 		return start, err
 	}
 	s.totals.Store(totals)
-	start.Saved.Uptime, start.Saved.HasCopies = totals.Uptime, totals.Copies > 0
+	start.Saved.Uptime = totals.Uptime
+	start.Saved.HasCopies = totals.Copies > 0
 	start.Boot++
 	start.Starts = NextStarts(start.Starts, NewStart(), owner.Member, start.Incarnation, start.Saved.Placement)
 	return start, s.writeIdentity(ctx, start.Identity)

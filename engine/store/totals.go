@@ -42,7 +42,8 @@ const (
 
 func (t *Totals) clone() *Totals {
 	c := *t
-	c.Types, c.indexSets = maps.Clone(t.Types), maps.Clone(t.indexSets)
+	c.Types = maps.Clone(t.Types)
+	c.indexSets = maps.Clone(t.indexSets)
 	return &c
 }
 
@@ -59,7 +60,8 @@ func (t *Totals) add(p *core.Put) {
 }
 
 func (t *Totals) countIndexSet(k indexSetKey, n int) {
-	if t.indexSets[k] += n; t.indexSets[k] == 0 || k.set == "" {
+	t.indexSets[k] += n
+	if t.indexSets[k] == 0 || k.set == "" {
 		delete(t.indexSets, k)
 	}
 }
@@ -92,7 +94,8 @@ func (t *Totals) count(k core.Key, s *core.Summary, sign int) {
 	t.Bytes += int64(sign * (copyOverhead + 2*(len(k.Type)+len(k.Name)) + s.Pages*pageOverhead + s.Bytes)) // a key is in two indexes
 	if s.HasState {
 		n := t.Types[k.Type]
-		if t.Types[k.Type] = (TypeCount{n.Keys + sign, n.Bytes + int64(sign*s.Bytes)}); n.Keys+sign == 0 {
+		t.Types[k.Type] = (TypeCount{n.Keys + sign, n.Bytes + int64(sign*s.Bytes)})
+		if n.Keys+sign == 0 {
 			delete(t.Types, k.Type)
 		}
 	}

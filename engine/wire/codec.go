@@ -83,7 +83,8 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 	var k, shard uint8
 	for left := n; left > 0 && c.err == nil; left-- {
 		c.u8(&k)
-		if c.u8(&shard); c.err != nil {
+		c.u8(&shard)
+		if c.err != nil {
 			break
 		}
 		if c.several && !Together(core.Kind(k)) {
@@ -126,7 +127,8 @@ const minMessageBytes = 3
 
 func (c *coder) head(m *core.Message) {
 	c.u8(&m.Cluster)
-	if c.cluster = int(m.Cluster); c.cluster > upgrade.Supported().Newest {
+	c.cluster = int(m.Cluster)
+	if c.cluster > upgrade.Supported().Newest {
 		c.fail(fmt.Errorf("the sender's cluster has version %d: %w", c.cluster, ErrUnknownKind))
 		return
 	}
@@ -135,7 +137,8 @@ func (c *coder) head(m *core.Message) {
 	c.u64(&m.FromInc)
 	c.u64(&m.Version)
 	sent := uint64(m.Sent)
-	if c.u64(&sent); c.dec {
+	c.u64(&sent)
+	if c.dec {
 		m.Sent = core.Time(sent)
 	}
 }
@@ -235,7 +238,8 @@ func (c *coder) ask(b *core.Ask) {
 	c.span(&b.Tried)
 	c.uv(&b.AckedSeq)
 	ttl := uint64(b.TTL)
-	if c.uv(&ttl); c.dec {
+	c.uv(&ttl)
+	if c.dec {
 		b.TTL = time.Duration(ttl)
 	}
 	c.keys(&b.Path)
@@ -343,7 +347,8 @@ func (c *coder) digests(all *[]core.Digest) {
 }
 
 func (c *coder) mode(m *core.PullMode) {
-	if c.u8((*uint8)(m)); *m < core.PullCopy || *m > core.PullRefill {
+	c.u8((*uint8)(m))
+	if *m < core.PullCopy || *m > core.PullRefill {
 		c.fail(ErrCorrupt)
 	}
 }

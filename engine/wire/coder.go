@@ -53,7 +53,9 @@ var coders = sync.Pool{New: func() any { return new(coder) }}
 
 func newCoder(b []byte, dec bool, now core.Time) *coder {
 	c := coders.Get().(*coder)
-	c.b, c.dec, c.now = b, dec, now
+	c.b = b
+	c.dec = dec
+	c.now = now
 	return c
 }
 
@@ -180,7 +182,8 @@ func (c *coder) flag(v *bool) {
 	if *v {
 		x = 1
 	}
-	if c.u8(&x); x > 1 {
+	c.u8(&x)
+	if x > 1 {
 		c.fail(ErrCorrupt)
 	}
 	if c.dec {
@@ -267,7 +270,8 @@ func (c *coder) str(v *string, maximum int) {
 // maxText bytes.
 func (c *coder) text(v *string) {
 	s := (*v)[:min(len(*v), maxText)]
-	if c.str(&s, maxText); c.dec {
+	c.str(&s, maxText)
+	if c.dec {
 		*v = s
 	}
 }
@@ -336,7 +340,8 @@ func (c *coder) stamp(s *core.Stamp) {
 }
 
 func (c *coder) code(v *core.Code) {
-	if c.u8((*uint8)(v)); *v > core.CodeCollected {
+	c.u8((*uint8)(v))
+	if *v > core.CodeCollected {
 		c.fail(ErrCorrupt)
 	}
 }

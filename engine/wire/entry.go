@@ -262,7 +262,8 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	var f uint8
 	first := &e.Meta.Stamp.Epoch
 	if e.Meta.Stamp.IsZero() {
-		f, first = entryNoStamp, &e.Meta.Promised
+		f = entryNoStamp
+		first = &e.Meta.Promised
 	} else if e.Meta.Promised == *first {
 		f = entryPromised
 	}

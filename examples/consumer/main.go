@@ -88,7 +88,8 @@ func countBatch(c *counts, rows []row) {
 		n, _ = c.Countries.Get(r.country)
 		c.Countries.Set(r.country, n+1)
 	}
-	c.Offset, c.Done = to, to == len(rows)
+	c.Offset = to
+	c.Done = to == len(rows)
 }
 
 // result is what the actor has counted.
@@ -120,7 +121,8 @@ func parse() []row {
 
 // countDirectly counts the rows without an actor.
 func countDirectly(rows []row) (types, countries map[string]int) {
-	types, countries = map[string]int{}, map[string]int{}
+	types = map[string]int{}
+	countries = map[string]int{}
 	for _, r := range rows {
 		types[r.kind]++
 		countries[r.country]++

@@ -76,7 +76,8 @@ func start(ctx context.Context, cfg chainmail.Config, addr string) (*host, error
 	// A leaving member serves until other members have its carts. Then it calls OnRemoved, so
 	// that the last requests are still answered here.
 	cfg.OnRemoved = func(ctx context.Context) { h.http.Shutdown(ctx) }
-	if h.node, err = chainmail.Start(ctx, cfg); err != nil {
+	h.node, err = chainmail.Start(ctx, cfg)
+	if err != nil {
 		l.Close()
 		return nil, err
 	}

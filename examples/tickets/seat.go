@@ -75,7 +75,8 @@ var ClaimSeat = actor.Handle(Seats, "claim", func(ctx context.Context, s *Seat, 
 	if s.Status != Held || s.Customer != c.Customer {
 		return 0, ErrNotHeld
 	}
-	s.Status, s.Ticket = Paying, c.Ticket
+	s.Status = Paying
+	s.Ticket = c.Ticket
 	actor.ExpireAt(ctx, time.Time{})
 	return s.Cents, nil
 }, actor.Private)

@@ -39,7 +39,8 @@ var Issue = actor.Handle(Tickets, "issue", func(ctx context.Context, t *Ticket, 
 		return Ticket{}, ErrExists
 	}
 	*t = paid
-	t.ID, t.PDFSize = actor.Current(ctx).Key(), cmp.Or(t.PDFSize, defaultPDFSize)
+	t.ID = actor.Current(ctx).Key()
+	t.PDFSize = cmp.Or(t.PDFSize, defaultPDFSize)
 	return *t, errors.Join(
 		actor.Send(ctx, SellSeat, seatKey(t.Event, t.Seat), t.ID),
 		actor.Send(ctx, Render, t.ID, t.PDFSize),

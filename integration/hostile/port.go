@@ -30,7 +30,8 @@ func (a *Attacker) abortHandshake(ctx context.Context, to Target) {
 		conn.Close()
 		return
 	}
-	if a.silent = append(a.silent, conn); len(a.silent) > maxSilentConns {
+	a.silent = append(a.silent, conn)
+	if len(a.silent) > maxSilentConns {
 		a.silent[0].Close()
 		a.silent = a.silent[1:]
 	}
@@ -74,7 +75,10 @@ func (a *Attacker) sendFrames(ctx context.Context, to Target) {
 	a.breach(to, "takes frames of class %s from %s", class, id.Member)
 	for range 50 {
 		m := pick(a, a.Messages...)
-		m.From, m.To, m.FromInc, m.Version = id.Member, to.Raft.Member, id.Incarnation, id.Version
+		m.From = id.Member
+		m.To = to.Raft.Member
+		m.FromInc = id.Incarnation
+		m.Version = id.Version
 		if b, ok := m.Body.(*core.NewPlacement); ok {
 			v := *b.Placement
 			v.Revision, v.Version = a.Look().Placement.Revision+1000, a.Look().Placement.Version+1000
@@ -196,8 +200,10 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		out = append(out, peerRequest{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
 	}
 	thief, squatter := victim, victim
-	thief.Address, thief.Incarnation = "127.0.0.1:1", 77
-	squatter.ID, squatter.Incarnation = a.ID, 77
+	thief.Address = "127.0.0.1:1"
+	thief.Incarnation = 77
+	squatter.ID = a.ID
+	squatter.Incarnation = 77
 	ref := &membership.ChangeRef{}
 	if p.Running != nil {
 		ref.ID = p.Running.ID

@@ -48,14 +48,16 @@ func (a *Attacker) sendHTTP(ctx context.Context, to Target) {
 		}
 		switch a.rng.IntN(6) {
 		case 0:
-			r.Host, may = "evil.example", false
+			r.Host = "evil.example"
+			may = false
 		case 1:
 			r.Header.Set("Origin", "https://evil.example")
 			may = false
 		case 2:
 			intact = false
 			body = a.mutated(body)
-			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), -1
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			r.ContentLength = -1
 		}
 		resp, err := a.web.Do(r)
 		if err != nil {

@@ -35,7 +35,8 @@ func answersAfter(t *testing.T, c *chainmailtest.Cluster, from ...int) time.Dura
 				ctx, done := context.WithTimeout(t.Context(), 5*time.Second)
 				_, err := node.Counter().Add(ctx, key, 1)
 				done()
-				if took[i] = time.Since(began); err == nil {
+				took[i] = time.Since(began)
+				if err == nil {
 					return
 				}
 				time.Sleep(5 * time.Millisecond)

@@ -281,7 +281,8 @@ func TestDelayedRequestRunsOnce(t *testing.T) {
 // send makes a call. Unless retry is set, it gets no request ID and is sent only once.
 func send(ctx context.Context, a actor.Asker, r rpc.Request, retry bool) error {
 	c, err := calls.FromRequest(&r)
-	if c.Idempotent = retry; err == nil {
+	c.Idempotent = retry
+	if err == nil {
 		_, err = calls.Of(a).Do(ctx, c)
 	}
 	return err

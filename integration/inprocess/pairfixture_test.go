@@ -37,7 +37,8 @@ type edit struct {
 }
 
 func (e edit) apply(ctx context.Context, c *card) (int, error) {
-	if c.Sum += e.Add; e.Mail != "" {
+	c.Sum += e.Add
+	if e.Mail != "" {
 		c.Mail = e.Mail
 	}
 	if e.Deletes {

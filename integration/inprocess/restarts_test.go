@@ -73,7 +73,8 @@ func TestPinnedKeysRestart(t *testing.T) {
 		c := testConfig(t, "m1")
 		c.Types = []actor.Registered{typ}
 		c.DataDir = t.TempDir()
-		if c.Store = chainmail.StoreMemory; kept {
+		c.Store = chainmail.StoreMemory
+		if kept {
 			c.Store = chainmail.StorePebble
 		}
 		n := start(t, c)

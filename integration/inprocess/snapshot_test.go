@@ -133,7 +133,8 @@ func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	calls, ctx := testenv.ByTier(100, 100, 200_000), t.Context()
 	typ := actor.NewType("tally", actor.Options[alarm]{})
 	count := actor.Handle(typ, "count", func(_ context.Context, a *alarm, fails bool) (int, error) {
-		if a.Set++; fails {
+		a.Set++
+		if fails {
 			return 0, fmt.Errorf("failed at %d", a.Set)
 		}
 		return a.Set, nil

@@ -202,7 +202,8 @@ func (c *caller) job(ctx context.Context, m *member, want expectation) {
 	key := fmt.Sprint("l", c.rnd.IntN(c.w.script.Keys))
 	r := &request{key: key, id: fmt.Sprintf("r%d.%d", c.id, c.n), refuses: c.rnd.IntN(5) == 0}
 	if c.rnd.IntN(4) == 0 {
-		r.via, r.repeats = fmt.Sprint("v", c.rnd.IntN(c.w.script.Keys)), !c.w.script.Keyed
+		r.via = fmt.Sprint("v", c.rnd.IntN(c.w.script.Keys))
+		r.repeats = !c.w.script.Keyed
 	}
 	c.w.ledgerModel.add(r)
 	c.ids = append(c.ids, r)

@@ -357,7 +357,8 @@ func (w injector) injectDiskFault(e Event) {
 		w.mu.Unlock()
 		return
 	}
-	m.diskFaulty, m.failedOver = true, true
+	m.diskFaulty = true
+	m.failedOver = true
 	w.allowDelay(diskHangDelay)
 	w.mu.Unlock()
 	w.noteLostMajorities()

@@ -189,8 +189,10 @@ func (w *world) measureUsage() (s usage) {
 	runtime.GC()
 	runtime.GC() // again, because pools keep their contents for one collection
 	runtime.ReadMemStats(&m)
-	s.logEntries, s.placementBytes = coordinator.Of(n).Status().LastIndex, len(placed)
-	s.goroutines, s.heap = runtime.NumGoroutine(), int(m.HeapAlloc)
+	s.logEntries = coordinator.Of(n).Status().LastIndex
+	s.placementBytes = len(placed)
+	s.goroutines = runtime.NumGoroutine()
+	s.heap = int(m.HeapAlloc)
 	return s
 }
 

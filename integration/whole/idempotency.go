@@ -90,7 +90,8 @@ func (w *worker) repeatCall(n *chainmail.Node) {
 		s.body = w.f.idempotentProgram(w.rnd.IntN(2)).message(s.value)
 	}
 	var err error
-	if s.number, err = w.sendKeyedCall(n, s); err == nil {
+	s.number, err = w.sendKeyedCall(n, s)
+	if err == nil {
 		w.keyedCalls = append(w.keyedCalls, s)
 	}
 	if len(w.keyedCalls) == 0 {

@@ -55,7 +55,8 @@ func newIndexedProgram(schema int) (p indexedProgram) {
 	}
 	p.typ = actor.NewType("indexed", o)
 	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, c *indexedState, to indexedState) (actor.None, error) {
-		if *c = to; to.Name == "" {
+		*c = to
+		if to.Name == "" {
 			actor.Current(ctx).Delete()
 		} else if actor.ExpireAt(ctx, time.Time{}); to.TTL > 0 {
 			actor.ExpireAt(ctx, actor.Now(ctx).Add(to.TTL))
@@ -99,7 +100,8 @@ const minSwapWait = 400 * time.Millisecond
 // writeIndexed writes, deletes, saves or restores the worker's indexed key. After a write, the indexes must have it.
 func (w *worker) writeIndexed(n *chainmail.Node) {
 	ctx, p, log, began := context.Background(), &indexedPrograms[1], &w.indexed, w.f.phase()
-	switch w.n++; w.rnd.IntN(8) {
+	w.n++
+	switch w.rnd.IntN(8) {
 	case 0:
 		if page, _ := n.List(ctx, admin.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
 			log.saved = page.Items[0].Pages
@@ -180,9 +182,11 @@ func (f *featureRun) watchIndexed(ctx context.Context, v *watchedStates) {
 			return
 		}
 		v.mu.Lock()
-		if delete(v.all, e.Key); !e.Deleted {
+		delete(v.all, e.Key)
+		if !e.Deleted {
 			_, wasRestored := f.restored.Load(e.Key)
-			if v.all[e.Key] = *e.State; e.State.Number < highest[e.Key] && !wasRestored && !f.lostSince(phase{}) {
+			v.all[e.Key] = *e.State
+			if e.State.Number < highest[e.Key] && !wasRestored && !f.lostSince(phase{}) {
 				f.found.add("watch", "indexed key %s has gone back from %d to %d", e.Key, highest[e.Key], e.State.Number)
 			}
 			highest[e.Key] = e.State.Number
@@ -241,13 +245,15 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 		}
 		stamp, _ := kinds.ParseStamp(e.Value.Stamp)
 		next, isEarlier := later[e.Key]
-		if later[e.Key] = stamp; isEarlier && !stamp.Less(next) {
+		later[e.Key] = stamp
+		if isEarlier && !stamp.Less(next) {
 			return fmt.Errorf("the feed has %s of %s before %s", stamp, e.Key, next)
 		}
 		if e.Value.Deleted {
 			continue
 		}
-		if numbers[e.Key] = append(numbers[e.Key], e.Value.State.Number); !isEarlier {
+		numbers[e.Key] = append(numbers[e.Key], e.Value.State.Number)
+		if !isEarlier {
 			last[e.Key] = *e.Value.State
 		}
 	}

@@ -72,7 +72,8 @@ func (l *limitModel) begin(from *chainmail.Node, size int, keys ...string) *mess
 		if !m.until.IsZero() {
 			continue
 		}
-		m.others, m.bytes = max(m.others, l.messages-1), max(m.bytes, l.bytes-m.size)
+		m.others = max(m.others, l.messages-1)
+		m.bytes = max(m.bytes, l.bytes-m.size)
 		for _, k := range m.keys {
 			m.here = max(m.here, l.at[k]-1)
 		}

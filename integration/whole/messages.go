@@ -45,14 +45,16 @@ var (
 				r.Amount = p.Balance
 				actor.Current(ctx).Delete()
 			}
-			if p.Balance -= r.Amount; r.Delay == 0 && isLasting(actor.Current(ctx).Key()) && isLasting(r.To) && !r.IsDeclined {
+			p.Balance -= r.Amount
+			if r.Delay == 0 && isLasting(actor.Current(ctx).Key()) && isLasting(r.To) && !r.IsDeclined {
 				r.Number = increment(&p.Sent, r.To)
 			}
 			return actor.None{}, actor.Send(ctx, receiveTransfer, r.To, r, actor.Delay(r.Delay), actor.OnFailure(refund))
 		})
 	receiveTransfer = actor.Handle(senders, "receive",
 		func(ctx context.Context, p *senderState, r transfer) (actor.None, error) {
-			if p.Balance += r.Amount; r.IsDeclined {
+			p.Balance += r.Amount
+			if r.IsDeclined {
 				return actor.None{}, errDeclined
 			}
 			if from, _ := actor.Received(ctx); r.Number > 0 && r.Number != increment(&p.Got, from.Key) {
@@ -167,7 +169,8 @@ func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum 
 			return 0, err
 		}
 		p := state.(*senderState)
-		if sum += p.Balance; p.Broken != "" && !f.lostSince(phase{}) {
+		sum += p.Balance
+		if p.Broken != "" && !f.lostSince(phase{}) {
 			f.found.add("messages", "sender %s: %s", x.Key, p.Broken)
 		}
 	}

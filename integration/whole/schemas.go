@@ -30,8 +30,11 @@ type (
 	}
 )
 
-func (a *stateV0) get() balances        { return balances{a.A, a.B} }
-func (a *stateV0) set(b balances)       { a.A, a.B = b.A, b.B }
+func (a *stateV0) get() balances { return balances{a.A, a.B} }
+func (a *stateV0) set(b balances) {
+	a.A = b.A
+	a.B = b.B
+}
 func (a *stateV0) flags() (*int, *bool) { return &a.Reminded, &a.Activated }
 
 func (a *stateV1) get() balances {
@@ -40,7 +43,9 @@ func (a *stateV1) get() balances {
 }
 
 func (a *stateV1) set(b balances) {
-	if a.A, a.B = strconv.Itoa(b.A), b.B; b.A == 0 {
+	a.A = strconv.Itoa(b.A)
+	a.B = b.B
+	if b.A == 0 {
 		a.A = ""
 	}
 }

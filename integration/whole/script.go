@@ -161,9 +161,13 @@ func NewScript(seed uint64) *Script {
 		s.Clocks = append(s.Clocks, c)
 	}
 	if r.IntN(6) == 0 { // the largest answers in the dedup table, and a state that fills the rest
-		s.Type.Body, s.Type.Answer, s.Keys = 2500<<10, 60<<10, 1
+		s.Type.Body = 2500 << 10
+		s.Type.Answer = 60 << 10
+		s.Keys = 1
 		if r.IntN(2) == 0 { // or the largest state, which a new member has to take over
-			s.Limits.State, s.Type.Body, s.Type.Answer = chainmail.MaxMessage, chainmail.MaxMessage-128<<10, 0
+			s.Limits.State = chainmail.MaxMessage
+			s.Type.Body = chainmail.MaxMessage - 128<<10
+			s.Type.Answer = 0
 			s.Events = append(s.Events, Event{At: 20 * time.Second, What: JoinRing})
 		}
 		s.Pause = time.Second // each call moves many bytes
@@ -171,14 +175,18 @@ func NewScript(seed uint64) *Script {
 	if r.IntN(4) == 0 {
 		s.Visitors = 1 + r.IntN(8)
 	}
-	if s.Timers = r.IntN(12) == 0 && s.Type.Body == 0; s.Timers { // messages wait while a handler sleeps; large states need a slower pace
-		s.Keys, s.Pause, s.Callers = 1, 50*time.Millisecond, 5
+	s.Timers = r.IntN(12) == 0 && s.Type.Body == 0
+	if s.Timers { // messages wait while a handler sleeps; large states need a slower pace
+		s.Keys = 1
+		s.Pause = 50 * time.Millisecond
+		s.Callers = 5
 	}
 	s.drawEvents(r)
 	if r.IntN(3) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
-	if s.Keyed = r.IntN(3) == 0; s.Keyed { // each call makes several commits
+	s.Keyed = r.IntN(3) == 0
+	if s.Keyed { // each call makes several commits
 		s.Pause *= 3
 	}
 	isLight := s.Type.Body == 0 && !s.Timers

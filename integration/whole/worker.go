@@ -251,7 +251,8 @@ func (w *worker) save(n *chainmail.Node) {
 	typ := pick(w.rnd, versionedType, "lock", "queue")
 	page, err := n.List(context.Background(), admin.ListQuery{Type: typ, Limit: 100, Backup: true})
 	i := slices.IndexFunc(page.Items, func(x admin.Item) bool { return x.Key == w.key })
-	if w.allowLosses(); err != nil || i < 0 || typ == versionedType && len(w.possible) > 1 {
+	w.allowLosses()
+	if err != nil || i < 0 || typ == versionedType && len(w.possible) > 1 {
 		return
 	}
 	w.saved[typ] = snapshot{page.Items[i].Pages, slices.Collect(maps.Keys(w.possible))[0]}

@@ -262,7 +262,8 @@ func (w *world) awaitReady(m *member) {
 		default:
 			w.allowDelay(0)
 		}
-		m.ready, m.failedOver = true, false
+		m.ready = true
+		m.failedOver = false
 	})
 }
 

@@ -62,7 +62,8 @@ func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q core.Req
 	if q.Key.Type != host.CronType {
 		return nil
 	}
-	if q.Body, err = m.FromJSON(q.Body); err != nil {
+	q.Body, err = m.FromJSON(q.Body)
+	if err != nil {
 		return err
 	}
 	if target, isJob := host.JobTarget(&q); isJob {
@@ -92,7 +93,8 @@ func IdempotencyKey(r *http.Request) string {
 // readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
 // headers of r.
 func readCallOptions(r *http.Request, c *calls.Call) (err error) {
-	if c.TTL, err = uncappedDurationParam(r, "ttl", 0); err != nil {
+	c.TTL, err = uncappedDurationParam(r, "ttl", 0)
+	if err != nil {
 		return err
 	}
 	c.CallerKey = IdempotencyKey(r)
@@ -105,7 +107,8 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if c.RequestID = id; age > 0 {
+	c.RequestID = id
+	if age > 0 {
 		c.First = time.Now().Add(-age)
 	}
 	return nil
@@ -119,7 +122,8 @@ func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m metho
 	if err = readCallOptions(r, &c); err != nil {
 		return nil, err
 	}
-	if c.Body, err = m.in(r); err != nil {
+	c.Body, err = m.in(r)
+	if err != nil {
 		return nil, err
 	}
 	a, err := calls.Public(calls.Of(h.node).Do(ctx, c))

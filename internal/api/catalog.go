@@ -120,8 +120,11 @@ func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
 			x.Old = true
 		} else if t != nil && t.IsNewer(it.Pages) {
 			x.Newer = true
-		} else if x.Value, err = c.itemValue(typ, it.Pages); err != nil {
-			return Page{}, err
+		} else {
+			x.Value, err = c.itemValue(typ, it.Pages)
+			if err != nil {
+				return Page{}, err
+			}
 		}
 		out.Items = append(out.Items, x)
 	}

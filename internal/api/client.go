@@ -236,7 +236,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			err = memberErr
 		}
 		c.demote(bases[0])
-		if tried++; tried < len(bases) && ctx.Err() == nil {
+		tried++
+		if tried < len(bases) && ctx.Err() == nil {
 			continue
 		}
 		tried = 0

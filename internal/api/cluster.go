@@ -106,7 +106,8 @@ func (h *clusterHandlers) statusNow(ctx context.Context) Status {
 		Conflicts: h.node.Admin().Conflicts(), Away: AwayMembers(p), HeldBack: p.HeldBack}
 	out.Forming = raft.HasState && raft.ClusterID == ""
 	u := p.Upgrade()
-	out.Cluster, out.Newest = u.Version, u.Newest
+	out.Cluster = u.Version
+	out.Newest = u.Newest
 	if p.Running != nil {
 		out.Running = &p.Changes()[0]
 	}
@@ -197,7 +198,8 @@ func (h *clusterHandlers) readyz(w http.ResponseWriter, r *http.Request) error {
 	for _, c := range checks {
 		mark := "ok"
 		if !c.OK {
-			mark, status = c.Why, http.StatusServiceUnavailable
+			mark = c.Why
+			status = http.StatusServiceUnavailable
 		}
 		text += fmt.Sprintf("%-10s %s\n", c.Name, mark)
 	}

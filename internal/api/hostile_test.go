@@ -106,7 +106,8 @@ func (s featureServer) probes(yield func(probe, reflect.Type) bool) {
 			}
 			if strings.Contains(r.pattern, actorsPath) {
 				for _, m := range types[typ] {
-					if p.path["method"] = m.Name; m.ReadOnly == (r.right == Read) {
+					p.path["method"] = m.Name
+					if m.ReadOnly == (r.right == Read) {
 						yield(p, m.Message)
 					}
 				}
@@ -212,7 +213,8 @@ func TestPermissionsRevealNoOtherType(t *testing.T) {
 		})
 		revealing := 0
 		for p := range s.probes {
-			if p.header["Authorization"] = "Bearer " + readToken; strings.Contains(s.send(p).Body.String(), secret) {
+			p.header["Authorization"] = "Bearer " + readToken
+			if strings.Contains(s.send(p).Body.String(), secret) {
 				revealing++
 			}
 		}
@@ -226,7 +228,8 @@ func TestEveryRouteValidatesItsQuery(t *testing.T) {
 	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 		for p := range s.probes {
 			for _, x := range append(slices.Clone(routeOf(p.pattern).query), parameter{name: "misspelt"}) {
-				if p.query = map[string]string{x.name: "yes"}; x.kind == "string" {
+				p.query = map[string]string{x.name: "yes"}
+				if x.kind == "string" {
 					continue
 				}
 				if w := s.send(p); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), x.name) {
@@ -303,7 +306,8 @@ func TestListingContinuesAfterBinaryKey(t *testing.T) {
 		for query := map[string]string{"limit": "1"}; listed <= len(ids); {
 			var page RunPage
 			json.Unmarshal(s.send(probe{pattern: "GET /v1/workflows", query: query}).Body.Bytes(), &page)
-			if listed, query["after"] = listed+len(page.Runs), page.Next; page.Next == "" {
+			listed, query["after"] = listed+len(page.Runs), page.Next
+			if page.Next == "" {
 				break
 			}
 		}

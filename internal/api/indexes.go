@@ -73,10 +73,13 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 		}
 		hit := Hit{Name: MakeName(x.Key), Stamp: x.Stamp}
 		hit.Indexed, _ = json.Marshal(q.Index.Show(x.Value)) // a string or an integer
-		if hit.Value, err = t.ShowState(x.Pages); err != nil {
+		hit.Value, err = t.ShowState(x.Pages)
+		if err != nil {
 			return page, err
 		}
-		page.Hits, size, last = append(page.Hits, hit), size+len(hit.Value), x.Cursor
+		page.Hits = append(page.Hits, hit)
+		size = size + len(hit.Value)
+		last = x.Cursor
 	}
 	return page, nil
 }
@@ -90,7 +93,8 @@ func readFindQuery(index *host.Index, v url.Values) (q host.FindQuery, err error
 	}
 	for name, bounds := range map[string][]*string{"value": {&q.From, &q.To}, "from": {&q.From}, "to": {&q.To}} {
 		for i := 0; v.Has(name) && i < len(bounds); i++ {
-			if *bounds[i], err = index.Parse(v.Get(name)); err != nil {
+			*bounds[i], err = index.Parse(v.Get(name))
+			if err != nil {
 				return q, problem("bad-request", "%s: %v", name, err)
 			}
 		}

@@ -134,7 +134,8 @@ func problemOf(err error) *Problem {
 			code = "key-reused"
 		}
 		p = problem(code, "%v", err)
-		p.Version, p.Expired = call.Version, call.AppCode != 0 && p.UnknownOutcome
+		p.Version = call.Version
+		p.Expired = call.AppCode != 0 && p.UnknownOutcome
 		if call.AppCode >= core.AppListed {
 			p.ErrorCode = new(call.AppCode - core.AppListed)
 		}
@@ -153,7 +154,8 @@ func problemOf(err error) *Problem {
 		return problem("bad-request", "%v", err)
 	case errors.As(err, &refused):
 		p = problem(refused.Code.String(), "%v", err)
-		p.Version, p.Change = refused.Version, refused.ID
+		p.Version = refused.Version
+		p.Change = refused.ID
 		return p
 	}
 	for _, c := range sentinelCodes {

@@ -37,7 +37,9 @@ type Restored struct {
 
 // Add adds the key counts of o to r, to total the results of several restore requests.
 func (r *Restored) Add(o Restored) {
-	r.Written, r.Same, r.Kept = r.Written+o.Written, r.Same+o.Same, r.Kept+o.Kept
+	r.Written = r.Written + o.Written
+	r.Same = r.Same + o.Same
+	r.Kept = r.Kept + o.Kept
 }
 
 // Sum returns the total number of keys.
@@ -176,7 +178,8 @@ func (c *Client) Snapshot(ctx context.Context, id uint64, typ, after string) (*s
 // replaced only if overwrite is set.
 func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) (out Restored, err error) {
 	q := RestoreRequest{Overwrite: overwrite}
-	if q.Part, err = p.Append(nil); err != nil {
+	q.Part, err = p.Append(nil)
+	if err != nil {
 		return out, err
 	}
 	send := func(ctx context.Context) error {

@@ -80,7 +80,8 @@ func (h *actorHandlers) listTopics(ctx context.Context, _ *http.Request, _ NoBod
 	for i, name := range names {
 		wg.Go(func() {
 			var err error
-			if all[i].Info, err = h.types.custom[name].Topic.(anyTopic).Describe(ctx, h.node); err != nil {
+			all[i].Info, err = h.types.custom[name].Topic.(anyTopic).Describe(ctx, h.node)
+			if err != nil {
 				all[i].Error = err.Error()
 			}
 		})
@@ -170,7 +171,8 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 		}) {
 			text := ""
 			if e != nil && err == nil {
-				if at[e.Partition] = e.Offset + 1; isBackward {
+				at[e.Partition] = e.Offset + 1
+				if isBackward {
 					at[e.Partition] = e.Offset
 				}
 				text = fmt.Sprintf("data: %s\n", h.types.eventJSON(t, e))
@@ -219,7 +221,8 @@ func withHeartbeats[E any](ctx context.Context, read func(context.Context) iter.
 func (c *catalog) eventJSON(t anyTopic, e *topic.Event[any]) []byte {
 	out := TopicEvent{Partition: e.Partition, Offset: e.Offset, Time: e.Time, Name: MakeName(e.Key)}
 	var err error
-	if out.Value, err = t.ValueJSON(e.Value, c.itemValue); err != nil {
+	out.Value, err = t.ValueJSON(e.Value, c.itemValue)
+	if err != nil {
 		out.Error = err.Error()
 	}
 	text, _ := json.Marshal(out) // cannot fail

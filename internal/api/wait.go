@@ -83,7 +83,8 @@ func (ws *waiters) enter(c caller, limit int) (exit func(), ok bool) {
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
 		ws.total--
-		if ws.byCaller[c]--; ws.byCaller[c] == 0 {
+		ws.byCaller[c]--
+		if ws.byCaller[c] == 0 {
 			delete(ws.byCaller, c)
 		}
 	}, true

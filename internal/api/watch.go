@@ -116,7 +116,8 @@ func (c *Client) WatchAll(ctx context.Context, typ, prefix string) iter.Seq2[Wat
 			}
 			for _, w := range events {
 				delete(unseen, w.Name.String())
-				if existing[w.Name.String()] = true; string(w.Value) == "null" {
+				existing[w.Name.String()] = true
+				if string(w.Value) == "null" {
 					delete(existing, w.Name.String())
 				}
 				if !yield(w, err) || err != nil {
@@ -152,7 +153,9 @@ func (c *Client) follow(ctx context.Context, from string, path func(from string)
 		for tries := 1; ; tries++ {
 			all, began := c.Endpoints(), time.Now()
 			err := c.watchOne(ctx, path(from), func(e sentEvent) bool {
-				from, lastHealthy, fresh = e.id, time.Now(), false
+				from = e.id
+				lastHealthy = time.Now()
+				fresh = false
 				return yield(e, nil)
 			})
 			if time.Since(began) > minHealthyWatch { // the connection worked, even if no key changed
@@ -211,7 +214,8 @@ func (c *Client) watchOne(ctx context.Context, path string, yield func(sentEvent
 	defer body.Close()
 	for in, isFirst := bufio.NewReader(idleTimeoutReader{body, idle}), true; ; isFirst = false {
 		e, err := readEvent(in)
-		switch e.isFirst = isFirst; {
+		e.isFirst = isFirst
+		switch {
 		case err != nil:
 			return &errNotSent{fmt.Errorf("the stream of events has ended: %w", cmp.Or(context.Cause(ctx), err))}
 		case e.kind == "problem":

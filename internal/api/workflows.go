@@ -47,14 +47,16 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 	v, all := r.URL.Query(), h.types.workflows()
 	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: calls.MaxListItems}, nil, limitParam(r)}
 	for status := range strings.FieldsFuncSeq(v.Get("status"), func(r rune) bool { return r == ',' }) {
-		if q.statuses = append(q.statuses, status); !slices.Contains(RunStatuses, status) {
+		q.statuses = append(q.statuses, status)
+		if !slices.Contains(RunStatuses, status) {
 			return RunPage{}, problem("bad-request", "status=%q is none of %s", status,
 				strings.Join(RunStatuses, ", "))
 		}
 	}
 	names := all
 	if name := v.Get("workflow"); name != "" {
-		if names = []string{name}; !slices.Contains(all, name) {
+		names = []string{name}
+		if !slices.Contains(all, name) {
 			return RunPage{}, problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
 		}
 	}
@@ -65,7 +67,9 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 	afterName, afterID, _ := strings.Cut(after, "/")
 	page := RunPage{Workflows: all, Runs: []workflow.Info{}}
 	for _, name := range names {
-		if q.Type, q.After = name, ""; name < afterName {
+		q.Type = name
+		q.After = ""
+		if name < afterName {
 			continue
 		} else if name == afterName {
 			q.After = afterID

@@ -52,7 +52,9 @@ func (c *Call) Apply(opts []rpc.Option) {
 		}
 		r = next
 	}
-	c.CallerKey, c.TTL, c.ReadLocal = r.IdempotencyKey, r.TTL, r.ReadLocal
+	c.CallerKey = r.IdempotencyKey
+	c.TTL = r.TTL
+	c.ReadLocal = r.ReadLocal
 }
 
 // optionProblem returns why an option of c would have no effect, or "".
@@ -136,7 +138,8 @@ func Public(r core.Result, err error) (rpc.Result, error) {
 // afterwards.
 func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte, opts []rpc.Option) (core.Result, error) {
 	c := Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: method, Body: body}}
-	c.ReadOnly, c.Idempotent = method == kinds.Get, method != kinds.Get
+	c.ReadOnly = method == kinds.Get
+	c.Idempotent = method != kinds.Get
 	c.Apply(opts)
 	return Of(h).Do(ctx, c)
 }

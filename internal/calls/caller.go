@@ -102,8 +102,10 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
 	e := exchanges.Get().(*exchange)
 	defer func() { *e = exchange{}; exchanges.Put(e) }()
 	e.Call = c
-	if e.handler, _ = ctx.Value(HandlerKey{}).(Handler); e.handler != nil && !e.OneWay {
-		if e.Path, err = e.handler.CallChain(e.Key); err != nil {
+	e.handler, _ = ctx.Value(HandlerKey{}).(Handler)
+	if e.handler != nil && !e.OneWay {
+		e.Path, err = e.handler.CallChain(e.Key)
+		if err != nil {
 			return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%v", err)
 		}
 	}
@@ -186,7 +188,8 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			defer done()
 		}
 		if unknown {
-			ranBefore, e.First = !e.ReadOnly, cmp.Or(e.First, began)
+			ranBefore = !e.ReadOnly
+			e.First = cmp.Or(e.First, began)
 		} else {
 			Sleep(ctx, min(pause, time.Until(deadline)))
 		}

@@ -116,7 +116,8 @@ func (x *Caller) Refusal(err error) core.Result {
 	r := core.Result{Code: core.CodeClosing, Text: "member " + x.Self + " is closing"}
 	if call, ok := errors.AsType[*rpc.Error](err); ok {
 		codes := map[rpc.Class]core.Code{rpc.ErrOverloaded: core.CodeOverloaded, rpc.ErrRejected: core.CodeRejected}
-		r.Code, r.Text = cmp.Or(codes[call.Class], core.CodeUnavailable), call.Text
+		r.Code = cmp.Or(codes[call.Class], core.CodeUnavailable)
+		r.Text = call.Text
 	}
 	return r
 }

@@ -52,7 +52,8 @@ func (l *Load) Quantile(fraction float64) time.Duration {
 		if left <= n {
 			return low + time.Duration(float64(maximum-low)*left/n)
 		}
-		left, low = left-n, maximum
+		left = left - n
+		low = maximum
 	}
 	return low
 }

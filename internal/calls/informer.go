@@ -127,7 +127,8 @@ func (w *informer) run(ctx context.Context) (err error) {
 		case <-w.timer.C:
 			err = w.listPage(ctx)
 		case <-progress.C:
-			if w.prune(); w.hasSynced && !w.isStale {
+			w.prune()
+			if w.hasSynced && !w.isStale {
 				err = w.emit(PageEvent{})
 			}
 		case <-ctx.Done():
@@ -149,15 +150,18 @@ func (w *informer) poll(ctx context.Context, id string) {
 		p := polled{member: id, isLast: !mayOwn(placement, id)}
 		wait, done := context.WithTimeout(ctx, watchTimeout)
 		r, err := w.s.Do(wait, changesCall(w.prefix, id, after))
-		if done(); err == nil {
+		done()
+		if err == nil {
 			p.Batch, err = changes.Parse(r.Body)
 		}
 		if err != nil && !mayRepeat(err) {
 			p.err = err
 		}
 		// A member that cannot be polled may still commit. Once it is marked down, one more listing is enough.
-		p.HasGap, p.at = p.HasGap || p.isLast || err != nil && !wasDown, time.Now()
-		after, wasDown = p.Next, err != nil && m.Down
+		p.HasGap = p.HasGap || p.isLast || err != nil && !wasDown
+		p.at = time.Now()
+		after = p.Next
+		wasDown = err != nil && m.Down
 		select {
 		case w.answers <- p:
 		case <-ctx.Done():
@@ -172,7 +176,8 @@ func (w *informer) poll(ctx context.Context, id string) {
 // apply yields to the watch's consumer those changes in a poll result that are newer than what it
 // has seen.
 func (w *informer) apply(ctx context.Context, p *polled) error {
-	if w.pollers[p.member] = true; p.isLast {
+	w.pollers[p.member] = true
+	if p.isLast {
 		delete(w.pollers, p.member)
 	}
 	if p.HasGap {
@@ -203,7 +208,8 @@ func (w *informer) apply(ctx context.Context, p *polled) error {
 // noteGap records that the watcher may have missed changes, and schedules a listing of all watched
 // keys to catch up.
 func (w *informer) noteGap() {
-	w.hasGap, w.isStale = true, true
+	w.hasGap = true
+	w.isStale = true
 	for _, hasReported := range w.pollers {
 		if !hasReported && w.count == 0 { // each poller's first answer is a gap; one listing serves all
 			return
@@ -239,7 +245,10 @@ func (w *informer) list(ctx context.Context, q ListQuery) (admin.ListPage, error
 func (w *informer) listPage(ctx context.Context) error {
 	if !w.isListing {
 		w.count++
-		w.isListing, w.hasGap, w.after, w.took = true, false, "", 0
+		w.isListing = true
+		w.hasGap = false
+		w.after = ""
+		w.took = 0
 	}
 	began := time.Now()
 	page, err := w.list(ctx, ListQuery{Prefix: w.prefix.Name, After: w.after, Limit: MaxListItems})
@@ -267,9 +276,11 @@ func (w *informer) endListing() error {
 			}
 		}
 	}
-	w.isListing, w.isStale = false, w.hasGap
+	w.isListing = false
+	w.isStale = w.hasGap
 	w.notBefore = time.Now().Add(max(gapResyncInterval, gapResyncCost*w.took))
-	if w.timer.Reset(max(resyncInterval, resyncCost*w.took)); w.hasGap {
+	w.timer.Reset(max(resyncInterval, resyncCost*w.took))
+	if w.hasGap {
 		w.noteGap()
 	}
 	if w.hasSynced {
@@ -308,7 +319,8 @@ func (w *informer) set(key string, stamp core.Stamp, pages map[string][]byte) er
 	for name, data := range pages {
 		now.sum += maphash.Comparable(seed, [2]uint64{maphash.String(seed, name), maphash.Bytes(seed, data)})
 	}
-	if w.view[key] = now; now.sum == old.sum {
+	w.view[key] = now
+	if now.sum == old.sum {
 		return nil
 	}
 	return w.emit(PageEvent{Key: key, Deleted: len(pages) == 0, State: pages})

@@ -60,7 +60,9 @@ const MaxListItems = 1000
 func (q *ListQuery) call() Call {
 	c := Call{Request: core.Request{Key: core.Key{Type: q.Type, Name: q.Prefix}, Method: core.ListMethod}, Shown: "list", ReadOnly: true}
 	if q.Index != "" {
-		c.Key.Name, c.Method, c.Shown = "", core.FindMethodPrefix+q.Index, FindPrefix+q.Index
+		c.Key.Name = ""
+		c.Method = core.FindMethodPrefix + q.Index
+		c.Shown = FindPrefix + q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
 	c.Body = binenc.AppendNumber(append(c.Body, byte(q.Direction)), uint64(q.Schema))
@@ -136,7 +138,8 @@ func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, erro
 				yield(admin.Item{}, err)
 			}
 			for _, x := range page.Items {
-				if q.After = x.Key; !yield(x, nil) {
+				q.After = x.Key
+				if !yield(x, nil) {
 					return
 				}
 			}
@@ -156,6 +159,7 @@ func changesCall(prefix core.Key, member string, after changes.Cursor) Call {
 // position after which to continue.
 func ParseChangesQuery(body []byte) (member string, after changes.Cursor, ok bool) {
 	in := binenc.NewReader(body)
-	member, after = in.Text(), changes.ReadCursor(&in)
+	member = in.Text()
+	after = changes.ReadCursor(&in)
 	return member, after, in.Whole()
 }

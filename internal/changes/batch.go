@@ -43,7 +43,8 @@ func encode(c *core.Committed) []byte {
 	count, size := 0, 0
 	for _, p := range c.Pages {
 		if kinds.IsWatchedPage(p.Name) {
-			count, size = count+1, size+core.PageSize(p.Name, p.Data)
+			count = count + 1
+			size = size + core.PageSize(p.Name, p.Data)
 		}
 	}
 	const headBytes = 24 // an estimate, without the names
@@ -52,7 +53,8 @@ func encode(c *core.Committed) []byte {
 	for _, n := range [...]uint64{c.Stamp.Epoch.Version, c.Stamp.Epoch.Number, c.Stamp.Seq} {
 		b = binenc.AppendNumber(b, n)
 	}
-	if b = binenc.Append(b, c.Stamp.Epoch.Member); !c.HasPages || size > maxStateBytes {
+	b = binenc.Append(b, c.Stamp.Epoch.Member)
+	if !c.HasPages || size > maxStateBytes {
 		return append(b, 0)
 	}
 	b = binenc.AppendNumber(append(b, 1), uint64(count))

@@ -135,7 +135,8 @@ func (h *Hub) sweep(now time.Time) {
 	if now.Sub(h.swept) < time.Second {
 		return
 	}
-	h.swept, h.lengths = now, nil
+	h.swept = now
+	h.lengths = nil
 	for prefix, l := range h.logs {
 		if l.waiting == 0 && now.Sub(l.polled) > MaxAge {
 			h.closeLog(prefix)
@@ -212,7 +213,8 @@ func (h *Hub) collect(prefix core.Key, after Cursor, mayWait bool) (parts [][]by
 	case after.log != l.id || after.seq < l.dropped || after.seq > l.last:
 		return [][]byte{append(Cursor{l.id, l.last}.Append(nil), 1)}, l, nil
 	case after.seq == l.last && mayWait:
-		if l.waiting++; l.changed == nil {
+		l.waiting++
+		if l.changed == nil {
 			l.changed = make(chan struct{})
 		}
 		return nil, l, l.changed
@@ -224,7 +226,9 @@ func (h *Hub) collect(prefix core.Key, after Cursor, mayWait bool) (parts [][]by
 	parts = [][]byte{nil}
 	for at, size := first, 0; at != nil && size < maxAnswerBytes; at = at.Next() {
 		e := at.Value.(*entry)
-		parts, size, after.seq = append(parts, e.data), size+len(e.data), e.seq
+		parts = append(parts, e.data)
+		size = size + len(e.data)
+		after.seq = e.seq
 	}
 	parts[0] = append(after.Append(nil), 0)
 	return parts, l, nil

@@ -88,7 +88,8 @@ func TestOldChangesGoFirst(t *testing.T) {
 			}
 			for i := range 1000 {
 				b := poll(t, &h, fmt.Sprint(i, "/"), cursors[i])
-				if cursors[i] = b.Next; b.HasGap || len(b.Changes) != 1 {
+				cursors[i] = b.Next
+				if b.HasGap || len(b.Changes) != 1 {
 					t.Fatalf("round %d: prefix %d has a gap: %t, and %d changes", n, i, b.HasGap, len(b.Changes))
 				}
 			}

@@ -61,16 +61,20 @@ func Parse(b []byte) (r Report, err error) {
 	if len(b) < 9 || b[8] > flagHangs|flagFull {
 		return r, fmt.Errorf("%d bytes that begin with %x: %w", len(b), b[:min(len(b), 9)], ErrReport)
 	}
-	r.Revision, r.Hangs, r.Full = binary.BigEndian.Uint64(b), b[8]&flagHangs != 0, b[8]&flagFull != 0
+	r.Revision = binary.BigEndian.Uint64(b)
+	r.Hangs = b[8]&flagHangs != 0
+	r.Full = b[8]&flagFull != 0
 	b = b[9:]
 	for _, ids := range []*[]string{&r.Apart, &r.Yielding, &r.Unsure} {
-		if *ids, b, err = parseList(b); err != nil {
+		*ids, b, err = parseList(b)
+		if err != nil {
 			return Report{}, err
 		}
 	}
 	if len(b) >= 16 && binary.BigEndian.Uint64(b[8:]) != 0 {
 		r.Start, r.Seq = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
-		if r.Degraded, b, err = parseList(b[16:]); err != nil {
+		r.Degraded, b, err = parseList(b[16:])
+		if err != nil {
 			return Report{}, err
 		}
 	}
@@ -91,7 +95,8 @@ func parseList(b []byte) (ids []string, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("the report ends in a list of %d members: %w", n, ErrReport)
 		}
 		end := 1 + int(b[0])
-		ids, b = append(ids, string(b[1:end])), b[end:]
+		ids = append(ids, string(b[1:end]))
+		b = b[end:]
 	}
 	return ids, b, nil
 }

@@ -123,7 +123,8 @@ func (d *Detector) Watch(now time.Time, revision uint64, ids []string) {
 		if p == nil {
 			p = &peer{id: id, listed: revision, due: now, since: now}
 		}
-		d.peers, d.byID[id] = append(d.peers, p), p
+		d.peers = append(d.peers, p)
+		d.byID[id] = p
 	}
 }
 
@@ -213,7 +214,8 @@ func (d *Detector) record(p *peer, r Report) {
 	if !p.heard || !r.sameView(&p.told) || r.Revision != p.told.Revision && d.awaitsRevisions() {
 		d.gen++
 	}
-	p.told, p.heard = r, true
+	p.told = r
+	p.heard = true
 }
 
 // awaitsRevisions reports whether the Detector must recompute its results when a peer reports a
@@ -256,7 +258,8 @@ func (d *Detector) Tick(now time.Time) {
 
 func (d *Detector) markLost(now time.Time, p *peer) {
 	if !p.lost {
-		p.since, p.back = now, time.Time{}
+		p.since = now
+		p.back = time.Time{}
 		d.set(&p.lost, true)
 	}
 }
@@ -352,7 +355,9 @@ func (p *peer) unsure() bool { return !p.lost && !p.sure }
 func (d *Detector) Report(revision uint64) Report {
 	r := d.current().own
 	d.seq++
-	r.Revision, r.Start, r.Seq = revision, d.cfg.Start, d.seq
+	r.Revision = revision
+	r.Start = d.cfg.Start
+	r.Seq = d.seq
 	return r
 }
 

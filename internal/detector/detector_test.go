@@ -138,7 +138,8 @@ func TestNewcomer(t *testing.T) {
 			g.of[id].Watch(g.now, revision, g.ids)
 		}
 		g.run(time.Second, nil)
-		if g.dead["a"] = !silent; silent {
+		g.dead["a"] = !silent
+		if silent {
 			g.cut = map[[2]string]bool{{"b", "a"}: true, {"c", "a"}: true,
 				{"d", "a"}: true, {"a", "b"}: true, {"a", "c"}: true, {"a", "d"}: true}
 		}
@@ -414,7 +415,8 @@ func TestGenerationShowsChanges(t *testing.T) {
 	for i := range 20_000 {
 		id, flag := g.ids[1+r.IntN(3)], r.IntN(8) == 0
 		told := last[id]
-		switch told.Revision = revision + r.Uint64N(2); r.IntN(16) {
+		told.Revision = revision + r.Uint64N(2)
+		switch r.IntN(16) {
 		case 0:
 			told = Report{told.Revision, flag, flag, some(), some(), some(), 0, 0, some()}
 		case 1:

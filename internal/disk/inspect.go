@@ -39,7 +39,8 @@ func InspectBolt(r io.ReaderAt, size int64, visit Visit) (buckets []string, err 
 		if e.flags != bucketFlag || len(e.value) < bucketSize {
 			return fmt.Errorf("entry %q is not a bucket", e.key)
 		}
-		buckets, heads = append(buckets, string(e.key)), append(heads, bytes.Clone(e.value))
+		buckets = append(buckets, string(e.key))
+		heads = append(heads, bytes.Clone(e.value))
 		return nil
 	})
 	for i := 0; i < len(buckets) && err == nil; i++ {
@@ -175,7 +176,8 @@ func (w *walk) bucket(name string, value []byte, visit Visit) error {
 func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 	f := new(frame)
 	if n := len(w.free); n > 0 {
-		f, w.free = w.free[n-1], w.free[:n-1]
+		f = w.free[n-1]
+		w.free = w.free[:n-1]
 	}
 	defer func() { w.free = append(w.free, f) }()
 	err := w.page(id, f)
@@ -183,7 +185,8 @@ func (w *walk) tree(id uint64, lo, hi []byte, leaf func(*element) error) error {
 		return err
 	}
 	page := f.page
-	if f.es, err = elements(page, f.es[:0]); err != nil {
+	f.es, err = elements(page, f.es[:0])
+	if err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	es := f.es
@@ -268,14 +271,17 @@ func elements(page []byte, es []element) ([]element, error) {
 		pos, ksize, vsize := uint64(order.Uint32(b[4:])), uint64(order.Uint32(b[8:])), uint64(order.Uint32(b[12:]))
 		e.flags = order.Uint32(b)
 		if branch {
-			pos, ksize, vsize = uint64(order.Uint32(b)), uint64(order.Uint32(b[4:])), 0
+			pos = uint64(order.Uint32(b))
+			ksize = uint64(order.Uint32(b[4:]))
+			vsize = 0
 			e.flags, e.page = 0, order.Uint64(b[8:])
 		}
 		if uint64(at)+pos != next || pos+ksize+vsize > uint64(len(b)) {
 			return nil, fmt.Errorf("element %d does not fit into the page", i)
 		}
 		next += ksize + vsize
-		e.key, e.value = b[pos:pos+ksize:pos+ksize], b[pos+ksize:pos+ksize+vsize]
+		e.key = b[pos : pos+ksize : pos+ksize]
+		e.value = b[pos+ksize : pos+ksize+vsize]
 		if i > 0 && bytes.Compare(es[i-1].key, e.key) >= 0 {
 			return nil, fmt.Errorf("element %d is out of order", i)
 		}

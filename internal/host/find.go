@@ -47,7 +47,8 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 			h := Hit{Item: item, Cursor: base64.RawURLEncoding.EncodeToString([]byte(item.Key))}
 			var term string
 			term, h.Key = core.SplitEntry(item.Key)
-			if _, h.Value = core.ParseTerm(term); !yield(h, err) {
+			_, h.Value = core.ParseTerm(term)
+			if !yield(h, err) {
 				return
 			}
 		}

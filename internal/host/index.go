@@ -52,7 +52,8 @@ func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 		d.Fail("the unique index %q waits for other keys, so the type cannot be Inline", x.Name)
 	}
 	if x.IsUnique && d.claims == nil {
-		if d.claims = newClaimType(d); d.claims.err != nil {
+		d.claims = newClaimType(d)
+		if d.claims.err != nil {
 			d.Fail("%w", d.claims.err)
 		}
 	}

@@ -91,7 +91,8 @@ func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ,
 	}
 	token, rest, err := calls.CutToken(payload)
 	if allow := conn.c.AllowClient; err == nil && allow != nil {
-		if may = allow(conn.certificate, token); may == nil {
+		may = allow(conn.certificate, token)
+		if may == nil {
 			err = errNotAllowed
 		}
 	}

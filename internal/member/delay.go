@@ -81,7 +81,8 @@ func (p *clockOffset) measure(sent, now core.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
 	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
 	if now-p.since > offsetPeriod {
-		p.minimum, p.since = [2]core.Time{unknownOffset, p.minimum[0]}, now
+		p.minimum = [2]core.Time{unknownOffset, p.minimum[0]}
+		p.since = now
 	}
 	late := d - min(p.minimum[0], p.minimum[1])
 	p.minimum[0] = min(p.minimum[0], d)

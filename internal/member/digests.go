@@ -53,7 +53,8 @@ func ringDigest(p *membership.Placement) (sum uint64) {
 			if err != nil {
 				return 0
 			}
-			last, one = set, r.Digest()
+			last = set
+			one = r.Digest()
 		}
 		sum = sum*31 + one
 	}

@@ -31,7 +31,8 @@ var incoming = sync.Pool{New: func() any { return &frameBuffers{} }}
 func (x *frameBuffers) free() {
 	clear(x.all)
 	clear(x.answers)
-	x.all, x.answers = x.all[:0], x.answers[:0]
+	x.all = x.all[:0]
+	x.answers = x.answers[:0]
 	incoming.Put(x)
 }
 
@@ -46,7 +47,8 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	defer x.free()
 	x.version = h.identity.Load().Version
 	var err error
-	if x.all, err = wire.Parse(x.all, payload, now); err != nil {
+	x.all, err = wire.Parse(x.all, payload, now)
+	if err != nil {
 		h.dropMessage(from, err)
 		return
 	}

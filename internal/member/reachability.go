@@ -140,7 +140,8 @@ func (r *reachability) watch(p *membership.Placement) {
 func (r *reachability) do(f func(now time.Time)) {
 	r.mu.Lock()
 	now := time.Now()
-	if f(now); r.d.Generation() == r.reviewed {
+	f(now)
+	if r.d.Generation() == r.reviewed {
 		r.mu.Unlock()
 		return
 	}
@@ -170,14 +171,16 @@ func (r *reachability) review() (dropped []string, changed bool) {
 	for _, id := range r.members {
 		_, reached := r.d.Reached(id)
 		if unreachable := !reached; unreachable != r.unreachable[id] {
-			r.unreachable[id], changed = unreachable, true
+			r.unreachable[id] = unreachable
+			changed = true
 			r.Logger.Debug("connection to a member", "peer", id, "reached", reached)
 			if unreachable {
 				dropped = append(dropped, id)
 			}
 		}
 		if _, gone := r.d.Gone(id); gone != r.gone[id] {
-			r.gone[id], changed = gone, true
+			r.gone[id] = gone
+			changed = true
 			r.Logger.Info("member seen from here", "member", id, "gone", gone)
 			if gone {
 				r.lost++
@@ -185,7 +188,8 @@ func (r *reachability) review() (dropped []string, changed bool) {
 		}
 	}
 	if l := r.d.Links(); !l.Equal(r.links) {
-		r.links, changed = l, true
+		r.links = l
+		changed = true
 		r.Engine.SetReach(core.Reach(l))
 	}
 	return dropped, changed

@@ -32,7 +32,8 @@ func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, 
 	if !calls.IsScan(q.Method) {
 		return r.Engine.Exchange(ctx, q, first, result)
 	}
-	if *result = r.env.scan(ctx, q); r.env.ctx.Err() != nil {
+	*result = r.env.scan(ctx, q)
+	if r.env.ctx.Err() != nil {
 		return engine.ErrClosed
 	}
 	return nil

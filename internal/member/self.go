@@ -74,8 +74,15 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s.selfChanges = &selfChanges{clusterView: k, checks: s.checks}
 	s.follower = &follower{clusterView: k, lifecycle: s.lifecycle, sender: s.sender, reachability: s.reachability}
 
-	tc.Advertise, tc.Logger, tc.Identity, tc.Resolve = c.Address, c.Logger, k.Identity, k.resolve
-	tc.Handler, tc.Diverged, tc.HeartbeatHandler, tc.Beat, tc.Clients = s.handler, s.diverged, s.reachability, s.every, s.newService
+	tc.Advertise = c.Address
+	tc.Logger = c.Logger
+	tc.Identity = k.Identity
+	tc.Resolve = k.resolve
+	tc.Handler = s.handler
+	tc.Diverged = s.diverged
+	tc.HeartbeatHandler = s.reachability
+	tc.Beat = s.every
+	tc.Clients = s.newService
 	tc.Watches = kindChanges
 	t, err := transport.New(tc)
 	if err != nil {
@@ -88,7 +95,8 @@ func New(c Config, tc transport.Config) (*Self, error) {
 // Start connects the member to the other parts of the node and starts its goroutines. They stop
 // when ctx ends.
 func (s *Self) Start(ctx context.Context, p Parts) {
-	s.Parts, s.ctx = p, ctx
+	s.Parts = p
+	s.ctx = ctx
 	close(s.opened)
 	s.wg.Go(s.follower.run)
 	s.wg.Go(s.lifecycle.run)

@@ -65,7 +65,8 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 		t.Fatal(err)
 	}
 	p.Host = host.New(host.Config{Caller: p.Caller})
-	if p.Store, _, err = store.Open(ctx, store.NewMemory(), store.Owner{Member: id}, core.Shards); err != nil {
+	p.Store, _, err = store.Open(ctx, store.NewMemory(), store.Owner{Member: id}, core.Shards)
+	if err != nil {
 		t.Fatal(err)
 	}
 	p.Engine, err = engine.Start(engine.Config{Store: p.Store, Runner: p.Host, Cluster: s, Watch: p.Watch, Logger: log,

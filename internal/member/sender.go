@@ -38,7 +38,8 @@ var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replica
 // other frame is about to follow, so this one may be written at once.
 func (c *sender) Send(ms []core.Message, now core.Time, alone bool) {
 	o := outgoing.Get().(*envelope)
-	o.ms, o.now = ms, now
+	o.ms = ms
+	o.now = now
 	err := c.Transport.SendFunc(ms[0].To, laneOf[wire.LaneOf(ms[0].Body.Kind())], frameKind, alone, o.add)
 	o.ms = nil
 	outgoing.Put(o)

@@ -100,7 +100,8 @@ func (g *supervisor) checkStall(s *stalls) error {
 	if took < s.took && !s.loop {
 		s.slow.Add(time.Now(), s.took)
 	}
-	s.took, s.loop = took, loop
+	s.took = took
+	s.loop = loop
 	g.reportSlowDisk(s.slow.Second())
 	hangs := g.stalled.Load() != nil
 	switch {

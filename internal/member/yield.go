@@ -77,7 +77,10 @@ func (l *lifecycle) drain(ctx context.Context) {
 	began := l.Engine.Now()
 	for {
 		busy, inFlight := 0, 0
-		if err := l.Engine.Each(ctx, func(c *core.Core) { busy, inFlight = busy+c.Busy(), inFlight+c.Underway() }); err != nil {
+		if err := l.Engine.Each(ctx, func(c *core.Core) {
+			busy = busy + c.Busy()
+			inFlight = inFlight + c.Underway()
+		}); err != nil {
 			return
 		}
 		last := max(began, core.Time(l.sender.lastAsk.Load()))

@@ -68,7 +68,8 @@ const host = "127.0.0.1"
 func New(binary, dir, id string, s Settings) (*Member, error) {
 	m := &Member{place: s.Place, ID: id, binary: binary, command: s.Command, dir: filepath.Join(dir, id)}
 	if s.Place != nil {
-		m.HTTP, m.Cluster = s.Place.HTTP, s.Place.Host+":8621"
+		m.HTTP = s.Place.HTTP
+		m.Cluster = s.Place.Host + ":8621"
 	} else if err := m.Move(); err != nil {
 		return nil, err
 	}
@@ -82,7 +83,8 @@ func New(binary, dir, id string, s Settings) (*Member, error) {
 func (m *Member) Move() error {
 	a, err := Addresses(2)
 	if err == nil {
-		m.HTTP, m.Cluster = a[0], a[1]
+		m.HTTP = a[0]
+		m.Cluster = a[1]
 	}
 	return err
 }
@@ -158,7 +160,8 @@ func (m *Member) Start() error {
 	}
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), IsClusterVariable)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	// In its own process group, the member does not get the terminal's interrupts.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()
@@ -169,7 +172,10 @@ func (m *Member) Start() error {
 		log.Close()
 		return fmt.Errorf("start %s: %w", m.ID, err)
 	}
-	m.cmd, m.stdin, m.err, m.exited = cmd, stdin, nil, make(chan struct{})
+	m.cmd = cmd
+	m.stdin = stdin
+	m.err = nil
+	m.exited = make(chan struct{})
 	go m.reap(cmd, log, m.exited)
 	return nil
 }

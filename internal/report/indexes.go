@@ -60,7 +60,9 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 			}
 			return s
 		}) {
-			sum.Indexed, sum.Unindexed, sum.Silent = sum.Indexed+s.Indexed, sum.Unindexed+s.Unindexed, append(sum.Silent, s.Silent...)
+			sum.Indexed = sum.Indexed + s.Indexed
+			sum.Unindexed = sum.Unindexed + s.Unindexed
+			sum.Silent = append(sum.Silent, s.Silent...)
 			sum.Problem = cmp.Or(sum.Problem, s.Problem)
 		}
 		return sum
@@ -93,7 +95,8 @@ func definedIndexes(p *membership.Placement) (all []admin.IndexStatus) {
 // are not yet. name is an actor type, a slash and the result of host.Index.Mark.
 func localIndexStatus(r *Reporter, name string) (s admin.IndexStatus) {
 	typ, mark, _ := strings.Cut(name, "/")
-	if s.Indexed, s.Unindexed = r.Store.Totals().Indexed(typ, mark); s.Unindexed > 0 {
+	s.Indexed, s.Unindexed = r.Store.Totals().Indexed(typ, mark)
+	if s.Unindexed > 0 {
 		index, _, _ := strings.Cut(mark, "@")
 		s.Problem = r.Host.IndexProblem(typ, index)
 	}

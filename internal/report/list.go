@@ -54,7 +54,9 @@ func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage,
 func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: core.ByName}
 	if q.Index != "" {
-		list.index, list.secondary, list.Prefix = core.ByTerm, q.Index, q.Index+"/"
+		list.index = core.ByTerm
+		list.secondary = q.Index
+		list.Prefix = q.Index + "/"
 		start, end := core.Term(q.Index, q.From), core.TermEnd(core.Term(q.Index, q.To))
 		if q.Direction == core.Backward {
 			start, end = end, start
@@ -214,7 +216,9 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names
 			x.Member = c.placement.Owner(q.Type, sets[0])
 		}
 		have, member := c.agreed(name, sets)
-		if x.Stamp, x.Pages = have.stamp, have.pages; x.Pages != nil && !c.mayHaveExpired(x.Pages) {
+		x.Stamp = have.stamp
+		x.Pages = have.pages
+		if x.Pages != nil && !c.mayHaveExpired(x.Pages) {
 			continue
 		}
 		wg.Go(func() {
@@ -300,14 +304,17 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 			defer mu.Unlock()
 			if err != nil {
 				r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
-				c.why[id], silent = err.Error(), true
+				c.why[id] = err.Error()
+				silent = true
 				// Both errors mean that this member is closing. The transport is checked too,
 				// because a member that has left the ring does not ask its own engine.
 				closed = closed || errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed)
 				return
 			}
 			r.unresponsive.Delete(id)
-			if c.answers[id], c.now = x, max(c.now, x.now); x.isPartial {
+			c.answers[id] = x
+			c.now = max(c.now, x.now)
+			if x.isPartial {
 				c.why[id] = "it has keys that are not in the index yet; see: cluster index status"
 			}
 		})
@@ -439,7 +446,8 @@ func (c *listAttempt) names(d core.Direction) (names []string, last string, more
 			all[name] = struct{}{}
 		}
 		if x.more && (!more || d.Compare(x.next, last) < 0) {
-			last, more = x.next, true
+			last = x.next
+			more = true
 		}
 	}
 	if more {
@@ -458,7 +466,8 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 			return c.countsInQuorum(id, gains) && c.answers[id].copies[name].stamp == mine.stamp
 		}
 		if listed && (mine.pages != nil || member == "") && majority(sets, same) {
-			have, member = mine, id
+			have = mine
+			member = id
 		}
 	}
 	return have, member
@@ -488,7 +497,8 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	var out []byte
 	n, full, isPartial := 0, false, false
 	for first, more := true, true; more && !full; first = false {
-		query.After, query.Limit = after, limit-n
+		query.After = after
+		query.Limit = limit - n
 		l, err := r.Engine.Copies(ctx, query)
 		if err != nil {
 			return nil, err
@@ -496,7 +506,8 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 		if first {
 			standing = l.Standing
 		}
-		standing, isPartial = standing.And(l.Standing), isPartial || l.IsPartial
+		standing = standing.And(l.Standing)
+		isPartial = isPartial || l.IsPartial
 		for _, x := range l.Copies {
 			size := len(out)
 			out = binenc.Append(binenc.Append(out, x.Name), x.Stamp.String())
@@ -506,18 +517,22 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 				out = append(out, 0)
 			}
 			if n > 0 && len(out) > budget {
-				out, full = out[:size], true
+				out = out[:size]
+				full = true
 				break
 			}
-			n, after = n+1, x.Name
+			n = n + 1
+			after = x.Name
 		}
 		if !full {
-			after, more = l.Next, l.More
+			after = l.Next
+			more = l.More
 			full = more && n >= limit
 		}
 	}
 	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
-	if head = appendBool(binary.AppendUvarint(appendBool(head, isPartial), r.Engine.Wall()), full); full {
+	head = appendBool(binary.AppendUvarint(appendBool(head, isPartial), r.Engine.Wall()), full)
+	if full {
 		head = binenc.Append(head, after)
 	}
 	return append(head, out...), nil
@@ -537,7 +552,8 @@ func parseCopyList(b []byte) (*copyList, error) {
 	x := &copyList{copies: map[string]replicaCopy{}}
 	x.Standing = core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
 	x.isPartial, x.now = in.Number() == 1, kinds.Wall(in.Number())
-	if x.more = in.Number() == 1; x.more {
+	x.more = in.Number() == 1
+	if x.more {
 		x.next = in.Text()
 	}
 	for in.More() {

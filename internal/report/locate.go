@@ -31,7 +31,9 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	loc.Replicas = slices.Clone(rs.base.Replicas(tok, count))
 	loc.Next, loc.Target = slices.Clone(rs.next.Replicas(tok, next)), slices.Clone(rs.target.Replicas(tok, next))
 	if id := core.PinnedTo(core.Key{Type: typ, Name: key}); count == membership.Pinned && p.Places(id) {
-		loc.Replicas, loc.Next, loc.Target = []string{id}, []string{id}, []string{id}
+		loc.Replicas = []string{id}
+		loc.Next = []string{id}
+		loc.Target = []string{id}
 	}
 	loc.Owner, loc.Destination = p.Owner(typ, loc.Replicas), p.Owner(typ, loc.Next)
 	return loc, nil
@@ -50,11 +52,13 @@ func (r *Reporter) ringsOf(p *membership.Placement) (*layouts, error) {
 	}
 	out := &layouts{placement: p}
 	var err error
-	if out.base, out.next, err = p.Layouts(); err != nil {
+	out.base, out.next, err = p.Layouts()
+	if err != nil {
 		return nil, err
 	}
 	out.target.Kept = out.next.Kept
-	if out.target.Ring, err = rings.Get(p.Ring, p.Target); err != nil {
+	out.target.Ring, err = rings.Get(p.Ring, p.Target)
+	if err != nil {
 		return nil, err
 	}
 	r.rings.Store(out)

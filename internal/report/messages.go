@@ -35,7 +35,8 @@ func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, pag
 			Text: fmt.Sprintf("snapshot %d has ended, or too many others have begun since; begin a new one", q.Snapshot)}
 	}
 	if last := strings.TrimPrefix(savedAfter, prefix); saved.More && (!page.More || last < after) {
-		page.More, after = true, last
+		page.More = true
+		after = last
 	}
 	items := map[string]admin.Item{}
 	for _, x := range page.Items {
@@ -74,7 +75,8 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 	out := admin.MessagePage{Messages: []admin.Message{}}
 	index, status := core.Pending, messages.Queued
 	if q.Dead {
-		index, status = core.DeadLetters, messages.Dead
+		index = core.DeadLetters
+		status = messages.Dead
 	}
 	if q.Key != "" {
 		return messagesOf(ctx, r, q, status)
@@ -96,7 +98,8 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 		for _, x := range page.Items {
 			out.Messages = appendMessages(out.Messages, admin.Address{Type: typ, Key: x.Key}, x.Pages, status)
 		}
-		if left -= len(page.Items); page.More || left == 0 {
+		left -= len(page.Items)
+		if page.More || left == 0 {
 			out.Next = typ + "/" + page.Items[len(page.Items)-1].Key
 			break
 		}
@@ -116,7 +119,8 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 		return out, err
 	}
 	from, pages := admin.Address{Type: q.Type, Key: q.Key}, page.Items[0].Pages
-	if out.Messages = appendMessages(out.Messages, from, pages, status); !q.Dead {
+	out.Messages = appendMessages(out.Messages, from, pages, status)
+	if !q.Dead {
 		explainQueues(ctx, r, out.Messages)
 		out.Messages = appendMessages(out.Messages, from, pages, messages.Delayed)
 	}
@@ -130,7 +134,8 @@ func appendMessages(out []admin.Message, from admin.Address, pages map[string][]
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
 		if reminder, ok := messages.ReminderIn(core.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
-			m, status = reminder, messages.Delayed
+			m = reminder
+			status = messages.Delayed
 		}
 		x := admin.Message{ID: m.ID, From: from, To: admin.Address{Type: m.To.Type, Key: m.To.Name}, Method: m.Method,
 			Bytes: len(m.Body), Since: m.At.Time().UTC(), Why: m.Error}

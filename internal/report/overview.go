@@ -56,7 +56,8 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 	p := r.Log.Placement()
 	out := admin.Overview{At: time.Now(), Hot: []admin.HotKey{}, Events: []admin.Event{}}
 	var err error
-	if out.Ownership, err = r.ownership(p); err != nil {
+	out.Ownership, err = r.ownership(p)
+	if err != nil {
 		return out, err
 	}
 	var wg sync.WaitGroup
@@ -123,11 +124,14 @@ func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey
 		for _, k := range a.Late {
 			i, ok := at[k.Key]
 			if !ok {
-				i, at[k.Key] = len(out), len(out)
+				i = len(out)
+				at[k.Key] = len(out)
 				out = append(out, admin.SlowKey{Type: k.Key.Type, Key: k.Key.Name})
 			}
 			x := &out[i]
-			x.Calls, x.Age, x.Why = x.Calls+k.Calls, max(x.Age, k.Age), cmp.Or(x.Why, k.Why)
+			x.Calls = x.Calls + k.Calls
+			x.Age = max(x.Age, k.Age)
+			x.Why = cmp.Or(x.Why, k.Why)
 		}
 	}
 	slices.SortStableFunc(out, func(a, b admin.SlowKey) int { return cmp.Compare(b.Age, a.Age) })

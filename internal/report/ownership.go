@@ -24,7 +24,8 @@ func CheckOwnership(members []admin.MemberStatus) error {
 			leader = m.ID
 		}
 		newest = max(newest, m.Revision)
-		brokenLinks, yielding = append(brokenLinks, m.BrokenLinks...), append(yielding, m.Yielding...)
+		brokenLinks = append(brokenLinks, m.BrokenLinks...)
+		yielding = append(yielding, m.Yielding...)
 	}
 	for _, m := range members {
 		hasBrokenLink := slices.ContainsFunc(brokenLinks, func(l [2]string) bool { return slices.Contains(l[:], m.ID) })

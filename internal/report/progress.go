@@ -73,7 +73,8 @@ func (r *Reporter) progress(ctx context.Context, id string, members []admin.Memb
 	slices.SortStableFunc(out.Errors, func(a, b admin.ProgressError) int { return cmp.Compare(a.Age, b.Age) })
 	isListed := map[string]bool{}
 	out.Errors = slices.DeleteFunc(out.Errors, func(e admin.ProgressError) (isOlder bool) {
-		isOlder, isListed[e.Member] = isListed[e.Member], true
+		isOlder = isListed[e.Member]
+		isListed[e.Member] = true
 		return isOlder
 	})
 	return out, nil

@@ -128,7 +128,8 @@ func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, isB
 		if in.Bad() || from > uint64(len(all)) {
 			return "", nil, fmt.Errorf("read %s of member %s: %w", k, member, errMalformed)
 		}
-		stamp, all = now, append(all[:from], part...)
+		stamp = now
+		all = append(all[:from], part...)
 		if uint64(len(all)) < total && part != "" {
 			continue
 		}
@@ -156,7 +157,9 @@ func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error
 		if err := r.Engine.With(ctx, id.key, func(c *core.Core) { stamp, pages = c.State(id.key) }); err != nil {
 			return nil, err
 		}
-		if id.stamp, from = "", 0; !stamp.IsZero() {
+		id.stamp = ""
+		from = 0
+		if !stamp.IsZero() {
 			id.stamp = stamp.String()
 		}
 		all = appendBool(nil, pagesSize(pages, id.isBackup) > 0)

@@ -16,7 +16,8 @@ import (
 func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) {
 	st := r.Log.Status()
 	m, _ := r.Log.Placement().Member(r.ID)
-	m.ID, m.Address = r.ID, r.Address
+	m.ID = r.ID
+	m.Address = r.Address
 	out := admin.MemberStatus{Member: m, Reachable: true, Leader: st.State == "leader",
 		Version: st.Version, Revision: st.Revision, Applied: st.Applied, LastContact: st.LastContact,
 		Uptime: time.Since(r.Began), Seen: r.conditionAges(), Wiped: !st.HasState}
@@ -28,8 +29,14 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 		out.Problem = r.Caller.Memory.Usage().String()
 	}
 	s, err := r.Engine.Stats(ctx)
-	out.Copies, out.Activations, out.Queued, out.Calls = r.Store.Totals().Copies, s.Activations, s.Queued, s.Calls
-	out.Orphans, out.Sweeping, out.Complete, out.TakenKeys = s.Orphans, !s.Swept, s.Complete, s.Taken
+	out.Copies = r.Store.Totals().Copies
+	out.Activations = s.Activations
+	out.Queued = s.Queued
+	out.Calls = s.Calls
+	out.Orphans = s.Orphans
+	out.Sweeping = !s.Swept
+	out.Complete = s.Complete
+	out.TakenKeys = s.Taken
 	usage, space := r.Store.Usage(), r.Store.Space()
 	out.Store = admin.StoreStatus{DiskBytes: int64(usage.DiskBytes), FreeBytes: int64(space.FreeBytes), Full: space.IsFull(),
 		ReserveBytes: int64(space.ReserveBytes), CompactionDebtBytes: int64(usage.CompactionDebtBytes),
@@ -38,7 +45,8 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 		var steps, refills []core.FillProgress
 		err = r.Engine.Each(ctx, func(c *core.Core) {
 			step, refill := c.Progress()
-			steps, refills = append(steps, step), append(refills, refill)
+			steps = append(steps, step)
+			refills = append(refills, refill)
 		})
 		for _, f := range []struct {
 			what string
@@ -50,10 +58,12 @@ func (r *Reporter) localStatus(ctx context.Context) (admin.MemberStatus, error) 
 		}
 	}
 	links := r.Member.Links()
-	out.BrokenLinks, out.Yielding = links.Apart, links.Yielding
+	out.BrokenLinks = links.Apart
+	out.Yielding = links.Yielding
 	out.UnconfirmedBy = r.Member.UnconfirmedBy()
 	bulk := r.Transport.Stats().Lanes["bulk"]
-	out.BytesIn, out.BytesOut = bulk.BytesIn, bulk.BytesOut
+	out.BytesIn = bulk.BytesIn
+	out.BytesOut = bulk.BytesOut
 	return out, err
 }
 
@@ -107,7 +117,8 @@ func (r *Reporter) Members(ctx context.Context) []admin.MemberStatus {
 		if err := r.requestJSON(ctx, m.ID, kindStatus, nil, &s); err != nil {
 			s = admin.MemberStatus{Error: err.Error()}
 		}
-		s.Member, s.Role = m, "none"
+		s.Member = m
+		s.Role = "none"
 		s.LogLag = servers.Applied - min(servers.Applied, s.Applied)
 		for _, x := range servers.Servers {
 			if x.ID == m.ID && !s.Wiped {

@@ -29,7 +29,8 @@ func (a *ages) update(p *membership.Placement) {
 	old := a.since
 	a.since = map[string]time.Time{}
 	for _, condition := range conditions(p) {
-		if a.since[condition] = old[condition]; a.since[condition].IsZero() {
+		a.since[condition] = old[condition]
+		if a.since[condition].IsZero() {
 			a.since[condition] = time.Now()
 		}
 	}
@@ -208,9 +209,11 @@ func (v *view) causes(w membership.Waiter) (out []admin.Wait) {
 			help := startHint(from) + "; if its disk is lost, give up what is missing: " +
 				DeclareLostCommand(v.unavailable()...)
 			if !from.Down && from.Refilling {
-				age, help = v.ages[isRefilling+s.Member], progressHint
+				age = v.ages[isRefilling+s.Member]
+				help = progressHint
 			} else if !from.Down {
-				age, help = stage, v.withRemovalHint(w.Member, "look at the network between them: cluster members --detailed")
+				age = stage
+				help = v.withRemovalHint(w.Member, "look at the network between them: cluster members --detailed")
 			}
 			out = append(out, admin.Wait{Member: s.Member, Down: from.Down, Why: why, For: age, Help: help})
 		}

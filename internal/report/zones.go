@@ -42,7 +42,8 @@ func CheckZoneStop(p *membership.Placement, members []admin.MemberStatus, zone s
 			}
 		}
 		if m.Role == "voter" {
-			if voters++; isReady && m.Zone != zone {
+			voters++
+			if isReady && m.Zone != zone {
 				left++
 			}
 		}

@@ -41,7 +41,8 @@ func TestCheckZoneStop(t *testing.T) {
 			p.Members, p.Base = append(p.Members, m), append(p.Base, ring.Member{ID: m.ID, Zone: m.Zone, Weight: 1})
 			members = append(members, admin.MemberStatus{Member: m, Reachable: true, Complete: true, Role: "voter"})
 		}
-		if p.Next = p.Base; x.edit != nil {
+		p.Next = p.Base
+		if x.edit != nil {
 			x.edit(p, members)
 		}
 		err := CheckZoneStop(p, members, "a")

@@ -69,7 +69,8 @@ func Read(r io.Reader, name, key string) ([]Row, error) {
 		if old, twice := lines[row.Key]; twice {
 			return nil, fmt.Errorf("%s:%d: key %q is already in line %d; nothing was imported", name, line, row.Key, old)
 		}
-		lines[row.Key], row.Line = line, line
+		lines[row.Key] = line
+		row.Line = line
 		out = append(out, row)
 	}
 }

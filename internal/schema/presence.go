@@ -16,7 +16,8 @@ type Unchecked struct{ json.RawMessage }
 // silently give the zero value. Only a type without fields may be left out. null is a value only of
 // the types that can be nil.
 func CheckPresent(text []byte, t reflect.Type) error {
-	switch text = bytes.TrimSpace(text); {
+	text = bytes.TrimSpace(text)
+	switch {
 	case hasNoFields(t):
 	case t == reflect.TypeFor[Unchecked]():
 	case len(text) == 0:

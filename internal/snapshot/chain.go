@@ -32,7 +32,8 @@ func open(path, id string) (*Chain, error) {
 		return nil, err
 	}
 	c := &Chain{path: path, file: f}
-	if c.Reader, err = NewReader(f); err != nil {
+	c.Reader, err = NewReader(f)
+	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -41,7 +42,8 @@ func open(path, id string) (*Chain, error) {
 		return nil, fmt.Errorf("%s is the snapshot %s, and %s is needed; put the right file there", path, c.ID, id)
 	}
 	if b := c.Base; b != nil {
-		if c.base, err = open(filepath.Join(filepath.Dir(path), filepath.Base(b.File)), b.ID); err != nil {
+		c.base, err = open(filepath.Join(filepath.Dir(path), filepath.Base(b.File)), b.ID)
+		if err != nil {
 			f.Close()
 			return nil, fmt.Errorf("%s has only what changed since %s: %w", path, b.File, err)
 		}
@@ -87,7 +89,8 @@ func (c *Chain) next() (string, Key, error) {
 			}
 			return "", Key{}, err
 		}
-		c.part, c.at = p, 0
+		c.part = p
+		c.at = 0
 	}
 	c.at++
 	return c.part.Type, c.part.Keys[c.at-1], nil

@@ -157,7 +157,8 @@ func TestChain(t *testing.T) {
 		}
 		for range 40 {
 			k := fmt.Sprintf("k%02d", r.IntN(100))
-			if now[k] = fmt.Sprint(n); r.IntN(3) == 0 {
+			now[k] = fmt.Sprint(n)
+			if r.IntN(3) == 0 {
 				delete(now, k)
 			}
 		}

@@ -80,16 +80,20 @@ func (w *Watch) Look() (what string, age int, loop bool) {
 	for o := range w.ops {
 		o.age++
 		if o.age > age || o.age == age && o.what < what {
-			what, age = o.what, o.age
+			what = o.what
+			age = o.age
 		}
 	}
 	for _, l := range w.loops {
 		l.age++
 		if now := l.iterations(); now != l.last {
-			l.last, l.age = now, 0
+			l.last = now
+			l.age = 0
 		}
 		if l.age > age { // on a tie, blame the operation: the loop may be waiting for it
-			what, age, loop = l.what, l.age, true
+			what = l.what
+			age = l.age
+			loop = true
 		}
 	}
 	return what, age, loop

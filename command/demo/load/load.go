@@ -159,7 +159,8 @@ func (l *Load) work(c *api.Client, rng *rand.Rand, worker int) {
 			l.count(c, k)
 		case writes:
 			k -= (k - len(l.counters)) % l.cfg.Writers // this writer's own rows
-			if k += worker; k < len(l.counters)+len(l.rows) {
+			k += worker
+			if k < len(l.counters)+len(l.rows) {
 				l.write(c, k-len(l.counters))
 			}
 		default:

@@ -43,7 +43,8 @@ func openHighWater(files vfs.FS, dir string) (*highWater, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	switch names = slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" || name == highWaterFile+".new" }); {
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" || name == highWaterFile+".new" })
+	switch {
 	case slices.Contains(names, highWaterFile):
 	case slices.Contains(names, "LOCK"):
 		return nil, fmt.Errorf("the file %s is missing: %w", highWaterFile, store.ErrDamaged)

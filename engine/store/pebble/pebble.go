@@ -82,7 +82,8 @@ func Open(cfg Config) (*Backend, error) {
 	}
 	b := &Backend{cfg: cfg}
 	b.ctx, b.fail = context.WithCancelCause(context.Background())
-	b.files.FS, b.files.fail = cfg.FS, b.fail
+	b.files.FS = cfg.FS
+	b.files.fail = b.fail
 	if err := b.open(); err != nil {
 		b.Close()
 		return nil, b.Explain("open", err)
@@ -92,10 +93,12 @@ func Open(cfg Config) (*Backend, error) {
 }
 
 func (b *Backend) open() (err error) {
-	if b.mark, err = openHighWater(b.cfg.FS, b.cfg.Dir); err != nil {
+	b.mark, err = openHighWater(b.cfg.FS, b.cfg.Dir)
+	if err != nil {
 		return err
 	}
-	if b.lock, err = pebble.LockDirectory(b.cfg.Dir, b.cfg.FS); err != nil {
+	b.lock, err = pebble.LockDirectory(b.cfg.Dir, b.cfg.FS)
+	if err != nil {
 		if _, other := errors.AsType[*fs.PathError](err); other {
 			return err
 		}

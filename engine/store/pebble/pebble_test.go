@@ -154,7 +154,8 @@ func TestDamage(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			files := maps.Clone(intact)
-			if files[c.file] = c.harm(bytes.Clone(files[c.file])); files[c.file] == nil {
+			files[c.file] = c.harm(bytes.Clone(files[c.file]))
+			if files[c.file] == nil {
 				delete(files, c.file)
 			}
 			if err := openDamaged(t, files, want); err == nil {

@@ -35,7 +35,8 @@ func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	if space.IsFull() {
 		enough = min(enough, int64(space.ReserveBytes/8))
 	}
-	if r.peak = max(r.peak, live); r.peak-live < max(enough, minGarbageBytes) || !r.running.CompareAndSwap(false, true) {
+	r.peak = max(r.peak, live)
+	if r.peak-live < max(enough, minGarbageBytes) || !r.running.CompareAndSwap(false, true) {
 		return false
 	}
 	r.peak = max(live, 1)
@@ -53,12 +54,14 @@ func (r *reclaimer) reclaim(ctx context.Context, db *pebble.DB, partBytes uint64
 	}
 	from, size := []byte{0}, uint64(0)
 	for _, table := range levels[len(levels)-1] {
-		if size += table.Size; size >= partBytes {
+		size += table.Size
+		if size >= partBytes {
 			to := table.Largest.UserKey
 			if db.Compact(ctx, from, to, false) != nil {
 				return
 			}
-			from, size = to, 0
+			from = to
+			size = 0
 		}
 	}
 	db.Compact(ctx, from, []byte{0xff, 0xff}, false)

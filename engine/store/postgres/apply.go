@@ -37,7 +37,8 @@ func fold(ops []store.Op) (c changes) {
 		if seen[string(op.Key)] {
 			continue
 		}
-		if seen[string(op.Key)] = true; op.Value == nil {
+		seen[string(op.Key)] = true
+		if op.Value == nil {
 			c.deleted = append(c.deleted, op.Key)
 			continue
 		}

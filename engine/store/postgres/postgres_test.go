@@ -43,7 +43,8 @@ type opened struct {
 func (o opened) Retries() uint64 { return o.Usage().Retries }
 
 func tryOpen(cfg Config) (o opened, start store.Start, err error) {
-	if o.backend, err = Open(context.Background(), cfg); err == nil {
+	o.backend, err = Open(context.Background(), cfg)
+	if err == nil {
 		o.Store, start, err = store.Open(context.Background(), o.backend, cfg.Owner, 1)
 	}
 	return o, start, err

@@ -30,7 +30,8 @@ func samePage(a, b core.Page) bool {
 func (m Model) Put(c core.StoredCopy) core.Put {
 	old := m[c.Key]
 	p := core.Put{Key: c.Key, Meta: c.Meta, Pages: c.Pages, Before: summaryOf(old), After: summaryOf(c)}
-	if p.Full = !p.Before.Large || !p.After.Large; !p.Full {
+	p.Full = !p.Before.Large || !p.After.Large
+	if !p.Full {
 		p.Pages = slices.DeleteFunc(slices.Clone(c.Pages), func(now core.Page) bool {
 			return slices.ContainsFunc(old.Pages, func(was core.Page) bool { return samePage(was, now) })
 		})
@@ -40,7 +41,8 @@ func (m Model) Put(c core.StoredCopy) core.Put {
 			p.Removed = append(p.Removed, was.Name)
 		}
 	}
-	if m[c.Key] = c; !p.After.Exists {
+	m[c.Key] = c
+	if !p.After.Exists {
 		delete(m, c.Key)
 	}
 	return p
@@ -121,9 +123,11 @@ func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) err
 		var got []core.Position
 		var wrong error
 		err := s.Scan(0, x, from, to, func(e *core.Entry) bool {
-			if got = append(got, e.Position); x == core.ByToken {
+			got = append(got, e.Position)
+			if x == core.ByToken {
 				pages, err := e.Copy.ReadPages()
-				if wrong = err; err == nil && (e.Meta != m[e.Key].Meta || !slices.EqualFunc(pages, m[e.Key].Pages, samePage)) {
+				wrong = err
+				if err == nil && (e.Meta != m[e.Key].Meta || !slices.EqualFunc(pages, m[e.Key].Pages, samePage)) {
 					wrong = fmt.Errorf("a scan has another copy of %q than Get", e.Key)
 				}
 			}
@@ -143,7 +147,8 @@ func (m Model) diffIndex(s *store.Store, x core.Index, want []core.Position) err
 		if err := diffBackward(s, x, want); err != nil {
 			return err
 		}
-		from, to = want[len(want)/3], want[len(want)*2/3].At
+		from = want[len(want)/3]
+		to = want[len(want)*2/3].At
 		want = slices.DeleteFunc(want[len(want)/3:], func(p core.Position) bool { return p.At > to })
 	}
 	return nil

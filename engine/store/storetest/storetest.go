@@ -161,7 +161,8 @@ func placementIsKept(t *testing.T, open Open) {
 	if err := s.Apply(context.Background(), nil, &w); err != nil {
 		t.Fatal(err)
 	}
-	if _, start = again(t, open, s); !reflect.DeepEqual(start.Saved.Placement, &w) || !start.Saved.HasCopies {
+	_, start = again(t, open, s)
+	if !reflect.DeepEqual(start.Saved.Placement, &w) || !start.Saved.HasCopies {
 		t.Errorf("%+v", start.Saved)
 	}
 }
@@ -174,7 +175,8 @@ func changes(t *testing.T, open Open) {
 	for round := range uint64(60) {
 		puts := want.RandomPuts(r, round+1)
 		puts[0].Seq = round + 1
-		if apply(t, s, puts...); s.Written(0) != round+1 {
+		apply(t, s, puts...)
+		if s.Written(0) != round+1 {
 			t.Fatalf("got Written %d, want %d", s.Written(0), round+1)
 		}
 		if round%7 == 0 {

@@ -24,7 +24,8 @@ var accounts = actor.NewType("account", actor.Options[Account]{})
 
 func init() {
 	refund := actor.Handle(accounts, "refund", func(_ context.Context, a *Account, amount int) (actor.None, error) {
-		a.Balance, a.Paid = a.Balance+amount, a.Paid-1
+		a.Balance = a.Balance + amount
+		a.Paid = a.Paid - 1
 		return actor.None{}, nil
 	})
 	book := actor.Handle(accounts, "book", func(_ context.Context, a *Account, amount int) (actor.None, error) {
@@ -32,14 +33,16 @@ func init() {
 			fmt.Fprintln(os.Stderr, "the amount is fatal")
 			os.Exit(1)
 		}
-		a.Balance, a.Received = a.Balance+amount, a.Received+1
+		a.Balance = a.Balance + amount
+		a.Received = a.Received + 1
 		return actor.None{}, nil
 	})
 	actor.Handle(accounts, "pay", func(ctx context.Context, a *Account, p Payment) (actor.None, error) {
 		if p.Amount == FatalAmount {
 			return actor.None{}, actor.Send(ctx, book, p.To, p.Amount)
 		}
-		a.Balance, a.Paid = a.Balance-p.Amount, a.Paid+1
+		a.Balance = a.Balance - p.Amount
+		a.Paid = a.Paid + 1
 		return actor.None{}, actor.Send(ctx, book, p.To, p.Amount, actor.OnFailure(refund))
 	})
 }

@@ -111,7 +111,9 @@ var readers = actor.NewType("reader", actor.Options[reader]{Run: take})
 
 func init() {
 	actor.Handle(readers, "start", func(_ context.Context, s *reader, o Order) (actor.None, error) {
-		s.Rows, s.Batch, s.Off = o.Rows, o.Batch, false
+		s.Rows = o.Rows
+		s.Batch = o.Batch
+		s.Off = false
 		return actor.None{}, nil
 	})
 	actor.Handle(readers, "stop", func(_ context.Context, s *reader, _ actor.None) (actor.None, error) {

@@ -89,7 +89,8 @@ func binaries() string {
 // user postgres, or else nobody.
 func (s *Server) prepare() error {
 	var err error
-	if s.dir, err = os.MkdirTemp("", "pg"); err != nil || os.Geteuid() != 0 {
+	s.dir, err = os.MkdirTemp("", "pg")
+	if err != nil || os.Geteuid() != 0 {
 		return err
 	}
 	u, err := user.Lookup("postgres")
@@ -130,7 +131,8 @@ func (s *Server) Run() error {
 	// and no test needs that.
 	cmd := s.command("postgres", "-D", s.data(), "-k", s.dir, "-p", port,
 		"-c", "listen_addresses=", "-c", "fsync=off", "-c", "shared_buffers=32MB")
-	cmd.Stdout, cmd.Stderr = &s.output, &s.output
+	cmd.Stdout = &s.output
+	cmd.Stderr = &s.output
 	dieWithParent(cmd.SysProcAttr) // a killed test cannot stop the server itself
 	started, ended := make(chan error, 1), make(chan struct{})
 	go func() {
@@ -146,7 +148,8 @@ func (s *Server) Run() error {
 	if err := <-started; err != nil {
 		return err
 	}
-	s.cmd, s.ended = cmd, ended
+	s.cmd = cmd
+	s.ended = ended
 	for limit := time.After(startLimit); ; {
 		if s.answers() {
 			return nil
