@@ -243,7 +243,7 @@ func planChecks(p *membership.Placement, s Status, q admin.ChangeRequest, target
 	for _, id := range q.Add {
 		m, ok := p.Member(id)
 		out.require("registered "+id, ok && m.Incarnation != 0, "member %s has not registered; start it first", id)
-		out.require("up "+id, !m.Down, "member %s is down; it eligible not fill its ranges", id)
+		out.require("up "+id, !m.Down, "member %s is down; it could not fill its ranges", id)
 	}
 	out = append(out, quorumChecks(p, q, target)...)
 	for _, x := range p.MissingTypes(membership.ChangeCommand{Add: q.Add, Remove: q.Remove}) {

@@ -307,14 +307,14 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 		_, isActive := e.State.Get(core.ActivePage)
 		t.stop = e.First && !isActive
 		return nil, nil
-	case holdsMethod:
+	case holdsMethod: // another key wants a unique value that this one has claimed
 		return i.holds(e)
 	case doneMethod: // stopping removes the @active marker, so the sweep does not restart Run
 		t.stop = true
 		return nil, nil
-	case doMethod:
+	case doMethod: // Self.Do, through which Run changes the state
 		return nil, i.h.runJob(ctx, i, e.Body, state)
-	case timerMethod, pollMethod:
+	case timerMethod, pollMethod: // the timer of a write, and that of a query
 		return i.runTimerHandler(ctx, e.Body)
 	}
 	m := i.d.methods[e.Method]
