@@ -16,7 +16,7 @@ import (
 
 var (
 	start   = flag.Uint64("start", 4, "first seed")
-	seeds   = flag.Uint64("seeds", 4, "number of seeds")
+	seeds   = flag.Uint64("seeds", 0, "number of seeds; 0: those of the gate")
 	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
 	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
 	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")
@@ -30,15 +30,27 @@ const (
 	minIdleSpeedup = 60
 )
 
+// gateSeeds draw rollouts, a declared loss, removals, a full disk and low limits. They make few
+// calls; a seed with many takes ten times as long.
+var gateSeeds = []uint64{4, 6, 7, 9}
+
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
-	began := time.Now()
-	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
+	run := func(seed uint64) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := NewScript(seed)
 			s.Rest = cmp.Or(*rest, s.Rest)
 			runScript(t, s)
 		})
+	}
+	if *seeds == 0 {
+		for _, seed := range gateSeeds {
+			run(seed)
+		}
+	}
+	began := time.Now()
+	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
+		run(seed)
 	}
 }
 
