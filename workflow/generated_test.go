@@ -390,6 +390,8 @@ func (s *scenario) checkSignal(h workflow.History, i int) {
 	var isRight bool
 	switch {
 	case seen > 1 || seen == 1 && !isTaken || isTaken && isListed:
+	case errors.Is(err, rpc.ErrUnknownOutcome): // a crash has hidden the answer, so nothing was acknowledged
+		isRight = s.hasRollout
 	case errors.Is(err, workflow.ErrEnded), errors.Is(err, rpc.ErrOverloaded) && !s.isHealthy:
 		isRight = !isTaken
 	case err == nil && i%3 == 0:
