@@ -90,7 +90,7 @@ func (c *rpcFilter) serveConn(from *inboundConn) {
 			if !c.authorize(from) {
 				return
 			}
-			// Raft would panic on a malformed message, or store it for good.
+			// Raft would panic on a malformed message, or store it permanently.
 			if err := c.validateRPC(from.Member(), &rpc); err != nil {
 				c.logRefusal(from.Member(), err)
 				refuse(rpc, err)

@@ -144,7 +144,7 @@ func (p *draft) setSchema(typ string, version int) {
 	schemas[typ] = version
 	p.Schemas = schemas
 	// Claims do not protect the values of the former schema version any more. An owner that has not
-	// heard of that sees the new placement version in the answer to its claim, and gives up.
+	// heard of that sees the new placement version in the answer to its claim, and refuses the write.
 	if slices.ContainsFunc(p.Constraints, func(c Constraint) bool { return c.Type == typ }) {
 		p.Version = max(p.Version, p.old.Version+1)
 	}

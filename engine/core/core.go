@@ -212,7 +212,7 @@ func (c *Core) learn(in *PlacementChanged) {
 	old := c.Placement()
 	c.adopt(in.Placement)
 	formed := old != nil && len(old.Base) > 0
-	isSender := in.Lead && c.env.shard == 0 // the recipient gives a placement to all its shards
+	isSender := in.Lead && c.env.shard == 0 // the recipient passes a placement to all its shards
 	adopted := c.Placement() == in.Placement
 	if !isSender || !formed || !adopted || !isUrgent(old, in.Placement) {
 		return

@@ -115,7 +115,7 @@ func (o *owner) release(m *Message, b *Release) {
 	revision := o.cluster.placement.Revision
 	if !moved && b.Revision < revision {
 		// The sender's placement is outdated, so the activation stays. If the sender activates the
-		// key all the same, epochs decide which of the two commits.
+		// key anyway, epochs decide which activation commits.
 		o.cluster.pushPlacement(m.From)
 		o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
 		return

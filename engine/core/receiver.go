@@ -264,7 +264,7 @@ func (r *receiver) askSources(f *session) {
 	}
 }
 
-// expirePull gives up the pull in flight to src if it has timed out, so that it can be repeated.
+// expirePull abandons the pull in flight to src if it has timed out, so that it can be repeated.
 func (r *receiver) expirePull(src *sourceState) {
 	if src.pullSeq == 0 || r.env.now-src.pullSent <= transferTimeout(src.timeouts) {
 		return

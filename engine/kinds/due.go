@@ -55,7 +55,7 @@ const (
 )
 
 // DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep
-// deleted keys in the store, and fill their outboxes for good. A month outlasts an operator's
+// deleted keys in the store, and fill their outboxes permanently. A month outlasts an operator's
 // vacation.
 const DeadLetterTTL = 30 * 24 * time.Hour
 

@@ -78,7 +78,7 @@ type indexChange struct {
 	holders  sync.Map       // by number: a key that certainly has it
 }
 
-// changeIndexes runs a step in which the members' programs differ in their indexes. No such step gives up
+// changeIndexes runs a step in which the members' programs differ in their indexes. No such step drops
 // the constraint, so no duplicate may be acknowledged. It is the last step of its script.
 func (f *featureRun) changeIndexes(kind StepKind, first int) bool {
 	next := indexVersion{name: 1}
