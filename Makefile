@@ -31,9 +31,10 @@ export CHAINMAIL_SEED ?= 1
 export RAPID_SEED = $(CHAINMAIL_SEED)
 
 # These packages start first, so that none of them runs alone at the end.
-SLOWEST := ./integration/inprocess ./integration/whole ./engine/simtest
+SLOWEST := ./integration/inprocess ./integration/internal/whole ./integration/internal/simtest
 # These packages have no goroutines, no clock and no I/O.
-PURE := ./ring ./coordinator/membership ./engine/core ./engine/kinds ./engine/wire ./internal/detector
+PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./engine/dedup ./engine/due \
+	./engine/kinds ./engine/wire ./internal/detector
 # These packages start the goroutines of members and clients, and the tests of ./client run whole
 # members. With the race detector, virtual time is ten times slower, so the other packages that
 # test whole members are left to race-all.
@@ -61,14 +62,14 @@ build check test ci integration: export GOGC = 300
 check test: RUN_FLAGS =
 
 check: vet ## after each edit: format, vet, the pure packages, a few simulator seeds
-	$(GOTEST) -short $(PURE) ./engine/simtest
+	$(GOTEST) -short $(PURE) ./integration/internal/simtest
 
 # ./integration always runs, because go test cannot tell whether the binary that it builds has changed.
 test: ## before each commit: all packages, and one cluster of real processes
 	$(GOTEST) $(TIER) $(SLOWEST) $$($(GO) list ./... | grep -v '/integration$$')
 	$(GOTEST) $(TIER) -count=1 ./integration
 	cd bench && $(GOTEST) $(TIER) ./...
-	cd tracing && $(GOTEST) $(TIER) ./...
+	cd server/tracing && $(GOTEST) $(TIER) ./...
 
 ci: TIMED = RUN_FLAGS="-count=1 -exec \"'$(CURDIR)/.ci/timed'\""
 ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the race detector
@@ -90,7 +91,7 @@ vet: ## format and vet
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "run gofmt -w" $$unformatted; exit 1; }
 	$(GO) vet ./...
 	cd bench && $(GO) vet ./...
-	cd tracing && $(GO) vet ./...
+	cd server/tracing && $(GO) vet ./...
 
 lint: vet ## vet and staticcheck, and golangci-lint where it is installed
 	! grep -rn --include=\*.go --exclude-dir=testenv --exclude-dir=bench --exclude-dir=tickets "synctest.Test(" . # use testenv.VirtualTime
@@ -112,14 +113,14 @@ race: ## the short tests of the concurrent packages, with the race detector
 
 race-all: TIER =
 race-all: ## the gate's tests with the race detector, without real processes and the pure packages
-	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /simtest -e /engine/model -e /tickets)) ./integration/inprocess
-	$(GOTEST) -race -run 'TestSim$$' ./engine/simtest -seeds 30
+	$(GOTEST) -race $(TIER) $(filter-out $(shell $(GO) list $(PURE)),$(shell $(GO) list ./... | grep -v -e /integration -e /tickets)) ./integration/inprocess
+	$(GOTEST) -race -run 'TestSim$$' ./integration/internal/simtest -seeds 30
 
 packages integration-all: TIER = -tags nightly
 packages: PACKAGES_AT_ONCE = 2
 integration-all: TIMEOUT = 55m
 packages: ## all tests without real processes at full size, with PostgreSQL, Python and a browser
-	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/model -e /engine/core) ./integration/inprocess
+	$(GOTEST) $(TIER) $$($(GO) list ./... | grep -v -e /integration -e /engine/core) ./integration/inprocess ./integration/internal/simtest
 	$(GOTEST) $(TIER) ./engine/core # alone, because it measures processor time
 	cd bench && $(GOTEST) $(TIER) ./...
 
@@ -132,27 +133,27 @@ hundred: ## 50 members grow to 100, shrink, and lose a zone, in virtual time; ne
 SIMTEST := $(CURDIR)/bin/simtest
 
 simtest: # as a program its last line is that of the simulator
-	$(GO) test -c -o $(SIMTEST) ./engine/simtest
+	$(GO) test -c -o $(SIMTEST) ./integration/internal/simtest
 
 sim: simtest ## the simulator: make sim SEEDS=500 START=1
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds $(SEEDS) -start $(START)
+	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds $(SEEDS) -start $(START)
 
 WHOLETEST := $(CURDIR)/bin/wholetest
 
 wholetest:
-	$(GO) test -c -o $(WHOLETEST) ./integration/whole
+	$(GO) test -c -o $(WHOLETEST) ./integration/internal/whole
 
 whole: wholetest ## whole members, work and faults drawn from seeds: make whole SEEDS=500 START=1 WHOLE_FOR=5m
-	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds $(SEEDS) -start $(START) -for $(WHOLE_FOR)
+	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds $(SEEDS) -start $(START) -for $(WHOLE_FOR)
 
 planted: simtest ## the simulator against every planted bug, up to 2,000 seeds each; writes docs/planted.md
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
+	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
 
 planted-known: simtest ## the same, with the seeds of docs/planted.md first
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -known
+	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -known
 
 model: ## the rules for one key, searched by spin: what must hold, and the variants that must fail
-	CI=true $(GO) test -tags nightly ./engine/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
+	CI=true $(GO) test -tags nightly ./integration/model -count=1 -timeout 60m -v -run 'TestModel$$' $(MODEL)
 
 # Go's fuzzer sometimes reports the end of -fuzztime as a failure, with a bare "context deadline exceeded".
 # What a target reports always begins with a file and a line.
@@ -168,13 +169,13 @@ fuzz: ## every fuzz target for FUZZTIME
 
 soak: export CHAINMAIL_SEED = $(RANDOM_START)
 soak: simtest wholetest ## hours: whole members and the simulator for DURATION each, then the rest at its largest
-	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
-	cd integration/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
+	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
+	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds 3 -start $(RANDOM_START) -rest 48h
 	$(MAKE) planted-known
-	cd engine/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
+	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestSim$$' -seeds 1000000000 -start $(RANDOM_START) -for $(DURATION)
 	$(MAKE) model
-	$(GO) test -tags soak -count=1 -timeout 0 ./engine/model -v -run 'TestModel$$' -soak
-	$(GO) test -tags soak -count=1 -timeout 0 ./engine/simtest -upgrades 500
+	$(GO) test -tags soak -count=1 -timeout 0 ./integration/model -v -run 'TestModel$$' -soak
+	$(GO) test -tags soak -count=1 -timeout 0 ./integration/internal/simtest -upgrades 500
 	$(MAKE) packages TIER='-tags soak' TIMEOUT=0
 	$(MAKE) race-all TIER='-tags soak' TIMEOUT=0
 	$(MAKE) integration-all TIER='-tags soak -count=3' TIMEOUT=0

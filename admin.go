@@ -5,7 +5,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/report"
 )
@@ -146,7 +146,7 @@ func (o operator) Conflicts() (out []admin.Conflict) {
 }
 
 func (o operator) Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error) {
-	c := calls.Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}}}
+	c := calls.Call{Request: protocol.Request{Key: protocol.Key{Type: typ, Name: key}}}
 	r, err := calls.Restore(ctx, o.n.caller, c, pages, overwrite)
 	return admin.Restored(r), err
 }

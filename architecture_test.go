@@ -49,15 +49,13 @@ var direction = []struct{ pkg, not, why string }{
 	{"./client", "github.com/prometheus", "clients have no metrics of members"},
 	{"./client", "database/sql", "clients need neither a log nor a store"},
 	{".", "./internal/testenv", "programs that embed the package get no test code"},
-	{"./command", "./internal/testenv", "programs that embed the package get no test code"},
-	{".", "./command", "embedders do not get the command"},
-	{".", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
-	{".", "./metrics", "only programs that import metrics export them"},
-	{".", "./internal/api", "only applications that import httpapi get the HTTP API"},
-	{"./httpapi", "./command", "the HTTP API does not need the command"},
-	{"./httpapi", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
-	{"./command", "github.com/jackc/pgx/v5", "only programs that import store/postgres get the driver"},
-	{"./command", "./command/demo", "only programs that import command/demo get the demo and its data"},
+	{"./server", "./internal/testenv", "programs that embed the package get no test code"},
+	{".", "./server", "embedders get the command, the HTTP API and metrics only if they import them"},
+	{".", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
+	{"./server/httpapi", "github.com/spf13/cobra", "the HTTP API does not need the command"},
+	{"./server/httpapi", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
+	{"./server", "github.com/jackc/pgx/v5", "only programs that import engine/store/postgres get the driver"},
+	{"./server", "./cmd", "only the command cluster has the demo and its data"},
 	{"./cmd/cluster", "./integration", "tests are no part of the command"},
 	{"./cmd/cluster", "./examples", "examples are there to be changed"},
 	{".", "github.com/hashicorp/hcl/v2", "files are the command's"},
@@ -69,27 +67,28 @@ var layers = []string{
 	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema " +
 		"internal/syncx internal/watchdog",
 	"internal/view",
-	"admin engine/core internal/disk internal/rings internal/snapshot",
-	"command/certs engine/kinds engine/store internal/pki internal/upgrade",
+	"admin engine/protocol internal/disk internal/rings internal/snapshot internal/process internal/subcommand",
+	"engine/core engine/dedup engine/due engine/store internal/pki internal/pki/certs internal/upgrade",
+	"engine/kinds",
 	"coordinator/membership engine/store/pebble engine/store/postgres engine/wire engine/messages internal/changes",
 	"coordinator/msgpack",
-	"coordinator engine internal/calls store/postgres",
+	"coordinator engine internal/calls",
 	"internal/host",
 	"actor internal/report",
 	"actor/counter actor/cron actor/kv actor/lock actor/queue internal/member topic workflow",
 	". client",
-	"chainmailtest command/internal/config internal/api metrics",
-	"command/internal/subcommand httpapi internal/process internal/rows",
-	"command command/demo/load command/demo/navaids",
-	"command/demo",
+	"chainmailtest server/internal/config server/api server/metrics",
+	"server/httpapi server/rows",
+	"server cmd/cluster/demo/load cmd/cluster/demo/navaids",
+	"cmd/cluster/demo",
 	"cmd/cluster",
 }
 
 // hidden lists packages of lower layers that a package must not import directly.
 var hidden = map[string]string{
-	"internal/calls": "engine coordinator",
-	"internal/host":  "engine coordinator",
-	"actor":          "engine engine/core engine/kinds coordinator",
+	"internal/calls": "engine engine/core coordinator",
+	"internal/host":  "engine engine/core coordinator",
+	"actor":          "engine engine/core engine/protocol engine/kinds engine/dedup engine/due coordinator",
 }
 
 func TestLayers(t *testing.T) {
@@ -101,7 +100,7 @@ func TestLayers(t *testing.T) {
 		}
 	}
 	module := reflect.TypeFor[Node]().PkgPath()
-	forTests := regexp.MustCompile(`^(examples|integration|internal/testenv|engine/(model|simtest))|/(storetest|pgtest)$`)
+	forTests := regexp.MustCompile(`^(examples|integration|internal/testenv)|/(storetest|pgtest)$`)
 	for _, line := range list(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...") {
 		var own []string // the package, and those of this module that it imports
 		for _, p := range strings.Fields(line) {
@@ -155,6 +154,11 @@ func TestImports(t *testing.T) {
 		names := strings.Fields(strings.ReplaceAll(" "+line, " "+module, " ."))
 		deps[names[0]] = names
 	}
+	for pkg, imports := range deps {
+		if strings.HasPrefix(pkg, "./internal/") && slices.Contains(imports, ".") {
+			t.Errorf("%s imports the root package, which is above everything in internal/", pkg)
+		}
+	}
 	for _, d := range direction {
 		if deps[d.pkg] == nil {
 			t.Errorf("there is no package %s", d.pkg)
@@ -165,6 +169,25 @@ func TestImports(t *testing.T) {
 				t.Errorf("%s imports %s: %s", d.pkg, dep, d.why)
 			}
 		}
+	}
+}
+
+// The picture at the top of docs/architecture.md shows exactly the top-level directories.
+func TestPictureMatchesDirectories(t *testing.T) {
+	files, err := exec.Command("git", "ls-files").Output()
+	if err != nil {
+		t.Skipf("not a clone: %v", err)
+	}
+	find := func(pattern, text string) []string {
+		found := regexp.MustCompile(pattern).FindAllString(text, -1)
+		slices.Sort(found)
+		return slices.Compact(found)
+	}
+	picture := strings.Split(readFile(t, "docs/architecture.md"), "```")[1]
+	got := find(`\w+/`, picture)
+	want := find(`(?m)^\w+/`, string(files))
+	if !slices.Equal(got, want) {
+		t.Errorf("the picture shows %v, want %v", got, want)
 	}
 }
 

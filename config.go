@@ -19,8 +19,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/disk"
 	"chainmail/internal/host"
@@ -192,11 +192,11 @@ type raftTuning = coordinator.Tuning
 
 // MaxMessage is the maximum size in bytes of a message, an answer, or a key's state. No member can
 // be configured to allow more.
-const MaxMessage = core.MaxStateBytes
+const MaxMessage = protocol.MaxStateBytes
 
 // The transport must be able to carry the largest message between members. If it cannot, this line
 // does not compile.
-const _ = uint(transport.MaxPayload - core.MaxMessageBytes)
+const _ = uint(transport.MaxPayload - protocol.MaxMessageBytes)
 
 // TLS names the files of a member's certificate. Without them, members use plain TCP. That is
 // allowed only if BindAddr, Advertise and RetryJoin are loopback addresses, so that no other
@@ -220,7 +220,7 @@ const TLSInsecure = "insecure"
 const (
 	StoreMemory   = "memory"
 	StorePebble   = "pebble"   // files in DataDir
-	StorePostgres = "postgres" // the database of StoreDSN, with one schema for each member; import package store/postgres, too
+	StorePostgres = "postgres" // the database of StoreDSN, with one schema for each member; import package engine/store/postgres, too
 )
 
 const (
@@ -267,7 +267,7 @@ func (c *Config) Check() error {
 	case (c.Store == StorePostgres) != (c.StoreDSN != ""):
 		return bad("store %q and a dsn need each other", StorePostgres)
 	case c.Store == StorePostgres && store.Postgres == nil:
-		return bad(`store %q is not part of this program; add this import to it: _ "chainmail/store/postgres"`, StorePostgres)
+		return bad(`store %q is not part of this program; add this import to it: _ "chainmail/engine/store/postgres"`, StorePostgres)
 	case c.BootstrapExpect < 0 || c.BootstrapExpect > 0 && c.BootstrapExpect%2 == 0:
 		return bad("bootstrap_expect is %d; use an odd number of voters, or 0", c.BootstrapExpect)
 	case c.BootstrapExpect > 1 && len(c.RetryJoin) == 0:

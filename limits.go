@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/transport"
 )
 
@@ -48,7 +48,7 @@ type namedLimit struct {
 }
 
 func (l *Limits) all() []namedLimit {
-	c, t := core.DefaultLimits, transport.DefaultLimits
+	c, t := protocol.DefaultLimits, transport.DefaultLimits
 	return []namedLimit{
 		{"max_message", &l.State, c.State}, {"queued_messages", &l.Queued, c.Queued},
 		{"queued_bytes", &l.QueuedBytes, c.QueuedBytes}, {"mailbox", &l.Mailbox, c.Mailbox},
@@ -78,8 +78,8 @@ func (l Limits) check() error {
 	return nil
 }
 
-func (l Limits) core() core.Limits {
-	return core.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate}
+func (l Limits) core() protocol.Limits {
+	return protocol.Limits{Queued: l.Queued, QueuedBytes: l.QueuedBytes, Mailbox: l.Mailbox, State: l.State, Starts: l.ActivationRate}
 }
 
 func (l Limits) transport() transport.Limits {

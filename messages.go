@@ -8,8 +8,8 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/report"
 )
@@ -44,7 +44,7 @@ func (d delivery) List(ctx context.Context, q admin.MessageQuery) (admin.Message
 	return d.n.reporter.ListMessages(ctx, q)
 }
 
-func keyOf(a admin.Address) core.Key { return core.Key{Type: a.Type, Name: a.Key} }
+func keyOf(a admin.Address) protocol.Key { return protocol.Key{Type: a.Type, Name: a.Key} }
 
 func (d delivery) Retry(ctx context.Context, from admin.Address, id string) error {
 	return d.ask(ctx, "retry", messages.Retry(keyOf(from), id))
@@ -58,7 +58,7 @@ func (d delivery) DiscardQueue(ctx context.Context, from, to admin.Address) erro
 	return d.ask(ctx, "discard", messages.DiscardQueue(keyOf(from), keyOf(to)))
 }
 
-func (d delivery) ask(ctx context.Context, shown string, q core.Request) error {
+func (d delivery) ask(ctx context.Context, shown string, q protocol.Request) error {
 	_, err := d.n.caller.Do(ctx, calls.Call{Request: q, Shown: shown})
 	return err
 }

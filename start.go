@@ -18,6 +18,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/store/pebble"
 	"chainmail/internal/calls"
@@ -316,7 +317,7 @@ func (n *parts) memoryLimit() int64 {
 
 // coreLimits returns the current resource limits of the engine's cores, including the size of
 // their key cache.
-func (n *parts) coreLimits() core.Limits {
+func (n *parts) coreLimits() protocol.Limits {
 	l := n.limits.Load().core()
 	l.CacheBytes = int(n.memoryLimit()/keyCacheDivisor) + 1
 	return l
@@ -336,7 +337,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}
 	if err == nil {
-		n.store, start, err = store.Open(ctx, backend, owner, core.Shards)
+		n.store, start, err = store.Open(ctx, backend, owner, protocol.Shards)
 	}
 	return start, err
 }
@@ -347,7 +348,7 @@ type watchedStore struct {
 	n *parts
 }
 
-func (s watchedStore) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+func (s watchedStore) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
 	if s.n.cfg.Store == StoreMemory {
 		return s.Store.Apply(ctx, puts, placement)
 	}

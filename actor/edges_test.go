@@ -14,7 +14,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -79,7 +79,7 @@ func TestRefusedWriteForgetsNoRequest(t *testing.T) {
 		alone(t, nil, nil, func(t *testing.T, n *chainmail.Node) {
 			kv, ctx := n.KV(), t.Context()
 			put := func(i int) { // as the library retries it
-				q := core.Request{Key: core.Key{Type: "kv", Name: "k"}, Method: "put", Body: fmt.Append(nil, i),
+				q := protocol.Request{Key: protocol.Key{Type: "kv", Name: "k"}, Method: "put", Body: fmt.Append(nil, i),
 					RequestID: fmt.Sprint("id", i)}
 				calls.Of(n).Do(ctx, calls.Call{Request: q})
 			}

@@ -12,7 +12,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -308,13 +308,13 @@ func TestAnswerCannotBeDecoded(t *testing.T) {
 		_, errs["Ask with a key"] = write.Ask(ctx, c, "k", actor.None{}, rpc.WithIdempotencyKey("id"))
 		m := host.TypeOf(typ).Method("write")
 		_, errs["AskJSON"] = m.AskJSON(ctx, calls.Of(c), m.Call("k", nil))
-		var own *core.AppError
+		var own *protocol.AppError
 		for way, err := range errs {
-			if !errors.Is(err, rpc.ErrUnknownOutcome) || calls.AppCode(err) != core.AppUnknown {
+			if !errors.Is(err, rpc.ErrUnknownOutcome) || calls.AppCode(err) != protocol.AppUnknown {
 				t.Errorf("%s: %v", way, err)
 			}
 		}
-		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != core.AppBadBody {
+		if _, err := read.Ask(ctx, c, "k", actor.None{}); !errors.As(err, &own) || own.Code != protocol.AppBadBody {
 			t.Errorf("a query: %v", err)
 		}
 	})

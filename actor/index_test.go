@@ -19,7 +19,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -424,7 +424,7 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 		if got := unavailable(); got != 0 {
 			t.Errorf("got %v failed calls in the metrics, want none for the client's automatic retries", got)
 		}
-		if rest := must(n.List(ctx, q)).Items; len(rest) != 1 || rest[0].Pages[core.TermPrefix+core.Term("mail", "n")] == nil {
+		if rest := must(n.List(ctx, q)).Items; len(rest) != 1 || rest[0].Pages[protocol.TermPrefix+protocol.Term("mail", "n")] == nil {
 			t.Errorf("got %v, want only bob, with his first value", rest)
 		}
 	})

@@ -19,11 +19,11 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/internal/api"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/api"
 )
 
 // The earlier program keeps a balance as a number. The later one keeps it as text, which cannot read

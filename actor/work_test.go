@@ -14,7 +14,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -452,7 +452,7 @@ func TestLeaveInterrupts(t *testing.T) {
 		ctx, done := context.WithTimeout(t.Context(), 20*time.Second)
 		err := c.Node(0).Leave(ctx)
 		done()
-		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "waits", Name: key}.Hashed()+" (runs wait)") {
+		if err == nil || !strings.Contains(err.Error(), protocol.Key{Type: "waits", Name: key}.Hashed()+" (runs wait)") {
 			t.Errorf("a leave while a handler waits gives %v", err)
 		}
 		if c.Owner("waits", key) != 0 {

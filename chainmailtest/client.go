@@ -5,7 +5,7 @@ import (
 
 	"chainmail/client"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	actorhost "chainmail/internal/host"
 )
@@ -39,7 +39,7 @@ type survivingSender struct {
 	member anyMember
 }
 
-func (s survivingSender) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+func (s survivingSender) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
 	m := calls.Called(&c.Request)
 	isJob := m.Type == actorhost.CronType // its method may be private
 	if isJob || membership.IsPrivate(s.Placement(), m.Type, m.Method) {

@@ -14,7 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/report"
 	"chainmail/rpc"
@@ -263,7 +263,7 @@ type handle = calls.Handle
 // anyMember sends each call of a test through the next running member, in round-robin order.
 type anyMember struct{ c *Cluster }
 
-func (a anyMember) Do(ctx context.Context, c calls.Call) (core.Result, error) {
+func (a anyMember) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
 	return calls.Of(a.c.Any()).Do(ctx, c)
 }
 

@@ -13,8 +13,8 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	actors "chainmail/internal/host"
 	"chainmail/internal/report"
@@ -58,16 +58,16 @@ func (c *Cluster) Now() time.Time { return c.clock.Wall() }
 // waits for two equal ones.
 func (c *Cluster) awaitIdle() (next time.Time) {
 	c.t.Helper()
-	var before map[core.Key]string
+	var before map[protocol.Key]string
 	began := time.Now()
 	c.until("workflows and durable messages are idle", func(ctx context.Context) error {
 		calls.Sleep(ctx, time.Since(began)/8) // listings are slow, so a long wait takes few
-		stamps, due, err := c.listIdleKeys(ctx)
+		stamps, dueAt, err := c.listIdleKeys(ctx)
 		if err == nil && (before == nil || !maps.Equal(stamps, before)) {
 			err = errors.New("keys are still being written")
 		}
 		before = stamps
-		next = due
+		next = dueAt
 		return err
 	})
 	return next
@@ -76,8 +76,8 @@ func (c *Cluster) awaitIdle() (next time.Time) {
 // listIdleKeys fails if any key has work to do now. Otherwise it returns the earliest time at
 // which work is due, and the stamps of all workflow runs and keys with scheduled work, so that the
 // caller can tell whether they still change.
-func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string, next time.Time, _ error) {
-	n, now, stamps := c.Any(), c.Now(), map[core.Key]string{}
+func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[protocol.Key]string, next time.Time, _ error) {
+	n, now, stamps := c.Any(), c.Now(), map[protocol.Key]string{}
 	for _, typ := range report.StoredTypes(coordinator.Of(n).Placement()) {
 		isWorkflow := slices.ContainsFunc(c.opts.Types, func(t actor.Registered) bool {
 			return t.Name() == typ && actors.TypeOf(t).IsWorkflow()
@@ -89,18 +89,18 @@ func (c *Cluster) listIdleKeys(ctx context.Context) (stamps map[core.Key]string,
 			}
 			for _, x := range page.Items {
 				for name, data := range x.Pages {
-					due := kinds.WallIn(data).Time()
+					dueAt := due.WallIn(data).Time()
 					switch {
-					case name == core.ActivePage && isWorkflow, strings.HasPrefix(name, core.PendingPrefix),
-						name == core.DuePage && !due.After(now):
+					case name == protocol.ActivePage && isWorkflow, strings.HasPrefix(name, protocol.PendingPrefix),
+						name == protocol.DuePage && !dueAt.After(now):
 						return nil, next, fmt.Errorf("%s/%s has the page %s", typ, x.Key, name)
-					case name == core.DuePage && (next.IsZero() || due.Before(next)):
-						next = due
+					case name == protocol.DuePage && (next.IsZero() || dueAt.Before(next)):
+						next = dueAt
 					}
 				}
 				q.After = x.Key
-				if isWorkflow || x.Pages[core.DuePage] != nil {
-					stamps[core.Key{Type: typ, Name: x.Key}] = x.Stamp
+				if isWorkflow || x.Pages[protocol.DuePage] != nil {
+					stamps[protocol.Key{Type: typ, Name: x.Key}] = x.Stamp
 				}
 			}
 			more = page.More

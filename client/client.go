@@ -15,7 +15,7 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/counter"
 	"chainmail/actor/kv"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/logging"
 	"chainmail/internal/pki"
@@ -104,7 +104,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	if _, bound := ctx.Deadline(); !bound {
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
+		ctx, done = context.WithTimeout(ctx, protocol.DefaultTimeout)
 		defer done()
 	}
 	if err := m.find(ctx); err != nil {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/transport"
@@ -87,7 +87,7 @@ func connect(name string, cfg Config, tc transport.Config) (*members, error) {
 
 // now returns the client's monotonic time, which is sent to members. They use it only to measure
 // how long a message was in transit.
-func (m *members) now() core.Time { return core.Time(time.Since(m.began)) }
+func (m *members) now() protocol.Time { return protocol.Time(time.Since(m.began)) }
 
 func (m *members) identity() transport.Identity {
 	id := transport.Identity{ClusterID: m.want, Member: m.name, Incarnation: m.startID, Start: m.startID, Clock: uint64(m.now())}
@@ -320,26 +320,26 @@ func (m *members) catchUp() {
 
 // Exchange sends a message to the owner of its key and waits for the answer. If the owner is
 // unreachable, it sends the message to another member, which forwards it.
-func (m *members) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+func (m *members) Exchange(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error {
 	return m.route(ctx, &call{Request: q, first: first, result: r, id: m.id.Add(1)})
 }
 
 // Tell sends a one-way message towards the owner of its key, and waits only until a member has
 // accepted it.
-func (m *members) Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+func (m *members) Tell(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error {
 	err := m.route(ctx, &call{Request: q, first: first, result: r})
-	if r.Code == core.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
-		*r = core.Result{}
+	if r.Code == protocol.CodeUnknownOutcome { // Tell is at-most-once, so a loss is no error
+		*r = protocol.Result{}
 	}
 	return err
 }
 
 // call is a client's message to an actor while it is being sent, with its deadline and result.
 type call struct {
-	*core.Request
-	first    time.Time    // see calls.Call.First
-	result   *core.Result // of the last attempt
-	id       uint64       // 0: nobody waits for its result
+	*protocol.Request
+	first    time.Time        // see calls.Call.First
+	result   *protocol.Result // of the last attempt
+	id       uint64           // 0: nobody waits for its result
 	deadline time.Time
 	bound    bool // deadline comes from the caller's context
 }
@@ -354,12 +354,12 @@ func (c *call) expired(ctx context.Context) bool {
 func (m *members) route(ctx context.Context, c *call) error {
 	c.deadline, c.bound = ctx.Deadline()
 	if !c.bound {
-		c.deadline = time.Now().Add(core.DefaultTimeout)
+		c.deadline = time.Now().Add(protocol.DefaultTimeout)
 	}
 	if m.ctx.Err() == nil && m.try(ctx, m.view.Load(), c) {
 		return nil
 	}
-	c.result.Code = core.CodeRedirect
+	c.result.Code = protocol.CodeRedirect
 	return m.ctx.Err()
 }
 
@@ -367,7 +367,7 @@ func (m *members) route(ctx context.Context, c *call) error {
 // It reports whether c.result is final.
 func (m *members) try(ctx context.Context, v *view, c *call) bool {
 	owner := v.target(c.Request)
-	*c.result = core.Result{Code: core.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
+	*c.result = protocol.Result{Code: protocol.CodeUnavailable, Version: v.Version, Text: "no member could be reached"}
 	if x := v.members[owner]; x != nil && x.Address != "" && !m.avoids(owner) && m.send(ctx, x, c) {
 		return true
 	}
@@ -384,7 +384,7 @@ func (m *members) try(ctx context.Context, v *view, c *call) bool {
 // explainConflicts detects whether a message found no member because addresses now belong to a
 // different cluster, and if so says that in r. If all addresses that this client knows do, it
 // rejects the message and returns true.
-func (m *members) explainConflicts(v *view, r *core.Result) bool {
+func (m *members) explainConflicts(v *view, r *protocol.Result) bool {
 	others := m.t.Conflicts()
 	if len(others) == 0 {
 		return false
@@ -399,7 +399,7 @@ func (m *members) explainConflicts(v *view, r *core.Result) bool {
 			return false
 		}
 	}
-	r.Code = core.CodeRejected
+	r.Code = protocol.CodeRejected
 	return true
 }
 
@@ -460,25 +460,25 @@ func (m *members) send(ctx context.Context, to *membership.Member, c *call) (acc
 		*c.result, accepted = m.failed(to, err, c.expired(ctx))
 		return accepted
 	}
-	return c.result.Code != core.CodeClosing
+	return c.result.Code != protocol.CodeClosing
 }
 
 // encode appends the request for c to dst. The message header omits the sender and the receiver,
 // because both are known from the handshake.
 func (m *members) encode(dst []byte, c *call) []byte {
 	now := m.now()
-	a := &core.Ask{ID: c.id, Request: *c.Request, Deadline: core.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
+	a := &protocol.Ask{ID: c.id, Request: *c.Request, Deadline: protocol.Time(margin(c.deadline.Sub(m.began) - time.Duration(now)))}
 	a.Path = nil // the call chain, if any, belongs to another cluster
 	if !c.first.IsZero() {
 		a.Tried = max(time.Since(c.first), 1)
 	}
-	return wire.Append(append(dst, m.token...), []core.Message{{Sent: now, Body: a}}, 0)
+	return wire.Append(append(dst, m.token...), []protocol.Message{{Sent: now, Body: a}}, 0)
 }
 
 // failed converts the error of a request to a member into the call's result. accepted is false if
 // another member should be tried. The argument late means that the call was canceled or timed out.
 // The member may be healthy then, so it is not marked as unresponsive.
-func (m *members) failed(to *membership.Member, err error, late bool) (r core.Result, accepted bool) {
+func (m *members) failed(to *membership.Member, err error, late bool) (r protocol.Result, accepted bool) {
 	r.Version = m.view.Load().Version
 	var remote *transport.RemoteError
 	switch {
@@ -487,23 +487,23 @@ func (m *members) failed(to *membership.Member, err error, late bool) (r core.Re
 		if !late {
 			m.avoid(to.ID)
 		}
-		r.Code, r.Text = core.CodeUnavailable, err.Error()
+		r.Code, r.Text = protocol.CodeUnavailable, err.Error()
 		return r, false
 	case errors.As(err, &remote) && remote.Code == transport.ClientBusy:
-		r.Code = core.CodeOverloaded
+		r.Code = protocol.CodeOverloaded
 		r.Text = "member " + to.ID + ": " + remote.Text
 	case errors.As(err, &remote) && remote.Code == transport.ClientLost:
-		r.Code = core.CodeUnknownOutcome
+		r.Code = protocol.CodeUnknownOutcome
 		r.Text = "member " + to.ID + ": " + remote.Text
 	case errors.As(err, &remote), errors.Is(err, transport.ErrTooBig):
-		r.Code, r.Text = core.CodeRejected, err.Error()
+		r.Code, r.Text = protocol.CodeRejected, err.Error()
 	case errors.Is(err, transport.ErrBusy):
-		r.Code, r.Text = core.CodeOverloaded, err.Error()
+		r.Code, r.Text = protocol.CodeOverloaded, err.Error()
 	default:
 		if !late { // the connection was lost
 			m.avoid(to.ID)
 		}
-		r.Code, r.Text = core.CodeUnknownOutcome, fmt.Sprintf("member %s has not answered: %v", to.ID, err)
+		r.Code, r.Text = protocol.CodeUnknownOutcome, fmt.Sprintf("member %s has not answered: %v", to.ID, err)
 	}
 	return r, true
 }
@@ -514,8 +514,8 @@ func margin(left time.Duration) time.Duration { return left - min(left/8, 20*tim
 
 // answer decodes a member's answer into r. If it shows that the member has a newer placement, the
 // client fetches that in the background.
-func (m *members) answer(from string, b []byte, r *core.Result) error {
-	_, a, err := wire.ParseOne[*core.Answer](b)
+func (m *members) answer(from string, b []byte, r *protocol.Result) error {
+	_, a, err := wire.ParseOne[*protocol.Answer](b)
 	if err != nil {
 		return err
 	}

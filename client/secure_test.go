@@ -13,10 +13,10 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/client"
-	"chainmail/command/certs"
 	"chainmail/engine/kinds"
-	"chainmail/internal/api"
+	"chainmail/internal/pki/certs"
 	"chainmail/rpc"
+	"chainmail/server/api"
 	"chainmail/transport"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"chainmail/client"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/ring"
@@ -56,8 +56,8 @@ func onlyMember(t *testing.T, call func() (int64, error)) (addr string) {
 		if err != nil {
 			return nil, err
 		}
-		return wire.Append(nil, []core.Message{{Body: &core.Answer{ID: ms[0].Body.(*core.Ask).ID,
-			Result: core.Result{Body: kinds.AppendInt(nil, sum)}}}}, 0), nil
+		return wire.Append(nil, []protocol.Message{{Body: &protocol.Answer{ID: ms[0].Body.(*protocol.Ask).ID,
+			Result: protocol.Result{Body: kinds.AppendInt(nil, sum)}}}}, 0), nil
 	}
 	a, err := transport.New(transport.Config{Listener: l, Handler: listener{}, Resolve: func(string) (string, bool) { return "", false },
 		Identity: func() transport.Identity { return transport.Identity{Member: "a", Incarnation: 1} },
@@ -116,7 +116,7 @@ func TestMemberPanics(t *testing.T) {
 		t.Errorf("%d, %v", n, err)
 	}
 	panics.Store(1)
-	add := calls.Call{Request: core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add}}
+	add := calls.Call{Request: protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add}}
 	if _, err := calls.Of(x).Do(ctx, add); !errors.Is(err, rpc.ErrUnknownOutcome) || !strings.Contains(err.Error(), "a mistake") {
 		t.Errorf("without an idempotency key: %v", err)
 	}

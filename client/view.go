@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/ring"
 )
@@ -42,9 +42,9 @@ func newView(p *membership.Placement, seen calls.Seen, old *view) (*view, error)
 }
 
 // target returns the member that can answer a request without forwarding it, or "" if any can.
-func (v *view) target(q *core.Request) string {
+func (v *view) target(q *protocol.Request) string {
 	switch {
-	case q.Method == core.ChangesMethod:
+	case q.Method == protocol.ChangesMethod:
 		member, _, _ := calls.ParseChangesQuery(q.Body)
 		return member
 	case calls.IsScan(q.Method):
@@ -54,10 +54,10 @@ func (v *view) target(q *core.Request) string {
 }
 
 // owner returns the member that owns a key, or "" if there is none at the moment.
-func (v *view) owner(k core.Key) string {
+func (v *view) owner(k protocol.Key) string {
 	n := v.Count(k.Type)
 	if n == membership.Pinned {
-		return core.PinnedTo(k)
+		return protocol.PinnedTo(k)
 	}
 	token := ring.KeyToken(v.Ring.Hash, k.Type, k.Name)
 	if v.uniform {

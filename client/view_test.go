@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/ring"
 )
@@ -32,7 +32,7 @@ func TestViewKnowsOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 100 {
-			k := core.Key{Type: "t", Name: fmt.Sprint(i)}
+			k := protocol.Key{Type: "t", Name: fmt.Sprint(i)}
 			if got, want := v.owner(k), p.Owner(k.Type, v.keys.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), 3)); got != want {
 				t.Fatalf("%s: %s owns %s, want %s", name, got, k, want)
 			}

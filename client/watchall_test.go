@@ -20,7 +20,7 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/client"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
@@ -300,15 +300,15 @@ func TestScansAreAuthorized(t *testing.T) {
 		put(t, x, "mine/a", nil)
 		pulled(t, x.KV().WatchAll(t.Context(), "mine/"))()
 		poll, list := append(binenc.Append(nil, "m0"), 0, 0), []byte{0, 0, 0, 1}
-		for _, q := range []core.Request{
-			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: core.ListMethod, Body: list},
-			{Key: core.Key{Type: "counter", Name: "mine/"}, Method: core.ChangesMethod, Body: poll},
-			{Key: core.Key{Type: "kv", Name: "mine"}, Method: core.ListMethod, Body: list},
-			{Key: core.Key{Type: "kv"}, Method: core.ChangesMethod, Body: poll},
-			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: "@find:x", Body: list},
-			{Key: core.Key{Type: core.CallType, Name: "mine/"}, Method: core.ListMethod, Body: list},
-			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: core.ListMethod, Body: list[1:]},
-			{Key: core.Key{Type: "kv", Name: "mine/"}, Method: core.ChangesMethod},
+		for _, q := range []protocol.Request{
+			{Key: protocol.Key{Type: "counter", Name: "mine/"}, Method: protocol.ListMethod, Body: list},
+			{Key: protocol.Key{Type: "counter", Name: "mine/"}, Method: protocol.ChangesMethod, Body: poll},
+			{Key: protocol.Key{Type: "kv", Name: "mine"}, Method: protocol.ListMethod, Body: list},
+			{Key: protocol.Key{Type: "kv"}, Method: protocol.ChangesMethod, Body: poll},
+			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: "@find:x", Body: list},
+			{Key: protocol.Key{Type: protocol.CallType, Name: "mine/"}, Method: protocol.ListMethod, Body: list},
+			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: protocol.ListMethod, Body: list[1:]},
+			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: protocol.ChangesMethod},
 		} {
 			if _, err := calls.Of(x).Do(t.Context(), calls.Call{Request: q, ReadOnly: true}); !errors.Is(err, rpc.ErrRejected) {
 				t.Errorf("%s of %s: got %v, want ErrRejected", q.Method, q.Key, err)

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/rings"
 )
 
@@ -18,7 +19,7 @@ type assignments struct {
 // prebuild returns a copy of a placement with its rings and this member's ranges already computed,
 // so that no core has to do it. If a ring cannot be built, the core tries again and reports the
 // error.
-func (a *assignments) prebuild(given *core.Placement, member string) *core.Placement {
+func (a *assignments) prebuild(given *protocol.Placement, member string) *protocol.Placement {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.last, _ = core.Assign(given, member, a.last, rings.Get)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // maxInlineCalls is the maximum number of pending calls at which a new caller steps the core inline.
@@ -19,8 +20,8 @@ const maxInlineCalls = 2
 //
 // Failures are reported in the result's Code: CodeUnknownOutcome if ctx is done first, and
 // CodeOverloaded, immediately, if too many messages are queued on this member. The only error is
-// ErrClosed. If ctx has no deadline, the timeout is core.DefaultTimeout.
-func (e *Engine) Ask(ctx context.Context, q core.Request) (r core.Result, err error) {
+// ErrClosed. If ctx has no deadline, the timeout is protocol.DefaultTimeout.
+func (e *Engine) Ask(ctx context.Context, q protocol.Request) (r protocol.Result, err error) {
 	err = e.Exchange(ctx, &q, time.Time{}, &r)
 	return r, err
 }
@@ -28,7 +29,7 @@ func (e *Engine) Ask(ctx context.Context, q core.Request) (r core.Result, err er
 // Exchange sends a message to its actor, waits for the answer and stores it in *r. It fails as Ask
 // does, and retains neither pointer. The argument first is the time of the first attempt with q's
 // idempotency key; see core.Call.First.
-func (e *Engine) Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
 	}
@@ -58,8 +59,8 @@ func (e *Engine) Exchange(ctx context.Context, q *core.Request, first time.Time,
 	return nil
 }
 
-func (e *Engine) full() core.Result {
-	return core.Result{Code: core.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
+func (e *Engine) full() protocol.Result {
+	return protocol.Result{Code: protocol.CodeOverloaded, Text: "member " + e.cfg.Core.Self + " has too many messages waiting"}
 }
 
 // Start sends a message to its actor and reports the result through a callback, so that a remote
@@ -69,10 +70,10 @@ func (e *Engine) full() core.Result {
 // returns an error (ErrClosed), answer is not called.
 //
 // The call is only queued. Call Flush when no more calls are about to follow.
-func (e *Engine) Start(q *core.Request, first time.Time, left time.Duration, answer func(core.Result)) (cancel func(), err error) {
-	deadline := e.Now().Add(min(left, core.MaxWait))
+func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration, answer func(protocol.Result)) (cancel func(), err error) {
+	deadline := e.Now().Add(min(left, protocol.MaxWait))
 	in := e.input(q, first, deadline)
-	in.Afar = true
+	in.FromClient = true
 	w, shards := e.workerOf(in)
 	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
 	if id == 0 {
@@ -108,7 +109,7 @@ func (e *Engine) Flush() {
 // Tell sends a message to its actor, on whichever member owns it, without waiting. The actor does not
 // run the message after the deadline of ctx. Tell sets *r only if too many messages are queued. The
 // only error is ErrClosed.
-func (e *Engine) Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error {
+func (e *Engine) Tell(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error {
 	if e.ctx.Err() != nil {
 		return ErrClosed
 	}
@@ -123,11 +124,11 @@ func (e *Engine) Tell(ctx context.Context, q *core.Request, first time.Time, r *
 	return nil
 }
 
-func (e *Engine) deadline(ctx context.Context) core.Time {
+func (e *Engine) deadline(ctx context.Context) protocol.Time {
 	if d, ok := ctx.Deadline(); ok {
-		return e.Now().Add(min(time.Until(d), core.MaxWait))
+		return e.Now().Add(min(time.Until(d), protocol.MaxWait))
 	}
-	return e.Now().Add(core.DefaultTimeout)
+	return e.Now().Add(protocol.DefaultTimeout)
 }
 
 // inputs is a pool of the structs that carry callers' messages to a core. It saves an allocation
@@ -136,14 +137,14 @@ var inputs = sync.Pool{New: func() any { return new(core.Call) }}
 
 // reuse returns an answered call to the inputs pool if it has succeeded. After a failure, the core
 // may still refer to it.
-func reuse(in *core.Call, code core.Code) {
-	if code == core.CodeOK {
+func reuse(in *core.Call, code protocol.Code) {
+	if code == protocol.CodeOK {
 		*in = core.Call{}
 		inputs.Put(in)
 	}
 }
 
-func (e *Engine) input(q *core.Request, first time.Time, deadline core.Time) *core.Call {
+func (e *Engine) input(q *protocol.Request, first time.Time, deadline protocol.Time) *core.Call {
 	in := inputs.Get().(*core.Call)
 	in.Request, in.First, in.Deadline = *q, e.toEngineTime(first), deadline
 	return in
@@ -151,18 +152,18 @@ func (e *Engine) input(q *core.Request, first time.Time, deadline core.Time) *co
 
 // workerOf returns the worker that is responsible for a call, and the bit of its key's shard.
 func (e *Engine) workerOf(in *core.Call) (w *worker, shards uint64) {
-	shards = core.Takers(in, core.Shards)
+	shards = core.Takers(in, protocol.Shards)
 	return e.workers[bits.TrailingZeros64(shards)%len(e.workers)], shards
 }
 
 // toEngineTime converts the time of a first attempt to the engine's clock. A time in the future
 // counts as now.
-func (e *Engine) toEngineTime(first time.Time) core.Time {
+func (e *Engine) toEngineTime(first time.Time) protocol.Time {
 	if first.IsZero() {
 		return 0
 	}
-	ago := min(max(time.Since(first), 1), core.MaxWait)
-	return cmp.Or(e.Now()-core.Time(ago), -1)
+	ago := min(max(time.Since(first), 1), protocol.MaxWait)
+	return cmp.Or(e.Now()-protocol.Time(ago), -1)
 }
 
 // expiryScanInterval is the interval between scans for calls that the core has not answered in time.
@@ -174,7 +175,7 @@ const expiryScanInterval = 50 * time.Millisecond
 // the disk or has stopped. It scans periodically, because a timer per call would cost more than the
 // rest of the call.
 func (e *Engine) watch() {
-	gaveUp := core.Result{Code: core.CodeUnknownOutcome, Text: "the caller gave up: its context ended before the answer came"}
+	gaveUp := protocol.Result{Code: protocol.CodeUnknownOutcome, Text: "the caller gave up: its context ended before the answer came"}
 	tick := time.NewTicker(expiryScanInterval)
 	defer tick.Stop()
 	for {
@@ -185,7 +186,7 @@ func (e *Engine) watch() {
 			}
 		case <-e.ctx.Done():
 			for _, w := range e.workers {
-				w.calls.end(core.Result{Code: core.CodeUnknownOutcome, Text: "member " + e.cfg.Core.Self + " is closing"})
+				w.calls.end(protocol.Result{Code: protocol.CodeUnknownOutcome, Text: "member " + e.cfg.Core.Self + " is closing"})
 			}
 			return
 		}
@@ -202,13 +203,13 @@ type calls struct {
 }
 
 type openCall struct {
-	answer chan core.Result  // capacity 1, so that sending never blocks; nil if reply is used
-	reply  func(core.Result) // must not block
-	in     *core.Call        // set only if reply is
-	until  core.Time
+	answer chan protocol.Result  // capacity 1, so that sending never blocks; nil if reply is used
+	reply  func(protocol.Result) // must not block
+	in     *core.Call            // set only if reply is
+	until  protocol.Time
 }
 
-func (x openCall) end(r core.Result) {
+func (x openCall) end(r protocol.Result) {
 	if x.reply != nil {
 		reuse(x.in, r.Code)
 		x.reply(r)
@@ -240,14 +241,14 @@ func (c *calls) nextID() uint64 {
 
 // channel returns an empty channel on which a caller can wait for its answer. The channel comes
 // from a pool, to which the free method returns it.
-func (c *calls) channel() chan core.Result {
-	if answer, ok := c.spare.Get().(chan core.Result); ok {
+func (c *calls) channel() chan protocol.Result {
+	if answer, ok := c.spare.Get().(chan protocol.Result); ok {
 		return answer
 	}
-	return make(chan core.Result, 1)
+	return make(chan protocol.Result, 1)
 }
 
-func (c *calls) free(answer chan core.Result) { c.spare.Put(answer) }
+func (c *calls) free(answer chan protocol.Result) { c.spare.Put(answer) }
 
 // take removes a pending call from the table, so that nobody else can answer it. It reports
 // whether the call was still pending.
@@ -259,7 +260,7 @@ func (c *calls) take(id uint64) (x openCall, open bool) {
 	return x, open
 }
 
-func (c *calls) answer(id uint64, r core.Result) {
+func (c *calls) answer(id uint64, r protocol.Result) {
 	if x, open := c.take(id); open {
 		x.end(r)
 	}
@@ -268,7 +269,7 @@ func (c *calls) answer(id uint64, r core.Result) {
 // abandon gives up a call whose caller no longer waits. It moves the deadline to now, so that the
 // next expiry scan (Engine.watch) fails the call. The delay keeps a client that cancels all its
 // calls from flooding the core with them.
-func (c *calls) abandon(id uint64, now core.Time) {
+func (c *calls) abandon(id uint64, now protocol.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if x, open := c.open[id]; open {
@@ -277,7 +278,7 @@ func (c *calls) abandon(id uint64, now core.Time) {
 	}
 }
 
-func (c *calls) expire(now core.Time, r core.Result) {
+func (c *calls) expire(now protocol.Time, r protocol.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, x := range c.open {
@@ -290,7 +291,7 @@ func (c *calls) expire(now core.Time, r core.Result) {
 
 // end answers all pending calls with r when the engine stops. No new calls are accepted
 // afterwards.
-func (c *calls) end(r core.Result) {
+func (c *calls) end(r protocol.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, x := range c.open {

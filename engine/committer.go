@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 )
 
@@ -33,9 +34,9 @@ func (c *committer) init(e *Engine) {
 
 // durable is a batch of records to write, with the effects that must wait until they are durable.
 type durable struct {
-	puts       []core.Put
+	puts       []protocol.Put
 	size       int // bytes of their pages
-	messages   []core.Message
+	messages   []protocol.Message
 	memberWide []core.Effect // placements and reports, which concern all shards
 }
 
@@ -98,7 +99,7 @@ func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.siz
 // If wait is true, it first blocks until the backlog is within its limits. With a store in memory
 // no reply waits for a write, so records stay in d until a tick, or until there are many.
 func (c *committer) take(d *durable, wait, ticked bool) {
-	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/core.Shards {
+	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/protocol.Shards {
 		return
 	}
 	c.mu.Lock()
@@ -143,7 +144,7 @@ func (c *committer) end() {
 
 // commit makes a batch durable and then carries out its other effects.
 func (c *committer) commit(batch *durable) error {
-	var placement *core.Placement
+	var placement *protocol.Placement
 	for _, x := range batch.memberWide {
 		if p, ok := x.(*core.Persist); ok && c.e.passes(p) {
 			placement = p.Placement

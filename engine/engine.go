@@ -14,16 +14,17 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/watchdog"
 )
 
 // Store persists the copies of a member, and reads them back for the cores. *store.Store
 // implements it.
 type Store interface {
-	core.Storage
+	protocol.Storage
 	// Apply writes puts, and placement unless it is nil. It may be slow, but must return when ctx is
 	// done. It must not retain the puts slice.
-	Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error
+	Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error
 }
 
 // Runner runs the handlers of actors. Several workers may call it at the same time, for different
@@ -34,8 +35,8 @@ type Store interface {
 // until it returns, and may be called on the goroutine of a caller. Ended tells the Runner that an
 // activation has ended.
 type Runner interface {
-	Run(e *core.Execute, done func(*core.Executed)) *core.Executed
-	Ended(e *core.Ended)
+	Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed
+	Ended(e *protocol.Ended)
 }
 
 // Cluster connects an Engine to the other members and to the Raft log. Several goroutines may call
@@ -45,7 +46,7 @@ type Cluster interface {
 	// may share a frame (see wire.Append). Send must not block or retain the slice. now is the
 	// engine's time, against which deadlines are encoded. alone reports that no other message is
 	// about to follow.
-	Send(ms []core.Message, now core.Time, alone bool)
+	Send(ms []protocol.Message, now protocol.Time, alone bool)
 	// Report submits a report to Raft. It is called on a dedicated goroutine and may block until
 	// ctx is done.
 	Report(ctx context.Context, r core.Report) error
@@ -59,19 +60,19 @@ type Clock interface{ Now() time.Time }
 // Config has the settings of an Engine and the parts that connect it to the rest of the member.
 type Config struct {
 	Core    core.Config
-	Saved   core.Saved // what Store had when it was opened
+	Saved   protocol.Saved // what Store had when it was opened
 	Store   Store
 	Runner  Runner
 	Cluster Cluster
 
-	// Workers is the number of goroutines that step cores, from 1 to core.Shards. 0 means half of
+	// Workers is the number of goroutines that step cores, from 1 to protocol.Shards. 0 means half of
 	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
 	Workers int
 	Watch   *watchdog.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
 	Clock   Clock // nil: time.Now
-	// Committed, unless it is nil, is called for each core.Committed, by several workers at once. It must not block.
-	Committed func(*core.Committed)
+	// Committed, unless it is nil, is called for each protocol.Committed, by several workers at once. It must not block.
+	Committed func(*protocol.Committed)
 	// Span is called for each core.Span, if Core.Spans is set. It must not block.
 	Span func(s *core.Span, began, ended time.Time)
 }
@@ -161,9 +162,9 @@ func Start(cfg Config) (*Engine, error) {
 	e := &Engine{cfg: cfg, log: cfg.Logger.Named("engine"), prepares: newPrepares(), failed: make(chan struct{})}
 	e.start = e.clock()
 	e.ctx, e.stop = context.WithCancel(context.Background())
-	e.cores = core.NewShards(cfg.Core, core.Shards, e.Now(), cfg.Store, cfg.Saved)
-	e.aggregator.Aggregator = core.NewAggregator(core.Shards)
-	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), core.Shards)
+	e.cores = core.NewShards(cfg.Core, protocol.Shards, e.Now(), cfg.Store, cfg.Saved)
+	e.aggregator.Aggregator = core.NewAggregator(protocol.Shards)
+	n := min(max(cmp.Or(cfg.Workers, workersFor(runtime.GOMAXPROCS(0))), 1), protocol.Shards)
 	for i := range n {
 		e.workers = append(e.workers, newWorker(e, i, n))
 	}
@@ -181,11 +182,11 @@ func Start(cfg Config) (*Engine, error) {
 }
 
 // Now returns the time on the clock that the core and the deadlines of messages use.
-func (e *Engine) Now() core.Time {
+func (e *Engine) Now() protocol.Time {
 	if e.cfg.Clock == nil {
-		return core.Time(time.Since(e.start)) // saves a call to Now for every message
+		return protocol.Time(time.Since(e.start)) // saves a call to Now for every message
 	}
-	return core.Time(e.cfg.Clock.Now().Sub(e.start))
+	return protocol.Time(e.cfg.Clock.Now().Sub(e.start))
 }
 
 // Wall returns this member's wall-clock time, as Unix time in nanoseconds. It reads Config.Clock
@@ -241,7 +242,7 @@ func (e *Engine) Fail(err error) {
 }
 
 // Close stops all goroutines and waits for them. Pending calls are answered with
-// core.CodeUnknownOutcome. It always returns nil.
+// protocol.CodeUnknownOutcome. It always returns nil.
 func (e *Engine) Close() error {
 	e.stop()
 	e.wg.Wait()
@@ -254,7 +255,7 @@ func (e *Engine) Close() error {
 
 // SetPlacement passes a placement from the local Raft log to the cores. Older placements are
 // ignored. lead reports that this member is the Raft leader.
-func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
+func (e *Engine) SetPlacement(v *protocol.Placement, lead bool) {
 	if v != nil {
 		e.give(&core.PlacementChanged{Placement: e.assignments.prebuild(v, e.cfg.Core.Self), Lead: lead})
 	}
@@ -265,12 +266,12 @@ func (e *Engine) SetPlacement(v *core.Placement, lead bool) {
 //
 // It returns the messages that it refused, because their sender has too many queued or prepares
 // the same key too often. The sender retransmits protocol messages by itself, but the caller must
-// answer a refused core.Ask with an error.
+// answer a refused protocol.Ask with an error.
 //
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
 // run the handler of an Inline actor type on the calling goroutine (see schedule), so the caller
 // must not hold a lock that such a handler takes.
-func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) {
+func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.Message) {
 	if len(ms) == 1 {
 		if !e.deliver(ms[0], !more) {
 			return ms
@@ -285,12 +286,12 @@ func (e *Engine) Deliver(ms []core.Message, more bool) (refused []core.Message) 
 
 // deliver queues one message for the shards that it is addressed to, and reports whether it was
 // accepted. alone reports that no other message is about to follow.
-func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
+func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
 	in, slow := &core.Recv{Msg: m}, isTransfer(m.Body)
-	takers := core.Takers(in, core.Shards)
+	takers := core.Takers(in, protocol.Shards)
 	for _, w := range e.workers {
 		queue := &w.in
 		if slow {
@@ -310,11 +311,11 @@ func (e *Engine) deliver(m core.Message, alone bool) (taken bool) {
 // admit checks and prepares a message from another member before it is queued. It returns false
 // for a Prepare that exceeds the rate limit. For a new placement it computes the rings, so that
 // the cores do not have to.
-func (e *Engine) admit(m *core.Message) bool {
+func (e *Engine) admit(m *protocol.Message) bool {
 	switch b := m.Body.(type) {
-	case *core.NewPlacement:
-		m.Body = &core.NewPlacement{Placement: e.assignments.prebuild(b.Placement, e.cfg.Core.Self)}
-	case *core.Prepare:
+	case *protocol.NewPlacement:
+		m.Body = &protocol.NewPlacement{Placement: e.assignments.prebuild(b.Placement, e.cfg.Core.Self)}
+	case *protocol.Prepare:
 		return e.prepares.take(m.From, b.Key, e.Now())
 	}
 	return true
@@ -343,7 +344,7 @@ func (e *Engine) Throttle(on bool) { e.give(&core.Throttle{On: on}) }
 
 // SetLimits changes the running cores' limits on queued messages, cache memory, the size of keys
 // and the load from one peer.
-func (e *Engine) SetLimits(l core.Limits) { e.give(&core.SetLimits{Limits: l}) }
+func (e *Engine) SetLimits(l protocol.Limits) { e.give(&core.SetLimits{Limits: l}) }
 
 // Do runs f on the core of a shard, between two steps. It is meant for queries. If ctx is done or
 // the engine stops before f has begun, Do returns ctx.Err() or ErrClosed and does not run f. It also
@@ -387,8 +388,8 @@ func (e *Engine) Each(ctx context.Context, f func(*core.Core)) error {
 
 // With lets f inspect the core of the shard that holds key k, between two steps. It fails as Do
 // does.
-func (e *Engine) With(ctx context.Context, k core.Key, f func(*core.Core)) error {
-	return e.Do(ctx, core.ShardOf(k, core.Shards), f)
+func (e *Engine) With(ctx context.Context, k protocol.Key, f func(*core.Core)) error {
+	return e.Do(ctx, protocol.ShardOf(k, protocol.Shards), f)
 }
 
 // Stats returns the combined statistics of all cores.
@@ -407,12 +408,12 @@ func (e *Engine) Stats(ctx context.Context) (s core.Stats, err error) {
 
 // Copies returns one batch of a paginated list of the copies that this member stores. It merges
 // the copies that match q from all shards, sorted by name in q.Direction.
-func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing, err error) {
+func (e *Engine) Copies(ctx context.Context, q protocol.CopyQuery) (out protocol.Listing, err error) {
 	// Each copy is a read from the store, so ask each shard for only slightly more than limit/Shards. If
 	// the keys are distributed unevenly, the result is short and has More set.
 	first, limit := true, q.Limit
 	compare := q.Direction.Compare
-	q.Limit = min(limit, limit/core.Shards+16)
+	q.Limit = min(limit, limit/protocol.Shards+16)
 	err = e.Each(ctx, func(c *core.Core) {
 		x := c.Copies(q)
 		out.Copies = append(out.Copies, x.Copies...)
@@ -427,9 +428,9 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 		}
 		out.Standing = out.Standing.And(x.Standing)
 	})
-	slices.SortFunc(out.Copies, func(a, b core.ListedCopy) int { return compare(a.Name, b.Name) })
+	slices.SortFunc(out.Copies, func(a, b protocol.ListedCopy) int { return compare(a.Name, b.Name) })
 	if out.More {
-		out.Copies = slices.DeleteFunc(out.Copies, func(x core.ListedCopy) bool { return compare(x.Name, out.Next) > 0 })
+		out.Copies = slices.DeleteFunc(out.Copies, func(x protocol.ListedCopy) bool { return compare(x.Name, out.Next) > 0 })
 	}
 	if len(out.Copies) > limit {
 		out.Copies, out.Next, out.More = out.Copies[:limit], out.Copies[limit-1].Name, true
@@ -441,15 +442,15 @@ func (e *Engine) Copies(ctx context.Context, q core.CopyQuery) (out core.Listing
 // the committer, in order.
 func (w *worker) carryOut(x core.Effect) {
 	switch x := x.(type) {
-	case *core.Execute:
+	case *protocol.Execute:
 		if done := w.cfg.Runner.Run(x, w.executed); done != nil {
 			w.local = append(w.local, done)
 		}
-	case *core.Committed:
+	case *protocol.Committed:
 		if w.cfg.Committed != nil {
 			w.cfg.Committed(x)
 		}
-	case *core.Ended:
+	case *protocol.Ended:
 		w.cfg.Runner.Ended(x)
 	case *core.WantPlacement:
 		w.cfg.Cluster.WantPlacement()

@@ -14,6 +14,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/engine/wire"
 	"chainmail/internal/testenv"
@@ -23,11 +24,11 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // placement returns a placement in which the given members hold all keys.
-func placement(ids ...string) *core.Placement {
-	v := &core.Placement{Revision: 1, Version: 1, Ring: ring.Params{Hash: ring.HashV1, VNodes: 16}, Replicas: map[string]int{"": 3}}
+func placement(ids ...string) *protocol.Placement {
+	v := &protocol.Placement{Revision: 1, Version: 1, Ring: ring.Params{Hash: ring.HashV1, VNodes: 16}, Replicas: map[string]int{"": 3}}
 	for _, id := range ids {
 		v.Base = append(v.Base, ring.Member{ID: id, Weight: 1})
-		v.Members = append(v.Members, core.MemberInfo{ID: id, Incarnation: 7})
+		v.Members = append(v.Members, protocol.MemberInfo{ID: id, Incarnation: 7})
 	}
 	v.Next, v.Target = v.Base, v.Base
 	return v
@@ -42,14 +43,14 @@ type memory struct {
 }
 
 func newMemory(slow time.Duration) *memory {
-	s, _, err := store.Open(context.Background(), store.NewMemory(), store.Owner{}, core.Shards)
+	s, _, err := store.Open(context.Background(), store.NewMemory(), store.Owner{}, protocol.Shards)
 	if err != nil {
 		panic(err)
 	}
 	return &memory{Store: s, slow: slow}
 }
 
-func (s *memory) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+func (s *memory) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
 	if s.slow > 0 {
 		<-time.After(s.slow)
 	}
@@ -61,7 +62,7 @@ func (s *memory) Apply(ctx context.Context, puts []core.Put, placement *core.Pla
 	return s.Store.Apply(ctx, puts, placement)
 }
 
-func (s *memory) holds(k core.Key) core.CopyMeta {
+func (s *memory) holds(k protocol.Key) protocol.CopyMeta {
 	stored, _ := s.Get(k)
 	return stored.Meta
 }
@@ -72,11 +73,11 @@ func (s *memory) count() int { return s.Totals().Copies }
 type group struct {
 	mu      sync.Mutex
 	members map[string]*Engine
-	spy     func(m core.Message)
-	frames  func(ms []core.Message) // is told what is sent together
+	spy     func(m protocol.Message)
+	frames  func(ms []protocol.Message) // is told what is sent together
 }
 
-func (g *group) send(ms []core.Message, now core.Time, _ bool) {
+func (g *group) send(ms []protocol.Message, now protocol.Time, _ bool) {
 	g.mu.Lock()
 	to, spy, frames := g.members[ms[0].To], g.spy, g.frames
 	g.mu.Unlock()
@@ -120,10 +121,11 @@ func (g *group) start(t *testing.T, id string, edit func(*Config)) *Engine {
 
 func newGroup() *group { return &group{members: map[string]*Engine{}} }
 
-func add(t testing.TB, e *Engine, key string, d time.Duration) core.Result {
+func add(t testing.TB, e *Engine, key string, d time.Duration) protocol.Result {
 	ctx, done := context.WithTimeout(context.Background(), d)
 	defer done()
-	r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: key}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
+	r, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: key}, Method: kinds.Add,
+		Body: kinds.AppendInt(nil, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,15 +142,15 @@ func TestThreeMembers(t *testing.T) {
 		e.SetPlacement(placement("a", "b", "c"), false)
 	}
 	for i := range 30 {
-		if r := add(t, es[i%3], fmt.Sprint("k", i%5), time.Minute); r.Code != core.CodeOK {
+		if r := add(t, es[i%3], fmt.Sprint("k", i%5), time.Minute); r.Code != protocol.CodeOK {
 			t.Fatalf("%+v", r)
 		}
 	}
 	sum := int64(0)
 	for i := range 5 {
 		r, err := es[i%3].Ask(context.Background(),
-			core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get})
-		if err != nil || r.Code != core.CodeOK {
+			protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: fmt.Sprint("k", i)}, Method: kinds.Get})
+		if err != nil || r.Code != protocol.CodeOK {
 			t.Fatalf("%+v %v", r, err)
 		}
 		n, _ := kinds.ParseInt(r.Body)
@@ -166,7 +168,7 @@ func TestDeadlines(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		e := newGroup().start(t, "a", nil)
 		const patience = 200 * time.Millisecond
-		ask := func(key string) core.Result {
+		ask := func(key string) protocol.Result {
 			began := time.Now()
 			r := add(t, e, key, patience)
 			if d := time.Since(began); d > patience+2*tickEvery {
@@ -174,12 +176,12 @@ func TestDeadlines(t *testing.T) {
 			}
 			return r
 		}
-		if r := ask("k"); r.Code != core.CodeUnavailable || !strings.Contains(r.Text, "no placement") {
+		if r := ask("k"); r.Code != protocol.CodeUnavailable || !strings.Contains(r.Text, "no placement") {
 			t.Errorf("%+v", r)
 		}
 		e.SetPlacement(placement("a", "b", "c"), false) // b and c do not exist
 		for i := range 20 {
-			if r := ask(fmt.Sprint("k", i)); r.Code != core.CodeUnavailable && r.Code != core.CodeUnknownOutcome {
+			if r := ask(fmt.Sprint("k", i)); r.Code != protocol.CodeUnavailable && r.Code != protocol.CodeUnknownOutcome {
 				t.Errorf("%+v", r)
 			}
 		}
@@ -191,18 +193,18 @@ func TestPersistBeforeSend(t *testing.T) {
 	g := newGroup()
 	stores := map[string]*memory{}
 	var wrong, commits sync.Map // commits: by owner and operation
-	g.spy = func(m core.Message) {
+	g.spy = func(m protocol.Message) {
 		s := stores[m.From]
 		switch b := m.Body.(type) {
-		case *core.Promise:
-			if b.Code == core.CodeOK && s.holds(b.Key).Promised.Less(b.Promised) {
+		case *protocol.Promise:
+			if b.Code == protocol.CodeOK && s.holds(b.Key).Promised.Less(b.Promised) {
 				wrong.Store(fmt.Sprintf("%s promised %s for %s", m.From, b.Promised, b.Key), true)
 			}
-		case *core.Accept:
+		case *protocol.Accept:
 			commits.Store(fmt.Sprint(m.From, b.Op), *b)
-		case *core.Accepted:
+		case *protocol.Accepted:
 			sent, _ := commits.Load(fmt.Sprint(m.To, b.Op))
-			if c := sent.(core.Accept); b.Code == core.CodeOK && s.holds(c.Key).Stamp.Less(c.Stamp) {
+			if c := sent.(protocol.Accept); b.Code == protocol.CodeOK && s.holds(c.Key).Stamp.Less(c.Stamp) {
 				wrong.Store(fmt.Sprintf("%s acknowledged %s of %s", m.From, c.Stamp, c.Key), true)
 			}
 		}
@@ -221,7 +223,7 @@ func TestPersistBeforeSend(t *testing.T) {
 	for w := range 8 {
 		wg.Go(func() {
 			for i := range 20 {
-				if r := add(t, es[w%3], fmt.Sprint("k", w, i%4), time.Minute); r.Code != core.CodeOK {
+				if r := add(t, es[w%3], fmt.Sprint("k", w, i%4), time.Minute); r.Code != protocol.CodeOK {
 					t.Errorf("%+v", r)
 				}
 			}
@@ -240,7 +242,7 @@ func TestStoreFailure(t *testing.T) {
 	s := newMemory(0)
 	e := g.start(t, "a", func(c *Config) { c.Store = s })
 	e.SetPlacement(placement("a"), false)
-	if r := add(t, e, "k", time.Minute); r.Code != core.CodeOK {
+	if r := add(t, e, "k", time.Minute); r.Code != protocol.CodeOK {
 		t.Fatalf("%+v", r)
 	}
 	full := errors.New("no space left on device")
@@ -249,8 +251,9 @@ func TestStoreFailure(t *testing.T) {
 	s.mu.Unlock()
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
-	r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
-	if err == nil && r.Code != core.CodeUnknownOutcome {
+	r, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Add,
+		Body: kinds.AppendInt(nil, 1)})
+	if err == nil && r.Code != protocol.CodeUnknownOutcome {
 		t.Errorf("after the failure: %+v", r)
 	}
 	select {
@@ -261,7 +264,8 @@ func TestStoreFailure(t *testing.T) {
 	if err := e.Err(); !errors.Is(err, full) || !errors.Is(err, ErrStore) {
 		t.Error(err)
 	}
-	if _, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get}); !errors.Is(err, ErrClosed) {
+	if _, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "k"},
+		Method: kinds.Get}); !errors.Is(err, ErrClosed) {
 		t.Errorf("a call after the failure: %v", err)
 	}
 }
@@ -281,10 +285,10 @@ func TestTooMuchWaits(t *testing.T) {
 	for e.workers[0].in.offer(item{in: &core.Tick{}, shards: 1}) {
 	}
 	e.workers[0].in.wakeLoop()
-	if r := add(t, e, "k", 5*time.Second); r.Code != core.CodeOverloaded {
+	if r := add(t, e, "k", 5*time.Second); r.Code != protocol.CodeOverloaded {
 		t.Errorf("%+v", r)
 	}
-	if err := tell(context.Background(), e, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"},
+	if err := tell(context.Background(), e, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "k"},
 		Method: kinds.Get}); err == nil || !strings.Contains(err.Error(), "overloaded") {
 		t.Errorf("a message without an answer gives %v", err)
 	}
@@ -293,7 +297,7 @@ func TestTooMuchWaits(t *testing.T) {
 	if err := e.Do(context.Background(), 0, func(*core.Core) {}); err != nil { // returns when the whole queue was taken
 		t.Error(err)
 	}
-	if r := add(t, e, "k", time.Minute); r.Code != core.CodeOK {
+	if r := add(t, e, "k", time.Minute); r.Code != protocol.CodeOK {
 		t.Errorf("afterwards: %+v", r)
 	}
 	if _, open := e.workers[0].calls.take(1); open {
@@ -311,9 +315,9 @@ func TestCloseWithCalls(t *testing.T) {
 		wg.Go(func() {
 			ctx, done := context.WithTimeout(context.Background(), 30*time.Second)
 			defer done()
-			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: fmt.Sprint(i)},
+			r, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: fmt.Sprint(i)},
 				Method: kinds.Add, Body: kinds.AppendInt(nil, 1)})
-			if err == nil && r.Code != core.CodeUnknownOutcome && r.Code != core.CodeClosing && r.Code != core.CodeUnavailable {
+			if err == nil && r.Code != protocol.CodeUnknownOutcome && r.Code != protocol.CodeClosing && r.Code != protocol.CodeUnavailable {
 				t.Errorf("%+v", r)
 			}
 		})
@@ -336,17 +340,17 @@ func TestPanic(t *testing.T) {
 	g := newGroup()
 	e := g.start(t, "a", func(c *Config) {
 		hs := kinds.Builtin()
-		hs["bad"] = func(core.Pages, string, []byte) ([]byte, []core.Change, error) { panic("oops") }
+		hs["bad"] = func(protocol.Pages, string, []byte) ([]byte, []protocol.Change, error) { panic("oops") }
 		c.Runner = Kinds(hs)
 	})
 	e.SetPlacement(placement("a"), false)
 	for range 3 {
-		r, err := e.Ask(context.Background(), core.Request{Key: core.Key{Type: "bad", Name: "k"}, Method: "m"})
-		if err != nil || r.AppCode != core.AppInvalid || !strings.Contains(r.Text, "oops") {
+		r, err := e.Ask(context.Background(), protocol.Request{Key: protocol.Key{Type: "bad", Name: "k"}, Method: "m"})
+		if err != nil || r.AppCode != protocol.AppInvalid || !strings.Contains(r.Text, "oops") {
 			t.Fatalf("%+v %v", r, err)
 		}
 	}
-	if r := add(t, e, "k", time.Minute); r.Code != core.CodeOK {
+	if r := add(t, e, "k", time.Minute); r.Code != protocol.CodeOK {
 		t.Errorf("%+v", r)
 	}
 }
@@ -368,7 +372,7 @@ func TestReports(t *testing.T) {
 		}
 	})
 	v := placement("a", "b")
-	v.Stage, v.Version, v.StageBegan, v.StepBegan = core.Switch, 3, 3, 2
+	v.Stage, v.Version, v.StageBegan, v.StepBegan = protocol.Switch, 3, 3, 2
 	v.Base, v.Target = v.Base[:1], v.Next // b joins, and fills from a, the only source
 	g.start(t, "a", nil).SetPlacement(v, false)
 	e.SetPlacement(v, false)
@@ -379,7 +383,7 @@ func TestReports(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if !slices.Contains(got, core.Report{What: core.ReportFilled, StageBegan: 3}) {
+	if !slices.Contains(got, core.Report{What: protocol.ReportFilled, StageBegan: 3}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -395,7 +399,7 @@ func BenchmarkLocalAsk(b *testing.B) {
 	e.SetPlacement(placement("a"), false)
 	b.ReportAllocs()
 	for b.Loop() {
-		if r := add(b, e, "k", 5*time.Second); r.Code != core.CodeOK {
+		if r := add(b, e, "k", 5*time.Second); r.Code != protocol.CodeOK {
 			b.Fatalf("%+v", r)
 		}
 	}
@@ -403,12 +407,12 @@ func BenchmarkLocalAsk(b *testing.B) {
 
 // cluster is a Cluster of functions. report may be nil.
 type cluster struct {
-	send   func(ms []core.Message, now core.Time, alone bool)
+	send   func(ms []protocol.Message, now protocol.Time, alone bool)
 	report func(context.Context, core.Report) error
 }
 
-func (c *cluster) Send(ms []core.Message, now core.Time, alone bool) { c.send(ms, now, alone) }
-func (c *cluster) WantPlacement()                                    {}
+func (c *cluster) Send(ms []protocol.Message, now protocol.Time, alone bool) { c.send(ms, now, alone) }
+func (c *cluster) WantPlacement()                                            {}
 
 func (c *cluster) Report(ctx context.Context, r core.Report) error {
 	if c.report == nil {
@@ -418,9 +422,9 @@ func (c *cluster) Report(ctx context.Context, r core.Report) error {
 }
 
 // tell sends a one-way message, and returns an error unless it was accepted.
-func tell(ctx context.Context, e *Engine, q core.Request) error {
-	var r core.Result
-	if err := e.Tell(ctx, &q, time.Time{}, &r); err != nil || r.Code == core.CodeOK {
+func tell(ctx context.Context, e *Engine, q protocol.Request) error {
+	var r protocol.Result
+	if err := e.Tell(ctx, &q, time.Time{}, &r); err != nil || r.Code == protocol.CodeOK {
 		return err
 	}
 	return fmt.Errorf("%s: %s", r.Code, r.Text)

@@ -9,24 +9,25 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 )
 
 // keyOf returns a key that a worker is responsible for.
-func keyOf(w *worker, typ string, n int) core.Key {
+func keyOf(w *worker, typ string, n int) protocol.Key {
 	for i := 0; ; i++ {
-		k := core.Key{Type: typ, Name: fmt.Sprint("k", n, ".", i)}
-		if is, _ := w.workerOf(&core.Call{Request: core.Request{Key: k}}); is == w {
+		k := protocol.Key{Type: typ, Name: fmt.Sprint("k", n, ".", i)}
+		if is, _ := w.workerOf(&core.Call{Request: protocol.Request{Key: k}}); is == w {
 			return k
 		}
 	}
 }
 
 // queueAsk queues a message of member b without waking a loop.
-func queueAsk(w *worker, id uint64, r core.Request) {
-	shard := core.ShardOf(r.Key, core.Shards)
-	m := core.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard),
-		Body: &core.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
+func queueAsk(w *worker, id uint64, r protocol.Request) {
+	shard := protocol.ShardOf(r.Key, protocol.Shards)
+	m := protocol.Message{From: "b", To: "a", Version: 1, Shard: uint8(shard),
+		Body: &protocol.Ask{ID: id, Request: r, Deadline: w.Now().Add(time.Minute)}}
 	w.in.put(item{in: &core.Recv{Msg: m}, shards: 1 << shard})
 }
 
@@ -42,10 +43,10 @@ func startAnswering(t *testing.T) (e *Engine, frames func() [][]uint64) {
 		return nil
 	}, func(c *Config) {
 		c.Workers = 2
-		c.Cluster.(*cluster).send = func(ms []core.Message, _ core.Time, _ bool) {
+		c.Cluster.(*cluster).send = func(ms []protocol.Message, _ protocol.Time, _ bool) {
 			var ids []uint64
 			for _, m := range ms {
-				ids = append(ids, m.Body.(*core.Answer).ID)
+				ids = append(ids, m.Body.(*protocol.Answer).ID)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -66,8 +67,8 @@ func TestBatchIsSentAfterGoexit(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		e, frames := startAnswering(t)
 		w := e.workers[0]
-		queueAsk(w, 1, core.Request{Key: keyOf(w, "probe", 0)})
-		queueAsk(w, 2, core.Request{Key: keyOf(w, "probe", 1), Method: "exit"})
+		queueAsk(w, 1, protocol.Request{Key: keyOf(w, "probe", 0)})
+		queueAsk(w, 2, protocol.Request{Key: keyOf(w, "probe", 1), Method: "exit"})
 		w.in.wakeLoop()
 		time.Sleep(tickEvery)
 		if got, want := fmt.Sprint(frames()), "[[1]]"; got != want {
@@ -81,7 +82,7 @@ func TestHandlerSleepsInVirtualTime(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		e := startProbe(t, func(string) error { time.Sleep(5 * tickEvery); return nil }, func(c *Config) { c.Workers = 2 })
 		for _, w := range e.workers {
-			c := core.Request{Key: keyOf(w, "probe", 0)}
+			c := protocol.Request{Key: keyOf(w, "probe", 0)}
 			synctest.Wait()
 			if err := tell(t.Context(), e, c); err != nil { // run by the loop
 				t.Fatal(err)

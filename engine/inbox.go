@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 )
 
@@ -57,7 +58,7 @@ func (q *inbox) init(workers int) {
 	q.wake = make(chan struct{}, 1)
 	q.from = map[string]load{}
 	q.workers = workers
-	q.pulls = maxQueuedPulls * core.Shards / workers
+	q.pulls = maxQueuedPulls * protocol.Shards / workers
 }
 
 func (q *inbox) put(it item) {
@@ -104,11 +105,11 @@ func loadOf(in core.Input) (sender string, l load) {
 	case *core.Recv:
 		l = load{messages: 1, data: dataOf(in.Msg.Body)}
 		switch b := in.Msg.Body.(type) {
-		case *core.Pull:
+		case *protocol.Pull:
 			if !b.One {
 				l.pulls = 1
 			}
-		case *core.Fetch, *core.Compare:
+		case *protocol.Fetch, *protocol.Compare:
 			l.pulls = 1
 		}
 		return in.Msg.From, l
@@ -123,34 +124,34 @@ func loadOf(in core.Input) (sender string, l load) {
 }
 
 // dataOf returns the size of a message's payload in bytes.
-func dataOf(b core.Body) int {
+func dataOf(b protocol.Body) int {
 	switch b := b.(type) {
-	case *core.Ask:
+	case *protocol.Ask:
 		return len(b.Body)
-	case *core.Answer:
+	case *protocol.Answer:
 		return len(b.Result.Body)
-	case *core.Accept:
+	case *protocol.Accept:
 		return pageData(b.Pages)
-	case *core.Promise:
+	case *protocol.Promise:
 		return pageData(b.Pages)
-	case *core.Pulled:
+	case *protocol.Pulled:
 		return copyData(b.Entries)
-	case *core.Fetched:
+	case *protocol.Fetched:
 		return copyData(b.Entries)
-	case *core.Offer:
+	case *protocol.Offer:
 		return copyData(b.Entries)
 	}
 	return 0
 }
 
-func copyData(entries []core.SentCopy) (n int) {
+func copyData(entries []protocol.SentCopy) (n int) {
 	for i := range entries {
 		n += pageData(entries[i].Pages)
 	}
 	return n
 }
 
-func pageData(pages []core.Page) (n int) {
+func pageData(pages []protocol.Page) (n int) {
 	for i := range pages {
 		n += len(pages[i].Data)
 	}

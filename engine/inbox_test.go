@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
-func sent(by string, body core.Body) item {
-	return item{in: &core.Recv{Msg: core.Message{From: by, Body: body}}}
+func sent(by string, body protocol.Body) item {
+	return item{in: &core.Recv{Msg: protocol.Message{From: by, Body: body}}}
 }
 
 func newInbox() *inbox {
@@ -31,9 +32,9 @@ func flood(t *testing.T, q *inbox, it item) (taken int) {
 // However much some members send, there is room for the messages of another one and for this
 // member's callers.
 func TestNobodyFillsTheQueue(t *testing.T) {
-	small := func(by string) item { return sent(by, &core.Accepted{}) }
+	small := func(by string) item { return sent(by, &protocol.Accepted{}) }
 	large := func(by string) item {
-		return sent(by, &core.Accept{Pages: []core.Page{{Data: make([]byte, 1<<20)}}})
+		return sent(by, &protocol.Accept{Pages: []protocol.Page{{Data: make([]byte, 1<<20)}}})
 	}
 	for name, c := range map[string]struct {
 		message func(by string) item
@@ -42,7 +43,7 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 		"small messages": {small, maxQueue / 2},
 		"large messages": {large, maxData>>20/2 + 1},
 		"messages that came together": {func(by string) item {
-			return item{in: &core.Group{Msgs: slices.Repeat([]core.Message{{From: by, Body: &core.Accepted{}}}, 64)}}
+			return item{in: &core.Group{Msgs: slices.Repeat([]protocol.Message{{From: by, Body: &protocol.Accepted{}}}, 64)}}
 		}, maxQueue / 2 / 64},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -67,11 +68,11 @@ func TestNobodyFillsTheQueue(t *testing.T) {
 // The large messages of this member's callers leave room for those of other members.
 func TestCallersFillHalfTheQueue(t *testing.T) {
 	q := newInbox()
-	large := core.Request{Body: make([]byte, 1<<20)}
+	large := protocol.Request{Body: make([]byte, 1<<20)}
 	if n, want := flood(t, q, item{in: &core.Call{Request: large}}), maxData>>20/2+1; n != want {
 		t.Errorf("%d large calls are taken, want %d", n, want)
 	}
-	if !q.offer(sent("a", &core.Ask{Request: large})) {
+	if !q.offer(sent("a", &protocol.Ask{Request: large})) {
 		t.Error("there is no room for another member")
 	}
 }
@@ -79,12 +80,12 @@ func TestCallersFillHalfTheQueue(t *testing.T) {
 // A member that pulls without waiting for answers does not keep the core busy. Pulls for one key
 // are quick, and not limited.
 func TestPullsOfOneMember(t *testing.T) {
-	for name, pull := range map[string]core.Body{"pull": &core.Pull{}, "fetch": &core.Fetch{}} {
+	for name, pull := range map[string]protocol.Body{"pull": &protocol.Pull{}, "fetch": &protocol.Fetch{}} {
 		q := newInbox()
 		if n := flood(t, q, sent("a", pull)); n != q.pulls {
 			t.Errorf("%s: %d are taken, want %d", name, n, q.pulls)
 		}
-		if !q.offer(sent("b", pull)) || !q.offer(sent("a", &core.Accepted{})) || !q.offer(sent("a", &core.Pull{One: true})) {
+		if !q.offer(sent("b", pull)) || !q.offer(sent("a", &protocol.Accepted{})) || !q.offer(sent("a", &protocol.Pull{One: true})) {
 			t.Errorf("%s: other messages are refused", name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // loaders is the number of concurrent reads for cache misses. A disk needs several to reach its rate.
@@ -16,7 +17,7 @@ const loaders = 16
 type loader struct {
 	mu       sync.Mutex
 	notEmpty sync.Cond
-	keys     []core.Key
+	keys     []protocol.Key
 }
 
 func (l *loader) start(e *Engine) {
@@ -39,7 +40,7 @@ func (l *loader) start(e *Engine) {
 	}
 }
 
-func (l *loader) add(k core.Key) {
+func (l *loader) add(k protocol.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.keys = append(l.keys, k)
@@ -47,7 +48,7 @@ func (l *loader) add(k core.Key) {
 }
 
 // next waits for a key to load. It returns false when ctx is done.
-func (l *loader) next(ctx context.Context) (k core.Key, ok bool) {
+func (l *loader) next(ctx context.Context) (k protocol.Key, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for ctx.Err() == nil && len(l.keys) == 0 {

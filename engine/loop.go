@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // loop is the worker's goroutine. It processes ticks and all inputs that are not stepped inline.
@@ -150,7 +151,7 @@ func (w *worker) finish() {
 			in := w.local[w.localDone]
 			w.local[w.localDone] = nil
 			w.localDone++
-			w.step(bits.TrailingZeros64(core.Takers(in, core.Shards)), in)
+			w.step(bits.TrailingZeros64(core.Takers(in, protocol.Shards)), in)
 		case len(w.batch) > 0:
 			it := &w.batch[0]
 			shard := bits.TrailingZeros64(it.shards)

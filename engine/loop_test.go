@@ -15,6 +15,7 @@ import (
 
 	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 )
 
@@ -23,7 +24,7 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 	t.Helper()
 	e := newGroup().start(t, "a", func(c *Config) {
 		hs := kinds.Builtin()
-		hs["probe"] = func(_ core.Pages, method string, _ []byte) ([]byte, []core.Change, error) {
+		hs["probe"] = func(_ protocol.Pages, method string, _ []byte) ([]byte, []protocol.Change, error) {
 			return nil, nil, f(method)
 		}
 		c.Runner = Kinds(hs)
@@ -38,15 +39,15 @@ func startProbe(t *testing.T, f func(method string) error, edit func(*Config)) *
 // oneWorker is for tests in which all shards must wait for each other, however many processors there are.
 func oneWorker(c *Config) { c.Workers = 1 }
 
-func probe(method string) core.Request {
-	return core.Request{Key: core.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}
+func probe(method string) protocol.Request {
+	return protocol.Request{Key: protocol.Key{Type: "probe", Name: "k"}, Method: method, ReadLocal: true}
 }
 
-func mustAsk(t *testing.T, e *Engine, c core.Request) {
+func mustAsk(t *testing.T, e *Engine, c protocol.Request) {
 	t.Helper()
 	ctx, done := context.WithTimeout(context.Background(), 5*time.Second)
 	defer done()
-	if r, err := e.Ask(ctx, c); err != nil || r.Code != core.CodeOK {
+	if r, err := e.Ask(ctx, c); err != nil || r.Code != protocol.CodeOK {
 		t.Fatalf("%s: %+v %v", c.Method, r, err)
 	}
 }
@@ -80,7 +81,7 @@ func TestCallerStepsTheCore(t *testing.T) {
 	<-at
 	ctx, done := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer done()
-	if r, err := e.Ask(ctx, probe("late")); err != nil || r.Code != core.CodeUnknownOutcome {
+	if r, err := e.Ask(ctx, probe("late")); err != nil || r.Code != protocol.CodeUnknownOutcome {
 		t.Errorf("while the core is at work: %+v %v", r, err)
 	}
 	close(goOn)
@@ -166,7 +167,7 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	mustAsk(t, e, probe("first"))
 	<-ran
 	call := func(key, method string) item {
-		in := &core.Call{Request: core.Request{Key: core.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
+		in := &core.Call{Request: protocol.Request{Key: protocol.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
 			Deadline: e.deadline(t.Context())}
 		w, shards := e.workerOf(in)
 		in.ID = w.calls.nextID()
@@ -206,7 +207,7 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 // stuck is a store that never finishes a write.
 type stuck struct{ Store }
 
-func (stuck) Apply(ctx context.Context, _ []core.Put, _ *core.Placement) error {
+func (stuck) Apply(ctx context.Context, _ []protocol.Put, _ *protocol.Placement) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -220,8 +221,8 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		e.commits.mu.Lock()
 		e.commits.wait.memberWide = make([]core.Effect, maxEffects+1)
 		e.commits.mu.Unlock()
-		for _, d := range []time.Duration{time.Second, 0, core.DefaultTimeout} {
-			ctx, want := context.Background(), core.DefaultTimeout
+		for _, d := range []time.Duration{time.Second, 0, protocol.DefaultTimeout} {
+			ctx, want := context.Background(), protocol.DefaultTimeout
 			if d > 0 {
 				var done context.CancelFunc
 				ctx, done = context.WithTimeout(ctx, d)
@@ -230,7 +231,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 			}
 			began := time.Now()
 			r, err := e.Ask(ctx, probe("x"))
-			if took := time.Since(began); err != nil || r.Code != core.CodeUnknownOutcome || took < want ||
+			if took := time.Since(began); err != nil || r.Code != protocol.CodeUnknownOutcome || took < want ||
 				took > want+2*tickEvery+2*expiryScanInterval {
 				t.Errorf("a call of %s: %+v %v after %s", want, r, err, took)
 			}
@@ -241,7 +242,7 @@ func TestCallersOfAStuckStore(t *testing.T) {
 		var wg sync.WaitGroup
 		began := time.Now()
 		wg.Go(func() {
-			if r, err := e.Ask(context.Background(), probe("x")); err != nil || r.Code != core.CodeUnknownOutcome ||
+			if r, err := e.Ask(context.Background(), probe("x")); err != nil || r.Code != protocol.CodeUnknownOutcome ||
 				!strings.Contains(r.Text, "closing") {
 				t.Errorf("a call at the time of Close: %+v %v", r, err)
 			}
@@ -262,7 +263,7 @@ func TestStoreIsBehindByBytes(t *testing.T) {
 		queue := func(size int) {
 			e.workers[0].lock.Lock()
 			defer e.workers[0].lock.Unlock()
-			e.workers[0].durable.add(&core.Persist{Puts: []core.Put{{Pages: []core.Page{{Data: make([]byte, size)}}}}})
+			e.workers[0].durable.add(&core.Persist{Puts: []protocol.Put{{Pages: []protocol.Page{{Data: make([]byte, size)}}}}})
 			e.commits.take(&e.workers[0].durable, false, true)
 		}
 		queue(0)
@@ -301,11 +302,11 @@ func TestAttendNeedsNoTick(t *testing.T) {
 		e := startProbe(t, func(string) error { return nil }, func(c *Config) { c.Workers = 4 })
 		synctest.Wait()
 		for calls := range 20 {
-			answers := make(chan core.Result, calls)
+			answers := make(chan protocol.Result, calls)
 			for i := range calls {
 				c := probe("x")
 				c.Key.Name = fmt.Sprint(i)
-				if _, err := e.Start(&c, time.Time{}, time.Second, func(r core.Result) { answers <- r }); err != nil {
+				if _, err := e.Start(&c, time.Time{}, time.Second, func(r protocol.Result) { answers <- r }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -331,13 +332,13 @@ func TestQueuedCallsRunInTurn(t *testing.T) {
 		mustAsk(t, e, probe("first"))
 		synctest.Wait()
 		ran = 0
-		codes := make(chan core.Code, calls)
+		codes := make(chan protocol.Code, calls)
 		for range calls {
-			e.Start(new(probe("x")), time.Time{}, inTime*time.Millisecond, func(r core.Result) { codes <- r.Code })
+			e.Start(new(probe("x")), time.Time{}, inTime*time.Millisecond, func(r protocol.Result) { codes <- r.Code })
 		}
 		e.Flush()
 		for range calls {
-			if code := <-codes; code == core.CodeOverloaded {
+			if code := <-codes; code == protocol.CodeOverloaded {
 				t.Errorf("a call is answered with %s", code)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // TestCallsAreAnsweredOnce begins, answers and expires calls at random. Each call must get exactly one
@@ -14,16 +15,17 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	c := &calls{open: map[uint64]openCall{}}
 	var ids []uint64
-	open := map[uint64]core.Time{}
-	for now := range core.Time(20_000) {
+	open := map[uint64]protocol.Time{}
+	for now := range protocol.Time(20_000) {
 		switch x := r.IntN(100); {
 		case x < 50 || len(ids) == 0:
 			var id uint64
 			var n int
-			until := now + core.Time(r.IntN(4096))
-			id, n = c.begin(openCall{until: until, in: new(core.Call), reply: func(got core.Result) {
+			until := now + protocol.Time(r.IntN(4096))
+			id, n = c.begin(openCall{until: until, in: new(core.Call), reply: func(got protocol.Result) {
 				_, is := open[id]
-				if expired := got.Code != core.CodeOK; !is || !expired && got.Version != id || expired && core.Time(got.Version) <= until {
+				if expired := got.Code != protocol.CodeOK; !is || !expired && got.Version != id || expired &&
+					protocol.Time(got.Version) <= until {
 					t.Fatalf("call %x, which is open (%t) until %d, has got %+v", id, is, until, got)
 				}
 				delete(open, id)
@@ -36,12 +38,12 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 			ids = append(ids, c.nextID())
 		case x < 99:
 			id := ids[max(0, len(ids)-1-r.IntN(50)-r.IntN(2)*512)]
-			c.answer(id, core.Result{Version: id})
+			c.answer(id, protocol.Result{Version: id})
 			if _, is := open[id]; is {
 				t.Fatalf("call %x has not got its answer", id)
 			}
 		default:
-			c.expire(now, core.Result{Code: core.CodeUnknownOutcome, Version: uint64(now)})
+			c.expire(now, protocol.Result{Code: protocol.CodeUnknownOutcome, Version: uint64(now)})
 			for id, until := range open {
 				if until < now {
 					t.Fatalf("call %x was open until %d, and still is at %d", id, until, now)
@@ -49,7 +51,7 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 			}
 		}
 	}
-	c.end(core.Result{Code: core.CodeUnknownOutcome, Version: math.MaxInt64})
+	c.end(protocol.Result{Code: protocol.CodeUnknownOutcome, Version: math.MaxInt64})
 	if id, _ := c.begin(openCall{}); id != 0 || len(open) > 0 {
 		t.Errorf("after the end, %d calls are open, and a new one gets the id %x", len(open), id)
 	}

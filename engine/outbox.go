@@ -3,7 +3,7 @@ package engine
 import (
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 )
 
@@ -13,14 +13,14 @@ import (
 type outbox struct {
 	e       *Engine
 	batches []messageBatch
-	since   core.Time // when the oldest buffered message was added
+	since   protocol.Time // when the oldest buffered message was added
 }
 
 // messageBatch holds messages for one member and lane that may share a frame.
 type messageBatch struct {
 	to       string
 	lane     wire.Lane
-	messages []core.Message
+	messages []protocol.Message
 	size     int // bytes of their data
 }
 
@@ -34,7 +34,7 @@ const (
 )
 
 // add buffers a message. It sends the batch if that is full or the message cannot share a frame.
-func (o *outbox) add(m *core.Message) {
+func (o *outbox) add(m *protocol.Message) {
 	if len(o.batches) == 0 {
 		o.since = o.e.Now()
 	}
@@ -83,7 +83,7 @@ func (o *outbox) flush(alone bool) {
 }
 
 // late reports whether the oldest buffered message has waited longer than maxBatchDelay.
-func (o *outbox) late(now core.Time) bool {
+func (o *outbox) late(now protocol.Time) bool {
 	return len(o.batches) > 0 && time.Duration(now-o.since) > maxBatchDelay
 }
 

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/testenv"
 )
@@ -23,7 +23,7 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 	e := &Engine{start: time.Now()}
 	others := &cluster{}
 	e.cfg.Cluster = others
-	others.send = func(ms []core.Message, _ core.Time, _ bool) {
+	others.send = func(ms []protocol.Message, _ protocol.Time, _ bool) {
 		frames++
 		size := 0
 		for _, m := range ms {
@@ -47,25 +47,25 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 	const all = 20000
 	version := uint64(1)
 	for i := range all {
-		var body core.Body
+		var body protocol.Body
 		switch r.IntN(20) {
 		case 0:
-			body = &core.Pull{}
+			body = &protocol.Pull{}
 		case 1:
-			body = &core.WantNewPlacement{}
+			body = &protocol.WantNewPlacement{}
 		case 2:
-			body = &core.Ask{Request: core.Request{Body: make([]byte, r.IntN(2*maxBatchBytes))}}
+			body = &protocol.Ask{Request: protocol.Request{Body: make([]byte, r.IntN(2*maxBatchBytes))}}
 		case 3:
-			body = &core.Accept{Pages: []core.Page{{Data: make([]byte, r.IntN(maxBatchBytes/2))}}}
+			body = &protocol.Accept{Pages: []protocol.Page{{Data: make([]byte, r.IntN(maxBatchBytes/2))}}}
 		case 4, 5, 6:
-			body = &core.Ask{}
+			body = &protocol.Ask{}
 		default:
-			body = &core.Accepted{}
+			body = &protocol.Accepted{}
 		}
 		if r.IntN(500) == 0 {
 			version++
 		}
-		m := core.Message{To: fmt.Sprint("m", r.IntN(3)), Version: version, Body: body}
+		m := protocol.Message{To: fmt.Sprint("m", r.IntN(3)), Version: version, Body: body}
 		lane := fmt.Sprint(m.To, wire.LaneOf(body.Kind()))
 		m.FromInc = count[lane] // the number within the lane
 		count[lane]++
@@ -87,15 +87,15 @@ func TestOneFrameForATurn(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) { // time stands still, so no frame leaves early
 		g := newGroup()
 		var mu sync.Mutex
-		owners := map[string][]core.Key{}
-		seen := map[core.Key]bool{}
+		owners := map[string][]protocol.Key{}
+		seen := map[protocol.Key]bool{}
 		frames := map[string]int{}
-		g.frames = func(ms []core.Message) {
+		g.frames = func(ms []protocol.Message) {
 			mu.Lock()
 			defer mu.Unlock()
 			frames[fmt.Sprintf("%T from %s to %s", ms[0].Body, ms[0].From, ms[0].To)]++
 			for _, m := range ms {
-				if a, ok := m.Body.(*core.Accept); ok && !seen[a.Key] {
+				if a, ok := m.Body.(*protocol.Accept); ok && !seen[a.Key] {
 					seen[a.Key] = true
 					owners[m.From] = append(owners[m.From], a.Key)
 				}
@@ -109,17 +109,18 @@ func TestOneFrameForATurn(t *testing.T) {
 			e.SetPlacement(placement("a", "b", "c"), false)
 		}
 		for i := range 100 {
-			if r := add(t, es["a"], fmt.Sprint("k", i), time.Minute); r.Code != core.CodeOK {
+			if r := add(t, es["a"], fmt.Sprint("k", i), time.Minute); r.Code != protocol.CodeOK {
 				t.Fatalf("%+v", r)
 			}
 		}
 		synctest.Wait()
 		mu.Lock()
 		clear(frames)
-		var asks []core.Message
+		var asks []protocol.Message
 		for i, k := range owners["b"] {
-			asks = append(asks, core.Message{From: "a", FromInc: 7, To: "b", Version: 1, Shard: uint8(core.ShardOf(k, core.Shards)),
-				Body: &core.Ask{ID: 1000 + uint64(i), Request: core.Request{Key: k, Method: kinds.Add,
+			asks = append(asks, protocol.Message{From: "a", FromInc: 7, To: "b", Version: 1,
+				Shard: uint8(protocol.ShardOf(k, protocol.Shards)),
+				Body: &protocol.Ask{ID: 1000 + uint64(i), Request: protocol.Request{Key: k, Method: kinds.Add,
 					Body: kinds.AppendInt(nil, 1)}, Deadline: es["b"].Now().Add(time.Second)}})
 		}
 		mu.Unlock()
@@ -132,8 +133,8 @@ func TestOneFrameForATurn(t *testing.T) {
 		synctest.Wait()
 		mu.Lock()
 		defer mu.Unlock()
-		for _, want := range []string{"*core.Accept from b to a", "*core.Accept from b to c",
-			"*core.Accepted from a to b", "*core.Accepted from c to b"} {
+		for _, want := range []string{"*protocol.Accept from b to a", "*protocol.Accept from b to c",
+			"*protocol.Accepted from a to b", "*protocol.Accepted from c to b"} {
 			if frames[want] != 1 {
 				t.Errorf("%d frames with %s for %d writes", frames[want], want, len(asks))
 			}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 )
 
@@ -24,7 +24,7 @@ func TestManyDeadlines(t *testing.T) {
 		var untold atomic.Int64
 		for range 10_000 {
 			wg.Go(func() {
-				r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get})
+				r, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "k"}, Method: kinds.Get})
 				if err != nil || !strings.Contains(r.Text, "no placement") {
 					untold.Add(1)
 				}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // maxPreparesPerSecond limits the Prepares of one peer for one key. An owner prepares a key once
@@ -27,7 +27,7 @@ type prepares struct {
 	refused atomic.Uint64
 
 	mu     sync.Mutex
-	until  core.Time // end of the current second
+	until  protocol.Time // end of the current second
 	counts [prepareCounters]uint32
 }
 
@@ -35,10 +35,10 @@ func newPrepares() *prepares { return &prepares{seed: maphash.MakeSeed()} }
 
 // take counts a member's Prepare for a key against the rate limit, and reports whether it is
 // allowed.
-func (p *prepares) take(member string, k core.Key, now core.Time) bool {
+func (p *prepares) take(member string, k protocol.Key, now protocol.Time) bool {
 	type pair struct {
 		member string
-		key    core.Key
+		key    protocol.Key
 	}
 	n := &p.counts[maphash.Comparable(p.seed, pair{member, k})%prepareCounters]
 	p.mu.Lock()

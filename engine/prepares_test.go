@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // A member that prepares one key without pause is stopped until the next second. Meanwhile other
@@ -13,7 +13,8 @@ import (
 func TestPreparesOfOneKey(t *testing.T) {
 	e := newGroup().start(t, "a", nil)
 	prepare := func(by, key string) bool {
-		return len(e.Deliver([]core.Message{{From: by, To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: key}}}}, false)) == 0
+		return len(e.Deliver([]protocol.Message{{From: by, To: "a",
+			Body: &protocol.Prepare{Key: protocol.Key{Type: "t", Name: key}}}}, false)) == 0
 	}
 	maximum := maxPreparesPerSecond
 	taken := 0
@@ -28,15 +29,15 @@ func TestPreparesOfOneKey(t *testing.T) {
 	if !prepare("c", "k") || !prepare("b", "other") {
 		t.Error("another member or key is refused too")
 	}
-	again := []core.Message{{From: "b", To: "a", Body: &core.Prepare{Key: core.Key{Type: "t", Name: "k"}}},
-		{From: "b", To: "a", Body: &core.Confirm{}}}
+	again := []protocol.Message{{From: "b", To: "a", Body: &protocol.Prepare{Key: protocol.Key{Type: "t", Name: "k"}}},
+		{From: "b", To: "a", Body: &protocol.Confirm{}}}
 	if len(e.Deliver(again, false)) == len(again) {
 		t.Error("what came with a refused Prepare is refused too")
 	}
 	if _, prepares := e.Refused(); prepares != 2 {
 		t.Errorf("%d refusals are counted, want 2", prepares)
 	}
-	if !e.prepares.take("b", core.Key{Type: "t", Name: "k"}, e.Now().Add(time.Second)) {
+	if !e.prepares.take("b", protocol.Key{Type: "t", Name: "k"}, e.Now().Add(time.Second)) {
 		t.Error("the key is still refused in the next second")
 	}
 }
@@ -45,7 +46,7 @@ func TestPreparesOfOneKey(t *testing.T) {
 func TestPreparesOfManyKeys(t *testing.T) {
 	p := newPrepares()
 	for i := range 1_000_000 {
-		if !p.take("b", core.Key{Type: "t", Name: fmt.Sprint(i)}, 0) {
+		if !p.take("b", protocol.Key{Type: "t", Name: fmt.Sprint(i)}, 0) {
 			t.Fatalf("the Prepare of key %d is refused", i)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 )
 
@@ -16,7 +17,7 @@ type reporter struct {
 	wake chan struct{} // capacity 1
 
 	mu   sync.Mutex
-	next [core.ReportSingle + 1]*core.Report
+	next [protocol.ReportSingle + 1]*core.Report
 }
 
 func (r *reporter) put(x core.Report) {

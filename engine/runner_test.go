@@ -6,32 +6,32 @@ import (
 	"maps"
 	"slices"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 )
 
 // Kinds is a Runner that has only pure handlers. They run immediately, in the goroutine that steps
 // the core.
 type Kinds map[string]kinds.Handler
 
-// Run runs one message. If the handler panics, the answer is core.AppInvalid, and nothing changes.
-func (k Kinds) Run(e *core.Execute, _ func(*core.Executed)) *core.Executed {
-	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
+// Run runs one message. If the handler panics, the answer is protocol.AppInvalid, and nothing changes.
+func (k Kinds) Run(e *protocol.Execute, _ func(*protocol.Executed)) *protocol.Executed {
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	body, changes, err := k.call(e)
 	if err == nil {
 		x.Body, x.Changes = body, changes
 		return x
 	}
-	var app *core.AppError
+	var app *protocol.AppError
 	if errors.As(err, &app) {
 		x.AppCode, x.Text, x.Body = app.Code, app.Text, body
 	} else {
-		x.AppCode, x.Text = core.AppInvalid, err.Error()
+		x.AppCode, x.Text = protocol.AppInvalid, err.Error()
 	}
 	return x
 }
 
-func (k Kinds) call(e *core.Execute) (body []byte, changes []core.Change, err error) {
+func (k Kinds) call(e *protocol.Execute) (body []byte, changes []protocol.Change, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("handler of %s panicked on %q: %v", e.Key, e.Method, p)
@@ -39,13 +39,13 @@ func (k Kinds) call(e *core.Execute) (body []byte, changes []core.Change, err er
 	}()
 	h := k[e.Key.Type]
 	if h == nil {
-		return nil, nil, &core.AppError{Code: core.AppInvalid,
+		return nil, nil, &protocol.AppError{Code: protocol.AppInvalid,
 			Text: fmt.Sprintf("actor type %q is not known here; register it or use one of %v", e.Key.Type, sorted(k))}
 	}
 	return h(e.State, e.Method, e.Body)
 }
 
 // Ended does nothing, because pure handlers keep no state.
-func (k Kinds) Ended(*core.Ended) {}
+func (k Kinds) Ended(*protocol.Ended) {}
 
 func sorted(k Kinds) []string { return slices.Sorted(maps.Keys(k)) }

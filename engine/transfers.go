@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 const (
@@ -38,13 +39,14 @@ func (t *transfers) init(workers int) {
 
 // isTransfer reports whether a message belongs to a transfer or to tombstone GC, which both read many
 // copies. The pull of a single key does not, because a caller waits for it.
-func isTransfer(b core.Body) bool {
+func isTransfer(b protocol.Body) bool {
 	switch b := b.(type) {
-	case *core.Pull:
+	case *protocol.Pull:
 		return !b.One
-	case *core.Pulled:
+	case *protocol.Pulled:
 		return !b.One
-	case *core.Fetch, *core.Fetched, *core.Compare, *core.Offer, *core.Offered, *core.Empty, *core.Emptied, *core.Purge:
+	case *protocol.Fetch, *protocol.Fetched, *protocol.Compare, *protocol.Offer, *protocol.Offered, *protocol.Empty,
+		*protocol.Emptied, *protocol.Purge:
 		return true
 	}
 	return false
@@ -53,20 +55,20 @@ func isTransfer(b core.Body) bool {
 // throttleAfter returns how long to pause bulk transfers after a transfer message, as a multiple
 // of the time that the message took. The pause is shorter if fragile is true, which means that
 // some keys may not tolerate the loss of another replica.
-func throttleAfter(b core.Body, fragile bool) time.Duration {
-	mode := core.PullRefill // offers also repair copies, and tombstone GC has to keep up with the calls
+func throttleAfter(b protocol.Body, fragile bool) time.Duration {
+	mode := protocol.PullRefill // offers also repair copies, and tombstone GC has to keep up with the calls
 	switch b := b.(type) {
-	case *core.Pull:
+	case *protocol.Pull:
 		mode = b.Mode
-	case *core.Pulled:
+	case *protocol.Pulled:
 		mode = b.Mode
-	case *core.Fetch, *core.Fetched:
-		mode = core.PullSwitch
+	case *protocol.Fetch, *protocol.Fetched:
+		mode = protocol.PullSwitch
 	}
 	switch {
-	case fragile && mode == core.PullSwitch:
+	case fragile && mode == protocol.PullSwitch:
 		return 0 // calls and listings may need the filling member for a quorum
-	case fragile || mode == core.PullRefill:
+	case fragile || mode == protocol.PullRefill:
 		return repairThrottleFactor
 	}
 	return throttleFactor
@@ -94,7 +96,7 @@ func hasForeground(batch []item) bool {
 			return true
 		case *core.Recv:
 			switch in.Msg.Body.(type) {
-			case *core.Ask, *core.Prepare, *core.Accept, *core.Confirm:
+			case *protocol.Ask, *protocol.Prepare, *protocol.Accept, *protocol.Confirm:
 				return true
 			}
 		}
@@ -121,7 +123,7 @@ func (w *worker) transfer() {
 	t.batch = t.batch[1:]
 	var times time.Duration
 	m := &next[0].in.(*core.Recv).Msg // inspect it before the core takes ownership of it
-	endsPull := m.Body.Kind() == core.KindPulled
+	endsPull := m.Body.Kind() == protocol.KindPulled
 	if t.busy {
 		times = throttleAfter(m.Body, w.cores[m.Shard].Fragile())
 	}

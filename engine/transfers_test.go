@@ -6,22 +6,23 @@ import (
 	"time"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // Callers' messages go before all transfers that are queued, except the one under way. All
 // transfers are handled in the end.
 func TestCallersGoBeforeTransfers(t *testing.T) {
-	for name, body := range map[string]func() core.Body{
-		"offers": func() core.Body { return &core.Offered{} },
-		"copy":   func() core.Body { return &core.Pulled{Mode: core.PullCopy} },
-		"switch": func() core.Body { return &core.Pulled{Mode: core.PullSwitch} },
-		"refill": func() core.Body { return &core.Pulled{Mode: core.PullRefill} },
+	for name, body := range map[string]func() protocol.Body{
+		"offers": func() protocol.Body { return &protocol.Offered{} },
+		"copy":   func() protocol.Body { return &protocol.Pulled{Mode: protocol.PullCopy} },
+		"switch": func() protocol.Body { return &protocol.Pulled{Mode: protocol.PullSwitch} },
+		"refill": func() protocol.Body { return &protocol.Pulled{Mode: protocol.PullRefill} },
 	} {
 		t.Run(name, func(t *testing.T) { callersGoBefore(t, body) })
 	}
 }
 
-func callersGoBefore(t *testing.T, body func() core.Body) {
+func callersGoBefore(t *testing.T, body func() protocol.Body) {
 	const many = 100
 	left := func(e *Engine) int { // in the core's turn
 		e.workers[0].transfers.mu.Lock()
@@ -41,7 +42,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 	go e.Do(context.Background(), 0, func(*core.Core) { close(at); <-goOn })
 	<-at
 	for range many {
-		if len(e.Deliver([]core.Message{{From: "b", To: "a", Body: body()}}, false)) > 0 {
+		if len(e.Deliver([]protocol.Message{{From: "b", To: "a", Body: body()}}, false)) > 0 {
 			t.Fatal("a message is refused")
 		}
 	}
@@ -61,7 +62,7 @@ func callersGoBefore(t *testing.T, body func() core.Body) {
 
 // All callers may use one key. The other workers must slow their transfers down too.
 func TestAllWorkersNoticeCallers(t *testing.T) {
-	e := &Engine{cores: core.NewShards(core.Config{}, core.Shards, 0, newMemory(0), core.Saved{})}
+	e := &Engine{cores: core.NewShards(core.Config{}, protocol.Shards, 0, newMemory(0), protocol.Saved{})}
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
 	if other.noteForeground(nil); other.transfers.busy || other.ticks.busy {
 		t.Error("a worker is busy without callers")
@@ -79,32 +80,32 @@ func TestAllWorkersNoticeCallers(t *testing.T) {
 // Transfers rest less while keys have no replica to spare, and a switch then does not rest.
 func TestRestsFollowTheRisk(t *testing.T) {
 	for name, x := range map[string]struct {
-		edit         func(v *core.Placement)
+		edit         func(v *protocol.Placement)
 		copy, change time.Duration
 	}{
-		"all is well": {func(*core.Placement) {}, throttleFactor, throttleFactor},
-		"a stranger is down": {func(v *core.Placement) {
-			v.Members = append(v.Members, core.MemberInfo{ID: "z", Down: true})
+		"all is well": {func(*protocol.Placement) {}, throttleFactor, throttleFactor},
+		"a stranger is down": {func(v *protocol.Placement) {
+			v.Members = append(v.Members, protocol.MemberInfo{ID: "z", Down: true})
 		}, throttleFactor, throttleFactor},
-		"a member is down": {func(v *core.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
-		"a member refills": {func(v *core.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
-		"two replicas":     {func(v *core.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
-		"two members":      {func(v *core.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
+		"a member is down": {func(v *protocol.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
+		"a member refills": {func(v *protocol.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
+		"two replicas":     {func(v *protocol.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
+		"two members":      {func(v *protocol.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
 	} {
 		v := placement("a", "b", "c")
 		x.edit(v)
-		c := core.NewShards(core.Config{Self: "a", Incarnation: 7}, 1, 0, newMemory(0), core.Saved{})[0]
+		c := core.NewShards(core.Config{Self: "a", Incarnation: 7}, 1, 0, newMemory(0), protocol.Saved{})[0]
 		c.Step(0, &core.PlacementChanged{Placement: v}, nil)
-		for b, want := range map[core.Body]time.Duration{
-			&core.Pull{Mode: core.PullCopy}: x.copy, &core.Pulled{Mode: core.PullSwitch}: x.change,
-			&core.Pull{Mode: core.PullRefill}: repairThrottleFactor, &core.Offer{}: repairThrottleFactor,
+		for b, want := range map[protocol.Body]time.Duration{
+			&protocol.Pull{Mode: protocol.PullCopy}: x.copy, &protocol.Pulled{Mode: protocol.PullSwitch}: x.change,
+			&protocol.Pull{Mode: protocol.PullRefill}: repairThrottleFactor, &protocol.Offer{}: repairThrottleFactor,
 		} {
 			if got := throttleAfter(b, c.Fragile()); got != want || !isTransfer(b) {
 				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)
 			}
 		}
 	}
-	if isTransfer(&core.Pull{One: true}) || isTransfer(&core.Pulled{One: true}) {
+	if isTransfer(&protocol.Pull{One: true}) || isTransfer(&protocol.Pulled{One: true}) {
 		t.Error("the pull of a single key waits behind transfers")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/syncx"
 )
 
@@ -24,7 +25,7 @@ type worker struct {
 	durable    durable       // guarded by lock: effects for the committer
 	seenServed uint64        // guarded by lock: the last value of served that this worker has seen
 	unfinished
-	executed func(*core.Executed) // returns an outcome to its core; made once, to save allocations
+	executed func(*protocol.Executed) // returns an outcome to its core; made once, to save allocations
 }
 
 // unfinished holds the inputs and effects that a worker has yet to process in its current batch.
@@ -46,10 +47,10 @@ func workersFor(processors int) int { return max(processors/2, min(processors, 2
 // newWorker returns worker i of n. Every n-th shard belongs to it.
 func newWorker(e *Engine, i, n int) *worker {
 	w := &worker{Engine: e}
-	for shard := i; shard < core.Shards; shard += n {
+	for shard := i; shard < protocol.Shards; shard += n {
 		w.shards |= 1 << shard
 	}
-	w.executed = func(x *core.Executed) { e.give(x) }
+	w.executed = func(x *protocol.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
 	w.in.init(n)
@@ -59,7 +60,7 @@ func newWorker(e *Engine, i, n int) *worker {
 
 // give passes an input to the cores that must process it, by queuing it for their workers.
 func (e *Engine) give(in core.Input) {
-	takers := core.Takers(in, core.Shards)
+	takers := core.Takers(in, protocol.Shards)
 	for _, w := range e.workers {
 		if s := takers & w.shards; s != 0 {
 			w.enqueue(item{in: in, shards: s})
@@ -69,22 +70,22 @@ func (e *Engine) give(in core.Input) {
 
 // giveAll queues the messages that this member has sent to itself, once the writes that they
 // waited for are durable.
-func (e *Engine) giveAll(ms []core.Message) {
+func (e *Engine) giveAll(ms []protocol.Message) {
 	for _, w := range e.workers {
-		g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
+		g := &core.Group{Msgs: make([]protocol.Message, 0, w.count(ms))}
 		for i := range ms {
 			if w.shards>>ms[i].Shard&1 != 0 {
 				g.Msgs = append(g.Msgs, ms[i])
 			}
 		}
 		if len(g.Msgs) > 0 {
-			w.enqueue(item{in: g, shards: core.Takers(g, core.Shards)})
+			w.enqueue(item{in: g, shards: core.Takers(g, protocol.Shards)})
 		}
 	}
 }
 
 // count returns how many of the messages are for this worker's shards.
-func (w *worker) count(ms []core.Message) (n int) {
+func (w *worker) count(ms []protocol.Message) (n int) {
 	for i := range ms {
 		n += int(w.shards >> ms[i].Shard & 1)
 	}
@@ -93,8 +94,8 @@ func (w *worker) count(ms []core.Message) (n int) {
 
 // deliver queues those messages of a frame that are for this worker's shards. It returns the ones
 // that it refused.
-func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
-	g := &core.Group{Msgs: make([]core.Message, 0, w.count(ms))}
+func (w *worker) deliver(ms []protocol.Message) (refused []protocol.Message) {
+	g := &core.Group{Msgs: make([]protocol.Message, 0, w.count(ms))}
 	for i := range ms {
 		switch m := &ms[i]; {
 		case w.shards>>m.Shard&1 == 0:
@@ -107,7 +108,7 @@ func (w *worker) deliver(ms []core.Message) (refused []core.Message) {
 	if len(g.Msgs) == 0 {
 		return refused
 	}
-	if !w.in.offer(item{in: g, shards: core.Takers(g, core.Shards)}) {
+	if !w.in.offer(item{in: g, shards: core.Takers(g, protocol.Shards)}) {
 		w.refused.Add(uint64(len(g.Msgs)))
 		return append(refused, g.Msgs...)
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 )
 
 // Members with different numbers of workers serve the same keys. No write is lost, and queries
@@ -18,7 +18,7 @@ func TestWorkers(t *testing.T) {
 	g := newGroup()
 	stores := map[string]*memory{}
 	var es []*Engine
-	for id, workers := range map[string]int{"a": 1, "b": 3, "c": core.Shards} {
+	for id, workers := range map[string]int{"a": 1, "b": 3, "c": protocol.Shards} {
 		stores[id] = newMemory(0)
 		es = append(es, g.start(t, id, func(c *Config) { c.Workers, c.Store = workers, stores[id] }))
 	}
@@ -33,7 +33,7 @@ func TestWorkers(t *testing.T) {
 		names = append(names, name)
 		wg.Go(func() {
 			for n := range writes {
-				if r := add(t, es[(i+n)%3], name, time.Minute); r.Code != core.CodeOK {
+				if r := add(t, es[(i+n)%3], name, time.Minute); r.Code != protocol.CodeOK {
 					t.Errorf("%+v", r)
 				}
 			}
@@ -45,14 +45,14 @@ func TestWorkers(t *testing.T) {
 	defer done()
 	for _, e := range es {
 		for _, k := range names {
-			r, err := e.Ask(ctx, core.Request{Key: core.Key{Type: kinds.Counter, Name: k}, Method: kinds.Get})
+			r, err := e.Ask(ctx, protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: k}, Method: kinds.Get})
 			if n, _ := kinds.ParseInt(r.Body); err != nil || n != writes {
 				t.Errorf("%s is %d, want %d: %+v, %v", k, n, writes, r, err)
 			}
 		}
 		var all []string
 		for after, more := "", true; more; {
-			some, err := e.Copies(ctx, core.CopyQuery{Index: core.ByName, Type: kinds.Counter, Prefix: "k", After: after, Limit: 7})
+			some, err := e.Copies(ctx, protocol.CopyQuery{Index: protocol.ByName, Type: kinds.Counter, Prefix: "k", After: after, Limit: 7})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -77,15 +77,16 @@ func TestOneWorkerIsFull(t *testing.T) {
 	full := e.workers[1]
 	full.lock.Lock()
 	defer full.lock.Unlock()
-	ask := func(shard uint8) core.Message {
-		return core.Message{From: "b", To: "a", Shard: shard, Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "k"}}}}
+	ask := func(shard uint8) protocol.Message {
+		return protocol.Message{From: "b", To: "a", Shard: shard,
+			Body: &protocol.Ask{Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}}}}
 	}
-	for n := 0; len(e.Deliver([]core.Message{ask(1)}, false)) == 0; n++ {
+	for n := 0; len(e.Deliver([]protocol.Message{ask(1)}, false)) == 0; n++ {
 		if n > 2*maxQueue {
 			t.Fatal("the queue has no limit")
 		}
 	}
-	if refused := e.Deliver([]core.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Shard != 1 {
+	if refused := e.Deliver([]protocol.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Shard != 1 {
 		t.Errorf("%d of the messages are returned: %+v", len(refused), refused)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/httpapi"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
+	"chainmail/server/httpapi"
 )
 
 // openConsole opens the console in a browser. The test fakes the API: answers has a function for

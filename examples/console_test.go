@@ -16,9 +16,9 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/examples/internal/local"
-	"chainmail/httpapi"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/httpapi"
 	"chainmail/topic"
 	"chainmail/workflow"
 )

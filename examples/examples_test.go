@@ -89,7 +89,7 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// session runs the console commands in the README of a program that calls command.Main. The same
+// session runs the console commands in the README of a program that calls server.Main. The same
 // program runs the member that they talk to. In their output, "..." stands for anything.
 func session(t *testing.T, program string) {
 	testenv.Program(t, "curl")

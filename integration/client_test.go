@@ -13,7 +13,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/client"
-	"chainmail/integration/member/types"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"

@@ -20,22 +20,22 @@ import (
 	"time"
 
 	"chainmail/admin"
-	"chainmail/command/certs"
-	"chainmail/command/demo/load"
-	"chainmail/command/demo/navaids"
+	"chainmail/cmd/cluster/demo/load"
+	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/api"
+	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
 	"chainmail/internal/report"
-	"chainmail/internal/rows"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
+	"chainmail/server/rows"
 	"chainmail/transport"
 )
 
 var raceBinary = flag.Bool("race-binary", false, "build the members with the race detector")
 
 // binary is the path of the program under test, which is built once. ownBinary builds
-// integration/member, a program with its own actor types, when a test first needs it.
+// integration/internal/member, a program with its own actor types, when a test first needs it.
 var (
 	binary    string
 	ownBinary func() (string, error)
@@ -71,7 +71,7 @@ func TestMain(m *testing.M) {
 		}
 		args[2] = filepath.Join(dir, "member")
 		ownBinary = sync.OnceValues(func() (string, error) {
-			out, err := exec.Command("go", append(args, "chainmail/integration/member")...).CombinedOutput()
+			out, err := exec.Command("go", append(args, "chainmail/integration/internal/member")...).CombinedOutput()
 			if err != nil {
 				err = fmt.Errorf("build: %w\n%s", err, out)
 			}

@@ -15,11 +15,11 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
-	"chainmail/integration/member/types"
-	"chainmail/internal/api"
+	"chainmail/engine/protocol"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 )
 
 // readProgress returns the rows that a reader actor has taken so far.
@@ -290,7 +290,7 @@ func TestDrain(t *testing.T) {
 		began := time.Now()
 		c.must(m.Signal(syscall.SIGTERM))
 		err := m.Wait(waitContext(t))
-		if err == nil || !strings.Contains(err.Error(), core.Key{Type: "ledger", Name: key}.Hashed()+" (runs block)") ||
+		if err == nil || !strings.Contains(err.Error(), protocol.Key{Type: "ledger", Name: key}.Hashed()+" (runs block)") ||
 			!strings.Contains(err.Error(), "deadline exceeded") {
 			t.Errorf("it ends with %v", err)
 		}

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/command/demo/load"
-	"chainmail/internal/api"
+	"chainmail/cmd/cluster/demo/load"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 )
 
 var (

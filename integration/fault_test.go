@@ -17,10 +17,10 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/store/postgres/pgtest"
-	"chainmail/internal/api"
+	"chainmail/internal/pgtest"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 )
 
 // Each member in turn is killed with SIGKILL under load, and comes back with its data.

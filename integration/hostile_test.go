@@ -19,15 +19,15 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
-	"chainmail/command/certs"
-	"chainmail/command/demo/load"
+	"chainmail/cmd/cluster/demo/load"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
-	"chainmail/integration/hostile"
-	"chainmail/internal/api"
+	"chainmail/integration/internal/hostile"
+	"chainmail/internal/pki/certs"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 	"chainmail/transport"
 )
 
@@ -142,7 +142,7 @@ func (s *attackedCluster) createAttackers(removed string) {
 }
 
 // samples returns a message of each kind that members send.
-func (s *attackedCluster) samples() (out []core.Message) {
+func (s *attackedCluster) samples() (out []protocol.Message) {
 	s.t.Helper()
 	b, err := os.ReadFile("../engine/wire/testdata/messages-1.golden")
 	s.must(err)

@@ -13,10 +13,10 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/internal/api"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/api"
 )
 
 const exitNoLeader, exitConflict, exitUsage, exitPreflight = 3, 5, 2, 7

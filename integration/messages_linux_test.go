@@ -14,10 +14,10 @@ import (
 
 	"chainmail"
 	"chainmail/admin"
-	"chainmail/integration/member/types"
-	"chainmail/internal/api"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 )
 
 // sumOfAccounts waits until no message is queued, and returns the sum of all accounts.
@@ -72,7 +72,8 @@ func TestTransfersConserveMoney(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, network, settings := build(t, "..", "./integration/member/later"), newNetns(t, 4), process.Settings{Store: chainmail.StorePebble}
+	newer, network, settings := build(t, "..", "./integration/internal/member/later"), newNetns(t, 4),
+		process.Settings{Store: chainmail.StorePebble}
 	c := startClusterWith(t, older, 3, settings, network.place)
 	var accepted, unknown atomic.Int64
 	var wg sync.WaitGroup

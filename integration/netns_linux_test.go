@@ -15,7 +15,7 @@ import (
 
 	"chainmail"
 	"chainmail/coordinator/membership"
-	"chainmail/integration/member/types"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 )

@@ -15,17 +15,17 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/integration/member/types"
-	"chainmail/internal/api"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/api"
 )
 
-// actorCluster is a cluster whose members have the actor types of integration/member.
+// actorCluster is a cluster whose members have the actor types of integration/internal/member.
 type actorCluster struct{ *cluster }
 
-// startActorCluster starts n members that have the actor types of integration/member.
+// startActorCluster starts n members that have the actor types of integration/internal/member.
 func startActorCluster(t *testing.T, n int, set process.Settings) *actorCluster {
 	t.Helper()
 	b, err := ownBinary()

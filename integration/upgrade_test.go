@@ -22,7 +22,7 @@ func TestUpgrade(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
 	// The newer program supports one more cluster version.
-	older, newer := build(t, checkOutBaseline(t), "./integration/member"), build(t, "..", "./integration/member/later")
+	older, newer := build(t, checkOutBaseline(t), "./integration/internal/member"), build(t, "..", "./integration/internal/member/later")
 	c := &actorCluster{startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, nil)}
 	with := func(binary string) func(m *process.Member) {
 		return func(m *process.Member) {

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/integration/member/types"
-	"chainmail/internal/api"
+	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
 	"chainmail/internal/testenv"
+	"chainmail/server/api"
 )
 
 // externalSteps returns the attempts of steps that members have logged, as run, name, ID and time.
@@ -39,7 +39,7 @@ func TestWorkflowsEndUnderFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer, network := build(t, "..", "./integration/member/later"), newNetns(t, 4)
+	newer, network := build(t, "..", "./integration/internal/member/later"), newNetns(t, 4)
 	c := startClusterWith(t, older, 3, process.Settings{Store: chainmail.StorePebble}, network.place)
 	var started, ended atomic.Int64
 	var isEnough atomic.Bool

@@ -4,9 +4,9 @@ import (
 	"strconv"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
@@ -76,12 +76,12 @@ func readChange[T any](raw rawChange, read func(pages map[string][]byte) (T, err
 func (d *definition) changeMessage(key, stamp string, pages map[string][]byte) messages.Message {
 	c, size := rawChange{Stamp: stamp, Deleted: len(pages) == 0, State: pages}, 0
 	for name, data := range pages {
-		size += core.PageSize(name, data) // more than its encoding takes
+		size += protocol.PageSize(name, data) // more than its encoding takes
 	}
 	if size > kinds.MaxValue+1<<10 {
 		c.Omitted = true
 		c.State = nil
 	}
 	body, _ := actor.CBOR.Marshal([]Record[rawChange]{{key, c}}) // cannot fail
-	return messages.Message{To: core.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}, Method: changeMethod, Body: body}
+	return messages.Message{To: protocol.Key{Type: d.typ.Name, Name: strconv.Itoa(d.partitionOf(key))}, Method: changeMethod, Body: body}
 }

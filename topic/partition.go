@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
@@ -99,7 +99,7 @@ func (d *definition) partition(ctx context.Context, s *state) (*partition, error
 	t := host.Current(ctx)
 	n, err := strconv.Atoi(t.Key())
 	if err != nil || n < 0 || n >= d.Partitions || strconv.Itoa(n) != t.Key() {
-		return nil, core.Errorf(core.AppInvalid, "topic %s has the partitions 0 to %d, not %q", d.typ.Name, d.Partitions-1, t.Key())
+		return nil, protocol.Errorf(protocol.AppInvalid, "topic %s has the partitions 0 to %d, not %q", d.typ.Name, d.Partitions-1, t.Key())
 	}
 	return &partition{s, d, ctx, t, n}, nil
 }
@@ -144,7 +144,7 @@ func (d *definition) definePartition(typ *actor.Type[state]) {
 // checkKey returns an error unless an event's key hashes to the partition p.
 func (p *partition) checkKey(key string) error {
 	if n := p.d.partitionOf(key); n != p.number {
-		return core.Errorf(core.AppInvalid, "a record belongs to partition %d of %d, not to %d; "+
+		return protocol.Errorf(protocol.AppInvalid, "a record belongs to partition %d of %d, not to %d; "+
 			"does its publisher have the same Options.Partitions?", n, p.d.Partitions, p.number)
 	}
 	return nil
@@ -152,7 +152,7 @@ func (p *partition) checkKey(key string) error {
 
 func checkBatch(records []byte, count int) error {
 	if len(records) > maxBatchBytes || count > maxDeliveryEvents {
-		return core.Errorf(core.AppInvalid, "the records for one partition exceed %d bytes or %d records; publish smaller batches",
+		return protocol.Errorf(protocol.AppInvalid, "the records for one partition exceed %d bytes or %d records; publish smaller batches",
 			maxBatchBytes, maxDeliveryEvents)
 	}
 	return nil
@@ -166,13 +166,13 @@ func (p *partition) append(records []byte, count int) error {
 	case count == 0 || err != nil:
 		return err
 	case h.Partitions != 0 && h.Partitions != p.d.Partitions:
-		return core.Errorf(core.AppUnavailable, "topic %s was created with %d partitions, and the program of member %s has %d; "+
+		return protocol.Errorf(protocol.AppUnavailable, "topic %s was created with %d partitions, and the program of member %s has %d; "+
 			"set Options.Partitions back", p.d.typ.Name, h.Partitions, p.turn.Member(), p.d.Partitions)
 	case h.TailBytes >= maxTailBytes:
-		return core.Errorf(core.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
+		return protocol.Errorf(protocol.AppOverloaded, "%d bytes of events wait for a segment; see: cluster messages list %s %d",
 			h.TailBytes, p.d.typ.Name, p.number)
 	case b.size()+reserveBytes > p.turn.FreeBytes():
-		return core.Errorf(core.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
+		return protocol.Errorf(protocol.AppOverloaded, "the partition is full with %d segments; shorten the retention, "+
 			"or remove the subscribers that lag; see: cluster topic list", p.Segments.Len())
 	}
 	p.Tail.Append(b)
@@ -216,7 +216,7 @@ func (p *partition) maintain() error {
 func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // after returns t+d in Unix nanoseconds, without an overflow.
-func after(t int64, d time.Duration) int64 { return int64(kinds.Wall(t).Add(d)) }
+func after(t int64, d time.Duration) int64 { return int64(due.Wall(t).Add(d)) }
 
 // sealIfDue starts moving the events that the partition holds itself into a new segment, once they
 // are large enough. It also moves old ones, because the retention deletes only segments. It
@@ -242,8 +242,8 @@ func (p *partition) sealIfDue() (next int64) {
 	return after(now, resealAfter)
 }
 
-func (p *partition) segmentKey(n uint64) core.Key {
-	return core.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
+func (p *partition) segmentKey(n uint64) protocol.Key {
+	return protocol.Key{Type: p.d.typ.Name, Name: fmt.Sprintf("%d/%d", p.number, n)}
 }
 
 // seal sends the oldest events that the partition holds itself to a new segment. The partition
@@ -356,7 +356,7 @@ func (d *definition) serveRead(ctx context.Context, s any, body []byte) ([]byte,
 func readSegment(s *state, q readRequest) (c chunk, _ error) {
 	actor.CBOR.Unmarshal(s.Batches, &c.Batches) // a segment that does not exist has none
 	if n := len(c.Batches); n == 0 || q.Offset < c.Batches[0].Offset || q.Offset >= c.Batches[n-1].end() {
-		return chunk{}, core.Errorf(core.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
+		return chunk{}, protocol.Errorf(protocol.AppCompacted, "the segment with offset %d was deleted or lost; the next one begins at %d",
 			q.Offset, q.End)
 	}
 	return c, nil
@@ -404,7 +404,7 @@ func (p *partition) read(q readRequest) (c chunk, _ error) {
 func checkOffset(offset, first, next uint64) error {
 	switch {
 	case offset < first:
-		return core.Errorf(core.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
+		return protocol.Errorf(protocol.AppCompacted, "offset %d is not retained; the partition begins at %d, and its next offset is %d",
 			offset, first, next)
 	case offset > next:
 		return errBeyondEnd(offset, next)
@@ -413,7 +413,7 @@ func checkOffset(offset, first, next uint64) error {
 }
 
 func errBeyondEnd(offset, next uint64) error {
-	return core.Errorf(core.AppInvalid, "offset %d is beyond the end of the partition, whose next offset is %d; "+
+	return protocol.Errorf(protocol.AppInvalid, "offset %d is beyond the end of the partition, whose next offset is %d; "+
 		"it is wrong, or a restore has set the partition back; see: cluster topic show", offset, next)
 }
 

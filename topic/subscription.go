@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -85,7 +85,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 	turn, in := host.Current(ctx), binenc.NewReader(body)
 	partition, next, count := int(in.Number()), in.Number(), in.Number()
 	if m := turn.Received(); m == nil || m.Origin.Type != t.Name() {
-		return nil, core.Errorf(core.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
+		return nil, protocol.Errorf(protocol.AppInvalid, "only topic %s calls this method; publish an event to it", t.Name())
 	}
 	batches, err := t.d.fetch(partition, readRequest{Offset: next}, func(c calls.Call) ([]byte, error) {
 		c.Method, c.Shown = ownReadMethod, c.Method
@@ -104,7 +104,7 @@ func (t *Topic[T]) deliver(ctx context.Context, body []byte, handle func(Event[T
 			err = handle(e)
 		}
 		if err != nil { // a final error, because the partition does the retries
-			return nil, core.Errorf(core.AppInvalid, "offset %d: %v", e.Offset, err)
+			return nil, protocol.Errorf(protocol.AppInvalid, "offset %d: %v", e.Offset, err)
 		}
 		next++
 		if turn.ShouldEnd() || time.Since(began) > maxDeliveryTime {
@@ -238,15 +238,17 @@ func (p *partition) subscribe(q subscribeRequest) error {
 	offset := *cmp.Or(q.Offset, &p.Head.First)
 	switch err := checkOffset(offset, p.Head.First, p.Head.Next); {
 	case q.Key == "" || len(q.Key) > maxSubscriberKey:
-		return core.Errorf(core.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
+		return protocol.Errorf(protocol.AppInvalid, "the key of a subscriber has 1 to %d bytes, not %d", maxSubscriberKey, len(q.Key))
 	case !p.turn.KnowsMethod(q.Type, handlerPrefix+p.d.typ.Name):
-		return core.Errorf(core.AppInvalid, "no member has a type %.64q that handles this topic; define that with topic.Handle", q.Type)
+		return protocol.Errorf(protocol.AppInvalid,
+			"no member has a type %.64q that handles this topic; define that with topic.Handle", q.Type)
 	case !exists && p.Subscribers.Len() >= maxSubscribers:
-		return core.Errorf(core.AppInvalid, "the topic has %d subscribers, which is the limit; remove one, or use Read", maxSubscribers)
+		return protocol.Errorf(protocol.AppInvalid,
+			"the topic has %d subscribers, which is the limit; remove one, or use Read", maxSubscribers)
 	case err != nil:
 		return err
 	case exists && q.Offset != nil:
-		return core.Errorf(core.AppDuplicate, "%s has subscribed already; to move it, call seek", q.name())
+		return protocol.Errorf(protocol.AppDuplicate, "%s has subscribed already; to move it, call seek", q.name())
 	case !exists:
 		p.notify(subscription{Subscriber: q.Subscriber, Offset: offset, Count: maxDeliveryEvents})
 	case s.IsPaused: // a new program may have fixed the handler
@@ -257,10 +259,10 @@ func (p *partition) subscribe(q subscribeRequest) error {
 
 func (p *partition) seek(q subscribeRequest) error {
 	if q.Offset == nil {
-		return core.Errorf(core.AppInvalid, "seek needs an offset")
+		return protocol.Errorf(protocol.AppInvalid, "seek needs an offset")
 	}
 	if _, exists := p.Subscribers.Get(q.name()); !exists {
-		return core.Errorf(core.AppNotFound, "%.128q has not subscribed; call subscribe", q.name())
+		return protocol.Errorf(protocol.AppNotFound, "%.128q has not subscribed; call subscribe", q.name())
 	}
 	if err := checkOffset(*q.Offset, p.Head.First, p.Head.Next); err != nil {
 		return err
@@ -286,7 +288,7 @@ func (p *partition) notify(s subscription) {
 	if s.Offset < p.Head.Next {
 		count := min(s.Count, p.Head.Next-s.Offset) // a snapshot with this message may lack later events
 		body := binenc.AppendNumber(binenc.AppendNumber(binenc.AppendNumber(nil, uint64(p.number)), s.Offset), count)
-		p.post(&s, messages.Message{To: core.Key{Type: s.Type, Name: s.Key}, Method: handlerPrefix + p.d.typ.Name, Body: body,
+		p.post(&s, messages.Message{To: protocol.Key{Type: s.Type, Name: s.Key}, Method: handlerPrefix + p.d.typ.Name, Body: body,
 			ReplyTo: handledMethod, OnFailure: handledMethod})
 	}
 	p.Subscribers.Set(s.name(), s)
@@ -325,7 +327,7 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 		p.notify(s)
 		return
 	}
-	hasCrashed := m.CauseCode == core.AppPanic && strings.HasSuffix(m.Cause, messages.Crashed)
+	hasCrashed := m.CauseCode == protocol.AppPanic && strings.HasSuffix(m.Cause, messages.Crashed)
 	if hasCrashed {
 		s.SuspectsEnd = min(s.Offset+s.Count, p.Head.Next)
 	}
@@ -344,6 +346,6 @@ func (p *partition) onHandled(s subscription, answer []byte) {
 	at := p.turn.Now().Add(min(time.Second<<min(s.Failures, 16), maxRetryPause))
 	s.Failures = s.Failures + 1
 	s.IsPaused = true
-	p.post(&s, messages.Message{To: core.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: kinds.WallOf(at)})
+	p.post(&s, messages.Message{To: protocol.Key{Type: p.d.typ.Name, Name: p.turn.Key()}, Method: retryMethod, At: due.WallOf(at)})
 	p.Subscribers.Set(s.name(), s)
 }

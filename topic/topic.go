@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -96,7 +96,7 @@ func New[T any](name string, o Options) *Topic[T] {
 			}
 			records, err := t.decode(body)
 			if err != nil {
-				return nil, core.Errorf(core.AppBadBody, "topic %s: %v", name, err)
+				return nil, protocol.Errorf(protocol.AppBadBody, "topic %s: %v", name, err)
 			}
 			p, err := d.partition(ctx, s.(*state))
 			for i := 0; i < len(records) && err == nil; i++ {
@@ -229,7 +229,7 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 func (d *definition) append(ctx context.Context, a actor.Asker, c calls.Call) error {
 	for began, pause := time.Now(), time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
 		err := d.publish.Ask(ctx, calls.Of(a), c, new(uint64))
-		if rpc.ClassOf(err) != rpc.ErrOverloaded || time.Since(began) > core.DefaultTimeout || !calls.Sleep(ctx, pause) {
+		if rpc.ClassOf(err) != rpc.ErrOverloaded || time.Since(began) > protocol.DefaultTimeout || !calls.Sleep(ctx, pause) {
 			return err
 		}
 	}

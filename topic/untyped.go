@@ -11,7 +11,7 @@ import (
 	"strconv"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -53,7 +53,7 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 		in.DisallowUnknownFields()
 		err := cmp.Or(schema.CheckPresent(r.Value, reflect.TypeFor[T]()), in.Decode(&typed[i].Value))
 		if err != nil && decodeErr == nil {
-			decodeErr = core.Errorf(core.AppBadBody, "topic %s: the value of record %d: %v",
+			decodeErr = protocol.Errorf(protocol.AppBadBody, "topic %s: the value of record %d: %v",
 				t.Name(), i, schema.Explain(err, reflect.TypeFor[T]()))
 		}
 	}
@@ -64,7 +64,7 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 	}
 	// Even records that this program refuses may repeat a call that another version has run.
 	err := t.publishBatch(ctx, a, typed, opts, host.JSONFingerprint(text, decodeErr))
-	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody {
+	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody {
 		return decodeErr
 	}
 	return err
@@ -83,7 +83,7 @@ func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, i
 	}
 	at, err := ParseOffsets(from)
 	if err != nil {
-		return nil, core.Errorf(core.AppBadBody, "%v", err)
+		return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
 	}
 	if err := u.checkOffsets("read", at); err != nil || notDescribed != nil {
 		return at, err
@@ -93,9 +93,9 @@ func (u untyped) StartOffsets(ctx context.Context, a actor.Asker, from string, i
 		if isBackward { // it just ends before the oldest event
 			p.First = 0
 		}
-		if e, ok := errors.AsType[*core.AppError](checkOffset(offset, p.First, p.Next)); ok {
-			refusal := core.Result{Code: core.CodeApp, AppCode: e.Code, Text: e.Text, Version: calls.Of(a).Placement().Version}
-			return nil, calls.ResultError(core.Key{Type: u.typ.Name, Name: strconv.Itoa(n)}, "read", &refusal)
+		if e, ok := errors.AsType[*protocol.AppError](checkOffset(offset, p.First, p.Next)); ok {
+			refusal := protocol.Result{Code: protocol.CodeApp, AppCode: e.Code, Text: e.Text, Version: calls.Of(a).Placement().Version}
+			return nil, calls.ResultError(protocol.Key{Type: u.typ.Name, Name: strconv.Itoa(n)}, "read", &refusal)
 		}
 	}
 	return at, nil

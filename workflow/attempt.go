@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
@@ -96,7 +96,7 @@ func (t *turn) endAttempt(a *attempt) *fault {
 	}
 	s.Failures++
 	switch mayRetry := a.retry.allows(s.Failures); {
-	case a.result.Code == core.AppPanic:
+	case a.result.Code == protocol.AppPanic:
 		s.Status = Waiting
 		t.releaseSlot(&s)
 		t.putStep(a.name, s)
@@ -104,7 +104,7 @@ func (t *turn) endAttempt(a *attempt) *fault {
 			return operatorFaultf("no attempt is left until the run is resumed: %s", a.result.Error)
 		}
 		return faultf("%s", a.result.Error)
-	case a.result.Code < core.AppListed && mayRetry:
+	case a.result.Code < protocol.AppListed && mayRetry:
 		t.retryLater(a.name, s, a.result, a.retry.pause(s.Failures))
 		t.host.Count(eventStepRetried)
 	default:

@@ -3,8 +3,8 @@ package workflow
 import (
 	"fmt"
 
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 )
 
 // A run has two size limits. The soft one is the member's limit for a state, and decides only
@@ -14,7 +14,7 @@ import (
 const (
 	// maxRunBytes is the hard limit. The rest of a state is for what is not counted: the header, the
 	// error and the reminders of the run, and the compensation that is open.
-	maxRunBytes = core.MaxStateBytes - 32<<10
+	maxRunBytes = protocol.MaxStateBytes - 32<<10
 	// maxValueBytes is the maximum size of an encoded input, output, signal or result. Each must fit
 	// into a durable message.
 	maxValueBytes = messages.MaxBodyBytes
@@ -89,7 +89,7 @@ func (s *state) inboxCapacity(limit int) int {
 func (t *turn) fit(s *step, r result) result {
 	// Queued replies count for the size of the key too. If they made this commit fail, they could
 	// never be handled.
-	excessReplies := max(t.host.MessageBytes()-(core.MaxKeyBytes-core.MaxStateBytes), 0)
+	excessReplies := max(t.host.MessageBytes()-(protocol.MaxKeyBytes-protocol.MaxStateBytes), 0)
 	isMostlyEmpty := r.size() < min(t.host.StateLimit()/4-t.usedBytes(), t.freeBytes()-excessReplies)
 	switch {
 	case r.size() <= minResultBytes:

@@ -8,14 +8,14 @@ import (
 	"unicode/utf8"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 )
 
 func TestSizesAreUpperBounds(t *testing.T) {
 	page := func(name string, v any) int {
 		data, _ := actor.CBOR.Marshal(v)
-		return core.PageSize(name, data)
+		return protocol.PageSize(name, data)
 	}
 	const number, when = math.MaxUint32, math.MaxInt64
 	text := strings.Repeat("x", 300)
@@ -43,7 +43,7 @@ func TestSizesAreUpperBounds(t *testing.T) {
 		s.InputDigest = inputDigest("")
 		s.HasSlot, s.IsCanceled = true, true
 		reminder := (&messages.Reminder{Method: timerMethod, Body: []byte(stepReminder + text)}).Change(stepReminder + text)
-		check("an open "+string(s.Kind), page("Steps/"+text, s)+core.PageSize(reminder.Name, reminder.Data), s.size(text))
+		check("an open "+string(s.Kind), page("Steps/"+text, s)+protocol.PageSize(reminder.Name, reminder.Data), s.size(text))
 	}
 	parent := sender{text, text, tag}
 	check("a parent", page("Parents/"+tagID(tag), parent), parent.size())

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 )
 
 // This file has the protocol between a child run and the parents that wait for it.
@@ -44,7 +44,7 @@ func (s *step) childRequest() messages.Message {
 // A parent whose start was refused never sees this error, because the refusal ends its step first.
 func (s *state) checkParent(digest []byte) error {
 	if !strings.Contains(s.Origin.InputDigests, string(digest)) {
-		return core.Errorf(core.AppUnknown, "the child run was lost, or its retention has ended")
+		return protocol.Errorf(protocol.AppUnknown, "the child run was lost, or its retention has ended")
 	}
 	return nil
 }
@@ -58,7 +58,7 @@ func (t *turn) onJoin(digest []byte) error {
 	parent := senderOf(t.host.Received())
 	if !t.Parents.Has(tagID(parent.Tag)) {
 		if t.Parents.Len() > 0 && parent.size() > t.inboxCapacity(t.host.StateLimit()) {
-			return core.Errorf(core.AppOverloaded, "the run has no room for more than %d parents", t.Parents.Len())
+			return protocol.Errorf(protocol.AppOverloaded, "the run has no room for more than %d parents", t.Parents.Len())
 		}
 		t.Parents.Set(tagID(parent.Tag), parent)
 		t.Run.InboxBytes += parent.size()

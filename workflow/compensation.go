@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 	"chainmail/rpc"
 )
@@ -182,10 +182,10 @@ func (s *state) updateCompensation(name string, ended *step) {
 	undo, exists := s.Steps.Get(undoPrefix + name)
 	switch {
 	case !exists || ended.Status == Succeeded || ended.Attempts > 0:
-	case ended.Result.Code == core.AppUnknown:
+	case ended.Result.Code == protocol.AppUnknown:
 		// Sending it and dropping it may both be wrong, so the run will pause here.
 		undo.Status = Failed
-		undo.Result = result{Error: "it is not known whether its step has taken effect", Code: core.AppUnknown}
+		undo.Result = result{Error: "it is not known whether its step has taken effect", Code: protocol.AppUnknown}
 		s.putStep(undoPrefix+name, undo)
 	default:
 		s.deleteStep(undoPrefix + name)
@@ -228,7 +228,7 @@ func compensationFault(name string, undo *step) *fault {
 	case undo.isCanceledChild():
 		return operatorFaultf("compensation %q: its run %s was stopped; finish its work by hand, and skip it",
 			name, undo.target())
-	case undo.Result.Code == core.AppUnknown:
+	case undo.Result.Code == protocol.AppUnknown:
 		return operatorFaultf("compensation %q: %s; resume the run to send it, or skip it", name, undo.Result.Error)
 	}
 	return faultf("compensation %q has failed, and is retried unless it is skipped: %s", name, undo.Result.Error)
@@ -247,7 +247,7 @@ func (t *turn) beginCompensation(name string, undo step) {
 	body := undo.Body
 	if undone, _ := t.Steps.Get(strings.TrimPrefix(name, undoPrefix)); undone.SendsResult {
 		if undone.Status != Succeeded {
-			t.endStep(name, undo, result{Error: "the result of its step is not known", Code: core.AppFailed})
+			t.endStep(name, undo, result{Error: "the result of its step is not known", Code: protocol.AppFailed})
 			return
 		}
 		body = undone.Result.Value
@@ -305,9 +305,9 @@ func (t *turn) skip(name string) error {
 	case named.Status == Skipped:
 		return nil
 	case !ok || undo.Status == Pending || t.Run.Status.HasEnded():
-		return core.Errorf(core.AppInvalid, "%q cannot be skipped, because the run waits for no compensation", name)
+		return protocol.Errorf(protocol.AppInvalid, "%q cannot be skipped, because the run waits for no compensation", name)
 	case name != current:
-		return core.Errorf(core.AppInvalid, "%q cannot be skipped, because the run waits for %q", name, current)
+		return protocol.Errorf(protocol.AppInvalid, "%q cannot be skipped, because the run waits for %q", name, current)
 	case undo.isOpen(): // it may still succeed, and is then recorded as that
 		t.interruptSteps(isCompensation)
 	default:
@@ -328,7 +328,7 @@ func (t *turn) reopenFailedSteps(cause string) *fault {
 	var lastBegun uint64
 	failed := map[uint64]string{} // by step.EndNumber
 	for name, s := range t.Steps.All() {
-		mayHaveSucceeded := s.Status == Succeeded || s.isOpen() || s.isMessage() && s.Result.Code == core.AppUnknown
+		mayHaveSucceeded := s.Status == Succeeded || s.isOpen() || s.isMessage() && s.Result.Code == protocol.AppUnknown
 		switch {
 		case isCompensation(name):
 		case mayHaveSucceeded:

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -64,13 +64,13 @@ func (e *Error) Unwrap() error { return e.cause }
 type result struct {
 	Value string `json:",omitempty"` // encoded; a string, so that a state is compared without encoding it
 	Error string `json:",omitempty"` // after a success: why the value is lost
-	Code  uint16 `json:",omitempty"` // as core.Result.AppCode; 0 means success
+	Code  uint16 `json:",omitempty"` // as protocol.Result.AppCode; 0 means success
 }
 
 func (r result) size() int { return len(r.Value) + len(r.Error) }
 
 // is reports whether r is the error of this package with the given code.
-func (r result) is(code uint16) bool { return r.Code == core.AppListed+code }
+func (r result) is(code uint16) bool { return r.Code == protocol.AppListed+code }
 
 // lostResult records that a step has succeeded, although its result cannot be stored. So the step
 // is not repeated, and can be compensated.
@@ -79,7 +79,7 @@ func lostResult(why error) result { return result{Error: shortened(why.Error())}
 func (r result) isLost() bool { return r.Code == 0 && r.Error != "" }
 
 func ownFailure(code uint16) result {
-	return result{Error: ownErrors[code].Error(), Code: core.AppListed + code}
+	return result{Error: ownErrors[code].Error(), Code: protocol.AppListed + code}
 }
 
 // maxErrorBytes bounds the stored text of an error.
@@ -100,11 +100,11 @@ func failure(d *host.Type, err error) result {
 // argument of names what has failed.
 func (r result) toError(d *host.Type, of string) *Error {
 	e := &Error{Of: of, Text: r.Error, cause: d.Listed(r.Code)}
-	if r.Code >= core.AppListed {
-		e.Code = new(r.Code - core.AppListed)
+	if r.Code >= protocol.AppListed {
+		e.Code = new(r.Code - protocol.AppListed)
 	}
 	if e.cause == nil {
-		e.cause = rpc.ClassOf(calls.ResultError(core.Key{}, "", &core.Result{Code: core.CodeApp, AppCode: r.Code}))
+		e.cause = rpc.ClassOf(calls.ResultError(protocol.Key{}, "", &protocol.Result{Code: protocol.CodeApp, AppCode: r.Code}))
 	}
 	return e
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -248,7 +248,7 @@ func (x *execution) start(a *attempt) {
 			}
 		}()
 		protect(stepLabel(a.name), func() { a.call(ctx, x.host) }, func(f *fault) {
-			a.result = result{Error: f.reason, Code: core.AppPanic}
+			a.result = result{Error: f.reason, Code: protocol.AppPanic}
 		})
 		if x.observer != nil && isCompensation(a.name) { // a replay reports the other steps
 			x.observer.AfterStep(x.host.Member(), stepID(x.host, a.nonce, a.name))

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -39,7 +39,7 @@ func (t *turn) beginStep(r *request) (step, *fault) {
 		if !t.host.Knows(receiver) { // the cause is the program, not this run's data
 			return step{}, faultf("step %q: %v", r.name, err)
 		}
-		return t.endStep(r.name, s, result{Error: shortened(err.Error()), Code: core.AppInvalid}), nil
+		return t.endStep(r.name, s, result{Error: shortened(err.Error()), Code: protocol.AppInvalid}), nil
 	}
 	if r.undo != nil {
 		if err := t.addCompensation(r.name, r.undo.step); err != nil {
@@ -124,7 +124,7 @@ func (t *turn) interruptSteps(match func(name string) bool) {
 		}
 		switch {
 		case s.isMessage() && !t.host.Knows(s.Type): // no reply will come
-			t.endStep(name, s, result{Error: "no member has the type " + s.Type + " any more", Code: core.AppUnknown})
+			t.endStep(name, s, result{Error: "no member has the type " + s.Type + " any more", Code: protocol.AppUnknown})
 		case wasCanceled:
 		case s.isMessage():
 			t.putStep(name, s)
@@ -136,7 +136,7 @@ func (t *turn) interruptSteps(match func(name string) bool) {
 		}
 	}
 	if len(tags) > 0 {
-		t.host.Withdraw(tags, core.AppError{Code: canceled.Code, Text: canceled.Error})
+		t.host.Withdraw(tags, protocol.AppError{Code: canceled.Code, Text: canceled.Error})
 	}
 }
 

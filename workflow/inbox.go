@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -161,7 +161,7 @@ func (s *state) closeAnswers() {
 func (s *state) findAnswer(m *signalMethods, r Receipt) (value string, isFinal bool, _ error) {
 	var id, number uint64
 	if _, err := fmt.Sscanf(r.ID, receiptFormat, &id, &number); err != nil {
-		return "", false, core.Errorf(core.AppInvalid, "%.64q is no receipt; send what the signal has returned", r.ID)
+		return "", false, protocol.Errorf(protocol.AppInvalid, "%.64q is no receipt; send what the signal has returned", r.ID)
 	}
 	if signal, isStored := s.Signals.Get(signalKey(m.signal.Name(), number)); isStored && signal.ID == id {
 		if s.isEnding() {
@@ -171,7 +171,7 @@ func (s *state) findAnswer(m *signalMethods, r Receipt) (value string, isFinal b
 	}
 	switch a, exists := s.Answers.Get(number); {
 	case !exists || a.ID != id:
-		return "", false, core.Errorf(core.AppNotFound,
+		return "", false, protocol.Errorf(protocol.AppNotFound,
 			"the run has no record of the signal %s; it has expired, was restored, or has taken many others since", r.ID)
 	case !m.isUpdate:
 		return "", true, nil

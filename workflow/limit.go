@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -55,7 +55,7 @@ const (
 // Limit's queue was full.
 var limitRetry = Retry{FirstPause: 10 * time.Second}
 
-func limitKey(typ string) core.Key { return core.Key{Type: typ, Name: "all"} }
+func limitKey(typ string) protocol.Key { return protocol.Key{Type: typ, Name: "all"} }
 
 // NewLimit defines a concurrency limit that lets the given number of step attempts run at once.
 // slots must be at least 1. The name is that of its actor type; see actor.NewType. A new program
@@ -116,7 +116,7 @@ func (l *Limit) apply(o *stepOptions) {
 // it fails instead of waiting, because the releases of the same run would wait behind it.
 func acquire(t *host.Turn, s *semaphore) error {
 	if t.FreeBytes() < minLimitFreeBytes+64*s.Holders.Len() { // a holder takes more room than a waiter
-		return core.Errorf(core.AppInvalid, "%d steps wait for the limit %s already", s.Waiters.Len(), t.Type().Name)
+		return protocol.Errorf(protocol.AppInvalid, "%d steps wait for the limit %s already", s.Waiters.Len(), t.Type().Name)
 	}
 	s.Waiters.Append(senderOf(t.Received()))
 	return nil
@@ -155,7 +155,7 @@ func (t *turn) requestSlot(name string, s step, l *Limit) *fault {
 	}
 	s.Type = l.name
 	s.Tag = t.newTag(name)
-	c := calls.Call{Request: core.Request{Key: limitKey(s.Type), Method: acquireMethod}}
+	c := calls.Call{Request: protocol.Request{Key: limitKey(s.Type), Method: acquireMethod}}
 	if err := host.Send(t.ctx, c, host.SendOptions{OnFailure: t.def.reply, Tag: s.Tag, IsExempt: true}); err != nil {
 		return faultf("step %q: %v", name, err)
 	}

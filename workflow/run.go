@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -103,7 +103,7 @@ func (t *turn) start(input string) error {
 	case t.Run.Status.HasEnded():
 		return fmt.Errorf("%w as %s before its start", ErrEnded, t.Run.Status)
 	case len(input)+stepOverhead > min(t.host.StateLimit(), t.freeBytes()):
-		return core.Errorf(core.AppInvalid, "an input of %d bytes leaves no room for a step; raise limits.max_message", len(input))
+		return protocol.Errorf(protocol.AppInvalid, "an input of %d bytes leaves no room for a step; raise limits.max_message", len(input))
 	default:
 		if t.Run.Status == Pending {
 			t.host.ExpireAt(time.Time{})
@@ -160,7 +160,7 @@ func (t *turn) terminate() {
 	t.Run.Status = Terminated // so that an open compensation is not recorded as skipped
 	t.interruptSteps(func(string) bool { return true })
 	for name, s := range t.openSteps {
-		t.endStep(name, s, result{Error: "the run was terminated; the step may have had its effect", Code: core.AppUnknown})
+		t.endStep(name, s, result{Error: "the run was terminated; the step may have had its effect", Code: protocol.AppUnknown})
 	}
 	host.StopReminder(t.ctx, retryReminder)
 	t.end(Terminated)
@@ -288,7 +288,7 @@ func (t *turn) end(status Status) {
 
 // remind sets the named reminder, and returns its time.
 func (t *turn) remind(name string, after time.Duration) int64 {
-	at := kinds.Wall(t.now).Add(after)
+	at := due.Wall(t.now).Add(after)
 	if err := t.def.timer.SetReminder(t.ctx, name, at.Time(), 0, &name); err != nil {
 		panic(err) // the time is in range, and the turn may write
 	}

@@ -14,9 +14,9 @@ import (
 	"chainmail/actor"
 	"chainmail/actor/cron"
 	"chainmail/chainmailtest"
-	"chainmail/httpapi"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/httpapi"
 	"chainmail/workflow"
 )
 

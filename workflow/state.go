@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -121,7 +121,7 @@ func (s *state) isEnding() bool { return s.isCanceled() || s.Run.HasOutcome && !
 
 func (s *state) checkExists() error {
 	if s.Run.Status == "" {
-		return core.Errorf(core.AppNotFound,
+		return protocol.Errorf(protocol.AppNotFound,
 			"there is no run with this ID; it was never started, or its retention has ended")
 	}
 	return nil
@@ -192,7 +192,7 @@ func senderOf(m *messages.Message) sender { return sender{m.Origin.Type, m.Origi
 
 func (s sender) size() int { return entryOverhead + len(s.Type) + len(s.Key) + len(s.Tag) }
 
-func (s sender) key() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
+func (s sender) key() protocol.Key { return protocol.Key{Type: s.Type, Name: s.Key} }
 
 // step is the stored record of one step in a run's history: its kind, its progress and its result.
 type step struct {
@@ -235,11 +235,11 @@ func (s *step) isMessage() bool { return s.Kind == KindCall || s.Kind == KindChi
 // isWait reports whether the step has no effect outside its run.
 func (s *step) isWait() bool { return s.Kind != KindStep && !s.isMessage() }
 
-func (s *step) target() core.Key { return core.Key{Type: s.Type, Name: s.Key} }
+func (s *step) target() protocol.Key { return protocol.Key{Type: s.Type, Name: s.Key} }
 
 // call returns the message with which the step calls an actor or starts a child run.
 func (s *step) call(body string) calls.Call {
-	return calls.Call{Request: core.Request{Key: s.target(), Method: s.Method, Body: []byte(body)}}
+	return calls.Call{Request: protocol.Request{Key: s.target(), Method: s.Method, Body: []byte(body)}}
 }
 
 func stepLabel(name string) string { return fmt.Sprintf("step %q", name) }

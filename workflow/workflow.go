@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/rpc"
@@ -186,7 +186,7 @@ func handleEncoded[Req, Resp any](d *definition, typ *actor.Type[state], name st
 	handle := m.Handle
 	m.Handle = func(ctx context.Context, s any, body []byte) ([]byte, error) {
 		if err := checkSize(body); err != nil {
-			return nil, core.Errorf(core.AppInvalid, "the message cannot be stored: %v", err)
+			return nil, protocol.Errorf(protocol.AppInvalid, "the message cannot be stored: %v", err)
 		}
 		return handle(context.WithValue(ctx, bodyKey{}, string(body)), s, body)
 	}
@@ -237,8 +237,8 @@ func (w *Workflow[In, Out]) awaitOutcome(ctx context.Context, s *state, _ actor.
 		return nil, nil
 	}
 	o := &outcome[Out]{Status: s.Run.Status, Error: s.Result.Error}
-	if s.Result.Code >= core.AppListed {
-		o.ErrorCode = new(s.Result.Code - core.AppListed)
+	if s.Result.Code >= protocol.AppListed {
+		o.ErrorCode = new(s.Result.Code - protocol.AppListed)
 	}
 	if s.Run.Status != Succeeded {
 		return o, nil
@@ -300,9 +300,9 @@ func (w *Workflow[In, Out]) Result(ctx context.Context, a actor.Asker, id string
 	if o.Status == Succeeded {
 		return o.Output, nil
 	}
-	r := result{Error: o.Error, Code: core.AppFailed}
+	r := result{Error: o.Error, Code: protocol.AppFailed}
 	if o.ErrorCode != nil {
-		r.Code = core.AppListed + *o.ErrorCode
+		r.Code = protocol.AppListed + *o.ErrorCode
 	}
 	return out, r.toError(w.def.typ, "run "+w.Name()+"/"+id)
 }

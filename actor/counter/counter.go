@@ -7,8 +7,8 @@ import (
 	"iter"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -31,7 +31,7 @@ func (c Client) Get(ctx context.Context, key string, opts ...rpc.Option) (int64,
 	return sum(calls.Builtin(ctx, c.a, kinds.Counter, key, kinds.Get, nil, opts))
 }
 
-func sum(r core.Result, err error) (int64, error) {
+func sum(r protocol.Result, err error) (int64, error) {
 	if err != nil {
 		return 0, err
 	}

@@ -1,4 +1,4 @@
-// Command cluster is package command with the actor types lock, queue, map and cron.
+// Command cluster is package server with the actor types lock, queue, map and cron.
 package main
 
 import (
@@ -8,14 +8,14 @@ import (
 	"chainmail/actor/cron"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
-	"chainmail/command"
-	_ "chainmail/command/demo"   // adds the command demo
-	_ "chainmail/store/postgres" // store.backend can be postgres
+	_ "chainmail/cmd/cluster/demo"      // adds the command demo
+	_ "chainmail/engine/store/postgres" // store.backend can be postgres
+	"chainmail/server"
 )
 
 func main() {
-	os.Exit(command.Run(command.Program{
-		Version: command.Version,
+	os.Exit(server.Run(server.Program{
+		Version: server.Version,
 		Types:   []actor.Registered{lock.Type, queue.Type, cron.Type},
 	}))
 }

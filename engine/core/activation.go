@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"chainmail/engine/protocol"
 )
 
 // activation is the live instance of a key on its owner.
@@ -16,22 +18,22 @@ type activation struct {
 	slot        *slot
 	listNode    listNode[activation]
 	gen         uint64 // value of cluster.gen when it was last updated, see owner.renew
-	epoch       Epoch
+	epoch       protocol.Epoch
 	execSeq     uint64
-	used        Time
-	confirmedAt Time // the replicas last confirmed the epoch at or after this time
-	woken       Time // when it was last sent DueMethod; 0 if DuePage was written since
-	fetched     Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
+	used        protocol.Time
+	confirmedAt protocol.Time // the replicas last confirmed the epoch at or after this time
+	woken       protocol.Time // when it was last sent DueMethod; 0 if DuePage was written since
+	fetched     protocol.Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
 	state       actState
-	missed      bool  // some replica has not acknowledged the last commit yet
-	full        bool  // the next commit carries all pages, to write them under this epoch
-	loaded      bool  // the runner has loaded the current state
-	pinned      bool  // Executed.Pinned of the last message
-	pages       Pages // speculative state: includes writes that are not committed yet
-	size        copySize
-	stamp       Stamp // stamp of pages; each write has its own stamp
-	since       Time  // no request in the dedup table was executed after this time
-	*work             // points to env.noWork while idle, see begin
+	missed      bool           // some replica has not acknowledged the last commit yet
+	full        bool           // the next commit carries all pages, to write them under this epoch
+	loaded      bool           // the runner has loaded the current state
+	pinned      bool           // Executed.Pinned of the last message
+	pages       protocol.Pages // speculative state: includes writes that are not committed yet
+	size        protocol.CopySize
+	stamp       protocol.Stamp // stamp of pages; each write has its own stamp
+	since       protocol.Time  // no request in the dedup table was executed after this time
+	*work                      // points to env.noWork while idle, see begin
 }
 
 // operation tracks an activation's outstanding request to other members, and their answers. The
@@ -40,11 +42,11 @@ type operation struct {
 	op      uint64 // operation number, which answers repeat; 0: none is outstanding
 	version uint64 // placement version whose quorums the answers count toward
 	answers []replicaAnswer
-	due     Time // when to resend the request; 0: no resend is scheduled
+	due     protocol.Time // when to resend the request; 0: no resend is scheduled
 	tries   int
-	have    Stamp  // stamp of the local copy when the Prepare was sent
-	former  string // while releasing: the former owner, which is sent Release until giveUp
-	giveUp  Time
+	have    protocol.Stamp // stamp of the local copy when the Prepare was sent
+	former  string         // while releasing: the former owner, which is sent Release until giveUp
+	giveUp  protocol.Time
 }
 
 type actState uint8
@@ -63,8 +65,8 @@ func (s actState) String() string {
 // replicaAnswer is the latest answer of one replica to an activation's outstanding request.
 type replicaAnswer struct {
 	from    string
-	code    Code
-	promise *Promise // nil for other answers
+	code    protocol.Code
+	promise *protocol.Promise // nil for other answers
 }
 
 // answer returns a replica's answer, or nil if it has not answered.
@@ -80,7 +82,7 @@ func (o *operation) answer(from string) *replicaAnswer {
 // hasAcked reports whether the replica with the given ID has acknowledged the request with CodeOK.
 func (o *operation) hasAcked(id string) bool {
 	x := o.answer(id)
-	return x != nil && x.code == CodeOK
+	return x != nil && x.code == protocol.CodeOK
 }
 
 func (o *operation) recordAnswer(x replicaAnswer) {
@@ -93,20 +95,20 @@ func (o *operation) recordAnswer(x replicaAnswer) {
 
 // resendAfter returns how long to wait before the request is sent again, and counts the attempt.
 // It uses exponential backoff with jitter.
-func (o *operation) resendAfter() Time {
+func (o *operation) resendAfter() protocol.Time {
 	d := min(resendFirst<<min(o.tries, 6), maxResendDelay)
 	o.tries++
-	return d + Time(mix(o.op)%uint64(d/4))
+	return d + protocol.Time(mix(o.op)%uint64(d/4))
 }
 
 // has reports whether the activation of k has a given message and has not answered it yet, whether
 // it is queued, running or being committed. The message is identified by its sender and its ID.
-func (o *owner) has(k Key, origin string, id uint64) bool {
+func (o *owner) has(k protocol.Key, origin string, id uint64) bool {
 	a := o.activationOf(k)
 	if a == nil {
 		return false
 	}
-	is := func(h *held) bool { return h.origin == origin && h.id == id }
+	is := func(h *queuedMessage) bool { return h.origin == origin && h.id == id }
 	sent := func(x pendingAnswer) bool { return is(x.held) }
 	isQueued := slices.ContainsFunc(a.mailbox, is) || slices.ContainsFunc(a.waiting, is)
 	isRunning := a.executing != nil && is(a.executing)
@@ -118,7 +120,7 @@ func (o *owner) has(k Key, origin string, id uint64) bool {
 
 // awaited reports whether anyone still needs the activation's work: a handler is running, or a
 // caller waits for the round in flight or for the next one.
-func (a *activation) awaited(now Time) bool {
+func (a *activation) awaited(now protocol.Time) bool {
 	waits := func(x pendingAnswer) bool { return x.held.id != 0 && x.held.until > now }
 	return a.executing != nil || slices.ContainsFunc(a.round.batch.answers, waits) || slices.ContainsFunc(a.batch.answers, waits)
 }
@@ -133,11 +135,11 @@ type releaser struct {
 func (a *activation) advance() { a.stamp = a.next() }
 
 // next returns the stamp of the activation's next write.
-func (a *activation) next() Stamp {
+func (a *activation) next() protocol.Stamp {
 	if a.stamp.Epoch != a.epoch {
-		return Stamp{a.epoch, 1}
+		return protocol.Stamp{Epoch: a.epoch, Seq: 1}
 	}
-	return Stamp{a.epoch, a.stamp.Seq + 1}
+	return protocol.Stamp{Epoch: a.epoch, Seq: a.stamp.Seq + 1}
 }
 
 // waitReason describes, for error messages, what an activation is waiting for: its handler or its
@@ -157,12 +159,12 @@ func (a *activation) waitReason(view *cluster) string {
 			miss = append(miss, id+" (its disk is almost full)")
 		} else if x == nil {
 			miss = append(miss, id+" (no answer)")
-		} else if x.code != CodeOK {
+		} else if x.code != protocol.CodeOK {
 			miss = append(miss, id+" ("+x.code.String()+")")
 		}
 	}
 	joint := ""
-	if view.placement.Stage == Switch {
+	if view.placement.Stage == protocol.Switch {
 		joint = fmt.Sprintf(" and %d of %v", W(len(p.sn)), p.sn)
 	}
 	return fmt.Sprintf("key %s is %s: %s, needs %d of %v%s, missing %s", a.slot.id, a.state, view.placement.where(),

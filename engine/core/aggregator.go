@@ -1,14 +1,16 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // Aggregator merges the member-wide effects of a member's Cores: placements to save or send, and
 // reports to Raft. It drops an effect that another shard has already produced, and holds back a
 // report until all shards have made it. It is not safe for concurrent use.
 type Aggregator struct {
 	shards  int
-	saved   uint64          // revision of the newest placement that was given to the store
-	told    uint64          // revision of the newest placement that was sent to others
-	pushed  map[string]Time // when it was last sent to each member
-	reports [ReportSingle + 1]joined
+	saved   uint64                   // revision of the newest placement that was given to the store
+	told    uint64                   // revision of the newest placement that was sent to others
+	pushed  map[string]protocol.Time // when it was last sent to each member
+	reports [protocol.ReportSingle + 1]joined
 }
 
 // joined records which shards have made the same report to Raft, so that it is submitted only once
@@ -20,7 +22,7 @@ type joined struct {
 
 // NewAggregator returns an Aggregator for a member with the given number of shards.
 func NewAggregator(shards int) *Aggregator {
-	return &Aggregator{shards: shards, pushed: map[string]Time{}}
+	return &Aggregator{shards: shards, pushed: map[string]protocol.Time{}}
 }
 
 // Concerns reports whether x is a member-wide effect, which several shards may emit: saving or
@@ -29,7 +31,7 @@ func NewAggregator(shards int) *Aggregator {
 func Concerns(x Effect) bool {
 	switch x := x.(type) {
 	case *Send:
-		return x.Msg.Body.Kind() == KindNewPlacement
+		return x.Msg.Body.Kind() == protocol.KindNewPlacement
 	case *Persist:
 		return x.Placement != nil
 	case *Report:
@@ -41,7 +43,7 @@ func Concerns(x Effect) bool {
 // Passes reports whether the caller should carry out the member-wide effect x at time now. It
 // reports false if x duplicates the effect of another shard, or is a report that other shards have
 // yet to make. Call it only after all writes that x must wait for are durable.
-func (j *Aggregator) Passes(now Time, x Effect) bool {
+func (j *Aggregator) Passes(now protocol.Time, x Effect) bool {
 	switch x := x.(type) {
 	case *Report:
 		return j.report(x)
@@ -50,14 +52,14 @@ func (j *Aggregator) Passes(now Time, x Effect) bool {
 		j.saved = max(j.saved, x.Placement.Revision)
 		return newer
 	case *Send:
-		return j.push(now, x.Msg.To, x.Msg.Body.(*NewPlacement).Placement.Revision)
+		return j.push(now, x.Msg.To, x.Msg.Body.(*protocol.NewPlacement).Placement.Revision)
 	}
 	return true
 }
 
 // push reports whether the placement with the given revision should be sent to member to. One
 // message is enough for all shards, because the recipient passes it to each of its own.
-func (j *Aggregator) push(now Time, to string, revision uint64) bool {
+func (j *Aggregator) push(now protocol.Time, to string, revision uint64) bool {
 	last, sent := j.pushed[to]
 	switch {
 	case revision < j.told: // this shard does not know the newest placement yet
@@ -79,7 +81,7 @@ func (j *Aggregator) push(now Time, to string, revision uint64) bool {
 func (j *Aggregator) report(x *Report) bool {
 	r := &j.reports[x.What]
 	switch {
-	case x.What == ReportSingle:
+	case x.What == protocol.ReportSingle:
 		return true
 	case x.StageBegan < r.began: // this shard is still in an earlier stage
 		return false

@@ -1,31 +1,35 @@
 package core
 
-import "testing"
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
 
 // TestJoint checks which effects of several shards a member carries out.
 func TestJoint(t *testing.T) {
 	j := NewAggregator(2)
-	placement := func(revision uint64) *Persist { return &Persist{Placement: &Placement{Revision: revision}} }
+	placement := func(revision uint64) *Persist { return &Persist{Placement: &protocol.Placement{Revision: revision}} }
 	push := func(to string, revision uint64) *Send {
-		return &Send{Message{To: to, Body: &NewPlacement{&Placement{Revision: revision}}}}
+		return &Send{protocol.Message{To: to, Body: &protocol.NewPlacement{Placement: &protocol.Placement{Revision: revision}}}}
 	}
 	for i, x := range []struct {
-		now    Time
+		now    protocol.Time
 		effect Effect
 		passes bool
 	}{
 		// A report waits for all shards, for the same stage.
-		{0, &Report{ReportCopied, 5, 0}, false},
-		{0, &Report{ReportCopied, 5, 0}, false},
-		{0, &Report{ReportFilled, 5, 1}, false},
-		{0, &Report{ReportCopied, 5, 1}, true},
-		{0, &Report{ReportFilled, 7, 0}, false},
-		{0, &Report{ReportFilled, 5, 0}, false},
-		{0, &Report{ReportFilled, 7, 1}, true},
+		{0, &Report{protocol.ReportCopied, 5, 0}, false},
+		{0, &Report{protocol.ReportCopied, 5, 0}, false},
+		{0, &Report{protocol.ReportFilled, 5, 1}, false},
+		{0, &Report{protocol.ReportCopied, 5, 1}, true},
+		{0, &Report{protocol.ReportFilled, 7, 0}, false},
+		{0, &Report{protocol.ReportFilled, 5, 0}, false},
+		{0, &Report{protocol.ReportFilled, 7, 1}, true},
 		// When it is repeated, it waits again.
-		{0, &Report{ReportFilled, 7, 1}, false},
-		{0, &Report{ReportFilled, 7, 0}, true},
-		{0, &Report{ReportSingle, 7, 0}, true},
+		{0, &Report{protocol.ReportFilled, 7, 1}, false},
+		{0, &Report{protocol.ReportFilled, 7, 0}, true},
+		{0, &Report{protocol.ReportSingle, 7, 0}, true},
 		// The placement in the store never goes back.
 		{0, placement(3), true},
 		{0, placement(3), false},
@@ -53,23 +57,24 @@ func TestJoint(t *testing.T) {
 func TestShardsDivideAMember(t *testing.T) {
 	saved := &contents{}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
-		saved.Copies = append(saved.Copies, StoredCopy{Key: Key{"t", name}, Meta: CopyMeta{Promised: Epoch{Version: 1}}})
+		saved.Copies = append(saved.Copies, protocol.StoredCopy{Key: protocol.Key{Type: "t", Name: name},
+			Meta: protocol.CopyMeta{Promised: protocol.Epoch{Version: 1}}})
 	}
-	floor := Epoch{Version: 3}
-	saved.Copies = append(saved.Copies, StoredCopy{Key: MarkOf(floorMark, 2), Meta: CopyMeta{Promised: floor}})
-	cores := newShards(Config{Limits: Limits{Queued: 2, QueuedBytes: 10}}, 4, 0, saved)
+	floor := protocol.Epoch{Version: 3}
+	saved.Copies = append(saved.Copies, protocol.StoredCopy{Key: MarkOf(floorMark, 2), Meta: protocol.CopyMeta{Promised: floor}})
+	cores := newShards(Config{Limits: protocol.Limits{Queued: 2, QueuedBytes: 10}}, 4, 0, saved)
 	n := 0
 	for i, c := range cores {
 		for _, r := range c.Snapshot() {
 			n++
-			if ShardOf(r.Key, 4) != i {
-				t.Errorf("shard %d has %s of shard %d", i, r.Key, ShardOf(r.Key, 4))
+			if protocol.ShardOf(r.Key, 4) != i {
+				t.Errorf("shard %d has %s of shard %d", i, r.Key, protocol.ShardOf(r.Key, 4))
 			}
 		}
 		if c.copies.floor == floor != (i == 2) {
 			t.Errorf("shard %d has floor %s", i, c.copies.floor)
 		}
-		if to := Takers(&Executed{Activation: c.env.nextOp()}, 4); to != 1<<i {
+		if to := Takers(&protocol.Executed{Activation: c.env.nextOp()}, 4); to != 1<<i {
 			t.Errorf("the outcome of a handler of shard %d goes to %b", i, to)
 		}
 	}

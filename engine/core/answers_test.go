@@ -3,31 +3,34 @@ package core
 import (
 	"fmt"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestAnswerLost loses the answer to a call. Once this member hears that, it asks again under the
 // same request ID. Without an id it waits, because the owner would run the message twice.
 func TestAnswerLost(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	answers, runs := map[uint64]Result{}, 0
+	answers, runs := map[uint64]protocol.Result{}, 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers[x.ID] = x.Result
-		case *Execute:
+		case *protocol.Execute:
 			runs++
-			s.step(id, x.Now, &Executed{Activation: x.Activation, Seq: x.Seq})
+			s.step(id, x.Now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq})
 		}
 	}
-	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
+	first := s.placement(1, 5, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})
 	s.step("a", 0, &PlacementChanged{Placement: first})
 	s.step("b", 0, &PlacementChanged{Placement: first})
-	s.drop = func(m Message) bool { _, answer := m.Body.(*Answer); return answer }
+	s.drop = func(m protocol.Message) bool { _, answer := m.Body.(*protocol.Answer); return answer }
 	for id, request := range map[uint64]string{1: "r", 2: ""} {
-		s.step("a", 0, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: "get", RequestID: request}, Deadline: 5000 * ms})
+		s.step("a", 0, &Call{ID: id, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "get",
+			RequestID: request}, Deadline: 5000 * ms})
 	}
 	s.run(1000*ms, nil)
-	s.drop = func(Message) bool { return false }
+	s.drop = func(protocol.Message) bool { return false }
 	s.run(2000*ms, nil)
 	if len(answers) > 0 || runs != 2 {
 		t.Fatalf("%d messages have run, and the answers arrive anyway: %v", runs, answers)
@@ -36,7 +39,7 @@ func TestAnswerLost(t *testing.T) {
 		s.step("a", s.now, &AnswersLost{Member: "b"})
 	}
 	s.run(2500*ms, nil)
-	if r, ok := answers[1]; !ok || r.Code != CodeOK || len(answers) > 1 {
+	if r, ok := answers[1]; !ok || r.Code != protocol.CodeOK || len(answers) > 1 {
 		t.Errorf("the answers are %v", answers)
 	}
 }
@@ -45,24 +48,25 @@ func TestAnswerLost(t *testing.T) {
 // because the mailbox is full. The callers get the answers to the first ones.
 func TestAnswerNotLost(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	answers := map[uint64]Result{}
-	var runs []*Execute
+	answers := map[uint64]protocol.Result{}
+	var runs []*protocol.Execute
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers[x.ID] = x.Result
-		case *Execute:
+		case *protocol.Execute:
 			runs = append(runs, x)
 		}
 	}
-	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
+	first := s.placement(1, 5, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})
 	for _, id := range s.ids {
-		s.cores[id].env.cfg.Types = map[string]TypeConfig{"t": {Mailbox: 2}}
+		s.cores[id].env.cfg.Types = map[string]protocol.TypeConfig{"t": {Mailbox: 2}}
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	for id := range uint64(3) {
 		s.step("a", s.now, &Call{ID: id,
-			Request: Request{Key: Key{"t", "k"}, Method: "get", RequestID: fmt.Sprint(id)}, Deadline: 5000 * ms})
+			Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "get",
+				RequestID: fmt.Sprint(id)}, Deadline: 5000 * ms})
 		s.run(s.now+10*ms, nil)
 	}
 	s.step("a", s.now, &AnswersLost{Member: "b"})
@@ -71,10 +75,10 @@ func TestAnswerNotLost(t *testing.T) {
 		t.Errorf("the second attempts are answered with %v", answers)
 	}
 	for i := 0; i < len(runs); i++ {
-		s.step("b", s.now, &Executed{Activation: runs[i].Activation, Seq: runs[i].Seq})
+		s.step("b", s.now, &protocol.Executed{Activation: runs[i].Activation, Seq: runs[i].Seq})
 		s.run(s.now+10*ms, nil)
 	}
-	if len(answers) != 3 || answers[0].Code != CodeOK || answers[1].Code != CodeOK || answers[2].Code != CodeOK {
+	if len(answers) != 3 || answers[0].Code != protocol.CodeOK || answers[1].Code != protocol.CodeOK || answers[2].Code != protocol.CodeOK {
 		t.Errorf("the answers are %v", answers)
 	}
 }
@@ -84,24 +88,26 @@ func TestAnswerNotLost(t *testing.T) {
 func TestSinceOfRequests(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
 	s.cores["a"].env.cfg.Durable = false
-	var since Time
+	var since protocol.Time
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok {
+		if x, ok := x.(*protocol.Execute); ok {
 			since = x.Since
-			s.step(id, x.Now+10*ms, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: x.Method}}})
+			s.step(id, x.Now+10*ms, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Changes: []protocol.Change{{Name: x.Method}}})
 		}
 	}
-	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "a", "a", "", nil)})
-	ask := func(at Time, page string) Time {
-		s.step("a", at, &Call{ID: uint64(at), Request: Request{Key: Key{"t", "k"}, Method: page}, Deadline: at + 5000*ms})
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", nil)})
+	ask := func(at protocol.Time, page string) protocol.Time {
+		s.step("a", at, &Call{ID: uint64(at), Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+			Method: page}, Deadline: at + 5000*ms})
 		return since
 	}
 	began := ask(200*ms, "v")
 	for _, x := range []struct {
-		at   Time
+		at   protocol.Time
 		page string
-		want Time
-	}{{1000 * ms, "v", began}, {2000 * ms, RequestPrefix + "/1", began}, {3000 * ms, "v", 2000 * ms}, {4000 * ms, "v", 2000 * ms}} {
+		want protocol.Time
+	}{{1000 * ms, "v", began}, {2000 * ms, protocol.RequestPrefix + "/1", began}, {3000 * ms, "v", 2000 * ms},
+		{4000 * ms, "v", 2000 * ms}} {
 		if got := ask(x.at, x.page); got != x.want {
 			t.Errorf("at %d ms, the state has no requests after %d ms; want %d ms", x.at/ms, got/ms, x.want/ms)
 		}
@@ -112,21 +118,21 @@ func TestSinceOfRequests(t *testing.T) {
 // must not be sent a third time, because the owner already has it and would run it twice.
 func TestDuplicateRedirect(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	first := s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})
+	first := s.placement(1, 5, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})
 	var redirect *Recv
 	asks := 0
-	s.drop = func(m Message) bool {
-		if ask, ok := m.Body.(*Ask); ok {
+	s.drop = func(m protocol.Message) bool {
+		if ask, ok := m.Body.(*protocol.Ask); ok {
 			if asks++; redirect == nil {
-				answer := &Answer{ID: ask.ID, Result: Result{Code: CodeRedirect}}
-				redirect = &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: answer}}
+				answer := &protocol.Answer{ID: ask.ID, Result: protocol.Result{Code: protocol.CodeRedirect}}
+				redirect = &Recv{protocol.Message{From: "b", To: "a", FromInc: 2, Version: 5, Body: answer}}
 			}
 			s.step("a", s.now, redirect)
 		}
 		return true
 	}
 	s.step("a", 0, &PlacementChanged{Placement: first})
-	s.step("a", 0, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: "add"}, Deadline: 5000 * ms})
+	s.step("a", 0, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add"}, Deadline: 5000 * ms})
 	s.run(1000*ms, nil)
 	if asks != 2 {
 		t.Errorf("the call was sent %d times, want 2", asks)

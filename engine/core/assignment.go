@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -11,8 +12,8 @@ import (
 // is immutable. Computing it takes milliseconds in a large cluster, so the caller of a Core should
 // do that beforehand, see Placement.Prebuilt.
 type Assignment struct {
-	holder string     // the member
-	source *Placement // any placement for which it is valid
+	holder string              // the member
+	source *protocol.Placement // any placement for which it is valid
 
 	base, next, target *ring.Ring
 	now, then          ring.Layout // before and after the active step
@@ -28,13 +29,10 @@ type Assignment struct {
 	gains                  bool // the member gains ranges in the active step
 }
 
-// TokenRange is the tokens from First to Last, inclusive. It never wraps around.
-type TokenRange struct{ First, Last ring.Token }
-
 // assignedRange is a token range that a member holds, now or later in the change. It applies to
 // the actor types with one pair of replica counts (width).
 type assignedRange struct {
-	TokenRange
+	protocol.TokenRange
 	width          width
 	from           []string // replica set on Base
 	inBase, inNext bool
@@ -57,7 +55,7 @@ type RingBuilder func(ring.Params, []ring.Member) (*ring.Ring, error)
 // Assign computes the rings of placement v, and the token ranges that they assign to a member. The
 // argument previous is an earlier result for the same member, or nil. Assign reuses its rings, and
 // returns it if it is still valid. It returns an error if a ring cannot be built.
-func Assign(v *Placement, member string, previous *Assignment, build RingBuilder) (*Assignment, error) {
+func Assign(v *protocol.Placement, member string, previous *Assignment, build RingBuilder) (*Assignment, error) {
 	if previous != nil && sameRings(previous.source, v) {
 		return previous, nil
 	}
@@ -88,7 +86,7 @@ func Assign(v *Placement, member string, previous *Assignment, build RingBuilder
 }
 
 // sameRings reports whether two placements assign the same ranges.
-func sameRings(a, b *Placement) bool {
+func sameRings(a, b *protocol.Placement) bool {
 	sameMembers := slices.Equal(a.Base, b.Base) && slices.Equal(a.Next, b.Next) && slices.Equal(a.Target, b.Target)
 	return sameMembers && a.Ring == b.Ring && a.NoSingles == b.NoSingles && sameLayout(a, b)
 }
@@ -116,7 +114,7 @@ func (b *layoutBuilder) ring(members []ring.Member) *ring.Ring {
 	return r
 }
 
-func (b *layoutBuilder) layout(members []ring.Member, kept []Kept) ring.Layout {
+func (b *layoutBuilder) layout(members []ring.Member, kept []protocol.Kept) ring.Layout {
 	l := ring.Layout{Ring: b.ring(members)}
 	for _, k := range kept {
 		l.Kept = append(l.Kept, ring.Kept{Member: k.Member, Ring: b.ring(k.Ring)})
@@ -160,7 +158,7 @@ func (a *Assignment) addRanges(w width) {
 		for _, r := range rings {
 			bounds.narrow(r, next)
 		}
-		x := assignedRange{TokenRange: TokenRange{next, bounds.last}, width: w, from: a.now.Replicas(next, w.base)}
+		x := assignedRange{TokenRange: protocol.TokenRange{First: next, Last: bounds.last}, width: w, from: a.now.Replicas(next, w.base)}
 		to := a.then.Replicas(next, w.next)
 		x.inBase = slices.Contains(x.from, a.holder)
 		x.inNext = mayHaveKeys && slices.Contains(to, a.holder)

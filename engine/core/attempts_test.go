@@ -5,27 +5,28 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
 // twoCores has a member a that makes calls, and a member b that owns all keys. The test decides when
 // messages arrive and when handlers end.
 type twoCores struct {
-	now     Time
+	now     protocol.Time
 	cores   map[string]*Core
-	queued  map[string][]Message
-	replies map[uint64]Result
-	running []*Execute
+	queued  map[string][]protocol.Message
+	replies map[uint64]protocol.Result
+	running []*protocol.Execute
 }
 
 func newTwoCores() *twoCores {
-	s := &twoCores{now: ms, cores: map[string]*Core{}, queued: map[string][]Message{}, replies: map[uint64]Result{}}
+	s := &twoCores{now: ms, cores: map[string]*Core{}, queued: map[string][]protocol.Message{}, replies: map[uint64]protocol.Result{}}
 	onRing := []ring.Member{{ID: "b", Weight: 1}}
-	p := &Placement{Revision: 1, Version: 5, StageBegan: 5, Base: onRing, Next: onRing, Target: onRing,
+	p := &protocol.Placement{Revision: 1, Version: 5, StageBegan: 5, Base: onRing, Next: onRing, Target: onRing,
 		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: map[string]int{"": 1},
-		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}}
+		Members: []protocol.MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 2}}}
 	for _, m := range p.Members {
-		types := map[string]TypeConfig{"t": {Mailbox: 1, Idle: time.Second}}
+		types := map[string]protocol.TypeConfig{"t": {Mailbox: 1, Idle: time.Second}}
 		s.cores[m.ID] = newSingle(Config{Self: m.ID, Incarnation: m.Incarnation, Boot: 1, Types: types}, 0, nil)
 		s.step(m.ID, &PlacementChanged{Placement: p})
 	}
@@ -39,7 +40,7 @@ func (s *twoCores) step(id string, in Input) {
 			s.queued[x.Msg.To] = append(s.queued[x.Msg.To], x.Msg)
 		case *Reply:
 			s.replies[x.ID] = x.Result
-		case *Execute:
+		case *protocol.Execute:
 			s.running = append(s.running, x)
 		}
 	}
@@ -58,7 +59,7 @@ func (s *twoCores) finish() string {
 	e := s.running[0]
 	s.running = s.running[1:]
 	id := e.RequestID
-	s.step("b", &Executed{Activation: e.Activation, Seq: e.Seq, Changes: []Change{{Name: "v", Data: []byte(id)}}})
+	s.step("b", &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Changes: []protocol.Change{{Name: "v", Data: []byte(id)}}})
 	return id
 }
 
@@ -67,7 +68,7 @@ func (s *twoCores) finish() string {
 func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
 	s := newTwoCores()
 	for i, at := range []string{"b", "b", "a"} { // one runs, one waits, and one finds the mailbox full
-		r := Request{Key: Key{"t", "k"}, Method: "add", RequestID: fmt.Sprint(i + 1)}
+		r := protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add", RequestID: fmt.Sprint(i + 1)}
 		s.step(at, &Call{ID: uint64(i + 1), Deadline: 5000 * ms, Request: r})
 		s.deliver("b")
 	}
@@ -79,7 +80,7 @@ func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
 		t.Fatal("the second attempt has not run")
 	}
 	s.deliver("a")
-	if r := s.replies[3]; r.Code != CodeOK && r.Code != CodeUnknownOutcome {
+	if r := s.replies[3]; r.Code != protocol.CodeOK && r.Code != protocol.CodeUnknownOutcome {
 		t.Errorf("got %s (%s) for a committed write, want success or an unknown outcome", r.Code, r.Text)
 	}
 }
@@ -87,8 +88,8 @@ func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
 func TestAnsweredCallsLeaveNoTimers(t *testing.T) {
 	s := newTwoCores()
 	for i := range 100 {
-		r := Request{Key: Key{"t", fmt.Sprint(i)}, Method: "add"}
-		s.step("a", &Call{ID: uint64(i + 1), Deadline: Time(24 * time.Hour), Request: r})
+		r := protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)}, Method: "add"}
+		s.step("a", &Call{ID: uint64(i + 1), Deadline: protocol.Time(24 * time.Hour), Request: r})
 		s.deliver("b")
 		s.finish()
 		s.deliver("a")

@@ -3,6 +3,7 @@ package core
 import (
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -47,7 +48,7 @@ type bulkCopy struct {
 // bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
 // reports. It continues across steps while ranges are missing.
 type bulkProgress struct {
-	began       Time
+	began       protocol.Time
 	done        float64 // size of the ranges, see sizeOf
 	keys, bytes int     // of the states, including those that were fetched later
 }
@@ -108,7 +109,7 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	covered := rangeWalk{
 		from: b.discarded, to: lastToken, budget: budget,
 		selects: func(p *placed) bool { return !p.inBase }, // quorums rely on the copies of a member of S
-		visit: func(e *Entry, _ *placed) bool {
+		visit: func(e *protocol.Entry, _ *placed) bool {
 			w := r.cluster.placement.width(e.Key.Type)
 			compare := func(x assignedRange, t ring.Token) int { return x.compare(w, t) }
 			if _, isLeftover := slices.BinarySearchFunc(b.leftovers, ring.Token(e.At), compare); isLeftover {
@@ -136,7 +137,7 @@ func (c *cluster) isCopying(b *bulkCopy, p phase) bool {
 }
 
 // askForRanges adds to a pull of the bulk copy the missing ranges of phase p that the source holds.
-func (f *session) askForRanges(source string, pull *Pull, p phase) {
+func (f *session) askForRanges(source string, pull *protocol.Pull, p phase) {
 	pull.MaxBytes = f.bulk.maxBytes
 	for i := 0; i < len(f.bulk.missing) && len(pull.Ranges) < f.bulk.maxRanges; i++ {
 		x := &f.bulk.missing[i]
@@ -147,7 +148,7 @@ func (f *session) askForRanges(source string, pull *Pull, p phase) {
 		if x.pull != 0 && slices.ContainsFunc(x.from, isAsked) {
 			continue // a pull in flight asks another replica for it
 		}
-		if len(pull.Ranges) > 0 && x.width != pull.width() {
+		if len(pull.Ranges) > 0 && x.width != requestedWidth(pull) {
 			break // a Pull names only one pair of replica counts
 		}
 		pull.Replicas = x.width.base
@@ -159,7 +160,7 @@ func (f *session) askForRanges(source string, pull *Pull, p phase) {
 
 // copied marks the ranges that an answer covers as copied, and adapts the size of the next pull to
 // how long this one took.
-func (b *bulkCopy) copied(answer *Pulled, took Time) {
+func (b *bulkCopy) copied(answer *protocol.Pulled, took protocol.Time) {
 	size := sizeOf(b.missing)
 	count := len(b.missing)
 	isCovered := func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To }
@@ -178,3 +179,5 @@ func (b *bulkCopy) copied(answer *Pulled, took Time) {
 		b.maxBytes = max(b.maxBytes/2, minBulkBytes)
 	}
 }
+
+func requestedWidth(b *protocol.Pull) width { return width{b.Replicas, b.NextReplicas} }

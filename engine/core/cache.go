@@ -4,21 +4,22 @@ import (
 	"container/list"
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
 // slot is the cache entry of one key: its copy, and the work in progress for it.
 type slot struct {
-	id     Key
+	id     protocol.Key
 	token  ring.Token
 	placed *placed // cached location, see cluster.place
 
 	// The copy. These fields are valid only if loaded is true.
 	loaded   bool
-	promised Epoch // never below stamp.Epoch
-	stamp    Stamp
-	pages    Pages
-	summary  Summary
+	promised protocol.Epoch // never below stamp.Epoch
+	stamp    protocol.Stamp
+	pages    protocol.Pages
+	summary  protocol.Summary
 	terms    []string // see Terms
 	seq      uint64   // Put.Seq of its last change since it was loaded
 
@@ -35,10 +36,12 @@ type slot struct {
 
 func (s *slot) hasCopy() bool { return s.summary.Exists }
 
-func (s *slot) meta() CopyMeta { return CopyMeta{s.promised, s.stamp} }
+func (s *slot) meta() protocol.CopyMeta {
+	return protocol.CopyMeta{Promised: s.promised, Stamp: s.stamp}
+}
 
 // ReadPages returns the pages of the cached copy, in name order. It implements PageReader.
-func (s *slot) ReadPages() ([]Page, error) { return s.pages.All(), nil }
+func (s *slot) ReadPages() ([]protocol.Page, error) { return s.pages.All(), nil }
 
 // cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and
 // until the store has its last change. Any other slot can be evicted without losing information.
@@ -49,7 +52,7 @@ func (s *slot) ReadPages() ([]Page, error) { return s.pages.All(), nil }
 type cache struct {
 	env *env
 
-	slots     map[Key]*slot
+	slots     map[protocol.Key]*slot
 	lru       list.List // of *slot, least recently used first
 	transient []*slot
 	bytes     int    // total weight of slots
@@ -66,7 +69,7 @@ const (
 )
 
 // entry returns the slot of k, and creates it if needed. Its copy may not be loaded.
-func (c *cache) entry(k Key) *slot {
+func (c *cache) entry(k protocol.Key) *slot {
 	s := c.slots[k]
 	if s == nil {
 		s = &slot{id: k, token: k.Token()}
@@ -79,7 +82,7 @@ func (c *cache) entry(k Key) *slot {
 
 // use returns the slot of k, creating it if needed, and marks it as recently used so that it stays
 // in the cache. Its copy may not be loaded.
-func (c *cache) use(k Key) *slot {
+func (c *cache) use(k protocol.Key) *slot {
 	s := c.entry(k)
 	if s.lru == nil {
 		s.lru = c.lru.PushBack(s)

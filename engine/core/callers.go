@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // callers tracks the calls made at this member until they are answered.
@@ -35,12 +37,12 @@ const (
 // allocation.
 type progress struct {
 	token   cachedToken
-	arrived Time
+	arrived protocol.Time
 	sentTo  string // the member it was sent to; "" while it waits to be routed
 	sentInc uint64
-	ask     uint64 // ID of the current attempt at another member; 0: none
-	asked   Time   // when it was first sent to another member
-	again   uint64 // ID of a second attempt at the same member, see answersLost; 0: none
+	ask     uint64        // ID of the current attempt at another member; 0: none
+	asked   protocol.Time // when it was first sent to another member
+	again   uint64        // ID of a second attempt at the same member, see answersLost; 0: none
 	waiting bool
 	// hasSideEffects reports that an earlier execution, which ended without an answer, may have
 	// had side effects. See Executed.HasSideEffects.
@@ -50,7 +52,7 @@ type progress struct {
 	listNode       listNode[Call]
 	gen            uint64 // value of cluster.gen when it was last routed
 
-	held  held // the mailbox entry if this member owns the key; held.arrived is set when the call first waits
+	held  queuedMessage // the mailbox entry if this member owns the key; held.arrived is set when the call first waits
 	reply Reply
 }
 
@@ -67,7 +69,7 @@ const timerGranularity = 250 * ms
 func (c *callers) add(p *Call) {
 	c.calls[p.ID] = p
 	c.order.add(&p.listNode, p)
-	p.Deadline = min(p.Deadline, c.env.now.Add(MaxWait))
+	p.Deadline = min(p.Deadline, c.env.now.Add(protocol.MaxWait))
 	p.arrived = c.env.now
 	c.watchCall(p)
 }
@@ -118,8 +120,8 @@ func (c *callers) retryLater(p *Call, why string) {
 
 // finish handles the owner's answer to a call. It retries the call after a redirect, and completes
 // it otherwise.
-func (c *callers) finish(p *Call, r Result) {
-	if r.Code == CodeRedirect {
+func (c *callers) finish(p *Call, r protocol.Result) {
+	if r.Code == protocol.CodeRedirect {
 		p.hasSideEffects = p.hasSideEffects || r.HasSideEffects
 		// The member names another owner, so it has a newer placement. Ask for that placement, not
 		// for the key again.
@@ -134,14 +136,14 @@ func (c *callers) finish(p *Call, r Result) {
 
 // done completes a call and gives the result to its local caller. If an earlier execution may have
 // had side effects, a result that means "not executed" becomes CodeUnknownOutcome.
-func (c *callers) done(p *Call, r Result) {
+func (c *callers) done(p *Call, r protocol.Result) {
 	if p.hasSideEffects {
 		// These codes would tell the caller that nothing has happened, which is known only of the
 		// last attempt.
 		r.HasSideEffects = true
 		switch r.Code {
-		case CodeUnavailable, CodeOverloaded, CodeRejected, CodeClosing:
-			r.Code = CodeUnknownOutcome
+		case protocol.CodeUnavailable, protocol.CodeOverloaded, protocol.CodeRejected, protocol.CodeClosing:
+			r.Code = protocol.CodeUnknownOutcome
 			r.Text = "an earlier attempt may have run the handler: " + r.Text
 		}
 	}
@@ -153,7 +155,7 @@ func (c *callers) done(p *Call, r Result) {
 }
 
 // answer sends a message's result back to where the message came from.
-func (c *callers) answer(h *held, r Result) {
+func (c *callers) answer(h *queuedMessage, r protocol.Result) {
 	r.Version = cmp.Or(r.Version, c.cluster.placement.Version)
 	if h.id == 0 {
 		return // a message of the engine itself: nobody waits for the answer
@@ -165,7 +167,7 @@ func (c *callers) answer(h *held, r Result) {
 		}
 		return
 	}
-	c.cluster.send(h.origin, &Answer{ID: h.id, Result: r})
+	c.cluster.send(h.origin, &protocol.Answer{ID: h.id, Result: r})
 }
 
 // expired handles a call's timer. It fails the call if the deadline has passed, and otherwise sets
@@ -179,28 +181,30 @@ func (c *callers) expired(id uint64) {
 		c.watchCall(p)
 		return
 	}
-	r := c.cluster.result(CodeUnavailable, p.why)
+	r := c.cluster.result(protocol.CodeUnavailable, p.why)
 	if p.sentTo != "" {
 		// The owner may have run the message, so the caller must not assume that it has failed.
 		why := fmt.Sprintf("%s, the owner of %s, did not answer in time: %s", p.sentTo, p.Key, c.cluster.placement.where())
-		r = c.cluster.result(CodeUnknownOutcome, why)
+		r = c.cluster.result(protocol.CodeUnknownOutcome, why)
 	}
 	c.done(p, r)
 }
 
 // tried returns how long ago the request was first made, or 0 if this is certainly its first
 // attempt.
-func (p *Call) tried(now Time) time.Duration {
+func (p *Call) tried(now protocol.Time) time.Duration {
 	if p.First == 0 {
 		// A client may have retried at another member while its first attempt waited here.
-		if waited := time.Duration(now - p.arrived); p.Afar && waited > freshWaiting {
+		if waited := time.Duration(now - p.arrived); p.FromClient && waited > protocol.MaxFreshWait {
 			return waited
 		}
 		return 0
 	}
-	return min(time.Duration(max(now-p.First, 1)), MaxWait)
+	return min(time.Duration(max(now-p.First, 1)), protocol.MaxWait)
 }
 
 // answerDeadline returns the deadline for the owner's answer. It is a little before the caller's
 // deadline, so that the answer arrives in time.
-func answerDeadline(now, deadline Time) Time { return deadline - min((deadline-now)/8, answerMargin) }
+func answerDeadline(now, deadline protocol.Time) protocol.Time {
+	return deadline - min((deadline-now)/8, answerMargin)
+}

@@ -3,6 +3,7 @@ package core
 import (
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -16,7 +17,7 @@ type comparison struct {
 	copies  *copies
 
 	seq      uint64
-	sent     Time
+	sent     protocol.Time
 	timeouts int             // comparisons of this sweep that were not answered in time
 	ranges   []comparedRange // consecutive; the sweep has not passed them yet
 	waiting  []string        // members that have not answered
@@ -94,9 +95,9 @@ func (c *comparison) begin(from ring.Token) {
 	c.sent = c.env.now
 	c.waiting = sortedKeys(sums)
 	for _, id := range c.waiting {
-		b := &Compare{Seq: c.seq, From: from}
+		b := &protocol.Compare{Seq: c.seq, From: from}
 		for i, sum := range sums[id] {
-			b.Digests = append(b.Digests, Digest{c.ranges[i].to, sum})
+			b.Digests = append(b.Digests, protocol.Digest{To: c.ranges[i].to, Sum: sum})
 		}
 		c.cluster.send(id, b)
 	}
@@ -110,7 +111,7 @@ func (c *comparison) walk(from, to ring.Token, budget int,
 	return rangeWalk{
 		from: from, to: to, budget: budget,
 		selects: func(p *placed) bool { return p.counts },
-		visit: func(e *Entry, p *placed) bool {
+		visit: func(e *protocol.Entry, p *placed) bool {
 			if !e.Meta.Stamp.IsZero() {
 				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), p)
 			}
@@ -121,7 +122,7 @@ func (c *comparison) walk(from, to ring.Token, budget int,
 
 // compare checks another replica's range digests against this member's copies, and answers which
 // ranges differ.
-func (c *comparison) compare(m *Message, b *Compare) {
+func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
 	if len(b.Digests) == 0 {
 		return
 	}
@@ -137,7 +138,7 @@ func (c *comparison) compare(m *Message, b *Compare) {
 			sums[i] += hash
 		}
 	})
-	ans := &Compared{Seq: b.Seq}
+	ans := &protocol.Compared{Seq: b.Seq}
 	for i, d := range b.Digests {
 		// A range beyond the budget counts as different. That costs offers, but misses no repair.
 		unchecked := d.To > covered
@@ -148,7 +149,7 @@ func (c *comparison) compare(m *Message, b *Compare) {
 
 // compared records the ranges in which a replica has reported that its copies differ from this
 // member's.
-func (c *comparison) compared(m *Message, b *Compared) {
+func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
 	at := slices.Index(c.waiting, m.From)
 	if b.Seq != c.seq || at < 0 || len(b.Differs) > len(c.ranges) {
 		return // the answer is late, a duplicate, or malformed

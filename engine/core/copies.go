@@ -3,34 +3,31 @@ package core
 import (
 	"slices"
 	"strings"
+
+	"chainmail/engine/protocol"
 )
 
-// MarkType is the reserved actor type under which a Core stores its own bookkeeping records
-// (marks), such as the last step that it has filled. A mark is only a CopyMeta, and is in no
-// index. Each shard has its own, see MarkOf.
-const MarkType = "@core"
-
 var (
-	filledMark = Key{MarkType, "filled"} // Promised.Version holds StepBegan of the last filled step
-	floorMark  = Key{MarkType, "floor"}  // Promised holds copies.floor
+	filledMark = protocol.Key{Type: protocol.MarkType, Name: "filled"} // Promised.Version holds StepBegan of the last filled step
+	floorMark  = protocol.Key{Type: protocol.MarkType, Name: "floor"}  // Promised holds copies.floor
 
-	collectedMark = Key{MarkType, "forgotten"} // Promised holds copies.collected; also sent in pulls
+	collectedMark = protocol.Key{Type: protocol.MarkType, Name: "forgotten"} // Promised holds copies.collected; also sent in pulls
 )
 
 // copies reads and changes the copies that this member stores, and its promises for keys without a
 // copy. The store has them, except for the latest changes, which are pinned in the cache.
 type copies struct {
 	env     *env
-	storage Storage
+	storage protocol.Storage
 	cache   cache
 
-	floor     Epoch // lower bound of every key's promise
-	collected Epoch // implicit promise of every key without a copy here; see tombstones.go
+	floor     protocol.Epoch // lower bound of every key's promise
+	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
 
-	origin    Time            // the Time at which Uptime was 0
-	seq       uint64          // last Put.Seq
-	unwritten queue[change]   // changes that the store may lack, oldest first
-	lowest    [Indexes]uint64 // no entry of an index has a lower At
+	origin    protocol.Time            // the Time at which Uptime was 0
+	seq       uint64                   // last Put.Seq
+	unwritten queue[change]            // changes that the store may lack, oldest first
+	lowest    [protocol.Indexes]uint64 // no entry of an index has a lower At
 }
 
 // change identifies one write of a slot's copy that may not have reached the store yet.
@@ -39,26 +36,28 @@ type change struct {
 	seq  uint64
 }
 
-func newCopies(e *env, storage Storage, saved Uptime) *copies {
-	c := &copies{env: e, storage: storage, cache: cache{env: e, slots: map[Key]*slot{}}, origin: e.now - Time(saved)}
+func newCopies(e *env, storage protocol.Storage, saved protocol.Uptime) *copies {
+	c := &copies{env: e, storage: storage, cache: cache{env: e, slots: map[protocol.Key]*slot{}}, origin: e.now - protocol.Time(saved)}
 	c.assumeFloor(c.readMark(floorMark))
 	c.assumeCollected(c.readMark(collectedMark))
 	return c
 }
 
-func (c *copies) readMark(k Key) Epoch { return c.read(c.env.ownMark(k)).Meta.Promised }
+func (c *copies) readMark(k protocol.Key) protocol.Epoch {
+	return c.read(c.env.ownMark(k)).Meta.Promised
+}
 
-func (c *copies) writeMark(k Key, e Epoch) {
-	c.env.put(Put{
+func (c *copies) writeMark(k protocol.Key, e protocol.Epoch) {
+	c.env.put(protocol.Put{
 		Key: c.env.ownMark(k), Shard: c.env.shard,
-		Meta: CopyMeta{Promised: e}, Full: true, After: Summary{Exists: true},
+		Meta: protocol.CopyMeta{Promised: e}, Full: true, After: protocol.Summary{Exists: true},
 	})
 }
 
-func (c *copies) uptime() Uptime { return Uptime(c.env.now - c.origin) }
+func (c *copies) uptime() protocol.Uptime { return protocol.Uptime(c.env.now - c.origin) }
 
 // changedAt returns a time at or after the last change of a slot's copy.
-func (c *copies) changedAt(s *slot) Time { return c.origin + Time(s.summary.Changed) }
+func (c *copies) changedAt(s *slot) protocol.Time { return c.origin + protocol.Time(s.summary.Changed) }
 
 // noteWritten finds out which changes have reached the store, so that their slots may be evicted
 // from the cache.
@@ -72,14 +71,14 @@ func (c *copies) noteWritten() {
 	}
 }
 
-func (c *copies) read(k Key) StoredCopy {
+func (c *copies) read(k protocol.Key) protocol.StoredCopy {
 	stored, err := c.storage.Get(k)
 	c.env.checkRead(k, err)
 	return stored
 }
 
 // slot returns the slot of k with its copy, which it reads from the store if necessary.
-func (c *copies) slot(k Key) *slot {
+func (c *copies) slot(k protocol.Key) *slot {
 	s := c.cache.entry(k)
 	c.load(s)
 	return s
@@ -87,22 +86,22 @@ func (c *copies) slot(k Key) *slot {
 
 // slotOf returns the slot, with its copy loaded, for the current entry of a scan in token order.
 // It reads the pages through the scan, which saves a seek.
-func (c *copies) slotOf(e *Entry) *slot {
+func (c *copies) slotOf(e *protocol.Entry) *slot {
 	s := c.cache.entry(e.Key)
 	if !s.loaded {
 		pages, err := e.Copy.ReadPages()
-		c.fill(s, StoredCopy{Key: e.Key, Meta: e.Meta, Changed: e.Changed, Pages: pages}, err)
+		c.fill(s, protocol.StoredCopy{Key: e.Key, Meta: e.Meta, Changed: e.Changed, Pages: pages}, err)
 	}
 	return s
 }
 
 // cached returns the slot of k if it is in the cache, and nil otherwise. That is enough to find
 // work in progress, because such work pins its slot.
-func (c *copies) cached(k Key) *slot { return c.cache.slots[k] }
+func (c *copies) cached(k protocol.Key) *slot { return c.cache.slots[k] }
 
 // peek returns a key's copy, from the cache or the store, without changing the cache. The result
 // must not be modified.
-func (c *copies) peek(k Key) *slot {
+func (c *copies) peek(k protocol.Key) *slot {
 	s := slot{id: k, token: k.Token()}
 	if cached := c.cached(k); cached != nil {
 		s = *cached
@@ -125,35 +124,35 @@ func (c *copies) load(s *slot) {
 func (c *copies) unloadLarge(s *slot) {
 	usedByCalls := s.lru != nil
 	if s.summary.Large && !usedByCalls && !c.cache.isPinned(s) {
-		s.set(StoredCopy{})
+		s.set(protocol.StoredCopy{})
 		s.loaded = false
 		c.cache.reweigh(s)
 	}
 }
 
 // fill loads a copy that was read from the store into its slot. A read error stops the Core.
-func (c *copies) fill(s *slot, stored StoredCopy, err error) {
+func (c *copies) fill(s *slot, stored protocol.StoredCopy, err error) {
 	c.env.checkRead(s.id, err)
 	s.set(stored)
 	c.cache.reweigh(s)
 }
 
-func (s *slot) set(stored StoredCopy) {
+func (s *slot) set(stored protocol.StoredCopy) {
 	s.loaded = true
 	s.promised = stored.Meta.Promised
 	s.stamp = stored.Meta.Stamp
-	s.pages = NewPages(stored.Pages)
-	s.summary = Summarize(stored.Meta, stored.Changed, s.pages)
-	s.terms = Terms(s.pages)
+	s.pages = protocol.NewPages(stored.Pages)
+	s.summary = protocol.Summarize(stored.Meta, stored.Changed, s.pages)
+	s.terms = protocol.Terms(s.pages)
 }
 
 // save asks for a slot's changed copy to be written to the store. The arguments list the pages
 // that were written and removed since the last save.
-func (c *copies) save(s *slot, changed []Page, removed []string) {
+func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 	c.seq++
-	p := Put{Key: s.id, Shard: c.env.shard, Seq: c.seq, Meta: s.meta(), Pages: changed, Removed: removed}
+	p := protocol.Put{Key: s.id, Shard: c.env.shard, Seq: c.seq, Meta: s.meta(), Pages: changed, Removed: removed}
 	p.Before = s.summary
-	p.After = Summarize(p.Meta, c.uptime(), s.pages)
+	p.After = protocol.Summarize(p.Meta, c.uptime(), s.pages)
 	// A large copy has a record for each page, and a small one is a single record. So the changed
 	// pages are enough only if the copy was large and still is.
 	p.Full = !p.Before.Large || !p.After.Large
@@ -165,12 +164,12 @@ func (c *copies) save(s *slot, changed []Page, removed []string) {
 		}
 	}
 	// Scans begin at c.lowest, and would miss a new entry below it.
-	for x := range Indexes {
+	for x := range protocol.Indexes {
 		if at, ok := p.After.At(x, uint64(s.token)); ok {
 			c.lowest[x] = min(c.lowest[x], at)
 		}
 	}
-	terms := Terms(s.pages)
+	terms := protocol.Terms(s.pages)
 	p.AddedTerms = subtractSorted(terms, s.terms)
 	p.RemovedTerms = subtractSorted(s.terms, terms)
 	s.terms = terms
@@ -182,7 +181,7 @@ func (c *copies) save(s *slot, changed []Page, removed []string) {
 }
 
 // promise raises a slot's promise to e, if that is higher. The caller checks that this is allowed.
-func (c *copies) promise(s *slot, e Epoch) {
+func (c *copies) promise(s *slot, e protocol.Epoch) {
 	if s.promised.Less(e) {
 		s.promised = e
 		c.save(s, nil, nil)
@@ -191,7 +190,7 @@ func (c *copies) promise(s *slot, e Epoch) {
 
 // commit applies an owner's write, a delta of pages, to the local copy and saves it. The argument
 // result is the copy's pages after the write.
-func (c *copies) commit(s *slot, b *Accept, result Pages) {
+func (c *copies) commit(s *slot, b *protocol.Accept, result protocol.Pages) {
 	s.promised = higher(s.promised, b.Stamp.Epoch)
 	s.stamp = b.Stamp
 	s.pages = result
@@ -199,7 +198,7 @@ func (c *copies) commit(s *slot, b *Accept, result Pages) {
 }
 
 // install replaces the whole copy with a newer one.
-func (c *copies) install(s *slot, promised Epoch, stamp Stamp, pages []Page) {
+func (c *copies) install(s *slot, promised protocol.Epoch, stamp protocol.Stamp, pages []protocol.Page) {
 	s.promised = higher(s.promised, higher(promised, stamp.Epoch)) // a promise never goes back
 	s.stamp = stamp
 	c.replacePages(s, pages)
@@ -207,26 +206,26 @@ func (c *copies) install(s *slot, promised Epoch, stamp Stamp, pages []Page) {
 
 // drop removes a copy, including its promise.
 func (c *copies) drop(s *slot) {
-	s.promised = Epoch{}
-	s.stamp = Stamp{}
+	s.promised = protocol.Epoch{}
+	s.stamp = protocol.Stamp{}
 	c.replacePages(s, nil)
 }
 
 // replacePages sets all pages of a slot and saves its copy. Of a large copy, only the pages that
 // differ are written, because each activation begins by writing the same pages under a new epoch.
-func (c *copies) replacePages(s *slot, pages []Page) {
-	var changed []Page
+func (c *copies) replacePages(s *slot, pages []protocol.Page) {
+	var changed []protocol.Page
 	var removed []string
 	if s.summary.Large {
 		changed, removed = diffPages(s.pages.All(), pages)
 	}
-	s.pages = NewPages(pages)
+	s.pages = protocol.NewPages(pages)
 	c.save(s, changed, removed)
 }
 
 // diffPages compares two sorted lists of pages. It returns the pages that are new or changed in
 // the second, and the names of those that only the first has.
-func diffPages(old, now []Page) (changed []Page, removed []string) {
+func diffPages(old, now []protocol.Page) (changed []protocol.Page, removed []string) {
 	for len(old) > 0 && len(now) > 0 {
 		switch order := strings.Compare(old[0].Name, now[0].Name); {
 		case order < 0:
@@ -246,7 +245,7 @@ func diffPages(old, now []Page) (changed []Page, removed []string) {
 	return append(changed, now...), append(removed, pageNames(old)...)
 }
 
-func pageNames(pages []Page) (names []string) {
+func pageNames(pages []protocol.Page) (names []string) {
 	for i := range pages {
 		names = append(names, pages[i].Name)
 	}
@@ -256,7 +255,7 @@ func pageNames(pages []Page) (names []string) {
 // effective returns the promise that this member must honor for a slot's key: the key's own, or
 // the floor that applies to all keys if that is higher. For a key without a copy it is at least
 // c.collected, because the key's promise may have been garbage-collected.
-func (c *copies) effective(s *slot) Epoch {
+func (c *copies) effective(s *slot) protocol.Epoch {
 	if !s.hasCopy() && c.floor.Less(c.collected) {
 		return c.collected
 	}
@@ -265,22 +264,22 @@ func (c *copies) effective(s *slot) Epoch {
 
 // ownPromise returns the epoch promised for a slot's key, or the floor that applies to all keys if
 // that is higher. It ignores the promises of garbage-collected keys.
-func (c *copies) ownPromise(s *slot) Epoch {
+func (c *copies) ownPromise(s *slot) protocol.Epoch {
 	return higher(s.promised, c.floor)
 }
 
 // refusal returns the code with which to refuse e, an epoch below the key's effective promise.
 // CodeRefused means that a higher epoch was definitely promised. CodeCollected means that one may
 // have been: the key has no copy here, and e is only below c.collected.
-func (c *copies) refusal(s *slot, e Epoch) Code {
+func (c *copies) refusal(s *slot, e protocol.Epoch) protocol.Code {
 	if s.hasCopy() || e.Less(c.floor) {
-		return CodeRefused
+		return protocol.CodeRefused
 	}
-	return CodeCollected
+	return protocol.CodeCollected
 }
 
 // raiseFloor makes every key's promise here at least e.
-func (c *copies) raiseFloor(e Epoch) {
+func (c *copies) raiseFloor(e protocol.Epoch) {
 	if !c.floor.Less(e) {
 		return
 	}
@@ -290,17 +289,17 @@ func (c *copies) raiseFloor(e Epoch) {
 
 // assumeFloor makes every key's promise here at least e. Unlike raiseFloor it writes no record,
 // because e is already durable.
-func (c *copies) assumeFloor(e Epoch) { c.floor = higher(c.floor, e) }
+func (c *copies) assumeFloor(e protocol.Epoch) { c.floor = higher(c.floor, e) }
 
 // assumeCollected makes the promise of all keys without a copy here at least e. Unlike
 // raiseCollected it writes no record, because e is already durable.
-func (c *copies) assumeCollected(e Epoch) {
+func (c *copies) assumeCollected(e protocol.Epoch) {
 	c.collected = higher(c.collected, e)
 	c.env.observe(c.collected) // or the next epoch would be refused
 }
 
 // raiseCollected makes the promise of all keys without a copy here at least e.
-func (c *copies) raiseCollected(e Epoch) {
+func (c *copies) raiseCollected(e protocol.Epoch) {
 	if c.collected.Less(e) {
 		c.assumeCollected(e)
 		c.writeMark(collectedMark, e)
@@ -310,12 +309,12 @@ func (c *copies) raiseCollected(e Epoch) {
 // floors returns the promises that this member has made for many keys at once, as pseudo-entries
 // for the answer to a pull. One applies to all keys (c.floor), and one to all keys without a copy
 // (c.collected). Zero epochs are left out.
-func (c *copies) floors() (out []SentCopy) {
+func (c *copies) floors() (out []protocol.SentCopy) {
 	if !c.floor.IsZero() {
-		out = append(out, SentCopy{Meta: CopyMeta{Promised: c.floor}})
+		out = append(out, protocol.SentCopy{Meta: protocol.CopyMeta{Promised: c.floor}})
 	}
 	if !c.collected.IsZero() {
-		out = append(out, SentCopy{Key: collectedMark, Meta: CopyMeta{Promised: c.collected}})
+		out = append(out, protocol.SentCopy{Key: collectedMark, Meta: protocol.CopyMeta{Promised: c.collected}})
 	}
 	return out
 }
@@ -329,8 +328,8 @@ const (
 )
 
 // sent returns a slot's copy in the form that is sent to other members.
-func (c *copies) sent(s *slot, detail copyDetail) SentCopy {
-	e := SentCopy{Key: s.id, Meta: CopyMeta{c.ownPromise(s), s.stamp}, Has: detail == withPages}
+func (c *copies) sent(s *slot, detail copyDetail) protocol.SentCopy {
+	e := protocol.SentCopy{Key: s.id, Meta: protocol.CopyMeta{Promised: c.ownPromise(s), Stamp: s.stamp}, Has: detail == withPages}
 	if e.Has {
 		e.Pages = c.give(s)
 	}
@@ -339,15 +338,15 @@ func (c *copies) sent(s *slot, detail copyDetail) SentCopy {
 
 // listed returns the key, promise and stamp of a scanned copy, without its pages, in the form that
 // is sent to other members. e must be an entry of the index ByToken.
-func (c *copies) listed(e *Entry) SentCopy {
-	return SentCopy{Key: e.Key, Meta: CopyMeta{higher(e.Meta.Promised, c.floor), e.Meta.Stamp}}
+func (c *copies) listed(e *protocol.Entry) protocol.SentCopy {
+	return protocol.SentCopy{Key: e.Key, Meta: protocol.CopyMeta{Promised: higher(e.Meta.Promised, c.floor), Stamp: e.Meta.Stamp}}
 }
 
 // give returns all pages of a copy, to send to another member or to start an activation. It
 // verifies their checksums, and stops the Core if one is wrong.
-func (c *copies) give(s *slot) []Page {
+func (c *copies) give(s *slot) []protocol.Page {
 	pages := s.pages.All()
-	if !SoundPages(pages) {
+	if !protocol.SoundPages(pages) {
 		c.env.failCorrupt(s, "copy")
 	}
 	return pages
@@ -355,11 +354,32 @@ func (c *copies) give(s *slot) []Page {
 
 // pagesOf returns the pages of a scanned copy, from the cache or the store, with their checksums
 // verified. e must be an entry of the index ByToken.
-func (c *copies) pagesOf(e *Entry) []Page {
+func (c *copies) pagesOf(e *protocol.Entry) []protocol.Page {
 	if s := c.cached(e.Key); s != nil && s.loaded {
 		return c.give(s)
 	}
 	pages, err := e.Copy.ReadPages()
 	c.env.checkRead(e.Key, err)
 	return pages
+}
+
+// subtractSorted returns the elements of a that are not in b.
+func subtractSorted(a, b []string) (out []string) {
+	for _, s := range a {
+		if _, found := slices.BinarySearch(b, s); !found {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// hasUnindexed reports whether some copy of a type lacks the given IndexMark. It
+// covers the stored copies of all shards, and the unwritten changes of this one.
+func (c *copies) hasUnindexed(typ, mark string) bool {
+	for change := range c.unwritten.all() {
+		if s := change.slot; s.id.Type == typ && s.summary.IndexSet.IsMissing(mark) {
+			return true
+		}
+	}
+	return c.storage.Unindexed(typ, mark) > 0
 }

@@ -3,6 +3,8 @@ package core
 import (
 	"cmp"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // Core is the protocol state machine of one member, for one shard of the keys. Only one goroutine
@@ -28,7 +30,7 @@ type Core struct {
 // NewShards returns the Cores of a member, one for each shard of the keys. They read their copies
 // from storage. The argument saved is what the store held at startup. The Cores do not serve other
 // members until a placement lists this process, that is, cfg.Incarnation and cfg.Start.
-func NewShards(cfg Config, shards int, now Time, storage Storage, saved Saved) []*Core {
+func NewShards(cfg Config, shards int, now protocol.Time, storage protocol.Storage, saved protocol.Saved) []*Core {
 	cfg.Limits = cfg.Limits.WithDefaults()
 	cfg.Sizes = cfg.Sizes.withDefaults().divide(shards)
 	cfg.PurgeAfter = cmp.Or(cfg.PurgeAfter, purgeAfter)
@@ -72,7 +74,7 @@ func newCore(e *env, store *copies) *Core {
 }
 
 // Placement returns the placement that the Core uses, nil before the first one.
-func (c *Core) Placement() *Placement {
+func (c *Core) Placement() *protocol.Placement {
 	if c.cluster.placement == nil {
 		return nil
 	}
@@ -81,7 +83,7 @@ func (c *Core) Placement() *Placement {
 
 // Step processes one input at time now. It appends the resulting effects to out and returns the
 // extended slice.
-func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
+func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 	if c.env.fatal != nil {
 		// A member that cannot trust its copies must not answer anybody.
 		return c.stop(out)
@@ -106,7 +108,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 		}
 	case *Call:
 		c.router.call(in)
-	case *Executed:
+	case *protocol.Executed:
 		c.owner.executed(in)
 	case *Loaded:
 		c.loaded(in)
@@ -117,7 +119,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 	case *AnswersLost:
 		c.router.answersLost(in.Member)
 	case *Behind:
-		c.cluster.send(in.Member, &WantNewPlacement{Revision: c.cluster.revision()})
+		c.cluster.send(in.Member, &protocol.WantNewPlacement{Revision: c.cluster.revision()})
 	case *ReachChanged:
 		c.learnReach(in.Reach)
 	case *Again:
@@ -154,7 +156,7 @@ func (c *Core) Step(now Time, in Input, out []Effect) []Effect {
 }
 
 func (c *Core) tick(in *Tick) {
-	c.env.wallOffset = Time(in.Wall) - c.env.now
+	c.env.wallOffset = protocol.Time(in.Wall) - c.env.now
 	c.receiver.busy = in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
@@ -228,14 +230,14 @@ func (c *Core) learn(in *PlacementChanged) {
 // calls may stall while some still use the old one. That is the case when a change enters a new
 // stage, when members start, stop or go down, when a key with one replica is about to be used for
 // the first time, and when the settings for durable messages change.
-func isUrgent(old, p *Placement) bool {
+func isUrgent(old, p *protocol.Placement) bool {
 	switch {
 	case old.NoSingles && !p.NoSingles, !old.Delivery.Equal(&p.Delivery):
 		return true
 	case needsNoAction(old, p):
 		return false
 	}
-	return old.Stage != Stable || p.Stage != Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
+	return old.Stage != protocol.Stable || p.Stage != protocol.Stable || !slices.Equal(old.Members, p.Members) || !sameTypes(old, p)
 }
 
 // learnReach applies new information about which members can reach each other. Keys may get other
@@ -254,7 +256,7 @@ func (c *Core) learnReach(r Reach) {
 
 // adopt makes p the current placement if it is newer, and adapts the Core's transfers,
 // activations, pending calls and sweep to it.
-func (c *Core) adopt(p *Placement) {
+func (c *Core) adopt(p *protocol.Placement) {
 	old := c.cluster.placement
 	if !c.cluster.enter(p) {
 		return
@@ -264,7 +266,7 @@ func (c *Core) adopt(p *Placement) {
 		c.handover.noteOutages(old.Placement, p)
 	}
 	// Promises may have vanished with a declared loss, so refuse all epochs from before it.
-	c.copies.assumeFloor(Epoch{Version: p.Lost})
+	c.copies.assumeFloor(protocol.Epoch{Version: p.Lost})
 	c.receiver.review(old)
 	if old == nil || !c.cluster.placement.sameOwners(old) {
 		// Another owner may have committed writes that a local read would miss.

@@ -4,27 +4,30 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestExpiresInMailbox checks a message that waits behind another one until its deadline. It is not
 // run, and its caller is told so in time.
 func TestExpiresInMailbox(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	answers := map[uint64]Result{}
+	answers := map[uint64]protocol.Result{}
 	var ran []uint64
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers[x.ID] = x.Result
-		case *Execute: // the first one never ends
+		case *protocol.Execute: // the first one never ends
 			ran = append(ran, x.Seq)
 		}
 	}
-	first := s.placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 1})
+	first := s.placement(1, 5, 0, protocol.Stable, "a", "a", "", map[string]int{"": 1})
 	s.step("a", 0, &PlacementChanged{Placement: first})
 	s.step("b", 0, &PlacementChanged{Placement: first})
-	call := func(from string, id uint64, deadline Time) {
-		s.step(from, 0, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: fmt.Sprint("m", id)}, Deadline: deadline})
+	call := func(from string, id uint64, deadline protocol.Time) {
+		s.step(from, 0, &Call{ID: id, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+			Method: fmt.Sprint("m", id)}, Deadline: deadline})
 	}
 	call("a", 1, 60000*ms)
 	s.run(100*ms, nil)
@@ -33,13 +36,13 @@ func TestExpiresInMailbox(t *testing.T) {
 	call("b", 4, 3000*ms)
 	call("b", 5, 60000*ms)
 	for until, want := range []int{0, 0, 1, 2, 2, 3} {
-		s.run(Time(until)*1000*ms, nil)
+		s.run(protocol.Time(until)*1000*ms, nil)
 		if len(answers) != want {
 			t.Errorf("after %d s there are the answers %v", until, answers)
 		}
 	}
 	for id, r := range answers {
-		if id == 1 || id == 5 || r.Code != CodeUnavailable || !strings.Contains(r.Text, "t/k is running m1") {
+		if id == 1 || id == 5 || r.Code != protocol.CodeUnavailable || !strings.Contains(r.Text, "t/k is running m1") {
 			t.Errorf("message %d: %v", id, r)
 		}
 	}
@@ -51,30 +54,31 @@ func TestExpiresInMailbox(t *testing.T) {
 // TestExpiresParked checks the same for a message that waits for a placement.
 func TestExpiresParked(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	var answers []Result
+	var answers []protocol.Result
 	ran := 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers = append(answers, x.Result)
-		case *Execute:
+		case *protocol.Execute:
 			ran++
 		}
 	}
 	r := map[string]int{"": 1}
-	next := s.placement(2, 6, 0, Stable, "a", "a", "", r)
-	s.drop = func(m Message) bool {
-		_, asks := m.Body.(*WantNewPlacement)
+	next := s.placement(2, 6, 0, protocol.Stable, "a", "a", "", r)
+	s.drop = func(m protocol.Message) bool {
+		_, asks := m.Body.(*protocol.WantNewPlacement)
 		return asks && m.To == "b"
 	}
-	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", r)})
+	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})
-	s.step("b", 0, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: "add"}, Deadline: 2000 * ms})
+	s.step("b", 0, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add"}, Deadline: 2000 * ms})
 	s.run(3000*ms, nil)
-	if len(answers) != 1 || answers[0].Code != CodeUnavailable || !strings.Contains(answers[0].Text, "a does not have placement 6 yet") {
+	if len(answers) != 1 || answers[0].Code != protocol.CodeUnavailable ||
+		!strings.Contains(answers[0].Text, "a does not have placement 6 yet") {
 		t.Errorf("the caller is told %v", answers)
 	}
-	s.run(5000*ms, map[Time]*Placement{3000 * ms: next})
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{3000 * ms: next})
 	if len(answers) != 1 || ran != 0 {
 		t.Errorf("after the placement: %v, %d ran", answers, ran)
 	}
@@ -84,32 +88,33 @@ func TestExpiresParked(t *testing.T) {
 // needs. A read behind that write has changed nothing, so its outcome is never unknown.
 func TestWriteSaysHowMany(t *testing.T) {
 	s := newScene(3, func(string) *contents { return nil })
-	answers := map[uint64]Result{}
+	answers := map[uint64]protocol.Result{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers[x.ID] = x.Result
-		case *Execute:
-			done := &Executed{Activation: x.Activation, Seq: x.Seq}
+		case *protocol.Execute:
+			done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 			if x.Method == "write" {
-				done.Changes = []Change{{Name: "p", Data: []byte{1}}}
+				done.Changes = []protocol.Change{{Name: "p", Data: []byte{1}}}
 			}
 			s.step(id, x.Now, done)
 		}
 	}
-	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
+	first := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
 	for _, id := range s.ids {
 		s.step(id, 0, &PlacementChanged{Placement: first})
 	}
 	call := func(id uint64, method string) {
-		s.step("a", 0, &Call{ID: id, Request: Request{Key: Key{"t", "k"}, Method: method}, Deadline: 3000 * ms})
+		s.step("a", 0, &Call{ID: id, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: method},
+			Deadline: 3000 * ms})
 	}
 	s.run(1000*ms, nil)
 	call(1, "write")
 	s.run(2000*ms, nil)
 	yielding := "" // the first replica that the owner asks
-	s.drop = func(m Message) bool {
-		_, accept := m.Body.(*Accept)
+	s.drop = func(m protocol.Message) bool {
+		_, accept := m.Body.(*protocol.Accept)
 		if accept && yielding == "" {
 			yielding = m.To
 		}
@@ -118,14 +123,14 @@ func TestWriteSaysHowMany(t *testing.T) {
 	call(2, "write")
 	call(3, "read")
 	s.run(5000*ms, nil)
-	if r := answers[1]; r.Code != CodeOK {
+	if r := answers[1]; r.Code != protocol.CodeOK {
 		t.Errorf("with all replicas: %v", r)
 	}
-	if r := answers[2]; r.Code != CodeUnknownOutcome || !strings.Contains(r.Text, "needs 2 of [") ||
+	if r := answers[2]; r.Code != protocol.CodeUnknownOutcome || !strings.Contains(r.Text, "needs 2 of [") ||
 		!strings.Contains(r.Text, yielding+" (no answer)") {
 		t.Errorf("with two away: %v", r)
 	}
-	if r := answers[3]; r.Code != CodeUnavailable {
+	if r := answers[3]; r.Code != protocol.CodeUnavailable {
 		t.Errorf("a read behind it: %v", r)
 	}
 }
@@ -134,20 +139,20 @@ func TestWriteSaysHowMany(t *testing.T) {
 // first attempt does not count against the second, but against other messages.
 func TestRepeatFindsItsFirstAttempt(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
-	s.cores["a"].env.cfg.Types = map[string]TypeConfig{"t": {Mailbox: 1}}
-	answers := map[uint64]Result{}
+	s.cores["a"].env.cfg.Types = map[string]protocol.TypeConfig{"t": {Mailbox: 1}}
+	answers := map[uint64]protocol.Result{}
 	s.on = func(id string, x Effect) {
 		if x, ok := x.(*Reply); ok {
 			answers[x.ID] = x.Result
 		}
 	}
-	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 1})})
+	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", map[string]int{"": 1})})
 	for i, request := range []string{"running", "waits", "waits", "another"} {
 		s.step("a", s.now, &Call{ID: uint64(i),
-			Request: Request{Key: Key{"t", "k"}, Method: "m", RequestID: request}, Deadline: 5000 * ms})
+			Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "m", RequestID: request}, Deadline: 5000 * ms})
 		s.run(s.now+100*ms, nil)
 	}
-	if len(answers) != 1 || answers[3].Code != CodeOverloaded {
+	if len(answers) != 1 || answers[3].Code != protocol.CodeOverloaded {
 		t.Errorf("the answers are %v", answers)
 	}
 }

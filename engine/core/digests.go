@@ -3,21 +3,9 @@ package core
 import (
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
-
-// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It
-// covers only the keys that a given receiver needs from a given source. If both compute the same
-// digest, the receiver already has every entry that the source would send, even if the two use
-// different placements. The source then sends no entries for the range, and its answer still
-// counts as complete.
-//
-// Pages need not be hashed, because copies that differ have different epochs or sequence numbers.
-// Two different sets of copies collide with probability 2^-64.
-type Digest struct {
-	To  ring.Token // last token of the range, which begins after the previous one
-	Sum uint64     // total of the hashes of its copies; 0 if there are none
-}
 
 // copiesPerDigest returns the number of copies that one range digest covers. One changed key makes
 // the source list that many entries. Calls change a few percent of the keys during a pass, so most
@@ -26,7 +14,7 @@ func (z *Sizes) copiesPerDigest() int { return min(8, z.PullEntries) }
 
 // hashCopy returns the hash of a copy's token, promise and stamp. A range digest is the sum of
 // these hashes.
-func (c *copies) hashCopy(e *Entry) uint64 {
+func (c *copies) hashCopy(e *protocol.Entry) uint64 {
 	h := sumEpoch(mix(e.At+1), higher(e.Meta.Promised, c.floor))
 	if !e.Meta.Stamp.IsZero() {
 		h = sumStamp(h, e.Meta.Stamp)
@@ -34,9 +22,11 @@ func (c *copies) hashCopy(e *Entry) uint64 {
 	return h
 }
 
-func sumStamp(h uint64, s Stamp) uint64 { return mix(sumEpoch(h, s.Epoch) ^ s.Seq) }
+func sumStamp(h uint64, s protocol.Stamp) uint64 { return mix(sumEpoch(h, s.Epoch) ^ s.Seq) }
 
-func sumEpoch(h uint64, e Epoch) uint64 { return sumText(mix(mix(h^e.Version)+e.Number), e.Member) }
+func sumEpoch(h uint64, e protocol.Epoch) uint64 {
+	return sumText(mix(mix(h^e.Version)+e.Number), e.Member)
+}
 
 func sumText(h uint64, text string) uint64 {
 	for i := range len(text) {
@@ -47,11 +37,11 @@ func sumText(h uint64, text string) uint64 {
 
 // needs reports whether a receiver must pull the keys with the replica sets p from a given source,
 // in a pull of the given mode. The argument to names the receiver.
-func needs(p *placed, source, to string, mode PullMode) bool {
+func needs(p *placed, source, to string, mode protocol.PullMode) bool {
 	if !slices.Contains(p.s, source) {
 		return false
 	}
-	if mode == PullRefill {
+	if mode == protocol.PullRefill {
 		return slices.Contains(p.s, to)
 	}
 	if !slices.Contains(p.coming, to) {
@@ -65,18 +55,18 @@ func needs(p *placed, source, to string, mode PullMode) bool {
 // digests hashes this member's copies for the next pull from src, so that the source can skip the
 // ranges that are equal. The range digests begin at src.from, and the pull asks for no more than
 // they cover.
-func (r *receiver) digests(f *session, src *sourceState) (out []Digest) {
+func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest) {
 	sizes := &r.env.cfg.Sizes
 	n := 0 // copies in the last range
 	end := rangeWalk{
 		from: src.from, to: lastToken, budget: sizes.PullScan,
 		selects: func(p *placed) bool { return needs(p, src.id, r.env.cfg.Self, f.mode) },
-		visit: func(e *Entry, _ *placed) bool {
+		visit: func(e *protocol.Entry, _ *placed) bool {
 			t := ring.Token(e.At)
 			// Ranges are bounded by tokens, so copies with the same token must share one.
 			lastIsFull := len(out) > 0 && n >= sizes.copiesPerDigest() && t != out[len(out)-1].To
 			if len(out) == 0 || lastIsFull {
-				out = append(out, Digest{})
+				out = append(out, protocol.Digest{})
 				n = 0
 			}
 			d := &out[len(out)-1]
@@ -90,7 +80,7 @@ func (r *receiver) digests(f *session, src *sourceState) (out []Digest) {
 	}.run(r.cluster, r.copies)
 	if len(out) == 0 || out[len(out)-1].To < end {
 		// This member has no copies in the rest of the scanned tokens, but the source may.
-		out = append(out, Digest{To: end})
+		out = append(out, protocol.Digest{To: end})
 	}
 	return out
 }

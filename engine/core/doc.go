@@ -3,7 +3,7 @@
 // has no clock, no randomness and no goroutine, and it reads stored copies only through the Storage
 // interface. So the simulator drives exactly the code that runs in production.
 //
-// A member has one Core for each shard of the keys, see Shards. Its Cores may be stepped
+// A member has one Core for each shard of the keys, see protocol.Shards. Its Cores may be stepped
 // concurrently. The little state that they share (some counters, and the limit on concurrent
 // pulls) is synchronized internally.
 //

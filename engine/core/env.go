@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // env holds what all components of a Core share: the configuration, the time of the current Step,
@@ -13,23 +15,23 @@ type env struct {
 	cfg        Config
 	portion           // the shard of this Core
 	run        uint64 // identifies this process; differs for each start of the member
-	now        Time
+	now        protocol.Time
 	out        []Effect
 	given      int      // number of effects at the start of out that belong to earlier steps
 	saves      *Persist // collects this step's records; nil: the next record starts a new Persist
 	ops        uint64   // last operation number; also the source of activation and request IDs
 	number     uint64   // last epoch number
 	timers     wheel
-	wallOffset Time   // Tick.Wall minus the time of the last tick
-	fatal      Effect // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
-	stopped    bool   // fatal has been returned by Step
-	noWork     work   // shared by all idle activations; it must stay empty
+	wallOffset protocol.Time // Tick.Wall minus the time of the last tick
+	fatal      Effect        // a Corrupt or a ReadFailed; once it is set, the Core ignores all input
+	stopped    bool          // fatal has been returned by Step
+	noWork     work          // shared by all idle activations; it must stay empty
 
 	lastType   string
-	lastConfig TypeConfig // cached configuration of lastType, see configOf
+	lastConfig protocol.TypeConfig // cached configuration of lastType, see configOf
 }
 
-func newEnv(cfg Config, now Time, p portion) *env {
+func newEnv(cfg Config, now protocol.Time, p portion) *env {
 	e := &env{cfg: cfg, portion: p, now: now, timers: newWheel(now), run: processID(cfg)}
 	e.ops = firstOp(e.run) + uint64(p.shard)
 	return e
@@ -53,8 +55,8 @@ type Config struct {
 	// Durable reports that the store survives a restart, so that acknowledgements must wait for
 	// writes. Otherwise it is in memory: nothing waits, and there are no Load effects.
 	Durable bool
-	Types   map[string]TypeConfig
-	Limits  Limits
+	Types   map[string]protocol.TypeConfig
+	Limits  protocol.Limits
 	Sizes   Sizes
 	Spans   bool // emit Span effects, for tracing
 	// PurgeAfter is the minimum time for which the tombstone of a deleted key is kept. It must
@@ -64,52 +66,6 @@ type Config struct {
 	// SweepEvery is the pause between two passes over the keys with background work, while the
 	// placement does not change. 0 means 5 s.
 	SweepEvery time.Duration
-}
-
-// TypeConfig is what the engine needs to know about an actor type.
-type TypeConfig struct {
-	Idle    time.Duration // an activation ends after this time without messages; 0: never
-	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
-	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
-}
-
-// Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero
-// fields take the values of DefaultLimits.
-type Limits struct {
-	Queued      int // messages queued for all keys together
-	QueuedBytes int // bytes of those messages
-	Mailbox     int // messages queued for one key
-	CacheBytes  int // estimated memory of cached copies and activations; pinned ones may exceed it
-	// State bounds the bytes of one key's pages, including their names and pageOverhead for each page.
-	// It is at most MaxStateBytes.
-	State int
-	Name  int // bytes of a key's name
-
-	Starts int // activations per second that one peer's messages may start
-}
-
-// DefaultLimits holds the default value of each field of Limits.
-var DefaultLimits = Limits{Queued: 65536, QueuedBytes: 64 << 20, Mailbox: 1024, CacheBytes: 256 << 20,
-	State: DefaultState, Name: DefaultName, Starts: defaultPeerStarts}
-
-// WithDefaults returns the limits with DefaultLimits in place of zeros.
-func (l Limits) WithDefaults() Limits {
-	d := DefaultLimits
-	setDefault(&l.Queued, d.Queued)
-	setDefault(&l.QueuedBytes, d.QueuedBytes)
-	setDefault(&l.Mailbox, d.Mailbox)
-	setDefault(&l.CacheBytes, d.CacheBytes)
-	setDefault(&l.State, d.State)
-	l.State = min(l.State, MaxStateBytes)
-	setDefault(&l.Name, d.Name)
-	setDefault(&l.Starts, d.Starts)
-	return l
-}
-
-func setDefault(p *int, d int) {
-	if *p == 0 {
-		*p = d
-	}
 }
 
 // Sizes limits the size of single protocol messages, such as pulls and commits, and the work that
@@ -125,15 +81,15 @@ type Sizes struct {
 }
 
 func (z Sizes) withDefaults() Sizes {
-	setDefault(&z.PullBytes, pullBytes)
-	setDefault(&z.PullEntries, pullEntries)
-	setDefault(&z.PullScan, pullScan)
-	setDefault(&z.FetchKeys, fetchKeys)
-	setDefault(&z.OfferEntries, offerEntries)
-	setDefault(&z.OfferBytes, offerBytes)
-	setDefault(&z.BatchMessages, batchMessages)
-	setDefault(&z.BatchBytes, batchBytes)
-	setDefault(&z.Walk, maxWalkPerTick)
+	z.PullBytes = cmp.Or(z.PullBytes, pullBytes)
+	z.PullEntries = cmp.Or(z.PullEntries, pullEntries)
+	z.PullScan = cmp.Or(z.PullScan, pullScan)
+	z.FetchKeys = cmp.Or(z.FetchKeys, fetchKeys)
+	z.OfferEntries = cmp.Or(z.OfferEntries, offerEntries)
+	z.OfferBytes = cmp.Or(z.OfferBytes, offerBytes)
+	z.BatchMessages = cmp.Or(z.BatchMessages, batchMessages)
+	z.BatchBytes = cmp.Or(z.BatchBytes, batchBytes)
+	z.Walk = cmp.Or(z.Walk, maxWalkPerTick)
 	return z
 }
 
@@ -152,7 +108,7 @@ func (e *env) memberWalkBudget() int { return e.cfg.Sizes.Walk * e.shards }
 
 // configOf returns the configuration of an actor type. It caches the last result, because
 // processing one message looks it up several times.
-func (e *env) configOf(typ string) *TypeConfig {
+func (e *env) configOf(typ string) *protocol.TypeConfig {
 	if e.lastType != typ {
 		e.lastType = typ
 		e.lastConfig = e.cfg.Types[typ]
@@ -162,7 +118,7 @@ func (e *env) configOf(typ string) *TypeConfig {
 
 func (e *env) emit(x Effect) { e.out = append(e.out, x) }
 
-func (e *env) note(what string, k Key, peer, text string) {
+func (e *env) note(what string, k protocol.Key, peer, text string) {
 	e.emit(&Note{What: what, Key: k, Peer: peer, Text: text})
 }
 
@@ -173,7 +129,7 @@ func (e *env) failCorrupt(s *slot, what string) {
 
 // checkRead stops the Core if err, the result of reading k from the store, is not nil. Its caller
 // continues as if nothing was found. That is harmless, because the effects of this Step are discarded.
-func (e *env) checkRead(k Key, err error) {
+func (e *env) checkRead(k protocol.Key, err error) {
 	if err != nil && e.fatal == nil {
 		e.fatal = &ReadFailed{Key: k, Err: err}
 	}
@@ -181,7 +137,7 @@ func (e *env) checkRead(k Key, err error) {
 
 // put asks for a record to be written to the store. It adds the record to the Persist effect of
 // the current Step, and emits one if none is open.
-func (e *env) put(x Put) {
+func (e *env) put(x protocol.Put) {
 	if e.saves == nil {
 		e.saves = new(Persist)
 		e.emit(e.saves)
@@ -191,7 +147,7 @@ func (e *env) put(x Put) {
 
 // putPlacement asks for a placement to be saved in the store, in a Persist effect of its own.
 // Later records go into a new Persist, so that they are written after it.
-func (e *env) putPlacement(p *Placement) {
+func (e *env) putPlacement(p *protocol.Placement) {
 	e.emit(&Persist{Placement: p})
 	e.saves = nil
 }
@@ -207,13 +163,13 @@ func (e *env) keepPersists() {
 // has used or seen. Its lowest bits hold Config.Boot, so no other process of this member uses the
 // same number, however far this one advances to overtake other members' numbers.
 func (e *env) nextNumber() uint64 {
-	e.number = EpochNumber(CountOf(e.number)+1, e.cfg.Boot)
+	e.number = protocol.EpochNumber(protocol.CountOf(e.number)+1, e.cfg.Boot)
 	return e.number
 }
 
 // observe records an epoch that another member uses or has promised, so that this member's next
 // epoch gets a higher number.
-func (e *env) observe(other Epoch) { e.number = max(e.number, other.Number) }
+func (e *env) observe(other protocol.Epoch) { e.number = max(e.number, other.Number) }
 
 func (e *env) nextOp() uint64 {
 	e.ops += uint64(e.shards)
@@ -243,3 +199,12 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps
 
 // wallTime returns the Unix time in nanoseconds. It may lag behind the clock, but is never ahead of it.
 func (e *env) wallTime() uint64 { return uint64(max(e.now+e.wallOffset, 0)) }
+
+const ms = protocol.Time(time.Millisecond)
+
+func higher(a, b protocol.Epoch) protocol.Epoch {
+	if a.Less(b) {
+		return b
+	}
+	return a
+}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // expiredText is the error text for a message whose deadline has passed before it could run.
@@ -11,10 +13,10 @@ const expiredText = "the deadline passed before the message was run"
 
 // enqueue puts a message into the mailbox of its key, which this member owns. It starts an
 // activation if none runs.
-func (o *owner) enqueue(h *held) {
+func (o *owner) enqueue(h *queuedMessage) {
 	s := o.copies.cache.use(h.Key)
 	o.renew(s.act)
-	if r := o.admit(s, h); r.Code != CodeOK {
+	if r := o.admit(s, h); r.Code != protocol.CodeOK {
 		o.callers.answer(h, r)
 		return
 	}
@@ -39,12 +41,12 @@ func (o *owner) enqueue(h *held) {
 // admit decides whether a message may enter the mailbox of the slot's key, and reserves capacity
 // for it. If the message cannot be queued, it returns the answer to it instead, whose code is not
 // CodeOK.
-func (o *owner) admit(s *slot, h *held) Result {
+func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	a := s.act
 	limits := &o.env.cfg.Limits
 	switch {
 	case o.env.now >= h.until:
-		return Result{Code: CodeUnavailable, Text: expiredText}
+		return protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText}
 	case a == nil && !s.loaded && o.env.total.loads.Load() >= int64(limits.Queued+maxParked):
 		// A Load outlives a message that expires, so the limits on messages do not bound the Loads.
 		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
@@ -53,12 +55,12 @@ func (o *owner) admit(s *slot, h *held) Result {
 		starts := o.env.perShard(limits.Starts)
 		if h.origin != o.env.cfg.Self && !o.remoteStartLimiter.mayStart(h.origin, o.env.now, starts) {
 			const format = "messages of member %s started %d activations in this shard of the keys in this second"
-			return Result{Code: CodeRedirect, Text: fmt.Sprintf(format, h.origin, starts)} // the sender retries
+			return protocol.Result{Code: protocol.CodeRedirect, Text: fmt.Sprintf(format, h.origin, starts)} // the sender retries
 		}
 	case a.ending != "":
 		// This activation runs no more messages. The sender retries, and reaches the next one.
-		return Result{Code: CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}
-	case a.crowded(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)):
+		return protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}
+	case a.isMailboxFull(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)):
 		return overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
 	case o.mailboxes.exceedsKeyBytes(a, h):
 		// One busy key must not take the queue capacity of all others.
@@ -68,13 +70,13 @@ func (o *owner) admit(s *slot, h *held) Result {
 	if !o.mailboxes.reserve(h, maxMessages, maxBytes) {
 		return o.mailboxes.full()
 	}
-	return Result{}
+	return protocol.Result{}
 }
 
-// tell sends an activation an internal message for which no caller waits, such as a wake-up. It
+// runInternal sends an activation an internal message for which no caller waits, such as a wake-up. It
 // runs the message at once if it can.
-func (o *owner) tell(a *activation, method string) {
-	o.mailboxes.addOwn(a, method)
+func (o *owner) runInternal(a *activation, method string) {
+	o.mailboxes.addInternal(a, method)
 	o.pump(a)
 }
 
@@ -93,19 +95,19 @@ func (o *owner) pump(a *activation) {
 		o.mailboxes.unreserve(h)
 		if o.env.now >= h.until {
 			// The caller is about to give up, and can still be told that the message has not run.
-			o.callers.answer(h, Result{Code: CodeUnavailable, Text: expiredText})
+			o.callers.answer(h, protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText})
 			continue
 		}
-		if h.Method == StampMethod {
+		if h.Method == protocol.StampMethod {
 			// The stamp is known without the runner, but like any read it needs a quorum.
-			a.batch.add(pendingAnswer{held: h, result: Result{Stamp: a.stamp}})
+			a.batch.add(pendingAnswer{held: h, result: protocol.Result{Stamp: a.stamp}})
 			continue
 		}
-		if h.Method == TouchMethod {
+		if h.Method == protocol.TouchMethod {
 			// Commit all pages under a new stamp, which every replica can take whatever it has.
 			a.full = true
 			a.advance()
-			if !isActive(a.pages) {
+			if !protocol.IsActive(a.pages) {
 				// The runner has no background work to resume, so rewriting the state is all.
 				a.batch.add(pendingAnswer{held: h})
 				continue
@@ -120,33 +122,33 @@ func (o *owner) pump(a *activation) {
 	o.settle(a)
 }
 
-func (o *owner) execute(a *activation, h *held) {
+func (o *owner) execute(a *activation, h *queuedMessage) {
 	o.beforeRun(a, h)
 	a.executing = h
 	o.running[a.id] = a
 	a.execSeq++
-	e := &Execute{
+	e := &protocol.Execute{
 		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
 		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
-		size: a.size, maxStateBytes: o.env.cfg.Limits.State, maxNameBytes: o.env.cfg.Limits.Name,
-		fullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
+		Size: a.size, MaxStateBytes: o.env.cfg.Limits.State, MaxNameBytes: o.env.cfg.Limits.Name,
+		FullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
 	}
 	if o.env.configOf(a.slot.id.Type).Large {
-		e.maxStateBytes = MaxStateBytes
+		e.MaxStateBytes = protocol.MaxStateBytes
 	}
 	a.execute = e
 	o.env.emit(e)
-	a.loaded = a.loaded || !MethodOf(h.Method).BypassesActor
-	if MethodOf(h.Method).DelaysEviction {
+	a.loaded = a.loaded || !protocol.MethodOf(h.Method).BypassesActor
+	if protocol.MethodOf(h.Method).DelaysEviction {
 		a.fetched = o.env.now
 	}
 }
 
 // executed processes a handler's outcome. The answer is added to the next batch, or sent
 // immediately if it is a local read under a valid read lease.
-func (o *owner) executed(in *Executed) {
+func (o *owner) executed(in *protocol.Executed) {
 	a := o.renewedIn(o.running, in.Activation)
 	if a == nil || a.execSeq != in.Seq {
 		// The activation has ended while the handler ran, and has answered the message then.
@@ -155,19 +157,19 @@ func (o *owner) executed(in *Executed) {
 	h, e := a.executing, a.execute
 	a.executing = nil
 	a.execute = nil
-	if !MethodOf(h.Method).BypassesActor {
+	if !protocol.MethodOf(h.Method).BypassesActor {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
-	r := Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
+	r := protocol.Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
 	waits := in.Waits
 	var writes, again bool
 	if in.AppCode != 0 {
-		r.Code = CodeApp
+		r.Code = protocol.CodeApp
 		r.AppCode = in.AppCode
 		r.Text = in.Text
 	}
-	if size, refusal := e.checkChanges(in.Changes); refusal.Code != CodeOK {
+	if size, refusal := e.CheckChanges(in.Changes); refusal.Code != protocol.CodeOK {
 		// The changes exceed a limit and are dropped. What the handler did to other actors
 		// remains.
 		r = refusal
@@ -177,8 +179,8 @@ func (o *owner) executed(in *Executed) {
 	} else if len(in.Changes) > 0 {
 		a.size = size
 		// A message that changed only the @active marker is safe to execute again.
-		writes = slices.ContainsFunc(in.Changes, func(ch Change) bool { return ch.Name != ActivePage })
-		if slices.ContainsFunc(in.Changes, func(ch Change) bool { return IsDedupPage(ch.Name) }) {
+		writes = slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return ch.Name != protocol.ActivePage })
+		if slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return protocol.IsDedupPage(ch.Name) }) {
 			a.since = e.Now // the dedup table may have a new request
 		}
 		a.advance()

@@ -3,6 +3,8 @@ package core
 import (
 	"iter"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // want records that sources have advertised a newer state of a key than the local copy. The
@@ -19,11 +21,11 @@ type want struct {
 // advertisement is the newest stamp that one source has advertised for a key.
 type advertisement struct {
 	from  string
-	stamp Stamp
+	stamp protocol.Stamp
 }
 
 // advertise records that a source has a state with the given stamp.
-func (w *want) advertise(from string, stamp Stamp) {
+func (w *want) advertise(from string, stamp protocol.Stamp) {
 	i := slices.IndexFunc(w.advertised, func(n advertisement) bool { return n.from == from })
 	if i < 0 {
 		w.advertised = append(w.advertised, advertisement{from, stamp})
@@ -36,7 +38,7 @@ func (w *want) advertise(from string, stamp Stamp) {
 // that retries go to different sources.
 func (w *want) newest() iter.Seq[string] {
 	return func(yield func(string) bool) {
-		var top Stamp
+		var top protocol.Stamp
 		for _, n := range w.advertised {
 			if top.Less(n.stamp) {
 				top = n.stamp
@@ -65,9 +67,9 @@ func (s *slot) hasPendingFetch() bool {
 
 // mergeCopies merges the copies in a source's answer into the local ones. If any page fails its
 // checksum, it merges none of them and returns false.
-func (r *receiver) mergeCopies(f *session, from string, entries []SentCopy) bool {
+func (r *receiver) mergeCopies(f *session, from string, entries []protocol.SentCopy) bool {
 	for i := range entries {
-		if e := &entries[i]; !SoundPages(e.Pages) {
+		if e := &entries[i]; !protocol.SoundPages(e.Pages) {
 			r.env.note("corrupt page in a pull", e.Key, from, e.Meta.Stamp.String())
 			return false
 		}
@@ -81,10 +83,10 @@ func (r *receiver) mergeCopies(f *session, from string, entries []SentCopy) bool
 
 // mergeCopy merges one copy from a source into the local one. It keeps the higher promise and the
 // newer state, and schedules a fetch if that state came without its pages.
-func (r *receiver) mergeCopy(f *session, from string, e *SentCopy) {
+func (r *receiver) mergeCopy(f *session, from string, e *protocol.SentCopy) {
 	// Two pseudo-entries carry promises for many keys: for all, and for those without a copy. This
 	// member must refuse the epochs that its source refuses.
-	if e.Key == (Key{}) {
+	if e.Key == (protocol.Key{}) {
 		r.copies.raiseFloor(e.Meta.Promised)
 		return
 	}
@@ -112,7 +114,7 @@ func (r *receiver) mergeCopy(f *session, from string, e *SentCopy) {
 		r.taken++
 		f.bulk.progress.keys++
 		f.bulk.progress.bytes += e.Size()
-		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, clonePages(e.Pages))
+		r.copies.install(s, e.Meta.Promised, e.Meta.Stamp, protocol.ClonePages(e.Pages))
 	default:
 		// The key does not count as filled until the pages have been fetched.
 		r.noteWant(f, s, from, e.Meta.Stamp)
@@ -121,7 +123,7 @@ func (r *receiver) mergeCopy(f *session, from string, e *SentCopy) {
 
 // noteWant records that a source has a newer state of the slot's key, so that the fill f fetches
 // it.
-func (r *receiver) noteWant(f *session, s *slot, from string, stamp Stamp) {
+func (r *receiver) noteWant(f *session, s *slot, from string, stamp protocol.Stamp) {
 	if s.want == nil {
 		s.want = &want{}
 	}
@@ -148,8 +150,8 @@ func (r *receiver) fetchPending(f *session) {
 	if f.pendingFetches.len() == 0 {
 		return
 	}
-	ask := map[string][]Key{}  // by source, the keys to fetch from it
-	lost := map[string][]Key{} // by source that is down, the keys that were to be fetched from it
+	ask := map[string][]protocol.Key{}  // by source, the keys to fetch from it
+	lost := map[string][]protocol.Key{} // by source that is down, the keys that were to be fetched from it
 	anySourceLost := r.isAnySourceLost()
 	for n := min(f.pendingFetches.len(), r.env.cfg.Sizes.Walk); n > 0; n-- {
 		s := f.pendingFetches.pop()
@@ -184,7 +186,7 @@ func (r *receiver) fetchPending(f *session) {
 }
 
 // sendFetch asks src for the whole copies of some keys.
-func (r *receiver) sendFetch(f *session, src *sourceState, keys []Key) {
+func (r *receiver) sendFetch(f *session, src *sourceState, keys []protocol.Key) {
 	if src.fetchSeq != 0 { // the previous Fetch has timed out
 		src.timeouts++
 	}
@@ -194,7 +196,7 @@ func (r *receiver) sendFetch(f *session, src *sourceState, keys []Key) {
 	for _, k := range keys {
 		r.copies.cached(k).want.fetch = src.fetchSeq
 	}
-	r.cluster.send(src.id, &Fetch{Session: f.id, Seq: src.fetchSeq, Keys: keys})
+	r.cluster.send(src.id, &protocol.Fetch{Session: f.id, Seq: src.fetchSeq, Keys: keys})
 }
 
 // fetchTimeout is how long to wait for a Fetch before its keys are fetched from another source.
@@ -210,7 +212,7 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 }
 
 // fetched handles a source's answer to a Fetch.
-func (r *receiver) fetched(m *Message, b *Fetched) {
+func (r *receiver) fetched(m *protocol.Message, b *protocol.Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
 		isAwaited := f.on && f.id == b.Session && src != nil && src.fetchSeq == b.Seq
@@ -238,7 +240,7 @@ func (r *receiver) fetched(m *Message, b *Fetched) {
 // because it lost its data. Keys in rest are exempt. If any key has vanished, the source's earlier
 // answers are discarded: it is pulled again from the beginning, and counts only once it has
 // answered again.
-func (r *receiver) discardIfVanished(from string, keys, rest []Key) {
+func (r *receiver) discardIfVanished(from string, keys, rest []protocol.Key) {
 	anyVanished := false
 	for _, k := range keys {
 		s := r.copies.cached(k)
@@ -289,7 +291,7 @@ func (r *receiver) isAnySourceLost() bool {
 // addLost finds the sources from which a key's newest state can no longer be fetched, because they
 // are down or removed. It adds the key to the map lost under each of them. Giving up on such a
 // source is safe: if the state was committed, enough other members have it.
-func (r *receiver) addLost(lost map[string][]Key, s *slot) {
+func (r *receiver) addLost(lost map[string][]protocol.Key, s *slot) {
 	for id := range s.want.newest() {
 		if r.cluster.isDown(id) {
 			lost[id] = append(lost[id], s.id)

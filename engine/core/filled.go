@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
 
 // complete reports whether this member holds every key of its ranges on the base ring, that is,
 // whether it has no refill left to do.
@@ -17,7 +21,7 @@ func (r *receiver) filledKey(s *slot) bool {
 	case p.inBase:
 		return !r.cluster.placement.self.Refilling || r.isFilledBy(&r.refill, s)
 	case p.counts: // this member is only in S'
-		return r.step.mode == PullSwitch && r.isFilledBy(&r.step, s)
+		return r.step.mode == protocol.PullSwitch && r.isFilledBy(&r.step, s)
 	}
 	return false
 }
@@ -56,7 +60,7 @@ func (r *receiver) countAnswers(f *session, s *slot) int {
 // unless it must refill them first. Without this, a set could not shrink after a member is
 // permanently lost: a set of three needs R(S) = 2 answers, but only one other member is left.
 func (r *receiver) ownAnswers(f *session, set []string) int {
-	if f.mode == PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
+	if f.mode == protocol.PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
 		return 1
 	}
 	return 0
@@ -99,11 +103,11 @@ func (r *receiver) checkSession(f *session) {
 		// listed after the fill is done do not matter, because a read quorum had answered by then.
 		return
 	}
-	if f.mode == PullCopy {
+	if f.mode == protocol.PullCopy {
 		// The copy stage fills no key. It waits only for the bulk copies of members that gain
 		// ranges.
 		if r.cluster.placement.gains && r.phaseOf(f) != copying {
-			r.report(ReportCopied)
+			r.report(protocol.ReportCopied)
 		}
 		return
 	}
@@ -117,14 +121,14 @@ func (r *receiver) checkSession(f *session) {
 		r.finishSession(f)
 	}
 	switch {
-	case f.mode == PullRefill:
+	case f.mode == protocol.PullRefill:
 		if r.mayReportRefill(f) {
-			r.report(ReportRefilled)
+			r.report(protocol.ReportRefilled)
 		}
 	case r.complete() && r.cluster.placement.holdsNext(r.env.cfg.Self):
 		// The report claims all of this member's keys on the next ring, so it waits for a refill
 		// too. A member that has only early copies has nothing to report.
-		r.report(ReportFilled)
+		r.report(protocol.ReportFilled)
 	}
 }
 
@@ -132,14 +136,14 @@ func (r *receiver) checkSession(f *session) {
 func (r *receiver) finishSession(f *session) {
 	f.done = true
 	f.hasFilled = true
-	if f.mode == PullSwitch {
+	if f.mode == protocol.PullSwitch {
 		// Raft may end the step on this member's report. So a restart must not discard the copies.
 		r.filledStep = f.id
-		r.copies.writeMark(filledMark, Epoch{Version: f.id})
+		r.copies.writeMark(filledMark, protocol.Epoch{Version: f.id})
 	}
 	// Report at once.
-	r.reported[ReportFilled] = 0
-	r.reported[ReportRefilled] = 0
+	r.reported[protocol.ReportFilled] = 0
+	r.reported[protocol.ReportRefilled] = 0
 }
 
 // tryFillSet reports whether the keys of a replica set are filled: enough of its members have
@@ -154,11 +158,11 @@ func (r *receiver) tryFillSet(f *session, set []string) bool {
 	if n >= r.answersNeeded(f, set) {
 		return true
 	}
-	if f.mode != PullRefill || !r.allLost(f, set) {
+	if f.mode != protocol.PullRefill || !r.allLost(f, set) {
 		return false
 	}
 	// The promises are lost with the data, so refuse the epochs of all earlier versions.
-	r.copies.raiseFloor(Epoch{Version: r.cluster.placement.Version})
+	r.copies.raiseFloor(protocol.Epoch{Version: r.cluster.placement.Version})
 	f.startsEmpty = true
 	return true
 }
@@ -209,7 +213,7 @@ func (r *receiver) allLost(f *session, set []string) bool {
 }
 
 // report sends a report to Raft, at most once in reportInterval.
-func (r *receiver) report(what Reported) {
+func (r *receiver) report(what protocol.Reported) {
 	last := &r.reported[what]
 	if *last != 0 && r.env.now-*last < reportInterval {
 		return

@@ -4,6 +4,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // handover pushes copies to other members that should hold them, by sending offers. It does so
@@ -56,9 +58,9 @@ func (h *handover) finishRepair() {
 // offer is a copy that is being handed over.
 type offer struct {
 	slot   *slot
-	stamp  Stamp
-	since  Time
-	sent   Time
+	stamp  protocol.Stamp
+	since  protocol.Time
+	sent   protocol.Time
 	queued map[string]copyDetail // what to send, by member whose offerStream holds it
 	acked  []string              // members that hold the stamp or a newer one
 	repair bool                  // the copy is not dropped afterwards; it goes to members that may have missed it
@@ -84,7 +86,7 @@ type offerStream struct {
 //
 // A repair leaves out the copies that this member keeps only for a later step, because the digests
 // of the replicas do not cover them. So another one follows when the change has ended.
-func (h *handover) noteOutages(old, p *Placement) {
+func (h *handover) noteOutages(old, p *protocol.Placement) {
 	for _, m := range p.Members {
 		before, wasListed := old.Member(m.ID)
 		healthChanged := wasListed && m.Marked != before.Marked
@@ -107,7 +109,7 @@ func (h *handover) noteOutages(old, p *Placement) {
 			h.lost[m.ID] = h.lost[m.ID] || outageWasUnseen
 		}
 	}
-	if p.Stage != Stable {
+	if p.Stage != protocol.Stable {
 		h.deferred = h.deferred || h.repairing()
 	} else if h.deferred {
 		// The change has ended, so compare all copies once more, now with the early ones.
@@ -120,7 +122,7 @@ func (h *handover) noteOutages(old, p *Placement) {
 // because they may lack it. A commit needs only a majority. The owner normally sends it to the
 // remaining replicas later, but not if the owner is lost. Every holder of the copy then offers it,
 // because none knows who else holds it.
-func (h *handover) needsRepair(stamp Stamp, p *placed) bool {
+func (h *handover) needsRepair(stamp protocol.Stamp, p *placed) bool {
 	if !p.counts || stamp.IsZero() { // an early copy, or only a promise
 		return false
 	}
@@ -131,7 +133,9 @@ func (h *handover) hasReturned(id string) bool { return h.returned[id] }
 
 // anyMayLack reports whether any other member may lack a copy, because this member or the last
 // writer of the copy was lost.
-func (h *handover) anyMayLack(stamp Stamp) bool { return h.resumed || h.lost[stamp.Epoch.Member] }
+func (h *handover) anyMayLack(stamp protocol.Stamp) bool {
+	return h.resumed || h.lost[stamp.Epoch.Member]
+}
 
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.returned) > 0 || len(h.lost) > 0 || h.resumed }
@@ -305,7 +309,7 @@ func (h *handover) flushStream(to string) {
 		return // an Offer is in flight, and more would flood a busy member
 	}
 	sizes := &h.env.cfg.Sizes
-	var entries []SentCopy
+	var entries []protocol.SentCopy
 	bytes := 0
 	for stream.pending.len() > 0 && len(entries) < sizes.OfferEntries && bytes < sizes.OfferBytes {
 		o := stream.pending.pop()
@@ -324,7 +328,7 @@ func (h *handover) flushStream(to string) {
 	}
 	stream.seq = h.env.nextOp()
 	stream.timeout.backOff(h.env.now, offerInterval, maxOfferTimeout)
-	h.cluster.send(to, &Offer{Seq: stream.seq, Entries: entries})
+	h.cluster.send(to, &protocol.Offer{Seq: stream.seq, Entries: entries})
 }
 
 // reoffer offers copies again to the members that have not acknowledged them, and closes the
@@ -385,7 +389,7 @@ func (h *handover) abandon(s *slot) {
 // answered processes a member's answers to offered copies. It records acknowledgements, sends the
 // pages that the member asks for, and has the owner rewrite a key on which they conflict. It
 // ignores answers about a stamp other than the one currently offered.
-func (h *handover) answered(m *Message, b *Offered) {
+func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 	for _, a := range b.Answers {
 		s := h.copies.cached(a.Key)
 		if s == nil || s.offer == nil {
@@ -396,13 +400,13 @@ func (h *handover) answered(m *Message, b *Offered) {
 			// dropped.
 			continue
 		}
-		if a.Code != CodeOK && !h.cluster.hasSpaceFor(m.From, s.summary.HasState) {
+		if a.Code != protocol.CodeOK && !h.cluster.hasSpaceFor(m.From, s.summary.HasState) {
 			continue // neither the pages nor a rewrite would help a member whose disk is full
 		}
 		// After any other code the member is not ready for the key, and the offer is repeated
 		// later.
 		switch a.Code {
-		case CodeOK:
+		case protocol.CodeOK:
 			// A repair may find that this member is the one that is behind. A rewrite fixes that,
 			// but it would never reach a member that has only an early copy.
 			isBehind := s.offer.repair && s.stamp.Less(a.Stamp)
@@ -414,9 +418,9 @@ func (h *handover) answered(m *Message, b *Offered) {
 				s.offer.acked = append(s.offer.acked, m.From)
 			}
 			h.completeIfAcked(s)
-		case CodeNeedFull:
+		case protocol.CodeNeedFull:
 			h.queueOffer(m.From, s.offer, withPages)
-		case CodeRefused:
+		case protocol.CodeRefused:
 			// The member has promised a higher epoch, so it takes the state only from a newer
 			// write.
 			h.touchOwner(s)
@@ -436,8 +440,8 @@ func (h *handover) answered(m *Message, b *Offered) {
 // answer repeats the request until the local copy changes.
 func (h *handover) touchOwner(s *slot) {
 	if o := h.cluster.place(s).owner; o != "" {
-		touch := Request{Key: s.id, Method: TouchMethod}
-		h.cluster.send(o, &Ask{Request: touch, Deadline: h.env.now + 10*offerInterval})
+		touch := protocol.Request{Key: s.id, Method: protocol.TouchMethod}
+		h.cluster.send(o, &protocol.Ask{Request: touch, Deadline: h.env.now + 10*offerInterval})
 	}
 }
 

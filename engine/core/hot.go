@@ -3,6 +3,8 @@ package core
 import (
 	"cmp"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // hot estimates which keys get the most messages. It uses the Space-Saving algorithm (Metwally,
@@ -20,14 +22,14 @@ type hot struct {
 
 // window counts the messages per key during one interval of length hotWindow, to find hot keys.
 type window struct {
-	began  Time
+	began  protocol.Time
 	places []place
 }
 
 // place counts the messages for one candidate hot key. It is a counter of the Space-Saving
 // algorithm.
 type place struct {
-	key    Key
+	key    protocol.Key
 	count  float64 // estimated messages, including those of keys evicted from this counter
 	others float64 // the part of count inherited from evicted keys
 	seen   int     // number of samples of this key
@@ -44,14 +46,14 @@ const (
 )
 
 // add counts a message for a key.
-func (h *hot) add(k *Key, now Time) {
+func (h *hot) add(k *protocol.Key, now protocol.Time) {
 	h.skip--
 	if h.skip <= 0 {
 		h.sample(k, now)
 	}
 }
 
-func (h *hot) sample(k *Key, now Time) {
+func (h *hot) sample(k *protocol.Key, now protocol.Time) {
 	h.rotate(now)
 	h.now.add(k, float64(h.weight))
 	h.taken++
@@ -65,7 +67,7 @@ func (h *hot) sample(k *Key, now Time) {
 }
 
 // rotate starts a new interval of counting messages per key, if the current one has ended.
-func (h *hot) rotate(now Time) {
+func (h *hot) rotate(now protocol.Time) {
 	if h.weight != 0 && now-h.now.began < hotWindow {
 		return
 	}
@@ -79,7 +81,7 @@ func (h *hot) rotate(now Time) {
 	h.skip = 0
 }
 
-func (w *window) add(k *Key, n float64) {
+func (w *window) add(k *protocol.Key, n float64) {
 	minimum := 0
 	for i := range w.places {
 		p := &w.places[i]
@@ -102,7 +104,7 @@ func (w *window) add(k *Key, n float64) {
 
 // HotKey is a key that gets many messages.
 type HotKey struct {
-	Key  Key
+	Key  protocol.Key
 	Rate float64 // messages per second, estimated from the last 10 to 20 seconds
 }
 
@@ -110,7 +112,7 @@ type HotKey struct {
 func (c *Core) Hot() []HotKey {
 	h := &c.owner.hot
 	h.rotate(c.env.now)
-	sum := map[Key]place{}
+	sum := map[protocol.Key]place{}
 	for _, w := range []window{h.last, h.now} {
 		for _, p := range w.places {
 			s := sum[p.key]
@@ -120,7 +122,7 @@ func (c *Core) Hot() []HotKey {
 	seconds := max(float64(c.env.now-h.last.began)/float64(1000*ms), 1)
 	var out []HotKey
 	for k, p := range sum {
-		if p.seen >= hotSeen && !IsInternal(k.Type) {
+		if p.seen >= hotSeen && !protocol.IsInternal(k.Type) {
 			out = append(out, HotKey{k, p.count / seconds})
 		}
 	}

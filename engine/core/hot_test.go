@@ -4,17 +4,19 @@ import (
 	"fmt"
 	"math"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // hotAfter returns the busy keys after a time in which each key got its messages per second. The
 // messages of the keys come in turn.
 func hotAfter(seconds int, rates map[string]int) map[string]float64 {
 	c := newSingle(Config{}, 0, nil)
-	for ; c.env.now < Time(seconds)*1000*ms; c.env.now += 100 * ms {
+	for ; c.env.now < protocol.Time(seconds)*1000*ms; c.env.now += 100 * ms {
 		c.owner.hot.rotate(c.env.now)
 		for name, n := range rates {
 			for range n / 10 {
-				c.owner.hot.add(&Key{"kv", name}, c.env.now)
+				c.owner.hot.add(&protocol.Key{Type: "kv", Name: name}, c.env.now)
 			}
 		}
 	}
@@ -59,13 +61,13 @@ func TestNothingIsHot(t *testing.T) {
 	}
 	c := newSingle(Config{}, 0, nil)
 	for range hotSeen - 1 {
-		c.owner.hot.add(&Key{"kv", "few"}, 0)
+		c.owner.hot.add(&protocol.Key{Type: "kv", Name: "few"}, 0)
 	}
 	if got := c.Hot(); len(got) > 0 {
 		t.Errorf("after %d messages: %v", hotSeen-1, got)
 	}
 	for range 1000 {
-		c.owner.hot.add(&Key{"kv", "old"}, 0)
+		c.owner.hot.add(&protocol.Key{Type: "kv", Name: "old"}, 0)
 	}
 	c.env.now = hotWindow
 	if len(c.Hot()) != 1 {
@@ -78,12 +80,12 @@ func TestNothingIsHot(t *testing.T) {
 }
 
 func BenchmarkHot(b *testing.B) {
-	keys := make([]Key, 1<<16)
+	keys := make([]protocol.Key, 1<<16)
 	for i := range keys {
-		keys[i] = Key{"kv", fmt.Sprint("a-key-of-usual-length-", i)}
+		keys[i] = protocol.Key{Type: "kv", Name: fmt.Sprint("a-key-of-usual-length-", i)}
 	}
 	var h hot
 	for i := 0; b.Loop(); i++ {
-		h.add(&keys[i%len(keys)], Time(i)*1000) // a million messages a second
+		h.add(&keys[i%len(keys)], protocol.Time(i)*1000) // a million messages a second
 	}
 }

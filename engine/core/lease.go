@@ -1,6 +1,10 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"chainmail/engine/protocol"
+)
 
 // readLeases tracks which read leases are still valid, that is, which activations may answer reads
 // without consulting their replicas.
@@ -8,7 +12,7 @@ type readLeases struct {
 	env *env
 	// revokedAt is the last time at which, as far as this member knows, another member may have
 	// owned its keys.
-	revokedAt Time
+	revokedAt protocol.Time
 }
 
 // LocalFor is the duration of a read lease, and so bounds how stale a local read can be. An owner
@@ -22,7 +26,7 @@ func (t *readLeases) revokeAll() { t.revokedAt = t.env.now }
 
 // since returns the cutoff for read leases: a lease is valid only if its epoch was confirmed after
 // this time.
-func (t *readLeases) since() Time { return max(t.revokedAt, t.env.now.Add(-LocalFor)) }
+func (t *readLeases) since() protocol.Time { return max(t.revokedAt, t.env.now.Add(-LocalFor)) }
 
 // covers reports whether an activation may answer reads without its replicas: everything that it
 // has executed is committed, and the replicas have confirmed its epoch recently enough.

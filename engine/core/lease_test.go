@@ -4,45 +4,47 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // localScene is a scene in which member a owns a key that gets local reads.
 type localScene struct {
 	*scene
-	key     Key
+	key     protocol.Key
 	calls   uint64
 	reloads bool // the latest Execute.First
-	codes   []Code
+	codes   []protocol.Code
 }
 
 func newLocalScene() *localScene {
 	s := &localScene{scene: newScene(3, func(string) *contents { return nil })}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
+		case *protocol.Execute:
 			s.reloads = x.First
-			done := &Executed{Activation: x.Activation, Seq: x.Seq}
+			done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 			switch x.Method {
 			case "set":
-				done.Changes = []Change{{Name: "v", Data: []byte("x")}}
+				done.Changes = []protocol.Change{{Name: "v", Data: []byte("x")}}
 			case "set too much":
-				done.Changes = []Change{{Name: "v", Data: make([]byte, DefaultState+1)}}
+				done.Changes = []protocol.Change{{Name: "v", Data: make([]byte, protocol.DefaultState+1)}}
 			}
 			s.step(id, s.now, done)
 		case *Reply:
 			s.codes = append(s.codes, x.Result.Code)
 		}
 	}
-	s.run(100*ms, map[Time]*Placement{0: s.at(1, "")})
-	for s.key = (Key{"loc", "k"}); s.cores["a"].Explain(s.key).Owner != "a"; {
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.at(1, "")})
+	for s.key = (protocol.Key{Type: "loc", Name: "k"}); s.cores["a"].Explain(s.key).Owner != "a"; {
 		s.key.Name += "k"
 	}
 	return s
 }
 
 // at returns a placement of all three members, in which the given member's mark has just changed.
-func (s *localScene) at(revision uint64, marked string) *Placement {
-	v := s.placement(revision, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
+func (s *localScene) at(revision uint64, marked string) *protocol.Placement {
+	v := s.placement(revision, 1, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
 	for i := range v.Members {
 		if v.Members[i].ID == marked {
 			v.Members[i].Marked = revision
@@ -54,12 +56,12 @@ func (s *localScene) at(revision uint64, marked string) *Placement {
 // ask calls the key at member a. It returns how many replicas were asked to confirm a's epoch.
 func (s *localScene) ask(method string) (confirms int) {
 	s.calls++
-	s.step("a", s.now, &Call{ID: s.calls, Request: Request{Key: s.key, Method: method, ReadLocal: method == "get"},
+	s.step("a", s.now, &Call{ID: s.calls, Request: protocol.Request{Key: s.key, Method: method, ReadLocal: method == "get"},
 		Deadline: s.now + 5000*ms})
 	for len(s.queue) > 0 {
 		m := s.queue[0]
 		s.queue = s.queue[1:]
-		if _, ok := m.Body.(*Confirm); ok {
+		if _, ok := m.Body.(*protocol.Confirm); ok {
 			confirms++
 		}
 		s.step(m.To, s.now, &Recv{m})
@@ -93,7 +95,7 @@ func TestLocalReadsEnd(t *testing.T) {
 	if n := s.ask("get"); n != 2 {
 		t.Errorf("a local read after %v asks %d replicas", LocalFor, n)
 	}
-	if slices.ContainsFunc(s.codes, func(c Code) bool { return c != CodeOK }) {
+	if slices.ContainsFunc(s.codes, func(c protocol.Code) bool { return c != protocol.CodeOK }) {
 		t.Errorf("answers: %v", s.codes)
 	}
 }
@@ -105,7 +107,7 @@ func TestNoLocalReadsOfRefusedChanges(t *testing.T) {
 	s.ask("set")
 	s.ask("set too much")
 	s.ask("get")
-	if !s.reloads || !slices.Equal(s.codes, []Code{CodeOK, CodeRejected, CodeOK}) {
+	if !s.reloads || !slices.Equal(s.codes, []protocol.Code{protocol.CodeOK, protocol.CodeRejected, protocol.CodeOK}) {
 		t.Errorf("the read reloads the state: %t; answers: %v", s.reloads, s.codes)
 	}
 	s.ask("set")

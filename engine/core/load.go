@@ -1,12 +1,14 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // A cache miss of a call or of a replication request must not stall the other keys of its shard. So
 // the Core emits a Load effect, and continues with that key when the Loaded input arrives. Background
 // work reads the Storage directly instead, a bounded amount in each Step.
 
 // loading tracks a pending read of a key's copy from the store, and the requests that wait for it.
 type loading struct {
-	requests []Message // replication requests that wait for it, in arrival order
+	requests []protocol.Message // replication requests that wait for it, in arrival order
 }
 
 // isReady reports whether the slot has its copy, and no earlier request is still waiting for it.
@@ -36,7 +38,7 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 // await returns the slot of k for the replication request m, if its copy is in memory. Otherwise
 // it starts to read the copy from the store and returns nil, and m is handled again afterwards. If
 // too many messages are waiting, m is dropped, and its sender will repeat it.
-func (c *copies) await(m *Message, k Key) *slot {
+func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
 	cached := c.cached(k)
 	mustWait := c.env.cfg.Durable && (cached == nil || !cached.isReady())
 	if mustWait && !c.env.total.loading.tryAcquire(maxParked) {

@@ -5,31 +5,33 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
-// held is a message that has arrived at the owner of its key and has not been answered yet.
-type held struct {
-	*Request
+// queuedMessage is a message that has arrived at the owner of its key and has not been answered yet.
+type queuedMessage struct {
+	*protocol.Request
 	origin  string        // the member that sent it
 	id      uint64        // its ID at origin; 0: nobody waits for an answer
 	tried   time.Duration // as in Execute, on arrival
-	arrived Time
-	until   Time // deadline for answering, executed or not; just before the caller's deadline
+	arrived protocol.Time
+	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see
 // Execute.Tried). The argument opened is when the activation became active. A first attempt also
-// gets an age if it waited longer than freshWaiting before then, because the caller may have
+// gets an age if it waited longer than MaxFreshWait before then, because the caller may have
 // retried it elsewhere meanwhile. Waiting after that is harmless, because a later commit elsewhere
 // fences this activation.
-func (h *held) age(opened, now Time) time.Duration {
+func (h *queuedMessage) age(opened, now protocol.Time) time.Duration {
 	waited := time.Duration(now - h.arrived)
 	waitedForActivation := min(waited, time.Duration(opened-h.arrived))
-	mayBeRetried := h.RequestID != "" && waitedForActivation > freshWaiting
+	mayBeRetried := h.RequestID != "" && waitedForActivation > protocol.MaxFreshWait
 	if h.tried <= 0 && !mayBeRetried {
 		return 0
 	}
-	return addCapped(h.tried, waited)
+	return protocol.AddCapped(h.tried, waited)
 }
 
 // mailboxes enforces the capacity limits and the deadlines of the messages that activations hold.
@@ -47,23 +49,23 @@ type mailboxes struct {
 // as wake-ups. It is long because no caller waits for them.
 const ownDeadline = 1000 * 1000 * ms
 
-// addOwn queues an internal message, such as a wake-up, in an activation's mailbox. No capacity
+// addInternal queues an internal message, such as a wake-up, in an activation's mailbox. No capacity
 // limit applies to it.
-func (m *mailboxes) addOwn(a *activation, method string) {
-	r := &Request{Key: a.slot.id, Method: method, ReadLocal: MethodOf(method).ReadsLocally}
+func (m *mailboxes) addInternal(a *activation, method string) {
+	r := &protocol.Request{Key: a.slot.id, Method: method, ReadLocal: protocol.MethodOf(method).ReadsLocally}
 	a.begin(m.env)
-	if MethodOf(method).IsWakeUp {
+	if protocol.MethodOf(method).IsWakeUp {
 		a.woken = m.env.now
 	}
-	a.mailbox = append(a.mailbox, &held{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
+	a.mailbox = append(a.mailbox, &queuedMessage{Request: r, origin: m.env.cfg.Self, until: m.env.now + ownDeadline})
 	m.held++
 	m.env.total.add(1, 0)
 }
 
 // putBack returns an executed message to the front of its mailbox, so that it runs again (see
 // Executed.Again). Nobody waits for the write that it has made.
-func (m *mailboxes) putBack(a *activation, h *held) {
-	a.batch.add(pendingAnswer{held: &held{Request: &Request{Key: h.Key}, origin: m.env.cfg.Self}})
+func (m *mailboxes) putBack(a *activation, h *queuedMessage) {
+	a.batch.add(pendingAnswer{held: &queuedMessage{Request: &protocol.Request{Key: h.Key}, origin: m.env.cfg.Self}})
 	m.reserve(h, math.MaxInt, math.MaxInt)
 	a.mailbox = slices.Insert(a.mailbox, 0, h)
 	if a.batch.isFull(&m.env.cfg.Sizes) {
@@ -73,32 +75,32 @@ func (m *mailboxes) putBack(a *activation, h *held) {
 
 // reserve reserves queue capacity for the message h. It reports false, and counts nothing, if the
 // member would exceed maxMessages or maxBytes.
-func (m *mailboxes) reserve(h *held, maxMessages, maxBytes int) bool {
-	if !m.env.total.tryReserve(h.size(), maxMessages, maxBytes) {
+func (m *mailboxes) reserve(h *queuedMessage, maxMessages, maxBytes int) bool {
+	if !m.env.total.tryReserve(h.Size(), maxMessages, maxBytes) {
 		return false
 	}
 	m.held++
-	m.heldBytes += h.size()
+	m.heldBytes += h.Size()
 	return true
 }
 
 // unreserve releases the queue capacity of the message h.
-func (m *mailboxes) unreserve(h *held) {
+func (m *mailboxes) unreserve(h *queuedMessage) {
 	m.held--
-	m.heldBytes -= h.size()
-	m.env.total.add(-1, -h.size())
+	m.heldBytes -= h.Size()
+	m.env.total.add(-1, -h.Size())
 }
 
 // queued returns the number of queued messages, excluding those that wait for a state change.
 func (m *mailboxes) queued() int { return m.held - m.waiting }
 
 // full returns the overload error for a message that does not fit into the member's queues.
-func (m *mailboxes) full() Result {
+func (m *mailboxes) full() protocol.Result {
 	return overloaded("member %s holds %d messages", m.env.cfg.Self, m.env.total.messages.Load())
 }
 
-func overloaded(format string, args ...any) Result {
-	return Result{Code: CodeOverloaded, Text: fmt.Sprintf(format, args...)}
+func overloaded(format string, args ...any) protocol.Result {
+	return protocol.Result{Code: protocol.CodeOverloaded, Text: fmt.Sprintf(format, args...)}
 }
 
 // reserveFraction keeps busy keys from starving the others of queue capacity. One key may use at
@@ -109,7 +111,7 @@ const reserveFraction = 4
 // limitsFor returns the member-wide limits on queued messages and bytes that apply to a new
 // message for an activation, which may be nil. They are lower for a busy activation, so that some
 // capacity remains for the others.
-func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
+func (m *mailboxes) limitsFor(a *activation, h *queuedMessage) (messages, bytes int) {
 	messages = m.env.cfg.Limits.Queued
 	bytes = m.env.cfg.Limits.QueuedBytes
 	isBusy := a != nil && (a.executing != nil || len(a.mailbox) > 0)
@@ -123,45 +125,45 @@ func (m *mailboxes) limitsFor(a *activation, h *held) (messages, bytes int) {
 // extraBytes returns by how much h may exceed each limit on queued bytes. The requests that deliver
 // durable messages carry committed answers and pre-images, which no caller can make smaller. So such
 // a request is admitted whatever its size, as long as the queue is within its limits.
-func (h *held) extraBytes() int {
-	if MethodOf(h.Method).HasCommittedBody {
-		return h.size()
+func (h *queuedMessage) extraBytes() int {
+	if protocol.MethodOf(h.Method).HasCommittedBody {
+		return h.Size()
 	}
 	return 0
 }
 
 // exceedsKeyBytes reports whether adding h would take the mailbox above one key's fraction of
 // Limits.QueuedBytes. An empty mailbox always accepts a message.
-func (m *mailboxes) exceedsKeyBytes(a *activation, h *held) bool {
-	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.size()
+func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
+	freeBytes := m.env.cfg.Limits.QueuedBytes/reserveFraction + h.extraBytes() - h.Size()
 	// If the messages of all keys together fit, those of this key need not be added up.
-	if len(a.mailbox) == 0 || h.size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
+	if len(a.mailbox) == 0 || h.Size() == 0 || m.env.total.bytes.Load() <= int64(freeBytes) {
 		return false
 	}
 	for _, x := range a.mailbox {
-		freeBytes -= x.size()
+		freeBytes -= x.Size()
 	}
 	return freeBytes < 0
 }
 
-// crowded reports whether the mailbox is full for h, that is, whether it already holds maximum
+// isMailboxFull reports whether the mailbox is full for h, that is, whether it already holds maximum
 // messages. Earlier attempts of the same request, watch requests and the engine's own messages are
 // not counted. Calls and delivery requests are counted separately, so that each kind has room.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
 // half full, with messages of any kind.
-func (a *activation) crowded(h *held, maximum int) bool {
+func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
 	n := len(a.mailbox)
-	method := MethodOf(h.Method)
-	if method.Admission == AdmitUpToHalf {
+	method := protocol.MethodOf(h.Method)
+	if method.Admission == protocol.AdmitUpToHalf {
 		return n > maximum/2
 	}
-	if n < maximum || method.Admission == AdmitAlways {
+	if n < maximum || method.Admission == protocol.AdmitAlways {
 		return false
 	}
 	for _, x := range a.mailbox {
-		queued := MethodOf(x.Method)
+		queued := protocol.MethodOf(x.Method)
 		earlier := h.RequestID != "" && x.RequestID == h.RequestID
 		if queued.IsUncounted || earlier || queued.IsDelivery != method.IsDelivery {
 			n--
@@ -173,7 +175,7 @@ func (a *activation) crowded(h *held, maximum int) bool {
 // watchDeadline sets a timer so that the activation's messages are checked for expiry no later
 // than the given time. One timer serves all of its messages. Timers cannot be cancelled, so none
 // is set more than maxTimerDelay ahead.
-func (m *mailboxes) watchDeadline(a *activation, at Time) {
+func (m *mailboxes) watchDeadline(a *activation, at protocol.Time) {
 	at = min(at, m.env.now+maxTimerDelay)
 	hasWork := a.work != &m.env.noWork
 	isEarliest := a.watched == 0 || at < a.watched
@@ -185,7 +187,7 @@ func (m *mailboxes) watchDeadline(a *activation, at Time) {
 
 // watchDeadlines sets a timer for the earliest deadline of the activation's messages.
 func (m *mailboxes) watchDeadlines(a *activation) {
-	first := Time(math.MaxInt64)
+	first := protocol.Time(math.MaxInt64)
 	for _, h := range a.mailbox {
 		first = min(first, h.until)
 	}
@@ -217,7 +219,7 @@ func (m *mailboxes) expireMailbox(a *activation) {
 			why = a.waitReason(m.cluster)
 		}
 		m.unreserve(h)
-		m.callers.answer(h, Result{Code: CodeUnavailable, Text: why})
+		m.callers.answer(h, protocol.Result{Code: protocol.CodeUnavailable, Text: why})
 	}
 	clear(a.mailbox[len(keep):])
 	a.mailbox = keep
@@ -229,12 +231,12 @@ func (m *mailboxes) expireMailbox(a *activation) {
 func (m *mailboxes) expireSent(a *activation, b *batch) {
 	for i := range b.answers {
 		if x := &b.answers[i]; x.held.id != 0 && x.held.until <= m.env.now {
-			code := CodeUnavailable
+			code := protocol.CodeUnavailable
 			if x.writes || x.result.HasSideEffects {
-				code = CodeUnknownOutcome
+				code = protocol.CodeUnknownOutcome
 			}
 			why := a.waitReason(m.cluster)
-			m.callers.answer(x.held, Result{Code: code, Text: why, HasSideEffects: x.result.HasSideEffects})
+			m.callers.answer(x.held, protocol.Result{Code: code, Text: why, HasSideEffects: x.result.HasSideEffects})
 			x.held.id = 0
 		}
 	}

@@ -3,28 +3,30 @@ package core
 import (
 	"math"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // The requests that the runtime sends to a key do not take the places of calls in its mailbox. Calls do
 // not keep a key's outgoing messages from being fetched.
 func TestMailboxCountsCallsSeparately(t *testing.T) {
-	internal := []string{TouchMethod, IdleMethod, DueMethod, WatchMethod,
-		ResumeMethod, NotifyMethod, FetchMethod, ControlMethod, DeliverMethod}
+	internal := []string{protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod, protocol.WatchMethod,
+		protocol.ResumeMethod, protocol.NotifyMethod, protocol.FetchMethod, protocol.ControlMethod, protocol.DeliverMethod}
 	for _, waiting := range internal {
-		for _, call := range []string{"put", CallMethod} {
-			a := &activation{work: &work{mailbox: []*held{heldCall(waiting)}}}
-			if a.crowded(heldCall(call), 1) {
+		for _, call := range []string{"put", protocol.CallMethod} {
+			a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall(waiting)}}}
+			if a.isMailboxFull(queuedCall(call), 1) {
 				t.Errorf("%s is refused behind %s", call, waiting)
 			}
-			a.mailbox = append(a.mailbox, heldCall(call))
-			if !a.crowded(heldCall(call), 1) {
+			a.mailbox = append(a.mailbox, queuedCall(call))
+			if !a.isMailboxFull(queuedCall(call), 1) {
 				t.Errorf("a second %s is admitted behind %s", call, waiting)
 			}
 		}
 	}
-	a := &activation{work: &work{mailbox: []*held{heldCall("put")}}}
-	for _, method := range []string{FetchMethod, ControlMethod} {
-		if a.crowded(heldCall(method), 1) {
+	a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall("put")}}}
+	for _, method := range []string{protocol.FetchMethod, protocol.ControlMethod} {
+		if a.isMailboxFull(queuedCall(method), 1) {
 			t.Errorf("%s is refused behind a call", method)
 		}
 	}
@@ -34,13 +36,13 @@ func TestMailboxCountsCallsSeparately(t *testing.T) {
 // requests of that size are refused, and so is a second one while the limit is exceeded.
 func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
 	const limit = 2000
-	for method, want := range map[string]bool{FetchMethod: true, ControlMethod: true, "put": false} {
+	for method, want := range map[string]bool{protocol.FetchMethod: true, protocol.ControlMethod: true, "put": false} {
 		for waiting := range 3 {
-			o := newShards(Config{Limits: Limits{QueuedBytes: limit}}, 1, 0, &contents{})[0].owner
-			s := &slot{id: Key{"t", "k"}, act: &activation{work: new(work)}}
+			o := newShards(Config{Limits: protocol.Limits{QueuedBytes: limit}}, 1, 0, &contents{})[0].owner
+			s := &slot{id: protocol.Key{Type: "t", Name: "k"}, act: &activation{work: new(work)}}
 			queue := func(method string, size int) bool {
-				h := &held{Request: &Request{Key: s.id, Method: method, Body: make([]byte, size)}, until: math.MaxInt64}
-				if o.admit(s, h).Code == CodeOverloaded {
+				h := &queuedMessage{Request: &protocol.Request{Key: s.id, Method: method, Body: make([]byte, size)}, until: math.MaxInt64}
+				if o.admit(s, h).Code == protocol.CodeOverloaded {
 					return false
 				}
 				s.act.mailbox = append(s.act.mailbox, h)
@@ -61,7 +63,7 @@ func TestAdmitAboveLimitOnQueuedBytes(t *testing.T) {
 	}
 }
 
-// heldCall returns a message for a mailbox, with the given method.
-func heldCall(method string) *held {
-	return &held{Request: &Request{Key: Key{"t", "k"}, Method: method}}
+// queuedCall returns a message for a mailbox, with the given method.
+func queuedCall(method string) *queuedMessage {
+	return &queuedMessage{Request: &protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: method}}
 }

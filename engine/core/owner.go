@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // owner runs the activations of the keys that this member owns. It has a method for each step in
@@ -77,7 +79,7 @@ func (o *owner) activate(s *slot) {
 }
 
 // activationOf returns the activation of a key, or nil.
-func (o *owner) activationOf(k Key) *activation {
+func (o *owner) activationOf(k protocol.Key) *activation {
 	if s := o.copies.cached(k); s != nil {
 		return s.act
 	}
@@ -103,12 +105,12 @@ func (o *owner) acquire(a *activation) {
 
 // release handles a new owner's request to end a key's activation. If this member agrees that the
 // key has moved, the activation ends once its work in progress is committed.
-func (o *owner) release(m *Message, b *Release) {
+func (o *owner) release(m *protocol.Message, b *protocol.Release) {
 	s := o.copies.cached(b.Key)
 	o.renewAt(s)
 	if s == nil || s.act == nil {
 		// Nothing runs here, so the new owner need not wait.
-		o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
+		o.cluster.send(m.From, &protocol.Released{Op: b.Op, Key: b.Key})
 		return
 	}
 	moved := o.cluster.place(s).owner != o.env.cfg.Self
@@ -117,7 +119,7 @@ func (o *owner) release(m *Message, b *Release) {
 		// The sender's placement is outdated, so the activation stays. If the sender activates the
 		// key anyway, epochs decide which activation commits.
 		o.cluster.pushPlacement(m.From)
-		o.cluster.send(m.From, &Released{Op: b.Op, Key: b.Key})
+		o.cluster.send(m.From, &protocol.Released{Op: b.Op, Key: b.Key})
 		return
 	}
 	// The sender is answered when the activation ends. Meanwhile it repeats its request.
@@ -128,7 +130,7 @@ func (o *owner) release(m *Message, b *Release) {
 	switch {
 	case b.Revision > revision:
 		// The activation ends when this member has the placement that moves the key.
-		o.cluster.send(m.From, &WantNewPlacement{Revision: revision})
+		o.cluster.send(m.From, &protocol.WantNewPlacement{Revision: revision})
 	case moved:
 		o.windDown(s.act, "moved")
 	default:
@@ -137,14 +139,14 @@ func (o *owner) release(m *Message, b *Release) {
 	}
 }
 
-func (o *owner) released(_ *Message, b *Released) {
+func (o *owner) released(_ *protocol.Message, b *protocol.Released) {
 	if a := o.activationByOp(b.Op); a != nil && a.state == releasing {
 		o.proposer.startPrepare(a)
 	}
 }
 
 // promised handles one replica's answer to a Prepare.
-func (o *owner) promised(m *Message, b *Promise) {
+func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 	a := o.activationByOp(b.Op)
 	if a == nil || a.state != preparing {
 		// The Prepare has its quorum or was abandoned. A promise counts only for its own epoch.
@@ -154,7 +156,7 @@ func (o *owner) promised(m *Message, b *Promise) {
 		// A duplicate must not replace the promise that is already counted.
 		return
 	}
-	if !SoundPages(b.Pages) {
+	if !protocol.SoundPages(b.Pages) {
 		// The write-back would spread the page. Nor may the promise count without its state, which
 		// may be the only one in the quorum with the last commit.
 		o.env.note("corrupt page in a promise", b.Key, m.From, b.Stamp.String())
@@ -162,7 +164,7 @@ func (o *owner) promised(m *Message, b *Promise) {
 	}
 	a.recordAnswer(replicaAnswer{from: m.From, code: b.Code, promise: b})
 	switch b.Code {
-	case CodeRefused:
+	case protocol.CodeRefused:
 		// A higher epoch is promised. Try again above it, after a backoff, so that two owners do
 		// not keep overtaking each other.
 		o.env.observe(b.Promised)
@@ -172,10 +174,10 @@ func (o *owner) promised(m *Message, b *Promise) {
 		}
 		o.proposer.backOff(a, refusedPause<<min(a.tries, 5))
 		a.tries++
-	case CodeReceiving:
+	case protocol.CodeReceiving:
 		// The replica counts once it has filled the key, so ask it again soon.
 		o.proposer.scheduleRetry(a, receivingWait)
-	case CodeOK:
+	case protocol.CodeOK:
 		// A majority overlaps the quorum of every commit, and leaves no quorum to an older epoch.
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.hasAcked) {
 			o.becomeActive(a)
@@ -190,9 +192,9 @@ func (o *owner) becomeActive(a *activation) {
 	// The highest stamp in a quorum is that of the last commit, or of a later write that was never
 	// acknowledged. Either is correct.
 	best := a.slot.stamp
-	var pages []Page
+	var pages []protocol.Page
 	for _, x := range a.answers {
-		if x.code == CodeOK && best.Less(x.promise.Stamp) {
+		if x.code == protocol.CodeOK && best.Less(x.promise.Stamp) {
 			best = x.promise.Stamp
 			pages = x.promise.Pages
 		}
@@ -214,10 +216,10 @@ func (o *owner) becomeActive(a *activation) {
 	// Perhaps only a minority has this state. Without the write-back, a caller could read it, and
 	// a later activation could then choose another one.
 	a.full = !best.IsZero()
-	a.pages = NewPages(pages)
-	a.size = copySize{}
+	a.pages = protocol.NewPages(pages)
+	a.size = protocol.CopySize{}
 	for _, p := range pages {
-		a.size.add(p.Name, PageSize(p.Name, p.Data))
+		a.size.Add(p.Name, protocol.PageSize(p.Name, p.Data))
 	}
 	if a.full {
 		a.advance() // the write-back needs a stamp of the new epoch
@@ -238,9 +240,9 @@ func (o *owner) resumeWork(a *activation) {
 	if a.ending != "" {
 		return
 	}
-	watched := a.executing != nil && MethodOf(a.executing.Method).OnlyObserves
-	if isActive(a.pages) && (!a.loaded || watched) {
-		o.tell(a, TouchMethod)
+	watched := a.executing != nil && protocol.MethodOf(a.executing.Method).OnlyObserves
+	if protocol.IsActive(a.pages) && (!a.loaded || watched) {
+		o.runInternal(a, protocol.TouchMethod)
 	}
 }
 
@@ -300,7 +302,7 @@ func (o *owner) windDown(a *activation, reason string) {
 	o.mailboxes.resume(a) // long polls are redirected too
 	for _, h := range a.mailbox {
 		o.mailboxes.unreserve(h)
-		o.callers.answer(h, Result{Code: CodeRedirect, Owner: owner, Text: "the key moved"})
+		o.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Owner: owner, Text: "the key moved"})
 	}
 	a.mailbox = nil
 	if a.state != active {
@@ -336,7 +338,7 @@ func (o *owner) end(a *activation, reason string) {
 	o.starts.release(a)
 	a.slot.act = nil
 	o.copies.cache.reweigh(a.slot)
-	retry := Result{Code: CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
+	retry := protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}
 	if a.round != nil {
 		o.rounds--
 		for _, x := range a.round.batch.answers {
@@ -345,7 +347,8 @@ func (o *owner) end(a *activation, reason string) {
 			if x.writes {
 				// A replica may have stored the write, and the next activation may adopt it. After
 				// a redirect, it could take effect twice.
-				r = Result{Code: CodeUnknownOutcome, Text: "the activation ended while the write was being committed: " + reason}
+				r = protocol.Result{Code: protocol.CodeUnknownOutcome,
+					Text: "the activation ended while the write was being committed: " + reason}
 			}
 			o.callers.answer(x.held, r)
 		}
@@ -369,9 +372,9 @@ func (o *owner) end(a *activation, reason string) {
 	}
 	// New owners have waited for this activation to finish.
 	for _, r := range a.releasers {
-		o.cluster.send(r.member, &Released{Op: r.op, Key: a.slot.id})
+		o.cluster.send(r.member, &protocol.Released{Op: r.op, Key: a.slot.id})
 	}
-	o.env.emit(&Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
+	o.env.emit(&protocol.Ended{Activation: a.id, Key: a.slot.id, Reason: reason})
 	// Repair the replicas: the write in flight may have reached only some of them. A copy that
 	// this member does not keep needs no repair, because it is handed over anyway.
 	commitInFlight := a.round != nil && a.round.commit
@@ -387,7 +390,7 @@ const missingKeyIdleTimeout = 5 * time.Minute
 // idleTimeout returns the time without messages after which an activation ends, or 0 for never.
 func (o *owner) idleTimeout(a *activation) time.Duration {
 	d := o.env.configOf(a.slot.id.Type).Idle
-	if d == 0 && a.size.state == 0 {
+	if d == 0 && a.size.State == 0 {
 		return missingKeyIdleTimeout
 	}
 	return d
@@ -405,11 +408,11 @@ func (o *owner) endIfIdle(a *activation) {
 		return
 	}
 	if o.isIdle(a) {
-		if !isActive(a.pages) {
+		if !protocol.IsActive(a.pages) {
 			o.end(a, "idle")
 			return
 		}
-		o.tell(a, IdleMethod)
+		o.runInternal(a, protocol.IdleMethod)
 	}
 	o.watchIdle(a, d)
 }
@@ -423,7 +426,7 @@ func (o *owner) isIdle(a *activation) bool {
 // evict ends the activation of a slot to free memory, unless it has messages or background work.
 func (o *owner) evict(s *slot) {
 	o.renew(s.act)
-	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !isActive(a.pages) {
+	if a := s.act; a != nil && o.isIdle(a) && !a.pinned && !protocol.IsActive(a.pages) {
 		o.end(a, "evicted")
 	}
 }
@@ -440,7 +443,7 @@ const idleSteps = 128
 // after maxIdleCheckInterval if that is shorter.
 func (o *owner) watchIdle(a *activation, d time.Duration) {
 	d = min(d, maxIdleCheckInterval)
-	step := max(Time(d)/idleSteps, 1)
-	at := o.env.now + Time(d)
+	step := max(protocol.Time(d)/idleSteps, 1)
+	at := o.env.now + protocol.Time(d)
 	o.env.timers.set(at+step-at%step, timer{kind: timerIdle, id: a.id})
 }

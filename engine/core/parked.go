@@ -3,6 +3,8 @@ package core
 import (
 	"fmt"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // parked buffers incoming requests whose sender has a newer placement than this member, until this
@@ -11,16 +13,16 @@ type parked struct {
 	env     *env
 	cluster *cluster
 
-	messages []Message
-	expires  Time           // earliest deadline of an Ask in messages, 0 for none
-	ready    queue[Message] // messages whose placement has arrived
+	messages []protocol.Message
+	expires  protocol.Time           // earliest deadline of an Ask in messages, 0 for none
+	ready    queue[protocol.Message] // messages whose placement has arrived
 }
 
 // release queues the requests that were waiting for a newer placement to be handled again. It is
 // called when one has been adopted.
 func (p *parked) release() {
 	rest := p.ready // these arrived after the parked messages, so they stay behind them
-	p.ready = queue[Message]{}
+	p.ready = queue[protocol.Message]{}
 	for _, m := range p.messages {
 		p.ready.push(m)
 	}
@@ -38,8 +40,8 @@ const maxParked = 8192
 // add buffers a request until this member has the sender's placement. If the buffer is full, the
 // request is dropped. A call (Ask) is then answered with CodeOverloaded, so that its sender knows
 // that it did not run. Requests to replicas get no answer, because their senders retry them.
-func (p *parked) add(m Message) {
-	b, ask := m.Body.(*Ask)
+func (p *parked) add(m protocol.Message) {
+	b, ask := m.Body.(*protocol.Ask)
 	switch {
 	case p.env.total.parked.tryAcquire(maxParked):
 		p.messages = append(p.messages, p.withArrivalTime(m))
@@ -48,20 +50,20 @@ func (p *parked) add(m Message) {
 		}
 	case ask:
 		why := fmt.Sprintf("member %s has %d messages waiting for placement %d", p.env.cfg.Self, maxParked, m.Version)
-		p.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
+		p.cluster.refuse(m.From, b.ID, protocol.CodeOverloaded, why)
 	}
 }
 
 // withArrivalTime returns m stamped with the current time, as the start of its wait for a newer
 // placement.
-func (p *parked) withArrivalTime(m Message) Message {
-	m.parkedAt = max(p.env.now, 1)
+func (p *parked) withArrivalTime(m protocol.Message) protocol.Message {
+	m.ParkedAt = max(p.env.now, 1)
 	return m
 }
 
 // watch sets the timer that expires the calls waiting for a newer placement, unless it already
 // fires before deadline. One timer serves all of them.
-func (p *parked) watch(deadline Time) {
+func (p *parked) watch(deadline protocol.Time) {
 	if p.expires == 0 || deadline < p.expires {
 		p.expires = max(deadline, 1)
 		p.env.timers.set(deadline, timer{kind: timerParked})
@@ -77,8 +79,8 @@ func (p *parked) expire() {
 	}
 	p.expires = 0
 	left := p.env.memberWalkBudget()
-	p.messages = slices.DeleteFunc(p.messages, func(m Message) bool {
-		b, ask := m.Body.(*Ask)
+	p.messages = slices.DeleteFunc(p.messages, func(m protocol.Message) bool {
+		b, ask := m.Body.(*protocol.Ask)
 		if !ask {
 			// Only calls have deadlines.
 			return false
@@ -90,7 +92,7 @@ func (p *parked) expire() {
 		left--
 		p.env.total.parked.release(1)
 		why := fmt.Sprintf("member %s does not have placement %d yet", p.env.cfg.Self, m.Version)
-		p.cluster.refuse(m.From, b.ID, CodeUnavailable, why)
+		p.cluster.refuse(m.From, b.ID, protocol.CodeUnavailable, why)
 		return true
 	})
 }

@@ -3,32 +3,35 @@ package core
 import (
 	"slices"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestParkedInOrder checks that messages from one member to a key run in the order in which they
 // came, however many placements they wait for.
 func TestParkedInOrder(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
-	s.drop = func(m Message) bool { return m.To == "b" }
+	s.drop = func(m protocol.Message) bool { return m.To == "b" }
 	c := s.cores["a"]
 	// Each step looks at one waiting message.
-	c.env.cfg.Types, c.env.cfg.Sizes.Walk = map[string]TypeConfig{"t": {}}, 1
+	c.env.cfg.Types, c.env.cfg.Sizes.Walk = map[string]protocol.TypeConfig{"t": {}}, 1
 	var ran []string
 	s.on = func(id string, x Effect) {
-		if e, ok := x.(*Execute); ok {
+		if e, ok := x.(*protocol.Execute); ok {
 			ran = append(ran, string(e.Body))
-			s.step(id, s.now, &Executed{Activation: e.Activation, Seq: e.Seq})
+			s.step(id, s.now, &protocol.Executed{Activation: e.Activation, Seq: e.Seq})
 		}
 	}
 	var sent []string
 	for i := range 5 {
 		sent = append(sent, string(rune('1'+i)))
-		s.step("a", s.now, &Recv{Message{From: "b", FromInc: 2, To: "a", Version: 3, Body: &Ask{ID: uint64(i + 1),
-			Request: Request{Key: Key{"t", "k"}, Method: "add", Body: []byte(sent[i])}, Deadline: 5000 * ms}}})
+		s.step("a", s.now, &Recv{protocol.Message{From: "b", FromInc: 2, To: "a", Version: 3, Body: &protocol.Ask{ID: uint64(i + 1),
+			Request:  protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add", Body: []byte(sent[i])},
+			Deadline: 5000 * ms}}})
 	}
 	for version := range uint64(3) {
-		v := s.placement(version+1, version+1, 0, Stable, "a", "a", "", map[string]int{"": 1})
-		v.Members = append(v.Members, MemberInfo{ID: "b", Incarnation: 2})
+		v := s.placement(version+1, version+1, 0, protocol.Stable, "a", "a", "", map[string]int{"": 1})
+		v.Members = append(v.Members, protocol.MemberInfo{ID: "b", Incarnation: 2})
 		s.step("a", s.now, &PlacementChanged{Placement: v})
 	}
 	s.pass(500 * ms)

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"sync"
+
+	"chainmail/engine/protocol"
 )
 
 // permitPool is a FIFO semaphore that limits the concurrent pulls of a member across all its
@@ -23,16 +25,16 @@ const maxPermitTime = 100 * ms
 type shardPermits struct {
 	*permitPool
 	shard  int
-	held   int  // permits that this shard holds
-	since  Time // when it last acquired a permit
-	queued bool // it is in permitPool.queue
-	denied bool // it was denied a permit since its last tick
+	held   int           // permits that this shard holds
+	since  protocol.Time // when it last acquired a permit
+	queued bool          // it is in permitPool.queue
+	denied bool          // it was denied a permit since its last tick
 }
 
 // take tries to acquire a permit for one pull, of which the member has the given maximum, and
 // reports whether it succeeded. If not, the shard is queued. It must call take again on each tick
 // to stay in the queue, and should do so as soon as due reports true.
-func (t *shardPermits) take(now Time, maximum int) bool {
+func (t *shardPermits) take(now protocol.Time, maximum int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := slices.Index(t.queue, t.shard)

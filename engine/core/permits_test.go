@@ -1,15 +1,19 @@
 package core
 
-import "testing"
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
 
 // A shard is complete although one source has never answered. It must not keep the place of that pull:
 // the member is complete only when its other shards have had their turns.
 func TestCompleteShardKeepsNoPlace(t *testing.T) {
 	s := newScene(5, func(string) *contents { return nil })
-	v := s.placement(1, 5, 0, Stable, "abcde", "abcde", "", map[string]int{"": 5})
+	v := s.placement(1, 5, 0, protocol.Stable, "abcde", "abcde", "", map[string]int{"": 5})
 	v.Members[0].Refilling = true
-	s.drop = func(m Message) bool { return m.To == "e" }
-	s.run(5000*ms, map[Time]*Placement{0: v})
+	s.drop = func(m protocol.Message) bool { return m.To == "e" }
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if a := s.cores["a"]; !a.Stats().Complete || a.env.total.refills.taken > 0 {
 		t.Errorf("complete is %v, and %d permits are taken", a.Stats().Complete, a.env.total.refills.taken)
 	}
@@ -19,10 +23,10 @@ func TestCompleteShardKeepsNoPlace(t *testing.T) {
 // a tick.
 func TestNextShardPullsWithoutTick(t *testing.T) {
 	s := scene{ids: []string{"a", "b"}}
-	v := s.placement(1, 5, 5, Switch, "a", "ab", "", map[string]int{"": 2})
+	v := s.placement(1, 5, 5, protocol.Switch, "a", "ab", "", map[string]int{"": 2})
 	v.Streams = 1
 	cores := map[string][]*Core{}
-	var queue []Message
+	var queue []protocol.Message
 	filled := 0
 	step := func(c *Core, in Input) {
 		for _, x := range c.Step(ms, in, nil) {
@@ -30,14 +34,14 @@ func TestNextShardPullsWithoutTick(t *testing.T) {
 			case *Send:
 				queue = append(queue, x.Msg)
 			case *Report:
-				if c.env.cfg.Self == "b" && x.What == ReportFilled {
+				if c.env.cfg.Self == "b" && x.What == protocol.ReportFilled {
 					filled++
 				}
 			}
 		}
 	}
 	for i, id := range s.ids {
-		cores[id] = newShards(Config{Self: id, Incarnation: uint64(i + 1)}, Shards, 0, nil)
+		cores[id] = newShards(Config{Self: id, Incarnation: uint64(i + 1)}, protocol.Shards, 0, nil)
 		for _, c := range cores[id] {
 			step(c, &PlacementChanged{Placement: v})
 		}
@@ -56,7 +60,7 @@ func TestNextShardPullsWithoutTick(t *testing.T) {
 			}
 		}
 	}
-	if filled != Shards {
-		t.Errorf("%d of %d shards have filled their keys", filled, Shards)
+	if filled != protocol.Shards {
+		t.Errorf("%d of %d shards have filled their keys", filled, protocol.Shards)
 	}
 }

@@ -5,15 +5,16 @@ import (
 	"maps"
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
 // placement is a Placement together with what this member derives from it: its rings, the member's
 // token ranges, and how it differs from the previous one.
 type placement struct {
-	*Placement
+	*protocol.Placement
 	*Assignment
-	self MemberInfo
+	self protocol.MemberInfo
 	gen  uint64 // value of cluster.gen when this placement was adopted
 	// layoutChanged is true if the replica counts or the Kept lists differ from the previous
 	// placement.
@@ -35,7 +36,7 @@ type placement struct {
 	// mostly for the same type.
 	lastType   string
 	lastWidth  width
-	lastListed *MemberInfo // cache for lists; consecutive messages mostly have the same sender
+	lastListed *protocol.MemberInfo // cache for lists; consecutive messages mostly have the same sender
 }
 
 // width holds the number of replicas that the keys of a type have on the base ring and on the next
@@ -48,7 +49,7 @@ func (w width) compare(o width) int {
 
 // newPlacement derives this member's rings and token ranges from v, and notes how v differs from
 // the previous placement, old, which may be nil.
-func newPlacement(v *Placement, old *placement, self string) (p *placement, err error) {
+func newPlacement(v *protocol.Placement, old *placement, self string) (p *placement, err error) {
 	p = &placement{Placement: v}
 	var previous *Assignment
 	if old != nil {
@@ -80,7 +81,7 @@ func (p *placement) lists(id string, incarnation uint64) bool {
 // holdsNext reports whether a member may hold keys after the active step: it is on the next ring,
 // or it keeps single-replica keys (see Kept).
 func (p *placement) holdsNext(id string) bool {
-	return p.next.Has(id) || slices.ContainsFunc(p.NextKept, func(k Kept) bool { return k.Member == id })
+	return p.next.Has(id) || slices.ContainsFunc(p.NextKept, func(k protocol.Kept) bool { return k.Member == id })
 }
 
 // where describes the version, the active step and its stage, for error messages. The text is
@@ -94,13 +95,14 @@ func (p *placement) where() string {
 
 // sameLayout reports whether two placements derive replica sets from a ring in the same way: they
 // have the same replica counts, and the same members retain their single-replica keys (see Kept).
-func sameLayout(a, b *Placement) bool {
-	return slices.EqualFunc(a.Kept, b.Kept, Kept.Equal) && slices.EqualFunc(a.NextKept, b.NextKept, Kept.Equal) && sameCounts(a, b)
+func sameLayout(a, b *protocol.Placement) bool {
+	return slices.EqualFunc(a.Kept, b.Kept, protocol.Kept.Equal) &&
+		slices.EqualFunc(a.NextKept, b.NextKept, protocol.Kept.Equal) && sameCounts(a, b)
 }
 
 // sameCounts reports whether two placements have the same replica counts. Adding a type with the default
 // replica count is not a difference.
-func sameCounts(a, b *Placement) bool {
+func sameCounts(a, b *protocol.Placement) bool {
 	for _, counts := range [4]map[string]int{a.Replicas, a.NextReplicas, b.Replicas, b.NextReplicas} {
 		for typ := range counts {
 			if widthOf(a, typ) != widthOf(b, typ) {
@@ -112,7 +114,7 @@ func sameCounts(a, b *Placement) bool {
 }
 
 // widthOf returns the replica counts of an actor type.
-func widthOf(p *Placement, typ string) width {
+func widthOf(p *protocol.Placement, typ string) width {
 	w := width{countOf(p.Replicas, typ), countOf(p.Replicas, typ)}
 	if p.NextReplicas != nil {
 		w.next = countOf(p.NextReplicas, typ)
@@ -140,7 +142,7 @@ func (p *placement) width(typ string) width {
 func (p *placement) pinned(typ string) bool { return p.width(typ).base == Pinned }
 
 // distinctWidths returns the distinct replica counts in use, in ascending order. Pinned types are ignored.
-func distinctWidths(p *Placement) []width {
+func distinctWidths(p *protocol.Placement) []width {
 	out := []width{widthOf(p, "")}
 	for _, counts := range [2]map[string]int{p.Replicas, p.NextReplicas} {
 		for typ := range counts {
@@ -154,7 +156,7 @@ func distinctWidths(p *Placement) []width {
 }
 
 // hasPinnedTypes reports whether some type is pinned.
-func hasPinnedTypes(p *Placement) bool {
+func hasPinnedTypes(p *protocol.Placement) bool {
 	for _, n := range p.Replicas {
 		if n == Pinned {
 			return true
@@ -167,7 +169,7 @@ func hasPinnedTypes(p *Placement) bool {
 // sets on Base and on Next; otherwise both results are the set on Base.
 func (p *placement) sets(t ring.Token, w width) (s, sn []string) {
 	s = p.now.Replicas(t, w.base)
-	if p.Stage == Switch {
+	if p.Stage == protocol.Switch {
 		return s, p.then.Replicas(t, w.next)
 	}
 	return s, s
@@ -235,7 +237,7 @@ func equalSets(a, b []string) bool {
 // needsNoAction reports whether the new placement p needs no action, because it equals the old one
 // in every field that this member acts on. That is true for most new revisions, for example when
 // one only records a progress report, or a submitted change that has not begun.
-func needsNoAction(old, p *Placement) bool {
+func needsNoAction(old, p *protocol.Placement) bool {
 	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
 		sameTypes(old, p)
@@ -243,8 +245,9 @@ func needsNoAction(old, p *Placement) bool {
 
 // sameIncarnations reports whether two placements have the same members with the same
 // incarnations.
-func sameIncarnations(a, b *Placement) bool {
-	return slices.EqualFunc(a.Members, b.Members, func(x, y MemberInfo) bool { return x.ID == y.ID && x.Incarnation == y.Incarnation })
+func sameIncarnations(a, b *protocol.Placement) bool {
+	return slices.EqualFunc(a.Members, b.Members,
+		func(x, y protocol.MemberInfo) bool { return x.ID == y.ID && x.Incarnation == y.Incarnation })
 }
 
 // sameOwners reports whether every key has the same owner as in old, the previous placement.
@@ -262,7 +265,7 @@ func (p *placement) sameOwners(old *placement) bool {
 // placement. Every key must have the same owner, the same quorums, and the same oldest placement
 // version that its replicas accept (placed.fence).
 func (p *placement) sameQuorums(old *placement) bool {
-	return !p.trimmed && !p.fencesAll && p.sameOwners(old) && p.Stage != Switch && old.Stage != Switch
+	return !p.trimmed && !p.fencesAll && p.sameOwners(old) && p.Stage != protocol.Switch && old.Stage != protocol.Switch
 }
 
 // sameSweep reports whether a sweep would find the same work as under old, the previous placement:

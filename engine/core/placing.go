@@ -3,8 +3,8 @@ package core
 import (
 	"maps"
 	"slices"
-	"strings"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -24,10 +24,10 @@ type cluster struct {
 	full      []string    // see Reach.Full
 	past      []pastLinks // earlier states of links, oldest first
 
-	wantAt Time   // when a newer placement was last requested
-	wantV  uint64 // the version requested then
+	wantAt protocol.Time // when a newer placement was last requested
+	wantV  uint64        // the version requested then
 	pushed map[string]pushMark
-	own    []Message // messages to this member itself, processed within this step
+	own    []protocol.Message // messages to this member itself, processed within this step
 }
 
 func newCluster(e *env) *cluster {
@@ -36,14 +36,14 @@ func newCluster(e *env) *cluster {
 
 // enter makes v the current placement, unless it is outdated or invalid. It reports whether
 // anything has changed that this member must act on.
-func (c *cluster) enter(v *Placement) bool {
+func (c *cluster) enter(v *protocol.Placement) bool {
 	old := c.placement
 	if old != nil && v.Revision <= old.Revision {
 		return false // placements come from Raft and from other members, so also late or twice
 	}
 	if old != nil && v.Version < old.Version {
 		// Raft never produces this. It would lower the fences, which keep out outdated requests.
-		c.env.note("placement version went back", Key{}, "", v.String()+" after "+old.String())
+		c.env.note("placement version went back", protocol.Key{}, "", v.String()+" after "+old.String())
 		return false
 	}
 	if old != nil && needsNoAction(old.Placement, v) {
@@ -52,7 +52,7 @@ func (c *cluster) enter(v *Placement) bool {
 	}
 	p, err := newPlacement(v, old, c.env.cfg.Self)
 	if err != nil {
-		c.env.note("placement has no ring", Key{}, "", err.Error())
+		c.env.note("placement has no ring", protocol.Key{}, "", err.Error())
 		return false
 	}
 	c.placement = p
@@ -163,7 +163,7 @@ const maxHist = 24
 
 type pushMark struct {
 	revision uint64
-	at       Time
+	at       protocol.Time
 }
 
 // registered reports whether the placement lists this very process of the member: its incarnation
@@ -180,8 +180,8 @@ func (c *cluster) registered() bool {
 	return m.ID != "" && m.Incarnation == c.env.cfg.Incarnation && m.Start == c.env.cfg.Start
 }
 
-func (c *cluster) result(code Code, text string) Result {
-	r := Result{Code: code, Text: text}
+func (c *cluster) result(code protocol.Code, text string) protocol.Result {
+	r := protocol.Result{Code: code, Text: text}
 	if c.placement != nil {
 		r.Version = c.placement.Version
 	}
@@ -190,8 +190,8 @@ func (c *cluster) result(code Code, text string) Result {
 
 // refuse sends an error as the answer to a call from another member. id is that member's ID for
 // the call.
-func (c *cluster) refuse(to string, id uint64, code Code, text string) {
-	c.send(to, &Answer{ID: id, Result: c.result(code, text)})
+func (c *cluster) refuse(to string, id uint64, code protocol.Code, text string) {
+	c.send(to, &protocol.Answer{ID: id, Result: c.result(code, text)})
 }
 
 // revision returns the revision of the current placement, 0 if there is none.
@@ -219,7 +219,7 @@ func (c *cluster) wantNewer(peer string, version uint64) {
 	c.wantAt = c.env.now
 	c.wantV = version
 	c.env.emit(&WantPlacement{})
-	c.send(peer, &WantNewPlacement{Revision: c.revision()})
+	c.send(peer, &protocol.WantNewPlacement{Revision: c.revision()})
 }
 
 // pushPlacement sends the current placement to a peer that is behind.
@@ -230,13 +230,13 @@ func (c *cluster) pushPlacement(peer string) {
 		return
 	}
 	c.pushed[peer] = pushMark{c.placement.Revision, c.env.now}
-	c.send(peer, &NewPlacement{Placement: c.placement.Placement})
+	c.send(peer, &protocol.NewPlacement{Placement: c.placement.Placement})
 }
 
 // send sends a message to a member. A message to this member itself is handled within the current
 // Step, unless it has to wait until earlier writes are durable.
-func (c *cluster) send(to string, b Body) {
-	m := Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Body: b}
+func (c *cluster) send(to string, b protocol.Body) {
+	m := protocol.Message{From: c.env.cfg.Self, To: to, FromInc: c.env.cfg.Incarnation, Shard: uint8(c.env.shard), Body: b}
 	if c.placement != nil {
 		m.Version = c.placement.Version
 		m.Cluster = uint8(c.placement.Cluster)
@@ -260,7 +260,7 @@ func (c *cluster) place(s *slot) *placed {
 }
 
 // placeKey returns the current replica sets and owner of the key k, whose token is t.
-func (c *cluster) placeKey(t ring.Token, k Key) *placed {
+func (c *cluster) placeKey(t ring.Token, k protocol.Key) *placed {
 	w := c.placement.width(k.Type)
 	if w.base == Pinned {
 		return c.placePinned(k)
@@ -273,14 +273,10 @@ func (c *cluster) placeKey(t ring.Token, k Key) *placed {
 // location.
 const Pinned = -1
 
-// PinnedTo returns the member that a pinned key names. That is the part of the key's name after the
-// last "@", or the whole name if it has no "@".
-func PinnedTo(k Key) string { return k.Name[strings.LastIndexByte(k.Name, '@')+1:] }
-
 // placePinned returns the replica set and owner of a pinned key. All keys of a type that are
 // pinned to the same member share one cached result.
-func (c *cluster) placePinned(k Key) *placed {
-	at := typePlace{typ: k.Type, member: PinnedTo(k)}
+func (c *cluster) placePinned(k protocol.Key) *placed {
+	at := typePlace{typ: k.Type, member: protocol.PinnedTo(k)}
 	if p := c.known[at]; p != nil {
 		return p
 	}
@@ -341,7 +337,7 @@ func (c *cluster) placeToken(t ring.Token, w width) *placed {
 // hasCounted reports whether a member was part of quorums in the current or a recent placement.
 func (c *cluster) hasCounted(id string) bool {
 	return slices.ContainsFunc(c.hist, func(h *placement) bool {
-		return h.base.Has(id) || h.Stage == Switch && h.next.Has(id)
+		return h.base.Has(id) || h.Stage == protocol.Switch && h.next.Has(id)
 	})
 }
 

@@ -1,5 +1,7 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // proposer is the Paxos proposer role. It sends the requests of activations to other members
 // (Release, Prepare, Accept and Confirm), numbers them, and schedules their resends. The owner
 // decides what follows from the answers.
@@ -55,7 +57,7 @@ func (pr *proposer) renumber(a *activation) {
 
 // scheduleRetry sets the timer that retries the activation's outstanding request after d, unless
 // it already fires sooner. So several answers that ask for a retry cause only one resend.
-func (pr *proposer) scheduleRetry(a *activation, d Time) {
+func (pr *proposer) scheduleRetry(a *activation, d protocol.Time) {
 	if a.due != 0 && a.due <= pr.env.now+d {
 		return
 	}
@@ -64,7 +66,7 @@ func (pr *proposer) scheduleRetry(a *activation, d Time) {
 }
 
 func (pr *proposer) askRelease(a *activation) {
-	pr.cluster.send(a.former, &Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
+	pr.cluster.send(a.former, &protocol.Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
 	pr.scheduleRetry(a, releaseAgain)
 }
 
@@ -73,7 +75,7 @@ func (pr *proposer) startPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	a.state = preparing
 	a.version = p.fence
-	a.epoch = Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
+	a.epoch = protocol.Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
 	a.confirmedAt = pr.env.now
 	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also counts as a change
 		a.since = pr.copies.changedAt(a.slot)
@@ -89,18 +91,18 @@ func (pr *proposer) sendPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
 		if !a.hasAcked(id) {
-			pr.cluster.send(id, &Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
+			pr.cluster.send(id, &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
 		}
 	}
 }
 
 // backOff backs off after a replica has refused to promise an epoch. It abandons the current
 // Prepare, and schedules one with a new epoch after about d.
-func (pr *proposer) backOff(a *activation, d Time) {
+func (pr *proposer) backOff(a *activation, d protocol.Time) {
 	pr.renumber(a)
 	a.state = preparing
-	a.epoch = Epoch{}
-	pr.scheduleRetry(a, d/2+Time(mix(a.op)%uint64(d)))
+	a.epoch = protocol.Epoch{}
+	pr.scheduleRetry(a, d/2+protocol.Time(mix(a.op)%uint64(d)))
 }
 
 // sendRound sends the round to the members of both replica sets that have not acknowledged it. It
@@ -133,11 +135,11 @@ func (pr *proposer) sendRounds() {
 
 func (pr *proposer) sendRoundTo(a *activation, id string) {
 	if !a.round.commit {
-		pr.cluster.send(id, &Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
+		pr.cluster.send(id, &protocol.Confirm{Op: a.op, Key: a.slot.id, Epoch: a.epoch})
 		return
 	}
 	r := a.round
-	pr.cluster.send(id, &Accept{
+	pr.cluster.send(id, &protocol.Accept{
 		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
 		Full: r.full, Pages: r.pages, Removed: r.removed,
 	})
@@ -149,7 +151,7 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 //
 // A replica that was paused rejects thousands of deltas at once. Only the first rejection triggers
 // a send, because that full state supersedes all deltas sent before it.
-func (pr *proposer) sendWhole(to string, k Key, op uint64) {
+func (pr *proposer) sendWhole(to string, k protocol.Key, op uint64) {
 	s := pr.copies.cached(k)
 	if s == nil || s.act == nil || s.act.state != active || op < s.act.wholes[to] {
 		return
@@ -164,7 +166,7 @@ func (pr *proposer) sendWhole(to string, k Key, op uint64) {
 	isBeingCommitted := a.round != nil && a.round.commit && s.stamp == a.round.stamp
 	isLastCommit := a.round == nil && s.stamp == a.committed
 	if isBeingCommitted || isLastCommit {
-		pr.cluster.send(to, &Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})
+		pr.cluster.send(to, &protocol.Accept{Op: a.op, Key: s.id, Stamp: s.stamp, Full: true, Pages: pr.copies.give(s)})
 		if a.wholes == nil {
 			a.wholes = map[string]uint64{}
 		}
@@ -191,7 +193,7 @@ func (pr *proposer) closeIfAllAcked(a *activation) bool {
 
 // recordLateAnswer records a replica's answer that arrives after its round has reached a quorum.
 // Once all replicas have acknowledged the round, none needs a repair any more.
-func (pr *proposer) recordLateAnswer(a *activation, from string, code Code) {
+func (pr *proposer) recordLateAnswer(a *activation, from string, code protocol.Code) {
 	a.recordAnswer(replicaAnswer{from: from, code: code})
 	if pr.closeIfAllAcked(a) {
 		a.missed = false

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // Stats is a snapshot of the counters and status of a Core.
@@ -34,7 +36,9 @@ type Stats struct {
 func (c *Core) Fragile() bool {
 	p := c.cluster.placement
 	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
-	lost := func(m MemberInfo) bool { return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID)) }
+	lost := func(m protocol.MemberInfo) bool {
+		return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID))
+	}
 	return p == nil || slices.ContainsFunc(p.widths, few) || slices.ContainsFunc(p.Members, lost)
 }
 
@@ -96,7 +100,7 @@ func (c *Core) Busy() int {
 // because they normally wait for a long time.
 func (c *Core) Underway() (n int) {
 	for _, p := range c.callers.calls {
-		if !p.awaitsChange() {
+		if !p.AwaitsChange() {
 			n++
 		}
 	}
@@ -106,22 +110,22 @@ func (c *Core) Underway() (n int) {
 // Explanation describes where a key is, and what it waits for.
 type Explanation struct {
 	Version     uint64
-	Stage       Stage
-	Owner       string   // "" if no replica on Base is eligible
-	Destination string   // the member that will own the key on Next
-	Base, Next  []string // replica sets
-	Copy        CopyMeta // what this member stores, without the pages
+	Stage       protocol.Stage
+	Owner       string            // "" if no replica on Base is eligible
+	Destination string            // the member that will own the key on Next
+	Base, Next  []string          // replica sets
+	Copy        protocol.CopyMeta // what this member stores, without the pages
 	Pages       int
-	Stays       bool   // this member is a replica now, or will be one in the running change
-	Filled      bool   // this member has filled the key, so it counts in quorums
-	Activation  string // state of the activation: fetching, releasing, preparing or active; "" if there is none
-	Epoch       Epoch  // epoch of the activation, zero until it prepares
-	Waiting     int    // messages in its mailbox
-	Why         string // what the key waits for, "" for nothing
+	Stays       bool           // this member is a replica now, or will be one in the running change
+	Filled      bool           // this member has filled the key, so it counts in quorums
+	Activation  string         // state of the activation: fetching, releasing, preparing or active; "" if there is none
+	Epoch       protocol.Epoch // epoch of the activation, zero until it prepares
+	Waiting     int            // messages in its mailbox
+	Why         string         // what the key waits for, "" for nothing
 }
 
 // Explain returns this member's view of a key, for diagnostics.
-func (c *Core) Explain(k Key) Explanation {
+func (c *Core) Explain(k protocol.Key) Explanation {
 	var e Explanation
 	if c.cluster.placement == nil {
 		e.Why = "no placement is known yet"
@@ -136,7 +140,7 @@ func (c *Core) Explain(k Key) Explanation {
 	e.Next = p.coming
 	e.Stays = p.stays
 	e.Destination = c.cluster.placement.owner(p.coming, k.Type)
-	e.Copy = CopyMeta{c.copies.effective(s), s.stamp}
+	e.Copy = protocol.CopyMeta{Promised: c.copies.effective(s), Stamp: s.stamp}
 	e.Pages = s.pages.Len()
 	e.Filled = c.cluster.registered() && c.receiver.filledKey(s)
 	switch {
@@ -164,87 +168,36 @@ func (c *Core) Explain(k Key) Explanation {
 	return e
 }
 
-// Listing is one batch of a paginated list of the copies that a member holds, sorted by name.
-type Listing struct {
-	Copies []ListedCopy
-	Next   string // if More is true, the next CopyQuery.After
-	More   bool
-	// IsPartial reports that some copies of the type are not in the secondary index yet.
-	IsPartial bool
-	Standing
-}
-
-// ListedCopy is one copy in a listing.
-type ListedCopy struct {
-	Name  string // of its entry in the index; see Index.KeyOf
-	Stamp Stamp
-	Pages []Page // nil if another member is to send them, see Core.Copies
-}
-
-// Standing describes for which keys a member has complete data and so counts in quorums.
-type Standing struct {
-	Version uint64 // placement version that this applies to; 0: the member counts for no key
-	Holds   bool   // it has all keys of its ranges on Base
-	Gained  bool   // it has all keys that it gains in the active step
-}
-
-// And merges two shards' reports of which keys they have complete data for, into one for the
-// member. A flag is true if it is true in both. If the versions differ, the result is the zero
-// Standing.
-func (s Standing) And(o Standing) Standing {
-	if s.Version != o.Version {
-		return Standing{}
-	}
-	return Standing{s.Version, s.Holds && o.Holds, s.Gained && o.Gained}
-}
-
 // Standing reports for which keys this shard has complete data. It returns the zero value if the
 // placement does not list this process yet.
-func (c *Core) Standing() Standing {
+func (c *Core) Standing() protocol.Standing {
 	if !c.cluster.registered() {
-		return Standing{}
+		return protocol.Standing{}
 	}
 	f := &c.receiver.step
-	return Standing{c.cluster.placement.Version, c.receiver.complete(), f.mode == PullSwitch && f.on && f.done}
+	return protocol.Standing{Version: c.cluster.placement.Version, Holds: c.receiver.complete(),
+		Gained: f.mode == protocol.PullSwitch && f.on && f.done}
 }
 
 // bytesPerCopy is how many bytes of pages count as one more copy against the work budget of a
 // listing. Reading that many takes about as long as finding one copy.
 const bytesPerCopy = 2 << 10
 
-// CopyQuery selects which of a member's copies Core.Copies lists: by index, actor type and range
-// of names.
-type CopyQuery struct {
-	Index  Index // ByName, Pending, DeadLetters or ByTerm
-	Type   string
-	Prefix string // of the names; for ByTerm, the name of a secondary index and a slash
-	Mark   string // for ByTerm, the IndexMark without which a copy makes the listing partial
-	After  string // only names that come after this one
-	Before string // unless it is "", only names that come before this one
-	Limit  int
-	// Direction is the order of the listing, to which After and Before refer. Backward needs an
-	// After that begins with Prefix.
-	Direction Direction
-	// Without names the members that do not take part in the listing. Every other replica lists a
-	// key, but only the first of them includes its pages.
-	Without []string
-}
-
 // Copies lists copies in name order. The work per call is bounded, so it may return fewer than q.Limit
 // copies, with Listing.More set.
-func (c *Core) Copies(q CopyQuery) (out Listing) {
+func (c *Core) Copies(q protocol.CopyQuery) (out protocol.Listing) {
 	out.Standing = c.Standing()
 	if c.cluster.placement == nil {
 		return out
 	}
 	out.Next = q.After
-	out.IsPartial = q.Index == ByTerm && c.copies.hasUnindexed(q.Type, q.Mark)
+	out.IsPartial = q.Index == protocol.ByTerm && c.copies.hasUnindexed(q.Type, q.Mark)
 	if out.IsPartial {
 		// The index may lack matching keys, so this member must not count toward a majority.
 		return out
 	}
 	budget := c.env.memberWalkBudget() / 2
-	visit := func(e Position) bool {
+	visit := func(e protocol.Position) bool {
 		isPastEnd := q.Before != "" && q.Direction.Compare(e.Key.Name, q.Before) >= 0
 		switch {
 		case e.Key.Type != q.Type || !strings.HasPrefix(e.Key.Name, q.Prefix) || isPastEnd:
@@ -258,7 +211,7 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 			return false
 		}
 		s := c.copies.peek(q.Index.KeyOf(e.Key))
-		x := ListedCopy{Name: e.Key.Name, Stamp: s.stamp}
+		x := protocol.ListedCopy{Name: e.Key.Name, Stamp: s.stamp}
 		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
 			// One replica sends the pages. The stamps of the others show whether they are current.
 			x.Pages = s.pages.All()
@@ -268,11 +221,11 @@ func (c *Core) Copies(q CopyQuery) (out Listing) {
 		out.Copies = append(out.Copies, x)
 		return true
 	}
-	start := Position{Key: Key{q.Type, max(q.Prefix, q.After)}}
-	if q.Direction == Backward {
-		c.copies.scanBackward(q.Index, Position{Key: Key{q.Type, q.Before}}, start, visit)
+	start := protocol.Position{Key: protocol.Key{Type: q.Type, Name: max(q.Prefix, q.After)}}
+	if q.Direction == protocol.Backward {
+		c.copies.scanBackward(q.Index, protocol.Position{Key: protocol.Key{Type: q.Type, Name: q.Before}}, start, visit)
 	} else {
-		c.copies.scan(q.Index, start, 0, func(e *Entry) bool { return visit(e.Position) })
+		c.copies.scan(q.Index, start, 0, func(e *protocol.Entry) bool { return visit(e.Position) })
 	}
 	return out
 }
@@ -289,7 +242,7 @@ func firstWithout(set, without []string) string {
 
 // State returns the stamp and the pages of this member's copy of a key. Both are zero if there is
 // none.
-func (c *Core) State(k Key) (Stamp, []Page) {
+func (c *Core) State(k protocol.Key) (protocol.Stamp, []protocol.Page) {
 	s := c.copies.peek(k)
 	return s.stamp, s.pages.All()
 }
@@ -335,7 +288,7 @@ type SourceProgress struct {
 // members.
 type FillProgress struct {
 	Active  bool
-	Mode    PullMode
+	Mode    protocol.PullMode
 	Started uint64 // placement version at which it started
 	Done    bool
 	Copied  float64 // fraction of the token space that the bulk copy has done, 0 to 1
@@ -371,7 +324,7 @@ func (r *receiver) progress(f *session) FillProgress {
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
 		s := SourceProgress{Member: id, Fraction: float64(src.from) / float64(lastToken), Why: src.why, LastError: src.lastError}
-		mustCompare := f.mode != PullCopy && src.isNeeded
+		mustCompare := f.mode != protocol.PullCopy && src.isNeeded
 		hasWork := holdsMissing[id] || mustCompare
 		s.Done = src.done || !hasWork
 		if src.done {
@@ -396,7 +349,7 @@ func (p FillProgress) TimeLeft() time.Duration {
 		if fraction <= 0 {
 			return 0
 		}
-		return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(MaxWait)))
+		return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(protocol.MaxWait)))
 	}
 	left := extrapolate(p.Copying, p.Copied)
 	for _, s := range p.Sources {

@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
 
 // quorum reports whether the members for which ok is true form a quorum of a key's replica set.
 // need returns the quorum size for a set of a given size. In the switch stage, a quorum is needed
@@ -21,7 +25,7 @@ func (c *cluster) quorum(p *placed, need func(int) int, ok func(id string) bool)
 		return false
 	}
 	// S' must have every write of the switch stage, because it decides alone after the step.
-	return c.placement.Stage != Switch || count(p.sn) >= need(len(p.sn))
+	return c.placement.Stage != protocol.Switch || count(p.sn) >= need(len(p.sn))
 }
 
 // mayAnswer reports whether the placement lists a member as neither down nor refilling.

@@ -3,6 +3,8 @@ package core
 import (
 	"cmp"
 	"sync"
+
+	"chainmail/engine/protocol"
 )
 
 // rateBurst is the burst size of the transfer rate limit, in bytes, for all shards together.
@@ -19,7 +21,7 @@ type credit struct {
 	env     *env
 	surplus *surplus
 	bytes   float64
-	earned  Time
+	earned  protocol.Time
 	isOn    bool // there was a limit at the last call of earn
 }
 
@@ -67,7 +69,7 @@ func (c *credit) forgive() { c.bytes = max(c.bytes, 0) }
 // charge counts the size of transferred copies against the rate limit. It is not called for pulls
 // of single keys, which callers wait for. Those bypass the rate limit, so they could otherwise use
 // up all credit and stall the fill.
-func (c *credit) charge(entries []SentCopy) {
+func (c *credit) charge(entries []protocol.SentCopy) {
 	if !c.isOn {
 		return
 	}

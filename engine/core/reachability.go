@@ -3,6 +3,8 @@ package core
 import (
 	"maps"
 	"slices"
+
+	"chainmail/engine/protocol"
 )
 
 // Reach is a member's view of which members can reach each other. Like MemberInfo.Down, it is only
@@ -76,7 +78,7 @@ const (
 // pastLinks is an earlier reachability view, which was replaced at time until.
 type pastLinks struct {
 	links
-	until Time
+	until protocol.Time
 	gen   uint64 // the first generation after the change
 }
 
@@ -107,7 +109,7 @@ func (c *cluster) setReach(r Reach) bool {
 	return true
 }
 
-func (c *cluster) fitness(l *links, m *MemberInfo, p *placed) fitness {
+func (c *cluster) fitness(l *links, m *protocol.MemberInfo, p *placed) fitness {
 	id := m.ID
 	switch {
 	case c.nextHop(l, id, nil) == "":

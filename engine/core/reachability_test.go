@@ -3,15 +3,18 @@ package core
 import (
 	"fmt"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // reachScene returns a scene of five members, a key, and the three members that are the key's
 // replicas.
-func reachScene(t *testing.T) (s *scene, k Key, set []string) {
+func reachScene(t *testing.T) (s *scene, k protocol.Key, set []string) {
 	t.Helper()
 	s = newScene(5, func(string) *contents { return nil })
-	s.run(20*ms, map[Time]*Placement{0: s.placement(1, 1, 1, Stable, "abcde", "abcde", "", map[string]int{"": 3})})
-	k = Key{"t", "k"}
+	s.run(20*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 1, 1, protocol.Stable, "abcde", "abcde", "",
+		map[string]int{"": 3})})
+	k = protocol.Key{Type: "t", Name: "k"}
 	set = s.cores["a"].Explain(k).Base
 	return s, k, set
 }
@@ -73,22 +76,22 @@ func TestWayAround(t *testing.T) {
 	s.on = func(id string, e Effect) {
 		switch e := e.(type) {
 		case *Send:
-			if a, ok := e.Msg.Body.(*Ask); ok {
+			if a, ok := e.Msg.Body.(*protocol.Ask); ok {
 				asks = append(asks, fmt.Sprint(e.Msg.From, e.Msg.To, a.Pass))
 			}
-		case *Execute:
-			s.step(id, s.now, &Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte("done")})
+		case *protocol.Execute:
+			s.step(id, s.now, &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte("done")})
 		case *Reply:
 			replies++
-			if e.Result.Code != CodeOK || string(e.Result.Body) != "done" {
+			if e.Result.Code != protocol.CodeOK || string(e.Result.Body) != "done" {
 				t.Errorf("the answer is %+v", e.Result)
 			}
 		}
 	}
-	cut := func(m Message) bool { return m.From == x && m.To == y || m.From == y && m.To == x }
+	cut := func(m protocol.Message) bool { return m.From == x && m.To == y || m.From == y && m.To == x }
 	s.drop = cut
 	s.know(Reach{Apart: [][2]string{{x, y}}}, s.ids...)
-	s.step(y, s.now, &Call{ID: 1, Request: Request{Key: k, Method: "m"}, Deadline: s.now + 5000*ms})
+	s.step(y, s.now, &Call{ID: 1, Request: protocol.Request{Key: k, Method: "m"}, Deadline: s.now + 5000*ms})
 	s.run(s.now+200*ms, nil)
 	if want := []string{fmt.Sprint(y, set[2], true), fmt.Sprint(set[2], x, false)}; fmt.Sprint(asks) != fmt.Sprint(want) || replies != 1 {
 		t.Errorf("%d answers; the message went %v, want %v", replies, asks, want)

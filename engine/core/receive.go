@@ -1,15 +1,17 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // receive dispatches a message from a member to the component that handles it. A request from a
 // sender with a newer placement version waits until this member has that placement. Replication
 // messages are dropped if the placement does not list this process or the sender's incarnation.
-func (c *Core) receive(m *Message) {
+func (c *Core) receive(m *protocol.Message) {
 	// Placements are exchanged at any version, because that is how a member catches up.
 	switch b := m.Body.(type) {
-	case *NewPlacement:
+	case *protocol.NewPlacement:
 		c.adopt(b.Placement)
 		return
-	case *WantNewPlacement:
+	case *protocol.WantNewPlacement:
 		if c.cluster.placement != nil && c.cluster.placement.Revision > b.Revision {
 			c.cluster.pushPlacement(m.From)
 		}
@@ -29,10 +31,10 @@ func (c *Core) receive(m *Message) {
 	}
 	// Calls and their answers count in no quorum, so the sender's incarnation does not matter.
 	switch b := m.Body.(type) {
-	case *Ask:
+	case *protocol.Ask:
 		c.router.ask(m, b)
 		return
-	case *Answer:
+	case *protocol.Answer:
 		c.router.answered(m, b)
 		return
 	}
@@ -44,56 +46,57 @@ func (c *Core) receive(m *Message) {
 	// A request whose copy is not in memory comes here again when that is loaded. One that needs
 	// space on a full disk is ignored, which is safe because any message may be lost.
 	switch b := m.Body.(type) {
-	case *Prepare:
+	case *protocol.Prepare:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.prepare(m, s, b)
 		}
-	case *Promise:
+	case *protocol.Promise:
 		c.owner.promised(m, b)
-	case *Accept:
+	case *protocol.Accept:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToAccept(s, m.From, b) {
 			c.replica.accept(m, s, b)
 		}
-	case *Accepted:
+	case *protocol.Accepted:
 		c.owner.roundAnswer(m.From, b)
-	case *Confirm:
+	case *protocol.Confirm:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.confirm(m, s, b)
 		}
-	case *Confirmed:
-		c.owner.roundAnswer(m.From, (*Accepted)(b))
-	case *Pull:
+	case *protocol.Confirmed:
+		c.owner.roundAnswer(m.From, (*protocol.Accepted)(b))
+	case *protocol.Pull:
 		c.source.pull(m, b)
-	case *Pulled:
+	case *protocol.Pulled:
 		c.receiver.pulled(m, b)
-	case *Fetch:
+	case *protocol.Fetch:
 		c.source.fetch(m, b)
-	case *Fetched:
+	case *protocol.Fetched:
 		c.receiver.fetched(m, b)
-	case *Compare:
+	case *protocol.Compare:
 		c.sweep.comparison.compare(m, b)
-	case *Compared:
+	case *protocol.Compared:
 		c.sweep.comparison.compared(m, b)
-	case *Offer:
+	case *protocol.Offer:
 		c.sweep.offered(m, b)
-	case *Offered:
+	case *protocol.Offered:
 		c.handover.answered(m, b)
-	case *Release:
+	case *protocol.Release:
 		c.owner.release(m, b)
-	case *Released:
+	case *protocol.Released:
 		c.owner.released(m, b)
-	case *Purge:
+	case *protocol.Purge:
 		c.tombstoneGC.purge(m, b)
-	case *Empty:
+	case *protocol.Empty:
 		c.tombstoneGC.answerPoll(m, b)
-	case *Emptied:
+	case *protocol.Emptied:
 		c.tombstoneGC.answered(m, b)
 	}
 }
 
-func isAnswer(b Body) bool {
+func isAnswer(b protocol.Body) bool {
 	switch b.(type) {
-	case *Answer, *Promise, *Accepted, *Confirmed, *Pulled, *Fetched, *Compared, *Offered, *Released, *Emptied:
+	case *protocol.Answer, *protocol.Promise, *protocol.Accepted, *protocol.Confirmed, *protocol.Pulled,
+		*protocol.Fetched, *protocol.Compared, *protocol.Offered, *protocol.Released, *protocol.Emptied:
 		return true
 	}
 	return false
@@ -102,8 +105,8 @@ func isAnswer(b Body) bool {
 // receiveInOrder handles an incoming message. A request is queued instead if earlier requests,
 // which had to wait for a placement, have not been handled yet. That keeps each member's requests
 // in arrival order.
-func (c *Core) receiveInOrder(m *Message) {
-	_, isPlacement := m.Body.(*NewPlacement)
+func (c *Core) receiveInOrder(m *protocol.Message) {
+	_, isPlacement := m.Body.(*protocol.NewPlacement)
 	if c.parked.ready.len() == 0 || isPlacement || isAnswer(m.Body) {
 		c.receive(m)
 		return

@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"slices"
 	"sort"
+
+	"chainmail/engine/protocol"
 )
 
 const (
 	pullTimeout    = 1000 * ms // initial timeout of a Pull or Fetch; see transferTimeout
 	pullRetryDelay = 30 * ms   // delay before retrying a source that was not ready
 	reportInterval = 1000 * ms
-	fetchKeys      = 128        // maximum number of keys in one Fetch
-	defaultPulls   = 2 * Shards // shards pull independently; equals the default in the configuration file
+	fetchKeys      = 128                 // maximum number of keys in one Fetch
+	defaultPulls   = 2 * protocol.Shards // shards pull independently; equals the default in the configuration file
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -23,8 +25,8 @@ type receiver struct {
 	handover *handover
 
 	step, refill session
-	filledStep   uint64                 // StepBegan of the last step filled here; survives restarts
-	reported     [ReportSingle + 1]Time // when each kind of report was last sent
+	filledStep   uint64                                   // StepBegan of the last step filled here; survives restarts
+	reported     [protocol.ReportSingle + 1]protocol.Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls
 	saving       bool   // see SaveMemory
@@ -66,19 +68,19 @@ func (r *receiver) reviewStep() {
 	v := r.cluster.placement
 	f := &r.step
 	willHoldKeys := v.holdsNext(r.env.cfg.Self) || len(v.later) > 0
-	if v.Stage == Stable || !r.cluster.registered() || !willHoldKeys {
+	if v.Stage == protocol.Stable || !r.cluster.registered() || !willHoldKeys {
 		f.replace(session{})
 		return
 	}
-	mode := PullCopy
-	if v.Stage == Switch {
-		mode = PullSwitch
+	mode := protocol.PullCopy
+	if v.Stage == protocol.Switch {
+		mode = protocol.PullSwitch
 	}
 	if !f.on || f.id != v.StepBegan {
 		// Answers from an earlier step lack the writes since then, so each step has its own
 		// session.
 		next := newSession(r.env, v.StepBegan, mode, v.Version)
-		if mode == PullSwitch && r.filledStep == v.StepBegan {
+		if mode == protocol.PullSwitch && r.filledStep == v.StepBegan {
 			// This member has filled this very step before it restarted. The mark was stored after
 			// the copies, so it still has them.
 			next.done = true
@@ -115,7 +117,7 @@ func (r *receiver) reviewRefill(old *placement) {
 	// keys that they held at the time, not keys that they have gained since.
 	outdated := f.on && !f.done && (old.base != v.base || v.layoutChanged)
 	if !f.on || outdated {
-		next := newSession(r.env, r.env.cfg.Incarnation, PullRefill, cmp.Or(f.started, v.Version))
+		next := newSession(r.env, r.env.cfg.Incarnation, protocol.PullRefill, cmp.Or(f.started, v.Version))
 		next.hasFilled = f.hasFilled
 		next.bulk = r.planBulkCopy(v.rangesWhere(func(x *assignedRange) bool { return x.inBase }), f.bulk)
 		next.bulk.leftovers = nil // nothing is collected while a replica refills
@@ -194,7 +196,7 @@ func (r *receiver) phaseOf(f *session) phase {
 	switch {
 	case !f.done && r.cluster.isCopying(&f.bulk, copying):
 		return copying
-	case f.mode != PullCopy && (!f.done || !r.mayReportRefill(f)):
+	case f.mode != protocol.PullCopy && (!f.done || !r.mayReportRefill(f)):
 		// A refill that has started empty goes on asking, to learn when the others are complete.
 		return comparing
 	case r.cluster.isCopying(&f.bulk, copyingEarly):
@@ -211,7 +213,7 @@ func (r *receiver) isPaused(f *session, p phase) bool {
 	if wouldStoreStates && r.cluster.isFull(r.env.cfg.Self) {
 		return true
 	}
-	noRequestNeedsIt := f.mode == PullCopy || p == copyingEarly
+	noRequestNeedsIt := f.mode == protocol.PullCopy || p == copyingEarly
 	return noRequestNeedsIt && r.isLowOnSpace()
 }
 
@@ -280,7 +282,7 @@ func (r *receiver) expirePull(src *sourceState) {
 
 // askSource sends src the next pull of phase p, unless src is down or has nothing to give.
 func (r *receiver) askSource(f *session, src *sourceState, p phase) {
-	pull := &Pull{Session: f.id, Mode: f.mode, Seq: r.env.nextOp(), From: src.from}
+	pull := &protocol.Pull{Session: f.id, Mode: f.mode, Seq: r.env.nextOp(), From: src.from}
 	switch {
 	case r.cluster.isDown(src.id):
 		src.notBefore = r.env.now + pullRetryDelay
@@ -296,8 +298,8 @@ func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 		if len(pull.Ranges) == 0 {
 			return
 		}
-		if f.mode == PullSwitch {
-			pull.Mode = PullCopy // the mode of a change's bulk copy, in either stage
+		if f.mode == protocol.PullSwitch {
+			pull.Mode = protocol.PullCopy // the mode of a change's bulk copy, in either stage
 		}
 	}
 	src.pullSeq = pull.Seq
@@ -307,13 +309,13 @@ func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 }
 
 // sessionOf returns the fill to which an answer belongs, or nil if that fill has ended.
-func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
+func (r *receiver) sessionOf(mode protocol.PullMode, id uint64) *session {
 	f := &r.step
-	if mode == PullRefill {
+	if mode == protocol.PullRefill {
 		f = &r.refill
 	}
 	// A bulk copy may go on in the switch stage, so its answers fit either mode.
-	modeFits := mode == f.mode || mode == PullCopy
+	modeFits := mode == f.mode || mode == protocol.PullCopy
 	if !f.on || f.id != id || !modeFits {
 		return nil
 	}
@@ -323,7 +325,7 @@ func (r *receiver) sessionOf(mode PullMode, id uint64) *session {
 // pulled handles a source's response to a Pull. An entry replaces the local copy only if it is
 // newer. Except in the bulk copy, the source then counts as having answered for all tokens up to
 // b.To.
-func (r *receiver) pulled(m *Message, b *Pulled) {
+func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
 		// An answer from an earlier step lacks the writes since then, so it must not count.
@@ -344,15 +346,15 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 	r.credit.charge(b.Entries)
 	// Release the permit only at the end, so that the next pull can reuse it.
 	defer func() { r.permitsOf(f).releaseIdle(f.pullsInFlight()) }()
-	if b.Code == CodeReceiving && b.Empty {
+	if b.Code == protocol.CodeReceiving && b.Empty {
 		src.empty = true // the source has lost its data too
 	}
-	merged := b.Code == CodeOK && r.mergeCopies(f, m.From, b.Entries)
+	merged := b.Code == protocol.CodeOK && r.mergeCopies(f, m.From, b.Entries)
 	if !merged {
 		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
 		src.notBefore = r.env.now + pullRetryDelay
 		why := b.Code.String()
-		if b.Code == CodeOK {
+		if b.Code == protocol.CodeOK {
 			why = "sent a corrupt page"
 		}
 		src.fail(why, r.env.now)
@@ -377,14 +379,14 @@ func (r *receiver) pulled(m *Message, b *Pulled) {
 }
 
 // pulledOne handles a source's answer to the pull of a single key; see fillOne.
-func (r *receiver) pulledOne(f *session, from string, b *Pulled) {
+func (r *receiver) pulledOne(f *session, from string, b *protocol.Pulled) {
 	if b.Seq != f.serial || b.Mode != f.mode {
 		// The pull was sent by an earlier process or for other replica sets, so it proves too
 		// little.
 		return
 	}
 	delete(f.singles, singlePull{b.Key, from})
-	if b.Code != CodeOK || !r.mergeCopies(f, from, b.Entries) {
+	if b.Code != protocol.CodeOK || !r.mergeCopies(f, from, b.Entries) {
 		return
 	}
 	s := r.copies.cache.use(b.Key)
@@ -405,7 +407,7 @@ func (r *receiver) fillOne(s *slot) {
 	if !p.inBase {
 		f = &r.step
 	}
-	if !f.on || f.mode == PullCopy || len(f.bulk.leftovers) > 0 {
+	if !f.on || f.mode == protocol.PullCopy || len(f.bulk.leftovers) > 0 {
 		// No answer can fill a key in the copy stage, or before the leftovers are discarded.
 		return
 	}
@@ -422,7 +424,7 @@ func (r *receiver) fillOne(s *slot) {
 			continue
 		}
 		if f.trySinglePull(singlePull{s.id, id}, r.env.now) {
-			r.cluster.send(id, &Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
+			r.cluster.send(id, &protocol.Pull{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.id})
 		}
 	}
 }

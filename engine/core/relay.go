@@ -1,17 +1,21 @@
 package core
 
-import "fmt"
+import (
+	"fmt"
+
+	"chainmail/engine/protocol"
+)
 
 // relay tracks an Ask that this member has forwarded, because the sender cannot reach the key's
 // owner. A message is forwarded at most once. The owner's answer goes back to the sender, even if
 // it is a redirect.
 type relay struct {
-	origin   string // the sender
-	id       uint64 // the sender's Ask.ID
-	to       string // the owner
-	inc      uint64 // its incarnation
-	op       uint64 // ID of the forwarded Ask, which the owner's answer repeats
-	until    Time   // the sender's deadline
+	origin   string        // the sender
+	id       uint64        // the sender's Ask.ID
+	to       string        // the owner
+	inc      uint64        // its incarnation
+	op       uint64        // ID of the forwarded Ask, which the owner's answer repeats
+	until    protocol.Time // the sender's deadline
 	listNode listNode[relay]
 }
 
@@ -43,13 +47,13 @@ func (r *relays) remove(op uint64) *relay {
 }
 
 // forward forwards a call to the key's owner, on behalf of a member that cannot reach the owner.
-func (r *router) forward(m *Message, b *Ask, owner string) {
+func (r *router) forward(m *protocol.Message, b *protocol.Ask, owner string) {
 	x := *b
 	x.Pass = false // at most one hop, so that members with different views cannot form a loop
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.tryAcquire(r.env.cfg.Limits.Queued) {
 			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)
-			r.cluster.refuse(m.From, b.ID, CodeOverloaded, why)
+			r.cluster.refuse(m.From, b.ID, protocol.CodeOverloaded, why)
 			return
 		}
 		x.ID = r.env.nextOp()
@@ -72,9 +76,9 @@ func (r *router) expireRelay(op uint64) {
 
 // relayed sends the result of the forwarded call op back to its original sender, and stops
 // tracking the call.
-func (r *router) relayed(op uint64, result Result) {
+func (r *router) relayed(op uint64, result protocol.Result) {
 	x := r.relays.remove(op)
-	r.cluster.send(x.origin, &Answer{ID: x.id, Result: result})
+	r.cluster.send(x.origin, &protocol.Answer{ID: x.id, Result: result})
 }
 
 // relaysLost fails the messages that were forwarded to a member whose connection was lost. They
@@ -106,7 +110,7 @@ func (r *router) reviewSomeRelays() {
 		last, lost := r.relays.lost[x.to]
 		sentBeforeLoss := lost && x.op <= last
 		if sentBeforeLoss || r.cluster.unreachable(x.to, x.inc) {
-			r.relayed(x.op, r.cluster.result(CodeUnknownOutcome, "the connection of "+r.env.cfg.Self+" to "+x.to+" was lost"))
+			r.relayed(x.op, r.cluster.result(protocol.CodeUnknownOutcome, "the connection of "+r.env.cfg.Self+" to "+x.to+" was lost"))
 		}
 	}
 }

@@ -1,6 +1,10 @@
 package core
 
-import "testing"
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
 
 // TestFormerOwnerIsGone has the owner of a key stop before the next owner has asked it to release
 // the key. The next owner must take the key as soon as it knows that the process has ended. It
@@ -10,17 +14,17 @@ func TestFormerOwnerIsGone(t *testing.T) {
 	for _, how := range []string{"connections", "down", "lost"} {
 		s, k, set := reachScene(t)
 		former, next := set[0], set[1]
-		answered := Time(0)
+		answered := protocol.Time(0)
 		s.on = func(id string, e Effect) {
 			switch e := e.(type) {
-			case *Execute:
-				s.step(id, s.now, &Executed{Activation: e.Activation, Seq: e.Seq})
+			case *protocol.Execute:
+				s.step(id, s.now, &protocol.Executed{Activation: e.Activation, Seq: e.Seq})
 			case *Reply:
 				answered = s.now
 			}
 		}
-		placement := func(revision uint64, down string) *Placement {
-			v := s.placement(revision, 1, 1, Stable, "abcde", "abcde", down, map[string]int{"": 3})
+		placement := func(revision uint64, down string) *protocol.Placement {
+			v := s.placement(revision, 1, 1, protocol.Stable, "abcde", "abcde", down, map[string]int{"": 3})
 			for i := range v.Members {
 				v.Members[i].Yields = v.Members[i].ID == former
 			}
@@ -28,11 +32,11 @@ func TestFormerOwnerIsGone(t *testing.T) {
 		}
 		s.dead[former] = true
 		s.step(next, 0, &PlacementChanged{Placement: placement(2, "")})
-		s.step(next, 0, &Call{ID: 1, Request: Request{Key: k, Method: "m"}, Deadline: 5000 * ms})
+		s.step(next, 0, &Call{ID: 1, Request: protocol.Request{Key: k, Method: "m"}, Deadline: 5000 * ms})
 		if x := s.cores[next].Explain(k); x.Owner != next || x.Activation != releasing.String() {
 			t.Fatalf("%s, the next owner, has %+v", next, x)
 		}
-		then := map[Time]*Placement{0: placement(2, "")}
+		then := map[protocol.Time]*protocol.Placement{0: placement(2, "")}
 		switch how {
 		case "down":
 			then[known] = placement(3, former)

@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
 
 // replica is the Paxos acceptor role. It handles Prepare, Accept and Confirm requests from owners.
 type replica struct {
@@ -14,40 +18,40 @@ type replica struct {
 // admit returns CodeOK if this member may serve request m as a replica of the slot's key.
 // Otherwise it returns CodeStale (the sender's placement is too old), CodeMoved (this member is
 // not a replica) or CodeReceiving (it is not ready to serve the key yet).
-func (r *replica) admit(m *Message, s *slot) Code {
+func (r *replica) admit(m *protocol.Message, s *slot) protocol.Code {
 	p := r.cluster.place(s)
 	if m.Version < p.fence {
 		// The sender counts quorums of outdated replica sets. A receiver may have pulled this copy
 		// already, and would miss a write that was committed at the old version.
 		r.cluster.pushPlacement(m.From)
-		return CodeStale
+		return protocol.CodeStale
 	}
 	if !p.counts {
 		// This member is in neither S nor S'.
-		return CodeMoved
+		return protocol.CodeMoved
 	}
 	if !r.receiver.filledKey(s) {
 		// The copy may lack commits and promises, so it must not count in a quorum yet.
 		r.receiver.fillOne(s)
-		return CodeReceiving
+		return protocol.CodeReceiving
 	}
 	if r.cluster.placement.NoSingles && r.cluster.placement.width(s.id.Type).base == 1 {
 		// Handoff skips the ranges of single-replica keys until Raft has recorded that one is
 		// used. What this member stored before that would not move with the key.
-		r.receiver.report(ReportSingle)
-		return CodeReceiving
+		r.receiver.report(protocol.ReportSingle)
+		return protocol.CodeReceiving
 	}
-	return CodeOK
+	return protocol.CodeOK
 }
 
-func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
+func (r *replica) prepare(m *protocol.Message, s *slot, b *protocol.Prepare) {
 	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
-	ans := &Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
-	if ans.Code == CodeOK {
+	ans := &protocol.Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
+	if ans.Code == protocol.CodeOK {
 		// A Prepare may be repeated, but only by the member whose epoch it has.
 		promisedToOther := b.Epoch == s.promised && b.Epoch.Member != m.From
 		if b.Epoch.Less(r.copies.effective(s)) || promisedToOther {
-			ans.Code = CodeRefused
+			ans.Code = protocol.CodeRefused
 		} else {
 			r.copies.promise(s, b.Epoch)
 			r.owner.endIfFenced(s)
@@ -64,21 +68,21 @@ func (r *replica) prepare(m *Message, s *slot, b *Prepare) {
 
 // accept handles an owner's request to store a commit. It verifies the page checksums, applies the
 // commit and answers.
-func (r *replica) accept(m *Message, s *slot, b *Accept) {
-	ans := Accepted{Op: b.Op, Code: r.admit(m, s)}
+func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
+	ans := protocol.Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
-	case ans.Code == CodeOK && !SoundPages(b.Pages):
+	case ans.Code == protocol.CodeOK && !protocol.SoundPages(b.Pages):
 		r.env.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
-		ans.Code = CodeNeedFull // the owner's own copy may be intact
+		ans.Code = protocol.CodeNeedFull // the owner's own copy may be intact
 		if m.From == r.env.cfg.Self {
 			// The page has crossed no network, so this member's memory is damaged.
 			r.env.failCorrupt(s, "commit")
 		}
-	case ans.Code == CodeOK:
+	case ans.Code == protocol.CodeOK:
 		ans.Code = r.acceptCommit(s, b)
 		r.owner.endIfFenced(s)
 	}
-	if ans.Code != CodeOK {
+	if ans.Code != protocol.CodeOK {
 		// The owner needs these to send the whole state, or to choose a higher epoch.
 		ans.Key = b.Key
 		ans.Promised = r.copies.effective(s)
@@ -94,39 +98,39 @@ func (r *replica) accept(m *Message, s *slot, b *Accept) {
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a
 // commit that is not newer than the copy. A delta applies only if the copy's stamp is exactly
 // b.Prev.
-func (r *replica) acceptCommit(s *slot, b *Accept) Code {
+func (r *replica) acceptCommit(s *slot, b *protocol.Accept) protocol.Code {
 	if b.Stamp.Epoch.Less(r.copies.effective(s)) {
 		// A newer owner may have read this copy already, and would miss the write.
 		return r.copies.refusal(s, b.Stamp.Epoch)
 	}
 	if !s.stamp.Less(b.Stamp) {
-		return CodeOK // the copy has this commit or a newer one
+		return protocol.CodeOK // the copy has this commit or a newer one
 	}
 	if b.Full {
 		// A whole state does not depend on what the copy had before.
 		r.copies.install(s, b.Stamp.Epoch, b.Stamp, slices.Clone(b.Pages))
-		return CodeOK
+		return protocol.CodeOK
 	}
 	if s.stamp != b.Prev {
 		// On top of another state, the delta would produce one that the owner never had.
-		return CodeNeedFull
+		return protocol.CodeNeedFull
 	}
-	if a := s.act; a != nil && a.stamp == b.Stamp && a.pages.many == nil {
+	if a := s.act; a != nil && a.stamp == b.Stamp && a.pages.IsSmall() {
 		// The commit is the latest write of the local activation, so the activation already has
 		// the resulting pages. A small list can be shared with it. A large list cannot, because it
 		// is modified in place.
 		r.copies.commit(s, b, a.pages)
 	} else {
-		r.copies.commit(s, b, s.pages.merge(b.Pages, b.Removed))
+		r.copies.commit(s, b, s.pages.Merge(b.Pages, b.Removed))
 	}
-	return CodeOK
+	return protocol.CodeOK
 }
 
 // confirm tells an owner whether its epoch still holds, so that it may answer reads. It answers
 // CodeOK, and promises the epoch, unless a higher epoch has been promised.
-func (r *replica) confirm(m *Message, s *slot, b *Confirm) {
-	ans := &Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
-	if ans.Code == CodeOK {
+func (r *replica) confirm(m *protocol.Message, s *slot, b *protocol.Confirm) {
+	ans := &protocol.Confirmed{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
+	if ans.Code == protocol.CodeOK {
 		if b.Epoch.Less(r.copies.effective(s)) {
 			// A newer owner may have committed writes that the read would miss.
 			ans.Code = r.copies.refusal(s, b.Epoch)

@@ -3,6 +3,8 @@ package core
 import (
 	"slices"
 	"strings"
+
+	"chainmail/engine/protocol"
 )
 
 // batch holds the results of messages that an activation has executed but not yet sent to the
@@ -18,8 +20,8 @@ type batch struct {
 }
 
 type pendingAnswer struct {
-	held   *held
-	result Result
+	held   *queuedMessage
+	result protocol.Result
 	writes bool // it changed the state, so its outcome is unknown if the commit fails
 	waits  bool // see Executed.Waits
 }
@@ -41,10 +43,10 @@ func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 
 // change applies a handler's changes to the activation's state, before they are committed. The
 // caller has already advanced a.stamp to the stamp of this write.
-func (a *activation) change(changes []Change) {
+func (a *activation) change(changes []protocol.Change) {
 	a.batch.writes = true
 	a.batch.due = a.batch.due || changesDueTime(changes)
-	var puts []Change // consecutive puts are applied together, because each merge copies the page list
+	var puts []protocol.Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
 		if !ch.Delete {
 			puts = changes[i-len(puts) : i+1]
@@ -60,7 +62,7 @@ func (a *activation) change(changes []Change) {
 		// messages stay, or a retry would run twice and messages would be lost.
 		var names []string
 		for p := range a.pages.Each() {
-			if IsStatePage(p.Name) {
+			if protocol.IsStatePage(p.Name) {
 				names = append(names, p.Name)
 			}
 		}
@@ -71,24 +73,24 @@ func (a *activation) change(changes []Change) {
 
 // putPages writes pages to the activation's uncommitted state, and records them for the next
 // commit. If a name occurs several times, the last put wins.
-func (a *activation) putPages(puts ...Change) {
+func (a *activation) putPages(puts ...protocol.Change) {
 	if len(puts) == 0 {
 		return
 	}
-	pages := make([]Page, 0, len(puts))
+	pages := make([]protocol.Page, 0, len(puts))
 	for _, ch := range slices.Backward(puts) {
-		pages = append(pages, Page{Name: ch.Name, Stamp: a.stamp, Sum: PageSum(ch.Name, ch.Data), Data: ch.Data})
+		pages = append(pages, protocol.Page{Name: ch.Name, Stamp: a.stamp, Sum: protocol.PageSum(ch.Name, ch.Data), Data: ch.Data})
 		a.batch.changed = append(a.batch.changed, ch.Name)
 		a.batch.bytes += len(ch.Name) + len(ch.Data)
 	}
-	slices.SortStableFunc(pages, func(x, y Page) int { return strings.Compare(x.Name, y.Name) })
-	pages = slices.CompactFunc(pages, func(x, y Page) bool { return x.Name == y.Name })
-	a.pages = a.pages.merge(pages, nil)
+	slices.SortStableFunc(pages, func(x, y protocol.Page) int { return strings.Compare(x.Name, y.Name) })
+	pages = slices.CompactFunc(pages, func(x, y protocol.Page) bool { return x.Name == y.Name })
+	a.pages = a.pages.Merge(pages, nil)
 }
 
 func (a *activation) removePages(names ...string) {
 	b := &a.batch
-	a.pages = a.pages.merge(nil, names)
+	a.pages = a.pages.Merge(nil, names)
 	b.changed = append(b.changed, names...)
 	for _, name := range names {
 		b.removed += len(name) + 4
@@ -100,13 +102,13 @@ type round struct {
 	batch  batch
 	commit bool
 	slow   bool // it was resent after a timeout, so the callers' deadlines now have timers
-	began  Time
-	stamp  Stamp // stamp of the state after the round
+	began  protocol.Time
+	stamp  protocol.Stamp // stamp of the state after the round
 	// For a commit, pages and removed are the delta to the previous state. If full is set, pages
 	// is the whole state. The slices are immutable, because the messages to all replicas share
 	// them.
 	full    bool
-	pages   []Page
+	pages   []protocol.Page
 	removed []string
 	traced  []string // see Span: metadata of the messages in the batch
 }
@@ -124,7 +126,7 @@ func (o *owner) flush(a *activation) {
 	r.commit = r.batch.writes || a.full
 	if r.commit {
 		// A delta that names too many removed pages might not fit into a message.
-		r.full = a.full || r.batch.removed > maxRemovedBytes
+		r.full = a.full || r.batch.removed > protocol.MaxRemovedBytes
 		a.full = false
 		r.listChanges(a.pages)
 	}
@@ -140,7 +142,7 @@ func (o *owner) flush(a *activation) {
 
 // listChanges works out which pages a commit sends to the replicas, and which it removes. The
 // argument is the state after the commit.
-func (r *round) listChanges(state Pages) {
+func (r *round) listChanges(state protocol.Pages) {
 	b := &r.batch
 	slices.Sort(b.changed)
 	b.changed = slices.Compact(b.changed)
@@ -149,7 +151,7 @@ func (r *round) listChanges(state Pages) {
 		r.pages = state.All()
 		return
 	}
-	r.pages = make([]Page, 0, len(b.changed))
+	r.pages = make([]protocol.Page, 0, len(b.changed))
 	for _, name := range b.changed {
 		if p, ok := state.Get(name); ok {
 			r.pages = append(r.pages, p)
@@ -161,8 +163,8 @@ func (r *round) listChanges(state Pages) {
 
 // roundAnswer handles a replica's answer to the round in flight, or a late answer to the last
 // round.
-func (o *owner) roundAnswer(from string, b *Accepted) {
-	if b.Code == CodeNeedFull {
+func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
+	if b.Code == protocol.CodeNeedFull {
 		// Do this even for an earlier round. A slow replica of a busy key answers only those, and
 		// would never catch up.
 		o.proposer.sendWhole(from, b.Key, b.Op)
@@ -172,21 +174,21 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 		// An answer counts only for the round and the replica sets that it was requested for.
 		return
 	}
-	if b.Code == CodeRefused {
+	if b.Code == protocol.CodeRefused {
 		// A higher epoch is promised. End even if the round has its quorum, because the replica
 		// rejects this epoch from now on.
 		o.env.observe(b.Promised)
 		o.end(a, "fenced")
 		return
 	}
-	if b.Code == CodeCollected {
+	if b.Code == protocol.CodeCollected {
 		// The replica refuses this epoch because it has collected tombstones. That does not prove
 		// that there is a newer owner, so the round may still finish with the others.
 		o.endAfterCollected(a, from)
 		return
 	}
 	alreadyAcked := a.hasAcked(from)
-	if b.Code == CodeOK && !alreadyAcked {
+	if b.Code == protocol.CodeOK && !alreadyAcked {
 		o.emitAckSpans(a, from)
 	}
 	if a.round == nil {
@@ -200,10 +202,10 @@ func (o *owner) roundAnswer(from string, b *Accepted) {
 	}
 	a.recordAnswer(replicaAnswer{from: from, code: b.Code})
 	switch b.Code {
-	case CodeReceiving:
+	case protocol.CodeReceiving:
 		// The replica counts once it has filled the key, so ask it again soon.
 		o.proposer.scheduleRetry(a, receivingWait)
-	case CodeOK:
+	case protocol.CodeOK:
 		// Reads need a majority too, which overlaps the promises to any newer owner.
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.hasAcked) {
 			o.committed(a)
@@ -221,7 +223,7 @@ func (o *owner) endAfterCollected(a *activation, from string) {
 		o.end(a, "fenced")
 		return
 	}
-	a.recordAnswer(replicaAnswer{from: from, code: CodeCollected})
+	a.recordAnswer(replicaAnswer{from: from, code: protocol.CodeCollected})
 	o.windDown(a, "fenced")
 }
 
@@ -238,7 +240,7 @@ func (o *owner) committed(a *activation) {
 	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.release(a)
 	// Watchers need only changes of the state. A write-back may complete a former owner's change.
-	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, IsStatePage))
+	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, protocol.IsStatePage))
 	if mayChangeState {
 		o.publish(a.slot, r.stamp)
 	}
@@ -275,8 +277,8 @@ func (o *owner) committed(a *activation) {
 
 // publish announces a committed change of a key's state, with a Committed effect. It omits the
 // pages if the local copy has another stamp, such as that of a newer owner.
-func (o *owner) publish(s *slot, stamp Stamp) {
-	c := &Committed{Key: s.id, Stamp: stamp, HasPages: s.stamp == stamp && s.pages.many == nil}
+func (o *owner) publish(s *slot, stamp protocol.Stamp) {
+	c := &protocol.Committed{Key: s.id, Stamp: stamp, HasPages: s.stamp == stamp && s.pages.IsSmall()}
 	if c.HasPages {
 		c.Pages = s.pages.All()
 	}

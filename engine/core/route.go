@@ -3,6 +3,8 @@ package core
 import (
 	"cmp"
 	"fmt"
+
+	"chainmail/engine/protocol"
 )
 
 // router sends callers' messages to the owners of their keys, and returns the answers.
@@ -25,12 +27,12 @@ const callsPerWalkStep = 4
 // call validates, registers and routes a call from a local caller.
 func (r *router) call(p *Call) {
 	maximum := r.env.cfg.Limits.Name
-	if !hasLimits(p.Key) {
+	if !protocol.HasLimits(p.Key) {
 		maximum += maxPreImagePrefix
 	}
 	if n := len(p.Key.Name); n == 0 || n > maximum {
 		why := fmt.Sprintf("key of type %q has %d bytes; 1 to %d are allowed", p.Key.Type, n, maximum)
-		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(CodeRejected, why)})
+		r.env.emit(&Reply{ID: p.ID, Result: r.cluster.result(protocol.CodeRejected, why)})
 		return
 	}
 	r.callers.add(p)
@@ -69,7 +71,7 @@ func (r *router) route(p *Call) {
 	if to == r.env.cfg.Self {
 		// This member is the owner, so the call goes straight into the mailbox.
 		now := r.env.now
-		p.held = held{
+		p.held = queuedMessage{
 			Request: &p.Request, origin: to, id: p.ID,
 			tried: p.tried(now), arrived: now, until: answerDeadline(now, p.Deadline),
 		}
@@ -80,12 +82,12 @@ func (r *router) route(p *Call) {
 	p.sentInc = m.Incarnation // if that is replaced, no answer will come; see reviewCall
 	p.ask = r.callers.newAttempt(p, 0)
 	p.asked = cmp.Or(p.asked, r.env.now)
-	r.sendAsk(p, &Ask{ID: p.ask, Pass: to != pl.owner})
+	r.sendAsk(p, &protocol.Ask{ID: p.ask, Pass: to != pl.owner})
 }
 
 // sendAsk completes ask, one attempt of a call, with the call's request, age and deadline. It
 // sends it to the member that the call was routed to.
-func (r *router) sendAsk(p *Call, ask *Ask) {
+func (r *router) sendAsk(p *Call, ask *protocol.Ask) {
 	ask.Request = p.Request
 	ask.Tried = p.tried(r.env.now)
 	ask.Deadline = answerDeadline(r.env.now, p.Deadline)
@@ -94,14 +96,15 @@ func (r *router) sendAsk(p *Call, ask *Ask) {
 
 // ask handles a call that another member has sent here. It queues the call if this member owns the
 // key, and otherwise forwards or redirects it.
-func (r *router) ask(m *Message, b *Ask) {
+func (r *router) ask(m *protocol.Message, b *protocol.Ask) {
 	pl := r.cluster.placeKey(b.Key.Token(), b.Key)
-	h := &held{
+	h := &queuedMessage{
 		Request: &b.Request, origin: m.From, id: b.ID,
-		tried: b.Tried, arrived: cmp.Or(m.parkedAt, r.env.now), until: b.Deadline,
+		tried: b.Tried, arrived: cmp.Or(m.ParkedAt, r.env.now), until: b.Deadline,
 	}
 	if !r.cluster.registered() { // an unregistered member must not ask replicas for promises either
-		r.callers.answer(h, Result{Code: CodeRedirect, Text: "member " + r.env.cfg.Self + " is not registered in the placement"})
+		r.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Text: "member " + r.env.cfg.Self +
+			" is not registered in the placement"})
 		return
 	}
 	if pl.owner != r.env.cfg.Self {
@@ -115,7 +118,7 @@ func (r *router) ask(m *Message, b *Ask) {
 			r.forward(m, b, pl.owner)
 			return
 		}
-		r.callers.answer(h, Result{Code: CodeRedirect, Owner: pl.owner, Text: "another member owns the key"})
+		r.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Owner: pl.owner, Text: "another member owns the key"})
 		return
 	}
 	if b.Again != 0 && r.owner.has(b.Key, m.From, b.Again) {
@@ -126,7 +129,7 @@ func (r *router) ask(m *Message, b *Ask) {
 	r.owner.enqueue(h)
 }
 
-func (r *router) answered(m *Message, b *Answer) {
+func (r *router) answered(m *protocol.Message, b *protocol.Answer) {
 	if x := r.relays.open[b.ID]; x != nil && x.to == m.From {
 		r.relayed(b.ID, b.Result)
 		return
@@ -137,7 +140,7 @@ func (r *router) answered(m *Message, b *Answer) {
 		return
 	}
 	code := b.Result.Code
-	failed := code != CodeOK && code != CodeApp && code != CodeRedirect
+	failed := code != protocol.CodeOK && code != protocol.CodeApp && code != protocol.CodeRedirect
 	if b.ID == p.again && failed {
 		return // the answer to the first attempt may still come
 	}
@@ -210,15 +213,15 @@ func (r *router) reviewCall(p *Call) {
 		// The local activation answers or redirects it.
 	case lost && latestAttempt <= last:
 		// It was sent before the connection broke, so it may or may not have run.
-		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
+		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
-		r.callers.done(p, r.cluster.result(CodeUnknownOutcome, p.sentTo+" went down before it answered"))
+		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, p.sentTo+" went down before it answered"))
 	case p.RequestID != "" && latestAttempt <= r.answersLostAt[p.sentTo]:
 		// The answer may be lost. Asking again is safe, because the owner detects a duplicate by
 		// its request ID.
 		p.again = r.callers.newAttempt(p, p.again)
 		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
-		r.sendAsk(p, &Ask{ID: p.again, Again: p.ask, Pass: true})
+		r.sendAsk(p, &protocol.Ask{ID: p.again, Again: p.ask, Pass: true})
 	}
 }

@@ -3,16 +3,19 @@ package core
 import (
 	"slices"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // stored returns a copy whose only page is "p".
-func stored(key Key, meta CopyMeta) StoredCopy {
-	return StoredCopy{Key: key, Meta: meta, Pages: []Page{{Name: "p", Stamp: meta.Stamp, Sum: PageSum("p", nil)}}}
+func stored(key protocol.Key, meta protocol.CopyMeta) protocol.StoredCopy {
+	return protocol.StoredCopy{Key: key, Meta: meta,
+		Pages: []protocol.Page{{Name: "p", Stamp: meta.Stamp, Sum: protocol.PageSum("p", nil)}}}
 }
 
 // same fails the test unless all members hold the same copy of a key, with at least the given
 // stamp.
-func (s *scene) same(t *testing.T, key Key, minimum Stamp) {
+func (s *scene) same(t *testing.T, key protocol.Key, minimum protocol.Stamp) {
 	t.Helper()
 	want := s.cores["a"].Explain(key).Copy.Stamp
 	for _, id := range s.ids {
@@ -26,44 +29,47 @@ func (s *scene) same(t *testing.T, key Key, minimum Stamp) {
 // before anybody else had. The member must offer that write to the others, even if the key is not
 // used again.
 func TestWriteOfTheRunBefore(t *testing.T) {
-	key, e := Key{"x", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
+	key, e := protocol.Key{Type: "x", Name: "k"}, protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	s := newScene(3, func(id string) *contents {
 		seq := map[string]uint64{"a": 2, "b": 1, "c": 1}[id]
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}})}}
 	})
-	s.run(15000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
-	s.same(t, key, Stamp{e, 2})
+	s.run(15000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "",
+		map[string]int{"": 3})})
+	s.same(t, key, protocol.Stamp{Epoch: e, Seq: 2})
 }
 
 // TestWriteOfFencedOwner has a replica that refuses the write of an owner, because it has promised
 // a higher epoch. The third replica does not get the write. The owner ends, and must offer to the
 // others what it alone has stored, even if the key is not used again.
 func TestWriteOfFencedOwner(t *testing.T) {
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
-	key, e := keyOn(t, v, "a", "b", "c"), Epoch{Version: 5, Number: 1, Member: "a"}
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	key, e := keyOn(t, v, "a", "b", "c"), protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	s := newScene(3, func(id string) *contents {
-		c := stored(key, CopyMeta{e, Stamp{e, 1}})
+		c := stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})
 		if id == "c" {
-			c.Meta.Promised = Epoch{Version: 5, Number: 1 << 40, Member: "b"}
+			c.Meta.Promised = protocol.Epoch{Version: 5, Number: 1 << 40, Member: "b"}
 		}
-		return &contents{Copies: []StoredCopy{c}}
+		return &contents{Copies: []protocol.StoredCopy{c}}
 	})
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok {
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: "p", Data: []byte("x")}}})
+		if x, ok := x.(*protocol.Execute); ok {
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq,
+				Changes: []protocol.Change{{Name: "p", Data: []byte("x")}}})
 		}
 	}
-	s.drop = func(m Message) bool {
-		_, write := m.Body.(*Accept)
+	s.drop = func(m protocol.Message) bool {
+		_, write := m.Body.(*protocol.Accept)
 		return write && m.To == "b" && s.now < 10_000*ms
 	}
 	s.each = func() {
 		if s.now == 8000*ms {
-			s.step("a", s.now, &Call{ID: 1, Request: Request{Key: key, Method: "set"}, Deadline: s.now + 1000*ms})
+			s.step("a", s.now, &Call{ID: 1, Request: protocol.Request{Key: key, Method: "set"}, Deadline: s.now + 1000*ms})
 		}
 	}
-	s.run(40000*ms, map[Time]*Placement{0: v})
-	s.same(t, key, Stamp{e, 2})
+	s.run(40000*ms, map[protocol.Time]*protocol.Placement{0: v})
+	s.same(t, key, protocol.Stamp{Epoch: e, Seq: 2})
 }
 
 // TestWriteOfLostOwner has an owner die after it and one other replica have stored a write. When
@@ -72,28 +78,29 @@ func TestWriteOfFencedOwner(t *testing.T) {
 func TestWriteOfLostOwner(t *testing.T) {
 	r := map[string]int{"": 3}
 	s := newScene(3, func(string) *contents { return nil })
-	first := s.placement(1, 5, 0, Stable, "abc", "abc", "", r)
+	first := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	key := keyOn(t, first, "a", "b", "c")
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok {
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: "p", Data: []byte("x")}}})
+		if x, ok := x.(*protocol.Execute); ok {
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq,
+				Changes: []protocol.Change{{Name: "p", Data: []byte("x")}}})
 		}
 	}
-	s.drop = func(m Message) bool {
-		_, write := m.Body.(*Accept)
+	s.drop = func(m protocol.Message) bool {
+		_, write := m.Body.(*protocol.Accept)
 		return write && m.To == "c"
 	}
 	s.each = func() {
 		switch s.now {
 		case 8000 * ms:
-			s.step("a", s.now, &Call{ID: 1, Request: Request{Key: key, Method: "set"}, Deadline: s.now + 1000*ms})
+			s.step("a", s.now, &Call{ID: 1, Request: protocol.Request{Key: key, Method: "set"}, Deadline: s.now + 1000*ms})
 		case 8020 * ms:
 			s.dead["a"] = true
 		}
 	}
-	down := s.placement(2, 5, 0, Stable, "abc", "abc", "a", r)
+	down := s.placement(2, 5, 0, protocol.Stable, "abc", "abc", "a", r)
 	down.Members[0].Marked = 2
-	s.run(40000*ms, map[Time]*Placement{0: first, 9000 * ms: down})
+	s.run(40000*ms, map[protocol.Time]*protocol.Placement{0: first, 9000 * ms: down})
 	b, c := s.cores["b"].Explain(key).Copy.Stamp, s.cores["c"].Explain(key).Copy.Stamp
 	if b.IsZero() || b != c {
 		t.Errorf("b holds %s of %s, and c %s", b, key, c)
@@ -103,14 +110,17 @@ func TestWriteOfLostOwner(t *testing.T) {
 // TestReadIsWrittenBack has an owner take over a key whose replicas all hold the same state. It
 // must write that state under its own epoch before it answers a read.
 func TestReadIsWrittenBack(t *testing.T) {
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
-	key, e := keyOn(t, v, "a", "b", "c"), Epoch{Version: 5, Number: 1, Member: "b"}
-	s := newScene(3, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	key, e := keyOn(t, v, "a", "b", "c"), protocol.Epoch{Version: 5, Number: 1, Member: "b"}
+	s := newScene(3, func(string) *contents {
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}}
+	})
 	answered := false
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
+		case *protocol.Execute:
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq})
 		case *Reply:
 			answered = true
 			for _, id := range []string{"a", "b"} {
@@ -122,10 +132,10 @@ func TestReadIsWrittenBack(t *testing.T) {
 	}
 	s.each = func() {
 		if s.now == 1000*ms {
-			s.step("a", s.now, &Call{ID: 1, Request: Request{Key: key, Method: "get"}, Deadline: s.now + 1000*ms})
+			s.step("a", s.now, &Call{ID: 1, Request: protocol.Request{Key: key, Method: "get"}, Deadline: s.now + 1000*ms})
 		}
 	}
-	s.run(2000*ms, map[Time]*Placement{0: v})
+	s.run(2000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if !answered {
 		t.Error("the read is not answered")
 	}
@@ -135,18 +145,19 @@ func TestReadIsWrittenBack(t *testing.T) {
 // answer, it gets a newer state of the key. The answers are about the old state, so the member must
 // keep the copy until the others have the newer one.
 func TestLateAnswerToAnOffer(t *testing.T) {
-	v := (&scene{ids: []string{"a", "b", "c", "d"}}).placement(1, 5, 0, Stable, "abcd", "abcd", "", map[string]int{"": 3})
-	key, e := keyOn(t, v, "b", "c", "d"), Epoch{Version: 5, Number: 1, Member: "b"}
+	v := (&scene{ids: []string{"a", "b", "c", "d"}}).placement(1, 5, 0, protocol.Stable, "abcd", "abcd", "", map[string]int{"": 3})
+	key, e := keyOn(t, v, "b", "c", "d"), protocol.Epoch{Version: 5, Number: 1, Member: "b"}
 	s := newScene(4, func(id string) *contents {
 		if id != "a" {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}}
 	})
-	var late []Message
-	s.drop = func(m Message) bool {
-		b, answer := m.Body.(*Offered)
-		if answer && b.Answers[0].Code == CodeOK && s.now < 2000*ms {
+	var late []protocol.Message
+	s.drop = func(m protocol.Message) bool {
+		b, answer := m.Body.(*protocol.Offered)
+		if answer && b.Answers[0].Code == protocol.CodeOK && s.now < 2000*ms {
 			late = append(late, m)
 			return true
 		}
@@ -157,20 +168,21 @@ func TestLateAnswerToAnOffer(t *testing.T) {
 			return
 		}
 		a := s.cores["a"]
-		a.copies.install(a.copies.slot(key), e, Stamp{e, 2}, stored(key, CopyMeta{e, Stamp{e, 2}}).Pages)
+		a.copies.install(a.copies.slot(key), e, protocol.Stamp{Epoch: e, Seq: 2},
+			stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 2}}).Pages)
 		for _, m := range late {
 			s.step("a", s.now, &Recv{m})
 		}
-		if got := a.Explain(key).Copy.Stamp; got != (Stamp{e, 2}) {
+		if got := a.Explain(key).Copy.Stamp; got != (protocol.Stamp{Epoch: e, Seq: 2}) {
 			t.Errorf("after %d answers about the old state, a holds %s", len(late), got)
 		}
 	}
-	s.run(20000*ms, map[Time]*Placement{0: v})
+	s.run(20000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if len(late) < 3 {
 		t.Errorf("%d members answered", len(late))
 	}
 	for _, id := range []string{"b", "c", "d"} {
-		if got := s.cores[id].Explain(key).Copy.Stamp; got != (Stamp{e, 2}) {
+		if got := s.cores[id].Explain(key).Copy.Stamp; got != (protocol.Stamp{Epoch: e, Seq: 2}) {
 			t.Errorf("%s holds %s", id, got)
 		}
 	}
@@ -182,14 +194,15 @@ func TestRefillingMemberIsNoSource(t *testing.T) {
 	for _, one := range []bool{true, false} {
 		for _, refilling := range []bool{true, false} {
 			s := newScene(3, func(string) *contents { return nil })
-			v := s.placement(1, 5, 4, Switch, "ab", "abc", "", map[string]int{"": 3})
+			v := s.placement(1, 5, 4, protocol.Switch, "ab", "abc", "", map[string]int{"": 3})
 			v.Members[1].Refilling = refilling
 			s.step("b", 0, &PlacementChanged{Placement: v})
 			s.queue = nil
-			s.step("b", 0, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 5,
-				Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1, One: one, Key: Key{"x", "k"}}}})
+			s.step("b", 0, &Recv{protocol.Message{From: "c", To: "b", FromInc: 3, Version: 5,
+				Body: &protocol.Pull{Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1, One: one,
+					Key: protocol.Key{Type: "x", Name: "k"}}}})
 			for _, m := range s.queue {
-				if b, ok := m.Body.(*Pulled); ok && (b.Code == CodeOK) == refilling {
+				if b, ok := m.Body.(*protocol.Pulled); ok && (b.Code == protocol.CodeOK) == refilling {
 					t.Errorf("one key %t: a member that is refilling %t answers %s", one, refilling, b.Code)
 				}
 			}
@@ -203,16 +216,19 @@ func TestRefillingMemberIsNoSource(t *testing.T) {
 // TestStayersCompareEverything removes a member from a replica set of three. A member that stays must be
 // told of the keys that it keeps, because it may lack what the leaving member had.
 func TestStayersCompareEverything(t *testing.T) {
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 4, Switch, "abc", "ab", "", map[string]int{"": 3})
-	key, e := Key{"x", "k"}, Epoch{Version: 3, Number: 1, Member: "c"}
-	s := newScene(3, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 4, protocol.Switch, "abc", "ab", "", map[string]int{"": 3})
+	key, e := protocol.Key{Type: "x", Name: "k"}, protocol.Epoch{Version: 3, Number: 1, Member: "c"}
+	s := newScene(3, func(string) *contents {
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}}
+	})
 	s.step("a", 0, &PlacementChanged{Placement: v})
 	s.queue = nil
-	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 5,
-		Body: &Pull{Session: v.StepBegan, Mode: PullSwitch, Seq: 1}}})
+	s.step("a", 0, &Recv{protocol.Message{From: "b", To: "a", FromInc: 2, Version: 5,
+		Body: &protocol.Pull{Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1}}})
 	told := false
 	for _, m := range s.queue {
-		if b, ok := m.Body.(*Pulled); ok {
+		if b, ok := m.Body.(*protocol.Pulled); ok {
 			for _, x := range b.Entries {
 				told = told || x.Key == key
 			}
@@ -227,17 +243,18 @@ func TestStayersCompareEverything(t *testing.T) {
 // the active step. It discards them, because they may be old, and must discard them on its disk
 // too. Otherwise they would count after the next start.
 func TestOldCopiesLeaveTheDisk(t *testing.T) {
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 5, Copy, "ab", "abc", "", map[string]int{"": 3})
-	key, e := Key{"x", "k"}, Epoch{Version: 3, Number: 1, Member: "a"}
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 5, protocol.Copy, "ab", "abc", "", map[string]int{"": 3})
+	key, e := protocol.Key{Type: "x", Name: "k"}, protocol.Epoch{Version: 3, Number: 1, Member: "a"}
 	c := newSingle(Config{Self: "c", Incarnation: 3, Boot: 2, Durable: true}, 0,
-		&contents{Placement: v, Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}})
+		&contents{Placement: v, Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}})
 	if got := c.Explain(key).Copy.Stamp; !got.IsZero() {
 		t.Fatalf("c still holds %s", got)
 	}
 	dropped := false
 	for _, x := range c.Step(0, &Tick{}, nil) {
 		if p, ok := x.(*Persist); ok {
-			dropped = dropped || slices.ContainsFunc(p.Puts, func(x Put) bool { return x.Key == key && !x.After.Exists })
+			dropped = dropped || slices.ContainsFunc(p.Puts, func(x protocol.Put) bool { return x.Key == key && !x.After.Exists })
 		}
 	}
 	if !dropped {
@@ -249,21 +266,21 @@ func TestOldCopiesLeaveTheDisk(t *testing.T) {
 // stage. It must not answer yet, because it still accepts writes that bypass the receiver.
 func TestSourceAdoptsBeforeItAnswers(t *testing.T) {
 	s, r := newScene(3, func(string) *contents { return nil }), map[string]int{"": 3}
-	answered := Time(0)
+	answered := protocol.Time(0)
 	s.on = func(_ string, x Effect) {
-		if x, ok := x.(*Send); ok && x.Msg.From == "b" && x.Msg.Body.Kind() == KindPulled && answered == 0 {
+		if x, ok := x.(*Send); ok && x.Msg.From == "b" && x.Msg.Body.Kind() == protocol.KindPulled && answered == 0 {
 			answered = s.now
 		}
 	}
 	s.dead["a"], s.dead["c"] = true, true
 	s.each = func() {
 		if s.now == 100*ms {
-			s.step("b", s.now, &Recv{Message{From: "c", To: "b", FromInc: 3, Version: 7,
-				Body: &Pull{Session: 6, Mode: PullSwitch, Seq: 1}}})
+			s.step("b", s.now, &Recv{protocol.Message{From: "c", To: "b", FromInc: 3, Version: 7,
+				Body: &protocol.Pull{Session: 6, Mode: protocol.PullSwitch, Seq: 1}}})
 		}
 	}
-	s.run(400*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "ab", "abc", "", r),
-		200 * ms: s.placement(2, 7, 6, Switch, "ab", "abc", "", r)})
+	s.run(400*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 6, 6, protocol.Copy, "ab", "abc", "", r),
+		200 * ms: s.placement(2, 7, 6, protocol.Switch, "ab", "abc", "", r)})
 	if answered < 200*ms {
 		t.Errorf("b answers at %v, and adopts the switch stage at 200 ms", answered)
 	}
@@ -273,10 +290,10 @@ func TestSourceAdoptsBeforeItAnswers(t *testing.T) {
 // begun again. They must not count, because they lack the writes between the two steps.
 func TestAnswerOfAnEarlierStep(t *testing.T) {
 	s, r := newScene(3, func(string) *contents { return nil }), map[string]int{"": 3}
-	var late []Message
-	s.drop = func(m Message) bool {
-		b, ok := m.Body.(*Pulled)
-		compares := ok && b.Mode == PullSwitch && b.Done
+	var late []protocol.Message
+	s.drop = func(m protocol.Message) bool {
+		b, ok := m.Body.(*protocol.Pulled)
+		compares := ok && b.Mode == protocol.PullSwitch && b.Done
 		if compares && m.To == "c" && b.Session == 6 {
 			late = append(late, m)
 		}
@@ -289,9 +306,22 @@ func TestAnswerOfAnEarlierStep(t *testing.T) {
 			}
 		}
 	}
-	s.run(1000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, Switch, "ab", "abc", "", r),
-		400 * ms: s.placement(2, 8, 0, Stable, "ab", "ab", "", r), 500 * ms: s.placement(3, 10, 9, Switch, "ab", "abc", "", r)})
-	if filled := s.cores["c"].Explain(Key{"x", "k"}).Filled; len(late) == 0 || filled {
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 6, protocol.Switch, "ab", "abc", "", r),
+		400 * ms: s.placement(2, 8, 0, protocol.Stable, "ab", "ab", "", r),
+		500 * ms: s.placement(3, 10, 9, protocol.Switch, "ab", "abc", "", r)})
+	if filled := s.cores["c"].Explain(protocol.Key{Type: "x", Name: "k"}).Filled; len(late) == 0 || filled {
 		t.Errorf("after %d answers of the earlier step, c counts: %t", len(late), filled)
+	}
+}
+
+// Without its dedup table, a deleted key would run a repeated call again.
+func TestDeleteKeepsDedupAndMessagePages(t *testing.T) {
+	a := &activation{work: new(work)}
+	a.putPages(protocol.Change{Name: protocol.FirstRequestPage}, protocol.Change{Name: protocol.DuePage}, protocol.Change{Name: "value"})
+	a.change([]protocol.Change{{Delete: true}})
+	for name, want := range map[string]bool{protocol.FirstRequestPage: true, protocol.DuePage: true, "value": false} {
+		if _, got := a.pages.Get(name); got != want {
+			t.Errorf("page %s exists: got %t, want %t", name, got, want)
+		}
 	}
 }

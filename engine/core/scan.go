@@ -2,20 +2,22 @@ package core
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
 // scan visits the entries of this shard's index x in order, between two bounds. Unlike
 // Storage.Scan, it also reflects the changes that the store does not have yet. It reports whether
 // it reached the end. visit may change only the copy that it is given.
-func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool) (done bool) {
+func (c *copies) scan(x protocol.Index, from protocol.Position, to uint64, visit func(*protocol.Entry) bool) (done bool) {
 	// Begin at c.lowest[x]. Below it there are only deleted entries, which Pebble would have to
 	// step over.
-	fromStart := from.Compare(Position{At: c.lowest[x]}) <= 0
+	fromStart := from.Compare(protocol.Position{At: c.lowest[x]}) <= 0
 	if fromStart {
-		from = Position{At: c.lowest[x]}
+		from = protocol.Position{At: c.lowest[x]}
 	}
 	if from.At > to {
 		return true
@@ -27,12 +29,12 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 	// leave a promise or a write out of an answer that counts as complete.
 	dirty := c.dirtyEntries(x, from, to)
 	more := true
-	emit := func(e *Entry) bool {
+	emit := func(e *protocol.Entry) bool {
 		c.lowest[x] = min(c.lowest[x], e.At)
 		more = visit(e)
 		return more
 	}
-	err := c.storage.Scan(c.env.shard, x, from, to, func(e *Entry) bool {
+	err := c.storage.Scan(c.env.shard, x, from, to, func(e *protocol.Entry) bool {
 		for ; len(dirty) > 0 && dirty[0].Compare(e.Position) < 0; dirty = dirty[1:] {
 			if !emit(&dirty[0]) {
 				return false
@@ -44,7 +46,7 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 		return emit(e)
 	})
 	// An error stops the Core, so that a scan that has failed never counts as complete.
-	c.env.checkRead(Key{}, err)
+	c.env.checkRead(protocol.Key{}, err)
 	for ; more && len(dirty) > 0; dirty = dirty[1:] {
 		emit(&dirty[0])
 	}
@@ -52,59 +54,59 @@ func (c *copies) scan(x Index, from Position, to uint64, visit func(*Entry) bool
 }
 
 // isOutdatedInStore reports whether the store may lack the last change of a key's copy.
-func (c *copies) isOutdatedInStore(k Key) bool {
+func (c *copies) isOutdatedInStore(k protocol.Key) bool {
 	s := c.cached(k)
 	return s != nil && c.cache.isDirty(s)
 }
 
 // scanBackward is like scan, but visits the positions in [from, before), in descending order.
-func (c *copies) scanBackward(x Index, from, before Position, visit func(Position) bool) {
+func (c *copies) scanBackward(x protocol.Index, from, before protocol.Position, visit func(protocol.Position) bool) {
 	if from.Compare(before) >= 0 {
 		return
 	}
 	dirty := c.dirtyEntries(x, from, before.At)
-	dirty = slices.DeleteFunc(dirty, func(e Entry) bool { return e.Compare(before) >= 0 })
+	dirty = slices.DeleteFunc(dirty, func(e protocol.Entry) bool { return e.Compare(before) >= 0 })
 	slices.Reverse(dirty)
 	more := true
-	visitDirtyDownTo := func(p Position) {
+	visitDirtyDownTo := func(p protocol.Position) {
 		for ; more && len(dirty) > 0 && dirty[0].Compare(p) >= 0; dirty = dirty[1:] {
 			more = visit(dirty[0].Position)
 		}
 	}
-	failure := c.storage.ScanBackward(c.env.shard, x, from, before, func(p Position) bool {
+	failure := c.storage.ScanBackward(c.env.shard, x, from, before, func(p protocol.Position) bool {
 		visitDirtyDownTo(p)
 		if more && !c.isOutdatedInStore(x.KeyOf(p.Key)) {
 			more = visit(p)
 		}
 		return more
 	})
-	c.env.checkRead(Key{}, failure)
+	c.env.checkRead(protocol.Key{}, failure)
 	visitDirtyDownTo(from)
 }
 
 // dirtyEntries returns the sorted entries, in a range of an index, of the copies whose latest
 // change may not have reached the store.
-func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
+func (c *copies) dirtyEntries(x protocol.Index, from protocol.Position, to uint64) (out []protocol.Entry) {
 	for change := range c.unwritten.all() {
 		s := change.slot
 		if change.seq != s.seq {
 			continue // a later change of the same copy follows, and a copy must be listed only once
 		}
-		add := func(p Position) {
+		add := func(p protocol.Position) {
 			if from.Compare(p) <= 0 && p.At <= to {
-				out = append(out, Entry{p, s.meta(), s.summary.Changed, s.summary.Large, s})
+				out = append(out, protocol.Entry{Position: p, Meta: s.meta(), Changed: s.summary.Changed, Large: s.summary.Large, Copy: s})
 			}
 		}
 		if at, ok := s.summary.At(x, uint64(s.token)); ok {
-			add(Position{at, s.id})
+			add(protocol.Position{At: at, Key: s.id})
 		}
-		if x == ByTerm { // the only index with several entries for a copy
+		if x == protocol.ByTerm { // the only index with several entries for a copy
 			for _, term := range s.terms {
-				add(TermPosition(s.id, term))
+				add(protocol.TermPosition(s.id, term))
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b Entry) int { return a.Compare(b.Position) })
+	slices.SortFunc(out, func(a, b protocol.Entry) int { return a.Compare(b.Position) })
 	return out
 }
 
@@ -112,28 +114,28 @@ func (c *copies) dirtyEntries(x Index, from Position, to uint64) (out []Entry) {
 // one scan of the store. If they are neighbours in token order, as in a bulk copy, that takes a
 // third of the time of a seek for each. It leaves out large copies, and stops when the scan
 // becomes more expensive than the seeks.
-func (c *copies) prefetch(entries []SentCopy) {
-	var wanted []Position
+func (c *copies) prefetch(entries []protocol.SentCopy) {
+	var wanted []protocol.Position
 	for i := range entries {
 		k := entries[i].Key
-		isFloor := k == (Key{}) || k == collectedMark // a promise for many keys, not a copy; see floors
+		isFloor := k == (protocol.Key{}) || k == collectedMark // a promise for many keys, not a copy; see floors
 		if !isFloor {
-			wanted = append(wanted, Position{uint64(k.Token()), k})
+			wanted = append(wanted, protocol.Position{At: uint64(k.Token()), Key: k})
 		}
 	}
 	if len(wanted) < 2 {
 		return // a scan would save no seek
 	}
-	slices.SortFunc(wanted, Position.Compare)
+	slices.SortFunc(wanted, protocol.Position.Compare)
 	wanted = slices.Compact(wanted)
 	// A key that the scan has passed has no copy. Caching that saves its seek too.
 	markMissing := func() {
 		if s := c.cache.entry(wanted[0].Key); !s.loaded {
-			c.fill(s, StoredCopy{}, nil)
+			c.fill(s, protocol.StoredCopy{}, nil)
 		}
 	}
 	budget := seekCost * len(wanted)
-	done := c.scan(ByToken, wanted[0], wanted[len(wanted)-1].At, func(e *Entry) bool {
+	done := c.scan(protocol.ByToken, wanted[0], wanted[len(wanted)-1].At, func(e *protocol.Entry) bool {
 		for ; len(wanted) > 0 && wanted[0].Compare(e.Position) < 0; wanted = wanted[1:] {
 			markMissing()
 		}
@@ -155,14 +157,14 @@ func (c *copies) prefetch(entries []SentCopy) {
 // pass is a scan of an index that is spread over many ticks, and is repeated periodically. The zero
 // value begins at once.
 type pass struct {
-	next  Position
+	next  protocol.Position
 	to    uint64 // the highest At that it visits
 	done  bool
-	again Time // when the next pass may begin
+	again protocol.Time // when the next pass may begin
 }
 
 // isDue reports whether the pass is under way, or the next one may begin.
-func (p *pass) isDue(now Time) bool { return !p.done || now >= p.again }
+func (p *pass) isDue(now protocol.Time) bool { return !p.done || now >= p.again }
 
 // advance does the next part of a periodic scan of index x, for at most Sizes.Walk entries, and
 // reports whether the pass has ended. If visit returns false, the pass pauses and later visits the
@@ -170,13 +172,13 @@ func (p *pass) isDue(now Time) bool { return !p.done || now >= p.again }
 //
 // A pass keeps the upper bound to with which it began. If the bound followed a clock, a pass with a
 // backlog would never end, and the entries that it has passed would not be visited again.
-func (p *pass) advance(c *copies, x Index, to uint64, interval Time, visit func(*Entry) bool) (ended bool) {
+func (p *pass) advance(c *copies, x protocol.Index, to uint64, interval protocol.Time, visit func(*protocol.Entry) bool) (ended bool) {
 	if p.done {
 		*p = pass{}
 	}
 	p.to = cmp.Or(p.to, to)
 	left := c.env.cfg.Sizes.Walk
-	p.done = c.scan(x, p.next, p.to, func(e *Entry) bool {
+	p.done = c.scan(x, p.next, p.to, func(e *protocol.Entry) bool {
 		p.next = e.Position
 		left--
 		return left >= 0 && visit(e)
@@ -192,7 +194,7 @@ type rangeWalk struct {
 	budget   int                  // number of copies after which the part ends
 	selects  func(p *placed) bool // chooses the keys to visit by their location
 	// visit is called for each selected copy. The part ends once it has returned false.
-	visit func(e *Entry, p *placed) bool
+	visit func(e *protocol.Entry, p *placed) bool
 }
 
 // seekCost is the number of copies that can be read in the time of one seek.
@@ -206,7 +208,7 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 	previous := w.from // token of the last copy that was read
 	for {
 		seeks := false // the scan has stopped in order to seek past covered
-		done := store.scan(ByToken, Position{At: uint64(from)}, uint64(w.to), func(e *Entry) bool {
+		done := store.scan(protocol.ByToken, protocol.Position{At: uint64(from)}, uint64(w.to), func(e *protocol.Entry) bool {
 			t := ring.Token(e.At)
 			// The caller resumes after the covered token, and would miss further copies that have
 			// it.
@@ -250,3 +252,6 @@ func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool)
 	}
 	return last, true
 }
+
+// lastAt is the upper bound that makes a scan run to the end of an index: the highest Position.At.
+const lastAt = math.MaxUint64

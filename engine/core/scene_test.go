@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -14,17 +15,18 @@ type scene struct {
 	cores map[string]*Core
 	ids   []string
 	dead  map[string]bool
-	drop  func(Message) bool        // reports whether a message does not arrive, or not yet
-	on    func(id string, x Effect) // called for every effect
-	each  func()                    // called at each instant before messages arrive; may be nil
-	busy  bool                      // of all ticks
-	queue []Message
-	now   Time
+	drop  func(protocol.Message) bool // reports whether a message does not arrive, or not yet
+	on    func(id string, x Effect)   // called for every effect
+	each  func()                      // called at each instant before messages arrive; may be nil
+	busy  bool                        // of all ticks
+	queue []protocol.Message
+	now   protocol.Time
 }
 
 // newScene starts members a, b, and so on. saved returns the data on the disk of each.
 func newScene(many int, saved func(id string) *contents) *scene {
-	s := &scene{cores: map[string]*Core{}, dead: map[string]bool{}, drop: func(Message) bool { return false }, on: func(string, Effect) {}}
+	s := &scene{cores: map[string]*Core{}, dead: map[string]bool{}, drop: func(protocol.Message) bool { return false },
+		on: func(string, Effect) {}}
 	for i := range many {
 		id := string(rune('a' + i))
 		s.ids = append(s.ids, id)
@@ -34,9 +36,9 @@ func newScene(many int, saved func(id string) *contents) *scene {
 }
 
 // placement returns a placement of the scene's members.
-func (s *scene) placement(revision, version, began uint64, stage Stage, base, next, down string,
-	replicas map[string]int) *Placement {
-	v := &Placement{Revision: revision, Version: version, StageBegan: version, StepBegan: began,
+func (s *scene) placement(revision, version, began uint64, stage protocol.Stage, base, next, down string,
+	replicas map[string]int) *protocol.Placement {
+	v := &protocol.Placement{Revision: revision, Version: version, StageBegan: version, StepBegan: began,
 		Stage: stage, Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: replicas}
 	of := func(ids string) (out []ring.Member) {
 		for _, id := range ids {
@@ -45,11 +47,11 @@ func (s *scene) placement(revision, version, began uint64, stage Stage, base, ne
 		return out
 	}
 	v.Base, v.Next, v.Target = of(base), of(next), of(next)
-	if stage != Stable {
+	if stage != protocol.Stable {
 		v.ChangeBegan = began
 	}
 	for i, id := range s.ids {
-		m := MemberInfo{ID: id, Incarnation: uint64(i + 1), Down: id == down}
+		m := protocol.MemberInfo{ID: id, Incarnation: uint64(i + 1), Down: id == down}
 		if m.Down {
 			m.Marked = 1
 		}
@@ -58,7 +60,7 @@ func (s *scene) placement(revision, version, began uint64, stage Stage, base, ne
 	return v
 }
 
-func (s *scene) step(id string, now Time, in Input) {
+func (s *scene) step(id string, now protocol.Time, in Input) {
 	if s.dead[id] {
 		return
 	}
@@ -81,8 +83,8 @@ func (s *scene) step(id string, now Time, in Input) {
 
 // run ticks all members until the given time. at has placements, which all live members get at
 // their times.
-func (s *scene) run(until Time, at map[Time]*Placement) {
-	for now := Time(0); now < until; now += 20 * ms {
+func (s *scene) run(until protocol.Time, at map[protocol.Time]*protocol.Placement) {
+	for now := protocol.Time(0); now < until; now += 20 * ms {
 		s.now = now
 		for _, id := range s.ids {
 			if v := at[now]; v != nil {
@@ -108,29 +110,31 @@ func (s *scene) run(until Time, at map[Time]*Placement) {
 func aheadAtC(id string) *contents {
 	saved := &contents{}
 	for k := range 200 {
-		e := Epoch{Version: 5, Number: 1 << bootBits, Member: "c"}
-		st := Stamp{e, 1}
+		e := protocol.Epoch{Version: 5, Number: protocol.EpochNumber(1, 0), Member: "c"}
+		st := protocol.Stamp{Epoch: e, Seq: 1}
 		if id == "c" {
 			st.Seq = 2
 		}
 		if id != "d" {
-			saved.Copies = append(saved.Copies, stored(Key{"t", fmt.Sprint("k", k)}, CopyMeta{e, st}))
+			saved.Copies = append(saved.Copies,
+				stored(protocol.Key{Type: "t", Name: fmt.Sprint("k", k)}, protocol.CopyMeta{Promised: e, Stamp: st}))
 		}
 	}
 	return saved
 }
 
 // onlyNames empties the answer to a bulk copy, so that the receiver has to fetch each state that it is told of.
-func onlyNames(m Message) {
-	if b, ok := m.Body.(*Pulled); ok {
-		b.Entries = slices.DeleteFunc(b.Entries, func(e SentCopy) bool { return e.Has })
+func onlyNames(m protocol.Message) {
+	if b, ok := m.Body.(*protocol.Pulled); ok {
+		b.Entries = slices.DeleteFunc(b.Entries, func(e protocol.SentCopy) bool { return e.Has })
 	}
 }
 
 // TestSourceDies has a source that names newer copies than the others, and dies before it sends
 // them. The receiver must finish without them.
 func TestSourceDies(t *testing.T) {
-	for stage, want := range map[Stage]Reported{Copy: ReportCopied, Switch: ReportFilled} {
+	for stage, want := range map[protocol.Stage]protocol.Reported{protocol.Copy: protocol.ReportCopied,
+		protocol.Switch: protocol.ReportFilled} {
 		s := newScene(4, aheadAtC)
 		reports := 0
 		s.on = func(id string, x Effect) {
@@ -138,16 +142,16 @@ func TestSourceDies(t *testing.T) {
 				reports++
 			}
 		}
-		s.drop = func(m Message) bool {
-			_, sweeps := m.Body.(*Offer)
-			if m.To == "c" && (stage == Copy || m.Body.Kind() == KindFetch) {
+		s.drop = func(m protocol.Message) bool {
+			_, sweeps := m.Body.(*protocol.Offer)
+			if m.To == "c" && (stage == protocol.Copy || m.Body.Kind() == protocol.KindFetch) {
 				s.dead["c"] = true
 			}
 			onlyNames(m)
 			return sweeps || m.From == "b" && !s.dead["c"] // so that d needs c
 		}
 		r := map[string]int{"": 3}
-		s.run(30000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
+		s.run(30000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 6, stage, "abc", "abcd", "", r),
 			10000 * ms: s.placement(2, 7, 6, stage, "abc", "abcd", "c", r)})
 		if !s.dead["c"] || reports == 0 || s.cores["d"].Stats().Wanted > 0 {
 			t.Errorf("%s: c died: %t; %d reports; %d keys are wanted", stage, s.dead["c"], reports, s.cores["d"].Stats().Wanted)
@@ -161,18 +165,18 @@ func TestSourcesTakeTurns(t *testing.T) {
 	s := newScene(6, aheadAtC)
 	reports := 0
 	s.on = func(id string, x Effect) {
-		if r, ok := x.(*Report); ok && id == "f" && r.What == ReportFilled {
+		if r, ok := x.(*Report); ok && id == "f" && r.What == protocol.ReportFilled {
 			reports++
 		}
 	}
-	s.drop = func(m Message) bool {
-		_, filled := m.Body.(*Pulled)
+	s.drop = func(m protocol.Message) bool {
+		_, filled := m.Body.(*protocol.Pulled)
 		return filled && (m.To == "a" || m.To == "b")
 	}
-	v := s.placement(1, 7, 6, Switch, "abcde", "abcdef", "", map[string]int{"": 5})
+	v := s.placement(1, 7, 6, protocol.Switch, "abcde", "abcdef", "", map[string]int{"": 5})
 	v.Streams = 1
 	v.Members[0].Refilling, v.Members[1].Refilling = true, true
-	s.run(10000*ms, map[Time]*Placement{0: v})
+	s.run(10000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if reports == 0 {
 		t.Errorf("with two of five sources that refill, f waits for %s", s.cores["f"].receiver.step.missing())
 	}
@@ -182,38 +186,39 @@ func TestSourcesTakeTurns(t *testing.T) {
 // of a source must not count for keys that the source gains afterwards.
 func TestRefillBesideAChange(t *testing.T) {
 	r := map[string]int{"": 3}
-	before := (&scene{ids: []string{"a", "b", "c", "d"}}).placement(1, 7, 0, Stable, "abcd", "abcd", "", r)
+	before := (&scene{ids: []string{"a", "b", "c", "d"}}).placement(1, 7, 0, protocol.Stable, "abcd", "abcd", "", r)
 	base, err := ring.New(before.Ring, before.Base)
 	if err != nil {
 		t.Fatal(err)
 	}
-	key := Key{"t", "k"}
+	key := protocol.Key{Type: "t", Name: "k"}
 	for i := 0; slices.Contains(base.Replicas(ring.KeyToken(ring.HashV1, key.Type, key.Name), 3), "b"); i++ {
 		key.Name = fmt.Sprint("k", i)
 	}
-	e := Epoch{Version: 5, Number: 1, Member: "d"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "d"}
 	// b takes the place of d, and has received from d a write that a has missed.
 	s := newScene(4, func(id string) *contents {
 		seq := map[string]uint64{"a": 1, "b": 2, "d": 2}[id]
 		if seq == 0 {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}})}}
 	})
-	s.drop = func(m Message) bool {
+	s.drop = func(m protocol.Message) bool {
 		switch m.Body.(type) {
-		case *Offer, *Accept:
+		case *protocol.Offer, *protocol.Accept:
 			return true
-		case *Pulled, *Fetched:
+		case *protocol.Pulled, *protocol.Fetched:
 			return m.From == "d" && m.To == "c"
 		}
 		return false
 	}
-	after := s.placement(2, 8, 0, Stable, "abc", "abc", "", r)
+	after := s.placement(2, 8, 0, protocol.Stable, "abc", "abc", "", r)
 	before.Members[2].Refilling, after.Members[2].Refilling = true, true
-	s.run(15_000*ms, map[Time]*Placement{0: before, 10_000 * ms: after}) // the bulk copy first waits for d in vain
+	s.run(15_000*ms, map[protocol.Time]*protocol.Placement{0: before, 10_000 * ms: after}) // the bulk copy first waits for d in vain
 	if x := s.cores["c"].Explain(key); !x.Filled || x.Copy.Stamp.Seq != 2 {
-		t.Errorf("c counts for %s: %t, with %s; b has %s", key, x.Filled, x.Copy.Stamp, Stamp{e, 2})
+		t.Errorf("c counts for %s: %t, with %s; b has %s", key, x.Filled, x.Copy.Stamp, protocol.Stamp{Epoch: e, Seq: 2})
 	}
 }
 
@@ -222,24 +227,25 @@ func TestRefillBesideAChange(t *testing.T) {
 func TestReportsGoOn(t *testing.T) {
 	s := newScene(4, aheadAtC)
 	reports := 0
-	var late []Message
+	var late []protocol.Message
 	s.on = func(id string, x Effect) {
-		if r, ok := x.(*Report); ok && id == "d" && r.What == ReportFilled {
+		if r, ok := x.(*Report); ok && id == "d" && r.What == protocol.ReportFilled {
 			if reports++; reports == 1 {
 				s.queue = append(s.queue, late...)
 			}
 		}
 	}
-	s.drop = func(m Message) bool {
-		_, sweeps := m.Body.(*Offer)
-		_, asks := m.Body.(*Fetch)
+	s.drop = func(m protocol.Message) bool {
+		_, sweeps := m.Body.(*protocol.Offer)
+		_, asks := m.Body.(*protocol.Fetch)
 		if reports == 0 && m.From == "c" && m.To == "d" {
 			late = append(late, m)
 			return true
 		}
 		return sweeps || asks && m.To == "c"
 	}
-	s.run(10000*ms, map[Time]*Placement{0: s.placement(1, 7, 6, Switch, "abc", "abcd", "", map[string]int{"": 3})})
+	s.run(10000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 6, protocol.Switch, "abc", "abcd", "",
+		map[string]int{"": 3})})
 	if len(late) == 0 || reports < 5 {
 		t.Errorf("%d messages came late; %d reports in 10 s", len(late), reports)
 	}
@@ -252,18 +258,19 @@ func TestPinnedEndsWithItsMember(t *testing.T) {
 	ran, ended := false, false
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
+		case *protocol.Execute:
 			ran = true
-			s.step(id, x.Now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: "v", Data: []byte("x")}}})
-		case *Ended:
+			s.step(id, x.Now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq,
+				Changes: []protocol.Change{{Name: "v", Data: []byte("x")}}})
+		case *protocol.Ended:
 			ended = true
 		}
 	}
 	r := map[string]int{"": 3, "p": Pinned}
-	began := s.placement(1, 5, 5, Copy, "abc", "abcd", "", r)
+	began := s.placement(1, 5, 5, protocol.Copy, "abc", "abcd", "", r)
 	s.step("d", 0, &PlacementChanged{Placement: began})
-	s.step("d", 0, &Call{ID: 1, Request: Request{Key: Key{"p", "k@d"}, Method: "add"}, Deadline: 5000 * ms})
-	s.run(20000*ms, map[Time]*Placement{0: began, 2000 * ms: s.placement(2, 6, 0, Stable, "abc", "abc", "", r)})
+	s.step("d", 0, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "p", Name: "k@d"}, Method: "add"}, Deadline: 5000 * ms})
+	s.run(20000*ms, map[protocol.Time]*protocol.Placement{0: began, 2000 * ms: s.placement(2, 6, 0, protocol.Stable, "abc", "abc", "", r)})
 	if !ran || !ended || s.cores["d"].Stats().Activations > 0 {
 		t.Errorf("ran %t, ended %t, %d activations", ran, ended, s.cores["d"].Stats().Activations)
 	}
@@ -275,17 +282,18 @@ func TestWaitForPlacementAges(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
 	var tried []time.Duration
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok && x.RequestID == "r" {
+		if x, ok := x.(*protocol.Execute); ok && x.RequestID == "r" {
 			tried = append(tried, x.Tried)
 		}
 	}
 	r := map[string]int{"": 1}
-	first := s.placement(1, 5, 0, Stable, "a", "a", "", r)
+	first := s.placement(1, 5, 0, protocol.Stable, "a", "a", "", r)
 	s.step("a", 0, &PlacementChanged{Placement: first})
-	s.step("a", 0, &Recv{Message{From: "b", To: "a", FromInc: 2, Version: 6,
-		Body: &Ask{ID: 7, Request: Request{Key: Key{"x", "k"}, Method: "add", RequestID: "r"}, Deadline: 60000 * ms}}})
+	s.step("a", 0, &Recv{protocol.Message{From: "b", To: "a", FromInc: 2, Version: 6,
+		Body: &protocol.Ask{ID: 7, Request: protocol.Request{Key: protocol.Key{Type: "x", Name: "k"}, Method: "add",
+			RequestID: "r"}, Deadline: 60000 * ms}}})
 	s.dead["b"] = true
-	s.run(22000*ms, map[Time]*Placement{0: first, 20000 * ms: s.placement(2, 6, 0, Stable, "a", "a", "", r)})
+	s.run(22000*ms, map[protocol.Time]*protocol.Placement{0: first, 20000 * ms: s.placement(2, 6, 0, protocol.Stable, "a", "a", "", r)})
 	if len(tried) != 1 || !slices.ContainsFunc(tried, func(d time.Duration) bool { return d > 19*time.Second }) {
 		t.Errorf("a request that waited 20 s runs with %v", tried)
 	}
@@ -295,34 +303,35 @@ func TestWaitForPlacementAges(t *testing.T) {
 // placement comes. Its caller must be told so.
 func TestFullOfParkedRefuses(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
-	answers, ran := map[Code]int{}, 0
+	answers, ran := map[protocol.Code]int{}, 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
 		case *Reply:
 			answers[x.Result.Code]++
-		case *Execute:
+		case *protocol.Execute:
 			ran++
-			s.step(id, x.Now, &Executed{Activation: x.Activation, Seq: x.Seq})
+			s.step(id, x.Now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq})
 		}
 	}
 	r := map[string]int{"": 1}
-	next := s.placement(2, 6, 0, Stable, "a", "a", "", r)
-	s.drop = func(m Message) bool {
-		_, asks := m.Body.(*WantNewPlacement)
+	next := s.placement(2, 6, 0, protocol.Stable, "a", "a", "", r)
+	s.drop = func(m protocol.Message) bool {
+		_, asks := m.Body.(*protocol.WantNewPlacement)
 		return asks && m.To == "b"
 	}
-	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", r)})
+	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", r)})
 	s.step("b", 0, &PlacementChanged{Placement: next})
 	for i := range maxParked + 10 {
-		s.step("b", 0, &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint("k", i%100)}, Method: "add"},
+		s.step("b", 0, &Call{ID: uint64(i + 1),
+			Request:  protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint("k", i%100)}, Method: "add"},
 			Deadline: 60000 * ms})
 	}
 	s.run(1000*ms, nil)
-	if ran > 0 || len(answers) != 1 || answers[CodeOverloaded] != 10 {
+	if ran > 0 || len(answers) != 1 || answers[protocol.CodeOverloaded] != 10 {
 		t.Errorf("before the placement: %v were answered, %d ran", answers, ran)
 	}
-	s.run(2000*ms, map[Time]*Placement{1000 * ms: next})
-	if ran != maxParked || answers[CodeOK] != maxParked || answers[CodeOverloaded] != 10 {
+	s.run(2000*ms, map[protocol.Time]*protocol.Placement{1000 * ms: next})
+	if ran != maxParked || answers[protocol.CodeOK] != maxParked || answers[protocol.CodeOverloaded] != 10 {
 		t.Errorf("after the placement: %v were answered, %d ran", answers, ran)
 	}
 }
@@ -331,23 +340,23 @@ func TestFullOfParkedRefuses(t *testing.T) {
 // asked it before it lost its memory. The answers must not count now, because later changes of the
 // key were sent only to the earlier run.
 func TestAnswerToTheRunBefore(t *testing.T) {
-	key := Key{"t", "k"}
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	at := func(seq uint64) StoredCopy {
-		return stored(key, CopyMeta{e, Stamp{e, seq}})
+	key := protocol.Key{Type: "t", Name: "k"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	at := func(seq uint64) protocol.StoredCopy {
+		return stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}})
 	}
 	s := newScene(3, func(id string) *contents {
 		if id == "c" {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{at(2)}}
+		return &contents{Copies: []protocol.StoredCopy{at(2)}}
 	})
-	s.drop = func(m Message) bool { return m.From == "c" } // c has not asked anybody yet
-	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 7, 6, Switch, "ab", "abc", "", map[string]int{"": 3})})
-	late := &Pulled{Session: 6, Mode: PullSwitch, Code: CodeOK, One: true, Done: true, Key: key,
-		Entries: []SentCopy{{Key: key, Meta: at(1).Meta, Has: true, Pages: at(1).Pages}}}
+	s.drop = func(m protocol.Message) bool { return m.From == "c" } // c has not asked anybody yet
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 6, protocol.Switch, "ab", "abc", "", map[string]int{"": 3})})
+	late := &protocol.Pulled{Session: 6, Mode: protocol.PullSwitch, Code: protocol.CodeOK, One: true, Done: true, Key: key,
+		Entries: []protocol.SentCopy{{Key: key, Meta: at(1).Meta, Has: true, Pages: at(1).Pages}}}
 	for _, from := range []string{"a", "b"} {
-		s.step("c", s.now, &Recv{Message{From: from, To: "c", FromInc: s.cores[from].env.cfg.Incarnation, Version: 7, Body: late}})
+		s.step("c", s.now, &Recv{protocol.Message{From: from, To: "c", FromInc: s.cores[from].env.cfg.Incarnation, Version: 7, Body: late}})
 	}
 	if x := s.cores["c"].Explain(key); x.Filled {
 		t.Errorf("c counts for %s with %s by what its run before was told; a and b hold %s", key, x.Copy.Stamp, at(2).Meta.Stamp)
@@ -358,39 +367,40 @@ func TestAnswerToTheRunBefore(t *testing.T) {
 // Another source has named an older state and still counts. The receiver must hold that older state
 // before the key counts.
 func TestNewestNamedIsLost(t *testing.T) {
-	key := Key{"t", "k"}
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
+	key := protocol.Key{Type: "t", Name: "k"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	s := newScene(3, func(id string) *contents {
 		seq := map[string]uint64{"a": 2, "b": 1}[id]
 		if seq == 0 {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, seq}})}}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}})}}
 	})
-	s.drop = func(m Message) bool {
+	s.drop = func(m protocol.Message) bool {
 		onlyNames(m)
 		switch m.Body.(type) {
-		case *Offer, *Prepare, *Accept:
+		case *protocol.Offer, *protocol.Prepare, *protocol.Accept:
 			return true
-		case *Fetch:
+		case *protocol.Fetch:
 			return s.now < 2000*ms
 		}
 		return false
 	}
 	r := map[string]int{"": 3}
-	first, last := s.placement(1, 7, 6, Switch, "ab", "abc", "", r), s.placement(2, 7, 6, Switch, "ab", "abc", "a", r)
-	counted := Time(0)
+	first, last := s.placement(1, 7, 6, protocol.Switch, "ab", "abc", "", r), s.placement(2, 7, 6, protocol.Switch, "ab", "abc", "a", r)
+	counted := protocol.Time(0)
 	s.on = func(id string, x Effect) {
 		if c := s.cores["c"]; id == "c" && c.cluster.placement != nil && counted == 0 {
 			if x := c.Explain(key); x.Filled {
 				counted = s.now
 				if x.Copy.Stamp.Seq != 1 {
-					t.Errorf("c counts for %s at %v with %s; b holds %s", key, s.now, x.Copy.Stamp, Stamp{e, 1})
+					t.Errorf("c counts for %s at %v with %s; b holds %s", key, s.now, x.Copy.Stamp, protocol.Stamp{Epoch: e, Seq: 1})
 				}
 			}
 		}
 	}
-	s.run(4000*ms, map[Time]*Placement{0: first, 1000 * ms: last})
+	s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: first, 1000 * ms: last})
 	if counted < 2000*ms {
 		t.Errorf("c counts for %s since %v; what it has to hold comes at 2 s", key, counted)
 	}

@@ -1,6 +1,10 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"chainmail/engine/protocol"
+)
 
 const (
 	// scrubEvery is the pause between two passes of the scrub, and before the first one.
@@ -19,8 +23,8 @@ type scrub struct {
 	copies *copies
 
 	pass    pass
-	resume  Time   // the rate limit allows no reads before this time
-	checked uint64 // copies
+	resume  protocol.Time // the rate limit allows no reads before this time
+	checked uint64        // copies
 }
 
 func newScrub(e *env, store *copies) *scrub {
@@ -33,7 +37,7 @@ func (b *scrub) tick() {
 		return
 	}
 	bytes := 0
-	b.pass.advance(b.copies, ByToken, lastAt, Time(scrubEvery), func(e *Entry) bool {
+	b.pass.advance(b.copies, protocol.ByToken, lastAt, protocol.Time(scrubEvery), func(e *protocol.Entry) bool {
 		if bytes >= scrubBatchBytes {
 			return false
 		}
@@ -42,7 +46,7 @@ func (b *scrub) tick() {
 		if s := b.copies.cached(e.Key); s != nil {
 			b.copies.give(s) // the pages in memory can become corrupt too
 		}
-		bytes += (&SentCopy{Key: e.Key, Pages: stored}).Size()
+		bytes += (&protocol.SentCopy{Key: e.Key, Pages: stored}).Size()
 		b.checked++
 		return true
 	})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -15,10 +16,10 @@ type session struct {
 	on             bool
 	id             uint64 // StepBegan, or the incarnation that refills
 	serial         uint64 // unique among all sessions, also across restarts
-	mode           PullMode
-	started        uint64     // placement version at which it began
-	comparesSince  Time       // when its first Pull with digests was sent; 0 before that
-	needs          [][]string // replica sets to fill from; each needs a read quorum
+	mode           protocol.PullMode
+	started        uint64        // placement version at which it began
+	comparesSince  protocol.Time // when its first Pull with digests was sent; 0 before that
+	needs          [][]string    // replica sets to fill from; each needs a read quorum
 	bulk           bulkCopy
 	sources        map[string]*sourceState
 	pendingFetches queue[*slot]         // slots for which a source has a newer state; checked round-robin
@@ -28,7 +29,7 @@ type session struct {
 	startsEmpty    bool // a whole replica set lost its data, so its keys start out empty
 }
 
-func newSession(e *env, id uint64, mode PullMode, started uint64) session {
+func newSession(e *env, id uint64, mode protocol.PullMode, started uint64) session {
 	return session{
 		on: true, serial: e.nextOp(), id: id, mode: mode, started: started,
 		sources: map[string]*sourceState{},
@@ -83,7 +84,7 @@ func (f *session) replace(next session) {
 type answered struct {
 	session uint64 // serial of the session in which they answered
 	by      []string
-	until   Time // the slot is pinned until then, so that the request that waits can be repeated
+	until   protocol.Time // the slot is pinned until then, so that the request that waits can be repeated
 }
 
 // answered reports whether a source has answered a single-key pull for the slot's key, during the
@@ -94,15 +95,15 @@ func (s *slot) answered(session uint64, source string) bool {
 
 // singlePull identifies the pull of one key from one source.
 type singlePull struct {
-	key  Key
+	key  protocol.Key
 	from string
 }
 
 // retry is the backoff state of a request: when it may be resent, and the current delay.
-type retry struct{ at, pause Time }
+type retry struct{ at, pause protocol.Time }
 
 // backOff records that the request is sent now. It doubles the delay, within the given bounds.
-func (r *retry) backOff(now, minimum, maximum Time) {
+func (r *retry) backOff(now, minimum, maximum protocol.Time) {
 	r.pause = min(max(2*r.pause, minimum), maximum)
 	r.at = now + r.pause
 }
@@ -113,7 +114,7 @@ const singleRetryDelay = 2 * receivingWait
 // trySinglePull reports whether a single-key pull may be sent now, and if so records it. Retries
 // back off exponentially, because each response carries the key's whole state and one may still be
 // in transit.
-func (f *session) trySinglePull(x singlePull, now Time) bool {
+func (f *session) trySinglePull(x singlePull, now protocol.Time) bool {
 	last := f.singles[x]
 	if now < last.at {
 		return false
@@ -133,34 +134,36 @@ type sourceState struct {
 	isNeeded  bool       // it is in one of session.needs; other sources serve only the bulk copy
 	from      ring.Token // the source has answered for all tokens below this, unless done
 	done      bool
-	stride    int    // number of digests that the last response reached; 0: no response yet
-	pullSeq   uint64 // Seq of the Pull in flight, 0 if none
-	fetchSeq  uint64 // Seq of the Fetch in flight, 0 if none
-	askedKeys []Key  // keys that this Fetch asks for
-	pullSent  Time
-	fetchSent Time
-	notBefore Time     // the source is not asked before this time
-	timeouts  int      // grows with each timeout, and shrinks with each quick answer
-	digests   []Digest // of the Pull in flight; nil if that is for the bulk copy
-	empty     bool     // it reported that it is refilling too and has filled nothing
-	why       string   // why the pull is stalled, "" if it is not
+	stride    int            // number of digests that the last response reached; 0: no response yet
+	pullSeq   uint64         // Seq of the Pull in flight, 0 if none
+	fetchSeq  uint64         // Seq of the Fetch in flight, 0 if none
+	askedKeys []protocol.Key // keys that this Fetch asks for
+	pullSent  protocol.Time
+	fetchSent protocol.Time
+	notBefore protocol.Time     // the source is not asked before this time
+	timeouts  int               // grows with each timeout, and shrinks with each quick answer
+	digests   []protocol.Digest // of the Pull in flight; nil if that is for the bulk copy
+	empty     bool              // it reported that it is refilling too and has filled nothing
+	why       string            // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""
-	failedAt  Time
+	failedAt  protocol.Time
 }
 
 // transferTimeout returns how long to wait for the response to a background request, such as a
 // pull. It doubles with each earlier timeout, which the argument counts. A response may carry a
 // large copy or wait behind throttled messages, so a fixed timeout could keep expiring before the
 // response arrives.
-func transferTimeout(timeouts int) Time { return pullTimeout << min(timeouts, maxTimeoutDoublings) }
+func transferTimeout(timeouts int) protocol.Time {
+	return pullTimeout << min(timeouts, maxTimeoutDoublings)
+}
 
 const maxTimeoutDoublings = 5
 
 // decayTimeouts lets the timeout of background requests shrink again after a quick response. It
 // returns the new count of timeouts for transferTimeout, which is one less if the response took
 // well under the timeout.
-func decayTimeouts(timeouts int, took Time) int {
+func decayTimeouts(timeouts int, took protocol.Time) int {
 	if took < transferTimeout(timeouts)/4 {
 		return max(min(timeouts, maxTimeoutDoublings)-1, 0)
 	}
@@ -169,12 +172,12 @@ func decayTimeouts(timeouts int, took Time) int {
 
 // mayFetch reports whether the source may be asked for more whole copies now: its backoff is over,
 // and no Fetch is in flight that may still be answered.
-func (s *sourceState) mayFetch(now Time) bool {
+func (s *sourceState) mayFetch(now protocol.Time) bool {
 	return now >= s.notBefore && (s.fetchSeq == 0 || now-s.fetchSent > transferTimeout(s.timeouts))
 }
 
 // fail records why the pull from this source is stalled.
-func (s *sourceState) fail(why string, now Time) {
+func (s *sourceState) fail(why string, now protocol.Time) {
 	s.why = why
 	s.lastError = why
 	s.failedAt = now

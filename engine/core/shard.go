@@ -4,35 +4,20 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
-
-// Shards is the number of shards into which the keys of a cluster are divided. Each member has one
-// Core per shard, and a Core exchanges messages only with the Cores of the same shard. Each shard
-// is thus an independent instance of the protocol, and shards can run in parallel on different
-// CPUs. All members must use the same number, regardless of their CPU count, so changing it
-// requires a new protocol version in package transport, and a new format of stores. It must be a power
-// of two.
-const Shards = 8
-
-// ShardOf returns the shard of a key, given the number of shards (a power of two). It uses the low
-// bits of the token. The ring uses the high bits, so each shard has an equal part of every range.
-func ShardOf(k Key, shards int) int { return ShardOfToken(k.Token(), shards) }
 
 // cachedToken caches the token of a call's key, because it is needed several times. 0 means that
 // it is not computed yet.
 type cachedToken ring.Token
 
-func (h *cachedToken) of(k *Key) ring.Token {
+func (h *cachedToken) of(k *protocol.Key) ring.Token {
 	if *h == 0 {
 		*h = cachedToken(k.Token())
 	}
 	return ring.Token(*h)
 }
-
-// ShardOfToken returns the shard of the key with token t, given the number of shards (a power of
-// two).
-func ShardOfToken(t ring.Token, shards int) int { return int(t) & (shards - 1) }
 
 // Takers returns the shards that an input must be passed to, as a bitmask. Most inputs go to one
 // shard. Placements, ticks and connectivity events go to all. A Group goes to every shard that has
@@ -41,7 +26,7 @@ func ShardOfToken(t ring.Token, shards int) int { return int(t) & (shards - 1) }
 func Takers(in Input, shards int) uint64 {
 	switch in := in.(type) {
 	case *Recv:
-		if _, ok := in.Msg.Body.(*NewPlacement); !ok {
+		if _, ok := in.Msg.Body.(*protocol.NewPlacement); !ok {
 			return 1 << in.Msg.Shard
 		}
 	case *Group:
@@ -51,10 +36,10 @@ func Takers(in Input, shards int) uint64 {
 		}
 		return s
 	case *Call:
-		return 1 << ShardOfToken(in.token.of(&in.Key), shards)
+		return 1 << protocol.ShardOfToken(in.token.of(&in.Key), shards)
 	case *Loaded:
-		return 1 << ShardOf(in.Copy.Key, shards)
-	case *Executed:
+		return 1 << protocol.ShardOf(in.Copy.Key, shards)
+	case *protocol.Executed:
 		return 1 << (in.Activation & uint64(shards-1))
 	case *Behind:
 		return 1 // shard 0 asks; the NewPlacement in response goes to all shards
@@ -74,11 +59,13 @@ type portion struct {
 func (p *portion) perShard(limit int) int { return max(1, limit/p.shards) }
 
 // ownMark returns the store key of this shard's instance of the bookkeeping record k.
-func (p *portion) ownMark(k Key) Key { return MarkOf(k, p.shard) }
+func (p *portion) ownMark(k protocol.Key) protocol.Key { return MarkOf(k, p.shard) }
 
 // MarkOf returns the store key under which a shard keeps its instance of the bookkeeping record k.
 // See MarkType.
-func MarkOf(k Key, shard int) Key { return Key{k.Type, fmt.Sprintf("%s/%d", k.Name, shard)} }
+func MarkOf(k protocol.Key, shard int) protocol.Key {
+	return protocol.Key{Type: k.Type, Name: fmt.Sprintf("%s/%d", k.Name, shard)}
+}
 
 // total holds the member-wide counters and semaphores through which the shards share their limits.
 // The fields messages and bytes count the queued messages and their size. Their limits are not

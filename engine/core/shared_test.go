@@ -5,22 +5,24 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestSentPagesStay checks that later writes do not change what a member has already sent, stored
 // or committed. Messages, the store and the member's own copy share memory with the activation. The
 // state is small or large, because only large ones are changed in place.
 func TestSentPagesStay(t *testing.T) {
-	for _, pages := range []int{3, maxBlockPages + 40} {
+	for _, pages := range []int{3, protocol.MaxBlockPages + 40} {
 		s := newScene(3, func(string) *contents { return nil })
-		first := s.placement(1, 1, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
+		first := s.placement(1, 1, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
 		key := keyOn(t, first, "a", "b", "c")
 		var given, were []any // pointers to what was given away, and what they pointed to then
 		keep := func(x, was any) { given, were = append(given, x), append(were, was) }
 		s.on = func(id string, x Effect) {
 			switch x := x.(type) {
 			case *Send:
-				if b, ok := x.Msg.Body.(*Accept); ok {
+				if b, ok := x.Msg.Body.(*protocol.Accept); ok {
 					was := *b
 					was.Pages, was.Removed = slices.Clone(b.Pages), slices.Clone(b.Removed)
 					keep(b, &was)
@@ -31,23 +33,24 @@ func TestSentPagesStay(t *testing.T) {
 					was.Pages = slices.Clone(was.Pages)
 					keep(&x.Puts[i], &was)
 				}
-			case *Execute:
-				done := &Executed{Activation: x.Activation, Seq: x.Seq}
+			case *protocol.Execute:
+				done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 				if x.Method == "fill" {
 					for i := range pages {
-						done.Changes = append(done.Changes, Change{Name: fmt.Sprintf("p%03d", i)})
+						done.Changes = append(done.Changes, protocol.Change{Name: fmt.Sprintf("p%03d", i)})
 					}
 				} else {
-					done.Changes = []Change{{Name: "p001", Data: []byte(x.Method)}, {Name: "p002", Delete: true}, {Name: "p" + x.Method}}
+					done.Changes = []protocol.Change{{Name: "p001", Data: []byte(x.Method)},
+						{Name: "p002", Delete: true}, {Name: "p" + x.Method}}
 				}
 				s.step(id, s.now, done)
 			}
 		}
-		s.run(100*ms, map[Time]*Placement{0: first})
+		s.run(100*ms, map[protocol.Time]*protocol.Placement{0: first})
 		calls := uint64(0)
 		write := func(method string) {
 			calls++
-			s.step("a", s.now, &Call{ID: calls, Request: Request{Key: key, Method: method}, Deadline: s.now + 5000*ms})
+			s.step("a", s.now, &Call{ID: calls, Request: protocol.Request{Key: key, Method: method}, Deadline: s.now + 5000*ms})
 			for _, id := range s.ids {
 				stamp, ps := s.cores[id].State(key)
 				for _, p := range ps {
@@ -72,8 +75,8 @@ func TestSentPagesStay(t *testing.T) {
 		write("2")
 		// As if a's own copy had not taken the commit yet. It takes it when it is sent again.
 		own := s.cores["a"].copies.cached(key)
-		own.stamp, own.pages = before, NewPages(old)
-		second := s.placement(2, 2, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
+		own.stamp, own.pages = before, protocol.NewPages(old)
+		second := s.placement(2, 2, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
 		second.Members[2].Incarnation = 9 // so the quorum counts again, and the commit gets another number
 		sent := len(given)
 		s.step("a", s.now, &PlacementChanged{Placement: second})
@@ -100,17 +103,17 @@ func TestSentPagesStay(t *testing.T) {
 // TestChangesInOrder checks that the last change of a page counts, and that a delete removes the
 // pages that the same message has written before.
 func TestChangesInOrder(t *testing.T) {
-	put := func(name, data string) Change { return Change{Name: name, Data: []byte(data)} }
+	put := func(name, data string) protocol.Change { return protocol.Change{Name: name, Data: []byte(data)} }
 	for _, x := range []struct {
-		changes []Change
+		changes []protocol.Change
 		want    string
 	}{
-		{[]Change{put("b", "1"), put("a", "1"), put("b", "2")}, "a=1 b=2 old=0 "},
-		{[]Change{put("b", "1"), {Name: "b", Delete: true}, put("a", "1")}, "a=1 old=0 "},
-		{[]Change{{Name: "old", Delete: true}, put("old", "1")}, "old=1 "},
-		{[]Change{put("b", "1"), {Delete: true}, put("a", "1")}, "a=1 "},
+		{[]protocol.Change{put("b", "1"), put("a", "1"), put("b", "2")}, "a=1 b=2 old=0 "},
+		{[]protocol.Change{put("b", "1"), {Name: "b", Delete: true}, put("a", "1")}, "a=1 old=0 "},
+		{[]protocol.Change{{Name: "old", Delete: true}, put("old", "1")}, "old=1 "},
+		{[]protocol.Change{put("b", "1"), {Delete: true}, put("a", "1")}, "a=1 "},
 	} {
-		a, got := &activation{pages: NewPages([]Page{{Name: "old", Data: []byte("0")}}), work: &work{}}, ""
+		a, got := &activation{pages: protocol.NewPages([]protocol.Page{{Name: "old", Data: []byte("0")}}), work: &work{}}, ""
 		a.change(x.changes)
 		for p := range a.pages.Each() {
 			got += p.Name + "=" + string(p.Data) + " "

@@ -1,8 +1,12 @@
 package core
 
-import "reflect"
+import (
+	"reflect"
 
-// This file has the accessors that package engine/simtest uses to compare a Core's state with the
+	"chainmail/engine/protocol"
+)
+
+// This file has the accessors that package integration/internal/simtest uses to compare a Core's state with the
 // expected state.
 
 // SharedPartsAreEmpty lets the simulator check an invariant: it reports whether the placeholder
@@ -11,9 +15,9 @@ func (c *Core) SharedPartsAreEmpty() bool { return reflect.ValueOf(c.env.noWork)
 
 // Snapshot returns all copies in token order, including tombstones and copies that hold only a
 // promise.
-func (c *Core) Snapshot() (out []StoredCopy) {
-	c.copies.scan(ByToken, Position{}, lastAt, func(e *Entry) bool {
-		out = append(out, StoredCopy{Key: e.Key, Meta: e.Meta, Pages: c.copies.pagesOf(e)})
+func (c *Core) Snapshot() (out []protocol.StoredCopy) {
+	c.copies.scan(protocol.ByToken, protocol.Position{}, lastAt, func(e *protocol.Entry) bool {
+		out = append(out, protocol.StoredCopy{Key: e.Key, Meta: e.Meta, Pages: c.copies.pagesOf(e)})
 		return true
 	})
 	return out

@@ -1,10 +1,14 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"chainmail/engine/protocol"
+)
 
 // SlowKey describes a key for which local calls have been pending for a long time.
 type SlowKey struct {
-	Key   Key
+	Key   protocol.Key
 	Calls int           // number of such calls
 	Age   time.Duration // of the oldest call
 	Why   string        // why that call could not be routed; "" if it was delivered or sent
@@ -18,7 +22,7 @@ const lateWalk = 1 << 14
 // first, and no more than the given maximum. Watchers are excluded, because they normally wait for
 // a long time.
 func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
-	at := map[Key]int{}
+	at := map[protocol.Key]int{}
 	looked := 0
 	for s := c.callers.order.first; s != nil && looked < lateWalk; s = s.next {
 		looked++
@@ -27,7 +31,7 @@ func (c *Core) Late(longer time.Duration, maximum int) (out []SlowKey) {
 		if age <= longer {
 			return out // later calls are younger
 		}
-		if p.awaitsChange() {
+		if p.AwaitsChange() {
 			continue
 		}
 		i, ok := at[p.Key]

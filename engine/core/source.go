@@ -3,6 +3,7 @@ package core
 import (
 	"slices"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -15,14 +16,14 @@ type source struct {
 	receiver *receiver
 
 	credit  credit
-	waiting []Message // Pulls of bulk copies that wait for the rate limit, oldest first; one for each sender and mode
+	waiting []protocol.Message // Pulls of bulk copies that wait for the rate limit, oldest first; one for each sender and mode
 }
 
 const (
 	// pullBytes and pullEntries limit the size of one response to a Pull, and pullScan limits the
 	// number of copies visited for it. This keeps a pull from delaying the member's other messages
 	// for long.
-	pullBytes   = 256 << 10
+	pullBytes   = protocol.MaxTransferBytes
 	pullEntries = 256
 	pullScan    = 2048
 	// lastToken is the highest token. A scan of the ring runs from 0 to lastToken.
@@ -31,12 +32,12 @@ const (
 
 // pull answers another member's request for copies. Only bulk copies wait for the rate limit,
 // because calls may depend on the other pulls.
-func (src *source) pull(m *Message, b *Pull) {
+func (src *source) pull(m *protocol.Message, b *protocol.Pull) {
 	if isBulk := len(b.Ranges) > 0; !isBulk {
 		src.answer(m, b)
 		return
 	}
-	sameFill := func(x Message) bool { return x.From == m.From && x.Body.(*Pull).Mode == b.Mode }
+	sameFill := func(x protocol.Message) bool { return x.From == m.From && x.Body.(*protocol.Pull).Mode == b.Mode }
 	if i := slices.IndexFunc(src.waiting, sameFill); i >= 0 {
 		src.waiting[i] = *m // the earlier one has timed out
 	} else {
@@ -58,16 +59,16 @@ func (src *source) answerWaiting() {
 		}
 		m := src.waiting[0]
 		src.waiting = slices.Delete(src.waiting, 0, 1)
-		src.answer(&m, m.Body.(*Pull))
+		src.answer(&m, m.Body.(*protocol.Pull))
 	}
 }
 
 // answer responds to a Pull with the copies that it asks for, in token order.
-func (src *source) answer(m *Message, b *Pull) {
-	ans := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
+func (src *source) answer(m *protocol.Message, b *protocol.Pull) {
+	ans := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
 	ans.Code = src.validatePull(m, b)
 	switch {
-	case ans.Code != CodeOK:
+	case ans.Code != protocol.CodeOK:
 		// This lets replicas that have all lost their data stop waiting for each other; see
 		// allLost.
 		ans.Empty = !src.receiver.refill.hasFilled
@@ -85,41 +86,41 @@ func (src *source) answer(m *Message, b *Pull) {
 // validatePull returns CodeOK if this member can serve a pull. It returns CodeStale if the pull is
 // for a step or refill that does not match the current placement, and CodeReceiving if a range is
 // requested while this member is itself still refilling.
-func (src *source) validatePull(m *Message, b *Pull) Code {
+func (src *source) validatePull(m *protocol.Message, b *protocol.Pull) protocol.Code {
 	v := src.cluster.placement.Placement
 	var stale bool
 	switch b.Mode {
-	case PullRefill:
+	case protocol.PullRefill:
 		to, _ := v.Member(m.From)
 		stale = !to.Refilling || b.Session != m.FromInc
-	case PullCopy:
-		stale = v.Stage == Stable || b.Session != v.StepBegan
-	case PullSwitch:
+	case protocol.PullCopy:
+		stale = v.Stage == protocol.Stable || b.Session != v.StepBegan
+	case protocol.PullSwitch:
 		// The answer fills keys, so this member must already refuse writes from before the switch
 		// stage. Otherwise one could be committed after the answer, without the receiver.
-		stale = v.Stage != Switch || b.Session != v.StepBegan
+		stale = v.Stage != protocol.Switch || b.Session != v.StepBegan
 	}
 	if stale {
 		src.cluster.pushPlacement(m.From)
-		return CodeStale
+		return protocol.CodeStale
 	}
 	if !b.One && !src.receiver.complete() {
 		// An answer without copies would claim that there are none. pullOne checks this for its
 		// key.
-		return CodeReceiving
+		return protocol.CodeReceiving
 	}
-	return CodeOK
+	return protocol.CodeOK
 }
 
 // pullOne answers the pull of a single key. An answer without a copy says that the key is absent,
 // so only a member of S that has filled the key may give one.
-func (src *source) pullOne(b *Pull, ans *Pulled) {
+func (src *source) pullOne(b *protocol.Pull, ans *protocol.Pulled) {
 	s := src.copies.slot(b.Key)
 	switch {
 	case !src.cluster.place(s).inBase:
-		ans.Code = CodeMoved
+		ans.Code = protocol.CodeMoved
 	case !src.receiver.filledKey(s):
-		ans.Code = CodeReceiving
+		ans.Code = protocol.CodeReceiving
 	default:
 		ans.Entries = src.copies.floors()
 		// Send even a copy that is only a promise, because the receiver must honor it.
@@ -131,7 +132,7 @@ func (src *source) pullOne(b *Pull, ans *Pulled) {
 }
 
 // pullBulk adds the whole copies in the ranges of a Pull to the answer, until that is full.
-func (src *source) pullBulk(b *Pull, ans *Pulled) {
+func (src *source) pullBulk(b *protocol.Pull, ans *protocol.Pulled) {
 	sizes := &src.env.cfg.Sizes
 	bytes := 0
 	budget := sizes.PullScan
@@ -142,10 +143,10 @@ func (src *source) pullBulk(b *Pull, ans *Pulled) {
 		ans.To = rangeWalk{
 			from: r.First, to: r.Last, budget: budget,
 			selects: func(*placed) bool { return true }, // so that all ranges share the budget
-			visit: func(e *Entry, p *placed) bool {
+			visit: func(e *protocol.Entry, p *placed) bool {
 				budget--
 				// The ranges apply only to actor types with the replica counts that the Pull names.
-				isRequested := p.inBase && src.cluster.placement.width(e.Key.Type) == b.width()
+				isRequested := p.inBase && src.cluster.placement.width(e.Key.Type) == requestedWidth(b)
 				if isRequested {
 					x := src.copies.listed(e)
 					x.Has = true
@@ -166,9 +167,9 @@ func (src *source) pullBulk(b *Pull, ans *Pulled) {
 // ranges that differ. It appends every copy, and then removes those of a range whose digest
 // matches the receiver's.
 type rangeAnswer struct {
-	*Pulled
-	bytes   int      // size of Entries
-	digests []Digest // the receiver's digests that have not been compared yet
+	*protocol.Pulled
+	bytes   int               // size of Entries
+	digests []protocol.Digest // the receiver's digests that have not been compared yet
 
 	// The range of digests[0]:
 	sum        uint64
@@ -179,7 +180,7 @@ type rangeAnswer struct {
 // pullRange answers a pull with range digests from the member to. It lists the copies of the ranges
 // that differ, without their pages. That includes tombstones, which replace the states of deleted
 // keys, and copies that are only a promise, which the receiver must honor.
-func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
+func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) {
 	if b.From == 0 {
 		// The first answer carries the promises that belong to no copy, before any key is filled.
 		ans.Entries = src.copies.floors()
@@ -194,7 +195,7 @@ func (src *source) pullRange(to string, b *Pull, ans *Pulled) {
 		from: b.From, to: end,
 		budget:  2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
 		selects: func(p *placed) bool { return needs(p, src.env.cfg.Self, to, b.Mode) },
-		visit: func(e *Entry, _ *placed) bool {
+		visit: func(e *protocol.Entry, _ *placed) bool {
 			// The digests of the ranges that end before this copy are complete now.
 			if e.At > 0 {
 				a.compareUpTo(ring.Token(e.At - 1))
@@ -227,8 +228,8 @@ func (a *rangeAnswer) compareUpTo(last ring.Token) {
 }
 
 // fetch answers a request for the whole copies of some keys, with as many as fit into one message.
-func (src *source) fetch(m *Message, b *Fetch) {
-	ans := &Fetched{Session: b.Session, Seq: b.Seq}
+func (src *source) fetch(m *protocol.Message, b *protocol.Fetch) {
+	ans := &protocol.Fetched{Session: b.Session, Seq: b.Seq}
 	bytes := 0
 	for i, k := range b.Keys {
 		if bytes >= src.env.cfg.Sizes.PullBytes {

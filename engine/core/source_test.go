@@ -7,27 +7,28 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
 // joinOfB returns a placement in which member b copies all keys of member a.
-func joinOfB(rate int64) *Placement {
+func joinOfB(rate int64) *protocol.Placement {
 	members := []ring.Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
-	return &Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: Copy,
+	return &protocol.Placement{Revision: 2, Version: 2, StepBegan: 2, StageBegan: 2, Stage: protocol.Copy,
 		Rate: rate, Base: members[:1], Next: members, Target: members,
-		Members: []MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}},
+		Members: []protocol.MemberInfo{{ID: "a", Incarnation: 1}, {ID: "b", Incarnation: 1}},
 		Ring:    ring.Params{Hash: ring.HashV1, VNodes: 4}, Replicas: map[string]int{"": 2}}
 }
 
 // countPages returns the number of pages that each member of a scene has been sent so far.
 func (s *scene) countPages() map[string]int {
 	pages := map[string]int{}
-	s.drop = func(m Message) bool {
-		var entries []SentCopy
+	s.drop = func(m protocol.Message) bool {
+		var entries []protocol.SentCopy
 		switch b := m.Body.(type) {
-		case *Pulled:
+		case *protocol.Pulled:
 			entries = b.Entries
-		case *Fetched:
+		case *protocol.Fetched:
 			entries = b.Entries
 		}
 		for _, e := range entries {
@@ -44,16 +45,17 @@ func TestPagesTravelOnce(t *testing.T) {
 	const keys, writtenEvery = 2000, 10
 	s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
 	pages, four := s.countPages(), map[string]int{"": 4}
-	s.run(1000*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "abc", "abcd", "", four)})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 6, 6, protocol.Copy, "abc", "abcd", "", four)})
 	for _, id := range s.ids[:3] {
 		c := s.cores[id]
 		for i, x := range c.Snapshot() {
 			slot := c.copies.slot(x.Key)
-			if c.copies.promise(slot, Epoch{6, 1, "a"}); i%writtenEvery == 0 {
-				c.copies.install(slot, Epoch{}, Stamp{Epoch{6, 1, "a"}, 1}, x.Pages)
+			if c.copies.promise(slot, protocol.Epoch{Version: 6, Number: 1, Member: "a"}); i%writtenEvery == 0 {
+				c.copies.install(slot, protocol.Epoch{},
+					protocol.Stamp{Epoch: protocol.Epoch{Version: 6, Number: 1, Member: "a"}, Seq: 1}, x.Pages)
 			}
 		}
-		c.storage().apply(c.Step(s.now, &PlacementChanged{Placement: s.placement(2, 7, 6, Switch, "abc", "abcd", "", four)}, nil))
+		c.storage().apply(c.Step(s.now, &PlacementChanged{Placement: s.placement(2, 7, 6, protocol.Switch, "abc", "abcd", "", four)}, nil))
 	}
 	s.step("d", s.now, &PlacementChanged{Placement: s.cores["a"].Placement()})
 	s.pass(3000 * ms)
@@ -71,21 +73,21 @@ func TestLaterJoinersCopyEarly(t *testing.T) {
 	const keys = 1000
 	s := newScene(6, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
 	pages, f := s.countPages(), s.cores["f"]
-	enter := func(version, began uint64, stage Stage, base, next string) {
+	enter := func(version, began uint64, stage protocol.Stage, base, next string) {
 		v := s.placement(version, version, began, stage, base, next, "", map[string]int{"": 3})
-		if stage != Stable {
-			v.ChangeBegan, v.Target = 6, s.placement(0, 0, 0, Stable, "", "abcdef", "", nil).Next
+		if stage != protocol.Stable {
+			v.ChangeBegan, v.Target = 6, s.placement(0, 0, 0, protocol.Stable, "", "abcdef", "", nil).Next
 		}
 		for _, id := range s.ids {
 			s.step(id, s.now, &PlacementChanged{Placement: v})
 		}
 		s.pass(3000 * ms)
 	}
-	enter(6, 6, Copy, "abc", "abcd")
+	enter(6, 6, protocol.Copy, "abc", "abcd")
 	early := maps.Clone(pages)
-	enter(7, 6, Switch, "abc", "abcd")
-	enter(8, 8, Copy, "abcd", "abcde")
-	enter(9, 8, Switch, "abcd", "abcde")
+	enter(7, 6, protocol.Switch, "abc", "abcd")
+	enter(8, 8, protocol.Copy, "abcd", "abcde")
+	enter(9, 8, protocol.Switch, "abcd", "abcde")
 	for _, x := range manyCopies(keys).Copies {
 		isHeld := slices.Contains(f.cluster.placement.target.Replicas(x.Key.Token(), 3), "f")
 		if e := f.Explain(x.Key); e.Filled || isHeld != (e.Copy.Stamp == x.Meta.Stamp) {
@@ -95,7 +97,7 @@ func TestLaterJoinersCopyEarly(t *testing.T) {
 	if !maps.Equal(pages, early) {
 		t.Errorf("got %v pages in the first stage and %v in all, want the same", early, pages)
 	}
-	if enter(10, 10, Stable, "abcd", "abcd"); f.count() > 0 {
+	if enter(10, 10, protocol.Stable, "abcd", "abcd"); f.count() > 0 {
 		t.Errorf("f has %d copies after the abort, want 0", f.count())
 	}
 }
@@ -106,9 +108,9 @@ func TestSourceKeepsTheRate(t *testing.T) {
 	const keys, size, rate, seconds = 2000, 8 << 10, 1 << 20, 10
 	held := largeCopies(keys, size)
 	s := newScene(5, func(id string) *contents { return map[string]*contents{"a": held}[id] })
-	v := s.placement(1, 6, 6, Copy, "a", "ab", "", map[string]int{"": 5})
-	v.Rate, v.Target = rate, s.placement(0, 0, 0, Stable, "", "abcde", "", nil).Next
-	s.run(seconds*1000*ms, map[Time]*Placement{0: v})
+	v := s.placement(1, 6, 6, protocol.Copy, "a", "ab", "", map[string]int{"": 5})
+	v.Rate, v.Target = rate, s.placement(0, 0, 0, protocol.Stable, "", "abcde", "", nil).Next
+	s.run(seconds*1000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	var got []int
 	for _, id := range s.ids[1:] {
 		got = append(got, s.cores[id].count()*size)
@@ -126,7 +128,8 @@ func TestSubtract(t *testing.T) {
 		for w := range 2 {
 			for first, last := r.IntN(4), 0; first < tokens; first = last + 1 + r.IntN(4) {
 				last = min(first+r.IntN(5), tokens-1)
-				at := TokenRange{lastToken - tokens + 1 + ring.Token(first), lastToken - tokens + 1 + ring.Token(last)}
+				at := protocol.TokenRange{First: lastToken - tokens + 1 + ring.Token(first), Last: lastToken - tokens +
+					1 + ring.Token(last)}
 				out = append(out, assignedRange{TokenRange: at, width: width{w, w}})
 			}
 		}
@@ -156,8 +159,9 @@ func TestSubtract(t *testing.T) {
 func TestBulkCopyAvoidsSilentSource(t *testing.T) {
 	held := largeCopies(400, 32<<10)
 	s := newScene(4, func(id string) *contents { return map[string]*contents{"a": held, "b": held, "c": held}[id] })
-	s.drop = func(m Message) bool { return m.To == "a" }
-	s.run(4*pullTimeout, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "abc", "abcd", "", map[string]int{"": 4})})
+	s.drop = func(m protocol.Message) bool { return m.To == "a" }
+	s.run(4*pullTimeout, map[protocol.Time]*protocol.Placement{0: s.placement(1, 6, 6, protocol.Copy, "abc", "abcd", "",
+		map[string]int{"": 4})})
 	if got := s.cores["d"].count(); got != len(held.Copies) {
 		t.Errorf("got %d copies, want %d", got, len(held.Copies))
 	}

@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
 
 // A member whose disk is full (see Reach.Full) must not store more, and must not keep the others
 // from doing so:
@@ -42,7 +46,7 @@ func (c *cluster) hasSpaceFor(id string, hasState bool) bool {
 	if !c.isFull(id) {
 		return true
 	}
-	return !hasState && c.placement.Stage == Stable && c.mayAnswer(id)
+	return !hasState && c.placement.Stage == protocol.Stable && c.mayAnswer(id)
 }
 
 // hasSpaceToPromise reports whether this member may store a promise to owner. Only the first
@@ -52,7 +56,7 @@ func (r *replica) hasSpaceToPromise(s *slot, owner string) bool {
 }
 
 // hasSpaceToAccept reports whether this member may store a commit of owner.
-func (r *replica) hasSpaceToAccept(s *slot, owner string, b *Accept) bool {
+func (r *replica) hasSpaceToAccept(s *slot, owner string, b *protocol.Accept) bool {
 	self := r.env.cfg.Self
 	if !r.cluster.isFull(self) || r.cluster.hasSpaceFor(self, containsState(b.Pages)) {
 		return true
@@ -66,12 +70,12 @@ func (r *replica) hasSpaceToAccept(s *slot, owner string, b *Accept) bool {
 	return s.stamp == b.Prev && !isRepair && r.cluster.neededFullReplica(s, owner) != ""
 }
 
-func containsState(pages []Page) bool {
-	return slices.ContainsFunc(pages, func(p Page) bool { return !IsDedupPage(p.Name) })
+func containsState(pages []protocol.Page) bool {
+	return slices.ContainsFunc(pages, func(p protocol.Page) bool { return !protocol.IsDedupPage(p.Name) })
 }
 
 // addedBytes returns by how much a commit would make a copy with the given pages grow.
-func addedBytes(have Pages, b *Accept) (n int) {
+func addedBytes(have protocol.Pages, b *protocol.Accept) (n int) {
 	for _, p := range b.Pages {
 		n += len(p.Name) + len(p.Data)
 	}

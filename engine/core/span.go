@@ -1,14 +1,16 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // Span is a tracing effect: it reports how long one phase of handling a message took. It has no
 // influence on the protocol. Spans are emitted only for messages with metadata, and only if
 // Config.Spans is set.
 type Span struct {
 	Name         string // one of the names below
 	Member       string // the replica of a commit or confirmation, otherwise this member
-	Key          Key
+	Key          protocol.Key
 	Metadata     string // of the message
-	Began, Ended Time
+	Began, Ended protocol.Time
 }
 
 // Names of the tracing spans, one for each phase of handling a message.
@@ -30,7 +32,7 @@ func (c *callers) beforeSending(p *Call) {
 
 // beforeRun emits a tracing span for the time that a message was queued at its owner, and another
 // for the part of it spent waiting for the activation to start.
-func (o *owner) beforeRun(a *activation, h *held) {
+func (o *owner) beforeRun(a *activation, h *queuedMessage) {
 	if !o.env.cfg.Spans || h.Metadata == "" {
 		return
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestSpans calls a key before there is a placement, with and without metadata. Only the first call
@@ -21,14 +23,16 @@ func TestSpans(t *testing.T) {
 				t.Errorf("%+v", x)
 			}
 			got = append(got, fmt.Sprint(x.Name, " ", x.Member == "a", " ", x.Ended-x.Began >= 50*ms))
-		case *Execute:
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: []Change{{Name: "p"}}})
+		case *protocol.Execute:
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Changes: []protocol.Change{{Name: "p"}}})
 		}
 	}
 	for i, m := range []string{"m", ""} {
-		s.step("a", 1, &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint("k", i)}, Metadata: m}, Deadline: 10_000 * ms})
+		s.step("a", 1, &Call{ID: uint64(i + 1),
+			Request: protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint("k", i)}, Metadata: m}, Deadline: 10_000 * ms})
 	}
-	s.run(1000*ms, map[Time]*Placement{60 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{60 * ms: s.placement(1, 1, 1, protocol.Stable, "a", "a", "",
+		map[string]int{"": 1})})
 	if want := "waiting true true, held true false, commit true false"; strings.Join(got, ", ") != want {
 		t.Errorf("got %s", strings.Join(got, ", "))
 	}

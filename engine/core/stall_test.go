@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"chainmail/engine/protocol"
 	"chainmail/internal/rings"
 	"chainmail/internal/testenv"
 	"chainmail/ring"
@@ -121,8 +122,8 @@ type stalls struct {
 	t     *testing.T
 	x     *timings
 	c     *Core
-	now   Time
-	queue []Message
+	now   protocol.Time
+	queue []protocol.Message
 	calls uint64
 	freed uint64 // bytes that had been allocated at the last collection
 }
@@ -167,10 +168,10 @@ func (s *stalls) step(what string, in Input) {
 		switch x := x.(type) {
 		case *Send:
 			s.queue = append(s.queue, x.Msg)
-		case *Execute:
-			e := &Executed{Activation: x.Activation, Seq: x.Seq}
+		case *protocol.Execute:
+			e := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 			if x.Method == "set" {
-				e.Changes = []Change{{Name: "v", Data: x.Body}}
+				e.Changes = []protocol.Change{{Name: "v", Data: x.Body}}
 			}
 			s.step(what, e)
 		}
@@ -193,31 +194,31 @@ func (s *stalls) play(what string) {
 	}
 }
 
-func (s *stalls) reply(what string, m Message, b Body) {
+func (s *stalls) reply(what string, m protocol.Message, b protocol.Body) {
 	to, _ := s.c.cluster.placement.Member(m.To)
-	s.step(what, &Recv{Message{From: m.To, To: m.From, FromInc: to.Incarnation, Version: m.Version, Body: b}})
+	s.step(what, &Recv{protocol.Message{From: m.To, To: m.From, FromInc: to.Incarnation, Version: m.Version, Body: b}})
 }
 
 // agree returns the answer of a member that holds everything that it is asked for. It returns nil
 // for messages without such an answer.
-func agree(b Body) Body {
+func agree(b protocol.Body) protocol.Body {
 	switch b := b.(type) {
-	case *Prepare:
-		return &Promise{Op: b.Op, Key: b.Key, Promised: b.Epoch}
-	case *Accept:
-		return &Accepted{Op: b.Op, Key: b.Key, Promised: b.Stamp.Epoch}
-	case *Confirm:
-		return &Confirmed{Op: b.Op, Key: b.Key, Promised: b.Epoch}
-	case *Release:
-		return &Released{Op: b.Op, Key: b.Key}
-	case *Empty:
-		return &Emptied{Seq: b.Seq}
-	case *Compare: // so that all copies are offered
-		return &Compared{Seq: b.Seq, Differs: slices.Repeat([]bool{true}, len(b.Digests))}
-	case *Offer:
-		ans := &Offered{Seq: b.Seq}
+	case *protocol.Prepare:
+		return &protocol.Promise{Op: b.Op, Key: b.Key, Promised: b.Epoch}
+	case *protocol.Accept:
+		return &protocol.Accepted{Op: b.Op, Key: b.Key, Promised: b.Stamp.Epoch}
+	case *protocol.Confirm:
+		return &protocol.Confirmed{Op: b.Op, Key: b.Key, Promised: b.Epoch}
+	case *protocol.Release:
+		return &protocol.Released{Op: b.Op, Key: b.Key}
+	case *protocol.Empty:
+		return &protocol.Emptied{Seq: b.Seq}
+	case *protocol.Compare: // so that all copies are offered
+		return &protocol.Compared{Seq: b.Seq, Differs: slices.Repeat([]bool{true}, len(b.Digests))}
+	case *protocol.Offer:
+		ans := &protocol.Offered{Seq: b.Seq}
 		for _, e := range b.Entries {
-			ans.Answers = append(ans.Answers, OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Stamp: e.Meta.Stamp})
+			ans.Answers = append(ans.Answers, protocol.OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Stamp: e.Meta.Stamp})
 		}
 		return ans
 	}
@@ -225,7 +226,7 @@ func agree(b Body) Body {
 }
 
 // tick lets time pass and answers everything that the core sends.
-func (s *stalls) tick(what string, d Time) {
+func (s *stalls) tick(what string, d protocol.Time) {
 	for end := s.now + d; s.now < end; s.now += 10 * ms {
 		s.step(what, &Tick{})
 		s.play(what)
@@ -238,7 +239,7 @@ const stallMembers = 60
 
 // stallPlacement returns a placement of members a to f, with 256 virtual nodes each. If base begins
 // with "+", there are also stallMembers others.
-func stallPlacement(revision uint64, stage Stage, base, next, down string) *Placement {
+func stallPlacement(revision uint64, stage protocol.Stage, base, next, down string) *protocol.Placement {
 	base, crowd := strings.CutPrefix(base, "+")
 	s := scene{ids: []string{"a", "b", "c", "d", "e", "f"}}
 	v := s.placement(revision, revision, revision, stage, base, next, "", map[string]int{"": 3, "pinned": Pinned, "u": 2})
@@ -252,7 +253,7 @@ func stallPlacement(revision uint64, stage Stage, base, next, down string) *Plac
 		for i := range stallMembers {
 			m := ring.Member{ID: fmt.Sprintf("x%02d", i), Weight: 1}
 			v.Base, v.Next, v.Target = append(v.Base, m), append(v.Next, m), append(v.Target, m)
-			v.Members = append(v.Members, MemberInfo{ID: m.ID, Incarnation: uint64(i + 100)})
+			v.Members = append(v.Members, protocol.MemberInfo{ID: m.ID, Incarnation: uint64(i + 100)})
 		}
 	}
 	return v
@@ -261,27 +262,27 @@ func stallPlacement(revision uint64, stage Stage, base, next, down string) *Plac
 // stallRecords returns n copies. Most are of one type, some are pinned, and some are of deleted
 // keys.
 func stallRecords(n int) *contents {
-	saved := &contents{Copies: make([]StoredCopy, n)}
-	pages := make([]Page, n)
-	e := Epoch{Version: 1, Number: EpochNumber(1, 1), Member: "b"}
+	saved := &contents{Copies: make([]protocol.StoredCopy, n)}
+	pages := make([]protocol.Page, n)
+	e := protocol.Epoch{Version: 1, Number: protocol.EpochNumber(1, 1), Member: "b"}
 	for i := range saved.Copies {
 		r := &saved.Copies[i]
-		r.Key = Key{[]string{"t", "t", "t", "pinned", "u"}[i%5], fmt.Sprintf("key-%07d", i)}
-		r.Meta = CopyMeta{e, Stamp{e, 1}}
+		r.Key = protocol.Key{Type: []string{"t", "t", "t", "pinned", "u"}[i%5], Name: fmt.Sprintf("key-%07d", i)}
+		r.Meta = protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}}
 		switch r.Key.Type {
 		case "u":
 			continue
 		case "pinned":
 			r.Key.Name += "@a"
 		}
-		pages[i] = Page{Name: "v", Stamp: Stamp{e, 1}, Sum: PageSum("v", nil)}
+		pages[i] = protocol.Page{Name: "v", Stamp: protocol.Stamp{Epoch: e, Seq: 1}, Sum: protocol.PageSum("v", nil)}
 		r.Pages = pages[i : i+1 : i+1]
 	}
 	return saved
 }
 
 func newStalls(t *testing.T, x *timings, self string, z Sizes, saved *contents) *stalls {
-	types := map[string]TypeConfig{"t": {Idle: time.Minute}}
+	types := map[string]protocol.TypeConfig{"t": {Idle: time.Minute}}
 	c := newSingle(Config{Self: self, Incarnation: uint64(self[0]-'a') + 1, Boot: 2, Types: types, Sizes: z}, 0, saved)
 	runtime.GC()
 	return &stalls{t: t, c: c, x: x}
@@ -290,48 +291,48 @@ func newStalls(t *testing.T, x *timings, self string, z Sizes, saved *contents) 
 // scenario takes members with many copies through everything that may happen to them.
 func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	s := newStalls(t, x, "a", z, stallRecords(copies))
-	s.step("first placement", &PlacementChanged{Placement: stallPlacement(2, Stable, "abc", "abc", "")})
+	s.step("first placement", &PlacementChanged{Placement: stallPlacement(2, protocol.Stable, "abc", "abc", "")})
 	s.tick("sweep", 3000*ms)
 	s.queries()
 	for i := range min(copies, 1_000_000) / 5 {
-		s.call(Key{"t", fmt.Sprintf("key-%07d", i)}, "set")
+		s.call(protocol.Key{Type: "t", Name: fmt.Sprintf("key-%07d", i)}, "set")
 	}
 	s.tick("idle", 100*ms)
 	s.queries()
-	s.step("member down", &PlacementChanged{Placement: stallPlacement(3, Stable, "abc", "abc", "b")})
+	s.step("member down", &PlacementChanged{Placement: stallPlacement(3, protocol.Stable, "abc", "abc", "b")})
 	s.tick("after member down", 1000*ms)
-	s.step("member up", &PlacementChanged{Placement: stallPlacement(4, Stable, "abc", "abc", "")})
+	s.step("member up", &PlacementChanged{Placement: stallPlacement(4, protocol.Stable, "abc", "abc", "")})
 	s.tick("after member up", 3000*ms)
-	s.step("copy", &PlacementChanged{Placement: stallPlacement(5, Copy, "abc", "abcd", "")})
+	s.step("copy", &PlacementChanged{Placement: stallPlacement(5, protocol.Copy, "abc", "abcd", "")})
 	s.tick("after copy", 500*ms)
-	s.pulls("d", PullCopy, 5)
-	s.step("switch", &PlacementChanged{Placement: stallPlacement(6, Switch, "abc", "abcd", "")})
+	s.pulls("d", protocol.PullCopy, 5)
+	s.step("switch", &PlacementChanged{Placement: stallPlacement(6, protocol.Switch, "abc", "abcd", "")})
 	s.tick("after switch", 500*ms)
-	s.pulls("d", PullSwitch, 6)
+	s.pulls("d", protocol.PullSwitch, 6)
 	s.relay()
 	s.expire()
-	s.step("next step", &PlacementChanged{Placement: stallPlacement(7, Copy, "abcd", "abcde", "")})
+	s.step("next step", &PlacementChanged{Placement: stallPlacement(7, protocol.Copy, "abcd", "abcde", "")})
 	s.tick("after next step", 500*ms)
-	s.now += Time(purgeAfter)
+	s.now += protocol.Time(purgeAfter)
 	s.tick("forget", 1000*ms)
-	s.step("jump", &PlacementChanged{Placement: stallPlacement(20, Stable, "bcdef", "bcdef", "")})
-	for s.c.storage().indexes[0][ByToken].Len() > 0 && s.now < 3600*1000*ms {
+	s.step("jump", &PlacementChanged{Placement: stallPlacement(20, protocol.Stable, "bcdef", "bcdef", "")})
+	for s.c.storage().indexes[0][protocol.ByToken].Len() > 0 && s.now < 3600*1000*ms {
 		s.tick("hand over", 100*ms)
 	}
 	if n := s.c.count(); n > 0 {
 		t.Errorf("%d copies were not handed over", n)
 	}
-	lost := stallPlacement(21, Stable, "abcde", "abcde", "")
+	lost := stallPlacement(21, protocol.Stable, "abcde", "abcde", "")
 	lost.Lost = 21
 	s.step("lost", &PlacementChanged{Placement: lost})
 	s.tick("after lost", 500*ms)
 
 	s = newStalls(t, x, "d", z, stallRecords(copies))
-	s.step("joining", &PlacementChanged{Placement: stallPlacement(2, Copy, "abc", "abcd", "")})
+	s.step("joining", &PlacementChanged{Placement: stallPlacement(2, protocol.Copy, "abc", "abcd", "")})
 	s.tick("after joining", 1000*ms)
 
 	s = newStalls(t, x, "d", z, stallRecords(copies)) // the joining member may have dropped all its copies
-	s.step("first placement", &PlacementChanged{Placement: stallPlacement(2, Stable, "abd", "abd", "")})
+	s.step("first placement", &PlacementChanged{Placement: stallPlacement(2, protocol.Stable, "abd", "abd", "")})
 	s.c.scrub.pass.again = s.now
 	s.tick("scrub", 1000*ms)
 	if s.c.scrub.checked == 0 {
@@ -339,18 +340,18 @@ func scenario(t *testing.T, x *timings, copies int, z Sizes) {
 	}
 
 	s = newStalls(t, x, "d", z, stallRecords(min(copies, 1_000_000)))
-	s.step("first of many members", &PlacementChanged{Placement: stallPlacement(2, Stable, "+abcd", "abcd", "")})
+	s.step("first of many members", &PlacementChanged{Placement: stallPlacement(2, protocol.Stable, "+abcd", "abcd", "")})
 	s.tick("among many members", 1000*ms)
-	s.step("copy of many members", &PlacementChanged{Placement: stallPlacement(3, Copy, "+abcd", "abcde", "")})
+	s.step("copy of many members", &PlacementChanged{Placement: stallPlacement(3, protocol.Copy, "+abcd", "abcde", "")})
 	s.tick("among many members", 1000*ms)
-	s.step("lost of many members", &PlacementChanged{Placement: refilling(stallPlacement(4, Switch, "+abcd", "abcde", "a"), "d")})
+	s.step("lost of many members", &PlacementChanged{Placement: refilling(stallPlacement(4, protocol.Switch, "+abcd", "abcde", "a"), "d")})
 	s.tick("among many members", 1000*ms)
 
 	s = newStalls(t, x, "d", z, nil)
 	s.fill(copies)
 }
 
-func refilling(v *Placement, id string) *Placement {
+func refilling(v *protocol.Placement, id string) *protocol.Placement {
 	for i := range v.Members {
 		v.Members[i].Refilling = v.Members[i].Refilling || v.Members[i].ID == id
 	}
@@ -360,10 +361,10 @@ func refilling(v *Placement, id string) *Placement {
 // relay lets the member pass on many messages to an owner that is lost before it answers.
 func (s *stalls) relay() {
 	for i := range 10_000 {
-		k := Key{"t", fmt.Sprintf("relayed-%d", i)}
+		k := protocol.Key{Type: "t", Name: fmt.Sprintf("relayed-%d", i)}
 		if s.c.cluster.placeKey(k.Token(), k).owner == "b" {
-			s.step("pass on", &Recv{Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version,
-				Body: &Ask{ID: uint64(i + 1), Request: Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
+			s.step("pass on", &Recv{protocol.Message{From: "c", To: "a", FromInc: 3, Version: s.c.cluster.placement.Version,
+				Body: &protocol.Ask{ID: uint64(i + 1), Request: protocol.Request{Key: k}, Pass: true, Deadline: s.now + 5000*ms}}})
 		}
 	}
 	s.queue = nil
@@ -379,7 +380,7 @@ func (s *stalls) expire() {
 	until := s.now + 1000*ms
 	for i := range 20_000 {
 		s.calls++
-		get := Request{Key: Key{"t", fmt.Sprintf("mute-%d", i)}, Method: "get"}
+		get := protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprintf("mute-%d", i)}, Method: "get"}
 		s.step("call of a mute member", &Call{ID: s.calls, Request: get, Deadline: until})
 	}
 	s.queue = nil
@@ -395,40 +396,42 @@ func (s *stalls) expire() {
 	}
 }
 
-func (s *stalls) call(k Key, method string) {
+func (s *stalls) call(k protocol.Key, method string) {
 	if s.c.cluster.placeKey(k.Token(), k).owner != s.c.env.cfg.Self {
 		return
 	}
 	s.calls++
-	s.step("call", &Call{ID: s.calls, Request: Request{Key: k, Method: method, Body: []byte("x")}, Deadline: s.now + 5000*ms})
+	s.step("call", &Call{ID: s.calls, Request: protocol.Request{Key: k, Method: method, Body: []byte("x")}, Deadline: s.now + 5000*ms})
 	s.play("call")
 }
 
 func (s *stalls) queries() {
 	s.time("listing", func() {
-		s.c.Copies(CopyQuery{Index: ByName, Type: "t", Prefix: "", After: "", Limit: 2 * s.c.env.cfg.Sizes.Walk})
+		s.c.Copies(protocol.CopyQuery{Index: protocol.ByName, Type: "t", Prefix: "", After: "", Limit: 2 * s.c.env.cfg.Sizes.Walk})
 	})
 	s.time("listing", func() {
-		s.c.Copies(CopyQuery{Index: ByName, Type: "t", Prefix: "key-09", After: "key-095", Limit: 2 * s.c.env.cfg.Sizes.Walk})
+		s.c.Copies(protocol.CopyQuery{Index: protocol.ByName, Type: "t", Prefix: "key-09", After: "key-095",
+			Limit: 2 * s.c.env.cfg.Sizes.Walk})
 	})
 	s.time("stats", func() { s.c.Stats(); s.c.Progress() })
 	s.time("left", func() { s.c.Left(5) })
 }
 
 // pulls plays a receiver that has no copies. It pulls everything in bulk, and then compares it.
-func (s *stalls) pulls(who string, mode PullMode, session uint64) {
+func (s *stalls) pulls(who string, mode protocol.PullMode, session uint64) {
 	v := s.c.cluster.placement.Placement
 	m, _ := v.Member(who)
 	for _, isBulk := range []bool{true, false} {
 		for from, done := ring.Token(0), false; !done; {
-			pull := &Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: []Digest{{To: lastToken}}}
+			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: []protocol.Digest{{To: lastToken}}}
 			if isBulk {
-				pull.Ranges, pull.Replicas, pull.NextReplicas, pull.MaxBytes = []TokenRange{{from, lastToken}}, 3, 3, pullBytes
+				pull.Ranges, pull.Replicas, pull.NextReplicas,
+					pull.MaxBytes = []protocol.TokenRange{{First: from, Last: lastToken}}, 3, 3, pullBytes
 			}
-			s.step("pull", &Recv{Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version, Body: pull}})
+			s.step("pull", &Recv{protocol.Message{From: who, To: s.c.env.cfg.Self, FromInc: m.Incarnation, Version: v.Version, Body: pull}})
 			for _, x := range s.queue {
-				if a, ok := x.Body.(*Pulled); ok {
-					if a.Code != CodeOK {
+				if a, ok := x.Body.(*protocol.Pulled); ok {
+					if a.Code != protocol.CodeOK {
 						s.t.Fatalf("pull: %v", a.Code)
 					}
 					from, done = a.To+1, a.To == lastToken
@@ -441,11 +444,11 @@ func (s *stalls) pulls(who string, mode PullMode, session uint64) {
 
 // fill lets a member join that is told of many copies and has to fetch them.
 func (s *stalls) fill(n int) {
-	v := stallPlacement(2, Switch, "abc", "abcd", "")
+	v := stallPlacement(2, protocol.Switch, "abc", "abcd", "")
 	records := stallRecords(n).Copies
 	slots := make([]slot, n) // sorted by token
 	for i := range slots {
-		k := Key{"t", records[i].Key.Name}
+		k := protocol.Key{Type: "t", Name: records[i].Key.Name}
 		slots[i] = slot{id: k, token: k.Token(), stamp: records[i].Meta.Stamp, promised: records[i].Meta.Promised}
 	}
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.token, b.token) })
@@ -455,14 +458,15 @@ func (s *stalls) fill(n int) {
 		s.queue = nil
 		for _, m := range queue {
 			switch b := m.Body.(type) {
-			case *Pull:
+			case *protocol.Pull:
 				s.reply("pulled", m, s.pulled(slots, b))
-			case *Fetch:
-				a := &Fetched{Session: b.Session, Seq: b.Seq}
+			case *protocol.Fetch:
+				a := &protocol.Fetched{Session: b.Session, Seq: b.Seq}
 				for _, k := range b.Keys {
-					st := Stamp{Epoch{Version: 1, Number: EpochNumber(1, 1), Member: "b"}, 1}
-					a.Entries = append(a.Entries, SentCopy{Key: decoded(k), Meta: CopyMeta{st.Epoch, st}, Has: true,
-						Pages: []Page{{Name: "v", Stamp: st, Sum: PageSum("v", nil)}}})
+					st := protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Number: protocol.EpochNumber(1, 1), Member: "b"}, Seq: 1}
+					a.Entries = append(a.Entries,
+						protocol.SentCopy{Key: decoded(k), Meta: protocol.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true,
+							Pages: []protocol.Page{{Name: "v", Stamp: st, Sum: protocol.PageSum("v", nil)}}})
 				}
 				s.reply("fetched", m, a)
 			}
@@ -476,11 +480,13 @@ func (s *stalls) fill(n int) {
 }
 
 // decoded returns a key as it comes from another member, with its name in newly written memory.
-func decoded(k Key) Key { return Key{k.Type, strings.Clone(k.Name)} }
+func decoded(k protocol.Key) protocol.Key {
+	return protocol.Key{Type: k.Type, Name: strings.Clone(k.Name)}
+}
 
 // pulled returns a source's answer to a pull. The source gets all copies after the bulk copy.
-func (s *stalls) pulled(slots []slot, b *Pull) *Pulled {
-	a := &Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true}
+func (s *stalls) pulled(slots []slot, b *protocol.Pull) *protocol.Pulled {
+	a := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true}
 	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from ring.Token) int { return cmp.Compare(x.token, from) })
 	for ; i < len(slots) && len(b.Ranges) == 0; i++ {
 		x := &slots[i]
@@ -489,7 +495,7 @@ func (s *stalls) pulled(slots []slot, b *Pull) *Pulled {
 			break
 		}
 		if slices.Contains(s.c.cluster.placement.next.Replicas(x.token, 3), "d") {
-			a.Entries = append(a.Entries, SentCopy{Key: decoded(x.id), Meta: x.meta()})
+			a.Entries = append(a.Entries, protocol.SentCopy{Key: decoded(x.id), Meta: x.meta()})
 		}
 	}
 	return a

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -13,24 +14,25 @@ import (
 func TestOnlyTheListedStartAnswers(t *testing.T) {
 	for listed, want := range map[uint64]bool{0: false, 6: false, 7: true, 8: false} {
 		s := newScene(2, func(string) *contents { return nil })
-		v := s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})
+		v := s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})
 		v.Members[1].Start = listed
 		s.cores["b"].env.cfg.Start = 7
 		s.step("b", 0, &PlacementChanged{Placement: v})
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5,
-			Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
+		s.step("b", 0, &Recv{protocol.Message{From: "a", To: "b", FromInc: 1, Version: 5,
+			Body: &protocol.Prepare{Op: 1, Key: protocol.Key{Type: "x", Name: "k"},
+				Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}}}})
 		if got := len(s.queue) > 0; got != want {
 			t.Errorf("start 7 answers a Prepare: %t, with %d listed", got, listed)
 		}
-		owner := Key{Type: "x"} // a key that b owns
+		owner := protocol.Key{Type: "x"} // a key that b owns
 		for i := 0; s.cores["b"].Explain(owner).Owner != "b"; i++ {
 			owner.Name = fmt.Sprint(i)
 		}
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5,
-			Body: &Ask{ID: 1, Request: Request{Key: owner, Method: "m"}, Deadline: 1000 * ms}}})
-		_, redirects := s.queue[0].Body.(*Answer)
+		s.step("b", 0, &Recv{protocol.Message{From: "a", To: "b", FromInc: 1, Version: 5,
+			Body: &protocol.Ask{ID: 1, Request: protocol.Request{Key: owner, Method: "m"}, Deadline: 1000 * ms}}})
+		_, redirects := s.queue[0].Body.(*protocol.Answer)
 		if redirects == want || len(s.cores["b"].owner.acts) > 0 != want {
 			t.Errorf("start 7 runs what it is asked: %t, with %d listed", !redirects, listed)
 		}
@@ -40,21 +42,22 @@ func TestOnlyTheListedStartAnswers(t *testing.T) {
 // TestFloorOutlivesRestart restarts a member with the data that was saved after its floor was
 // raised. Every key must be promised at least to that floor.
 func TestFloorOutlivesRestart(t *testing.T) {
-	floor := Epoch{Version: 7}
+	floor := protocol.Epoch{Version: 7}
 	c := newSingle(Config{Durable: true}, 0, nil)
 	c.copies.raiseFloor(floor)
-	saved := &contents{Placement: &Placement{
+	saved := &contents{Placement: &protocol.Placement{
 		Revision: 1, Version: 9, Base: []ring.Member{{ID: "a", Weight: 1}}, Next: []ring.Member{{ID: "a", Weight: 1}},
 		Target:  []ring.Member{{ID: "a", Weight: 1}},
-		Members: []MemberInfo{{ID: "a", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1}, Replicas: map[string]int{"": 1},
+		Members: []protocol.MemberInfo{{ID: "a", Incarnation: 1}}, Ring: ring.Params{Hash: ring.HashV1, VNodes: 1},
+		Replicas: map[string]int{"": 1},
 	}}
 	for _, e := range c.env.out {
 		for _, p := range e.(*Persist).Puts {
-			saved.Copies = append(saved.Copies, StoredCopy{Key: p.Key, Meta: p.Meta})
+			saved.Copies = append(saved.Copies, protocol.StoredCopy{Key: p.Key, Meta: p.Meta})
 		}
 	}
 	again := newSingle(Config{Self: "a", Incarnation: 1, Boot: 2, Durable: true}, 0, saved)
-	if got := again.Explain(Key{"list", "k"}).Copy.Promised; got != floor {
+	if got := again.Explain(protocol.Key{Type: "list", Name: "k"}).Copy.Promised; got != floor {
 		t.Errorf("a key without a copy is promised to %v, want %v", got, floor)
 	}
 }
@@ -64,10 +67,11 @@ func TestFloorOutlivesRestart(t *testing.T) {
 func TestOtherIncarnations(t *testing.T) {
 	for inc, want := range map[uint64]bool{1: true, 9: false} {
 		s := newScene(2, func(string) *contents { return nil })
-		s.step("b", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
+		s.step("b", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})})
 		s.queue = nil
-		s.step("b", 0, &Recv{Message{From: "a", To: "b", FromInc: inc, Version: 5,
-			Body: &Prepare{Op: 1, Key: Key{"x", "k"}, Epoch: Epoch{Version: 5, Number: 1, Member: "a"}}}})
+		s.step("b", 0, &Recv{protocol.Message{From: "a", To: "b", FromInc: inc, Version: 5,
+			Body: &protocol.Prepare{Op: 1, Key: protocol.Key{Type: "x", Name: "k"},
+				Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}}}})
 		if got := len(s.queue) > 0; got != want {
 			t.Errorf("incarnation %d of a gets an answer: %t; 1 is listed", inc, got)
 		}
@@ -88,7 +92,7 @@ func TestRunsAreApart(t *testing.T) {
 		if c.Incarnation != 1 {
 			continue // it has forgotten what the earlier one has promised, and begins with other versions
 		}
-		e := env{cfg: c, number: EpochNumber(77, 5)}
+		e := env{cfg: c, number: protocol.EpochNumber(77, 5)}
 		for range 10 {
 			n := e.nextNumber()
 			if o, used := epochs[n]; used {

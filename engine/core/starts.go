@@ -1,5 +1,7 @@
 package core
 
+import "chainmail/engine/protocol"
+
 const (
 	// sweepStarts is the maximum number of activations that the sweep may be starting at once. It
 	// is limited because their messages delay those of callers, here and on the replicas.
@@ -16,19 +18,19 @@ const (
 // startLimiter limits how many activations the sweep may be starting at once. It does not apply to
 // activations that callers trigger.
 type startLimiter struct {
-	fewest  int    // this shard's part of minSweepStarts
-	maximum int    // this shard's part of sweepStarts
-	allowed int    // current limit, between fewest and maximum
-	started int    // activations of this wave that have not committed yet
-	wave    uint64 // incremented when started is reset because activations take too long
-	last    Time   // when the last activation was started
-	ticked  Time
+	fewest  int           // this shard's part of minSweepStarts
+	maximum int           // this shard's part of sweepStarts
+	allowed int           // current limit, between fewest and maximum
+	started int           // activations of this wave that have not committed yet
+	wave    uint64        // incremented when started is reset because activations take too long
+	last    protocol.Time // when the last activation was started
+	ticked  protocol.Time
 }
 
 // adapt adjusts how many activations the sweep may be starting at once: it halves the limit after
 // a late tick, and otherwise raises it by one. If the limit is reached and nothing has been
 // started for startsWait, the slow activations stop counting against it.
-func (l *startLimiter) adapt(now Time) {
+func (l *startLimiter) adapt(now protocol.Time) {
 	if l.ticked != 0 && now-l.ticked > tickLate {
 		l.allowed = max(l.allowed/2, l.fewest)
 	} else {
@@ -53,32 +55,26 @@ func (l *startLimiter) release(a *activation) {
 }
 
 // start activates a key for the sweep, without a call, and sends it the given internal message.
-func (o *owner) start(k Key, method string) {
+func (o *owner) start(k protocol.Key, method string) {
 	s := o.copies.cache.use(k)
 	o.activate(s)
 	s.act.wave = o.starts.wave
 	o.starts.started++
 	o.starts.last = o.env.now
-	o.tell(s.act, method)
+	o.runInternal(s.act, method)
 }
-
-// defaultPeerStarts is the default limit on the activations per second that one peer's messages
-// may start (Limits.Starts). It is about half of the activations that a member can start per
-// second. For comparison, a cluster of three handles about 13,000 writes to new keys per second in
-// total.
-const defaultPeerStarts = 20_000
 
 // remoteStartLimiter is a per-peer rate limiter for the activations that messages from other
 // members start here. It counts in fixed one-second windows.
 type remoteStartLimiter struct {
-	until   Time // end of the current window
+	until   protocol.Time // end of the current window
 	started map[string]int
 	refused uint64
 }
 
 // mayStart reports whether a message from member may start an activation now, and counts the
 // attempt. Each member may start up to maximum activations per second.
-func (g *remoteStartLimiter) mayStart(member string, now Time, maximum int) bool {
+func (g *remoteStartLimiter) mayStart(member string, now protocol.Time, maximum int) bool {
 	if now >= g.until {
 		clear(g.started)
 		g.until = now + 1000*ms

@@ -10,62 +10,67 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/engine/protocol"
+
 	"github.com/google/btree"
 )
 
 // contents is what a store has when a test opens it.
 type contents struct {
-	Placement *Placement
-	Copies    []StoredCopy
+	Placement *protocol.Placement
+	Copies    []protocol.StoredCopy
 }
 
 // testStorage is a Storage that has only the Persists that a test passes to apply. Without them, all
 // changed copies stay pinned in the cache.
 type testStorage struct {
-	copies  map[Key]StoredCopy
-	indexes [][Indexes]*btree.BTreeG[Position] // by shard
+	copies  map[protocol.Key]protocol.StoredCopy
+	indexes [][protocol.Indexes]*btree.BTreeG[protocol.Position] // by shard
 	written []uint64
 	reads   int   // calls of Get, and entries of scans
 	err     error // returned by all reads
 }
 
-func newShards(cfg Config, shards int, now Time, have *contents) []*Core {
-	st := &testStorage{copies: map[Key]StoredCopy{}, written: make([]uint64, shards)}
-	st.indexes = make([][Indexes]*btree.BTreeG[Position], shards)
+func newShards(cfg Config, shards int, now protocol.Time, have *contents) []*Core {
+	st := &testStorage{copies: map[protocol.Key]protocol.StoredCopy{}, written: make([]uint64, shards)}
+	st.indexes = make([][protocol.Indexes]*btree.BTreeG[protocol.Position], shards)
 	for shard := range shards {
-		for x := range Indexes {
-			st.indexes[shard][x] = btree.NewG(16, func(a, b Position) bool { return a.Compare(b) < 0 })
+		for x := range protocol.Indexes {
+			st.indexes[shard][x] = btree.NewG(16, func(a, b protocol.Position) bool { return a.Compare(b) < 0 })
 		}
 	}
 	have = cmp.Or(have, &contents{})
 	for _, c := range have.Copies {
 		st.set(c)
 	}
-	return NewShards(cfg, shards, now, st, Saved{Placement: have.Placement, HasCopies: len(have.Copies) > 0})
+	return NewShards(cfg, shards, now, st, protocol.Saved{Placement: have.Placement, HasCopies: len(have.Copies) > 0})
 }
 
 // newSingle returns a Core that handles all keys.
-func newSingle(cfg Config, now Time, have *contents) *Core { return newShards(cfg, 1, now, have)[0] }
+func newSingle(cfg Config, now protocol.Time, have *contents) *Core {
+	return newShards(cfg, 1, now, have)[0]
+}
 
 func (c *Core) storage() *testStorage { return c.copies.storage.(*testStorage) }
 
 // count returns the number of copies of a Core.
 func (c *Core) count() int { return len(c.Snapshot()) }
 
-func (st *testStorage) set(c StoredCopy) {
-	st.index(st.copies[c.Key], (*btree.BTreeG[Position]).Delete)
-	st.index(c, (*btree.BTreeG[Position]).ReplaceOrInsert)
+func (st *testStorage) set(c protocol.StoredCopy) {
+	st.index(st.copies[c.Key], (*btree.BTreeG[protocol.Position]).Delete)
+	st.index(c, (*btree.BTreeG[protocol.Position]).ReplaceOrInsert)
 	st.copies[c.Key] = c
-	if c.Meta == (CopyMeta{}) {
+	if c.Meta == (protocol.CopyMeta{}) {
 		delete(st.copies, c.Key)
 	}
 }
 
-func (st *testStorage) index(c StoredCopy, change func(*btree.BTreeG[Position], Position) (Position, bool)) {
-	summary := Summarize(c.Meta, c.Changed, NewPages(c.Pages))
-	for x := range Indexes {
-		if at, ok := summary.At(x, uint64(c.Key.Token())); ok && c.Key.Type != MarkType {
-			change(st.indexes[ShardOf(c.Key, len(st.indexes))][x], Position{at, c.Key})
+func (st *testStorage) index(c protocol.StoredCopy,
+	change func(*btree.BTreeG[protocol.Position], protocol.Position) (protocol.Position, bool)) {
+	summary := protocol.Summarize(c.Meta, c.Changed, protocol.NewPages(c.Pages))
+	for x := range protocol.Indexes {
+		if at, ok := summary.At(x, uint64(c.Key.Token())); ok && c.Key.Type != protocol.MarkType {
+			change(st.indexes[protocol.ShardOf(c.Key, len(st.indexes))][x], protocol.Position{At: at, Key: c.Key})
 		}
 	}
 }
@@ -76,9 +81,9 @@ func (st *testStorage) apply(effects []Effect) {
 		if persist, ok := x.(*Persist); ok {
 			for _, p := range persist.Puts {
 				if !p.Full {
-					p.Pages = NewPages(st.copies[p.Key].Pages).merge(p.Pages, p.Removed).All()
+					p.Pages = protocol.NewPages(st.copies[p.Key].Pages).Merge(p.Pages, p.Removed).All()
 				}
-				st.set(StoredCopy{p.Key, p.Meta, p.After.Changed, p.Pages})
+				st.set(protocol.StoredCopy{Key: p.Key, Meta: p.Meta, Changed: p.After.Changed, Pages: p.Pages})
 				st.written[p.Shard] = max(st.written[p.Shard], p.Seq)
 			}
 		}
@@ -89,36 +94,37 @@ func (st *testStorage) Written(shard int) uint64 { return st.written[shard] }
 
 func (st *testStorage) Unindexed(string, string) int { return 0 }
 
-func (st *testStorage) Get(k Key) (StoredCopy, error) {
+func (st *testStorage) Get(k protocol.Key) (protocol.StoredCopy, error) {
 	st.reads++
 	c := st.copies[k]
 	c.Key = k
 	return c, st.err
 }
 
-func (st *testStorage) Scan(shard int, x Index, from Position, to uint64, visit func(*Entry) bool) error {
-	st.indexes[shard][x].AscendGreaterOrEqual(from, func(p Position) bool {
+func (st *testStorage) Scan(shard int, x protocol.Index, from protocol.Position, to uint64, visit func(*protocol.Entry) bool) error {
+	st.indexes[shard][x].AscendGreaterOrEqual(from, func(p protocol.Position) bool {
 		st.reads++
 		c := st.copies[p.Key]
-		large := Summarize(c.Meta, c.Changed, NewPages(c.Pages)).Large
-		return st.err == nil && p.At <= to && visit(&Entry{p, c.Meta, c.Changed, large, storedPages(c.Pages)})
+		large := protocol.Summarize(c.Meta, c.Changed, protocol.NewPages(c.Pages)).Large
+		return st.err == nil && p.At <= to && visit(&protocol.Entry{Position: p, Meta: c.Meta, Changed: c.Changed,
+			Large: large, Copy: storedPages(c.Pages)})
 	})
 	return st.err
 }
 
-func (st *testStorage) ScanBackward(shard int, x Index, from, before Position, visit func(Position) bool) error {
-	st.indexes[shard][x].DescendLessOrEqual(before, func(p Position) bool {
+func (st *testStorage) ScanBackward(shard int, x protocol.Index, from, before protocol.Position, visit func(protocol.Position) bool) error {
+	st.indexes[shard][x].DescendLessOrEqual(before, func(p protocol.Position) bool {
 		return p == before || p.Compare(from) >= 0 && visit(p)
 	})
 	return st.err
 }
 
-type storedPages []Page
+type storedPages []protocol.Page
 
 var errChecksum = errors.New("a page does not match its checksum")
 
-func (ps storedPages) ReadPages() ([]Page, error) {
-	if !SoundPages(ps) {
+func (ps storedPages) ReadPages() ([]protocol.Page, error) {
+	if !protocol.SoundPages(ps) {
 		return nil, errChecksum
 	}
 	return ps, nil
@@ -126,19 +132,21 @@ func (ps storedPages) ReadPages() ([]Page, error) {
 
 // manyCopies returns n copies with a state.
 func manyCopies(n int) *contents {
-	e, out := Epoch{Version: 5, Number: 1, Member: "a"}, &contents{}
+	e, out := protocol.Epoch{Version: 5, Number: 1, Member: "a"}, &contents{}
 	for i := range n {
-		out.Copies = append(out.Copies, stored(Key{"t", fmt.Sprint("k", i)}, CopyMeta{e, Stamp{e, 1}}))
+		out.Copies = append(out.Copies, stored(protocol.Key{Type: "t", Name: fmt.Sprint("k", i)},
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}}))
 	}
 	return out
 }
 
 // largeCopies returns n copies with one page of size bytes.
 func largeCopies(n, size int) *contents {
-	at, data, out := Stamp{Epoch{5, 1, "a"}, 1}, make([]byte, size), &contents{}
-	pages := []Page{{"v", at, PageSum("v", data), data}}
+	at, data, out := protocol.Stamp{Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}, Seq: 1}, make([]byte, size), &contents{}
+	pages := []protocol.Page{{Name: "v", Stamp: at, Sum: protocol.PageSum("v", data), Data: data}}
 	for i := range n {
-		out.Copies = append(out.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+		out.Copies = append(out.Copies, protocol.StoredCopy{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)},
+			Meta: protocol.CopyMeta{Promised: at.Epoch, Stamp: at}, Pages: pages})
 	}
 	return out
 }
@@ -150,12 +158,13 @@ func TestScansSeeUnwrittenChanges(t *testing.T) {
 	c, current := newSingle(Config{Sizes: Sizes{CacheEntries: 1}}, 0, nil), newSingle(Config{}, 0, nil).storage()
 	var unwritten []Effect
 	for i := range uint64(3000) {
-		s, at := c.copies.slot(Key{"t", fmt.Sprint(r.IntN(40))}), Stamp{Epoch{1, i + 1, "a"}, 1}
-		var pages []Page
-		for _, name := range []string{ActivePage, DuePage, RequestPrefix, "p", "q"} {
-			data := append(make([]byte, 7+r.IntN(8)/7*maxInlineBytes), byte(r.IntN(4)))
+		s, at := c.copies.slot(protocol.Key{Type: "t", Name: fmt.Sprint(r.IntN(40))}),
+			protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Number: i + 1, Member: "a"}, Seq: 1}
+		var pages []protocol.Page
+		for _, name := range []string{protocol.ActivePage, protocol.DuePage, protocol.RequestPrefix, "p", "q"} {
+			data := append(make([]byte, 7+r.IntN(8)/7*protocol.MaxInlineBytes), byte(r.IntN(4)))
 			if r.IntN(3) == 0 {
-				pages = append(pages, Page{name, at, PageSum(name, data), data})
+				pages = append(pages, protocol.Page{Name: name, Stamp: at, Sum: protocol.PageSum(name, data), Data: data})
 			}
 		}
 		switch r.IntN(4) {
@@ -166,24 +175,24 @@ func TestScansSeeUnwrittenChanges(t *testing.T) {
 		default:
 			c.copies.install(s, at.Epoch, at, pages)
 		}
-		out := c.Step(Time(i), &Tick{}, nil)
+		out := c.Step(protocol.Time(i), &Tick{}, nil)
 		current.apply(out)
 		unwritten = append(unwritten, out...)
 		n := r.IntN(len(unwritten)+1) * (r.IntN(8) / 7)
 		c.storage().apply(unwritten[:n])
 		unwritten = unwritten[n:]
 
-		x := Index(r.IntN(int(Indexes)))
-		from, to := Position{At: r.Uint64N(2) * r.Uint64() >> r.IntN(64)}, r.Uint64()>>r.IntN(64)|-r.Uint64N(2)
-		var got, want []Position
-		c.copies.scan(x, from, to, func(e *Entry) bool { got = append(got, e.Position); return true })
-		current.Scan(0, x, from, to, func(e *Entry) bool { want = append(want, e.Position); return true })
+		x := protocol.Index(r.IntN(int(protocol.Indexes)))
+		from, to := protocol.Position{At: r.Uint64N(2) * r.Uint64() >> r.IntN(64)}, r.Uint64()>>r.IntN(64)|-r.Uint64N(2)
+		var got, want []protocol.Position
+		c.copies.scan(x, from, to, func(e *protocol.Entry) bool { got = append(got, e.Position); return true })
+		current.Scan(0, x, from, to, func(e *protocol.Entry) bool { want = append(want, e.Position); return true })
 		if !slices.Equal(got, want) {
 			t.Fatalf("change %d: index %d from %x to %x: got %v, want %v", i, x, from.At, to, got, want)
 		}
 		if last := len(want) - 1; last >= 0 {
 			got = nil
-			c.copies.scanBackward(x, want[0], want[last], func(p Position) bool { got = append(got, p); return true })
+			c.copies.scanBackward(x, want[0], want[last], func(p protocol.Position) bool { got = append(got, p); return true })
 			slices.Reverse(got)
 			if !slices.Equal(got, want[:last]) {
 				t.Fatalf("change %d: index %d backward: got %v, want %v", i, x, got, want[:last])
@@ -201,33 +210,33 @@ func TestScansSeeUnwrittenChanges(t *testing.T) {
 func TestCacheStaysWithinBudget(t *testing.T) {
 	const budget, keys = 64 << 10, 1000
 	s := newScene(1, func(string) *contents { return nil })
-	s.step("a", 0, &SetLimits{Limits{CacheBytes: budget}})
-	hot, ended := Key{"t", "hot"}, map[Key]string{}
+	s.step("a", 0, &SetLimits{protocol.Limits{CacheBytes: budget}})
+	hot, ended := protocol.Key{Type: "t", Name: "hot"}, map[protocol.Key]string{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
+		case *protocol.Execute:
 			old, _ := x.State.Data("v")
-			changes := []Change{{Name: "v", Data: append(slices.Clip(old), 1)}}
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Changes: changes})
-		case *Ended:
+			changes := []protocol.Change{{Name: "v", Data: append(slices.Clip(old), 1)}}
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Changes: changes})
+		case *protocol.Ended:
 			ended[x.Key] = x.Reason
 		}
 	}
-	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "a", "a", "", nil)})
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", nil)})
 	for i := range uint64(2 * keys) {
-		for j, k := range []Key{hot, {"t", fmt.Sprint(i % keys)}} {
-			s.step("a", s.now, &Call{ID: 2*i + uint64(j) + 1, Request: Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
+		for j, k := range []protocol.Key{hot, {Type: "t", Name: fmt.Sprint(i % keys)}} {
+			s.step("a", s.now, &Call{ID: 2*i + uint64(j) + 1, Request: protocol.Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
 			s.deliver()
 		}
 		if got := s.cores["a"].Stats().CacheBytes; got > budget+budget/8 {
 			t.Fatalf("after %d keys the cache has %d bytes, want about %d", i, got, budget)
 		}
 	}
-	if ended[hot] != "" || ended[Key{"t", "0"}] != "evicted" {
-		t.Errorf("the hot key has ended as %q, and a cold one as %q", ended[hot], ended[Key{"t", "0"}])
+	if ended[hot] != "" || ended[protocol.Key{Type: "t", Name: "0"}] != "evicted" {
+		t.Errorf("the hot key has ended as %q, and a cold one as %q", ended[hot], ended[protocol.Key{Type: "t", Name: "0"}])
 	}
 	for i := range keys {
-		if _, pages := s.cores["a"].State(Key{"t", fmt.Sprint(i)}); len(pages) != 1 || len(pages[0].Data) != 2 {
+		if _, pages := s.cores["a"].State(protocol.Key{Type: "t", Name: fmt.Sprint(i)}); len(pages) != 1 || len(pages[0].Data) != 2 {
 			t.Fatalf("key %d has %v, want two writes", i, pages)
 		}
 	}
@@ -238,22 +247,23 @@ func TestCacheStaysWithinBudget(t *testing.T) {
 func TestMissDoesNotBlock(t *testing.T) {
 	s := newScene(2, func(string) *contents { return nil })
 	b := s.cores["b"]
-	b.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})}, nil)
-	cold, warm, e := Key{"t", "cold"}, Key{"t", "warm"}, Epoch{5, 1, "a"}
+	b.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})}, nil)
+	cold, warm, e := protocol.Key{Type: "t", Name: "cold"}, protocol.Key{Type: "t", Name: "warm"},
+		protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	b.copies.slot(warm)
 	var answered []uint64
 	step := func(in Input) {
 		for _, x := range b.Step(0, in, nil) {
 			if m, ok := x.(*Send); ok {
-				answered = append(answered, m.Msg.Body.(*Confirmed).Op)
+				answered = append(answered, m.Msg.Body.(*protocol.Confirmed).Op)
 			}
 		}
 	}
 	reads := b.storage().reads
-	for op, k := range []Key{cold, warm, cold} {
-		step(&Recv{Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &Confirm{Op: uint64(op), Key: k, Epoch: e}}})
+	for op, k := range []protocol.Key{cold, warm, cold} {
+		step(&Recv{protocol.Message{From: "a", To: "b", FromInc: 1, Version: 5, Body: &protocol.Confirm{Op: uint64(op), Key: k, Epoch: e}}})
 	}
-	step(&Loaded{Copy: StoredCopy{Key: cold}})
+	step(&Loaded{Copy: protocol.StoredCopy{Key: cold}})
 	if want := []uint64{1, 0, 2}; !slices.Equal(answered, want) || b.storage().reads != reads {
 		t.Errorf("got the answers %v after %d reads by the Core, want %v after none", answered, b.storage().reads-reads, want)
 	}
@@ -263,10 +273,10 @@ func TestMissDoesNotBlock(t *testing.T) {
 // a transfer leaves no copies in its cache.
 func TestIdleReadsNothing(t *testing.T) {
 	s := newScene(3, func(id string) *contents { return manyCopies(map[string]int{"a": 5000, "b": 5000}[id]) })
-	s.run(10_000*ms, map[Time]*Placement{
-		0:         s.placement(1, 6, 6, Copy, "ab", "abc", "", map[string]int{"": 3}),
-		4000 * ms: s.placement(2, 7, 6, Switch, "ab", "abc", "", map[string]int{"": 3}),
-		6000 * ms: s.placement(3, 8, 0, Stable, "abc", "abc", "", map[string]int{"": 3}),
+	s.run(10_000*ms, map[protocol.Time]*protocol.Placement{
+		0:         s.placement(1, 6, 6, protocol.Copy, "ab", "abc", "", map[string]int{"": 3}),
+		4000 * ms: s.placement(2, 7, 6, protocol.Switch, "ab", "abc", "", map[string]int{"": 3}),
+		6000 * ms: s.placement(3, 8, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3}),
 	})
 	for _, c := range s.cores {
 		c.storage().reads = 0
@@ -282,19 +292,22 @@ func TestIdleReadsNothing(t *testing.T) {
 // TestDueKeyIsActivated checks that a key with a DuePage has no activation until its time.
 func TestDueKeyIsActivated(t *testing.T) {
 	const due = 20_000 * ms
-	at, data := Stamp{Epoch{5, 1, "a"}, 1}, binary.BigEndian.AppendUint64(nil, uint64(due))
+	at, data := protocol.Stamp{Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}, Seq: 1},
+		binary.BigEndian.AppendUint64(nil, uint64(due))
 	s := newScene(3, func(string) *contents {
-		pages := []Page{{DuePage, at, PageSum(DuePage, data), data}}
-		return &contents{Copies: []StoredCopy{{Key: Key{"t", "k"}, Meta: CopyMeta{at.Epoch, at}, Pages: pages}}}
+		pages := []protocol.Page{{Name: protocol.DuePage, Stamp: at, Sum: protocol.PageSum(protocol.DuePage, data), Data: data}}
+		return &contents{Copies: []protocol.StoredCopy{{Key: protocol.Key{Type: "t", Name: "k"},
+			Meta: protocol.CopyMeta{Promised: at.Epoch, Stamp: at}, Pages: pages}}}
 	})
-	var woken []Time
+	var woken []protocol.Time
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok && x.Method == DueMethod {
+		if x, ok := x.(*protocol.Execute); ok && x.Method == protocol.DueMethod {
 			woken = append(woken, s.now)
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq})
 		}
 	}
-	s.run(due+dueAgain+1000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	s.run(due+dueAgain+1000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc",
+		"abc", "", map[string]int{"": 3})})
 	if len(woken) != 2 || woken[0] < due || woken[0] > due+50*ms {
 		t.Errorf("got DueMethod at %v, want it right after %v, and once more because the key stays due", woken, due)
 	}
@@ -307,7 +320,7 @@ func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
 	held := largeCopies(keys, size)
 	s, peak := newScene(2, func(string) *contents { return held }), 0
 	s.on = func(id string, _ Effect) { peak = max(peak, s.cores[id].copies.cache.bytes) }
-	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "b", "b", "", map[string]int{"": 1})})
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})})
 	if left := s.cores["a"].count(); left > 0 || peak > 2*maxOfferedBytes {
 		t.Errorf("got %d copies left and a peak of %d bytes in a cache, want 0 and at most %d", left, peak, 2*maxOfferedBytes)
 	}
@@ -318,8 +331,8 @@ func TestRepairOffersOnlyWhatDiffers(t *testing.T) {
 	const keys, lacking = 5000, 3
 	s := newScene(3, func(id string) *contents { return manyCopies(keys - map[string]int{"c": lacking}[id]) })
 	counts := s.countMessages()
-	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
-	if got, offered := s.cores["c"].count(), counts[KindOffer]; got != keys || offered > keys/5 {
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if got, offered := s.cores["c"].count(), counts[protocol.KindOffer]; got != keys || offered > keys/5 {
 		t.Errorf("got %d copies on c after %d offers, want %d after at most %d", got, offered, keys, keys/5)
 	}
 }
@@ -327,8 +340,8 @@ func TestRepairOffersOnlyWhatDiffers(t *testing.T) {
 // TestRepairWithoutComparison checks that copies are offered if their comparison gets no answer.
 func TestRepairWithoutComparison(t *testing.T) {
 	s := newScene(3, func(id string) *contents { return manyCopies(map[string]int{"a": 10, "b": 10}[id]) })
-	s.drop = func(m Message) bool { return m.Body.Kind() == KindCompared }
-	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindCompared }
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
 	if got := s.cores["c"].count(); got != 10 {
 		t.Errorf("got %d copies on c, want 10", got)
 	}
@@ -336,21 +349,22 @@ func TestRepairWithoutComparison(t *testing.T) {
 
 // TestFailedReadStopsTheCore lets each kind of read fail. Nothing may be sent on the basis of such a read.
 func TestFailedReadStopsTheCore(t *testing.T) {
-	k, failure := Key{"t", "k1"}, errors.New("input/output error")
-	for name, body := range map[string]Body{
-		"prepare":     &Prepare{Key: k, Epoch: Epoch{5, 2, "b"}},
-		"range pull":  &Pull{Session: 2, Mode: PullCopy},
-		"bulk pull":   &Pull{Session: 2, Mode: PullCopy, Ranges: []TokenRange{{0, lastToken}}, Replicas: 2, NextReplicas: 2},
-		"single pull": &Pull{Session: 2, Mode: PullCopy, One: true, Key: k},
-		"fetch":       &Fetch{Keys: []Key{k}},
-		"offer":       &Offer{Entries: []SentCopy{{Key: k}}},
-		"compare":     &Compare{Digests: []Digest{{To: lastToken}}},
-		"GC poll":     &Empty{Copies: []SentCopy{{Key: k}}},
+	k, failure := protocol.Key{Type: "t", Name: "k1"}, errors.New("input/output error")
+	for name, body := range map[string]protocol.Body{
+		"prepare":    &protocol.Prepare{Key: k, Epoch: protocol.Epoch{Version: 5, Number: 2, Member: "b"}},
+		"range pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy},
+		"bulk pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy,
+			Ranges: []protocol.TokenRange{{First: 0, Last: lastToken}}, Replicas: 2, NextReplicas: 2},
+		"single pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy, One: true, Key: k},
+		"fetch":       &protocol.Fetch{Keys: []protocol.Key{k}},
+		"offer":       &protocol.Offer{Entries: []protocol.SentCopy{{Key: k}}},
+		"compare":     &protocol.Compare{Digests: []protocol.Digest{{To: lastToken}}},
+		"GC poll":     &protocol.Empty{Copies: []protocol.SentCopy{{Key: k}}},
 	} {
 		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, manyCopies(3))
 		a.Step(0, &PlacementChanged{Placement: joinOfB(0)}, nil)
 		a.storage().err = failure
-		out := a.Step(0, &Recv{Message{From: "b", To: "a", FromInc: 1, Version: 2, Body: body}}, nil)
+		out := a.Step(0, &Recv{protocol.Message{From: "b", To: "a", FromInc: 1, Version: 2, Body: body}}, nil)
 		out = a.Step(0, &Tick{}, out)
 		if failed, _ := out[0].(*ReadFailed); len(out) != 1 || failed == nil || failed.Err != failure {
 			t.Errorf("%s: got %#v, want only ReadFailed", name, out)
@@ -362,16 +376,17 @@ func TestFailedReadStopsTheCore(t *testing.T) {
 // deleted, but cannot grow.
 func TestFullDiskRefusesGrowth(t *testing.T) {
 	s, call := forgetScene()
-	old, fresh := Key{"t", "old"}, Key{"t", "fresh"}
+	old, fresh := protocol.Key{Type: "t", Name: "old"}, protocol.Key{Type: "t", Name: "fresh"}
 	call(old, "set")
 	for _, id := range s.ids {
 		s.step(id, s.now, &ReachChanged{Reach{Full: s.ids}})
 	}
 	for _, x := range []struct {
-		key    Key
+		key    protocol.Key
 		method string
-		want   Code
-	}{{fresh, "set", CodeOverloaded}, {old, "get", CodeOK}, {old, "set", CodeOK}, {old, "delete", CodeOK}, {old, "set", CodeOverloaded}} {
+		want   protocol.Code
+	}{{fresh, "set", protocol.CodeOverloaded}, {old, "get", protocol.CodeOK}, {old, "set", protocol.CodeOK},
+		{old, "delete", protocol.CodeOK}, {old, "set", protocol.CodeOverloaded}} {
 		if got := call(x.key, x.method); got != x.want {
 			t.Errorf("%s of %s: got %s, want %s", x.method, x.key, got, x.want)
 		}
@@ -380,9 +395,11 @@ func TestFullDiskRefusesGrowth(t *testing.T) {
 
 // A full disk refuses a new call with an idempotency key, but stores the outcome of an earlier one.
 func TestFullDiskRefusesIdempotencyKeys(t *testing.T) {
-	for method, want := range map[string]Code{CallMethod: CodeOverloaded, FetchMethod: CodeOK} {
-		e := Execute{Request: Request{Key: Key{CallType, "k"}, Method: method}, fullReplica: "c", maxNameBytes: 100}
-		if got := e.Check([]Change{{Name: "page", Data: []byte{1}}}); got.Code != want {
+	for method, want := range map[string]protocol.Code{protocol.CallMethod: protocol.CodeOverloaded,
+		protocol.FetchMethod: protocol.CodeOK} {
+		e := protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: protocol.CallType, Name: "k"},
+			Method: method}, FullReplica: "c", MaxNameBytes: 100}
+		if got := e.Check([]protocol.Change{{Name: "page", Data: []byte{1}}}); got.Code != want {
 			t.Errorf("%s: got %s, want %s", method, got.Code, want)
 		}
 	}
@@ -392,14 +409,14 @@ func TestFullDiskRefusesIdempotencyKeys(t *testing.T) {
 // repairs must not pin them all in the cache, and the replica must get them when it answers again.
 func TestRepairsStayWithinTheBudget(t *testing.T) {
 	const keys = 5 * maxOffers
-	s := missedAtC(Key{}, 2000*ms)
-	v := s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})
-	s.run(100*ms, map[Time]*Placement{0: v})
+	s := missedAtC(protocol.Key{}, 2000*ms)
+	v := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: v})
 	a := s.cores["a"]
 	for i, called := 0, uint64(0); called < keys; i++ {
-		if k := (Key{"t", fmt.Sprint(i)}); a.Explain(k).Owner == "a" {
+		if k := (protocol.Key{Type: "t", Name: fmt.Sprint(i)}); a.Explain(k).Owner == "a" {
 			called++
-			s.step("a", s.now, &Call{ID: called, Request: Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
+			s.step("a", s.now, &Call{ID: called, Request: protocol.Request{Key: k, Method: "add"}, Deadline: s.now + 1000*ms})
 			s.deliver()
 		}
 	}
@@ -418,11 +435,12 @@ func TestLoadsAreBounded(t *testing.T) {
 	const queued = 100
 	s := newScene(1, func(string) *contents { return nil })
 	a, loads := s.cores["a"], 0
-	a.Step(0, &SetLimits{Limits{Queued: queued}}, nil)
-	a.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "a", "a", "", nil)}, nil)
+	a.Step(0, &SetLimits{protocol.Limits{Queued: queued}}, nil)
+	a.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", nil)}, nil)
 	for i := range 2 * maxParked {
-		now := Time(i) * ms
-		call := &Call{ID: uint64(i + 1), Request: Request{Key: Key{"t", fmt.Sprint(i)}, Method: "add"}, Deadline: now + 10*ms}
+		now := protocol.Time(i) * ms
+		call := &Call{ID: uint64(i + 1), Request: protocol.Request{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)},
+			Method: "add"}, Deadline: now + 10*ms}
 		for _, x := range a.Step(now, call, nil) {
 			if _, ok := x.(*Load); ok {
 				loads++
@@ -438,36 +456,37 @@ func TestLoadsAreBounded(t *testing.T) {
 // first key fails, so that key stays due. It must not have to wait until the backlog is gone.
 func TestDueKeyIsRetriedDuringBacklog(t *testing.T) {
 	const keys, perSecond = 16_000, 2000
-	at, held := Stamp{Epoch{5, 1, "a"}, 1}, &contents{}
+	at, held := protocol.Stamp{Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}, Seq: 1}, &contents{}
 	for i := range keys {
-		data := binary.BigEndian.AppendUint64(nil, uint64(Time(i+1)*1000*ms/perSecond))
-		pages := []Page{{DuePage, at, PageSum(DuePage, data), data}}
-		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+		data := binary.BigEndian.AppendUint64(nil, uint64(protocol.Time(i+1)*1000*ms/perSecond))
+		pages := []protocol.Page{{Name: protocol.DuePage, Stamp: at, Sum: protocol.PageSum(protocol.DuePage, data), Data: data}}
+		held.Copies = append(held.Copies, protocol.StoredCopy{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)},
+			Meta: protocol.CopyMeta{Promised: at.Epoch, Stamp: at}, Pages: pages})
 	}
 	s, attempts, fired := newScene(1, func(string) *contents { return held }), 0, 0
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok {
-			done := &Executed{Activation: x.Activation, Seq: x.Seq, Stop: true}
+		if x, ok := x.(*protocol.Execute); ok {
+			done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Stop: true}
 			if x.Key.Name == "0" {
 				attempts++
 			} else {
-				fired, done.Changes = fired+1, []Change{{Name: DuePage, Delete: true}}
+				fired, done.Changes = fired+1, []protocol.Change{{Name: protocol.DuePage, Delete: true}}
 			}
 			s.step(id, s.now, done)
 		}
 	}
-	s.run(keys/perSecond*1000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "a", "a", "", nil)})
+	s.run(keys/perSecond*1000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "a", "a", "", nil)})
 	if attempts < 3 || fired < keys/2 || fired > keys*9/10 {
 		t.Errorf("got %d attempts for the first key and %d other keys fired, want at least 3 and a backlog", attempts, fired)
 	}
 }
 
 // countMessages makes the scene count the entries of Offers, and the other messages, by kind.
-func (s *scene) countMessages() map[Kind]int {
-	counts := map[Kind]int{}
-	s.drop = func(m Message) bool {
-		if b, ok := m.Body.(*Offer); ok {
-			counts[KindOffer] += len(b.Entries)
+func (s *scene) countMessages() map[protocol.Kind]int {
+	counts := map[protocol.Kind]int{}
+	s.drop = func(m protocol.Message) bool {
+		if b, ok := m.Body.(*protocol.Offer); ok {
+			counts[protocol.KindOffer] += len(b.Entries)
 		} else {
 			counts[m.Body.Kind()]++
 		}
@@ -482,8 +501,8 @@ func TestOutageDuringCopyCostsLittle(t *testing.T) {
 	const keys = 2000
 	for i, id := range map[int]string{2: "c", 3: "d"} {
 		s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": keys, "b": keys, "c": keys}[id]) })
-		at := func(revision, marked uint64) *Placement {
-			v := s.placement(revision, 6, 6, Copy, "abc", "abcd", "", map[string]int{"": 3})
+		at := func(revision, marked uint64) *protocol.Placement {
+			v := s.placement(revision, 6, 6, protocol.Copy, "abc", "abcd", "", map[string]int{"": 3})
 			v.Members[i].Marked = marked
 			return v
 		}
@@ -493,9 +512,9 @@ func TestOutageDuringCopyCostsLittle(t *testing.T) {
 				clear(counts)
 			}
 		}
-		s.run(6000*ms, map[Time]*Placement{0: at(1, 0), 3000 * ms: at(2, 2)})
-		if compared := counts[KindCompare] > 0; compared != (id == "c") || counts[KindOffer] > 0 {
-			t.Errorf("outage of %s: got %d Compares and %d offers", id, counts[KindCompare], counts[KindOffer])
+		s.run(6000*ms, map[protocol.Time]*protocol.Placement{0: at(1, 0), 3000 * ms: at(2, 2)})
+		if compared := counts[protocol.KindCompare] > 0; compared != (id == "c") || counts[protocol.KindOffer] > 0 {
+			t.Errorf("outage of %s: got %d Compares and %d offers", id, counts[protocol.KindCompare], counts[protocol.KindOffer])
 		}
 	}
 }
@@ -505,24 +524,25 @@ func TestOutageDuringCopyCostsLittle(t *testing.T) {
 func TestReplacementKeepsCopies(t *testing.T) {
 	for _, oneChange := range []bool{true, false} {
 		s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": 500, "b": 500, "c": 500}[id]) })
-		at := func(version, began uint64, stage Stage, base, next string) *Placement {
+		at := func(version, began uint64, stage protocol.Stage, base, next string) *protocol.Placement {
 			v := s.placement(version, version, began, stage, base, next, "", map[string]int{"": 3})
-			v.Target = s.placement(0, 0, 0, Stable, "abd", "abd", "", nil).Base
+			v.Target = s.placement(0, 0, 0, protocol.Stable, "abd", "abd", "", nil).Base
 			v.ChangeBegan = 6
 			return v
 		}
-		second := at(9, 9, Copy, "abcd", "abd")
+		second := at(9, 9, protocol.Copy, "abcd", "abd")
 		if !oneChange {
 			second.ChangeBegan = 9 // version 8 was stable
 		}
 		sent := 0
-		s.drop = func(m Message) bool {
-			if b, ok := m.Body.(*Pulled); ok && m.To == "a" {
+		s.drop = func(m protocol.Message) bool {
+			if b, ok := m.Body.(*protocol.Pulled); ok && m.To == "a" {
 				sent += len(b.Entries)
 			}
 			return false
 		}
-		s.run(3000*ms, map[Time]*Placement{0: at(6, 6, Copy, "abc", "abcd"), 1000 * ms: at(7, 6, Switch, "abc", "abcd"), 2000 * ms: second})
+		s.run(3000*ms, map[protocol.Time]*protocol.Placement{0: at(6, 6, protocol.Copy, "abc", "abcd"),
+			1000 * ms: at(7, 6, protocol.Switch, "abc", "abcd"), 2000 * ms: second})
 		if a := s.cores["a"]; a.count() != 500 || oneChange != (sent == 0) {
 			t.Errorf("one change: %t; a has %d copies, and was sent %d", oneChange, a.count(), sent)
 		}
@@ -535,7 +555,7 @@ func TestThrottleSlowsPulls(t *testing.T) {
 	held := largeCopies(keys, size)
 	s := newScene(2, func(id string) *contents { return map[string]*contents{"a": held}[id] })
 	s.step("b", 0, &Throttle{On: true})
-	s.run(3000*ms, map[Time]*Placement{0: s.placement(1, 6, 6, Copy, "a", "ab", "", map[string]int{"": 2})})
+	s.run(3000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 6, 6, protocol.Copy, "a", "ab", "", map[string]int{"": 2})})
 	if got := s.cores["b"].count() * size; got < 2*throttledBytesPerSecond || got > 5*throttledBytesPerSecond {
 		t.Errorf("got %d bytes in 3 s, want about %d a second", got, throttledBytesPerSecond)
 	}
@@ -550,21 +570,21 @@ func TestThrottleSlowsPulls(t *testing.T) {
 func TestSlowComparisonIsAwaited(t *testing.T) {
 	const keys, delay = 5000, pullTimeout * 3 / 2
 	s := newScene(2, func(string) *contents { return manyCopies(keys) })
-	counts, late := s.countMessages(), map[Time][]Message{}
+	counts, late := s.countMessages(), map[protocol.Time][]protocol.Message{}
 	count := s.drop
-	s.drop = func(m Message) bool {
-		if m.Body.Kind() == KindCompared {
+	s.drop = func(m protocol.Message) bool {
+		if m.Body.Kind() == protocol.KindCompared {
 			late[s.now+delay] = append(late[s.now+delay], m)
 		}
-		return count(m) || m.Body.Kind() == KindCompared
+		return count(m) || m.Body.Kind() == protocol.KindCompared
 	}
 	s.each = func() {
 		for _, m := range late[s.now] {
 			s.step(m.To, s.now, &Recv{m})
 		}
 	}
-	s.run(20_000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
-	if swept := s.cores["a"].Stats().Swept; !swept || counts[KindOffer] > keys/2 {
-		t.Errorf("got %d offers and swept %t, want at most %d and true", counts[KindOffer], swept, keys/2)
+	s.run(20_000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})})
+	if swept := s.cores["a"].Stats().Swept; !swept || counts[protocol.KindOffer] > keys/2 {
+		t.Errorf("got %d offers and swept %t, want at most %d and true", counts[protocol.KindOffer], swept, keys/2)
 	}
 }

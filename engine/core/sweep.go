@@ -3,6 +3,7 @@ package core
 import (
 	"time"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -14,7 +15,7 @@ const (
 	lookupsPerVisit = 8
 	sweepEvery      = 5 * time.Second
 	offerEntries    = 128
-	offerBytes      = 256 << 10
+	offerBytes      = protocol.MaxTransferBytes
 	// offerInterval is the interval at which an unacknowledged copy is offered again. It is also
 	// the timeout of an Offer, which doubles up to maxOfferTimeout while the recipient does not
 	// answer.
@@ -26,7 +27,7 @@ const (
 	maxOffers       = 1024
 	maxOfferedBytes = 16 << 20
 	repairHeadroom  = 2
-	purgeAfter      = MaxRetryAge + 3*time.Second
+	purgeAfter      = protocol.MaxRetryAge + 3*time.Second
 )
 
 // sweep does the background work that the copies and the placement call for:
@@ -46,17 +47,17 @@ type sweep struct {
 	replica  *replica
 
 	background, due, expired, pending pass
-	nextExpiry                        Time // see expiryPause
-	drained                           bool // see Drain
+	nextExpiry                        protocol.Time // see expiryPause
+	drained                           bool          // see Drain
 
 	// The scan of the copies:
 	comparison  comparison
 	next        ring.Token
-	swept       bool  // it has ended
-	again       Time  // when it is repeated if work is left
-	orphans     int   // orphans found so far
-	lastOrphans int   // orphans found by the last complete scan
-	sample      []Key // a sample of the orphans, for Core.Left
+	swept       bool           // it has ended
+	again       protocol.Time  // when it is repeated if work is left
+	orphans     int            // orphans found so far
+	lastOrphans int            // orphans found by the last complete scan
+	sample      []protocol.Key // a sample of the orphans, for Core.Left
 }
 
 // restartPasses restarts the scans for keys that need an activation without a call, because keys
@@ -82,10 +83,10 @@ func (w *sweep) rescan() {
 // urgent handovers and repairs are started.
 func (w *sweep) tick(busy bool) {
 	now := w.env.now
-	every := Time(w.env.cfg.SweepEvery)
+	every := protocol.Time(w.env.cfg.SweepEvery)
 	w.owner.starts.adapt(now)
 	if w.background.isDue(now) {
-		w.background.advance(w.copies, Background, lastAt, every, w.startBackground)
+		w.background.advance(w.copies, protocol.Background, lastAt, every, w.startBackground)
 	}
 	if w.due.isDue(now) {
 		w.scanDue()
@@ -94,7 +95,7 @@ func (w *sweep) tick(busy bool) {
 		w.scanExpired()
 	}
 	if w.pending.isDue(now) {
-		w.pending.advance(w.copies, Pending, lastAt, resumeInterval, w.resumeDelivery)
+		w.pending.advance(w.copies, protocol.Pending, lastAt, resumeInterval, w.resumeDelivery)
 	}
 	if w.needsRescan() {
 		w.rescan()
@@ -121,14 +122,14 @@ func (w *sweep) needsRescan() bool {
 }
 
 // canRun reports whether this member owns a key, and a quorum of its replicas is up.
-func (w *sweep) canRun(k Key) bool {
+func (w *sweep) canRun(k protocol.Key) bool {
 	p := w.cluster.placeKey(k.Token(), k)
 	return p.owner == w.env.cfg.Self && w.cluster.quorum(p, W, w.cluster.mayAnswer)
 }
 
 // start activates a key for background work, and reports whether it did. It does not if too many
 // activations are starting or the member's queues are full.
-func (w *sweep) start(k Key, method string) bool {
+func (w *sweep) start(k protocol.Key, method string) bool {
 	if !w.owner.starts.hasCapacity() || !w.env.total.below(w.env.cfg.Limits.Queued) {
 		return false
 	}
@@ -138,12 +139,12 @@ func (w *sweep) start(k Key, method string) bool {
 
 // startBackground activates a key that has background work, if this member owns it and it is not
 // running. It reports false if the scan must try the key again later.
-func (w *sweep) startBackground(e *Entry) bool {
+func (w *sweep) startBackground(e *protocol.Entry) bool {
 	isRunning := w.owner.activationOf(e.Key) != nil
 	if isRunning || w.drained || !w.canRun(e.Key) {
 		return true
 	}
-	return w.start(e.Key, TouchMethod)
+	return w.start(e.Key, protocol.TouchMethod)
 }
 
 // urgent reports whether handovers and repairs must go on even while this member is busy: other
@@ -188,7 +189,7 @@ const maxSampledOrphans = 16
 // sweepCopy hands over or drops a copy that no longer belongs on this member, or offers one that
 // stays to the replicas that may lack it. It reports whether the scan may go on to offer more
 // copies.
-func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
+func (w *sweep) sweepCopy(e *protocol.Entry, p *placed) bool {
 	if p.stays {
 		if w.handover.needsRepair(e.Meta.Stamp, p) {
 			s := w.copies.slotOf(e)
@@ -214,26 +215,26 @@ func (w *sweep) sweepCopy(e *Entry, p *placed) bool {
 
 // offered handles an Offer of copies that another member hands over or repairs. Like a write, a
 // copy is installed only if it is newer than the local one and its epoch is not below the promise.
-func (w *sweep) offered(m *Message, b *Offer) {
-	ans := &Offered{Seq: b.Seq}
+func (w *sweep) offered(m *protocol.Message, b *protocol.Offer) {
+	ans := &protocol.Offered{Seq: b.Seq}
 	w.copies.prefetch(b.Entries)
 	for _, e := range b.Entries {
 		s := w.copies.slot(e.Key)
-		a := OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
+		a := protocol.OfferAnswer{Key: e.Key, Offer: e.Meta.Stamp, Code: w.replica.admit(m, s)}
 		// If the local copy is not older, the answer stays CodeOK, and the sender may drop its own.
-		if a.Code == CodeOK && s.stamp.Less(e.Meta.Stamp) {
+		if a.Code == protocol.CodeOK && s.stamp.Less(e.Meta.Stamp) {
 			switch {
 			case e.Has && !w.cluster.hasSpaceFor(w.env.cfg.Self, containsState(e.Pages)):
-				a.Code = CodeReceiving // the disk is full
+				a.Code = protocol.CodeReceiving // the disk is full
 			case e.Meta.Stamp.Epoch.Less(w.copies.effective(s)):
 				// An owner relies on the promise that this member accepts nothing from a lower
 				// epoch.
-				a.Code = CodeRefused
-			case !e.Has || !SoundPages(e.Pages):
+				a.Code = protocol.CodeRefused
+			case !e.Has || !protocol.SoundPages(e.Pages):
 				// The first offer has no pages. Corrupt ones are asked for again.
-				a.Code = CodeNeedFull
+				a.Code = protocol.CodeNeedFull
 			default:
-				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, clonePages(e.Pages))
+				w.copies.install(s, e.Meta.Stamp.Epoch, e.Meta.Stamp, protocol.ClonePages(e.Pages))
 				if s.summary.Background {
 					w.background.again = 0 // this member may own the key, and must then start it soon
 				}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -12,38 +13,41 @@ import (
 // its mark. The other replica is the next owner and knows nothing of the mark. It must run the key
 // anyway, within 500 ms after the dead owner is marked down.
 func TestMarkOutlivesItsOwner(t *testing.T) {
-	placement := func(revision uint64, down string) *Placement {
-		return (&scene{ids: []string{"a", "b", "c"}}).placement(revision, 5, 0, Stable, "abc", "abc", down, map[string]int{"": 3})
+	placement := func(revision uint64, down string) *protocol.Placement {
+		return (&scene{ids: []string{"a", "b", "c"}}).placement(revision, 5, 0, protocol.Stable, "abc", "abc", down, map[string]int{"": 3})
 	}
 	r, err := ring.New(placement(1, "").Ring, placement(1, "").Base)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range 20 {
-		key := Key{"act", fmt.Sprint("k", i)}
+		key := protocol.Key{Type: "act", Name: fmt.Sprint("k", i)}
 		set := r.Replicas(ring.KeyToken(ring.HashV1, key.Type, key.Name), 3)
 		dead, heir, other := set[0], set[1], set[2]
-		e := Epoch{Version: 5, Number: 1, Member: dead}
-		page := func(name string) Page { return Page{Name: name, Sum: PageSum(name, nil)} }
-		before := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 1}}, Pages: []Page{page("p")}}
-		marked := StoredCopy{Key: key, Meta: CopyMeta{e, Stamp{e, 2}}, Pages: []Page{page(ActivePage), page("p")}}
+		e := protocol.Epoch{Version: 5, Number: 1, Member: dead}
+		page := func(name string) protocol.Page { return protocol.Page{Name: name, Sum: protocol.PageSum(name, nil)} }
+		before := protocol.StoredCopy{Key: key,
+			Meta: protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}}, Pages: []protocol.Page{page("p")}}
+		marked := protocol.StoredCopy{Key: key,
+			Meta:  protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
+			Pages: []protocol.Page{page(protocol.ActivePage), page("p")}}
 		s := newScene(3, func(id string) *contents {
 			if id == other {
-				return &contents{Placement: placement(1, ""), Copies: []StoredCopy{marked}}
+				return &contents{Placement: placement(1, ""), Copies: []protocol.StoredCopy{marked}}
 			}
 			if i%2 == 0 { // the key has no older copy than the mark
 				return &contents{Placement: placement(1, "")}
 			}
-			return &contents{Placement: placement(1, ""), Copies: []StoredCopy{before}}
+			return &contents{Placement: placement(1, ""), Copies: []protocol.StoredCopy{before}}
 		})
 		s.dead[dead] = true
 		runs := false
 		s.on = func(id string, x Effect) {
-			if x, ok := x.(*Execute); ok {
+			if x, ok := x.(*protocol.Execute); ok {
 				runs = runs || id == heir && x.Key == key
 			}
 		}
-		s.run(500*ms, map[Time]*Placement{0: placement(2, dead)})
+		s.run(500*ms, map[protocol.Time]*protocol.Placement{0: placement(2, dead)})
 		if !runs {
 			t.Errorf("%s of %v is marked at %s and does not run at %s", key, set, other, heir)
 		}
@@ -52,32 +56,32 @@ func TestMarkOutlivesItsOwner(t *testing.T) {
 
 // missedAtC returns a scene in which c receives nothing until the given time, so that it misses a
 // commit of a and b. After 20 s nothing runs and nothing is offered any more.
-func missedAtC(key Key, until Time) *scene {
+func missedAtC(key protocol.Key, until protocol.Time) *scene {
 	s := newScene(3, func(string) *contents { return nil })
 	s.on = func(id string, x Effect) {
-		if x, ok := x.(*Execute); ok {
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq,
-				Changes: []Change{{Name: "v", Data: []byte("x")}}, Stop: true})
+		if x, ok := x.(*protocol.Execute); ok {
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq,
+				Changes: []protocol.Change{{Name: "v", Data: []byte("x")}}, Stop: true})
 		}
 	}
-	s.drop = func(m Message) bool { return m.To == "c" && s.now < until }
+	s.drop = func(m protocol.Message) bool { return m.To == "c" && s.now < until }
 	return s
 }
 
 // TestMissedMarks has a member that was marked down and up again in a placement that another member
 // did not see. It must be given what it missed anyway.
 func TestMissedMarks(t *testing.T) {
-	key, r := Key{"x", "k"}, map[string]int{"": 3}
+	key, r := protocol.Key{Type: "x", Name: "k"}, map[string]int{"": 3}
 	s := missedAtC(key, 25000*ms)
-	v := s.placement(3, 5, 0, Stable, "abc", "abc", "", r)
+	v := s.placement(3, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	v.Members[2].Marked = 2
-	s.cores["a"].Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "abc", "abc", "", r)}, nil)
+	s.cores["a"].Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r)}, nil)
 	owner := s.cores["a"].Explain(key).Owner
 	if owner == "c" {
-		key, owner = Key{"x", "l"}, s.cores["a"].Explain(Key{"x", "l"}).Owner
+		key, owner = protocol.Key{Type: "x", Name: "l"}, s.cores["a"].Explain(protocol.Key{Type: "x", Name: "l"}).Owner
 	}
-	s.step(owner, 0, &Call{ID: 1, Request: Request{Key: key, Method: "add"}, Deadline: 5000 * ms})
-	s.run(40000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", r), 30000 * ms: v})
+	s.step(owner, 0, &Call{ID: 1, Request: protocol.Request{Key: key, Method: "add"}, Deadline: 5000 * ms})
+	s.run(40000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r), 30000 * ms: v})
 	a, c := s.cores["a"].Explain(key).Copy.Stamp, s.cores["c"].Explain(key).Copy.Stamp
 	if a.IsZero() || a != c {
 		t.Errorf("a holds %s of %s, and c, which was down in a placement that nobody saw, %s", a, key, c)
@@ -90,32 +94,34 @@ func TestHandOverBesideStarts(t *testing.T) {
 	saved := func(id string) *contents {
 		out := &contents{}
 		for k := range 2000 {
-			e := Epoch{Version: 5, Number: 1, Member: "a"}
-			out.Copies = append(out.Copies, StoredCopy{Key: Key{"act", fmt.Sprint("k", k)}, Meta: CopyMeta{e, Stamp{e, 1}},
-				Pages: []Page{{Name: ActivePage, Stamp: Stamp{e, 1}, Sum: PageSum(ActivePage, nil)}}})
+			e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+			out.Copies = append(out.Copies, protocol.StoredCopy{Key: protocol.Key{Type: "act",
+				Name: fmt.Sprint("k", k)}, Meta: protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}},
+				Pages: []protocol.Page{{Name: protocol.ActivePage, Stamp: protocol.Stamp{Epoch: e, Seq: 1},
+					Sum: protocol.PageSum(protocol.ActivePage, nil)}}})
 		}
 		return out
 	}
 	s := newScene(4, saved)
-	offered := map[Key]bool{}
+	offered := map[protocol.Key]bool{}
 	s.on = func(id string, x Effect) {
 		if m, ok := x.(*Send); ok && id == "a" {
-			if o, ok := m.Msg.Body.(*Offer); ok {
+			if o, ok := m.Msg.Body.(*protocol.Offer); ok {
 				for _, e := range o.Entries {
 					offered[e.Key] = true
 				}
 			}
 		}
 	}
-	s.drop = func(m Message) bool { // no activation can begin
-		_, p := m.Body.(*Prepare)
+	s.drop = func(m protocol.Message) bool { // no activation can begin
+		_, p := m.Body.(*protocol.Prepare)
 		return p
 	}
-	v := s.placement(1, 5, 0, Stable, "abcd", "abcd", "", map[string]int{"": 3})
-	s.run(1000*ms, map[Time]*Placement{0: v})
+	v := s.placement(1, 5, 0, protocol.Stable, "abcd", "abcd", "", map[string]int{"": 3})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	gone := 0
 	for k := range 2000 {
-		key := Key{"act", fmt.Sprint("k", k)}
+		key := protocol.Key{Type: "act", Name: fmt.Sprint("k", k)}
 		if slices.Contains(s.cores["a"].Explain(key).Base, "a") {
 			continue
 		}
@@ -134,11 +140,11 @@ func TestHandOverBesideStarts(t *testing.T) {
 func TestNewerRepair(t *testing.T) {
 	s := newScene(3, func(string) *contents { return nil })
 	c := s.cores["a"]
-	c.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})}, nil)
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	k := c.copies.slot(Key{"x", "k"})
+	c.Step(0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})}, nil)
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	k := c.copies.slot(protocol.Key{Type: "x", Name: "k"})
 	for seq := range uint64(2) {
-		c.copies.install(k, e, Stamp{e, seq + 1}, []Page{{Name: "p"}})
+		c.copies.install(k, e, protocol.Stamp{Epoch: e, Seq: seq + 1}, []protocol.Page{{Name: "p"}})
 		c.handover.startRepair(k, nil)
 		c.handover.reoffer()
 		if k.offer == nil || k.offer.stamp.Seq != seq+1 {
@@ -164,14 +170,14 @@ func TestNewerRepair(t *testing.T) {
 
 // keyOn returns a key that has exactly these replicas, in this order, on the base ring of a
 // placement.
-func keyOn(t *testing.T, v *Placement, replicas ...string) Key {
+func keyOn(t *testing.T, v *protocol.Placement, replicas ...string) protocol.Key {
 	t.Helper()
 	base, err := ring.New(v.Ring, v.Base)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := 0; ; i++ {
-		k := Key{"x", fmt.Sprint("k", i)}
+		k := protocol.Key{Type: "x", Name: fmt.Sprint("k", i)}
 		if slices.Equal(base.Replicas(ring.KeyToken(ring.HashV1, k.Type, k.Name), len(replicas)), replicas) {
 			return k
 		}
@@ -182,20 +188,21 @@ func keyOn(t *testing.T, v *Placement, replicas ...string) Key {
 // that the third member never had. The owner must give that copy to the third member.
 func TestOwnerThatForgotRepairs(t *testing.T) {
 	r := map[string]int{"": 3}
-	first := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", r)
+	first := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	key := keyOn(t, first, []string{"a", "c", "b"}...)
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
 	s := newScene(3, func(id string) *contents {
 		if id != "b" {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}}
 	})
-	last := s.placement(2, 5, 0, Stable, "abc", "abc", "", r)
+	last := s.placement(2, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	first.Members[0].Refilling, first.Members[0].Marked, last.Members[0].Marked = true, 1, 2
-	s.run(5000*ms, map[Time]*Placement{0: first, 1000 * ms: last})
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: first, 1000 * ms: last})
 	for _, id := range s.ids {
-		if got := s.cores[id].Explain(key).Copy.Stamp; got != (Stamp{e, 1}) {
+		if got := s.cores[id].Explain(key).Copy.Stamp; got != (protocol.Stamp{Epoch: e, Seq: 1}) {
 			t.Errorf("%s holds %s of %s", id, got, key)
 		}
 	}
@@ -206,18 +213,18 @@ func TestOwnerThatForgotRepairs(t *testing.T) {
 // may be lost, so they must be repeated.
 func TestOwnerIsTouchedAgain(t *testing.T) {
 	r := map[string]int{"": 3}
-	key := Key{"x", "k"}
-	e, higher := Epoch{Version: 5, Number: 1, Member: "a"}, Epoch{Version: 5, Number: 2, Member: "b"}
+	key := protocol.Key{Type: "x", Name: "k"}
+	e, higher := protocol.Epoch{Version: 5, Number: 1, Member: "a"}, protocol.Epoch{Version: 5, Number: 2, Member: "b"}
 	s := newScene(3, func(id string) *contents {
-		rec := stored(key, CopyMeta{e, Stamp{e, 1}})
+		rec := stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})
 		if id == "c" {
-			rec.Meta, rec.Pages = CopyMeta{Promised: higher}, nil
+			rec.Meta, rec.Pages = protocol.CopyMeta{Promised: higher}, nil
 		}
-		return &contents{Copies: []StoredCopy{rec}}
+		return &contents{Copies: []protocol.StoredCopy{rec}}
 	})
 	touched, late := 0, 0
-	s.drop = func(m Message) bool {
-		_, ask := m.Body.(*Ask)
+	s.drop = func(m protocol.Message) bool {
+		_, ask := m.Body.(*protocol.Ask)
 		switch {
 		case ask && s.now > 6000*ms:
 			late++
@@ -226,12 +233,12 @@ func TestOwnerIsTouchedAgain(t *testing.T) {
 		}
 		return ask && s.now < 3000*ms
 	}
-	first, last := s.placement(1, 5, 0, Stable, "abc", "abc", "c", r), s.placement(2, 5, 0, Stable, "abc", "abc", "", r)
+	first, last := s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "c", r), s.placement(2, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	last.Members[2].Marked = 2
-	s.run(15000*ms, map[Time]*Placement{0: first, 1000 * ms: last})
+	s.run(15000*ms, map[protocol.Time]*protocol.Placement{0: first, 1000 * ms: last})
 	want := s.cores["a"].Explain(key).Copy.Stamp
 	for _, id := range s.ids {
-		if got := s.cores[id].Explain(key).Copy.Stamp; got != want || got == (Stamp{e, 1}) {
+		if got := s.cores[id].Explain(key).Copy.Stamp; got != want || got == (protocol.Stamp{Epoch: e, Seq: 1}) {
 			t.Errorf("%s holds %s of %s, a %s; the owner was told %d times", id, got, key, want, touched)
 		}
 	}
@@ -245,21 +252,22 @@ func TestOwnerIsTouchedAgain(t *testing.T) {
 // epoch. Otherwise it would work without this replica for as long as its activation lives.
 func TestRefusedAfterTheCommit(t *testing.T) {
 	r := map[string]int{"": 3}
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", r)
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	key := keyOn(t, v, []string{"a", "b", "c"}...)
 	s := newScene(3, func(id string) *contents {
 		if id != "c" {
 			return nil
 		}
-		return &contents{Copies: []StoredCopy{{Key: key, Meta: CopyMeta{Promised: Epoch{Version: 5, Number: 1 << 40, Member: "b"}}}}}
+		return &contents{Copies: []protocol.StoredCopy{{Key: key,
+			Meta: protocol.CopyMeta{Promised: protocol.Epoch{Version: 5, Number: 1 << 40, Member: "b"}}}}}
 	})
 	s.each = func() {
 		if s.now == 1000*ms || s.now == 2000*ms {
-			s.queue = append(s.queue, Message{From: "b", To: "a", FromInc: 2, Version: 5,
-				Body: &Ask{Request: Request{Key: key, Method: TouchMethod}, Deadline: s.now + 1000*ms}})
+			s.queue = append(s.queue, protocol.Message{From: "b", To: "a", FromInc: 2, Version: 5,
+				Body: &protocol.Ask{Request: protocol.Request{Key: key, Method: protocol.TouchMethod}, Deadline: s.now + 1000*ms}})
 		}
 	}
-	s.run(4000*ms, map[Time]*Placement{0: v})
+	s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	want := s.cores["a"].Explain(key).Copy.Stamp
 	if want.IsZero() {
 		t.Fatal("a has written nothing")
@@ -276,8 +284,8 @@ func TestRefusedAfterTheCommit(t *testing.T) {
 // sent to it.
 func TestLaterMemberOffersOnce(t *testing.T) {
 	r := map[string]int{"": 2}
-	placement := func(revision uint64) *Placement {
-		v := (&scene{ids: []string{"a", "b", "c", "d", "e"}}).placement(revision, 7, 6, Copy, "abcde", "abcd", "", r)
+	placement := func(revision uint64) *protocol.Placement {
+		v := (&scene{ids: []string{"a", "b", "c", "d", "e"}}).placement(revision, 7, 6, protocol.Copy, "abcde", "abcd", "", r)
 		v.Target = v.Base[:3]
 		return v
 	}
@@ -289,7 +297,7 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 		}
 		rings = append(rings, x)
 	}
-	key := Key{"x", "k"}
+	key := protocol.Key{Type: "x", Name: "k"}
 	for i := 0; ; i++ {
 		key.Name = fmt.Sprint("k", i)
 		on := func(n int) []string { return rings[n].Replicas(ring.KeyToken(ring.HashV1, key.Type, key.Name), 2) }
@@ -297,18 +305,22 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 			break
 		}
 	}
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	s := newScene(5, func(string) *contents { return &contents{Copies: []StoredCopy{stored(key, CopyMeta{e, Stamp{e, 1}})}} })
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	s := newScene(5, func(string) *contents {
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})}}
+	})
 	touched, open := 0, 0
-	s.drop = func(m Message) bool {
-		if x, ok := m.Body.(*Ask); ok && x.Method == TouchMethod && m.From == "c" {
+	s.drop = func(m protocol.Message) bool {
+		if x, ok := m.Body.(*protocol.Ask); ok && x.Method == protocol.TouchMethod && m.From == "c" {
 			touched++
 		}
 		return false
 	}
-	s.run(1000*ms, map[Time]*Placement{0: placement(1)})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: placement(1)})
 	a, c := s.cores["a"], s.cores["c"]
-	a.copies.install(a.copies.slot(key), e, Stamp{e, 2}, stored(key, CopyMeta{e, Stamp{e, 2}}).Pages)
+	a.copies.install(a.copies.slot(key), e, protocol.Stamp{Epoch: e, Seq: 2},
+		stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 2}}).Pages)
 	c.handover.startRepair(c.copies.slot(key), nil) // as if its activation had ended with a commit in flight
 	s.pass(5000 * ms)
 	open = s.cores["c"].Stats().HandingOver
@@ -324,40 +336,40 @@ func TestLaterMemberOffersOnce(t *testing.T) {
 // found. The read is run again. It changed nothing, so its caller must not get an unknown outcome.
 func TestFencedReadIsRunAgain(t *testing.T) {
 	r := map[string]int{"": 3}
-	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, Stable, "abc", "abc", "", r)
+	v := (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", r)
 	key := keyOn(t, v, []string{"a", "b", "c"}...)
-	e := Epoch{Version: 5, Number: 1, Member: "a"}
-	for method, want := range map[string]Code{"get": CodeOK, "set": CodeUnknownOutcome} {
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	for method, want := range map[string]protocol.Code{"get": protocol.CodeOK, "set": protocol.CodeUnknownOutcome} {
 		s := newScene(3, func(id string) *contents {
-			rec := stored(key, CopyMeta{e, Stamp{e, 1}})
+			rec := stored(key, protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}})
 			if id == "c" {
-				rec.Meta.Promised = Epoch{Version: 5, Number: 1 << 40, Member: "b"}
+				rec.Meta.Promised = protocol.Epoch{Version: 5, Number: 1 << 40, Member: "b"}
 			}
-			return &contents{Copies: []StoredCopy{rec}}
+			return &contents{Copies: []protocol.StoredCopy{rec}}
 		})
-		var got []Result
+		var got []protocol.Result
 		s.on = func(id string, x Effect) {
 			switch x := x.(type) {
-			case *Execute:
-				done := &Executed{Activation: x.Activation, Seq: x.Seq}
+			case *protocol.Execute:
+				done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 				if x.Method == "set" {
-					done.Changes = []Change{{Name: "p", Data: []byte("x")}}
+					done.Changes = []protocol.Change{{Name: "p", Data: []byte("x")}}
 				}
 				s.step(id, s.now, done)
 			case *Reply:
 				got = append(got, x.Result)
 			}
 		}
-		s.drop = func(m Message) bool { // c refuses before b has taken the write
-			_, accepted := m.Body.(*Accepted)
+		s.drop = func(m protocol.Message) bool { // c refuses before b has taken the write
+			_, accepted := m.Body.(*protocol.Accepted)
 			return accepted && m.From == "b" && s.now < 100*ms
 		}
 		s.each = func() {
 			if s.now == 20*ms {
-				s.step("a", s.now, &Call{ID: 1, Request: Request{Key: key, Method: method}, Deadline: s.now + 2000*ms})
+				s.step("a", s.now, &Call{ID: 1, Request: protocol.Request{Key: key, Method: method}, Deadline: s.now + 2000*ms})
 			}
 		}
-		s.run(4000*ms, map[Time]*Placement{0: v})
+		s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: v})
 		if len(got) != 1 || got[0].Code != want {
 			t.Errorf("%s is answered with %+v, want %s", method, got, want)
 		}
@@ -366,23 +378,25 @@ func TestFencedReadIsRunAgain(t *testing.T) {
 
 // Background work begins whichever message has started the activation. Some do not reach the actor.
 func TestMarkAfterAnyMessage(t *testing.T) {
-	key, e := Key{"act", "k"}, Epoch{Version: 5, Number: 1, Member: "a"}
-	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, Stable, "a", "a", "", map[string]int{"": 3})
-	for _, first := range []string{StampMethod, FetchMethod} {
+	key, e := protocol.Key{Type: "act", Name: "k"}, protocol.Epoch{Version: 5, Number: 1, Member: "a"}
+	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, protocol.Stable, "a", "a", "", map[string]int{"": 3})
+	for _, first := range []string{protocol.StampMethod, protocol.FetchMethod} {
 		s := newScene(1, func(string) *contents {
 			return &contents{Placement: v,
-				Copies: []StoredCopy{{key, CopyMeta{e, Stamp{e, 1}}, 0, []Page{{Name: ActivePage, Sum: PageSum(ActivePage, nil)}}}}}
+				Copies: []protocol.StoredCopy{{Key: key,
+					Meta: protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: 1}}, Changed: 0,
+					Pages: []protocol.Page{{Name: protocol.ActivePage, Sum: protocol.PageSum(protocol.ActivePage, nil)}}}}}
 		})
 		began := false
 		s.on = func(id string, x Effect) {
-			if x, ok := x.(*Execute); ok {
-				began = began || x.Method == TouchMethod && x.First
-				s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq})
+			if x, ok := x.(*protocol.Execute); ok {
+				began = began || x.Method == protocol.TouchMethod && x.First
+				s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq})
 			}
 		}
-		s.step("a", 0, &Call{ID: 1, Request: Request{Key: key, Method: first}, Deadline: 5000 * ms})
+		s.step("a", 0, &Call{ID: 1, Request: protocol.Request{Key: key, Method: first}, Deadline: 5000 * ms})
 		if s.run(10000*ms, nil); !began {
-			t.Errorf("an active key got %s first, and then no %s", first, TouchMethod)
+			t.Errorf("an active key got %s first, and then no %s", first, protocol.TouchMethod)
 		}
 	}
 }
@@ -399,7 +413,7 @@ func TestBusyTicks(t *testing.T) {
 		s.cores["a"].handover.resumed = false // it has just started, and would repair all copies
 		s.step("a", 0, &SaveMemory{On: x.saves})
 		s.busy = true
-		s.run(12000*ms, map[Time]*Placement{0: s.placement(1, 7, 0, Stable, x.ring, x.ring, "", r)})
+		s.run(12000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 0, protocol.Stable, x.ring, x.ring, "", r)})
 		a := s.cores["a"]
 		if waits := a.count() == 200; waits != x.waits {
 			t.Errorf("a %s: it has %d of 200 copies left", name, a.count())
@@ -425,10 +439,10 @@ func TestBusyTicks(t *testing.T) {
 func TestOffersDoNotFloodSlowMember(t *testing.T) {
 	const keys, maxQueued = maxOffers, 4 * offerEntries
 	s := newScene(4, func(string) *contents { return manyCopies(keys) })
-	var queue []Message
+	var queue []protocol.Message
 	queued, peak := 0, 0
-	s.drop = func(m Message) bool {
-		o, ok := m.Body.(*Offer)
+	s.drop = func(m protocol.Message) bool {
+		o, ok := m.Body.(*protocol.Offer)
 		if ok = ok && m.To == "a"; ok {
 			queue, queued = append(queue, m), queued+len(o.Entries)
 			peak = max(peak, queued)
@@ -438,11 +452,12 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 	s.each = func() {
 		if s.now%(700*ms) == 0 && len(queue) > 0 {
 			m := queue[0]
-			queue, queued = queue[1:], queued-len(m.Body.(*Offer).Entries)
+			queue, queued = queue[1:], queued-len(m.Body.(*protocol.Offer).Entries)
 			s.step("a", s.now, &Recv{m})
 		}
 	}
-	s.run(30_000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	s.run(30_000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "",
+		map[string]int{"": 3})})
 	if left := s.cores["d"].Stats().Orphans; peak > maxQueued || left > 0 {
 		t.Errorf("up to %d offers were queued and %d copies are left, want at most %d and 0", peak, left, maxQueued)
 	}
@@ -452,16 +467,17 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 // of them than Limits.Queued allows.
 func TestSweepKeepsQueueLimit(t *testing.T) {
 	const queued = 3
-	at, held := Stamp{Epoch{5, 1, "a"}, 1}, &contents{}
+	at, held := protocol.Stamp{Epoch: protocol.Epoch{Version: 5, Number: 1, Member: "a"}, Seq: 1}, &contents{}
 	for i := range 50 {
-		pages := []Page{{Name: ActivePage, Stamp: at, Sum: PageSum(ActivePage, nil)}}
-		held.Copies = append(held.Copies, StoredCopy{Key: Key{"t", fmt.Sprint(i)}, Meta: CopyMeta{at.Epoch, at}, Pages: pages})
+		pages := []protocol.Page{{Name: protocol.ActivePage, Stamp: at, Sum: protocol.PageSum(protocol.ActivePage, nil)}}
+		held.Copies = append(held.Copies, protocol.StoredCopy{Key: protocol.Key{Type: "t", Name: fmt.Sprint(i)},
+			Meta: protocol.CopyMeta{Promised: at.Epoch, Stamp: at}, Pages: pages})
 	}
 	s, most := newScene(3, func(string) *contents { return held }), 0
-	s.drop = func(m Message) bool { return m.Body.Kind() == KindPromise }
+	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindPromise }
 	s.each = func() { most = max(most, s.cores["a"].Stats().Queued) }
-	s.step("a", 0, &SetLimits{Limits{Queued: queued}})
-	s.run(5000*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	s.step("a", 0, &SetLimits{protocol.Limits{Queued: queued}})
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
 	if most != queued {
 		t.Errorf("got up to %d queued messages, want %d", most, queued)
 	}

@@ -1,6 +1,10 @@
 package core
 
-import "testing"
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
 
 // TestIdleTick checks that a tick without work allocates nothing. A member ticks all its cores a
 // hundred times a second.
@@ -21,8 +25,8 @@ func BenchmarkIdleTick(b *testing.B) {
 // idle returns a function that ticks a core without work.
 func idle(t testing.TB) func() {
 	s := newScene(2, func(string) *contents { return nil })
-	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, Stable, "ab", "ab", "", map[string]int{"": 2})})
-	now, tick := Time(0), &Tick{}
+	s.step("a", 0, &PlacementChanged{Placement: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})})
+	now, tick := protocol.Time(0), &Tick{}
 	return func() {
 		now += 10 * ms
 		if out := s.cores["a"].Step(now, tick, nil); len(out) > 0 {

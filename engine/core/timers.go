@@ -1,5 +1,7 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // timer identifies an object to check at a later time. Timers are never cancelled: the handler
 // detects and ignores a stale timer.
 type timer struct {
@@ -31,11 +33,11 @@ type wheel struct {
 	done  int64                   // last slot that has fired
 }
 
-func newWheel(now Time) wheel {
+func newWheel(now protocol.Time) wheel {
 	return wheel{slots: map[int64]*queue[timer]{}, done: int64(now) >> tickShift}
 }
 
-func (w *wheel) set(at Time, t timer) {
+func (w *wheel) set(at protocol.Time, t timer) {
 	slot := max(int64(at)>>tickShift+1, w.done+1)
 	q := w.slots[slot]
 	if q == nil {
@@ -47,11 +49,11 @@ func (w *wheel) set(at Time, t timer) {
 
 // due reports whether timers may be due: a time slot of the wheel has begun that has not been
 // fired.
-func (w *wheel) due(now Time) bool { return w.done < int64(now)>>tickShift }
+func (w *wheel) due(now protocol.Time) bool { return w.done < int64(now)>>tickShift }
 
 // run fires the timers that are due until their total cost reaches maximum. The next call fires the
 // others. fire returns the cost of a timer.
-func (w *wheel) run(now Time, maximum int, fire func(timer) int) {
+func (w *wheel) run(now protocol.Time, maximum int, fire func(timer) int) {
 	for w.due(now) && maximum > 0 {
 		w.done++
 		q := w.slots[w.done]

@@ -1,6 +1,10 @@
 package core
 
-import "slices"
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+)
 
 // A key that was deleted, or was only ever read, leaves a tombstone: a copy without state. A
 // tombstone may still have dedup pages, so that a request from before the delete does not run
@@ -35,14 +39,14 @@ type tombstoneGC struct {
 type gcPoll struct {
 	seq     uint64
 	version uint64
-	began   Time
+	began   protocol.Time
 	copies  []*tombstone
 	wait    map[string]bool // members that have not answered
 }
 
 type tombstone struct {
-	key  Key
-	meta CopyMeta
+	key  protocol.Key
+	meta protocol.CopyMeta
 	kept bool // some member does not agree
 }
 
@@ -65,7 +69,7 @@ func (f *tombstoneGC) tick() {
 	if f.handover.repairing() {
 		return // a copy that is being repaired may have an epoch below copies.collected
 	}
-	if f.cluster.placement.Stage != Stable {
+	if f.cluster.placement.Stage != protocol.Stable {
 		return // without the tombstone, an early copy could bring the deleted state back
 	}
 	now := uint64(f.copies.uptime())
@@ -74,7 +78,7 @@ func (f *tombstoneGC) tick() {
 		return
 	}
 	var due []*slot
-	f.pass.advance(f.copies, Tombstones, now-wait, Time(wait/2), func(e *Entry) bool {
+	f.pass.advance(f.copies, protocol.Tombstones, now-wait, protocol.Time(wait/2), func(e *protocol.Entry) bool {
 		p := f.cluster.placeKey(e.Key.Token(), e.Key)
 		// The owner polls first. The others do so later, in case they have missed its Purge.
 		isOwnTurn := p.owner == f.env.cfg.Self || e.At+gcNonOwnerFactor*wait <= now
@@ -92,7 +96,7 @@ func (f *tombstoneGC) tick() {
 
 // slot returns the slot of a tombstone, and retains it in the cache. Otherwise each message of a
 // poll would read it from the disk again.
-func (f *tombstoneGC) slot(k Key) *slot {
+func (f *tombstoneGC) slot(k protocol.Key) *slot {
 	s := f.copies.cache.use(k)
 	f.copies.load(s)
 	return s
@@ -103,7 +107,7 @@ func (f *tombstoneGC) slot(k Key) *slot {
 func (f *tombstoneGC) mayCollect(s *slot) bool {
 	isTombstone := s.hasCopy() && !s.summary.HasState
 	isInUse := s.act != nil || s.want != nil
-	return isTombstone && !isInUse && f.cluster.placement.Stage == Stable && f.allReplicasUp(f.cluster.place(s))
+	return isTombstone && !isInUse && f.cluster.placement.Stage == protocol.Stable && f.allReplicasUp(f.cluster.place(s))
 }
 
 // allReplicasUp reports whether this member is a replica of the keys at p, and all replicas are up.
@@ -123,7 +127,7 @@ func (f *tombstoneGC) startPoll(due []*slot) {
 	for _, id := range sortedKeys(ask) {
 		if id != f.env.cfg.Self {
 			a.wait[id] = true
-			f.cluster.send(id, &Empty{Seq: a.seq, Copies: ask[id]})
+			f.cluster.send(id, &protocol.Empty{Seq: a.seq, Copies: ask[id]})
 		}
 	}
 	f.finishPoll() // keys with one replica need no answer
@@ -131,12 +135,12 @@ func (f *tombstoneGC) startPoll(due []*slot) {
 
 // byMember groups the tombstones of a poll by the members that replicate them. It includes only
 // those that pass the given filter.
-func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[string][]SentCopy {
-	out := map[string][]SentCopy{}
+func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[string][]protocol.SentCopy {
+	out := map[string][]protocol.SentCopy{}
 	for _, x := range a.copies {
 		if which(x) {
 			for _, id := range f.cluster.placeKey(x.key.Token(), x.key).s {
-				out[id] = append(out[id], SentCopy{Key: x.key, Meta: x.meta})
+				out[id] = append(out[id], protocol.SentCopy{Key: x.key, Meta: x.meta})
 			}
 		}
 	}
@@ -146,12 +150,12 @@ func (f *tombstoneGC) byMember(a *gcPoll, which func(*tombstone) bool) map[strin
 // answerPoll answers another member's question whether some tombstones may be garbage-collected, by
 // listing those that must be kept. It first adopts the sender's promises where they are higher,
 // because a tombstone may be collected only when all replicas hold the same one.
-func (f *tombstoneGC) answerPoll(m *Message, b *Empty) {
-	ans := &Emptied{Seq: b.Seq}
+func (f *tombstoneGC) answerPoll(m *protocol.Message, b *protocol.Empty) {
+	ans := &protocol.Emptied{Seq: b.Seq}
 	for _, e := range b.Copies {
 		s := f.slot(e.Key)
 		if !f.agrees(m, s, e.Meta) {
-			ans.Kept = append(ans.Kept, SentCopy{Key: e.Key, Meta: s.meta()})
+			ans.Kept = append(ans.Kept, protocol.SentCopy{Key: e.Key, Meta: s.meta()})
 		}
 	}
 	f.cluster.send(m.From, ans)
@@ -159,11 +163,11 @@ func (f *tombstoneGC) answerPoll(m *Message, b *Empty) {
 
 // agrees reports whether this member agrees to collect a tombstone that the sender of m holds with
 // the given promise and stamp.
-func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
-	if f.replica.admit(m, s) != CodeOK || s.act != nil || f.handover.repairing() {
+func (f *tombstoneGC) agrees(m *protocol.Message, s *slot, with protocol.CopyMeta) bool {
+	if f.replica.admit(m, s) != protocol.CodeOK || s.act != nil || f.handover.repairing() {
 		return false
 	}
-	if !s.hasCopy() && !f.copies.effective(s).Less(with.beyond()) {
+	if !s.hasCopy() && !f.copies.effective(s).Less(epochAbove(with)) {
 		return true // already collected here
 	}
 	if s.stamp != with.Stamp {
@@ -176,7 +180,7 @@ func (f *tombstoneGC) agrees(m *Message, s *slot, with CopyMeta) bool {
 }
 
 // repair offers the local copy to member if that member's stamp is older.
-func (f *tombstoneGC) repair(s *slot, theirs Stamp, member string) {
+func (f *tombstoneGC) repair(s *slot, theirs protocol.Stamp, member string) {
 	if theirs.Less(s.stamp) {
 		f.handover.startRepair(s, []string{member})
 	}
@@ -184,7 +188,7 @@ func (f *tombstoneGC) repair(s *slot, theirs Stamp, member string) {
 
 // answered records which tombstones a replica does not agree to garbage-collect yet. It adopts
 // higher promises from the answer, so that the next poll includes them.
-func (f *tombstoneGC) answered(m *Message, b *Emptied) {
+func (f *tombstoneGC) answered(m *protocol.Message, b *protocol.Emptied) {
 	a := f.poll
 	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
 		return
@@ -222,13 +226,13 @@ func (f *tombstoneGC) finishPoll() {
 		return !x.kept && isUnchanged && f.mayCollect(s)
 	})
 	for _, id := range sortedKeys(collectable) {
-		f.cluster.send(id, &Purge{Copies: collectable[id]})
+		f.cluster.send(id, &protocol.Purge{Copies: collectable[id]})
 	}
 }
 
 // purge drops the tombstones that all replicas have agreed to garbage-collect, provided that they
 // and the placement version have not changed since the poll.
-func (f *tombstoneGC) purge(m *Message, b *Purge) {
+func (f *tombstoneGC) purge(m *protocol.Message, b *protocol.Purge) {
 	if m.Version != f.cluster.placement.Version {
 		return
 	}
@@ -236,15 +240,15 @@ func (f *tombstoneGC) purge(m *Message, b *Purge) {
 		if s := f.slot(e.Key); f.mayCollect(s) && e.Meta == s.meta() {
 			// The promise must outlive the tombstone, or a late write of an old epoch would be
 			// accepted.
-			f.copies.raiseCollected(e.Meta.beyond())
+			f.copies.raiseCollected(epochAbove(e.Meta))
 			f.handover.drop(s)
 		}
 	}
 }
 
-// beyond returns the epoch that replaces a tombstone's promise once it is garbage-collected: one
+// epochAbove returns the epoch that replaces a tombstone's promise once it is garbage-collected: one
 // just above both that promise and the epoch of its stamp.
-func (m CopyMeta) beyond() Epoch {
+func epochAbove(m protocol.CopyMeta) protocol.Epoch {
 	e := higher(m.Promised, m.Stamp.Epoch)
-	return Epoch{Version: e.Version, Number: e.Number + 1}
+	return protocol.Epoch{Version: e.Version, Number: e.Number + 1}
 }

@@ -4,24 +4,26 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // forgetScene returns a scene of three members with stores, and a function that makes a call for a
 // key at member a.
-func forgetScene() (*scene, func(k Key, method string) Code) {
+func forgetScene() (*scene, func(k protocol.Key, method string) protocol.Code) {
 	s := newScene(3, func(string) *contents { return nil })
-	var code Code
+	var code protocol.Code
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			done := &Executed{Activation: x.Activation, Seq: x.Seq}
+		case *protocol.Execute:
+			done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq}
 			switch x.Method {
 			case "set":
-				done.Changes = []Change{{Name: "v", Data: []byte("x")}}
+				done.Changes = []protocol.Change{{Name: "v", Data: []byte("x")}}
 			case "delete":
-				done.Changes = []Change{{Delete: true}}
+				done.Changes = []protocol.Change{{Delete: true}}
 			case "request":
-				done.Changes = []Change{{Delete: true}, {Name: RequestPrefix + "/1", Data: []byte("x")}}
+				done.Changes = []protocol.Change{{Delete: true}, {Name: protocol.RequestPrefix + "/1", Data: []byte("x")}}
 			}
 			s.step(id, s.now, done)
 		case *Reply:
@@ -29,16 +31,16 @@ func forgetScene() (*scene, func(k Key, method string) Code) {
 		}
 	}
 	for _, c := range s.cores {
-		c.env.cfg.Types = map[string]TypeConfig{"t": {Idle: time.Second}}
+		c.env.cfg.Types = map[string]protocol.TypeConfig{"t": {Idle: time.Second}}
 	}
-	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 5, 0, Stable, "abc", "abc", "", map[string]int{"": 3})})
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
 	calls := uint64(0)
-	return s, func(k Key, method string) Code {
+	return s, func(k protocol.Key, method string) protocol.Code {
 		calls++
-		code = CodeUnavailable
-		s.step("a", s.now, &Call{ID: calls, Request: Request{Key: k, Method: method}, Deadline: s.now + 5000*ms})
+		code = protocol.CodeUnavailable
+		s.step("a", s.now, &Call{ID: calls, Request: protocol.Request{Key: k, Method: method}, Deadline: s.now + 5000*ms})
 		s.deliver()
-		for i := 0; i < 50 && code == CodeUnavailable; i++ {
+		for i := 0; i < 50 && code == protocol.CodeUnavailable; i++ {
 			s.pass(20 * ms)
 		}
 		return code
@@ -56,7 +58,7 @@ func (s *scene) deliver() {
 	}
 }
 
-func (s *scene) pass(d Time) {
+func (s *scene) pass(d protocol.Time) {
 	for end := s.now + d; s.now < end; s.now += 20 * ms {
 		for _, id := range s.ids {
 			s.step(id, s.now, &Tick{})
@@ -69,13 +71,13 @@ func (s *scene) pass(d Time) {
 // promises for these keys must still hold.
 func TestKeysAreForgotten(t *testing.T) {
 	s, call := forgetScene()
-	records := map[string]map[Key]bool{}
+	records := map[string]map[protocol.Key]bool{}
 	on := s.on
 	s.on = func(id string, x Effect) {
 		if p, ok := x.(*Persist); ok {
 			for _, put := range p.Puts {
 				if records[id] == nil {
-					records[id] = map[Key]bool{}
+					records[id] = map[protocol.Key]bool{}
 				}
 				records[id][put.Key] = true
 				if !put.After.Exists {
@@ -85,13 +87,13 @@ func TestKeysAreForgotten(t *testing.T) {
 		}
 		on(id, x)
 	}
-	var late []Message
+	var late []protocol.Message
 	lost := 0
-	s.drop = func(m Message) bool {
-		if b, ok := m.Body.(*Accept); ok && m.To == "b" && !b.Full && len(b.Pages) > 0 {
+	s.drop = func(m protocol.Message) bool {
+		if b, ok := m.Body.(*protocol.Accept); ok && m.To == "b" && !b.Full && len(b.Pages) > 0 {
 			late = append(late, m)
 		}
-		_, purge := m.Body.(*Purge)
+		_, purge := m.Body.(*protocol.Purge)
 		if purge && m.To == "c" && lost < 3 { // c finds out later by itself
 			lost++
 			return true
@@ -100,16 +102,16 @@ func TestKeysAreForgotten(t *testing.T) {
 	}
 	for round := range 3 {
 		for i := range 200 {
-			k := Key{"t", fmt.Sprint("k", round, "-", i)}
+			k := protocol.Key{Type: "t", Name: fmt.Sprint("k", round, "-", i)}
 			if i%2 == 0 {
 				call(k, "set")
 				call(k, "delete")
 			}
-			if c := call(k, "get"); c != CodeOK {
+			if c := call(k, "get"); c != protocol.CodeOK {
 				t.Fatalf("read of %s: %v", k, c)
 			}
 		}
-		s.pass(Time(6 * purgeAfter))
+		s.pass(protocol.Time(6 * purgeAfter))
 		for _, id := range s.ids {
 			c := s.cores[id]
 			if n := c.count(); n > 0 || len(c.owner.acts) > 0 {
@@ -129,7 +131,7 @@ func TestKeysAreForgotten(t *testing.T) {
 	if n := s.cores["b"].count(); n > 0 {
 		t.Errorf("%d copies came back by commits that were late", n)
 	}
-	if c := call(Key{"t", "k0-0"}, "set"); c != CodeOK {
+	if c := call(protocol.Key{Type: "t", Name: "k0-0"}, "set"); c != protocol.CodeOK {
 		t.Errorf("write of a key that was forgotten: %v", c)
 	}
 }
@@ -139,22 +141,23 @@ func TestKeysAreForgotten(t *testing.T) {
 func TestTombstonesWaitForAllReplicas(t *testing.T) {
 	for _, down := range []string{"", "c"} {
 		s, call := forgetScene()
-		s.drop = func(m Message) bool { return m.From == "c" || m.To == "c" }
+		s.drop = func(m protocol.Message) bool { return m.From == "c" || m.To == "c" }
 		for _, id := range []string{"a", "b"} {
-			s.step(id, s.now, &PlacementChanged{Placement: s.placement(7, 7, 0, Stable, "abc", "abc", down, map[string]int{"": 3})})
+			s.step(id, s.now, &PlacementChanged{Placement: s.placement(7, 7, 0, protocol.Stable, "abc", "abc", down,
+				map[string]int{"": 3})})
 		}
-		var keys []Key
+		var keys []protocol.Key
 		for i := range 200 {
-			k := Key{"t", fmt.Sprint("k", i)}
+			k := protocol.Key{Type: "t", Name: fmt.Sprint("k", i)}
 			if s.cores["a"].Explain(k).Owner == "c" {
 				continue
 			}
-			if c := call(k, "request"); c != CodeOK {
+			if c := call(k, "request"); c != protocol.CodeOK {
 				t.Fatal(c)
 			}
 			keys = append(keys, k)
 		}
-		s.pass(Time(5 * purgeAfter))
+		s.pass(protocol.Time(5 * purgeAfter))
 		if n := s.cores["a"].count(); n < len(keys) {
 			t.Errorf("down %q: a has forgotten keys that c holds: %d copies of %d are left", down, n, len(keys))
 		}
@@ -166,19 +169,19 @@ func TestTombstonesWaitForAllReplicas(t *testing.T) {
 // the other replicas and then ends. The next activation has all three replicas.
 func TestForgetfulReplica(t *testing.T) {
 	s, call := forgetScene()
-	k := Key{"t", "k"}
+	k := protocol.Key{Type: "t", Name: "k"}
 	for s.cores["a"].Explain(k).Owner != "a" {
 		k.Name += "k"
 	}
 	deaf := true
-	s.drop = func(m Message) bool { return deaf && m.To == "c" }
-	if c := call(k, "get"); c != CodeOK {
+	s.drop = func(m protocol.Message) bool { return deaf && m.To == "c" }
+	if c := call(k, "get"); c != protocol.CodeOK {
 		t.Fatal(c)
 	}
 	deaf = false
-	s.cores["c"].copies.raiseCollected(Epoch{Version: 5, Number: 1 << 40})
+	s.cores["c"].copies.raiseCollected(protocol.Epoch{Version: 5, Number: 1 << 40})
 	for range 3 {
-		if c := call(k, "set"); c != CodeOK {
+		if c := call(k, "set"); c != protocol.CodeOK {
 			t.Errorf("write while a replica has forgotten the key: %v", c)
 		}
 	}
@@ -194,15 +197,16 @@ func TestForgetfulReplica(t *testing.T) {
 // The other replicas hold nothing. In the end all must hold the same.
 func TestLoneWriteIsRepaired(t *testing.T) {
 	s, call := forgetScene()
-	k := Key{"t", "k"}
-	if c := call(k, "get"); c != CodeOK {
+	k := protocol.Key{Type: "t", Name: "k"}
+	if c := call(k, "get"); c != protocol.CodeOK {
 		t.Fatal(c)
 	}
 	b := s.cores["b"]
 	x := b.copies.slot(k)
-	b.copies.install(x, x.promised, Stamp{Epoch: x.promised, Seq: 1},
-		[]Page{{Name: "v", Stamp: Stamp{Epoch: x.promised, Seq: 1}, Sum: PageSum("v", []byte("x")), Data: []byte("x")}})
-	s.pass(Time(6 * purgeAfter))
+	b.copies.install(x, x.promised, protocol.Stamp{Epoch: x.promised, Seq: 1},
+		[]protocol.Page{{Name: "v", Stamp: protocol.Stamp{Epoch: x.promised, Seq: 1},
+			Sum: protocol.PageSum("v", []byte("x")), Data: []byte("x")}})
+	s.pass(protocol.Time(6 * purgeAfter))
 	for _, id := range s.ids {
 		if x := s.cores[id].Explain(k); x.Pages != 1 || x.Copy.Stamp != s.cores["a"].Explain(k).Copy.Stamp {
 			t.Errorf("%s holds %v with %d pages", id, x.Copy, x.Pages)
@@ -216,26 +220,26 @@ func TestLoneWriteIsRepaired(t *testing.T) {
 func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 	s, call := forgetScene()
 	replicas := map[string]int{"": 2}
-	change := func(version uint64, stage Stage, base, next string) {
+	change := func(version uint64, stage protocol.Stage, base, next string) {
 		v := s.placement(version, version, 6, stage, base, next, "", replicas)
 		for _, id := range s.ids {
 			s.step(id, s.now, &PlacementChanged{Placement: v})
 		}
 		s.pass(1000 * ms)
 	}
-	written, read := Key{"t", "written"}, Key{"t", "read"}
+	written, read := protocol.Key{Type: "t", Name: "written"}, protocol.Key{Type: "t", Name: "read"}
 	call(written, "set")
 	call(read, "get")
 	// c does not learn that it has left.
-	s.drop = func(m Message) bool { return m.From == "c" || m.To == "c" }
+	s.drop = func(m protocol.Message) bool { return m.From == "c" || m.To == "c" }
 	for _, id := range []string{"a", "b"} {
-		s.step(id, s.now, &PlacementChanged{Placement: s.placement(10, 10, 0, Stable, "ab", "ab", "", replicas)})
+		s.step(id, s.now, &PlacementChanged{Placement: s.placement(10, 10, 0, protocol.Stable, "ab", "ab", "", replicas)})
 	}
 	s.pass(1000 * ms)
 	call(written, "delete")
 	call(read, "get")
-	s.pass(Time(6 * purgeAfter))
-	for _, k := range []Key{written, read} {
+	s.pass(protocol.Time(6 * purgeAfter))
+	for _, k := range []protocol.Key{written, read} {
 		if s.cores["a"].copies.peek(k).hasCopy() {
 			t.Fatalf("a has not forgotten %s", k)
 		}
@@ -243,10 +247,10 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 			t.Fatalf("c holds nothing of %s: this test shows nothing", k)
 		}
 	}
-	s.drop = func(Message) bool { return false }
-	change(11, Copy, "ab", "abc")
-	change(12, Switch, "ab", "abc")
-	for _, k := range []Key{written, read} {
+	s.drop = func(protocol.Message) bool { return false }
+	change(11, protocol.Copy, "ab", "abc")
+	change(12, protocol.Switch, "ab", "abc")
+	for _, k := range []protocol.Key{written, read} {
 		for _, id := range s.ids {
 			if x := s.cores[id].Explain(k); x.Copy.Promised.Less(s.cores["a"].copies.collected) || !x.Copy.Stamp.IsZero() {
 				t.Errorf("%s holds %v of %s, which was forgotten up to %v", id, x.Copy, k, s.cores["a"].copies.collected)

@@ -4,10 +4,12 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"chainmail/engine/protocol"
 )
 
 // crowd returns the cores of member a, which knows a placement of a to f and stallMembers others.
-func crowd(cfg Config, shards int, stage Stage, base, next string) []*Core {
+func crowd(cfg Config, shards int, stage protocol.Stage, base, next string) []*Core {
 	cfg.Self, cfg.Incarnation = "a", 1
 	cores := newShards(cfg, shards, 0, nil)
 	for _, c := range cores {
@@ -18,12 +20,12 @@ func crowd(cfg Config, shards int, stage Stage, base, next string) []*Core {
 
 // asked has member b send a message for a key, and returns the code of the answer, if there is one
 // already.
-func asked(c *Core, id uint64, version uint64, pass bool) (code Code, answered bool) {
-	m := Message{From: "b", FromInc: 2, To: "a", Version: version,
-		Body: &Ask{ID: id, Request: Request{Key: Key{"t", "busy"}}, Pass: pass, Deadline: 1000 * ms}}
+func asked(c *Core, id uint64, version uint64, pass bool) (code protocol.Code, answered bool) {
+	m := protocol.Message{From: "b", FromInc: 2, To: "a", Version: version,
+		Body: &protocol.Ask{ID: id, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "busy"}}, Pass: pass, Deadline: 1000 * ms}}
 	for _, x := range c.Step(0, &Recv{m}, nil) {
-		if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == KindAnswer {
-			return x.Msg.Body.(*Answer).Result.Code, true
+		if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == protocol.KindAnswer {
+			return x.Msg.Body.(*protocol.Answer).Result.Code, true
 		}
 	}
 	return 0, false
@@ -40,19 +42,19 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 		version uint64
 		pass    bool
 	}{{"wait for a placement", maxParked, 3, false}, {"are passed on", held, 2, true}} {
-		cores := crowd(Config{Limits: Limits{Queued: held}}, 16, Stable, "cde", "cde")
+		cores := crowd(Config{Limits: protocol.Limits{Queued: held}}, 16, protocol.Stable, "cde", "cde")
 		for i := range x.maximum {
 			if code, answered := asked(cores[5], uint64(i+1), x.version, x.pass); answered {
 				t.Fatalf("%d messages %s, and the next one is answered with %s", i, x.what, code)
 			}
 		}
 		for _, shard := range []int{5, 6} {
-			if code, _ := asked(cores[shard], 1<<20, x.version, x.pass); code != CodeOverloaded {
+			if code, _ := asked(cores[shard], 1<<20, x.version, x.pass); code != protocol.CodeOverloaded {
 				t.Errorf("%d messages %s, and shard %d answers the next one with %s", x.maximum, x.what, shard, code)
 			}
 		}
 		for _, c := range cores {
-			for now := Time(1000 * ms); now < 1500*ms; now += 10 * ms {
+			for now := protocol.Time(1000 * ms); now < 1500*ms; now += 10 * ms {
 				c.Step(now, &Tick{}, nil)
 			}
 		}
@@ -65,7 +67,7 @@ func TestBusyKeyHasTheRoomOfItsMember(t *testing.T) {
 // TestSlowTransfersGoOn checks that a member may pull again after a while, however low the rate is.
 func TestSlowTransfersGoOn(t *testing.T) {
 	const shards, rate = 16, 160
-	c := crowd(Config{}, shards, Stable, "a", "a")[0]
+	c := crowd(Config{}, shards, protocol.Stable, "a", "a")[0]
 	c.cluster.placement.Rate = rate
 	c.receiver.mayPull()
 	c.receiver.credit.bytes = -100
@@ -85,11 +87,11 @@ func TestSlowTransfersGoOn(t *testing.T) {
 // and not exceed it, and each one must get at least its part.
 func TestShardsUseTheWholeRate(t *testing.T) {
 	const rate, seconds, size = 1 << 20, 200, 256 << 10
-	answer := []SentCopy{{Has: true, Pages: []Page{{Data: make([]byte, size)}}}}
-	for busy := 1; busy <= Shards; busy++ {
-		cores := crowd(Config{}, Shards, Stable, "a", "a")
+	answer := []protocol.SentCopy{{Has: true, Pages: []protocol.Page{{Data: make([]byte, size)}}}}
+	for busy := 1; busy <= protocol.Shards; busy++ {
+		cores := crowd(Config{}, protocol.Shards, protocol.Stable, "a", "a")
 		all, each := 0, make([]int, busy)
-		for now := Time(0); now < seconds*1000*ms; now += 10 * ms {
+		for now := protocol.Time(0); now < seconds*1000*ms; now += 10 * ms {
 			for i, c := range cores {
 				c.cluster.placement.Rate = rate
 				c.Step(now, &Tick{}, nil)
@@ -100,7 +102,7 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 			}
 		}
 		const minimum, maximum = rate * seconds * 98 / 100, rate * seconds * 102 / 100
-		if all < minimum || all > maximum || slices.Min(each) < minimum/Shards {
+		if all < minimum || all > maximum || slices.Min(each) < minimum/protocol.Shards {
 			t.Errorf("%d shards have pulled %d bytes, want %d to %d; each one: %v", busy, all, minimum, maximum, each)
 		}
 	}
@@ -111,11 +113,11 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 // turn.
 func TestPullsOfAMemberCountTogether(t *testing.T) {
 	for _, maximum := range []int{1, 3} {
-		v := stallPlacement(2, Switch, "bcd", "abcd", "")
+		v := stallPlacement(2, protocol.Switch, "bcd", "abcd", "")
 		v.Streams = maximum
 		cores := newShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
 		asked := map[int]bool{}
-		for now := Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
+		for now := protocol.Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
 			open := 0
 			for i, c := range cores {
 				var in Input = &Tick{}
@@ -123,7 +125,7 @@ func TestPullsOfAMemberCountTogether(t *testing.T) {
 					in = &PlacementChanged{Placement: v}
 				}
 				for _, x := range c.Step(now, in, nil) {
-					if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == KindPull {
+					if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == protocol.KindPull {
 						asked[i] = true
 					}
 				}

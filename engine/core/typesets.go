@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"chainmail/engine/protocol"
 )
 
 // sameTypes reports whether two placements list the same sets of actor types that members can run.
-func sameTypes(a, b *Placement) bool {
-	return slices.EqualFunc(a.Types, b.Types, func(x, y TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
+func sameTypes(a, b *protocol.Placement) bool {
+	return slices.EqualFunc(a.Types, b.Types, func(x, y protocol.TypeSet) bool { return x.ID == y.ID && slices.Equal(x.Names, y.Names) })
 }
 
 // partialTypes records the actor types that only some members can run, so that the others do not
@@ -32,7 +34,7 @@ func partialTypesOf(p *placement) partialTypes {
 		}
 	}
 	for _, m := range v.Members {
-		kept := func(k Kept) bool { return k.Member == m.ID }
+		kept := func(k protocol.Kept) bool { return k.Member == m.ID }
 		holdsKeys := p.base.Has(m.ID) || p.next.Has(m.ID) || slices.ContainsFunc(v.Kept, kept)
 		if holdsKeys && m.Types != 0 { // a member that has not reported its types can run all
 			sets[m.Types] = true
@@ -55,7 +57,7 @@ func partialTypesOf(p *placement) partialTypes {
 
 // canRun reports whether a member can run actors of a type. A member that has not reported its
 // types can run all.
-func (p *placement) canRun(m MemberInfo, typ string) bool {
+func (p *placement) canRun(m protocol.MemberInfo, typ string) bool {
 	ids, partly := p.partialTypes[typ]
 	return !partly || m.Types == 0 || slices.Contains(ids, m.Types)
 }
@@ -87,7 +89,7 @@ func (c *cluster) placeForType(p *placed, typ string) *placed {
 
 // missingTypeReason returns the error text for a key that has no owner because none of its live
 // replicas can run its type. It returns "" if that is not the cause.
-func (c *cluster) missingTypeReason(k Key, p *placed) string {
+func (c *cluster) missingTypeReason(k protocol.Key, p *placed) string {
 	if len(p.up) == 0 || c.placement.partialTypes[k.Type] == nil {
 		return ""
 	}
@@ -104,13 +106,13 @@ func (c *cluster) missingTypeReason(k Key, p *placed) string {
 }
 
 // noOwnerReason returns an error text that explains why a key has no owner.
-func (c *cluster) noOwnerReason(k Key, p *placed) string {
+func (c *cluster) noOwnerReason(k protocol.Key, p *placed) string {
 	if len(c.placement.Base) == 0 {
 		return "the cluster has not formed yet, so no member holds keys; to see what it waits for, run: cluster status"
 	}
 	if c.placement.pinned(k.Type) && len(p.s) == 0 {
 		return fmt.Sprintf("%s is pinned to %q, which is not a member on the ring; a key of this type is written key@member",
-			k, PinnedTo(k))
+			k, protocol.PinnedTo(k))
 	}
 	if why := c.missingTypeReason(k, p); why != "" {
 		return why

@@ -1,16 +1,14 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"chainmail/engine/protocol"
+)
 
 // maxChangeWait is the maximum time for which a message waits for a state change. The deadline
 // alone is not enough, because the caller may be gone long before it.
 const maxChangeWait = 10 * time.Second
-
-// awaitsChange reports whether a request is a long poll, which may wait for a long time in normal
-// operation.
-func (r *Request) awaitsChange() bool {
-	return MethodOf(r.Method).AwaitsChange
-}
 
 // wait suspends a long poll until the state changes, because its handler found nothing new (see
 // Executed.Waits). The replicas have just confirmed that the handler saw the latest state. If
@@ -22,7 +20,7 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 	// messages. But a single message may always wait, whatever its size, if nothing else is
 	// queued. Otherwise its caller would retry forever.
 	maxMessages := (m.env.cfg.Limits.Queued + 1) / 2
-	maxBytes := max(m.env.cfg.Limits.QueuedBytes/2, h.size())
+	maxBytes := max(m.env.cfg.Limits.QueuedBytes/2, h.Size())
 	if h.id == 0 {
 		return // already answered, because its deadline passed
 	}
@@ -43,7 +41,7 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 // waitEnd returns when a long poll times out: after 7/8 of the time until its deadline, and after
 // maxChangeWait at most. "No change" is the usual answer, so it must reach the caller before the
 // deadline even on a slow network.
-func (h *held) waitEnd() Time {
+func (h *queuedMessage) waitEnd() protocol.Time {
 	return min(h.until-(h.until-h.arrived)/8, h.arrived.Add(maxChangeWait))
 }
 
@@ -66,7 +64,7 @@ func (m *mailboxes) expireWaiting(a *activation) {
 		}
 		m.unreserve(h)
 		m.waiting--
-		m.callers.answer(h, Result{Stamp: a.stamp})
+		m.callers.answer(h, protocol.Result{Stamp: a.stamp})
 	}
 	clear(a.waiting[len(keep):])
 	a.waiting = keep

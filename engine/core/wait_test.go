@@ -3,27 +3,31 @@ package core
 import (
 	"strings"
 	"testing"
+
+	"chainmail/engine/protocol"
 )
 
 // TestWaitingIsBounded has a watcher that would wait for a year. Its message is answered after
 // maxChangeWait, and no longer counts as held.
 func TestWaitingIsBounded(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
-	answered := Time(0)
+	answered := protocol.Time(0)
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Waits: true})
+		case *protocol.Execute:
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Waits: true})
 		case *Reply:
-			if answered = s.now; x.Result.Code != CodeOK {
+			if answered = s.now; x.Result.Code != protocol.CodeOK {
 				t.Errorf("answered with %+v", x.Result)
 			}
 		}
 	}
-	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod, Body: []byte("body"), Metadata: "metadata"},
-		Deadline: Time(MaxWait)})
-	s.run(Time(maxChangeWait)+1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
-	if answered < Time(maxChangeWait) {
+	s.step("a", 1, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+		Method: protocol.WatchMethod, Body: []byte("body"), Metadata: "metadata"},
+		Deadline: protocol.Time(protocol.MaxWait)})
+	s.run(protocol.Time(maxChangeWait)+1000*ms,
+		map[protocol.Time]*protocol.Placement{20 * ms: s.placement(1, 1, 1, protocol.Stable, "a", "a", "", map[string]int{"": 1})})
+	if answered < protocol.Time(maxChangeWait) {
 		t.Errorf("answered at %v, want about %v", answered, maxChangeWait)
 	}
 	c := s.cores["a"]
@@ -37,26 +41,27 @@ func TestWaitingIsBounded(t *testing.T) {
 // TestWatchersLeaveRoom lets as many watchers wait as may. There is room for another message then.
 func TestWatchersLeaveRoom(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
-	s.cores["a"] = newSingle(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: Limits{Queued: 8}}, 0, nil)
-	codes := map[uint64]Code{}
+	s.cores["a"] = newSingle(Config{Self: "a", Incarnation: 1, Boot: 1, Limits: protocol.Limits{Queued: 8}}, 0, nil)
+	codes := map[uint64]protocol.Code{}
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Waits: x.Method == WatchMethod})
+		case *protocol.Execute:
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Waits: x.Method == protocol.WatchMethod})
 		case *Reply:
 			codes[x.ID] = x.Result.Code
 		}
 	}
-	s.run(100*ms, map[Time]*Placement{0: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	s.run(100*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 1, 1, protocol.Stable, "a", "a", "", map[string]int{"": 1})})
 	call := func(n uint64, method string) {
-		s.step("a", s.now, &Call{ID: n, Request: Request{Key: Key{"t", "k"}, Method: method}, Deadline: s.now + 5000*ms})
+		s.step("a", s.now, &Call{ID: n, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+			Method: method}, Deadline: s.now + 5000*ms})
 		s.pass(20 * ms)
 	}
 	for n := range uint64(10) {
-		call(n+1, WatchMethod)
+		call(n+1, protocol.WatchMethod)
 	}
 	call(11, "get")
-	if len(codes) != 7 || codes[5] != CodeOverloaded || codes[11] != CodeOK {
+	if len(codes) != 7 || codes[5] != protocol.CodeOverloaded || codes[11] != protocol.CodeOK {
 		t.Errorf("answers to 10 watchers and a caller: %v", codes)
 	}
 }
@@ -66,21 +71,23 @@ func TestWatchersLeaveRoom(t *testing.T) {
 func TestNothingNewComesEarly(t *testing.T) {
 	const deadline = 4000 * ms
 	s := newScene(1, func(string) *contents { return nil })
-	answered, runs := Time(0), 0
+	answered, runs := protocol.Time(0), 0
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			done := &Executed{Activation: x.Activation, Seq: x.Seq, Waits: true}
+		case *protocol.Execute:
+			done := &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Waits: true}
 			if runs++; runs < 5 {
-				done.Changes = []Change{{Name: "page", Data: []byte{byte(runs)}}}
+				done.Changes = []protocol.Change{{Name: "page", Data: []byte{byte(runs)}}}
 			}
 			s.step(id, s.now, done)
 		case *Reply:
 			answered = s.now
 		}
 	}
-	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod}, Deadline: deadline})
-	s.run(2*deadline, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
+	s.step("a", 1, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+		Method: protocol.WatchMethod}, Deadline: deadline})
+	s.run(2*deadline, map[protocol.Time]*protocol.Placement{20 * ms: s.placement(1, 1, 1, protocol.Stable, "a", "a", "",
+		map[string]int{"": 1})})
 	if runs != 5 || answered < deadline*8/10 || answered > deadline*9/10 {
 		t.Errorf("answered at %v of %v, after %d runs", answered, deadline, runs)
 	}
@@ -89,19 +96,21 @@ func TestNothingNewComesEarly(t *testing.T) {
 // A long poll whose changes are refused has nothing to wait for. Its caller gets the refusal at once.
 func TestRefusedMessageDoesNotWait(t *testing.T) {
 	s := newScene(1, func(string) *contents { return nil })
-	var got Result
+	var got protocol.Result
 	s.on = func(id string, x Effect) {
 		switch x := x.(type) {
-		case *Execute:
-			tooLong := Change{Name: strings.Repeat("x", 1<<16), Data: []byte{1}}
-			s.step(id, s.now, &Executed{Activation: x.Activation, Seq: x.Seq, Waits: true, Changes: []Change{tooLong}})
+		case *protocol.Execute:
+			tooLong := protocol.Change{Name: strings.Repeat("x", 1<<16), Data: []byte{1}}
+			s.step(id, s.now, &protocol.Executed{Activation: x.Activation, Seq: x.Seq, Waits: true, Changes: []protocol.Change{tooLong}})
 		case *Reply:
 			got = x.Result
 		}
 	}
-	s.step("a", 1, &Call{ID: 1, Request: Request{Key: Key{"t", "k"}, Method: WatchMethod}, Deadline: Time(MaxWait)})
-	s.run(1000*ms, map[Time]*Placement{20 * ms: s.placement(1, 1, 1, Stable, "a", "a", "", map[string]int{"": 1})})
-	if got.Code != CodeRejected {
-		t.Errorf("got %+v after a second, want %s", got, CodeRejected)
+	s.step("a", 1, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"},
+		Method: protocol.WatchMethod}, Deadline: protocol.Time(protocol.MaxWait)})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{20 * ms: s.placement(1, 1, 1, protocol.Stable, "a", "a", "",
+		map[string]int{"": 1})})
+	if got.Code != protocol.CodeRejected {
+		t.Errorf("got %+v after a second, want %s", got, protocol.CodeRejected)
 	}
 }

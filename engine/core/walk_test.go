@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"chainmail/engine/protocol"
 	"chainmail/ring"
 )
 
@@ -13,16 +14,17 @@ import (
 func TestDigestsFindEveryDifference(t *testing.T) {
 	const keys = 5000
 	same, changed := manyCopies(keys), manyCopies(keys+1)
-	differing := []Key{changed.Copies[keys].Key, changed.Copies[1].Key, changed.Copies[2].Key}
+	differing := []protocol.Key{changed.Copies[keys].Key, changed.Copies[1].Key, changed.Copies[2].Key}
 	changed.Copies[1].Meta.Promised.Number++
 	changed.Copies[2].Meta.Stamp.Seq++
 	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, changed), newSingle(Config{Self: "b", Incarnation: 1}, 0, same)
 	a.cluster.enter(joinOfB(0))
 	b.cluster.enter(joinOfB(0))
-	listed, src := map[Key]bool{}, &sourceState{id: "a"}
-	for ans := (Pulled{}); !ans.Done; src.from = ans.To + 1 {
-		ans = Pulled{}
-		a.source.pullRange("b", &Pull{Mode: PullSwitch, From: src.from, Digests: b.receiver.digests(&session{mode: PullSwitch}, src)}, &ans)
+	listed, src := map[protocol.Key]bool{}, &sourceState{id: "a"}
+	for ans := (protocol.Pulled{}); !ans.Done; src.from = ans.To + 1 {
+		ans = protocol.Pulled{}
+		a.source.pullRange("b", &protocol.Pull{Mode: protocol.PullSwitch, From: src.from,
+			Digests: b.receiver.digests(&session{mode: protocol.PullSwitch}, src)}, &ans)
 		for _, e := range ans.Entries {
 			listed[e.Key] = true
 		}
@@ -45,18 +47,18 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 	}
 	s := newScene(5, func(string) *contents { return have })
 	c := s.cores["a"]
-	c.cluster.enter(s.placement(1, 5, 0, Stable, "abcde", "abcde", "", map[string]int{"": 1, "wide": 2}))
-	var want []Key
+	c.cluster.enter(s.placement(1, 5, 0, protocol.Stable, "abcde", "abcde", "", map[string]int{"": 1, "wide": 2}))
+	var want []protocol.Key
 	for _, x := range c.Snapshot() {
 		if c.cluster.placeKey(x.Key.Token(), x.Key).inBase {
 			want = append(want, x.Key)
 		}
 	}
 	for _, budget := range []int{1, 7, 100, 10_000} {
-		var got []Key
+		var got []protocol.Key
 		w := rangeWalk{to: lastToken, budget: budget,
 			selects: func(p *placed) bool { return p.inBase },
-			visit:   func(e *Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
+			visit:   func(e *protocol.Entry, _ *placed) bool { got = append(got, e.Key); return len(got)%5 != 0 },
 		}
 		c.storage().reads = 0
 		for done := false; !done; {
@@ -81,7 +83,7 @@ func TestArcsAreCached(t *testing.T) {
 		c := s.cores["a"]
 		for i, rings := range [][2]string{{"abc", "abc"}, {"abc", "abcd"}, {"abcd", "bcd"}, {"bcd", "bcde"}} {
 			n := uint64(i + 1)
-			v := s.placement(n, n, n, Copy, rings[0], rings[1], "", nil)
+			v := s.placement(n, n, n, protocol.Copy, rings[0], rings[1], "", nil)
 			v.Ring.VNodes = vnodes
 			s.step("a", 0, &PlacementChanged{Placement: v})
 			tokens := []ring.Token{0, lastToken}
@@ -107,19 +109,19 @@ func TestJoinSweepsOnce(t *testing.T) {
 	s := newScene(4, func(string) *contents { return nil })
 	c := s.cores["a"]
 	for i, x := range []struct {
-		placement *Placement
+		placement *protocol.Placement
 		anew      bool
 	}{
-		{s.placement(1, 1, 1, Stable, "abc", "abc", "", nil), true},
-		{s.placement(2, 2, 2, Copy, "abc", "abcd", "", nil), false},
-		{s.placement(3, 3, 2, Switch, "abc", "abcd", "", nil), false},
-		{s.placement(4, 4, 4, Stable, "abcd", "abcd", "", nil), true},
-		{s.placement(5, 5, 5, Copy, "abcd", "abc", "", nil), false},
+		{s.placement(1, 1, 1, protocol.Stable, "abc", "abc", "", nil), true},
+		{s.placement(2, 2, 2, protocol.Copy, "abc", "abcd", "", nil), false},
+		{s.placement(3, 3, 2, protocol.Switch, "abc", "abcd", "", nil), false},
+		{s.placement(4, 4, 4, protocol.Stable, "abcd", "abcd", "", nil), true},
+		{s.placement(5, 5, 5, protocol.Copy, "abcd", "abc", "", nil), false},
 		// Retargeted: a member that was to stay may leave.
-		{s.placement(6, 6, 6, Copy, "abcd", "acd", "", nil), true},
-		{s.placement(7, 7, 6, Switch, "abcd", "acd", "", nil), false},
-		{s.placement(8, 8, 8, Stable, "acd", "acd", "", nil), true},
-		{s.placement(9, 8, 8, Stable, "acd", "acd", "d", nil), true}, // d is marked down
+		{s.placement(6, 6, 6, protocol.Copy, "abcd", "acd", "", nil), true},
+		{s.placement(7, 7, 6, protocol.Switch, "abcd", "acd", "", nil), false},
+		{s.placement(8, 8, 8, protocol.Stable, "acd", "acd", "", nil), true},
+		{s.placement(9, 8, 8, protocol.Stable, "acd", "acd", "d", nil), true}, // d is marked down
 	} {
 		c.sweep.next = 7
 		s.step("a", 0, &PlacementChanged{Placement: x.placement})

@@ -1,25 +1,27 @@
 package core
 
+import "chainmail/engine/protocol"
+
 // work holds the fields that an activation needs only while it is busy with messages, a batch, a
 // round or a request to other members. Most activations are idle most of the time, so an idle
 // activation releases this struct to save memory.
 type work struct {
 	operation
 
-	mailbox   []*held
-	first     [1]*held // initial backing array of mailbox, which saves an allocation
-	watched   Time     // when expireHeld next checks the deadlines; 0: not scheduled
-	waiting   []*held  // messages that wait for a state change, see mailboxes.wait
-	executing *held
-	execute   *Execute // the Execute emitted for that message
-	batch     batch    // executed, not sent
-	round     *round   // sent, not committed; points to sent, or nil
+	mailbox   []*queuedMessage
+	first     [1]*queuedMessage // initial backing array of mailbox, which saves an allocation
+	watched   protocol.Time     // when expireHeld next checks the deadlines; 0: not scheduled
+	waiting   []*queuedMessage  // messages that wait for a state change, see mailboxes.wait
+	executing *queuedMessage
+	execute   *protocol.Execute // the Execute emitted for that message
+	batch     batch             // executed, not sent
+	round     *round            // sent, not committed; points to sent, or nil
 	sent      round
 
-	committed Stamp  // of the last commit
-	opened    Time   // when the activation became active
-	wave      uint64 // startLimiter.wave if the sweep started it, until its first commit; else 0
-	ending    string // if not "", it ends for this reason once its work is finished
+	committed protocol.Stamp // of the last commit
+	opened    protocol.Time  // when the activation became active
+	wave      uint64         // startLimiter.wave if the sweep started it, until its first commit; else 0
+	ending    string         // if not "", it ends for this reason once its work is finished
 	releasers []releaser
 	wholes    map[string]uint64 // by replica, the last operation in which it was sent the whole state
 }

@@ -3,7 +3,8 @@ package kinds
 import (
 	"slices"
 
-	"chainmail/engine/core"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 )
 
 // Work is the background work that an actor has after a message.
@@ -20,30 +21,30 @@ const (
 	PendingWork
 )
 
-// UpdateActiveMarker is the rule for core.ActivePage: a key has that marker while it exists and has
+// UpdateActiveMarker is the rule for protocol.ActivePage: a key has that marker while it exists and has
 // background work. The change of the marker is added to x, the outcome of message e, so that both
-// are committed together. For core.IdleMethod, it also decides whether the activation stops.
+// are committed together. For protocol.IdleMethod, it also decides whether the activation stops.
 //
 // It reports whether the work must run in this activation.
-func UpdateActiveMarker(e *core.Execute, x *core.Executed, work Work) (mustRun bool) {
-	if e.Method == core.IdleMethod {
+func UpdateActiveMarker(e *protocol.Execute, x *protocol.Executed, work Work) (mustRun bool) {
+	if e.Method == protocol.IdleMethod {
 		x.Stop = work != PendingWork
 	}
-	exists := !Deletes(x.Changes) && (e.State.HasState() || ChangesState(x.Changes))
+	exists := !due.Deletes(x.Changes) && (e.State.HasState() || ChangesState(x.Changes))
 	if !exists {
 		// The marker is a page of the state. A delete removes it, and adding it would create the key.
 		return false
 	}
-	_, isMarked := e.State.Get(core.ActivePage)
+	_, isMarked := e.State.Get(protocol.ActivePage)
 	needsMarker := work == PendingWork || work == StoppableWork && !x.Stop
 	if needsMarker != isMarked {
-		x.Changes = append(x.Changes, core.Change{Name: core.ActivePage, Delete: !needsMarker})
+		x.Changes = append(x.Changes, protocol.Change{Name: protocol.ActivePage, Delete: !needsMarker})
 	}
 	// If a marked key stops, the sweep starts another activation for its work.
 	return needsMarker && !x.Stop
 }
 
 // ChangesState reports whether changes touch a page of the actor's state.
-func ChangesState(changes []core.Change) bool {
-	return slices.ContainsFunc(changes, func(ch core.Change) bool { return core.IsStatePage(ch.Name) })
+func ChangesState(changes []protocol.Change) bool {
+	return slices.ContainsFunc(changes, func(ch protocol.Change) bool { return protocol.IsStatePage(ch.Name) })
 }

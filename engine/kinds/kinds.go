@@ -1,7 +1,6 @@
 // Package kinds implements the built-in actor types kv (one value per key) and counter. It also
-// implements what all actor types share: request deduplication (see DedupTable), due times and TTL,
-// long polls of watchers, and restore from a snapshot. Handlers are pure: their result depends
-// only on the state and the message.
+// implements what all actor types share: the @active marker, long polls of watchers, and restore
+// from a snapshot. Handlers are pure: their result depends only on the state and the message.
 //
 // This package may change with every version.
 package kinds
@@ -12,13 +11,13 @@ import (
 	"strconv"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
 // Handler runs one message of an actor type on the state of its key. It returns the answer and the
 // changes to the pages. A read changes nothing.
-type Handler func(state core.Pages, method string, body []byte) ([]byte, []core.Change, error)
+type Handler func(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Change, error)
 
 // MaxValue is the maximum size of a kv value, in bytes.
 const MaxValue = 1 << 20
@@ -47,7 +46,7 @@ func Builtin() map[string]Handler {
 // "delete". The body of "put" is the value, that of "cas" is encoded by AppendCAS, and the others
 // have none. The answer to "get" is encoded by AppendValue. The answer to "delete" is one byte, 1
 // if there was a value.
-func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
+func kv(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Change, error) {
 	if method == Put {
 		return kvPut(body)
 	}
@@ -55,7 +54,7 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 	switch method {
 	case Get:
 		if !ok {
-			return nil, nil, core.Errorf(core.AppNotFound, "the key has no value")
+			return nil, nil, protocol.Errorf(protocol.AppNotFound, "the key has no value")
 		}
 		return AppendValue(nil, p.Stamp, p.Data), nil, nil
 	case CAS:
@@ -68,7 +67,7 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 			have = p.Stamp.String()
 		}
 		if have != expect {
-			return nil, nil, core.Errorf(core.AppStampMismatch,
+			return nil, nil, protocol.Errorf(protocol.AppStampMismatch,
 				"expected stamp %q, but the value has %q; read it again and retry", expect, have)
 		}
 		return kvPut(value)
@@ -76,25 +75,25 @@ func kv(state core.Pages, method string, body []byte) ([]byte, []core.Change, er
 		if !ok {
 			return []byte{0}, nil, nil
 		}
-		return []byte{1}, []core.Change{{Delete: true}}, nil
+		return []byte{1}, []protocol.Change{{Delete: true}}, nil
 	}
-	return nil, nil, core.Errorf(core.AppInvalid, "kv has no method %q; it has get, put, cas and delete", method)
+	return nil, nil, protocol.Errorf(protocol.AppInvalid, "kv has no method %q; it has get, put, cas and delete", method)
 }
 
-func kvPut(value []byte) ([]byte, []core.Change, error) {
+func kvPut(value []byte) ([]byte, []protocol.Change, error) {
 	if len(value) > MaxValue {
-		return nil, nil, core.Errorf(core.AppInvalid, "value has %d bytes; at most %d are allowed", len(value), MaxValue)
+		return nil, nil, protocol.Errorf(protocol.AppInvalid, "value has %d bytes; at most %d are allowed", len(value), MaxValue)
 	}
 	return nil, changed(valuePage, value), nil // not copied, because bodies never change
 }
 
 // counter runs a message of the built-in counter type. The body of method "add" is the signed
 // amount, and "get" has no body. Both return the current sum. Numbers are encoded by AppendInt.
-func counter(state core.Pages, method string, body []byte) ([]byte, []core.Change, error) {
+func counter(state protocol.Pages, method string, body []byte) ([]byte, []protocol.Change, error) {
 	var n int64
 	if p, ok := state.Get(countPage); ok {
 		if len(p.Data) != 8 {
-			return nil, nil, core.Errorf(core.AppInvalid, "the counter's page has %d bytes, not 8", len(p.Data))
+			return nil, nil, protocol.Errorf(protocol.AppInvalid, "the counter's page has %d bytes, not 8", len(p.Data))
 		}
 		n = int64(binary.BigEndian.Uint64(p.Data))
 	}
@@ -107,18 +106,18 @@ func counter(state core.Pages, method string, body []byte) ([]byte, []core.Chang
 			return nil, nil, err
 		}
 		if d > 0 && n > math.MaxInt64-d || d < 0 && n < math.MinInt64-d {
-			return nil, nil, core.Errorf(core.AppInvalid, "%d and %d do not fit into 64 bits", n, d)
+			return nil, nil, protocol.Errorf(protocol.AppInvalid, "%d and %d do not fit into 64 bits", n, d)
 		}
 		// Encode twice: the caller may modify the answer, but the page must stay immutable.
 		return AppendInt(nil, n+d), changed(countPage, AppendInt(nil, n+d)), nil
 	}
-	return nil, nil, core.Errorf(core.AppInvalid, "counter has no method %q; it has add and get", method)
+	return nil, nil, protocol.Errorf(protocol.AppInvalid, "counter has no method %q; it has add and get", method)
 }
 
 // changed returns a change list that writes one page. It has spare capacity for the page that the
 // dedup table appends.
-func changed(page string, data []byte) []core.Change {
-	return append(make([]core.Change, 0, 2), core.Change{Name: page, Data: data})
+func changed(page string, data []byte) []protocol.Change {
+	return append(make([]protocol.Change, 0, 2), protocol.Change{Name: page, Data: data})
 }
 
 // AppendInt encodes a counter's number in 8 bytes, big-endian.
@@ -127,7 +126,7 @@ func AppendInt(dst []byte, n int64) []byte { return binary.BigEndian.AppendUint6
 // ParseInt decodes a counter's sum or increment from 8 big-endian bytes.
 func ParseInt(b []byte) (int64, error) {
 	if len(b) != 8 {
-		return 0, core.Errorf(core.AppInvalid, "the number has %d bytes; 8 are needed", len(b))
+		return 0, protocol.Errorf(protocol.AppInvalid, "the number has %d bytes; 8 are needed", len(b))
 	}
 	return int64(binary.BigEndian.Uint64(b)), nil
 }
@@ -140,17 +139,17 @@ func AppendCAS(dst []byte, expect string, value []byte) []byte {
 
 // ParseCAS decodes the body of a compare-and-swap request: the expected stamp and the new value.
 func ParseCAS(b []byte) (expect string, value []byte, err error) {
-	r := newReader(b)
+	r := binenc.NewReader(b)
 	expect = r.Text()
 	if r.Bad() {
-		return "", nil, core.Errorf(core.AppInvalid, "the compare-and-swap has no expected stamp")
+		return "", nil, protocol.Errorf(protocol.AppInvalid, "the compare-and-swap has no expected stamp")
 	}
 	return expect, r.Rest(), nil
 }
 
 // AppendValue encodes the answer to a read of a kv key: its value, and the stamp of the write that
 // set it.
-func AppendValue(dst []byte, s core.Stamp, value []byte) []byte {
+func AppendValue(dst []byte, s protocol.Stamp, value []byte) []byte {
 	return AppendCAS(dst, s.String(), value)
 }
 
@@ -165,7 +164,7 @@ func ValueIn(pages map[string][]byte) []byte { return pages[valuePage] }
 func SumIn(pages map[string][]byte) (int64, error) { return ParseInt(pages[countPage]) }
 
 // ParseStamp parses a stamp from its text form, version.number.sequence@member.
-func ParseStamp(text string) (s core.Stamp, err error) {
+func ParseStamp(text string) (s protocol.Stamp, err error) {
 	numbers, member, _ := strings.Cut(text, "@")
 	parts := strings.Split(numbers, ".")
 	if len(parts) == 3 && len(member) <= math.MaxUint8 {
@@ -178,7 +177,8 @@ func ParseStamp(text string) (s core.Stamp, err error) {
 		}
 	}
 	if err != nil || s.String() != text {
-		return core.Stamp{}, core.Errorf(core.AppInvalid, "%q is not a stamp; a stamp is written version.number.sequence@member", text)
+		return protocol.Stamp{}, protocol.Errorf(protocol.AppInvalid,
+			"%q is not a stamp; a stamp is written version.number.sequence@member", text)
 	}
 	return s, nil
 }

@@ -8,7 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -26,7 +27,7 @@ const (
 // AppendRestore encodes the request that restores a key to the pages that it had in a snapshot.
 // Unless overwrite is set, the key is restored only if it has no state.
 func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
-	b = appendBool(b, overwrite)
+	b = binenc.AppendBool(b, overwrite)
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		b = binenc.Append(binenc.Append(b, name), pages[name])
 	}
@@ -38,32 +39,32 @@ func AppendRestore(b []byte, pages map[string][]byte, overwrite bool) []byte {
 //
 // The saved pages of indexes are dropped, because another key may have taken a unique value since. The key
 // keeps its terms, but counts as unindexed until the runner has brought them up to date.
-func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
-	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
-	r := newReader(e.Body)
+func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
+	r := binenc.NewReader(e.Body)
 	overwrite := r.Byte() == 1
-	var pages []core.Page
+	var pages []protocol.Page
 	for r.More() {
-		p := core.Page{Name: r.Text(), Data: r.Bytes()}
-		if n := len(pages); p.Name == "" || core.IsDedupPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
+		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
+		if n := len(pages); p.Name == "" || protocol.IsDedupPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
 			r.Fail()
 		}
 		pages = append(pages, p)
 	}
 	if r.Bad() || len(pages) == 0 {
-		x.AppCode = core.AppInvalid
+		x.AppCode = protocol.AppInvalid
 		x.Text = "the message does not have the pages of a snapshot"
 		return x
 	}
-	pages = slices.DeleteFunc(pages, func(p core.Page) bool { return IsIndexPage(p.Name) })
-	saved := core.NewPages(pages)
+	pages = slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) })
+	saved := protocol.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
-		x.AppCode, x.Text = core.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
+		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
 			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
 	// Stop the activation, so that nothing loaded or started from the old state keeps running.
-	done := func(what Restored) *core.Executed {
+	done := func(what Restored) *protocol.Executed {
 		x.Body = []byte{byte(what)}
 		x.Stop = what == Written || e.First
 		x.Reason = "restored"
@@ -76,45 +77,45 @@ func RunRestore(e *core.Execute, maxVersion int) *core.Executed {
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		return done(Kept)
 	}
-	x.Changes = []core.Change{{Delete: true}}
+	x.Changes = []protocol.Change{{Delete: true}}
 	if hasMessages && !overwrite { // the key was deleted, and its messages are newer than the saved ones
 		pages = slices.DeleteFunc(slices.Clone(pages), isMessagePage)
 	} else {
-		for p := range e.State.Under(core.MessagePrefix, "") {
-			x.Changes = append(x.Changes, core.Change{Name: p.Name, Delete: true})
+		for p := range e.State.Under(protocol.MessagePrefix, "") {
+			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Delete: true})
 		}
 	}
 	for _, p := range pages {
-		if p.Name != core.DuePage {
-			x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
+		if p.Name != protocol.DuePage {
+			x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 		}
 	}
-	for p := range e.State.Under(core.TermPrefix, "") {
-		x.Changes = append(x.Changes, core.Change{Name: p.Name, Data: p.Data})
+	for p := range e.State.Under(protocol.TermPrefix, "") {
+		x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
-	UpdateDueTime(e, x)
+	due.Update(e, x)
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	return done(Written)
 }
 
-func isMessagePage(p core.Page) bool { return strings.HasPrefix(p.Name, core.MessagePrefix) }
+func isMessagePage(p protocol.Page) bool { return strings.HasPrefix(p.Name, protocol.MessagePrefix) }
 
 // IsIndexPage reports whether the named page belongs to a secondary index.
 func IsIndexPage(page string) bool {
-	return strings.HasPrefix(page, core.TermPrefix) || strings.HasPrefix(page, core.IndexSetPrefix)
+	return strings.HasPrefix(page, protocol.TermPrefix) || strings.HasPrefix(page, protocol.IndexSetPrefix)
 }
 
 // isEqual reports whether a key already has the given pages from a snapshot and no others, so that
-// it needs no restore. It ignores tokenPage, core.DuePage, and the pages of indexes and of the
+// it needs no restore. It ignores tokenPage, protocol.DuePage, and the pages of indexes and of the
 // dedup table. Unless isExact is set, the key may have more messages, such as the one with
 // which a change feed learns of an earlier restore.
-func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
+func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 	compared := func(name string) bool {
-		return !core.IsDedupPage(name) && !IsIndexPage(name) && name != tokenPage && name != core.DuePage
+		return !protocol.IsDedupPage(name) && !IsIndexPage(name) && name != tokenPage && name != protocol.DuePage
 	}
-	counted := func(name string) bool { return compared(name) && (isExact || !core.IsMessagePage(name)) }
+	counted := func(name string) bool { return compared(name) && (isExact || !protocol.IsMessagePage(name)) }
 	now, then := 0, 0
 	for p := range state.Each() {
 		if counted(p.Name) {
@@ -140,7 +141,7 @@ func isEqual(state core.Pages, pages []core.Page, isExact bool) bool {
 const tokenPage = "@token"
 
 // LastToken returns the last fencing token that an actor has issued, or 0.
-func LastToken(state core.Pages) uint64 {
+func LastToken(state protocol.Pages) uint64 {
 	data, _ := state.Data(tokenPage)
 	token, _ := binary.Uvarint(data)
 	return token
@@ -148,6 +149,6 @@ func LastToken(state core.Pages) uint64 {
 
 // TokenChange returns the page change that stores token as the last fencing token that an actor
 // has issued.
-func TokenChange(token uint64) core.Change {
-	return core.Change{Name: tokenPage, Data: binary.AppendUvarint(nil, token)}
+func TokenChange(token uint64) protocol.Change {
+	return protocol.Change{Name: tokenPage, Data: binary.AppendUvarint(nil, token)}
 }

@@ -8,11 +8,11 @@ import (
 	"maps"
 	"strconv"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
-// All types have core.WatchMethod, a long poll for the latest state of a key. It works like a
+// All types have protocol.WatchMethod, a long poll for the latest state of a key. It works like a
 // conditional GET of HTTP:
 //
 //	request  the ETag of the state that the watcher has, or nothing at first
@@ -33,10 +33,10 @@ type WatchedState struct {
 
 // RunWatch answers a watcher with the current state of the key. If the watcher already has that
 // state, the message waits for a change.
-func RunWatch(e *core.Execute) *core.Executed {
-	x := &core.Executed{Activation: e.Activation, Seq: e.Seq}
+func RunWatch(e *protocol.Execute) *protocol.Executed {
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	if n := len(e.Body); n != 0 && n != etagBytes {
-		x.AppCode = core.AppInvalid
+		x.AppCode = protocol.AppInvalid
 		x.Text = fmt.Sprintf("watch request is %d bytes, want 0 or %d", n, etagBytes)
 		return x
 	}
@@ -57,13 +57,13 @@ func RunWatch(e *core.Execute) *core.Executed {
 
 // etagOf hashes the names and stamps of the pages that watchers see. The stamp of the key would not
 // do: it also changes with each new activation, and with each write of an internal page.
-func etagOf(state core.Pages) []byte {
+func etagOf(state protocol.Pages) []byte {
 	hash := fnv.New64a()
 	var buf []byte
 	for p := range state.Each() {
 		if IsWatchedPage(p.Name) {
 			buf = binenc.Append(buf[:0], p.Name)
-			buf = appendStamp(buf, p.Stamp)
+			buf = binenc.Append(buf, p.Stamp.String())
 			hash.Write(buf)
 		}
 	}
@@ -72,7 +72,7 @@ func etagOf(state core.Pages) []byte {
 
 // ParseWatchedState decodes a non-empty answer to a watch request. The pages share the memory of b.
 func ParseWatchedState(b []byte) (WatchedState, error) {
-	r := newReader(b)
+	r := binenc.NewReader(b)
 	// The ETag is copied, so that a waiting request does not keep the whole answer in memory.
 	state := WatchedState{ETag: bytes.Clone(r.Take(etagBytes)), Pages: map[string][]byte{}}
 	for r.More() {
@@ -80,7 +80,7 @@ func ParseWatchedState(b []byte) (WatchedState, error) {
 		state.Pages[name] = r.Bytes()
 	}
 	if r.Bad() {
-		return WatchedState{}, core.Errorf(core.AppInvalid, "cannot decode %d bytes as the state of a key", len(b))
+		return WatchedState{}, protocol.Errorf(protocol.AppInvalid, "cannot decode %d bytes as the state of a key", len(b))
 	}
 	return state, nil
 }
@@ -91,7 +91,7 @@ func ParseWatchedState(b []byte) (WatchedState, error) {
 const SchemaPage = "@schema"
 
 // SchemaVersion returns the schema version in which a state is stored.
-func SchemaVersion(state core.Pages) int {
+func SchemaVersion(state protocol.Pages) int {
 	data, _ := state.Data(SchemaPage)
 	n, _ := strconv.Atoi(string(data))
 	return n
@@ -99,11 +99,11 @@ func SchemaVersion(state core.Pages) int {
 
 // IsWatchedPage reports whether watchers of a key see the named page. They see the actor's own
 // pages and its schema version, but no other internal page.
-func IsWatchedPage(page string) bool { return !core.IsInternal(page) || page == SchemaPage }
+func IsWatchedPage(page string) bool { return !protocol.IsInternal(page) || page == SchemaPage }
 
 // WatchedAfter returns the pages of a key that are visible to watchers, as they are after the
 // changes in x. It returns nil and false if x changes none of them.
-func WatchedAfter(e *core.Execute, x *core.Executed) (pages map[string][]byte, hasChanged bool) {
+func WatchedAfter(e *protocol.Execute, x *protocol.Executed) (pages map[string][]byte, hasChanged bool) {
 	if !changesWatchedPage(e, x) {
 		return nil, false
 	}
@@ -113,10 +113,10 @@ func WatchedAfter(e *core.Execute, x *core.Executed) (pages map[string][]byte, h
 }
 
 // PagesAfter returns the pages of the actor's state that result from applying changes to some pages.
-func PagesAfter(before iter.Seq[*core.Page], changes []core.Change) map[string][]byte {
+func PagesAfter(before iter.Seq[*protocol.Page], changes []protocol.Change) map[string][]byte {
 	pages := map[string][]byte{}
 	for p := range before {
-		if core.IsStatePage(p.Name) {
+		if protocol.IsStatePage(p.Name) {
 			pages[p.Name] = p.Data
 		}
 	}
@@ -126,7 +126,7 @@ func PagesAfter(before iter.Seq[*core.Page], changes []core.Change) map[string][
 			clear(pages)
 		case ch.Delete:
 			delete(pages, ch.Name)
-		case core.IsStatePage(ch.Name):
+		case protocol.IsStatePage(ch.Name):
 			pages[ch.Name] = ch.Data
 		}
 	}
@@ -134,7 +134,7 @@ func PagesAfter(before iter.Seq[*core.Page], changes []core.Change) map[string][
 }
 
 // changesWatchedPage reports whether a message has changed a page that watchers see.
-func changesWatchedPage(e *core.Execute, x *core.Executed) bool {
+func changesWatchedPage(e *protocol.Execute, x *protocol.Executed) bool {
 	for _, ch := range x.Changes {
 		if ch.Name == "" { // deletes the whole state
 			for p := range e.State.Each() {

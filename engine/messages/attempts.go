@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 )
 
 // Verdict classifies the result of handling a durable message or a reminder, to decide whether it
@@ -24,7 +24,7 @@ const (
 // that receives them.
 type Actor interface {
 	// Handle runs e's request. m is the message that it comes from, or nil for a reminder.
-	Handle(e *core.Execute, m *Message) (*core.Executed, Verdict)
+	Handle(e *protocol.Execute, m *Message) (*protocol.Executed, Verdict)
 	// Discard undoes the last Handle, whose changes will not be committed.
 	Discard()
 }
@@ -45,7 +45,7 @@ const (
 // Attempts is the stored retry state of a durable message or a reminder: how often it was tried,
 // its last error, and when to try again.
 type Attempts struct {
-	RetryAt kinds.Wall
+	RetryAt due.Wall
 	ID      string // of the message
 	Count   int    // attempts that have begun
 	Retries int    // including those that do not count
@@ -68,25 +68,25 @@ func (a *Attempts) code(c *coder) {
 }
 
 // isBackingOff reports whether the next attempt has to wait. A time too far ahead comes from a wrong clock.
-func (a *Attempts) isBackingOff(now kinds.Wall) bool {
+func (a *Attempts) isBackingOff(now due.Wall) bool {
 	return now < a.RetryAt && a.RetryAt <= now.Add(maxBackoff)
 }
 
 // hasBegun reports whether the current activation has already recorded that an attempt begins, so
 // that it may now call the handler.
-func (a *Attempts) hasBegun(e *core.Execute) bool {
+func (a *Attempts) hasBegun(e *protocol.Execute) bool {
 	return a.Running != 0 && a.Running == e.Next.Epoch.Number
 }
 
 // begin counts an attempt before its handler is called, so that a handler that kills its process
 // is not retried for ever. If there were too many attempts, it returns the final failure instead.
 // Internal methods have no limit, because they run no code of the application.
-func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failure *core.Executed) {
+func (a *Attempts) begin(e *protocol.Execute, process uint64, method string) (failure *protocol.Executed) {
 	if a.Running != 0 && a.Process == process { // the last attempt was interrupted, but did not kill its process
 		a.Count--
 	}
-	if a.Count >= MaxAttempts && !core.IsInternal(method) {
-		return fail(e, core.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
+	if a.Count >= MaxAttempts && !protocol.IsInternal(method) {
+		return fail(e, protocol.AppPanic, "%s of %s did not finish in %d attempts; %s", method, e.Key, a.Count, Crashed)
 	}
 	a.Count = a.Count + 1
 	a.Running = e.Next.Epoch.Number
@@ -96,7 +96,7 @@ func (a *Attempts) begin(e *core.Execute, process uint64, method string) (failur
 
 // end records the result of an attempt to run a message, and reports whether the message must be
 // retried. If so, it sets the time of the retry, with exponential backoff.
-func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool) {
+func (a *Attempts) end(x *protocol.Executed, v Verdict, now due.Wall) (again bool) {
 	if a.Retries == 0 { // earlier attempts were interrupted, and may not have reached the handler
 		a.Count = 1
 	}
@@ -117,40 +117,40 @@ func (a *Attempts) end(x *core.Executed, v Verdict, now kinds.Wall) (again bool)
 // write for e. If the core would refuse the handler's changes, attempt discards them and returns a
 // failure. If maxAnswerBytes is not 0, the answer will be stored, so it must fit that limit and
 // the key's size limit.
-func attempt(e *core.Execute, actor Actor, q core.Request, m *Message, maxAnswerBytes int) (*core.Executed, Verdict) {
+func attempt(e *protocol.Execute, actor Actor, q protocol.Request, m *Message, maxAnswerBytes int) (*protocol.Executed, Verdict) {
 	inner := *e
 	inner.Request = q
 	x, v := actor.Handle(&inner, m)
 	changes := x.Changes
 	if maxAnswerBytes > 0 {
-		changes = append(slices.Clip(changes), core.Change{Name: cursorPrefix, Data: x.Body})
+		changes = append(slices.Clip(changes), protocol.Change{Name: cursorPrefix, Data: x.Body})
 	}
 	refusal := e.Check(changes)
 	if maxAnswerBytes > 0 && len(x.Body) > maxAnswerBytes {
-		refusal = core.Result{Code: core.CodeRejected,
+		refusal = protocol.Result{Code: protocol.CodeRejected,
 			Text: fmt.Sprintf("the answer of %s of %s has %d bytes; a reply has at most %d", q.Method, e.Key, len(x.Body), maxAnswerBytes)}
 	}
-	if refusal.Code == core.CodeOK {
+	if refusal.Code == protocol.CodeOK {
 		return x, v
 	}
 	actor.Discard()
-	failure := fail(e, core.AppInvalid, "%s", refusal.Text)
+	failure := fail(e, protocol.AppInvalid, "%s", refusal.Text)
 	failure.HasSideEffects = x.HasSideEffects
-	if refusal.Code == core.CodeOverloaded {
-		failure.AppCode = core.AppOverloaded
+	if refusal.Code == protocol.CodeOverloaded {
+		failure.AppCode = protocol.AppOverloaded
 		return failure, Transient
 	}
 	return failure, Final
 }
 
-func fail(e *core.Execute, code uint16, format string, args ...any) *core.Executed {
-	return &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: code, Text: fmt.Sprintf(format, args...)}
+func fail(e *protocol.Execute, code uint16, format string, args ...any) *protocol.Executed {
+	return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: code, Text: fmt.Sprintf(format, args...)}
 }
 
-func answer(e *core.Execute, body []byte, changes ...core.Change) *core.Executed {
-	return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Changes: changes}
+func answer(e *protocol.Execute, body []byte, changes ...protocol.Change) *protocol.Executed {
+	return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: body, Changes: changes}
 }
 
-func malformed(e *core.Execute) *core.Executed {
-	return fail(e, core.AppBadBody, "%s of %s cannot be decoded; do all members run the same version?", e.Method, e.Key)
+func malformed(e *protocol.Execute) *protocol.Executed {
+	return fail(e, protocol.AppBadBody, "%s of %s cannot be decoded; do all members run the same version?", e.Method, e.Key)
 }

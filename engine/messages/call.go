@@ -4,8 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 )
 
 // DefaultRetention is how long the outcome of a call with an idempotency key is kept by default,
@@ -25,10 +26,10 @@ const (
 // callBody is a call with a caller's idempotency key, as it is sent to the internal key that makes
 // it take effect at most once.
 type callBody struct {
-	Key            core.Key
+	Key            protocol.Key
 	Method         string
 	IdempotencyKey string
-	Attempt        string // differs for each call and after core.AppRetry, but not for other retries
+	Attempt        string // differs for each call and after protocol.AppRetry, but not for other retries
 	TTL            time.Duration
 	Body           []byte
 	Fingerprint    Fingerprint
@@ -41,8 +42,8 @@ func (b *callBody) code(c *coder) {
 	b.Fingerprint.code(c)
 }
 
-func (b *callBody) recordKey() core.Key {
-	return core.Key{Type: core.CallType, Name: hash(b.Key.Type, b.Key.Name, b.IdempotencyKey)}
+func (b *callBody) recordKey() protocol.Key {
+	return protocol.Key{Type: protocol.CallType, Name: hash(b.Key.Type, b.Key.Name, b.IdempotencyKey)}
 }
 
 // request is what is stored of a call with an idempotency key: hashes, to detect reuse of the key
@@ -75,41 +76,41 @@ func (r *request) repeats(first *request) bool {
 // WrapCall wraps q in a request that may be sent any number of times, but takes effect at most
 // once for the caller's idempotency key. The argument attempt is a random ID of at most 32 bytes.
 // If f is nil, a repeat must have the same bytes. UnwrapAnswer decodes the answer.
-func WrapCall(q *core.Request, idempotencyKey, attempt string, f *Fingerprint) core.Request {
+func WrapCall(q *protocol.Request, idempotencyKey, attempt string, f *Fingerprint) protocol.Request {
 	b := callBody{Key: q.Key, Method: q.Method, IdempotencyKey: idempotencyKey, Attempt: attempt,
 		TTL: q.TTL, Body: q.Body}
 	if f != nil {
 		b.Fingerprint = *f
 	}
-	return core.Request{Key: b.recordKey(), Method: core.CallMethod, Body: encode(&b), Metadata: q.Metadata,
+	return protocol.Request{Key: b.recordKey(), Method: protocol.CallMethod, Body: encode(&b), Metadata: q.Metadata,
 		Path: q.Path, IsExternal: q.IsExternal}
 }
 
 // UnwrapCall extracts the original request from one that WrapCall has wrapped to take effect at most
 // once. Its RequestID is the idempotency key, so that its length can be validated.
 // ok is false if q is not such a request.
-func UnwrapCall(q *core.Request) (inner core.Request, ok bool) {
+func UnwrapCall(q *protocol.Request) (inner protocol.Request, ok bool) {
 	var b callBody
-	if q.Method != core.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
+	if q.Method != protocol.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
 		return inner, false
 	}
 	if len(b.Attempt) > maxAttemptBytes || len(b.Fingerprint.Fields) > MaxFields {
 		return inner, false
 	}
-	return core.Request{Key: b.Key, Method: b.Method, Body: b.Body, RequestID: b.IdempotencyKey, TTL: b.TTL,
+	return protocol.Request{Key: b.Key, Method: b.Method, Body: b.Body, RequestID: b.IdempotencyKey, TTL: b.TTL,
 		Metadata: q.Metadata, IsExternal: q.IsExternal}, true
 }
 
 // UnwrapAnswer turns the answer to a call with an idempotency key (see WrapCall) into the result
-// of the original request, in place. That is core.CodeUnknownOutcome if the request has not run
+// of the original request, in place. That is protocol.CodeUnknownOutcome if the request has not run
 // yet. If r is a failure, it stays as it is.
-func UnwrapAnswer(r *core.Result) {
+func UnwrapAnswer(r *protocol.Result) {
 	var o Outcome
-	if r.Code != core.CodeOK {
+	if r.Code != protocol.CodeOK {
 		return
 	}
 	if !decode(r.Body, &o) {
-		r.Code = core.CodeUnknownOutcome
+		r.Code = protocol.CodeUnknownOutcome
 		r.Text = "the request is stored, and will run when its key can; repeat it to get its outcome"
 		return
 	}
@@ -119,7 +120,7 @@ func UnwrapAnswer(r *core.Result) {
 	r.HasSideEffects = o.HasSideEffects
 	r.Stamp, _ = kinds.ParseStamp(o.Stamp)
 	if o.AppCode != 0 {
-		r.Code = core.CodeApp
+		r.Code = protocol.CodeApp
 	}
 }
 
@@ -131,7 +132,7 @@ func UnwrapAnswer(r *core.Result) {
 //
 // The receiver's interceptors see only the first attempt. So the runner must intercept the request
 // if isRepeat is true, before it returns x.
-func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) {
+func RunCall(e *protocol.Execute, now due.Wall) (x *protocol.Executed, isRepeat bool) {
 	var b callBody
 	if !decode(e.Body, &b) {
 		return malformed(e), false
@@ -147,20 +148,20 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 	this := b.request()
 	switch isNew := !exists || isRepeat && result.NotRun; {
 	case isNew && b.Fingerprint.IsRepeatOnly:
-		return fail(e, core.AppBadBody, "the message for %s of %s cannot be decoded", b.Method, b.Key), true
+		return fail(e, protocol.AppBadBody, "the message for %s of %s cannot be decoded", b.Method, b.Key), true
 	case isNew && e.Delivery.Paused:
-		return fail(e, core.AppUnavailable, "calls with an idempotency key wait for a restore or an operator; "+
+		return fail(e, protocol.AppUnavailable, "calls with an idempotency key wait for a restore or an operator; "+
 			"see: cluster messages resume --help"), false
 	case isNew:
 		out := NewOutbox(e, Env{Now: now})
-		out.changes = []core.Change{{Delete: true}, {Name: requestPage, Data: encode(&this)}}
+		out.changes = []protocol.Change{{Delete: true}, {Name: requestPage, Data: encode(&this)}}
 		out.Send(Message{To: b.Key, Method: b.Method, Body: b.Body, Metadata: e.Metadata, TTL: b.TTL,
 			IsExternal: e.IsExternal})
 		x = answer(e, nil, out.Take()...)
 		x.Waits = true
 		return x, false
 	case !this.repeats(&first):
-		return fail(e, core.AppKeyReused, "idempotency key %q of %s was already used for another method or body, "+
+		return fail(e, protocol.AppKeyReused, "idempotency key %q of %s was already used for another method or body, "+
 			"which may have taken effect; this call of %s was not run; use a new key only if it is a new request",
 			b.IdempotencyKey, b.Key, b.Method), true
 	}
@@ -173,5 +174,5 @@ func RunCall(e *core.Execute, now kinds.Wall) (x *core.Executed, isRepeat bool) 
 // get it until the retention period ends.
 func (o *Outbox) recordOutcome(result *Outcome) {
 	o.put(outcomePage, result)
-	o.changes = append(o.changes, kinds.Expiry{At: o.now.Add(o.retention)}.Change())
+	o.changes = append(o.changes, due.Expiry{At: o.now.Add(o.retention)}.Change())
 }

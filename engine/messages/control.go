@@ -3,8 +3,8 @@ package messages
 import (
 	"fmt"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 )
 
 // controlBody is a maintenance request to a key: to read its pages for a snapshot, to explain why
@@ -31,39 +31,39 @@ func (b *controlBody) code(c *coder) {
 	number(c, &b.Version)
 }
 
-func controlRequest(to core.Key, b *controlBody) core.Request {
-	return core.Request{Key: to, Method: core.ControlMethod, Body: encode(b)}
+func controlRequest(to protocol.Key, b *controlBody) protocol.Request {
+	return protocol.Request{Key: to, Method: protocol.ControlMethod, Body: encode(b)}
 }
 
-// Retry returns the request that sends a dead letter again, with a new ID. It fails with core.AppNotFound if
+// Retry returns the request that sends a dead letter again, with a new ID. It fails with protocol.AppNotFound if
 // the sender has no such dead letter.
-func Retry(sender core.Key, id string) core.Request {
+func Retry(sender protocol.Key, id string) protocol.Request {
 	return controlRequest(sender, &controlBody{Op: opRetry, ID: id})
 }
 
-// Discard returns the request that deletes a dead letter. It fails with core.AppNotFound if the
+// Discard returns the request that deletes a dead letter. It fails with protocol.AppNotFound if the
 // sender has no such dead letter.
-func Discard(sender core.Key, id string) core.Request {
+func Discard(sender protocol.Key, id string) protocol.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscard, ID: id})
 }
 
 // DiscardQueue returns the request that deletes the queued and the delayed messages for a receiver. Some of
-// them may have run, or may still run. It fails with core.AppNotFound if there are none.
-func DiscardQueue(sender, receiver core.Key) core.Request {
+// them may have run, or may still run. It fails with protocol.AppNotFound if there are none.
+func DiscardQueue(sender, receiver protocol.Key) protocol.Request {
 	return controlRequest(sender, &controlBody{Op: opDiscardQueue, Peer: peer{receiver}})
 }
 
 // Explain returns the request that asks a receiver why a message has not run. The answer is a text,
 // which is empty if the receiver has not tried it.
-func Explain(sender, receiver core.Key, id string) core.Request {
+func Explain(sender, receiver protocol.Key, id string) protocol.Request {
 	return controlRequest(receiver, &controlBody{Op: opExplain, ID: id, Peer: peer{sender}})
 }
 
-var discarded = Outcome{AppCode: core.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
+var discarded = Outcome{AppCode: protocol.AppUnknown, Text: "an operator has discarded the request; it may have taken effect"}
 
 // control handles a maintenance request to a key. It reads the key's pages for a snapshot,
 // explains why a message has not run, retries a dead letter, or discards messages.
-func control(e *core.Execute, env Env) *core.Executed {
+func control(e *protocol.Execute, env Env) *protocol.Executed {
 	var b controlBody
 	if !decode(e.Body, &b) {
 		return malformed(e)
@@ -72,7 +72,7 @@ func control(e *core.Execute, env Env) *core.Executed {
 	switch b.Op {
 	case opReadPages:
 		if e.Version < b.Version { // a read at the snapshot's version fences the owners that do not know of it
-			return fail(e, core.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
+			return fail(e, protocol.AppUnavailable, "the owner of %s does not know version %d yet", e.Key, b.Version)
 		}
 		return answer(e, appendPages(nil, e.State))
 	case opExplain:
@@ -82,10 +82,11 @@ func control(e *core.Execute, env Env) *core.Executed {
 		}
 		return answer(e, fmt.Appendf(nil, "attempt %d failed: %s", c.Next.Retries, c.Next.Error))
 	case opRetry, opDiscard:
-		page := core.DeadLetterPrefix + b.ID
+		page := protocol.DeadLetterPrefix + b.ID
 		var m Message
 		if data, _ := e.State.Data(page); !decode(data, &m) {
-			return fail(e, core.AppNotFound, "%s has no dead letter %q; a message that still waits can be discarded only with its queue",
+			return fail(e, protocol.AppNotFound,
+				"%s has no dead letter %q; a message that still waits can be discarded only with its queue",
 				e.Key, b.ID)
 		}
 		out.remove(page)
@@ -96,26 +97,26 @@ func control(e *core.Execute, env Env) *core.Executed {
 		}
 	case opDiscardQueue:
 		for page := range e.State.Under(queueOf(b.Peer.Key), "") {
-			if m, _ := Parse(page.Name, page.Data); core.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
+			if m, _ := Parse(page.Name, page.Data); protocol.IsInternal(m.OnFailure) { // a workflow step waits for the outcome
 				out.finish(page.Name, &m, &discarded)
 			} else {
 				out.remove(page.Name)
 			}
 		}
-		for page := range e.State.Under(kinds.DelayedPrefix, "") {
+		for page := range e.State.Under(due.DelayedPrefix, "") {
 			switch m, _ := Parse(page.Name, page.Data); {
 			case m.To != b.Peer.Key:
 			case m.OnFailure != "": // unlike a queued message it cannot have run, so its sender may undo it
-				failure := Outcome{AppCode: core.AppInvalid, Text: "an operator has discarded the message"}
+				failure := Outcome{AppCode: protocol.AppInvalid, Text: "an operator has discarded the message"}
 				out.finish(page.Name, &m, &failure)
 			default:
 				out.remove(page.Name)
 			}
 		}
 		if len(out.changes) == 0 {
-			return fail(e, core.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
+			return fail(e, protocol.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
 		}
-		if e.Key.Type == core.CallType {
+		if e.Key.Type == protocol.CallType {
 			out.recordOutcome(&discarded)
 		}
 	default:

@@ -12,7 +12,7 @@
 //	                                         commit: the cursor is dropped
 //
 // Four rules make each message take effect exactly once, in the order of its queue. None uses a clock.
-// engine/model/messages.pml checks them.
+// integration/model/messages.pml checks them.
 //
 //  1. A message runs only in the activation that fetched it, and only if the cursor is still the one that
 //     it was fetched with, or the preceding message of the same batch.
@@ -28,7 +28,7 @@
 //	@msg/pending/out/PEER/N  a Message in the queue for one receiver
 //	@msg/pending/in/PEER     the cursor for one sender
 //	@msg/delayed/TIME/...    a Message that enters its queue at that time
-//	@msg/dead/ID             a Message that has failed: a dead letter, kept for kinds.DeadLetterTTL
+//	@msg/dead/ID             a Message that has failed: a dead letter, kept for due.DeadLetterTTL
 //
 // # Snapshots and restores
 //
@@ -40,7 +40,7 @@
 //
 // Each answer carries its placement version, and a key acts on an answer only once it knows that version.
 // So it knows of every snapshot that the other key knew of. A key that a snapshot has read cannot answer with
-// an older version, see core.Delivery. This is the algorithm of Lai and Yang, "On distributed snapshots"
+// an older version, see protocol.Delivery. This is the algorithm of Lai and Yang, "On distributed snapshots"
 // (1987), with placement versions as colors.
 //
 // A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore

@@ -12,7 +12,7 @@ type Fingerprint struct {
 	Type   uint64  // hash of the declarations of the message's fields; 0: they are not known
 	Fields []Field // nested ones too
 	// IsRepeatOnly reports that the caller's program cannot decode the JSON text. Another version
-	// may have run it, so the call gets that outcome. Otherwise it fails with core.AppBadBody.
+	// may have run it, so the call gets that outcome. Otherwise it fails with protocol.AppBadBody.
 	IsRepeatOnly bool
 }
 

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"testing"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // FuzzFormats decodes arbitrary bytes as each format. What decodes must survive another round trip.
 func FuzzFormats(f *testing.F) {
-	m := Message{At: 1, ID: "id", To: core.Key{Type: "account", Name: "bob"}, Method: "deposit", Body: []byte{1}}
+	m := Message{At: 1, ID: "id", To: protocol.Key{Type: "account", Name: "bob"}, Method: "deposit", Body: []byte{1}}
 	outcomes := []Outcome{{ID: "id", AppCode: 1, Text: "declined", NotRun: true}}
 	for _, v := range []format{&m, &batch{Messages: []Message{m, m}}, &fetch{Receiver: m.To, Outcomes: outcomes},
 		&cursor{From: m.To, Outcomes: outcomes, Next: Attempts{ID: "id", Count: 2}}, &callBody{Key: m.To, IdempotencyKey: "k"},

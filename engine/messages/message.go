@@ -8,28 +8,28 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
 // Message is a durable message, as its sender stores it.
 type Message struct {
-	At       kinds.Wall // when it enters or has entered its queue; of a dead letter: when it failed
-	ID       string     // unique for its sender
-	To       core.Key
+	At       due.Wall // when it enters or has entered its queue; of a dead letter: when it failed
+	ID       string   // unique for its sender
+	To       protocol.Key
 	Method   string
 	Body     []byte
 	Metadata string
-	TTL      time.Duration // see core.Request
-	// IsExternal is set if the message is sent for somebody outside the program; see core.Request.
+	TTL      time.Duration // see protocol.Request
+	// IsExternal is set if the message is sent for somebody outside the program; see protocol.Request.
 	IsExternal bool
 
 	// ReplyTo and OnFailure are methods of the sender, or "". ReplyTo is sent the answer. OnFailure is
 	// sent Body if the message fails. Without OnFailure, it becomes a dead letter.
 	ReplyTo, OnFailure string
 	// Origin is set in a message to ReplyTo or OnFailure. It is the receiver of the original message.
-	Origin core.Key
+	Origin protocol.Key
 	// Cause and CauseCode are set in a message to OnFailure. They are the Text and the AppCode of the
 	// original message's Outcome.
 	Cause     string
@@ -54,11 +54,11 @@ func (m *Message) code(c *coder) {
 // reported back to the sender.
 type Outcome struct {
 	ID             string // of the message
-	AppCode        uint16 // as in core.Result; 0 means success
+	AppCode        uint16 // as in protocol.Result; 0 means success
 	Text           string
 	Body           []byte
 	Stamp          string // of the receiver's commit
-	HasSideEffects bool   // as in core.Result
+	HasSideEffects bool   // as in protocol.Result
 	// NotRun reports that the message had no effect, and that it may succeed if it is sent again. Only
 	// a call has such an outcome, because other messages are retried.
 	NotRun bool
@@ -75,7 +75,7 @@ func (o *Outcome) code(c *coder) {
 // cursor is a receiver's stored progress through the messages of one sender. It is committed with
 // the effect of each message, so that none takes effect twice.
 type cursor struct {
-	From     core.Key
+	From     protocol.Key
 	Last     string    // ID of the last message that has run or failed; "" if there is none
 	Outcomes []Outcome // those of the last batch that the sender needs
 	Next     Attempts  // of the message after Last, if it was tried
@@ -88,8 +88,8 @@ func (x *cursor) code(c *coder) {
 }
 
 const (
-	queuePrefix  = core.PendingPrefix + "out/"
-	cursorPrefix = core.PendingPrefix + "in/"
+	queuePrefix  = protocol.PendingPrefix + "out/"
+	cursorPrefix = protocol.PendingPrefix + "in/"
 )
 
 // hash returns 128 bits of the SHA-256 of parts, in 22 characters.
@@ -102,8 +102,8 @@ func hash(parts ...string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }
 
-func queueOf(to core.Key) string      { return queuePrefix + hash(to.Type, to.Name) + "/" }
-func cursorPage(from core.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
+func queueOf(to protocol.Key) string      { return queuePrefix + hash(to.Type, to.Name) + "/" }
+func cursorPage(from protocol.Key) string { return cursorPrefix + hash(from.Type, from.Name) }
 
 func queuePage(queue string, position uint64) string { return fmt.Sprintf("%s%012x", queue, position) }
 
@@ -132,9 +132,9 @@ func Parse(page string, data []byte) (m Message, s Status) {
 	switch {
 	case strings.HasPrefix(page, queuePrefix):
 		s = Queued
-	case strings.HasPrefix(page, kinds.DelayedPrefix):
+	case strings.HasPrefix(page, due.DelayedPrefix):
 		s = Delayed
-	case strings.HasPrefix(page, core.DeadLetterPrefix):
+	case strings.HasPrefix(page, protocol.DeadLetterPrefix):
 		s = Dead
 	}
 	if s == "" || !decode(data, &m) {
@@ -190,9 +190,9 @@ func (c *coder) flag(v *bool) {
 // must not change.
 func fixed[T ~uint64 | ~int](c *coder, v *T) {
 	if c.decodes {
-		*v = T(kinds.WallIn(c.in.Take(8)))
+		*v = T(due.WallIn(c.in.Take(8)))
 	} else {
-		c.out = kinds.Wall(*v).Append(c.out)
+		c.out = due.Wall(*v).Append(c.out)
 	}
 }
 

@@ -5,15 +5,15 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 )
 
 const (
 	// MaxBodyBytes is the maximum size of the body of a message that a handler sends.
 	MaxBodyBytes = 1 << 20
 	// MaxOutboxBytes limits the message pages of a key: once they reach it, Send fails in a call. Handlers
-	// that durable messages run may still send, up to core.MaxKeyBytes. Otherwise two keys with full
+	// that durable messages run may still send, up to protocol.MaxKeyBytes. Otherwise two keys with full
 	// outboxes would wait for each other.
 	MaxOutboxBytes = 1 << 20
 )
@@ -21,24 +21,24 @@ const (
 // Outbox collects the page changes with which one write queues or removes a key's outgoing durable
 // messages, so that they are committed together with its state.
 type Outbox struct {
-	e         *core.Execute
-	now       kinds.Wall
+	e         *protocol.Execute
+	now       due.Wall
 	retention time.Duration // see RunCall
-	changes   []core.Change
+	changes   []protocol.Change
 	sent      int
 	last      map[string]uint64 // by queue: the last position
 }
 
 // NewOutbox returns an empty Outbox, to collect the durable messages that a key sends or removes
 // while it handles e.
-func NewOutbox(e *core.Execute, env Env) *Outbox {
+func NewOutbox(e *protocol.Execute, env Env) *Outbox {
 	return &Outbox{e: e, now: env.Now, retention: env.Retention}
 }
 
 // AppendSent adds outgoing durable messages to the write that handles e, and returns its extended
 // page changes. The new messages are queued after any that changes already holds, for example from
 // a restored snapshot.
-func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) []core.Change {
+func AppendSent(e *protocol.Execute, env Env, changes []protocol.Change, all []Message) []protocol.Change {
 	o := NewOutbox(e, env)
 	o.changes, o.sent, o.last = changes, len(changes), map[string]uint64{} // above the numbers of all earlier message IDs
 	for _, ch := range changes {
@@ -54,7 +54,7 @@ func AppendSent(e *core.Execute, env Env, changes []core.Change, all []Message) 
 }
 
 // Take returns the page changes collected since its last call, for the caller to commit.
-func (o *Outbox) Take() (changes []core.Change) {
+func (o *Outbox) Take() (changes []protocol.Change) {
 	changes, o.changes = o.changes, nil
 	return changes
 }
@@ -64,7 +64,7 @@ func (o *Outbox) Send(m Message) {
 	o.sent++
 	m.ID = fmt.Sprintf("%s:%d", o.e.Next, o.sent) // stamps are never issued twice
 	if m.At > o.now {
-		o.put(fmt.Sprintf("%s%016x/%012x%06x/%s", kinds.DelayedPrefix, uint64(m.At), o.e.Next.Seq, o.sent, o.e.Next.Epoch), &m)
+		o.put(fmt.Sprintf("%s%016x/%012x%06x/%s", due.DelayedPrefix, uint64(m.At), o.e.Next.Seq, o.sent, o.e.Next.Epoch), &m)
 		return
 	}
 	o.enqueue(&m)
@@ -84,11 +84,11 @@ func (o *Outbox) enqueue(m *Message) {
 }
 
 func (o *Outbox) put(page string, v format) {
-	o.changes = append(o.changes, core.Change{Name: page, Data: encode(v)})
+	o.changes = append(o.changes, protocol.Change{Name: page, Data: encode(v)})
 }
 
 func (o *Outbox) remove(page string) {
-	o.changes = append(o.changes, core.Change{Name: page, Delete: true})
+	o.changes = append(o.changes, protocol.Change{Name: page, Delete: true})
 }
 
 // keepDeadLetter stores m as a dead letter. It replaces one with the same ID.
@@ -98,7 +98,7 @@ func (o *Outbox) keepDeadLetter(m Message, why string) {
 	if m.Tag != "" {
 		m.ID = "tag:" + m.Tag
 	}
-	o.put(core.DeadLetterPrefix+m.ID, &m)
+	o.put(protocol.DeadLetterPrefix+m.ID, &m)
 }
 
 // finish removes a message that has run or failed from its sender's queue, and passes its outcome
@@ -107,7 +107,7 @@ func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	o.remove(page)
 	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To, Tag: m.Tag}
 	switch {
-	case o.e.Key.Type == core.CallType:
+	case o.e.Key.Type == protocol.CallType:
 		o.recordOutcome(result)
 	case result.AppCode == 0 && m.ReplyTo != "":
 		callback.Method = m.ReplyTo
@@ -133,14 +133,14 @@ const withdrawnMethod = "@withdrawn"
 //
 // Only the receiver knows whether a message has run. So the message keeps its ID and its place in
 // the queue, and the sender learns either outcome in the usual way.
-func Withdraw(state core.Pages, tags map[string]bool, cause core.AppError) (changes []core.Change) {
+func Withdraw(state protocol.Pages, tags map[string]bool, cause protocol.AppError) (changes []protocol.Change) {
 	for page := range state.Under(queuePrefix, "") {
-		if m, _ := Parse(page.Name, page.Data); tags[m.Tag] && !core.IsInternal(m.Method) {
+		if m, _ := Parse(page.Name, page.Data); tags[m.Tag] && !protocol.IsInternal(m.Method) {
 			m.Method = withdrawnMethod
 			m.Body = nil
 			m.Cause = cause.Text
 			m.CauseCode = cause.Code
-			changes = append(changes, core.Change{Name: page.Name, Data: encode(&m)})
+			changes = append(changes, protocol.Change{Name: page.Name, Data: encode(&m)})
 		}
 	}
 	return changes
@@ -148,8 +148,8 @@ func Withdraw(state core.Pages, tags map[string]bool, cause core.AppError) (chan
 
 // releaseDelayed moves some of the delayed messages whose time has come to their queues.
 func (o *Outbox) releaseDelayed() {
-	for p := range o.e.State.Under(kinds.DelayedPrefix, "") {
-		if kinds.WallIn(p.Data) > o.now || len(o.changes) >= 2*maxBatchMessages {
+	for p := range o.e.State.Under(due.DelayedPrefix, "") {
+		if due.WallIn(p.Data) > o.now || len(o.changes) >= 2*maxBatchMessages {
 			return
 		}
 		if m, status := Parse(p.Name, p.Data); status != "" {
@@ -159,10 +159,10 @@ func (o *Outbox) releaseDelayed() {
 	}
 }
 
-// expireDeadLetters removes the dead letters that are older than kinds.DeadLetterTTL.
+// expireDeadLetters removes the dead letters that are older than due.DeadLetterTTL.
 func (o *Outbox) expireDeadLetters() {
-	for p := range o.e.State.Under(core.DeadLetterPrefix, "") {
-		if kinds.DueAt(p.Name, p.Data) <= o.now {
+	for p := range o.e.State.Under(protocol.DeadLetterPrefix, "") {
+		if due.At(p.Name, p.Data) <= o.now {
 			o.remove(p.Name)
 		}
 	}
@@ -172,7 +172,7 @@ func (o *Outbox) expireDeadLetters() {
 // queued for them. Sending them before the commit is safe, because the answer to a fetch waits for
 // it. No request is needed if the queue had messages before, because the receiver fetches until it
 // is empty.
-func Notifications(e *core.Execute, changes []core.Change) (all []core.Request) {
+func Notifications(e *protocol.Execute, changes []protocol.Change) (all []protocol.Request) {
 	for _, ch := range changes {
 		if ch.Delete || !strings.HasPrefix(ch.Name, queuePrefix) {
 			continue
@@ -185,12 +185,12 @@ func Notifications(e *core.Execute, changes []core.Change) (all []core.Request) 
 	return all
 }
 
-func notification(from, to core.Key) core.Request {
-	return core.Request{Key: to, Method: core.NotifyMethod, Body: encode(&peer{from}), ReadLocal: true}
+func notification(from, to protocol.Key) protocol.Request {
+	return protocol.Request{Key: to, Method: protocol.NotifyMethod, Body: encode(&peer{from}), ReadLocal: true}
 }
 
 // peer identifies the other end of a message queue, its sender or its receiver, in the body of a
 // request.
-type peer struct{ core.Key }
+type peer struct{ protocol.Key }
 
 func (p *peer) code(c *coder) { c.text(&p.Type, &p.Name) }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 const (
@@ -16,21 +16,21 @@ const (
 	maxWaiting  = 2048
 	// maxBatchTime is the time after which the rest of a batch is fetched again. It keeps the calls of a
 	// key with slow handlers from waiting for a whole batch.
-	maxBatchTime = core.Time(100 * time.Millisecond)
+	maxBatchTime = protocol.Time(100 * time.Millisecond)
 )
 
 // inbox tracks the senders from which a key is currently fetching durable messages, with one
 // session for each.
 type inbox struct {
-	sessions map[core.Key]*session // by sender
-	waiting  []*session            // those without a call in flight
+	sessions map[protocol.Key]*session // by sender
+	waiting  []*session                // those without a call in flight
 }
 
 // session receives the durable messages of one sender. It alternates between fetching a batch and
-// running it. It runs the batch by calling core.DeliverMethod of its own key, which is answered
+// running it. It runs the batch by calling protocol.DeliverMethod of its own key, which is answered
 // after the commit. For an empty batch, that call drops the cursor.
 type session struct {
-	from core.Key
+	from protocol.Key
 	id   string // unique for all time
 
 	// What the next fetch acknowledges.
@@ -48,11 +48,11 @@ type session struct {
 // step tracks one call that a receiver makes to itself in order to run a fetched batch of
 // messages, or to read or drop its cursor.
 type step struct {
-	batch             // what is left of it
-	token   string    // the body of the call
-	began   core.Time // 0 until it is executed
-	isRead  bool      // it only reads the cursor
-	changed bool      // it has changed the cursor
+	batch                 // what is left of it
+	token   string        // the body of the call
+	began   protocol.Time // 0 until it is executed
+	isRead  bool          // it only reads the cursor
+	changed bool          // it has changed the cursor
 	next    afterStep
 }
 
@@ -69,7 +69,7 @@ const (
 
 // notified handles a sender's notification that messages are waiting. It starts to fetch from that
 // sender, unless the key is already doing so.
-func (p *Endpoint) notified(e *core.Execute, from core.Key) {
+func (p *Endpoint) notified(e *protocol.Execute, from protocol.Key) {
 	in := &p.inbox
 	if s := in.sessions[from]; s != nil {
 		s.notified = true
@@ -79,7 +79,7 @@ func (p *Endpoint) notified(e *core.Execute, from core.Key) {
 		return
 	}
 	if in.sessions == nil {
-		in.sessions = map[core.Key]*session{}
+		in.sessions = map[protocol.Key]*session{}
 	}
 	s := &session{from: from, id: fmt.Sprint(e.Next.Epoch, e.Seq)}
 	_, s.hasCursor = e.State.Data(cursorPage(from))
@@ -118,11 +118,11 @@ func (p *Endpoint) fetch(s *session) {
 	f := fetch{Receiver: p.key, Ack: s.cursor.Last, Outcomes: s.cursor.Outcomes, Version: s.version, Continues: s.continues,
 		OnlyOne: s.cursor.Next.ID != ""}
 	s.notified = false
-	p.call(core.Request{Key: s.from, Method: core.FetchMethod, Body: encode(&f)}, func(r *core.Result) {
+	p.call(protocol.Request{Key: s.from, Method: protocol.FetchMethod, Body: encode(&f)}, func(r *protocol.Result) {
 		t := new(step)
 		s.version = r.Version
 		s.continues = true
-		if r.Code != core.CodeOK || !decode(r.Body, &t.batch) { // rule 4
+		if r.Code != protocol.CodeOK || !decode(r.Body, &t.batch) { // rule 4
 			p.end(s)
 			return
 		}
@@ -152,10 +152,11 @@ func (q *stepRequest) code(c *coder) {
 func (p *Endpoint) takeStep(s *session, t *step) {
 	s.steps++
 	t.token, t.began, t.next, s.step = fmt.Sprint(s.id, " ", s.steps), 0, thenEnd, t
-	p.call(core.Request{Key: p.key, Method: core.DeliverMethod, Body: encode(&stepRequest{peer{s.from}, t.token})}, func(r *core.Result) {
+	p.call(protocol.Request{Key: p.key, Method: protocol.DeliverMethod,
+		Body: encode(&stepRequest{peer{s.from}, t.token})}, func(r *protocol.Result) {
 		s.step = nil
 		switch {
-		case r.Code != core.CodeOK:
+		case r.Code != protocol.CodeOK:
 			p.end(s)
 		case t.next == thenRepeat:
 			p.takeStep(s, t)
@@ -179,12 +180,12 @@ func (p *Endpoint) takeStep(s *session, t *step) {
 
 // deliver runs the next message of a fetched batch, and advances the cursor in the same write. It
 // also handles the receiver's requests to itself that only read or drop the cursor.
-func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
+func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 	var q stepRequest
 	decode(e.Body, &q)
 	s := p.inbox.sessions[q.Key]
 	if s == nil || s.step == nil || s.step.token != q.Token { // rule 1
-		return fail(e, core.AppGone, "the activation of %s that has fetched these messages has ended", e.Key)
+		return fail(e, protocol.AppGone, "the activation of %s that has fetched these messages has ended", e.Key)
 	}
 	t, page := s.step, cursorPage(s.from)
 	c := cursor{From: s.from}
@@ -199,7 +200,7 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 		t.next = thenFetch
 		return answer(e, nil)
 	case c.Last != s.cursor.Last || !mayStep(e, s.version): // rule 1
-		return fail(e, core.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
+		return fail(e, protocol.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
 	case !p.hasPreImages(e):
 		p.savePreImages(e)
 		t.next = thenSave
@@ -207,7 +208,7 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	case len(t.Messages) == 0:
 		s.cursor = cursor{}
 		s.hasCursor = false
-		return answer(e, nil, core.Change{Name: page, Delete: true})
+		return answer(e, nil, protocol.Change{Name: page, Delete: true})
 	case c.Next.ID == t.Messages[0].ID && c.Next.isBackingOff(env.Now):
 		s.notified = false
 		return answer(e, nil)
@@ -223,7 +224,7 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 	s.cursor = c
 	s.hasCursor = true
 	t.changed = true
-	out := answer(e, nil, append(x.Changes, core.Change{Name: page, Data: data})...)
+	out := answer(e, nil, append(x.Changes, protocol.Change{Name: page, Data: data})...)
 	out.Stop = x.Stop
 	out.Reason = x.Reason
 	out.Again = len(t.Messages) > 0 && !x.Stop && c.Next.ID == "" && len(data) < maxBatchBytes && e.Now-t.began < maxBatchTime
@@ -233,13 +234,13 @@ func (p *Endpoint) deliver(e *core.Execute, env Env) *core.Executed {
 // runNext tries to run the first message of the batch. For a retry, it first only records that an
 // attempt begins, so that a crash is counted. It updates the cursor c, and returns the changes to
 // the actor.
-func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
+func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Executed {
 	m, a := &t.Messages[0], &c.Next
 	isFirst := a.ID != m.ID && !t.IsRedelivery
 	if a.ID != m.ID {
 		*a = Attempts{ID: m.ID, Count: 1} // counts the first attempt, which is never committed in advance
 	}
-	var x *core.Executed
+	var x *protocol.Executed
 	if m.Method == withdrawnMethod {
 		x = fail(e, m.CauseCode, "%s", m.Cause)
 	} else if !isFirst && !a.hasBegun(e) {
@@ -249,16 +250,16 @@ func (t *step) runNext(e *core.Execute, env Env, c *cursor) *core.Executed {
 			return answer(e, nil)
 		}
 	}
-	isCall, verdict := c.From.Type == core.CallType, Final
+	isCall, verdict := c.From.Type == protocol.CallType, Final
 	maxAnswerBytes := 0 // the answer is not needed
 	if isCall {
-		maxAnswerBytes = core.MaxStateBytes
+		maxAnswerBytes = protocol.MaxStateBytes
 	} else if m.ReplyTo != "" {
 		maxAnswerBytes = MaxBodyBytes
 	}
 	if x == nil {
 		m.Origin = cmp.Or(m.Origin, c.From)
-		q := core.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL,
+		q := protocol.Request{Key: e.Key, Method: m.Method, Body: bytes.Clone(m.Body), Metadata: m.Metadata, TTL: m.TTL,
 			IsExternal: m.IsExternal}
 		x, verdict = attempt(e, env.Actor, q, m, maxAnswerBytes)
 	}

@@ -7,15 +7,15 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 )
 
 // Reminder is the stored form of a reminder: a message that a key has scheduled for itself, once
-// or repeatedly. It has a page under kinds.ReminderPrefix and is not queued, so it can be replaced
+// or repeatedly. It has a page under due.ReminderPrefix and is not queued, so it can be replaced
 // or stopped until it runs. It is retried like any other message.
 type Reminder struct {
-	Planned    kinds.Wall
+	Planned    due.Wall
 	Every      time.Duration // 0 unless it repeats at an interval
 	Cron, Zone string        // "" unless it repeats by a cron expression
 	Method     string
@@ -24,8 +24,8 @@ type Reminder struct {
 }
 
 func (r *Reminder) code(c *coder) {
-	due := max(r.Planned, r.attempts.RetryAt)
-	fixed(c, &due)
+	dueAt := max(r.Planned, r.attempts.RetryAt)
+	fixed(c, &dueAt)
 	fixed(c, &r.Planned)
 	number(c, &r.Every)
 	c.text(&r.Cron, &r.Zone, &r.Method)
@@ -35,8 +35,8 @@ func (r *Reminder) code(c *coder) {
 
 // Change returns the page change that stores the reminder under the given name, replacing any
 // other with that name.
-func (r *Reminder) Change(name string) core.Change {
-	return core.Change{Name: kinds.ReminderPrefix + name, Data: encode(r)}
+func (r *Reminder) Change(name string) protocol.Change {
+	return protocol.Change{Name: due.ReminderPrefix + name, Data: encode(r)}
 }
 
 // ParseReminder decodes the page of a reminder, and reports whether it is well-formed.
@@ -47,14 +47,14 @@ func ParseReminder(data []byte) (r Reminder, ok bool) {
 
 // message returns the named reminder as a message to its own key, for listings and dead letters.
 // Its Error is that of the last attempt.
-func (r *Reminder) message(key core.Key, name string) Message {
+func (r *Reminder) message(key protocol.Key, name string) Message {
 	return Message{At: r.Planned, ID: "reminder:" + name, To: key, Method: r.Method, Body: r.Body, Error: r.attempts.Error}
 }
 
 // ReminderIn decodes the reminder in a page of a key, and returns it as the message that the key
 // will get. ok is false if the page holds no reminder.
-func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
-	name, ok := strings.CutPrefix(page, kinds.ReminderPrefix)
+func ReminderIn(key protocol.Key, page string, data []byte) (m Message, ok bool) {
+	name, ok := strings.CutPrefix(page, due.ReminderPrefix)
 	var r Reminder
 	if !ok || !decode(data, &r) {
 		return m, false
@@ -63,19 +63,19 @@ func ReminderIn(key core.Key, page string, data []byte) (m Message, ok bool) {
 }
 
 // Schedule returns the next time of a reminder after now, or 0 if there is none.
-type Schedule func(r *Reminder, now kinds.Wall) kinds.Wall
+type Schedule func(r *Reminder, now due.Wall) due.Wall
 
 // RunDue does the scheduled work of a key that has been woken. It queues the delayed messages that
 // are due and removes old dead letters, or else runs one due reminder. The core wakes the key
 // again if more is due.
-func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
+func RunDue(e *protocol.Execute, env Env, next Schedule) *protocol.Executed {
 	out := NewOutbox(e, env)
 	out.releaseDelayed()
 	out.expireDeadLetters()
 	if len(out.changes) > 0 {
 		return answer(e, nil, out.Take()...)
 	}
-	isExpired := kinds.IsExpired(e.State, func() kinds.Wall { return env.Now })
+	isExpired := due.IsExpired(e.State, func() due.Wall { return env.Now })
 	first := firstDue(e.State, env.Now)
 	if isExpired {
 		first = firstBeforeExpiry(e.State)
@@ -87,10 +87,10 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 	if !ok {
 		return malformed(e)
 	}
-	name, x, verdict := first.Name[len(kinds.ReminderPrefix):], (*core.Executed)(nil), Final
+	name, x, verdict := first.Name[len(due.ReminderPrefix):], (*protocol.Executed)(nil), Final
 	if r.attempts.hasBegun(e) {
 		env.Stats.lateness.note(r.Planned, env.Now)
-		x, verdict = attempt(e, env.Actor, core.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
+		x, verdict = attempt(e, env.Actor, protocol.Request{Key: e.Key, Method: r.Method, Body: slices.Clone(r.Body)}, nil, 0)
 	} else if x = r.attempts.begin(e, env.Process, r.Method); x == nil {
 		return answer(e, nil, r.Change(name))
 	}
@@ -110,7 +110,7 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 				fmt.Sprintf("the schedule %q has no next time in the zone %q; set it again", r.Cron, r.Zone))
 		}
 	}
-	if again && e.Check([]core.Change{r.Change(name)}).Code != core.CodeOK { // the key or a disk is full
+	if again && e.Check([]protocol.Change{r.Change(name)}).Code != protocol.CodeOK { // the key or a disk is full
 		r.attempts.Error = ""
 	}
 	if r.Planned == 0 {
@@ -125,33 +125,33 @@ func RunDue(e *core.Execute, env Env, next Schedule) *core.Executed {
 // DelaysExpiry reports whether an expired key has a reminder that was due by the time of its
 // expiry. The runner must then call RunDue before it deletes the key, and let no other message see
 // it.
-func DelaysExpiry(state core.Pages) bool { return firstBeforeExpiry(state) != nil }
+func DelaysExpiry(state protocol.Pages) bool { return firstBeforeExpiry(state) != nil }
 
-// Expire is like kinds.Expire, but keeps the reminders that will now never run as dead letters.
+// Expire is like due.Expire, but keeps the reminders that will now never run as dead letters.
 // Remind cannot refuse them, because later writes may move the expiry. Reminders that repeat, and
 // those of internal methods, are meant to end with their key.
-func Expire(e *core.Execute, env Env) *core.Executed {
+func Expire(e *protocol.Execute, env Env) *protocol.Executed {
 	out := NewOutbox(e, env)
-	for p := range e.State.Under(kinds.ReminderPrefix, "") {
+	for p := range e.State.Under(due.ReminderPrefix, "") {
 		r, ok := ParseReminder(p.Data)
 		repeats := r.Every > 0 || r.Cron != ""
-		if ok && !repeats && !core.IsInternal(r.Method) {
-			name := p.Name[len(kinds.ReminderPrefix):]
+		if ok && !repeats && !protocol.IsInternal(r.Method) {
+			name := p.Name[len(due.ReminderPrefix):]
 			out.keepFailedReminder(r.message(e.Key, name), "its key has expired before it was due")
 		}
 	}
-	x := kinds.Expire(e)
+	x := due.Expire(e)
 	changes := slices.Concat(x.Changes, out.Take())
-	if e.Check(changes).Code == core.CodeOK { // otherwise a full key could never expire
+	if e.Check(changes).Code == protocol.CodeOK { // otherwise a full key could never expire
 		x.Changes = changes
 	}
 	return x
 }
 
 // firstDue returns the page of the reminder that has been due for the longest time, or nil.
-func firstDue(state core.Pages, now kinds.Wall) (first *core.Page) {
-	for p := range state.Under(kinds.ReminderPrefix, "") {
-		if at := kinds.WallIn(p.Data); at <= now && (first == nil || at < kinds.WallIn(first.Data)) {
+func firstDue(state protocol.Pages, now due.Wall) (first *protocol.Page) {
+	for p := range state.Under(due.ReminderPrefix, "") {
+		if at := due.WallIn(p.Data); at <= now && (first == nil || at < due.WallIn(first.Data)) {
 			first = p
 		}
 	}
@@ -160,9 +160,9 @@ func firstDue(state core.Pages, now kinds.Wall) (first *core.Page) {
 
 // firstBeforeExpiry returns the page of the earliest reminder that is planned no later than the
 // key's expiry, or nil. It ignores the pauses between attempts, because callers wait for the key.
-func firstBeforeExpiry(state core.Pages) (first *core.Page) {
-	before := kinds.ExpiryOf(state).At + 1
-	for p := range state.Under(kinds.ReminderPrefix, "") {
+func firstBeforeExpiry(state protocol.Pages) (first *protocol.Page) {
+	before := due.ExpiryOf(state).At + 1
+	for p := range state.Under(due.ReminderPrefix, "") {
 		if r, ok := ParseReminder(p.Data); ok && r.Planned < before {
 			first = p
 			before = r.Planned
@@ -175,7 +175,7 @@ func firstBeforeExpiry(state core.Pages) (first *core.Page) {
 // earlier tick, but not that of another message which had the same reminder name.
 func (o *Outbox) keepFailedReminder(m Message, why string) {
 	var old Message
-	data, _ := o.e.State.Data(core.DeadLetterPrefix + m.ID)
+	data, _ := o.e.State.Data(protocol.DeadLetterPrefix + m.ID)
 	if decode(data, &old) && (old.Method != m.Method || !bytes.Equal(old.Body, m.Body)) {
 		m.ID += ":" + hash(m.Method, string(m.Body))
 	}

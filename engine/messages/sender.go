@@ -3,7 +3,7 @@ package messages
 import (
 	"slices"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -18,7 +18,7 @@ const (
 // fetch is a receiver's request to a sender for its next durable messages. It also acknowledges
 // those that the receiver has run.
 type fetch struct {
-	Receiver core.Key
+	Receiver protocol.Key
 	Ack      string    // cursor.Last, which is committed
 	Outcomes []Outcome // cursor.Outcomes
 	Version  uint64    // the placement version with which that commit was answered
@@ -58,12 +58,12 @@ type handedOut struct {
 
 // serveFetch answers a receiver's fetch with the next messages of its queue. It first removes the
 // messages that the fetch acknowledges, in a separate write.
-func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
+func (p *Endpoint) serveFetch(e *protocol.Execute, env Env) *protocol.Executed {
 	var f fetch
 	if !decode(e.Body, &f) {
 		return malformed(e)
 	}
-	var head []*core.Page
+	var head []*protocol.Page
 	for page := range e.State.Under(queueOf(f.Receiver), "") {
 		head = append(head, page)
 		if len(head) == maxBatchMessages {
@@ -72,11 +72,11 @@ func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 	}
 	acked := 0
 	if f.Ack != "" {
-		acked = 1 + slices.IndexFunc(head, func(page *core.Page) bool { return idOf(page) == f.Ack }) // rule 3
+		acked = 1 + slices.IndexFunc(head, func(page *protocol.Page) bool { return idOf(page) == f.Ack }) // rule 3
 	}
 	switch {
 	case e.Delivery.Paused || acked > 0 && !mayStep(e, f.Version):
-		return fail(e, core.AppUnavailable, "%s cannot hand out messages at version %d", e.Key, e.Version)
+		return fail(e, protocol.AppUnavailable, "%s cannot hand out messages at version %d", e.Key, e.Version)
 	case acked == 0:
 		return answer(e, encode(p.nextBatch(e, &f, head)))
 	case !p.hasPreImages(e):
@@ -86,7 +86,7 @@ func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 				p.call(notification(p.key, f.Receiver), nil)
 			}
 		})
-		return fail(e, core.AppUnavailable, "%s is being saved for a snapshot", e.Key)
+		return fail(e, protocol.AppUnavailable, "%s is being saved for a snapshot", e.Key)
 	}
 	out := NewOutbox(e, env)
 	for _, page := range head[:acked] {
@@ -103,7 +103,7 @@ func (p *Endpoint) serveFetch(e *core.Execute, env Env) *core.Executed {
 }
 
 // idOf returns the ID of the message in a page, without decoding the rest.
-func idOf(page *core.Page) string {
+func idOf(page *protocol.Page) string {
 	var m Message
 	c := &coder{decodes: true, in: binenc.NewReader(page.Data)}
 	fixed(c, &m.At)
@@ -113,7 +113,7 @@ func idOf(page *core.Page) string {
 
 // nextBatch selects the messages with which to answer a fetch, from the first pages of the
 // receiver's queue. A message that may have been tried before is sent alone.
-func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batch {
+func (p *Endpoint) nextBatch(e *protocol.Execute, f *fetch, head []*protocol.Page) *batch {
 	b := new(batch)
 	if len(head) == 0 {
 		delete(p.handedOut, f.Receiver)
@@ -145,7 +145,7 @@ func (p *Endpoint) nextBatch(e *core.Execute, f *fetch, head []*core.Page) *batc
 // handedOutTo returns the record of which queued messages a receiver has already been given, and
 // creates it if necessary. A new record treats the messages of earlier activations as possibly
 // delivered.
-func (p *Endpoint) handedOutTo(e *core.Execute, receiver core.Key, head []*core.Page) *handedOut {
+func (p *Endpoint) handedOutTo(e *protocol.Execute, receiver protocol.Key, head []*protocol.Page) *handedOut {
 	h := p.handedOut[receiver]
 	if h != nil {
 		return h
@@ -157,7 +157,7 @@ func (p *Endpoint) handedOutTo(e *core.Execute, receiver core.Key, head []*core.
 		}
 	}
 	if p.handedOut == nil {
-		p.handedOut = map[core.Key]*handedOut{}
+		p.handedOut = map[protocol.Key]*handedOut{}
 	}
 	p.handedOut[receiver] = h
 	return h

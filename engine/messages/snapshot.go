@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
-// Page names and the check interval of the internal keys (core.PreImageType) that store
+// Page names and the check interval of the internal keys (protocol.PreImageType) that store
 // pre-images. Such a key is named PreImagePrefix followed by the name of the original key. It is
 // written once, and deletes itself after its snapshot has ended.
 
@@ -36,8 +36,8 @@ func PagesIn(preImage map[string][]byte) map[string][]byte {
 }
 
 // appendPages encodes the pages of a key that belong in a snapshot.
-func appendPages(dst []byte, state core.Pages) []byte {
-	pages := slices.DeleteFunc(slices.Clone(state.All()), func(p core.Page) bool { return core.IsDedupPage(p.Name) })
+func appendPages(dst []byte, state protocol.Pages) []byte {
+	pages := slices.DeleteFunc(slices.Clone(state.All()), func(p protocol.Page) bool { return protocol.IsDedupPage(p.Name) })
 	dst = binenc.AppendNumber(dst, uint64(len(pages)))
 	for _, p := range pages {
 		dst = binenc.Append(binenc.Append(dst, p.Name), p.Data)
@@ -48,21 +48,21 @@ func appendPages(dst []byte, state core.Pages) []byte {
 // RunPreImage is the handler of the internal keys that store pre-images. It saves the pages that a
 // request carries, and deletes them after the snapshot has ended. Only the first request counts,
 // because the original key may have run or removed a message since.
-func RunPreImage(e *core.Execute, now kinds.Wall) *core.Executed {
+func RunPreImage(e *protocol.Execute, now due.Wall) *protocol.Executed {
 	text, _, _ := strings.Cut(e.Key.Name, "/")
 	snapshot, _ := strconv.ParseUint(text, 10, 64)
 	hasEnded := e.Version >= snapshot && !slices.Contains(e.Delivery.Snapshots, snapshot)
-	checkAfter := func(d time.Duration) core.Change {
-		return core.Change{Name: core.DuePage, Data: now.Add(max(d, minPreImageCheck)).Append(nil)}
+	checkAfter := func(d time.Duration) protocol.Change {
+		return protocol.Change{Name: protocol.DuePage, Data: now.Add(max(d, minPreImageCheck)).Append(nil)}
 	}
 	switch exists := e.State.HasState(); {
 	case exists && hasEnded:
-		return answer(e, nil, core.Change{Delete: true}, core.Change{Name: core.DuePage, Delete: true})
-	case exists && e.Method == core.DueMethod:
+		return answer(e, nil, protocol.Change{Delete: true}, protocol.Change{Name: protocol.DuePage, Delete: true})
+	case exists && e.Method == protocol.DueMethod:
 		savedAt, _ := e.State.Data(savedAtPage)
-		return answer(e, nil, checkAfter(time.Duration(now-min(now, kinds.WallIn(savedAt)))))
-	case !exists && !hasEnded && e.Method == core.ControlMethod:
-		return answer(e, nil, core.Change{Name: preImagePage, Data: e.Body}, core.Change{Name: savedAtPage, Data: now.Append(nil)},
+		return answer(e, nil, checkAfter(time.Duration(now-min(now, due.WallIn(savedAt)))))
+	case !exists && !hasEnded && e.Method == protocol.ControlMethod:
+		return answer(e, nil, protocol.Change{Name: preImagePage, Data: e.Body}, protocol.Change{Name: savedAtPage, Data: now.Append(nil)},
 			checkAfter(0))
 	}
 	return answer(e, nil)
@@ -76,7 +76,7 @@ type preImages struct {
 }
 
 // hasPreImages reports whether the key has a pre-image in every running snapshot.
-func (p *Endpoint) hasPreImages(e *core.Execute) bool {
+func (p *Endpoint) hasPreImages(e *protocol.Execute) bool {
 	x, running := &p.preImages, e.Delivery.Snapshots
 	x.saved = slices.DeleteFunc(x.saved, func(s uint64) bool { return !slices.Contains(running, s) })
 	return len(x.saved) == len(running)
@@ -85,7 +85,7 @@ func (p *Endpoint) hasPreImages(e *core.Execute) bool {
 // RequirePreImages reports whether the key has saved its pre-image for every running snapshot. If
 // not, it begins to save one, and the caller must retry its write later. Call it before a write
 // that depends on another key's commit, so that snapshots stay consistent across keys.
-func (p *Endpoint) RequirePreImages(e *core.Execute) bool {
+func (p *Endpoint) RequirePreImages(e *protocol.Execute) bool {
 	p.key = e.Key
 	has := p.hasPreImages(e)
 	if !has {
@@ -96,31 +96,31 @@ func (p *Endpoint) RequirePreImages(e *core.Execute) bool {
 
 // savePreImages begins to save a missing pre-image, unless that is under way. It reads the key with a call,
 // because the state of e may never be committed.
-func (p *Endpoint) savePreImages(e *core.Execute) {
+func (p *Endpoint) savePreImages(e *protocol.Execute) {
 	x := &p.preImages
 	if x.isSaving {
 		return
 	}
 	snapshot := e.Delivery.Snapshots[slices.IndexFunc(e.Delivery.Snapshots, func(s uint64) bool { return !slices.Contains(x.saved, s) })]
-	done := func(r *core.Result) {
+	done := func(r *protocol.Result) {
 		waiting := x.waiting
 		x.isSaving = false
 		x.waiting = nil
-		if r.Code == core.CodeOK {
+		if r.Code == protocol.CodeOK {
 			x.saved = append(x.saved, snapshot)
 		}
 		for _, f := range waiting {
-			f(r.Code == core.CodeOK)
+			f(r.Code == protocol.CodeOK)
 		}
 	}
 	x.isSaving = true
-	p.call(controlRequest(p.key, &controlBody{Op: opReadPages, Version: snapshot}), func(r *core.Result) {
-		if r.Code != core.CodeOK {
+	p.call(controlRequest(p.key, &controlBody{Op: opReadPages, Version: snapshot}), func(r *protocol.Result) {
+		if r.Code != protocol.CodeOK {
 			done(r)
 			return
 		}
-		to := core.Key{Type: core.PreImageType, Name: PreImagePrefix(snapshot, p.key.Type) + p.key.Name}
-		p.call(core.Request{Key: to, Method: core.ControlMethod, Body: r.Body}, done)
+		to := protocol.Key{Type: protocol.PreImageType, Name: PreImagePrefix(snapshot, p.key.Type) + p.key.Name}
+		p.call(protocol.Request{Key: to, Method: protocol.ControlMethod, Body: r.Body}, done)
 	})
 }
 

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
 )
 
 // Stats counts the deliveries, retries and failures of durable messages and reminders on one
@@ -20,11 +20,11 @@ type Stats struct {
 
 // LongestWait returns the longest time that a durable message was seen waiting in its sender's
 // queue, within about the last 30 seconds.
-func (s *Stats) LongestWait(now kinds.Wall) time.Duration { return s.waiting.get(now) }
+func (s *Stats) LongestWait(now due.Wall) time.Duration { return s.waiting.get(now) }
 
 // Lateness returns the longest delay between the planned time of a reminder and its run, within
 // about the last 30 seconds.
-func (s *Stats) Lateness(now kinds.Wall) time.Duration { return s.lateness.get(now) }
+func (s *Stats) Lateness(now due.Wall) time.Duration { return s.lateness.get(now) }
 
 func (s *Stats) noteAttempt(appCode uint16, again bool) {
 	switch {
@@ -45,14 +45,14 @@ type recentMaximum struct{ value, until atomic.Uint64 }
 // longer than the usual scrape interval of Prometheus, so that no peak is missed.
 const maximumTTL = 30 * time.Second
 
-func (m *recentMaximum) note(since, now kinds.Wall) {
+func (m *recentMaximum) note(since, now due.Wall) {
 	if d := now - min(since, now); time.Duration(d) >= m.get(now) {
 		m.value.Store(uint64(d))
 		m.until.Store(uint64(now.Add(maximumTTL)))
 	}
 }
 
-func (m *recentMaximum) get(now kinds.Wall) time.Duration {
+func (m *recentMaximum) get(now due.Wall) time.Duration {
 	if uint64(now) > m.until.Load() {
 		return 0
 	}

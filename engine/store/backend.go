@@ -58,7 +58,7 @@ type Space struct {
 func (s Space) IsFull() bool { return s.FreeBytes < s.ReserveBytes }
 
 // Postgres opens backends in a PostgreSQL database. It is nil in a binary that does not import package
-// store/postgres, which sets it.
+// engine/store/postgres, which sets it.
 var Postgres interface {
 	// Check returns an error if Open would refuse the DSN without asking the database.
 	Check(dsn string) error

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/engine/store/storetest"
+	"chainmail/engine/store/internal/storetest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -64,7 +64,7 @@ func filled(t testing.TB) (*store.Memory, storetest.Model) {
 	s, _ := storetest.Open(p.open).Must(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	for round := range uint64(12) {
-		if err := s.Apply(t.Context(), want.RandomPuts(r, round+1), &core.Placement{Revision: 1}); err != nil {
+		if err := s.Apply(t.Context(), want.RandomPuts(r, round+1), &protocol.Placement{Revision: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -78,7 +78,7 @@ func TestRecordsKeepTheirFormat(t *testing.T) {
 	s, _ := storetest.Open(func(store.Owner) (store.Backend, error) { return b, nil }).Must(t)
 	large := storetest.Copy("l", strings.Repeat("x", 5000), 2)
 	large.Meta.Promised.Number, large.Changed = 7, 9
-	if err := s.Apply(t.Context(), []core.Put{held.Put(storetest.Copy("s", "x", 1)), held.Put(large)}, nil); err != nil {
+	if err := s.Apply(t.Context(), []protocol.Put{held.Put(storetest.Copy("s", "x", 1)), held.Put(large)}, nil); err != nil {
 		t.Fatal(err)
 	}
 	got := ""
@@ -119,7 +119,7 @@ func TestNothingIsLeftOfDroppedCopies(t *testing.T) {
 	b, held := filled(t)
 	s, _ := storetest.Open(func(store.Owner) (store.Backend, error) { return b, nil }).Must(t)
 	for k := range held {
-		if err := s.Apply(t.Context(), []core.Put{held.Put(core.StoredCopy{Key: k})}, nil); err != nil {
+		if err := s.Apply(t.Context(), []protocol.Put{held.Put(protocol.StoredCopy{Key: k})}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

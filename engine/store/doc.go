@@ -17,10 +17,10 @@
 //	key                                             value
 //	0 "identity"                                    JSON: format, owner, cluster, incarnation, starts
 //	0 "placement"                                   JSON
-//	0 "totals"                                      uptime and counts, in total, by type, and by type and core.IndexSet
+//	0 "totals"                                      uptime and counts, in total, by type, and by type and protocol.IndexSet
 //	1 name                                          a mark of the core, as a copy without pages
 //	2 shard (1) token (8) type name page            a page of a large copy, without its name
-//	16+index shard (1) position (8) type 0 1 name   the copy in core.ByToken; empty in the other indexes
+//	16+index shard (1) position (8) type 0 1 name   the copy in protocol.ByToken; empty in the other indexes
 //
 //	copy   flags (1), stamp, [promised epoch], changed, number of pages, [pages]
 //	       flags: 1 the promise is the stamp's epoch, 2 the copy is large and its pages are records

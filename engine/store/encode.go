@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -13,7 +13,7 @@ import (
 const (
 	markRecord  = 1
 	pageRecord  = 2
-	indexRecord = 16 // plus the core.Index
+	indexRecord = 16 // plus the protocol.Index
 )
 
 var (
@@ -32,22 +32,22 @@ const (
 // address holds what is needed to build the backend keys of a copy's records: the actor's key, its
 // shard and its token.
 type address struct {
-	core.Key
+	protocol.Key
 	shard int
 	token uint64
 }
 
-func (s *Store) addressOf(k core.Key) address {
+func (s *Store) addressOf(k protocol.Key) address {
 	token := k.Token()
-	return address{k, core.ShardOfToken(token, s.shards), uint64(token)}
+	return address{k, protocol.ShardOfToken(token, s.shards), uint64(token)}
 }
 
 // appendCopyKey appends the key of the record that holds the copy.
 func (a *address) appendCopyKey(dst []byte) []byte {
-	if a.Type == core.MarkType {
+	if a.Type == protocol.MarkType {
 		return append(append(dst, markRecord), a.Name...)
 	}
-	return appendIndexKey(dst, core.ByToken, a.shard, core.Position{At: a.token, Key: a.Key})
+	return appendIndexKey(dst, protocol.ByToken, a.shard, protocol.Position{At: a.token, Key: a.Key})
 }
 
 // appendPageKey appends the backend key of one page of a large copy, whose pages are stored as
@@ -68,19 +68,19 @@ const (
 // index, shard and position. The type and the name follow.
 const indexPrefixBytes = 10
 
-func appendIndexKey(dst []byte, x core.Index, shard int, p core.Position) []byte {
+func appendIndexKey(dst []byte, x protocol.Index, shard int, p protocol.Position) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, indexRecord+byte(x), byte(shard)), p.At)
 	dst = append(dst, strings.ReplaceAll(p.Key.Type, "\x00", escapedZero)...)
 	return append(append(dst, typeEnd...), p.Key.Name...)
 }
 
-func parseIndexKey(key []byte) (p core.Position, ok bool) {
+func parseIndexKey(key []byte) (p protocol.Position, ok bool) {
 	if len(key) < indexPrefixBytes {
 		return p, false
 	}
 	typ, name, ok := bytes.Cut(key[indexPrefixBytes:], []byte(typeEnd))
 	p.At = binary.BigEndian.Uint64(key[2:])
-	p.Key = core.Key{Type: strings.ReplaceAll(string(typ), escapedZero, "\x00"), Name: string(name)}
+	p.Key = protocol.Key{Type: strings.ReplaceAll(string(typ), escapedZero, "\x00"), Name: string(name)}
 	return p, ok
 }
 
@@ -96,7 +96,7 @@ func prefixEnd(prefix []byte) []byte {
 
 // encode adds to s.batch the sets and deletes that update one stored copy, its pages and its index
 // entries.
-func (s *Store) encode(p *core.Put) {
+func (s *Store) encode(p *protocol.Put) {
 	a, b := s.addressOf(p.Key), &s.batch
 	for _, name := range p.Removed {
 		b.set(b.keep(a.appendPageKey(b.buf, name)), nil)
@@ -104,7 +104,7 @@ func (s *Store) encode(p *core.Put) {
 	if p.After.Large {
 		for i := range p.Pages {
 			key := b.keep(a.appendPageKey(b.buf, p.Pages[i].Name))
-			b.set(key, b.keep(appendPage(b.buf, &p.Pages[i], core.Stamp{})))
+			b.set(key, b.keep(appendPage(b.buf, &p.Pages[i], protocol.Stamp{})))
 		}
 	}
 	if key := b.keep(a.appendCopyKey(b.buf)); p.After.Exists {
@@ -112,33 +112,33 @@ func (s *Store) encode(p *core.Put) {
 	} else {
 		b.set(key, nil)
 	}
-	if p.Key.Type != core.MarkType {
+	if p.Key.Type != protocol.MarkType {
 		b.updateIndexes(&a, p)
 	}
 }
 
 // updateIndexes adds to the batch the sets and deletes that keep the indexes in step with an
 // update of one copy. It skips the index by token, whose entry is the copy itself.
-func (b *Batch) updateIndexes(a *address, p *core.Put) {
+func (b *Batch) updateIndexes(a *address, p *protocol.Put) {
 	for _, term := range p.RemovedTerms {
-		b.set(b.keep(appendIndexKey(b.buf, core.ByTerm, a.shard, core.TermPosition(p.Key, term))), nil)
+		b.set(b.keep(appendIndexKey(b.buf, protocol.ByTerm, a.shard, protocol.TermPosition(p.Key, term))), nil)
 	}
 	for _, term := range p.AddedTerms {
-		b.set(b.keep(appendIndexKey(b.buf, core.ByTerm, a.shard, core.TermPosition(p.Key, term))), []byte{})
+		b.set(b.keep(appendIndexKey(b.buf, protocol.ByTerm, a.shard, protocol.TermPosition(p.Key, term))), []byte{})
 	}
-	for x := core.ByToken + 1; x < core.Indexes; x++ {
+	for x := protocol.ByToken + 1; x < protocol.Indexes; x++ {
 		old, was := p.Before.At(x, a.token)
 		now, is := p.After.At(x, a.token)
 		if was && (!is || old != now) {
-			b.set(b.keep(appendIndexKey(b.buf, x, a.shard, core.Position{At: old, Key: p.Key})), nil)
+			b.set(b.keep(appendIndexKey(b.buf, x, a.shard, protocol.Position{At: old, Key: p.Key})), nil)
 		}
 		if is && (!was || old != now) {
-			b.set(b.keep(appendIndexKey(b.buf, x, a.shard, core.Position{At: now, Key: p.Key})), []byte{})
+			b.set(b.keep(appendIndexKey(b.buf, x, a.shard, protocol.Position{At: now, Key: p.Key})), []byte{})
 		}
 	}
 }
 
-func appendCopy(dst []byte, p *core.Put) []byte {
+func appendCopy(dst []byte, p *protocol.Put) []byte {
 	var flags byte
 	if p.Meta.Promised == p.Meta.Stamp.Epoch {
 		flags |= promisedOwnEpoch
@@ -161,7 +161,7 @@ func appendCopy(dst []byte, p *core.Put) []byte {
 
 // appendPage appends the stored form of a page: its stamp, checksum and data, but not its name. To
 // save space, it omits a stamp that equals the argument implied.
-func appendPage(dst []byte, p *core.Page, implied core.Stamp) []byte {
+func appendPage(dst []byte, p *protocol.Page, implied protocol.Stamp) []byte {
 	if p.Stamp == implied {
 		dst = append(dst, 0)
 	} else {
@@ -170,26 +170,26 @@ func appendPage(dst []byte, p *core.Page, implied core.Stamp) []byte {
 	return binenc.Append(binary.BigEndian.AppendUint32(dst, p.Sum), p.Data)
 }
 
-func appendEpoch(dst []byte, e core.Epoch) []byte {
+func appendEpoch(dst []byte, e protocol.Epoch) []byte {
 	return binenc.Append(binary.AppendUvarint(binary.AppendUvarint(dst, e.Version), e.Number), e.Member)
 }
 
-func appendStamp(dst []byte, s core.Stamp) []byte {
+func appendStamp(dst []byte, s protocol.Stamp) []byte {
 	return binary.AppendUvarint(appendEpoch(dst, s.Epoch), s.Seq)
 }
 
 // reader decodes the epochs, stamps and pages in stored records.
 type reader struct{ binenc.Reader }
 
-func (r *reader) epoch() core.Epoch {
-	return core.Epoch{Version: r.Number(), Number: r.Number(), Member: r.Text()}
+func (r *reader) epoch() protocol.Epoch {
+	return protocol.Epoch{Version: r.Number(), Number: r.Number(), Member: r.Text()}
 }
 
-func (r *reader) stamp() core.Stamp { return core.Stamp{Epoch: r.epoch(), Seq: r.Number()} }
+func (r *reader) stamp() protocol.Stamp { return protocol.Stamp{Epoch: r.epoch(), Seq: r.Number()} }
 
 // page reads a page, whose data remains a part of the input.
-func (r *reader) page(name string, implied core.Stamp) core.Page {
-	p := core.Page{Name: name, Stamp: implied}
+func (r *reader) page(name string, implied protocol.Stamp) protocol.Page {
+	p := protocol.Page{Name: name, Stamp: implied}
 	if r.Byte() != 0 {
 		p.Stamp = r.stamp()
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // format is the version of the encoding of the stored records. A store with another version is
@@ -141,7 +141,7 @@ const maxStartsKept = 4096
 // fresh, the ID of this start. They serve to detect a store that was restored from an older state:
 // a member is refused if its store does not know the start that the Raft log lists. That may be
 // any start from the one in the saved placement v on, so earlier ones are dropped.
-func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *core.Placement) []uint64 {
+func NextStarts(starts []uint64, fresh uint64, member string, incarnation uint64, v *protocol.Placement) []uint64 {
 	if v != nil {
 		if m, ok := v.Member(member); ok && m.Incarnation == incarnation {
 			starts = starts[max(0, slices.Index(starts, m.Start)):]

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 
 	"github.com/google/btree"
 )
@@ -45,16 +45,16 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 // Scan calls visit for the records in the key range [from, to), in order, until visit returns
 // false.
 func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return ScanInParts(core.Forward, from, to, visit, m.read)
+	return ScanInParts(protocol.Forward, from, to, visit, m.read)
 }
 
 // ScanBackward is like Scan, but visits the records in descending order.
 func (m *Memory) ScanBackward(from, to []byte, visit func(key, value []byte) bool) error {
-	return ScanInParts(core.Backward, from, to, visit, m.read)
+	return ScanInParts(protocol.Backward, from, to, visit, m.read)
 }
 
 // read returns up to limit records from the key range [from, to).
-func (m *Memory) read(d core.Direction, from, to []byte, limit int) (part []Op, err error) {
+func (m *Memory) read(d protocol.Direction, from, to []byte, limit int) (part []Op, err error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.tree == nil {
@@ -64,7 +64,7 @@ func (m *Memory) read(d core.Direction, from, to []byte, limit int) (part []Op, 
 		part = append(part, found)
 		return len(part) < limit
 	}
-	if d == core.Forward {
+	if d == protocol.Forward {
 		m.tree.AscendRange(Op{Key: from}, Op{Key: to}, add)
 		return part, nil
 	}
@@ -82,8 +82,8 @@ func (m *Memory) read(d core.Direction, from, to []byte, limit int) (part []Op, 
 // It is for backends that cannot call visit while they read. The function read returns the first
 // records of a range in a direction: limit of them, or fewer at the end. The batches begin small,
 // because many scans end early.
-func ScanInParts(d core.Direction, from, to []byte, visit func(key, value []byte) bool,
-	read func(d core.Direction, from, to []byte, limit int) ([]Op, error)) error {
+func ScanInParts(d protocol.Direction, from, to []byte, visit func(key, value []byte) bool,
+	read func(d protocol.Direction, from, to []byte, limit int) ([]Op, error)) error {
 	const firstLimit, maxLimit = 8, 256
 	for limit := firstLimit; ; limit = min(4*limit, maxLimit) {
 		part, err := read(d, from, to, limit)
@@ -98,7 +98,7 @@ func ScanInParts(d core.Direction, from, to []byte, visit func(key, value []byte
 		if len(part) < limit {
 			return nil
 		}
-		if last := part[len(part)-1].Key; d == core.Backward {
+		if last := part[len(part)-1].Key; d == protocol.Backward {
 			to = last
 		} else {
 			from = append(bytes.Clone(last), 0)

@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -13,13 +13,13 @@ import (
 // are decoded only on demand.
 type record struct {
 	store *Store
-	core.StoredCopy
+	protocol.StoredCopy
 	large  bool
 	pages  uint64 // their number
 	inline []byte // the encoded pages, unless the copy is large
 }
 
-func (r *record) parse(k core.Key, value []byte) error {
+func (r *record) parse(k protocol.Key, value []byte) error {
 	in := reader{binenc.NewReader(value)}
 	flags := in.Byte()
 	r.Key, r.large, r.Meta.Stamp = k, flags&largeCopy != 0, in.stamp()
@@ -27,7 +27,7 @@ func (r *record) parse(k core.Key, value []byte) error {
 	if flags&promisedOwnEpoch == 0 {
 		r.Meta.Promised = in.epoch()
 	}
-	r.Changed, r.pages, r.inline = core.Uptime(in.Number()), in.Number(), in.Rest()
+	r.Changed, r.pages, r.inline = protocol.Uptime(in.Number()), in.Number(), in.Rest()
 	if in.Bad() {
 		return r.damaged("its record cannot be decoded")
 	}
@@ -40,7 +40,7 @@ func (r *record) damaged(format string, args ...any) error {
 
 // ReadPages reads and verifies the pages of the copy that a scan is visiting. They remain valid
 // after the scan has moved on.
-func (r *record) ReadPages() ([]core.Page, error) {
+func (r *record) ReadPages() ([]protocol.Page, error) {
 	pages, err := r.readPages(bytes.Clone(r.inline))
 	return pages, r.store.explain("read", err)
 }
@@ -48,7 +48,7 @@ func (r *record) ReadPages() ([]core.Page, error) {
 // readPages returns the pages of the copy, and verifies that they are complete and intact. The
 // argument must be r.inline, the encoded pages of a small copy, or a clone of it. The result
 // refers to that memory.
-func (r *record) readPages(inline []byte) (pages []core.Page, err error) {
+func (r *record) readPages(inline []byte) (pages []protocol.Page, err error) {
 	if r.large {
 		pages, err = r.readPageRecords()
 	}
@@ -61,19 +61,19 @@ func (r *record) readPages(inline []byte) (pages []core.Page, err error) {
 		return nil, err
 	case in.Bad() || uint64(len(pages)) != r.pages:
 		return nil, r.damaged("%d pages were found, but %d were written", len(pages), r.pages)
-	case !core.SoundPages(pages):
+	case !protocol.SoundPages(pages):
 		return nil, r.damaged("a page does not match its checksum")
 	}
 	return pages, nil
 }
 
 // readPageRecords reads the pages of a large copy, up to the first one that cannot be decoded.
-func (r *record) readPageRecords() (pages []core.Page, err error) {
+func (r *record) readPageRecords() (pages []protocol.Page, err error) {
 	a := r.store.addressOf(r.Key)
 	prefix := a.appendPageKey(nil, "")
 	err = r.store.backend.Scan(prefix, prefixEnd(prefix), func(key, value []byte) bool {
 		in := reader{binenc.NewReader(bytes.Clone(value))}
-		page := in.page(string(key[len(prefix):]), core.Stamp{})
+		page := in.page(string(key[len(prefix):]), protocol.Stamp{})
 		if in.Whole() {
 			pages = append(pages, page)
 		}
@@ -85,8 +85,8 @@ func (r *record) readPageRecords() (pages []core.Page, err error) {
 // Get reads the stored copy of a key. If there is none, only the Key of the result is set. Get
 // returns ErrDamaged if the copy is incomplete or corrupt. The result is undefined while a change
 // of the same key is being applied.
-func (s *Store) Get(k core.Key) (core.StoredCopy, error) {
-	a, r := s.addressOf(k), record{store: s, StoredCopy: core.StoredCopy{Key: k}}
+func (s *Store) Get(k protocol.Key) (protocol.StoredCopy, error) {
+	a, r := s.addressOf(k), record{store: s, StoredCopy: protocol.StoredCopy{Key: k}}
 	value, err := s.backend.Get(a.appendCopyKey(nil))
 	if err == nil && value != nil {
 		if err = r.parse(k, value); err == nil {
@@ -94,16 +94,16 @@ func (s *Store) Get(k core.Key) (core.StoredCopy, error) {
 		}
 	}
 	if err != nil {
-		return core.StoredCopy{Key: k}, s.explain("read", err)
+		return protocol.StoredCopy{Key: k}, s.explain("read", err)
 	}
 	return r.StoredCopy, nil
 }
 
 // Scan calls visit for the entries of one index of a shard, in order, until visit returns false.
 // It covers the positions in [from, to]. An entry is valid only during the call of visit.
-func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, visit func(*core.Entry) bool) error {
-	end := prefixEnd(appendIndexKey(nil, x, shard, core.Position{At: to})[:indexPrefixBytes])
-	var e core.Entry
+func (s *Store) Scan(shard int, x protocol.Index, from protocol.Position, to uint64, visit func(*protocol.Entry) bool) error {
+	end := prefixEnd(appendIndexKey(nil, x, shard, protocol.Position{At: to})[:indexPrefixBytes])
+	var e protocol.Entry
 	var damage error
 	r := &record{store: s}
 	err := s.backend.Scan(appendIndexKey(nil, x, shard, from), end, func(key, value []byte) bool {
@@ -111,7 +111,7 @@ func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, vis
 		e.Position, ok = parseIndexKey(key)
 		if !ok {
 			damage = fmt.Errorf("an entry of index %d cannot be decoded: %w", x, ErrDamaged)
-		} else if x == core.ByToken {
+		} else if x == protocol.ByToken {
 			damage = r.parse(e.Key, value)
 			e.Meta = r.Meta
 			e.Changed = r.Changed
@@ -128,8 +128,8 @@ func (s *Store) Scan(shard int, x core.Index, from core.Position, to uint64, vis
 
 // ScanBackward calls visit for the positions in [from, before) of one index of a shard, in
 // descending order, until visit returns false.
-func (s *Store) ScanBackward(shard int, x core.Index, from, before core.Position,
-	visit func(core.Position) bool) error {
+func (s *Store) ScanBackward(shard int, x protocol.Index, from, before protocol.Position,
+	visit func(protocol.Position) bool) error {
 	var damage error
 	start, end := appendIndexKey(nil, x, shard, from), appendIndexKey(nil, x, shard, before)
 	err := s.backend.ScanBackward(start, end, func(key, _ []byte) bool {

@@ -4,18 +4,19 @@ import (
 	"slices"
 	"testing"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // TestNextStarts checks that the start that the log may list is kept, however often a member is
 // started that cannot register.
 func TestNextStarts(t *testing.T) {
-	listed := func(inc, start uint64) *core.Placement {
-		return &core.Placement{Members: []core.MemberInfo{{ID: "a", Incarnation: inc, Start: start}, {ID: "b", Incarnation: 7, Start: 1}}}
+	listed := func(inc, start uint64) *protocol.Placement {
+		return &protocol.Placement{Members: []protocol.MemberInfo{{ID: "a", Incarnation: inc, Start: start},
+			{ID: "b", Incarnation: 7, Start: 1}}}
 	}
 	for name, x := range map[string]struct {
 		starts    []uint64
-		placement *core.Placement
+		placement *protocol.Placement
 		want      []uint64
 	}{
 		"the first":               {nil, nil, []uint64{9}},
@@ -25,7 +26,7 @@ func TestNextStarts(t *testing.T) {
 		"another is listed":       {[]uint64{1, 2}, listed(7, 5), []uint64{1, 2, 9}},
 		"of another incarnation":  {[]uint64{1, 2}, listed(6, 2), []uint64{1, 2, 9}},
 		"the log was not told":    {[]uint64{1, 2}, listed(7, 0), []uint64{1, 2, 9}},
-		"the member is not there": {[]uint64{1, 2}, &core.Placement{}, []uint64{1, 2, 9}},
+		"the member is not there": {[]uint64{1, 2}, &protocol.Placement{}, []uint64{1, 2, 9}},
 	} {
 		given := slices.Clone(x.starts)
 		if got := NextStarts(x.starts, 9, "a", 7, x.placement); !slices.Equal(got, x.want) || !slices.Equal(given, x.starts) {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/disk"
 )
 
@@ -25,15 +25,15 @@ var (
 	ErrClosed      = errors.New("store is closed")
 )
 
-// Store persists the state of one member. It implements core.Storage, and is safe for concurrent use.
+// Store persists the state of one member. It implements protocol.Storage, and is safe for concurrent use.
 //
 // After any error except ErrIdentity the member must stop, because it may have told others more than
 // the store holds. When the store is opened again, it has all changes of the failed call or none.
 type Store struct {
 	backend Backend
 	shards  int
-	written [core.Shards]atomic.Uint64 // see Written
-	totals  atomic.Pointer[Totals]     // as of the last write
+	written [protocol.Shards]atomic.Uint64 // see Written
+	totals  atomic.Pointer[Totals]         // as of the last write
 
 	mu       sync.Mutex // held during a write; it guards the next fields
 	identity Identity
@@ -43,11 +43,11 @@ type Store struct {
 // Start is what a member reads from its store when it starts.
 type Start struct {
 	Identity
-	Saved core.Saved
+	Saved protocol.Saved
 }
 
 // Open opens the store of a member in a backend, or creates it if the backend is empty. It counts the
-// start durably. shards is the number of the member's cores, which is core.Shards outside of tests.
+// start durably. shards is the number of the member's cores, which is protocol.Shards outside of tests.
 //
 // The Store owns the backend, which is closed if Open fails. Open returns ErrIdentity for the store of
 // another member, ErrFormat for that of another version, and ErrDamaged if it cannot be decoded.
@@ -94,7 +94,7 @@ func (s *Store) readJSON(key []byte, into any) (found bool, err error) {
 
 // Apply makes puts durable, together with their index entries and with placement unless that is nil.
 // It writes all of them or none. If ctx ends first, the outcome is unknown. It does not retain puts.
-func (s *Store) Apply(ctx context.Context, puts []core.Put, placement *core.Placement) error {
+func (s *Store) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.batch.reset()
@@ -133,7 +133,7 @@ func (s *Store) write(ctx context.Context, totals *Totals) error {
 	return nil
 }
 
-// Written returns the sequence number (core.Put.Seq) of a shard's latest stored write, so that its
+// Written returns the sequence number (protocol.Put.Seq) of a shard's latest stored write, so that its
 // core knows which writes Get and Scan reflect.
 func (s *Store) Written(shard int) uint64 { return s.written[shard].Load() }
 

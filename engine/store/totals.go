@@ -7,15 +7,15 @@ import (
 	"maps"
 	"slices"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
 // Totals counts what a store holds. It is updated with each write, so that counting needs no scan.
 type Totals struct {
-	Uptime      core.Uptime // of the latest change
-	Copies      int         // keys with a state or a promise
-	Pending     int         // keys with undelivered messages or cursors
+	Uptime      protocol.Uptime // of the latest change
+	Copies      int             // keys with a state or a promise
+	Pending     int             // keys with undelivered messages or cursors
 	DeadLetters int
 	Bytes       int64                // estimated size of all records
 	Types       map[string]TypeCount // keys with a state, by type
@@ -24,7 +24,7 @@ type Totals struct {
 
 type indexSetKey struct {
 	typ string
-	set core.IndexSet
+	set protocol.IndexSet
 }
 
 // TypeCount holds the number of keys of one type that have a state, and the size of their pages.
@@ -47,8 +47,8 @@ func (t *Totals) clone() *Totals {
 	return &c
 }
 
-func (t *Totals) add(p *core.Put) {
-	if p.Key.Type != core.MarkType {
+func (t *Totals) add(p *protocol.Put) {
+	if p.Key.Type != protocol.MarkType {
 		t.Uptime = max(t.Uptime, p.After.Changed)
 		t.count(p.Key, &p.Before, -1)
 		t.count(p.Key, &p.After, 1)
@@ -82,7 +82,7 @@ func (t *Totals) Indexed(typ, index string) (indexed, unindexed int) {
 }
 
 // count adds a copy to the totals if sign is 1, and subtracts it if sign is -1.
-func (t *Totals) count(k core.Key, s *core.Summary, sign int) {
+func (t *Totals) count(k protocol.Key, s *protocol.Summary, sign int) {
 	if !s.Exists {
 		return
 	}
@@ -125,14 +125,14 @@ func (s *Store) readTotals() (*Totals, error) {
 		return t, err
 	}
 	r := binenc.NewReader(value)
-	t.Uptime, t.Copies, t.Bytes = core.Uptime(r.Number()), int(r.Number()), int64(r.Number())
+	t.Uptime, t.Copies, t.Bytes = protocol.Uptime(r.Number()), int(r.Number()), int64(r.Number())
 	t.Pending, t.DeadLetters = int(r.Number()), int(r.Number())
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
 		typ := r.Text()
 		t.Types[typ] = TypeCount{int(r.Number()), int64(r.Number())}
 	}
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
-		k := indexSetKey{r.Text(), core.IndexSet(r.Text())}
+		k := indexSetKey{r.Text(), protocol.IndexSet(r.Text())}
 		t.indexSets[k] = int(r.Number())
 	}
 	if !r.Whole() {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
 )
@@ -23,12 +23,12 @@ const (
 
 // LaneOf returns the traffic class in which a kind of message is sent: callers' messages,
 // replication or bulk transfers.
-func LaneOf(k core.Kind) Lane {
+func LaneOf(k protocol.Kind) Lane {
 	switch k {
-	case core.KindAsk, core.KindAnswer, core.KindRelease, core.KindReleased:
+	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased:
 		return Messages
-	case core.KindPull, core.KindPulled, core.KindFetch, core.KindFetched, core.KindOffer, core.KindOffered,
-		core.KindCompare, core.KindCompared, core.KindPurge, core.KindEmpty, core.KindEmptied:
+	case protocol.KindPull, protocol.KindPulled, protocol.KindFetch, protocol.KindFetched, protocol.KindOffer, protocol.KindOffered,
+		protocol.KindCompare, protocol.KindCompared, protocol.KindPurge, protocol.KindEmpty, protocol.KindEmptied:
 		return Bulk
 	}
 	return Replication
@@ -37,10 +37,10 @@ func LaneOf(k core.Kind) Lane {
 // Together reports whether messages of kind k may share a frame with other messages. Every version
 // must know these kinds, because a parser cannot skip an unknown message to reach the rest of the
 // frame.
-func Together(k core.Kind) bool {
+func Together(k protocol.Kind) bool {
 	switch k {
-	case core.KindAsk, core.KindAnswer, core.KindRelease, core.KindReleased, core.KindPrepare, core.KindPromise,
-		core.KindAccept, core.KindAccepted, core.KindConfirm, core.KindConfirmed:
+	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased, protocol.KindPrepare, protocol.KindPromise,
+		protocol.KindAccept, protocol.KindAccepted, protocol.KindConfirm, protocol.KindConfirmed:
 		return true
 	}
 	return false
@@ -53,7 +53,7 @@ const MaxFrameMessages = 256
 // to MaxFrameMessages messages with the same header fields, which are encoded once, from ms[0]. If
 // there are several messages, Together must be true for all their kinds. Deadlines are encoded
 // relative to now, the sender's current time.
-func Append(dst []byte, ms []core.Message, now core.Time) []byte {
+func Append(dst []byte, ms []protocol.Message, now protocol.Time) []byte {
 	c := newCoder(dst, false, now)
 	defer c.free()
 	c.head(&ms[0])
@@ -69,10 +69,10 @@ func Append(dst []byte, ms []core.Message, now core.Time) []byte {
 // src. Deadlines are computed relative to now, the receiver's current time. If any message is
 // invalid, Parse appends none, and returns an error that wraps ErrShort, ErrCorrupt or
 // ErrUnknownKind.
-func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error) {
+func Parse(dst []protocol.Message, src []byte, now protocol.Time) ([]protocol.Message, error) {
 	c := newCoder(src, true, now)
 	defer c.free()
-	var head core.Message
+	var head protocol.Message
 	c.head(&head)
 	n := c.size(0, minMessageBytes)
 	if c.err == nil && (n == 0 || n > MaxFrameMessages) {
@@ -87,7 +87,7 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 		if c.err != nil {
 			break
 		}
-		if c.several && !Together(core.Kind(k)) {
+		if c.several && !Together(protocol.Kind(k)) {
 			c.fail(ErrCorrupt)
 			break
 		}
@@ -95,7 +95,7 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 			return dst, fmt.Errorf("parse message of kind %d: %w", k, ErrUnknownKind)
 		}
 		head.Body = bodies[k]()
-		c.cut = LaneOf(core.Kind(k)) == Bulk
+		c.cut = LaneOf(protocol.Kind(k)) == Bulk
 		c.body(head.Body)
 		head.Shard = shard
 		out = append(out, head)
@@ -110,8 +110,8 @@ func Parse(dst []core.Message, src []byte, now core.Time) ([]core.Message, error
 // ParseOne parses a frame that must contain exactly one message, with a body of type B, as the
 // frames between a client and a member do. Deadlines are computed relative to time 0. It returns
 // the errors of Parse, or one that wraps ErrCorrupt if the frame has other content.
-func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
-	ms, err := Parse(make([]core.Message, 0, 1), src, 0)
+func ParseOne[B protocol.Body](src []byte) (m protocol.Message, body B, err error) {
+	ms, err := Parse(make([]protocol.Message, 0, 1), src, 0)
 	if err != nil {
 		return m, body, err
 	}
@@ -125,7 +125,7 @@ func ParseOne[B core.Body](src []byte) (m core.Message, body B, err error) {
 // minMessageBytes is the minimum encoded size of a message: its kind, its shard and an empty list.
 const minMessageBytes = 3
 
-func (c *coder) head(m *core.Message) {
+func (c *coder) head(m *protocol.Message) {
 	c.u8(&m.Cluster)
 	c.cluster = int(m.Cluster)
 	if c.cluster > upgrade.Supported().Newest {
@@ -139,56 +139,56 @@ func (c *coder) head(m *core.Message) {
 	sent := uint64(m.Sent)
 	c.u64(&sent)
 	if c.dec {
-		m.Sent = core.Time(sent)
+		m.Sent = protocol.Time(sent)
 	}
 }
 
 // bodies maps each kind of message to a function that allocates an empty body to decode into.
-var bodies = [...]func() core.Body{
-	core.KindAsk:              func() core.Body { return new(core.Ask) },
-	core.KindAnswer:           func() core.Body { return new(core.Answer) },
-	core.KindPrepare:          func() core.Body { return new(core.Prepare) },
-	core.KindPromise:          func() core.Body { return new(core.Promise) },
-	core.KindAccept:           func() core.Body { return new(core.Accept) },
-	core.KindAccepted:         func() core.Body { return new(core.Accepted) },
-	core.KindConfirm:          func() core.Body { return new(core.Confirm) },
-	core.KindConfirmed:        func() core.Body { return new(core.Confirmed) },
-	core.KindPull:             func() core.Body { return new(core.Pull) },
-	core.KindPulled:           func() core.Body { return new(core.Pulled) },
-	core.KindFetch:            func() core.Body { return new(core.Fetch) },
-	core.KindFetched:          func() core.Body { return new(core.Fetched) },
-	core.KindCompare:          func() core.Body { return new(core.Compare) },
-	core.KindCompared:         func() core.Body { return new(core.Compared) },
-	core.KindOffer:            func() core.Body { return new(core.Offer) },
-	core.KindOffered:          func() core.Body { return new(core.Offered) },
-	core.KindRelease:          func() core.Body { return new(core.Release) },
-	core.KindReleased:         func() core.Body { return new(core.Released) },
-	core.KindPurge:            func() core.Body { return new(core.Purge) },
-	core.KindEmpty:            func() core.Body { return new(core.Empty) },
-	core.KindEmptied:          func() core.Body { return new(core.Emptied) },
-	core.KindWantNewPlacement: func() core.Body { return new(core.WantNewPlacement) },
-	core.KindNewPlacement:     func() core.Body { return &core.NewPlacement{Placement: new(core.Placement)} },
+var bodies = [...]func() protocol.Body{
+	protocol.KindAsk:              func() protocol.Body { return new(protocol.Ask) },
+	protocol.KindAnswer:           func() protocol.Body { return new(protocol.Answer) },
+	protocol.KindPrepare:          func() protocol.Body { return new(protocol.Prepare) },
+	protocol.KindPromise:          func() protocol.Body { return new(protocol.Promise) },
+	protocol.KindAccept:           func() protocol.Body { return new(protocol.Accept) },
+	protocol.KindAccepted:         func() protocol.Body { return new(protocol.Accepted) },
+	protocol.KindConfirm:          func() protocol.Body { return new(protocol.Confirm) },
+	protocol.KindConfirmed:        func() protocol.Body { return new(protocol.Confirmed) },
+	protocol.KindPull:             func() protocol.Body { return new(protocol.Pull) },
+	protocol.KindPulled:           func() protocol.Body { return new(protocol.Pulled) },
+	protocol.KindFetch:            func() protocol.Body { return new(protocol.Fetch) },
+	protocol.KindFetched:          func() protocol.Body { return new(protocol.Fetched) },
+	protocol.KindCompare:          func() protocol.Body { return new(protocol.Compare) },
+	protocol.KindCompared:         func() protocol.Body { return new(protocol.Compared) },
+	protocol.KindOffer:            func() protocol.Body { return new(protocol.Offer) },
+	protocol.KindOffered:          func() protocol.Body { return new(protocol.Offered) },
+	protocol.KindRelease:          func() protocol.Body { return new(protocol.Release) },
+	protocol.KindReleased:         func() protocol.Body { return new(protocol.Released) },
+	protocol.KindPurge:            func() protocol.Body { return new(protocol.Purge) },
+	protocol.KindEmpty:            func() protocol.Body { return new(protocol.Empty) },
+	protocol.KindEmptied:          func() protocol.Body { return new(protocol.Emptied) },
+	protocol.KindWantNewPlacement: func() protocol.Body { return new(protocol.WantNewPlacement) },
+	protocol.KindNewPlacement:     func() protocol.Body { return &protocol.NewPlacement{Placement: new(protocol.Placement)} },
 }
 
-func (c *coder) body(b core.Body) {
+func (c *coder) body(b protocol.Body) {
 	switch b := b.(type) {
-	case *core.Ask:
+	case *protocol.Ask:
 		c.ask(b)
-	case *core.Answer:
+	case *protocol.Answer:
 		c.answer(b)
-	case *core.Prepare:
+	case *protocol.Prepare:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
 		c.stamp(&b.Have)
-	case *core.Promise:
+	case *protocol.Promise:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.code(&b.Code)
 		c.epoch(&b.Promised)
 		c.stamp(&b.Stamp)
 		c.pages(&b.Pages, &b.Stamp, nil)
-	case *core.Accept:
+	case *protocol.Accept:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.stamp(&b.Stamp)
@@ -196,39 +196,39 @@ func (c *coder) body(b core.Body) {
 		c.flag(&b.Full)
 		c.pages(&b.Pages, &b.Stamp, nil)
 		c.names(&b.Removed)
-	case *core.Accepted:
+	case *protocol.Accepted:
 		c.accepted(b)
-	case *core.Confirm:
+	case *protocol.Confirm:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
-	case *core.Confirmed:
-		c.accepted((*core.Accepted)(b))
-	case *core.Release:
+	case *protocol.Confirmed:
+		c.accepted((*protocol.Accepted)(b))
+	case *protocol.Release:
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.u64(&b.Revision)
-	case *core.Released:
+	case *protocol.Released:
 		c.u64(&b.Op)
 		c.key(&b.Key)
-	case *core.Purge:
+	case *protocol.Purge:
 		c.entries(&b.Copies)
-	case *core.Empty:
+	case *protocol.Empty:
 		c.u64(&b.Seq)
 		c.entries(&b.Copies)
-	case *core.Emptied:
+	case *protocol.Emptied:
 		c.u64(&b.Seq)
 		c.entries(&b.Kept)
-	case *core.WantNewPlacement:
+	case *protocol.WantNewPlacement:
 		c.u64(&b.Revision)
-	case *core.NewPlacement:
+	case *protocol.NewPlacement:
 		c.placement(b.Placement)
 	default:
 		c.bulk(b)
 	}
 }
 
-func (c *coder) ask(b *core.Ask) {
+func (c *coder) ask(b *protocol.Ask) {
 	c.u64(&b.ID)
 	c.uv(&b.Again)
 	c.key(&b.Key)
@@ -245,12 +245,12 @@ func (c *coder) ask(b *core.Ask) {
 	c.keys(&b.Path)
 	c.flag(&b.ReadLocal)
 	c.flag(&b.IsExternal)
-	c.str(&b.Metadata, core.MaxMetadataBytes)
+	c.str(&b.Metadata, protocol.MaxMetadataBytes)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)
 }
 
-func (c *coder) answer(b *core.Answer) {
+func (c *coder) answer(b *protocol.Answer) {
 	r := &b.Result
 	c.u64(&b.ID)
 	c.code(&r.Code)
@@ -263,16 +263,16 @@ func (c *coder) answer(b *core.Answer) {
 	c.flag(&r.HasSideEffects)
 }
 
-func (c *coder) accepted(b *core.Accepted) {
+func (c *coder) accepted(b *protocol.Accepted) {
 	c.u64(&b.Op)
 	c.key(&b.Key)
 	c.code(&b.Code)
 	c.epoch(&b.Promised)
 }
 
-func (c *coder) bulk(b core.Body) {
+func (c *coder) bulk(b protocol.Body) {
 	switch b := b.(type) {
-	case *core.Pull:
+	case *protocol.Pull:
 		c.u64(&b.Session)
 		c.mode(&b.Mode)
 		c.u64(&b.Seq)
@@ -283,7 +283,7 @@ func (c *coder) bulk(b core.Body) {
 		if b.One {
 			c.key(&b.Key)
 		}
-	case *core.Pulled:
+	case *protocol.Pulled:
 		c.u64(&b.Session)
 		c.mode(&b.Mode)
 		c.u64(&b.Seq)
@@ -297,28 +297,28 @@ func (c *coder) bulk(b core.Body) {
 			c.key(&b.Key)
 		}
 		c.entries(&b.Entries)
-	case *core.Fetch:
+	case *protocol.Fetch:
 		c.u64(&b.Session)
 		c.u64(&b.Seq)
 		c.keys(&b.Keys)
-	case *core.Fetched:
+	case *protocol.Fetched:
 		c.u64(&b.Session)
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
 		c.keys(&b.Rest)
-	case *core.Compare:
+	case *protocol.Compare:
 		c.u64(&b.Seq)
 		c.u64((*uint64)(&b.From))
 		c.digests(&b.Digests)
-	case *core.Compared:
+	case *protocol.Compared:
 		c.u64(&b.Seq)
 		list(c, &b.Differs, 1, unlimited, c.flag)
-	case *core.Offer:
+	case *protocol.Offer:
 		c.u64(&b.Seq)
 		c.entries(&b.Entries)
-	case *core.Offered:
+	case *protocol.Offered:
 		c.u64(&b.Seq)
-		list(c, &b.Answers, 10, unlimited, func(a *core.OfferAnswer) {
+		list(c, &b.Answers, 10, unlimited, func(a *protocol.OfferAnswer) {
 			c.key(&a.Key)
 			c.stamp(&a.Offer)
 			c.code(&a.Code)
@@ -329,26 +329,26 @@ func (c *coder) bulk(b core.Body) {
 
 // ranges encodes or decodes the fields with which a pull asks for a bulk copy: the token ranges,
 // the replica counts and the size limit.
-func (c *coder) ranges(b *core.Pull) {
-	list(c, &b.Ranges, 16, maxSet, func(r *core.TokenRange) {
+func (c *coder) ranges(b *protocol.Pull) {
+	list(c, &b.Ranges, 16, maxSet, func(r *protocol.TokenRange) {
 		c.u64((*uint64)(&r.First))
 		c.u64((*uint64)(&r.Last))
 	})
 	c.num(&b.Replicas, maxCount)
 	c.num(&b.NextReplicas, maxCount)
-	c.num(&b.MaxBytes, core.MaxMessageBytes)
+	c.num(&b.MaxBytes, protocol.MaxMessageBytes)
 }
 
-func (c *coder) digests(all *[]core.Digest) {
-	list(c, all, 16, unlimited, func(d *core.Digest) {
+func (c *coder) digests(all *[]protocol.Digest) {
+	list(c, all, 16, unlimited, func(d *protocol.Digest) {
 		c.u64((*uint64)(&d.To))
 		c.u64(&d.Sum)
 	})
 }
 
-func (c *coder) mode(m *core.PullMode) {
+func (c *coder) mode(m *protocol.PullMode) {
 	c.u8((*uint8)(m))
-	if *m < core.PullCopy || *m > core.PullRefill {
+	if *m < protocol.PullCopy || *m > protocol.PullRefill {
 		c.fail(ErrCorrupt)
 	}
 }
@@ -360,7 +360,7 @@ const (
 	maxCount = 1 << 20
 )
 
-func (c *coder) placement(v *core.Placement) {
+func (c *coder) placement(v *protocol.Placement) {
 	c.u64(&v.Revision)
 	c.u64(&v.Version)
 	c.num(&v.Cluster, math.MaxUint8)
@@ -368,13 +368,13 @@ func (c *coder) placement(v *core.Placement) {
 	c.u64(&v.StepBegan)
 	c.u64(&v.ChangeBegan)
 	c.u8((*uint8)(&v.Stage))
-	if v.Stage > core.Switch {
+	if v.Stage > protocol.Switch {
 		c.fail(ErrCorrupt)
 	}
 	c.set(&v.Base)
 	c.set(&v.Next)
 	c.set(&v.Target)
-	list(c, &v.Members, 30, maxSet, func(m *core.MemberInfo) {
+	list(c, &v.Members, 30, maxSet, func(m *protocol.MemberInfo) {
 		c.word(&m.ID)
 		c.u64(&m.Incarnation)
 		c.u64(&m.Start)
@@ -416,15 +416,15 @@ func (c *coder) set(ms *[]ring.Member) {
 	})
 }
 
-func (c *coder) types(sets *[]core.TypeSet) {
-	list(c, sets, 9, maxSet, func(s *core.TypeSet) {
+func (c *coder) types(sets *[]protocol.TypeSet) {
+	list(c, sets, 9, maxSet, func(s *protocol.TypeSet) {
 		c.u64(&s.ID)
 		c.names(&s.Names)
 	})
 }
 
-func (c *coder) kept(ks *[]core.Kept) {
-	list(c, ks, 2, maxSet, func(k *core.Kept) {
+func (c *coder) kept(ks *[]protocol.Kept) {
+	list(c, ks, 2, maxSet, func(k *protocol.Kept) {
 		c.word(&k.Member)
 		c.set(&k.Ring)
 	})

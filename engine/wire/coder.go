@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -25,10 +25,10 @@ var (
 )
 
 const (
-	maxName = 2 << 10      // maximum bytes in the name of a key or page
-	maxText = 16 << 10     // maximum bytes in a human-readable text; longer ones are truncated
-	maxKept = 64           // maximum bytes in a word that is cached in names
-	maxSpan = core.MaxWait // longer durations are clamped to this
+	maxName = 2 << 10          // maximum bytes in the name of a key or page
+	maxText = 16 << 10         // maximum bytes in a human-readable text; longer ones are truncated
+	maxKept = 64               // maximum bytes in a word that is cached in names
+	maxSpan = protocol.MaxWait // longer durations are clamped to this
 )
 
 // coder encodes or decodes the messages of one frame. Each field method "codes" a value: it
@@ -40,7 +40,7 @@ type coder struct {
 	pos   int    // decoding: the next byte
 	dec   bool   // decoding
 	err   error
-	now   core.Time
+	now   protocol.Time
 	words []string // the frame's string table so far; see "word" in the package comment
 	// cluster is the sender's cluster version. A field added in a later version is present only if
 	// cluster is high enough, as in: if c.cluster >= 2 { c.str(&b.New, maxName) }
@@ -51,7 +51,7 @@ type coder struct {
 
 var coders = sync.Pool{New: func() any { return new(coder) }}
 
-func newCoder(b []byte, dec bool, now core.Time) *coder {
+func newCoder(b []byte, dec bool, now protocol.Time) *coder {
 	c := coders.Get().(*coder)
 	c.b = b
 	c.dec = dec
@@ -321,27 +321,27 @@ func name(b []byte) string {
 	return s
 }
 
-func (c *coder) key(k *core.Key) {
+func (c *coder) key(k *protocol.Key) {
 	c.word(&k.Type)
 	c.str(&k.Name, maxName)
 }
 
-func (c *coder) keys(ks *[]core.Key) { list(c, ks, 2, unlimited, c.key) }
+func (c *coder) keys(ks *[]protocol.Key) { list(c, ks, 2, unlimited, c.key) }
 
-func (c *coder) epoch(e *core.Epoch) {
+func (c *coder) epoch(e *protocol.Epoch) {
 	c.uv(&e.Version)
 	c.uv(&e.Number)
 	c.word(&e.Member)
 }
 
-func (c *coder) stamp(s *core.Stamp) {
+func (c *coder) stamp(s *protocol.Stamp) {
 	c.epoch(&s.Epoch)
 	c.uv(&s.Seq)
 }
 
-func (c *coder) code(v *core.Code) {
+func (c *coder) code(v *protocol.Code) {
 	c.u8((*uint8)(v))
-	if *v > core.CodeCollected {
+	if *v > protocol.CodeCollected {
 		c.fail(ErrCorrupt)
 	}
 }
@@ -352,14 +352,14 @@ func (c *coder) names(ss *[]string) {
 
 // deadline encodes or decodes a deadline as the time remaining, in microseconds, because the
 // clocks of members cannot be compared.
-func (c *coder) deadline(t *core.Time) {
-	left := uint64(min(max(*t-c.now, 0), core.Time(core.MaxWait))) / 1000
+func (c *coder) deadline(t *protocol.Time) {
+	left := uint64(min(max(*t-c.now, 0), protocol.Time(protocol.MaxWait))) / 1000
 	c.uv(&left)
-	if left > uint64(core.MaxWait/1000) {
+	if left > uint64(protocol.MaxWait/1000) {
 		c.fail(ErrCorrupt)
 		return
 	}
 	if c.dec {
-		*t = c.now + core.Time(left)*1000
+		*t = c.now + protocol.Time(left)*1000
 	}
 }

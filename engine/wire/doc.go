@@ -30,7 +30,7 @@
 //	result = code (1), app code (2), string text, bytes body, stamp, word owner, uv version,
 //	         bool has side effects
 //
-// An entry is one copy (core.SentCopy). A page's name is a string and its data is a byte string. In
+// An entry is one copy (protocol.SentCopy). A page's name is a string and its data is a byte string. In
 // a list of entries, a page may be prefix-compressed against the page at the same index in the last
 // entry that had pages. Name and data are then each written as the length of the shared prefix (uv)
 // followed by the suffix (a string or byte string). This encoding is used if the two prefixes total
@@ -41,7 +41,7 @@
 // the epoch's version, its member and the low 20 bits of its number are those of the previous
 // entry, and only the remaining high bits of the number are written (uv).
 //
-// The bodies are declared in engine/core/message.go, and codec.go defines their field order. A
+// The bodies are declared in engine/protocol/message.go, and codec.go defines their field order. A
 // deadline is encoded as the time remaining, in microseconds (uv), because the clocks of different
 // members are never compared. The send time is compared only with that of other messages from the
 // same sender, to detect delayed messages. Trailing bytes after the last field are an error.

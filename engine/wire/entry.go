@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -33,13 +33,13 @@ const (
 // pages encodes or decodes the pages of a commit or a copy. A page omits its stamp if that equals
 // *around, the stamp of the commit or copy. The argument last holds the pages of the previous
 // copy, if any, for prefix compression.
-func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
+func (c *coder) pages(ps *[]protocol.Page, around *protocol.Stamp, last []protocol.Page) {
 	n := c.size(len(*ps), minPageBytes)
 	if c.dec && n > 0 {
 		*ps = c.newPages(n, c.left())
 	}
 	for i := 0; i < n && c.err == nil; i++ {
-		var like *core.Page
+		var like *protocol.Page
 		if i < len(last) {
 			like = &last[i]
 		}
@@ -51,7 +51,7 @@ func (c *coder) pages(ps *[]core.Page, around *core.Stamp, last []core.Page) {
 	}
 }
 
-func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
+func (c *coder) writePage(p *protocol.Page, around *protocol.Stamp, like *protocol.Page) {
 	var f uint8
 	if p.Stamp == *around {
 		f = pageStamp
@@ -74,7 +74,7 @@ func (c *coder) writePage(p *core.Page, around *core.Stamp, like *core.Page) {
 	c.b = binenc.Append(c.b, p.Data[s.data:])
 }
 
-func (c *coder) readPage(p *core.Page, around *core.Stamp, like *core.Page) {
+func (c *coder) readPage(p *protocol.Page, around *protocol.Stamp, like *protocol.Page) {
 	f := c.readByte()
 	alike := f&pageLike != 0
 	if f > pageBits || alike && like == nil {
@@ -136,7 +136,7 @@ type commonPrefix struct{ name, data int }
 // shared returns the lengths of the name and data prefixes that two pages have in common, for
 // prefix compression. It returns zeros if the second page is nil or if they total less than
 // minCommonBytes.
-func shared(p, like *core.Page) (s commonPrefix) {
+func shared(p, like *protocol.Page) (s commonPrefix) {
 	if like == nil {
 		return s
 	}
@@ -174,7 +174,7 @@ type pieces struct {
 	cut     bool
 	letters strings.Builder
 	data    []byte
-	cells   []core.Page
+	cells   []protocol.Page
 }
 
 const (
@@ -218,10 +218,10 @@ func (p *pieces) keepData(a, b []byte, left int) []byte {
 }
 
 // cutData returns a copy of the decoded bytes a and b, concatenated. To save an allocation, it
-// takes the memory from the arena if the result is smaller than core.LargeData.
+// takes the memory from the arena if the result is smaller than protocol.LargeData.
 func (p *pieces) cutData(a, b []byte, left int) []byte {
 	n := len(a) + len(b)
-	if n >= core.LargeData {
+	if n >= protocol.LargeData {
 		return append(append([]byte(nil), a...), b...)
 	}
 	if cap(p.data)-len(p.data) < n {
@@ -234,12 +234,12 @@ func (p *pieces) cutData(a, b []byte, left int) []byte {
 
 // newPages returns a slice of n zero pages. Short slices in Bulk messages are allocated from the
 // arena, because those messages carry many copies.
-func (p *pieces) newPages(n, left int) []core.Page {
+func (p *pieces) newPages(n, left int) []protocol.Page {
 	if !p.cut || n > pagePiece/4 {
-		return make([]core.Page, n)
+		return make([]protocol.Page, n)
 	}
 	if len(p.cells) < n {
-		p.cells = make([]core.Page, min(pagePiece, n+left/minPageBytes))
+		p.cells = make([]protocol.Page, min(pagePiece, n+left/minPageBytes))
 	}
 	out := p.cells[:n:n]
 	p.cells = p.cells[n:]
@@ -258,7 +258,7 @@ const (
 
 // entryFlags returns the flags that tell which fields of a copy are omitted or abbreviated on the
 // wire. prev is the epoch of the previous copy in the list.
-func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
+func entryFlags(e *protocol.SentCopy, prev *protocol.Epoch) uint8 {
 	var f uint8
 	first := &e.Meta.Stamp.Epoch
 	if e.Meta.Stamp.IsZero() {
@@ -270,7 +270,7 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 	if e.Has {
 		f |= entryPages
 	}
-	if first.Version == prev.Version && first.Member == prev.Member && core.BootOf(first.Number) == core.BootOf(prev.Number) {
+	if first.Version == prev.Version && first.Member == prev.Member && protocol.BootOf(first.Number) == protocol.BootOf(prev.Number) {
 		f |= entrySame
 	}
 	return f
@@ -279,7 +279,7 @@ func entryFlags(e *core.SentCopy, prev *core.Epoch) uint8 {
 // entry encodes or decodes one copy in a list of copies. Its epoch is abbreviated if only the
 // counter differs from the previous copy's epoch. That is common, because most copies of a range
 // were written by a few members under the same version.
-func (c *coder) entry(e *core.SentCopy, last *before) {
+func (c *coder) entry(e *protocol.SentCopy, last *before) {
 	prev := &last.epoch
 	c.key(&e.Key)
 	var f uint8
@@ -292,10 +292,11 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 		first = &e.Meta.Promised
 	}
 	if f&entrySame != 0 {
-		count := core.CountOf(first.Number)
+		count := protocol.CountOf(first.Number)
 		c.uv(&count)
 		if c.dec {
-			*first = core.Epoch{Version: prev.Version, Number: core.EpochNumber(count, core.BootOf(prev.Number)), Member: prev.Member}
+			*first = protocol.Epoch{Version: prev.Version,
+				Number: protocol.EpochNumber(count, protocol.BootOf(prev.Number)), Member: prev.Member}
 		}
 	} else {
 		c.epoch(first)
@@ -326,13 +327,13 @@ func (c *coder) entry(e *core.SentCopy, last *before) {
 // before holds what the next copy in a list is compressed against: the epoch of the previous copy,
 // and the pages of the last copy that had pages.
 type before struct {
-	epoch core.Epoch
-	pages []core.Page
+	epoch protocol.Epoch
+	pages []protocol.Page
 }
 
 // about estimates the encoded size of a list of copies in bytes, so that the buffer can be grown
 // once. It tends to overestimate.
-func about(es []core.SentCopy) (n int) {
+func about(es []protocol.SentCopy) (n int) {
 	for i := range es {
 		n += es[i].Size()
 	}
@@ -343,10 +344,10 @@ func about(es []core.SentCopy) (n int) {
 // corrupt list length before it allocates.
 const minEntryBytes = 4
 
-func (c *coder) entries(es *[]core.SentCopy) {
+func (c *coder) entries(es *[]protocol.SentCopy) {
 	if !c.dec {
 		c.b = slices.Grow(c.b, about(*es))
 	}
 	var last before
-	list(c, es, minEntryBytes, unlimited, func(e *core.SentCopy) { c.entry(e, &last) })
+	list(c, es, minEntryBytes, unlimited, func(e *protocol.SentCopy) { c.entry(e, &last) })
 }

@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/internal/upgrade"
 	"chainmail/ring"
@@ -26,21 +27,22 @@ import (
 var update = flag.Bool("update", false, "write golden files that are missing")
 
 // samples has one message of each kind, with every field set.
-func samples() []core.Message {
-	k := core.Key{Type: "kv", Name: "K000000001"}
-	e := core.Epoch{Version: 7, Number: 1<<40 + 3, Member: "m1"}
-	st := core.Stamp{Epoch: e, Seq: 5}
-	old := core.Stamp{Epoch: core.Epoch{Version: 6, Number: 2, Member: "m2"}, Seq: 9}
-	pages := []core.Page{{Name: "a", Stamp: st, Sum: core.PageSum("a", []byte("xy")), Data: []byte("xy")}, {Name: "b", Stamp: old, Sum: 1}}
-	entries := []core.SentCopy{
-		{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: pages},
-		{Key: core.Key{Type: "kv", Name: "z"}, Meta: core.CopyMeta{Promised: e}},
+func samples() []protocol.Message {
+	k := protocol.Key{Type: "kv", Name: "K000000001"}
+	e := protocol.Epoch{Version: 7, Number: 1<<40 + 3, Member: "m1"}
+	st := protocol.Stamp{Epoch: e, Seq: 5}
+	old := protocol.Stamp{Epoch: protocol.Epoch{Version: 6, Number: 2, Member: "m2"}, Seq: 9}
+	pages := []protocol.Page{{Name: "a", Stamp: st, Sum: protocol.PageSum("a", []byte("xy")), Data: []byte("xy")},
+		{Name: "b", Stamp: old, Sum: 1}}
+	entries := []protocol.SentCopy{
+		{Key: k, Meta: protocol.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: pages},
+		{Key: protocol.Key{Type: "kv", Name: "z"}, Meta: protocol.CopyMeta{Promised: e}},
 	}
 	// What pages of two copies in a row have in common is named once.
-	page := func(name, data string) core.Page {
-		return core.Page{Name: name, Stamp: st, Sum: core.PageSum(name, []byte(data)), Data: []byte(data)}
+	page := func(name, data string) protocol.Page {
+		return protocol.Page{Name: name, Stamp: st, Sum: protocol.PageSum(name, []byte(data)), Data: []byte(data)}
 	}
-	for _, ps := range [][]core.Page{
+	for _, ps := range [][]protocol.Page{
 		{page("a", "xyz"), page("@req/1", "\x00\x00\x00\x07p")},
 		{page("ab", "xyz12"), page("@req/2", "\x00\x00\x00\x07q"), page("c", "more")},
 		{page("ab", "xyz12"), {Name: "@req/2", Stamp: old}},
@@ -49,82 +51,84 @@ func samples() []core.Message {
 		{page(strings.Repeat("n", maxCompareBytes+1), "x")},
 		{page(strings.Repeat("n", maxCompareBytes+1), "x")},
 	} {
-		entries = append(entries, core.SentCopy{Key: k, Meta: core.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: ps})
+		entries = append(entries, protocol.SentCopy{Key: k, Meta: protocol.CopyMeta{Promised: e, Stamp: st}, Has: true, Pages: ps})
 	}
-	placement := &core.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: core.Switch,
+	placement := &protocol.Placement{Revision: 9, Version: 7, StageBegan: 7, StepBegan: 6, Stage: protocol.Switch,
 		Base:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}},
 		Next:   []ring.Member{{ID: "m1", Zone: "z", Weight: 2}, {ID: "m2", Weight: 1}},
 		Target: []ring.Member{{ID: "m2", Weight: 1}},
-		Members: []core.MemberInfo{
+		Members: []protocol.MemberInfo{
 			{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5},
 			{ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true},
 		},
-		Types: []core.TypeSet{{ID: 5, Names: []string{"cart", "tally"}}},
+		Types: []protocol.TypeSet{{ID: 5, Names: []string{"cart", "tally"}}},
 		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned},
 		NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
-		Kept:     []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
-		NextKept: []core.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
+		Kept:     []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
+		NextKept: []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		Lost:     3, Rate: 1 << 20, Streams: 4}
-	bodies := []core.Body{
-		&core.Ask{ID: 3, Again: 2, Request: core.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
-			Path: []core.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},
+	bodies := []protocol.Body{
+		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
+			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},
 			Pass: true, Deadline: 2_000_000},
-		&core.Answer{ID: 3, Result: core.Result{Code: core.CodeApp, AppCode: 4, Text: "no",
+		&protocol.Answer{ID: 3, Result: protocol.Result{Code: protocol.CodeApp, AppCode: 4, Text: "no",
 			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},
-		&core.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
-		&core.Promise{Op: 1, Key: k, Code: core.CodeOK, Promised: e, Stamp: st, Pages: pages},
-		&core.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
-		&core.Accepted{Op: 1, Key: k, Code: core.CodeNeedFull, Promised: e},
-		&core.Confirm{Op: 1, Key: k, Epoch: e},
-		&core.Confirmed{Op: 1, Key: k, Code: core.CodeRefused, Promised: e},
-		&core.Pull{Session: 6, Mode: core.PullCopy, Seq: 2, From: 5,
-			Ranges: []core.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9,
-			Digests: []core.Digest{{To: 6}, {To: 1 << 63, Sum: 1 << 62}}, One: true, Key: k},
-		&core.Pulled{Session: 6, Mode: core.PullSwitch, Seq: 2, Code: core.CodeOK, Empty: true, From: 5,
+		&protocol.Prepare{Op: 1, Key: k, Epoch: e, Have: old},
+		&protocol.Promise{Op: 1, Key: k, Code: protocol.CodeOK, Promised: e, Stamp: st, Pages: pages},
+		&protocol.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
+		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e},
+		&protocol.Confirm{Op: 1, Key: k, Epoch: e},
+		&protocol.Confirmed{Op: 1, Key: k, Code: protocol.CodeRefused, Promised: e},
+		&protocol.Pull{Session: 6, Mode: protocol.PullCopy, Seq: 2, From: 5,
+			Ranges: []protocol.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9,
+			Digests: []protocol.Digest{{To: 6}, {To: 1 << 63, Sum: 1 << 62}}, One: true, Key: k},
+		&protocol.Pulled{Session: 6, Mode: protocol.PullSwitch, Seq: 2, Code: protocol.CodeOK, Empty: true, From: 5,
 			To: 6, Done: true, One: true, Key: k, Entries: entries},
-		&core.Fetch{Session: 6, Seq: 2, Keys: []core.Key{k}},
-		&core.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []core.Key{k}},
-		&core.Offer{Seq: 4, Entries: entries},
-		&core.Offered{Seq: 4, Answers: []core.OfferAnswer{{Key: k, Offer: st, Code: core.CodeOK, Stamp: old}}},
-		&core.Release{Op: 1, Key: k, Revision: 7},
-		&core.Released{Op: 1, Key: k},
-		&core.Purge{Copies: entries[1:2]},
-		&core.Empty{Seq: 4, Copies: entries[1:2]},
-		&core.Emptied{Seq: 4, Kept: entries[1:2]},
-		&core.Compare{Seq: 4, From: 5, Digests: []core.Digest{{To: 6, Sum: 7}}},
-		&core.Compared{Seq: 4, Differs: []bool{true, false}},
-		&core.WantNewPlacement{Revision: 8},
-		&core.NewPlacement{Placement: placement},
+		&protocol.Fetch{Session: 6, Seq: 2, Keys: []protocol.Key{k}},
+		&protocol.Fetched{Session: 6, Seq: 2, Entries: entries, Rest: []protocol.Key{k}},
+		&protocol.Offer{Seq: 4, Entries: entries},
+		&protocol.Offered{Seq: 4, Answers: []protocol.OfferAnswer{{Key: k, Offer: st, Code: protocol.CodeOK, Stamp: old}}},
+		&protocol.Release{Op: 1, Key: k, Revision: 7},
+		&protocol.Released{Op: 1, Key: k},
+		&protocol.Purge{Copies: entries[1:2]},
+		&protocol.Empty{Seq: 4, Copies: entries[1:2]},
+		&protocol.Emptied{Seq: 4, Kept: entries[1:2]},
+		&protocol.Compare{Seq: 4, From: 5, Digests: []protocol.Digest{{To: 6, Sum: 7}}},
+		&protocol.Compared{Seq: 4, Differs: []bool{true, false}},
+		&protocol.WantNewPlacement{Revision: 8},
+		&protocol.NewPlacement{Placement: placement},
 	}
-	var out []core.Message
+	var out []protocol.Message
 	for _, b := range bodies {
-		out = append(out, core.Message{From: "m1", To: "m2", FromInc: 77, Version: 7, Shard: 3, Body: b})
+		out = append(out, protocol.Message{From: "m1", To: "m2", FromInc: 77, Version: 7, Shard: 3, Body: b})
 	}
 	return out
 }
 
 // encode returns a frame with one message.
-func encode(m *core.Message, now core.Time) []byte { return Append(nil, []core.Message{*m}, now) }
+func encode(m *protocol.Message, now protocol.Time) []byte {
+	return Append(nil, []protocol.Message{*m}, now)
+}
 
 // decode reads a frame with one message.
-func decode(b []byte, now core.Time) (core.Message, error) {
+func decode(b []byte, now protocol.Time) (protocol.Message, error) {
 	ms, err := Parse(nil, b, now)
 	if err != nil {
-		return core.Message{}, err
+		return protocol.Message{}, err
 	}
 	if len(ms) != 1 {
-		return core.Message{}, fmt.Errorf("%d messages", len(ms))
+		return protocol.Message{}, fmt.Errorf("%d messages", len(ms))
 	}
 	return ms[0], nil
 }
 
 func TestEveryKindIsSampled(t *testing.T) {
-	have := map[core.Kind]bool{}
+	have := map[protocol.Kind]bool{}
 	for _, m := range samples() {
 		have[m.Body.Kind()] = true
 	}
 	for k, newBody := range bodies {
-		if newBody != nil && !have[core.Kind(k)] {
+		if newBody != nil && !have[protocol.Kind(k)] {
 			t.Errorf("no sample of kind %d", k)
 		}
 	}
@@ -153,7 +157,7 @@ func TestGolden(t *testing.T) {
 		var lines []string
 		for _, m := range samples() {
 			m.Cluster = uint8(v)
-			if p, ok := m.Body.(*core.NewPlacement); ok {
+			if p, ok := m.Body.(*protocol.NewPlacement); ok {
 				p.Placement.Cluster = v
 			}
 			name := fmt.Sprintf("%T", m.Body)
@@ -204,7 +208,7 @@ func TestTruncationAndTrailing(t *testing.T) {
 }
 
 // several returns messages that may share a frame, each kind more than once.
-func several() (out []core.Message) {
+func several() (out []protocol.Message) {
 	for range 10 {
 		for _, m := range samples() {
 			if Together(m.Body.Kind()) {
@@ -219,7 +223,7 @@ func TestMessagesShareAFrame(t *testing.T) {
 	ms := several()
 	b := Append(nil, ms, 1_000_000)
 	got, err := Parse(nil, b, 1_000_000)
-	if err != nil || !slices.EqualFunc(got, ms, func(a, b core.Message) bool { return reflect.DeepEqual(a, b) }) {
+	if err != nil || !slices.EqualFunc(got, ms, func(a, b protocol.Message) bool { return reflect.DeepEqual(a, b) }) {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	alone := 0
@@ -230,7 +234,7 @@ func TestMessagesShareAFrame(t *testing.T) {
 		t.Errorf("%d messages take %d bytes alone and %d together", len(ms), alone, len(b))
 	}
 	for n := range b {
-		before := []core.Message{{From: "before"}}
+		before := []protocol.Message{{From: "before"}}
 		if got, err := Parse(before, b[:n], 0); !errors.Is(err, ErrShort) && !errors.Is(err, ErrCorrupt) ||
 			len(got) != 1 || got[0].From != "before" {
 			t.Fatalf("cut to %d of %d bytes: %d messages, %v", n, len(b), len(got), err)
@@ -242,13 +246,13 @@ func TestMessagesShareAFrame(t *testing.T) {
 // others. Older members could not read what follows a kind that they do not know.
 func TestOthersTravelAlone(t *testing.T) {
 	for _, m := range samples() {
-		_, err := Parse(nil, Append(nil, []core.Message{m, m}, 0), 0)
+		_, err := Parse(nil, Append(nil, []protocol.Message{m, m}, 0), 0)
 		if Together(m.Body.Kind()) != (err == nil) || err != nil && !errors.Is(err, ErrCorrupt) {
 			t.Errorf("two of %T: %v", m.Body, err)
 		}
 	}
 	m := samples()[0]
-	b := Append(nil, []core.Message{m, m}, 0)
+	b := Append(nil, []protocol.Message{m, m}, 0)
 	b[common(encode(&m, 0), encode(&samples()[1], 0))] = 200 // the first difference is the kind
 	if _, err := Parse(nil, b, 0); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("an unknown kind with others: %v", err)
@@ -259,18 +263,19 @@ func TestOthersTravelAlone(t *testing.T) {
 // with a page that is seldom written. The rest of the frames must be freed.
 func TestPagesDoNotKeepTheirFrame(t *testing.T) {
 	const frames, each = 500, 64
-	accept := func(name string, size int) core.Message {
-		p := core.Page{Name: "value", Data: make([]byte, size)}
-		return core.Message{From: "a", To: "b", Body: &core.Accept{Key: core.Key{Type: "t", Name: name}, Pages: []core.Page{p}}}
+	accept := func(name string, size int) protocol.Message {
+		p := protocol.Page{Name: "value", Data: make([]byte, size)}
+		return protocol.Message{From: "a", To: "b",
+			Body: &protocol.Accept{Key: protocol.Key{Type: "t", Name: name}, Pages: []protocol.Page{p}}}
 	}
-	ms := []core.Message{accept("kept", 10)}
+	ms := []protocol.Message{accept("kept", 10)}
 	for i := range each {
 		ms = append(ms, accept(fmt.Sprint("key", i), 1<<10))
 	}
 	src := Append(nil, ms, 0)
 	type kept struct {
-		key core.Key
-		ps  []core.Page
+		key protocol.Key
+		ps  []protocol.Page
 	}
 	var keep []kept
 	used := func() int {
@@ -285,7 +290,7 @@ func TestPagesDoNotKeepTheirFrame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := got[0].Body.(*core.Accept)
+		a := got[0].Body.(*protocol.Accept)
 		keep = append(keep, kept{a.Key, a.Pages})
 	}
 	if each := (used() - before) / frames; each > 1<<10 {
@@ -298,14 +303,14 @@ func TestPagesDoNotKeepTheirFrame(t *testing.T) {
 // word must keep its meaning, and be written only once.
 func TestManyWords(t *testing.T) {
 	const words = 200
-	var path []core.Key
+	var path []protocol.Key
 	for range 3 {
 		for i := range words {
-			k := core.Key{Type: "type" + strconv.Itoa(i), Name: "k"}
+			k := protocol.Key{Type: "type" + strconv.Itoa(i), Name: "k"}
 			path = append(path, k, k)
 		}
 	}
-	m := core.Message{From: "m1", To: "m2", Body: &core.Ask{Request: core.Request{Path: path}}}
+	m := protocol.Message{From: "m1", To: "m2", Body: &protocol.Ask{Request: protocol.Request{Path: path}}}
 	b := encode(&m, 0)
 	if got, err := decode(b, 0); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got.Body, err)
@@ -316,23 +321,23 @@ func TestManyWords(t *testing.T) {
 }
 
 func TestDeadlineIsRelative(t *testing.T) {
-	m := core.Message{From: "a", To: "b",
-		Body: &core.Ask{Request: core.Request{Key: core.Key{Type: "t", Name: "n"}}, Deadline: 5_000_000_000}}
+	m := protocol.Message{From: "a", To: "b",
+		Body: &protocol.Ask{Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "n"}}, Deadline: 5_000_000_000}}
 	got, err := decode(encode(&m, 4_000_000_000), 70_000_000_000)
-	if err != nil || got.Body.(*core.Ask).Deadline != 71_000_000_000 {
+	if err != nil || got.Body.(*protocol.Ask).Deadline != 71_000_000_000 {
 		t.Fatalf("%+v, %v", got.Body, err)
 	}
 }
 
 // TestIndexEntriesAreSmall checks that the index of a transfer is small compared with the pages.
 func TestIndexEntriesAreSmall(t *testing.T) {
-	b := &core.Pulled{}
+	b := &protocol.Pulled{}
 	for i := range 1000 {
-		e := core.Epoch{Version: 12, Number: 1<<40 + uint64(i), Member: "member-1"}
-		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "counter", Name: fmt.Sprintf("k%09d", i)},
-			Meta: core.CopyMeta{Promised: e, Stamp: core.Stamp{Epoch: e, Seq: uint64(i)}}})
+		e := protocol.Epoch{Version: 12, Number: 1<<40 + uint64(i), Member: "member-1"}
+		b.Entries = append(b.Entries, protocol.SentCopy{Key: protocol.Key{Type: "counter", Name: fmt.Sprintf("k%09d", i)},
+			Meta: protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: uint64(i)}}})
 	}
-	m := core.Message{From: "member-1", To: "member-2", Body: b}
+	m := protocol.Message{From: "member-1", To: "member-2", Body: b}
 	if n := len(encode(&m, 0)); n > 1000*26 {
 		t.Errorf("1000 entries take %d bytes", n)
 	}
@@ -342,14 +347,14 @@ func TestIndexEntriesAreSmall(t *testing.T) {
 // space beside the state.
 func TestWhatIsAlikeIsNamedOnce(t *testing.T) {
 	size := func(times int) int {
-		b := &core.Fetched{}
+		b := &protocol.Fetched{}
 		for i := range times {
 			data := append([]byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x98\x12\x34"), byte(i>>16), byte(i>>8), byte(i))
-			p := core.Page{Name: fmt.Sprintf("@req/%016d", i), Data: data}
-			b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: "k"},
-				Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: []core.Page{p}})
+			p := protocol.Page{Name: fmt.Sprintf("@req/%016d", i), Data: data}
+			b.Entries = append(b.Entries, protocol.SentCopy{Key: protocol.Key{Type: "t", Name: "k"},
+				Meta: protocol.CopyMeta{Stamp: protocol.Stamp{Seq: 1}}, Has: true, Pages: []protocol.Page{p}})
 		}
-		m := core.Message{From: "a", To: "b", Body: b}
+		m := protocol.Message{From: "a", To: "b", Body: b}
 		return len(encode(&m, 0))
 	}
 	if one := (size(1100) - size(100)) / 1000; one > 26 {
@@ -360,21 +365,21 @@ func TestWhatIsAlikeIsNamedOnce(t *testing.T) {
 // TestPiecesAreApart checks that the parts of a copy do not overlap in memory, so that each can be
 // appended to.
 func TestPiecesAreApart(t *testing.T) {
-	b := &core.Fetched{}
+	b := &protocol.Fetched{}
 	for i := range 300 {
-		data := bytes.Repeat([]byte{byte(i)}, i*37%(core.LargeData+100))
-		ps := []core.Page{{Name: fmt.Sprint("p", i), Data: data}, {Name: "q", Data: []byte{byte(i), 1}}}
-		b.Entries = append(b.Entries, core.SentCopy{Key: core.Key{Type: "t", Name: fmt.Sprint("key", i)},
-			Meta: core.CopyMeta{Stamp: core.Stamp{Seq: 1}}, Has: true, Pages: ps})
+		data := bytes.Repeat([]byte{byte(i)}, i*37%(protocol.LargeData+100))
+		ps := []protocol.Page{{Name: fmt.Sprint("p", i), Data: data}, {Name: "q", Data: []byte{byte(i), 1}}}
+		b.Entries = append(b.Entries, protocol.SentCopy{Key: protocol.Key{Type: "t", Name: fmt.Sprint("key", i)},
+			Meta: protocol.CopyMeta{Stamp: protocol.Stamp{Seq: 1}}, Has: true, Pages: ps})
 	}
-	src := encode(&core.Message{From: "a", To: "b", Body: b}, 0)
+	src := encode(&protocol.Message{From: "a", To: "b", Body: b}, 0)
 	m, err := decode(src, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	clear(src)
-	for i, e := range m.Body.(*core.Fetched).Entries {
-		_ = append(e.Pages, core.Page{Name: "spoilt"})
+	for i, e := range m.Body.(*protocol.Fetched).Entries {
+		_ = append(e.Pages, protocol.Page{Name: "spoilt"})
 		for _, p := range e.Pages {
 			_ = append(p.Data, 0xff)
 		}
@@ -411,44 +416,44 @@ func FuzzParseOne(f *testing.F) {
 	f.Add(Append(nil, several(), 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ms, _ := Parse(nil, b, 0)
-		want := len(ms) == 1 && ms[0].Body.Kind() == core.KindAsk
-		if _, _, err := ParseOne[*core.Ask](b); (err == nil) != want {
+		want := len(ms) == 1 && ms[0].Body.Kind() == protocol.KindAsk
+		if _, _, err := ParseOne[*protocol.Ask](b); (err == nil) != want {
 			t.Errorf("frame %x: got error %v, want it accepted: %t", b, err, want)
 		}
 	})
 }
 
 // usualCopy returns a copy of a key that was written once, with a value of 256 bytes.
-func usualCopy(i int) core.SentCopy {
-	st := core.Stamp{Epoch: core.Epoch{Version: 3, Number: core.EpochNumber(uint64(i), 1), Member: "m1"}, Seq: 1}
-	pages := []core.Page{{Name: "@req/0", Stamp: st, Data: fmt.Appendf(nil, "%016d%024x", 0, uint64(i)*0x9e3779b97f4a7c15)},
+func usualCopy(i int) protocol.SentCopy {
+	st := protocol.Stamp{Epoch: protocol.Epoch{Version: 3, Number: protocol.EpochNumber(uint64(i), 1), Member: "m1"}, Seq: 1}
+	pages := []protocol.Page{{Name: "@req/0", Stamp: st, Data: fmt.Appendf(nil, "%016d%024x", 0, uint64(i)*0x9e3779b97f4a7c15)},
 		{Name: "v", Stamp: st, Data: make([]byte, 256)}}
-	return core.SentCopy{Key: core.Key{Type: "kv", Name: fmt.Sprintf("key%09d", i)},
-		Meta: core.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true, Pages: pages}
+	return protocol.SentCopy{Key: protocol.Key{Type: "kv", Name: fmt.Sprintf("key%09d", i)},
+		Meta: protocol.CopyMeta{Promised: st.Epoch, Stamp: st}, Has: true, Pages: pages}
 }
 
 // BenchmarkFrame encodes and decodes the frames of 128 writes, and of 128 copies in a handoff.
 func BenchmarkFrame(b *testing.B) {
-	frames, pulled := map[string][]core.Message{}, &core.Pulled{Mode: core.PullCopy}
+	frames, pulled := map[string][]protocol.Message{}, &protocol.Pulled{Mode: protocol.PullCopy}
 	for i := range 128 {
 		e := usualCopy(i)
 		st := e.Meta.Stamp
-		for name, body := range map[string]core.Body{
-			"ask": &core.Ask{Request: core.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data,
+		for name, body := range map[string]protocol.Body{
+			"ask": &protocol.Ask{Request: protocol.Request{Key: e.Key, Method: "put", Body: e.Pages[1].Data,
 				RequestID: "0123456789abcdef"}},
-			"accept":   &core.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
-			"accepted": &core.Accepted{},
+			"accept":   &protocol.Accept{Key: e.Key, Stamp: st, Prev: st, Pages: e.Pages},
+			"accepted": &protocol.Accepted{},
 		} {
-			frames[name] = append(frames[name], core.Message{From: "m1", To: "m2", Body: body})
+			frames[name] = append(frames[name], protocol.Message{From: "m1", To: "m2", Body: body})
 		}
 		pulled.Entries = append(pulled.Entries, e)
 	}
-	frames["pulled"] = []core.Message{{From: "m1", To: "m2", Body: pulled}}
+	frames["pulled"] = []protocol.Message{{From: "m1", To: "m2", Body: pulled}}
 	for _, name := range slices.Sorted(maps.Keys(frames)) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			var buf []byte
-			var got []core.Message
+			var got []protocol.Message
 			for b.Loop() {
 				buf = Append(buf[:0], frames[name], 0)
 				var err error

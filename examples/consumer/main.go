@@ -13,7 +13,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/command/demo/navaids"
+	"chainmail/cmd/cluster/demo/navaids"
 	"chainmail/examples/internal/local"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"os"
 
-	"chainmail/httpapi"
+	"chainmail/server/httpapi"
 )
 
 // operations is where the command cluster finds the API of the cluster:

@@ -7,8 +7,8 @@ import (
 	"path"
 
 	"chainmail/actor"
-	"chainmail/httpapi"
 	"chainmail/rpc"
+	"chainmail/server/httpapi"
 )
 
 //go:embed seats.html

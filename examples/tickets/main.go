@@ -11,7 +11,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/actor/cron"
-	"chainmail/command"
+	"chainmail/server"
 )
 
 var types = []actor.Registered{
@@ -34,7 +34,7 @@ var codes = map[uint16]error{1: ErrExists, 2: ErrTaken, 3: ErrNotHeld, 4: ErrDec
 type None = actor.None
 
 func main() {
-	os.Exit(command.Run(command.Program{
+	os.Exit(server.Run(server.Program{
 		Types: types,
 		Configure: func(c *chainmail.Config) error {
 			c.Dependencies = []any{fakeProvider{failureRate: 0.05}}
@@ -45,7 +45,7 @@ func main() {
 			return nil
 		},
 		OnReady: openBooks,
-		Commands: []command.Command{
+		Commands: []server.Command{
 			{Name: "load", Summary: "Play visitors who hold, buy and return tickets", Example: "--rate 20 --duration 1m", Run: load},
 			{Name: "audit", Summary: "Check that money and seats add up", Run: audit},
 		},

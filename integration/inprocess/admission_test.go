@@ -14,11 +14,11 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
-	"chainmail/httpapi"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/httpapi"
 )
 
 // An invalid call is rejected at every entry point, and leaves neither an activation nor a copy.
@@ -35,7 +35,7 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 			{Type: "kv", Key: long, Method: "get"},
 			{Type: "kv", Key: "k", Method: ""},
 			{Type: "kv", Key: "k", Method: "@timer"},
-			{Type: core.CallType, Key: "k", Method: "put"},
+			{Type: protocol.CallType, Key: "k", Method: "put"},
 			{Type: "kv", Key: "k", Method: long},
 		} {
 			errs := map[string]error{}

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/command/certs"
 	"chainmail/coordinator"
 	"chainmail/internal/member"
+	"chainmail/internal/pki/certs"
 	"chainmail/internal/testenv"
 	"chainmail/transport"
 )

@@ -7,9 +7,10 @@ import (
 	"time"
 
 	"chainmail/coordinator"
-	"chainmail/engine/core"
+	"chainmail/engine/dedup"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/transport"
@@ -34,39 +35,39 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	t.Parallel()
 	n := cluster(t, 1, nil)[0]
 	x := clientTransport(t)
-	send := func(kind uint8, body []byte) (core.Result, error) {
+	send := func(kind uint8, body []byte) (protocol.Result, error) {
 		t.Helper()
 		b, _, err := x.Request(waitContext(t), n.Addr(), kind, append(calls.AppendToken(nil, ""), body...))
 		if err != nil || kind != calls.KindCall {
-			return core.Result{}, err
+			return protocol.Result{}, err
 		}
 		ms, err := wire.Parse(nil, b, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return ms[0].Body.(*core.Answer).Result, nil
+		return ms[0].Body.(*protocol.Answer).Result, nil
 	}
-	add := func(change func(a *core.Ask)) *core.Ask {
-		a := &core.Ask{ID: 1,
-			Request:  core.Request{Key: core.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)},
-			Deadline: core.Time(time.Minute)}
+	add := func(change func(a *protocol.Ask)) *protocol.Ask {
+		a := &protocol.Ask{ID: 1,
+			Request:  protocol.Request{Key: protocol.Key{Type: kinds.Counter, Name: "c"}, Method: kinds.Add, Body: kinds.AppendInt(nil, 1)},
+			Deadline: protocol.Time(time.Minute)}
 		change(a)
 		return a
 	}
-	frame := func(bodies ...core.Body) (b []byte) {
-		var ms []core.Message
+	frame := func(bodies ...protocol.Body) (b []byte) {
+		var ms []protocol.Message
 		for _, body := range bodies {
-			ms = append(ms, core.Message{From: n.ID(), To: n.ID(), FromInc: n.Admin().Incarnation(), Version: 99, Body: body})
+			ms = append(ms, protocol.Message{From: n.ID(), To: n.ID(), FromInc: n.Admin().Incarnation(), Version: 99, Body: body})
 		}
 		return wire.Append(nil, ms, 0)
 	}
-	plain := func(*core.Ask) {}
+	plain := func(*protocol.Ask) {}
 	// wrapped returns a call with a caller's idempotency key, changed before and after wrapping.
-	wrapped := func(inner, outer func(*core.Ask)) []byte {
-		return frame(add(func(a *core.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", "", nil); outer(a) }))
+	wrapped := func(inner, outer func(*protocol.Ask)) []byte {
+		return frame(add(func(a *protocol.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", "", nil); outer(a) }))
 	}
 
-	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != core.CodeOK {
+	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != protocol.CodeOK {
 		t.Fatalf("a message to a key: %+v, %v", r, err)
 	}
 	bad := &transport.RemoteError{Code: transport.ClientBad}
@@ -81,50 +82,50 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"nothing":      nil,
 		"noise":        []byte(strings.Repeat("noise", 10)),
 		"two messages": frame(add(plain), add(plain)),
-		"an answer":    frame(&core.Answer{ID: 1}),
-		"a promise":    frame(&core.Promise{Op: 1}),
-		"a preparation": frame(&core.Prepare{Op: 1, Key: core.Key{Type: kinds.Counter, Name: "c"},
-			Epoch: core.Epoch{Version: 99, Number: 99, Member: n.ID()}}),
-		"a write":     frame(&core.Accept{Op: 1}),
-		"a pull":      frame(&core.Pull{}),
-		"a purge":     frame(&core.Purge{}),
-		"a placement": frame(&core.NewPlacement{Placement: &core.Placement{Revision: 99, Version: 99}}),
-		"a handler's": frame(add(func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} })),
-		"a mark":      frame(add(func(a *core.Ask) { a.Key.Type = "@core" })),
-		"a job":       frame(add(func(a *core.Ask) { a.Method = "@do" })),
-		"a reminder":  frame(add(func(a *core.Ask) { a.Method = "@remind" })),
-		"an idle key": frame(add(func(a *core.Ask) { a.Method = core.IdleMethod })),
-		"a touch":     frame(add(func(a *core.Ask) { a.Method = core.TouchMethod })),
+		"an answer":    frame(&protocol.Answer{ID: 1}),
+		"a promise":    frame(&protocol.Promise{Op: 1}),
+		"a preparation": frame(&protocol.Prepare{Op: 1, Key: protocol.Key{Type: kinds.Counter, Name: "c"},
+			Epoch: protocol.Epoch{Version: 99, Number: 99, Member: n.ID()}}),
+		"a write":     frame(&protocol.Accept{Op: 1}),
+		"a pull":      frame(&protocol.Pull{}),
+		"a purge":     frame(&protocol.Purge{}),
+		"a placement": frame(&protocol.NewPlacement{Placement: &protocol.Placement{Revision: 99, Version: 99}}),
+		"a handler's": frame(add(func(a *protocol.Ask) { a.Path = []protocol.Key{{Type: "x", Name: "y"}} })),
+		"a mark":      frame(add(func(a *protocol.Ask) { a.Key.Type = "@core" })),
+		"a job":       frame(add(func(a *protocol.Ask) { a.Method = "@do" })),
+		"a reminder":  frame(add(func(a *protocol.Ask) { a.Method = "@remind" })),
+		"an idle key": frame(add(func(a *protocol.Ask) { a.Method = protocol.IdleMethod })),
+		"a touch":     frame(add(func(a *protocol.Ask) { a.Method = protocol.TouchMethod })),
 
-		"a delivery":        frame(add(func(a *core.Ask) { a.Method = core.DeliverMethod })),
-		"a fetch":           frame(add(func(a *core.Ask) { a.Method = core.FetchMethod })),
-		"a list of calls":   frame(add(func(a *core.Ask) { a.Key.Type, a.Method = core.CallType, core.ListMethod })),
-		"a wrapped restore": wrapped(func(a *core.Ask) { a.Method = core.RestoreMethod }, plain),
-		"a wrapped list":    wrapped(func(a *core.Ask) { a.Method = core.ListMethod }, plain),
-		"a wrapped mark":    wrapped(func(a *core.Ask) { a.Key.Type = core.MarkType }, plain),
-		"a wrapped path":    wrapped(plain, func(a *core.Ask) { a.Path = []core.Key{{Type: "x", Name: "y"}} }),
-		"another's record":  wrapped(plain, func(a *core.Ask) { a.Key.Name = "other" }),
+		"a delivery":        frame(add(func(a *protocol.Ask) { a.Method = protocol.DeliverMethod })),
+		"a fetch":           frame(add(func(a *protocol.Ask) { a.Method = protocol.FetchMethod })),
+		"a list of calls":   frame(add(func(a *protocol.Ask) { a.Key.Type, a.Method = protocol.CallType, protocol.ListMethod })),
+		"a wrapped restore": wrapped(func(a *protocol.Ask) { a.Method = protocol.RestoreMethod }, plain),
+		"a wrapped list":    wrapped(func(a *protocol.Ask) { a.Method = protocol.ListMethod }, plain),
+		"a wrapped mark":    wrapped(func(a *protocol.Ask) { a.Key.Type = protocol.MarkType }, plain),
+		"a wrapped path":    wrapped(plain, func(a *protocol.Ask) { a.Path = []protocol.Key{{Type: "x", Name: "y"}} }),
+		"another's record":  wrapped(plain, func(a *protocol.Ask) { a.Key.Name = "other" }),
 	} {
 		if r, err := send(calls.KindCall, b); !errors.Is(err, bad) {
 			t.Errorf("%s: %+v, %v", what, r, err)
 		}
 	}
-	for what, change := range map[string]func(a *core.Ask){
-		"an empty key":   func(a *core.Ask) { a.Key.Name = "" },
-		"a long key":     func(a *core.Ask) { a.Key.Name = strings.Repeat("k", core.DefaultName+1) },
-		"a long message": func(a *core.Ask) { a.Body = make([]byte, n.Admin().Limits().State) },
-		"a long id":      func(a *core.Ask) { a.RequestID = strings.Repeat("i", kinds.MaxIdempotencyKeyBytes+1) },
+	for what, change := range map[string]func(a *protocol.Ask){
+		"an empty key":   func(a *protocol.Ask) { a.Key.Name = "" },
+		"a long key":     func(a *protocol.Ask) { a.Key.Name = strings.Repeat("k", protocol.DefaultName+1) },
+		"a long message": func(a *protocol.Ask) { a.Body = make([]byte, n.Admin().Limits().State) },
+		"a long id":      func(a *protocol.Ask) { a.RequestID = strings.Repeat("i", dedup.MaxIdempotencyKeyBytes+1) },
 	} {
-		if r, err := send(calls.KindCall, frame(add(change))); err != nil || r.Code != core.CodeRejected {
+		if r, err := send(calls.KindCall, frame(add(change))); err != nil || r.Code != protocol.CodeRejected {
 			t.Errorf("%s: %+v, %v", what, r, err)
 		}
 	}
 	// A request that was delayed for long may have been repeated meanwhile, and its idempotency key
 	// may have expired.
-	late := core.Message{Sent: -core.Time(10 * time.Minute), Body: add(func(a *core.Ask) {
-		a.RequestID, a.Deadline = "late", core.Time(time.Hour)
+	late := protocol.Message{Sent: -protocol.Time(10 * time.Minute), Body: add(func(a *protocol.Ask) {
+		a.RequestID, a.Deadline = "late", protocol.Time(time.Hour)
 	})}
-	if r, err := send(calls.KindCall, wire.Append(nil, []core.Message{late}, 0)); err != nil || r.AppCode != core.AppTooOld {
+	if r, err := send(calls.KindCall, wire.Append(nil, []protocol.Message{late}, 0)); err != nil || r.AppCode != protocol.AppTooOld {
 		t.Errorf("a request that is ten minutes late: %+v, %v", r, err)
 	}
 	if sum, err := n.Counter().Get(waitContext(t), "c"); sum != 1 || err != nil {

@@ -18,6 +18,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/member"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -383,7 +384,7 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 		}
 	}()
 	if err := nodes[2].Leave(short); err == nil ||
-		!strings.Contains(err.Error(), core.Key{Type: "slow", Name: key}.Hashed()+" (runs wait)") {
+		!strings.Contains(err.Error(), protocol.Key{Type: "slow", Name: key}.Hashed()+" (runs wait)") {
 		t.Errorf("leave with a handler that does not return gives %v", err)
 	}
 	close(block)

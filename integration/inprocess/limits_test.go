@@ -15,10 +15,10 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
-	"chainmail/engine/core"
-	"chainmail/internal/api"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
+	"chainmail/server/api"
 )
 
 // TestLargestState stores a state of the largest allowed size, together with a full dedup table. It
@@ -321,10 +321,10 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 		}
 		for _, size := range []int{5 << 20, 9 << 20} {
 			_, err = take.Ask(ctx, n, "k", make([]byte, size))
-			is("a message", err, rpc.ErrRejected, size, core.DefaultState)
-			is("a message that nobody waits for", take.Tell(ctx, n, "k", make([]byte, size)), rpc.ErrRejected, size, core.DefaultState)
+			is("a message", err, rpc.ErrRejected, size, protocol.DefaultState)
+			is("a message that nobody waits for", take.Tell(ctx, n, "k", make([]byte, size)), rpc.ErrRejected, size, protocol.DefaultState)
 			_, err = n.Invoke(ctx, rpc.Request{Type: "doc", Key: "k", Method: "take", Body: make([]byte, size)})
-			is("plain bytes", err, rpc.ErrRejected, size, core.DefaultState)
+			is("plain bytes", err, rpc.ErrRejected, size, protocol.DefaultState)
 		}
 		_, err = give.Ask(ctx, n, "k", 9<<20)
 		is("an answer", err, rpc.ErrFailed, 9<<20, chainmail.MaxMessage)
@@ -339,7 +339,7 @@ func TestSizesOfMessagesAndAnswers(t *testing.T) {
 		if b, err := give.Ask(ctx, n, "k", chainmail.MaxMessage-100); err != nil || len(b) != chainmail.MaxMessage-100 {
 			t.Errorf("member %d: the longest answer: %d, %v", m, len(b), err)
 		}
-		if size, err := take.Ask(ctx, n, "k", make([]byte, core.DefaultState-100)); err != nil || size != core.DefaultState-100 {
+		if size, err := take.Ask(ctx, n, "k", make([]byte, protocol.DefaultState-100)); err != nil || size != protocol.DefaultState-100 {
 			t.Errorf("member %d: the longest message: %d, %v", m, size, err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/member"
 	"chainmail/rpc"
@@ -26,7 +27,7 @@ func TestPostgresIsMissing(t *testing.T) {
 	store.Postgres = nil
 	c := testConfig(t, "m1")
 	c.DataDir, c.Store, c.StoreDSN = t.TempDir(), chainmail.StorePostgres, "host=localhost"
-	if _, err := chainmail.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), `_ "chainmail/store/postgres"`) {
+	if _, err := chainmail.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), `_ "chainmail/engine/store/postgres"`) {
 		t.Error(err)
 	}
 }
@@ -197,10 +198,10 @@ func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	v.Version++
 	v.Revision++
 	const parked = 8192 // the limit in package core
-	k := core.Key{Type: "counter", Name: key}
+	k := protocol.Key{Type: "counter", Name: key}
 	for range parked {
-		member.Of(owner).Engine.Deliver([]core.Message{{From: "x", To: owner.ID(), Version: v.Version,
-			Shard: uint8(core.ShardOf(k, core.Shards)), Body: &core.Release{Key: k}}}, false)
+		member.Of(owner).Engine.Deliver([]protocol.Message{{From: "x", To: owner.ID(), Version: v.Version,
+			Shard: uint8(protocol.ShardOf(k, protocol.Shards)), Body: &protocol.Release{Key: k}}}, false)
 	}
 	if _, err := member.Of(owner).Engine.Stats(ctx); err != nil { // the owner has received them
 		t.Fatal(err)

@@ -13,9 +13,9 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -186,15 +186,15 @@ var (
 	editLegacy  = actor.Handle(legacyCards, "edit", func(ctx context.Context, c *card, e edit) (int, error) { return e.apply(ctx, c) })
 )
 
-func (p *pair) replicas(k core.Key) []string {
+func (p *pair) replicas(k protocol.Key) []string {
 	return slices.Sorted(slices.Values(must(p.Any().Admin().Locate(k.Type, k.Name)).Replicas))
 }
 
 // lossReplicas returns the replicas of the keys that TestDeclaredLossPairs sets back.
-func (p *pair) lossReplicas() []string { return p.replicas(core.Key{Type: "log", Name: "0"}) }
+func (p *pair) lossReplicas() []string { return p.replicas(protocol.Key{Type: "log", Name: "0"}) }
 
 // pick returns a name for which the loss sets a key back, or for which it does not.
-func (p *pair) pick(goesBack bool, key func(name string) core.Key) string {
+func (p *pair) pick(goesBack bool, key func(name string) protocol.Key) string {
 	for i := 0; ; i++ {
 		if name := fmt.Sprint(p.name, i); slices.Equal(p.replicas(key(name)), p.lossReplicas()) == goesBack {
 			return name
@@ -203,11 +203,11 @@ func (p *pair) pick(goesBack bool, key func(name string) core.Key) string {
 }
 
 func (p *pair) lost(typ string) string {
-	return p.pick(true, func(name string) core.Key { return core.Key{Type: typ, Name: name} })
+	return p.pick(true, func(name string) protocol.Key { return protocol.Key{Type: typ, Name: name} })
 }
 
 func (p *pair) kept(typ string) string {
-	return p.pick(false, func(name string) core.Key { return core.Key{Type: typ, Name: name} })
+	return p.pick(false, func(name string) protocol.Key { return protocol.Key{Type: typ, Name: name} })
 }
 
 // lossPairs are the cases of TestDeclaredLossPairs. The events are: one replica stops; a minute
@@ -233,7 +233,7 @@ var lossPairs = map[string]func(*pair, string){
 	},
 	"index": func(p *pair, _ string) { // the claim survives the write that it was made for
 		key := p.lost("card")
-		mail := p.pick(false, func(name string) core.Key { return core.Key{Type: "card.unique", Name: "mail/" + name} })
+		mail := p.pick(false, func(name string) protocol.Key { return protocol.Key{Type: "card.unique", Name: "mail/" + name} })
 		p.write(key, edit{Add: 1})
 		p.next()
 		p.write(key, edit{Add: 1, Mail: mail})
@@ -244,8 +244,8 @@ var lossPairs = map[string]func(*pair, string){
 	},
 	"idempotency key": func(p *pair, _ string) {
 		record := func(key string, goesBack bool) rpc.Option {
-			q := core.Request{Key: core.Key{Type: "card", Name: key}}
-			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) core.Key { return messages.WrapCall(&q, id, "", nil).Key }))
+			q := protocol.Request{Key: protocol.Key{Type: "card", Name: key}}
+			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) protocol.Key { return messages.WrapCall(&q, id, "", nil).Key }))
 		}
 		lost, kept := p.lost("card"), p.kept("card")
 		keptRecord, lostRecord := record(lost, false), record(kept, true)

@@ -19,12 +19,12 @@ import (
 	"chainmail/actor"
 	"chainmail/coordinator"
 	"chainmail/engine/store"
-	"chainmail/engine/store/postgres/pgtest"
+	_ "chainmail/engine/store/postgres"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
+	"chainmail/internal/pgtest"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
-	_ "chainmail/store/postgres"
 )
 
 // Close succeeds at any moment of a start, even with running calls, and leaves no goroutines behind

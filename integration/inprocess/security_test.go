@@ -15,7 +15,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/coordinator"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/logging"
 	"chainmail/internal/member"
@@ -76,11 +76,11 @@ func connectAs(t *testing.T, to *chainmail.Node, member string) *transport.Trans
 
 // sendAs connects to a member under the id connected, and sends a message that claims to come from
 // another member.
-func sendAs(t *testing.T, to *chainmail.Node, connected, member string, body core.Body) {
+func sendAs(t *testing.T, to *chainmail.Node, connected, member string, body protocol.Body) {
 	t.Helper()
 	tr := connectAs(t, to, connected)
-	m := core.Message{From: member, FromInc: 77, To: to.ID(), Body: body}
-	encode := func(dst []byte) []byte { return wire.Append(dst, []core.Message{m}, 0) }
+	m := protocol.Message{From: member, FromInc: 77, To: to.ID(), Body: body}
+	encode := func(dst []byte) []byte { return wire.Append(dst, []protocol.Message{m}, 0) }
 	if err := tr.SendFunc(to.ID(), transport.Replication, uint8(body.Kind()), true, encode); err != nil {
 		t.Fatal(err)
 	}
@@ -98,8 +98,8 @@ func TestForgedPlacement(t *testing.T) {
 		v.Revision, v.Version = v.Revision+1000, v.Version+1000
 		v.Base = []ring.Member{{ID: "stranger", Weight: 1}}
 		v.Next, v.Target = v.Base, v.Base
-		v.Members = append(v.Members, core.MemberInfo{ID: "stranger", Incarnation: 77, Address: "127.0.0.1:1"})
-		sendAs(t, n, who, who, &core.NewPlacement{Placement: v})
+		v.Members = append(v.Members, protocol.MemberInfo{ID: "stranger", Incarnation: 77, Address: "127.0.0.1:1"})
+		sendAs(t, n, who, who, &protocol.NewPlacement{Placement: v})
 		select {
 		case <-refused:
 		case <-time.After(waitTimeout):
@@ -123,7 +123,7 @@ func TestMembersSpeakForThemselves(t *testing.T) {
 	t.Parallel()
 	log, dropped := warned(t, "dropped a message")
 	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
-	sendAs(t, nodes[0], "m2", "m3", &core.Answer{ID: 1})
+	sendAs(t, nodes[0], "m2", "m3", &protocol.Answer{ID: 1})
 	select {
 	case why := <-dropped:
 		if !strings.Contains(why, `it is from "m3"`) {
@@ -138,7 +138,7 @@ func TestMembersSpeakForThemselves(t *testing.T) {
 // later is a message of a kind that only a later version could know.
 type later struct{}
 
-func (later) Kind() core.Kind { return 200 }
+func (later) Kind() protocol.Kind { return 200 }
 
 // TestUnknownKinds sends messages of an unknown kind. The member skips two of them, and closes the
 // connection at the third. The sender then connects again and goes on, because it has a later
@@ -147,11 +147,11 @@ func TestUnknownKinds(t *testing.T) {
 	t.Parallel()
 	n := cluster(t, 1, nil)[0]
 	tr := connectAs(t, n, n.ID())
-	try := func(body core.Body, more ...byte) error {
-		ms := []core.Message{{From: n.ID(), FromInc: 77, To: n.ID(), Body: body}}
+	try := func(body protocol.Body, more ...byte) error {
+		ms := []protocol.Message{{From: n.ID(), FromInc: 77, To: n.ID(), Body: body}}
 		return tr.SendFunc(n.ID(), transport.Messages, 1, true, func(dst []byte) []byte { return append(wire.Append(dst, ms, 0), more...) })
 	}
-	send := func(body core.Body, more ...byte) {
+	send := func(body protocol.Body, more ...byte) {
 		t.Helper()
 		if err := try(body, more...); err != nil {
 			t.Fatal(err)
@@ -160,7 +160,7 @@ func TestUnknownKinds(t *testing.T) {
 	arrived := func() uint64 { return member.Of(n).Transport.Stats().Lanes["messages"].FramesIn }
 	send(later{}, 1, 2, 3)
 	send(later{}, 1, 2, 3)
-	send(&core.Answer{ID: 1})
+	send(&protocol.Answer{ID: 1})
 	until(t, "a known message arrives behind two unknown ones", func() bool { return arrived() == 3 })
 	if s := member.Of(n).Transport.Stats(); s.BadFrames != 0 || tr.Stats().Reconnects != 0 {
 		t.Errorf("the connection was closed after two unknown messages: %+v", s)
@@ -169,13 +169,13 @@ func TestUnknownKinds(t *testing.T) {
 	until(t, "the connection is closed and counted", func() bool {
 		return member.Of(n).Transport.Stats().BadFrames == 1 && tr.Stats().Reconnects > 0
 	})
-	until(t, "the sender connects again", func() bool { try(&core.Answer{ID: 1}); return arrived() > 4 })
+	until(t, "the sender connects again", func() bool { try(&protocol.Answer{ID: 1}); return arrived() > 4 })
 	reconnects, before := tr.Stats().Reconnects, arrived()
 	for range 10 {
 		send(later{}, 1, 2, 3)
 	}
 	until(t, "the later ones arrive", func() bool { return arrived() >= before+10 })
-	send(&core.Answer{ID: 1})
+	send(&protocol.Answer{ID: 1})
 	until(t, "a known message follows on the same connection", func() bool { return arrived() >= before+11 })
 	if s := member.Of(n).Transport.Stats(); s.BadFrames != 1 || tr.Stats().Reconnects != reconnects {
 		t.Errorf("the connection was closed again: %+v", s)

@@ -12,6 +12,14 @@ import (
 // AppendNumber appends n as an unsigned varint.
 func AppendNumber(dst []byte, n uint64) []byte { return binary.AppendUvarint(dst, n) }
 
+// AppendBool appends one byte: 1 for true, 0 for false.
+func AppendBool(dst []byte, v bool) []byte {
+	if v {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
 // Append appends a length-prefixed string or byte slice.
 func Append[T string | []byte](dst []byte, s T) []byte {
 	return append(AppendNumber(dst, uint64(len(s))), s...)

@@ -5,9 +5,9 @@ import (
 	"context"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -15,7 +15,7 @@ import (
 // Its Body must not be modified afterwards, because the message may still be queued after the call
 // has returned.
 type Call struct {
-	core.Request
+	protocol.Request
 	Shown string    // the method's name in errors; "": Method
 	First time.Time // when Request.RequestID was first sent; zero until the call is retried
 	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
@@ -74,7 +74,7 @@ type Sender interface {
 	// Do sends a message to its actor, and waits for the answer unless the call is OneWay. It waits
 	// until ctx ends, or for 5 seconds if ctx has no deadline. The error is an *rpc.Error or
 	// rpc.ErrClosed, unless an interceptor has returned another one.
-	Do(ctx context.Context, c Call) (core.Result, error)
+	Do(ctx context.Context, c Call) (protocol.Result, error)
 	Placements
 }
 
@@ -117,17 +117,17 @@ func (h Handle) Tell(ctx context.Context, r rpc.Request) error {
 // FromRequest converts an application's request into a Call, and copies its body. It rejects the
 // type and method names that are reserved for the engine.
 func FromRequest(r *rpc.Request) (Call, error) {
-	if core.IsInternal(r.Type) || core.IsInternal(r.Method) {
+	if protocol.IsInternal(r.Type) || protocol.IsInternal(r.Method) {
 		return Call{}, &rpc.Error{Class: rpc.ErrRejected, Type: r.Type, Key: r.Key, Method: r.Method,
 			Text: "types and methods that begin with @ are the engine's own"}
 	}
-	q := core.Request{Key: core.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
+	q := protocol.Request{Key: protocol.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
 		TTL: r.TTL, ReadLocal: r.ReadLocal}
 	return Call{Request: q, CallerKey: r.IdempotencyKey, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
 }
 
 // Public converts the internal result of a call into the rpc.Result that applications get.
-func Public(r core.Result, err error) (rpc.Result, error) {
+func Public(r protocol.Result, err error) (rpc.Result, error) {
 	if err != nil {
 		return rpc.Result{Version: r.Version}, err
 	}
@@ -136,8 +136,8 @@ func Public(r core.Result, err error) (rpc.Result, error) {
 
 // Builtin calls a method of the built-in actor type kv or counter. The caller must not change body
 // afterwards.
-func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte, opts []rpc.Option) (core.Result, error) {
-	c := Call{Request: core.Request{Key: core.Key{Type: typ, Name: key}, Method: method, Body: body}}
+func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte, opts []rpc.Option) (protocol.Result, error) {
+	c := Call{Request: protocol.Request{Key: protocol.Key{Type: typ, Name: key}, Method: method, Body: body}}
 	c.ReadOnly = method == kinds.Get
 	c.Idempotent = method != kinds.Get
 	c.Apply(opts)
@@ -148,7 +148,7 @@ func Builtin(ctx context.Context, h Holder, typ, key, method string, body []byte
 // set, a key that has a state is left unchanged. c has only the key and, for a retry, its
 // request ID.
 func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, overwrite bool) (kinds.Restored, error) {
-	c.Method, c.Shown, c.Body, c.Idempotent = core.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
+	c.Method, c.Shown, c.Body, c.Idempotent = protocol.RestoreMethod, "restore", kinds.AppendRestore(nil, pages, overwrite), true
 	r, err := s.Do(ctx, c)
 	if err != nil || len(r.Body) != 1 {
 		return 0, err
@@ -161,7 +161,7 @@ func Restore(ctx context.Context, s Sender, c Call, pages map[string][]byte, ove
 type Handler interface {
 	// CallChain returns the keys that will wait for the answer of a call to the given key. It fails
 	// if the handler must not make that call.
-	CallChain(to core.Key) ([]core.Key, error)
+	CallChain(to protocol.Key) ([]protocol.Key, error)
 	// NoteSideEffect records that the handler has changed another actor, or may have.
 	NoteSideEffect()
 }

@@ -12,19 +12,19 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/dedup"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
 )
 
 // Router delivers messages to the owners of their keys. *engine.Engine and a client's connections to
 // its cluster implement it. Both methods store the outcome in *r, and fail only if the Router is
-// closed. core.CodeRedirect means that no member has accepted the message. first is Call.First.
+// closed. protocol.CodeRedirect means that no member has accepted the message. first is Call.First.
 type Router interface {
-	Exchange(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error
-	Tell(ctx context.Context, q *core.Request, first time.Time, r *core.Result) error
+	Exchange(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error
+	Tell(ctx context.Context, q *protocol.Request, first time.Time, r *protocol.Result) error
 }
 
 // Placements provides the newest placement that a process knows.
@@ -43,10 +43,10 @@ type Caller struct {
 	Memory     *watchdog.Saver // nil: no call is refused for lack of memory
 
 	closing atomic.Bool
-	limits  atomic.Pointer[core.Limits] // nil: only the hard limits
+	limits  atomic.Pointer[protocol.Limits] // nil: only the hard limits
 	// sessions generate request IDs. The hash of a call's key selects one, so that a slow request
 	// delays only one session's acknowledgements.
-	sessions [64]kinds.ClientSession
+	sessions [64]dedup.Session
 }
 
 // Placement returns the newest placement that this process knows.
@@ -54,18 +54,18 @@ func (x *Caller) Placement() *membership.Placement { return x.Placements.Placeme
 
 // SetLimits replaces the member's resource limits, such as the maximum size of a state. l must
 // have its defaults filled in.
-func (x *Caller) SetLimits(l core.Limits) { x.limits.Store(&l) }
+func (x *Caller) SetLimits(l protocol.Limits) { x.limits.Store(&l) }
 
 // Limits returns the member's resource limits, such as the maximum size of a state. It must not be
 // called on a client, which has none.
-func (x *Caller) Limits() core.Limits { return *x.limits.Load() }
+func (x *Caller) Limits() protocol.Limits { return *x.limits.Load() }
 
 // MaxState returns the maximum size of a key's state, and of a message, in bytes.
 func (x *Caller) MaxState() int {
 	if l := x.limits.Load(); l != nil {
 		return l.State
 	}
-	return core.MaxStateBytes
+	return protocol.MaxStateBytes
 }
 
 // Drain refuses new calls from now on, except those of running handlers, so that these can finish.
@@ -79,16 +79,16 @@ func (x *Caller) Draining() bool { return x.closing.Load() }
 type exchange struct {
 	Call
 	handler Handler // that makes the call; nil for other callers
-	result  core.Result
-	wrapped *core.Request // what is sent instead of a request with a CallerKey
-	ownsKey bool          // Do has generated the request ID, so nobody else makes attempts with it
+	result  protocol.Result
+	wrapped *protocol.Request // what is sent instead of a request with a CallerKey
+	ownsKey bool              // Do has generated the request ID, so nobody else makes attempts with it
 }
 
 // hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
 // because of its age, although no other attempt can have run. The engine sets HasSideEffects if it
 // has sent the attempt twice.
 func (e *exchange) hasOnlyWaited() bool {
-	return e.result.AppCode == core.AppTooOld && e.ownsKey && e.First.IsZero() && !e.result.HasSideEffects
+	return e.result.AppCode == protocol.AppTooOld && e.ownsKey && e.First.IsZero() && !e.result.HasSideEffects
 }
 
 var (
@@ -98,7 +98,7 @@ var (
 
 // Do sends a call to its actor through the outgoing interceptors, and retries it where that is
 // safe. Unless the call is one-way, Do waits for the answer.
-func (x *Caller) Do(ctx context.Context, c Call) (_ core.Result, err error) {
+func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) {
 	e := exchanges.Get().(*exchange)
 	defer func() { *e = exchange{}; exchanges.Put(e) }()
 	e.Call = c
@@ -175,7 +175,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		// With an AppCode, the actor itself reported the unknown outcome, so a retry cannot help.
 		// Nor can it if a limit or a full disk has refused the changes of a handler with side effects.
 		// Each retry would repeat those, without a pause.
-		isRefused := e.result.Code == core.CodeOverloaded
+		isRefused := e.result.Code == protocol.CodeOverloaded
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0 && !isRefused
 		if !unknown && !AsksForRetry(&e.result) && !e.hasOnlyWaited() {
 			return e.final(err, ranBefore)
@@ -183,7 +183,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		deadline, bound := ctx.Deadline()
 		if !bound { // all attempts together get the default timeout
 			var done context.CancelFunc
-			deadline = began.Add(core.DefaultTimeout)
+			deadline = began.Add(protocol.DefaultTimeout)
 			ctx, done = context.WithDeadline(ctx, deadline)
 			defer done()
 		}
@@ -199,7 +199,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			}
 			return e.final(call, ranBefore)
 		}
-		if e.wrapped != nil && e.result.AppCode == core.AppRetry { // the same attempt would get the stored refusal again
+		if e.wrapped != nil && e.result.AppCode == protocol.AppRetry { // the same attempt would get the stored refusal again
 			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
 		}
 	}
@@ -207,8 +207,8 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 
 // AsksForRetry reports whether a result only tells the caller to send the message again, because the
 // key has moved or is busy for a moment.
-func AsksForRetry(r *core.Result) bool {
-	return r.Code == core.CodeRedirect || r.AppCode == core.AppRetry && !r.HasSideEffects
+func AsksForRetry(r *protocol.Result) bool {
+	return r.Code == protocol.CodeRedirect || r.AppCode == protocol.AppRetry && !r.HasSideEffects
 }
 
 // Sleep waits for d, or until ctx ends. It reports whether it has waited for all of d.
@@ -226,7 +226,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
 	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
-		ranBefore = e.result.Code != core.CodeApp && rpc.ClassOf(err).Transient()
+		ranBefore = e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient()
 	}
 	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
 	if !ranBefore || !hadNoEffect(err) {
@@ -244,7 +244,7 @@ func (e *exchange) final(err error, ranBefore bool) error {
 
 // attempt sends a call once.
 func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
-	e.result = core.Result{}
+	e.result = protocol.Result{}
 	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
 		return err
 	}
@@ -255,9 +255,9 @@ func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	}
 	switch r := &e.result; {
 	case err != nil:
-		*r = core.Result{}
+		*r = protocol.Result{}
 		return rpc.ErrClosed
-	case r.Code == core.CodeApp && r.AppCode == core.AppNoMethod && !r.HasSideEffects:
+	case r.Code == protocol.CodeApp && r.AppCode == protocol.AppNoMethod && !r.HasSideEffects:
 		if ids := x.MembersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
 			return x.notSent(rpc.ErrUnavailable, &e.Call, "the owner of the key does not have this method yet, only %s has it: "+
 				"try again when the other members run the same program", strings.Join(ids, ", "))

@@ -4,40 +4,40 @@ import (
 	"cmp"
 	"errors"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
-// outcomes maps the codes of a core.Result to error classes. A code that is not listed means
+// outcomes maps the codes of a protocol.Result to error classes. A code that is not listed means
 // ErrRejected, and an AppCode that is not listed means ErrFailed.
 var outcomes = map[outcome]meaning{
-	{code: core.CodeUnavailable}:    {class: rpc.ErrUnavailable},
-	{code: core.CodeClosing}:        {class: rpc.ErrUnavailable},
-	{code: core.CodeRedirect}:       {class: rpc.ErrUnavailable},
-	{code: core.CodeOverloaded}:     {class: rpc.ErrOverloaded},
-	{code: core.CodeUnknownOutcome}: {class: rpc.ErrUnknownOutcome},
+	{code: protocol.CodeUnavailable}:    {class: rpc.ErrUnavailable},
+	{code: protocol.CodeClosing}:        {class: rpc.ErrUnavailable},
+	{code: protocol.CodeRedirect}:       {class: rpc.ErrUnavailable},
+	{code: protocol.CodeOverloaded}:     {class: rpc.ErrOverloaded},
+	{code: protocol.CodeUnknownOutcome}: {class: rpc.ErrUnknownOutcome},
 
-	{app: core.AppNotFound}:      {class: rpc.ErrNotFound},
-	{app: core.AppStampMismatch}: {class: rpc.ErrStampMismatch},
-	{app: core.AppCompacted}:     {class: rpc.ErrCompacted},
-	{app: core.AppDuplicate}:     {class: rpc.ErrDuplicate},
-	{app: core.AppInvalid}:       {class: rpc.ErrRejected},
-	{app: core.AppKeyReused}:     {class: rpc.ErrRejected, cause: rpc.ErrKeyReused},
-	{app: core.AppUnknown}:       {class: rpc.ErrUnknownOutcome},
-	{app: core.AppTooOld}:        {class: rpc.ErrUnknownOutcome},
-	{app: core.AppGone}:          {class: rpc.ErrUnavailable},
-	{app: core.AppNoMethod}:      {class: rpc.ErrRejected, beforeHandler: true},
-	{app: core.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},
-	{app: core.AppOverloaded}:    {class: rpc.ErrOverloaded},
-	{app: core.AppUnavailable}:   {class: rpc.ErrUnavailable, beforeHandler: true},
-	{app: core.AppRetry}:         {class: rpc.ErrUnavailable, beforeHandler: true},
-	{app: core.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
+	{app: protocol.AppNotFound}:      {class: rpc.ErrNotFound},
+	{app: protocol.AppStampMismatch}: {class: rpc.ErrStampMismatch},
+	{app: protocol.AppCompacted}:     {class: rpc.ErrCompacted},
+	{app: protocol.AppDuplicate}:     {class: rpc.ErrDuplicate},
+	{app: protocol.AppInvalid}:       {class: rpc.ErrRejected},
+	{app: protocol.AppKeyReused}:     {class: rpc.ErrRejected, cause: rpc.ErrKeyReused},
+	{app: protocol.AppUnknown}:       {class: rpc.ErrUnknownOutcome},
+	{app: protocol.AppTooOld}:        {class: rpc.ErrUnknownOutcome},
+	{app: protocol.AppGone}:          {class: rpc.ErrUnavailable},
+	{app: protocol.AppNoMethod}:      {class: rpc.ErrRejected, beforeHandler: true},
+	{app: protocol.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},
+	{app: protocol.AppOverloaded}:    {class: rpc.ErrOverloaded},
+	{app: protocol.AppUnavailable}:   {class: rpc.ErrUnavailable, beforeHandler: true},
+	{app: protocol.AppRetry}:         {class: rpc.ErrUnavailable, beforeHandler: true},
+	{app: protocol.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
 }
 
 // outcome identifies how a call has failed, for looking up its error class: by the actor's error
 // code if there is one, and otherwise by the engine's.
 type outcome struct {
-	code core.Code
+	code protocol.Code
 	app  uint16
 }
 
@@ -58,8 +58,8 @@ func handlerCode(app uint16) uint16 {
 }
 
 // ResultError converts the result of a call into an *rpc.Error. It returns nil if the result is OK.
-func ResultError(k core.Key, method string, r *core.Result) error {
-	if r.Code == core.CodeOK {
+func ResultError(k protocol.Key, method string, r *protocol.Result) error {
+	if r.Code == protocol.CodeOK {
 		return nil
 	}
 	m := cmp.Or(outcomes[outcome{code: r.Code}], meaning{class: rpc.ErrRejected})
@@ -73,7 +73,7 @@ func ResultError(k core.Key, method string, r *core.Result) error {
 	}
 	switch {
 	case !r.HasSideEffects || !hadNoEffect(e):
-	case r.Code == core.CodeRejected: // the handler's changes to its own actor are undone, but those to other actors remain
+	case r.Code == protocol.CodeRejected: // the handler's changes to its own actor are undone, but those to other actors remain
 		e.Class = rpc.ErrFailed
 	default: // an earlier execution of the handler had side effects that remain
 		e.Class, e.AppCode = rpc.ErrUnknownOutcome, handlerCode(e.AppCode)
@@ -112,11 +112,11 @@ func AppCode(err error) uint16 {
 
 // Refusal returns the answer that tells a client why this member has refused its call. err comes
 // from Admit.
-func (x *Caller) Refusal(err error) core.Result {
-	r := core.Result{Code: core.CodeClosing, Text: "member " + x.Self + " is closing"}
+func (x *Caller) Refusal(err error) protocol.Result {
+	r := protocol.Result{Code: protocol.CodeClosing, Text: "member " + x.Self + " is closing"}
 	if call, ok := errors.AsType[*rpc.Error](err); ok {
-		codes := map[rpc.Class]core.Code{rpc.ErrOverloaded: core.CodeOverloaded, rpc.ErrRejected: core.CodeRejected}
-		r.Code = cmp.Or(codes[call.Class], core.CodeUnavailable)
+		codes := map[rpc.Class]protocol.Code{rpc.ErrOverloaded: protocol.CodeOverloaded, rpc.ErrRejected: protocol.CodeRejected}
+		r.Code = cmp.Or(codes[call.Class], protocol.CodeUnavailable)
 		r.Text = call.Text
 	}
 	return r

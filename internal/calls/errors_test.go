@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -22,8 +22,8 @@ func TestClassesSurviveAHandler(t *testing.T) {
 				want = rpc.ErrUnavailable
 			}
 			body := PassOn(fmt.Errorf("nested: %w", &rpc.Error{Class: class}), sideEffects)
-			r := core.Result{Code: core.CodeApp, AppCode: core.AppFailed, Body: body, HasSideEffects: sideEffects}
-			if got := rpc.ClassOf(ResultError(core.Key{}, "m", &r)); got != want {
+			r := protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppFailed, Body: body, HasSideEffects: sideEffects}
+			if got := rpc.ClassOf(ResultError(protocol.Key{}, "m", &r)); got != want {
 				t.Errorf("%s with side effects %t: got %s, want %s", class, sideEffects, got, want)
 			}
 		}
@@ -33,8 +33,8 @@ func TestClassesSurviveAHandler(t *testing.T) {
 // A result with side effects never becomes an error that promises that nothing happened.
 func TestSideEffectsAreNeverDenied(t *testing.T) {
 	for o := range outcomes {
-		r := core.Result{Code: cmp.Or(o.code, core.CodeApp), AppCode: o.app, HasSideEffects: true}
-		if err := ResultError(core.Key{}, "m", &r); hadNoEffect(err) {
+		r := protocol.Result{Code: cmp.Or(o.code, protocol.CodeApp), AppCode: o.app, HasSideEffects: true}
+		if err := ResultError(protocol.Key{}, "m", &r); hadNoEffect(err) {
 			t.Errorf("%+v: got %v", o, err)
 		}
 	}

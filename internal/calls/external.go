@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // PrivateRefusal is the text of the error for an external call of a private method.
@@ -18,7 +18,7 @@ func External(h Holder) Sender { return externalSender{Of(h)} }
 
 type externalSender struct{ Sender }
 
-func (s externalSender) Do(ctx context.Context, c Call) (core.Result, error) {
+func (s externalSender) Do(ctx context.Context, c Call) (protocol.Result, error) {
 	c.IsExternal = true
 	return s.Sender.Do(ctx, c)
 }
@@ -29,7 +29,7 @@ func (s externalSender) Do(ctx context.Context, c Call) (core.Result, error) {
 // The member that accepts a call checks this before anything is stored, and so hides the outcomes
 // that are kept for idempotency keys. The owner checks again, because that member may have had an
 // old placement, and a durable message may be older than the program.
-func (x *Caller) IsForbidden(q *core.Request) bool {
+func (x *Caller) IsForbidden(q *protocol.Request) bool {
 	if !q.IsExternal {
 		return false
 	}

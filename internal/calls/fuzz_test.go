@@ -5,19 +5,19 @@ import (
 	"testing"
 
 	"chainmail/admin"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/changes"
 )
 
 // FuzzScanRequest parses a client's scan. It must need the permission for what it will read.
 func FuzzScanRequest(f *testing.F) {
 	for _, c := range []Call{(&ListQuery{After: "k"}).call(), (&ListQuery{Index: "age", From: "a", To: "b", Limit: 5}).call(),
-		changesCall(core.Key{}, "m", changes.Cursor{}), {Request: messages.WrapCall(&core.Request{Method: "get"}, "id", "", nil)}} {
+		changesCall(protocol.Key{}, "m", changes.Cursor{}), {Request: messages.WrapCall(&protocol.Request{Method: "get"}, "id", "", nil)}} {
 		f.Add(c.Method, c.Body)
 	}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
-		r := core.Request{Key: core.Key{Type: "t"}, Method: method, Body: body}
+		r := protocol.Request{Key: protocol.Key{Type: "t"}, Method: method, Body: body}
 		called, want := Called(&r), "watch"
 		ParseChangesQuery(body)
 		q, ok := ParseListQuery(&r)
@@ -36,8 +36,8 @@ type fixedAnswer struct {
 	body []byte
 }
 
-func (a fixedAnswer) Do(context.Context, Call) (core.Result, error) {
-	return core.Result{Body: a.body}, nil
+func (a fixedAnswer) Do(context.Context, Call) (protocol.Result, error) {
+	return protocol.Result{Body: a.body}, nil
 }
 
 func FuzzListPage(f *testing.F) {

@@ -11,8 +11,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/changes"
 	"chainmail/rpc"
 )
@@ -43,7 +43,7 @@ const (
 // poller for each member, and waits for them.
 type informer struct {
 	s       Sender
-	prefix  core.Key
+	prefix  protocol.Key
 	yield   func(PageEvent, error) bool
 	reserve func(bytes int64) bool
 
@@ -74,10 +74,10 @@ type resync struct {
 // seen identifies the last state of a key that a prefix watcher has seen, so that it can skip
 // stale and repeated changes.
 type seen struct {
-	stamp   core.Stamp // zero if a listing has found the key missing
-	sum     uint64     // of the state; 0 for a tombstone
-	listing uint32     // resync.count when the key was last seen
-	isOld   bool       // a tombstone that the next prune removes
+	stamp   protocol.Stamp // zero if a listing has found the key missing
+	sum     uint64         // of the state; 0 for a tombstone
+	listing uint32         // resync.count when the key was last seen
+	isOld   bool           // a tombstone that the next prune removes
 }
 
 // polled is the result of one long poll of a member for changes of the watched keys.
@@ -96,7 +96,7 @@ var errStopped = errors.New("the consumer has stopped")
 // is asked for the memory that the watcher needs for each key.
 func WatchAll(ctx context.Context, s Sender, typ, prefix string, reserve func(bytes int64) bool) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
-		w := &informer{s: s, prefix: core.Key{Type: typ, Name: prefix}, yield: yield, reserve: reserve,
+		w := &informer{s: s, prefix: protocol.Key{Type: typ, Name: prefix}, yield: yield, reserve: reserve,
 			view: map[string]seen{}, pruned: time.Now(), pollers: map[string]bool{}, answers: make(chan polled)}
 		if err := w.run(ctx); err != errStopped {
 			yield(PageEvent{}, err)
@@ -230,7 +230,7 @@ func (w *informer) read(ctx context.Context, key string) error {
 	case len(page.Items) > 0 && page.Items[0].Key == key:
 		return w.setListed(&page.Items[0])
 	}
-	return w.set(key, core.Stamp{}, nil)
+	return w.set(key, protocol.Stamp{}, nil)
 }
 
 func (w *informer) list(ctx context.Context, q ListQuery) (admin.ListPage, error) {
@@ -271,7 +271,7 @@ func (w *informer) listPage(ctx context.Context) error {
 func (w *informer) endListing() error {
 	for key, s := range w.view {
 		if s.sum != 0 && s.listing != w.count {
-			if err := w.set(key, core.Stamp{}, nil); err != nil {
+			if err := w.set(key, protocol.Stamp{}, nil); err != nil {
 				return err
 			}
 		}
@@ -302,7 +302,7 @@ func (w *informer) setListed(x *admin.Item) error {
 }
 
 // set records the state of a key, and yields it if it differs from the last one.
-func (w *informer) set(key string, stamp core.Stamp, pages map[string][]byte) error {
+func (w *informer) set(key string, stamp protocol.Stamp, pages map[string][]byte) error {
 	old, isKnown := w.view[key]
 	if !isKnown {
 		w.bytes += int64(len(key) + seenOverhead)

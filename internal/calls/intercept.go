@@ -6,20 +6,20 @@ import (
 	"fmt"
 	"strings"
 
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
 // Called returns the type, key and method of a request as authorization and interceptors see them.
 // The method of a watcher's message or of a listing is "watch".
-func Called(q *core.Request) rpc.Message {
+func Called(q *protocol.Request) rpc.Message {
 	if inner, ok := messages.UnwrapCall(q); ok {
 		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
 	}
-	method := cmp.Or(core.MethodOf(q.Method).PublicName, q.Method)
+	method := cmp.Or(protocol.MethodOf(q.Method).PublicName, q.Method)
 	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: method}
-	if strings.HasPrefix(q.Method, core.FindMethodPrefix) { // an index query may return any key
+	if strings.HasPrefix(q.Method, protocol.FindMethodPrefix) { // an index query may return any key
 		m.Key = "*"
 	}
 	return m
@@ -27,9 +27,9 @@ func Called(q *core.Request) rpc.Message {
 
 // Intercept calls f, which sends or runs the request q, wrapped in the given interceptors. The first
 // one is the outermost. Internal messages bypass the interceptors.
-func Intercept(ctx context.Context, all []rpc.Interceptor, q *core.Request, f func(context.Context) error) error {
+func Intercept(ctx context.Context, all []rpc.Interceptor, q *protocol.Request, f func(context.Context) error) error {
 	m := Called(q)
-	if core.IsInternal(m.Method) {
+	if protocol.IsInternal(m.Method) {
 		return f(ctx)
 	}
 	return nest(ctx, all, m, f)

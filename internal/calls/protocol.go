@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // This file defines the protocol between clients and members. Package client sends the
@@ -18,8 +18,8 @@ import (
 // byte) and its bytes. The token may be empty if the client has a certificate. There are two main
 // kinds of requests:
 //
-//   - KindCall carries one message to a key, as a core.Ask encoded by engine/wire. The response is a
-//     core.Answer. If the ID is 0, the response only confirms that the message was accepted.
+//   - KindCall carries one message to a key, as a protocol.Ask encoded by engine/wire. The response is a
+//     protocol.Answer. If the ID is 0, the response only confirms that the message was accepted.
 //     Deadline is the time left, and the message header has the time on the client's clock.
 //   - KindPlacement is a long poll. It carries the revision and the digest of the client's placement
 //     (8 bytes each, big-endian). The response is the member's placement in JSON, as soon as its
@@ -49,7 +49,7 @@ const (
 )
 
 // IsWatch reports whether a method is a watcher's long poll, which a client sends as KindWatch.
-func IsWatch(method string) bool { return core.MethodOf(method).IsWatch }
+func IsWatch(method string) bool { return protocol.MethodOf(method).IsWatch }
 
 // MaxToken is the maximum length of an authentication token, in bytes.
 const MaxToken = 255

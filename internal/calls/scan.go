@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/changes"
 )
@@ -19,7 +19,7 @@ import (
 // it: the member that gets it asks the other members. It is validated, authorized and intercepted like any
 // other call.
 //
-// The body of a listing or an index query is a ListQuery. That of core.ChangesMethod is a member
+// The body of a listing or an index query is a ListQuery. That of protocol.ChangesMethod is a member
 // and a changes.Cursor, and its answer is a changes.Batch.
 
 // FindPrefix begins the method name under which permissions and interceptors see a query of a
@@ -33,7 +33,7 @@ const maxScanBytes = 8 << 10
 
 // IsScan reports whether a method is about many keys of a type: a listing, an index query or a
 // poll for changes under a prefix.
-func IsScan(method string) bool { return core.MethodOf(method).IsScan }
+func IsScan(method string) bool { return protocol.MethodOf(method).IsScan }
 
 // ListQuery requests one batch of a paginated listing of keys, in the order of their names or of a
 // secondary index.
@@ -41,9 +41,9 @@ type ListQuery struct {
 	Type, Prefix string
 	// Index is the name of a secondary index, or "". With an index, Prefix is ignored, and From and To are
 	// the lowest and the highest value. After and the keys of the items are then the names of entries; see
-	// core.SplitEntry.
+	// protocol.SplitEntry.
 	Index, From, To string
-	Direction       core.Direction // in which an index is read
+	Direction       protocol.Direction // in which an index is read
 	After           string
 	Limit           int
 	// Schema is the schema version of the caller's program. An index is unavailable unless all keys
@@ -58,10 +58,11 @@ type ListQuery struct {
 const MaxListItems = 1000
 
 func (q *ListQuery) call() Call {
-	c := Call{Request: core.Request{Key: core.Key{Type: q.Type, Name: q.Prefix}, Method: core.ListMethod}, Shown: "list", ReadOnly: true}
+	c := Call{Request: protocol.Request{Key: protocol.Key{Type: q.Type, Name: q.Prefix}, Method: protocol.ListMethod},
+		Shown: "list", ReadOnly: true}
 	if q.Index != "" {
 		c.Key.Name = ""
-		c.Method = core.FindMethodPrefix + q.Index
+		c.Method = protocol.FindMethodPrefix + q.Index
 		c.Shown = FindPrefix + q.Index
 	}
 	c.Body = binenc.AppendNumber(binenc.Append(binenc.Append(binenc.Append(nil, q.From), q.To), q.After), uint64(q.Limit))
@@ -70,17 +71,17 @@ func (q *ListQuery) call() Call {
 }
 
 // ParseListQuery decodes a request to list keys, by prefix or by a secondary index.
-func ParseListQuery(r *core.Request) (q ListQuery, ok bool) {
+func ParseListQuery(r *protocol.Request) (q ListQuery, ok bool) {
 	in := binenc.NewReader(r.Body)
 	q = ListQuery{Type: r.Key.Type, Prefix: r.Key.Name, From: in.Text(), To: in.Text(), After: in.Text()}
 	q.Limit = int(min(in.Number(), MaxListItems))
-	q.Direction = core.Direction(in.Byte())
+	q.Direction = protocol.Direction(in.Byte())
 	q.Schema = int(min(in.Number(), math.MaxInt32))
-	index, isFind := strings.CutPrefix(r.Method, core.FindMethodPrefix)
+	index, isFind := strings.CutPrefix(r.Method, protocol.FindMethodPrefix)
 	if isFind {
 		q.Index = index
 	}
-	isValidDirection := q.Direction == core.Forward || isFind && q.Direction == core.Backward
+	isValidDirection := q.Direction == protocol.Forward || isFind && q.Direction == protocol.Backward
 	return q, in.Whole() && isValidDirection && (!isFind || index != "")
 }
 
@@ -150,9 +151,9 @@ func List(ctx context.Context, s Sender, q ListQuery) iter.Seq2[admin.Item, erro
 	}
 }
 
-func changesCall(prefix core.Key, member string, after changes.Cursor) Call {
+func changesCall(prefix protocol.Key, member string, after changes.Cursor) Call {
 	body := after.Append(binenc.Append(nil, member))
-	return Call{Request: core.Request{Key: prefix, Method: core.ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
+	return Call{Request: protocol.Request{Key: prefix, Method: protocol.ChangesMethod, Body: body}, Shown: "watch", ReadOnly: true}
 }
 
 // ParseChangesQuery decodes a prefix watcher's poll for changes: the member to ask, and the

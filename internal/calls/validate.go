@@ -7,8 +7,9 @@ import (
 	"slices"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/dedup"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -38,8 +39,8 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 
 // Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
 // that free memory are always accepted: deletes of kv values, and an operator's commands for durable messages.
-func (x *Caller) Overloaded(to core.Key, method string) string {
-	freesMemory := to.Type == kinds.KV && method == kinds.Delete || core.MethodOf(method).FreesMemory
+func (x *Caller) Overloaded(to protocol.Key, method string) string {
+	freesMemory := to.Type == kinds.KV && method == kinds.Delete || protocol.MethodOf(method).FreesMemory
 	if x.Memory == nil || freesMemory {
 		return ""
 	}
@@ -53,33 +54,33 @@ func (x *Caller) Validate(c *Call) error {
 		return err
 	}
 	bad := func(format string, args ...any) error { return x.notSent(rpc.ErrRejected, c, format, args...) }
-	maximum := core.MaxStateBytes
+	maximum := protocol.MaxStateBytes
 	switch {
-	case core.MethodOf(c.Method).CarriesWholeKey:
-		maximum = core.MaxKeyBytes
+	case protocol.MethodOf(c.Method).CarriesWholeKey:
+		maximum = protocol.MaxKeyBytes
 	case IsScan(c.Method):
 		maximum = maxScanBytes
-	case !core.IsInternal(c.Method):
+	case !protocol.IsInternal(c.Method):
 		maximum = x.MaxState()
 	}
 	size := len(c.Body) + len(c.Method) + len(c.Key.Type)
-	own, to := x.ownType(c.Key.Type), core.PinnedTo(c.Key)
+	own, to := x.ownType(c.Key.Type), protocol.PinnedTo(c.Key)
 	switch name := len(c.Key.Name); {
-	case IsScan(c.Method) && name > core.DefaultName:
-		return bad("the prefix has %d bytes; at most %d are allowed", name, core.DefaultName)
-	case name == 0 && !IsScan(c.Method) || name > core.DefaultName:
-		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, core.DefaultName)
+	case IsScan(c.Method) && name > protocol.DefaultName:
+		return bad("the prefix has %d bytes; at most %d are allowed", name, protocol.DefaultName)
+	case name == 0 && !IsScan(c.Method) || name > protocol.DefaultName:
+		return bad("key of type %q has %d bytes; 1 to %d are allowed", c.Key.Type, name, protocol.DefaultName)
 	case c.Method == "" || len(c.Method) > MaxMethodBytes:
 		return bad("the name of a method has 1 to %d bytes, not %d", MaxMethodBytes, len(c.Method))
 	case x.IsForbidden(&c.Request):
 		return bad(PrivateRefusal)
 	case size > maximum:
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
-	case len(c.Metadata) > core.MaxMetadataBytes:
-		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), core.MaxMetadataBytes)
-	case len(c.RequestID+c.CallerKey) > kinds.MaxIdempotencyKeyBytes:
+	case len(c.Metadata) > protocol.MaxMetadataBytes:
+		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), protocol.MaxMetadataBytes)
+	case len(c.RequestID+c.CallerKey) > dedup.MaxIdempotencyKeyBytes:
 		return bad("an idempotency key of %d bytes; at most %d are allowed",
-			len(c.RequestID+c.CallerKey), kinds.MaxIdempotencyKeyBytes)
+			len(c.RequestID+c.CallerKey), dedup.MaxIdempotencyKeyBytes)
 	case c.TTL < 0:
 		return bad("the TTL is %s; it must not be negative", c.TTL)
 	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):
@@ -94,7 +95,7 @@ func (x *Caller) Validate(c *Call) error {
 func (x *Caller) validateType(c *Call) error {
 	typ := c.Key.Type
 	switch {
-	case x.Known(typ), typ == core.CallType && core.MethodOf(c.Method).ManagesCallRecords:
+	case x.Known(typ), typ == protocol.CallType && protocol.MethodOf(c.Method).ManagesCallRecords:
 		return nil
 	case len(x.Placements.Placement().TypeSets) == 0 && len(typ) <= MaxMethodBytes:
 		return x.notSent(rpc.ErrUnavailable, c,
@@ -149,15 +150,15 @@ func (x *Caller) OwnersWithout(typ, method string) []string {
 func (x *Caller) notSent(class rpc.Class, c *Call, format string, args ...any) error {
 	key := shownKey(&c.Request)
 	short := func(s string, n int) string { return s[:min(len(s), n)] } // the names may be invalid
-	return &rpc.Error{Class: class, Type: short(key.Type, MaxMethodBytes), Key: short(key.Name, core.DefaultName),
+	return &rpc.Error{Class: class, Type: short(key.Type, MaxMethodBytes), Key: short(key.Name, protocol.DefaultName),
 		Method: short(cmp.Or(c.Shown, c.Method), MaxMethodBytes), Version: x.Placements.Placement().Version,
 		Text: fmt.Sprintf(format, args...)}
 }
 
 // shownKey returns the key to name in the errors of a call. For a scan, that is its prefix and "*".
-func shownKey(q *core.Request) core.Key {
+func shownKey(q *protocol.Request) protocol.Key {
 	if IsScan(q.Method) {
-		return core.Key{Type: q.Key.Type, Name: q.Key.Name + "*"}
+		return protocol.Key{Type: q.Key.Type, Name: q.Key.Name + "*"}
 	}
 	return q.Key
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -25,7 +25,7 @@ const watchTimeout = 5 * time.Second
 // as undecoded pages.
 func Watch(ctx context.Context, s Sender, typ, key string) iter.Seq2[PageEvent, error] {
 	return func(yield func(PageEvent, error) bool) {
-		q := core.Request{Key: core.Key{Type: typ, Name: key}, Method: core.WatchMethod}
+		q := protocol.Request{Key: protocol.Key{Type: typ, Name: key}, Method: protocol.WatchMethod}
 		for {
 			answer, err := Poll(ctx, s, Call{Request: q, Shown: "watch", ReadOnly: true})
 			if err != nil {

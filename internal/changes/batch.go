@@ -3,8 +3,8 @@ package changes
 import (
 	"fmt"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -30,7 +30,7 @@ type Batch struct {
 // Change tells a watcher that a write to a key has been committed, and has the key's new state.
 type Change struct {
 	Key   string
-	Stamp core.Stamp
+	Stamp protocol.Stamp
 	Pages map[string][]byte // those that watchers see; empty after a delete; nil if the state is large
 }
 
@@ -39,12 +39,12 @@ type Change struct {
 // buffer of recent commits.
 const maxStateBytes = 64 << 10
 
-func encode(c *core.Committed) []byte {
+func encode(c *protocol.Committed) []byte {
 	count, size := 0, 0
 	for _, p := range c.Pages {
 		if kinds.IsWatchedPage(p.Name) {
 			count = count + 1
-			size = size + core.PageSize(p.Name, p.Data)
+			size = size + protocol.PageSize(p.Name, p.Data)
 		}
 	}
 	const headBytes = 24 // an estimate, without the names

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 const (
@@ -35,9 +35,9 @@ type Hub struct {
 	isInUse atomic.Bool // there are logs; lets Publish skip the lock
 
 	mu      sync.Mutex
-	logs    map[core.Key]*log // by type and prefix
-	lengths []int             // the distinct lengths of the prefixes, for which Publish looks up logs
-	bytes   int               // of all logs
+	logs    map[protocol.Key]*log // by type and prefix
+	lengths []int                 // the distinct lengths of the prefixes, for which Publish looks up logs
+	bytes   int                   // of all logs
 	swept   time.Time
 }
 
@@ -64,7 +64,7 @@ type entry struct {
 
 // Publish makes a commit available to those who watch a prefix of its key. It does not wait for
 // any watcher.
-func (h *Hub) Publish(c *core.Committed) {
+func (h *Hub) Publish(c *protocol.Committed) {
 	if !h.isInUse.Load() {
 		return
 	}
@@ -77,7 +77,7 @@ func (h *Hub) Publish(c *core.Committed) {
 		if n > len(c.Key.Name) {
 			continue
 		}
-		if l := h.logs[core.Key{Type: c.Key.Type, Name: c.Key.Name[:n]}]; l != nil {
+		if l := h.logs[protocol.Key{Type: c.Key.Type, Name: c.Key.Name[:n]}]; l != nil {
 			if data == nil {
 				data = encode(c)
 			}
@@ -154,13 +154,13 @@ func (h *Hub) addLength(n int) {
 	}
 }
 
-func (h *Hub) closeLog(prefix core.Key) {
+func (h *Hub) closeLog(prefix protocol.Key) {
 	h.bytes -= h.logs[prefix].bytes
 	delete(h.logs, prefix)
 }
 
 // openLog returns the log of recent commits for a watched key prefix, and creates it if necessary.
-func (h *Hub) openLog(prefix core.Key) *log {
+func (h *Hub) openLog(prefix protocol.Key) *log {
 	if l := h.logs[prefix]; l != nil {
 		return l
 	}
@@ -173,7 +173,7 @@ func (h *Hub) openLog(prefix core.Key) *log {
 		}
 	}
 	if h.logs == nil {
-		h.logs = map[core.Key]*log{}
+		h.logs = map[protocol.Key]*log{}
 	}
 	h.logs[prefix] = &log{id: rand.Uint64() | 1, byKey: map[string]*list.Element{}}
 	h.addLength(len(prefix.Name))
@@ -183,7 +183,7 @@ func (h *Hub) openLog(prefix core.Key) *log {
 
 // Poll returns the encoded Batch of the changes after a cursor, for the keys of prefix.Type whose names begin
 // with prefix.Name. If there are none, it waits for one until ctx ends, but at most MaxWait.
-func (h *Hub) Poll(ctx context.Context, prefix core.Key, after Cursor) []byte {
+func (h *Hub) Poll(ctx context.Context, prefix protocol.Key, after Cursor) []byte {
 	parts, l, changed := h.collect(prefix, after, true)
 	if changed != nil {
 		select {
@@ -202,7 +202,7 @@ func (h *Hub) Poll(ctx context.Context, prefix core.Key, after Cursor) []byte {
 // collect gathers the encoded commits after a watcher's cursor, as the parts of the answer to its
 // poll. If there are none and mayWait is true, it counts the poll in l.waiting, and returns a
 // channel that the next commit closes.
-func (h *Hub) collect(prefix core.Key, after Cursor, mayWait bool) (parts [][]byte, l *log, changed chan struct{}) {
+func (h *Hub) collect(prefix protocol.Key, after Cursor, mayWait bool) (parts [][]byte, l *log, changed chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()

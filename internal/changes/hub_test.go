@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 )
 
 func commit(h *Hub, name string, seq uint64, size int) {
-	h.Publish(&core.Committed{Key: core.Key{Type: "t", Name: name}, Stamp: core.Stamp{Seq: seq}, HasPages: true,
-		Pages: []core.Page{{Name: core.FirstRequestPage}, {Name: "v", Data: make([]byte, size)}}})
+	h.Publish(&protocol.Committed{Key: protocol.Key{Type: "t", Name: name}, Stamp: protocol.Stamp{Seq: seq}, HasPages: true,
+		Pages: []protocol.Page{{Name: protocol.FirstRequestPage}, {Name: "v", Data: make([]byte, size)}}})
 }
 
 // poll does not wait.
 func poll(t testing.TB, h *Hub, prefix string, after Cursor) Batch {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	b, err := Parse(h.Poll(ctx, core.Key{Type: "t", Name: prefix}, after))
+	b, err := Parse(h.Poll(ctx, protocol.Key{Type: "t", Name: prefix}, after))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func FuzzParse(f *testing.F) {
 	var h Hub
 	at := poll(f, &h, "", Cursor{}).Next
 	commit(&h, "k", 1, 3)
-	f.Add(h.Poll(f.Context(), core.Key{Type: "t"}, at))
+	f.Add(h.Poll(f.Context(), protocol.Key{Type: "t"}, at))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if b, err := Parse(data); err == nil && len(b.Changes) > len(data) {
 			t.Errorf("%d bytes have %d changes", len(data), len(b.Changes))

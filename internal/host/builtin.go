@@ -3,18 +3,20 @@ package host
 import (
 	"context"
 
-	"chainmail/engine/core"
+	"chainmail/engine/dedup"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
 // runBuiltin runs a message for a built-in actor type, such as kv or counter. If an interceptor
 // calls runtime.Goexit, runBuiltin does not return and passes a failure to done instead.
-func (h *Host) runBuiltin(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
+func (h *Host) runBuiltin(e *protocol.Execute, done func(*protocol.Executed)) (x *protocol.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
-			x = failed(e, core.Errorf(core.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
+			x = failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
 		} else if x == nil { // neither a result nor a panic: runtime.Goexit
 			done(h.goexitOutcome(e, e.Method))
 		}
@@ -30,19 +32,19 @@ type builtinActor struct{ *Host }
 
 func (builtinActor) Discard() {}
 
-func (h builtinActor) Handle(e *core.Execute, _ *messages.Message) (*core.Executed, messages.Verdict) {
+func (h builtinActor) Handle(e *protocol.Execute, _ *messages.Message) (*protocol.Executed, messages.Verdict) {
 	x := h.run(e)
 	return x, h.verdict(e, x)
 }
 
-func (h builtinActor) run(e *core.Execute) *core.Executed {
+func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 	handler := builtin[e.Key.Type]
 	switch {
-	case e.Key.Type == core.CallType && e.Method == core.CallMethod:
+	case e.Key.Type == protocol.CallType && e.Method == protocol.CallMethod:
 		q, _ := messages.UnwrapCall(&e.Request)
 		if h.isQuery(q.Key.Type, q.Method) {
 			// Recording the call is a write, and the caller may be permitted only to read.
-			return failed(e, core.Errorf(core.AppInvalid,
+			return failed(e, protocol.Errorf(protocol.AppInvalid,
 				"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
 		}
 		x, isRepeat := messages.RunCall(e, h.Now())
@@ -51,25 +53,25 @@ func (h builtinActor) run(e *core.Execute) *core.Executed {
 		}
 		return x
 	case handler == nil:
-		return failed(e, core.Errorf(core.AppNoMethod, "actor type %q is not known on member %s; register it there",
+		return failed(e, protocol.Errorf(protocol.AppNoMethod, "actor type %q is not known on member %s; register it there",
 			e.Key.Type, h.cfg.Caller.Self))
-	case e.Method == core.WatchMethod:
+	case e.Method == protocol.WatchMethod:
 		return h.runWatch(h.incomingContext(e), e)
 	}
-	dedup, isCached := h.builtinDedupTable(e)
-	if dedup != nil { // the call has a request ID, so a retry must not run it again
+	table, isCached := h.builtinDedupTable(e)
+	if table != nil { // the call has a request ID, so a retry must not run it again
 		if !isCached {
-			defer dedup.Free()
+			defer table.Free()
 		}
-		if x := findDuplicate(dedup, e); x != nil {
+		if x := findDuplicate(table, e); x != nil {
 			return h.interceptDuplicate(h.incomingContext(e), e, x)
 		}
 	}
 	x := h.callBuiltin(handler, e)
 	if len(x.Changes) > 0 && e.Key.Type == kinds.KV { // each write of a kv value sets its TTL
-		x.Changes = kinds.RenewExpiry(x.Changes, e.State, e.TTL, h.Now)
+		x.Changes = due.RenewExpiry(x.Changes, e.State, e.TTL, h.Now)
 	}
-	return recordRequest(dedup, e, x)
+	return recordRequest(table, e, x)
 }
 
 // isQuery reports whether this member knows a method to be read-only.
@@ -81,7 +83,7 @@ func (h *Host) isQuery(typ, method string) bool {
 }
 
 // callBuiltin calls the handler of a built-in type, with the interceptors around it.
-func (h *Host) callBuiltin(handler kinds.Handler, e *core.Execute) *core.Executed {
+func (h *Host) callBuiltin(handler kinds.Handler, e *protocol.Execute) *protocol.Executed {
 	x := e.Outcome()
 	var err error
 	if len(h.cfg.Incoming) == 0 {
@@ -119,21 +121,21 @@ func (h *Host) dropDedupTable(activation uint64) {
 // builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
 // request ID. isCached reports whether the table is cached for later messages; if not, the caller
 // must free it.
-func (h *Host) builtinDedupTable(e *core.Execute) (dedup *kinds.DedupTable, isCached bool) {
+func (h *Host) builtinDedupTable(e *protocol.Execute) (table *dedup.Table, isCached bool) {
 	if e.RequestID == "" {
 		return nil, false
 	}
 	h.mu.RLock()
-	dedup, isCached = h.dedup[e.Activation]
+	table, isCached = h.dedup[e.Activation]
 	h.mu.RUnlock()
 	if !isCached {
-		dedup = kinds.LoadDedupTable(e, kinds.DedupAnswers) // built outside the lock, which all workers share
-		isCached = dedup.Big()
+		table = dedup.Load(e, dedup.Answers) // built outside the lock, which all workers share
+		isCached = table.Big()
 		if isCached {
 			h.mu.Lock()
-			h.dedup[e.Activation] = dedup
+			h.dedup[e.Activation] = table
 			h.mu.Unlock()
 		}
 	}
-	return dedup, isCached
+	return table, isCached
 }

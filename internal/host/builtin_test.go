@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -15,10 +15,10 @@ func TestBuiltinKeysShareTheLock(t *testing.T) {
 	defer h.Close()
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	done := make(chan *core.Executed, 1)
+	done := make(chan *protocol.Executed, 1)
 	go func() {
-		q := core.Request{Key: core.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), RequestID: "id"}
-		done <- h.Run(&core.Execute{Activation: 1, First: true, Request: q}, nil)
+		q := protocol.Request{Key: protocol.Key{Type: "counter", Name: "k"}, Method: "add", Body: make([]byte, 8), RequestID: "id"}
+		done <- h.Run(&protocol.Execute{Activation: 1, First: true, Request: q}, nil)
 	}()
 	select {
 	case x := <-done:

@@ -7,7 +7,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -35,14 +35,14 @@ const (
 
 // checkConstraints returns an error unless this member knows which unique indexes of the key's type are
 // enforced, and has all of them.
-func checkConstraints(i *instance, e *core.Execute, p *membership.Placement) error {
+func checkConstraints(i *instance, e *protocol.Execute, p *membership.Placement) error {
 	for _, c := range p.Constraints {
 		if c.Type != i.d.Name {
 			continue
 		}
 		// Such a member owns no keys, but the handler may have begun before the index was enforced.
 		if x := i.d.Index(c.Index); x == nil || !x.IsUnique {
-			return core.Errorf(core.AppRetry, "member %s cannot write %s, because its program lacks the unique "+
+			return protocol.Errorf(protocol.AppRetry, "member %s cannot write %s, because its program lacks the unique "+
 				"index %s; see: cluster index status", i.h.cfg.Caller.Self, i.key, c.Index)
 		}
 	}
@@ -52,7 +52,7 @@ func checkConstraints(i *instance, e *core.Execute, p *membership.Placement) err
 	// The engine has a newer placement than p, which may enforce more indexes.
 	for _, x := range i.d.indexes {
 		if _, isEnforced := p.Constraints.Get(i.d.Name, x.Name); x.IsUnique && !isEnforced {
-			return core.Errorf(core.AppRetry, "the owner of %s does not know version %d yet", i.key, e.Version)
+			return protocol.Errorf(protocol.AppRetry, "the owner of %s does not know version %d yet", i.key, e.Version)
 		}
 	}
 	return nil
@@ -69,14 +69,14 @@ func haveConstraintsChanged(typ string, before, now *membership.Placement) bool 
 
 // unindexedTerms returns the terms of the unique values that the key already has, but that are not
 // indexed yet. They are not new, so a write that keeps them need not wait for the index.
-func unindexedTerms(i *instance, e *core.Execute) (terms []string) {
+func unindexedTerms(i *instance, e *protocol.Execute) (terms []string) {
 	for _, x := range i.d.indexes {
-		if !x.IsUnique || !core.IndexSetOf(e.State).IsMissing(x.termsMark()) {
+		if !x.IsUnique || !protocol.IndexSetOf(e.State).IsMissing(x.termsMark()) {
 			continue
 		}
 		values, _ := i.valuesOf(x) // addTerms reports the error, unless the write removes its cause
 		for _, value := range values {
-			terms = append(terms, core.Term(x.Name, value))
+			terms = append(terms, protocol.Term(x.Name, value))
 		}
 	}
 	return terms
@@ -98,11 +98,11 @@ func checkUnclaimed(ctx context.Context, i *instance, p *membership.Placement, x
 	for {
 		page, err := i.h.Scanner.Scan(ctx, q)
 		if err != nil {
-			return core.Errorf(core.AppRetry, "%s cannot take a new value until the unique index %s has all keys "+
+			return protocol.Errorf(protocol.AppRetry, "%s cannot take a new value until the unique index %s has all keys "+
 				"in the cluster's schema version; see: cluster index status", i.key, x.Name)
 		}
 		for _, hit := range page.Items {
-			if _, key := core.SplitEntry(hit.Key); key != i.key.Name {
+			if _, key := protocol.SplitEntry(hit.Key); key != i.key.Name {
 				return duplicateError(i.key, x)
 			}
 			q.After = hit.Key

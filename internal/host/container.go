@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"reflect"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // Container links a collection in an actor's state (an actor.Map, List or Blob) to the pages that
@@ -117,4 +117,4 @@ func copyEntries(c anyContainer, dst, src *Pages) {
 }
 
 // Fail ends the running handler with an error, by panicking. Unlike other panics, it is not logged.
-func Fail(format string, args ...any) { panic(core.Errorf(core.AppFailed, format, args...)) }
+func Fail(format string, args ...any) { panic(protocol.Errorf(protocol.AppFailed, format, args...)) }

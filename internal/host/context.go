@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -90,7 +90,7 @@ func (c *lazyCtx) end() {
 type turnCtx struct {
 	lazyCtx
 	turn    Turn
-	changes [2]core.Change
+	changes [2]protocol.Change
 	meta    string // encoded metadata of the message
 }
 

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
 // migrated writes a state with an earlier program, and returns its pages after the conversion.
-func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *Is)) map[string]core.Page {
+func migrated[Was, Is any](t *testing.T, write func(*Was), migrate func(*Was, *Is)) map[string]protocol.Page {
 	t.Helper()
-	pages := program(t, actor.CBOR, map[string]core.Page{}, write)
+	pages := program(t, actor.CBOR, map[string]protocol.Page{}, write)
 	typ := actor.NewType("typ", actor.Options[Is]{SchemaVersion: 1, Migrate: func(old *actor.PreviousState, s *Is) error {
 		var was Was
 		if err := old.Read(&was); err != nil {
@@ -90,7 +90,7 @@ func TestNestedStructGainsContainer(t *testing.T) {
 	}
 	write := func(s *was) { s.Cart.Total = 7 }
 	typ := host.TypeOf(actor.NewType("typ", actor.Options[is]{}))
-	if _, err := typ.Load(pagesOf(program(t, actor.CBOR, map[string]core.Page{}, write))); err == nil {
+	if _, err := typ.Load(pagesOf(program(t, actor.CBOR, map[string]protocol.Page{}, write))); err == nil {
 		t.Error("the old state is loaded without its total")
 	}
 	pages := migrated(t, write, func(old *was, s *is) { s.Cart.Total = old.Cart.Total })

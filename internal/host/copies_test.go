@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
@@ -19,7 +19,7 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 		L, L2 actor.List[int]
 		B     actor.Blob
 	}
-	pages := program(t, actor.CBOR, map[string]core.Page{}, func(s *state) { s.L.Append(1, 2, 3); s.B.Set([]byte("abc")) })
+	pages := program(t, actor.CBOR, map[string]protocol.Page{}, func(s *state) { s.L.Append(1, 2, 3); s.B.Set([]byte("abc")) })
 	var size int64
 	pages = program(t, actor.CBOR, pages, func(s *state) {
 		s.L.Len()
@@ -49,7 +49,7 @@ func TestCopyOfContainerHasNoStaleLength(t *testing.T) {
 // lose.
 func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
 	type sums struct{ M actor.Map[string, *big.Int] }
-	pages := program(t, actor.JSON, map[string]core.Page{}, func(s *sums) {
+	pages := program(t, actor.JSON, map[string]protocol.Page{}, func(s *sums) {
 		s.M = actor.Map[string, *big.Int]{}
 		s.M.Set("a", big.NewInt(5))
 	})
@@ -57,7 +57,7 @@ func TestNewContainerKeepsValuesOfOtherCodecs(t *testing.T) {
 		t.Errorf("5 is stored as %s", got)
 	}
 	type log struct{ L actor.List[*structpb.Value] }
-	pages = program(t, actor.Protobuf, map[string]core.Page{}, func(s *log) {
+	pages = program(t, actor.Protobuf, map[string]protocol.Page{}, func(s *log) {
 		s.L = actor.List[*structpb.Value]{}
 		s.L.Append(structpb.NewStringValue("x"))
 	})
@@ -74,7 +74,7 @@ func TestEmptyEntriesAreMoved(t *testing.T) {
 	type state struct {
 		Now, Before actor.Map[string, *wrapperspb.Int64Value]
 	}
-	pages := map[string]core.Page{"Now/zero": {Data: nil}}
+	pages := map[string]protocol.Page{"Now/zero": {Data: nil}}
 	pages = program(t, actor.Protobuf, pages, func(s *state) { s.Now, s.Before = s.Before, s.Now })
 	if _, ok := pages["Before/zero"]; !ok {
 		t.Errorf("the pages are %v", pages)
@@ -89,7 +89,7 @@ func TestContainerIsAttachedWholeOrNotAtAll(t *testing.T) {
 		L actor.List[float64]
 		B actor.Blob
 	}
-	pages := program(t, actor.JSON, map[string]core.Page{}, func(s *state) { s.M.Set("a", 1); s.L.Append(1); s.B.Set([]byte("a")) })
+	pages := program(t, actor.JSON, map[string]protocol.Page{}, func(s *state) { s.M.Set("a", 1); s.L.Append(1); s.B.Set([]byte("a")) })
 	for name, replace := range map[string]func(*state){
 		"map":  func(s *state) { s.M = actor.Map[string, float64]{}; s.M.Set("b", math.NaN()) },
 		"list": func(s *state) { s.L = actor.List[float64]{}; s.L.Append(math.NaN()) },
@@ -119,7 +119,7 @@ func TestNewContainerKeepsFieldsBesideAMessage(t *testing.T) {
 		Note string
 	}
 	type notes struct{ M actor.Map[string, *entry] }
-	pages := program(t, actor.CBOR, map[string]core.Page{}, func(s *notes) {
+	pages := program(t, actor.CBOR, map[string]protocol.Page{}, func(s *notes) {
 		s.M = actor.Map[string, *entry]{}
 		s.M.Set("a", &entry{Note: "x"})
 	})

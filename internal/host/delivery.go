@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/syncx"
 	"chainmail/rpc"
@@ -18,19 +18,19 @@ import (
 // (*instance) or built in (builtinActor).
 type actor interface {
 	messages.Actor
-	run(e *core.Execute) *core.Executed
+	run(e *protocol.Execute) *protocol.Executed
 }
 
 // dispatch routes a request of the engine by its kind: it delivers durable messages, fires a due
 // reminder, or runs an ordinary call.
-func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
-	if kinds.IsExpired(e.State, h.Now) && messages.DelaysExpiry(e.State) {
+func (h *Host) dispatch(e *protocol.Execute, a actor) *protocol.Executed {
+	if due.IsExpired(e.State, h.Now) && messages.DelaysExpiry(e.State) {
 		return h.runBeforeExpiry(e, a)
 	}
 	switch e.Method {
-	case core.DeliverMethod:
+	case protocol.DeliverMethod:
 		return h.runEndpoint(e, a)
-	case core.DueMethod:
+	case protocol.DueMethod:
 		return messages.RunDue(e, h.env(a), nextTime)
 	}
 	return a.run(e)
@@ -39,9 +39,9 @@ func (h *Host) dispatch(e *core.Execute, a actor) *core.Executed {
 // runBeforeExpiry handles a request to an expired key whose reminders are late. Only they may see
 // its state, so every caller is told to try again. The core keeps waking the key until they have
 // run.
-func (h *Host) runBeforeExpiry(e *core.Execute, a actor) *core.Executed {
-	x := failed(e, core.Errorf(core.AppRetry, "%s has expired, and first runs its earlier reminders", e.Key))
-	if core.MethodOf(e.Method).IsWakeUp {
+func (h *Host) runBeforeExpiry(e *protocol.Execute, a actor) *protocol.Executed {
+	x := failed(e, protocol.Errorf(protocol.AppRetry, "%s has expired, and first runs its earlier reminders", e.Key))
+	if protocol.MethodOf(e.Method).IsWakeUp {
 		due := messages.RunDue(e, h.env(a), nextTime)
 		x.Changes = due.Changes
 		x.Stop = due.Stop
@@ -58,43 +58,43 @@ func (h *Host) env(a messages.Actor) messages.Env {
 // finishWrite adds to a handler's write the bookkeeping that is committed with it, such as the key's
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
-func (h *Host) finishWrite(e *core.Execute, x *core.Executed) *core.Executed {
-	kinds.UpdateDueTime(e, x)
+func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
+	due.Update(e, x)
 	h.addChangeMessages(e, x)
 	for _, ch := range x.Changes {
-		if !strings.HasPrefix(ch.Name, core.DeadLetterPrefix) {
+		if !strings.HasPrefix(ch.Name, protocol.DeadLetterPrefix) {
 			continue
 		}
 		if !ch.Delete && h.mayLog(e.Key.Type+" dead letter") {
 			h.log.Warn("message has become a dead letter; see: cluster messages list --dead",
 				"key", e.Key.Hashed(), "version", e.Version)
 		}
-		hasExpired := ch.Delete && core.MethodOf(e.Method).IsWakeUp // not removed by an operator
+		hasExpired := ch.Delete && protocol.MethodOf(e.Method).IsWakeUp // not removed by an operator
 		if hasExpired && h.mayLog(e.Key.Type+" expired dead letter") {
 			h.log.Warn("dead letter has expired", "key", e.Key.Hashed(), "version", e.Version)
 		}
 	}
-	// A notification may be lost: core.ResumeMethod repeats it while the message is in the outbox.
+	// A notification may be lost: protocol.ResumeMethod repeats it while the message is in the outbox.
 	for _, q := range messages.Notifications(e, x.Changes) {
-		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(core.Result))
+		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
 	}
 	return x
 }
 
 // verdict decides whether a durable message or a reminder is retried, from the outcome of its
 // handler: the outcome is final, a transient error, or a failed attempt.
-func (h *Host) verdict(e *core.Execute, x *core.Executed) messages.Verdict {
-	if x.AppCode == 0 || x.AppCode >= core.AppListed { // an error that the type lists is an answer
+func (h *Host) verdict(e *protocol.Execute, x *protocol.Executed) messages.Verdict {
+	if x.AppCode == 0 || x.AppCode >= protocol.AppListed { // an error that the type lists is an answer
 		return messages.Final
 	}
-	if x.AppCode == core.AppNoMethod || x.AppCode == core.AppBadBody {
+	if x.AppCode == protocol.AppNoMethod || x.AppCode == protocol.AppBadBody {
 		x.Skipped = true // the application's function was never called
 	}
-	if x.AppCode == core.AppNoMethod && len(h.cfg.Caller.MembersWith(e.Key.Type, e.Method)) > 0 {
+	if x.AppCode == protocol.AppNoMethod && len(h.cfg.Caller.MembersWith(e.Key.Type, e.Method)) > 0 {
 		// During a rolling upgrade, the message waits until its owner has the method too.
 		return messages.Transient
 	}
-	r := core.Result{Code: core.CodeApp, AppCode: x.AppCode, Body: x.Body, HasSideEffects: x.HasSideEffects}
+	r := protocol.Result{Code: protocol.CodeApp, AppCode: x.AppCode, Body: x.Body, HasSideEffects: x.HasSideEffects}
 	switch rpc.ClassOf(calls.ResultError(e.Key, e.Method, &r)) {
 	case rpc.ErrUnavailable, rpc.ErrOverloaded: // an outage must not make dead letters
 		return messages.Transient
@@ -125,14 +125,14 @@ func (p *endpoint) locked(f func()) []messages.Call {
 
 // runEndpoint handles a request of the protocol for durable messages, such as a delivery, for e's
 // activation. The argument a may be nil if the request runs no handler.
-func (h *Host) runEndpoint(e *core.Execute, a messages.Actor) (x *core.Executed) {
+func (h *Host) runEndpoint(e *protocol.Execute, a messages.Actor) (x *protocol.Executed) {
 	h.withEndpoint(e, func(p *endpoint) { x = p.Run(e, h.env(a)) })
 	return x
 }
 
 // withEndpoint calls f with the locked endpoint that sends and receives the durable messages of
 // e's activation. It then starts the requests to other keys that f has queued.
-func (h *Host) withEndpoint(e *core.Execute, f func(*endpoint)) {
+func (h *Host) withEndpoint(e *protocol.Execute, f func(*endpoint)) {
 	h.mu.Lock()
 	p := h.endpoints[e.Activation]
 	if p == nil {
@@ -179,19 +179,19 @@ func (h *Host) continueCalls(p *endpoint, c messages.Call) {
 
 // makeCall sends a request of the protocol for durable messages once. It bypasses the Caller,
 // whose retries, interceptors and limits are for the calls of applications.
-func (h *Host) makeCall(c *messages.Call) *core.Result {
+func (h *Host) makeCall(c *messages.Call) *protocol.Result {
 	ctx := h.ctx
 	send := h.cfg.Caller.Router.Exchange
 	if c.IsOneWay() {
 		send = h.cfg.Caller.Router.Tell
-	} else if core.MethodOf(c.Method).RunsStoredCalls { // the answer waits for handlers
+	} else if protocol.MethodOf(c.Method).RunsStoredCalls { // the answer waits for handlers
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, internalTimeout)
 		defer done()
 	}
-	r := new(core.Result)
+	r := new(protocol.Result)
 	if err := send(ctx, &c.Request, time.Time{}, r); err != nil {
-		r.Code = core.CodeClosing
+		r.Code = protocol.CodeClosing
 	}
 	return r
 }

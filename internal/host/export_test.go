@@ -3,7 +3,7 @@ package host
 import (
 	"reflect"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // These give the tests that need package actor access to this package.
@@ -18,17 +18,17 @@ const (
 
 var Owned = owned
 
-func (d *Type) Load(kept core.Pages) (*State, error) { return d.load(kept) }
+func (d *Type) Load(kept protocol.Pages) (*State, error) { return d.load(kept) }
 
-func (d *Type) LoadAndMigrate(kept core.Pages) (*State, []core.Change, error) {
+func (d *Type) LoadAndMigrate(kept protocol.Pages) (*State, []protocol.Change, error) {
 	return d.loadAndMigrate(d.anyKey(), kept)
 }
 
-func (s *state) Value() any                   { return s.ptr.Interface() }
-func (s *state) Take() ([]core.Change, error) { return s.takeChanges(nil) }
-func (s *state) On(kept core.Pages)           { s.rebase(kept) }
-func (s *state) Undo() error                  { return s.undo() }
-func (s *state) Bound(maximum int64)          { s.setMaxBytes(maximum) }
+func (s *state) Value() any                       { return s.ptr.Interface() }
+func (s *state) Take() ([]protocol.Change, error) { return s.takeChanges(nil) }
+func (s *state) On(kept protocol.Pages)           { s.rebase(kept) }
+func (s *state) Undo() error                      { return s.undo() }
+func (s *state) Bound(maximum int64)              { s.setMaxBytes(maximum) }
 
 // KeepUnknown returns the encoded value b of type t with the unknown fields of old.
 func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
@@ -36,7 +36,7 @@ func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
 }
 
 // RunNow runs a message on the calling goroutine.
-func (h *Host) RunNow(e *core.Execute) *core.Executed {
+func (h *Host) RunNow(e *protocol.Execute) *protocol.Executed {
 	i := h.instance(h.types[e.Key.Type], e)
 	i.mu.Lock() // as in Host.Run, because timers use the instance too
 	defer i.mu.Unlock()

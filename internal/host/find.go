@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"chainmail/admin"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -41,13 +41,13 @@ func (d *Type) Find(ctx context.Context, a calls.Holder, q FindQuery) iter.Seq2[
 		list := calls.ListQuery{Type: d.Name, Index: q.Index.Name, From: q.From, To: q.To, After: string(after),
 			Schema: d.SchemaVersion}
 		if q.IsBackward {
-			list.Direction = core.Backward
+			list.Direction = protocol.Backward
 		}
 		for item, err := range calls.List(ctx, calls.Of(a), list) {
 			h := Hit{Item: item, Cursor: base64.RawURLEncoding.EncodeToString([]byte(item.Key))}
 			var term string
-			term, h.Key = core.SplitEntry(item.Key)
-			_, h.Value = core.ParseTerm(term)
+			term, h.Key = protocol.SplitEntry(item.Key)
+			_, h.Value = protocol.ParseTerm(term)
 			if !yield(h, err) {
 				return
 			}

@@ -11,9 +11,9 @@ import (
 
 	"chainmail/actor"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -21,8 +21,8 @@ import (
 // nobody is a Sender that reaches no actor.
 type nobody struct{}
 
-func (nobody) Do(context.Context, calls.Call) (core.Result, error) {
-	return core.Result{}, errors.New("nobody")
+func (nobody) Do(context.Context, calls.Call) (protocol.Result, error) {
+	return protocol.Result{}, errors.New("nobody")
 }
 
 func (nobody) Placement() *membership.Placement { return new(membership.Placement) }
@@ -30,8 +30,8 @@ func (nobody) Placement() *membership.Placement { return new(membership.Placemen
 // alone runs an activation without an engine. Changes are committed immediately.
 type alone struct {
 	h     *host.Host
-	key   core.Key
-	pages map[string]core.Page
+	key   protocol.Key
+	pages map[string]protocol.Page
 	seq   uint64
 }
 
@@ -43,14 +43,14 @@ func newAlone(t testing.TB, typ actor.Registered) *alone {
 			t.Error(err)
 		}
 	})
-	return &alone{h: h, key: core.Key{Type: typ.Name(), Name: "k"}, pages: map[string]core.Page{}}
+	return &alone{h: h, key: protocol.Key{Type: typ.Name(), Name: "k"}, pages: map[string]protocol.Page{}}
 }
 
-func (a *alone) ask(method string, body []byte) (x *core.Executed) {
+func (a *alone) ask(method string, body []byte) (x *protocol.Executed) {
 	a.seq++
-	x = a.h.RunNow(&core.Execute{Activation: 1, Seq: a.seq, Request: core.Request{Key: a.key, Method: method, Body: body},
-		State: pagesOf(a.pages), Stamp: core.Stamp{Seq: a.seq}, Next: core.Stamp{Epoch: core.Epoch{Number: 1}, Seq: a.seq + 1},
-		Deadline: core.Time(time.Minute), First: a.seq == 1})
+	x = a.h.RunNow(&protocol.Execute{Activation: 1, Seq: a.seq, Request: protocol.Request{Key: a.key, Method: method, Body: body},
+		State: pagesOf(a.pages), Stamp: protocol.Stamp{Seq: a.seq}, Next: protocol.Stamp{Epoch: protocol.Epoch{Number: 1}, Seq: a.seq + 1},
+		Deadline: protocol.Time(time.Minute), First: a.seq == 1})
 	for _, ch := range x.Changes {
 		switch {
 		case ch.Delete && ch.Name == "":
@@ -58,7 +58,7 @@ func (a *alone) ask(method string, body []byte) (x *core.Executed) {
 		case ch.Delete:
 			delete(a.pages, ch.Name)
 		default:
-			a.pages[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data}
+			a.pages[ch.Name] = protocol.Page{Name: ch.Name, Data: ch.Data}
 		}
 	}
 	return x
@@ -73,8 +73,8 @@ func FuzzOwnMessages(f *testing.F) {
 		s.N += by
 		return s.N, actor.Remind(ctx, "r", time.Now().Add(time.Hour), 0, n, 1)
 	})
-	methods := []string{host.DoMethod, host.DoneMethod, core.DueMethod, core.DeliverMethod,
-		core.TouchMethod, core.IdleMethod, "n", ""}
+	methods := []string{host.DoMethod, host.DoneMethod, protocol.DueMethod, protocol.DeliverMethod,
+		protocol.TouchMethod, protocol.IdleMethod, "n", ""}
 	one, _ := actor.CBOR.Marshal(1)
 	for i := range methods {
 		f.Add(uint8(i), []byte{}, []byte{})
@@ -108,12 +108,12 @@ func FuzzReminderPage(f *testing.F) {
 	f.Add([]byte{0xc1})
 	f.Fuzz(func(t *testing.T, page []byte) {
 		a := newAlone(t, typ)
-		a.pages[kinds.ReminderPrefix+"r"] = core.Page{Data: page}
+		a.pages[due.ReminderPrefix+"r"] = protocol.Page{Data: page}
 		if x := a.ask("n", one); x.AppCode != 0 {
 			t.Errorf("a message beside it: %s", x.Text)
 		}
-		a.ask(core.DueMethod, nil)
-		a.ask(core.DueMethod, nil)
+		a.ask(protocol.DueMethod, nil)
+		a.ask(protocol.DueMethod, nil)
 		if x := a.ask("n", one); x.AppCode != 0 {
 			t.Errorf("a message after it: %s", x.Text)
 		}
@@ -174,7 +174,7 @@ func FuzzCodecs(f *testing.F) {
 }
 
 // FuzzShow stores arbitrary bytes as a page. Showing it must not panic, and reading the state may
-// fail only with an *core.AppError.
+// fail only with an *protocol.AppError.
 func FuzzShow(f *testing.F) {
 	typ := actor.NewType("fuzzed", actor.Options[sample]{})
 	f.Add("N", []byte{1})
@@ -182,11 +182,11 @@ func FuzzShow(f *testing.F) {
 	f.Add("L/", []byte{})
 	f.Fuzz(func(t *testing.T, name string, data []byte) {
 		host.TypeOf(typ).ShowState(map[string][]byte{name: data})
-		if st, err := host.TypeOf(typ).Load(core.NewPages([]core.Page{{Name: name, Data: data}})); err == nil {
+		if st, err := host.TypeOf(typ).Load(protocol.NewPages([]protocol.Page{{Name: name, Data: data}})); err == nil {
 			func() {
 				defer func() {
 					if p := recover(); p != nil {
-						if _, ok := p.(*core.AppError); !ok {
+						if _, ok := p.(*protocol.AppError); !ok {
 							panic(p)
 						}
 					}

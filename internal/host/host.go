@@ -16,9 +16,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/time/rate"
 
-	"chainmail/engine/core"
+	"chainmail/engine/dedup"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -58,9 +60,9 @@ type Host struct {
 	mu        sync.RWMutex
 	closed    bool
 	instances map[uint64]*instance
-	dedup     map[uint64]*kinds.DedupTable // cached large dedup tables of built-in types, by activation
-	endpoints map[uint64]*endpoint         // by activation
-	jobs      map[uint64]*job              // pending Self.Do calls, by job ID
+	dedup     map[uint64]*dedup.Table // cached large dedup tables of built-in types, by activation
+	endpoints map[uint64]*endpoint    // by activation
+	jobs      map[uint64]*job         // pending Self.Do calls, by job ID
 	lastJob   uint64
 }
 
@@ -108,7 +110,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		instances: map[uint64]*instance{}, dedup: map[uint64]*kinds.DedupTable{}, jobs: map[uint64]*job{},
+		instances: map[uint64]*instance{}, dedup: map[uint64]*dedup.Table{}, jobs: map[uint64]*job{},
 		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range cfg.Types {
@@ -134,31 +136,31 @@ func (h *Host) Types() []*Type { return h.cfg.Types }
 func (h *Host) Stats() *Stats { return &h.stats }
 
 // Now returns the time on the member's clock.
-func (h *Host) Now() kinds.Wall {
+func (h *Host) Now() due.Wall {
 	if h.cfg.Clock == nil {
-		return kinds.WallOf(time.Now())
+		return due.WallOf(time.Now())
 	}
-	return kinds.Wall(h.cfg.Clock.Wall())
+	return due.Wall(h.cfg.Clock.Wall())
 }
 
 // Run runs one message for its actor, on behalf of the engine. It either returns the outcome, or
 // returns nil and passes the outcome to done later.
-func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
+func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed {
 	d := h.types[e.Key.Type]
 	switch {
-	case e.Key.Type == core.PreImageType: // it only stores another key's state, and has no actor
+	case e.Key.Type == protocol.PreImageType: // it only stores another key's state, and has no actor
 		return messages.RunPreImage(e, h.Now())
 	case needsOnlyEndpoint(e.Method):
 		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
 		return h.finishWrite(e, h.runEndpoint(e, nil))
-	case kinds.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
+	case due.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		// No message may see an expired state. The key is deleted, and then the core repeats e.
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case e.Method == core.RestoreMethod && h.canRestore(e.Key.Type):
+	case e.Method == protocol.RestoreMethod && h.canRestore(e.Key.Type):
 		return h.restore(d, e)
-	case e.Key.Type == core.CallType && len(h.cfg.Incoming) > 0:
+	case e.Key.Type == protocol.CallType && len(h.cfg.Incoming) > 0:
 		// A repeated idempotency key calls the interceptors, which may block. The engine must not.
 		h.wg.Go(func() { done(h.runBuiltin(e, done)) })
 		return nil
@@ -167,7 +169,7 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 	}
 	i := h.instance(d, e)
 	if i == nil {
-		return failed(e, core.Errorf(core.AppFailed, "member %s is closing", h.cfg.Caller.Self))
+		return failed(e, protocol.Errorf(protocol.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
 	if d.Inline && i.mu.TryLock() { // the engine must not wait for the lock
 		return i.runToEnd(e, done)
@@ -182,13 +184,13 @@ func (h *Host) Run(e *core.Execute, done func(*core.Executed)) *core.Executed {
 
 // canRestore reports whether this member knows a type, and so which schema versions it can read.
 func (h *Host) canRestore(typ string) bool {
-	return h.types[typ] != nil || builtin[typ] != nil || typ == core.CallType
+	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.CallType
 }
 
 // runToEnd runs a message and releases mu, which the caller holds. If the handler calls
 // runtime.Goexit, as t.FailNow does, runToEnd does not return and passes a failure to done
 // instead.
-func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core.Executed) {
+func (i *instance) runToEnd(e *protocol.Execute, done func(*protocol.Executed)) (x *protocol.Executed) {
 	defer func() {
 		if x != nil { // the handler has returned
 			i.mu.Unlock()
@@ -203,10 +205,10 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 		i.st = nil
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))
-	_, isActive := e.State.Get(core.ActivePage)
-	if isActive && !x.Stop && core.MethodOf(e.Method).RunsStoredCalls {
+	_, isActive := e.State.Get(protocol.ActivePage)
+	if isActive && !x.Stop && protocol.MethodOf(e.Method).RunsStoredCalls {
 		// A key with the @active marker must run. These methods may have run no handler, which
-		// would start it, and the core sends no core.TouchMethod after them.
+		// would start it, and the core sends no protocol.TouchMethod after them.
 		i.startRun()
 	}
 	x.Pinned = len(i.timers) > 0 // an eviction would lose the timers
@@ -214,19 +216,19 @@ func (i *instance) runToEnd(e *core.Execute, done func(*core.Executed)) (x *core
 }
 
 // goexitOutcome returns the outcome of a message whose handler called runtime.Goexit.
-func (h *Host) goexitOutcome(e *core.Execute, method string) *core.Executed {
-	x := failed(e, core.Errorf(core.AppPanic, "%s of %s ended its goroutine", method, e.Key))
+func (h *Host) goexitOutcome(e *protocol.Execute, method string) *protocol.Executed {
+	x := failed(e, protocol.Errorf(protocol.AppPanic, "%s of %s ended its goroutine", method, e.Key))
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
 	h.process.Add(1)
-	x.Stop = core.MethodOf(e.Method).RunsStoredCalls
+	x.Stop = protocol.MethodOf(e.Method).RunsStoredCalls
 	x.Reason = stopped
 	return x
 }
 
 // instance returns the in-memory object of e's activation, creating it if necessary. It returns
 // nil if the Host is closed.
-func (h *Host) instance(d *Type, e *core.Execute) *instance {
+func (h *Host) instance(d *Type, e *protocol.Execute) *instance {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
@@ -244,7 +246,7 @@ func (h *Host) instance(d *Type, e *core.Execute) *instance {
 
 // Ended releases what the Host holds for an activation that the engine has ended. It cancels the
 // activation's context, and calls OnDeactivate after the running handler has returned.
-func (h *Host) Ended(e *core.Ended) {
+func (h *Host) Ended(e *protocol.Ended) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.dedup, e.Activation)
@@ -305,20 +307,20 @@ func (h *Host) Close() error {
 
 // incomingContext returns the context for the interceptors of a message that has no handler
 // context, such as one for a built-in type. It carries the message's metadata.
-func (h *Host) incomingContext(e *core.Execute) context.Context {
+func (h *Host) incomingContext(e *protocol.Execute) context.Context {
 	return context.WithValue(h.ctx, calls.ReceivedMetadata, e.Metadata)
 }
 
 // interceptDuplicate runs the Incoming interceptors for a duplicate request, which is answered with x
 // from the dedup table instead of being run. Otherwise a caller that the interceptors reject could
 // obtain the answer to another caller's request.
-func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.Executed) (out *core.Executed) {
+func (h *Host) interceptDuplicate(ctx context.Context, e *protocol.Execute, x *protocol.Executed) (out *protocol.Executed) {
 	if len(h.cfg.Incoming) == 0 {
 		return x
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			out = failed(e, core.Errorf(core.AppPanic, "an interceptor of %s of %s panicked: %v", e.Method, e.Key, p))
+			out = failed(e, protocol.Errorf(protocol.AppPanic, "an interceptor of %s of %s panicked: %v", e.Method, e.Key, p))
 			out.HasSideEffects = true
 		}
 	}()
@@ -326,7 +328,7 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	err := calls.Intercept(ctx, h.cfg.Incoming, &e.Request, func(context.Context) error {
 		allowed = true
 		if x.AppCode != 0 { // the interceptors see the stored failure as the handler's
-			return &core.AppError{Code: x.AppCode, Text: x.Text}
+			return &protocol.AppError{Code: x.AppCode, Text: x.Text}
 		}
 		return nil
 	})
@@ -336,14 +338,14 @@ func (h *Host) interceptDuplicate(ctx context.Context, e *core.Execute, x *core.
 	case e.RequestID != "":
 		// This is an automatic retry. A plain rejection would tell the caller that nothing has
 		// changed, but the first attempt may have taken effect.
-		return failed(e, core.Errorf(core.AppUnknown,
+		return failed(e, protocol.Errorf(protocol.AppUnknown,
 			"an interceptor has refused the repeat of a request of %s, which may have taken effect: %v", e.Key, err))
 	}
 	return refused(e, err)
 }
 
 // refused returns the outcome of a message that an interceptor or a watch has failed with err.
-func refused(e *core.Execute, err error) *core.Executed {
+func refused(e *protocol.Execute, err error) *protocol.Executed {
 	x := failed(e, err)
 	x.Body = calls.PassOn(err, x.HasSideEffects)
 	return x
@@ -351,9 +353,9 @@ func refused(e *core.Execute, err error) *core.Executed {
 
 // checkAnswer returns an error if an answer is too large. It is called before anything is committed. The
 // limit also applies to callers on the same member, so that behavior does not depend on where a key is.
-func checkAnswer(k core.Key, method string, body []byte) error {
-	if maximum := core.MaxStateBytes; len(body) > maximum {
-		return core.Errorf(core.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
+func checkAnswer(k protocol.Key, method string, body []byte) error {
+	if maximum := protocol.MaxStateBytes; len(body) > maximum {
+		return protocol.Errorf(protocol.AppFailed, "the answer of %s of %s has %d bytes; at most %d are allowed; "+
 			"return it in parts", method, k, len(body), maximum)
 	}
 	return nil
@@ -361,50 +363,50 @@ func checkAnswer(k core.Key, method string, body []byte) error {
 
 // restore replaces a key's state with one from a backup, and ends the activation that holds the
 // old state. d is nil for a built-in type.
-func (h *Host) restore(d *Type, e *core.Execute) *core.Executed {
+func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 	version := 0
 	if d != nil {
 		version = d.SchemaVersion
 		if d.isDerived { // claims are made again when the restored keys are indexed
-			return &core.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
+			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
-	var dedup *kinds.DedupTable
+	var table *dedup.Table
 	if e.RequestID != "" { // a retry must not overwrite later writes
-		dedup = kinds.LoadDedupTable(e, kinds.DedupAnswers)
-		defer dedup.Free()
-		if x := findDuplicate(dedup, e); x != nil {
+		table = dedup.Load(e, dedup.Answers)
+		defer table.Free()
+		if x := findDuplicate(table, e); x != nil {
 			return x
 		}
 	}
-	x := recordRequest(dedup, e, kinds.RunRestore(e, version))
+	x := recordRequest(table, e, kinds.RunRestore(e, version))
 	if x.Stop { // the old instance's timers and Run function must not act on the restored state
-		h.Ended(&core.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
+		h.Ended(&protocol.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
 	}
 	h.addChangeMessages(e, x)
 	hasIndexes := d != nil && len(d.indexes) > 0
 	if hasIndexes && len(x.Changes) > 0 {
 		// Index the key now. If this message is lost, BuildIndexes finds the key by a scan.
-		q := core.Request{Key: e.Key, Method: convertMethod}
-		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(core.Result))
+		q := protocol.Request{Key: e.Key, Method: convertMethod}
+		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
 	}
 	return x
 }
 
 // findDuplicate looks e up in the dedup table. It returns nil if the message is new and must run.
 // Otherwise it returns the outcome to use instead: the stored answer, or an error.
-func findDuplicate(dedup *kinds.DedupTable, e *core.Execute) *core.Executed {
-	x, found := dedup.Find(e)
+func findDuplicate(table *dedup.Table, e *protocol.Execute) *protocol.Executed {
+	x, found := table.Find(e)
 	switch found {
-	case kinds.RanBefore:
-		// Not core.AppFailed: that would mean that the changes were undone, but they are committed.
-		x = failed(e, core.Errorf(core.AppUnknown, "a request of %s took effect the first time, but its answer is no "+
-			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, kinds.MaxKept))
+	case dedup.RanBefore:
+		// Not protocol.AppFailed: that would mean that the changes were undone, but they are committed.
+		x = failed(e, protocol.Errorf(protocol.AppUnknown, "a request of %s took effect the first time, but its answer is no "+
+			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, dedup.MaxKept))
 		x.HasSideEffects = true
-	case kinds.Unknown:
+	case dedup.Unknown:
 		// Only the caller knows whether there was another attempt. If not, it sends the request
 		// again.
-		x = failed(e, core.Errorf(core.AppTooOld, "a request of %s was first sent %s ago, which is longer than the "+
+		x = failed(e, protocol.Errorf(protocol.AppTooOld, "a request of %s was first sent %s ago, which is longer than the "+
 			"key remembers; it may have taken effect, so it was not run again; read what it changes", e.Key, e.Tried))
 	}
 	return x
@@ -412,9 +414,9 @@ func findDuplicate(dedup *kinds.DedupTable, e *core.Execute) *core.Executed {
 
 // recordRequest records the message in the dedup table, as part of x.Changes, so that a retry is
 // recognized. A message that changed nothing can safely run again and is not recorded. dedup may be nil.
-func recordRequest(dedup *kinds.DedupTable, e *core.Execute, x *core.Executed) *core.Executed {
-	if dedup != nil && len(x.Changes) > 0 {
-		dedup.Note(e, x)
+func recordRequest(table *dedup.Table, e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
+	if table != nil && len(x.Changes) > 0 {
+		table.Note(e, x)
 	}
 	return x
 }
@@ -423,9 +425,9 @@ func recordRequest(dedup *kinds.DedupTable, e *core.Execute, x *core.Executed) *
 const maxErrorText = 2 << 10
 
 // failed returns the outcome of a message that has failed with err.
-func failed(e *core.Execute, err error) *core.Executed {
-	x := &core.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: core.AppFailed, Text: err.Error()}
-	if own, ok := errors.AsType[*core.AppError](err); ok {
+func failed(e *protocol.Execute, err error) *protocol.Executed {
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: protocol.AppFailed, Text: err.Error()}
+	if own, ok := errors.AsType[*protocol.AppError](err); ok {
 		x.AppCode = own.Code
 	}
 	x.Text = x.Text[:min(len(x.Text), maxErrorText)]
@@ -447,7 +449,7 @@ func (i *instance) recoverPanic(what string, err *error) {
 	if p == nil {
 		return
 	}
-	if own, ok := p.(*core.AppError); ok { // a page that cannot be decoded or encoded
+	if own, ok := p.(*protocol.AppError); ok { // a page that cannot be decoded or encoded
 		*err = own
 		return
 	}
@@ -456,7 +458,7 @@ func (i *instance) recoverPanic(what string, err *error) {
 		i.h.log.Error("handler panicked", "member", i.h.cfg.Caller.Self, "key", i.key.Hashed(),
 			"error", i.redact(p), "stack", string(debug.Stack()))
 	}
-	*err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", displayName(what), i.key, p)
+	*err = protocol.Errorf(protocol.AppPanic, "%s of %s panicked: %v", displayName(what), i.key, p)
 	if cause, ok := p.(error); ok {
 		*err = &withCause{*err, cause} // cause may be the error of a call, and carry its class
 	}

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -32,7 +33,7 @@ const (
 	MaxValueBytes = 400
 	// maxValues is the maximum number of values that one key has in one index. Each write compares all of them.
 	maxValues = 1000
-	// maxIndexes keeps a core.IndexSet below the maximum length of a page's name.
+	// maxIndexes keeps a protocol.IndexSet below the maximum length of a page's name.
 	maxIndexes = 12
 )
 
@@ -67,18 +68,18 @@ func IsIndexName(name string) bool {
 	return name != "" && len(name) <= maxTypeName && !strings.ContainsAny(name, "/@ \t\n\x00")
 }
 
-// Mark returns the label that a key stores in its core.IndexSet to record that it is fully indexed
+// Mark returns the label that a key stores in its protocol.IndexSet to record that it is fully indexed
 // by x. For a unique index, it differs from termsMark, because a key can be found under its values
 // before it has claimed them.
 func (x *Index) Mark() string {
 	if x.IsUnique {
-		return x.termsMark() + core.ClaimedSuffix
+		return x.termsMark() + protocol.ClaimedSuffix
 	}
 	return x.termsMark()
 }
 
 // termsMark returns the label of a key that queries of x can find.
-func (x *Index) termsMark() string { return core.IndexMark(x.Name, x.schema) }
+func (x *Index) termsMark() string { return protocol.IndexMark(x.Name, x.schema) }
 
 // Indexes returns the secondary indexes of d, sorted by name.
 func (d *Type) Indexes() []*Index { return d.indexes }
@@ -92,13 +93,13 @@ func (d *Type) Index(name string) *Index {
 }
 
 // indexPages begins the names of all pages in which a key stores its secondary index data. It is
-// the common prefix of core.TermPrefix and core.IndexSetPrefix.
+// the common prefix of protocol.TermPrefix and protocol.IndexSetPrefix.
 const indexPages = "@index"
 
 // indexUpdate is the update of a key's index pages at the end of one turn.
 type indexUpdate struct {
-	e         *core.Execute
-	x         *core.Executed
+	e         *protocol.Execute
+	x         *protocol.Executed
 	isWrite   bool     // the handler has changed the state
 	unindexed []string // the result of unindexedTerms before the handler
 
@@ -117,11 +118,11 @@ func (i *instance) updateIndexes(ctx context.Context, u *indexUpdate) error {
 	if err := checkConstraints(i, e, u.placement); err != nil {
 		return err
 	}
-	if len(i.d.indexes) == 0 && !e.State.HasPrefix(indexPages) || kinds.Deletes(x.Changes) {
+	if len(i.d.indexes) == 0 && !e.State.HasPrefix(indexPages) || due.Deletes(x.Changes) {
 		return nil
 	}
 	u.obsolete = map[string]bool{}
-	set := core.IndexSetPrefix
+	set := protocol.IndexSetPrefix
 	for p := range e.State.Under(indexPages, "") {
 		u.obsolete[p.Name] = true
 	}
@@ -138,25 +139,25 @@ func (i *instance) updateIndexes(ctx context.Context, u *indexUpdate) error {
 	}
 	// Claims may have taken long. An index that was enforced meanwhile has not seen this write.
 	if haveConstraintsChanged(i.d.Name, u.placement, i.h.cfg.Caller.Placements.Placement()) {
-		return core.Errorf(core.AppRetry, "a rollout has changed the unique indexes of %s during the write", i.key)
+		return protocol.Errorf(protocol.AppRetry, "a rollout has changed the unique indexes of %s during the write", i.key)
 	}
-	if set != core.IndexSetPrefix && !u.obsolete[set] {
-		x.Changes = append(x.Changes, core.Change{Name: set})
+	if set != protocol.IndexSetPrefix && !u.obsolete[set] {
+		x.Changes = append(x.Changes, protocol.Change{Name: set})
 	}
 	delete(u.obsolete, set)
 	for _, page := range slices.Sorted(maps.Keys(u.obsolete)) {
-		x.Changes = append(x.Changes, core.Change{Name: page, Delete: true})
+		x.Changes = append(x.Changes, protocol.Change{Name: page, Delete: true})
 	}
 	return nil
 }
 
 // addTerms brings a key's entries in one secondary index up to date, and claims new unique values.
 // It appends the missing pages to u.x.Changes, and removes those that stay from u.obsolete. It
-// returns the key's entry for the index in its core.IndexSet, or "".
+// returns the key's entry for the index in its protocol.IndexSet, or "".
 func (i *instance) addTerms(ctx context.Context, u *indexUpdate, index *Index) (mark string, _ error) {
 	values, err := i.valuesOf(index)
 	if err != nil { // keep the pages, so that no unique value is released
-		prefix := core.TermPrefix + index.Name + "/"
+		prefix := protocol.TermPrefix + index.Name + "/"
 		maps.DeleteFunc(u.obsolete, func(page string, _ bool) bool { return strings.HasPrefix(page, prefix) })
 		return "", err
 	}
@@ -164,13 +165,13 @@ func (i *instance) addTerms(ctx context.Context, u *indexUpdate, index *Index) (
 	// Nothing is claimed until the index is enforced, because no member may be able to run the claim.
 	_, isEnforced := u.placement.Constraints.Get(i.d.Name, index.Name)
 	// The claim of a value that Migrate has not changed stays valid.
-	storedMark := core.IndexMark(index.Name, kinds.SchemaVersion(u.e.State))
-	wasClaimed := !core.IndexSetOf(u.e.State).IsMissing(storedMark + core.ClaimedSuffix)
+	storedMark := protocol.IndexMark(index.Name, kinds.SchemaVersion(u.e.State))
+	wasClaimed := !protocol.IndexSetOf(u.e.State).IsMissing(storedMark + protocol.ClaimedSuffix)
 	// A page from before Migrate does not show that the key has the value. Another key may have it now.
-	wasIndexed := !core.IndexSetOf(u.e.State).IsMissing(index.termsMark())
+	wasIndexed := !protocol.IndexSetOf(u.e.State).IsMissing(index.termsMark())
 	for _, value := range values {
-		term := core.Term(index.Name, value)
-		page := core.Change{Name: core.TermPrefix + term}
+		term := protocol.Term(index.Name, value)
+		page := protocol.Change{Name: protocol.TermPrefix + term}
 		exists := u.obsolete[page.Name]
 		delete(u.obsolete, page.Name)
 		hadValue := exists && wasIndexed || slices.Contains(u.unindexed, term)
@@ -223,10 +224,10 @@ func (i *instance) valuesOf(index *Index) (values []string, err error) {
 	values = slices.DeleteFunc(values, func(v string) bool { return v == "" })
 	switch {
 	case len(values) > maxValues:
-		err = core.Errorf(core.AppInvalid, "%s would have %d values in index %s; at most %d are allowed",
+		err = protocol.Errorf(protocol.AppInvalid, "%s would have %d values in index %s; at most %d are allowed",
 			i.key, len(values), index.Name, maxValues)
 	case slices.ContainsFunc(values, func(v string) bool { return len(v) > MaxValueBytes }):
-		err = core.Errorf(core.AppInvalid, "%s would have a value of more than %d bytes in index %s; index a hash of it instead",
+		err = protocol.Errorf(protocol.AppInvalid, "%s would have a value of more than %d bytes in index %s; index a hash of it instead",
 			i.key, MaxValueBytes, index.Name)
 	}
 	return values, err
@@ -265,8 +266,8 @@ func (h *Host) BuildIndexes(ctx context.Context, copies CopyLister, counter Inde
 			if len(missing) == 0 {
 				continue
 			}
-			scanning := h.convertAll(ctx, copies, d, func(pages core.Pages) bool {
-				return slices.ContainsFunc(missing, func(x *Index) bool { return core.IndexSetOf(pages).IsMissing(x.Mark()) })
+			scanning := h.convertAll(ctx, copies, d, func(pages protocol.Pages) bool {
+				return slices.ContainsFunc(missing, func(x *Index) bool { return protocol.IndexSetOf(pages).IsMissing(x.Mark()) })
 			}, func(key string, err error) {
 				for i := 0; i < len(missing) && err != nil; i++ {
 					h.indexProblems.Store(d.Name+"/"+missing[i].Name, fmt.Sprintf("key %q: %v", key, err))

@@ -8,9 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/dedup"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/syncx"
@@ -21,19 +22,19 @@ import (
 type instance struct {
 	h   *Host
 	d   *Type
-	key core.Key
+	key protocol.Key
 	ctx lazyCtx // ends with the activation; its Turn is &background
 
-	mu         syncx.Mutex       // held while a message is running
-	ended      bool              // the activation has ended
-	st         *state            // nil: not loaded yet
-	dedup      *kinds.DedupTable // dedup table, cached only if it is large; see dedupTable
-	activated  bool              // OnActivate has been called on st
-	unsaved    bool              // OnActivate's changes to st are uncommitted: the key does not exist
-	background Turn              // Turn of code that runs outside a message, see Turn.isBackground
-	runStarted bool              // Type.Run was started
-	hasWork    bool              // the last message left work for Run
-	changed    chan struct{}     // see Turn.Changed; capacity 1, or nil
+	mu         syncx.Mutex   // held while a message is running
+	ended      bool          // the activation has ended
+	st         *state        // nil: not loaded yet
+	dedup      *dedup.Table  // dedup table, cached only if it is large; see dedupTable
+	activated  bool          // OnActivate has been called on st
+	unsaved    bool          // OnActivate's changes to st are uncommitted: the key does not exist
+	background Turn          // Turn of code that runs outside a message, see Turn.isBackground
+	runStarted bool          // Type.Run was started
+	hasWork    bool          // the last message left work for Run
+	changed    chan struct{} // see Turn.Changed; capacity 1, or nil
 
 	timers map[string]*timer
 
@@ -45,11 +46,11 @@ type instance struct {
 }
 
 // run runs a call, and returns its changes and its answer. The caller holds mu.
-func (i *instance) run(e *core.Execute) *core.Executed { return i.runTurn(e, nil) }
+func (i *instance) run(e *protocol.Execute) *protocol.Executed { return i.runTurn(e, nil) }
 
 // Handle runs the handler for the durable message m, or for a reminder if m is nil. It returns the
 // outcome, and a verdict on whether to retry.
-func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed, messages.Verdict) {
+func (i *instance) Handle(e *protocol.Execute, m *messages.Message) (*protocol.Executed, messages.Verdict) {
 	inner := *e
 	inner.Deadline = e.Now.Add(internalTimeout)
 	if m == nil { // a reminder has no caller, so it bypasses the interceptors as a timer does
@@ -62,7 +63,7 @@ func (i *instance) Handle(e *core.Execute, m *messages.Message) (*core.Executed,
 	wasInterrupted := i.interrupts.Load() != interrupts
 	if v == messages.Failed && wasInterrupted {
 		// The member is leaving. That must not use up an attempt and lead to a dead letter.
-		x.AppCode = core.AppUnavailable
+		x.AppCode = protocol.AppUnavailable
 		v = messages.Transient
 	}
 	return x, v
@@ -75,7 +76,7 @@ func (i *instance) Discard() { i.st = nil }
 // runTurn runs one turn of the actor: it loads the state, calls the handler, and returns the
 // answer and the changes to commit, including those of indexes and expiry. m is the durable
 // message that the request comes from, or nil.
-func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed {
+func (i *instance) runTurn(e *protocol.Execute, m *messages.Message) *protocol.Executed {
 	ctx := &turnCtx{turn: Turn{i: i, e: e, received: m, path: e.Path, freeBytes: e.FreeBytes()}, meta: e.Metadata}
 	t := &ctx.turn
 	ctx.lazyCtx = lazyCtx{Context: &i.ctx, of: t, deadline: time.Now().Add(time.Duration(e.Deadline - e.Now))}
@@ -87,14 +88,14 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 	}()
 	if i.h.cfg.Caller.IsForbidden(&e.Request) {
 		// The member that accepted the call may not have known yet that the method is private.
-		return i.failed(t, e, core.Errorf(core.AppInvalid, calls.PrivateRefusal))
+		return i.failed(t, e, protocol.Errorf(protocol.AppInvalid, calls.PrivateRefusal))
 	}
 	if i.unsaved && !i.d.isReadOnly(e.Method) {
 		// This message may create the key. OnActivate runs again, so that its changes, which are
 		// only in memory so far, become part of that commit.
 		i.st = nil
 	}
-	if e.Method == core.WatchMethod { // it must not wake the actor, which could change its state
+	if e.Method == protocol.WatchMethod { // it must not wake the actor, which could change its state
 		return i.h.runWatch(ctx, e)
 	}
 	loadChanges, err := i.ensureLoaded(ctx, t, e)
@@ -110,7 +111,7 @@ func (i *instance) runTurn(e *core.Execute, m *messages.Message) *core.Executed 
 		i.hasWork = false // the write that brought work may have been refused
 		return x
 	}
-	isVisible := func(ch core.Change) bool { return kinds.IsWatchedPage(ch.Name) }
+	isVisible := func(ch protocol.Change) bool { return kinds.IsWatchedPage(ch.Name) }
 	isWrite := !st.exists || slices.ContainsFunc(x.Changes, isVisible)
 	st.exists = true
 	i.renewExpiry(t, e, x)    // without loadChanges, because loading a key must not extend its life
@@ -145,7 +146,7 @@ func (d *Type) isWrite(method string) bool {
 
 // ensureLoaded loads the state if it is not loaded, which includes running Migrate and OnActivate. It
 // returns the changes that those two made.
-func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) ([]core.Change, error) {
+func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *protocol.Execute) ([]protocol.Change, error) {
 	if i.st != nil {
 		if !i.unsaved { // otherwise e.State lacks the changes of OnActivate, which queries must see
 			i.st.rebase(e.State)
@@ -155,7 +156,7 @@ func (i *instance) ensureLoaded(ctx context.Context, t *Turn, e *core.Execute) (
 	i.activated = false
 	i.unsaved = false
 	var st *state
-	var out []core.Change
+	var out []protocol.Change
 	err := i.protected("load", func() (err error) {
 		st, out, err = i.d.loadAndMigrate(e.Key, e.State)
 		return err
@@ -194,21 +195,21 @@ func (i *instance) protected(what string, f func() error) (err error) {
 
 // runHandler runs the handler of a message on the loaded state, unless the dedup table shows that it
 // has run before. It returns the answer and the changed pages.
-func (i *instance) runHandler(ctx *turnCtx, e *core.Execute) *core.Executed {
+func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
 	t := &ctx.turn
 	isQuery := i.d.isReadOnly(e.Method)
-	var dedup *kinds.DedupTable
+	var table *dedup.Table
 	if e.RequestID != "" && !isQuery { // a retried write must run once; a query may run again
-		dedup = i.dedupTable(e)
-		if isCached := dedup == i.dedup; !isCached {
-			defer dedup.Free()
+		table = i.dedupTable(e)
+		if isCached := table == i.dedup; !isCached {
+			defer table.Free()
 		}
-		if x := findDuplicate(dedup, e); x != nil {
+		if x := findDuplicate(table, e); x != nil {
 			return i.h.interceptDuplicate(ctx, e, x)
 		}
 	}
 	var body []byte
-	var changes []core.Change
+	var changes []protocol.Change
 	var err error
 	answer := func() (err error) {
 		if len(i.h.cfg.Incoming) == 0 {
@@ -251,20 +252,20 @@ func (i *instance) runHandler(ctx *turnCtx, e *core.Execute) *core.Executed {
 	}
 	x.Stop = t.stop
 	x.Reason = t.reason
-	return recordRequest(dedup, e, x)
+	return recordRequest(table, e, x)
 }
 
 // dedupTable returns the key's dedup table. A large table is cached in i.dedup; a small one is
 // rebuilt for each message.
-func (i *instance) dedupTable(e *core.Execute) *kinds.DedupTable {
+func (i *instance) dedupTable(e *protocol.Execute) *dedup.Table {
 	if i.dedup != nil {
 		return i.dedup
 	}
-	dedup := kinds.LoadDedupTable(e, kinds.DedupAnswers)
-	if dedup.Big() {
-		i.dedup = dedup
+	table := dedup.Load(e, dedup.Answers)
+	if table.Big() {
+		i.dedup = table
 	}
-	return dedup
+	return table
 }
 
 // runQuery runs f as a read-only handler. It returns an error if it detects that f changed, or asked
@@ -279,14 +280,14 @@ func (i *instance) runQuery(t *Turn, method string, f func() error) error {
 		err = misuse
 	}
 	if name := i.st.changedField(); err == nil && name != "" {
-		err = core.Errorf(core.AppFailed, "query %s of type %s changes %s; make it a Handle",
+		err = protocol.Errorf(protocol.AppFailed, "query %s of type %s changes %s; make it a Handle",
 			displayName(method), i.d.Name, name)
 	}
 	return err
 }
 
 // callIntercepted dispatches a message to its handler through the member's incoming interceptors.
-func (i *instance) callIntercepted(ctx context.Context, t *Turn, e *core.Execute) (body []byte, err error) {
+func (i *instance) callIntercepted(ctx context.Context, t *Turn, e *protocol.Execute) (body []byte, err error) {
 	err = calls.Intercept(ctx, i.h.cfg.Incoming, &e.Request, func(ctx context.Context) (err error) {
 		body, err = i.call(ctx, t, e)
 		return err
@@ -295,16 +296,16 @@ func (i *instance) callIntercepted(ctx context.Context, t *Turn, e *core.Execute
 }
 
 // call dispatches a message to its handler or to an internal function.
-func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, error) {
+func (i *instance) call(ctx context.Context, t *Turn, e *protocol.Execute) ([]byte, error) {
 	state := i.st.ptr.Interface()
 	t.called = true
 	switch e.Method {
-	case core.TouchMethod, core.IdleMethod: // updateBackgroundWork acts on these
+	case protocol.TouchMethod, protocol.IdleMethod: // updateBackgroundWork acts on these
 		return nil, nil
 	case convertMethod:
 		// Loading has done the work. A scan of all keys must not leave them all in memory, so the
 		// activation ends unless it was there before or has background work.
-		_, isActive := e.State.Get(core.ActivePage)
+		_, isActive := e.State.Get(protocol.ActivePage)
 		t.stop = e.First && !isActive
 		return nil, nil
 	case holdsMethod: // another key wants a unique value that this one has claimed
@@ -326,7 +327,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *core.Execute) ([]byte, 
 
 // failed returns the outcome of a handler that returned err. If err came from a call to another
 // actor, the body holds its error class.
-func (i *instance) failed(t *Turn, e *core.Execute, err error) *core.Executed {
+func (i *instance) failed(t *Turn, e *protocol.Execute, err error) *protocol.Executed {
 	x := failed(e, err)
 	x.AppCode = i.d.CodeOf(err)
 	x.HasSideEffects = t.hasSideEffects()
@@ -347,7 +348,7 @@ func (i *instance) undo() {
 
 // updateBackgroundWork applies the rule for the @active marker to the outcome of a message, and
 // starts or wakes the actor's Run function.
-func (i *instance) updateBackgroundWork(e *core.Execute, x *core.Executed) {
+func (i *instance) updateBackgroundWork(e *protocol.Execute, x *protocol.Executed) {
 	if !hostMethodOf(e.Method).isJob && len(x.Changes) > 0 { // Run knows its own changes
 		syncx.Signal(i.changed)
 	}
@@ -358,14 +359,14 @@ func (i *instance) updateBackgroundWork(e *core.Execute, x *core.Executed) {
 }
 
 // backgroundWork returns the work that the actor has after message e.
-func (i *instance) backgroundWork(e *core.Execute) kinds.Work {
+func (i *instance) backgroundWork(e *protocol.Execute) kinds.Work {
 	switch {
 	case i.d.Run == nil:
 		return kinds.NoWork
 	case i.d.HasWork == nil:
 		return kinds.StoppableWork
 	case i.st == nil: // a failure has discarded the state, so the stored marker still describes it
-		if _, isMarked := e.State.Get(core.ActivePage); isMarked {
+		if _, isMarked := e.State.Get(protocol.ActivePage); isMarked {
 			return kinds.PendingWork
 		}
 	case i.d.HasWork(i.st.ptr.Interface()):

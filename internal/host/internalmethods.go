@@ -3,7 +3,7 @@ package host
 import (
 	"cmp"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // The internal methods that every actor type of an application has, besides holdsMethod and those
@@ -40,7 +40,7 @@ var hostMethods = map[string]hostMethod{
 // hostMethodOf returns the properties of the named method, which are zero unless it is in
 // hostMethods.
 func hostMethodOf(name string) hostMethod {
-	if !core.IsInternal(name) { // ordinary calls pay for no lookup
+	if !protocol.IsInternal(name) { // ordinary calls pay for no lookup
 		return hostMethod{}
 	}
 	return hostMethods[name]
@@ -52,6 +52,6 @@ func displayName(method string) string { return cmp.Or(hostMethodOf(method).disp
 // needsOnlyEndpoint reports whether a method is a request of the delivery protocol that runs no
 // handler.
 func needsOnlyEndpoint(method string) bool {
-	m := core.MethodOf(method)
+	m := protocol.MethodOf(method)
 	return m.IsDelivery && m.BypassesActor
 }

@@ -1,7 +1,7 @@
 package host
 
 import (
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -14,7 +14,7 @@ const (
 // JobTarget returns the method that the cron job in q will call. ok is false if q sets no job.
 // Whoever sets a job needs the permission for that method too. The check goes by names, because the
 // member that authorizes a call may not have the type.
-func JobTarget(q *core.Request) (target rpc.Message, ok bool) {
+func JobTarget(q *protocol.Request) (target rpc.Message, ok bool) {
 	if q.Key.Type != CronType || q.Method != CronSetMethod {
 		return target, false
 	}

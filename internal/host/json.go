@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/schema"
 )
@@ -23,17 +23,17 @@ import (
 // left out.
 func (m *Method) FromJSON(text []byte) ([]byte, error) {
 	if err := schema.CheckPresent(text, m.Message); err != nil {
-		return nil, core.Errorf(core.AppBadBody, "message for %s of type %s: %v", m.Name, m.d.Name, err)
+		return nil, protocol.Errorf(protocol.AppBadBody, "message for %s of type %s: %v", m.Name, m.d.Name, err)
 	}
 	v := reflect.New(m.Message).Interface()
 	if len(text) > 0 {
 		if err := readJSON(text, v); err != nil {
-			return nil, core.Errorf(core.AppBadBody, "type %s: %v", m.d.Name, err)
+			return nil, protocol.Errorf(protocol.AppBadBody, "type %s: %v", m.d.Name, err)
 		}
 	}
 	body, err := m.d.Encode(v)
 	if err != nil { // for example, it is nested too deeply
-		return nil, core.Errorf(core.AppBadBody, "%v", err)
+		return nil, protocol.Errorf(protocol.AppBadBody, "%v", err)
 	}
 	return body, nil
 }
@@ -58,7 +58,7 @@ func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (ans
 	}
 	c.Body = body
 	r, err := s.Do(ctx, c)
-	if decodeErr != nil && calls.AppCode(err) == core.AppBadBody { // it was not a repeat
+	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody { // it was not a repeat
 		return nil, decodeErr
 	}
 	if err != nil {
@@ -98,7 +98,7 @@ func MarshalJSON(v any) ([]byte, error) {
 // tag json renames or hides a field; its options do not apply.
 func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 	if d.IsNewer(pages) { // the fields may have changed their meaning
-		return nil, core.Errorf(core.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
+		return nil, protocol.Errorf(protocol.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
 			"knows only schema version %d; ask a member with the later program",
 			pages[schemaPage], d.Name, d.SchemaVersion)
 	}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 )
@@ -17,8 +17,8 @@ import (
 // echo is a Sender that answers each call with the call's body.
 type echo struct{ calls.Placements }
 
-func (echo) Do(_ context.Context, c calls.Call) (core.Result, error) {
-	return core.Result{Body: c.Body}, nil
+func (echo) Do(_ context.Context, c calls.Call) (protocol.Result, error) {
+	return protocol.Result{Body: c.Body}, nil
 }
 
 func same[S, T any](t *actor.Type[S], name string) {
@@ -68,7 +68,7 @@ func TestShowState(t *testing.T) {
 		Group  struct{ L actor.List[int] } `json:"group"`
 		Hidden struct{ L actor.List[int] } `json:"-"`
 	}
-	pages := program(t, actor.Protobuf, map[string]core.Page{}, func(s *state) {
+	pages := program(t, actor.Protobuf, map[string]protocol.Page{}, func(s *state) {
 		s.F, s.V = math.Inf(1), structpb.NewBoolValue(true)
 		s.M.Set("a", 1)
 	})

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -62,7 +62,7 @@ func (d *Type) DefineInternal(name string, handle func(ctx context.Context, stat
 	return m
 }
 
-func (m *Method) isInternal() bool { return core.IsInternal(m.Name) }
+func (m *Method) isInternal() bool { return protocol.IsInternal(m.Name) }
 
 // MethodRef lets the public actor.Method carry its internal definition without showing it in its
 // API. MethodOf returns the definition.
@@ -112,7 +112,7 @@ func (d *Type) NoMethod(name string) error {
 			names = append(names, m.Name)
 		}
 	}
-	return core.Errorf(core.AppNoMethod, "type %s has no method %q; its methods are %s",
+	return protocol.Errorf(protocol.AppNoMethod, "type %s has no method %q; its methods are %s",
 		d.Name, name, strings.Join(names, ", "))
 }
 
@@ -127,7 +127,7 @@ func (m *Method) Type() *Type { return m.d }
 
 // Call builds, but does not send, a call of m on the given key. body is the encoded message.
 func (m *Method) Call(key string, body []byte) calls.Call {
-	q := core.Request{Key: core.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body,
+	q := protocol.Request{Key: protocol.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body,
 		ReadLocal: m.ReadOnly && m.d.LocalReads}
 	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly}
 }
@@ -156,11 +156,11 @@ func (m *Method) decodeAnswer(body []byte, answer any) error {
 
 // answerError returns the error for an answer that cannot be decoded or converted, or nil if err is nil.
 // After a write it does not wrap err, because that would imply that nothing changed.
-func (m *Method) answerError(key string, r *core.Result, what string, err error) error {
+func (m *Method) answerError(key string, r *protocol.Result, what string, err error) error {
 	if err == nil || m.ReadOnly {
 		return err
 	}
 	return &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: m.d.Name, Key: key, Method: m.Name, Version: r.Version,
-		AppCode: core.AppUnknown,
+		AppCode: protocol.AppUnknown,
 		Text:    fmt.Sprintf("it took effect, but its answer %s: %v; read what it changed", what, err)}
 }

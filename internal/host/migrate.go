@@ -8,8 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 )
 
 // schemaPage is the name of the page that holds a state's schema version.
@@ -22,7 +23,7 @@ type Migration struct {
 
 	d    *Type
 	into *state // the new state
-	base core.Pages
+	base protocol.Pages
 	read []field // fields of the structs that Read was called with
 }
 
@@ -77,18 +78,18 @@ func (d *Type) IsOld(pages map[string][]byte) bool {
 }
 
 // isOld reports whether a state exists and has an earlier schema version than d.
-func (d *Type) isOld(pages core.Pages) bool {
+func (d *Type) isOld(pages protocol.Pages) bool {
 	return pages.HasState() && kinds.SchemaVersion(pages) < d.SchemaVersion
 }
 
 // loadAndMigrate decodes a state from its pages, and migrates it if it has an earlier schema
 // version. It returns the page changes of the migration, or nil if none was needed. A later schema
 // version is an error.
-func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Change, error) {
+func (d *Type) loadAndMigrate(k protocol.Key, base protocol.Pages) (*state, []protocol.Change, error) {
 	have := kinds.SchemaVersion(base)
 	switch {
 	case have > d.SchemaVersion:
-		return nil, nil, core.Errorf(core.AppNewerSchema, "%s is stored in schema version %d, "+
+		return nil, nil, protocol.Errorf(protocol.AppNewerSchema, "%s is stored in schema version %d, "+
 			"and this member's program knows only schema version %d: "+
 			"start the member with the later program, or stop it", k, have, d.SchemaVersion)
 	case have == d.SchemaVersion || !base.HasState():
@@ -104,7 +105,7 @@ func (d *Type) loadAndMigrate(k core.Key, base core.Pages) (*state, []core.Chang
 }
 
 // anyKey returns a placeholder key for error messages, for use where the key's name is not known.
-func (d *Type) anyKey() core.Key { return core.Key{Type: d.Name, Name: "*"} }
+func (d *Type) anyKey() protocol.Key { return protocol.Key{Type: d.Name, Name: "*"} }
 
 // migratedPages returns a copy of pages, migrated to the current schema version.
 func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error) {
@@ -121,7 +122,7 @@ func (d *Type) migratedPages(pages map[string][]byte) (map[string][]byte, error)
 
 // convert migrates a state from an earlier schema version with the type's Migrate function. It
 // returns the new state and the page changes that store it.
-func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Change, error) {
+func (d *Type) convert(base protocol.Pages, schemaVersion int) (*state, []protocol.Change, error) {
 	var obsolete []string // pages that the new state does not have
 	s, err := d.loadInto(reflect.New(d.State), base, &obsolete)
 	if err != nil {
@@ -150,11 +151,11 @@ func (d *Type) convert(base core.Pages, schemaVersion int) (*state, []core.Chang
 	}
 	slices.Sort(obsolete)
 	for _, name := range slices.Compact(obsolete) {
-		isRewritten := slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Name == name })
+		isRewritten := slices.ContainsFunc(changes, func(ch protocol.Change) bool { return ch.Name == name })
 		if !isRewritten {
-			ch := core.Change{Name: name, Delete: true}
+			ch := protocol.Change{Name: name, Delete: true}
 			changes = append(changes, ch)
-			s.recent.add([]core.Change{ch})
+			s.recent.add([]protocol.Change{ch})
 		}
 	}
 	return s, append(changes, d.schemaChange()), nil
@@ -188,22 +189,22 @@ func (f *field) has(page string) bool {
 }
 
 // schemaChange returns the change that records the schema version of a state.
-func (d *Type) schemaChange() core.Change {
-	return core.Change{Name: schemaPage, Data: []byte(strconv.Itoa(d.SchemaVersion))}
+func (d *Type) schemaChange() protocol.Change {
+	return protocol.Change{Name: schemaPage, Data: []byte(strconv.Itoa(d.SchemaVersion))}
 }
 
 // stampSchemaVersion adjusts a message's changes to add or remove the schema version page as
 // needed. Above version 0, every state has that page. At version 0, a state has it only while it
 // has no field pages, so that a key with a zero state still exists.
-func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []core.Change {
-	if len(changes) == 0 || kinds.Deletes(changes) { // adding the page could create the key
+func (s *state) stampSchemaVersion(base protocol.Pages, changes []protocol.Change) []protocol.Change {
+	if len(changes) == 0 || due.Deletes(changes) { // adding the page could create the key
 		return changes
 	}
 	_, hasPage := base.Get(schemaPage)
 	hasField := false
 	for _, ch := range changes {
 		hasPage = hasPage || ch.Name == schemaPage
-		if !hasField && !core.IsInternal(ch.Name) {
+		if !hasField && !protocol.IsInternal(ch.Name) {
 			_, hasField = s.page(ch.Name) // a later change may have deleted it again
 		}
 	}
@@ -212,9 +213,9 @@ func (s *state) stampSchemaVersion(base core.Pages, changes []core.Change) []cor
 	case needsPage && !hasPage:
 		return append(changes, s.d.schemaChange())
 	case hasPage && !needsPage:
-		changes = slices.DeleteFunc(changes, func(ch core.Change) bool { return ch.Name == schemaPage })
+		changes = slices.DeleteFunc(changes, func(ch protocol.Change) bool { return ch.Name == schemaPage })
 		if _, stored := base.Get(schemaPage); stored {
-			changes = append(changes, core.Change{Name: schemaPage, Delete: true})
+			changes = append(changes, protocol.Change{Name: schemaPage, Delete: true})
 		}
 	}
 	return changes
@@ -225,7 +226,7 @@ func (s *state) isEmpty() bool {
 	for p := range s.base.Each() {
 		data, changed := s.recent.get(p.Name)
 		isRemoved := changed && data == nil
-		if !core.IsInternal(p.Name) && !isRemoved {
+		if !protocol.IsInternal(p.Name) && !isRemoved {
 			return false
 		}
 	}
@@ -235,12 +236,12 @@ func (s *state) isEmpty() bool {
 	return true
 }
 
-func pagesFrom(pages map[string][]byte) core.Pages {
-	var base []core.Page
+func pagesFrom(pages map[string][]byte) protocol.Pages {
+	var base []protocol.Page
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
-		base = append(base, core.Page{Name: name, Data: pages[name]})
+		base = append(base, protocol.Page{Name: name, Data: pages[name]})
 	}
-	return core.NewPages(base)
+	return protocol.NewPages(base)
 }
 
 // Read decodes a state from its pages, and migrates it if it has an earlier schema version.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -22,7 +22,7 @@ const (
 
 // CopyLister lists the copies that a member holds. *engine.Engine implements it.
 type CopyLister interface {
-	Copies(ctx context.Context, q core.CopyQuery) (core.Listing, error)
+	Copies(ctx context.Context, q protocol.CopyQuery) (protocol.Listing, error)
 }
 
 // OldStates returns, by type, the number of this member's keys that had an old schema version at the
@@ -92,7 +92,7 @@ func (h *Host) migrateType(ctx context.Context, copies CopyLister, d *Type, foun
 // convertAll updates the schema version and the indexes of each key of type d that this member
 // owns and whose pages pass the filter selects. It calls the function ended with each outcome, and
 // returns the time that it has spent on finding the keys.
-func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool,
+func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selects func(protocol.Pages) bool,
 	ended func(key string, err error)) time.Duration {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -115,7 +115,7 @@ func (h *Host) convertAll(ctx context.Context, copies CopyLister, d *Type, selec
 
 // eachOwned calls f for each key of type d that this member owns and whose pages pass the filter
 // selects.
-func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(core.Pages) bool,
+func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, selects func(protocol.Pages) bool,
 	f func(key string)) error {
 	var nonOwners []string // Copies returns a key's pages only on its first replica that is not one of these
 	p := h.cfg.Caller.Placements.Placement()
@@ -124,15 +124,15 @@ func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, select
 			nonOwners = append(nonOwners, m.ID)
 		}
 	}
-	for page := (core.Listing{More: true}); page.More; {
+	for page := (protocol.Listing{More: true}); page.More; {
 		var err error
-		q := core.CopyQuery{Index: core.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: nonOwners}
+		q := protocol.CopyQuery{Index: protocol.ByName, Type: d.Name, After: page.Next, Limit: migratePage, Without: nonOwners}
 		page, err = copies.Copies(ctx, q)
 		if err != nil {
 			return err
 		}
 		for _, x := range page.Copies {
-			if selects(core.NewPages(x.Pages)) {
+			if selects(protocol.NewPages(x.Pages)) {
 				f(x.Name)
 			}
 		}
@@ -142,7 +142,7 @@ func (h *Host) eachOwned(ctx context.Context, copies CopyLister, d *Type, select
 
 // Convert migrates the state of a key to the current schema version, unless it already has it.
 func (d *Type) Convert(ctx context.Context, s calls.Sender, key string) error {
-	q := core.Request{Key: core.Key{Type: d.Name, Name: key}, Method: convertMethod}
+	q := protocol.Request{Key: protocol.Key{Type: d.Name, Name: key}, Method: convertMethod}
 	_, err := s.Do(ctx, calls.Call{Request: q, Shown: "convert"})
 	return err
 }

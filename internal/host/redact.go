@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -45,9 +45,9 @@ var hashed = regexp.MustCompile(`^#[0-9a-f]{16}$`)
 // redact formats an error or panic value for log output, with key names replaced by hashes.
 func (i *instance) redact(v any) string {
 	text := fmt.Sprint(v)
-	keys := []core.Key{i.key}
+	keys := []protocol.Key{i.key}
 	for _, m := range i.h.keys.called.FindAllStringSubmatch(text, -1) {
-		keys = append(keys, core.Key{Type: m[1], Name: m[2]})
+		keys = append(keys, protocol.Key{Type: m[1], Name: m[2]})
 	}
 	for _, k := range keys {
 		if len(k.Name) >= minRedactedBytes {
@@ -59,6 +59,6 @@ func (i *instance) redact(v any) string {
 		if hashed.MatchString(name) {
 			return found
 		}
-		return core.Key{Type: typ, Name: name}.Hashed()
+		return protocol.Key{Type: typ, Name: name}.Hashed()
 	})
 }

@@ -4,16 +4,16 @@ import (
 	"errors"
 	"testing"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
 func TestHiddenTexts(t *testing.T) {
 	h := &Host{keys: newKeyPatterns([]string{"book", "a.b"})}
-	hash := func(typ, name string) string { return core.Key{Type: typ, Name: name}.Hashed() }
-	alice := core.Key{Type: "book", Name: "Alice B."}
+	hash := func(typ, name string) string { return protocol.Key{Type: typ, Name: name}.Hashed() }
+	alice := protocol.Key{Type: "book", Name: "Alice B."}
 	for _, c := range []struct {
-		key        core.Key
+		key        protocol.Key
 		text, want string
 	}{
 		{alice, "no account of Alice B.", "no account of " + hash("book", "Alice B.")[len("book/"):]},
@@ -26,9 +26,9 @@ func TestHiddenTexts(t *testing.T) {
 			"ask cycle: " + hash("book", "a") + " asks " + hash("book", "b") +
 				", which waits ([" + hash("book", "b") + " " + hash("a.b", "c") + "])"},
 		{alice, "open /notebook/x: handbook/x, a-b/x", "open /notebook/x: handbook/x, a-b/x"},
-		{core.Key{Type: "book", Name: "1"}, "index out of range [1] with length 1", "index out of range [1] with length 1"},
-		{core.Key{Type: "book", Name: "1"}, "book/1 has ended", hash("book", "1") + " has ended"},
-		{core.Key{Type: "book", Name: "#0123456789abcdeX"}, "book/#0123456789abcdeX has ended",
+		{protocol.Key{Type: "book", Name: "1"}, "index out of range [1] with length 1", "index out of range [1] with length 1"},
+		{protocol.Key{Type: "book", Name: "1"}, "book/1 has ended", hash("book", "1") + " has ended"},
+		{protocol.Key{Type: "book", Name: "#0123456789abcdeX"}, "book/#0123456789abcdeX has ended",
 			hash("book", "#0123456789abcdeX") + " has ended"},
 	} {
 		i := &instance{h: h, key: c.key}

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 )
 
 // SetReminder sets a reminder that calls m on the running actor at the given time, and then
@@ -28,7 +29,7 @@ func (m *Method) SetReminder(ctx context.Context, name string, at time.Time, eve
 		return err
 	}
 	return t.setReminder(m, name,
-		messages.Reminder{Planned: kinds.WallOf(at), Every: every, Method: m.Name, Body: body})
+		messages.Reminder{Planned: due.WallOf(at), Every: every, Method: m.Name, Body: body})
 }
 
 // SetCron sets a reminder that calls m on the running actor whenever a cron expression matches.
@@ -40,10 +41,10 @@ func (m *Method) SetCron(ctx context.Context, name, expression, zone string, mes
 	}
 	next, err := NextTick(expression, zone, t.i.h.Now().Time())
 	if err != nil {
-		return core.Errorf(core.AppInvalid, "cron %q of %s: %v", name, t.i.key, err)
+		return protocol.Errorf(protocol.AppInvalid, "cron %q of %s: %v", name, t.i.key, err)
 	}
 	return t.setReminder(m, name,
-		messages.Reminder{Planned: kinds.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
+		messages.Reminder{Planned: due.WallOf(next), Cron: expression, Zone: zone, Method: m.Name, Body: body})
 }
 
 func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
@@ -54,8 +55,8 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 		return fmt.Errorf("reminder %q of %s would never run, because the handler has called Delete; "+
 			"use Send with Delay", name, t.i.key)
 	}
-	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []core.Change {
-		data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
+	return t.mutate(fmt.Sprintf("reminder %q", name), t.onSuccess(func() []protocol.Change {
+		data, _ := t.e.State.Data(due.ReminderPrefix + name)
 		old, _ := messages.ParseReminder(data)
 		isSameSchedule := r.Cron != "" && r.Cron == old.Cron && r.Zone == old.Zone
 		isSameCron := isSameSchedule && r.Method == old.Method &&
@@ -67,7 +68,7 @@ func (t *Turn) setReminder(m *Method, name string, r messages.Reminder) error {
 			return nil
 		}
 		t.changedReminders = append(t.changedReminders, name)
-		return []core.Change{r.Change(name)}
+		return []protocol.Change{r.Change(name)}
 	}))
 }
 
@@ -94,20 +95,20 @@ func StopReminder(ctx context.Context, name string) {
 	if t == nil {
 		return
 	}
-	page := kinds.ReminderPrefix + name
-	t.mutateOrReport(fmt.Sprintf("StopReminder %q", name), t.onSuccess(func() []core.Change {
+	page := due.ReminderPrefix + name
+	t.mutateOrReport(fmt.Sprintf("StopReminder %q", name), t.onSuccess(func() []protocol.Change {
 		if _, exists := t.e.State.Data(page); !exists && !slices.Contains(t.changedReminders, name) {
 			return nil
 		}
 		t.changedReminders = append(t.changedReminders, name)
-		return []core.Change{{Name: page, Delete: true}}
+		return []protocol.Change{{Name: page, Delete: true}}
 	}))
 }
 
 // PlannedTime returns the time for which the named reminder was planned, if the turn runs a
 // reminder. Otherwise it returns the current time.
 func (t *Turn) PlannedTime(name string) time.Time {
-	data, _ := t.e.State.Data(kinds.ReminderPrefix + name)
+	data, _ := t.e.State.Data(due.ReminderPrefix + name)
 	if r, ok := messages.ParseReminder(data); ok && hostMethodOf(t.e.Method).mayBeReminder {
 		return r.Planned.Time()
 	}
@@ -116,14 +117,14 @@ func (t *Turn) PlannedTime(name string) time.Time {
 
 // nextTime returns when a reminder fires next, or 0 if it does not repeat. It counts from the
 // planned time, so that reminders do not drift, and skips the times that were missed.
-func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
+func nextTime(r *messages.Reminder, now due.Wall) due.Wall {
 	now = max(now, r.Planned)
 	if r.Every > 0 {
 		return now.Add(r.Every - time.Duration(now-r.Planned)%r.Every)
 	}
 	if r.Cron != "" {
 		if next, err := NextTick(r.Cron, r.Zone, now.Time()); err == nil {
-			return kinds.WallOf(next)
+			return due.WallOf(next)
 		}
 	}
 	return 0
@@ -132,24 +133,24 @@ func nextTime(r *messages.Reminder, now kinds.Wall) kinds.Wall {
 // ExpireAt makes the key expire at the given time, if the handler succeeds. With the zero time,
 // the type's TTL applies again.
 func (t *Turn) ExpireAt(at time.Time) {
-	t.mutateOrReport("ExpireAt", t.onSuccess(func() []core.Change {
-		x := kinds.Expiry{At: kinds.WallOf(at), IsFixed: true}
+	t.mutateOrReport("ExpireAt", t.onSuccess(func() []protocol.Change {
+		x := due.Expiry{At: due.WallOf(at), IsFixed: true}
 		if at.IsZero() {
-			x = kinds.Expiry{}
+			x = due.Expiry{}
 			if t.i.d.TTL > 0 {
 				x.At = t.i.h.Now().Add(t.i.d.TTL)
 			}
 		}
 		t.changedExpiry = true
-		return []core.Change{x.Change()}
+		return []protocol.Change{x.Change()}
 	}))
 }
 
 // renewExpiry restarts the key's TTL after a write, unless a handler has chosen when the key
 // expires.
-func (i *instance) renewExpiry(t *Turn, e *core.Execute, x *core.Executed) {
+func (i *instance) renewExpiry(t *Turn, e *protocol.Execute, x *protocol.Executed) {
 	isWrite := x.AppCode == 0 && i.d.isWrite(e.Method) || kinds.ChangesState(x.Changes)
-	if isWrite && !t.changedExpiry && !kinds.ExpiryOf(e.State).IsFixed {
-		x.Changes = kinds.RenewExpiry(x.Changes, e.State, i.d.TTL, i.h.Now)
+	if isWrite && !t.changedExpiry && !due.ExpiryOf(e.State).IsFixed {
+		x.Changes = due.RenewExpiry(x.Changes, e.State, i.d.TTL, i.h.Now)
 	}
 }

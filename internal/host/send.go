@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -102,8 +102,8 @@ func (t *Turn) Post(m messages.Message) { t.mutateOrReport("Post", func() { t.ad
 
 // Withdraw makes the messages that earlier turns have sent with the given tags fail with cause, unless
 // they have run. See messages.Withdraw.
-func (t *Turn) Withdraw(tags map[string]bool, cause core.AppError) {
-	t.mutateOrReport("Withdraw", t.onSuccess(func() []core.Change {
+func (t *Turn) Withdraw(tags map[string]bool, cause protocol.AppError) {
+	t.mutateOrReport("Withdraw", t.onSuccess(func() []protocol.Change {
 		return messages.Withdraw(t.e.State, tags, cause)
 	}))
 }
@@ -186,7 +186,7 @@ func (t *Turn) addMessage(m messages.Message) {
 
 // takeMessages moves the durable messages that the handler has sent so far into the key's outbox,
 // and returns the page changes that store them.
-func (t *Turn) takeMessages() []core.Change {
+func (t *Turn) takeMessages() []protocol.Change {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o := t.outgoing
@@ -203,7 +203,7 @@ func (t *Turn) takeMessages() []core.Change {
 // Received returns the durable message that the turn runs, or nil.
 func (t *Turn) Received() *messages.Message {
 	// A call with an idempotency key travels as a message.
-	if t.received == nil || t.received.Origin.Type == core.CallType {
+	if t.received == nil || t.received.Origin.Type == protocol.CallType {
 		return nil
 	}
 	return t.received
@@ -213,12 +213,12 @@ func (t *Turn) Received() *messages.Message {
 func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {
 	d := t.i.h.types[typ]
 	if d == nil {
-		return nil, core.Errorf(core.AppInvalid, "member %s has no actor type %q of its own", t.Member(), typ)
+		return nil, protocol.Errorf(protocol.AppInvalid, "member %s has no actor type %q of its own", t.Member(), typ)
 	}
 	if m := d.Method(method); m != nil {
 		return m.FromJSON(text)
 	}
-	return nil, core.Errorf(core.AppInvalid, "%v", d.NoMethod(method))
+	return nil, protocol.Errorf(protocol.AppInvalid, "%v", d.NoMethod(method))
 }
 
 // ValidateMessage returns an error if c cannot be sent as a durable message.

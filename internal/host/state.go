@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // field describes a persisted field of an actor's state struct. It has one page, or several if it
@@ -206,7 +206,7 @@ type state struct {
 	ptr        reflect.Value // *S
 	last       reflect.Value // value of S when its changes were last taken; used for its comparable fields
 	containers []*Pages      // indexed like d.plan; nil for fields that are not containers
-	base       core.Pages
+	base       protocol.Pages
 	recent     changeSet       // changes returned by takeChanges that are not in base yet
 	exists     bool            // the key has been written and not deleted
 	noUnknown  map[string]bool // pages that this binary has written and that have no unknown fields
@@ -215,7 +215,7 @@ type state struct {
 // changeSet is a set of page changes by name. Most actors change only a few pages, so the first few
 // are stored in a slice, which uses less memory than a map.
 type changeSet struct {
-	few  []core.Change     // at most maxInlineChanges, one per page
+	few  []protocol.Change // at most maxInlineChanges, one per page
 	many map[string][]byte // the others; nil: removed
 }
 
@@ -232,9 +232,9 @@ func (t *changeSet) get(name string) (data []byte, changed bool) {
 	return data, changed
 }
 
-func (t *changeSet) add(changes []core.Change) {
+func (t *changeSet) add(changes []protocol.Change) {
 	for _, ch := range changes {
-		i := slices.IndexFunc(t.few, func(old core.Change) bool { return old.Name == ch.Name })
+		i := slices.IndexFunc(t.few, func(old protocol.Change) bool { return old.Name == ch.Name })
 		switch {
 		case i >= 0:
 			t.few[i] = ch
@@ -271,14 +271,14 @@ func (t *changeSet) clear() {
 }
 
 // load decodes an actor's state from its pages. Pages of unknown fields stay as they are.
-func (d *Type) load(base core.Pages) (*state, error) {
+func (d *Type) load(base protocol.Pages) (*state, error) {
 	return d.loadInto(reflect.New(d.State), base, nil)
 }
 
 // loadInto decodes an actor's state from its pages into the struct that ptr points to. If the list
 // obsolete is nil, a page that cannot be decoded is an error. A migration passes a list: such a page
 // is then removed, its name is added to the list, and its field stays zero.
-func (d *Type) loadInto(ptr reflect.Value, base core.Pages, obsolete *[]string) (*state, error) {
+func (d *Type) loadInto(ptr reflect.Value, base protocol.Pages, obsolete *[]string) (*state, error) {
 	s := &state{d: d, ptr: ptr, base: base, containers: make([]*Pages, len(d.plan))}
 	s.last = reflect.New(s.ptr.Elem().Type()).Elem()
 	isMigrating := obsolete != nil
@@ -287,7 +287,7 @@ func (d *Type) loadInto(ptr reflect.Value, base core.Pages, obsolete *[]string) 
 			continue
 		}
 		if !isMigrating { // no field would read that page, so its data would seem lost
-			return nil, core.Errorf(core.AppFailed, "type %s: %s was stored as one page, "+
+			return nil, protocol.Errorf(protocol.AppFailed, "type %s: %s was stored as one page, "+
 				"and now has a page for each of its fields, because it has gained a container; "+
 				"raise Options.SchemaVersion and convert it with Options.Migrate", d.Name, name)
 		}
@@ -306,7 +306,7 @@ func (d *Type) loadInto(ptr reflect.Value, base core.Pages, obsolete *[]string) 
 			}
 			// The field has changed its type. Migrate can get the old value with Migration.Read.
 			s.ptr.Elem().FieldByIndex(f.index).SetZero()
-			s.recent.add([]core.Change{{Name: f.name, Delete: true}})
+			s.recent.add([]protocol.Change{{Name: f.name, Delete: true}})
 			*obsolete = append(*obsolete, f.name)
 		}
 	}
@@ -337,7 +337,7 @@ func (s *state) decodeField(f field) error {
 		return nil
 	}
 	if err := s.d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
-		return core.Errorf(core.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v",
+		return protocol.Errorf(protocol.AppFailed, "type %s: cannot decode page %q of %d bytes as %s: %v",
 			s.d.Name, f.name, len(b), v.Type(), err)
 	}
 	return nil
@@ -345,7 +345,7 @@ func (s *state) decodeField(f field) error {
 
 // rebase replaces the pages behind the in-memory state with the engine's current ones, without
 // decoding them again. They must include all changes that state.takeChanges has returned.
-func (s *state) rebase(base core.Pages) {
+func (s *state) rebase(base protocol.Pages) {
 	s.base = base
 	s.recent.clear()
 }
@@ -387,7 +387,7 @@ func (s *state) names(prefix string) []string {
 // takeChanges returns the page changes that store what was modified in the state since its last call. It
 // appends them to out, which must be empty. A field with its zero value has no page. If it
 // fails, all changes remain pending.
-func (s *state) takeChanges(out []core.Change) ([]core.Change, error) {
+func (s *state) takeChanges(out []protocol.Change) ([]protocol.Change, error) {
 	s.rewriteReplaced() // first, because it may panic
 	for _, f := range s.d.plan {
 		v := s.ptr.Elem().FieldByIndex(f.index)
@@ -417,7 +417,7 @@ func (s *state) takeChanges(out []core.Change) ([]core.Change, error) {
 
 // takeField returns the change that stores the value v of the field f, and reports whether that
 // differs from what is stored.
-func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed bool, err error) {
+func (s *state) takeField(f field, v reflect.Value) (ch protocol.Change, changed bool, err error) {
 	old, wasStored := s.page(f.name)
 	// During a rolling upgrade, the page may have struct fields that only a newer program knows.
 	// They must survive, even if all known fields are zero. A nil pointer, map or slice drops them.
@@ -425,11 +425,11 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 	zeroHasFields := v.Kind() == reflect.Struct || v.Kind() == reflect.Array
 	needsMerge := mayHaveUnknown && zeroHasFields
 	if v.IsZero() && !needsMerge { // a zero value has no page
-		return core.Change{Name: f.name, Delete: true}, wasStored, nil
+		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
 	b, err := s.d.Codec.Marshal(v.Addr().Interface())
 	if err != nil {
-		return ch, false, core.Errorf(core.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
+		return ch, false, protocol.Errorf(protocol.AppFailed, "type %s: cannot encode field %s: %v", s.d.Name, f.name, err)
 	}
 	if b == nil { // nil would mean that the page is removed
 		b = []byte{}
@@ -445,9 +445,9 @@ func (s *state) takeField(f field, v reflect.Value) (ch core.Change, changed boo
 		b = merged
 	}
 	if v.IsZero() && !hasUnknown {
-		return core.Change{Name: f.name, Delete: true}, wasStored, nil
+		return protocol.Change{Name: f.name, Delete: true}, wasStored, nil
 	}
-	return core.Change{Name: f.name, Data: b}, !wasStored || !bytes.Equal(old, b), nil
+	return protocol.Change{Name: f.name, Data: b}, !wasStored || !bytes.Equal(old, b), nil
 }
 
 // isReplaced reports whether a handler has assigned another container to field i.
@@ -476,7 +476,7 @@ func (s *state) rewriteReplaced() {
 
 // takeContainer appends the pending page changes of the Map, List or Blob in field i to out, and
 // clears them.
-func (s *state) takeContainer(out []core.Change, i int) []core.Change {
+func (s *state) takeContainer(out []protocol.Change, i int) []protocol.Change {
 	p := s.containers[i]
 	for _, n := range slices.Sorted(maps.Keys(p.dirty)) {
 		data := p.dirty[n]
@@ -486,7 +486,7 @@ func (s *state) takeContainer(out []core.Change, i int) []core.Change {
 		if staysAbsent || staysEqual {
 			continue
 		}
-		out = append(out, core.Change{Name: n, Data: data, Delete: data == nil})
+		out = append(out, protocol.Change{Name: n, Data: data, Delete: data == nil})
 	}
 	p.dirty = emptied(p.dirty)
 	return out

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 )
 
@@ -180,13 +180,13 @@ type machine struct {
 	st        *host.State
 	now       *model
 	committed *model // as of the last take
-	pages     map[string]core.Page
-	ahead     []core.Change // committed, but not in pages yet
+	pages     map[string]protocol.Page
+	ahead     []protocol.Change // committed, but not in pages yet
 }
 
 func (x *machine) s() *sample { return x.st.Value().(*sample) }
 
-func (x *machine) load(t *rapid.T, pages map[string]core.Page) *host.State {
+func (x *machine) load(t *rapid.T, pages map[string]protocol.Page) *host.State {
 	st, err := x.d.Load(pagesOf(pages))
 	if err != nil {
 		t.Fatal(err)
@@ -195,23 +195,23 @@ func (x *machine) load(t *rapid.T, pages map[string]core.Page) *host.State {
 }
 
 // pagesOf returns the pages of a map, whose keys are their names.
-func pagesOf(m map[string]core.Page) core.Pages {
-	var ps []core.Page
+func pagesOf(m map[string]protocol.Page) protocol.Pages {
+	var ps []protocol.Page
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		p := m[name]
 		p.Name = name
 		ps = append(ps, p)
 	}
-	return core.NewPages(ps)
+	return protocol.NewPages(ps)
 }
 
-func applied(pages map[string]core.Page, changes []core.Change) map[string]core.Page {
+func applied(pages map[string]protocol.Page, changes []protocol.Change) map[string]protocol.Page {
 	out := maps.Clone(pages)
 	for _, c := range changes {
 		if c.Delete {
 			delete(out, c.Name)
 		} else {
-			out[c.Name] = core.Page{Name: c.Name, Data: bytes.Clone(c.Data)} // a copy, as if the change had been sent
+			out[c.Name] = protocol.Page{Name: c.Name, Data: bytes.Clone(c.Data)} // a copy, as if the change had been sent
 		}
 	}
 	return out
@@ -225,7 +225,7 @@ func (x *machine) commit(t *rapid.T) {
 		t.Fatal(err)
 	}
 	// An empty raw is decoded as nil, so its page may be written again without a change.
-	if x.now.commit == 0 && slices.ContainsFunc(changes, func(c core.Change) bool { return c.Name != "R" }) {
+	if x.now.commit == 0 && slices.ContainsFunc(changes, func(c protocol.Change) bool { return c.Name != "R" }) {
 		t.Fatalf("nothing was done, and %d pages changed: %v", len(changes), changes)
 	}
 	x.now.commit = 0
@@ -473,7 +473,7 @@ func TestStateIsItsPages(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				empty := &model{M: map[string]inner{}, M2: map[string]inner{}, Num: map[int32]string{}}
 				x := &machine{d: host.TypeOf(typ), now: empty, committed: empty.clone(),
-					pages: map[string]core.Page{"unknown": {Name: "unknown", Data: []byte("x")}}}
+					pages: map[string]protocol.Page{"unknown": {Name: "unknown", Data: []byte("x")}}}
 				x.st = x.load(t, x.pages)
 				t.Repeat(map[string]func(*rapid.T){
 					"fields": x.fields, "maps": x.maps, "lists": x.lists, "blobs": x.blobs, "moved": x.moved,

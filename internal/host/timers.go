@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 )
@@ -34,7 +34,7 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 // has succeeded and its write is known to be acceptable. Timers are not persisted, so a change to
 // one could not be rolled back if the write were then rejected.
 func (t *Turn) onAcceptedWrite(f func()) func() {
-	return t.onSuccess(func() []core.Change {
+	return t.onSuccess(func() []protocol.Change {
 		t.timers = append(t.timers, f)
 		return nil
 	})
@@ -42,8 +42,8 @@ func (t *Turn) onAcceptedWrite(f func()) func() {
 
 // applyTimerChanges applies the timer changes that a handler requested, unless the engine is going to reject the
 // message's changes.
-func applyTimerChanges(t *Turn, e *core.Execute, changes []core.Change) {
-	if len(t.timers) > 0 && e.Check(changes).Code == core.CodeOK {
+func applyTimerChanges(t *Turn, e *protocol.Execute, changes []protocol.Change) {
+	if len(t.timers) > 0 && e.Check(changes).Code == protocol.CodeOK {
 		for _, change := range t.timers {
 			change()
 		}
@@ -85,7 +85,7 @@ func (i *instance) runTimerHandler(ctx context.Context, body []byte) ([]byte, er
 	name := r.Text()
 	m := i.d.methods[name]
 	if m == nil {
-		return nil, core.Errorf(core.AppNoMethod, "a timer of %s needs method %q, which type %s does not have",
+		return nil, protocol.Errorf(protocol.AppNoMethod, "a timer of %s needs method %q, which type %s does not have",
 			i.key, name, i.d.Name)
 	}
 	_, err := m.Handle(ctx, i.st.ptr.Interface(), r.Rest())

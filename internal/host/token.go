@@ -3,8 +3,8 @@ package host
 import (
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 )
 
 // NextToken issues a fencing token: a number above all earlier ones of this key. It is stored if
@@ -14,7 +14,7 @@ func (t *Turn) NextToken() (token uint64) {
 		// The clock keeps tokens rising after a Delete, which removes the stored one.
 		token = max(t.lastToken()+1, uint64(max(time.Now().UnixMicro(), 0)))
 		t.token = token
-		t.deferred = append(t.deferred, func() []core.Change { return []core.Change{kinds.TokenChange(token)} })
+		t.deferred = append(t.deferred, func() []protocol.Change { return []protocol.Change{kinds.TokenChange(token)} })
 	})
 	return token
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"chainmail/actor"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/host"
 	"chainmail/internal/testenv"
 )
@@ -72,7 +72,7 @@ func full(street string) newAddress {
 
 // program simulates one version of a program. It loads the state from the pages, calls f to change
 // it, and returns the pages with the changes.
-func program[S any](t *testing.T, c actor.Codec, pages map[string]core.Page, f func(*S)) map[string]core.Page {
+func program[S any](t *testing.T, c actor.Codec, pages map[string]protocol.Page, f func(*S)) map[string]protocol.Page {
 	t.Helper()
 	typ := actor.NewType("typ", actor.Options[S]{Codec: c})
 	if err := actor.Check(typ); err != nil {
@@ -92,7 +92,7 @@ func program[S any](t *testing.T, c actor.Codec, pages map[string]core.Page, f f
 		if ch.Delete {
 			delete(out, ch.Name)
 		} else {
-			out[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data}
+			out[ch.Name] = protocol.Page{Name: ch.Name, Data: ch.Data}
 		}
 	}
 	st.On(pagesOf(out))
@@ -108,7 +108,7 @@ func TestOlderProgramKeepsWhatItDoesNotKnow(t *testing.T) {
 	for name, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON, "binary": actor.Binary,
 		"protobuf": actor.Protobuf} {
 		t.Run(name, func(t *testing.T) {
-			pages := program(t, c, map[string]core.Page{}, func(s *oldState) { s.Gone = 42 })
+			pages := program(t, c, map[string]protocol.Page{}, func(s *oldState) { s.Gone = 42 })
 			pages = program(t, c, pages, func(s *newState) {
 				if s.Name != "" || s.Phone != "" || s.At.Zip != "" || s.More.Len() != 0 || s.Data.Size() != 0 {
 					t.Errorf("new fields are not zero: %+v", s)
@@ -254,7 +254,7 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 		List   map[int][]V
 	}
 	maps := func(t *testing.T, c actor.Codec) {
-		pages := program(t, c, map[string]core.Page{}, func(s *anyKeys[newItem]) {
+		pages := program(t, c, map[string]protocol.Page{}, func(s *anyKeys[newItem]) {
 			of := func(n int) newItem { return newItem{n, n, fmt.Sprint("note ", n)} }
 			s.Small = map[uint8]newItem{1: of(1), 200: of(2), 3: of(3)}
 			s.Signed = map[int64]newItem{-1: of(4), 1 << 40: of(5)}
@@ -294,7 +294,7 @@ func TestUnknownInMapsOfAnyKeys(t *testing.T) {
 	}
 	t.Run("json", func(t *testing.T) { // JSON keys are always strings
 		type state[V any] struct{ Signed map[int64]V }
-		pages := program(t, actor.JSON, map[string]core.Page{}, func(s *state[newItem]) {
+		pages := program(t, actor.JSON, map[string]protocol.Page{}, func(s *state[newItem]) {
 			s.Signed = map[int64]newItem{-1: {1, 1, "x"}, 10: {2, 2, "y"}}
 		})
 		pages = program(t, actor.JSON, pages, func(s *state[oldItem]) { s.Signed[-1] = oldItem{1, -1} })
@@ -355,7 +355,7 @@ func TestUnknownInSlicesIsNotMixed(t *testing.T) {
 	} {
 		for codec, c := range map[string]actor.Codec{"cbor": actor.CBOR, "json": actor.JSON} {
 			t.Run(codec+"/"+name, func(t *testing.T) {
-				pages := program(t, c, map[string]core.Page{}, func(s *state[newItem]) {
+				pages := program(t, c, map[string]protocol.Page{}, func(s *state[newItem]) {
 					s.In.Items = x.was
 					for _, v := range x.was {
 						s.In.Ptrs = append(s.In.Ptrs, &v)
@@ -405,7 +405,7 @@ func TestProtobufKeepsUnknownFields(t *testing.T) {
 		M actor.Map[string, *wrapperspb.StringValue]
 	}
 	whole := &descriptorpb.FieldDescriptorProto{Name: proto.String("name"), Number: proto.Int32(7), JsonName: proto.String("json")}
-	pages := program(t, actor.Protobuf, map[string]core.Page{}, func(s *newer) {
+	pages := program(t, actor.Protobuf, map[string]protocol.Page{}, func(s *newer) {
 		s.F = whole
 		s.M.Set("x", whole)
 	})
@@ -432,7 +432,7 @@ func TestOneEntryOfMany(t *testing.T) {
 	const many = 100_000
 	type big struct{ Entries actor.Map[string, inner] }
 	typ := actor.NewType("big", actor.Options[big]{})
-	pages := map[string]core.Page{}
+	pages := map[string]protocol.Page{}
 	key := func(i int) string { return fmt.Sprintf("k%07d", i) }
 	st, err := host.TypeOf(typ).Load(pagesOf(pages))
 	if err != nil {
@@ -453,7 +453,7 @@ func TestOneEntryOfMany(t *testing.T) {
 			if ch.Delete {
 				delete(pages, ch.Name)
 			} else {
-				pages[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data}
+				pages[ch.Name] = protocol.Page{Name: ch.Name, Data: ch.Data}
 			}
 		}
 		st.On(pagesOf(pages))
@@ -490,7 +490,7 @@ func BenchmarkOneEntryOfMany(b *testing.B) {
 	for _, many := range []int{10, 100_000} {
 		b.Run(fmt.Sprint(many), func(b *testing.B) {
 			typ := actor.NewType("big", actor.Options[big]{})
-			pages := map[string]core.Page{}
+			pages := map[string]protocol.Page{}
 			st, _ := host.TypeOf(typ).Load(pagesOf(pages))
 			s := st.Value().(*big)
 			for i := range many {
@@ -508,7 +508,7 @@ func BenchmarkOneEntryOfMany(b *testing.B) {
 				}
 				changes, _ := st.Take()
 				for _, ch := range changes {
-					pages[ch.Name] = core.Page{Name: ch.Name, Data: ch.Data}
+					pages[ch.Name] = protocol.Page{Name: ch.Name, Data: ch.Data}
 					if ch.Delete {
 						delete(pages, ch.Name)
 					}
@@ -522,7 +522,7 @@ func BenchmarkOneEntryOfMany(b *testing.B) {
 // A nil element does not cost the other elements of its slice their unknown fields.
 func TestUnknownBesideNilElement(t *testing.T) {
 	type state[V any] struct{ Items []*V }
-	pages := program(t, actor.CBOR, map[string]core.Page{}, func(s *state[newItem]) { s.Items = []*newItem{{1, 1, "a"}, nil} })
+	pages := program(t, actor.CBOR, map[string]protocol.Page{}, func(s *state[newItem]) { s.Items = []*newItem{{1, 1, "a"}, nil} })
 	pages = program(t, actor.CBOR, pages, func(*state[oldItem]) {})
 	program(t, actor.CBOR, pages, func(s *state[newItem]) {
 		if len(s.Items) != 2 || s.Items[0].Note != "a" || s.Items[1] != nil {
@@ -535,7 +535,7 @@ func TestUnknownBesideNilElement(t *testing.T) {
 func TestUnknownInZeroArray(t *testing.T) {
 	type older struct{ A [1]struct{ X float64 } }
 	type newer struct{ A [1]struct{ X, Y float64 } }
-	pages := program(t, actor.CBOR, map[string]core.Page{}, func(s *newer) { s.A[0].Y = 1 })
+	pages := program(t, actor.CBOR, map[string]protocol.Page{}, func(s *newer) { s.A[0].Y = 1 })
 	pages = program(t, actor.CBOR, pages, func(*older) {})
 	program(t, actor.CBOR, pages, func(s *newer) {
 		if s.A[0].Y != 1 {
@@ -550,7 +550,8 @@ func TestUnknownAfterFailedTake(t *testing.T) {
 		Items map[string]V
 		Any   any
 	}
-	pages := program(t, actor.CBOR, map[string]core.Page{}, func(s *state[newItem]) { s.Items = map[string]newItem{"a": {1, 1, "note"}} })
+	pages := program(t, actor.CBOR, map[string]protocol.Page{},
+		func(s *state[newItem]) { s.Items = map[string]newItem{"a": {1, 1, "note"}} })
 	st, err := host.TypeOf(actor.NewType("typ", actor.Options[state[oldItem]]{})).Load(pagesOf(pages))
 	if err != nil {
 		t.Fatal(err)
@@ -580,7 +581,7 @@ type onePage[P any] struct {
 func keepsNote[Old, New any](t *testing.T, name string, at func(*New) *newItem) {
 	t.Helper()
 	for _, c := range []actor.Codec{actor.CBOR, actor.JSON} {
-		pages := program(t, c, map[string]core.Page{}, func(s *onePage[New]) { *at(&s.V.Part) = newItem{1, 1, "note"} })
+		pages := program(t, c, map[string]protocol.Page{}, func(s *onePage[New]) { *at(&s.V.Part) = newItem{1, 1, "note"} })
 		pages = program(t, c, pages, func(s *onePage[Old]) { s.V.Writes++ })
 		program(t, c, pages, func(s *onePage[New]) {
 			if at(&s.V.Part).Note != "note" {

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -18,9 +18,9 @@ import (
 // code that runs outside a message. Turn implements actor.Turn and calls.Handler.
 type Turn struct {
 	i            *instance
-	e            *core.Execute     // valid until the turn has ended; nil outside a message
+	e            *protocol.Execute // valid until the turn has ended; nil outside a message
 	received     *messages.Message // the durable message that it runs, or nil
-	path         []core.Key        // the call chain: keys that are waiting for this turn's answer
+	path         []protocol.Key    // the call chain: keys that are waiting for this turn's answer
 	isBackground bool              // it belongs to Run or to OnDeactivate, not to a message
 	freeBytes    int               // see FreeBytes
 
@@ -29,12 +29,12 @@ type Turn struct {
 	ended       bool       // the handler has returned, so it is too late for changes
 	misuse      error      // error if a query asked for a change anyway
 	stop        bool
-	reason      string                 // why the activation stops
-	deleted     bool                   // Delete was called
-	token       uint64                 // the last result of NextToken
-	sideEffects bool                   // the handler may have changed another actor
-	deferred    []func() []core.Change // deferred actions, run only if the handler succeeds
-	outgoing    *outgoing              // nil: no message was sent
+	reason      string                     // why the activation stops
+	deleted     bool                       // Delete was called
+	token       uint64                     // the last result of NextToken
+	sideEffects bool                       // the handler may have changed another actor
+	deferred    []func() []protocol.Change // deferred actions, run only if the handler succeeds
+	outgoing    *outgoing                  // nil: no message was sent
 
 	// Only the goroutine that runs the message uses these.
 	called           bool     // the handler was called
@@ -113,7 +113,7 @@ func (t *Turn) KnowsMethod(typ, method string) bool {
 
 // Intercept calls f, wrapped in the Incoming interceptors, as if it were the handler of a method.
 func (t *Turn) Intercept(ctx context.Context, method string, f func(context.Context) error) error {
-	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &core.Request{Key: t.i.key, Method: method}, f)
+	return calls.Intercept(ctx, t.i.h.cfg.Incoming, &protocol.Request{Key: t.i.key, Method: method}, f)
 }
 
 // FreeBytes returns by how many bytes the actor's state may grow, measured when the message began.
@@ -126,11 +126,11 @@ func (t *Turn) StateLimit() int { return t.i.h.cfg.Caller.MaxState() }
 // actor's own type. The workflow expects to recognize it, and could not.
 func (t *Turn) IsListedOnlyBy(workflow string, err error) bool {
 	d := t.i.h.types[workflow]
-	if d == nil || !d.IsWorkflow() || t.i.d.CodeOf(err) != core.AppFailed || rpc.ClassOf(err) != "" {
+	if d == nil || !d.IsWorkflow() || t.i.d.CodeOf(err) != protocol.AppFailed || rpc.ClassOf(err) != "" {
 		return false
 	}
 	code := d.CodeOf(err)
-	return code >= core.AppListed && code < core.AppListed+MinReservedCode
+	return code >= protocol.AppListed && code < protocol.AppListed+MinReservedCode
 }
 
 // Delete removes the key, with its state, timers and reminders, if the handler succeeds.
@@ -187,7 +187,7 @@ func (t *Turn) mutateOrReport(what string, f func()) {
 
 // onSuccess returns a function that queues f to run once the handler has succeeded. The page
 // changes that f returns join the handler's write. Pass the result to Turn.mutate.
-func (t *Turn) onSuccess(f func() []core.Change) func() {
+func (t *Turn) onSuccess(f func() []protocol.Change) func() {
 	return func() { t.deferred = append(t.deferred, f) }
 }
 
@@ -211,14 +211,14 @@ func (t *Turn) endQuery() error {
 	defer t.mu.Unlock()
 	t.isQuery = false
 	if t.misuse != nil {
-		return &core.AppError{Code: core.AppFailed, Text: t.misuse.Error()}
+		return &protocol.AppError{Code: protocol.AppFailed, Text: t.misuse.Error()}
 	}
 	return nil
 }
 
 // applyDeferred ends the turn and carries out the Delete or the deferred actions that the handler
 // requested. It returns the resulting page changes.
-func (i *instance) applyDeferred(t *Turn) []core.Change {
+func (i *instance) applyDeferred(t *Turn) []protocol.Change {
 	t.end()
 	if t.deleted {
 		// Timers and reminders go with the key, including those that this handler has set. Its
@@ -226,14 +226,14 @@ func (i *instance) applyDeferred(t *Turn) []core.Change {
 		i.st = nil
 		i.activated = false
 		t.timers = []func(){func() { cancelTimers(i.timers) }}
-		return append([]core.Change{{Delete: true}}, t.takeMessages()...)
+		return append([]protocol.Change{{Delete: true}}, t.takeMessages()...)
 	}
 	return t.runDeferred()
 }
 
 // runDeferred runs the actions that were deferred until the handler's success, such as setting
 // reminders. It returns their page changes and those of the durable messages sent.
-func (t *Turn) runDeferred() (out []core.Change) {
+func (t *Turn) runDeferred() (out []protocol.Change) {
 	t.mu.Lock()
 	deferred := t.deferred
 	t.deferred = nil
@@ -264,7 +264,7 @@ const maxPath = 32
 // CallChain returns the keys that would wait if this handler called the given key: its callers and
 // then its own key, or none outside a message. It fails if the target is among them, which would
 // deadlock, or if there are too many. It also fails in Inline handlers, which must not block.
-func (t *Turn) CallChain(to core.Key) ([]core.Key, error) {
+func (t *Turn) CallChain(to protocol.Key) ([]protocol.Key, error) {
 	if t.isBackground {
 		return nil, nil
 	}
@@ -324,7 +324,7 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 func (h *Host) runJob(ctx context.Context, i *instance, body []byte, state any) error {
 	j := h.beginJob(i, body)
 	if j == nil {
-		return core.Errorf(core.AppGone, "the activation of %s has ended", i.key)
+		return protocol.Errorf(protocol.AppGone, "the activation of %s has ended", i.key)
 	}
 	defer close(j.ended) // even if f panics
 	j.err = j.f(ctx, state)
@@ -421,7 +421,7 @@ func (i *instance) sendInternal(method string, body []byte) {
 
 // toSelf returns a call of an internal method of the actor itself.
 func (i *instance) toSelf(method string, body []byte) calls.Call {
-	q := core.Request{Key: i.key, Method: method, Body: body}
+	q := protocol.Request{Key: i.key, Method: method, Body: body}
 	return calls.Call{Request: q, Shown: hostMethodOf(method).displayName}
 }
 

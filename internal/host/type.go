@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -43,7 +43,7 @@ type Type struct {
 	// Package topic sets these fields.
 	Topic   any   // its own definition, for the HTTP API
 	Feed    *Feed // nil unless the topic is a change feed
-	IsLarge bool  // see core.TypeConfig.Large
+	IsLarge bool  // see protocol.TypeConfig.Large
 
 	codes     []uint16 // keys of Errors, sorted
 	plan      []field
@@ -110,8 +110,8 @@ func (d *Type) checkErrors() {
 		switch {
 		case e == nil:
 			d.Fail("error %d is nil", code)
-		case code > CodeUnlisted-1-core.AppListed:
-			d.Fail("error %d (%v): codes are at most %d", code, e, CodeUnlisted-1-core.AppListed)
+		case code > CodeUnlisted-1-protocol.AppListed:
+			d.Fail("error %d (%v): codes are at most %d", code, e, CodeUnlisted-1-protocol.AppListed)
 		}
 		for _, o := range d.codes[:i] {
 			if e != nil && reflect.TypeOf(e).Comparable() && d.Errors[o] == e {
@@ -207,13 +207,13 @@ func Describe(types []*Type) []membership.Type {
 }
 
 // CoreTypes returns the engine's settings for the built-in types and the given ones.
-func CoreTypes(types []*Type) map[string]core.TypeConfig {
-	out := map[string]core.TypeConfig{
+func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
+	out := map[string]protocol.TypeConfig{
 		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle},
-		core.CallType: {Idle: internalIdle}, core.PreImageType: {Idle: internalIdle},
+		protocol.CallType: {Idle: internalIdle}, protocol.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = core.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox}
+		out[d.Name] = protocol.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox}
 	}
 	return out
 }
@@ -230,7 +230,7 @@ func (d *Type) Encode(v any) ([]byte, error) {
 // Decode decodes a message or an answer into the value that v points to.
 func (d *Type) Decode(body []byte, v any) error {
 	if err := d.Codec.Unmarshal(body, v); err != nil {
-		return core.Errorf(core.AppBadBody, "type %s: cannot decode %d bytes as %s: %v",
+		return protocol.Errorf(protocol.AppBadBody, "type %s: cannot decode %d bytes as %s: %v",
 			d.Name, len(body), reflect.TypeOf(v).Elem(), err)
 	}
 	return nil
@@ -238,15 +238,15 @@ func (d *Type) Decode(body []byte, v any) error {
 
 // CodeOf returns the numeric code that represents a handler's error on the wire.
 func (d *Type) CodeOf(err error) uint16 {
-	if own, ok := errors.AsType[*core.AppError](err); ok {
+	if own, ok := errors.AsType[*protocol.AppError](err); ok {
 		return own.Code
 	}
 	for _, code := range d.codes {
 		if errors.Is(err, d.Errors[code]) {
-			return core.AppListed + code
+			return protocol.AppListed + code
 		}
 	}
-	return core.AppFailed
+	return protocol.AppFailed
 }
 
 // withListed wraps the error of a call so that errors.Is matches the application's error that the
@@ -261,10 +261,10 @@ func (d *Type) withListed(err error) error {
 // Listed returns the application's error in d.Errors that an error code from the wire stands for,
 // or nil if there is none. It is the inverse of CodeOf.
 func (d *Type) Listed(code uint16) error {
-	if code < core.AppListed {
+	if code < protocol.AppListed {
 		return nil
 	}
-	return d.Errors[code-core.AppListed]
+	return d.Errors[code-protocol.AppListed]
 }
 
 // withCause wraps an error so that errors.Is also matches a second error, which is not part of its

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
@@ -54,7 +54,7 @@ func newClaimType(of *Type) *Type {
 	d.Init()
 	verify := d.DefineInternal(verifyMethod, func(ctx context.Context, state any, _ []byte) error {
 		t := Current(ctx)
-		holds, err := t.i.askHolder(ctx, core.Key{Type: of.Name, Name: state.(*claim).Holder}, t.Key())
+		holds, err := t.i.askHolder(ctx, protocol.Key{Type: of.Name, Name: state.(*claim).Holder}, t.Key())
 		if err == nil && !holds {
 			t.Delete()
 		}
@@ -99,11 +99,11 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		i.h.withEndpoint(t.e, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
 	}
 	if !isSaved {
-		return nil, core.Errorf(core.AppRetry, "%s is being saved for a snapshot", i.key)
+		return nil, protocol.Errorf(protocol.AppRetry, "%s is being saved for a snapshot", i.key)
 	}
-	key := core.Key{Type: i.d.claims.Name, Name: claimName(index.Name, value)}
+	key := protocol.Key{Type: i.d.claims.Name, Name: claimName(index.Name, value)}
 	for want := (claim{Holder: i.key.Name}); ; {
-		q := core.Request{Key: key, Method: claimMethod, Body: want.encode()}
+		q := protocol.Request{Key: key, Method: claimMethod, Body: want.encode()}
 		b, err := i.askInternal(ctx, calls.Call{Request: q, Idempotent: true})
 		if err != nil {
 			return nil, err
@@ -112,7 +112,7 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 		if have.Holder == want.Holder {
 			return []byte(have.Token), nil
 		}
-		switch holds, err := i.askHolder(ctx, core.Key{Type: i.key.Type, Name: have.Holder}, key.Name); {
+		switch holds, err := i.askHolder(ctx, protocol.Key{Type: i.key.Type, Name: have.Holder}, key.Name); {
 		case err != nil:
 			return nil, err
 		case holds:
@@ -124,46 +124,47 @@ func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byt
 
 // duplicateError names neither the value nor its holder, because the caller may not be allowed to
 // know them.
-func duplicateError(k core.Key, index *Index) error {
-	return core.Errorf(core.AppDuplicate, "%s cannot have this value of the unique index %s, "+
+func duplicateError(k protocol.Key, index *Index) error {
+	return protocol.Errorf(protocol.AppDuplicate, "%s cannot have this value of the unique index %s, "+
 		"because another key has it", k, index.Name)
 }
 
 // askHolder asks the key that a claim names whether it still has the claimed value of a unique
 // index. name is the name of the claim.
-func (i *instance) askHolder(ctx context.Context, holder core.Key, name string) (bool, error) {
+func (i *instance) askHolder(ctx context.Context, holder protocol.Key, name string) (bool, error) {
 	ctx, done := context.WithTimeout(ctx, minHoldsTimeout+rand.N(minHoldsTimeout))
 	defer done()
-	b, err := i.askInternal(ctx, calls.Call{Request: core.Request{Key: holder, Method: holdsMethod, Body: []byte(name)}, ReadOnly: true})
+	b, err := i.askInternal(ctx, calls.Call{Request: protocol.Request{Key: holder, Method: holdsMethod,
+		Body: []byte(name)}, ReadOnly: true})
 	return len(b) != 1 || b[0] == 1, err
 }
 
 // askInternal calls another key during a turn, to claim or check a value of a unique index. The
 // call does not count as a side effect of the handler, and is sent even while this member stops.
-// If it fails, the error is core.AppOverloaded or core.AppUnavailable.
+// If it fails, the error is protocol.AppOverloaded or protocol.AppUnavailable.
 func (i *instance) askInternal(ctx context.Context, c calls.Call) ([]byte, error) {
 	c.ForCommit = true
 	r, err := calls.Of(i.h.cfg.Node).Do(context.WithValue(ctx, calls.HandlerKey{}, &i.background), c)
 	if errors.Is(err, rpc.ErrOverloaded) {
-		return nil, core.Errorf(core.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
+		return nil, protocol.Errorf(protocol.AppOverloaded, "%s cannot claim a unique value, because a queue or a disk of %s is full; "+
 			"see cluster status", i.key, c.Key.Hashed())
 	}
 	if err != nil {
-		return nil, core.Errorf(core.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
+		return nil, protocol.Errorf(protocol.AppUnavailable, "%s cannot check a unique value, because %s does not answer; try again",
 			i.key, c.Key.Hashed())
 	}
 	if r.Version > Current(ctx).e.Version { // a snapshot may have begun
-		return nil, core.Errorf(core.AppRetry, "the owner of %s does not know version %d yet", i.key, r.Version)
+		return nil, protocol.Errorf(protocol.AppRetry, "the owner of %s does not know version %d yet", i.key, r.Version)
 	}
 	return r.Body, nil
 }
 
 // holds answers whether this key has a given value of a unique index, so that a stale claim can be
 // replaced or deleted. If the key is not indexed yet, its state decides.
-func (i *instance) holds(e *core.Execute) ([]byte, error) {
+func (i *instance) holds(e *protocol.Execute) ([]byte, error) {
 	name, value, _ := strings.Cut(string(e.Body), "/")
-	_, holds := e.State.Get(core.TermPrefix + core.Term(name, value))
-	if index := i.d.Index(name); !holds && index != nil && core.IndexSetOf(e.State).IsMissing(index.termsMark()) {
+	_, holds := e.State.Get(protocol.TermPrefix + protocol.Term(name, value))
+	if index := i.d.Index(name); !holds && index != nil && protocol.IndexSetOf(e.State).IsMissing(index.termsMark()) {
 		values, _ := i.valuesOf(index)
 		holds = slices.Contains(values, value)
 	}
@@ -175,16 +176,16 @@ func (i *instance) holds(e *core.Execute) ([]byte, error) {
 
 // releases returns the durable messages that release the claims on those values of unique indexes
 // that a write removes from its key.
-func (h *Host) releases(e *core.Execute, changes []core.Change) (all []messages.Message) {
-	if !e.State.HasPrefix(core.TermPrefix) || !slices.ContainsFunc(changes, func(ch core.Change) bool { return ch.Delete }) {
+func (h *Host) releases(e *protocol.Execute, changes []protocol.Change) (all []messages.Message) {
+	if !e.State.HasPrefix(protocol.TermPrefix) || !slices.ContainsFunc(changes, func(ch protocol.Change) bool { return ch.Delete }) {
 		return nil
 	}
-	d, after := h.types[e.Key.Type], kinds.PagesAfter(e.State.Under(core.TermPrefix, ""), changes)
-	for p := range e.State.Under(core.TermPrefix, "") {
-		index, value := core.ParseTerm(p.Name[len(core.TermPrefix):])
+	d, after := h.types[e.Key.Type], kinds.PagesAfter(e.State.Under(protocol.TermPrefix, ""), changes)
+	for p := range e.State.Under(protocol.TermPrefix, "") {
+		index, value := protocol.ParseTerm(p.Name[len(protocol.TermPrefix):])
 		isUnique := len(p.Data) > 0 || d != nil && d.Index(index) != nil && d.Index(index).IsUnique
 		if _, stays := after[p.Name]; !stays && isUnique && h.cfg.Caller.Known(e.Key.Type+claimSuffix) {
-			to := core.Key{Type: e.Key.Type + claimSuffix, Name: claimName(index, value)}
+			to := protocol.Key{Type: e.Key.Type + claimSuffix, Name: claimName(index, value)}
 			all = append(all, messages.Message{To: to, Method: releaseMethod, Body: p.Data})
 		}
 	}

@@ -3,9 +3,9 @@ package host
 import (
 	"context"
 
-	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -18,7 +18,7 @@ type Feed struct {
 
 // addChangeMessages adds to a write what tells others about it: durable messages for change feeds and for
 // releasing values of unique indexes.
-func (h *Host) addChangeMessages(e *core.Execute, x *core.Executed) {
+func (h *Host) addChangeMessages(e *protocol.Execute, x *protocol.Executed) {
 	if len(x.Changes) == 0 {
 		return
 	}
@@ -36,7 +36,7 @@ func (h *Host) addChangeMessages(e *core.Execute, x *core.Executed) {
 }
 
 // runWatch handles a message from a watcher, wrapped in the Incoming interceptors.
-func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed) {
+func (h *Host) runWatch(ctx context.Context, e *protocol.Execute) (x *protocol.Executed) {
 	err := h.intercept(ctx, &e.Request, func() error {
 		x = kinds.RunWatch(e)
 		return nil
@@ -50,19 +50,19 @@ func (h *Host) runWatch(ctx context.Context, e *core.Execute) (x *core.Executed)
 // Intercept applies the member's incoming interceptors to a request that no actor runs, such as a
 // listing of keys. f answers the request. The result describes the error, and is the zero value if
 // there is none.
-func (h *Host) Intercept(q *core.Request, f func() error) core.Result {
-	e := &core.Execute{Request: *q}
+func (h *Host) Intercept(q *protocol.Request, f func() error) protocol.Result {
+	e := &protocol.Execute{Request: *q}
 	if err := h.intercept(h.incomingContext(e), q, f); err != nil {
 		x := refused(e, err)
-		return core.Result{Code: core.CodeApp, AppCode: x.AppCode, Text: x.Text, Body: x.Body}
+		return protocol.Result{Code: protocol.CodeApp, AppCode: x.AppCode, Text: x.Text, Body: x.Body}
 	}
-	return core.Result{}
+	return protocol.Result{}
 }
 
-func (h *Host) intercept(ctx context.Context, q *core.Request, f func() error) (err error) {
+func (h *Host) intercept(ctx context.Context, q *protocol.Request, f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = core.Errorf(core.AppPanic, "%s of %s panicked: %v", calls.Called(q).Method, q.Key, p)
+			err = protocol.Errorf(protocol.AppPanic, "%s of %s panicked: %v", calls.Called(q).Method, q.Key, p)
 		}
 	}()
 	return calls.Intercept(ctx, h.cfg.Incoming, q, func(context.Context) error { return f() })

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -30,7 +30,8 @@ type clients struct {
 
 // newService returns the handler for the requests on a new client connection.
 func (c *clients) newService(client transport.Identity, certificate string) transport.Service {
-	return &clientConn{c: c, certificate: certificate, began: time.Now(), clock: newClockOffset(client.Start, core.Time(client.Clock), 0),
+	return &clientConn{c: c, certificate: certificate, began: time.Now(),
+		clock: newClockOffset(client.Start, protocol.Time(client.Clock), 0),
 		lists: make(chan struct{}, maxClientLists)}
 }
 
@@ -101,8 +102,8 @@ func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ,
 
 // delay returns how much longer a client's message was in transit than its fastest recent one.
 // sent is the send time on the client's clock.
-func (conn *clientConn) delay(sent core.Time) time.Duration {
-	return conn.clock.measure(sent, core.Time(time.Since(conn.began)))
+func (conn *clientConn) delay(sent protocol.Time) time.Duration {
+	return conn.clock.measure(sent, protocol.Time(time.Since(conn.began)))
 }
 
 // tellFraction limits the queued one-way messages (Tells) of one client connection to
@@ -113,7 +114,7 @@ const tellFraction = 4
 // reserveTell reserves queue capacity for a client's one-way message (Tell) of the given size, and
 // returns the function that releases it. It returns nil if the connection is over its limit. A
 // connection with no pending Tell may always send one.
-func (conn *clientConn) reserveTell(size int, l core.Limits) (release func()) {
+func (conn *clientConn) reserveTell(size int, l protocol.Limits) (release func()) {
 	release = func() { conn.tells.Add(-1); conn.tellBytes.Add(-int64(size)) }
 	n, bytes := conn.tells.Add(1), conn.tellBytes.Add(int64(size))
 	if n > 1 && (n > int64(l.Queued/tellFraction) || bytes > int64(l.QueuedBytes/tellFraction)) {
@@ -135,14 +136,14 @@ const answerOverhead = 96
 // request.
 func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(typ, method string) bool,
 	answer func([]byte, error)) (cancel func(), err error) {
-	head, a, err := wire.ParseOne[*core.Ask](payload)
+	head, a, err := wire.ParseOne[*protocol.Ask](payload)
 	if err != nil {
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
 	a.IsExternal = true // whatever the client claims
 	call := &calls.Call{Request: a.Request}
 	asked := call // what the client wants to run
-	if inner, ok := messages.UnwrapCall(&a.Request); ok && !core.IsInternal(inner.Method) {
+	if inner, ok := messages.UnwrapCall(&a.Request); ok && !protocol.IsInternal(inner.Method) {
 		inner.Path = a.Path
 		asked = &calls.Call{Request: inner}
 	}
@@ -160,10 +161,10 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	if a.RequestID != "" && a.Tried > 0 {
 		call.First = time.Now().Add(-a.Tried)
 	}
-	left, id := min(time.Duration(a.Deadline), core.MaxWait), a.ID
-	reply := func(r core.Result) {
+	left, id := min(time.Duration(a.Deadline), protocol.MaxWait), a.ID
+	reply := func(r protocol.Result) {
 		r.Version = max(r.Version, c.latest().Version)
-		frame := []core.Message{{Body: &core.Answer{ID: id, Result: r}}}
+		frame := []protocol.Message{{Body: &protocol.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
 	if err := c.Caller.Admit(context.Background(), asked, false); err != nil {
@@ -178,7 +179,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		return nil, nil
 	}
 	began := c.Caller.Measures.Begin()
-	return c.start(call, left, func(r core.Result) {
+	return c.start(call, left, func(r protocol.Result) {
 		if outcome := r; !began.IsZero() {
 			if asked != call {
 				messages.UnwrapAnswer(&outcome)
@@ -193,7 +194,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 
 // authorize returns an error if a client lacks a permission that q needs. may is nil if clients
 // need none.
-func authorize(q *core.Request, may func(typ, method string) bool) error {
+func authorize(q *protocol.Request, may func(typ, method string) bool) error {
 	if may == nil {
 		return nil
 	}
@@ -212,7 +213,7 @@ func authorize(q *core.Request, may func(typ, method string) bool) error {
 
 // start queues one attempt of a client's call in the engine. Retries are left to the client. answer is
 // called once, possibly before start returns. cancel abandons the call, and may be nil.
-func (c *clients) start(call *calls.Call, left time.Duration, answer func(core.Result)) (cancel func()) {
+func (c *clients) start(call *calls.Call, left time.Duration, answer func(protocol.Result)) (cancel func()) {
 	cancel, err := c.Engine.Start(&call.Request, call.First, left, answer)
 	if err != nil {
 		answer(c.Caller.Refusal(err))
@@ -221,35 +222,35 @@ func (c *clients) start(call *calls.Call, left time.Duration, answer func(core.R
 }
 
 // tell queues a client's one-way message. The result says whether it was accepted.
-func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) core.Result {
+func (c *clients) tell(conn *clientConn, call *calls.Call, left time.Duration) protocol.Result {
 	release := conn.reserveTell(len(call.Body)+len(call.Metadata), c.Caller.Limits())
 	if release == nil {
-		return core.Result{Code: core.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID}
+		return protocol.Result{Code: protocol.CodeOverloaded, Text: "too many messages of this client have not run yet at member " + c.ID}
 	}
-	result := make(chan core.Result, 1)
-	c.start(call, left, func(r core.Result) { release(); result <- r })
+	result := make(chan protocol.Result, 1)
+	c.start(call, left, func(r protocol.Result) { release(); result <- r })
 	select {
 	case r := <-result:
-		if r.Code == core.CodeOverloaded || r.Code == core.CodeClosing {
+		if r.Code == protocol.CodeOverloaded || r.Code == protocol.CodeClosing {
 			return r
 		}
 	default:
 	}
-	return core.Result{}
+	return protocol.Result{}
 }
 
 // validateClientRequest rejects messages that clients may not send. A client is not an actor's
 // handler, so its message must have an empty call path. Internal types and methods, whose names
 // begin with "@", are allowed only for watches and scans.
-func validateClientRequest(a *core.Request) error {
+func validateClientRequest(a *protocol.Request) error {
 	switch {
 	case len(a.Path) > 0:
 		return fmt.Errorf("a client's message to %s names %d handlers that wait for it", a.Key, len(a.Path))
 	case a.Key.Type == "" || a.Method == "":
 		return fmt.Errorf("a client's message to %s names no type or no method", a.Key)
-	case core.IsInternal(a.Key.Type):
+	case protocol.IsInternal(a.Key.Type):
 		return fmt.Errorf("keys of type %q belong to the engine", a.Key.Type)
-	case core.IsInternal(a.Method) && !core.MethodOf(a.Method).IsOpenToClients:
+	case protocol.IsInternal(a.Method) && !protocol.MethodOf(a.Method).IsOpenToClients:
 		return fmt.Errorf("method %q of type %s belongs to the engine", a.Method, a.Key.Type)
 	}
 	return nil

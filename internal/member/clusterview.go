@@ -8,6 +8,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/transport"
 )
 
@@ -19,7 +20,7 @@ type clusterView struct {
 	identity  atomic.Pointer[transport.Identity]   // the fields that depend on the placement
 	addresses atomic.Pointer[map[string]string]    // member -> address
 	newest    atomic.Pointer[membership.Placement] // the last placement that the follower has applied
-	verified  atomic.Pointer[core.Placement]       // the newest verified placement sent by another member
+	verified  atomic.Pointer[protocol.Placement]   // the newest verified placement sent by another member
 	revision  atomic.Uint64                        // highest placement revision received, from Raft or from another member
 }
 
@@ -75,8 +76,8 @@ func (k *clusterView) Seen(ctx context.Context, p *membership.Placement) *member
 	if q := k.latest(); q.Revision > p.Revision {
 		newest = q
 	}
-	for shard := range core.Shards { // shards may switch to a new placement at different times
-		var v *core.Placement
+	for shard := range protocol.Shards { // shards may switch to a new placement at different times
+		var v *protocol.Placement
 		err := k.Engine.Do(ctx, shard, func(c *core.Core) { v = c.Placement() })
 		if err == nil && v != nil && v.Revision > newest.Revision {
 			q := membership.FromView(*newest, v)
@@ -114,9 +115,9 @@ func (k *clusterView) updateAddresses(change func(addresses map[string]string)) 
 // addAddresses learns the addresses of new members from a placement that another member has sent.
 // The engine uses that placement immediately. Without the addresses, its messages to new members
 // would be lost until the local Raft log lists them.
-func (k *clusterView) addAddresses(v *core.Placement) {
+func (k *clusterView) addAddresses(v *protocol.Placement) {
 	addresses := *k.addresses.Load()
-	unknown := func(m core.MemberInfo) bool { return m.Address != "" && addresses[m.ID] == "" }
+	unknown := func(m protocol.MemberInfo) bool { return m.Address != "" && addresses[m.ID] == "" }
 	if !slices.ContainsFunc(v.Members, unknown) {
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // delayMeter measures the extra delay of a message: how much longer it was in transit than the
@@ -25,10 +25,10 @@ type delayMeter struct {
 // clockOffset is the baseline against which one sender's messages count as delayed: their smallest
 // recent difference between receive time and send time.
 type clockOffset struct {
-	start   uint64       // identifies the sender's process; each process has its own clock
-	minimum [2]core.Time // smallest offset in the current and in the previous period
-	since   core.Time    // when the current period began
-	at      core.Time    // when the last message arrived
+	start   uint64           // identifies the sender's process; each process has its own clock
+	minimum [2]protocol.Time // smallest offset in the current and in the previous period
+	since   protocol.Time    // when the current period began
+	at      protocol.Time    // when the last message arrived
 }
 
 const (
@@ -37,12 +37,12 @@ const (
 	clockDrift = 10000
 	// offsetPeriod is the length of a period over which the minimum offset is taken. Old minimums
 	// must expire, because a monotonic clock stops while its machine is suspended.
-	offsetPeriod = core.Time(10 * time.Second)
+	offsetPeriod = protocol.Time(10 * time.Second)
 	// maxIgnoredDelay is the delay above which a message's deadline is shortened. Smaller delays are
-	// normal on busy machines. The age of a request is adjusted separately; see core.Ask.Delayed.
+	// normal on busy machines. The age of a request is adjusted separately; see protocol.Ask.Delayed.
 	maxIgnoredDelay = 100 * time.Millisecond
 
-	unknownOffset = core.Time(math.MaxInt64 / 2)
+	unknownOffset = protocol.Time(math.MaxInt64 / 2)
 )
 
 // remove deletes the baseline for measuring message delays from a member that has left.
@@ -55,7 +55,7 @@ func (l *delayMeter) remove(member string) {
 // measure returns how much longer a message was in transit than the fastest recent one from the
 // same member, and updates that baseline. start identifies the sender's process, sent is the send
 // time on the sender's clock, and now is the time on this member's clock.
-func (l *delayMeter) measure(member string, start uint64, sent, now core.Time) time.Duration {
+func (l *delayMeter) measure(member string, start uint64, sent, now protocol.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.peers[member]
@@ -71,17 +71,17 @@ func (l *delayMeter) measure(member string, start uint64, sent, now core.Time) t
 
 // newClockOffset starts measuring the transit delays of a sender's messages, with its first
 // message as the baseline.
-func newClockOffset(start uint64, sent, now core.Time) *clockOffset {
-	return &clockOffset{start, [2]core.Time{now - sent, unknownOffset}, now, now}
+func newClockOffset(start uint64, sent, now protocol.Time) *clockOffset {
+	return &clockOffset{start, [2]protocol.Time{now - sent, unknownOffset}, now, now}
 }
 
 // measure returns how much longer a message was in transit than the sender's fastest recent one,
 // and updates that baseline.
-func (p *clockOffset) measure(sent, now core.Time) time.Duration {
+func (p *clockOffset) measure(sent, now protocol.Time) time.Duration {
 	d, drift := now-sent, (now-p.at)/clockDrift
 	p.minimum[0], p.minimum[1], p.at = p.minimum[0]+drift, p.minimum[1]+drift, now
 	if now-p.since > offsetPeriod {
-		p.minimum = [2]core.Time{unknownOffset, p.minimum[0]}
+		p.minimum = [2]protocol.Time{unknownOffset, p.minimum[0]}
 		p.since = now
 	}
 	late := d - min(p.minimum[0], p.minimum[1])
@@ -91,9 +91,9 @@ func (p *clockOffset) measure(sent, now core.Time) time.Duration {
 
 // applyDelay accounts for the extra time that a call has spent in transit: it increases the age of
 // the request and, unless the delay is small, moves its deadline earlier.
-func applyDelay(a *core.Ask, late time.Duration) {
+func applyDelay(a *protocol.Ask, late time.Duration) {
 	if late > maxIgnoredDelay {
-		a.Deadline -= core.Time(late)
+		a.Deadline -= protocol.Time(late)
 	}
 	a.Delayed(late)
 }

@@ -4,18 +4,18 @@ import (
 	"testing"
 	"time"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // The lateness of a message is the time for which it has waited, however much the clocks of the
 // members differ.
 func TestLateness(t *testing.T) {
-	const s = core.Time(time.Second)
+	const s = protocol.Time(time.Second)
 	var l delayMeter
 	for _, x := range []struct {
 		member    string
 		inc       uint64
-		sent, now core.Time
+		sent, now protocol.Time
 		late      time.Duration
 	}{
 		{"a", 1, 1000 * s, 5 * s, 0}, // the first message has nothing to compare with
@@ -35,13 +35,13 @@ func TestLateness(t *testing.T) {
 	}
 	// After a clock was set back, all messages look late for some seconds.
 	l.measure("c", 1, 0, 0)
-	for at := range core.Time(60) {
+	for at := range protocol.Time(60) {
 		late := l.measure("c", 1, at*s, (at+9)*s)
 		if at == 0 && late < 8*time.Second || at > 22 && late > 0 {
 			t.Errorf("%d s after a clock was set back: late by %s", at, late)
 		}
 	}
-	a := core.Ask{Request: core.Request{RequestID: "r"}, Deadline: 10 * s, Tried: time.Second}
+	a := protocol.Ask{Request: protocol.Request{RequestID: "r"}, Deadline: 10 * s, Tried: time.Second}
 	if applyDelay(&a, 3*time.Second); a.Deadline != 7*s || a.Tried != 4*time.Second {
 		t.Errorf("%+v", a)
 	}

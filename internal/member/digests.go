@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/rings"
 	"chainmail/ring"
@@ -62,8 +62,8 @@ func ringDigest(p *membership.Placement) (sum uint64) {
 }
 
 // sentDigest returns the SHA-256 of a placement in the wire encoding that members send each other.
-func sentDigest(v *core.Placement) []byte {
-	sum := sha256.Sum256(wire.Append(nil, []core.Message{{Body: &core.NewPlacement{Placement: v}}}, 0))
+func sentDigest(v *protocol.Placement) []byte {
+	sum := sha256.Sum256(wire.Append(nil, []protocol.Message{{Body: &protocol.NewPlacement{Placement: v}}}, 0))
 	return sum[:]
 }
 

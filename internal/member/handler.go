@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"chainmail/coordinator"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/transport"
 )
@@ -21,7 +21,7 @@ type handler struct {
 // frameBuffers is the pooled scratch space for handling one frame: its decoded messages, and the
 // answers that were produced without the engine.
 type frameBuffers struct {
-	all, answers []core.Message
+	all, answers []protocol.Message
 	version      uint64 // of this member's placement
 }
 
@@ -73,7 +73,7 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 }
 
 // forEngine handles the messages in x that bypass the engine, and returns the others.
-func (h *handler) forEngine(now core.Time, late time.Duration, x *frameBuffers) []core.Message {
+func (h *handler) forEngine(now protocol.Time, late time.Duration, x *frameBuffers) []protocol.Message {
 	rest := x.all[:0]
 	for i := range x.all {
 		if !h.intercept(&x.all[i], now, late, x) {
@@ -86,8 +86,8 @@ func (h *handler) forEngine(now core.Time, late time.Duration, x *frameBuffers) 
 // intercept handles an incoming message that should not go straight to the engine, and reports
 // whether m was one: a placement that needs verification, or a call refused because of overload.
 // Answers are appended to x.answers.
-func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, x *frameBuffers) bool {
-	a, ok := m.Body.(*core.Ask)
+func (h *handler) intercept(m *protocol.Message, now protocol.Time, late time.Duration, x *frameBuffers) bool {
+	a, ok := m.Body.(*protocol.Ask)
 	if !ok {
 		return h.verifier.take(m)
 	}
@@ -107,15 +107,16 @@ func (h *handler) intercept(m *core.Message, now core.Time, late time.Duration, 
 }
 
 // refuse answers the call m with CodeOverloaded, which tells the caller that it has not run.
-func (h *handler) refuse(m *core.Message, why string, x *frameBuffers) {
-	if a, ok := m.Body.(*core.Ask); ok {
-		h.reply(m, &core.Answer{ID: a.ID, Result: core.Result{Code: core.CodeOverloaded, Text: why, Version: x.version}}, x)
+func (h *handler) refuse(m *protocol.Message, why string, x *frameBuffers) {
+	if a, ok := m.Body.(*protocol.Ask); ok {
+		h.reply(m, &protocol.Answer{ID: a.ID, Result: protocol.Result{Code: protocol.CodeOverloaded, Text: why, Version: x.version}}, x)
 	}
 }
 
 // reply queues the answer to the call m in x, to be sent once the whole frame has been handled.
-func (h *handler) reply(m *core.Message, a *core.Answer, x *frameBuffers) {
-	x.answers = append(x.answers, core.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version, Shard: m.Shard, Body: a})
+func (h *handler) reply(m *protocol.Message, a *protocol.Answer, x *frameBuffers) {
+	x.answers = append(x.answers, protocol.Message{From: h.ID, To: m.From, FromInc: h.Incarnation, Version: x.version,
+		Shard: m.Shard, Body: a})
 }
 
 // OnRequest answers a request from another member. A member that is not listed in the placement
@@ -195,7 +196,7 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 		return fmt.Errorf("member %s takes no messages yet, version %d: %w", h.ID, p.Version, transport.ErrUnlisted)
 	}
 	if class == transport.ClassMessages { // take a clock baseline, so that the delay of the first message can be measured
-		h.delays.measure(peer.Member, peer.Start, core.Time(peer.Clock), h.Engine.Now())
+		h.delays.measure(peer.Member, peer.Start, protocol.Time(peer.Clock), h.Engine.Now())
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
 	"chainmail/internal/syncx"
@@ -55,7 +56,7 @@ const (
 
 // AskVerdict asks the members of the saved placement, and those at the addresses in join, whether
 // this process may use its store. Call it before Start. It returns MayRun if none answers in time.
-func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved core.Saved) coordinator.VerdictAnswer {
+func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved protocol.Saved) coordinator.VerdictAnswer {
 	if saved.Placement == nil {
 		return coordinator.VerdictAnswer{Verdict: membership.MayRun}
 	}
@@ -295,7 +296,7 @@ const (
 func (l *lifecycle) linger() {
 	began := l.Engine.Now()
 	for now := began; now < began.Add(maxLinger); now = l.Engine.Now() {
-		last := max(began, core.Time(l.sender.lastAsk.Load()))
+		last := max(began, protocol.Time(l.sender.lastAsk.Load()))
 		if now >= last.Add(lingerQuiet) {
 			return
 		}

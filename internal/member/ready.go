@@ -14,6 +14,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 )
 
@@ -52,7 +53,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	if !st.HasState && c.Coordinator.NotJoined() != nil {
 		noLeader += "; this member has no Raft log, so if it was a member before, check that its data directory is mounted"
 	}
-	short := c.Caller.Overloaded(core.Key{}, "")
+	short := c.Caller.Overloaded(protocol.Key{}, "")
 	unconfirmed := c.reachability.UnconfirmedBy()
 	disk := check("disk", stalled == "", stalled+" hangs: look at the disk")
 	if full := c.reachability.FullDisks(); disk.OK && len(full) > 0 { // only a warning: reads and deletes continue

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"chainmail/engine"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/internal/changes"
@@ -28,7 +28,7 @@ type router struct {
 // single keys to e. Scans, which list or watch many keys, work only after Start.
 func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.env} }
 
-func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, result *core.Result) error {
+func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Time, result *protocol.Result) error {
 	if !calls.IsScan(q.Method) {
 		return r.Engine.Exchange(ctx, q, first, result)
 	}
@@ -41,7 +41,7 @@ func (r router) Exchange(ctx context.Context, q *core.Request, first time.Time, 
 
 // scan serves a call that lists or watches many keys of a type. It runs the application's
 // interceptors for incoming calls around it.
-func (e *env) scan(ctx context.Context, q *core.Request) core.Result {
+func (e *env) scan(ctx context.Context, q *protocol.Request) protocol.Result {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
 	defer context.AfterFunc(e.ctx, done)()
@@ -53,15 +53,15 @@ func (e *env) scan(ctx context.Context, q *core.Request) core.Result {
 	})
 	if failure != nil {
 		r = e.Caller.Refusal(failure)
-	} else if r.Code == core.CodeOK {
+	} else if r.Code == protocol.CodeOK {
 		r.Body = body
 	}
 	r.Version = e.Coordinator.Placement().Version
 	return r
 }
 
-func (e *env) answerScan(ctx context.Context, q *core.Request) ([]byte, error) {
-	if q.Method == core.ChangesMethod {
+func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, error) {
+	if q.Method == protocol.ChangesMethod {
 		if member, after, ok := calls.ParseChangesQuery(q.Body); ok {
 			return e.pollMember(ctx, member, q.Key, after)
 		}
@@ -72,7 +72,7 @@ func (e *env) answerScan(ctx context.Context, q *core.Request) ([]byte, error) {
 	return nil, &rpc.Error{Class: rpc.ErrRejected, Text: fmt.Sprintf("cannot decode the query of %d bytes", len(q.Body))}
 }
 
-func (e *env) pollMember(ctx context.Context, member string, prefix core.Key, after changes.Cursor) ([]byte, error) {
+func (e *env) pollMember(ctx context.Context, member string, prefix protocol.Key, after changes.Cursor) ([]byte, error) {
 	if member == e.ID {
 		return e.Changes.Poll(ctx, prefix, after), nil
 	}
@@ -86,8 +86,8 @@ func (e *env) pollMember(ctx context.Context, member string, prefix core.Key, af
 // answerPoll answers another member's long poll for the recent commits to keys with a prefix.
 func (e *env) answerPoll(ctx context.Context, payload []byte) ([]byte, error) {
 	r := binenc.NewReader(payload)
-	prefix, after := core.Key{Type: r.Text(), Name: r.Text()}, changes.ReadCursor(&r)
-	if !r.Whole() || len(payload) > 2*core.DefaultName {
+	prefix, after := protocol.Key{Type: r.Text(), Name: r.Text()}, changes.ReadCursor(&r)
+	if !r.Whole() || len(payload) > 2*protocol.DefaultName {
 		return nil, fmt.Errorf("cannot decode a poll of %d bytes; do the members run the same version?", len(payload))
 	}
 	return e.Changes.Poll(ctx, prefix, after), nil
@@ -99,11 +99,11 @@ const maxClientLists = 8
 
 // startScan serves a client's request to list or watch keys, on a goroutine of its own. It calls
 // answer once.
-func (conn *clientConn) startScan(q *core.Request, left time.Duration, answer func(core.Result)) (cancel func()) {
+func (conn *clientConn) startScan(q *protocol.Request, left time.Duration, answer func(protocol.Result)) (cancel func()) {
 	c := conn.c
 	ctx, cancel := context.WithTimeout(c.ctx, left)
 	c.wg.Go(func() {
-		r := core.Result{Code: core.CodeUnavailable, Text: "the scan did not finish on member " + c.ID}
+		r := protocol.Result{Code: protocol.CodeUnavailable, Text: "the scan did not finish on member " + c.ID}
 		defer func() { cancel(); answer(r) }() // also if an interceptor calls runtime.Goexit
 		if !calls.IsWatch(q.Method) {
 			select {

@@ -14,7 +14,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/transport"
 )
@@ -112,7 +112,9 @@ func (s *Self) Start(ctx context.Context, p Parts) {
 func Of(node calls.Holder) *Self { return calls.Of(node).(*Self) }
 
 // Do makes a call to an actor from this member, and returns its result.
-func (s *Self) Do(ctx context.Context, c calls.Call) (core.Result, error) { return s.Caller.Do(ctx, c) }
+func (s *Self) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
+	return s.Caller.Do(ctx, c)
+}
 
 // Placement returns the newest placement that this member knows, as its calls use it.
 func (s *Self) Placement() *membership.Placement { return s.Caller.Placement() }
@@ -129,7 +131,7 @@ func (s *Self) Plan(ctx context.Context, q admin.ChangeRequest) (admin.ChangePla
 }
 
 // Now returns this member's monotonic time, which the engine and the deadlines of messages use.
-func (s *Self) Now() core.Time { return s.Engine.Now() }
+func (s *Self) Now() protocol.Time { return s.Engine.Now() }
 
 // Wait waits for all goroutines of the member to exit. The engine, the coordinator and the
 // transport must be closed first, or be closing.

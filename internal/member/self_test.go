@@ -20,6 +20,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -65,7 +66,7 @@ func startWith(t *testing.T, id string, rings RingDigester) *Self {
 		t.Fatal(err)
 	}
 	p.Host = host.New(host.Config{Caller: p.Caller})
-	p.Store, _, err = store.Open(ctx, store.NewMemory(), store.Owner{Member: id}, core.Shards)
+	p.Store, _, err = store.Open(ctx, store.NewMemory(), store.Owner{Member: id}, protocol.Shards)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +129,7 @@ func TestCoordinatorCallsBeforeStart(t *testing.T) {
 func TestMeet(t *testing.T) {
 	k := newClusterView(&env{})
 	k.addresses.Store(&map[string]string{"a": "h:1"})
-	k.addAddresses(&core.Placement{Members: []core.MemberInfo{{ID: "a", Address: "h:9"}, {ID: "b", Address: "h:2"}, {ID: "c"}}})
+	k.addAddresses(&protocol.Placement{Members: []protocol.MemberInfo{{ID: "a", Address: "h:9"}, {ID: "b", Address: "h:2"}, {ID: "c"}}})
 	if got, want := *k.addresses.Load(), map[string]string{"a": "h:1", "b": "h:2"}; !maps.Equal(got, want) {
 		t.Errorf("members are found at %v, want %v", got, want)
 	}

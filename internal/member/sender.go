@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/transport"
 )
@@ -36,7 +36,7 @@ var laneOf = [...]transport.Lane{wire.Messages: transport.Messages, wire.Replica
 // Send sends the engine's messages to another member in one frame, or one by one if that is too
 // big. They must have the same recipient and transport lane. The argument alone is a hint that no
 // other frame is about to follow, so this one may be written at once.
-func (c *sender) Send(ms []core.Message, now core.Time, alone bool) {
+func (c *sender) Send(ms []protocol.Message, now protocol.Time, alone bool) {
 	o := outgoing.Get().(*envelope)
 	o.ms = ms
 	o.now = now
@@ -60,22 +60,22 @@ func (c *sender) Send(ms []core.Message, now core.Time, alone bool) {
 // engine gets a redirect as its answer and routes it again. An answer to a new member whose
 // address is not known yet is queued until it is. A call that is too big is rejected, and an
 // answer that is too big is replaced by an error. Other messages are dropped.
-func (c *sender) handleSendError(m core.Message, now core.Time, err error) {
+func (c *sender) handleSendError(m protocol.Message, now protocol.Time, err error) {
 	switch b := m.Body.(type) {
-	case *core.Ask:
+	case *protocol.Ask:
 		if b.ID != 0 && c.isOpen() {
-			r := core.Result{Code: core.CodeRedirect, Text: err.Error()}
+			r := protocol.Result{Code: protocol.CodeRedirect, Text: err.Error()}
 			if errors.Is(err, transport.ErrTooBig) { // no other member would accept it either
-				r.Code = core.CodeRejected
+				r.Code = protocol.CodeRejected
 			}
-			c.Engine.Deliver([]core.Message{{From: m.To, To: c.ID, Shard: m.Shard, Body: &core.Answer{ID: b.ID, Result: r}}}, true)
+			c.Engine.Deliver([]protocol.Message{{From: m.To, To: c.ID, Shard: m.Shard, Body: &protocol.Answer{ID: b.ID, Result: r}}}, true)
 		}
-	case *core.Answer:
+	case *protocol.Answer:
 		switch {
 		case errors.Is(err, transport.ErrTooBig):
-			m.Body = &core.Answer{ID: b.ID, Result: core.Result{Code: core.CodeApp, AppCode: core.AppUnknown,
+			m.Body = &protocol.Answer{ID: b.ID, Result: protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppUnknown,
 				Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
-			c.Send([]core.Message{m}, now, false)
+			c.Send([]protocol.Message{m}, now, false)
 		case errors.Is(err, transport.ErrUnknownMember):
 			c.early.put(m)
 			c.sendEarly() // the address may have become known in the meantime
@@ -90,8 +90,8 @@ const frameKind = 1
 // are pooled, because allocating a closure for each frame would cost more than the rest of sending
 // it.
 type envelope struct {
-	ms  []core.Message
-	now core.Time
+	ms  []protocol.Message
+	now protocol.Time
 	add func(dst []byte) []byte
 }
 
@@ -104,21 +104,21 @@ var outgoing = sync.Pool{New: func() any {
 func (c *sender) sendEarly() {
 	addresses := *c.addresses.Load()
 	for _, m := range c.early.take(func(id string) bool { return addresses[id] != "" }) {
-		c.Send([]core.Message{m}, c.Engine.Now(), false)
+		c.Send([]protocol.Message{m}, c.Engine.Now(), false)
 	}
 }
 
 // earlyAnswers queues answers to new members whose addresses this member does not know yet.
 type earlyAnswers struct {
 	mu   sync.Mutex
-	list []core.Message
+	list []protocol.Message
 }
 
 // maxEarlyAnswers is the maximum number of answers that are queued for new members whose addresses
 // are not known yet. Beyond it, the oldest are dropped.
 const maxEarlyAnswers = 1024
 
-func (e *earlyAnswers) put(m core.Message) {
+func (e *earlyAnswers) put(m protocol.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.list = append(e.list, m)
@@ -129,10 +129,10 @@ func (e *earlyAnswers) put(m core.Message) {
 
 // take removes and returns the queued answers that can be sent now, because the given function
 // reports that their recipient's address is known.
-func (e *earlyAnswers) take(listed func(id string) bool) (out []core.Message) {
+func (e *earlyAnswers) take(listed func(id string) bool) (out []protocol.Message) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.list = slices.DeleteFunc(e.list, func(m core.Message) bool {
+	e.list = slices.DeleteFunc(e.list, func(m protocol.Message) bool {
 		if !listed(m.To) {
 			return false
 		}

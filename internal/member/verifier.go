@@ -3,7 +3,7 @@ package member
 import (
 	"sync"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 )
 
 // verifier holds placements that other members have sent, until the coordinator has verified that
@@ -12,7 +12,7 @@ import (
 type verifier struct {
 	*sender
 	mu       sync.Mutex
-	bySender map[string]core.Message // newest unverified placement message from each sender
+	bySender map[string]protocol.Message // newest unverified placement message from each sender
 }
 
 // maxVerifications is the maximum number of senders whose placements are verified concurrently.
@@ -20,20 +20,20 @@ const maxVerifications = 64
 
 // take intercepts a placement that another member has sent, and reports whether m carries one. It
 // verifies the placement in the background, unless it is outdated or maxVerifications is reached.
-func (u *verifier) take(m *core.Message) bool {
-	b, ok := m.Body.(*core.NewPlacement)
+func (u *verifier) take(m *protocol.Message) bool {
+	b, ok := m.Body.(*protocol.NewPlacement)
 	if !ok {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, busy := u.bySender[m.From]
-	superseded := busy && b.Placement.Revision <= last.Body.(*core.NewPlacement).Placement.Revision
+	superseded := busy && b.Placement.Revision <= last.Body.(*protocol.NewPlacement).Placement.Revision
 	if b.Placement.Revision <= u.revision.Load() || superseded || !busy && len(u.bySender) >= maxVerifications {
 		return true
 	}
 	if u.bySender == nil {
-		u.bySender = map[string]core.Message{}
+		u.bySender = map[string]protocol.Message{}
 	}
 	own := *m
 	u.bySender[m.From] = own
@@ -45,9 +45,9 @@ func (u *verifier) take(m *core.Message) bool {
 
 // verify verifies the placement in m and, if it is genuine, delivers it to the engine. If the same
 // member sends a newer one meanwhile, that one is verified too.
-func (u *verifier) verify(m core.Message) {
+func (u *verifier) verify(m protocol.Message) {
 	for {
-		v := m.Body.(*core.NewPlacement).Placement
+		v := m.Body.(*protocol.NewPlacement).Placement
 		if v.Revision <= u.revision.Load() {
 			// This member already has this placement or a newer one.
 		} else if u.Coordinator.Proven(u.ctx, v.Revision, sentDigest(v)) {
@@ -56,7 +56,7 @@ func (u *verifier) verify(m core.Message) {
 			if old := u.verified.Load(); old == nil || old.Revision < v.Revision {
 				u.verified.Store(v)
 			}
-			if len(u.Engine.Deliver([]core.Message{m}, false)) == 0 {
+			if len(u.Engine.Deliver([]protocol.Message{m}, false)) == 0 {
 				u.raiseRevision(v.Revision)
 			}
 		} else if u.ctx.Err() == nil {

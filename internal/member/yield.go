@@ -7,6 +7,7 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/ring"
 )
@@ -83,7 +84,7 @@ func (l *lifecycle) drain(ctx context.Context) {
 		}); err != nil {
 			return
 		}
-		last := max(began, core.Time(l.sender.lastAsk.Load()))
+		last := max(began, protocol.Time(l.sender.lastAsk.Load()))
 		if busy == 0 && inFlight == 0 && l.Engine.Now() >= last.Add(yieldQuiet) {
 			return
 		}

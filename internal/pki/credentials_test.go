@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/command/certs"
+	"chainmail/internal/pki/certs"
 	"chainmail/internal/testenv"
 	"chainmail/transport"
 )

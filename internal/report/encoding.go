@@ -4,13 +4,13 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
 // appendPages encodes the pages of a copy for a listing of keys: those of the actor's state and,
 // in a backup, those that store durable messages.
-func appendPages(dst []byte, ps []core.Page, isBackup bool) []byte {
+func appendPages(dst []byte, ps []protocol.Page, isBackup bool) []byte {
 	n := 0
 	for _, p := range ps {
 		if isListedPage(p.Name, isBackup) {
@@ -29,7 +29,7 @@ func appendPages(dst []byte, ps []core.Page, isBackup bool) []byte {
 // isListedPage reports whether a page belongs in a listing. The pages of the state always do, and
 // those of durable messages do in a backup.
 func isListedPage(page string, isBackup bool) bool {
-	return core.IsStatePage(page) || isBackup && core.IsMessagePage(page)
+	return protocol.IsStatePage(page) || isBackup && protocol.IsMessagePage(page)
 }
 
 var errMalformed = errors.New("the message between members cannot be read; do they run the same version?")

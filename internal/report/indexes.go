@@ -9,7 +9,7 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/ring"
 	"chainmail/rpc"
@@ -44,7 +44,7 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 	defer done()
 	p := r.Log.Placement()
 	return fanOut(definedIndexes(p), func(sum admin.IndexStatus) admin.IndexStatus {
-		name := sum.Type + "/" + core.IndexMark(sum.Index, p.Schemas[sum.Type])
+		name := sum.Type + "/" + protocol.IndexMark(sum.Index, p.Schemas[sum.Type])
 		sum.MissingOn = r.Caller.OwnersWithout(sum.Type, calls.FindPrefix+sum.Index)
 		if _, isEnforced := p.Constraints.Get(sum.Type, sum.Index); isEnforced {
 			sum.Excluded = membership.WithoutUnique(p, sum.Type, sum.Index)
@@ -52,7 +52,7 @@ func Indexes(ctx context.Context, r *Reporter) []admin.IndexStatus {
 			sum.MissingOn = membership.WithoutUnique(p, sum.Type, sum.Index)
 		}
 		if sum.Unique {
-			name += core.ClaimedSuffix
+			name += protocol.ClaimedSuffix
 		}
 		for _, s := range fanOut(p.Base, func(m ring.Member) (s admin.IndexStatus) {
 			if r.requestJSON(ctx, m.ID, kindIndexed, []byte(name), &s) != nil {

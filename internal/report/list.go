@@ -15,7 +15,8 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine"
 	"chainmail/engine/core"
-	"chainmail/engine/kinds"
+	"chainmail/engine/due"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
 	"chainmail/ring"
@@ -45,20 +46,20 @@ const (
 // rpc.ErrUnavailable rather than return an incomplete list.
 func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
 	q.Backup = q.Backup || q.Snapshot != 0
-	return r.list(ctx, listQuery{ListQuery: q, index: core.ByName})
+	return r.list(ctx, listQuery{ListQuery: q, index: protocol.ByName})
 }
 
 // Scan returns one page of the keys of a type, by name as List does, or by a range of values in a
 // secondary index. It then has every key that has a value in the range throughout the call. It is
 // unavailable until a majority of every key's replicas has built the index.
 func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
-	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: core.ByName}
+	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: protocol.ByName}
 	if q.Index != "" {
-		list.index = core.ByTerm
+		list.index = protocol.ByTerm
 		list.secondary = q.Index
 		list.Prefix = q.Index + "/"
-		start, end := core.Term(q.Index, q.From), core.TermEnd(core.Term(q.Index, q.To))
-		if q.Direction == core.Backward {
+		start, end := protocol.Term(q.Index, q.From), protocol.TermEnd(protocol.Term(q.Index, q.To))
+		if q.Direction == protocol.Backward {
 			start, end = end, start
 		}
 		if q.After == "" || q.Direction.Compare(q.After, start) < 0 {
@@ -67,9 +68,9 @@ func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage,
 		list.before = end
 		list.direction = q.Direction
 		list.schema = q.Schema
-		list.mark = core.IndexMark(q.Index, q.Schema)
+		list.mark = protocol.IndexMark(q.Index, q.Schema)
 		if q.NeedsClaims {
-			list.mark += core.ClaimedSuffix
+			list.mark += protocol.ClaimedSuffix
 		}
 	}
 	return r.list(ctx, list)
@@ -79,18 +80,18 @@ func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage,
 // index must be in name order.
 type listQuery struct {
 	admin.ListQuery
-	index     core.Index
-	secondary string // with core.ByTerm: the name of the secondary index
-	before    string // see core.CopyQuery
+	index     protocol.Index
+	secondary string // with protocol.ByTerm: the name of the secondary index
+	before    string // see protocol.CopyQuery
 	schema    int    // see calls.ListQuery
-	mark      string // see core.CopyQuery
-	direction core.Direction
+	mark      string // see protocol.CopyQuery
+	direction protocol.Direction
 }
 
 func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
-		ctx, done = context.WithTimeout(ctx, core.DefaultTimeout)
+		ctx, done = context.WithTimeout(ctx, protocol.DefaultTimeout)
 		defer done()
 	}
 	q.Limit = max(q.Limit, 1)
@@ -181,17 +182,17 @@ func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.Li
 // matches reports whether a key belongs in the listing: it exists or, in a query of a secondary
 // index, still has the indexed value. Stale replicas may list keys that do not.
 func (q *listQuery) matches(x *admin.Item) bool {
-	if q.index != core.ByTerm {
+	if q.index != protocol.ByTerm {
 		return len(x.Pages) > 0
 	}
-	term, _ := core.SplitEntry(x.Key)
-	_, hasTerm := x.Pages[core.TermPrefix+term]
+	term, _ := protocol.SplitEntry(x.Key)
+	_, hasTerm := x.Pages[protocol.TermPrefix+term]
 	return hasTerm
 }
 
 func itemSize(x *admin.Item) (n int) {
 	for name, data := range x.Pages {
-		n += core.PageSize(name, data)
+		n += protocol.PageSize(name, data)
 	}
 	return n
 }
@@ -208,7 +209,7 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names
 	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
 	defer done()
 	for i, name := range names {
-		k := q.index.KeyOf(core.Key{Type: q.Type, Name: name})
+		k := q.index.KeyOf(protocol.Key{Type: q.Type, Name: name})
 		x := &out[i]
 		x.Key = name
 		sets := c.replicaSets(k)
@@ -240,15 +241,15 @@ type listAttempt struct {
 	typ     string
 	wait    time.Duration // timeout of each request
 	answers map[string]*copyList
-	now     kinds.Wall        // on the fastest clock of the members that have answered
+	now     due.Wall          // on the fastest clock of the members that have answered
 	why     map[string]string // by member ID: why it has no entry in answers
 }
 
 // copyList is one member's contribution to a listing of keys: the matching copies that it stores.
 type copyList struct {
-	core.Standing
-	now       kinds.Wall
-	isPartial bool // see core.Listing
+	protocol.Standing
+	now       due.Wall
+	isPartial bool // see protocol.Listing
 	more      bool
 	next      string // with more: the list continues after this name
 	copies    map[string]replicaCopy
@@ -371,9 +372,9 @@ func (c *listAttempt) countsInQuorum(id string, gains bool) bool {
 
 // replicaSets returns the replica sets of a key that each need a majority: the set on the base ring
 // and, in the switch stage, also the set on the next ring.
-func (c *listAttempt) replicaSets(k core.Key) [][]string {
+func (c *listAttempt) replicaSets(k protocol.Key) [][]string {
 	if c.placement.Count(k.Type) == membership.Pinned {
-		return [][]string{{core.PinnedTo(k)}}
+		return [][]string{{protocol.PinnedTo(k)}}
 	}
 	return c.replicaSetsAt(ring.KeyToken(c.placement.Ring.Hash, k.Type, k.Name))
 }
@@ -439,7 +440,7 @@ func (c *listAttempt) covered(counts func(id string, gains bool) bool) bool {
 
 // names returns the sorted union of the key names in all answers. If some answers were truncated,
 // more is true and the result stops at last, the first name at which one was cut off.
-func (c *listAttempt) names(d core.Direction) (names []string, last string, more bool) {
+func (c *listAttempt) names(d protocol.Direction) (names []string, last string, more bool) {
 	all := map[string]struct{}{}
 	for _, x := range c.answers {
 		for name := range x.copies {
@@ -476,7 +477,7 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 // localCopies lists this member's copies, as its contribution to a cluster-wide listing of keys.
 // The answer has these parts:
 //
-//	standing   version, then 1 or 0 for Holds, for Gained and for core.Listing.IsPartial
+//	standing   version, then 1 or 0 for Holds, for Gained and for protocol.Listing.IsPartial
 //	now        the time on its clock
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
@@ -484,16 +485,16 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	q := binenc.NewReader(payload)
 	typ, prefix, after, before := q.Text(), q.Text(), q.Text(), q.Text()
 	limit, budget, isBackup := int(min(q.Number(), 1<<16)), int(min(q.Number(), maxAnswerBytes)), q.Number() == 1
-	query := core.CopyQuery{Index: core.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
-	query.Direction = core.Direction(q.Byte())
+	query := protocol.CopyQuery{Index: protocol.Index(q.Byte()), Type: typ, Prefix: prefix, Before: before}
+	query.Direction = protocol.Direction(q.Byte())
 	query.Mark = q.Text()
 	for q.More() {
 		query.Without = append(query.Without, q.Text())
 	}
-	if q.Bad() || query.Index >= core.Indexes || query.Direction > core.Backward {
+	if q.Bad() || query.Index >= protocol.Indexes || query.Direction > protocol.Backward {
 		return nil, errMalformed
 	}
-	var standing core.Standing
+	var standing protocol.Standing
 	var out []byte
 	n, full, isPartial := 0, false, false
 	for first, more := true, true; more && !full; first = false {
@@ -538,10 +539,10 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	return append(head, out...), nil
 }
 
-func pagesSize(ps []core.Page, isBackup bool) (n int) {
+func pagesSize(ps []protocol.Page, isBackup bool) (n int) {
 	for _, p := range ps {
 		if isListedPage(p.Name, isBackup) {
-			n += core.PageSize(p.Name, p.Data)
+			n += protocol.PageSize(p.Name, p.Data)
 		}
 	}
 	return n
@@ -550,8 +551,8 @@ func pagesSize(ps []core.Page, isBackup bool) (n int) {
 func parseCopyList(b []byte) (*copyList, error) {
 	in := binenc.NewReader(b)
 	x := &copyList{copies: map[string]replicaCopy{}}
-	x.Standing = core.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
-	x.isPartial, x.now = in.Number() == 1, kinds.Wall(in.Number())
+	x.Standing = protocol.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
+	x.isPartial, x.now = in.Number() == 1, due.Wall(in.Number())
 	x.more = in.Number() == 1
 	if x.more {
 		x.next = in.Text()

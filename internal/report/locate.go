@@ -7,7 +7,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/rings"
 	"chainmail/ring"
 )
@@ -30,7 +30,7 @@ func (r *Reporter) Locate(typ, key string) (admin.Location, error) {
 	loc.Range = rs.base.Ring.Arc(tok).String()
 	loc.Replicas = slices.Clone(rs.base.Replicas(tok, count))
 	loc.Next, loc.Target = slices.Clone(rs.next.Replicas(tok, next)), slices.Clone(rs.target.Replicas(tok, next))
-	if id := core.PinnedTo(core.Key{Type: typ, Name: key}); count == membership.Pinned && p.Places(id) {
+	if id := protocol.PinnedTo(protocol.Key{Type: typ, Name: key}); count == membership.Pinned && p.Places(id) {
 		loc.Replicas = []string{id}
 		loc.Next = []string{id}
 		loc.Target = []string{id}

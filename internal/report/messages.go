@@ -10,8 +10,8 @@ import (
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/core"
 	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/rpc"
 )
@@ -24,8 +24,8 @@ import (
 // since the snapshot began when it was read.
 func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, page *admin.ListPage, after string) (string, error) {
 	prefix := messages.PreImagePrefix(q.Snapshot, q.Type)
-	saved, savedAfter, err := r.page(ctx, listQuery{index: core.ByName,
-		ListQuery: admin.ListQuery{Type: core.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}}, try)
+	saved, savedAfter, err := r.page(ctx, listQuery{index: protocol.ByName,
+		ListQuery: admin.ListQuery{Type: protocol.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}}, try)
 	if err != nil {
 		return "", err
 	}
@@ -64,7 +64,7 @@ func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, pag
 
 // StoredTypes returns the types whose keys may send or receive durable messages, sorted.
 func StoredTypes(p *membership.Placement) []string {
-	types := append(slices.Collect(maps.Keys(p.Replicas)), core.CallType)
+	types := append(slices.Collect(maps.Keys(p.Replicas)), protocol.CallType)
 	slices.Sort(types)
 	return slices.DeleteFunc(types, func(typ string) bool { return typ == "" })
 }
@@ -73,9 +73,9 @@ func StoredTypes(p *membership.Placement) []string {
 // fails rather than return an incomplete result.
 func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admin.MessagePage, error) {
 	out := admin.MessagePage{Messages: []admin.Message{}}
-	index, status := core.Pending, messages.Queued
+	index, status := protocol.Pending, messages.Queued
 	if q.Dead {
-		index = core.DeadLetters
+		index = protocol.DeadLetters
 		status = messages.Dead
 	}
 	if q.Key != "" {
@@ -133,7 +133,7 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
-		if reminder, ok := messages.ReminderIn(core.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
+		if reminder, ok := messages.ReminderIn(protocol.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
 			m = reminder
 			status = messages.Delayed
 		}
@@ -170,9 +170,9 @@ func explainQueues(ctx context.Context, r *Reporter, heads []admin.Message) {
 		if isPaused {
 			return "delivery is paused"
 		}
-		from, to := core.Key{Type: m.From.Type, Name: m.From.Key}, core.Key{Type: m.To.Type, Name: m.To.Key}
+		from, to := protocol.Key{Type: m.From.Type, Name: m.From.Key}, protocol.Key{Type: m.To.Type, Name: m.To.Key}
 		x, err := r.Engine.Ask(ctx, messages.Explain(from, to, m.ID))
-		if err == nil && x.Code != core.CodeOK {
+		if err == nil && x.Code != protocol.CodeOK {
 			return "the receiver does not answer: " + x.Text
 		}
 		return string(x.Body)

@@ -10,6 +10,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
 	"chainmail/ring"
@@ -119,7 +120,7 @@ func minutes(now time.Time, all []activity) []admin.Minute {
 // has the reason for the delay. A member reports a reason only while the call is waiting to be
 // sent. If no member reports one, slowKeys asks the key's owner.
 func (r *Reporter) slowKeys(ctx context.Context, all []activity) []admin.SlowKey {
-	out, at := []admin.SlowKey{}, map[core.Key]int{}
+	out, at := []admin.SlowKey{}, map[protocol.Key]int{}
 	for _, a := range all {
 		for _, k := range a.Late {
 			i, ok := at[k.Key]

@@ -20,6 +20,7 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/calls"
 	"chainmail/internal/detector"
@@ -137,7 +138,7 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 			return nil, err
 		}
 		var e core.Explanation
-		k := core.Key{Type: q.Type, Name: string(q.Key)}
+		k := protocol.Key{Type: q.Type, Name: string(q.Key)}
 		if err := r.Engine.With(ctx, k, func(c *core.Core) { e = c.Explain(k) }); err != nil {
 			return nil, err
 		}

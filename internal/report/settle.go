@@ -10,7 +10,9 @@ import (
 
 	"chainmail/engine"
 	"chainmail/engine/core"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
 
@@ -18,7 +20,7 @@ import (
 // not have. If the replicas agreed on a stamp, it reads that copy from the given member. If stamp
 // is "" or the copy has changed since, it asks the owner. With isBackup, it includes the pages
 // that store durable messages.
-func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
+func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k protocol.Key,
 	isBackup bool, stamp, member string,
 ) (string, map[string][]byte, error) {
 	if stamp != "" {
@@ -35,7 +37,7 @@ func (r *Reporter) fetch(ctx context.Context, c *listAttempt, k core.Key,
 // It asks the owner for the committed stamp, and fetches a copy with that stamp or a newer one. A
 // newer one may not be committed yet, so the owner is then asked again. Within an epoch, a commit
 // implies all earlier ones.
-func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
+func (r *Reporter) settle(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
 	committed, err := committedStamp(ctx, r.Engine, k)
 	for try := 0; err == nil && !committed.IsZero(); try++ {
 		var text string
@@ -43,7 +45,7 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBac
 		if text, pages, err = r.fetchCopy(ctx, c.source(k, committed.Epoch.Member, try), k, isBackup); err != nil {
 			break
 		}
-		var have core.Stamp
+		var have protocol.Stamp
 		if text != "" {
 			if have, err = kinds.ParseStamp(text); err != nil {
 				break
@@ -73,19 +75,19 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k core.Key, isBac
 // mayHaveExpired reports whether the TTL of the key with these pages has ended on the clock of
 // some member.
 func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
-	at := kinds.WallIn(pages[kinds.ExpiryPage])
+	at := due.WallIn(pages[due.ExpiryPage])
 	return at != 0 && at <= c.now
 }
 
 // settleExpiry returns the committed stamp and pages of a key whose TTL may have ended. It first
 // has the owner delete the key if so. Only the owner may decide that. Otherwise a read could find
 // a key that a listing has omitted.
-func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key, isBackup bool) (string, map[string][]byte, error) {
-	x, err := r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
-	for err == nil && x.AppCode == core.AppRetry { // each request advances a reminder that delays the expiry
-		x, err = r.Engine.Ask(ctx, core.Request{Key: k, Method: core.DueMethod})
+func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k protocol.Key, isBackup bool) (string, map[string][]byte, error) {
+	x, err := r.Engine.Ask(ctx, protocol.Request{Key: k, Method: protocol.DueMethod})
+	for err == nil && x.AppCode == protocol.AppRetry { // each request advances a reminder that delays the expiry
+		x, err = r.Engine.Ask(ctx, protocol.Request{Key: k, Method: protocol.DueMethod})
 	}
-	if err != nil || x.Code != core.CodeOK && x.Code != core.CodeApp {
+	if err != nil || x.Code != protocol.CodeOK && x.Code != protocol.CodeApp {
 		return "", nil, retryLater("%s may have expired, and its owner does not tell: %s", k, x.Text)
 	}
 	return r.settle(ctx, c, k, isBackup)
@@ -95,7 +97,7 @@ func (r *Reporter) settleExpiry(ctx context.Context, c *listAttempt, k core.Key,
 // unless it did not answer the request for its copies. Calls may still reach such an owner through
 // other members, but requests for copies are not forwarded. In that case, each try picks another
 // of the replicas that answered. They are a majority, so one of them has each committed state.
-func (c *listAttempt) source(k core.Key, owner string, try int) string {
+func (c *listAttempt) source(k protocol.Key, owner string, try int) string {
 	answered := slices.DeleteFunc(slices.Concat(c.replicaSets(k)...), func(id string) bool { return c.answers[id] == nil })
 	if c.answers[owner] != nil || len(answered) == 0 {
 		return owner
@@ -104,9 +106,9 @@ func (c *listAttempt) source(k core.Key, owner string, try int) string {
 }
 
 // committedStamp asks the owner of a key for the stamp of its committed state.
-func committedStamp(ctx context.Context, e *engine.Engine, k core.Key) (core.Stamp, error) {
-	x, err := e.Ask(ctx, core.Request{Key: k, Method: core.StampMethod})
-	if err == nil && x.Code != core.CodeOK {
+func committedStamp(ctx context.Context, e *engine.Engine, k protocol.Key) (protocol.Stamp, error) {
+	x, err := e.Ask(ctx, protocol.Request{Key: k, Method: protocol.StampMethod})
+	if err == nil && x.Code != protocol.CodeOK {
 		err = fmt.Errorf("%s: %s", x.Code, x.Text)
 	}
 	return x.Stamp, err
@@ -114,7 +116,7 @@ func committedStamp(ctx context.Context, e *engine.Engine, k core.Key) (core.Sta
 
 // fetchCopy fetches a member's copy of a key. The stamp is "" if it has none, and pages is nil if
 // the copy has no state.
-func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, isBackup bool,
+func (r *Reporter) fetchCopy(ctx context.Context, member string, k protocol.Key, isBackup bool,
 ) (stamp string, pages map[string][]byte, err error) {
 	var all []byte
 	for {
@@ -145,15 +147,15 @@ func (r *Reporter) fetchCopy(ctx context.Context, member string, k core.Key, isB
 // member's copy of the key.
 func (r *Reporter) localCopy(ctx context.Context, payload []byte) ([]byte, error) {
 	q := binenc.NewReader(payload)
-	id := largeCopy{key: core.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
+	id := largeCopy{key: protocol.Key{Type: q.Text(), Name: q.Text()}, isBackup: q.Number() == 1, stamp: q.Text()}
 	from := q.Number()
 	if q.Bad() {
 		return nil, errMalformed
 	}
 	all := r.large.get(id)
 	if all == nil || from > uint64(len(all)) {
-		var stamp core.Stamp
-		var pages []core.Page
+		var stamp protocol.Stamp
+		var pages []protocol.Page
 		if err := r.Engine.With(ctx, id.key, func(c *core.Core) { stamp, pages = c.State(id.key) }); err != nil {
 			return nil, err
 		}
@@ -179,7 +181,7 @@ type largeCopies struct {
 }
 
 type largeCopy struct {
-	key      core.Key
+	key      protocol.Key
 	stamp    string
 	isBackup bool
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Before a change ends, new members get their votes. That needs a log that is not far behind. All
-// other reasons why a change stands still are in a test of package command, with real clusters.
+// other reasons why a change stands still are in a test of package server, with real clusters.
 func TestWaitsForALogThatIsBehind(t *testing.T) {
 	p := &membership.Placement{Running: &membership.Change{ID: "c-1"}, Stage: membership.StageSwitch, StageBegan: 7,
 		Ring: ring.Params{Hash: ring.HashV1, VNodes: 8},

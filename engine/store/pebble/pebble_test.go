@@ -22,9 +22,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/hashicorp/go-hclog"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/engine/store/storetest"
+	"chainmail/engine/store/internal/storetest"
 	"chainmail/internal/testenv"
 )
 
@@ -66,7 +66,7 @@ func BenchmarkPebble(b *testing.B) { storetest.Bench(b, newPlace(b).open) }
 func write(t testing.TB, s *store.Store, want storetest.Model, first, n int) error {
 	random, data := rand.NewChaCha8([32]byte{byte(first)}), make([]byte, 1<<10)
 	for i := first; i < first+n; i += 10 {
-		var puts []core.Put
+		var puts []protocol.Put
 		added := storetest.Model{}
 		for j := range 10 {
 			random.Read(data)
@@ -344,7 +344,7 @@ func writeUntilFailure(t *testing.T, p *place, file string, cause error) storete
 	if !strings.Contains(err.Error(), cause.Error()) || cause == syscall.ENOSPC && !errors.Is(err, store.ErrNoSpace) {
 		t.Errorf("got %v, want %v", err, cause)
 	}
-	if _, err := s.Get(core.Key{Type: "kv", Name: "0"}); err == nil {
+	if _, err := s.Get(protocol.Key{Type: "kv", Name: "0"}); err == nil {
 		t.Error("a store that has failed is still read")
 	}
 	return want
@@ -409,7 +409,7 @@ func TestReserveIsEnough(t *testing.T) {
 			s, random, data := p.must(t), rand.NewChaCha8([32]byte{}), make([]byte, capacity>>10)
 			put := func(k int, seq uint64) {
 				random.Read(data)
-				check(t, s.Apply(t.Context(), []core.Put{held.Put(storetest.Copy(fmt.Sprint(k), string(data), seq))}, nil))
+				check(t, s.Apply(t.Context(), []protocol.Put{held.Put(storetest.Copy(fmt.Sprint(k), string(data), seq))}, nil))
 			}
 			for ; !p.backend.Space().IsFull(); time.Sleep(time.Second) { // until compactions have ended
 				for !p.backend.Space().IsFull() {
@@ -423,7 +423,8 @@ func TestReserveIsEnough(t *testing.T) {
 			check(t, s.Close())
 			s = p.must(t)
 			for k := range keys / 2 {
-				check(t, s.Apply(t.Context(), []core.Put{held.Put(core.StoredCopy{Key: core.Key{Type: "kv", Name: fmt.Sprint(k)}})}, nil))
+				check(t, s.Apply(t.Context(), []protocol.Put{held.Put(protocol.StoredCopy{Key: protocol.Key{Type: "kv",
+					Name: fmt.Sprint(k)}})}, nil))
 			}
 			time.Sleep(time.Minute)
 			if space := p.backend.Space(); space.IsFull() {
@@ -444,9 +445,9 @@ func TestSpaceIsFreed(t *testing.T) {
 		s := p.must(t)
 		check(t, write(t, s, held, 0, 4000))
 		time.Sleep(time.Minute)
-		var puts []core.Put
+		var puts []protocol.Put
 		for i := 0; i < 4000; i += 2 {
-			puts = append(puts, held.Put(core.StoredCopy{Key: core.Key{Type: "kv", Name: fmt.Sprint(i)}}))
+			puts = append(puts, held.Put(protocol.StoredCopy{Key: protocol.Key{Type: "kv", Name: fmt.Sprint(i)}}))
 		}
 		check(t, s.Apply(t.Context(), puts, nil))
 		time.Sleep(time.Minute)

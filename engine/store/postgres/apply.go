@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 )
 
@@ -142,7 +142,7 @@ func (s *Backend) checkWriter(row pgx.Row, minApplied int64) error {
 
 // Get returns the value of a key, or nil if there is none.
 func (s *Backend) Get(key []byte) ([]byte, error) {
-	found, err := s.read(core.Forward, key, append(slices.Clone(key), 0), 1)
+	found, err := s.read(protocol.Forward, key, append(slices.Clone(key), 0), 1)
 	if len(found) == 0 {
 		return nil, err
 	}
@@ -152,19 +152,19 @@ func (s *Backend) Get(key []byte) ([]byte, error) {
 // Scan calls visit for the records in the key range [from, to), in order, until visit returns
 // false.
 func (s *Backend) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return store.ScanInParts(core.Forward, from, to, visit, s.read)
+	return store.ScanInParts(protocol.Forward, from, to, visit, s.read)
 }
 
 // ScanBackward is like Scan, but visits the records in descending order.
 func (s *Backend) ScanBackward(from, to []byte, visit func(key, value []byte) bool) error {
-	return store.ScanInParts(core.Backward, from, to, visit, s.read)
+	return store.ScanInParts(protocol.Backward, from, to, visit, s.read)
 }
 
 // read returns up to limit records from the key range [from, to). It also checks that no write is
 // missing, because the database may have failed over to a standby that lacks records.
-func (s *Backend) read(d core.Direction, from, to []byte, limit int) (found []store.Op, err error) {
+func (s *Backend) read(d protocol.Direction, from, to []byte, limit int) (found []store.Op, err error) {
 	scan := s.sql.scan
-	if d == core.Backward {
+	if d == protocol.Backward {
 		scan = s.sql.scanBackward
 	}
 	applied := s.applied.Load()

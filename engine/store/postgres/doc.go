@@ -20,5 +20,12 @@
 // restore a backup that is older than the member's last start. Drop the schema instead, and the
 // member fills from the others.
 //
+// Applications import this package only to register the store:
+//
+//	import _ "chainmail/engine/store/postgres"
+//
+// Config.Store can then be chainmail.StorePostgres. Binaries without this import do not link the
+// database driver. The cluster command includes it, but package server does not.
+//
 // This package may change with every version.
 package postgres

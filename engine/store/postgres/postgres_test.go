@@ -19,10 +19,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"go.uber.org/goleak"
 
-	"chainmail/engine/core"
+	"chainmail/engine/protocol"
 	"chainmail/engine/store"
-	"chainmail/engine/store/postgres/pgtest"
-	"chainmail/engine/store/storetest"
+	"chainmail/engine/store/internal/storetest"
+	"chainmail/internal/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -502,7 +502,7 @@ func damaged(t *testing.T, srv *pgtest.Server) {
 	if err := w.put(); !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), "an older state was restored") {
 		t.Errorf("a schema that was replaced under way gives %v", err)
 	}
-	if _, err := s.Get(core.Key{Type: "kv", Name: "1"}); !errors.Is(err, store.ErrDamaged) {
+	if _, err := s.Get(protocol.Key{Type: "kv", Name: "1"}); !errors.Is(err, store.ErrDamaged) {
 		t.Errorf("a read of that schema gives %v", err)
 	}
 	s.Close()
@@ -549,7 +549,8 @@ func closes(t *testing.T, srv *pgtest.Server) {
 		ctx, done := context.WithCancel(context.Background())
 		result := make(chan error, 1)
 		go func() {
-			result <- s.Apply(ctx, []core.Put{{Key: core.Key{Type: "kv"}, Meta: core.CopyMeta{Promised: storetest.Epoch(1, 1)}}}, nil)
+			result <- s.Apply(ctx, []protocol.Put{{Key: protocol.Key{Type: "kv"},
+				Meta: protocol.CopyMeta{Promised: storetest.Epoch(1, 1)}}}, nil)
 		}()
 		waiting(t, srv)
 		began := time.Now()

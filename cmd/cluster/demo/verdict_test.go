@@ -1,0 +1,29 @@
+package demo
+
+import (
+	"testing"
+
+	"chainmail/cmd/cluster/demo/load"
+)
+
+func TestVerdict(t *testing.T) {
+	good := Verdict{Report: load.Report{Acknowledged: 10, Verified: 5}, Imported: 5}
+	for want, edit := range map[string]func(*Verdict){
+		"":                             func(*Verdict) {},
+		"2 writes are lost":            func(v *Verdict) { v.Lost = 2 },
+		"7 requests were not answered": func(v *Verdict) { v.Unanswered = 7 },
+
+		"1 read was wrong, 1 row was not read back unchanged": func(v *Verdict) { v.WrongReads, v.Verified = 1, 4 },
+
+		"1 workflow has a wrong outcome": func(v *Verdict) { v.Transfers = Transfers{Started: 2, Compensated: 1} },
+		"2 balances are wrong":           func(v *Verdict) { v.Transfers.WrongBalances = 2 },
+		"no write was acknowledged":      func(v *Verdict) { v.Acknowledged = 0 },
+	} {
+		v := good
+		edit(&v)
+		v.judge(5)
+		if v.Why() != want || v.Verdict == "pass" != (want == "") {
+			t.Errorf("a run with %q is judged %s: %s", want, v.Verdict, v.Why())
+		}
+	}
+}

@@ -1,0 +1,181 @@
+package due
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
+)
+
+// Wall is a wall-clock time on a key's owner, as Unix time in nanoseconds. It is used for expiry,
+// reminders and delayed messages. 0 stands for no time.
+type Wall uint64
+
+// WallOf converts t to Unix time in nanoseconds. Times before 1970 and after 2262 are clamped.
+func WallOf(t time.Time) Wall {
+	if t.After(time.Unix(0, math.MaxInt64)) {
+		return math.MaxInt64
+	}
+	if t.Before(time.Unix(0, 1)) {
+		return 1
+	}
+	return Wall(t.UnixNano())
+}
+
+// Time converts w to a time in the local time zone.
+func (w Wall) Time() time.Time { return time.Unix(0, int64(w)) }
+
+// Add returns the time w+d, clamped to the years 1970 to 2262.
+func (w Wall) Add(d time.Duration) Wall { return WallOf(w.Time().Add(d)) }
+
+// Append appends w as 8 bytes in big-endian order.
+func (w Wall) Append(dst []byte) []byte { return binary.BigEndian.AppendUint64(dst, uint64(w)) }
+
+// WallIn decodes the wall-clock time in the first 8 bytes of data. It returns 0 if data is too
+// short.
+func WallIn(data []byte) Wall {
+	if len(data) < 8 {
+		return 0
+	}
+	return Wall(binary.BigEndian.Uint64(data))
+}
+
+// Names of the pages that schedule work for a key: its expiry, reminders and delayed messages. The
+// data of each begins with the time at which it is due. The key's wake-up time, in protocol.DuePage,
+// is never later than any of them.
+const (
+	ExpiryPage     = "@expiry"                           // the key is deleted at that time
+	ReminderPrefix = "@remind/"                          // followed by the name of a reminder
+	DelayedPrefix  = protocol.MessagePrefix + "delayed/" // messages that enter their queues at that time
+)
+
+// DeadLetterTTL is how long a dead letter is kept. Without a limit, dead letters would keep
+// deleted keys in the store, and fill their outboxes permanently. A month outlasts an operator's
+// vacation.
+const DeadLetterTTL = 30 * 24 * time.Hour
+
+var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix}
+
+// At returns when the work of a page is due, or 0 if it has no data. A dead letter begins with
+// the time of its failure, and is due when it expires.
+func At(page string, data []byte) Wall {
+	at := WallIn(data)
+	if at != 0 && strings.HasPrefix(page, protocol.DeadLetterPrefix) {
+		return at.Add(DeadLetterTTL)
+	}
+	return at
+}
+
+func isTimed(page string) bool {
+	return protocol.IsInternal(page) &&
+		slices.ContainsFunc(timedPrefixes[:], func(prefix string) bool { return strings.HasPrefix(page, prefix) })
+}
+
+// IsExpired reports whether a key's TTL has run out. The state must then be deleted before any
+// message sees it. That delete is a write, so a member with a slower clock cannot bring the state
+// back.
+func IsExpired(state protocol.Pages, now func() Wall) bool {
+	data, ok := state.Data(ExpiryPage)
+	return ok && WallIn(data) <= now()
+}
+
+// Expiry tells when a key's state is deleted automatically. It is stored in the key's ExpiryPage.
+type Expiry struct {
+	At      Wall // 0: never
+	IsFixed bool // a handler has chosen At, so writes do not renew it
+}
+
+// ExpiryOf returns when the key with these pages expires. The result is zero if it never does.
+func ExpiryOf(state protocol.Pages) Expiry {
+	data, _ := state.Data(ExpiryPage)
+	return Expiry{WallIn(data), len(data) > 8 && data[8] == 1}
+}
+
+// Change returns the page change that makes a key expire at x.At, or never if that is 0.
+func (x Expiry) Change() protocol.Change {
+	if x.At == 0 {
+		return protocol.Change{Name: ExpiryPage, Delete: true}
+	}
+	return protocol.Change{Name: ExpiryPage, Data: binenc.AppendBool(x.At.Append(nil), x.IsFixed)}
+}
+
+// RenewExpiry restarts a key's TTL as part of a write. It appends to changes the page change that
+// makes the key expire after ttl, or never if ttl is 0.
+func RenewExpiry(changes []protocol.Change, state protocol.Pages, ttl time.Duration, now func() Wall) []protocol.Change {
+	switch {
+	case Deletes(changes):
+	case ttl > 0:
+		return append(changes, Expiry{At: now().Add(ttl)}.Change())
+	case ExpiryOf(state).At != 0:
+		return append(changes, Expiry{}.Change())
+	}
+	return changes
+}
+
+// Deletes reports whether the page changes of a write delete the key's whole state.
+func Deletes(changes []protocol.Change) bool {
+	return slices.ContainsFunc(changes, func(c protocol.Change) bool { return c.Delete && c.Name == "" })
+}
+
+// Update makes sure that a key is woken in time for the earliest work of its pages
+// (see At). If necessary, it adds a new wake-up time (protocol.DuePage) to x.Changes. Normal
+// writes only move that time earlier, so renewing a TTL does not write the store's index. Deletes
+// and wake-ups compute the exact time.
+func Update(e *protocol.Execute, x *protocol.Executed) {
+	isExact := protocol.MethodOf(e.Method).IsWakeUp || Deletes(x.Changes)
+	if !isExact && !slices.ContainsFunc(x.Changes, func(ch protocol.Change) bool { return isTimed(ch.Name) }) {
+		return
+	}
+	at, onlyExpired := protocol.DueTime(e.State)
+	old, times := Wall(at), map[string]Wall{}
+	if !isExact {
+		times[protocol.DuePage] = old
+	} else {
+		for _, prefix := range timedPrefixes {
+			for p := range e.State.Under(prefix, "") {
+				times[p.Name] = At(p.Name, p.Data)
+			}
+		}
+	}
+	for _, ch := range x.Changes {
+		if ch.Name == "" {
+			maps.DeleteFunc(times, func(page string, _ Wall) bool { return protocol.IsStatePage(page) })
+		} else if isTimed(ch.Name) {
+			times[ch.Name] = At(ch.Name, ch.Data)
+		}
+	}
+	due, onlyExpires := Wall(0), true
+	for page, at := range times {
+		if at != 0 {
+			due = min(cmp.Or(due, at), at)
+			onlyExpires = onlyExpires && (page == ExpiryPage || page == protocol.DuePage && onlyExpired)
+		}
+	}
+	switch data := due.Append(nil); {
+	case due != 0 && (due != old || onlyExpires != onlyExpired || isExact && len(x.Changes) > 0):
+		if onlyExpires {
+			data = append(data, 1)
+		}
+		// Even if the time is the same, the write makes the core send DueMethod for whatever else is due.
+		x.Changes = append(x.Changes, protocol.Change{Name: protocol.DuePage, Data: data})
+	case due == 0 && old != 0:
+		x.Changes = append(x.Changes, protocol.Change{Name: protocol.DuePage, Delete: true})
+	}
+}
+
+// Expire returns the outcome that deletes an expired key instead of running message e. The next
+// activation then runs e, unless e is only a wake-up (protocol.DueMethod).
+func Expire(e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	x.Changes = []protocol.Change{{Delete: true}}
+	x.Again = !protocol.MethodOf(e.Method).IsWakeUp
+	x.Stop = true
+	x.Reason = "expired"
+	return x
+}

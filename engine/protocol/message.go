@@ -1,0 +1,340 @@
+package protocol
+
+import (
+	"time"
+
+	"chainmail/ring"
+)
+
+// Message is one protocol message between members.
+type Message struct {
+	From, To string
+	FromInc  uint64 // sender's incarnation
+	Version  uint64 // sender's placement version
+	Shard    uint8  // shard of both the sending and the receiving Core
+	Cluster  uint8  // sender's cluster version, which determines the encoded fields; 0 means 1
+	Sent     Time   // send time on the sender's clock, monotonic across restarts; set outside the Core
+	Body     Body
+	ParkedAt Time // when its recipient parked it to wait for a placement, or 0; not encoded
+}
+
+// Body is the payload of a message between members. Each kind of message has its own type.
+type Body interface{ Kind() Kind }
+
+// Kind identifies the type of a Body on the wire.
+type Kind uint8
+
+const (
+	KindAsk Kind = iota + 1
+	KindAnswer
+	KindPrepare
+	KindPromise
+	KindAccept
+	KindAccepted
+	KindConfirm
+	KindConfirmed
+	KindPull
+	KindPulled
+	KindFetch
+	KindFetched
+	KindOffer
+	KindOffered
+	KindRelease
+	KindReleased
+	KindPurge
+	KindWantNewPlacement
+	KindNewPlacement
+	KindEmpty
+	KindEmptied
+	KindCompare
+	KindCompared
+)
+
+// Ask carries a call from the member at which it was made to the owner of its key.
+type Ask struct {
+	ID uint64 // the sender's ID for this attempt; 0: nobody waits for an answer
+	Request
+	Again    uint64        // ID of the first attempt, if its answer may have been lost; see answersLost
+	Tried    time.Duration // as in Execute
+	Pass     bool          // the sender cannot reach the owner, so the recipient should relay the message
+	Deadline Time          // encoded on the wire as the time remaining
+}
+
+// These delays decide whether a request still counts as a first attempt. After more than
+// MaxFreshTransit in transit or MaxFreshWait in queues, its caller may have retried it elsewhere, so it
+// is treated as a possible duplicate. This leaves one gap, see docs/limits.md: the caller
+// retries sooner than that, and the key drops the request from its dedup table sooner still.
+const (
+	MaxFreshTransit = 200 * time.Millisecond
+	MaxFreshWait    = 500 * time.Millisecond
+)
+
+// Delayed adds d, an unusual delay in transit, to the age of the request (Tried). During a long
+// delay, a retry may have been executed elsewhere and already dropped from the dedup table.
+// Delayed affects only messages with a request ID, and ignores a short delay of a first
+// attempt.
+func (a *Ask) Delayed(d time.Duration) {
+	if a.RequestID != "" && (a.Tried > 0 || d > MaxFreshTransit) {
+		a.Tried = AddCapped(a.Tried, d)
+	}
+}
+
+// Answer carries the result of a call back to the member that sent it in an Ask.
+type Answer struct {
+	ID     uint64
+	Result Result
+}
+
+// Prepare asks replicas to promise an epoch. Have is the stamp of the state that the owner already
+// holds. A Promise includes pages only if the replica has a higher stamp.
+type Prepare struct {
+	Op    uint64
+	Key   Key
+	Epoch Epoch
+	Have  Stamp
+}
+
+// Promise is a replica's answer to a request to promise an epoch (Prepare). It includes the
+// replica's state if that is newer than the owner's. Code is CodeOK, CodeRefused (a higher epoch
+// is promised), CodeReceiving, CodeMoved or CodeStale.
+type Promise struct {
+	Op       uint64
+	Key      Key
+	Code     Code
+	Promised Epoch
+	Stamp    Stamp
+	Pages    []Page // all pages, if Stamp is above Have
+}
+
+// Accept asks replicas to store a commit. A commit may hold several writes: Stamp is that of the
+// last one. A delta (Full is false) applies only to a copy whose stamp is exactly Prev.
+type Accept struct {
+	Op      uint64
+	Key     Key
+	Stamp   Stamp
+	Prev    Stamp
+	Full    bool
+	Pages   []Page   // the changed pages, or all pages if Full; shared, so it must not be modified
+	Removed []string // names of removed pages
+}
+
+// Accepted tells the owner whether a replica has stored a commit. It answers an Accept with
+// CodeOK, CodeRefused, CodeCollected, CodeNeedFull, CodeReceiving, CodeMoved or CodeStale.
+type Accepted struct {
+	Op       uint64
+	Key      Key // Key and Promised may be zero with CodeOK
+	Code     Code
+	Promised Epoch
+}
+
+// Confirm asks replicas whether the owner's epoch still holds, so that it may answer reads. They
+// must not have promised a higher one.
+type Confirm struct {
+	Op    uint64
+	Key   Key
+	Epoch Epoch
+}
+
+// Confirmed tells the owner whether a replica still accepts its epoch. It answers a Confirm with
+// CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or CodeStale.
+type Confirmed Accepted
+
+// PullMode says what a pull is for: a bulk copy, the switch stage, or a refill.
+type PullMode uint8
+
+const (
+	// PullCopy is for the bulk copy of a change, in either stage. Its answers fill no key.
+	PullCopy PullMode = iota + 1
+	// PullSwitch is for the switch stage. It asks for the keys that the receiver gains, and for
+	// those that it keeps while their replica set shrinks.
+	PullSwitch
+	// PullRefill asks for all of the receiver's keys on Base, after it has lost its data.
+	PullRefill
+)
+
+// Pull asks a source for its copies of the keys that the receiver must hold, in token order.
+type Pull struct {
+	Session uint64 // StepBegan or, for a refill, the receiver's incarnation
+	Mode    PullMode
+	Seq     uint64     // number of this request; the answer repeats it
+	From    ring.Token // first token asked for
+	// Digests are the receiver's range digests, the first of which begins at From. The source skips
+	// each range for which its own digest is equal, and lists the copies of the others without their pages.
+	// Its answer ends with the last range.
+	Digests []Digest
+
+	// A Pull of a bulk copy has Ranges instead, in ascending order. It asks for about MaxBytes of whole
+	// copies, of the types with the given replica counts on Base and on Next. Its answer fills no key.
+	Ranges                 []TokenRange
+	Replicas, NextReplicas int
+	MaxBytes               int
+
+	One bool // asks only for Key
+	Key Key
+}
+
+// SentCopy is a key's copy as it is sent to another member: its promise and stamp, and its pages
+// if Has is true.
+type SentCopy struct {
+	Key   Key
+	Meta  CopyMeta
+	Has   bool // Pages are included
+	Pages []Page
+}
+
+// Pulled is a source's answer to a pull: its copies for the tokens From to To, inclusive. This
+// range never wraps around. If Done is true, it ends at the highest token. For a bulk copy, only
+// To counts: the answer covers the Ranges of the Pull up to that token.
+//
+// CodeReceiving means that the source is refilling itself; Empty then reports that it has filled
+// nothing yet. CodeStale means that the source is at a different version or step. CodeMoved means
+// that it is not a replica of the single key requested.
+type Pulled struct {
+	Session uint64
+	Mode    PullMode
+	Seq     uint64
+	Code    Code
+	Empty   bool
+	From    ring.Token
+	To      ring.Token
+	Done    bool
+	One     bool
+	Key     Key
+	Entries []SentCopy
+}
+
+// Fetch asks a source for the whole copies of some keys, after a pull has shown that the source's
+// are newer than the receiver's.
+type Fetch struct {
+	Session uint64
+	Seq     uint64
+	Keys    []Key
+}
+
+// Fetched carries the whole copies that a receiver has asked for in a Fetch. Rest lists the keys
+// whose copies did not fit.
+type Fetched struct {
+	Session uint64
+	Seq     uint64
+	Entries []SentCopy
+	Rest    []Key
+}
+
+// Compare asks a replica whether it has the same copies as the sender in some ranges. The digests cover
+// the tokens and stamps of the keys that both should hold.
+type Compare struct {
+	Seq     uint64
+	From    ring.Token // first token of the first range
+	Digests []Digest
+}
+
+// Compared answers a Compare: it tells for each range whether the replica's copies differ from the
+// sender's.
+type Compared struct {
+	Seq     uint64
+	Differs []bool
+}
+
+// Offer offers copies to a member that should hold them, because the sender is about to drop them
+// or the recipient may have missed them. The first offer omits the pages. They follow if the
+// recipient answers CodeNeedFull.
+type Offer struct {
+	Seq     uint64
+	Entries []SentCopy
+}
+
+// Offered tells the sender of an Offer, for each copy, whether the replica holds it now. CodeOK
+// means that the replica's copy is not older than the offered one. CodeNeedFull asks for the
+// pages. CodeRefused means that a higher epoch is promised. CodeReceiving, CodeMoved and CodeStale
+// mean the same as in other answers.
+type Offered struct {
+	Seq     uint64
+	Answers []OfferAnswer
+}
+
+// OfferAnswer is the answer to one offered copy.
+type OfferAnswer struct {
+	Key   Key
+	Offer Stamp // the stamp that was offered
+	Code  Code
+	Stamp Stamp // the stamp that the replica holds now
+}
+
+// Release asks the former owner of a key to finish its commits and end its activation.
+type Release struct {
+	Op       uint64
+	Key      Key
+	Revision uint64 // of the placement that makes the sender the owner
+}
+
+// Released tells the new owner of a key that the former owner has no activation of it any more. It
+// answers a Release.
+type Released struct {
+	Op  uint64
+	Key Key
+}
+
+// Empty is the first phase of tombstone garbage collection. It asks the other members of a replica
+// set whether they hold the same tombstones and have no activation of those keys. It is sent only
+// while no change is in progress.
+type Empty struct {
+	Seq    uint64
+	Copies []SentCopy // without pages
+}
+
+// Emptied is a replica's answer to the question whether some tombstones may be garbage-collected
+// (Empty). Kept lists those that may not be yet, each with the replica's own promise and stamp.
+type Emptied struct {
+	Seq  uint64
+	Kept []SentCopy // without pages
+}
+
+// Purge tells the members of a replica set to garbage-collect tombstones, after all of them have
+// confirmed that they hold the same ones.
+type Purge struct{ Copies []SentCopy }
+
+// WantNewPlacement asks the recipient for its placement, if that is newer than Revision.
+type WantNewPlacement struct{ Revision uint64 }
+
+// NewPlacement carries the sender's placement.
+type NewPlacement struct{ Placement *Placement }
+
+func (*Ask) Kind() Kind              { return KindAsk }
+func (*Answer) Kind() Kind           { return KindAnswer }
+func (*Prepare) Kind() Kind          { return KindPrepare }
+func (*Promise) Kind() Kind          { return KindPromise }
+func (*Accept) Kind() Kind           { return KindAccept }
+func (*Accepted) Kind() Kind         { return KindAccepted }
+func (*Confirm) Kind() Kind          { return KindConfirm }
+func (*Confirmed) Kind() Kind        { return KindConfirmed }
+func (*Pull) Kind() Kind             { return KindPull }
+func (*Pulled) Kind() Kind           { return KindPulled }
+func (*Fetch) Kind() Kind            { return KindFetch }
+func (*Fetched) Kind() Kind          { return KindFetched }
+func (*Compare) Kind() Kind          { return KindCompare }
+func (*Compared) Kind() Kind         { return KindCompared }
+func (*Offer) Kind() Kind            { return KindOffer }
+func (*Offered) Kind() Kind          { return KindOffered }
+func (*Release) Kind() Kind          { return KindRelease }
+func (*Released) Kind() Kind         { return KindReleased }
+func (*Purge) Kind() Kind            { return KindPurge }
+func (*Empty) Kind() Kind            { return KindEmpty }
+func (*Emptied) Kind() Kind          { return KindEmptied }
+func (*WantNewPlacement) Kind() Kind { return KindWantNewPlacement }
+func (*NewPlacement) Kind() Kind     { return KindNewPlacement }
+
+// TokenRange is the tokens from First to Last, inclusive. It never wraps around.
+type TokenRange struct{ First, Last ring.Token }
+
+// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It
+// covers only the keys that a given receiver needs from a given source. If both compute the same
+// digest, the receiver already has every entry that the source would send, even if the two use
+// different placements. The source then sends no entries for the range, and its answer still
+// counts as complete.
+//
+// Pages need not be hashed, because copies that differ have different epochs or sequence numbers.
+// Two different sets of copies collide with probability 2^-64.
+type Digest struct {
+	To  ring.Token // last token of the range, which begins after the previous one
+	Sum uint64     // total of the hashes of its copies; 0 if there are none
+}

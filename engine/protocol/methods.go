@@ -1,0 +1,151 @@
+package protocol
+
+import "strings"
+
+// This file declares the internal methods that the engine and the layers above it treat specially.
+// Other code compares the name of a method only to choose its handler. For every other decision it
+// asks MethodOf for a property.
+
+// Method names that are reserved for the engine.
+const (
+	// TouchMethod makes the owner rewrite the whole state under a new epoch. The runner sees the
+	// message only if the key has an ActivePage, and then resumes the actor's background work.
+	TouchMethod = "@touch"
+	// IdleMethod asks the runner whether an idle activation whose key has an ActivePage may end.
+	// The runner agrees by setting Executed.Stop.
+	IdleMethod = "@idle"
+	// DueMethod tells the runner that the time in the key's DuePage has come. If the runner writes
+	// that page, the next DueMethod follows only after the commit.
+	DueMethod = "@wake"
+	// WatchMethod is a long poll for the latest state of a key. Callers send it.
+	WatchMethod = "@watch"
+	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
+	// the current state, confirmed by a quorum of the replicas.
+	StampMethod = "@stamp"
+	// RestoreMethod restores a key from a snapshot: its state, and its durable messages and
+	// cursors. All actor types have this method.
+	RestoreMethod = "@restore"
+)
+
+// Names of the internal methods that deliver durable messages.
+const (
+	// ResumeMethod is sent about once per second to a key that has pages under PendingPrefix.
+	ResumeMethod = "@msg.resume"
+	// NotifyMethod tells a key that another one has messages for it.
+	NotifyMethod = "@msg.notify"
+	// FetchMethod asks a key for its messages to another one.
+	FetchMethod = "@msg.fetch"
+	// ControlMethod carries the other requests that need no handler of the actor.
+	ControlMethod = "@msg.control"
+	// DeliverMethod makes a key run the messages that it has fetched.
+	DeliverMethod = "@msg.deliver"
+	// CallMethod is a call with a caller's idempotency key. It is sent to a key of CallType.
+	CallMethod = "@msg.call"
+)
+
+// Names of the internal methods of scans, which are calls about many keys of a type.
+const (
+	// ListMethod lists keys by name.
+	ListMethod = "@list"
+	// ChangesMethod is a long poll for the keys that have changed on one member.
+	ChangesMethod = "@changes"
+	// FindMethodPrefix, followed by the name of a secondary index, lists keys by that index.
+	FindMethodPrefix = "@find:"
+)
+
+// Method holds the properties of a method. They are all zero for a method of an application, and
+// for an internal one that is an ordinary handler of its actor type, like those of workflows.
+type Method struct {
+	// Who may send it.
+
+	IsOpenToClients    bool   // clients may send it although it is internal
+	PublicName         string // its name for permissions and interceptors; "": the name itself
+	ManagesCallRecords bool   // an operator may address it to keys of CallType
+
+	// Which limits apply to it.
+
+	Admission        Admission // when a mailbox accepts it
+	IsUncounted      bool      // while queued, it does not count against the size of the mailbox
+	HasCommittedBody bool      // its sender cannot make it smaller, so its own size never refuses it
+	CarriesWholeKey  bool      // its body may have MaxKeyBytes
+	FreesMemory      bool      // it is accepted even if the member is short of memory
+	StoresCall       bool      // it stores a caller's idempotency key, so a full disk refuses it
+
+	// What runs it.
+
+	IsScan          bool // no activation: the member that gets it asks the other members
+	IsDelivery      bool // the delivery protocol of durable messages, in package messages
+	BypassesActor   bool // the runner, without loading the actor's state
+	OnlyObserves    bool // the runner, which reads the pages and starts no background work
+	RunsStoredCalls bool // the handlers of the durable messages or reminders that are due, if any
+
+	// How it runs.
+
+	IsWakeUp       bool // it only announces that the time in DuePage has come
+	IsWatch        bool // it is a watcher's long poll; clients have a separate limit for these
+	AwaitsChange   bool // it may wait long in its activation, which does not make the key slow
+	ReadsLocally   bool // if the core sends it and it writes nothing, it needs no round
+	DelaysEviction bool // its activation may then be waiting for an answer; see fetchWait
+}
+
+// Admission is the rule by which a mailbox accepts a message.
+type Admission uint8
+
+const (
+	// AdmitUnlessFull is the rule for most methods.
+	AdmitUnlessFull Admission = iota
+	// AdmitUpToHalf refuses a message if the mailbox is more than half full.
+	AdmitUpToHalf
+	// AdmitAlways accepts a message even if the mailbox is full.
+	AdmitAlways
+)
+
+var internalMethods = map[string]Method{
+	TouchMethod:   {IsUncounted: true},
+	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
+	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredCalls: true},
+	StampMethod:   {},
+	RestoreMethod: {ManagesCallRecords: true, CarriesWholeKey: true},
+	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
+		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
+
+	ResumeMethod:  {IsDelivery: true, BypassesActor: true, IsUncounted: true, ReadsLocally: true},
+	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, Admission: AdmitUpToHalf},
+	FetchMethod:   {IsDelivery: true, BypassesActor: true, DelaysEviction: true, HasCommittedBody: true},
+	DeliverMethod: {IsDelivery: true, RunsStoredCalls: true, DelaysEviction: true, Admission: AdmitAlways},
+	ControlMethod: {IsDelivery: true, BypassesActor: true, HasCommittedBody: true,
+		ManagesCallRecords: true, FreesMemory: true},
+	// A client's call is unwrapped first, and validated and authorized as the call inside.
+	CallMethod: {BypassesActor: true, StoresCall: true, AwaitsChange: true},
+
+	ListMethod:    {IsOpenToClients: true, PublicName: "watch", IsScan: true},
+	ChangesMethod: {IsOpenToClients: true, PublicName: "watch", IsScan: true, IsWatch: true},
+}
+
+// MethodOf returns the properties of the named method. For a method of an application, it reads
+// only the first byte of the name.
+func MethodOf(name string) Method {
+	if !IsInternal(name) {
+		return Method{}
+	}
+	return lookUpMethod(name)
+}
+
+func lookUpMethod(name string) Method {
+	if m, ok := internalMethods[name]; ok {
+		return m
+	}
+	switch {
+	case strings.HasPrefix(name, FindMethodPrefix): // each index has its own permission
+		return Method{IsOpenToClients: true, PublicName: name[len("@"):], IsScan: true}
+	case strings.HasPrefix(name, "@msg."): // reserved for durable messages
+		return Method{BypassesActor: true}
+	}
+	return Method{}
+}
+
+// AwaitsChange reports whether a request is a long poll, which may wait for a long time in normal
+// operation.
+func (r *Request) AwaitsChange() bool {
+	return MethodOf(r.Method).AwaitsChange
+}

@@ -1,0 +1,112 @@
+package protocol
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// CopySize holds the sizes in bytes of a key's state and of its durable messages, to check them
+// against their limits. Dedup pages do not count.
+type CopySize struct{ State, Messages int32 }
+
+// Add adds n bytes to the size of the state or to that of the durable messages, whichever the
+// named page belongs to.
+func (s *CopySize) Add(page string, n int) {
+	switch {
+	case IsMessagePage(page):
+		s.Messages += int32(n)
+	case !IsDedupPage(page):
+		s.State += int32(n)
+	}
+}
+
+func (s CopySize) total() int { return int(s.State) + int(s.Messages) }
+
+// FreeBytes returns by how many bytes the actor's state may grow.
+func (e *Execute) FreeBytes() int { return max(e.MaxStateBytes-int(e.Size.State), 0) }
+
+// MessageBytes returns the size of the pages that hold the key's durable messages, see
+// IsMessagePage.
+func (e *Execute) MessageBytes() int { return int(e.Size.Messages) }
+
+// Check tells the runner in advance whether the Core will accept a handler's changes. It returns
+// CodeOK, or the error that the caller would get because they exceed a limit or a disk is full.
+func (e *Execute) Check(changes []Change) Result {
+	_, refusal := e.CheckChanges(changes)
+	return refusal
+}
+
+// CheckChanges returns the size that the key would have after a handler's changes, or a refusal if
+// they exceed a limit or a disk is full.
+func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result) {
+	refuse := func(code Code, format string, args ...any) (CopySize, Result) {
+		return CopySize{}, Result{Code: code, Text: fmt.Sprintf(format, args...)}
+	}
+	for _, ch := range changes {
+		if len(ch.Name) > e.MaxNameBytes && !IsMessagePage(ch.Name) {
+			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.MaxNameBytes)
+		}
+	}
+	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && IsStatePage(ch.Name) } // even a read may add ActivePage
+	size = e.sizeAfter(changes)
+	switch grows := size.State > e.Size.State; {
+	case grows && e.FullReplica != "" && MethodOf(e.Method).StoresCall:
+		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
+			"delete keys without an idempotency key, add a member or enlarge that disk", e.FullReplica)
+	case !HasLimits(e.Key):
+		// The size of such an internal key follows from states and messages that have limits.
+	case grows && int(size.State) > e.MaxStateBytes:
+		// Only growth is refused, so that a state above a lowered limit can still shrink.
+		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.State, e.MaxStateBytes)
+	case size.total() > max(e.Size.total(), MaxKeyBytes):
+		// A copy must fit into one message between members, or it could not be handed off.
+		return refuse(CodeOverloaded, "%s would take %d bytes with its undelivered messages; at most %d are allowed; "+
+			"to see what they wait for, run: cluster messages list", e.Key, size.total(), MaxKeyBytes)
+	case grows && e.FullReplica != "" && slices.ContainsFunc(changes, isOfActor):
+		// The key has no quorum without the full replica, which relies on the owner to refuse
+		// this.
+		return refuse(CodeOverloaded, "state of %s cannot grow, because the disk of its replica %s is almost full; "+
+			"delete keys, add a member or enlarge that disk", e.Key, e.FullReplica)
+	}
+	return size, Result{}
+}
+
+// sizeAfter returns the size that the key would have after changes.
+func (e *Execute) sizeAfter(changes []Change) CopySize {
+	size := e.Size
+	stateDeleted := false
+	var changed map[string]int // sizes of the pages changed so far; nil if only one is changed
+	for i, ch := range changes {
+		if ch.Name == "" && ch.Delete {
+			// This deletes the whole state, including earlier changes, but no durable messages.
+			size.State = 0
+			stateDeleted = true
+			maps.DeleteFunc(changed, func(page string, _ int) bool { return IsStatePage(page) })
+			continue
+		}
+		if IsDedupPage(ch.Name) {
+			continue // the dedup table has its own limit
+		}
+		// The change replaces the result of an earlier change, or else the page in e.State.
+		old, changedBefore := changed[ch.Name]
+		deletedBefore := stateDeleted && !IsMessagePage(ch.Name)
+		if data, ok := e.State.Data(ch.Name); ok && !changedBefore && !deletedBefore {
+			old = PageSize(ch.Name, data)
+		}
+		n := 0
+		if !ch.Delete {
+			n = PageSize(ch.Name, ch.Data)
+		}
+		size.Add(ch.Name, n-old)
+		// Most writes change one page, so allocate the map only if a later change will read it.
+		counts := func(later Change) bool { return !IsDedupPage(later.Name) }
+		if changed == nil && slices.ContainsFunc(changes[i+1:], counts) {
+			changed = make(map[string]int, len(changes))
+		}
+		if changed != nil {
+			changed[ch.Name] = n
+		}
+	}
+	return size
+}

@@ -1,0 +1,82 @@
+package simtest
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"testing"
+
+	"chainmail/internal/process"
+	"chainmail/internal/testenv"
+	"chainmail/internal/upgrade"
+)
+
+var upgrades = flag.Uint64("upgrades", 8, "how many seeds TestUpgrades runs")
+
+// TestUpgrades runs the core of an older build beside this one. Members begin with the older build, and
+// each restart draws one of the two, until the cluster version has risen.
+func TestUpgrades(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	if older.build == nil {
+		out, err := exec.Command("go", "test", "-tags=nightly", "-overlay", withOlder(t), "-vet=off", "-count=1",
+			"-timeout=0", "-v", "-run", "^TestUpgrades$", ".", "-upgrades", fmt.Sprint(*upgrades)).CombinedOutput()
+		if t.Logf("%s", out); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	starts, raised := 0, 0
+	for seed := range *upgrades {
+		o := Draw(seed + 1)
+		o.Faults.Upgrades = true
+		o.Faults.Dead = false // a dead member with the older program prevents the upgrade
+		s := mustPass(t, o)
+		starts += s.older
+		if s.log.p.Cluster() == upgrade.Supported().Newest {
+			raised++
+		}
+	}
+	t.Logf("the older build started %d times, and %d of %d clusters were upgraded", starts, raised, *upgrades)
+	if starts == 0 || raised == 0 {
+		t.Fail()
+	}
+}
+
+// withOlder returns an overlay that adds the older build to this package.
+func withOlder(t *testing.T) string {
+	dir, packages := t.TempDir(), []string{"engine/core", "engine/protocol", "engine/wire", "internal/upgrade", "internal/view"}
+	if err := process.CheckOutBaseline(dir, packages...); err != nil {
+		t.Fatal(err)
+	}
+	imports := regexp.MustCompile(`"[^"\s]+/(engine/core|engine/protocol|engine/wire|internal/upgrade|internal/view|ring)"`)
+	here := reflect.TypeFor[Sim]().PkgPath()
+	replace := map[string]string{"older.go": "testdata/older.go"}
+	for _, pkg := range packages {
+		files, _ := filepath.Glob(filepath.Join(dir, pkg, "*.go"))
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			text = imports.ReplaceAllFunc(text, func(old []byte) []byte {
+				name := path.Base(string(old))
+				if name == `ring"` { // it never changes
+					return []byte(`"` + path.Join(here, root, name))
+				}
+				return []byte(`"` + here + "/older/" + name)
+			})
+			if err := errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			replace[filepath.Join("older", path.Base(pkg), filepath.Base(file))] = file
+		}
+	}
+	overlay, err := writeOverlay(dir, replace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return overlay
+}

@@ -1,0 +1,48 @@
+// Package whole runs whole members through the public API, in virtual time and over a network in
+// memory. One seed decides everything: the cluster, its options, the work, and the faults. Every
+// answer is compared with a model.
+//
+// Two workloads run side by side. Callers use plain keys; their model knows which calls must
+// succeed, how fast, and what the limits may refuse. Workers use watchers, locks, queues, reminders,
+// durable messages, TTL, workflows, indexes, topics and restores. Both meet every kind of fault.
+// But a script with low limits has no workers, and callers stop before a loss is declared.
+//
+// The run:
+//
+//	script.go        draws a script from a seed
+//	run.go           runs it
+//	world.go         the model of the members, which run on a chainmailtest.Network
+//	links.go         which links are broken or slow
+//	supervisor.go    restarts processes, and checks why they have ended
+//	ring.go          checks that the ring is what the operator last asked for
+//	final.go         what must hold after the last fault, and after an idle period
+//
+// The faults. A script has events, and may have either incidents or steps:
+//
+//	events.go        overlapping faults of links, disks and processes
+//	incidents.go     long outages, and removals by an operator
+//	stores.go        incidents with missing and cloned stores
+//	steps.go         rollouts, lost stores, and a second cluster at a member's address
+//
+// The callers:
+//
+//	calls.go, deleter.go, http.go  the workload
+//	register.go, ledger.go        the models that answers are compared with
+//	limits.go        which errors the limits may cause
+//	progress.go      which calls must succeed, and how fast
+//
+// The workers:
+//
+//	features.go      starts them, and has what they share
+//	worker.go        the workload and its model
+//	periods.go       when calls may fail, and when writes may be lost
+//	schemas.go       an actor type in two schema versions
+//	messages.go      durable messages, and values with a TTL
+//	idempotency.go   repeated calls whose programs differ in the fields of the message
+//	workflows.go     a workflow in two programs
+//	indexes.go       indexes, a change feed and a watcher of all keys
+//	indexchanges.go  programs that differ in their indexes
+//
+// The same seed always leads to the same script. But the order in which goroutines run is not
+// fixed, so a rare failure may need several runs of its seed.
+package whole

@@ -1,0 +1,269 @@
+package whole
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
+	"chainmail/topic"
+)
+
+// indexedState is the state of a key with indexes and a change feed. Each worker writes one, and numbers its writes.
+type indexedState struct {
+	Name   string // unique; "" deletes the key
+	Number int
+	TTL    time.Duration
+}
+
+// feedSubscriber subscribes to the change feed of the indexed keys.
+type feedSubscriber struct {
+	Next   map[int]uint64 // by partition
+	Broken string         // why events have not come once and in order
+}
+
+// indexedProgram has the types for indexed keys in one schema version. The later one has one more index.
+type indexedProgram struct {
+	typ            *actor.Type[indexedState]
+	set            *actor.Method[indexedState, actor.None]
+	byName         *actor.UniqueIndex[indexedState, string]
+	byOdd          *actor.SecondaryIndex[indexedState, int]
+	feed           *topic.Topic[topic.Change[*indexedState]]
+	feedSubscriber *actor.Type[feedSubscriber]
+	counter        *topic.Handler
+}
+
+var (
+	indexedPrograms = [...]indexedProgram{newIndexedProgram(0), newIndexedProgram(1)}
+	uniqueNames     = []string{"ada", "bob", "cy"}
+)
+
+func newIndexedProgram(schema int) (p indexedProgram) {
+	o := actor.Options[indexedState]{Idle: 2 * time.Second, SchemaVersion: schema}
+	if schema > 0 {
+		o.Migrate = func(*actor.PreviousState, *indexedState) error { return nil }
+	}
+	p.typ = actor.NewType("indexed", o)
+	p.set = actor.Handle(p.typ, "set", func(ctx context.Context, c *indexedState, to indexedState) (actor.None, error) {
+		*c = to
+		if to.Name == "" {
+			actor.Current(ctx).Delete()
+		} else if actor.ExpireAt(ctx, time.Time{}); to.TTL > 0 {
+			actor.ExpireAt(ctx, actor.Now(ctx).Add(to.TTL))
+		}
+		return actor.None{}, nil
+	})
+	p.byName = actor.Unique(p.typ, "name", func(c *indexedState) []string { return []string{c.Name} })
+	if schema > 0 {
+		p.byOdd = actor.Index(p.typ, "odd", func(c *indexedState) []int { return []int{c.Number % 2} })
+	}
+	p.feed = topic.NewFeed("changes", p.typ, topic.Options{Partitions: 2, Retention: 30 * 24 * time.Hour})
+	p.feedSubscriber = actor.NewType("subscriber", actor.Options[feedSubscriber]{})
+	p.counter = topic.Handle(p.feed, p.feedSubscriber,
+		func(_ context.Context, c *feedSubscriber, e topic.Event[topic.Change[*indexedState]]) error {
+			if c.Next == nil {
+				c.Next = map[int]uint64{}
+			}
+			if e.Offset != c.Next[e.Partition] {
+				c.Broken = fmt.Sprintf("offset %d of partition %d has come in place of %d", e.Offset, e.Partition, c.Next[e.Partition])
+			}
+			c.Next[e.Partition] = e.Offset + 1
+			return nil
+		})
+	return p
+}
+
+func (p *indexedProgram) types() []actor.Registered {
+	return []actor.Registered{p.typ, p.feed, p.feedSubscriber}
+}
+
+// indexedLog is what a worker knows of its indexed key.
+type indexedLog struct {
+	saved   map[string][]byte
+	written []int // the numbers of the acknowledged writes since the last restore, which drops unsent events
+}
+
+// minSwapWait is the shortest time after which a write fails because two keys swap unique values.
+// It is below minHoldsTimeout of package host, because an owner answers a little before a deadline.
+const minSwapWait = 400 * time.Millisecond
+
+// writeIndexed writes, deletes, saves or restores the worker's indexed key. After a write, the indexes must have it.
+func (w *worker) writeIndexed(n *chainmail.Node) {
+	ctx, p, log, began := context.Background(), &indexedPrograms[1], &w.indexed, w.f.phase()
+	w.n++
+	switch w.rnd.IntN(8) {
+	case 0:
+		if page, _ := n.List(ctx, admin.ListQuery{Type: p.typ.Name(), Prefix: w.key}); len(page.Items) > 0 {
+			log.saved = page.Items[0].Pages
+		}
+		return
+	case 1:
+		if log.saved != nil {
+			log.written = nil
+			w.f.restored.Store(w.key, true)
+			w.call(n, "restore", func(ctx context.Context, _ actor.Asker) error {
+				if _, err := n.Admin().Restore(ctx, p.typ.Name(), w.key, log.saved, true); err != nil {
+					return errors.New(err.Error()) // the member may be stopping
+				}
+				return nil
+			})
+		}
+		return
+	}
+	to := indexedState{pick(w.rnd, append(uniqueNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
+	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
+		asked := time.Now()
+		hadTwoSchemas := w.f.hasTwoSchemas.Load()
+		_, err := p.set.Ask(ctx, a, w.key, to)
+		mayBeBehind := hadTwoSchemas || w.f.hasTwoSchemas.Load()
+		if mayBeBehind && to.Name != "" && calls.AppCode(err) == protocol.AppRetry {
+			return rpc.ErrRejected // the unique index is behind
+		}
+		if call, ok := errors.AsType[*rpc.Error](err); ok && call.AppCode == protocol.AppUnavailable && time.Since(asked) >= minSwapWait {
+			return rpc.ErrRejected // two keys have swapped their names
+		}
+		return err
+	})
+	if err != nil || to.Name == "" {
+		return
+	}
+	log.written = append(log.written, to.Number)
+	ctx, done := context.WithTimeout(ctx, time.Second)
+	defer done()
+	through := pick[actor.Asker](w.rnd, n, w.f.client)
+	named, err := keysOf(p.byName.Find(ctx, through, to.Name))
+	named = slices.DeleteFunc(named, func(key string) bool { // a restore may bring a name back that another key has by now
+		_, wasRestored := w.f.restored.Load(key)
+		return wasRestored && key != w.key
+	})
+	if err == nil && to.TTL == 0 && !slices.Equal(named, []string{w.key}) && !w.f.lostSince(phase{}) {
+		w.f.found.add("index", "%s has the unique name %s, and the index finds %v", w.key, to.Name, named)
+	}
+	alike, err := keysOf(p.byOdd.Find(ctx, through, to.Number%2))
+	if err == nil && to.TTL == 0 && !slices.Contains(alike, w.key) && !w.f.lostSince(began) {
+		w.f.found.add("index", "%s has the number %d, and the new index finds %v", w.key, to.Number, alike)
+	}
+}
+
+func keysOf[S any, V actor.MapKey](hits func(func(actor.Hit[S, V], error) bool)) (keys []string, _ error) {
+	for h, err := range hits {
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, h.Key)
+	}
+	return keys, nil
+}
+
+// watchedStates is what a watcher of all indexed keys has seen.
+type watchedStates struct {
+	mu  sync.Mutex
+	all map[string]indexedState
+}
+
+// watchIndexed keeps a view up to date until ctx ends. A key goes back only with a restore or a loss.
+func (f *featureRun) watchIndexed(ctx context.Context, v *watchedStates) {
+	highest := map[string]int{}
+	for e, err := range indexedPrograms[1].typ.WatchAll(ctx, f.client, "") {
+		if err != nil {
+			if ctx.Err() == nil {
+				f.found.add("watch", "the watcher of all indexed keys has ended: %v", err)
+			}
+			return
+		}
+		v.mu.Lock()
+		delete(v.all, e.Key)
+		if !e.Deleted {
+			_, wasRestored := f.restored.Load(e.Key)
+			v.all[e.Key] = *e.State
+			if e.State.Number < highest[e.Key] && !wasRestored && !f.lostSince(phase{}) {
+				f.found.add("watch", "indexed key %s has gone back from %d to %d", e.Key, highest[e.Key], e.State.Number)
+			}
+			highest[e.Key] = e.State.Number
+		}
+		v.mu.Unlock()
+	}
+}
+
+// checkIndexed waits until the watcher, the change feed and its subscriber agree with a listing.
+func (f *featureRun) checkIndexed(v *watchedStates, workers []*worker) {
+	var err error
+	for end := time.Now().Add(dueTimeout); time.Now().Before(end); time.Sleep(2 * time.Second) {
+		if err = f.compareIndexed(v, workers); err == nil {
+			return
+		}
+	}
+	f.found.add("changes", "%v", err)
+}
+
+func (f *featureRun) compareIndexed(v *watchedStates, workers []*worker) error {
+	ctx, p, listed := context.Background(), &indexedPrograms[1], map[string]indexedState{}
+	for e, err := range p.typ.List(ctx, f.client, "") {
+		if err != nil {
+			return err
+		}
+		listed[e.Key] = *e.State
+	}
+	v.mu.Lock()
+	watched := maps.Clone(v.all)
+	v.mu.Unlock()
+	if !maps.Equal(watched, listed) {
+		return fmt.Errorf("the watcher has %v, and a listing %v", watched, listed)
+	}
+	info, err := p.feed.Describe(ctx, f.client)
+	if err != nil || f.lostSince(phase{}) {
+		return err
+	}
+	for e, err := range p.feedSubscriber.List(ctx, f.client, "") {
+		if err != nil || e.State.Broken != "" {
+			return fmt.Errorf("the subscriber has %+v: %v", e.State, err)
+		}
+	}
+	isBehind := func(x topic.PartitionInfo) bool { return len(x.Subscribers) != 1 || x.Subscribers[0].Lag > 0 }
+	if slices.ContainsFunc(info.Partitions, isBehind) {
+		return fmt.Errorf("the subscriber does not catch up: %+v", info)
+	}
+	return f.compareFeed(ctx, listed, workers)
+}
+
+// compareFeed checks that the feed has each acknowledged write, in order, and ends with the listed states.
+func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedState, workers []*worker) error {
+	last, later, numbers := map[string]indexedState{}, map[string]protocol.Stamp{}, map[string][]int{}
+	for e, err := range indexedPrograms[1].feed.ReadBackward(ctx, f.client, nil) {
+		if err != nil {
+			return err
+		}
+		stamp, _ := kinds.ParseStamp(e.Value.Stamp)
+		next, isEarlier := later[e.Key]
+		later[e.Key] = stamp
+		if isEarlier && !stamp.Less(next) {
+			return fmt.Errorf("the feed has %s of %s before %s", stamp, e.Key, next)
+		}
+		if e.Value.Deleted {
+			continue
+		}
+		numbers[e.Key] = append(numbers[e.Key], e.Value.State.Number)
+		if !isEarlier {
+			last[e.Key] = *e.Value.State
+		}
+	}
+	for _, w := range workers {
+		if i := slices.IndexFunc(w.indexed.written, func(n int) bool { return !slices.Contains(numbers[w.key], n) }); i >= 0 {
+			return fmt.Errorf("the feed lacks write %d of %s", w.indexed.written[i], w.key)
+		}
+	}
+	if !maps.Equal(last, listed) {
+		return fmt.Errorf("the feed ends with %v, and a listing has %v", last, listed)
+	}
+	return nil
+}

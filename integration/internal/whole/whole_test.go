@@ -1,0 +1,76 @@
+package whole
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/internal/testenv"
+)
+
+var (
+	start   = flag.Uint64("start", 4, "first seed")
+	seeds   = flag.Uint64("seeds", 0, "number of seeds; 0: those of the gate")
+	maximum = flag.Duration("for", 0, "end after this time; 0: run all seeds")
+	rest    = flag.Duration("rest", 0, "how long a cluster is idle after its workload, for example 48h; 0: as its seed says")
+	logs    = flag.Bool("logs", false, "write the logs of all members to stderr")
+)
+
+const (
+	// stuckAfter is the longest real time that a run may take, without the idle time that -rest
+	// sets.
+	stuckAfter = 10 * time.Minute
+	// minIdleSpeedup is how many times faster than real time an idle cluster must run.
+	minIdleSpeedup = 60
+)
+
+// gateSeeds draw rollouts, a declared loss, removals, a full disk and low limits. They make few
+// calls; a seed with many takes ten times as long.
+var gateSeeds = []uint64{4, 6, 7, 9}
+
+func TestWhole(t *testing.T) {
+	testenv.SkipIfShort(t)
+	run := func(seed uint64) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			s := NewScript(seed)
+			s.Rest = cmp.Or(*rest, s.Rest)
+			runScript(t, s)
+		})
+	}
+	if *seeds == 0 {
+		for _, seed := range gateSeeds {
+			run(seed)
+		}
+	}
+	began := time.Now()
+	for seed := *start; seed < *start+*seeds && (*maximum == 0 || time.Since(began) < *maximum); seed++ {
+		run(seed)
+	}
+}
+
+func runScript(t *testing.T, s *Script) {
+	began, name := time.Now(), t.Name()
+	stuck := time.AfterFunc(stuckAfter+*rest/minIdleSpeedup, func() {
+		debug.SetTraceback("all") // the stacks tell a deadlock from an overloaded machine
+		panic(fmt.Sprintf("virtual time stands still, or a run takes too long\n%s", s))
+	})
+	defer stuck.Stop()
+	log := hclog.NewNullLogger()
+	if *logs {
+		log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
+	}
+	testenv.VirtualTime(t, func(t *testing.T) {
+		virtual := time.Now()
+		if wrong := Run(t, s, log); wrong != "" {
+			t.Errorf("%s\nagain: go test ./integration/internal/whole -run %s -start %d -seeds 1 -logs", wrong, name, s.Seed)
+		}
+		t.Logf("%svirtual time %s", s, time.Since(virtual).Truncate(time.Second))
+	})
+	t.Logf("real time %s", time.Since(began).Truncate(time.Millisecond))
+}

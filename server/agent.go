@@ -1,0 +1,352 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	raftmetrics "github.com/hashicorp/go-metrics/compat"
+	sink "github.com/hashicorp/go-metrics/compat/prometheus"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/spf13/cobra"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/internal/logging"
+	"chainmail/server/api"
+	"chainmail/server/internal/config"
+	"chainmail/server/metrics"
+)
+
+// agent is one running member with its HTTP API.
+type agent struct {
+	cfg      config.Agent
+	flags    *agentFlags
+	file     *config.File // the configuration with which the agent was started, including its flags
+	log      hclog.InterceptLogger
+	node     *chainmail.Node
+	api      *api.Server
+	http     *httpServer
+	public   *httpServer // of the application's routes; nil without public_addr
+	serving  sync.WaitGroup
+	tokens   tokenFile                  // used only by run, once the agent has started
+	grants   atomic.Pointer[api.Grants] // from the last valid token file
+	stopOnce sync.Once
+	sighup   chan os.Signal       // SIGHUP. Capacity 1: several signals coalesce into one reload
+	lifeline io.Reader            // if not nil, the agent stops when this reader reaches EOF
+	raftSink *prometheus.Registry // the metrics of hashicorp/raft
+
+	isLeaving atomic.Bool // set while the goroutine of requestLeave runs
+
+	program Program
+	rename  api.Renamer
+	// applyOverrides reapplies the limits that Program.Configure changed at startup to a reloaded configuration.
+	applyOverrides func(*chainmail.Config)
+}
+
+func agentCmd(c *cli) *cobra.Command {
+	cmd := newCommand("agent", cobra.NoArgs, "Run a member")
+	flags := &agentFlags{}
+	flags.register(cmd.Flags())
+	lifeline := cmd.Flags().Bool("stop-on-stdin-eof", false, "stop when standard input ends")
+	cmd.Flags().MarkHidden("stop-on-stdin-eof")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := flags.validate(cmd.Flags()); err != nil {
+			return err
+		}
+		a := &agent{flags: flags, rename: c.rename}
+		if *lifeline {
+			a.lifeline = c.stdin.Reader
+		}
+		var err error
+		a.file, a.cfg, err = flags.load()
+		if err != nil {
+			return err
+		}
+		a.program, a.cfg.Node.Types = c.program, c.program.Types
+		a.log = hclog.NewInterceptLogger(&hclog.LoggerOptions{
+			Name: c.name, Level: a.cfg.LogLevel, JSONFormat: a.cfg.LogJSON, Output: c.rename.LogWriter(c.stderr),
+		})
+		return a.run(cmd.Context())
+	}
+	return cmd
+}
+
+// The "Next:" hints for a member that has ended, or could not start.
+const (
+	restartHint    = "do what the error says, then start the member again" // for errors that name their remedy
+	removedHint    = "start it again: it returns to the ring by itself, unless an operator has removed it"
+	supersededHint = "a restart with this store does not help; see where the member runs: cluster members, on another member"
+)
+
+// run runs the member until it is told to stop, leaves, is removed, or fails.
+func (a *agent) run(ctx context.Context) error {
+	// By default, SIGHUP kills the process. The handler is therefore installed before the member
+	// starts, and removed only after it has stopped.
+	a.sighup = make(chan os.Signal, 1)
+	signal.Notify(a.sighup, syscall.SIGHUP)
+	defer signal.Stop(a.sighup)
+	limitMemory(a.cfg.Memory)
+	defer limitMemory(0)
+	if a.cfg.Prometheus {
+		a.bridgeRaftMetrics()
+		defer raftmetrics.Shutdown() // the sink is global, and must not outlive the agent
+	}
+	running, stopping := context.WithCancel(ctx)
+	if err := a.start(running); err != nil {
+		stopping()
+		return fail(exitFailed, startHint(err), "start: %w", err)
+	}
+	defer a.stop()
+	defer stopping()
+	go a.notifyReady(running)
+	go a.callOnReady(running) // not waited for, so that the application cannot block the shutdown
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	ticker := time.NewTicker(tokenPollInterval)
+	defer ticker.Stop()
+	ended := make(chan struct{})
+	if a.lifeline != nil {
+		go func() { io.Copy(io.Discard, a.lifeline); close(ended) }() // may block until the process exits
+	}
+	for {
+		select {
+		case <-a.sighup:
+			a.reload(ctx)
+			a.readTokens(true)
+		case s := <-signals:
+			a.log.Info("stopping", "signal", s.String())
+			if !a.cfg.LeaveOnTerminate {
+				signal.Reset(os.Interrupt, syscall.SIGTERM) // a second signal ends the process immediately
+				return nil
+			}
+			return a.leaveUntilRestart(ctx, signals)
+		case <-ticker.C:
+			a.readTokens(false)
+		case <-a.node.Done():
+			return a.exitResult()
+		case <-ended:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// onReadyRetryInterval is the pause before the application's OnReady hook is retried after an
+// error.
+const onReadyRetryInterval = time.Second
+
+// callOnReady waits until the member is ready, and then calls the application's OnReady hook. It
+// retries until the hook succeeds or ctx ends.
+func (a *agent) callOnReady(ctx context.Context) {
+	for a.program.OnReady != nil && a.node.WaitReady(ctx) == nil {
+		err := a.program.OnReady(ctx, a.node)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		a.log.Warn("OnReady has failed, and is called again", "error", err)
+		select {
+		case <-time.After(onReadyRetryInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// exitResult returns the error with which the agent exits after its member has stopped by itself.
+// It is nil if the member has left on request, so that a service manager does not restart it.
+func (a *agent) exitResult() error {
+	switch err := a.node.Err(); {
+	case errors.Is(err, chainmail.ErrRemoved):
+		return fail(exitFailed, removedHint, "member %s: %w", a.node.ID(), err)
+	case errors.Is(err, chainmail.ErrSuperseded):
+		return fail(exitFailed, supersededHint, "member %s has failed: %w", a.node.ID(), err)
+	case err != nil:
+		return fail(exitFailed, restartHint, "member %s has failed: %w", a.node.ID(), err)
+	}
+	a.log.Info("left the cluster", "member", a.node.ID())
+	return nil
+}
+
+// start starts the member and its HTTP API.
+func (a *agent) start(ctx context.Context) (err error) {
+	l, err := net.Listen("tcp", a.cfg.HTTPBind)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			l.Close()
+		}
+	}()
+	a.tokens.path = a.cfg.TokenFile
+	grants, _, err := a.tokens.read()
+	if err != nil {
+		return err
+	}
+	a.cfg.Node.ClusterKeys, err = clusterKeys(a.cfg.ClusterKeyFile)
+	if err != nil {
+		return err
+	}
+	a.grants.Store(&grants)
+	if a.cfg.TokenFile != "" {
+		a.cfg.Node.AllowClient = func(certificate, token string) func(typ, method string) bool {
+			return a.grants.Load().Calls(api.Caller{Certificate: certificate, Token: token})
+		}
+	}
+	a.cfg.Node.HTTPAddr = advertisedAddr(l.Addr(), a.cfg.Node.Advertise)
+	a.cfg.Node.Logger = logging.Slog(a.log)
+	a.cfg.Node.Version = cmp.Or(a.program.Version, "chainmail-"+Version)
+	a.cfg.Node.OnRemoved = func(context.Context) { a.stopHTTP() }
+	read := a.cfg.Node
+	if a.program.Configure != nil {
+		if err := a.program.Configure(&a.cfg.Node); err != nil {
+			l.Close()
+			return fromApplication(err)
+		}
+	}
+	chosen := a.cfg.Node
+	a.applyOverrides = func(c *chainmail.Config) {
+		copyChanged(&c.Limits, read.Limits, chosen.Limits)
+		copyChanged(&c.Transfer, read.Transfer, chosen.Transfer)
+	}
+	a.node, err = chainmail.Start(ctx, a.cfg.Node)
+	if err != nil {
+		return err
+	}
+	set, err := a.credentials()
+	if err == nil {
+		err = a.setUpApplication(ctx)
+	}
+	if err != nil {
+		a.node.Close()
+		return err
+	}
+	var certificate func() (*tls.Certificate, error)
+	if set != nil {
+		certificate = func() (*tls.Certificate, error) { return set.Certificate(), nil }
+		l = listenTLS(l, set, a.cfg.TokenFile != "")
+	}
+	a.api = api.NewServer(a.node, api.Options{
+		Grants: grants, Metrics: a.gatherer(), Leave: a.requestLeave, Version: chosen.Version,
+		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
+		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename,
+	})
+	a.http = a.newHTTPServer(a.api)
+	a.serve(a.http, l)
+	a.warnUnusedGrants(grants)
+	if a.cfg.PlainTokens() {
+		a.log.Warn("tokens are sent without TLS: everybody who can read the traffic can use them", "http", a.cfg.HTTPBind)
+	}
+	a.log.Info("member is running", "member", a.node.ID(), "http", a.cfg.Node.HTTPAddr, "cluster", a.node.Addr(),
+		"store", a.cfg.Node.Store, "program", chosen.Version)
+	return nil
+}
+
+func (a *agent) stop() {
+	a.notify("STOPPING=1")
+	a.stopHTTP()
+	if err := a.node.Close(); err != nil {
+		a.log.Warn("close", "error", err)
+	}
+}
+
+// reload reads the configuration again and applies the log level, the limits and the transfer
+// limits. Certificates need no reload, because they are read at each handshake.
+func (a *agent) reload(ctx context.Context) {
+	if a.flags.isDev {
+		return
+	}
+	file, next, err := a.flags.load()
+	if err != nil {
+		a.log.Error("configuration is not taken", "error", err)
+		return
+	}
+	fixed := slices.DeleteFunc(config.Changed(a.file, file), func(key string) bool {
+		return key == "log_level" || strings.HasPrefix(key, "limits.") || strings.HasPrefix(key, "transfer.")
+	})
+	if len(fixed) > 0 {
+		a.log.Warn("these settings have changed in the configuration, but not at this member: restart it",
+			"settings", strings.Join(fixed, ", "))
+	}
+	a.applyOverrides(&next.Node)
+	a.log.SetLevel(next.LogLevel)
+	limitMemory(next.Memory)
+	a.http.callers.setLimit(next.HTTPConnections, descriptors())
+	if a.public != nil {
+		a.public.callers.setLimit(next.HTTPConnections, descriptors())
+	}
+	if err := a.node.Admin().SetLimits(next.Node.Limits); err != nil {
+		a.log.Error("limits are not set", "error", err)
+		return
+	}
+	if next.Node.Transfer != a.cfg.Node.Transfer {
+		ctx, done := context.WithTimeout(ctx, headerTimeout)
+		defer done()
+		if err := coordinator.Of(a.node).SetLimits(ctx, next.Node.Transfer); err != nil {
+			a.log.Error("transfer limits are not set", "error", err)
+			return
+		}
+		a.cfg.Node.Transfer = next.Node.Transfer
+	}
+	a.log.Info("configuration read again", "log_level", next.LogLevel.String())
+}
+
+// copyChanged applies the differences between two structs to a third. Each field in which before
+// and after differ is set in *to to the value from after.
+func copyChanged[T comparable](to *T, before, after T) {
+	b, a := reflect.ValueOf(before), reflect.ValueOf(after)
+	for i := range a.NumField() {
+		if !a.Field(i).Equal(b.Field(i)) {
+			reflect.ValueOf(to).Elem().Field(i).Set(a.Field(i))
+		}
+	}
+}
+
+// bridgeRaftMetrics exports the metrics of hashicorp/raft to Prometheus. Idle series never expire,
+// because a gap would look like a counter reset.
+func (a *agent) bridgeRaftMetrics() {
+	a.raftSink = prometheus.NewRegistry()
+	s, err := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Expiration: 0, Registerer: a.raftSink})
+	if err != nil {
+		a.log.Warn("raft metrics are off", "error", err)
+		return
+	}
+	c := raftmetrics.DefaultConfig("cluster")
+	c.EnableHostname = false
+	c.EnableRuntimeMetrics = false
+	if _, err := raftmetrics.NewGlobal(c, s); err != nil {
+		a.log.Warn("raft metrics are off", "error", err)
+	}
+}
+
+func (a *agent) gatherer() prometheus.Gatherer {
+	if !a.cfg.Prometheus {
+		return nil
+	}
+	own := prometheus.NewRegistry()
+	own.MustRegister(metrics.Collector(a.node),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "chainmail_http_refused_total",
+			Help: "Connections to the API that were closed because too many were open."},
+			func() float64 { return float64(a.http.callers.refused.Load()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chainmail_http_limit", Help: "How many connections to the API may be open."},
+			func() float64 { return float64(a.http.callers.limit()) }),
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return prometheus.Gatherers{own, a.raftSink}
+}

@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/calls"
+	"chainmail/rpc"
+)
+
+const (
+	// leaveStallTimeout ends a departure on SIGTERM that makes no progress, such as without a leader.
+	// It outlasts an election, and is shorter than the 90 s after which systemd kills a process.
+	leaveStallTimeout = time.Minute
+	// leaveProgressInterval is the pause between two measurements of progress. Each asks all members.
+	leaveProgressInterval = 5 * time.Second
+)
+
+// requestLeave starts the departure that "cluster leave" asks for, unless one is running. It has no
+// timeout, and ends at the latest when the node is closed. If it is refused or aborted, the member
+// keeps serving.
+func (a *agent) requestLeave(dropPinned bool) {
+	if a.isLeaving.Swap(true) {
+		return
+	}
+	var opts []chainmail.ChangeOption
+	if dropPinned {
+		opts = append(opts, chainmail.DropPinned())
+	}
+	a.log.Info("leaving the cluster", "member", a.node.ID())
+	go func() {
+		err := a.node.Leave(context.Background(), opts...)
+		if err == nil || a.node.Err() != nil || errors.Is(err, rpc.ErrClosed) {
+			return // run reports the member's end
+		}
+		a.isLeaving.Store(false)
+		a.log.Warn("this member has not left, and keeps serving", "member", a.node.ID(), "error", err)
+	}()
+}
+
+// leaveUntilRestart takes the member off the ring after a signal. It returns an error if the member
+// could not finish leaving, unless there was no other member to hand over to.
+func (a *agent) leaveUntilRestart(ctx context.Context, signals <-chan os.Signal) error {
+	a.log.Info("leaving the cluster until the next start", "member", a.node.ID())
+	switch err := a.handOver(ctx, signals); {
+	case err == nil || a.node.Err() != nil:
+		return a.exitResult()
+	case errors.Is(err, chainmail.ErrPinned):
+		return fail(exitFailed, "start it again, or: cluster leave --drop-pinned", "stopped without leaving: %w", err)
+	case errors.Is(err, chainmail.ErrLastMember) || errors.Is(err, chainmail.ErrNoCluster):
+		a.log.Info("no other member to hand over to: stopping without leaving", "member", a.node.ID(), "error", err)
+		return nil
+	default:
+		return fail(exitFailed, "cluster members, on another member", "%w", err)
+	}
+}
+
+// handOver makes the member leave, and waits until that is done, or until leave_timeout, a stall or a
+// second signal. The member keeps serving meanwhile, so handOver still reloads the configuration and
+// the token file.
+func (a *agent) handOver(ctx context.Context, signals <-chan os.Signal) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if budget := a.cfg.LeaveTimeout; budget > 0 {
+		var done context.CancelFunc
+		ctx, done = context.WithTimeoutCause(ctx, budget, fmt.Errorf("leave_timeout of %s has passed", budget))
+		defer done()
+	} else {
+		go func() { cancel(awaitStall(ctx, a.node)) }()
+	}
+	left := make(chan error, 1)
+	go func() { left <- a.node.Leave(ctx, chainmail.UntilRestart()) }()
+	ticker := time.NewTicker(tokenPollInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case err := <-left:
+			if err != nil && ctx.Err() != nil {
+				return fmt.Errorf("%v: %w", context.Cause(ctx), err)
+			}
+			return err
+		case <-signals:
+			a.log.Warn("second signal: stopping immediately", "member", a.node.ID())
+			cancel(errors.New("second signal"))
+		case <-a.sighup:
+			a.reload(ctx)
+			a.readTokens(true)
+		case <-ticker.C:
+			a.readTokens(false)
+		}
+	}
+}
+
+// awaitStall blocks until the departure of n has stalled or ctx has ended. Its error says which.
+func awaitStall(ctx context.Context, n *chainmail.Node) error {
+	var last leaveProgress
+	for changedAt := time.Now(); calls.Sleep(ctx, leaveProgressInterval); {
+		if now := measureLeave(ctx, n); now != last {
+			last = now
+			changedAt = time.Now()
+		} else if time.Since(changedAt) >= leaveStallTimeout {
+			return fmt.Errorf("no progress for %s", leaveStallTimeout)
+		}
+	}
+	return ctx.Err()
+}
+
+// leaveProgress has numbers that change while a departure, or a change ahead of it, progresses.
+// Callers alone do not change them.
+type leaveProgress struct {
+	stageBegan  uint64
+	filledBytes int     // sum over the fills of all members
+	compared    float64 // sum of the fractions of their sources
+	remaining   int     // copies and activations of the leaving member, once it is off the ring
+}
+
+func measureLeave(ctx context.Context, n *chainmail.Node) leaveProgress {
+	out := leaveProgress{stageBegan: coordinator.Of(n).Placement().StageBegan}
+	for _, m := range n.Admin().Members(ctx) {
+		if m.ID == n.ID() && m.State == membership.Draining {
+			out.remaining = m.Copies + m.Activations
+		}
+		for _, f := range m.Filling {
+			out.filledBytes += f.Bytes
+			for _, s := range f.Sources {
+				out.compared += s.Fraction
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,210 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/internal/schema"
+)
+
+// actorHandlers serves the routes that call, watch, list, save and restore actors.
+type actorHandlers struct {
+	node   *chainmail.Node
+	rename Renamer
+	types  *catalog
+	auth   *authorizer
+	long   *longRequests
+}
+
+// ask serves an HTTP request that calls a method of an actor, and replies with the answer.
+func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
+	typ, key, name := r.PathValue("type"), r.PathValue("key"), r.PathValue("method")
+	m, err := h.types.method(typ, name)
+	switch {
+	case err != nil:
+		return err
+	case r.Method != http.MethodPost && !h.types.reads(typ, name): // GET and HEAD need only the right Read
+		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
+	}
+	return respond(w, r, func(ctx context.Context) (any, error) {
+		if m == nil {
+			return h.askBuiltin(ctx, r, methods[typ][name])
+		}
+		c := m.Call(key, nil)
+		if err := readCallOptions(r, &c); err != nil {
+			return nil, err
+		}
+		var message schema.Unchecked
+		if err := readBody(r, &message); err != nil {
+			return nil, err
+		}
+		c.Body = message.RawMessage
+		if err := h.authorizeJob(r, m, c.Request); err != nil {
+			return nil, err
+		}
+		out, err := m.AskJSON(ctx, calls.External(h.node), c)
+		return json.RawMessage(out), err
+	})
+}
+
+// authorizeJob checks that whoever sets a cron job may call its method. The body of q is JSON.
+func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q protocol.Request) (err error) {
+	if q.Key.Type != host.CronType {
+		return nil
+	}
+	q.Body, err = m.FromJSON(q.Body)
+	if err != nil {
+		return err
+	}
+	if target, isJob := host.JobTarget(&q); isJob {
+		return h.auth.authorizeCall(r, target)
+	}
+	return nil
+}
+
+const (
+	// idHeader has the caller's idempotency key, see rpc.WithIdempotencyKey.
+	idHeader = "Idempotency-Key"
+	// attemptHeader is not part of the public API. With it, Client retries a call as cheaply as package
+	// client does. It has a request ID, a blank, and the time since the first attempt, or 0s.
+	attemptHeader = "Chainmail-Attempt"
+)
+
+// IdempotencyKey returns the key in the header Idempotency-Key of r, or "". It may be in quotes, as
+// the IETF draft writes it.
+func IdempotencyKey(r *http.Request) string {
+	key := r.Header.Get(idHeader)
+	if n := len(key); n > 2 && key[0] == '"' && key[n-1] == '"' {
+		return key[1 : n-1]
+	}
+	return key
+}
+
+// readCallOptions sets the TTL and the idempotency key of the actor call c from the query and the
+// headers of r.
+func readCallOptions(r *http.Request, c *calls.Call) (err error) {
+	c.TTL, err = uncappedDurationParam(r, "ttl", 0)
+	if err != nil {
+		return err
+	}
+	c.CallerKey = IdempotencyKey(r)
+	attempt := r.Header.Get(attemptHeader)
+	if attempt == "" || c.CallerKey != "" {
+		return nil
+	}
+	id, text, _ := strings.Cut(attempt, " ")
+	age, err := time.ParseDuration(text)
+	if err != nil || age < 0 {
+		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
+	}
+	c.RequestID = id
+	if age > 0 {
+		c.First = time.Now().Add(-age)
+	}
+	return nil
+}
+
+// askBuiltin calls a method of the built-in actor type kv or counter, and returns its answer ready
+// for JSON encoding.
+func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m method) (_ any, err error) {
+	q := protocol.Request{Key: protocol.Key{Type: r.PathValue("type"), Name: r.PathValue("key")}, Method: r.PathValue("method")}
+	c := calls.Call{Request: q, ReadOnly: m.reads, Idempotent: !m.reads}
+	if err = readCallOptions(r, &c); err != nil {
+		return nil, err
+	}
+	c.Body, err = m.in(r)
+	if err != nil {
+		return nil, err
+	}
+	a, err := calls.Public(calls.Of(h.node).Do(ctx, c))
+	if err != nil {
+		return nil, err
+	}
+	return m.out(a)
+}
+
+// explain reports the state of a key on each of its replicas.
+func (h *actorHandlers) explain(_ context.Context, r *http.Request, _ NoBody) ([]admin.Explanation, error) {
+	if typ := r.PathValue("type"); !h.types.has(typ) {
+		return nil, h.types.unknownType(typ)
+	}
+	e, err := h.node.Admin().Explain(r.Context(), r.PathValue("type"), r.PathValue("key"))
+	if err != nil {
+		return nil, err
+	}
+	return renameEach(h.rename, e, func(x *admin.Explanation) *string { return &x.Why }), nil
+}
+
+// Name carries the name of a key in JSON without loss, even if it is not valid UTF-8.
+type Name struct {
+	Key string `json:"key"`
+	Raw []byte `json:"key_base64,omitempty"` // set only if the key is not valid UTF-8; Key then has U+FFFD for the invalid bytes
+}
+
+// MakeName returns the JSON form of a key.
+func MakeName(key string) Name {
+	if utf8.ValidString(key) {
+		return Name{Key: key}
+	}
+	return Name{strings.ToValidUTF8(key, string(utf8.RuneError)), []byte(key)}
+}
+
+// String returns the original name of the key, including any bytes that are not valid UTF-8.
+func (n Name) String() string {
+	if n.Raw != nil {
+		return string(n.Raw)
+	}
+	return n.Key
+}
+
+// Item is one key in a listing of an actor type, with its owner and its state as JSON. The format
+// of Value depends on the actor type.
+type Item struct {
+	Name
+	Member string          `json:"member"` // the owner of the key
+	Stamp  string          `json:"stamp"`
+	Value  json.RawMessage `json:"value"`
+	Old    bool            `json:"old,omitempty"`   // the state has an earlier schema version, so Value is null; see actor.Options.Migrate
+	Newer  bool            `json:"newer,omitempty"` // the state has a newer schema version than the queried member knows, so Value is null
+}
+
+// Page is one page of a listing of a type's keys, in key order.
+type Page struct {
+	Items []Item `json:"items"`
+	More  bool   `json:"more"` // there are more keys; use after=LAST KEY to get them
+}
+
+// list serves one page of the keys of ?type= that start with ?prefix= and sort after ?after=. The
+// page has no gaps: it never skips a key.
+func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Page, error) {
+	q := r.URL.Query()
+	member := q.Get("member")
+	if _, ok := coordinator.Of(h.node).Placement().Member(member); member != "" && !ok {
+		return Page{}, problem("unknown-member", "no member %s", member)
+	}
+	typ := q.Get("type")
+	if !h.types.has(typ) {
+		return Page{}, problem("bad-request", "list needs a type: %s, not %q",
+			strings.Join(h.types.typeNames(), ", "), typ)
+	}
+	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
+	p, err := h.node.List(ctx, query)
+	if err != nil {
+		return Page{}, listHints.apply(err)
+	}
+	return h.types.page(typ, p)
+}
+
+// listHints replaces the advice in the error of a failed listing. It points to the members,
+// because the cause is unavailable members and not one particular key.
+var listHints = hints{"unavailable": "cluster members"}

@@ -1,0 +1,132 @@
+package api
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"chainmail"
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/internal/member"
+)
+
+// catalog looks up the actor types of a member, both the built-in ones and those of the application.
+// It is immutable.
+type catalog struct {
+	node   *chainmail.Node
+	custom map[string]*host.Type // all types except kv and counter, by name
+}
+
+func newCatalog(node *chainmail.Node) *catalog {
+	c := &catalog{node, map[string]*host.Type{}}
+	for _, t := range member.Of(node).Host.Types() {
+		c.custom[t.Name] = t
+	}
+	return c
+}
+
+func (c *catalog) has(typ string) bool { return methods[typ] != nil || c.custom[typ] != nil }
+
+func (c *catalog) customTypes() []*host.Type { return slices.Collect(maps.Values(c.custom)) }
+
+// reads reports whether the named method of an actor type is read-only. It is false for an unknown
+// method.
+func (c *catalog) reads(typ, name string) bool {
+	if t := c.custom[typ]; t != nil {
+		return t.Method(name) != nil && t.Method(name).ReadOnly
+	}
+	return methods[typ][name].reads
+}
+
+// method looks up an actor method for a call over HTTP, and fails if there is none that can be
+// called that way. For a method of the built-in types kv and counter, it returns nil, nil.
+func (c *catalog) method(typ, name string) (*host.Method, error) {
+	q := protocol.Request{Key: protocol.Key{Type: typ}, Method: name, IsExternal: true}
+	if member.Of(c.node).Caller.IsForbidden(&q) { // first, because other errors would describe its message
+		return nil, problem("rejected", "%s of type %s: %s", name, typ, calls.PrivateRefusal)
+	}
+	if t := c.custom[typ]; t != nil {
+		if m := t.Method(name); m != nil {
+			return m, nil
+		}
+		return nil, c.missing(typ, name, problem("rejected", "%v", t.NoMethod(name)))
+	}
+	if methods[typ] == nil {
+		return nil, c.missing(typ, name, c.unknownType(typ))
+	}
+	if _, ok := methods[typ][name]; !ok {
+		return nil, problem("rejected", "type %s has no method %q", typ, name)
+	}
+	return nil, nil
+}
+
+// missing chooses the error for a call of an actor method that this member's binary lacks. If
+// other members have the method, this one is only not upgraded yet, so the error is a retryable
+// "unavailable". Otherwise it is the error passed in.
+func (c *catalog) missing(typ, name string, unknown error) error {
+	ids := coordinator.Of(c.node).Placement().Knowing(typ, name)
+	if len(ids) == 0 || slices.Contains(ids, c.node.ID()) { // a member also lists its indexes as methods
+		return unknown
+	}
+	missing := membership.Missing{Member: c.node.ID(), Type: typ, Method: name, Others: ids}
+	return problem("unavailable", "%s: ask there, or start %s with the same program", missing, c.node.ID())
+}
+
+func (c *catalog) unknownType(typ string) error {
+	return problem("rejected", "type %q is unknown on member %s; it knows %s", typ, c.node.ID(), strings.Join(c.typeNames(), ", "))
+}
+
+func (c *catalog) typeNames() []string {
+	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(methods)), maps.Keys(c.custom))))
+}
+
+// itemValue returns the state of a key as JSON.
+func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessage, error) {
+	if t := c.custom[typ]; t != nil {
+		return t.ShowState(pages)
+	}
+	if !c.has(typ) {
+		return nil, c.unknownType(typ)
+	}
+	for name, data := range pages {
+		if strings.HasPrefix(name, "@") { // internal to the engine
+			continue
+		}
+		if typ == kinds.Counter {
+			n, err := kinds.ParseInt(data)
+			if err != nil {
+				return nil, err
+			}
+			return json.Marshal(Sum{n})
+		}
+		return json.Marshal(MakeValue(data))
+	}
+	return json.RawMessage("null"), nil
+}
+
+// page converts one page of a listing to its JSON form.
+func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
+	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
+	for _, it := range p.Items {
+		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
+		if t != nil && t.IsOld(it.Pages) {
+			x.Old = true
+		} else if t != nil && t.IsNewer(it.Pages) {
+			x.Newer = true
+		} else {
+			x.Value, err = c.itemValue(typ, it.Pages)
+			if err != nil {
+				return Page{}, err
+			}
+		}
+		out.Items = append(out.Items, x)
+	}
+	return out, nil
+}

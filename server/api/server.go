@@ -1,0 +1,167 @@
+package api
+
+import (
+	"cmp"
+	"crypto/tls"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+)
+
+// Options configure a Server.
+type Options struct {
+	// Allow returns the right of a request's sender. If it is set, Grants and client certificates
+	// are ignored.
+	Allow  func(r *http.Request) Right
+	Grants Grants
+	// Cluster is the cluster name in client certificates, which are required if there are no Grants.
+	// If it is "", certificates grant nothing, and without Grants all callers have all rights.
+	Cluster string
+	Metrics prometheus.Gatherer   // served at /metrics; may be nil
+	Leave   func(dropPinned bool) // starts leaving in the background; may be called more than once
+	Version string                // version of the binary
+	Rename  Renamer               // puts the name of the binary into hints
+	Hosts   []string              // accepted Host headers besides loopback names, normalized by HostName
+	// Certificate returns the member's certificate, whose names are accepted in addition to Hosts.
+	// It is nil without TLS.
+	Certificate func() (*tls.Certificate, error)
+	Origins     []string // allowed CORS origins, as https://host:port in lower case
+}
+
+// Server serves the API of one member. It routes a request, has it authorized, and passes it to a
+// method of clusterHandlers or actorHandlers.
+type Server struct {
+	node    *chainmail.Node
+	coord   *coordinator.Coordinator // of node
+	auth    *authorizer
+	long    *longRequests
+	cluster *clusterHandlers
+	actors  *actorHandlers
+	routes  []route
+	mux     *http.ServeMux
+	keyed   []keyedRoute // see byKey
+	budget  budget
+	closing sync.Once
+}
+
+// MaxWait is the maximum timeout of a request. Callers that want to wait longer must send the
+// request again.
+const MaxWait = 5 * time.Minute
+
+const (
+	maxBody        = 2 << 20  // fits a 1 MiB kv value in base64, with some headroom
+	maxRestore     = 16 << 20 // fits one key with the maximum size (protocol.MaxKeyBytes), in base64
+	defaultTimeout = 5 * time.Second
+)
+
+// NewServer returns the API server of a node.
+func NewServer(node *chainmail.Node, opt Options) *Server {
+	coord, types := coordinator.Of(node), newCatalog(node)
+	auth := &authorizer{node: node, opt: opt, types: types}
+	auth.grants.Store(&opt.Grants)
+	long := &longRequests{node: node, coord: coord, auth: auth, rename: opt.Rename, closed: make(chan struct{})}
+	s := &Server{
+		node: node, coord: coord, auth: auth, long: long,
+		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
+		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
+		routes:  routes, mux: http.NewServeMux(),
+	}
+	s.budget.name = "limits.queued_bytes of this member"
+	s.budget.maximum = func() int64 { return int64(node.Admin().Limits().QueuedBytes) }
+	long.views.maximum = s.budget.maximum
+	for _, r := range routes {
+		h := http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			if err := s.serve(r, w, q); err != nil {
+				writeProblem(w, opt.Rename.problem(err))
+			}
+		})
+		if prefix, rest, hasKey := strings.Cut(r.pattern, "{type}/{key"); hasKey {
+			s.keyed = append(s.keyed, keyedRoute{prefix, strings.HasSuffix(rest, "/{method}"), h})
+		} else {
+			s.mux.Handle(r.pattern, h)
+		}
+	}
+	s.mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
+		writeProblem(w, opt.Rename.problem(problem("unknown-path", "%s is not part of this API", requestLine(q))))
+	})
+	return s
+}
+
+// isLeaving reports whether the server is closed or the member is leaving. Each response then closes
+// its connection, so that clients move to other members before this one stops.
+func (s *Server) isLeaving() bool {
+	select {
+	case <-s.long.closed:
+		return true
+	default:
+		m, _ := s.coord.Placement().Member(s.node.ID())
+		return m.State == membership.Leaving || m.State == membership.Draining || m.State == membership.Left
+	}
+}
+
+// SetGrants replaces the grants, after the token file has changed. It cancels requests in flight
+// that the new grants do not allow.
+func (s *Server) SetGrants(g Grants) { s.auth.setGrants(g) }
+
+// Close ends all event streams and blocking queries. Other requests continue, but close their
+// connections.
+func (s *Server) Close() { s.closing.Do(func() { close(s.long.closed) }) }
+
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r = withLeadingSlash(r)
+	if err := s.auth.checkHostAndOrigin(r); err != nil {
+		writeProblem(w, err)
+		return
+	}
+	if handleCORS(w, r) {
+		return
+	}
+	if s.isLeaving() {
+		w.Header().Set("Connection", "close")
+	}
+	if h := s.byKey(r); h != nil {
+		h.ServeHTTP(w, r)
+		return
+	}
+	if !redirectToCanonical(w, r) {
+		s.mux.ServeHTTP(w, r)
+	}
+}
+
+// serve authorizes a request, reserves memory budget for its body and calls the route's handler.
+// Authorization comes first, so that unauthorized callers cannot use up the budget.
+func (s *Server) serve(to route, w http.ResponseWriter, r *http.Request) error {
+	r, done := s.auth.withReauthorization(r, to)
+	defer done()
+	if err := s.auth.authorize(r, to); err != nil {
+		return err
+	}
+	// Probes, scrapers and browsers add parameters of their own to the routes outside /v1/.
+	if strings.Contains(to.pattern, " /v1/") {
+		if err := to.validateQuery(r); err != nil {
+			return err
+		}
+	}
+	held := &reservation{budget: &s.budget}
+	defer held.release()
+	if !held.admit(w, r, cmp.Or(to.maxBodyBytes, maxBody)) {
+		return s.overloaded()
+	}
+	if to.isBlocking {
+		if err := s.long.block(w, r); err != nil {
+			return err
+		}
+	}
+	err := to.handle(s, w, r)
+	if err != nil && !s.coord.Joined() && s.coord.ClusterID() == "" {
+		return hints{"unavailable": NoClusterHint}.apply(err)
+	}
+	return err
+}

@@ -1,0 +1,65 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+var programWithCommand = Program{Commands: []Command{
+	{Name: "load", Summary: "Play visitors", Example: "--rate 2",
+		Run: func(context.Context, []string) error { return nil }},
+}}
+
+func shopRoot() *cobra.Command { return newCLI("shop", programWithCommand, nil, nil, nil).root() }
+
+// visibleCommands returns cmd and all commands below it that the help lists.
+func visibleCommands(cmd *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{cmd}
+	for _, sub := range cmd.Commands() {
+		if !sub.Hidden {
+			all = append(all, visibleCommands(sub)...)
+		}
+	}
+	return all
+}
+
+func TestEveryCommandHasGroupAndExample(t *testing.T) {
+	root, stale := shopRoot(), staleHint()
+	for _, cmd := range visibleCommands(root) {
+		path := cmd.CommandPath()
+		if cmd.Parent() == root && !root.ContainsGroup(cmd.GroupID) {
+			t.Errorf("%s is in no group; add it to helpGroups", path)
+		}
+		help := runShop(t, programWithCommand, append([]string{"help"}, strings.Fields(path)[1:]...)...)
+		if _, shown, _ := strings.Cut(help, "\nExamples:"); !strings.Contains(shown, "\n  "+path) {
+			t.Errorf("%s has no example; add one to examples", path)
+		}
+		if got := stale.FindString(help); got != "" {
+			t.Errorf("the help of %s says %q, want the name of the binary", path, got)
+		}
+	}
+	if help := runShop(t, Program{}, "--help"); strings.Contains(help, applicationGroup) {
+		t.Errorf("got an empty group:\n%s", help)
+	}
+}
+
+func TestExamplesParse(t *testing.T) {
+	shellWord := regexp.MustCompile(`'[^']*'|\S+`)
+	for _, x := range append(firstSteps, examples...) {
+		line, _, _ := strings.Cut(x.line, " > ")
+		cmd, rest, err := shopRoot().Find(shellWord.FindAllString(line, -1))
+		if err != nil || !cmd.Runnable() {
+			t.Errorf("%s: no such command: %v", line, err)
+			continue
+		}
+		err = errors.Join(cmd.ParseFlags(rest), cmd.ValidateArgs(cmd.Flags().Args()), cmd.ValidateFlagGroups())
+		if err != nil {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"chainmail/actor"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
+	"chainmail/internal/schema"
+	"chainmail/server/api"
+)
+
+// Method returns an HTTP handler that calls the actor method m, for one of the application's own
+// routes. The route's pattern must have the wildcard {key} or {key...}, which is the actor's key:
+//
+//	mux.Handle("POST /accounts/{key}/deposit", httpapi.Method(node, Deposit))
+//
+// The body is the message as JSON; see [JSON]. The header Idempotency-Key is passed on to the
+// call. The handler does no authorization, so Method panics if m is private. To call a private
+// method after your own checks, use JSON.
+func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handler {
+	method := host.MethodOf(m)
+	if method.IsPrivate {
+		panic("httpapi: method " + m.Name() + " is private; authorize the request and call it in httpapi.JSON")
+	}
+	return JSON(func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
+		c := method.Call(r.PathValue("key"), message.RawMessage)
+		c.CallerKey = api.IdempotencyKey(r)
+		return method.AskJSON(r.Context(), calls.External(a), c)
+	})
+}
+
+// JSON returns a handler that decodes the request's body, calls f, and answers with its result as
+// JSON, or with Error. An empty body is refused unless Req has no fields, like actor.None, and null
+// is refused unless a Req can be nil. Unknown fields and bodies above 1 MiB are
+// refused, and so are a browser's writes from other origins (see http.CrossOriginProtection).
+// All handlers in a process together hold at most 32 MiB of bodies that have more than 16 KiB or an
+// unknown length. Further such requests fail as overloaded, so give your server a ReadTimeout.
+// The request's context ends after the duration in ?timeout=, by default 5 s.
+func JSON[Req, Resp any](f func(*http.Request, Req) (Resp, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { api.ServeJSON(w, r, f) })
+}
+
+// Error answers with err as the API does: with a problem details object (RFC 9457), whose status
+// follows from the error's rpc.Class. The error of a handler or a workflow has the status 422, and
+// its key in Options.Errors as error_code. An ended context without a class counts as an unknown
+// outcome (504). An error that is not from Chainmail has the status 500. The answer includes the text of err.
+func Error(w http.ResponseWriter, err error) { api.WriteError(w, err) }

@@ -1,0 +1,119 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/server/api"
+)
+
+func indexCmd(c *cli) *cobra.Command {
+	return newGroup("index", "Find keys by a secondary index, and see how far it is built",
+		indexStatusCmd(c), indexFindCmd(c), indexDropCmd(c))
+}
+
+func indexStatusCmd(c *cli) *cobra.Command {
+	cmd := newCommand("status", cobra.NoArgs, "List the indexes, and how many copies of keys they have")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		all, err := api.ListIndexes.Call(ctx, cl, nil)
+		return c.printResult(all, err, func(w io.Writer) {
+			fmt.Fprintln(w, "TYPE\tINDEX\tUNIQUE\tCOPIES\tLEFT\tSTATE")
+			for _, x := range all {
+				fmt.Fprintf(w, "%s\t%s\t%t\t%d\t%d\t%s\n", x.Type, x.Index, x.Unique, x.Indexed, x.Unindexed, indexState(x))
+			}
+		})
+	})
+	return cmd
+}
+
+func indexState(x admin.IndexStatus) (text string) {
+	text = "ready"
+	switch {
+	case len(x.MissingOn) > 0:
+		text = "waits for the upgrade of " + strings.Join(x.MissingOn, ", ")
+	case x.Unindexed > 0:
+		text = fmt.Sprintf("building, %d %%", 100*x.Indexed/(x.Indexed+x.Unindexed))
+	}
+	if len(x.Excluded) > 0 {
+		text += "; no keys run on " + strings.Join(x.Excluded, ", ") + ", whose program lacks it"
+	}
+	if x.Problem != "" {
+		text += "; " + oneLine(x.Problem)
+	}
+	if len(x.Silent) > 0 {
+		text += "; no answer from " + strings.Join(x.Silent, ", ")
+	}
+	return text
+}
+
+func indexFindCmd(c *cli) *cobra.Command {
+	cmd := newCommand("find TYPE INDEX [VALUE]", cobra.RangeArgs(2, 3), "List the keys with a value, or with one in a range")
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	cmd.Flags().String("from", "", "without VALUE: the lowest value")
+	cmd.Flags().String("to", "", "without VALUE: the highest value")
+	backward := cmd.Flags().Bool("backward", false, "begin with the highest value")
+	count := cmd.Flags().Bool("count", false, "print only the number of hits")
+	limit := cmd.Flags().Int("limit", 100, "largest number of hits; 0: all")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		q := url.Values{"value": args[2:], "count": {fmt.Sprint(*count)}, "backward": {fmt.Sprint(*backward)}}
+		for _, name := range []string{"from", "to"} {
+			if f := cmd.Flags().Lookup(name); f.Changed {
+				q.Set(name, f.Value.String())
+			}
+		}
+		hits := []api.Hit{}
+		for {
+			q.Set("limit", "1000")
+			if *limit > 0 {
+				q.Set("limit", fmt.Sprint(*limit-len(hits)))
+			}
+			page, err := api.Find.At(args[0], args[1]).Query(q).Call(ctx, cl, nil)
+			if err != nil || *count {
+				return c.printResult(page.Count, err, func(w io.Writer) { fmt.Fprintln(w, *page.Count) })
+			}
+			hits = append(hits, page.Hits...)
+			if page.Next == "" {
+				break
+			} else if len(hits) == *limit {
+				defer c.say("there are more hits than these %d; to see all, use --limit 0", *limit)
+				break
+			}
+			q.Set("after", page.Next)
+		}
+		return c.Print(hits, func(w io.Writer) {
+			fmt.Fprintln(w, "VALUE\tKEY\tSTATE")
+			for _, x := range hits {
+				fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(string(x.Indexed)), oneLine(x.Key), truncate(oneLine(string(x.Value)), maxCellWidth))
+			}
+		})
+	})
+	return cmd
+}
+
+func indexDropCmd(c *cli) *cobra.Command {
+	cmd := newCommand("drop TYPE INDEX", cobra.ExactArgs(2), "Stop enforcing a unique index that some members lack")
+	cmd.Long = "Stop enforcing a unique index, so that members whose program lacks it can own keys of its type.\n" +
+		"The unique indexes of their program are enforced instead."
+	cmd.ValidArgsFunction = c.complete(typeArg)
+	c.addYesFlag(cmd)
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
+		typ, index := args[0], args[1]
+		if err := c.confirm("Lets keys of type "+typ+" share values of the index "+index, index); err != nil {
+			return err
+		}
+		ctx, done := c.afterConfirm(ctx)
+		defer done()
+		q := url.Values{"type": {typ}, "index": {index}}
+		answer, err := api.DropIndex.Query(q).Call(ctx, cl, nil)
+		return c.printResult(answer, err, func(w io.Writer) {
+			fmt.Fprintf(w, "index %s of type %s is not enforced\n", index, typ)
+		})
+	})
+	return cmd
+}

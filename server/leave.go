@@ -1,0 +1,134 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/coordinator/membership"
+	"chainmail/server/api"
+)
+
+func leaveCmd(c *cli) *cobra.Command {
+	cmd := newCommand("leave", cobra.NoArgs, "Let the agent at --http-addr hand over its keys, leave the cluster and stop")
+	dropPinned := cmd.Flags().Bool("drop-pinned", false, "give up the member's pinned keys")
+	wait := cmd.Flags().Bool("wait", true, "wait until the member has left, or until a --timeout that is given")
+	c.addYesFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
+			s, err := api.GetStatus.Call(ctx, cl, nil)
+			if err != nil {
+				return err
+			}
+			if slices.Contains(s.Ring, s.Member) && len(s.Ring) <= s.Replicas {
+				c.say("Warning: without %s, the ring cannot hold %d replicas of each key", s.Member, s.Replicas)
+			}
+			if err := c.confirm("Member "+s.Member+" will leave its cluster", s.Member); err != nil {
+				return err
+			}
+			ctx, done := c.afterConfirm(ctx)
+			defer done()
+			p, err := api.GetPlacement.Call(ctx, cl, nil)
+			if err != nil {
+				return err
+			}
+			query := url.Values{"drop_pinned": {fmt.Sprint(*dropPinned)}}
+			if _, err := api.Leave.Query(query).Call(ctx, cl, nil); err != nil {
+				return err
+			}
+			if !*wait {
+				c.say("member %s is leaving; to follow it, run: cluster change watch", s.Member)
+				return nil
+			}
+			ctx, cancel := c.withExplicitTimeout(cmd)
+			defer cancel()
+			return c.waitGone(ctx, cl, departure{member: s.Member, dropPinned: *dropPinned, before: &p})
+		})
+	}
+	return cmd
+}
+
+// waitGone polls the other members until a member has left, or until it is clear that it stays. If
+// none of them has an HTTP API, it returns without waiting.
+func (c *cli) waitGone(ctx context.Context, cl *api.Client, d departure) error {
+	var others []string
+	for _, m := range d.before.Members {
+		if m.ID != d.member && m.HTTP != "" {
+			others = append(others, cl.Scheme()+m.HTTP)
+		}
+	}
+	if len(others) == 0 {
+		c.say("member %s is leaving; no other member has an HTTP API that could tell when it has left", d.member)
+		return nil
+	}
+	cl.SetEndpoints(others)
+	err := poll(ctx, func() (bool, error) {
+		ctx, done := context.WithTimeout(ctx, c.timeout)
+		defer done()
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
+		if errors.Is(err, context.DeadlineExceeded) { // the client asks another member next
+			c.progress("no answer: %v", err)
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+		m, _ := p.Record(d.member)
+		c.progress("member %s is %s; to see what it waits for: cluster status", d.member, m.StateText())
+		return d.hasEnded(&p)
+	})
+	switch {
+	case err == nil:
+		c.say("member %s has left", d.member)
+	case errors.Is(err, context.DeadlineExceeded):
+		return fail(exitGaveUp, "cluster change watch", "member %s has not left after %s; the change continues", d.member, c.timeout)
+	case errors.Is(err, api.ErrNoEndpoint):
+		return fail(exitGaveUp, "cluster members, at another member",
+			"member %s is leaving, but no other member says whether it has left: %w", d.member, err)
+	}
+	return err
+}
+
+// departure is a request to leave that a member has accepted. The member submits it when no other
+// change is running.
+type departure struct {
+	member     string
+	dropPinned bool
+	before     *membership.Placement // from just before the request
+}
+
+// hasEnded reports whether the member has left, according to p. It returns an error if it will not.
+func (d departure) hasEnded(p *membership.Placement) (bool, error) {
+	old, _ := d.before.Member(d.member)
+	m, isListed := p.Member(d.member)
+	wasLeaving := old.Cause == membership.CauseRequested && old.State != membership.Active
+	wasRecorded := wasLeaving || slices.ContainsFunc(p.Changes(), func(ch membership.Change) bool {
+		return ch.Started > d.before.Version && slices.Contains(ch.Remove, d.member)
+	})
+	switch {
+	case p.Revision < d.before.Revision:
+		return false, nil
+	case !isListed:
+		return true, nil
+	case wasRecorded && m.State == membership.Active && m.Cause == membership.CauseRequested:
+		return false, fail(exitFailed, "cluster change list", "member %s stays for now, in place of a member that is down", m.ID)
+	case m.Cause != membership.NoCause:
+		return false, nil
+	case wasRecorded && m.Incarnation != old.Incarnation && m.State == membership.Standby: // it was started again
+		return true, nil
+	case wasRecorded:
+		return false, fail(exitFailed, "cluster change list",
+			"member %s stays and keeps serving: an operator has aborted its departure, or has added it back", m.ID)
+	case m.Down || m.Start != old.Start:
+		return false, fail(exitGaveUp, "cluster change apply --remove "+m.ID,
+			"member %s is down or was restarted, and its departure has not begun", m.ID)
+	case p.Running == nil:
+		if err := api.CheckLeave(p, m.ID, d.dropPinned); err != nil {
+			return false, fail(exitFailed, "cluster members", "member %s stays and keeps serving: %w", m.ID, err)
+		}
+	}
+	return false, nil
+}

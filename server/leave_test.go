@@ -1,0 +1,232 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/lock"
+	"chainmail/actor/queue"
+	"chainmail/chainmailtest"
+	"chainmail/internal/pki"
+	"chainmail/internal/pki/certs"
+	"chainmail/internal/testenv"
+	"chainmail/server/api"
+)
+
+// withTLS wraps a listener as an agent without a token file does.
+func withTLS(t *testing.T, l net.Listener, x chainmail.TLS) net.Listener {
+	t.Helper()
+	files := pki.Files{CA: x.CAFile, Cert: x.CertFile, Key: x.KeyFile}
+	set, err := pki.Load(files, nil, hclog.NewNullLogger())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return listenTLS(l, set, false)
+}
+
+// leave asks the other members over TLS whether the member has left. If none of them has an API, it
+// does not wait.
+func TestLeaveWithTLS(t *testing.T) {
+	ctx, done := context.WithTimeout(t.Context(), time.Minute)
+	defer done()
+	dir := t.TempDir()
+	if _, err := certs.CreateCA(dir, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	files := func(role, id string) chainmail.TLS {
+		p, err := certs.Create(dir, dir, certs.Request{Cluster: "prod", Role: role, ID: id, Lifetime: time.Minute * 30})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return chainmail.TLS{CAFile: certs.CA(dir).Cert, CertFile: p.Cert, KeyFile: p.Key}
+	}
+	a, boss := files("member", "a"), files("admin", "boss")
+	first, log := agentOf(t, fmt.Sprintf("cluster_name = \"prod\"\ntls {\n  ca_file = %q\n  cert_file = %q\n  key_file = %q\n}",
+		a.CAFile, a.CertFile, a.KeyFile))
+	cluster := log.wait(t, `member is running.* cluster=(\S+)`)[1]
+	enter := func(id string) *chainmail.Node {
+		n, err := chainmail.Start(ctx, chainmail.Config{NodeID: id, ClusterName: "prod", BindAddr: "127.0.0.1:0",
+			RetryJoin: []string{cluster}, TLS: files("member", id),
+			Replicas: 1, Types: []actor.Registered{lock.Type, queue.Type},
+			Raft: chainmail.Raft{Heartbeat: 300 * time.Millisecond}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { n.Close() })
+		if err := n.JoinRing(ctx); err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	enter("c") // has no API
+	b := enter("b")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l = withTLS(t, l, files("member", "b2"))
+	s := api.NewServer(b, api.Options{Cluster: "prod", Leave: func(bool) { go b.Leave(ctx) }})
+	h := &http.Server{Handler: s}
+	go h.Serve(l)
+	t.Cleanup(func() { s.Close(); h.Close() })
+
+	leave := func(addr string) (int, string) {
+		return ask(t, "--http-addr", addr, "--ca-file", boss.CAFile, "--cert-file", boss.CertFile, "--key-file", boss.KeyFile,
+			"leave", "--yes", "--timeout", "1m")
+	}
+	if code, out := leave(l.Addr().String()); code != exitOK || strings.Contains(out, "no other member") {
+		t.Errorf("b leaves: code %d, %s", code, out)
+	}
+	select {
+	case <-b.Done():
+	case <-ctx.Done():
+		t.Error("b has not left")
+	}
+	if code, out := leave(first); code != exitOK || !strings.Contains(out, "member a is leaving") {
+		t.Errorf("a leaves: code %d, %s", code, out)
+	}
+	log.wait(t, "left the cluster")
+}
+
+// With several addresses, the wrong agent could leave or join.
+func TestOneAgentIsNamed(t *testing.T) {
+	t.Setenv("CLUSTER_HTTP_ADDR", "127.0.0.1:1,127.0.0.1:2")
+	for _, args := range [][]string{{"leave", "--yes"}, {"join", "127.0.0.1:3"}} {
+		if code, out := ask(t, args...); code != exitUsage || !strings.Contains(out, args[0]+" acts on one agent") {
+			t.Errorf("%v: code %d, %s", args, code, out)
+		}
+	}
+}
+
+func TestNoAgentIsNamed(t *testing.T) {
+	for _, args := range [][]string{{"bootstrap", "--voter", "a=127.0.0.1:1"}, {"status"}, {"events"}} {
+		if code, out := ask(t, append(args, "--http-addr", "")...); code != exitUsage || !strings.Contains(out, "--http-addr is empty") {
+			t.Errorf("%v: code %d, %s", args, code, out)
+		}
+	}
+}
+
+// The errors of a wrong command line or of missing credentials say what to add.
+func TestErrorsSayWhatToAdd(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := certs.CreateCA(dir, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	p, err := certs.Create(dir, dir, certs.Request{Cluster: "prod", Role: "member", ID: "a", Lifetime: time.Minute * 30})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l = withTLS(t, l, chainmail.TLS{CAFile: certs.CA(dir).Cert, CertFile: p.Cert, KeyFile: p.Key})
+	h := &http.Server{Handler: http.NotFoundHandler(), ErrorLog: hclog.NewNullLogger().StandardLogger(nil)}
+	go h.Serve(l)
+	t.Cleanup(func() { h.Close() })
+	at := []string{"--http-addr", l.Addr().String(), "--ca-file", certs.CA(dir).Cert}
+	other := t.TempDir()
+	if _, err := certs.CreateCA(other, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	foreign, err := certs.Create(other, other, certs.Request{Cluster: "prod", Role: "admin", ID: "boss", Lifetime: time.Minute * 30})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range []struct {
+		code int
+		says string
+		args []string
+	}{
+		{exitUsage, "needs --key-file", []string{"status", "--cert-file", filepath.Join(dir, "a.pem")}},
+		{exitUsage, "needs --cert-file", []string{"status", "--key-file", filepath.Join(dir, "a-key.pem")}},
+		{exitNoLeader, "Next:  set --cert-file and --key-file", append([]string{"status"}, at...)},
+		{exitNoLeader, "Next:  set --cert-file and --key-file", append([]string{"kv", "put", "k", "v"}, at...)},
+		{exitNoLeader, "Next:  set --cert-file and --key-file",
+			append([]string{"status", "--cert-file", foreign.Cert, "--key-file", foreign.Key}, at...)},
+		{exitUsage, "\"statsu\" for \"cluster\"\nWhy:   wrong usage or invalid configuration\nNext:  cluster status\n",
+			[]string{"statsu"}},
+	} {
+		if code, out := ask(t, x.args...); code != x.code || !strings.Contains(out, x.says) {
+			t.Errorf("%v: code %d, %s\nwant %d and %q", x.args, code, out, x.code, x.says)
+		}
+	}
+}
+
+// Without leave_timeout, a departure on SIGTERM is ended only when it stalls.
+func TestSlowLeaveIsNoStall(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		s := &scene{t: t, Cluster: chainmailtest.New(t, chainmailtest.Options{Members: 2, Replicas: 1})}
+		s.fill(256 << 10)
+		s.do("cluster limits --rate 48KiB")
+		s.remove(1)
+		stall := make(chan error, 1)
+		go func() { stall <- awaitStall(t.Context(), s.Node(1)) }()
+		time.Sleep(leaveStallTimeout + 3*leaveProgressInterval)
+		if len(stall) > 0 || s.placement().Running == nil {
+			t.Fatalf("got %d stalls and the placement %s, want a departure that still runs", len(stall), s.placement())
+		}
+		s.Kill(0)
+		time.Sleep(leaveStallTimeout + 4*leaveProgressInterval)
+		if len(stall) == 0 {
+			t.Error("got no stall without a leader, want one")
+		}
+	})
+}
+
+// After an abort, the command says that the member stays. The agent is ready, and can leave later.
+func TestAgentKeepsServingAfterAbortedLeave(t *testing.T) {
+	addr, log := agentOf(t, "")
+	web := httptest.NewUnstartedServer(nil)
+	defer web.Close()
+	b, err := chainmail.Start(t.Context(), chainmail.Config{
+		NodeID: "b", BindAddr: "127.0.0.1:0", HTTPAddr: web.Listener.Addr().String(),
+		Types:     []actor.Registered{lock.Type, queue.Type},
+		RetryJoin: log.wait(t, `member is running.* cluster=(\S+)`)[1:],
+		Raft:      chainmail.Raft{Heartbeat: 300 * time.Millisecond},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	web.Config.Handler = api.NewServer(b, api.Options{})
+	web.Start()
+	if err := b.JoinRing(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 16 {
+		if _, err := b.KV().Put(t.Context(), fmt.Sprint(i), make([]byte, 512<<10)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(line string, wantCode int, want string) {
+		code, out := ask(t, strings.Fields(line+" --timeout 1m --http-addr "+addr)...)
+		if code != wantCode || !strings.Contains(out, want) {
+			t.Errorf("%s: got code %d and %s, want %d and %q", line, code, out, wantCode, want)
+		}
+	}
+	expect("limits --rate 1KiB", exitOK, "")
+	var leave sync.WaitGroup
+	leave.Go(func() { expect("leave --yes", exitFailed, "member a stays and keeps serving") })
+	log.wait(t, "member a is leaving")
+	expect("change abort --yes", exitOK, "")
+	leave.Wait()
+	log.wait(t, "has not left, and keeps serving")
+	expect("status --wait-ready", exitOK, "")
+	expect("limits --rate 0", exitOK, "")
+	expect("leave --yes", exitOK, "")
+	log.wait(t, "left the cluster")
+}

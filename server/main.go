@@ -1,0 +1,375 @@
+// Package server builds the complete server and command-line tool for a cluster with an
+// application's own actor types:
+//
+//	func main() { server.Main(Accounts, Orders) }
+//
+// With [Run], the application can also configure the member, use its Node, and add HTTP routes and
+// subcommands.
+//
+// The subcommand agent runs a member. Most other subcommands (status, change, actors and so on)
+// are clients of the members' HTTP API. docs/operations.md describes the commands. Help texts and
+// hints use the name of the binary. Environment variables always have the prefix CLUSTER_, as in
+// CLUSTER_HTTP_ADDR. Importing package cmd/cluster/demo adds the subcommand demo.
+//
+// Exit codes:
+//
+//	0   done, or healthy
+//	1   refused or failed
+//	2   wrong usage or invalid configuration; nothing was sent
+//	3   no member answers, or there is no leader
+//	4   reachable, but not healthy
+//	5   conflict: for example, the placement has changed
+//	6   stopped waiting; the change continues
+//	7   the checks before a change failed
+//	8   the plan contains changes
+//	130 interrupted; the change continues
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/internal/host"
+	"chainmail/server/api"
+)
+
+// The exit codes. The package comment explains them.
+const (
+	exitOK        = 0
+	exitFailed    = 1
+	exitUsage     = 2
+	exitNoLeader  = 3
+	exitUnhealthy = 4
+	exitConflict  = 5
+	exitGaveUp    = 6
+	exitPreflight = 7
+	exitChanges   = 8
+	exitDetached  = 130
+)
+
+// reasons maps an exit code to the text of the "Why:" line of an error. It is the fallback for
+// errors that carry no problem code from a server.
+var reasons = map[int]string{
+	exitFailed:    "the operation was refused or has failed",
+	exitUsage:     "wrong usage or invalid configuration",
+	exitNoLeader:  "the member reaches no leader",
+	exitUnhealthy: "the cluster is reachable, but not healthy",
+	exitConflict:  "the request conflicts with the current state",
+	exitGaveUp:    "the command has stopped waiting",
+	exitPreflight: "a safety check has failed",
+	exitChanges:   "the plan contains changes",
+	exitDetached:  "the command was interrupted",
+}
+
+// reasonOf returns the text of the "Why:" line for an error of the API: its title, and the code
+// by which scripts and the documentation know it.
+func reasonOf(p *api.Problem) string {
+	if p.Title == "" {
+		return p.Code
+	}
+	return fmt.Sprintf("%s (%s)", p.Title, p.Code)
+}
+
+// exitError is an error that carries the process exit code and a hint on what to run next.
+type exitError struct {
+	code int
+	next string
+	err  error
+}
+
+func (e *exitError) Error() string { return e.err.Error() }
+func (e *exitError) Unwrap() error { return e.err }
+
+// runError wraps an error returned by a command's RunE, to distinguish it from the usage errors of
+// cobra and pflag.
+type runError struct{ error }
+
+func (e runError) Unwrap() error { return e.error }
+
+// applicationError wraps an error from a function of Program. Its text is printed unchanged.
+type applicationError struct{ error }
+
+func (e applicationError) Unwrap() error { return e.error }
+
+func fromApplication(err error) error {
+	if err == nil {
+		return nil
+	}
+	return applicationError{err}
+}
+
+func fail(code int, next, format string, args ...any) error {
+	return &exitError{code, next, fmt.Errorf(format, args...)}
+}
+
+func usage(format string, args ...any) error { return fail(exitUsage, "", format, args...) }
+
+// Main runs the command given by os.Args and exits the process. Members that it starts host the
+// given actor types in addition to the built-in types kv and counter.
+func Main(types ...actor.Registered) { os.Exit(Run(Program{Types: types})) }
+
+// Program is what an application adds to the server and command-line tool: its actor types,
+// startup hooks and subcommands. The functions may be nil. Configure, Setup and OnReady are called
+// only by the subcommand "agent".
+type Program struct {
+	// Version is the application's version, which the subcommands version, status and upgrade
+	// status show. If it is empty, members report that of Chainmail, as in "chainmail-0.1.0".
+	Version string
+	// Types are the actor types of the members, in addition to kv and counter.
+	Types []actor.Registered
+	// Configure may modify the member's configuration before it starts, for example to add dependencies
+	// or interceptors. Limits that it changes keep their values when SIGHUP reloads the configuration.
+	// An error ends the program.
+	Configure func(*chainmail.Config) error
+	// Setup is called when the member has started, and before it serves HTTP. It may keep node, start
+	// goroutines, and add the application's routes to mux. It must not wait until the member is ready,
+	// which may need the HTTP API. ctx ends when the member begins to stop. An error ends the program.
+	//
+	// The routes are served only if the setting public_addr or the flag --public-addr gives them an
+	// address. It has plain HTTP, no permission checks, and neither the HTTP API nor the console. The
+	// context of a request that accepts text/event-stream ends with ctx. Other requests may finish.
+	Setup func(ctx context.Context, node *chainmail.Node, mux *http.ServeMux) error
+	// OnReady is called at each start, once the member is ready. Use it for calls that set the
+	// application up, such as subscriptions and cron schedules. Every member calls it, so it must be safe
+	// to repeat. After an error, which is logged, it is called again a second later. The member serves
+	// meanwhile. ctx ends when the member begins to stop, which does not wait for OnReady.
+	OnReady func(ctx context.Context, a actor.Asker) error
+	// Commands are the application's own subcommands. They replace built-in ones with the same name.
+	Commands []Command
+}
+
+// Command is a subcommand that an application adds.
+type Command struct {
+	Name    string
+	Summary string // one line for the help
+	Example string // typical arguments, such as "--rate 20", which "help NAME" shows; may be empty
+	// Run gets the arguments after the name, including all flags. ctx ends at SIGINT or SIGTERM. An
+	// error is printed, and ends the program with the exit code 1, or 130 for context.Canceled.
+	Run func(ctx context.Context, args []string) error
+}
+
+func (own Command) cobra(program string) *cobra.Command {
+	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true, GroupID: applicationGroup,
+		Example: "  " + strings.TrimSpace(program+" "+own.Name+" "+own.Example),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
+			context.AfterFunc(ctx, stop) // a second signal ends the process
+			return fromApplication(own.Run(ctx, args))
+		}}
+}
+
+// Run runs the command given by os.Args, with the application's actor types, hooks and subcommands
+// in p. Unlike Main, it returns the exit code instead of exiting.
+func Run(p Program) int {
+	name := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
+	return newCLI(name, p, os.Stdin, os.Stdout, os.Stderr).run(context.Background(), os.Args[1:])
+}
+
+// run executes the command line args and returns the exit code. It does not exit the process.
+func (c *cli) run(ctx context.Context, args []string) int {
+	root := c.root()
+	var err error
+	c.types, err = host.TypesOf(c.program.Types)
+	if err != nil {
+		return c.explain(root, fail(exitFailed, "correct the program", "%w", err))
+	}
+	if slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == "" || own.Run == nil }) {
+		return c.explain(root, fail(exitFailed, "correct the program", "each of Program.Commands needs a Name and Run"))
+	}
+	improveErrors(root)
+	if len(args) == 0 || !slices.ContainsFunc(c.program.Commands, func(own Command) bool { return own.Name == args[0] }) {
+		args = expandVersionFlag(root, negativeLast(longFlags(root, args)))
+	}
+	root.SetArgs(args)
+	root.SetIn(c.stdin.Reader)
+	root.SetOut(c.stdout)
+	root.SetErr(c.stderr)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exitOK
+	}
+	return c.explain(cmd, err)
+}
+
+// improveErrors adjusts cobra's error handling for cmd and all its subcommands. A wrong argument
+// count reports the usage line, not only the expected number. A command group rejects unknown
+// subcommands. Errors from RunE are wrapped in runError, so that they are not mistaken for usage
+// errors.
+func improveErrors(cmd *cobra.Command) {
+	if run := cmd.RunE; run != nil {
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			if err := run(cmd, args); err != nil {
+				return runError{err}
+			}
+			return nil
+		}
+	}
+	if cmd.HasParent() && !cmd.Runnable() {
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return cmd.Help()
+			}
+			return usage("unknown command %q", args[0])
+		}
+	}
+	if check := cmd.Args; check != nil {
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			if err := check(cmd, args); err != nil {
+				if len(args) == 0 {
+					return usage("arguments are missing; usage: %s", cmd.UseLine())
+				}
+				return usage("unexpected arguments %q; usage: %s", args, cmd.UseLine())
+			}
+			return nil
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		improveErrors(sub)
+	}
+}
+
+// longFlags rewrites -flag to --flag in args, so that both forms work. It leaves flag values
+// unchanged.
+func longFlags(root *cobra.Command, args []string) []string {
+	out := make([]string, len(args))
+	for i := 0; i < len(args); i++ {
+		a := args[i]
+		if a == "--" {
+			copy(out[i:], args[i:])
+			break
+		}
+		if len(a) > 2 && a[0] == '-' && (a[1] >= 'a' && a[1] <= 'z') {
+			a = "-" + a
+		}
+		out[i] = a
+		if name, ok := strings.CutPrefix(a, "--"); ok && takesValue(root, name) && i+1 < len(args) {
+			i++
+			out[i] = args[i]
+		}
+	}
+	return out
+}
+
+// takesValue reports whether cmd or one of its subcommands has a flag with the given name that
+// requires a value.
+func takesValue(cmd *cobra.Command, name string) bool {
+	if f := cmp.Or(cmd.Flags().Lookup(name), cmd.PersistentFlags().Lookup(name)); f != nil {
+		return f.NoOptDefVal == ""
+	}
+	return slices.ContainsFunc(cmd.Commands(), func(c *cobra.Command) bool { return takesValue(c, name) })
+}
+
+var negative = regexp.MustCompile(`^-[0-9]`)
+
+// negativeLast inserts "--" before a final negative number, as in "counter add k -5", so that it
+// is not parsed as a flag. A number that follows a flag is that flag's value and is left alone.
+func negativeLast(args []string) []string {
+	n := len(args) - 1
+	if n < 1 || !negative.MatchString(args[n]) || strings.HasPrefix(args[n-1], "-") || slices.Contains(args, "--") {
+		return args
+	}
+	return slices.Insert(args, n, "--")
+}
+
+// explain prints an error as three lines: what failed, why, and what to run next. It returns the
+// exit code.
+func (c *cli) explain(cmd *cobra.Command, err error) int {
+	code, why, next := exitFailed, "", ""
+	text, similar, _ := strings.Cut(err.Error(), "\n\nDid you mean this?\n") // cobra appends suggestions after this text
+	var x *exitError
+	var p *api.Problem
+	switch {
+	case errors.As(err, &x):
+		code = x.code
+		next = x.next
+		if errors.As(err, &p) {
+			why = reasonOf(p)
+			next = cmp.Or(next, p.Hint)
+		}
+	case errors.As(err, &p):
+		code, why, next = exitCodeOf(p), reasonOf(p), p.Hint
+	case errors.Is(err, context.Canceled): // checked first: an interrupted request also matches ErrNoEndpoint
+		code = exitDetached
+	case api.CertificateRefused(err):
+		code = exitNoLeader
+		why = "the API accepts only callers with a certificate of its CA"
+		next = "set --cert-file and --key-file, or CLUSTER_CERT_FILE and CLUSTER_KEY_FILE"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		code = exitNoLeader
+		why = "the member's certificate is not accepted"
+		next = "check --ca-file, and the host in --http-addr"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		code = exitNoLeader
+		why = "the API at this address has no TLS"
+		next = "check --http-addr, or unset --ca-file"
+	case errors.Is(err, api.ErrNoEndpoint):
+		code = exitNoLeader
+		why = "no endpoint of " + strings.Join(c.addrs, ", ") + " answers"
+		next = "start an agent, or set --http-addr"
+	case errors.As(err, new(runError)):
+		code = exitFailed
+	default:
+		code = exitUsage // errors of cobra and pflag
+		if names := strings.Fields(similar); len(names) > 0 {
+			next = cmd.CommandPath() + " " + names[0]
+		}
+		var flag *pflag.NotExistError
+		if errors.As(err, &flag) && negative.MatchString("-"+flag.GetSpecifiedShortnames()) {
+			next = "write all flags first, then --, and then the arguments with the negative number"
+		}
+	}
+	switch {
+	case errors.As(err, new(applicationError)):
+	case p != nil: // the member has renamed Detail, because only it knows which parts are data
+		text = c.rename.Except(text, p.Detail)
+	default:
+		text = c.rename.Text(text)
+	}
+	if p != nil {
+		text = oneLine(text) // the text may contain a key with line breaks
+	}
+	next = oneLine(c.rename.Text(cmp.Or(next, cmd.CommandPath()+" --help")))
+	c.say("Error: %s: %s\nWhy:   %s\nNext:  %s", cmd.CommandPath(), text, cmp.Or(why, reasons[code]), next)
+	return code
+}
+
+func exitCodeOf(p *api.Problem) int {
+	switch p.Code {
+	case "stale", "change-running", "key-reused", "pinned", "formed", "stamp-mismatch", "duplicate", "wrong-cluster":
+		return exitConflict
+	case "no-leader":
+		return exitNoLeader
+	case "not-ready", "unavailable":
+		return exitUnhealthy
+	}
+	return exitFailed
+}
+
+// fromEnv sets each flag that was not given on the command line from the environment variable
+// CLUSTER_<FLAG>.
+func fromEnv(flags *pflag.FlagSet) (err error) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		name := "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		if v := os.Getenv(name); v != "" && !f.Changed && err == nil { // an empty variable counts as not set
+			if e := flags.Set(f.Name, v); e != nil {
+				err = usage("%s=%q: %v", name, v, e)
+			}
+		}
+	})
+	return err
+}

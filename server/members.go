@@ -1,0 +1,327 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/plural"
+	"chainmail/internal/report"
+	"chainmail/server/api"
+	"chainmail/server/internal/config"
+)
+
+func bootstrapCmd(c *cli) *cobra.Command {
+	cmd := newCommand("bootstrap --voter ID=HOST:PORT ...", cobra.NoArgs, "Form a new cluster")
+	voters := cmd.Flags().StringSlice("voter", nil, "a first member, as ID=HOST:PORT of its cluster port; may be repeated")
+	ifNeeded := cmd.Flags().Bool("if-needed", false, "do nothing if the cluster exists already")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q := api.BootstrapRequest{Voters: map[string]string{}, IfNeeded: *ifNeeded}
+		for _, v := range *voters {
+			id, addr, ok := strings.Cut(v, "=")
+			if !ok || id == "" || addr == "" {
+				return usage("--voter %s: write ID=HOST:PORT of the cluster port", v)
+			}
+			if old := q.Voters[id]; old != "" {
+				return usage("--voter %s: member %s is named twice", v, id)
+			}
+			q.Voters[id] = addr
+		}
+		if len(q.Voters) == 0 {
+			return usage("name the voters with --voter ID=HOST:PORT")
+		}
+		c.addrs = c.addrs[:min(len(c.addrs), 1)] // use one address only: a retry at another member could form a second cluster
+		c.defaultTimeout(cmd, readyTimeout)
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			c.say("waiting for the agent at %s, and for each voter at its cluster port", c.addrs[0])
+			cl.FailFast = false // the agent may still be starting
+			route := api.Bootstrap
+			if q.IfNeeded {
+				route = route.Idempotent()
+			}
+			if _, err := route.Call(ctx, cl, q); err != nil {
+				if p, ok := errors.AsType[*api.Problem](err); ok && p.UnknownOutcome {
+					p.Hint = "check that --http-addr is the agent's HTTP port, not its cluster port; " +
+						"then: cluster status"
+				}
+				return err
+			}
+			if err := c.waitBootstrapped(ctx, cl); err != nil {
+				return err
+			}
+			c.say("the cluster is ready")
+			return nil
+		})
+	}
+	return cmd
+}
+
+// waitBootstrapped waits until the member is ready after a bootstrap. With --if-needed, the cluster
+// may exist without it. It may then still join, through retry_join or a leader that lists it.
+func (c *cli) waitBootstrapped(ctx context.Context, cl *api.Client) error {
+	s, err := api.GetStatus.Call(ctx, cl, nil)
+	if err != nil || s.ClusterID != "" || s.Forming {
+		return c.waitReady(ctx, cl, "")
+	}
+	c.say("the cluster exists already; waiting for member %s to join it, by --join or: cluster join ADDR", s.Member)
+	err = c.waitReady(ctx, cl, "")
+	if x, ok := errors.AsType[*exitError](err); ok && x.next == api.NoClusterHint {
+		return fail(exitGaveUp, "cluster join ADDR",
+			"the cluster exists already, but member %s has not joined it after %s", s.Member, c.timeout)
+	}
+	return err
+}
+
+// readyTimeout is the default timeout of the commands that wait for agents to start. It allows for
+// a busy machine.
+const readyTimeout = 30 * time.Second
+
+func joinCmd(c *cli) *cobra.Command {
+	cmd := newCommand("join ADDR...", cobra.MinimumNArgs(1), "Let the agent at --http-addr join a cluster as a standby")
+	wait := cmd.Flags().Bool("wait", false, "wait until it has caught up with the log")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return c.askOne(cmd, func(ctx context.Context, cl *api.Client) error {
+			cl.FailFast = false // the agent may still be starting
+			if _, err := api.Join.Call(ctx, cl, api.JoinRequest{Addresses: args}); err != nil {
+				return err
+			}
+			if *wait {
+				return c.waitReady(ctx, cl, "")
+			}
+			s, err := c.waitRegistered(ctx, cl)
+			if err != nil {
+				return err
+			}
+			p, err := api.GetPlacement.Call(ctx, cl, nil)
+			switch {
+			case err != nil:
+				return err
+			case slices.Contains(s.Ring, s.Member):
+				c.say("member %s is back on the ring; wait until it has its copies with: cluster status --wait-ready", s.Member)
+			case slices.Contains(p.Wanted(), s.Member):
+				c.say("member %s has joined, and the leader puts it back on the ring; see: cluster members", s.Member)
+			default:
+				c.say("member %s has joined; add it to the ring with: cluster change apply --add %s", s.Member, s.Member)
+			}
+			return nil
+		})
+	}
+	return cmd
+}
+
+const pollInterval = 50 * time.Millisecond
+
+// poll calls f every pollInterval until it reports done or fails, or until ctx is done.
+func poll(ctx context.Context, f func() (done bool, err error)) error {
+	for {
+		done, err := f()
+		if done || err != nil {
+			return err
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// waitRegistered waits until the queried member is registered in the cluster, and returns its
+// status. A change cannot add a member to the ring before that.
+func (c *cli) waitRegistered(ctx context.Context, cl *api.Client) (api.Status, error) {
+	var last api.Status
+	err := poll(ctx, func() (bool, error) {
+		s, err := api.GetStatus.Call(ctx, cl, nil)
+		if err != nil {
+			return false, err
+		}
+		last = s
+		return slices.ContainsFunc(s.Checks, func(x admin.Check) bool { return x.Name == "registered" && x.OK }), nil
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return last, fail(exitGaveUp, "cluster status", "member %s is still joining after %s: %s",
+			last.Member, c.timeout, firstFailed(last.Checks))
+	}
+	return last, err
+}
+
+// waitReady waits until the queried member is ready and the members agree on the owners of keys.
+// It keeps trying if the member is not listening yet. The member must have caught up with the
+// leader, so a stale placement cannot make it look ready.
+func (c *cli) waitReady(ctx context.Context, cl *api.Client, zone string) error {
+	var failed error
+	waits, hint := "", "cluster status"
+	err := poll(ctx, func() (bool, error) {
+		q, done := context.WithTimeout(ctx, pollTimeout)
+		defer done()
+		why := ""
+		s, err := api.GetCurrentStatus.Call(q, cl, nil)
+		if err == nil {
+			why, err = whyNotReady(q, cl, s, zone)
+		}
+		if ctx.Err() != nil {
+			return false, nil // keep the previous reason: the timeout may have made this attempt's checks fail
+		}
+		failed = err
+		if isTransient(err) {
+			return false, nil
+		}
+		waits = why
+		hint = "cluster status"
+		if s.ClusterID == "" && s.NotJoined == "" {
+			hint = api.NoClusterHint
+		}
+		return why == "", err
+	})
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	var p *api.Problem
+	switch {
+	case errors.Is(failed, api.ErrNoEndpoint):
+		return failed
+	case errors.As(failed, &p):
+		return fail(exitGaveUp, "cluster status", "not ready after %s: %w", c.timeout, failed)
+	}
+	return fail(exitGaveUp, hint, "not ready after %s: %s", c.timeout, waits)
+}
+
+// whyNotReady returns why the queried member is not ready or the members disagree on the owners of
+// keys, or "" if all is well. If a zone is given, it also checks that all members of that zone may
+// stop together.
+func whyNotReady(ctx context.Context, cl *api.Client, s api.Status, zone string) (string, error) {
+	if !s.Ready {
+		return firstFailed(s.Checks), nil
+	}
+	members, err := api.ListMembers.Call(ctx, cl, nil)
+	if err != nil {
+		return "", err
+	}
+	for _, m := range members {
+		// After a shutdown, the asked member is ready as a standby before the leader has put it back.
+		isReturning := m.Cause == admin.CauseDown && s.HeldBack.Check == "" || m.State == admin.Joining
+		if m.ID == s.Member && isReturning {
+			return "member " + m.ID + " is not on the ring yet; see: cluster change status", nil
+		}
+	}
+	if err := report.CheckOwnership(members); err != nil {
+		return err.Error(), nil
+	}
+	if zone == "" {
+		return "", nil
+	}
+	p, err := api.GetPlacement.Call(ctx, cl, nil)
+	if err != nil {
+		return "", err
+	}
+	if err = report.CheckZoneStop(&p, members, zone); errors.Is(err, report.ErrZoneCannotStop) {
+		return "", fail(exitPreflight, "cluster members --detailed", "%w", err)
+	} else if err != nil {
+		return err.Error(), nil
+	}
+	return "", nil
+}
+
+// pollTimeout is the timeout of each status check while a command waits for a member to be ready.
+const pollTimeout = 2 * time.Second
+
+// isTransient reports whether a later attempt may succeed after err.
+func isTransient(err error) bool {
+	var p *api.Problem
+	if errors.As(err, &p) {
+		return p.Code == "no-leader" || p.Code == "not-ready" || p.Code == "unavailable" || p.Code == "closed"
+	}
+	return errors.Is(err, api.ErrNoEndpoint)
+}
+
+// firstFailed returns the name and the reason of a member's first failed readiness check, or "".
+func firstFailed(checks []admin.Check) string {
+	for _, x := range checks {
+		if !x.OK {
+			return x.Name + ": " + x.Why
+		}
+	}
+	return ""
+}
+
+func membersCmd(c *cli) *cobra.Command {
+	cmd := newCommand("members", cobra.NoArgs, "List the members")
+	detailed := cmd.Flags().Bool("detailed", false, "also show what each member holds and waits for")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		ms, err := api.ListMembers.Call(ctx, cl, nil)
+		if err := c.printResult(ms, err, func(w io.Writer) { membersTable(w, ms, *detailed) }); err != nil {
+			return err
+		}
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
+		if away := api.AwayMembers(&p); len(away) > 0 && c.format == formatTable {
+			c.say("away, and back on the ring when started again: %s", plural.List(away, ", "))
+		}
+		return err
+	})
+	return cmd
+}
+
+func membersTable(w io.Writer, ms []admin.MemberStatus, detailed bool) {
+	fmt.Fprint(w, "ID\tADDRESS\tHTTP\tSTATE\tHEALTH\tRAFT")
+	if detailed {
+		fmt.Fprint(w, "\tZONE\tWEIGHT\tCOPIES\tDISK\tACTIVE\tQUEUED\tORPHANS\tIN\tOUT\tLAG\tCONTACT\tVERSION\tUPTIME")
+	}
+	fmt.Fprintln(w)
+	for _, m := range ms {
+		role := m.Role
+		if m.Leader {
+			role = "leader"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", m.ID, m.Address, m.HTTP, m.StateText(), healthOf(m, ms), role)
+		if detailed {
+			fmt.Fprintf(w, "\t%s\t%d\t%d\t%s\t%d\t%d\t%d\t%s\t%s\t%d\t%s\t%d\t%s",
+				m.Zone, m.Weight, m.Copies, config.FormatSize(m.Store.DiskBytes), m.Activations, m.Queued, m.Orphans,
+				config.FormatSize(int64(m.BytesIn)), config.FormatSize(int64(m.BytesOut)),
+				m.LogLag, m.LastContact.Round(time.Millisecond), m.Version, m.Uptime.Round(time.Second))
+		}
+		fmt.Fprintln(w)
+	}
+}
+
+// healthOf returns the health of m for display: "up", or a short description of its problem.
+func healthOf(m admin.MemberStatus, ms []admin.MemberStatus) string {
+	switch {
+	case m.StoreMissing:
+		return "store missing"
+	case m.Down:
+		return "down"
+	case m.Store.Full:
+		return "disk full"
+	case !m.Reachable:
+		return "no answer"
+	case m.Wiped:
+		return "wiped"
+	case m.Refilling:
+		return "refilling"
+	case m.Phase != membership.Serving:
+		return m.Phase.String()
+	}
+	if ids := brokenLinks(m, ms); len(ids) > 0 {
+		return "no link to " + strings.Join(ids, ", ")
+	}
+	return "up"
+}
+
+// brokenLinks returns the IDs of the members that are up, but whose link to m is broken.
+func brokenLinks(m admin.MemberStatus, ms []admin.MemberStatus) (ids []string) {
+	for _, o := range ms {
+		pair := [2]string{min(m.ID, o.ID), max(m.ID, o.ID)}
+		if !o.Down && slices.Contains(m.BrokenLinks, pair) {
+			ids = append(ids, o.ID)
+		}
+	}
+	return ids
+}

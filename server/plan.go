@@ -1,0 +1,166 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/internal/plural"
+	"chainmail/server/api"
+	"chainmail/server/internal/config"
+)
+
+const planColumns = `The first table shows what each member receives in each step. RANGES counts the
+ranges whose replicas change; they differ in size. SHARE is the part of all keys
+of which the member TO gets a copy. The second table shows the part of all keys
+that each member OWNS now and THEN, after the change. SENDS, RECEIVES and the
+total are sums of the first table. Numbers with ~ are estimates.`
+
+func changePlanCmd(c *cli) *cobra.Command {
+	var f changeFlags
+	cmd := newCommand("plan", cobra.NoArgs, "Show what a change would do, without changing anything")
+	cmd.Long = cmd.Short + ".\n\n" + planColumns
+	f.bind(cmd)
+	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
+	rate := cmd.Flags().String("rate", "0", "bytes per second that a member can transfer, to estimate the duration")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q, err := f.request()
+		if err != nil {
+			return err
+		}
+		bytesPerSecond, err := config.ParseSize(*rate)
+		if err != nil {
+			return usage("--rate: %v", err)
+		}
+		return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			p, err := api.PlanChange.Call(ctx, cl, q)
+			if err != nil {
+				return err
+			}
+			if d := p.DurationAt(bytesPerSecond); d > 0 {
+				p.Estimate.Duration = max(p.Estimate.Duration, d) // the cluster's limit may be lower
+			}
+			if err := c.Print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
+				return err
+			}
+			if err := preflight(p); err != nil {
+				return err
+			}
+			if *detailed && len(p.Steps) > 0 {
+				next := fmt.Sprintf("cluster change apply --expect-version %d, with the same flags", p.Version)
+				return fail(exitChanges, next, "the plan has %s", plural.Of(len(p.Steps), "step", "steps"))
+			}
+			return nil
+		})
+	}
+	return cmd
+}
+
+// preflight returns an error if a membership change must not start, because one of the checks in
+// its plan has failed. Warnings do not count.
+func preflight(p admin.ChangePlan) error {
+	for _, x := range p.Checks {
+		if !x.OK && !x.Warning {
+			return fail(exitPreflight, "cluster members --detailed", "preflight %s: %s", x.Name, x.Why)
+		}
+	}
+	return nil
+}
+
+func planTable(w io.Writer, p admin.ChangePlan) {
+	fmt.Fprintf(w, "for placement version %d, target %s\n\n", p.Version, plural.List(p.Target, " "))
+	fmt.Fprintln(w, "STEP\tRANGES\tFROM\tTO\tSHARE\tKEYS\tBYTES")
+	for _, s := range p.Steps {
+		name, n := s.Step, fmt.Sprint(s.Ranges)
+		for _, m := range summarize(s.Moves) {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f %%\t%s\t%s\n",
+				name, n, senderList(m.From), m.To, 100*m.Fraction,
+				estimated(p, m.Keys), estimated(p, config.FormatSize(m.Bytes)))
+			name = ""
+			n = ""
+		}
+		if name != "" {
+			fmt.Fprintf(w, "%s\t%s\t-\t-\t-\t-\t-\n", name, n)
+		}
+	}
+	if e := p.Estimate; e != nil {
+		fmt.Fprintf(w, "\nestimated total: %s, %s\n",
+			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
+		if e.Duration > 0 {
+			fmt.Fprintf(w, "estimated duration: %s\n", e.Duration.Round(time.Second))
+		} else if e.Bytes > 0 {
+			fmt.Fprintln(w, "the cluster has no transfer rate limit; for a duration, add --rate")
+		}
+		if e.Dropped > 0 {
+			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))
+		}
+		if len(e.Silent) > 0 {
+			fmt.Fprintf(w, "no answer from %s: estimated from the other members\n", strings.Join(e.Silent, ", "))
+		}
+	} else {
+		fmt.Fprintln(w, "\nno member has reported its copies, so keys and bytes are unknown")
+	}
+	fmt.Fprintln(w, "\nMEMBER\tOWNS\tTHEN\tSENDS\tRECEIVES")
+	for _, x := range p.Transfers {
+		fmt.Fprintf(w, "%s\t%.2f %%\t%.2f %%\t%s\t%s\n", x.Member, 100*p.BalanceBefore[x.Member], 100*p.BalanceAfter[x.Member],
+			estimated(p, config.FormatSize(x.SendsBytes)), estimated(p, config.FormatSize(x.ReceivesBytes)))
+	}
+	fmt.Fprintln(w)
+	listRows(w, "raft", p.Raft)
+	var passed []string
+	for _, x := range p.Checks {
+		switch {
+		case x.OK:
+			passed = append(passed, x.Name)
+		case x.Warning:
+			fmt.Fprintf(w, "check %s\twarning: %s\n", x.Name, x.Why)
+		default:
+			fmt.Fprintf(w, "check %s\tfailed: %s\n", x.Name, x.Why)
+		}
+	}
+	fmt.Fprintf(w, "checks ok\t%s\n", dash(plural.List(passed, ", ")))
+}
+
+// summarize keeps the table of a change's plan short. It returns the data transfers of one step,
+// or a single entry with their sum if there are many.
+func summarize(moves []admin.PlannedMoves) []admin.PlannedMoves {
+	if len(moves) <= plural.MaxListed {
+		return moves
+	}
+	sum := admin.PlannedMoves{To: fmt.Sprintf("%d members", len(moves))}
+	for _, m := range moves {
+		sum.From = append(sum.From, m.From...)
+		sum.Fraction += m.Fraction
+		sum.Keys += m.Keys
+		sum.Bytes += m.Bytes
+	}
+	slices.Sort(sum.From)
+	sum.From = slices.Compact(sum.From)
+	return []admin.PlannedMoves{sum}
+}
+
+// maxListedSenders keeps the column FROM narrow.
+const maxListedSenders = 5
+
+// senderList formats the senders of a move, or their number if there are many.
+func senderList(ids []string) string {
+	if len(ids) > maxListedSenders {
+		return fmt.Sprintf("%d members", len(ids))
+	}
+	return strings.Join(ids, ",")
+}
+
+// estimated formats an estimated key count or size in a change's plan as "~value", or as "?" if
+// the plan has no estimate.
+func estimated(p admin.ChangePlan, value any) string {
+	if p.Estimate == nil {
+		return "?"
+	}
+	return fmt.Sprint("~", value)
+}

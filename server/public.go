@@ -1,0 +1,52 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+)
+
+// setUpApplication calls Program.Setup, and serves its routes at public_addr. They share neither a
+// port nor a connection limit with the API. So a proxy in front of them cannot expose the API, and
+// their callers cannot lock operators out.
+func (a *agent) setUpApplication(ctx context.Context) error {
+	if a.program.Setup == nil {
+		if a.cfg.PublicAddr != "" {
+			return errors.New("public_addr is set, but this program has no routes of its own; remove the setting")
+		}
+		return nil
+	}
+	routes := http.NewServeMux()
+	if err := a.program.Setup(ctx, a.node, routes); err != nil {
+		return fromApplication(err)
+	}
+	if a.cfg.PublicAddr == "" {
+		a.log.Warn("routes of the application are not served; to serve them, set public_addr or --public-addr")
+		return nil
+	}
+	l, err := net.Listen("tcp", a.cfg.PublicAddr)
+	if err != nil {
+		return fmt.Errorf("public_addr: %v; choose another address", err) // not %w: startHint names other ports
+	}
+	a.public = a.newHTTPServer(withStreamsUntil(ctx, routes))
+	a.serve(a.public, l)
+	a.log.Info("routes of the application are served", "http", l.Addr().String())
+	return nil
+}
+
+// withStreamsUntil cancels the event streams of h when running ends, because they would delay the
+// shutdown.
+func withStreamsUntil(running context.Context, h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
+			ctx, cancel := context.WithCancel(r.Context())
+			defer cancel()
+			defer context.AfterFunc(running, cancel)()
+			r = r.WithContext(ctx)
+		}
+		h.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,387 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/admin"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/disk"
+	"chainmail/internal/snapshot"
+	"chainmail/server/api"
+)
+
+func snapshotCmd(c *cli) *cobra.Command {
+	return newGroup("snapshot", "Back up all keys, and restore them",
+		snapshotSaveCmd(c), snapshotVerifyCmd(c), snapshotRestoreCmd(c), snapshotAbortCmd(c))
+}
+
+// content summarizes a snapshot: its header, and the number of keys and bytes of each type.
+type content struct {
+	File string `json:"file"`
+	snapshot.Head
+	Types []typeContent `json:"types"`
+}
+
+type typeContent struct {
+	Type  string `json:"type"`
+	Keys  int    `json:"keys"`
+	Bytes int    `json:"bytes"` // size of the keys' pages
+}
+
+func (x *content) add(typ string, pages map[string][]byte) {
+	if n := len(x.Types); n == 0 || x.Types[n-1].Type != typ {
+		x.Types = append(x.Types, typeContent{Type: typ})
+	}
+	t := &x.Types[len(x.Types)-1]
+	t.Keys++
+	t.Bytes += pagesSize(pages)
+}
+
+func pagesSize(pages map[string][]byte) (n int) {
+	for name, data := range pages {
+		n += len(name) + len(data)
+	}
+	return n
+}
+
+func (c *cli) printContent(x *content) error {
+	return c.Print(x, func(w io.Writer) {
+		fmt.Fprintf(w, "snapshot %s of cluster %s, begun %s", x.ID, dash(x.Cluster), x.Began.Format(time.RFC3339))
+		if x.Base != nil {
+			fmt.Fprintf(w, ", based on %s", x.Base.File)
+		}
+		if x.Uncoordinated {
+			fmt.Fprint(w, "\nwarning: ", uncoordinatedWarning)
+		}
+		fmt.Fprint(w, "\n\nTYPE\tKEYS\tBYTES\n")
+		for _, t := range x.Types {
+			fmt.Fprintf(w, "%s\t%d\t%d\n", t.Type, t.Keys, t.Bytes)
+		}
+	})
+}
+
+func snapshotSaveCmd(c *cli) *cobra.Command {
+	cmd := newCommand("save FILE", cobra.ExactArgs(1), "Write all keys of all types to a file")
+	since := cmd.Flags().String("since", "", "write only what has changed since this earlier snapshot; a restore needs both files")
+	overwrite := cmd.Flags().Bool("overwrite", false, "replace the file if it exists")
+	only := cmd.Flags().StringSlice("type", nil, "only keys of this type; may be repeated")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		head := snapshot.Head{ID: coordinator.NewKey(), Began: time.Now().UTC()}
+		var base *snapshot.Chain
+		if *since != "" {
+			*since = followLink(*since)
+			var err error
+			if base, err = snapshot.Open(*since); err != nil {
+				return fail(exitUsage, "name a snapshot that verify accepts", "%w", err)
+			}
+			defer base.Close()
+			dir, file := filepath.Split(filepath.Clean(args[0]))
+			if old, _ := filepath.Split(filepath.Clean(*since)); old != dir {
+				return usage("%s and %s must be in one folder, because a restore needs both", *since, args[0])
+			}
+			if base.Reads(file) {
+				return usage("%s cannot be replaced, because a restore of the new snapshot needs it; name another file", args[0])
+			}
+			head.Base = &snapshot.Base{ID: base.ID, File: filepath.Base(*since)}
+		}
+		if s, err := os.Stat(args[0]); err == nil && s.Mode().IsRegular() && s.Size() > 0 && !*overwrite {
+			return usage("%s exists, and later snapshots may need it; name another file, or add --overwrite", args[0])
+		}
+		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
+			out := &content{File: args[0], Types: []typeContent{}}
+			err := replaceFile(args[0], func(f *os.File) error {
+				s := saver{cli: c, client: cl, base: base, content: out}
+				return s.save(ctx, f, head, *only)
+			})
+			if err != nil {
+				return err
+			}
+			return c.printContent(out)
+		})
+	}
+	return cmd
+}
+
+// followLink resolves path if it is a symlink to a file in the same directory, and returns other
+// paths unchanged. An incremental snapshot must record the real name of its base, because a link
+// such as "latest" will later point to another snapshot.
+func followLink(path string) string {
+	file, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+	here, errHere := os.Stat(filepath.Dir(path))
+	there, errThere := os.Stat(filepath.Dir(file))
+	if errHere != nil || errThere != nil || !os.SameFile(here, there) {
+		return path
+	}
+	return filepath.Join(filepath.Dir(path), filepath.Base(file))
+}
+
+// replaceFile replaces path atomically: write fills a temporary file, which is then synced and
+// renamed. An interrupted command therefore leaves no partial file under the final name. Only
+// regular files are replaced; otherwise root could overwrite a device such as /dev/null.
+func replaceFile(path string, write func(f *os.File) error) error {
+	if s, err := os.Stat(path); err == nil && !s.Mode().IsRegular() {
+		return usage("%s exists and is not a regular file; name another one", path)
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-")
+	if err != nil {
+		return usage("%v", err)
+	}
+	defer os.Remove(f.Name()) // fails harmlessly after a successful rename
+	defer f.Close()
+	if err = write(f); err == nil {
+		err = errors.Join(f.Sync(), f.Close())
+	}
+	if err == nil {
+		err = disk.Rename(f.Name(), path)
+	}
+	if errors.As(err, new(*os.PathError)) {
+		return fail(exitFailed, "make room, or write the file to another disk", "%w", err)
+	}
+	return err
+}
+
+// placement fetches the placement from a member within --timeout. The snapshot commands have no
+// overall timeout, so without this limit they would wait forever for a frozen member.
+func (c *cli) placement(ctx context.Context, cl *api.Client) (membership.Placement, error) {
+	ctx, done := context.WithTimeout(ctx, c.timeout)
+	defer done()
+	return api.GetPlacement.Call(ctx, cl, nil)
+}
+
+// saver reads the keys of a cluster and writes them to a snapshot file, for "snapshot save".
+type saver struct {
+	*cli
+	client  *api.Client
+	base    *snapshot.Chain // base of an incremental snapshot; nil for a full snapshot
+	content *content
+	running api.SnapshotRef
+
+	typ string       // actor type of key
+	key snapshot.Key // cursor in base; its Name is "" once base is exhausted
+}
+
+func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
+	// Let the member catch up with the leader first: one that has just started or is partitioned
+	// may not know all actor types. A missing leader is not an error, because no types can be
+	// added without one.
+	var why *api.Problem
+	first, done := context.WithTimeout(ctx, s.timeout)
+	defer done()
+	if _, err := api.GetCurrentStatus.Call(first, s.client, nil); err != nil &&
+		!(errors.As(err, &why) && exitCodeOf(why) == exitNoLeader) {
+		return err
+	}
+	p, err := s.placement(ctx, s.client)
+	if err != nil {
+		return err
+	}
+	if p.ClusterID == "" {
+		return fail(exitNoLeader, "set --http-addr to members of the cluster",
+			"nothing was saved, because the asked member knows no cluster")
+	}
+	types, err := clusterTypes(p.Replicas, only...)
+	if err != nil {
+		return err
+	}
+	types = append(types, admin.CallRecords)
+	if len(only) > 0 {
+		types = only
+	}
+	types = slices.Compact(slices.Sorted(slices.Values(types)))
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	defer s.end(ctx)
+	head.Uncoordinated = s.running.Snapshot == 0
+	s.client.FailFast = false // from now on, wait for members that restart
+	head.Cluster = p.ClusterID
+	head.Version = p.Version
+	for _, m := range p.Base {
+		head.Members = append(head.Members, m.ID)
+	}
+	s.content.Head = head
+	w, err := snapshot.NewWriter(f, head)
+	if err != nil {
+		return err
+	}
+	if s.base != nil {
+		if err := s.advanceBase(); err != nil {
+			return err
+		}
+	}
+	for _, typ := range types {
+		if err := s.saveType(ctx, w, typ); err != nil {
+			return err
+		}
+	}
+	for s.key.Name != "" { // read the rest of the base to verify its integrity
+		if err := s.advanceBase(); err != nil {
+			return err
+		}
+	}
+	return w.Close()
+}
+
+// begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
+// messages. Without a leader it only warns, because such a snapshot is still better than none.
+func (s *saver) begin(ctx context.Context) error {
+	ctx, done := context.WithTimeout(ctx, s.timeout)
+	defer done()
+	var err error
+	s.running, err = api.BeginSnapshot.Call(ctx, s.client, nil)
+	if why, ok := errors.AsType[*api.Problem](err); ok && (exitCodeOf(why) == exitNoLeader || why.UnknownOutcome) {
+		s.say("warning: %s: %v", uncoordinatedWarning, err)
+		return nil
+	}
+	return err
+}
+
+const uncoordinatedWarning = "the snapshot is taken without a leader, so a restore may lose or repeat durable messages"
+
+// end tells the cluster that the snapshot is over, so that it frees the data kept for it. It works
+// even after an interrupt. If it fails, the leader ends the snapshot a day later.
+func (s *saver) end(ctx context.Context) {
+	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), s.timeout)
+	defer done()
+	if s.running.Snapshot == 0 {
+		return
+	}
+	if _, err := api.EndSnapshot.Call(ctx, s.client, s.running); err != nil {
+		s.say("warning: the cluster still keeps data for this snapshot: %v; to free it, run: cluster snapshot abort", err)
+	}
+}
+
+func (s *saver) saveType(ctx context.Context, w *snapshot.Writer, typ string) error {
+	for after, more, keys := "", true, 0; more; {
+		part, err := s.client.Snapshot(ctx, s.running.Snapshot, typ, after)
+		if err != nil {
+			return err
+		}
+		keys += len(part.Keys)
+		s.progress("%d keys of type %s so far", keys, typ)
+		for i := range part.Keys {
+			k := &part.Keys[i]
+			after = k.Name
+			s.content.add(typ, k.Pages)
+			if same, err := s.unchanged(typ, k); err != nil {
+				return err
+			} else if same {
+				k.Pages = nil
+			}
+		}
+		more = part.More
+		if more && len(part.Keys) == 0 {
+			return fail(exitFailed, "cluster members",
+				"a member has sent no keys of type %s after %q, although there are more", typ, after)
+		}
+		if err := w.Write(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unchanged reports whether k has the same state in the base snapshot, so that an incremental
+// snapshot can omit its pages. It reads the base sequentially, so keys must be passed in order.
+func (s *saver) unchanged(typ string, k *snapshot.Key) (bool, error) {
+	for s.key.Name != "" && (s.typ < typ || s.typ == typ && s.key.Name < k.Name) {
+		if err := s.advanceBase(); err != nil {
+			return false, err
+		}
+	}
+	return s.typ == typ && s.key.Name == k.Name && s.key.Sum == k.Sum, nil
+}
+
+func (s *saver) advanceBase() (err error) {
+	s.typ, s.key, err = s.base.Next()
+	if err == nil || errors.Is(err, io.EOF) {
+		return nil
+	}
+	return badSnapshot(err)
+}
+
+func snapshotAbortCmd(c *cli) *cobra.Command {
+	cmd := newCommand("abort", cobra.NoArgs, "End all running snapshots, such as that of a save that was killed")
+	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
+		p, err := api.GetPlacement.Call(ctx, cl, nil)
+		if err != nil {
+			return err
+		}
+		for _, s := range p.Delivery.Snapshots {
+			if _, err := api.EndSnapshot.Call(ctx, cl, api.SnapshotRef{Snapshot: s.Version}); err != nil {
+				return err
+			}
+		}
+		c.say("snapshots ended: %d", len(p.Delivery.Snapshots))
+		return nil
+	})
+	return cmd
+}
+
+func snapshotVerifyCmd(c *cli) *cobra.Command {
+	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		x, err := verify(args[0], func(string, *snapshot.Key) bool { return true })
+		if err != nil {
+			return err
+		}
+		return c.printContent(x)
+	}
+	return cmd
+}
+
+// verify reads and checks a whole snapshot. It returns a summary of the keys for which want
+// returns true.
+func verify(path string, want func(typ string, k *snapshot.Key) bool) (*content, error) {
+	x := &content{File: path, Types: []typeContent{}}
+	var err error
+	x.Head, err = eachKey(path, func(typ string, k snapshot.Key) error {
+		if want(typ, &k) {
+			x.add(typ, k.Pages)
+		}
+		return nil
+	})
+	return x, err
+}
+
+// eachKey calls f for every key of a snapshot, ordered by type and name.
+func eachKey(path string, f func(typ string, k snapshot.Key) error) (snapshot.Head, error) {
+	in, err := snapshot.Open(path)
+	if err != nil {
+		return snapshot.Head{}, badSnapshot(err)
+	}
+	defer in.Close()
+	for {
+		typ, k, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			return in.Head, nil
+		}
+		if err != nil {
+			return in.Head, badSnapshot(err)
+		}
+		if err := f(typ, k); err != nil {
+			return in.Head, err
+		}
+	}
+}
+
+func badSnapshot(err error) error {
+	code := exitFailed
+	if errors.Is(err, os.ErrNotExist) {
+		code = exitUsage
+	}
+	return fail(code, "use another snapshot", "%w", err)
+}

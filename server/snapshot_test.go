@@ -1,0 +1,106 @@
+package server
+
+import (
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"chainmail"
+	"chainmail/server/api"
+)
+
+// A snapshot is saved, checked and restored. Each command has the exit code that scripts rely on.
+func TestSnapshotCommands(t *testing.T) {
+	from, to := dev(t), dev(t)
+	dir := t.TempDir()
+	full, more := filepath.Join(dir, "full.snap"), filepath.Join(dir, "more.snap")
+	step := func(command func(args ...string) (int, string, string), code int, want string, args ...string) {
+		t.Helper()
+		got, out, msgs := command(args...)
+		if got != code || !strings.Contains(out+msgs, want) {
+			t.Fatalf("%q: code %d, want %d with %q\n%s%s", args, got, code, want, out, msgs)
+		}
+	}
+	step(from, exitOK, "", "kv", "put", "a", "1")
+	step(from, exitOK, "", "kv", "put", "b", "1")
+	step(from, exitOK, "3", "counter", "add", "n", "3")
+	step(from, exitUsage, `no type "none"`, "snapshot", "save", full, "--type", "none")
+	step(from, exitOK, "counter  1", "snapshot", "save", full)
+	step(from, exitOK, "counter  1", "snapshot", "save", full, "--overwrite")
+	step(from, exitOK, "", "kv", "put", "b", "2")
+	step(from, exitOK, "true", "kv", "delete", "a")
+	step(from, exitOK, "", "kv", "put", "c", "2")
+	step(from, exitUsage, "--overwrite", "snapshot", "save", full)
+	step(from, exitUsage, "not a regular file", "snapshot", "save", dir)
+	step(from, exitUsage, "cannot be replaced", "snapshot", "save", full, "--since", full)
+	step(from, exitOK, "based on full.snap", "snapshot", "save", more, "--since", full)
+	step(from, exitUsage, "cannot be replaced", "snapshot", "save", full, "--since", more)
+	step(from, exitOK, "kv       2", "snapshot", "verify", more)
+
+	step(to, exitUsage, "does not have kv/none", "snapshot", "restore", full, "kv", "none")
+	step(to, exitOK, "1 key restored", "snapshot", "restore", full, "kv", "a")
+	step(to, exitOK, "1", "kv", "get", "a")
+	step(to, exitOK, "3 keys restored", "snapshot", "restore", more)
+	step(to, exitOK, "2", "kv", "get", "b")
+	step(to, exitOK, "3", "counter", "get", "n")
+	step(to, exitOK, "3 keys had the same state", "snapshot", "restore", more)
+	step(to, exitOK, "", "kv", "put", "b", "3")
+	step(to, exitOK, "1 key has another state and was kept", "snapshot", "restore", more)
+	step(to, exitConflict, "--overwrite", "snapshot", "restore", more, "kv", "b")
+	step(to, exitOK, "3", "kv", "get", "b")
+	step(to, exitOK, "1 key restored", "snapshot", "restore", more, "kv", "b", "--overwrite")
+	step(to, exitOK, "2", "kv", "get", "b")
+
+	if err := os.Truncate(full, 100); err != nil {
+		t.Fatal(err)
+	}
+	step(to, exitFailed, "full.snap: the snapshot is not complete", "snapshot", "restore", more, "--overwrite")
+	step(to, exitUsage, "no such file", "snapshot", "verify", filepath.Join(dir, "none.snap"))
+	if files, err := os.ReadDir(dir); err != nil || len(files) != 2 {
+		t.Errorf("files are left: %v, %v", files, err)
+	}
+}
+
+// A member without a cluster has nothing to save. An empty snapshot would look like a good backup.
+func TestSnapshotNeedsCluster(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: "alone", BindAddr: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	s := api.NewServer(n, api.Options{})
+	defer s.Close()
+	h := httptest.NewServer(s)
+	defer h.Close()
+	code, out := ask(t, "snapshot", "save", filepath.Join(t.TempDir(), "x"), "--timeout=2s", "--http-addr", h.URL)
+	if code != exitNoLeader || !strings.Contains(out, "knows no cluster") {
+		t.Errorf("code %d, %s", code, out)
+	}
+}
+
+// A snapshot that is based on a link needs the file to which the link leads now.
+func TestSnapshotSinceLink(t *testing.T) {
+	cluster := dev(t)
+	t.Chdir(t.TempDir())
+	step := func(code int, line string) {
+		t.Helper()
+		if got, out, msgs := cluster(strings.Fields(line)...); got != code {
+			t.Fatalf("%s: code %d, want %d\n%s%s", line, got, code, out, msgs)
+		}
+	}
+	latest := func(file string) {
+		os.Remove("latest")
+		if err := os.Symlink(file, "latest"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	step(exitOK, "kv put a 1")
+	step(exitOK, "snapshot save monday")
+	latest("monday")
+	step(exitUsage, "snapshot save monday --since latest --overwrite")
+	step(exitOK, "snapshot save tuesday --since latest")
+	latest("tuesday")
+	step(exitOK, "snapshot verify tuesday")
+}

@@ -1,0 +1,242 @@
+package server
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"chainmail/internal/host"
+	"chainmail/internal/member"
+	"chainmail/server/api"
+	"chainmail/transport"
+)
+
+const (
+	// minTokenLength is the minimum length of an API token, in characters. A random token of this length
+	// has at least 128 bits, even in hexadecimal.
+	minTokenLength = 32
+	// tokenPollInterval is how often the agent checks whether the token file has changed.
+	tokenPollInterval = time.Second
+)
+
+func tokenCmd(c *cli) *cobra.Command {
+	cmd := newCommand("token FILE read|operate|ask TYPE.METHOD", cobra.MinimumNArgs(2),
+		"Create a token in a new file, and print the line that allows it in acl.token_file")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		random := make([]byte, 32)
+		rand.Read(random)
+		token := hex.EncodeToString(random)
+		line := fmt.Sprintf("%s sha256:%x", strings.Join(args[1:], " "), api.HashToken(token))
+		if _, err := parseGrant(line); err != nil {
+			return usage("%w", err)
+		}
+		f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
+		_, err = f.WriteString(token + "\n")
+		if err = errors.Join(err, f.Close()); err != nil {
+			return fail(exitFailed, "", "%w", err)
+		}
+		c.say("created %s; commands use it after: export CLUSTER_TOKEN=$(cat %s)", args[0], shellQuote(args[0]))
+		_, err = fmt.Fprintln(c.stdout, line)
+		return err
+	}
+	return cmd
+}
+
+// tokenFile reads the API's access control file (acl.token_file), which grants rights to bearer
+// tokens and certificates, and detects its changes. An empty path means that none is configured.
+type tokenFile struct {
+	path string
+	seen string // content or error text of the last read, to detect changes
+}
+
+// read parses the file and returns its grants. It also reports whether the file has changed since
+// the last call.
+func (f *tokenFile) read() (g api.Grants, changed bool, err error) {
+	if f.path == "" {
+		return nil, false, nil
+	}
+	text, err := os.ReadFile(f.path)
+	if err != nil {
+		changed = f.seen != err.Error()
+		f.seen = err.Error()
+		return nil, changed, fmt.Errorf("acl.token_file: %w", err)
+	}
+	changed = f.seen != string(text)
+	f.seen = string(text)
+	g, err = parseGrants(f.path, f.seen)
+	return g, changed, err
+}
+
+// secretLines iterates over the lines of a token or key file, with their line numbers (from 1). It
+// skips empty lines and comments.
+func secretLines(text string) iter.Seq2[int, string] {
+	return func(yield func(int, string) bool) {
+		for i, line := range strings.Split(text, "\n") {
+			line = strings.TrimSpace(line)
+			if line != "" && line[0] != '#' && !yield(i+1, line) {
+				return
+			}
+		}
+	}
+}
+
+// parseGrants parses a token file. Each line has a right or a permission, followed by the token or
+// certificate that holds it. At least one line must grant the right operate.
+func parseGrants(path, text string) (api.Grants, error) {
+	var all api.Grants
+	operates := false
+	for n, line := range secretLines(text) {
+		g, err := parseGrant(line)
+		if err != nil {
+			return nil, fmt.Errorf("acl.token_file: %s:%d: %w", path, n, err)
+		}
+		operates = operates || g.Right == api.Operate
+		all = append(all, g)
+	}
+	if !operates {
+		return nil, fmt.Errorf("acl.token_file: %s gives nobody the right operate", path)
+	}
+	return all, nil
+}
+
+func parseGrant(line string) (g api.Grant, err error) {
+	right, holder, _ := strings.Cut(line, " ")
+	holder = strings.TrimSpace(holder)
+	switch right {
+	case "read":
+		g.Right = api.Read
+	case "operate":
+		g.Right = api.Operate
+	case "ask":
+		var what string
+		what, holder, _ = strings.Cut(holder, " ")
+		g.Permission, err = api.ParsePermission(what)
+		if err != nil {
+			return g, err
+		}
+	default:
+		return g, errors.New("the line does not begin with read, ask or operate")
+	}
+	holder = strings.TrimSpace(holder)
+	if name, ok := strings.CutPrefix(holder, "certificate:"); ok {
+		g.Certificate, err = certificateName(name)
+	} else {
+		g.Token, err = tokenHash(holder)
+	}
+	return g, err
+}
+
+// certificateName validates name as the ROLE/ID of a certificate and returns it. It rejects the
+// role member, because members need no grants from the token file.
+func certificateName(name string) (string, error) {
+	role, id, _ := strings.Cut(name, "/")
+	_, err := transport.Name(transport.DefaultCluster, role, id)
+	if err != nil || role == transport.RoleMember {
+		return "", errors.New("certificate: is not followed by client/ID or admin/ID; " +
+			"for the certificate of `cluster tls cert shop --role client`, write certificate:client/shop")
+	}
+	return name, nil
+}
+
+// unusedGrants returns a warning for each line of the API's token file that has no effect on this
+// member. Such a line may be a mistake, but it may also be meant for an actor type that is
+// deployed later. certificates is true if client certificates identify callers.
+func unusedGrants(all api.Grants, types []*host.Type, certificates bool) (why []string) {
+	known := api.Signatures(types)
+	for typ := range known { // every type also has the pseudo-method watch
+		known[typ] = append(known[typ], &host.Method{Name: "watch"})
+	}
+	for _, g := range all {
+		if g.Certificate != "" && !certificates {
+			why = append(why, fmt.Sprintf("certificate:%s has no effect: "+
+				"certificates name nobody without tls, or with tls.verify_role = false", g.Certificate))
+		}
+		if g.Right == api.Open && !g.Permission.Matches(known) {
+			why = append(why, fmt.Sprintf("%q allows nothing: this program has no such method; it has the actor types %s",
+				g.Permission, strings.Join(slices.Sorted(maps.Keys(known)), ", ")))
+		}
+	}
+	return why
+}
+
+// tokenHash returns the hash of a token from the token file. The file has either the token in
+// plain text, or "sha256:" followed by its hash in hexadecimal.
+func tokenHash(token string) (h api.TokenHash, err error) {
+	if strings.Contains(token, " #") || strings.Contains(token, "\t#") {
+		return h, errors.New("a comment would become a part of the token; put it on a line of its own")
+	}
+	if digits, ok := strings.CutPrefix(token, "sha256:"); ok {
+		b, err := hex.DecodeString(digits)
+		if err != nil || len(b) != len(h) {
+			return h, fmt.Errorf("sha256: is not followed by the %d hexadecimal digits of a token's hash", 2*len(h))
+		}
+		if api.TokenHash(b) == api.HashToken("") {
+			return h, errors.New("sha256: is followed by the hash of an empty text, " +
+				"which would give the right to all callers without a token")
+		}
+		return api.TokenHash(b), nil
+	}
+	if len(token) < minTokenLength {
+		return h, fmt.Errorf("a token needs at least %d characters; create one with: cluster token FILE RIGHT", minTokenLength)
+	}
+	return api.HashToken(token), nil
+}
+
+// clusterKeys reads the members' pre-shared secret keys (cluster_key_file), one per line. It
+// returns nil if path is empty.
+func clusterKeys(path string) (keys [][]byte, err error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("cluster_key_file: %w", err)
+	}
+	for n, line := range secretLines(string(text)) {
+		if len(line) < transport.MinClusterKey {
+			return nil, fmt.Errorf("cluster_key_file: %s:%d: a key needs at least %d characters; create one with: openssl rand -hex 32",
+				path, n, transport.MinClusterKey)
+		}
+		keys = append(keys, []byte(line))
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("cluster_key_file: %s has no key; create one with: openssl rand -hex 32", path)
+	}
+	return keys, nil
+}
+
+// readTokens reloads the token file if it has changed, or unconditionally if force is set. If the
+// file is invalid, the previous grants stay in effect.
+func (a *agent) readTokens(force bool) {
+	g, changed, err := a.tokens.read()
+	switch {
+	case a.tokens.path == "" || !changed && !force:
+	case err != nil:
+		a.log.Error("the token file has errors, so the old tokens stay valid", "error", err)
+	default:
+		a.grants.Store(&g)
+		a.api.SetGrants(g)
+		a.log.Info("token file read again")
+		a.warnUnusedGrants(g)
+	}
+}
+
+// warnUnusedGrants logs a warning for each line of the API's token file that has no effect, such
+// as a permission for an unknown method.
+func (a *agent) warnUnusedGrants(g api.Grants) {
+	for _, why := range unusedGrants(g, member.Of(a.node).Host.Types(), certificateCluster(a.cfg.Node) != "") {
+		a.log.Warn("a line of the token file has no effect", "error", why)
+	}
+}

@@ -1,0 +1,143 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/coordinator"
+	"chainmail/server/api"
+)
+
+// Only members with a key of the agent's cluster_key_file can join the agent.
+func TestClusterKeyFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "cluster.key")
+	next, now := strings.Repeat("n", 32), strings.Repeat("k", 32)
+	if err := os.WriteFile(file, []byte("# the next key, then the present one\n"+next+"\n\n"+now+"\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	addr, log := agentOf(t, "cluster_key_file = \""+file+"\"")
+	if code, out := ask(t, "--http-addr", addr, "status", "--wait-ready", "--timeout", "1m"); code != exitOK {
+		t.Fatal(out)
+	}
+	cluster := log.wait(t, `member is running.* cluster=(\S+)`)[1]
+	for _, c := range []struct {
+		id    string
+		keys  [][]byte
+		joins bool
+	}{{"b", nil, false}, {"c", [][]byte{[]byte(strings.Repeat("x", 32))}, false}, {"d", [][]byte{[]byte(now), []byte(next)}, true}} {
+		n, err := chainmail.Start(t.Context(), chainmail.Config{NodeID: c.id, BindAddr: "127.0.0.1:0", ClusterKeys: c.keys})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wait := time.Minute
+		if !c.joins {
+			wait = time.Second
+		}
+		ctx, done := context.WithTimeout(t.Context(), wait)
+		err = coordinator.Of(n).Join(ctx, []string{cluster})
+		for c.joins && err != nil && ctx.Err() == nil { // a busy member may answer too late
+			err = coordinator.Of(n).Join(ctx, []string{cluster})
+		}
+		if (err == nil) != c.joins {
+			t.Errorf("%s joins: %v", c.id, err)
+		}
+		done()
+		n.Close()
+	}
+}
+
+func TestReadClusterKeys(t *testing.T) {
+	if keys, err := clusterKeys(""); err != nil || keys != nil {
+		t.Errorf("without a file: %q, %v", keys, err)
+	}
+	file := filepath.Join(t.TempDir(), "cluster.key")
+	if _, err := clusterKeys(file); err == nil {
+		t.Error("a missing file is taken for no key")
+	}
+	good := strings.Repeat("k", 32)
+	for text, want := range map[string]string{
+		"":                   "has no key",
+		"# none\n":           "has no key",
+		good + "\nshort\n":   ":2: a key needs at least 32 characters",
+		good[1:] + " \r\n\n": ":1: a key needs at least 32 characters",
+		good + "\n":          "",
+	} {
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		keys, err := clusterKeys(file)
+		switch {
+		case want == "" && (err != nil || len(keys) != 1 || !bytes.Equal(keys[0], []byte(good))):
+			t.Errorf("%q: %q, %v", text, keys, err)
+		case want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), good[1:])):
+			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+// The printed line allows the token in the new file.
+func TestCreateToken(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "my.token")
+	got, err := parseGrants("f", command(t, "token", file, "operate"))
+	token, _ := os.ReadFile(file)
+	want := api.Grants{{Token: api.HashToken(strings.TrimSpace(string(token))), Right: api.Operate}}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%x, %v, want %x", got, err, want)
+	}
+	for _, args := range [][]string{{file + "2", "write"}, {file + "2", "ask", "kv"}, {file, "operate"}} {
+		if code, out := ask(t, append([]string{"token"}, args...)...); code == exitOK {
+			t.Errorf("%q: %s", args, out)
+		}
+	}
+}
+
+func TestParseGrants(t *testing.T) {
+	token := strings.Repeat("t", 32)
+	hash := fmt.Sprintf("%x", api.HashToken(token))
+	want := api.Grants{{Token: api.HashToken(token), Right: api.Read}, {Token: api.HashToken(token), Right: api.Operate}}
+	for _, text := range []string{"read " + token + "\noperate " + token,
+		"read sha256:" + hash + "\r\noperate  sha256:" + strings.ToUpper(hash) + "\n"} {
+		if got, err := parseGrants("f", text); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: %x, %v", text, got, err)
+		}
+	}
+	want = api.Grants{{Certificate: "client/shop", Permission: api.Permission{Type: "bank", Method: "*"}},
+		{Certificate: "admin/me", Right: api.Operate}}
+	if got, err := parseGrants("f", "ask bank.*  certificate:client/shop\noperate certificate:admin/me"); err != nil ||
+		!reflect.DeepEqual(got, want) {
+		t.Errorf("certificates: %v, %v", got, err)
+	}
+	const name = "f:1: certificate: is not followed by client/ID or admin/ID"
+	for text, want := range map[string]string{
+		"read " + token:                    "gives nobody the right operate",
+		"# none\nwrite " + token:           "f:2: the line does not begin with read, ask or operate",
+		"ask bank " + token:                "f:1: ask is not followed by a permission; write ask TYPE.METHOD",
+		"ask " + token:                     "f:1: ask is not followed by a permission",
+		"ask bank.* " + token[1:]:          "f:1: a token needs at least 32 characters",
+		"ask bank.* " + token:              "gives nobody the right operate",
+		"operate abc # " + token:           "f:1: a comment would become a part of the token",
+		"operate " + token[1:]:             "f:1: a token needs at least 32 characters",
+		"operate sha256:" + hash[2:]:       "f:1: sha256: is not followed by the 64 hexadecimal digits",
+		"operate sha256:" + hash + "00":    "f:1: sha256: is not followed by the 64 hexadecimal digits",
+		"operate sha256:" + hash[1:] + "g": "f:1: sha256: is not followed by the 64 hexadecimal digits",
+		"operate sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855": "f:1: " +
+			"sha256: is followed by the hash of an empty text",
+		"operate certificate:me":        name,
+		"operate certificate:":          name,
+		"operate certificate:member/a":  name,
+		"operate certificate:admin/a/b": name,
+	} {
+		if _, err := parseGrants("f", text); err == nil || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), token[1:]) {
+			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+}
