@@ -127,7 +127,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Durable messages or reminders have failed for good"
+          summary: "Durable messages or reminders have failed permanently"
           runbook: docs/alerts.md#chainmaildeadletters
       - alert: ChainmailMessagesWait
         expr: chainmail_message_wait_seconds > 300

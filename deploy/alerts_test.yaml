@@ -223,7 +223,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: chainmail}
             exp_annotations:
-              summary: "Durable messages or reminders have failed for good"
+              summary: "Durable messages or reminders have failed permanently"
               runbook: docs/alerts.md#chainmaildeadletters
   - interval: 1m
     input_series:

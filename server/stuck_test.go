@@ -187,7 +187,7 @@ func TestStuckChange(t *testing.T) {
 		{name: "down", who: "m2", why: "it is down", help: restart,
 			begin: func(s *scene) { s.kill(2); s.remove(3) },
 			mend:  func(s *scene) { s.Restart(2) }},
-		{name: "down for good", who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
+		{name: "down permanently", who: "m2", why: "it is down", help: "cluster change apply --retarget --remove m2",
 			begin: func(s *scene) { s.kill(2); s.remove(3) }},
 		{name: "silent", who: "m2", why: "it is down", help: restart,
 			begin: func(s *scene) { s.Pause(2); s.down(2); s.remove(3) },

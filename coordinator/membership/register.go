@@ -203,7 +203,7 @@ func (p *draft) registered(old, m Member) Member {
 }
 
 // whyStoreIsNeeded returns why the empty store of c must not replace the member's durable store, or
-// "" if it may. The old store may only be unmounted, and a replacement bans it for good. So it is
+// "" if it may. The old store may only be unmounted, and a replacement bans it permanently. So it is
 // replaced only if other members can supply all its keys now.
 func (p *draft) whyStoreIsNeeded(c Register) string {
 	old, _ := p.Member(c.Member.ID)
@@ -248,7 +248,7 @@ func (p *draft) awaitStore(i int, why string) Result {
 	m := p.editMember(i)
 	r := reject(CodeNotReady, "member %s has started without its store (incarnation %x), and %s; "+
 		"stop it, mount the store in place of the new, empty one, and start it again, or start the other members; "+
-		"if the store is gone for good, `cluster status` shows how to declare it lost", m.ID, m.Incarnation, why)
+		"if the store is gone permanently, `cluster status` shows how to declare it lost", m.ID, m.Incarnation, why)
 	if !m.StoreMissing { // the process keeps trying, and only its first attempt needs a Raft entry
 		r.Code = CodeStoreMissing
 	}

@@ -119,7 +119,7 @@ func splitQueuePage(page string) (queue string, position uint64) {
 type Status string
 
 // The states of a stored durable message: waiting for its receiver, waiting for its time, or
-// failed for good.
+// failed permanently.
 const (
 	Queued  Status = "waiting"
 	Delayed Status = "delayed"

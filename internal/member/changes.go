@@ -61,7 +61,7 @@ func (s *selfChanges) Leave(ctx context.Context, q admin.ChangeRequest) error {
 			return false, fmt.Errorf("%w; stop it instead", ErrLastMember)
 		}
 		// Nobody is left to take the copies. awaitShutdowns does not prevent that if the others
-		// were closed without Leave, or if this member leaves for good.
+		// were closed without Leave, or if this member leaves permanently.
 		if allStopped(p, s.Coordinator.Led()) {
 			return false, fmt.Errorf("all others have stopped: %w; stop it instead", ErrLastMember)
 		}

@@ -26,7 +26,7 @@ var (
 	ErrNoCluster  = errors.New("member is part of no cluster")
 	ErrPinned     = errors.New("member holds pinned keys")
 	ErrRemoved    = errors.New("member was removed from the cluster")
-	ErrSuperseded = errors.New("this store is refused for good, because it is a copy or an older state of the member's store, " +
+	ErrSuperseded = errors.New("this store is refused permanently, because it is a copy or an older state of the member's store, " +
 		"or another process was running as this member: run the member with its newest store; if that is lost, " +
 		"rename the old data directory or schema, keep it, and start the member again")
 	ErrTypes = errors.New("the actor types differ from the cluster's")

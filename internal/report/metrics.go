@@ -62,7 +62,7 @@ var (
 	metricPanics   = counter("handler_panics_total", "Handlers of actors that panicked.")
 	metricExpired  = counter("expired_keys_total", "Keys that were deleted here because their TTL had ended.")
 	metricAttempts = counter("message_attempts_total",
-		"Attempts to run a durable message or a reminder here, by result: ok, retried, or failed for good.", "result")
+		"Attempts to run a durable message or a reminder here, by result: ok, retried, or failed permanently.", "result")
 	metricPending     = gauge("message_pending_copies", "Copies stored here whose keys are delivering or receiving durable messages.")
 	metricLongestWait = gauge("message_wait_seconds", "Longest recent wait of a durable message whose sender this member owns.")
 	metricDeadLetters = gauge("dead_letters", "Dead letters in the copies stored here. Each replica counts them.")

@@ -117,7 +117,7 @@ func (s Status) StoreMissingHint() string {
 // declareLostHint names all members that may have the only copies, as a declaration must.
 func (s Status) declareLostHint() string {
 	lost := slices.Concat(s.StoreMissing, s.Down, s.Refilling)
-	return "if the data is gone for good: " + report.DeclareLostCommand(lost...)
+	return "if the data is gone permanently: " + report.DeclareLostCommand(lost...)
 }
 
 // HeldBackHint returns what to do about s.HeldBack.

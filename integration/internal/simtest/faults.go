@@ -443,7 +443,7 @@ func (in injector) killPermanently() {
 			s.fault("dead")
 			s.dead = h
 			s.died = s.now
-			s.trace.add(s.now, "%s is gone for good", h.id)
+			s.trace.add(s.now, "%s is gone permanently", h.id)
 			if h.up() {
 				h.crash(true)
 			}

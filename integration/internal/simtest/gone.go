@@ -190,7 +190,7 @@ func (s *Sim) die(h *host) {
 	s.fault("gone")
 	s.dead = h
 	s.died = s.now
-	s.trace.add(s.now, "%s is gone for good", h.id)
+	s.trace.add(s.now, "%s is gone permanently", h.id)
 	h.crash(true)
 	for _, o := range s.hosts { // the dead member may have been the only relay between two others
 		o.belief = core.Reach{}

@@ -180,7 +180,7 @@ func (w injector) awaitRemoval(x Incident, i int) {
 	}
 }
 
-// retireAndRestart removes members for good, and starts them again. They must stay off the ring.
+// retireAndRestart removes members permanently, and starts them again. They must stay off the ring.
 func (w injector) retireAndRestart(x Incident, victims []int) {
 	first := victims[0]
 	if x.Kind == RetireDead {

@@ -72,7 +72,7 @@ func (m *member) checkRecord(p *membership.Placement) error {
 	return nil
 }
 
-// confirmRemoval removes members that are dead for good, if the leader reports that it holds their
+// confirmRemoval removes members that are dead permanently, if the leader reports that it holds their
 // removal back, and the others are too few for the replica count. Only an operator may do that.
 func (w *world) confirmRemoval() {
 	p := w.placement()
