@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -592,6 +593,7 @@ func (c *leader) initCluster(p *membership.Placement) {
 		founders := sortedKeys(c.Status().voters())
 		init := c.cfg.Init
 		init.ClusterID = c.newClusterID()
+		rand.Read(init.SumKey[:])
 		init.Founders = founders
 		init.ClusterVersion = c.cfg.Self.Supports.Oldest
 		c.tryPropose("form the cluster", membership.Command{Init: &init})

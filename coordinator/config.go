@@ -82,8 +82,8 @@ type Config struct {
 	DownAfter       time.Duration
 	RemoveDownAfter time.Duration // 0: never
 
-	// Init has the settings for a cluster that this member forms. Its ClusterID, Founders and
-	// ClusterVersion are filled in at that time.
+	// Init has the settings for a cluster that this member forms. Its ClusterID, SumKey, Founders
+	// and ClusterVersion are filled in at that time.
 	Init membership.Init
 	Raft
 	Logger hclog.Logger

@@ -118,6 +118,7 @@ func (p *draft) init(c Init) Result {
 			ring.MaxReplicas, c.ClusterID, c.Replicas)
 	}
 	p.ClusterID = c.ClusterID
+	p.SumKey = c.SumKey
 	p.Ring = c.Ring
 	p.Limits = c.Limits
 	p.Replicas = map[string]int{"": c.Replicas}

@@ -10,6 +10,7 @@ import (
 	"io"
 
 	"chainmail/internal/upgrade"
+	"chainmail/internal/view"
 )
 
 // Errors of Restore and msgpack.DecodeCommand.
@@ -27,6 +28,12 @@ const (
 	MaxSnapshot = 256 << 20
 )
 
+// snapshotBody is the JSON in a Raft snapshot. Unlike that of a Placement, it has the secret.
+type snapshotBody struct {
+	Placement
+	Secret view.Secret `json:"sum_key,omitzero"`
+}
+
 func decodeStrict(b []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -43,7 +50,7 @@ func decodeStrict(b []byte, v any) error {
 // the cluster version, two zero bytes, the length of the body (8 bytes, big-endian), the body
 // (JSON), and the SHA-256 of everything before it.
 func Snapshot(p *Placement) ([]byte, error) {
-	body, err := json.Marshal(p)
+	body, err := json.Marshal(snapshotBody{*p, p.SumKey})
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +92,12 @@ func Restore(b []byte) (*Placement, error) {
 	if sum := sha256.Sum256(b[:end]); !bytes.Equal(sum[:], b[end:]) {
 		return nil, fmt.Errorf("restore snapshot: checksum differs: %w", ErrCorrupt)
 	}
-	p := new(Placement)
-	if err := decodeStrict(b[snapshotHead:end], p); err != nil {
+	var body snapshotBody
+	if err := decodeStrict(b[snapshotHead:end], &body); err != nil {
 		return nil, fmt.Errorf("restore snapshot: %w: %w", ErrCorrupt, err)
 	}
-	return p, nil
+	body.SumKey = body.Secret
+	return &body.Placement, nil
 }
 
 // Digest returns a hash of a placement, which members compare to detect that one has diverged.

@@ -34,7 +34,7 @@ func samples() map[string]membership.Command {
 	versioned.Program, versioned.Supports = "1.4", admin.Versions{Oldest: 1, Newest: 2}
 	started.Start = 1<<63 + 9
 	return map[string]membership.Command{
-		"init": {At: 1, Init: &membership.Init{ClusterID: "c1", Ring: ring.Params{Hash: 1, VNodes: 8},
+		"init": {At: 1, Init: &membership.Init{ClusterID: "c1", SumKey: [16]byte{1, 15: 0xff}, Ring: ring.Params{Hash: 1, VNodes: 8},
 			Replicas: 3, Limits: membership.Limits{Rate: 9, MaxConcurrent: 4}, Founders: []string{"a", "b"}}},
 		"register": {At: 2, Register: &membership.Register{Member: m}},
 		"start":    {At: 2, Register: &membership.Register{Member: started, Starts: []uint64{1 << 62, 8}}},
@@ -71,7 +71,7 @@ func samplePlacement() *membership.Placement {
 		Replicas: []membership.Count{{Type: "b", Replicas: 2}}, By: "ops", Why: "more room",
 		Outcome: membership.Aborted, Because: "d died", Paused: true, Started: 3, Ended: 4,
 		Steps: 2, StepDone: 1, StartedAt: 1700000000000, EndedAt: 1700000001000}
-	return &membership.Placement{ClusterID: "c1", Revision: 12, Version: 5, Previous: set[:1],
+	return &membership.Placement{ClusterID: "c1", Revision: 12, Version: 5, Previous: set[:1], SumKey: [16]byte{1, 15: 0xff},
 		Target: set, Base: set[:1], Next: set, Stage: membership.StageSwitch, StageBegan: 5, StepBegan: 4,
 		Members: []membership.Member{{ID: "a", Incarnation: 1<<63 + 5, Start: 1<<63 + 9, Address: "a:8621", HTTP: "a:8620",
 			Zone: "z", Weight: 2, State: membership.Active, Phase: membership.Stopped, Down: true, Refilling: true, GivenUp: true,

@@ -1,6 +1,9 @@
 package membership
 
-import "chainmail/ring"
+import (
+	"chainmail/internal/view"
+	"chainmail/ring"
+)
 
 // Command is a request to modify the placement, and the content of one Raft log entry. Format is
 // the version of its encoding. Apart from Format and At, exactly one field is set.
@@ -31,6 +34,7 @@ type Command struct {
 // Init names the cluster and sets the parameters of its ring. Only the first Init takes effect.
 type Init struct {
 	ClusterID string
+	SumKey    view.Secret
 	Ring      ring.Params
 	Replicas  int
 	Limits    Limits

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"chainmail/internal/view"
 	"chainmail/ring"
 )
 
@@ -14,6 +15,9 @@ import (
 // It has many fields because it is the entire replicated state. All its methods are queries.
 type Placement struct {
 	ClusterID string `json:"cluster_id"` // 128 random bits in hex, set by the first entry
+	// SumKey is the random key of the range sums, set by the first entry. Members send it to each
+	// other as MessagePack. JSON omits it, because the HTTP API shows placements; see snapshotBody.
+	SumKey view.Secret `json:"-" codec:"sum_key"`
 	// Revision grows by one with every command that changes the placement. It orders placements
 	// that have the same version.
 	Revision uint64 `json:"revision"`

@@ -16,7 +16,7 @@ func (p *Placement) View() *view.Placement {
 		Revision: p.Revision, Version: p.Version, Cluster: p.Cluster(),
 		StageBegan: p.StageBegan, StepBegan: p.StepBegan, ChangeBegan: p.ChangeBegan(), Stage: p.Stage,
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
-		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single,
+		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single, SumKey: p.SumKey,
 		Rate: p.Limits.Rate, Streams: p.Limits.MaxConcurrent, Lost: p.LostAt(),
 		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed},
 	}
@@ -27,6 +27,7 @@ func (p *Placement) View() *view.Placement {
 		v.Members = append(v.Members, view.Member{
 			ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Types: m.Types,
 			Yields: m.Phase != Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked,
+			Leaving: m.State == Leaving || m.State == Draining,
 		})
 	}
 	for _, s := range p.Delivery.Snapshots {

@@ -380,6 +380,7 @@ func (c *coder) placement(v *protocol.Placement) {
 		c.u64(&m.Start)
 		c.str(&m.Address, maxName)
 		c.flag(&m.Yields)
+		c.flag(&m.Leaving)
 		c.flag(&m.Down)
 		c.flag(&m.Refilling)
 		c.flag(&m.GivenUp)
@@ -394,6 +395,9 @@ func (c *coder) placement(v *protocol.Placement) {
 	c.num(&v.Ring.VNodes, maxCount)
 	c.replicas(&v.Replicas)
 	c.replicas(&v.NextReplicas)
+	for i := range v.SumKey {
+		c.u8(&v.SumKey[i])
+	}
 	c.u64(&v.Lost)
 	rate := uint64(v.Rate)
 	c.u64(&rate)

@@ -59,11 +59,12 @@ func samples() []protocol.Message {
 		Target: []ring.Member{{ID: "m2", Weight: 1}},
 		Members: []protocol.MemberInfo{
 			{ID: "m1", Incarnation: 77, Address: "h:1", Down: true, Marked: 31, Types: 5},
-			{ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true},
+			{ID: "m2", Incarnation: 78, Address: "h:2", Refilling: true, Leaving: true},
 		},
 		Types: []protocol.TypeSet{{ID: 5, Names: []string{"cart", "tally"}}},
 		Ring:  ring.Params{Hash: 1, VNodes: 256}, Replicas: map[string]int{"": 3, "kv": 2, "pin": core.Pinned},
 		NextReplicas: map[string]int{"": 3, "kv": 3, "pin": core.Pinned}, NoSingles: true,
+		SumKey:   [16]byte{1, 15: 0xff},
 		Kept:     []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		NextKept: []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		Lost:     3, Rate: 1 << 20, Streams: 4}
