@@ -38,6 +38,7 @@ type Backend interface {
 type Usage struct {
 	MemTableBytes       uint64 // memory of the memtables; without cgo, it is on the Go heap
 	DiskBytes           uint64 // size of its files
+	WrittenBytes        uint64 // written to its files since it was opened
 	CompactionDebtBytes uint64 // estimate of what compactions have to rewrite to catch up
 	BlockCacheHits      uint64
 	BlockCacheMisses    uint64

@@ -30,7 +30,7 @@ var (
 // After any error except ErrIdentity the member must stop, because it may have told others more than
 // the store holds. When the store is opened again, it has all changes of the failed call or none.
 type Store struct {
-	backend Backend
+	backend *countingBackend
 	shards  int
 	written [protocol.Shards]atomic.Uint64 // see Written
 	totals  atomic.Pointer[Totals]         // as of the last write
@@ -52,7 +52,7 @@ type Start struct {
 // The Store owns the backend, which is closed if Open fails. Open returns ErrIdentity for the store of
 // another member, ErrFormat for that of another version, and ErrDamaged if it cannot be decoded.
 func Open(ctx context.Context, backend Backend, owner Owner, shards int) (*Store, Start, error) {
-	s := &Store{backend: backend, shards: shards}
+	s := &Store{backend: &countingBackend{Backend: backend}, shards: shards}
 	start, err := s.begin(ctx, owner)
 	if err != nil {
 		backend.Close()
@@ -151,7 +151,7 @@ func (s *Store) Totals() *Totals { return s.totals.Load() }
 // Err returns the error with which the backend has failed in the background, or nil. An idle member
 // would not learn of it from a read or write.
 func (s *Store) Err() error {
-	b, ok := s.backend.(interface{ Err() error })
+	b, ok := s.backend.Backend.(interface{ Err() error })
 	if !ok {
 		return nil
 	}
@@ -160,6 +160,10 @@ func (s *Store) Err() error {
 	}
 	return nil
 }
+
+// RecordsRead returns the number of records that were read since Open: copies, pages of large
+// copies, and index entries. A lookup that finds nothing does not count.
+func (s *Store) RecordsRead() uint64 { return s.backend.records.Load() }
 
 // Usage returns the resources that the backend uses.
 func (s *Store) Usage() Usage { return s.backend.Usage() }

@@ -77,6 +77,8 @@ var (
 	metricScrubbed       = counter("scrubbed_copies_total", "Copies whose pages were checked for damage.")
 	metricWrites         = counter("store_writes_total", "Writes to the store, each with all that had gathered.")
 	metricWriteTime      = counter("store_write_seconds_total", "Time that writes to the store took.")
+	metricRecordsRead    = counter("store_read_records_total", "Copies, pages and index entries read from the store.")
+	metricWrittenBytes   = counter("store_written_bytes_total", "Bytes written to the store's WAL and tables.")
 	metricRetries        = counter("store_retries_total", "Tries to reach the store's database that failed and were followed by another.")
 	metricLiveBytes      = gauge("store_live_bytes", "Estimated size of the records in the store, without compression.")
 	metricDiskBytes      = gauge("store_disk_bytes", "Size of the files of the store.")
@@ -238,6 +240,8 @@ func (r *Reporter) store(put func(*metric, float64, ...string)) {
 		metricDiskReserve: space.ReserveBytes} {
 		put(m, float64(v))
 	}
+	put(metricRecordsRead, float64(r.Store.RecordsRead()))
+	put(metricWrittenBytes, float64(usage.WrittenBytes))
 	put(metricCacheLookups, float64(usage.BlockCacheHits), "block", "hit")
 	put(metricCacheLookups, float64(usage.BlockCacheMisses), "block", "miss")
 }

@@ -19,6 +19,8 @@ type failStopFS struct {
 	vfs.FS
 	fail context.CancelCauseFunc
 	err  atomic.Pointer[error]
+
+	writtenBytes atomic.Uint64 // to all files: the WAL, tables and the manifest
 }
 
 // Err returns the first error of an operation that changed a file, or nil. That error may have
@@ -103,6 +105,7 @@ type failStopFile struct {
 }
 
 func (f failStopFile) Write(p []byte) (int, error) {
+	f.fs.writtenBytes.Add(uint64(len(p)))
 	return len(p), f.fs.change(f.name, func() error { _, err := f.File.Write(p); return err })
 }
 

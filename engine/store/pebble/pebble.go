@@ -400,6 +400,7 @@ func (b *Backend) Usage() store.Usage {
 		DiskBytes: m.DiskSpaceUsage(), CompactionDebtBytes: m.Compact.EstimatedDebt,
 		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),
 		MemTableBytes: m.MemTable.Size + m.MemTable.ZombieSize,
+		WrittenBytes:  b.files.writtenBytes.Load(),
 		IsBehind:      m.Levels[0].Sublevels >= stallSublevels/2,
 	}
 }
