@@ -1,6 +1,11 @@
 package core
 
-import "chainmail/ring"
+import (
+	"iter"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
+)
 
 // arc caches the replica sets of the tokens from first to last, inclusive. These tokens share
 // their replica sets in every recent placement (cluster.hist).
@@ -53,3 +58,37 @@ func (c *arcs) clear() {
 
 // entry returns the cache entry for t. The entry may currently hold a different arc.
 func (c *arcs) entry(t ring.Token) *arc { return &c.entries[c.ring.Index(t)%maxArcs] }
+
+// placeArc returns the location of token t for the replica counts w, and the arc around t that has
+// the same one. For pinned keys, it is the location of those that are pinned to this member.
+func (c *cluster) placeArc(t ring.Token, w width) (*placed, protocol.TokenRange) {
+	if w.base == Pinned {
+		return c.placePinned(protocol.Key{Name: c.env.cfg.Self}), protocol.TokenRange{Last: lastToken}
+	}
+	p := c.placeToken(t, w)
+	return p, protocol.TokenRange{First: c.arcs.last.first, Last: c.arcs.last.last}
+}
+
+// arcsIn returns the arcs that overlap r, in order, with their locations.
+func (c *cluster) arcsIn(r protocol.TokenRange, w width) iter.Seq2[protocol.TokenRange, *placed] {
+	return func(yield func(protocol.TokenRange, *placed) bool) {
+		for t := r.First; ; {
+			p, tokens := c.placeArc(t, w)
+			if !yield(tokens, p) || tokens.Last >= r.Last {
+				return
+			}
+			t = tokens.Last + 1
+		}
+	}
+}
+
+// prefixWhere returns the longest prefix of r in which all locations meet a condition. That of
+// r.First must meet it.
+func (c *cluster) prefixWhere(r protocol.TokenRange, w width, condition func(*placed) bool) protocol.TokenRange {
+	for tokens, p := range c.arcsIn(r, w) {
+		if tokens.First > r.First && !condition(p) {
+			return protocol.TokenRange{First: r.First, Last: tokens.First - 1}
+		}
+	}
+	return r
+}

@@ -7,155 +7,259 @@ import (
 	"chainmail/ring"
 )
 
-// comparison finds the ranges in which replicas have different copies, as the first part of a
-// repair (anti-entropy). It compares this member's range digests with those of the other replicas.
-// The sweep then offers them only the copies in ranges that differ. Most copies need no offer, and
-// a digest saves reading their pages and sending their keys.
+// comparison is the first part of a sweep. It sends the sums of this member's copies to the members
+// that should have them: the replicas of orphans, and those that may need a repair (anti-entropy).
+// An equal sum acknowledges all stamps in its range, so the sweep offers only the other ranges.
+//
+// All ranges are compared before any is offered, because an orphan falls behind with each write.
+// The results hold only while the replica sets, and the incarnations and health of their members,
+// stay the same. Core.adopt begins a new sweep when they change.
 type comparison struct {
-	env     *env
-	cluster *cluster
-	copies  *copies
+	env      *env
+	cluster  *cluster
+	copies   *copies
+	receiver *receiver
+	handover *handover
 
-	seq      uint64
-	sent     protocol.Time
-	timeouts int             // comparisons of this sweep that were not answered in time
-	ranges   []comparedRange // consecutive; the sweep has not passed them yet
-	waiting  []string        // members that have not answered
+	timeouts int // see transferTimeout
+	comparisonState
 }
 
+// comparisonState is the progress of one comparison. The zero value begins at the start.
+type comparisonState struct {
+	table int        // index in sums.tables
+	from  ring.Token // the next token to compare in that table
+
+	// The batch in flight:
+	seq     uint64
+	sent    protocol.Time
+	batch   []comparedRange
+	waiting map[string][]int // by member that has not answered, the indexes of its ranges in batch
+
+	results   []comparedRange // the ranges with work for the sweep
+	skipped   []string        // members that were silent or not ready; they are not asked again
+	undecided int             // orphans that only those members have not acknowledged
+}
+
+// comparedRange is a range of the copies with one pair of replica counts. Either all of them are
+// orphans, or none is.
 type comparedRange struct {
-	to      ring.Token // last token
-	differs bool
+	protocol.TokenRange
+	width    width
+	orphans  int
+	summedAt protocol.Uptime
+	unacked  int  // members that have not answered with an equal sum
+	differs  bool // the copies have to be offered one by one
 }
 
-func (c *comparison) reset() {
-	c.ranges = nil
-	c.waiting = nil
-	c.timeouts = 0
-}
-
-// next tells the sweep whether the range that begins at the given token may need repair, because
-// another replica may have different copies in it, and where that range ends. If that is not known
-// yet, ok is false, and next must be called again later. The token must not decrease between two
-// calls of reset.
-func (c *comparison) next(from ring.Token) (r comparedRange, ok bool) {
-	// Discard the ranges that the sweep has passed.
-	for len(c.ranges) > 0 && c.ranges[0].to < from {
-		c.ranges = c.ranges[1:]
-	}
-	if len(c.ranges) == 0 {
-		c.begin(from)
+// advance compares the next batch of ranges, and reports whether all have been compared.
+func (c *comparison) advance() (done bool) {
+	if !c.copies.sums.isBuilt {
+		return false
 	}
 	if len(c.waiting) > 0 {
 		if c.env.now-c.sent < transferTimeout(c.timeouts) {
-			return comparedRange{}, false
+			return false
 		}
-		// A replica that does not answer may lack any copy, so all ranges count as different. That
-		// costs many offers, so wait longer next time.
+		// A silent member must not hold up the repair of the others.
 		c.timeouts++
-		c.waiting = nil
-		c.ranges = []comparedRange{{to: c.ranges[len(c.ranges)-1].to, differs: true}}
+		for _, id := range sortedKeys(c.waiting) {
+			c.skip(id)
+		}
 	}
-	// Merge neighbours with the same result, because the sweep handles one range in each tick.
-	for len(c.ranges) > 1 && c.ranges[0].differs == c.ranges[1].differs {
-		c.ranges = c.ranges[1:]
+	c.finishBatch()
+	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: c.env.cfg.Sizes.PullScan}
+	for c.table < len(c.copies.sums.tables) {
+		c.sendBatch(&reader)
+		if len(c.batch) > 0 || reader.budget <= 0 {
+			return false
+		}
 	}
-	return c.ranges[0], true
+	return true
 }
 
-// begin starts to compare the next copies, from the given token on, with the other replicas. It
-// divides them into ranges, and sends each live member with disk space the digests of the copies
-// that both should hold.
-func (c *comparison) begin(from ring.Token) {
-	sizes := &c.env.cfg.Sizes
-	sums := map[string][]uint64{} // by member, its digest for each range
-	n := 0                        // copies in the last range
-	c.ranges = []comparedRange{{to: from}}
-	budget := sizes.PullScan/4 + 1 // less than that of the replicas, which may have more copies to scan
-	covered := c.walk(from, lastToken, budget, func(t ring.Token, hash uint64, p *placed) {
-		// Ranges are bounded by tokens, so copies with the same token must share one.
-		if n >= sizes.copiesPerDigest() && t != c.ranges[len(c.ranges)-1].to {
-			c.ranges = append(c.ranges, comparedRange{})
-			n = 0
-		}
-		n++
-		i := len(c.ranges) - 1
-		c.ranges[i].to = t
-		for _, id := range union(p.s, p.sn) {
-			if id == c.env.cfg.Self || c.cluster.isDown(id) || c.cluster.isFull(id) {
-				continue // a member that is down or full is repaired when it has recovered
-			}
-			// Add zeros for the ranges in which the two have shared no key so far.
-			sums[id] = append(sums[id], make([]uint64, i+1-len(sums[id]))...)
-			sums[id][i] += hash
-		}
-	})
-	c.ranges[len(c.ranges)-1].to = covered
-	c.seq = c.env.nextOp()
-	c.sent = c.env.now
-	c.waiting = sortedKeys(sums)
-	for _, id := range c.waiting {
-		b := &protocol.Compare{Seq: c.seq, From: from}
-		for i, sum := range sums[id] {
-			b.Digests = append(b.Digests, protocol.Digest{To: c.ranges[i].to, Sum: sum})
-		}
-		c.cluster.send(id, b)
+// skip leaves a member to the next sweep, because it may lack any copy.
+func (c *comparison) skip(id string) {
+	delete(c.waiting, id)
+	c.skipped = append(c.skipped, id)
+	if c.handover.mayLackCopies(id) {
+		c.handover.postponed[id] = true
 	}
 }
 
-// walk calls visit with the hash of each copy between two tokens, to build range digests. It skips
-// keys that were never written, and those in whose quorums this member does not count. It stops
-// after about budget copies, and returns the last token that it has covered.
-func (c *comparison) walk(from, to ring.Token, budget int,
-	visit func(t ring.Token, hash uint64, p *placed)) ring.Token {
-	return rangeWalk{
-		from: from, to: to, budget: budget,
-		selects: func(p *placed) bool { return p.counts },
-		visit: func(e *protocol.Entry, p *placed) bool {
-			if !e.Meta.Stamp.IsZero() {
-				visit(ring.Token(e.At), sumStamp(mix(e.At+1), e.Meta.Stamp), p)
-			}
-			return true
-		},
-	}.run(c.cluster, c.copies)
-}
-
-// compare checks another replica's range digests against this member's copies, and answers which
-// ranges differ.
-func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
-	if len(b.Digests) == 0 {
+// sendBatch sends the sums of the next ranges of one table to their peers.
+func (c *comparison) sendBatch(reader *sumReader) {
+	table := c.copies.sums.tables[c.table]
+	digests := map[string][]protocol.Digest{}
+	c.waiting = map[string][]int{}
+	for reader.budget > 0 && len(c.batch) < c.env.cfg.Sizes.PullEntries {
+		tokens, p := c.nextRange(table)
+		if p != nil {
+			c.addRange(reader, comparedRange{TokenRange: tokens, width: table.width}, p, digests)
+		}
+		reader.budget--
+		c.from = tokens.Last + 1
+		if tokens.Last == lastToken {
+			c.table++
+			break
+		}
+	}
+	if len(digests) == 0 {
 		return
 	}
-	sums := make([]uint64, len(b.Digests))
-	end := b.Digests[len(b.Digests)-1].To
-	i := 0 // the range that the walk is in
-	covered := c.walk(b.From, end, c.env.cfg.Sizes.PullScan, func(t ring.Token, hash uint64, p *placed) {
-		for b.Digests[i].To < t {
-			i++
+	c.seq = c.env.nextOp()
+	c.sent = c.env.now
+	for _, id := range sortedKeys(digests) {
+		w := table.width
+		c.cluster.send(id, &protocol.Compare{Seq: c.seq, Replicas: w.base, NextReplicas: w.next, Digests: digests[id]})
+	}
+}
+
+// nextRange returns the next tokens of a table that have the same peers, and the location of the
+// first one. The location is nil if they need no comparison.
+func (c *comparison) nextRange(table *bucketTable) (protocol.TokenRange, *placed) {
+	rest := protocol.TokenRange{First: c.from, Last: lastToken}
+	for firstBucket := range table.overlapping(rest) {
+		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.width)
+		peers := c.peers(p)
+		if p.stays && len(peers) == 0 {
+			return arc, nil
 		}
-		// The sender's digests cover only the keys of which both are replicas.
-		if slices.Contains(p.s, m.From) || slices.Contains(p.sn, m.From) {
-			sums[i] += hash
+		rest.First = max(arc.First, c.from)
+		rest = table.limit(rest, c.env.cfg.Sizes.copiesPerDigest())
+		if !p.stays {
+			// The next arc may be one that this member has never held. Its replicas have copies
+			// there, so the sums would differ.
+			return intersect(rest, arc), p
 		}
-	})
-	ans := &protocol.Compared{Seq: b.Seq}
-	for i, d := range b.Digests {
-		// A range beyond the budget counts as different. That costs offers, but misses no repair.
-		unchecked := d.To > covered
-		ans.Differs = append(ans.Differs, unchecked || d.Sum != sums[i])
+		// Go on beyond the arc if possible, because the sum of a part of a bucket needs a scan.
+		hasSamePeers := func(q *placed) bool { return q.stays && slices.Equal(c.peers(q), peers) }
+		return c.cluster.prefixWhere(rest, table.width, hasSamePeers), p
+	}
+	return rest, nil
+}
+
+// peers returns the sorted members with which to compare the copies at p.
+func (c *comparison) peers(p *placed) (ids []string) {
+	switch {
+	case !p.stays: // as for an offer, every live member of S has to acknowledge an orphan
+		ids = slices.DeleteFunc(slices.Clone(p.s), c.cluster.isDown)
+	case p.counts && c.handover.repairing():
+		for _, id := range union(p.s, p.sn) {
+			// A member that is down, refilling or full is repaired when it has recovered.
+			isReady := c.cluster.mayAnswer(id) && !c.cluster.isFull(id)
+			if id != c.env.cfg.Self && isReady && c.handover.mayLackCopies(id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// addRange adds a range to the batch, and its sum to the digests for each of its peers.
+func (c *comparison) addRange(reader *sumReader, r comparedRange, p *placed, digests map[string][]protocol.Digest) {
+	own, isKnown := reader.sum(r.TokenRange, r.width)
+	if isKnown && own.copies == 0 {
+		return
+	}
+	peers := c.peers(p)
+	r.summedAt = c.copies.uptime()
+	r.unacked = len(peers)
+	r.differs = !isKnown || len(peers) == 0 // without any acknowledgement, these may be the last copies
+	if !p.stays {
+		r.orphans = own.copies
+	}
+	for _, id := range peers {
+		if !r.differs && !slices.Contains(c.skipped, id) {
+			digests[id] = append(digests[id], protocol.Digest{TokenRange: r.TokenRange, Sum: own.sum})
+			c.waiting[id] = append(c.waiting[id], len(c.batch))
+		}
+	}
+	c.batch = append(c.batch, r)
+}
+
+// compared records a member's answer to the batch in flight.
+func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
+	asked := c.waiting[m.From]
+	if b.Seq != c.seq || asked == nil {
+		return // the answer is late, or a duplicate
+	}
+	if b.Code != protocol.CodeOK || len(b.Differs) != len(asked) {
+		c.skip(m.From)
+		return
+	}
+	delete(c.waiting, m.From)
+	for i, differs := range b.Differs {
+		if r := &c.batch[asked[i]]; differs {
+			r.differs = true
+		} else {
+			r.unacked--
+		}
+	}
+}
+
+// finishBatch moves the ranges that differ, and the orphans that all peers have acknowledged, to
+// the results.
+func (c *comparison) finishBatch() {
+	var previous *comparedRange
+	for _, r := range c.batch {
+		switch {
+		case !r.differs && r.unacked > 0:
+			c.undecided += r.orphans
+		case !r.differs && r.orphans == 0: // nothing to repair
+		case previous != nil && previous.Last+1 == r.First && previous.differs == r.differs:
+			// Each result costs the sweep a seek.
+			previous.Last = r.Last
+			previous.orphans += r.orphans
+		default:
+			c.results = append(c.results, r)
+			previous = &c.results[len(c.results)-1]
+		}
+	}
+	c.batch = nil
+}
+
+// compare answers in which ranges this member's sums differ from those of another member. Like an
+// acknowledgement, the answer waits for the disk.
+func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
+	w := width{b.Replicas, b.NextReplicas}
+	ans := &protocol.Compared{Seq: b.Seq, Code: c.admit(m, w, b.Digests)}
+	switch ans.Code {
+	case protocol.CodeStale:
+		c.cluster.pushPlacement(m.From)
+	case protocol.CodeOK:
+		// Twice the sender's budget, because this member may have more copies.
+		reader := sumReader{cluster: c.cluster, copies: c.copies, budget: 2 * c.env.cfg.Sizes.PullScan}
+		for _, d := range b.Digests {
+			own, isKnown := reader.sum(d.TokenRange, w)
+			ans.Differs = append(ans.Differs, !isKnown || own.sum != d.Sum)
+		}
 	}
 	c.cluster.send(m.From, ans)
 }
 
-// compared records the ranges in which a replica has reported that its copies differ from this
-// member's.
-func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
-	at := slices.Index(c.waiting, m.From)
-	if b.Seq != c.seq || at < 0 || len(b.Differs) > len(c.ranges) {
-		return // the answer is late, a duplicate, or malformed
+// admit makes the checks of replica.admit for whole ranges, because the sender may drop its copies
+// if the sums are equal.
+func (c *comparison) admit(m *protocol.Message, w width, digests []protocol.Digest) protocol.Code {
+	if !slices.Contains(c.cluster.placement.widths, w) {
+		return protocol.CodeStale // the replica counts have changed
 	}
-	c.waiting = slices.Delete(c.waiting, at, at+1)
-	for i, differs := range b.Differs {
-		c.ranges[i].differs = c.ranges[i].differs || differs
+	for i, d := range digests {
+		if i > 0 && d.First <= digests[i-1].Last {
+			return protocol.CodeRejected // overlapping ranges would make the work unbounded
+		}
+		for _, p := range c.cluster.arcsIn(d.TokenRange, w) {
+			if m.Version < p.fence {
+				return protocol.CodeStale // the sender would rely on an outdated replica set
+			}
+			if !c.receiver.filledArc(p) {
+				return protocol.CodeReceiving // this member may still discard or drop these copies
+			}
+		}
 	}
+	if !c.copies.sums.isBuilt {
+		return protocol.CodeReceiving
+	}
+	return protocol.CodeOK
 }

@@ -20,6 +20,7 @@ type copies struct {
 	env     *env
 	storage protocol.Storage
 	cache   cache
+	sums    sums
 
 	floor     protocol.Epoch // lower bound of every key's promise
 	collected protocol.Epoch // implicit promise of every key without a copy here; see tombstones.go
@@ -180,10 +181,20 @@ func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 	c.env.put(p)
 }
 
+// setMeta changes the promise and the stamp of a slot's copy. The caller must save it.
+func (c *copies) setMeta(s *slot, promised protocol.Epoch, stamp protocol.Stamp) {
+	before := s.meta()
+	s.promised = promised
+	s.stamp = stamp
+	if c.sums.covers(s.token) { // otherwise the scan that builds them will find the change
+		c.sums.update(s.token, s.id, before, s.meta())
+	}
+}
+
 // promise raises a slot's promise to e, if that is higher. The caller checks that this is allowed.
 func (c *copies) promise(s *slot, e protocol.Epoch) {
 	if s.promised.Less(e) {
-		s.promised = e
+		c.setMeta(s, e, s.stamp)
 		c.save(s, nil, nil)
 	}
 }
@@ -191,23 +202,20 @@ func (c *copies) promise(s *slot, e protocol.Epoch) {
 // commit applies an owner's write, a delta of pages, to the local copy and saves it. The argument
 // result is the copy's pages after the write.
 func (c *copies) commit(s *slot, b *protocol.Accept, result protocol.Pages) {
-	s.promised = higher(s.promised, b.Stamp.Epoch)
-	s.stamp = b.Stamp
+	c.setMeta(s, higher(s.promised, b.Stamp.Epoch), b.Stamp)
 	s.pages = result
 	c.save(s, b.Pages, b.Removed)
 }
 
 // install replaces the whole copy with a newer one.
 func (c *copies) install(s *slot, promised protocol.Epoch, stamp protocol.Stamp, pages []protocol.Page) {
-	s.promised = higher(s.promised, higher(promised, stamp.Epoch)) // a promise never goes back
-	s.stamp = stamp
+	c.setMeta(s, higher(s.promised, higher(promised, stamp.Epoch)), stamp) // a promise never goes back
 	c.replacePages(s, pages)
 }
 
 // drop removes a copy, including its promise.
 func (c *copies) drop(s *slot) {
-	s.promised = protocol.Epoch{}
-	s.stamp = protocol.Stamp{}
+	c.setMeta(s, protocol.Epoch{}, protocol.Stamp{})
 	c.replacePages(s, nil)
 }
 
@@ -259,12 +267,6 @@ func (c *copies) effective(s *slot) protocol.Epoch {
 	if !s.hasCopy() && c.floor.Less(c.collected) {
 		return c.collected
 	}
-	return c.ownPromise(s)
-}
-
-// ownPromise returns the epoch promised for a slot's key, or the floor that applies to all keys if
-// that is higher. It ignores the promises of garbage-collected keys.
-func (c *copies) ownPromise(s *slot) protocol.Epoch {
 	return higher(s.promised, c.floor)
 }
 
@@ -329,7 +331,7 @@ const (
 
 // sent returns a slot's copy in the form that is sent to other members.
 func (c *copies) sent(s *slot, detail copyDetail) protocol.SentCopy {
-	e := protocol.SentCopy{Key: s.id, Meta: protocol.CopyMeta{Promised: c.ownPromise(s), Stamp: s.stamp}, Has: detail == withPages}
+	e := protocol.SentCopy{Key: s.id, Meta: s.meta(), Has: detail == withPages}
 	if e.Has {
 		e.Pages = c.give(s)
 	}
@@ -337,9 +339,10 @@ func (c *copies) sent(s *slot, detail copyDetail) protocol.SentCopy {
 }
 
 // listed returns the key, promise and stamp of a scanned copy, without its pages, in the form that
-// is sent to other members. e must be an entry of the index ByToken.
+// is sent to other members. e must be an entry of the index ByToken. The promise does not include
+// c.floor, which is sent separately, so that the receiver gets the same sum.
 func (c *copies) listed(e *protocol.Entry) protocol.SentCopy {
-	return protocol.SentCopy{Key: e.Key, Meta: protocol.CopyMeta{Promised: higher(e.Meta.Promised, c.floor), Stamp: e.Meta.Stamp}}
+	return protocol.SentCopy{Key: e.Key, Meta: e.Meta}
 }
 
 // give returns all pages of a copy, to send to another member or to start an activation. It

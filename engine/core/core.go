@@ -66,7 +66,7 @@ func newCore(e *env, store *copies) *Core {
 	c.sweep = &sweep{
 		env: e, cluster: view, copies: store,
 		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica,
-		comparison: comparison{env: e, cluster: view, copies: store},
+		comparison: comparison{env: e, cluster: view, copies: store, receiver: c.receiver, handover: c.handover},
 	}
 	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
 	c.scrub = newScrub(e, store)
@@ -160,6 +160,9 @@ func (c *Core) tick(in *Tick) {
 	c.receiver.busy = in.Busy
 	c.owner.tick()
 	c.router.reviewSome()
+	if !in.Busy {
+		c.copies.buildSums(c.cluster)
+	}
 	c.receiver.tick()
 	c.source.answerWaiting()
 	// A placement that does not list this process is no basis for offering or dropping copies.
@@ -261,6 +264,10 @@ func (c *Core) adopt(p *protocol.Placement) {
 	if !c.cluster.enter(p) {
 		return
 	}
+	if !c.copies.sums.fits(c.cluster.placement) {
+		c.copies.sums = newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
+		c.copies.buildSums(c.cluster) // a new member needs no more, so it never scans what it pulls
+	}
 	// Members that were down may have missed commits, and need repairs.
 	if old != nil {
 		c.handover.noteOutages(old.Placement, p)
@@ -277,11 +284,11 @@ func (c *Core) adopt(p *protocol.Placement) {
 		c.owner.review()
 	}
 	c.router.review()
-	// A sweep reads all copies, so begin a new one only if it may find new work.
+	// Begin a new sweep if it may find new work, or if acknowledgements may no longer hold.
 	repairNeedsScan := c.sweep.swept && c.handover.repairing()
 	if old == nil || !c.cluster.placement.sameSweep(old) || repairNeedsScan {
 		c.sweep.restartPasses()
-		c.sweep.rescan()
+		c.sweep.restart()
 	}
 	c.parked.release()
 }

@@ -12,7 +12,7 @@
 //
 //	env          env.go                  configuration, time, effects and timers
 //	cluster      placing.go              placements, connections, and each key's replica sets
-//	copies       copies.go, cache.go     what this member stores, and what it has promised
+//	copies       copies.go, sums.go      what this member stores and has promised, and their sums
 //	parked       parked.go               messages that wait for a newer placement
 //	handover     handover.go             offers copies to the members that should hold them
 //	receiver     receiver.go, bulk.go    pulls copies from other members

@@ -77,6 +77,7 @@ type Sizes struct {
 	OfferEntries, OfferBytes         int
 	BatchMessages, BatchBytes        int
 	Walk                             int
+	BucketBits                       int
 	CacheEntries                     int // if not 0, it replaces Limits.CacheBytes with this many entries for each shard
 }
 
@@ -89,6 +90,7 @@ func (z Sizes) withDefaults() Sizes {
 	z.OfferBytes = cmp.Or(z.OfferBytes, offerBytes)
 	z.BatchMessages = cmp.Or(z.BatchMessages, batchMessages)
 	z.BatchBytes = cmp.Or(z.BatchBytes, batchBytes)
+	z.BucketBits = cmp.Or(z.BucketBits, protocol.BucketBits)
 	z.Walk = cmp.Or(z.Walk, maxWalkPerTick)
 	return z
 }

@@ -26,6 +26,19 @@ func (r *receiver) filledKey(s *slot) bool {
 	return false
 }
 
+// filledArc is like filledKey, for all keys with the location p.
+func (r *receiver) filledArc(p *placed) bool {
+	if p.inBase {
+		return r.complete()
+	}
+	return p.counts && r.hasFilledStep()
+}
+
+// hasFilledStep reports whether this member has filled all keys that it gains in the active step.
+func (r *receiver) hasFilledStep() bool {
+	return r.step.on && r.step.mode == protocol.PullSwitch && r.step.done
+}
+
 // isFilledBy reports whether the fill f has filled a key. That may be so before f is done.
 func (r *receiver) isFilledBy(f *session, s *slot) bool {
 	if !f.on {

@@ -137,6 +137,11 @@ func (h *handover) anyMayLack(stamp protocol.Stamp) bool {
 	return h.resumed || h.lost[stamp.Epoch.Member]
 }
 
+// mayLackCopies reports whether the running repair concerns a member.
+func (h *handover) mayLackCopies(id string) bool {
+	return h.resumed || len(h.lost) > 0 || h.returned[id]
+}
+
 // repairing reports whether members may lack copies that the sweep has not offered to them yet.
 func (h *handover) repairing() bool { return len(h.returned) > 0 || len(h.lost) > 0 || h.resumed }
 

@@ -19,7 +19,7 @@ type Stats struct {
 	Calls                  int    // unanswered calls from local callers
 	Queued                 int    // messages queued for activations, excluding watchers that wait for a change
 	QueuedBytes            int    // bytes of the queued messages, including those of watchers
-	Orphans                int    // copies that no longer belong on this member, as far as the sweep has found them
+	Orphans                int    // copies that are still to be handed over or dropped, as far as the sweep has found them
 	Swept                  bool   // the sweep has scanned the copies since the last change of the placement
 	HandingOver            int    // open offers
 	CacheBytes             int    // see Limits.CacheBytes
@@ -47,7 +47,7 @@ func (c *Core) Stats() Stats {
 	s := Stats{
 		Activations: len(c.owner.acts), Calls: len(c.callers.calls),
 		Queued: c.owner.mailboxes.queued(), QueuedBytes: c.owner.mailboxes.heldBytes,
-		Orphans: max(c.sweep.lastOrphans, c.sweep.orphans), Swept: c.sweep.swept, HandingOver: c.handover.offers,
+		Orphans: c.sweep.countOrphans(), Swept: c.sweep.swept, HandingOver: c.handover.offers,
 		CacheBytes: c.copies.cache.bytes, CacheHits: c.copies.cache.hits, CacheMisses: c.copies.cache.misses,
 		Wanted: c.receiver.step.pendingFetches.len() + c.receiver.refill.pendingFetches.len(),
 		Taken:  c.receiver.taken, Scrubbed: c.scrub.checked, Postponed: c.owner.remoteStartLimiter.refused,
@@ -59,6 +59,12 @@ func (c *Core) Stats() Stats {
 		s.Complete = s.Registered && c.receiver.complete()
 	}
 	return s
+}
+
+// IsDrained reports whether a member that is on no ring has no activation, and its replicas have
+// acknowledged all its copies.
+func (s *Stats) IsDrained() bool {
+	return s.Swept && s.Orphans == 0 && s.HandingOver == 0 && s.Activations == 0
 }
 
 // Add merges o, the Stats of another shard of the same member, into s. Counters are summed,
@@ -174,9 +180,8 @@ func (c *Core) Standing() protocol.Standing {
 	if !c.cluster.registered() {
 		return protocol.Standing{}
 	}
-	f := &c.receiver.step
 	return protocol.Standing{Version: c.cluster.placement.Version, Holds: c.receiver.complete(),
-		Gained: f.mode == protocol.PullSwitch && f.on && f.done}
+		Gained: c.receiver.hasFilledStep()}
 }
 
 // bytesPerCopy is how many bytes of pages count as one more copy against the work budget of a

@@ -288,6 +288,8 @@ func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 		src.notBefore = r.env.now + pullRetryDelay
 		src.fail("down", r.env.now)
 		return
+	case p == comparing && !r.copies.sums.isBuilt:
+		return
 	case p == comparing:
 		pull.Digests = r.digests(f, src)
 		f.comparesSince = cmp.Or(f.comparesSince, r.env.now)
@@ -368,7 +370,7 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 		f.bulk.copied(b, took)
 	case !b.Done:
 		// The source counts for the tokens up to b.To. The next pull continues after them.
-		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].To > b.To })
+		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].Last > b.To })
 		src.from = b.To + 1
 	default:
 		src.done = true

@@ -199,7 +199,7 @@ func TestRefillingMemberIsNoSource(t *testing.T) {
 			s.step("b", 0, &PlacementChanged{Placement: v})
 			s.queue = nil
 			s.step("b", 0, &Recv{protocol.Message{From: "c", To: "b", FromInc: 3, Version: 5,
-				Body: &protocol.Pull{Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1, One: one,
+				Body: &protocol.Pull{Digests: digestFrom(0), Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1, One: one,
 					Key: protocol.Key{Type: "x", Name: "k"}}}})
 			for _, m := range s.queue {
 				if b, ok := m.Body.(*protocol.Pulled); ok && (b.Code == protocol.CodeOK) == refilling {
@@ -225,7 +225,7 @@ func TestStayersCompareEverything(t *testing.T) {
 	s.step("a", 0, &PlacementChanged{Placement: v})
 	s.queue = nil
 	s.step("a", 0, &Recv{protocol.Message{From: "b", To: "a", FromInc: 2, Version: 5,
-		Body: &protocol.Pull{Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1}}})
+		Body: &protocol.Pull{Digests: digestFrom(0), Session: v.StepBegan, Mode: protocol.PullSwitch, Seq: 1}}})
 	told := false
 	for _, m := range s.queue {
 		if b, ok := m.Body.(*protocol.Pulled); ok {

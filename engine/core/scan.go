@@ -245,10 +245,11 @@ func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
 func (w *rangeWalk) skip(view *cluster, t ring.Token) (last ring.Token, ok bool) {
 	last = lastToken
 	for _, width := range view.placement.widths {
-		if w.selects(view.placeToken(t, width)) {
+		p, arc := view.placeArc(t, width)
+		if w.selects(p) {
 			return t, false
 		}
-		last = min(last, view.arcs.last.last) // the end of the arc that placeToken has just looked up
+		last = min(last, arc.Last)
 	}
 	return last, true
 }

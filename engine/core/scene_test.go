@@ -130,6 +130,15 @@ func onlyNames(m protocol.Message) {
 	}
 }
 
+// sumsDiffer changes the answer to a comparison so that all copies have to be offered. It drops no
+// message.
+func sumsDiffer(m protocol.Message) bool {
+	if b, ok := m.Body.(*protocol.Compared); ok {
+		b.Differs = slices.Repeat([]bool{true}, len(b.Differs))
+	}
+	return false
+}
+
 // TestSourceDies has a source that names newer copies than the others, and dies before it sends
 // them. The receiver must finish without them.
 func TestSourceDies(t *testing.T) {

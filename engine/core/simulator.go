@@ -2,8 +2,10 @@ package core
 
 import (
 	"reflect"
+	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 // This file has the accessors that package integration/internal/simtest uses to compare a Core's state with the
@@ -21,4 +23,25 @@ func (c *Core) Snapshot() (out []protocol.StoredCopy) {
 		return true
 	})
 	return out
+}
+
+// SumsMatchCopies reports whether the sums of all buckets equal those of a scan of the copies.
+func (c *Core) SumsMatchCopies() bool {
+	kept := &c.copies.sums
+	if kept.placement == nil {
+		return true
+	}
+	scanned := newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
+	c.copies.scan(protocol.ByToken, protocol.Position{}, lastAt, func(e *protocol.Entry) bool {
+		if t := ring.Token(e.At); kept.covers(t) {
+			scanned.update(t, e.Key, protocol.CopyMeta{}, e.Meta)
+		}
+		return true
+	})
+	for _, t := range kept.tables {
+		if !slices.EqualFunc(t.groups[:], scanned.table(t.width).groups[:], slices.Equal) {
+			return false
+		}
+	}
+	return len(scanned.tables) == len(kept.tables)
 }

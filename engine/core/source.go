@@ -77,6 +77,10 @@ func (src *source) answer(m *protocol.Message, b *protocol.Pull) {
 	case len(b.Ranges) > 0:
 		src.pullBulk(b, ans)
 		src.credit.charge(ans.Entries)
+	case !areConsecutive(b.Digests, b.From):
+		ans.Code = protocol.CodeRejected // the answer would count for tokens that it does not cover
+	case !src.copies.sums.isBuilt:
+		ans.Code = protocol.CodeReceiving
 	default:
 		src.pullRange(m.From, b, ans)
 	}
@@ -163,20 +167,6 @@ func (src *source) pullBulk(b *protocol.Pull, ans *protocol.Pulled) {
 	}
 }
 
-// rangeAnswer builds the answer to a pull with range digests, which lists only the copies in
-// ranges that differ. It appends every copy, and then removes those of a range whose digest
-// matches the receiver's.
-type rangeAnswer struct {
-	*protocol.Pulled
-	bytes   int               // size of Entries
-	digests []protocol.Digest // the receiver's digests that have not been compared yet
-
-	// The range of digests[0]:
-	sum        uint64
-	first      int // index of its first entry
-	firstBytes int // value of bytes before that entry
-}
-
 // pullRange answers a pull with range digests from the member to. It lists the copies of the ranges
 // that differ, without their pages. That includes tombstones, which replace the states of deleted
 // keys, and copies that are only a promise, which the receiver must honor.
@@ -185,46 +175,45 @@ func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) 
 		// The first answer carries the promises that belong to no copy, before any key is filled.
 		ans.Entries = src.copies.floors()
 	}
-	a := rangeAnswer{Pulled: ans, digests: b.Digests, first: len(ans.Entries)}
 	sizes := &src.env.cfg.Sizes
-	end := lastToken
-	if len(b.Digests) > 0 {
-		end = b.Digests[len(b.Digests)-1].To
+	isNeeded := func(p *placed) bool { return needs(p, src.env.cfg.Self, to, b.Mode) }
+	// Twice the receiver's budget, so that one answer can cover all its digests.
+	reader := sumReader{cluster: src.cluster, copies: src.copies, budget: 2 * sizes.PullScan}
+	bytes := 0
+	hasSpace := func() bool { return bytes < sizes.PullBytes && len(ans.Entries) < sizes.PullEntries }
+	list := func(e *protocol.Entry, _ *placed) bool {
+		x := src.copies.listed(e)
+		ans.Entries = append(ans.Entries, x)
+		bytes += x.Size()
+		return hasSpace()
 	}
-	ans.To = rangeWalk{
-		from: b.From, to: end,
-		budget:  2 * sizes.PullScan, // twice the receiver's, so that one answer covers all its digests
-		selects: func(p *placed) bool { return needs(p, src.env.cfg.Self, to, b.Mode) },
-		visit: func(e *protocol.Entry, _ *placed) bool {
-			// The digests of the ranges that end before this copy are complete now.
-			if e.At > 0 {
-				a.compareUpTo(ring.Token(e.At - 1))
-			}
-			x := src.copies.listed(e)
-			a.Entries = append(a.Entries, x)
-			a.bytes += x.Size()
-			a.sum += src.copies.hashCopy(e)
-			return a.bytes < sizes.PullBytes && len(a.Entries) < sizes.PullEntries
-		},
-	}.run(src.cluster, src.copies)
-	a.compareUpTo(ans.To)
+	for _, d := range b.Digests {
+		// With an equal sum, the receiver has the same promises and stamps. So the answer is
+		// complete without them.
+		ans.To = d.Last
+		if !reader.matches(d, isNeeded) {
+			walk := rangeWalk{from: d.First, to: d.Last, budget: sizes.PullScan, selects: isNeeded, visit: list}
+			ans.To = walk.run(src.cluster, src.copies)
+			reader.budget -= seekCost
+		}
+		if ans.To < d.Last || !hasSpace() || reader.budget <= 0 {
+			break
+		}
+	}
 	ans.Done = ans.To == lastToken
 }
 
-// compareUpTo removes from the answer the copies of each range whose digest matches the
-// receiver's. It checks the ranges that end at or before the given token.
-func (a *rangeAnswer) compareUpTo(last ring.Token) {
-	for ; len(a.digests) > 0 && a.digests[0].To <= last; a.digests = a.digests[1:] {
-		if a.sum == a.digests[0].Sum {
-			// The receiver has the same promises and stamps, so the answer is complete without
-			// them.
-			a.Entries = a.Entries[:a.first]
-			a.bytes = a.firstBytes
+// areConsecutive reports whether there are digests, and they cover the tokens from first on without
+// a gap.
+func areConsecutive(digests []protocol.Digest, first ring.Token) bool {
+	for i, d := range digests {
+		wrapsAround := d.Last < d.First || i > 0 && first == 0
+		if d.First != first || wrapsAround {
+			return false
 		}
-		a.sum = 0
-		a.first = len(a.Entries)
-		a.firstBytes = a.bytes
+		first = d.Last + 1
 	}
+	return len(digests) > 0
 }
 
 // fetch answers a request for the whole copies of some keys, with as many as fit into one message.

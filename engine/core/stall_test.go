@@ -423,7 +423,7 @@ func (s *stalls) pulls(who string, mode protocol.PullMode, session uint64) {
 	m, _ := v.Member(who)
 	for _, isBulk := range []bool{true, false} {
 		for from, done := ring.Token(0), false; !done; {
-			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: []protocol.Digest{{To: lastToken}}}
+			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: digestFrom(from)}
 			if isBulk {
 				pull.Ranges, pull.Replicas, pull.NextReplicas,
 					pull.MaxBytes = []protocol.TokenRange{{First: from, Last: lastToken}}, 3, 3, pullBytes

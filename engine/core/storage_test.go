@@ -319,6 +319,7 @@ func TestLargeCopiesMoveWithinTheBudget(t *testing.T) {
 	const keys, size = 200, 1 << 20
 	held := largeCopies(keys, size)
 	s, peak := newScene(2, func(string) *contents { return held }), 0
+	s.drop = sumsDiffer
 	s.on = func(id string, _ Effect) { peak = max(peak, s.cores[id].copies.cache.bytes) }
 	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})})
 	if left := s.cores["a"].count(); left > 0 || peak > 2*maxOfferedBytes {
@@ -337,10 +338,10 @@ func TestRepairOffersOnlyWhatDiffers(t *testing.T) {
 	}
 }
 
-// TestRepairWithoutComparison checks that copies are offered if their comparison gets no answer.
-func TestRepairWithoutComparison(t *testing.T) {
+// TestUnansweredComparisonIsRepeated checks that a replica is repaired although its first answers are lost.
+func TestUnansweredComparisonIsRepeated(t *testing.T) {
 	s := newScene(3, func(id string) *contents { return manyCopies(map[string]int{"a": 10, "b": 10}[id]) })
-	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindCompared }
+	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindCompared && s.now < 2000*ms }
 	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
 	if got := s.cores["c"].count(); got != 10 {
 		t.Errorf("got %d copies on c, want 10", got)
@@ -352,13 +353,13 @@ func TestFailedReadStopsTheCore(t *testing.T) {
 	k, failure := protocol.Key{Type: "t", Name: "k1"}, errors.New("input/output error")
 	for name, body := range map[string]protocol.Body{
 		"prepare":    &protocol.Prepare{Key: k, Epoch: protocol.Epoch{Version: 5, Number: 2, Member: "b"}},
-		"range pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy},
+		"range pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy, Digests: digestFrom(0)},
 		"bulk pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy,
 			Ranges: []protocol.TokenRange{{First: 0, Last: lastToken}}, Replicas: 2, NextReplicas: 2},
 		"single pull": &protocol.Pull{Session: 2, Mode: protocol.PullCopy, One: true, Key: k},
 		"fetch":       &protocol.Fetch{Keys: []protocol.Key{k}},
 		"offer":       &protocol.Offer{Entries: []protocol.SentCopy{{Key: k}}},
-		"compare":     &protocol.Compare{Digests: []protocol.Digest{{To: lastToken}}},
+		"compare":     &protocol.Compare{Replicas: 2, NextReplicas: 2, Digests: digestFrom(k.Token())},
 		"GC poll":     &protocol.Empty{Copies: []protocol.SentCopy{{Key: k}}},
 	} {
 		a := newSingle(Config{Self: "a", Incarnation: 1}, 0, manyCopies(3))
@@ -566,7 +567,7 @@ func TestThrottleSlowsPulls(t *testing.T) {
 }
 
 // TestSlowComparisonIsAwaited delays the answers to comparisons beyond their first timeout. The timeout must
-// grow, so that not all copies are offered.
+// grow, and no copy is offered.
 func TestSlowComparisonIsAwaited(t *testing.T) {
 	const keys, delay = 5000, pullTimeout * 3 / 2
 	s := newScene(2, func(string) *contents { return manyCopies(keys) })
@@ -584,7 +585,7 @@ func TestSlowComparisonIsAwaited(t *testing.T) {
 		}
 	}
 	s.run(20_000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "ab", "ab", "", map[string]int{"": 2})})
-	if swept := s.cores["a"].Stats().Swept; !swept || counts[protocol.KindOffer] > keys/2 {
-		t.Errorf("got %d offers and swept %t, want at most %d and true", counts[protocol.KindOffer], swept, keys/2)
+	if swept := s.cores["a"].Stats().Swept; !swept || counts[protocol.KindOffer] > 0 {
+		t.Errorf("got %d offers and swept %t, want 0 and true", counts[protocol.KindOffer], swept)
 	}
 }

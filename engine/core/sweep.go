@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
-	"chainmail/ring"
 )
 
 const (
@@ -16,6 +15,11 @@ const (
 	sweepEvery      = 5 * time.Second
 	offerEntries    = 128
 	offerBytes      = protocol.MaxTransferBytes
+	// largeCopyCost is how many small copies a large one counts as in the budget of a scan.
+	largeCopyCost = 32
+	// minCompareDelay is the first delay before a comparison is repeated for a member that was not
+	// ready. It doubles up to Config.SweepEvery.
+	minCompareDelay = 50 * ms
 	// offerInterval is the interval at which an unacknowledged copy is offered again. It is also
 	// the timeout of an Offer, which doubles up to maxOfferTimeout while the recipient does not
 	// answer.
@@ -35,8 +39,9 @@ const (
 //   - It hands over and drops the copies that no longer belong on this member (orphans).
 //   - It repairs copies that other members may have missed.
 //
-// Activations use indexes, which are scanned periodically. Orphans and repairs need a scan of the
-// copies, which begins after a change of the placement and is repeated until no work is left.
+// Activations use indexes, which are scanned periodically. Orphans and repairs need a comparison
+// of sums, and then a scan of the ranges that it has found. That begins after a change of the
+// placement, and is repeated until no work is left.
 type sweep struct {
 	env      *env
 	cluster  *cluster
@@ -52,12 +57,14 @@ type sweep struct {
 
 	// The scan of the copies:
 	comparison  comparison
-	next        ring.Token
-	swept       bool           // it has ended
-	again       protocol.Time  // when it is repeated if work is left
-	orphans     int            // orphans found so far
-	lastOrphans int            // orphans found by the last complete scan
-	sample      []protocol.Key // a sample of the orphans, for Core.Left
+	retry       retry           // when a comparison that has skipped members is repeated
+	offering    []comparedRange // ranges in which it has offered orphans
+	hasKept     bool            // it has left acknowledged orphans in the store; see keepsOrphans
+	swept       bool            // it has ended
+	again       protocol.Time   // when it is repeated if work is left
+	orphans     int             // orphans offered so far
+	lastOrphans int             // orphans that were left after the last complete scan
+	sample      []protocol.Key  // a sample of the orphans, for Core.Left
 }
 
 // restartPasses restarts the scans for keys that need an activation without a call, because keys
@@ -69,14 +76,28 @@ func (w *sweep) restartPasses() {
 	w.pending = pass{}
 }
 
-// rescan restarts the scan for copies that must be handed over or repaired.
-func (w *sweep) rescan() {
-	w.next = 0
+// restart begins a new sweep for a new placement.
+func (w *sweep) restart() {
+	w.retry = retry{}
+	w.comparison.timeouts = 0
+	w.recompare()
+}
+
+// recompare discards the results of the comparison, and begins it again.
+func (w *sweep) recompare() {
+	w.handover.resumePostponed()
+	w.comparison.comparisonState = comparisonState{}
+	w.hasKept = false
+	w.rescan(nil)
+}
+
+// rescan begins a scan of the given ranges, and of those that the comparison may still add.
+func (w *sweep) rescan(ranges []comparedRange) {
+	w.comparison.results = ranges
+	w.offering = nil
 	w.swept = false
 	w.orphans = 0
 	w.sample = nil
-	w.handover.resumePostponed()
-	w.comparison.reset()
 }
 
 // tick does a bounded part of each of the sweep's scans. If the member is busy with calls, only
@@ -97,28 +118,45 @@ func (w *sweep) tick(busy bool) {
 	if w.pending.isDue(now) {
 		w.pending.advance(w.copies, protocol.Pending, lastAt, resumeInterval, w.resumeDelivery)
 	}
-	if w.needsRescan() {
-		w.rescan()
+	if w.swept {
+		w.repeatIfNeeded()
 	}
 	yieldsToCalls := busy && !w.urgent()
-	if !w.swept && !yieldsToCalls && w.mayOffer() {
+	if !w.swept && !yieldsToCalls && w.comparison.advance() {
 		w.scanCopies()
 	}
 	w.handover.reoffer()
 	w.handover.flush()
 }
 
-// needsRescan reports whether the scan of the copies has ended and must be repeated now.
-func (w *sweep) needsRescan() bool {
-	if !w.swept {
-		return false
+// repeatIfNeeded repeats a sweep that has ended and left work.
+func (w *sweep) repeatIfNeeded() {
+	isDue := w.env.now >= w.again
+	switch {
+	case len(w.comparison.skipped) > 0 && w.env.now >= w.retry.at:
+		w.recompare()
+	case len(w.handover.postponed) > 0 && isDue, w.hasKept && !w.keepsOrphans():
+		w.recompare()
+	case len(w.offering) > 0 && (w.handover.offers == 0 || isDue):
+		// Only a scan can show that no orphan is left. The other ranges stay acknowledged. Under
+		// load, each new comparison would find that more of them differ.
+		w.rescan(w.offering)
 	}
-	if w.lastOrphans > 0 && w.handover.offers == 0 {
-		// The handovers have ended, but only a scan can show that no orphan is left.
-		return true
+}
+
+// keepsOrphans reports whether orphans stay in the store once their sums are acknowledged. The
+// whole store of a leaving member is deleted, which is much cheaper than dropping each copy.
+func (w *sweep) keepsOrphans() bool {
+	return w.cluster.placement.self.Leaving && !w.receiver.isLowOnSpace()
+}
+
+// countOrphans returns the number of known copies that are still to be handed over or dropped.
+func (w *sweep) countOrphans() int {
+	n := w.orphans + w.comparison.undecided
+	for _, r := range w.comparison.results {
+		n += r.orphans
 	}
-	hasWorkLeft := w.lastOrphans > 0 || len(w.handover.postponed) > 0
-	return hasWorkLeft && w.env.now >= w.again
+	return max(n, w.lastOrphans)
 }
 
 // canRun reports whether this member owns a key, and a quorum of its replicas is up.
@@ -156,61 +194,85 @@ func (w *sweep) urgent() bool {
 
 func (w *sweep) mayOffer() bool { return w.handover.hasOfferCapacity(1) }
 
-// scanCopies continues the scan for copies that no longer belong on this member, and for those
-// that other replicas may have missed.
+// scanCopies continues the scan of the ranges that the comparison has found.
 func (w *sweep) scanCopies() {
-	part := comparedRange{to: lastToken} // without a repair, the scan looks only for orphans
-	if w.handover.repairing() {
-		compared, ok := w.comparison.next(w.next)
-		if !ok {
-			return // the other replicas have not answered yet
+	c := &w.comparison
+	budget := w.env.memberWalkBudget()/2 + 1
+	for len(c.results) > 0 {
+		r := &c.results[0]
+		if !r.differs && w.keepsOrphans() {
+			w.hasKept = true
+		} else if budget <= 0 || !w.mayOffer() || !w.scanRange(r, &budget) {
+			return // continue at the next tick
 		}
-		part = compared
+		c.results = c.results[1:]
 	}
-	covered := rangeWalk{
-		from: w.next, to: part.to, budget: w.env.cfg.Sizes.Walk,
-		selects: func(p *placed) bool { return !p.stays || part.differs },
-		visit:   w.sweepCopy,
-	}.run(w.cluster, w.copies)
-	if covered < lastToken { // continue at the next tick
-		w.next = covered + 1
-		return
-	}
+	c.results = nil
 	w.swept = true
-	w.lastOrphans = w.orphans
+	w.lastOrphans = w.orphans + c.undecided
 	w.again = w.env.now.Add(w.env.cfg.SweepEvery)
+	if w.env.now >= w.retry.at {
+		w.retry.backOff(w.env.now, minCompareDelay, protocol.Time(w.env.cfg.SweepEvery))
+	}
 	w.handover.finishRepair()
+}
+
+// scanRange sweeps the first copies of r, and takes them off r and off the budget. It reports
+// whether none is left.
+func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
+	offeredBefore := w.orphans
+	covered := rangeWalk{
+		from: r.First, to: r.Last, budget: *budget,
+		selects: func(*placed) bool { return true },
+		visit: func(e *protocol.Entry, p *placed) bool {
+			*budget--
+			if e.Large { // its pages are read, and may take megabytes
+				*budget -= largeCopyCost
+			}
+			if w.cluster.placement.width(e.Key.Type) == r.width { // the sums say nothing about others
+				w.sweepCopy(e, p, r)
+			}
+			return *budget > 0 && w.mayOffer()
+		},
+	}.run(w.cluster, w.copies)
+	*budget -= seekCost
+	if w.orphans > offeredBefore {
+		scanned := protocol.TokenRange{First: r.First, Last: covered}
+		w.offering = append(w.offering, comparedRange{TokenRange: scanned, width: r.width, differs: true})
+	}
+	r.First = covered + 1
+	return covered == r.Last
 }
 
 // maxSampledOrphans is how many keys the sweep remembers, for diagnostics, of the copies that no
 // longer belong on this member.
 const maxSampledOrphans = 16
 
-// sweepCopy hands over or drops a copy that no longer belongs on this member, or offers one that
-// stays to the replicas that may lack it. It reports whether the scan may go on to offer more
-// copies.
-func (w *sweep) sweepCopy(e *protocol.Entry, p *placed) bool {
+// sweepCopy hands over or drops a copy in the range r that no longer belongs on this member, or
+// offers one that stays to the replicas that may lack it.
+func (w *sweep) sweepCopy(e *protocol.Entry, p *placed, r *comparedRange) {
 	if p.stays {
 		if w.handover.needsRepair(e.Meta.Stamp, p) {
 			s := w.copies.slotOf(e)
 			w.handover.startRepair(s, w.handover.repairRecipients(s, p))
 		}
-		return w.mayOffer()
+		return
 	}
+	r.orphans = max(r.orphans-1, 0)
+	// An equal sum acknowledges a copy only as it was then.
+	isAcked := !r.differs && e.Changed <= r.summedAt
+	s := w.copies.slotOf(e)
+	// A promise alone needs no handover, and no other member may hold a pinned key.
+	if isAcked || s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) {
+		w.handover.drop(s)
+		return
+	}
+	// A replica may lack this state, so the copy stays until the replicas have acknowledged it.
+	w.handover.startHandover(s)
 	w.orphans++
 	if len(w.sample) < maxSampledOrphans {
 		w.sample = append(w.sample, e.Key)
 	}
-	s := w.copies.slotOf(e)
-	if s.stamp.IsZero() || w.cluster.placement.pinned(s.id.Type) {
-		// There is nothing to hand over: the copy is only a promise, or no other member may hold
-		// it.
-		w.handover.drop(s)
-	} else {
-		// A replica may lack this state, so the copy stays until the replicas have acknowledged it.
-		w.handover.startHandover(s)
-	}
-	return w.mayOffer()
 }
 
 // offered handles an Offer of copies that another member hands over or repairs. Like a write, a

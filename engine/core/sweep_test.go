@@ -114,8 +114,7 @@ func TestHandOverBesideStarts(t *testing.T) {
 		}
 	}
 	s.drop = func(m protocol.Message) bool { // no activation can begin
-		_, p := m.Body.(*protocol.Prepare)
-		return p
+		return sumsDiffer(m) || m.Body.Kind() == protocol.KindPrepare
 	}
 	v := s.placement(1, 5, 0, protocol.Stable, "abcd", "abcd", "", map[string]int{"": 3})
 	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
@@ -442,6 +441,9 @@ func TestOffersDoNotFloodSlowMember(t *testing.T) {
 	var queue []protocol.Message
 	queued, peak := 0, 0
 	s.drop = func(m protocol.Message) bool {
+		if m.To == "d" {
+			sumsDiffer(m)
+		}
 		o, ok := m.Body.(*protocol.Offer)
 		if ok = ok && m.To == "a"; ok {
 			queue, queued = append(queue, m), queued+len(o.Entries)

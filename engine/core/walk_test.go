@@ -17,9 +17,8 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	differing := []protocol.Key{changed.Copies[keys].Key, changed.Copies[1].Key, changed.Copies[2].Key}
 	changed.Copies[1].Meta.Promised.Number++
 	changed.Copies[2].Meta.Stamp.Seq++
-	a, b := newSingle(Config{Self: "a", Incarnation: 1}, 0, changed), newSingle(Config{Self: "b", Incarnation: 1}, 0, same)
-	a.cluster.enter(joinOfB(0))
-	b.cluster.enter(joinOfB(0))
+	a := withSums(Config{Self: "a", Incarnation: 1}, changed, joinOfB(0))
+	b := withSums(Config{Self: "b", Incarnation: 1}, same, joinOfB(0))
 	listed, src := map[protocol.Key]bool{}, &sourceState{id: "a"}
 	for ans := (protocol.Pulled{}); !ans.Done; src.from = ans.To + 1 {
 		ans = protocol.Pulled{}
@@ -123,9 +122,9 @@ func TestJoinSweepsOnce(t *testing.T) {
 		{s.placement(8, 8, 8, protocol.Stable, "acd", "acd", "", nil), true},
 		{s.placement(9, 8, 8, protocol.Stable, "acd", "acd", "d", nil), true}, // d is marked down
 	} {
-		c.sweep.next = 7
+		c.sweep.comparison.from = 7
 		s.step("a", 0, &PlacementChanged{Placement: x.placement})
-		if anew := c.sweep.next == 0; anew != x.anew {
+		if anew := c.sweep.comparison.from == 0; anew != x.anew {
 			t.Errorf("placement %d: the sweep began anew: %v, want %v", i+1, anew, x.anew)
 		}
 	}

@@ -158,9 +158,9 @@ type Pull struct {
 	Mode    PullMode
 	Seq     uint64     // number of this request; the answer repeats it
 	From    ring.Token // first token asked for
-	// Digests are the receiver's range digests, the first of which begins at From. The source skips
-	// each range for which its own digest is equal, and lists the copies of the others without their pages.
-	// Its answer ends with the last range.
+	// Digests are the receiver's consecutive range digests, over the keys that it needs from this
+	// source. The first begins at From. The source skips each range for which its own digest is
+	// equal, and lists the copies of the others without their pages.
 	Digests []Digest
 
 	// A Pull of a bulk copy has Ranges instead, in ascending order. It asks for about MaxBytes of whole
@@ -186,8 +186,9 @@ type SentCopy struct {
 // range never wraps around. If Done is true, it ends at the highest token. For a bulk copy, only
 // To counts: the answer covers the Ranges of the Pull up to that token.
 //
-// CodeReceiving means that the source is refilling itself; Empty then reports that it has filled
-// nothing yet. CodeStale means that the source is at a different version or step. CodeMoved means
+// CodeReceiving means that the source is refilling itself, or has not built its sums. Empty reports
+// that it is refilling and has filled nothing yet.
+// CodeStale means that the source is at a different version or step. CodeMoved means
 // that it is not a replica of the single key requested.
 type Pulled struct {
 	Session uint64
@@ -220,18 +221,22 @@ type Fetched struct {
 	Rest    []Key
 }
 
-// Compare asks a replica whether it has the same copies as the sender in some ranges. The digests cover
-// the tokens and stamps of the keys that both should hold.
+// Compare asks a replica whether it has the same copies as the sender in some ranges, which ascend
+// and do not overlap. The digests cover all copies of the types with the given replica counts on
+// Base and on Next.
 type Compare struct {
-	Seq     uint64
-	From    ring.Token // first token of the first range
-	Digests []Digest
+	Seq                    uint64
+	Replicas, NextReplicas int
+	Digests                []Digest
 }
 
-// Compared answers a Compare: it tells for each range whether the replica's copies differ from the
-// sender's.
+// Compared answers a Compare. With CodeOK, it tells for each range whether the replica's copies may
+// differ from the sender's. If they do not, that acknowledges their stamps, as an Offered does.
+// CodeReceiving means that it has not filled all ranges, or has not built its sums. CodeStale means
+// the same as in other answers.
 type Compared struct {
 	Seq     uint64
+	Code    Code
 	Differs []bool
 }
 
@@ -326,15 +331,26 @@ func (*NewPlacement) Kind() Kind     { return KindNewPlacement }
 // TokenRange is the tokens from First to Last, inclusive. It never wraps around.
 type TokenRange struct{ First, Last ring.Token }
 
-// Digest is a range digest: a hash of the copies that a member holds in a range of tokens. It
-// covers only the keys that a given receiver needs from a given source. If both compute the same
-// digest, the receiver already has every entry that the source would send, even if the two use
-// different placements. The source then sends no entries for the range, and its answer still
-// counts as complete.
-//
-// Pages need not be hashed, because copies that differ have different epochs or sequence numbers.
-// Two different sets of copies collide with probability 2^-64.
+// Digest is a range digest: the Sum of some copies in a range of tokens. The message that carries
+// it says which. If two members compute the same digest, they have the same promises and stamps,
+// even if they use different placements.
 type Digest struct {
-	To  ring.Token // last token of the range, which begins after the previous one
-	Sum uint64     // total of the hashes of its copies; 0 if there are none
+	TokenRange
+	Sum Sum
 }
+
+// Sum identifies a set of copies. It is the XOR of a 128-bit keyed hash of each copy's key, promise
+// and stamp. Pages need not be hashed, because a stamp names only one state. See
+// docs/protocol.md#sums for why different sets have different sums.
+type Sum [2]uint64
+
+// Xor returns the sum of the copies that are in exactly one of the two sets.
+func (s Sum) Xor(o Sum) Sum { return Sum{s[0] ^ o[0], s[1] ^ o[1]} }
+
+// IsZero reports whether s is the sum of no copies.
+func (s Sum) IsZero() bool { return s == Sum{} }
+
+// BucketBits is the number of high bits of a token that select its bucket. Each shard keeps the Sum
+// of each bucket in memory. With four members, the end of a range cuts 3% of the buckets, and only
+// those have to be scanned. More buckets would take more memory.
+const BucketBits = 15

@@ -308,10 +308,12 @@ func (c *coder) bulk(b protocol.Body) {
 		c.keys(&b.Rest)
 	case *protocol.Compare:
 		c.u64(&b.Seq)
-		c.u64((*uint64)(&b.From))
+		c.num(&b.Replicas, maxCount)
+		c.num(&b.NextReplicas, maxCount)
 		c.digests(&b.Digests)
 	case *protocol.Compared:
 		c.u64(&b.Seq)
+		c.code(&b.Code)
 		list(c, &b.Differs, 1, unlimited, c.flag)
 	case *protocol.Offer:
 		c.u64(&b.Seq)
@@ -330,20 +332,23 @@ func (c *coder) bulk(b protocol.Body) {
 // ranges encodes or decodes the fields with which a pull asks for a bulk copy: the token ranges,
 // the replica counts and the size limit.
 func (c *coder) ranges(b *protocol.Pull) {
-	list(c, &b.Ranges, 16, maxSet, func(r *protocol.TokenRange) {
-		c.u64((*uint64)(&r.First))
-		c.u64((*uint64)(&r.Last))
-	})
+	list(c, &b.Ranges, 16, maxSet, c.tokens)
 	c.num(&b.Replicas, maxCount)
 	c.num(&b.NextReplicas, maxCount)
 	c.num(&b.MaxBytes, protocol.MaxMessageBytes)
 }
 
 func (c *coder) digests(all *[]protocol.Digest) {
-	list(c, all, 16, unlimited, func(d *protocol.Digest) {
-		c.u64((*uint64)(&d.To))
-		c.u64(&d.Sum)
+	list(c, all, 32, unlimited, func(d *protocol.Digest) {
+		c.tokens(&d.TokenRange)
+		c.u64(&d.Sum[0])
+		c.u64(&d.Sum[1])
 	})
+}
+
+func (c *coder) tokens(r *protocol.TokenRange) {
+	c.u64((*uint64)(&r.First))
+	c.u64((*uint64)(&r.Last))
 }
 
 func (c *coder) mode(m *protocol.PullMode) {

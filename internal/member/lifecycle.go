@@ -225,7 +225,7 @@ func (l *lifecycle) OutdateCopy(ctx context.Context, starts []uint64) error {
 // activations.
 func (l *lifecycle) isDrained(ctx context.Context, p *membership.Placement) bool {
 	s, err := l.Engine.Stats(ctx)
-	return err == nil && s.Version >= p.Version && s.Activations == 0 && s.HandingOver == 0 && l.Store.Totals().Copies == 0
+	return err == nil && s.Revision >= p.Revision && s.IsDrained()
 }
 
 // finish ends this process's membership after a final verdict. It notes the verdict in the store, so

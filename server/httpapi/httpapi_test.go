@@ -119,7 +119,7 @@ func TestAnswersContainThePrefix(t *testing.T) {
 		}{
 			{"GET", "/", "", "", 200, "", "the shop"},
 			{"GET", "/chainmail/livez", "", "", 200, "", "ok"},
-			{"GET", "/chainmail/server/metrics", "customer", "", 200, "", "chainmail_"},
+			{"GET", "/chainmail/metrics", "customer", "", 200, "", "chainmail_"},
 			{"GET", "/chainmail/v1/openapi.json", "customer", "", 200, "", `"servers":[{"url":"/chainmail"}]`},
 			{"GET", "/chainmail/v1/openapi.json", "customer", "", 200, "", `"/v1/actors/guest/{key}/come":{"post":`},
 			{"GET", "/chainmail/v1/status", "", "", 401, "", "GET /chainmail/v1/status: the application"},

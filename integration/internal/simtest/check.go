@@ -22,6 +22,7 @@ type checks struct {
 	shown  map[stampOf]shownAs
 	last   map[epochOf]uint64 // the highest sequence number that was stored
 
+	comparisons     map[compareID]compareSent
 	newestPublished map[protocol.Key]protocol.Stamp // see protocol.Committed
 }
 
@@ -54,7 +55,7 @@ func (c *checks) init(s *Sim) {
 	*c = checks{
 		s: s, keys: map[protocol.Key]*history{}, gens: make([]int, s.o.Load.Keys),
 		stamps: map[stampOf]stored{}, shown: map[stampOf]shownAs{}, last: map[epochOf]uint64{},
-		newestPublished: map[protocol.Key]protocol.Stamp{},
+		comparisons: map[compareID]compareSent{}, newestPublished: map[protocol.Key]protocol.Stamp{},
 	}
 }
 
@@ -450,6 +451,9 @@ func (c *checks) stepped(h *host) {
 	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.SharedPartsAreEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
+	if c.s.Events%sumCheckInterval == 0 {
+		c.summed(h)
+	}
 	maximum := c.s.o.Cluster.Limits
 	if n := cmp.Or(maximum.Queued, 65536); st.Queued > n {
 		c.s.fail("%s holds %d messages; at most %d are allowed", h.id, st.Queued, n)
@@ -548,6 +552,7 @@ func (c *checks) final() {
 		c.kept(h)
 		if h.up() {
 			c.indexed(h)
+			c.summed(h)
 		}
 	}
 	if c.s.o.Faults.Loss {

@@ -24,8 +24,9 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"drain", "early-copy", "evicted", "farewell", "fetch-cut", "floor-restored", "left", "load",
-	"local-read", "overload", "passed-on", "pull-cut", "snapshot", "together", "too-large", "watched",
+	"drain", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "farewell", "fetch-cut", "floor-restored", "left",
+	"load", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy", "together",
+	"too-large", "watched",
 }
 
 // reach counts a hit of a coverage point.

@@ -317,6 +317,7 @@ func (h *host) step(in core.Input) {
 // stepShard gives an input to the core of one shard.
 func (h *host) stepShard(i int, in core.Input) {
 	n := len(h.out)
+	wasDrained := isDrained(h, i)
 	h.storage.stepping = true
 	h.out = h.cores[i].Step(h.s.now, in, h.out)
 	h.storage.stepping = false
@@ -327,7 +328,12 @@ func (h *host) stepShard(i int, in core.Input) {
 		case *core.ReadFailed:
 			h.readFailed(e)
 			return
+		case *core.Send:
+			h.s.checks.compares(h, e.Msg)
 		}
+	}
+	if !wasDrained && isDrained(h, i) {
+		h.s.checks.drained(h, h.cores[i])
 	}
 	h.s.checks.stepped(h)
 	h.hurry(n)

@@ -109,7 +109,7 @@ func (n *network) send(ms []protocol.Message) {
 	}
 	var bent []protocol.Key
 	if len(ms) == 1 {
-		ms[0], bent = n.flip(ms[0])
+		ms[0], bent = n.flip(n.thin(ms[0]))
 	}
 	deliver := n.carry(ms)
 	for range times {
@@ -349,7 +349,7 @@ func describeBulk(b protocol.Body) string {
 	case *protocol.Fetched:
 		return fmt.Sprintf("fetched %d rest %v", b.Session, b.Rest) + entries(b.Entries)
 	case *protocol.Compare:
-		return fmt.Sprintf("compare %x from %x digests %d", b.Seq, b.From, len(b.Digests))
+		return fmt.Sprintf("compare %x replicas %d digests %d", b.Seq, b.Replicas, len(b.Digests))
 	case *protocol.Compared:
 		return fmt.Sprintf("compared %x differs %v", b.Seq, b.Differs)
 	case *protocol.Offer:

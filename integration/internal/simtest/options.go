@@ -87,6 +87,7 @@ type Net struct {
 	// frame. 0 disables batching.
 	Together time.Duration
 	Flips    float64 // fraction of bulk transfers in which the sender corrupts a page
+	BulkGaps float64 // probability that a bulk copy leaves a key out
 }
 
 // Log describes the latency and faults of the simulated Raft log.
@@ -277,6 +278,8 @@ func Draw(seed uint64) Options {
 	if o.Load.Messages {
 		o.Cluster.Limits = protocol.Limits{} // these keys have larger states and more calls
 	}
+	o.Cluster.Sizes.BucketBits = r.IntN(8) // few, so that keys share buckets and ranges cut them
+	o.Net.BulkGaps = [...]float64{0, 0, 0, 0, 0.3, 1}[r.IntN(6)]
 	return o
 }
 

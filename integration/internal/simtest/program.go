@@ -18,6 +18,7 @@ type program interface {
 	Stats() core.Stats
 	Busy() int
 	Snapshot() []protocol.StoredCopy
+	SumsMatchCopies() bool
 	SharedPartsAreEmpty() bool
 }
 

@@ -92,7 +92,7 @@ func (c *checks) unequal() string {
 	s := c.s
 	want := map[protocol.Key]protocol.StoredCopy{}
 	for _, h := range s.hosts {
-		if h == s.dead {
+		if m, _ := s.log.newest().Member(h.id); h == s.dead || m.Leaving { // see checks.drained
 			continue
 		}
 		for _, r := range h.snapshot() {

@@ -1,0 +1,290 @@
+package core
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/subtle"
+	"encoding/binary"
+	"iter"
+	"slices"
+	"sort"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
+)
+
+// sums keeps a protocol.Sum of the copies in each bucket, which is a fixed range of tokens. Each
+// change of a copy updates its bucket, so members compare their copies without reading them. Riak's
+// Tictac trees work in the same way.
+//
+// The sums are only in memory. One scan builds them after a start; see copies.buildSums.
+type sums struct {
+	placement *placement // any placement with the current replica counts
+	hasher    hasher
+	mask      ring.Token // the bits in which the tokens of a bucket differ
+	// Keys with the same token are on different members if their replica counts differ. So each
+	// count has its own table.
+	tables []*bucketTable
+
+	isBuilt bool
+	unbuilt ring.Token // unless isBuilt, the tables have only the copies below this token
+}
+
+func newSums(p *placement, bucketBits int) sums {
+	return sums{placement: p, hasher: newHasher(p.SumKey), mask: lastToken >> bucketBits}
+}
+
+// fits reports whether the sums remain valid under the placement p.
+func (s *sums) fits(p *placement) bool {
+	return s.placement != nil && s.placement.SumKey == p.SumKey && sameCounts(s.placement.Placement, p.Placement)
+}
+
+// covers reports whether the sums include the copies with token t.
+func (s *sums) covers(t ring.Token) bool { return s.isBuilt || t < s.unbuilt }
+
+// update replaces the hash of a copy in its bucket. The zero CopyMeta stands for no copy.
+func (s *sums) update(t ring.Token, k protocol.Key, before, after protocol.CopyMeta) {
+	var change rangeSum
+	if before != (protocol.CopyMeta{}) {
+		change.add(s.hasher.hash(k, before), -1)
+	}
+	if after != (protocol.CopyMeta{}) {
+		change.add(s.hasher.hash(k, after), +1)
+	}
+	s.table(s.placement.width(k.Type)).add(t, change)
+}
+
+func (s *sums) table(w width) *bucketTable {
+	for _, t := range s.tables {
+		if t.width == w {
+			return t
+		}
+	}
+	t := &bucketTable{width: w, mask: s.mask}
+	s.tables = append(s.tables, t)
+	return t
+}
+
+// rangeSum describes a set of copies.
+type rangeSum struct {
+	sum    protocol.Sum
+	copies int
+}
+
+func (r *rangeSum) add(sum protocol.Sum, copies int) {
+	r.sum = r.sum.Xor(sum)
+	r.copies += copies
+}
+
+// bucketTable has the buckets of the actor types with one pair of replica counts. It stores only
+// those that have copies, because a member of a large cluster holds a small part of the ring.
+type bucketTable struct {
+	width  width
+	mask   ring.Token                       // as in sums
+	groups [1 << (64 - groupShift)][]bucket // by the high bits of their first tokens; sorted
+}
+
+// bucket takes 24 bytes, so the full tables of all shards take 6 MiB.
+type bucket struct {
+	sum    protocol.Sum
+	copies int32
+	prefix uint32 // the high bits of its first token
+}
+
+const (
+	groupShift  = 56
+	prefixShift = 32
+)
+
+// search returns where the bucket of token at is, or would be inserted.
+func (t *bucketTable) search(at ring.Token) (group, i int, prefix uint32) {
+	first := at &^ t.mask
+	group = int(first >> groupShift)
+	prefix = uint32(first >> prefixShift)
+	buckets := t.groups[group]
+	return group, sort.Search(len(buckets), func(i int) bool { return buckets[i].prefix >= prefix }), prefix
+}
+
+func (t *bucketTable) add(at ring.Token, change rangeSum) {
+	group, i, prefix := t.search(at)
+	buckets := t.groups[group]
+	if i == len(buckets) || buckets[i].prefix != prefix {
+		buckets = slices.Insert(buckets, i, bucket{prefix: prefix})
+	}
+	buckets[i].sum = buckets[i].sum.Xor(change.sum)
+	buckets[i].copies += int32(change.copies)
+	if buckets[i].copies == 0 {
+		buckets = slices.Delete(buckets, i, i+1)
+	}
+	t.groups[group] = buckets
+}
+
+// overlapping returns the buckets that overlap r and have copies, in order, with their tokens.
+func (t *bucketTable) overlapping(r protocol.TokenRange) iter.Seq2[protocol.TokenRange, bucket] {
+	return func(yield func(protocol.TokenRange, bucket) bool) {
+		group, i, _ := t.search(r.First)
+		for ; group <= int(r.Last>>groupShift); group++ {
+			for _, b := range t.groups[group][i:] {
+				first := ring.Token(b.prefix) << prefixShift
+				if first > r.Last || !yield(protocol.TokenRange{First: first, Last: first | t.mask}, b) {
+					return
+				}
+			}
+			i = 0
+		}
+	}
+}
+
+// limit shortens r so that it ends with the first bucket by which it has n copies.
+func (t *bucketTable) limit(r protocol.TokenRange, n int) protocol.TokenRange {
+	for tokens, b := range t.overlapping(r) {
+		n -= int(b.copies)
+		if n <= 0 {
+			return intersect(r, protocol.TokenRange{Last: tokens.Last})
+		}
+	}
+	return r
+}
+
+func intersect(a, b protocol.TokenRange) protocol.TokenRange {
+	return protocol.TokenRange{First: max(a.First, b.First), Last: min(a.Last, b.Last)}
+}
+
+// buildSums adds the next copies to the sums, unless they have all.
+func (c *copies) buildSums(view *cluster) {
+	s := &c.sums
+	if s.isBuilt || s.placement == nil {
+		return
+	}
+	covered := rangeWalk{
+		from: s.unbuilt, to: lastToken, budget: c.env.memberWalkBudget(),
+		selects: func(*placed) bool { return true },
+		visit: func(e *protocol.Entry, _ *placed) bool {
+			s.update(ring.Token(e.At), e.Key, protocol.CopyMeta{}, e.Meta)
+			return true
+		},
+	}.run(view, c)
+	s.unbuilt = covered + 1
+	s.isBuilt = covered == lastToken
+}
+
+// sumReader computes the sums of token ranges, once sums.isBuilt. It reads copies only where it
+// needs a part of a bucket.
+type sumReader struct {
+	cluster *cluster
+	copies  *copies
+	budget  int // the number of copies that it may still read; see seekCost
+}
+
+// sum returns the sum of the copies in r whose types have the replica counts w. If the budget does
+// not suffice, ok is false.
+func (x *sumReader) sum(r protocol.TokenRange, w width) (out rangeSum, ok bool) {
+	s := &x.copies.sums
+	addCopy := func(e *protocol.Entry) bool {
+		if s.placement.width(e.Key.Type) == w {
+			out.add(s.hasher.hash(e.Key, e.Meta), 1)
+		}
+		x.budget--
+		return x.budget > 0
+	}
+	for tokens, b := range s.table(w).overlapping(r) {
+		part := intersect(tokens, r)
+		if part == tokens {
+			out.add(b.sum, int(b.copies))
+			continue
+		}
+		start := protocol.Position{At: uint64(part.First)}
+		if x.budget <= 0 || !x.copies.scan(protocol.ByToken, start, uint64(part.Last), addCopy) {
+			return rangeSum{}, false
+		}
+		x.budget -= seekCost
+	}
+	return out, true
+}
+
+// sumWhere is like sum, but for the copies of all types whose locations meet a condition.
+func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) (out rangeSum, ok bool) {
+	for _, t := range x.copies.sums.tables {
+		for part := range x.selectedParts(t, r, selects) {
+			s, ok := x.sum(part, t.width)
+			if !ok {
+				return rangeSum{}, false
+			}
+			out.add(s.sum, s.copies)
+		}
+	}
+	return out, true
+}
+
+// matches reports whether the selected copies in the range of a digest are known to have its sum.
+func (x *sumReader) matches(d protocol.Digest, selects func(*placed) bool) bool {
+	if d.Sum.IsZero() {
+		// The range of an empty receiver may be long, and any copy that is found would be read
+		// again to be listed. So read none.
+		x = &sumReader{cluster: x.cluster, copies: x.copies}
+	}
+	own, isKnown := x.sumWhere(d.TokenRange, selects)
+	return isKnown && own.sum == d.Sum
+}
+
+// selectedParts returns the parts of a table's buckets that are in r and whose locations meet a
+// condition.
+func (x *sumReader) selectedParts(t *bucketTable, r protocol.TokenRange, selects func(*placed) bool) iter.Seq[protocol.TokenRange] {
+	return func(yield func(protocol.TokenRange) bool) {
+		for tokens := range t.overlapping(r) {
+			rest := intersect(tokens, r)
+			for {
+				p, _ := x.cluster.placeArc(rest.First, t.width)
+				isSelected := selects(p)
+				part := x.cluster.prefixWhere(rest, t.width, func(q *placed) bool { return selects(q) == isSelected })
+				if isSelected && !yield(part) {
+					return
+				}
+				if part == rest {
+					break
+				}
+				rest.First = part.Last + 1
+			}
+		}
+	}
+}
+
+// hasher computes the keyed hash of a copy: the AES CBC-MAC of its key, promise and stamp. Each
+// field delimits itself, so no input is a prefix of another. On such inputs CBC-MAC is a
+// pseudorandom function (Petrank and Rackoff, "CBC MAC for real-time data sources", 2000). Every
+// write needs two hashes, which would take several times as long with SHA-256.
+type hasher struct {
+	aes   cipher.Block
+	input []byte
+}
+
+func newHasher(key [16]byte) hasher {
+	block, _ := aes.NewCipher(key[:]) // it fails only for a key of another length
+	return hasher{aes: block}
+}
+
+func (h *hasher) hash(k protocol.Key, meta protocol.CopyMeta) protocol.Sum {
+	b := appendText(appendText(h.input[:0], k.Type), k.Name)
+	b = appendEpoch(b, meta.Promised)
+	b = binary.AppendUvarint(appendEpoch(b, meta.Stamp.Epoch), meta.Stamp.Seq)
+	b = append(b, make([]byte, aes.BlockSize-1)...) // pads the last block
+	h.input = b
+
+	mac := b[:aes.BlockSize]
+	h.aes.Encrypt(mac, mac)
+	for b = b[aes.BlockSize:]; len(b) >= aes.BlockSize; b = b[aes.BlockSize:] {
+		subtle.XORBytes(mac, mac, b)
+		h.aes.Encrypt(mac, mac)
+	}
+	return protocol.Sum{binary.BigEndian.Uint64(mac), binary.BigEndian.Uint64(mac[8:])}
+}
+
+func appendEpoch(b []byte, e protocol.Epoch) []byte {
+	b = binary.AppendUvarint(b, e.Version)
+	b = binary.AppendUvarint(b, e.Number)
+	return appendText(b, e.Member)
+}
+
+func appendText(b []byte, text string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
+}
