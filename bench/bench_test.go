@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -22,12 +23,14 @@ func TestMain(m *testing.M) {
 		exit(runPart(os.Args[2], os.Args[3:]))
 	}
 	warmUp, window, reclaimWait = 10*time.Millisecond, 100*time.Millisecond, 0
+	quietTime = time.Second
 	os.Exit(m.Run())
 }
 
 // small are parts with little to do. Each stands for the part of the same name.
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
-	"handler", "memory 1000 DIR", "handoff 1000 256", "copy 1000 256", "copy 1000 256 checked", "join 1000", "large 1000 DIR",
+	"handler", "memory 1000 DIR", "change 1000 DIR replace 100", "change 1000 DIR resize 100", "restart 1000 DIR",
+	"snapshot 1000 DIR", "restore 1000 DIR", "store-floor 1000 DIR move", "large 1000 DIR",
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",
 	"sleepers 1000 DIR", "watch 4 DIR", "topic 4 DIR", "log 2000 DIR", "find 1000 DIR", "size 4"}
 
@@ -46,6 +49,7 @@ func TestParts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			maps.Copy(v, measured[name])
 			measured[name] = v
 		})
 	}
@@ -148,7 +152,18 @@ func TestChartShowsThePage(t *testing.T) {
 	if want := drawChart(string(text)); err != nil || string(got) != string(want) {
 		t.Errorf("%s does not show the numbers of %s (%v); run go run . --write", chartFile, page, err)
 	}
-	if bars := strings.Count(string(got), `<rect x=`); bars != len(chartRows) {
+}
+
+func TestChartHasABarForEachOfItsRows(t *testing.T) {
+	var all []result
+	for _, r := range rows {
+		all = append(all, result{Name: r.name, Beside: r.beside, Ratio: 2})
+	}
+	text, err := updateTable(tableHead, all, "today")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if bars := strings.Count(string(drawChart(text)), `<rect x=`); bars != len(chartRows) {
 		t.Errorf("got %d bars, want %d", bars, len(chartRows))
 	}
 }

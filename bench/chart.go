@@ -9,11 +9,12 @@ import (
 	"strings"
 )
 
-// chartFile is the chart that docs/comparison.md shows.
+// chartFile is the chart that README.md and docs/comparison.md show.
 var chartFile = filepath.Join("..", "docs", "benchmarks.svg")
 
-// chartRows are the rows that compare a rate with that of another program, and their labels.
+// chartRows are the rows that compare a rate with that of another program or of a floor, and their labels.
 var chartRows = [][2]string{
+	{"move/replace/rate", "Handoff to a new member, on disk"},
 	{"durable/1", "Durable writes, 1 in flight"},
 	{"durable/64", "Durable writes, 64 in flight"},
 	{"durable/256", "Durable writes, 256 in flight"},
@@ -32,8 +33,8 @@ const (
 	chartTop      = 64
 	lineHeight    = 26
 	peerX         = 245
-	axisX         = 520
-	doublingWidth = 80 // the scale is logarithmic, so twice as fast and half as fast look alike
+	axisX         = 560
+	doublingWidth = 60 // the scale is logarithmic, so twice as fast and half as fast look alike
 )
 
 // drawChart returns an SVG image with a bar for each of chartRows that the page has measurements of.
@@ -57,13 +58,13 @@ func drawChart(page string) []byte {
 		text(16, "", r[1])
 		text(peerX, ` fill="#59636e"`, cells[2][:strings.LastIndex(cells[2], " ")])
 		fmt.Fprintf(&bars, `<rect x="%d" y="%d" width="%d" height="18" fill="%s"/>`+"\n", axisX+min(width, 0), y, max(width, -width), color)
-		text(axisX+max(width, 0)+6, "", fmt.Sprintf("%.1f× (%s)", ratio, cells[1]))
+		text(axisX+max(width, 0)+6, "", fmt.Sprintf("%#.2g× (%s)", ratio, cells[1]))
 		y += lineHeight
 	}
 	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13">
 <rect width="100%%" height="100%%" rx="6" fill="#fff"/>
-<text x="16" y="26" font-size="15" font-weight="bold">Throughput of three members on 2 cores, relative to a peer in the same run</text>
-<text x="%d" y="52" fill="#59636e">peer</text>
+<text x="16" y="26" font-size="15" font-weight="bold">Throughput of three members on 2 cores, beside a peer or floor in the same run</text>
+<text x="%d" y="52" fill="#59636e">beside</text>
 <text x="%d" y="52" fill="#c4552d" text-anchor="end">← slower</text>
 <text x="%d" y="52" fill="#1a7f64">faster →</text>
 %s<path d="M%d 40V%d" stroke="#59636e"/>

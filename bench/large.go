@@ -89,11 +89,15 @@ func (l *large) monitorMemory() {
 	}
 }
 
-// put writes a value that cannot be compressed to the key with number i.
-func (l *large) put(i int) error {
+// randomValue returns a value that cannot be compressed.
+func randomValue() []byte {
 	value := make([]byte, largeValueSize)
 	crand.Read(value)
-	_, err := l.KV().Put(context.Background(), key(i), value)
+	return value
+}
+
+func (l *large) put(i int) error {
+	_, err := l.KV().Put(context.Background(), key(i), randomValue())
 	return err
 }
 
@@ -216,17 +220,11 @@ func (l *large) replace() error {
 		}
 		return l.get(i * stride % l.keys)
 	})
-	time.Sleep(3 * window)
-	before, failedBefore := calls.Take()
-	began := time.Now()
 	err := l.change(admin.ChangeRequest{Add: []string{"m4"}, Remove: []string{"m3"}})
-	took := time.Since(began)
 	calls.Stop()
-	during, failed := calls.Take()
-	l.values["replace/rate"] = float64(l.keys*largeValueSize) / 1e6 / took.Seconds()
-	l.values["replace/before"], l.values["replace/p99"] = ms(before.Quantile(0.99)), ms(during.Quantile(0.99))
+	_, failed := calls.Take()
 	l.kill(0) // m3
-	return cmp.Or(failedBefore, err, failed)
+	return cmp.Or(err, failed)
 }
 
 func (l *large) change(q admin.ChangeRequest) error {

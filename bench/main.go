@@ -4,6 +4,7 @@
 //	go run .                    the main rows, within 3 minutes
 //	go run . --full             all rows
 //	go run . write durable/64   only these rows, and those below them
+//	go run . move               changes of members, restarts and snapshots, within 10 minutes
 //	go run . --list             the names of the rows
 //
 // Everything is measured in separate processes, which end before the next measurement begins. In
@@ -23,6 +24,8 @@ import (
 	"strings"
 	"syscall"
 	"text/tabwriter"
+
+	"chainmail/internal/process"
 )
 
 func main() {
@@ -43,6 +46,7 @@ func exit(err error) {
 // options are the flags of the command, and the rows that its arguments name.
 type options struct {
 	rounds  int
+	keys    int
 	busy    bool
 	write   bool
 	list    bool
@@ -57,6 +61,7 @@ type options struct {
 func parseOptions(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	flags.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
+	flags.IntVar(&o.keys, "keys", moveKeys, "number of keys in the rows below move")
 	full := flags.Bool("full", false, "measure all rows, not only the main ones")
 	flags.BoolVar(&o.busy, "busy", false,
 		"run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
@@ -81,6 +86,10 @@ func parseOptions(args []string) (o options, err error) {
 		return o, fmt.Errorf("unknown format %q; use table or json", o.format)
 	case o.write && o.busy:
 		return o, errors.New("--write needs a quiet machine, so it cannot be used with --busy")
+	case o.write && o.keys != moveKeys:
+		return o, errors.New("the rows on the page name their size, so --write cannot be used with --keys")
+	case o.keys < 1000:
+		return o, fmt.Errorf("%d keys; at least 1000 are needed", o.keys)
 	case o.rounds < 1:
 		return o, fmt.Errorf("%d rounds; at least 1 is needed", o.rounds)
 	}
@@ -107,6 +116,11 @@ func run() error {
 			return err
 		}
 	}
+	for _, variable := range os.Environ() { // everything is measured with its defaults
+		if name, _, _ := strings.Cut(variable, "="); process.IsClusterVariable(name) || name == "GOGC" {
+			os.Unsetenv(name)
+		}
+	}
 	o.dir, err = os.MkdirTemp(o.dir, "chainmail-bench-")
 	if err != nil {
 		return err
@@ -123,8 +137,11 @@ func run() error {
 
 // measureAll measures the rows and prints them. Rows that share a measurement of ours are measured
 // together.
-func measureAll(ctx context.Context, chosen []row, o options) error {
+func measureAll(ctx context.Context, chosen []row, o options) (err error) {
 	var all []result
+	if o.write { // also after a failure, because the earlier rows may have taken long
+		defer func() { err = errors.Join(err, writePage(all)) }()
+	}
 	out := printer(o.format)
 	for len(chosen) > 0 {
 		n := 1
@@ -141,8 +158,8 @@ func measureAll(ctx context.Context, chosen []row, o options) error {
 		all = append(all, got...)
 		chosen = chosen[n:]
 	}
-	if o.write {
-		return writePage(all)
+	if slices.ContainsFunc(all, func(r result) bool { return r.Name == "move/busy/time" }) {
+		progress("for move/busy/time beside %s, and for 3 million keys: go run . move-long", baselineName)
 	}
 	return nil
 }
@@ -160,7 +177,7 @@ func printer(format string) func([]result) error {
 			return nil
 		}
 	}
-	const line = "%-19s  %8s %-8s  %8s %-26s  %5s  %6s\n"
+	const line = "%-24s  %8s %-8s  %8s %-26s  %5s  %6s\n"
 	fmt.Printf(line, "NAME", "OURS", "", "THEIRS", "", "RATIO", "TARGET")
 	return func(rs []result) error {
 		for _, r := range rs {

@@ -78,7 +78,7 @@ func measureParts(ctx context.Context, parts []string, o options) (map[string]va
 		if err := announceProfiles(o.profile, part); err != nil {
 			return nil, err
 		}
-		v, err := measurePart(ctx, part, o.dir)
+		v, err := measurePart(ctx, strings.Replace(part, "KEYS", strconv.Itoa(o.keys), 1), o.dir)
 		if err != nil {
 			return nil, fmt.Errorf("measure %q: %w", part, err)
 		}

@@ -61,10 +61,7 @@ func partMember(id, dir, join string) error {
 		if in.Decode(&question) != nil {
 			return nil // the parent has closed the input, or is gone
 		}
-		var answer any = true
 		switch question {
-		case askHeap:
-			answer, err = heap(id)
 		case awaitReady:
 			err = n.WaitReady(context.Background())
 		case beginProfile:
@@ -72,7 +69,7 @@ func partMember(id, dir, join string) error {
 		case stopProfile:
 			err = stop()
 		}
-		if err := cmp.Or(err, out.Encode(answer)); err != nil {
+		if err := cmp.Or(err, out.Encode(true)); err != nil {
 			return err
 		}
 	}
@@ -80,7 +77,6 @@ func partMember(id, dir, join string) error {
 
 // Commands that the parent sends to a member in a child process.
 const (
-	askHeap      = "heap"
 	awaitReady   = "ready"
 	beginProfile = "profile"
 	stopProfile  = "profiled"
@@ -131,20 +127,12 @@ func (c *cluster) bootstrap(dir string) error {
 			return err
 		}
 	}
-	return bootstrapNodes(voters, c.Node)
-}
-
-// bootstrapNodes bootstraps the members of this process with the given voters, and waits until they serve.
-func bootstrapNodes(voters map[string]string, nodes ...*chainmail.Node) (err error) {
 	ctx, done := context.WithTimeout(context.Background(), waitTimeout)
 	defer done()
-	for _, n := range nodes {
-		err = cmp.Or(err, coordinator.Of(n).Bootstrap(ctx, voters, true))
+	if err := coordinator.Of(c.Node).Bootstrap(ctx, voters, true); err != nil {
+		return err
 	}
-	for i := 0; i < len(nodes) && err == nil; i++ {
-		err = nodes[i].WaitReady(ctx)
-	}
-	return err
+	return c.WaitReady(ctx)
 }
 
 // stop ends all members. Nothing is handed over, because nobody needs the keys any more.
@@ -153,18 +141,6 @@ func (c *cluster) stop() error {
 	for _, m := range c.others {
 		err = errors.Join(err, m.stop())
 	}
-	return err
-}
-
-// settle lets all members run the garbage collector. A measurement would otherwise pay for the writes
-// before it.
-func (c *cluster) settle() error {
-	for _, m := range c.others {
-		if err := m.ask(askHeap, new(float64)); err != nil {
-			return err
-		}
-	}
-	_, err := heap(c.ID())
 	return err
 }
 

@@ -23,10 +23,16 @@ var parts = map[string]func(a arguments) (values, error){
 	"ping":    func(arguments) (values, error) { return partPing() },
 	"handler": func(arguments) (values, error) { return partHandler() },
 	"memory":  func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
-	"handoff": func(a arguments) (values, error) { return partHandoff(a.number(0), a.number(1)) },
-	"copy":    func(a arguments) (values, error) { return partCopy(a.number(0), a.number(1), a.text(2) == "checked") },
-	"join":    func(a arguments) (values, error) { return partJoin(a.number(0), a.text(1) == "collect") },
-	"large":   func(a arguments) (values, error) { return partLarge(a.number(0), a.text(1)) },
+	"change": func(a arguments) (values, error) {
+		return partChange(a.number(0), a.text(1), a.text(2), a.number(3), a.text(4))
+	},
+	"restart":  func(a arguments) (values, error) { return partRestart(a.number(0), a.text(1)) },
+	"snapshot": func(a arguments) (values, error) { return partSnapshot(a.number(0), a.text(1)) },
+	"restore": func(a arguments) (values, error) {
+		return partRestore(a.number(0)/restoreDivisor, a.text(1), a.text(2))
+	},
+	"store-floor": func(a arguments) (values, error) { return partStoreFloor(a.number(0), a.text(1), a.text(2)) },
+	"large":       func(a arguments) (values, error) { return partLarge(a.number(0), a.text(1)) },
 	"size": func(a arguments) (values, error) {
 		return inVirtualTime(func(t *testing.T) values { return measureSize(t, a.number(0)) })
 	},
@@ -50,6 +56,8 @@ var parts = map[string]func(a arguments) (values, error){
 // helpers are processes that parts start.
 var helpers = map[string]func(a arguments) error{
 	"member":        func(a arguments) error { return partMember(a.text(0), a.text(1), a.text(2)) },
+	"agent":         func(a arguments) error { return partAgent(a.text(0)) },
+	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
 	"floor-member":  func(arguments) error { return partFloorMember() },
 	"floor-replica": func(arguments) error { return partFloorReplica() },

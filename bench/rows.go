@@ -15,14 +15,13 @@ type row struct {
 }
 
 // source is a value of a measurement. The measurement is a part of this program with its arguments.
-// DIR stands for an empty directory on the disk.
+// DIR stands for an empty directory on the disk, and KEYS for the flag --keys.
 type source struct{ part, value string }
 
 const (
 	hashicorp  = "hashicorp/raft"
 	floorName  = "floor"
 	wantedName = "wanted"
-	copyName   = "plain copy"
 )
 
 // rows are all rows, in the order in which they are measured and printed. Rows with the same part
@@ -83,7 +82,7 @@ var rows = slices.Concat([]row{
 	{name: "topic/lag", what: "time from the last of these batches until the subscriber has handled it", unit: "ms", less: true,
 		ours: source{"topic 256 DIR", "lag"}, beside: wantedName, wanted: 500},
 	{name: "ask/own", what: "a query of an actor that the caller's member owns: median latency", unit: "µs", less: true,
-		ours: source{"ask m1", "p50"}, beside: wantedName, wanted: 1, target: 1},
+		ours: source{"ask m1", "p50"}, beside: "a handler that writes", theirs: source{"handler", "p50"}},
 	{name: "ask/other", what: "a query of an actor that another member owns: median latency", unit: "µs", less: true,
 		ours: source{"ask m2", "p50"}, beside: "64 bytes over TCP and back", theirs: source{"ping", "p50"}, target: 0.4},
 	{name: "handler/time", what: "a handler that writes, on a single member: median latency", unit: "µs", less: true,
@@ -92,27 +91,7 @@ var rows = slices.Concat([]row{
 		ours: source{"handler", "allocations"}, beside: wantedName, wanted: 12, target: 1},
 	{name: "memory/active", what: "memory of an active key, on top of its value of 64 bytes", unit: "bytes", less: true,
 		ours: source{"memory 50000 DIR", "active"}, beside: wantedName, wanted: 900, target: 1},
-	{name: "handoff/small", what: "a member joins a cluster with 200,000 keys of 256 bytes: bytes that it gains per second", unit: "MB/s",
-		ours: source{"handoff 200000 256", "rate"}, beside: copyName, theirs: source{"copy 150000 256", "rate"}, target: 0.5},
-	{name: "handoff/small/wire", what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
-		ours: source{"handoff 200000 256", "wire"}, beside: wantedName, wanted: 1.3, target: 1},
-	{name: "handoff/large", main: true, what: "the same with 2,000 keys of 64 KiB", unit: "MB/s",
-		ours: source{"handoff 2000 65536", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}, target: 0.8},
-	{name: "handoff/large/wire", main: true, what: "bytes on the wire for each byte gained", unit: "bytes", less: true,
-		ours: source{"handoff 2000 65536", "wire"}, beside: wantedName, wanted: 1.05, target: 1},
-	{name: "handoff/checksums", unit: "MB/s",
-		what: "not Chainmail: the plain copy of the large keys, with the checksums of pages and frames on both sides",
-		ours: source{"copy 1500 65536 checked", "rate"}, beside: copyName, theirs: source{"copy 1500 65536", "rate"}},
-	{name: "handoff/steps", what: "the same change with only 100 small keys: the time of its steps in the log", unit: "ms", less: true,
-		ours: source{"handoff 100 256", "took"}, beside: "plain copy of the large keys", theirs: source{"copy 1500 65536", "took"}},
-	{name: "join/p99", unit: "ms", less: true,
-		what: "p99 of 2,000 reads and writes a second, while a member joins a cluster with 200,000 keys of 256 bytes",
-		ours: source{"join 200000", "p99"}, beside: "before the change", theirs: source{"join 200000", "before"}, target: 0.33},
-	{name: "join/pause", what: "the longest of these reads and writes", unit: "ms", less: true,
-		ours: source{"join 200000", "longest"}, beside: wantedName, wanted: 50, target: 1},
-	{name: "join/collection", unit: "ms", less: true,
-		what: "p99 of the same calls without a change, in 3 s in which one member collects its garbage",
-		ours: source{"join 200000 collect", "p99"}, beside: "before the collection", theirs: source{"join 200000 collect", "before"}},
+}, moveRows(), []row{
 	largeRow(row{name: "memory", what: "5 million keys of 512 bytes on members with 256 MiB: peak resident anonymous memory of a member",
 		unit: "MiB", less: true, beside: "limit", wanted: memoryLimit >> 20, target: 0.8}, "rss"),
 	largeRow(row{name: "ready", what: "time from the start of a killed member until it is ready", unit: "s", less: true,
@@ -127,10 +106,6 @@ var rows = slices.Concat([]row{
 		beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 2.5}, "hot/256"),
 	largeRow(row{name: "uniform", what: "durable writes to uniformly random keys, 256 in flight", unit: "writes/s",
 		beside: "hot keys", theirs: source{largePart, "hot/256"}, target: 0.1}, "uniform"),
-	largeRow(row{name: "replace", what: "a member is replaced under load: bytes that the new one gains per second", unit: "MB/s",
-		beside: copyName, theirs: source{"copy 500000 512", "rate"}, target: 0.1}, "replace/rate"),
-	largeRow(row{name: "replace/p99", what: "p99 of reads and writes of random keys meanwhile, at a quarter of the uniform rate",
-		unit: "ms", less: true, beside: "before the change", theirs: source{largePart, "replace/before"}, target: 0.2}, "replace/p99"),
 	largeRow(row{name: "disk/moved", what: "size of a store after a quarter of its ranges has left", unit: "MB", less: true,
 		beside: "keys and values", theirs: source{largePart, "disk/moved/live"}, target: 0.67}, "disk/moved"),
 	largeRow(row{name: "disk/deleted", what: "the same after half of the keys were deleted", unit: "MB", less: true,

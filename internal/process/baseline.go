@@ -12,10 +12,15 @@ const baselineCommit = "c0ab3ed01738"
 // CheckOutBaseline extracts the source of the baseline commit into dir, for upgrade tests: the given
 // paths, or the whole tree if there are none.
 func CheckOutBaseline(dir string, paths ...string) error {
+	return CheckOut(baselineCommit, dir, paths...)
+}
+
+// CheckOut is like CheckOutBaseline for any commit.
+func CheckOut(commit, dir string, paths ...string) error {
 	script := `git -C "$(git rev-parse --show-toplevel)" archive "$@" | tar -x -C "$0"`
-	out, err := exec.Command("bash", append([]string{"-o", "pipefail", "-c", script, dir, baselineCommit}, paths...)...).CombinedOutput()
+	out, err := exec.Command("bash", append([]string{"-o", "pipefail", "-c", script, dir, commit}, paths...)...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("check out commit %s, which a shallow clone gets with git fetch --unshallow: %s: %w", baselineCommit, out, err)
+		return fmt.Errorf("check out commit %s, which a shallow clone gets with git fetch --unshallow: %s: %w", commit, out, err)
 	}
 	return nil
 }

@@ -392,7 +392,7 @@ func (b *Backend) Err() error { return context.Cause(b.ctx) }
 // block cache.
 func (b *Backend) Usage() store.Usage {
 	if b.enter() != nil {
-		return store.Usage{}
+		return store.Usage{WrittenBytes: b.files.writtenBytes.Load()} // a counter must not decrease
 	}
 	defer b.users.Done()
 	m := b.db.Metrics()

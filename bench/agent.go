@@ -1,0 +1,149 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"chainmail"
+	"chainmail/internal/process"
+	"chainmail/server"
+)
+
+// baselineCommit is the last measured commit that compared copies by scans, and wrote them in batches.
+const baselineCommit = "3ac86e9d"
+
+// buildBaseline builds the program cluster of baselineCommit, and returns its path. The directory
+// is always the same, so that later runs use Go's build cache.
+func buildBaseline() (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, "chainmail-bench", baselineCommit)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	progress("building commit %s", baselineCommit)
+	if err := process.CheckOut(baselineCommit, dir); err != nil {
+		return "", err
+	}
+	if out, err := exec.Command("go", "build", "-C", dir, "-o", "cluster", "./cmd/cluster").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build commit %s: %s: %w", baselineCommit, out, err)
+	}
+	return filepath.Join(dir, "cluster"), nil
+}
+
+// runCommandLine does what the program cluster does with the given arguments.
+func runCommandLine(p server.Program, args ...string) error {
+	os.Args = append([]string{"cluster"}, args...)
+	if code := server.Run(p); code != 0 {
+		return fmt.Errorf("cluster %s has exit code %d", args[0], code)
+	}
+	return nil
+}
+
+// partCommand runs a command of the program cluster. It writes a CPU profile unless profile is "".
+func partCommand(profile string, args []string) error {
+	go exitWithParent()
+	if profile == "" {
+		return runCommandLine(server.Program{}, args...)
+	}
+	stop, err := startProfile(profile)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(runCommandLine(server.Program{}, args...), stop())
+}
+
+// agentRequest is a message to partAgent, which answers each with its usage.
+type agentRequest struct {
+	LoadKeys     int    // write those of the first so many keys that the member owns
+	StartProfile string // the name of the profile
+	StopProfile  bool
+}
+
+// usage is what a member has used since its start, and what it stores now.
+type usage struct {
+	Processor                            time.Duration
+	RecordsRead, WrittenBytes, WireBytes float64
+	Copies, LiveBytes                    float64
+}
+
+// partAgent runs "cluster agent", and answers the parent's requests. The process outlives a member
+// that leaves, so that all work of that member can be counted.
+func partAgent(config string) error {
+	started := make(chan *chainmail.Node, 1)
+	setup := func(_ context.Context, n *chainmail.Node, _ *http.ServeMux) error {
+		started <- n
+		return nil
+	}
+	go func() {
+		if err := runCommandLine(server.Program{Setup: setup}, "agent", "--config", config); err != nil {
+			exit(err)
+		}
+	}()
+	n := <-started
+	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	var stopProfile func() error
+	for {
+		var q agentRequest
+		if in.Decode(&q) != nil {
+			return nil // the parent has closed the input, or is gone
+		}
+		var err error
+		switch {
+		case q.LoadKeys > 0:
+			err = loadOwnedKeys(n, q.LoadKeys)
+		case q.StartProfile != "":
+			stopProfile, err = startProfile(q.StartProfile)
+		case q.StopProfile:
+			err = stopProfile()
+		}
+		if err != nil {
+			return err
+		}
+		if err := out.Encode(usageOf(n)); err != nil {
+			return err
+		}
+	}
+}
+
+func loadOwnedKeys(n *chainmail.Node, keys int) error {
+	return inParallel(bulkLoaders/len(founders), keys, func(i int) error {
+		at, err := n.Admin().Locate("kv", key(i))
+		if err != nil || at.Owner != n.ID() {
+			return err
+		}
+		if i > 0 && i%50_000 == 0 {
+			progress("%d keys", i)
+		}
+		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
+		defer done()
+		_, err = n.KV().Put(ctx, key(i), randomValue())
+		return err
+	})
+}
+
+func usageOf(n *chainmail.Node) usage {
+	sums := values{}
+	for _, m := range n.Admin().Metrics() {
+		if m.Labels["direction"] != "in" { // the sender counts these bytes
+			sums[m.Name] += m.Value
+		}
+	}
+	return usage{
+		Processor:    ownProcessorTime(),
+		RecordsRead:  sums["chainmail_store_read_records_total"],
+		WrittenBytes: sums["chainmail_store_written_bytes_total"],
+		WireBytes:    sums["chainmail_transport_bytes_total"],
+		Copies:       sums["chainmail_copies"],
+		LiveBytes:    sums["chainmail_store_live_bytes"],
+	}
+}

@@ -1,0 +1,318 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"chainmail/internal/process"
+)
+
+const (
+	agentMemoryBytes = 128 << 20
+	pollInterval     = 250 * time.Millisecond
+)
+
+// quietTime is how long the stores must be idle before their work counts as done. It is longer
+// than the pause between two sweeps. Tests make it shorter.
+var quietTime = 6 * time.Second
+
+// founders are the first members of agents. m1 and m2 never leave.
+var founders = []string{"m1", "m2", "m3"}
+
+// agents is a durable cluster in which each member is a process that runs "cluster agent". It is
+// driven through the command line and the HTTP API, so it can also be a build of baselineCommit.
+type agents struct {
+	dir      string
+	baseline string // path of that build, which has no counters; "" for this one
+	configs  map[string]*process.Member
+	running  map[string]*child
+	calls    atomic.Int64 // made so far; it selects the next key
+
+	phase       string        // name of the running measurement, or ""
+	commandTime time.Duration // processor time of its commands
+}
+
+// progress tells the user what a slow measurement is doing.
+func progress(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, "  %s %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+}
+
+// startAgents starts the founders with the data in dir, if any. build is baselineCommit or "".
+func startAgents(dir, build string) (a *agents, err error) {
+	a = &agents{dir: dir, configs: map[string]*process.Member{}, running: map[string]*child{}}
+	if build == baselineCommit {
+		a.baseline, err = buildBaseline()
+		if err != nil {
+			return nil, err
+		}
+	}
+	return a, a.add(founders...)
+}
+
+// startLoadedAgents starts the founders with a copy of the data that loadOnce has written.
+func startLoadedAgents(keys int, dir, build string) (*agents, error) {
+	loaded, err := loadOnce(keys, dir, build)
+	if err != nil {
+		return nil, err
+	}
+	progress("starting members with a copy of %d keys", keys)
+	if err := copyDir(dir, loaded); err != nil {
+		return nil, err
+	}
+	return startAgents(dir, build)
+}
+
+func copyDir(to, from string) error {
+	defer syscall.Sync() // the measurement must not wait for these writes
+	if out, err := exec.Command("cp", "-Rp", from+"/.", to).CombinedOutput(); err != nil {
+		return fmt.Errorf("copy %s: %s: %w", from, out, err)
+	}
+	return nil
+}
+
+// loadOnce returns the directory of a stopped cluster with the given number of keys. It is beside
+// dir, so that all parts of a run share it.
+func loadOnce(keys int, dir, build string) (string, error) {
+	loaded := filepath.Join(filepath.Dir(dir), fmt.Sprintf("loaded-%d-%s", keys, build))
+	if _, err := os.Stat(loaded); err == nil {
+		return loaded, nil
+	}
+	a, err := startAgents(loaded, build)
+	if err != nil {
+		return "", err
+	}
+	defer a.stop()
+	progress("loading %d keys", keys)
+	if a.baseline != "" {
+		_, err = a.importKeys(keys)
+	} else {
+		err = inParallel(len(founders), len(founders), func(i int) error {
+			return a.running[founders[i]].ask(agentRequest{LoadKeys: keys}, new(usage))
+		})
+	}
+	if err != nil {
+		return "", err
+	}
+	if _, err := a.awaitQuiet(); err != nil {
+		return "", err
+	}
+	return loaded, a.checkCopies(keys)
+}
+
+// add configures and starts new members.
+func (a *agents) add(ids ...string) (err error) {
+	s := process.Settings{Store: "pebble", Multiplier: 1,
+		Extra: fmt.Sprintf("log_level = \"error\"\nlimits {\n  memory = \"%d\"\n}\n", agentMemoryBytes)}
+	if len(a.configs) == 0 {
+		s.Expect = len(founders)
+	}
+	for _, id := range ids {
+		a.configs[id], err = process.New("", a.dir, id, s)
+		if err != nil {
+			return err
+		}
+	}
+	for _, id := range founders {
+		s.Join = append(s.Join, a.configs[id].Cluster)
+	}
+	for _, id := range ids {
+		if err := a.configs[id].Configure(s); err != nil {
+			return err
+		}
+	}
+	return a.start(ids...)
+}
+
+// start starts the processes of members, and waits until they are ready.
+func (a *agents) start(ids ...string) (err error) {
+	for _, id := range ids {
+		if config := a.configs[id].Config(); a.baseline != "" {
+			a.running[id], err = startProgram(a.baseline, "agent", "--config", config, "--stop-on-stdin-eof")
+		} else {
+			a.running[id], err = startChild("agent", config)
+		}
+		if err != nil {
+			delete(a.running, id)
+			return err
+		}
+		if err := a.startProfile(id); err != nil {
+			return err
+		}
+	}
+	for _, id := range ids {
+		if _, err := a.runAt(id, "status", "--wait-ready"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *agents) kill(id string) {
+	a.running[id].cmd.Process.Kill()
+	a.running[id].cmd.Wait()
+	delete(a.running, id)
+}
+
+func (a *agents) stop() {
+	for id := range a.running {
+		a.kill(id)
+	}
+}
+
+// run runs a command of the program cluster.
+func (a *agents) run(args ...string) error {
+	_, err := a.runAt("m1", args...)
+	return err
+}
+
+// runAt runs a command with the HTTP API of the given member, and returns its output.
+func (a *agents) runAt(id string, args ...string) ([]byte, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	args = append(args, "--http-addr", a.configs[id].HTTP, "--timeout", waitTimeout.String())
+	cmd := exec.Command(self, append([]string{"part", "command", a.phase}, args...)...)
+	if a.baseline != "" {
+		cmd = exec.Command(a.baseline, args...)
+	}
+	var messages bytes.Buffer
+	cmd.Stderr = &messages
+	if _, err := cmd.StdinPipe(); err != nil { // see exitWithParent
+		return nil, err
+	}
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("cluster %s: %s%s: %w", strings.Join(args, " "), out, &messages, err)
+	}
+	a.commandTime += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return out, nil
+}
+
+// memberStatus has fields of admin.MemberStatus that baselineCommit encodes in the same way.
+type memberStatus struct {
+	ID, State           string
+	Reachable, Sweeping bool
+	Copies, Orphans     int
+}
+
+// members returns the members that have not left.
+func (a *agents) members() (all []memberStatus, _ error) {
+	body, err := readResponse(httpCaller.Get("http://" + a.configs["m1"].HTTP + "/v1/members"))
+	if err := cmp.Or(err, json.Unmarshal(body, &all)); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(all, func(m memberStatus) bool { return m.State == "left" }), nil
+}
+
+// checkCopies returns an error if the members have less than three copies for each key.
+func (a *agents) checkCopies(keys int) error {
+	members, err := a.members()
+	copies := 0
+	for _, m := range members {
+		copies += m.Copies
+	}
+	if err == nil && copies < 3*keys {
+		return fmt.Errorf("the members have %d copies, want %d", copies, 3*keys)
+	}
+	return err
+}
+
+// usages holds the usage of each process. A member that restarts has a new one.
+type usages map[*child]usage
+
+// ask sends a request to all members.
+func (a *agents) ask(q agentRequest) (usages, error) {
+	all := usages{}
+	for id, c := range a.running {
+		var u usage
+		if a.baseline != "" { // the size is enough to see whether the store is idle
+			u.WrittenBytes = float64(diskBytes(a.configs[id].Data()))
+		} else if err := c.ask(q, &u); err != nil {
+			return nil, fmt.Errorf("ask member %s: %w", id, err)
+		}
+		all[c] = u
+	}
+	return all, nil
+}
+
+// awaitQuiet waits until no member has had work, or has used its store, for quietTime. It returns
+// the usage at the beginning of that time.
+func (a *agents) awaitQuiet() (last usages, _ error) {
+	hasWork := func(m memberStatus) bool { return !m.Reachable || m.Sweeping || m.Orphans > 0 }
+	isIdle := func(x, y usage) bool { return x.RecordsRead == y.RecordsRead && x.WrittenBytes == y.WrittenBytes }
+	for since := time.Now(); time.Since(since) < quietTime; time.Sleep(pollInterval) {
+		members, err := a.members()
+		if err != nil {
+			return nil, err
+		}
+		now, err := a.ask(agentRequest{})
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(members, hasWork) || !maps.EqualFunc(last, now, isIdle) {
+			last = now
+			since = time.Now()
+		}
+	}
+	return last, nil
+}
+
+func (a *agents) startProfile(id string) error {
+	if a.phase == "" || a.baseline != "" {
+		return nil
+	}
+	return a.running[id].ask(agentRequest{StartProfile: a.phase + "-" + id}, new(usage))
+}
+
+// measure returns what all members and commands use from the start of work until the cluster is
+// quiet again. Copies and LiveBytes are sums over the members that have gained some.
+func (a *agents) measure(phase string, work func() error) (sum usage, _ error) {
+	progress("%s", phase)
+	a.phase = phase
+	defer func() { a.phase = "" }()
+	a.commandTime = 0
+	for id := range a.running {
+		if err := a.startProfile(id); err != nil {
+			return sum, err
+		}
+	}
+	before, err := a.ask(agentRequest{})
+	if err != nil {
+		return sum, err
+	}
+	began := time.Now()
+	if err := work(); err != nil {
+		return sum, fmt.Errorf("%s: %w", phase, err)
+	}
+	progress("%s took %.1f s; waiting until the members are quiet", phase, time.Since(began).Seconds())
+	after, err := a.awaitQuiet()
+	sum.Processor = a.commandTime
+	for _, id := range slices.Sorted(maps.Keys(a.running)) {
+		from, to := before[a.running[id]], after[a.running[id]]
+		sum.Processor += to.Processor - from.Processor
+		sum.RecordsRead += to.RecordsRead - from.RecordsRead
+		sum.WrittenBytes += to.WrittenBytes - from.WrittenBytes
+		sum.WireBytes += to.WireBytes - from.WireBytes
+		sum.Copies += max(to.Copies-from.Copies, 0)
+		sum.LiveBytes += max(to.LiveBytes-from.LiveBytes, 0)
+		if a.baseline == "" {
+			progress("  %s: %.2f s of processor time, %.0f records read, %.1f MB written", id,
+				(to.Processor - from.Processor).Seconds(),
+				to.RecordsRead-from.RecordsRead, (to.WrittenBytes-from.WrittenBytes)/1e6)
+		}
+	}
+	_, stopErr := a.ask(agentRequest{StopProfile: true})
+	return sum, cmp.Or(err, stopErr)
+}
