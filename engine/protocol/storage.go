@@ -59,6 +59,9 @@ type Put struct {
 	Shard int
 	Seq   uint64 // counts the Puts of a shard in this process, from 1; 0 for a mark (see MarkOf)
 	Meta  CopyMeta
+	// IsBulk marks a run of Puts whose keys are neighbours in token order, and for which no call
+	// waits. It only tells the store how to write them at the least cost.
+	IsBulk bool
 
 	// If Full is set, Pages are all pages of the copy. Otherwise they are the changed ones. Full is
 	// always set unless the copy is Large both before and after.

@@ -19,7 +19,7 @@ type Backend interface {
 	// ScanBackward is like Scan, but visits the same keys in descending order.
 	ScanBackward(from, to []byte, visit func(key, value []byte) bool) error
 	// Write applies a batch atomically and durably. If ctx ends first, the outcome is unknown. Write
-	// must not retain the batch.
+	// must not retain the batch, but may go on reading its Ops after it has returned an error.
 	Write(ctx context.Context, b *Batch) error
 
 	Usage() Usage
@@ -73,8 +73,11 @@ type Batch struct {
 	// LiveBytes estimates the size of all records after the batch. It tells a backend when deletions
 	// have left much garbage.
 	LiveBytes int64
+	// IsBulk reports that the batch has long runs of neighbouring keys, and that its cost matters more
+	// than its latency.
+	IsBulk bool
 
-	buf []byte // holds the keys and values of Ops
+	buf []byte // holds the latest keys and values of Ops
 }
 
 // Op sets or deletes one key.
@@ -83,16 +86,20 @@ type Op struct {
 	Value []byte // nil deletes the key
 }
 
-// maxReusedBytes is the size of the largest buffer that a Batch keeps for the next write.
-const maxReusedBytes = 1 << 20
+// Limits on the memory that a Batch keeps for the next write.
+const (
+	maxReusedBytes = 1 << 20
+	maxReusedOps   = 1 << 14
+)
 
 func (b *Batch) reset() {
-	if cap(b.buf) > maxReusedBytes {
+	if cap(b.buf) > maxReusedBytes || cap(b.Ops) > maxReusedOps {
 		*b = Batch{}
 	}
 	clear(b.Ops)
 	b.Ops = b.Ops[:0]
 	b.buf = b.buf[:0]
+	b.IsBulk = false
 }
 
 func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }
@@ -102,5 +109,9 @@ func (b *Batch) set(key, value []byte) { b.Ops = append(b.Ops, Op{key, value}) }
 func (b *Batch) keep(grown []byte) []byte {
 	added := grown[len(b.buf):len(grown):len(grown)]
 	b.buf = grown
+	if isNearlyFull := len(grown) > maxReusedBytes*15/16; isNearlyFull {
+		// Ops keep each outgrown buffer alive, so further growth would take five times the memory.
+		b.buf = make([]byte, 0, maxReusedBytes)
+	}
 	return added
 }

@@ -22,6 +22,21 @@ var (
 	totalsKey    = []byte("\x00totals")
 )
 
+// Span identifies a range of keys that holds one kind of record of one shard. A bulk copy fills the
+// spans of copies and pages in ascending order. Spans are ordered like their keys.
+type Span uint16
+
+// SpanOf returns the span of a key.
+func SpanOf(key []byte) Span {
+	if key[0] < pageRecord {
+		return pageRecord<<8 - 1 // the few records that belong to no shard
+	}
+	return Span(binary.BigEndian.Uint16(key))
+}
+
+// End returns the lowest key above the span.
+func (s Span) End() []byte { return binary.BigEndian.AppendUint16(nil, uint16(s)+1) }
+
 // Flags in the stored record of a copy: its promise equals the epoch of its stamp, or its pages
 // are stored as separate records.
 const (

@@ -102,6 +102,7 @@ func (s *Store) Apply(ctx context.Context, puts []protocol.Put, placement *proto
 	for i := range puts {
 		s.encode(&puts[i])
 		totals.add(&puts[i])
+		s.batch.IsBulk = s.batch.IsBulk || puts[i].IsBulk
 	}
 	if placement != nil {
 		value, err := json.Marshal(placement)
@@ -127,8 +128,10 @@ func (s *Store) write(ctx context.Context, totals *Totals) error {
 	s.batch.set(totalsKey, totals.append(nil))
 	s.batch.LiveBytes = totals.Bytes
 	if err := s.backend.Write(ctx, &s.batch); err != nil {
+		s.batch = Batch{} // the backend may still be reading its memory
 		return err
 	}
+	s.batch.reset() // frees the memory of a large batch
 	s.totals.Store(totals)
 	return nil
 }

@@ -2,8 +2,10 @@ package pebble
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -85,6 +87,19 @@ func (f *failStopFS) OpenDir(name string) (vfs.File, error) {
 
 func (f *failStopFS) Rename(old, name string) error {
 	return f.change(name, func() error { return f.FS.Rename(old, name) })
+}
+
+// Link gives an ingested table its final name, unless the store has failed. Its own failure does not
+// fail the store, because Pebble then copies the table.
+func (f *failStopFS) Link(old, name string) error {
+	if err := f.Err(); err != nil {
+		return err
+	}
+	err := f.FS.Link(old, name)
+	if errors.Is(err, syscall.EPERM) {
+		return errors.ErrUnsupported // the file system has no hard links; after EPERM Pebble would not copy
+	}
+	return err
 }
 
 // Remove deletes a file, unless the store has failed. It returns its errors to Pebble, which

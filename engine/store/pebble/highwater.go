@@ -152,13 +152,12 @@ func (h *highWater) catchUp(db *pebble.DB) error {
 	return err
 }
 
-// addTo gives batch the next write number, and returns that number. The batch stores it in the
-// database's count of writes, so that a lost write can be detected.
-func (h *highWater) addTo(batch *pebble.Batch) uint64 {
+// next returns what the next write must merge into the database's count of writes, so that its loss
+// can be detected.
+func (h *highWater) next() writeCount {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	batch.Merge(writeCountKey, writeCount{1, h.latest + 1}.encode(), nil)
-	return h.latest + 1
+	return writeCount{count: 1, latest: h.latest + 1}
 }
 
 // raise advances the high-water mark to the number of a write that has become durable. It syncs

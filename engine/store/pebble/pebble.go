@@ -49,8 +49,9 @@ type Backend struct {
 	link  disk.Link // of the high-water file, which stands for the directory
 	db    *pebble.DB
 
-	reserve   uint64 // see store.Space.ReserveBytes
-	reclaimer reclaimer
+	reserve    uint64 // see store.Space.ReserveBytes
+	reclaimer  reclaimer
+	needsFlush bool // the memtable may have records; used only by the one write in progress
 
 	ctx  context.Context // ends with Close or with the first failure, which is its cause
 	fail context.CancelCauseFunc
@@ -123,6 +124,9 @@ func (b *Backend) open() (err error) {
 		}
 	}
 	b.mark.allowChanges()
+	if err := b.removeIncoming(); err != nil {
+		return err
+	}
 	if err := b.run(context.Background(), func() (err error) { b.db, err = pebble.Open(b.cfg.Dir, b.options()); return err }); err != nil {
 		return err
 	}
@@ -162,6 +166,7 @@ func (b *Backend) options() *pebble.Options {
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { b.corrupt(info.Details) },
 		},
 	}
+	o.Experimental.SpanPolicyFunc = splitAtSpans
 	for level := range o.TargetFileSizes {
 		o.TargetFileSizes[level] = min(2<<20<<level, table) // Pebble's default, up to the limit
 	}
@@ -318,28 +323,18 @@ func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) err
 // Write applies a batch atomically, and waits until it is synced to disk. After a failed write,
 // all later reads and writes fail too.
 func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
-	if err := b.enter(); err != nil {
-		return err
+	write := b.commit
+	if changes.IsBulk {
+		write = b.ingest
 	}
-	defer b.users.Done()
-	batch := b.db.NewBatch()
-	for _, op := range changes.Ops { // these fail only for an indexed batch
-		if op.Value == nil {
-			batch.Delete(op.Key, nil)
-		} else {
-			batch.Set(op.Key, op.Value, nil)
-		}
-	}
-	number := b.mark.addTo(batch)
+	ops := changes.Ops
 	err := b.run(ctx, func() error {
-		// DB.Apply would call Fatalf if the sync of the WAL fails.
-		if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
+		count := b.mark.next()
+		// Pebble may not know that the write has failed, and the mark must never be ahead of the disk.
+		if err := cmp.Or(write(ops, count), b.files.Err()); err != nil {
 			return err
 		}
-		if err := cmp.Or(batch.SyncWait(), b.files.Err()); err != nil {
-			return err
-		}
-		return errors.Join(batch.Close(), b.mark.raise(number), b.link.Check())
+		return errors.Join(b.mark.raise(count.latest), b.link.Check())
 	})
 	if err != nil {
 		b.fail(err) // the next write must not follow one that may be missing
@@ -347,6 +342,28 @@ func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
 	}
 	b.reclaimer.live.Store(changes.LiveBytes) // only now can a compaction see the deletions
 	return nil
+}
+
+// commit applies ops and adds count to the count of writes, atomically, and syncs the WAL.
+func (b *Backend) commit(ops []store.Op, count writeCount) error {
+	batch := b.db.NewBatch()
+	for _, op := range ops { // these fail only for an indexed batch
+		if op.Value == nil {
+			batch.Delete(op.Key, nil)
+		} else {
+			batch.Set(op.Key, op.Value, nil)
+		}
+	}
+	batch.Merge(writeCountKey, count.encode(), nil)
+	b.needsFlush = true
+	// DB.Apply would call Fatalf if the sync of the WAL fails.
+	if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
+		return err
+	}
+	if err := batch.SyncWait(); err != nil {
+		return err
+	}
+	return batch.Close()
 }
 
 // maintain syncs the high-water mark, checks that the directory is in place, and frees memory and

@@ -14,8 +14,15 @@ import (
 type reclaimer struct {
 	live    atomic.Int64 // store.Batch.LiveBytes of the latest write
 	running atomic.Bool
-	peak    int64 // highest value of live since the last compaction began; used only by start
+
+	// These are used only by start.
+	peak     int64 // highest value of live since the last compaction began
+	previous int64 // value of live at the last call
+	quiet    int   // calls since live has last shrunk
 }
+
+// minQuietChecks is for how many calls of start, a second apart, the data must not have shrunk.
+const minQuietChecks = 3
 
 // minGarbageBytes is the minimum amount of deleted data for which a compaction is started to free
 // disk space.
@@ -23,8 +30,9 @@ const minGarbageBytes = 256 << 10
 
 // start reports whether enough data was deleted that the caller should now compact the database to
 // free disk space. That is the case once the live data has shrunk by a sixth since its peak, so
-// each deleted byte causes the rewriting of at most five others. On a full disk, an eighth of the
-// reserved space is enough.
+// each deleted byte causes the rewriting of at most five others. It waits until the deletes have
+// ended, because it would rewrite records that are about to be deleted. On a full disk it does not
+// wait, and an eighth of the reserved space is enough.
 func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 	if r.peak == 0 {
 		// The peak before this start is unknown. Estimate it as 80% of the tables, so that old garbage is reclaimed.
@@ -36,6 +44,14 @@ func (r *reclaimer) start(db *pebble.DB, space store.Space) bool {
 		enough = min(enough, int64(space.ReserveBytes/8))
 	}
 	r.peak = max(r.peak, live)
+	r.quiet++
+	if live < r.previous {
+		r.quiet = 0
+	}
+	r.previous = live
+	if r.quiet < minQuietChecks && !space.IsFull() {
+		return false
+	}
 	if r.peak-live < max(enough, minGarbageBytes) || !r.running.CompareAndSwap(false, true) {
 		return false
 	}

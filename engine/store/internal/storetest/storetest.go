@@ -166,12 +166,17 @@ func placementIsKept(t *testing.T, open Open) {
 }
 
 // changes tests that random writes can be read back, both at once and after the store is reopened.
+// Writes in bulk must have the same effect as others.
 func changes(t *testing.T, open Open) {
 	s, _ := open.Must(t)
 	want := Model{}
 	r := rand.New(rand.NewPCG(1, 1))
 	for round := range uint64(60) {
 		puts := want.RandomPuts(r, round+1)
+		if round%5 >= 3 { // two in a row, in which some keys change twice
+			puts = append(puts, want.RandomPuts(r, round+1)...)
+			puts[0].IsBulk = true
+		}
 		puts[0].Seq = round + 1
 		apply(t, s, puts...)
 		if s.Written(0) != round+1 {
@@ -199,6 +204,7 @@ func sizes(t *testing.T, open Open) {
 		for i := range 600 {
 			puts = append(puts, want.Put(Copy(fmt.Sprint("key", i), fmt.Sprint(round, i), round+1)))
 		}
+		puts[0].IsBulk = round == 1
 		large := Copy(strings.Repeat("\x01", 512), strings.Repeat("\x00\xff'\\", 1<<18), round+1)
 		large.Pages = append(large.Pages, Page(strings.Repeat("w", 200), "", large.Meta.Stamp))
 		apply(t, s, append(puts, want.Put(large))...)

@@ -1,0 +1,126 @@
+package pebble
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"chainmail/engine/store"
+)
+
+// incomingPrefix begins the name of a table that has not been ingested yet.
+const incomingPrefix = "incoming-"
+
+// ingest has the same effect as commit, but bypasses the WAL and the memtable. It writes a table for
+// each span, and adds all of them to the database at once. A table that overlaps no other goes to
+// the last level, so its records are written only once.
+//
+// An ingested record replaces any other version. So this must not run beside another write.
+func (b *Backend) ingest(ops []store.Op, count writeCount) error {
+	spans := map[store.Span][]store.Op{}
+	for _, op := range ops {
+		span := store.SpanOf(op.Key)
+		spans[span] = append(spans[span], op)
+	}
+	var paths []string
+	addTable := func(fill func(*sstable.Writer) error) error {
+		name := fmt.Sprintf("%s%d-%d.sst", incomingPrefix, count.latest, len(paths))
+		path := b.files.PathJoin(b.cfg.Dir, name)
+		paths = append(paths, path)
+		return b.writeTable(path, fill)
+	}
+	for _, span := range slices.Sorted(maps.Keys(spans)) {
+		if err := addTable(func(w *sstable.Writer) error { return writeSorted(w, spans[span]) }); err != nil {
+			return err
+		}
+	}
+	// Only the MANIFEST records an ingestion, and Pebble ignores a damaged end of that file. The
+	// count must vanish with the records, or nothing would show that they are missing.
+	if err := addTable(func(w *sstable.Writer) error { return w.Merge(writeCountKey, count.encode()) }); err != nil {
+		return err
+	}
+	if err := b.flushMemTable(); err != nil {
+		return err
+	}
+	return b.db.Ingest(context.Background(), paths)
+}
+
+// writeTable creates a table with the records that fill adds, and syncs it.
+func (b *Backend) writeTable(path string, fill func(*sstable.Writer) error) error {
+	file, err := b.files.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	o := b.options()
+	o.EnsureDefaults()
+	// The options of the last level would mark deletes as obsolete, so that reads ignore them.
+	format := o.MakeWriterOptions(0, b.db.TableFormat())
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(file), format)
+	return errors.Join(fill(w), w.Close())
+}
+
+// writeSorted sorts ops, and adds the last one of each key to a table.
+func writeSorted(w *sstable.Writer, ops []store.Op) error {
+	slices.SortStableFunc(ops, func(x, y store.Op) int { return bytes.Compare(x.Key, y.Key) })
+	for i, op := range ops {
+		var err error
+		switch isReplaced := i+1 < len(ops) && bytes.Equal(op.Key, ops[i+1].Key); {
+		case isReplaced:
+		case op.Value == nil:
+			err = w.Delete(op.Key)
+		default:
+			err = w.Set(op.Key, op.Value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flushMemTable moves the earlier writes into tables. Ingest would do so itself, because each write
+// overlaps all others in the count of writes. But it would wait forever for a flush that fails.
+func (b *Backend) flushMemTable() error {
+	if !b.needsFlush {
+		return nil
+	}
+	b.needsFlush = false
+	flushed, err := b.db.AsyncFlush()
+	if err != nil {
+		return err
+	}
+	select {
+	case <-flushed:
+		return nil
+	case <-b.ctx.Done():
+		return context.Cause(b.ctx)
+	}
+}
+
+// removeIncoming removes the tables that an interrupted ingestion has left. Those that the database
+// has taken remain under its own names.
+func (b *Backend) removeIncoming() error {
+	names, err := b.files.List(b.cfg.Dir)
+	for _, name := range names {
+		if strings.HasPrefix(name, incomingPrefix) {
+			err = errors.Join(err, b.files.Remove(b.files.PathJoin(b.cfg.Dir, name)))
+		}
+	}
+	return err
+}
+
+// splitAtSpans makes flushes and compactions end their tables where ingestions do. Otherwise a
+// flushed table would reach from the totals to the count of writes, and its compaction would rewrite
+// all ingested tables in between.
+func splitAtSpans(first []byte) (policy pebble.SpanPolicy, end []byte, err error) {
+	return policy, store.SpanOf(first).End(), nil
+}

@@ -1,0 +1,218 @@
+package pebble
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"chainmail/engine/protocol"
+	"chainmail/engine/store"
+	"chainmail/engine/store/internal/storetest"
+	"chainmail/internal/testenv"
+)
+
+// bulkPuts returns the writes of a bulk copy of n keys with 1 KiB each, in token order, and adds them
+// to want.
+func bulkPuts(want storetest.Model, n int) (puts []protocol.Put) {
+	random := rand.NewChaCha8([32]byte{1})
+	data := make([]byte, 1<<10)
+	for i := range n {
+		random.Read(data)
+		p := want.Put(storetest.Copy(fmt.Sprint(i), string(data), 2))
+		p.IsBulk = true
+		puts = append(puts, p)
+	}
+	slices.SortFunc(puts, func(a, b protocol.Put) int { return cmp.Compare(a.Key.Token(), b.Key.Token()) })
+	return puts
+}
+
+// ingestion is the outcome of ingestWith.
+type ingestion struct {
+	before, after storetest.Model
+	err           error
+}
+
+// ingestWith makes an ordinary write, and then ingests a batch that overwrites it. It calls inject before
+// each change of a file during the ingestion.
+func ingestWith(t *testing.T, disk vfs.FS, inject func(errorfs.Op) error) ingestion {
+	var isIngesting atomic.Bool
+	p := &place{dir: "copies", files: errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if isIngesting.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+			return inject(op)
+		}
+		return nil
+	}))}
+	s := p.must(t)
+	x := ingestion{before: storetest.Model{}}
+	check(t, write(t, s, x.before, 0, 10))
+	x.after = maps.Clone(x.before)
+	isIngesting.Store(true)
+	x.err = s.Apply(t.Context(), bulkPuts(x.after, 20), nil)
+	isIngesting.Store(false)
+	check(t, s.Close())
+	return x
+}
+
+// checkRecovery opens a disk, which must have one of the given contents and no unfinished table.
+func checkRecovery(t *testing.T, disk vfs.FS, allowed ...storetest.Model) {
+	t.Helper()
+	s := (&place{dir: "copies", files: disk}).must(t)
+	if !slices.ContainsFunc(allowed, func(m storetest.Model) bool { return m.Diff(s) == nil }) {
+		t.Fatalf("the store has none of %d allowed contents: %v", len(allowed), allowed[0].Diff(s))
+	}
+	if hasIncoming(t, disk) {
+		t.Fatal("an unfinished table was not removed")
+	}
+	check(t, s.Close())
+}
+
+func hasIncoming(t *testing.T, disk vfs.FS) bool {
+	names, err := disk.List("copies")
+	check(t, err)
+	return slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, incomingPrefix) })
+}
+
+// TestPowerFailureDuringIngestion takes what is on the disk before each change of a file, with none, some
+// and all of what was not synced.
+func TestPowerFailureDuringIngestion(t *testing.T) {
+	disk := vfs.NewCrashableMem()
+	r := rand.New(rand.NewPCG(testenv.Seed(t), 1))
+	var mu sync.Mutex // guards r and the crashes
+	var crashes []vfs.FS
+	var acknowledged vfs.FS
+	x := ingestWith(t, lockedReuse{disk, &mu}, func(op errorfs.Op) error {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, percent := range []int{0, 50, 100} {
+			crashes = append(crashes, disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: r}))
+		}
+		if op.Kind == errorfs.OpFileWriteAt && strings.HasSuffix(op.Path, highWaterFile) { // the last act of a write
+			acknowledged = disk.CrashClone(vfs.CrashCloneCfg{})
+		}
+		return nil
+	})
+	check(t, x.err)
+	if !slices.ContainsFunc(crashes, func(disk vfs.FS) bool { return hasIncoming(t, disk) }) {
+		t.Fatal("no crash has left an unfinished table")
+	}
+	for _, crashed := range crashes {
+		checkRecovery(t, crashed, x.before, x.after)
+	}
+	checkRecovery(t, acknowledged, x.after)
+}
+
+// TestFullDiskDuringIngestion lets the disk become full at each change of a file in turn. Then it restarts,
+// with and without a power failure.
+func TestFullDiskDuringIngestion(t *testing.T) {
+	for allowed := int64(0); ; allowed++ {
+		disk := vfs.NewCrashableMem()
+		var changes atomic.Int64
+		x := ingestWith(t, disk, func(errorfs.Op) error {
+			if changes.Add(1) > allowed {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		crashed := disk.CrashClone(vfs.CrashCloneCfg{})
+		if x.err == nil {
+			checkRecovery(t, crashed, x.after)
+			return
+		}
+		if !errors.Is(x.err, store.ErrNoSpace) {
+			t.Fatalf("after %d changes: got %v, want %v", allowed, x.err, store.ErrNoSpace)
+		}
+		checkRecovery(t, crashed, x.before, x.after)
+		checkRecovery(t, disk, x.before, x.after)
+	}
+}
+
+func TestIngestionNeedsNoHardLinks(t *testing.T) {
+	disk := vfs.NewCrashableMem()
+	x := ingestWith(t, disk, func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpLink {
+			return syscall.EPERM
+		}
+		return nil
+	})
+	check(t, x.err)
+	checkRecovery(t, disk.CrashClone(vfs.CrashCloneCfg{}), x.after)
+}
+
+// TestVanishedIngestionIsDetected cuts an ingestion off the MANIFEST, which Pebble does not notice. A later
+// write in the WAL must not hide that.
+func TestVanishedIngestionIsDetected(t *testing.T) {
+	for laterKeys, symptom := range map[int]string{0: "ends with write 1", 10: "only 2 of its 3 writes"} {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			p := newPlace(t)
+			s := p.must(t)
+			check(t, p.backend.flushMemTable())
+			synctest.Wait()
+			before := contents(t, p.dir)
+			want := storetest.Model{}
+			check(t, s.Apply(t.Context(), bulkPuts(want, 20), nil), write(t, s, want, 20, laterKeys))
+			synctest.Wait()
+			files := maps.Clone(before) // with the tables that a compaction has removed since
+			maps.Copy(files, contents(t, p.dir))
+			for name := range files {
+				if strings.HasPrefix(name, "MANIFEST") {
+					files[name] = before[name]
+				}
+			}
+			if err := openDamaged(t, files, want); err == nil || !strings.Contains(err.Error(), symptom) {
+				t.Errorf("got %v, want an error with %q", err, symptom)
+			}
+		})
+	}
+}
+
+// TestBulkCopyIsWrittenOnce also saves placements between the batches, as a joining member does.
+func TestBulkCopyIsWrittenOnce(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		p := &place{dir: "copies", files: vfs.NewMem()}
+		s := p.must(t)
+		want := storetest.Model{}
+		for puts := range slices.Chunk(bulkPuts(want, 4000), 500) {
+			check(t, s.Apply(t.Context(), puts, nil), s.Apply(t.Context(), nil, &protocol.Placement{}))
+			synctest.Wait()
+		}
+		total := p.backend.db.Metrics().Total() // counts the WAL and ingestions as flushed
+		if got, live := int64(total.TableBytesFlushed+total.TableBytesCompacted), s.Totals().Bytes; got > live*5/4 {
+			t.Errorf("got %d bytes written for %d bytes of data", got, live)
+		}
+		check(t, want.Diff(s))
+	})
+}
+
+// TestReclaimWaitsForDeletes deletes most copies over some seconds. Only the rest may be rewritten.
+func TestReclaimWaitsForDeletes(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		p := &place{dir: "copies", files: vfs.NewMem(), memory: 16 << 20}
+		s := p.must(t)
+		held := storetest.Model{}
+		check(t, s.Apply(t.Context(), bulkPuts(held, 2000), nil))
+		time.Sleep(time.Minute)
+		for i := range 1500 {
+			key := protocol.Key{Type: "kv", Name: fmt.Sprint(i)}
+			check(t, s.Apply(t.Context(), []protocol.Put{held.Put(protocol.StoredCopy{Key: key})}, nil))
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(time.Minute)
+		total := p.backend.db.Metrics().Total()
+		if limit := s.Totals().Bytes * 3 / 2; int64(total.TableBytesCompacted) > limit || total.TablesSize > limit {
+			t.Errorf("got %d bytes compacted and %d left, want at most %d", total.TableBytesCompacted, total.TablesSize, limit)
+		}
+	})
+}
