@@ -11,18 +11,23 @@ import (
 // from any one replica. That is only an optimization: it fills no key. The comparison of range
 // digests that follows does, and it has to fetch only what has changed since.
 //
-// When the active step needs nothing else, the member copies the ranges that it gains in later
-// steps (early copies). So all members copy in parallel from the start, although the steps run one
-// after the other.
+// A member also copies the ranges that it gains in later steps (early copies). So all members copy in
+// parallel from the start, although the steps run one after the other.
+//
+// A member that counts in no quorum yet copies the ranges of all steps in one pass in token order,
+// and writes them in large batches (see bulkBatch). Any other member writes each answer at once, and
+// makes early copies when the active step needs nothing else.
 
 const (
 	// maxBulkRanges is the maximum number of ranges in a Pull. Each one costs the source a seek.
 	maxBulkRanges = 64
-	// The size of an answer begins at minBulkBytes. It adapts between that and Sizes.PullBytes, so
-	// that answers take about bulkLatency. Larger ones would only fill the queues of a slow link
-	// or a busy source, and time out.
-	minBulkBytes = 4 << 10
-	bulkLatency  = pullTimeout / 4
+	// The size of an answer begins at minBulkBytes. It grows up to Sizes.PullBytes while answers take
+	// less than bulkLatency. It shrinks once slowLinkAnswers in a row have taken twice as long, because
+	// larger ones would fill the queues of a slow link, and time out. A busy member or disk delays
+	// only some answers, and smaller ones would add to its work.
+	minBulkBytes    = 4 << 10
+	bulkLatency     = pullTimeout / 4
+	slowLinkAnswers = 3
 	// slowDiscardDivisor makes discardLeftovers this much slower while the member is busy or
 	// throttled.
 	slowDiscardDivisor = 16
@@ -31,12 +36,13 @@ const (
 // bulkCopy tracks a bulk copy: which ranges are still missing, and how much to ask for next. All
 // lists are sorted like Assignment.ranges.
 type bulkCopy struct {
-	change    uint64          // Placement.ChangeBegan
-	planned   *Assignment     // when the session began
-	missing   []assignedRange // not copied yet
-	maxBytes  int             // of the next answer
-	maxRanges int             // of the next Pull: twice as many as the last answer has reached
-	progress  bulkProgress
+	change      uint64          // Placement.ChangeBegan
+	planned     *Assignment     // when the session began
+	missing     []assignedRange // not copied yet
+	maxBytes    int             // of the next answer
+	maxRanges   int             // of the next Pull: twice as many as the last answer has reached
+	slowAnswers int             // in a row, see slowLinkAnswers
+	progress    bulkProgress
 
 	// leftovers are the ranges in which this member may still have copies from before the change.
 	// Nothing is pulled until discardLeftovers has dropped them. It resumes at the token
@@ -136,12 +142,48 @@ func (c *cluster) isCopying(b *bulkCopy, p phase) bool {
 	return false
 }
 
-// askForRanges adds to a pull of the bulk copy the missing ranges of phase p that the source holds.
-func (f *session) askForRanges(source string, pull *protocol.Pull, p phase) {
+// writesInBulk reports whether the bulk copy of f collects its writes in large batches. A member that
+// counts in quorums does not: calls would wait behind each batch, and their writes between the
+// copied keys would make the store rewrite it anyway.
+func (r *receiver) writesInBulk(f *session) bool {
+	v := r.cluster.placement
+	self := r.env.cfg.Self
+	counts := v.base.Has(self) || v.Stage == protocol.Switch && v.holdsNext(self)
+	return r.env.cfg.Durable && (f.mode == protocol.PullRefill || !counts)
+}
+
+// isBatchGrowing reports whether the bulk copy of f is going to add to the current batch.
+func (r *receiver) isBatchGrowing(f *session) bool {
+	if !f.on || !r.writesInBulk(f) {
+		return false
+	}
+	p := r.phaseOf(f)
+	return (p == copying || p == copyingEarly) && !r.isPaused(f, p)
+}
+
+// copiesInOrder reports whether the bulk copy of f must leave no gaps, so that its batches do not
+// overlap. That takes more round trips, so it is left out if all copies will fit into one batch.
+func (r *receiver) copiesInOrder(f *session) bool {
+	if !r.writesInBulk(f) {
+		return false
+	}
+	// The copies take about twice their size in a batch. Before the first answer, both sides are 0.
+	return float64(2*f.bulk.progress.bytes) >= f.bulk.fraction()*float64(r.env.bulkBatchBytes())
+}
+
+// askForRanges adds to a pull of the bulk copy the next missing ranges that the source holds.
+func (r *receiver) askForRanges(f *session, source string, pull *protocol.Pull, p phase) {
+	inOrder := r.copiesInOrder(f)
 	pull.MaxBytes = f.bulk.maxBytes
 	for i := 0; i < len(f.bulk.missing) && len(pull.Ranges) < f.bulk.maxRanges; i++ {
 		x := &f.bulk.missing[i]
-		if x.phase() != p || !slices.Contains(x.from, source) {
+		if !inOrder && x.phase() != p {
+			continue
+		}
+		if !slices.Contains(x.from, source) {
+			if inOrder && slices.ContainsFunc(x.from, r.cluster.mayAnswer) {
+				break // another source must send this range first
+			}
 			continue
 		}
 		isAsked := func(id string) bool { return f.sources[id] != nil && f.sources[id].pullSeq == x.pull }
@@ -173,9 +215,19 @@ func (b *bulkCopy) copied(answer *protocol.Pulled, took protocol.Time) {
 	}
 	b.progress.done += size - sizeOf(b.missing)
 	b.maxRanges = min(2*(count-len(b.missing)+1), maxBulkRanges)
-	if took < bulkLatency/2 {
+	b.adaptSize(took)
+}
+
+// adaptSize sets the size of the next answer, given how long the last one took.
+func (b *bulkCopy) adaptSize(took protocol.Time) {
+	if took > 2*bulkLatency {
+		b.slowAnswers++
+	} else {
+		b.slowAnswers = 0
+	}
+	if took < bulkLatency {
 		b.maxBytes = min(b.maxBytes*3/2, pullBytes)
-	} else if took > bulkLatency {
+	} else if b.slowAnswers >= slowLinkAnswers {
 		b.maxBytes = max(b.maxBytes/2, minBulkBytes)
 	}
 }

@@ -135,6 +135,9 @@ func (r *receiver) tick() {
 	r.credit.earn(r.rateLimit()) // an idle shard passes its credit on
 	r.tickSession(&r.step)
 	r.tickSession(&r.refill)
+	if len(r.env.batch.puts) > 0 && !r.isBatchGrowing(&r.step) && !r.isBatchGrowing(&r.refill) {
+		r.env.finishBulkBatch()
+	}
 }
 
 // canGetPermit reports whether a fill that was held back by the limit on concurrent pulls may now
@@ -254,6 +257,9 @@ func (r *receiver) askSources(f *session) {
 		if r.isPaused(f, phase) || r.backlogged(f) || !r.mayPull() {
 			return
 		}
+		if phase != comparing && inFlight > 0 && r.copiesInOrder(f) {
+			return // the next pull begins where the answer ends
+		}
 		// Each pull in flight holds one of the member's permits.
 		needsPermit := inFlight == permits.held
 		if needsPermit && !permits.take(r.env.now, r.maxPulls()) {
@@ -296,7 +302,7 @@ func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 	case !r.cluster.mayAnswer(src.id):
 		return // it is refilling, so leave the bulk copy to another replica
 	default:
-		f.askForRanges(src.id, pull, p)
+		r.askForRanges(f, src.id, pull, p)
 		if len(pull.Ranges) == 0 {
 			return
 		}
@@ -351,7 +357,9 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	if b.Code == protocol.CodeReceiving && b.Empty {
 		src.empty = true // the source has lost its data too
 	}
+	r.env.batch.isOpen = src.digests == nil && r.writesInBulk(f)
 	merged := b.Code == protocol.CodeOK && r.mergeCopies(f, m.From, b.Entries)
+	r.env.batch.isOpen = false
 	if !merged {
 		// The source has refused, or a page is corrupt. Ask for the same tokens again later.
 		src.notBefore = r.env.now + pullRetryDelay
@@ -367,7 +375,11 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	switch {
 	case src.digests == nil:
 		// A bulk copy may be stale or incomplete, so the source does not count as having answered.
+		before := r.phaseOf(f)
 		f.bulk.copied(b, took)
+		if r.env.batch.bytes >= r.env.bulkBatchBytes() || r.phaseOf(f) != before {
+			r.env.finishBulkBatch()
+		}
 	case !b.Done:
 		// The source counts for the tokens up to b.To. The next pull continues after them.
 		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].Last > b.To })
