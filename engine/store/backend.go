@@ -42,6 +42,7 @@ type Usage struct {
 	CompactionDebtBytes uint64 // estimate of what compactions have to rewrite to catch up
 	BlockCacheHits      uint64
 	BlockCacheMisses    uint64
+	Ingestions          uint64 // batches that it has written as tables
 	IsBehind            bool   // it will soon stall writes, unless they slow down
 	Retries             uint64 // attempts to reach a database that were followed by another
 }

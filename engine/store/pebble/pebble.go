@@ -418,6 +418,7 @@ func (b *Backend) Usage() store.Usage {
 		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),
 		MemTableBytes: m.MemTable.Size + m.MemTable.ZombieSize,
 		WrittenBytes:  b.files.writtenBytes.Load(),
+		Ingestions:    m.Ingest.Count,
 		IsBehind:      m.Levels[0].Sublevels >= stallSublevels/2,
 	}
 }

@@ -169,6 +169,17 @@ func (w *world) writeGarbage() {
 	}
 }
 
+// checkIngested fails a run that is meant to cover the ingestion of tables, and no longer does.
+func (w *world) checkIngested() {
+	ingestions := uint64(0)
+	for _, m := range w.running() {
+		ingestions += internalmember.Of(m.node).Store.Usage().Ingestions
+	}
+	if w.script.MustIngest && ingestions == 0 {
+		w.found.add("coverage", "no running member has ingested a bulk copy; choose another seed for that")
+	}
+}
+
 func (w *world) measureUsage() (s usage) {
 	n := w.newest()
 	if n == nil {

@@ -45,6 +45,7 @@ func (w *world) run() {
 	}
 	operator.stop()
 	w.finishCallers(callers)
+	w.checkIngested()
 	w.checkIdle()
 	w.settle() // the ring must not have changed by itself since
 }

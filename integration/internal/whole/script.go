@@ -16,26 +16,27 @@ import (
 
 // Script is one test run, drawn from a seed. It is plain data, so that a failure can print it.
 type Script struct {
-	Seed     uint64
-	Founders int           // members that form the cluster
-	Late     time.Duration // how much later the last founder starts
-	ByHand   bool          // an operator bootstraps the founders; otherwise they discover each other
-	Replicas int
-	Durable  bool
-	Limits   chainmail.Limits
-	Transfer admin.TransferLimits
-	Type     TypeOptions
-	Clocks   []Clock // by member
-	Callers  int
-	Pause    time.Duration // between the calls of one caller
-	Keys     int
-	Big      int  // bytes of some values
-	Keyed    bool // writes have idempotency keys, and callers repeat them
-	Length   time.Duration
-	Rest     time.Duration // idle time after the workload
-	Visitors int           // members that join and leave afterwards
-	Timers   bool          // ledgers set timers
-	Events   []Event
+	Seed       uint64
+	Founders   int           // members that form the cluster
+	Late       time.Duration // how much later the last founder starts
+	ByHand     bool          // an operator bootstraps the founders; otherwise they discover each other
+	Replicas   int
+	Durable    bool
+	MustIngest bool // the run fails unless a store ingests a bulk copy; never drawn
+	Limits     chainmail.Limits
+	Transfer   admin.TransferLimits
+	Type       TypeOptions
+	Clocks     []Clock // by member
+	Callers    int
+	Pause      time.Duration // between the calls of one caller
+	Keys       int
+	Big        int  // bytes of some values
+	Keyed      bool // writes have idempotency keys, and callers repeat them
+	Length     time.Duration
+	Rest       time.Duration // idle time after the workload
+	Visitors   int           // members that join and leave afterwards
+	Timers     bool          // ledgers set timers
+	Events     []Event
 
 	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
 	Incidents       []Incident

@@ -32,7 +32,10 @@ const (
 
 // gateSeeds draw rollouts, a declared loss, removals, a full disk and low limits. They make few
 // calls; a seed with many takes ten times as long.
-var gateSeeds = []uint64{4, 6, 7, 9}
+var gateSeeds = []uint64{4, ingestingSeed, 7, 9}
+
+// ingestingSeed lets durable members join a ring with keys.
+const ingestingSeed = 6
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -40,6 +43,7 @@ func TestWhole(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := NewScript(seed)
 			s.Rest = cmp.Or(*rest, s.Rest)
+			s.MustIngest = seed == ingestingSeed
 			runScript(t, s)
 		})
 	}
