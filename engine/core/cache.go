@@ -135,6 +135,9 @@ func (c *cache) evict(s *slot) bool {
 // evictTransient removes the slots that only background work has used, unless they are pinned by
 // work in progress or by an unwritten change.
 func (c *cache) evictTransient() {
+	if len(c.transient) == len(c.env.batch.puts) {
+		return // a bulk batch pins them; visiting them in each tick took a tenth of a joiner's time
+	}
 	c.transient = slices.DeleteFunc(c.transient, func(s *slot) bool { return s.lru != nil || c.evict(s) })
 }
 
