@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -19,6 +20,13 @@ import (
 
 // incomingPrefix begins the name of a table that has not been ingested yet.
 const incomingPrefix = "incoming-"
+
+// writerState is what a write must know about earlier ones. Only the write in progress uses it.
+type writerState struct {
+	needsFlush bool // the memtable may have records
+	ingested   int  // tables
+	compacted  int  // value of ingested when compactIndexes last began a compaction
+}
 
 // ingest has the same effect as commit, but bypasses the WAL and the memtable. It writes a table for
 // each span, and adds all of them to the database at once. A table that overlaps no other goes to
@@ -51,7 +59,30 @@ func (b *Backend) ingest(ops []store.Op, count writeCount) error {
 	if err := b.flushMemTable(); err != nil {
 		return err
 	}
-	return b.db.Ingest(context.Background(), paths)
+	if err := b.db.Ingest(context.Background(), paths); err != nil {
+		return err
+	}
+	b.writer.ingested += len(paths)
+	b.compactIndexes()
+	return nil
+}
+
+// compactIndexes now and then moves the indexes into the last level, in the background.
+//
+// Their records are not in token order, so each ingested table overlaps all earlier ones. They are
+// also too small to make the base level overflow. So Pebble alone would rewrite all of them after
+// every second batch, and the time of a bulk copy would grow with the square of its keys.
+// For one shard of 3 million keys, this saves a third of the store's processor time.
+func (b *Backend) compactIndexes() {
+	// Waiting longer makes each compaction into the base level larger, and these ones rarer. The sum
+	// is lowest if the wait grows with the square root of all tables.
+	const balance = 8
+	w := &b.writer
+	isDue := float64(w.ingested-w.compacted) >= balance*math.Sqrt(float64(w.ingested))
+	if isDue && b.reclaimer.running.CompareAndSwap(false, true) {
+		w.compacted = w.ingested
+		b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, store.FirstIndexKey, b.reserve/4) })
+	}
 }
 
 // writeTable creates a table with the records that fill adds, and syncs it.
@@ -90,10 +121,10 @@ func writeSorted(w *sstable.Writer, ops []store.Op) error {
 // flushMemTable moves the earlier writes into tables. Ingest would do so itself, because each write
 // overlaps all others in the count of writes. But it would wait forever for a flush that fails.
 func (b *Backend) flushMemTable() error {
-	if !b.needsFlush {
+	if !b.writer.needsFlush {
 		return nil
 	}
-	b.needsFlush = false
+	b.writer.needsFlush = false
 	flushed, err := b.db.AsyncFlush()
 	if err != nil {
 		return err

@@ -39,7 +39,8 @@ type Quota interface {
 //
 //	goroutine   started by  ended by                 waited for by
 //	maintain    Open        Close, or a failure      Close
-//	reclaim     maintain    its end, or like above   Close
+//	compact     maintain    its end, or like above   Close
+//	compact     ingest      its end, or like above   Close
 //	one write   Write       its end                  Close, for at most closeTimeout after a failure
 type Backend struct {
 	cfg   Config
@@ -49,9 +50,9 @@ type Backend struct {
 	link  disk.Link // of the high-water file, which stands for the directory
 	db    *pebble.DB
 
-	reserve    uint64 // see store.Space.ReserveBytes
-	reclaimer  reclaimer
-	needsFlush bool // the memtable may have records; used only by the one write in progress
+	reserve   uint64 // see store.Space.ReserveBytes
+	reclaimer reclaimer
+	writer    writerState
 
 	ctx  context.Context // ends with Close or with the first failure, which is its cause
 	fail context.CancelCauseFunc
@@ -355,7 +356,7 @@ func (b *Backend) commit(ops []store.Op, count writeCount) error {
 		}
 	}
 	batch.Merge(writeCountKey, count.encode(), nil)
-	b.needsFlush = true
+	b.writer.needsFlush = true
 	// DB.Apply would call Fatalf if the sync of the WAL fails.
 	if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
 		return err
@@ -384,7 +385,7 @@ func (b *Backend) maintain() {
 			trimHeap()
 		}
 		if b.reclaimer.start(b.db, b.Space()) {
-			b.users.Go(func() { b.reclaimer.reclaim(b.ctx, b.db, b.reserve/4) })
+			b.users.Go(func() { b.reclaimer.compact(b.ctx, b.db, []byte{0}, b.reserve/4) })
 		}
 	}
 }
