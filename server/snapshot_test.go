@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -60,6 +61,41 @@ func TestSnapshotCommands(t *testing.T) {
 	step(to, exitUsage, "no such file", "snapshot", "verify", filepath.Join(dir, "none.snap"))
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 2 {
 		t.Errorf("files are left: %v, %v", files, err)
+	}
+}
+
+// A restore writes nothing if any file of a chain is damaged, even after the last key.
+func TestDamagedSnapshotRestoresNothing(t *testing.T) {
+	from, to := dev(t), dev(t)
+	t.Chdir(t.TempDir())
+	for _, line := range []string{
+		"kv put a 1", "counter add n 1", "snapshot save first",
+		"kv put b 1", "snapshot save second --since first",
+		"kv put c 1", "snapshot save third --since second",
+	} {
+		if code, _, msgs := from(strings.Fields(line)...); code != exitOK {
+			t.Fatalf("%s: %s", line, msgs)
+		}
+	}
+	for _, file := range []string{"first", "second", "third"} {
+		intact, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		flipped := bytes.Clone(intact)
+		flipped[len(flipped)/2] ^= 1
+		for _, damaged := range [][]byte{flipped, intact[:len(intact)-1], append(bytes.Clone(intact), 0)} {
+			os.WriteFile(file, damaged, 0o600)
+			code, _, msgs := to("snapshot", "restore", "third")
+			if code != exitFailed || !strings.Contains(msgs, file+": the snapshot is") {
+				t.Errorf("got code %d and %q, want that %s is refused", code, msgs, file)
+			}
+		}
+		os.WriteFile(file, intact, 0o600)
+	}
+	_, out, msgs := to("snapshot", "restore", "third")
+	if !strings.Contains(out, "4 keys restored") || strings.Contains(msgs, "paused") {
+		t.Errorf("got %s%s, want all 4 keys restored into an untouched cluster", out, msgs)
 	}
 }
 

@@ -228,6 +228,13 @@ var (
 		query:      []parameter{prefixParameter},
 		media:      "text/event-stream",
 	})
+	Import = jsonRoute((*actorHandlers).importRows, route{
+		pattern: "POST /v1/import/{type}", name: "import", right: Write,
+		summary:    "Put the values of up to 1024 keys of the type kv, in any order and not atomically",
+		permission: methodNamed("put"),
+		query:      timeoutOnly,
+		retry:      retryAlways,
+	})
 	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
 		pattern: "GET /v1/types", name: "types", right: Read,
 		summary: "The methods of the actor types that this member knows",

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"sync"
 	"time"
 
 	"chainmail/admin"
@@ -44,9 +43,6 @@ func (r *Restored) Add(o Restored) {
 
 // Sum returns the total number of keys.
 func (r Restored) Sum() int { return r.Written + r.Same + r.Kept }
-
-// restoreConcurrency is the number of keys that one restore request writes concurrently.
-const restoreConcurrency = 16
 
 // SnapshotRef holds the ID of a snapshot (backup) in progress, with which a client reads its keys
 // and ends it.
@@ -97,59 +93,21 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	if !h.types.has(p.Type) && p.Type != protocol.CallType {
 		return Restored{}, h.types.missing(p.Type, "", h.types.unknownType(p.Type))
 	}
-	keys := make(chan snapshot.Key)
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var mu sync.Mutex
-	var out Restored
-	var wg sync.WaitGroup
-	for range min(restoreConcurrency, len(p.Keys)) {
-		wg.Go(func() {
-			for k := range keys {
-				c := call
-				c.Key = protocol.Key{Type: p.Type, Name: k.Name}
-				x, err := calls.Restore(ctx, calls.Of(h.node), c, k.Pages, q.Overwrite)
-				if err != nil {
-					cancel(err)
-				}
-				mu.Lock()
-				switch x {
-				case kinds.Written:
-					out.Written++
-				case kinds.Same:
-					out.Same++
-				case kinds.Kept:
-					out.Kept++
-				}
-				mu.Unlock()
-			}
-		})
+	outcomes := make([]kinds.Restored, len(p.Keys))
+	err = h.writeBatch(ctx, len(p.Keys), func(ctx context.Context, i int) (err error) {
+		c := call
+		c.Key = protocol.Key{Type: p.Type, Name: p.Keys[i].Name}
+		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, p.Keys[i].Pages, q.Overwrite)
+		return err
+	})
+	if err != nil && q.Overwrite {
+		return Restored{}, partialBatchError(err)
 	}
-	for _, k := range p.Keys {
-		if ctx.Err() != nil {
-			break
-		}
-		keys <- k
+	counts := map[kinds.Restored]int{}
+	for _, x := range outcomes {
+		counts[x]++
 	}
-	close(keys)
-	wg.Wait()
-	switch {
-	case ctx.Err() == nil:
-		return out, nil
-	case q.Overwrite:
-		return Restored{}, partialRestoreError(context.Cause(ctx))
-	}
-	return Restored{}, context.Cause(ctx)
-}
-
-// partialRestoreError returns the error for a restore that failed after it may have overwritten some
-// keys. It turns retryable errors (503 and 429) into unknown-outcome. Otherwise the client would
-// send its retry as a first attempt, which could overwrite writes made in the meantime.
-func partialRestoreError(err error) error {
-	if s := problemOf(err).Status; s == http.StatusServiceUnavailable || s == http.StatusTooManyRequests {
-		return problem("unknown-outcome", "some keys may have been overwritten: %v", err)
-	}
-	return err
+	return Restored{Written: counts[kinds.Written], Same: counts[kinds.Same], Kept: counts[kinds.Kept]}, err
 }
 
 const (

@@ -10,51 +10,35 @@ import (
 	"chainmail/server/api"
 )
 
-const workers = 16
-
-// Import writes each row to the kv actor with its key, several in parallel, and returns how many
-// were acknowledged. It stops at the first error. A put with an unknown outcome is repeated, which
-// is safe because it writes the same value. timeout limits each put, including its repetitions.
+// Import writes each row to the kv actor with its key, in concurrent batches, and returns how many
+// were acknowledged. It stops at the first error. A batch with an unknown outcome is repeated,
+// which is safe because it writes the same values. timeout limits each batch with its repetitions.
 func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], timeout time.Duration,
 	progress func(n int)) (int, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	var mu sync.Mutex
 	done := 0
-	var wg sync.WaitGroup
-	rows := make(chan Row)
-	for range workers {
-		wg.Go(func() {
-			for r := range rows {
-				if err := put(ctx, c, r, timeout); err != nil {
-					cancel(fmt.Errorf("line %d, key %s: %w", r.Line, r.Key, err))
-					continue
-				}
-				mu.Lock()
-				done++
-				progress(done)
-				mu.Unlock()
-			}
-		})
-	}
-	for r, err := range list {
-		if err != nil {
-			cancel(err)
+	size := func(r Row) int { return len(r.Key) + len(r.Value) }
+	err := api.SendBatches(ctx, list, size, func(ctx context.Context, batch []Row) error {
+		if err := put(ctx, c, batch, timeout); err != nil {
+			return fmt.Errorf("lines %d to %d: %w", batch[0].Line, batch[len(batch)-1].Line, err)
 		}
-		if ctx.Err() != nil {
-			break
-		}
-		rows <- r
-	}
-	close(rows)
-	wg.Wait()
-	return done, context.Cause(ctx)
+		mu.Lock()
+		defer mu.Unlock()
+		done += len(batch)
+		progress(done)
+		return nil
+	})
+	return done, err
 }
 
-func put(ctx context.Context, c *api.Client, r Row, timeout time.Duration) error {
+func put(ctx context.Context, c *api.Client, batch []Row, timeout time.Duration) error {
 	ctx, done := context.WithTimeout(ctx, timeout)
 	defer done()
-	_, err := api.AskActor.At("kv", r.Key, "put").Idempotent().Call(ctx, c, api.MakeMessage(r.Value))
+	var q api.ImportRequest
+	for _, r := range batch {
+		q.Rows = append(q.Rows, api.ImportRow{Key: []byte(r.Key), Value: r.Value})
+	}
+	_, err := api.Import.At("kv").Call(ctx, c, q)
 	return err
 }
 
