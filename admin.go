@@ -91,13 +91,17 @@ type Admin interface {
 	Indexes(ctx context.Context) []admin.IndexStatus
 	// Messages returns the interface to durable messages.
 	Messages() Messages
-	// BeginSnapshot returns a value for admin.ListQuery.Snapshot. It needs a Raft leader. Until EndSnapshot, or
+	// BeginSnapshot returns a value for admin.SnapshotQuery. It needs a Raft leader. Until EndSnapshot, or
 	// for 24 hours at most, each key that exchanges durable messages keeps a copy of its earlier state. Up to
 	// four snapshots can run at once; one more ends the oldest.
 	BeginSnapshot(ctx context.Context) (uint64, error)
-	// EndSnapshot frees those copies. It does nothing if the snapshot has ended.
+	// ReadSnapshot returns the next page of a snapshot. Any member can read any page. The pages have
+	// every key that exists throughout. It fails with rpc.ErrUnavailable if too few replicas answer,
+	// and with rpc.ErrRejected if the snapshot has ended.
+	ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error)
+	// EndSnapshot frees the earlier states. It does nothing if the snapshot has ended.
 	EndSnapshot(ctx context.Context, snapshot uint64) error
-	// Restore sets the state of a key to pages that Node.List returned with ListQuery.Backup. It works
+	// Restore sets the state of a key to pages from ReadSnapshot, or from a list with Backup. It works
 	// in any cluster that has the key's type. The owner commits the pages like any other write. Unless
 	// overwrite is true, a key that already has a state is left unchanged. See also Messages.Pause.
 	Restore(ctx context.Context, typ, key string, pages map[string][]byte, overwrite bool) (admin.Restored, error)

@@ -67,9 +67,9 @@ var layers = []string{
 	"ring rpc transport internal/binenc internal/detector internal/logging internal/plural internal/schema " +
 		"internal/syncx internal/watchdog",
 	"internal/view",
-	"admin engine/protocol internal/disk internal/rings internal/snapshot internal/process internal/subcommand",
+	"admin engine/protocol internal/disk internal/rings internal/process internal/subcommand",
 	"engine/core engine/dedup engine/due engine/store internal/pki internal/pki/certs internal/upgrade",
-	"engine/kinds",
+	"engine/kinds internal/snapshot",
 	"coordinator/membership engine/store/pebble engine/store/postgres engine/wire engine/messages internal/changes",
 	"coordinator/msgpack",
 	"coordinator engine internal/calls",

@@ -1,6 +1,7 @@
 package actor_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -402,10 +403,14 @@ func TestIndexAfterRestore(t *testing.T) {
 func TestSnapshotHasNoDuplicates(t *testing.T) {
 	bubble(t, 3, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, n := t.Context(), c.Any()
-		setUser(t, c, "ada", user{Mail: "m"}, nil)
-		setUser(t, c, "bob", user{Mail: "n"}, nil)
-		q := admin.ListQuery{Type: "user", Limit: 1, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
-		q.After, q.Limit = must(n.List(ctx, q)).Items[0].Key, 9
+		names := []string{"ada", "bob", "cy"}
+		token := func(name string) uint64 { return uint64(protocol.Key{Type: "user", Name: name}.Token()) }
+		slices.SortFunc(names, func(a, b string) int { return cmp.Compare(token(a), token(b)) })
+		setUser(t, c, names[0], user{Mail: "m"}, nil)
+		setUser(t, c, names[1], user{Mail: "n"}, nil)
+		q := admin.SnapshotQuery{Types: []string{"user"}, Limit: 1, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+		q.From = must(n.Admin().ReadSnapshot(ctx, q)).Next
+		q.Limit = 0
 		unavailable := func() (sum float64) { // the first call also starts the measuring
 			for i := range c.Len() {
 				for _, m := range c.Node(i).Admin().Metrics() {
@@ -417,15 +422,16 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 			return sum
 		}
 		unavailable()
-		for _, keys := range [][2]string{{"ada", "bob"}, {"bob", "cy"}} {
+		for _, keys := range [][]string{names[:2], names[1:]} {
 			setUser(t, c, keys[0], user{Mail: keys[0]}, nil)
 			setUser(t, c.Client(), keys[1], user{Mail: "m"}, nil)
 		}
 		if got := unavailable(); got != 0 {
 			t.Errorf("got %v failed calls in the metrics, want none for the client's automatic retries", got)
 		}
-		if rest := must(n.List(ctx, q)).Items; len(rest) != 1 || rest[0].Pages[protocol.TermPrefix+protocol.Term("mail", "n")] == nil {
-			t.Errorf("got %v, want only bob, with his first value", rest)
+		rest := must(n.Admin().ReadSnapshot(ctx, q)).Keys
+		if len(rest) != 1 || rest[0].Pages[protocol.TermPrefix+protocol.Term("mail", "n")] == nil {
+			t.Errorf("got %v, want only %s, with its first value", rest, names[1])
 		}
 	})
 }
@@ -449,12 +455,12 @@ func TestIndexDefinitionErrors(t *testing.T) {
 func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
 	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, n := t.Context(), c.Any()
-		q := admin.ListQuery{Type: "user", Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+		q := admin.SnapshotQuery{Types: []string{"user"}, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
 		c.Settle() // so that the write below is not part of the snapshot
 		if _, err := users.set.Ask(ctx, c, "ada", user{Mail: "m"}, rpc.WithIdempotencyKey("id")); err != nil {
 			t.Fatalf("got %v, want no error", err)
 		}
-		if got := must(n.List(ctx, q)).Items; len(got) > 0 {
+		if got := must(n.Admin().ReadSnapshot(ctx, q)).Keys; len(got) > 0 {
 			t.Errorf("got %v in the snapshot, want no key", got)
 		}
 	})

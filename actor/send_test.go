@@ -280,22 +280,20 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 				}
 			})
 		}
-		var snapshots [2][]admin.Item
+		var snapshots [2][]admin.SavedKey
 		for i := range snapshots {
 			time.Sleep(time.Second)
 			n := c.Node(0)
-			q := admin.ListQuery{Type: "purse", Limit: 2, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+			q := admin.SnapshotQuery{Types: []string{"purse"}, Limit: 2, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
 			c.Kill(1 + i)
-			for page := (admin.ListPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
-				page = must(n.List(ctx, q))
-				snapshots[i] = append(snapshots[i], page.Items...)
-				if page.More {
-					q.After = page.Items[len(page.Items)-1].Key
-				}
+			for page := (admin.SnapshotPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
+				page = must(n.Admin().ReadSnapshot(ctx, q))
+				snapshots[i] = append(snapshots[i], page.Keys...)
+				q.From = page.Next
 			}
 			must(0, n.Admin().EndSnapshot(ctx, q.Snapshot))
-			if _, err := n.List(ctx, q); !errors.Is(err, rpc.ErrRejected) {
-				t.Errorf("a list in a snapshot that has ended: got %v, want ErrRejected", err)
+			if _, err := n.Admin().ReadSnapshot(ctx, q); !errors.Is(err, rpc.ErrRejected) {
+				t.Errorf("a page of a snapshot that has ended: got %v, want ErrRejected", err)
 			}
 			c.Restart(1 + i)
 			c.Settle()

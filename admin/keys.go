@@ -12,9 +12,29 @@ type ListQuery struct {
 	// Backup includes everything that chainmail.Admin.Restore needs: undelivered messages, and the deleted
 	// keys that still have some.
 	Backup bool
-	// Snapshot is a result of chainmail.Admin.BeginSnapshot, or 0. It implies Backup. The keys of all listings
-	// with the same Snapshot agree on which durable messages have been sent and have run.
+}
+
+// SnapshotQuery selects the keys that chainmail.Admin.ReadSnapshot returns, one page at a time.
+type SnapshotQuery struct {
+	// Snapshot is a result of chainmail.Admin.BeginSnapshot. The keys of all pages with the same
+	// Snapshot agree on which durable messages have been sent and have run. With 0, they may not.
 	Snapshot uint64
+	Types    []string // the actor types; none: all that the member knows of, and CallRecords
+	From     uint64   // 0, or the Next of the previous page
+	Limit    int      // about how many copies of each member a page covers; 0: as many as fit
+}
+
+// SnapshotPage is one page of a snapshot. Its keys are in the order of their tokens.
+type SnapshotPage struct {
+	Keys []SavedKey
+	More bool   // another page follows, which may be empty
+	Next uint64 // with More: the From of that page
+}
+
+// SavedKey is a key in a snapshot, with everything that chainmail.Admin.Restore needs.
+type SavedKey struct {
+	Type, Key string
+	Pages     map[string][]byte // its state and its undelivered messages, by page name
 }
 
 // ListPage is one page of a list of keys, sorted by key.

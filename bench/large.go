@@ -190,17 +190,15 @@ func (l *large) join(id string) error {
 
 // snapshot reads all keys in the way that the HTTP API does for cluster snapshot save.
 func (l *large) snapshot() error {
-	q, saved := admin.ListQuery{Type: "kv", Limit: 1 << 14, Backup: true}, 0
+	q, saved := admin.SnapshotQuery{Types: []string{"kv"}}, 0
 	for more := true; more; {
-		page, err := l.List(context.Background(), q)
+		page, err := l.Admin().ReadSnapshot(context.Background(), q)
 		if err != nil {
 			return err
 		}
-		saved = saved + len(page.Items)
+		saved += len(page.Keys)
 		more = page.More
-		if len(page.Items) > 0 {
-			q.After = page.Items[len(page.Items)-1].Key
-		}
+		q.From = page.Next
 	}
 	if saved != l.keys {
 		return fmt.Errorf("%d keys were saved, not %d", saved, l.keys)

@@ -48,11 +48,12 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	cl.FailFast = false // from now on, wait for members that restart
 	var out restored
 	missing := map[string]bool{} // members that keys are pinned to, but that the cluster does not have
-	want := func(typ string, k *snapshot.Key) bool {
-		if len(args) > 1 && typ != args[1] || len(args) > 2 && k.Name != args[2] {
+	want := func(k snapshot.Key) bool {
+		if len(args) > 1 && k.Type != args[1] || len(args) > 2 && k.Key != args[2] {
 			return false
 		}
-		if to := protocol.PinnedTo(protocol.Key{Type: typ, Name: k.Name}); p.Count(typ) == membership.Pinned && !p.Places(to) {
+		to := protocol.PinnedTo(protocol.Key{Type: k.Type, Name: k.Key})
+		if p.Count(k.Type) == membership.Pinned && !p.Places(to) {
 			missing[to] = true
 			return false
 		}
@@ -77,7 +78,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 		return usage("%s does not have %s", args[0], strings.Join(args[1:], "/"))
 	}
 	r := restorer{cli: c, client: cl, overwrite: overwrite}
-	out.Restored, err = r.restoreAll(ctx, args[0], want, len(args) < 3 && !p.Delivery.Paused)
+	out.Restored, err = r.restoreAll(ctx, x, want, len(args) < 3 && !p.Delivery.Paused)
 	if err != nil {
 		return err
 	}
@@ -127,113 +128,75 @@ func repeatHint(overwrite bool) string {
 	return "run the same command again: it skips the keys that exist"
 }
 
-const (
-	// restoreBytes and restoreKeys limit the batch of keys in one restore request; a single larger
-	// key is sent alone. restoreParts is the number of concurrent requests.
-	restoreBytes = 1 << 20
-	restoreKeys  = 512
-	restoreParts = 4
-)
-
 // restorer writes the keys of a snapshot to a cluster.
 type restorer struct {
 	*cli
 	client    *api.Client
 	overwrite bool
-	parts     chan *snapshot.Part
 
 	mu   sync.Mutex
 	done api.Restored
 }
 
-// restoreAll restores the keys of a snapshot file that want selects. If pause is true, it pauses
+// restoreAll restores the keys of a verified file that want selects. If pause is true, it pauses
 // the delivery of durable messages meanwhile, so that none reaches a key that is not restored yet.
-func (r *restorer) restoreAll(ctx context.Context, path string, want func(string, *snapshot.Key) bool, pause bool) (api.Restored, error) {
+func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapshot.Key) bool, pause bool,
+) (api.Restored, error) {
 	control := func(route api.Route[api.NoBody, struct{}]) error {
 		ctx, done := context.WithTimeout(ctx, r.timeout)
 		defer done()
 		_, err := route.Call(ctx, r.client, nil)
 		return err
 	}
-	var out api.Restored
 	var err error
 	hint := repeatHint(r.overwrite)
 	if pause {
 		hint += "; durable messages stay paused until you run: cluster messages resume"
 		err = control(api.PauseMessages)
 	}
+	// The outcomes of calls come first. A restored actor may repeat a call with an idempotency key,
+	// which would otherwise count as new.
+	hasCalls := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.CallRecords })
+	if err == nil && hasCalls {
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == admin.CallRecords && want(k) })
+	}
 	if err == nil {
-		out, err = r.restore(ctx, path, want)
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != admin.CallRecords && want(k) })
 	}
 	if err == nil && pause {
 		err = control(api.ResumeMessages)
 	}
 	if err != nil {
-		return out, fail(exitFailed, hint, "%s restored: %w", plural.Of(out.Written, "key was", "keys were"), err)
+		return r.done, fail(exitFailed, hint, "%s restored: %w", plural.Of(r.done.Written, "key was", "keys were"), err)
 	}
-	return out, nil
+	return r.done, nil
 }
 
-func (r *restorer) restore(ctx context.Context, path string, want func(typ string, k *snapshot.Key) bool) (api.Restored, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	r.parts = make(chan *snapshot.Part)
-	var wg sync.WaitGroup
-	for range restoreParts {
-		wg.Go(func() {
-			for p := range r.parts {
-				if err := r.send(ctx, p); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	next, size := &snapshot.Part{}, 0
-	flush := func() error {
-		if len(next.Keys) > 0 {
-			r.parts <- next
-		}
-		next = &snapshot.Part{}
-		size = 0
-		return context.Cause(ctx)
-	}
-	_, err := eachKey(path, func(typ string, k snapshot.Key) error {
-		if !want(typ, &k) {
-			return nil
-		}
-		n := pagesSize(k.Pages)
-		if next.Type != typ || size+n > restoreBytes || len(next.Keys) == restoreKeys {
-			if err := flush(); err != nil {
-				return err
-			}
-		}
-		next.Type = typ
-		next.Keys = append(next.Keys, k)
-		size = size + n
-		return nil
-	})
-	if err == nil {
-		err = flush()
-	}
-	close(r.parts)
-	wg.Wait()
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause
-	}
-	return r.done, err
-}
-
-func (r *restorer) send(ctx context.Context, p *snapshot.Part) error {
-	if ctx.Err() != nil {
-		return nil
-	}
-	n, err := r.client.Restore(ctx, p, r.overwrite)
+func (r *restorer) restore(ctx context.Context, path string, want func(snapshot.Key) bool) error {
+	in, err := snapshot.Open(path)
 	if err != nil {
-		return fmt.Errorf("%s/%s and %s: %w", p.Type, p.Keys[0].Name, plural.Of(len(p.Keys)-1, "more key", "more keys"), err)
+		return err
+	}
+	defer in.Close()
+	wanted := func(yield func(snapshot.Key, error) bool) {
+		for k, err := range in.Keys() {
+			if (err != nil || want(k)) && !yield(k, err) {
+				return
+			}
+		}
+	}
+	return api.SendBatches(ctx, wanted, snapshot.Size, r.send)
+}
+
+func (r *restorer) send(ctx context.Context, keys []snapshot.Key) error {
+	n, err := r.client.Restore(ctx, keys, r.overwrite)
+	if err != nil {
+		others := plural.Of(len(keys)-1, "more key", "more keys")
+		return fmt.Errorf("%s/%s and %s: %w", keys[0].Type, keys[0].Key, others, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.done.Add(n)
-	r.progress("%d keys so far, now of type %s", r.done.Sum(), p.Type)
+	r.progress("%d keys so far", r.done.Sum())
 	return nil
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,20 +40,14 @@ type typeContent struct {
 	Bytes int    `json:"bytes"` // size of the keys' pages
 }
 
-func (x *content) add(typ string, pages map[string][]byte) {
-	if n := len(x.Types); n == 0 || x.Types[n-1].Type != typ {
-		x.Types = append(x.Types, typeContent{Type: typ})
+func (x *content) add(k snapshot.Key) {
+	byType := func(t typeContent, typ string) int { return strings.Compare(t.Type, typ) }
+	i, found := slices.BinarySearchFunc(x.Types, k.Type, byType)
+	if !found {
+		x.Types = slices.Insert(x.Types, i, typeContent{Type: k.Type})
 	}
-	t := &x.Types[len(x.Types)-1]
-	t.Keys++
-	t.Bytes += pagesSize(pages)
-}
-
-func pagesSize(pages map[string][]byte) (n int) {
-	for name, data := range pages {
-		n += len(name) + len(data)
-	}
-	return n
+	x.Types[i].Keys++
+	x.Types[i].Bytes += snapshot.Size(k)
 }
 
 func (c *cli) printContent(x *content) error {
@@ -168,9 +164,6 @@ type saver struct {
 	base    *snapshot.Chain // base of an incremental snapshot; nil for a full snapshot
 	content *content
 	running api.SnapshotRef
-
-	typ string       // actor type of key
-	key snapshot.Key // cursor in base; its Name is "" once base is exhausted
 }
 
 func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only []string) error {
@@ -200,7 +193,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if len(only) > 0 {
 		types = only
 	}
-	types = slices.Compact(slices.Sorted(slices.Values(types)))
+	head.SavedTypes = slices.Compact(slices.Sorted(slices.Values(types)))
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
@@ -213,26 +206,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 		head.Members = append(head.Members, m.ID)
 	}
 	s.content.Head = head
-	w, err := snapshot.NewWriter(f, head)
-	if err != nil {
-		return err
-	}
-	if s.base != nil {
-		if err := s.advanceBase(); err != nil {
-			return err
-		}
-	}
-	for _, typ := range types {
-		if err := s.saveType(ctx, w, typ); err != nil {
-			return err
-		}
-	}
-	for s.key.Name != "" { // read the rest of the base to verify its integrity
-		if err := s.advanceBase(); err != nil {
-			return err
-		}
-	}
-	return w.Close()
+	return s.saveKeys(ctx, f, head)
 }
 
 // begin tells the cluster that a snapshot starts, so that the saved keys agree on durable
@@ -264,53 +238,38 @@ func (s *saver) end(ctx context.Context) {
 	}
 }
 
-func (s *saver) saveType(ctx context.Context, w *snapshot.Writer, typ string) error {
-	for after, more, keys := "", true, 0; more; {
-		part, err := s.client.Snapshot(ctx, s.running.Snapshot, typ, after)
+func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (err error) {
+	var known []snapshot.Fingerprint
+	if s.base != nil {
+		if known, err = s.base.Fingerprints(head); err != nil {
+			return badSnapshot(err)
+		}
+	}
+	keys := 0
+	count := func(k snapshot.Key) {
+		keys++
+		s.content.add(k)
+	}
+	w := snapshot.NewWriter(f, head, s.base)
+	q := admin.SnapshotQuery{Snapshot: s.running.Snapshot, Types: head.SavedTypes}
+	for {
+		page, err := s.client.Snapshot(ctx, snapshot.NewQuery(q, known))
 		if err != nil {
 			return err
 		}
-		keys += len(part.Keys)
-		s.progress("%d keys of type %s so far", keys, typ)
-		for i := range part.Keys {
-			k := &part.Keys[i]
-			after = k.Name
-			s.content.add(typ, k.Pages)
-			if same, err := s.unchanged(typ, k); err != nil {
-				return err
-			} else if same {
-				k.Pages = nil
-			}
-		}
-		more = part.More
-		if more && len(part.Keys) == 0 {
-			return fail(exitFailed, "cluster members",
-				"a member has sent no keys of type %s after %q, although there are more", typ, after)
-		}
-		if err := w.Write(part); err != nil {
+		switch err := w.Write(&page, count); {
+		case errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrShort): // the base
+			return badSnapshot(err)
+		case err != nil:
 			return err
+		case !page.More:
+			return w.Close()
+		case page.Next <= q.From:
+			return fail(exitFailed, "cluster members", "a member's page does not advance beyond token %016x", q.From)
 		}
+		q.From = page.Next
+		s.progress("%d keys so far, about %d%%", keys, q.From/(math.MaxUint64/100))
 	}
-	return nil
-}
-
-// unchanged reports whether k has the same state in the base snapshot, so that an incremental
-// snapshot can omit its pages. It reads the base sequentially, so keys must be passed in order.
-func (s *saver) unchanged(typ string, k *snapshot.Key) (bool, error) {
-	for s.key.Name != "" && (s.typ < typ || s.typ == typ && s.key.Name < k.Name) {
-		if err := s.advanceBase(); err != nil {
-			return false, err
-		}
-	}
-	return s.typ == typ && s.key.Name == k.Name && s.key.Sum == k.Sum, nil
-}
-
-func (s *saver) advanceBase() (err error) {
-	s.typ, s.key, err = s.base.Next()
-	if err == nil || errors.Is(err, io.EOF) {
-		return nil
-	}
-	return badSnapshot(err)
 }
 
 func snapshotAbortCmd(c *cli) *cobra.Command {
@@ -334,7 +293,7 @@ func snapshotAbortCmd(c *cli) *cobra.Command {
 func snapshotVerifyCmd(c *cli) *cobra.Command {
 	cmd := newCommand("verify FILE", cobra.ExactArgs(1), "Read a whole snapshot and show what it has")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		x, err := verify(args[0], func(string, *snapshot.Key) bool { return true })
+		x, err := verify(args[0], func(snapshot.Key) bool { return true })
 		if err != nil {
 			return err
 		}
@@ -345,37 +304,22 @@ func snapshotVerifyCmd(c *cli) *cobra.Command {
 
 // verify reads and checks a whole snapshot. It returns a summary of the keys for which want
 // returns true.
-func verify(path string, want func(typ string, k *snapshot.Key) bool) (*content, error) {
-	x := &content{File: path, Types: []typeContent{}}
-	var err error
-	x.Head, err = eachKey(path, func(typ string, k snapshot.Key) error {
-		if want(typ, &k) {
-			x.add(typ, k.Pages)
-		}
-		return nil
-	})
-	return x, err
-}
-
-// eachKey calls f for every key of a snapshot, ordered by type and name.
-func eachKey(path string, f func(typ string, k snapshot.Key) error) (snapshot.Head, error) {
+func verify(path string, want func(snapshot.Key) bool) (*content, error) {
 	in, err := snapshot.Open(path)
 	if err != nil {
-		return snapshot.Head{}, badSnapshot(err)
+		return nil, badSnapshot(err)
 	}
 	defer in.Close()
-	for {
-		typ, k, err := in.Next()
-		if errors.Is(err, io.EOF) {
-			return in.Head, nil
-		}
+	x := &content{File: path, Head: in.Head, Types: []typeContent{}}
+	for k, err := range in.Keys() {
 		if err != nil {
-			return in.Head, badSnapshot(err)
+			return nil, badSnapshot(err)
 		}
-		if err := f(typ, k); err != nil {
-			return in.Head, err
+		if want(k) {
+			x.add(k)
 		}
 	}
+	return x, nil
 }
 
 func badSnapshot(err error) error {

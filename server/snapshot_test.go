@@ -54,12 +54,16 @@ func TestSnapshotCommands(t *testing.T) {
 	step(to, exitOK, "1 key restored", "snapshot", "restore", more, "kv", "b", "--overwrite")
 	step(to, exitOK, "2", "kv", "get", "b")
 
+	other := filepath.Join(dir, "other.snap") // its base is of another cluster
+	step(to, exitOK, "kv       3", "snapshot", "save", other, "--since", more)
+	step(to, exitOK, "4 keys had the same state", "snapshot", "restore", other)
+
 	if err := os.Truncate(full, 100); err != nil {
 		t.Fatal(err)
 	}
 	step(to, exitFailed, "full.snap: the snapshot is not complete", "snapshot", "restore", more, "--overwrite")
 	step(to, exitUsage, "no such file", "snapshot", "verify", filepath.Join(dir, "none.snap"))
-	if files, err := os.ReadDir(dir); err != nil || len(files) != 2 {
+	if files, err := os.ReadDir(dir); err != nil || len(files) != 3 {
 		t.Errorf("files are left: %v, %v", files, err)
 	}
 }

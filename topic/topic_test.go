@@ -329,16 +329,16 @@ func TestRestoreIntoNewCluster(t *testing.T) {
 	o, _ := poisoned(with(log, tallies), -1)
 	o.Latency = time.Millisecond
 	bubble(t, o, func(t *testing.T, c cluster) {
-		ctx, saved := t.Context(), map[string][]admin.Item{}
+		ctx, saved := t.Context(), map[string][]admin.SavedKey{}
 		wantError(t, handler.Subscribe(ctx, c, "t"), nil)
 		publish(t, log, c, 0, 70, 30_000)
-		q := admin.ListQuery{Limit: 100, Snapshot: must(c.Any().Admin().BeginSnapshot(ctx))}
-		for _, q.Type = range []string{"log", "tally"} {
-			for page := (admin.ListPage{More: true}); page.More; q.After = page.Items[len(page.Items)-1].Key {
-				page = must(c.Any().List(ctx, q))
-				saved[q.Type] = append(saved[q.Type], page.Items...)
+		snapshot := must(c.Any().Admin().BeginSnapshot(ctx))
+		for _, typ := range []string{"log", "tally"} {
+			q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}}
+			for page := (admin.SnapshotPage{More: true}); page.More; q.From = page.Next {
+				page = must(c.Any().Admin().ReadSnapshot(ctx, q))
+				saved[typ] = append(saved[typ], page.Keys...)
 			}
-			q.After = ""
 			publish(t, log, c, 70, 20, 30_000)
 		}
 		c = chainmailtest.New(t, o)
@@ -385,7 +385,8 @@ func TestSubscriberCannotPassSnapshot(t *testing.T) {
 		snapshot := must(c.Any().Admin().BeginSnapshot(ctx))
 		wantError(t, restored.Any().Admin().Messages().Pause(ctx), nil)
 		copyKey := func(typ string) {
-			x := must(c.Any().List(ctx, admin.ListQuery{Type: typ, Snapshot: snapshot})).Items[0]
+			q := admin.SnapshotQuery{Types: []string{typ}, Snapshot: snapshot}
+			x := must(c.Any().Admin().ReadSnapshot(ctx, q)).Keys[0]
 			must(restored.Any().Admin().Restore(ctx, typ, x.Key, x.Pages, false))
 		}
 		copyKey("log")

@@ -97,7 +97,14 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
-	return done(Written)
+	done(Written)
+	if e.Seq == 1 && !protocol.IsActive(saved) && !hasMessages && !saved.HasPrefix(protocol.MessagePrefix) {
+		// Nothing has run in this activation, and the new state has no work to start. If it ended
+		// now, it would miss the slowest replica's acknowledgement, and offer the copy to all. That
+		// would take a third of the processor time of the row restore.
+		x.Stop = false
+	}
+	return x
 }
 
 func isMessagePage(p protocol.Page) bool { return strings.HasPrefix(p.Name, protocol.MessagePrefix) }

@@ -10,11 +10,12 @@ import (
 	"chainmail/engine/due"
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
+	"chainmail/ring"
 )
 
 // Page names and the check interval of the internal keys (protocol.PreImageType) that store
-// pre-images. Such a key is named PreImagePrefix followed by the name of the original key. It is
-// written once, and deletes itself after its snapshot has ended.
+// pre-images. Such a key is named by PreImageKey. It is written once,
+// and deletes itself after its snapshot has ended.
 
 const (
 	preImagePage = "pages"
@@ -24,9 +25,30 @@ const (
 	minPreImageCheck = time.Minute
 )
 
-// PreImagePrefix returns the name prefix of the keys that store the pre-images of one actor type
-// for a snapshot. The snapshot is identified by the placement version at which it began.
-func PreImagePrefix(snapshot uint64, typ string) string { return fmt.Sprintf("%d/%s/", snapshot, typ) }
+// PreImageKey returns the key that stores the pre-image of k for a snapshot. The snapshot is
+// identified by the placement version at which it began. The names sort by the token of k, which is
+// the order in which a snapshot reads.
+func PreImageKey(snapshot uint64, k protocol.Key) protocol.Key {
+	name := fmt.Sprintf("%s/%s/%s", preImagePrefix(snapshot, k.Token()), k.Type, k.Name)
+	return protocol.Key{Type: protocol.PreImageType, Name: name}
+}
+
+// PreImageRange returns the exclusive bounds of the names of the pre-images of the keys in r.
+func PreImageRange(snapshot uint64, r protocol.TokenRange) (after, before string) {
+	return preImagePrefix(snapshot, r.First), preImagePrefix(snapshot, r.Last) + "\xff"
+}
+
+func preImagePrefix(snapshot uint64, t ring.Token) string {
+	return fmt.Sprintf("%d/%016x", snapshot, uint64(t))
+}
+
+// OriginalKey returns the key whose pre-image has the given name.
+func OriginalKey(name string) (k protocol.Key) {
+	_, name, _ = strings.Cut(name, "/") // the snapshot
+	_, name, _ = strings.Cut(name, "/") // the token
+	k.Type, k.Name, _ = strings.Cut(name, "/")
+	return k
+}
 
 // PagesIn returns the state that a key had when a snapshot began, given the pages of the key that
 // stores this pre-image. The result is empty if the key did not exist then.
@@ -119,7 +141,7 @@ func (p *Endpoint) savePreImages(e *protocol.Execute) {
 			done(r)
 			return
 		}
-		to := protocol.Key{Type: protocol.PreImageType, Name: PreImagePrefix(snapshot, p.key.Type) + p.key.Name}
+		to := PreImageKey(snapshot, p.key)
 		p.call(protocol.Request{Key: to, Method: protocol.ControlMethod, Body: r.Body}, done)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/snapshot"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/server/api"
@@ -85,9 +86,12 @@ func TestLargestState(t *testing.T) {
 	defer h.Close()
 	cl := api.NewClient([]string{h.URL}, "", nil)
 	defer cl.Close()
-	saved, err := cl.Snapshot(ctx, 0, "doc", "")
-	if err != nil {
-		t.Fatal(err)
+	var saved []snapshot.Key
+	for q, more := (admin.SnapshotQuery{Types: []string{"doc"}}), true; more; {
+		page := must(cl.Snapshot(ctx, snapshot.NewQuery(q, nil)))
+		saved = append(saved, page.Keys...)
+		q.From = page.Next
+		more = page.More
 	}
 	if _, err := put.Ask(ctx, c, "k", nil); err != nil {
 		t.Fatal(err)

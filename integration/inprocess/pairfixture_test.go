@@ -14,6 +14,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 	"chainmail/topic"
@@ -305,7 +306,11 @@ func (p *pair) withSum(sum int) string {
 
 // backup returns the pages of a key. snapshot may be 0.
 func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
-	return must(p.Any().List(p.ctx, admin.ListQuery{Type: typ, Prefix: key, Backup: true, Snapshot: snapshot})).Items[0].Pages
+	from := protocol.Key{Type: typ, Name: key}.Token()
+	q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}, From: uint64(from), Limit: 1}
+	saved := must(p.Any().Admin().ReadSnapshot(p.ctx, q)).Keys[0]
+	p.want("the saved key", saved.Key, key)
+	return saved.Pages
 }
 
 func (p *pair) restore(typ, key string, pages map[string][]byte) {

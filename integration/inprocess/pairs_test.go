@@ -294,7 +294,8 @@ func TestOperationsNeedTheRightOperate(t *testing.T) {
 			{Token: api.HashToken("operator"), Right: api.Operate},
 		}})
 		defer s.Close()
-		for _, route := range []string{"GET /v1/snapshot", "POST /v1/snapshot", "POST /v1/upgrade:finalize", "POST /v1/operator/losses",
+		for _, route := range []string{"POST /v1/snapshot:read",
+			"POST /v1/snapshot", "POST /v1/upgrade:finalize", "POST /v1/operator/losses",
 			"POST /v1/changes", "POST /v1/messages:retry", "POST /v1/messages:discard"} {
 			for _, token := range []string{"user", "operator"} {
 				verb, path, _ := strings.Cut(route, " ")

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"chainmail/engine/due"
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
 )
@@ -30,6 +31,23 @@ func appendPages(dst []byte, ps []protocol.Page, isBackup bool) []byte {
 // those of durable messages do in a backup.
 func isListedPage(page string, isBackup bool) bool {
 	return protocol.IsStatePage(page) || isBackup && protocol.IsMessagePage(page)
+}
+
+// appendStanding begins an answer with what held throughout all reads for it: the placement
+// version, and 1 or 0 for Holds and for Gained. The time on this member's clock follows.
+func (r *Reporter) appendStanding(dst []byte, reads []protocol.Standing) []byte {
+	standing := reads[0]
+	for _, s := range reads {
+		standing = standing.And(s)
+	}
+	dst = appendBool(appendBool(binary.AppendUvarint(dst, standing.Version), standing.Holds), standing.Gained)
+	return binary.AppendUvarint(dst, r.Engine.Wall())
+}
+
+// readStanding returns an answer with the fields that appendStanding has encoded.
+func readStanding(in *binenc.Reader) *copyList {
+	standing := protocol.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
+	return &copyList{Standing: standing, now: due.Wall(in.Number()), copies: map[string]replicaCopy{}}
 }
 
 var errMalformed = errors.New("the message between members cannot be read; do they run the same version?")

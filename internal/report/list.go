@@ -45,7 +45,6 @@ const (
 // key's replicas. It retries until ctx ends, or for 5 s if ctx has no deadline. Then it fails with
 // rpc.ErrUnavailable rather than return an incomplete list.
 func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage, error) {
-	q.Backup = q.Backup || q.Snapshot != 0
 	return r.list(ctx, listQuery{ListQuery: q, index: protocol.ByName})
 }
 
@@ -88,29 +87,39 @@ type listQuery struct {
 	direction protocol.Direction
 }
 
-func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error) {
+func (r *Reporter) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
+	q.Limit = max(q.Limit, 1)
+	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
+	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
+		for {
+			page, after, err := r.page(ctx, q, try)
+			if err != nil {
+				return err
+			}
+			if len(page.Items) > 0 || !page.More {
+				out = page
+				return nil
+			}
+			q.After = after // an empty page would give the caller no cursor
+		}
+	})
+	return out, err
+}
+
+// retry calls attempt while that returns a retryError. When ctx ends, it returns failure with the
+// class rpc.ErrUnavailable and the last reason.
+func (r *Reporter) retry(ctx context.Context, failure rpc.Error, attempt func(context.Context, int) error) error {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, protocol.DefaultTimeout)
 		defer done()
 	}
-	q.Limit = max(q.Limit, 1)
 	why := ""
 	for try := 0; ; {
-		page, after, err := r.page(ctx, q, try)
-		if err == nil && q.Snapshot != 0 {
-			after, err = r.applyPreImages(ctx, q, try, &page, after)
-		}
-		switch {
-		case err == nil && len(page.Items) == 0 && page.More: // an empty page gives the caller no cursor
-			q.After = after
-			continue
-		case err == nil:
-			return page, nil
-		}
+		err := attempt(ctx, try)
 		var retry *retryError
 		if !errors.As(err, &retry) {
-			return admin.ListPage{}, err
+			return err
 		}
 		if deadline, _ := ctx.Deadline(); why == "" || time.Now().Before(deadline) { // otherwise the reason is the deadline
 			why = retry.why
@@ -120,8 +129,11 @@ func (r *Reporter) list(ctx context.Context, q listQuery) (admin.ListPage, error
 			try++
 		}
 		if ctx.Err() != nil {
-			return admin.ListPage{}, &rpc.Error{Class: rpc.ErrUnavailable, Cause: ctx.Err(), Type: q.Type, Key: q.Prefix + "*",
-				Method: "list", Version: r.Log.Placement().Version, Text: why}
+			failure.Class = rpc.ErrUnavailable
+			failure.Cause = ctx.Err()
+			failure.Version = r.Log.Placement().Version
+			failure.Text = why
+			return &failure
 		}
 	}
 }
@@ -142,17 +154,13 @@ func retryLater(format string, args ...any) error {
 // page makes one attempt to list the next batch of keys from the members' copies. It also returns
 // the last key name that it examined.
 func (r *Reporter) page(ctx context.Context, q listQuery, try int) (out admin.ListPage, after string, err error) {
-	c, err := r.newListAttempt(q.Type)
+	c, err := r.newListAttempt(try, q.Type)
 	if err != nil {
 		return out, "", err
-	}
-	if c.placement.Version < q.Snapshot {
-		return out, "", retryLater("member %s does not know snapshot %d yet", r.ID, q.Snapshot)
 	}
 	if err := checkIndex(r.Caller, q); err != nil {
 		return out, "", err
 	}
-	c.wait = fanOutTimeout << min(try, 5)
 	if err := r.askAll(ctx, c, q); err != nil {
 		return out, "", err
 	}
@@ -204,30 +212,50 @@ const maxConcurrentFetches = 4
 // items returns the committed state of each named key for a listing, and fetches it if the
 // members' answers did not have it. Item.Pages is empty if the key does not exist.
 func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names []string) ([]admin.Item, error) {
-	out, errs := make([]admin.Item, len(names)), make([]error, len(names))
-	var wg sync.WaitGroup
-	ctx, done := context.WithTimeout(ctx, c.wait) // time out and retry: a key may be busy for long, but its replicas soon agree
-	defer done()
+	out, found := make([]admin.Item, len(names)), make([]foundKey, len(names))
 	for i, name := range names {
 		k := q.index.KeyOf(protocol.Key{Type: q.Type, Name: name})
-		x := &out[i]
-		x.Key = name
+		out[i].Key = name
 		sets := c.replicaSets(k)
 		if len(sets) > 0 {
-			x.Member = c.placement.Owner(q.Type, sets[0])
+			out[i].Member = c.placement.Owner(q.Type, sets[0])
 		}
-		have, member := c.agreed(name, sets)
-		x.Stamp = have.stamp
-		x.Pages = have.pages
-		if x.Pages != nil && !c.mayHaveExpired(x.Pages) {
+		found[i].position.Key = k
+		found[i].agreed, found[i].member = c.agreed(name, sets)
+	}
+	copies, err := r.complete(ctx, c, q, found)
+	for i, x := range copies {
+		out[i].Stamp = x.stamp
+		out[i].Pages = x.pages
+	}
+	return out, err
+}
+
+// isComplete reports whether an agreed copy can be returned without further requests.
+func (c *listAttempt) isComplete(x replicaCopy) bool {
+	return x.pages != nil && !c.mayHaveExpired(x.pages)
+}
+
+// complete returns the committed copy of each key. It concurrently fetches those that are large,
+// disputed or perhaps expired.
+func (r *Reporter) complete(ctx context.Context, c *listAttempt, q listQuery, keys []foundKey) ([]replicaCopy, error) {
+	out, errs := make([]replicaCopy, len(keys)), make([]error, len(keys))
+	var wg sync.WaitGroup
+	// Time out and retry: a key may be busy for long, but its replicas soon agree.
+	ctx, done := context.WithTimeout(ctx, c.wait)
+	defer done()
+	for i, found := range keys {
+		out[i] = found.agreed
+		if c.isComplete(found.agreed) {
 			continue
 		}
 		wg.Go(func() {
-			if x.Pages == nil {
-				x.Stamp, x.Pages, errs[i] = r.fetch(ctx, c, k, q.Backup, have.stamp, member)
+			k, x := found.position.Key, &out[i]
+			if x.pages == nil {
+				x.stamp, x.pages, errs[i] = r.fetch(ctx, c, k, q.Backup, x.stamp, found.member)
 			}
-			if c.mayHaveExpired(x.Pages) {
-				x.Stamp, x.Pages, errs[i] = r.settleExpiry(ctx, c, k, q.Backup)
+			if c.mayHaveExpired(x.pages) {
+				x.stamp, x.pages, errs[i] = r.settleExpiry(ctx, c, k, q.Backup)
 			}
 		})
 	}
@@ -235,10 +263,10 @@ func (r *Reporter) items(ctx context.Context, c *listAttempt, q listQuery, names
 	return out, errors.Join(errs...)
 }
 
-// listAttempt collects the members' answers for one attempt to list the keys of a type.
+// listAttempt collects the members' answers for one attempt to list the keys of some types.
 type listAttempt struct {
 	*layouts
-	typ     string
+	types   []string
 	wait    time.Duration // timeout of each request
 	answers map[string]*copyList
 	now     due.Wall          // on the fastest clock of the members that have answered
@@ -253,6 +281,7 @@ type copyList struct {
 	more      bool
 	next      string // with more: the list continues after this name
 	copies    map[string]replicaCopy
+	buckets   bucketList // in a snapshot
 }
 
 // replicaCopy is one member's copy of a key.
@@ -261,8 +290,8 @@ type replicaCopy struct {
 	pages map[string][]byte // nil if another member is to send them, or they are too large
 }
 
-// newListAttempt starts an attempt to list the keys of a type, based on the current placement.
-func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
+// newListAttempt starts an attempt to list the keys of some types, based on the current placement.
+func (r *Reporter) newListAttempt(try int, types ...string) (*listAttempt, error) {
 	p := r.Log.Placement()
 	if len(p.Base) == 0 { // this member may still be replaying its Raft log while others serve the keys
 		return nil, retryLater("member %s does not know yet which members hold keys", r.ID)
@@ -271,7 +300,8 @@ func (r *Reporter) newListAttempt(typ string) (*listAttempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &listAttempt{layouts: rs, typ: typ, answers: map[string]*copyList{}, why: map[string]string{}}, nil
+	return &listAttempt{layouts: rs, types: types, wait: fanOutTimeout << min(try, 5),
+		answers: map[string]*copyList{}, why: map[string]string{}}, nil
 }
 
 // askAll asks the members for their copies of the keys to list, and stores the answers in c. It
@@ -286,18 +316,44 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 	for _, id := range skipped {
 		ask = binenc.Append(ask, id)
 	}
+	return r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
+		b, err := r.request(ctx, id, kindCopies, ask)
+		if err != nil {
+			return nil, err
+		}
+		return parseCopyList(b)
+	})
+}
+
+// askFunc returns the answer of one member.
+type askFunc func(ctx context.Context, member string) (*copyList, error)
+
+// askMajorities is like askEach, but also fails unless all have answered and they form majorities.
+func (r *Reporter) askMajorities(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
+	if err := r.askEach(ctx, c, ids, ask); err != nil {
+		return err
+	}
+	if err := c.checkMajorities(c.countsInQuorum); err != nil {
+		r.unresponsive.Clear() // the skipped members are needed after all
+		return err
+	}
+	if len(c.answers) < len(ids) { // retry, so that others send the pages expected from the silent members
+		return &retryError{why: "some members did not answer", immediately: true}
+	}
+	return nil
+}
+
+// askEach asks some members concurrently, and stores in c the answers that were given at its
+// placement version. It fails if a member knows a later one.
+func (r *Reporter) askEach(ctx context.Context, c *listAttempt, ids []string, ask askFunc) error {
 	ctx, done := context.WithTimeout(ctx, c.wait)
 	defer done()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	silent, closed := false, false
+	closed := false
 	for _, id := range ids {
 		wg.Go(func() {
-			b, err := r.request(ctx, id, kindCopies, ask)
-			var x *copyList
-			if err == nil {
-				x, err = parseCopyList(b)
-			}
+			x, err := ask(ctx, id)
 			if err == nil && x.Version < c.placement.Version {
 				err = fmt.Errorf("it does not know placement version %d yet", c.placement.Version)
 			}
@@ -306,7 +362,6 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 			if err != nil {
 				r.unresponsive.Store(id, time.Now().Add(unresponsiveTTL))
 				c.why[id] = err.Error()
-				silent = true
 				// Both errors mean that this member is closing. The transport is checked too,
 				// because a member that has left the ring does not ask its own engine.
 				closed = closed || errors.Is(err, engine.ErrClosed) || errors.Is(err, transport.ErrClosed)
@@ -328,13 +383,6 @@ func (r *Reporter) askAll(ctx context.Context, c *listAttempt, q listQuery) erro
 		if x.Version > c.placement.Version {
 			return retryLater("member %s does not know placement version %d yet, which %s has", r.ID, x.Version, id)
 		}
-	}
-	if err := c.checkMajorities(c.countsInQuorum); err != nil {
-		r.unresponsive.Clear() // the skipped members are needed after all
-		return err
-	}
-	if silent { // retry, so that others send the pages expected from the silent members
-		return &retryError{why: "some members did not answer", immediately: true}
 	}
 	return nil
 }
@@ -376,13 +424,13 @@ func (c *listAttempt) replicaSets(k protocol.Key) [][]string {
 	if c.placement.Count(k.Type) == membership.Pinned {
 		return [][]string{{protocol.PinnedTo(k)}}
 	}
-	return c.replicaSetsAt(ring.KeyToken(c.placement.Ring.Hash, k.Type, k.Name))
+	return c.replicaSetsAt(k.Type, ring.KeyToken(c.placement.Ring.Hash, k.Type, k.Name))
 }
 
-func (c *listAttempt) replicaSetsAt(t ring.Token) [][]string {
-	sets := [][]string{c.base.Replicas(t, c.placement.Count(c.typ))}
+func (c *listAttempt) replicaSetsAt(typ string, t ring.Token) [][]string {
+	sets := [][]string{c.base.Replicas(t, c.placement.Count(typ))}
 	if c.placement.Stage == membership.StageSwitch {
-		sets = append(sets, c.next.Replicas(t, membership.CountOf(c.placement.NextReplicas(), c.typ)))
+		sets = append(sets, c.next.Replicas(t, membership.CountOf(c.placement.NextReplicas(), typ)))
 	}
 	return sets
 }
@@ -405,10 +453,26 @@ func majority(sets [][]string, agrees func(id string, gains bool) bool) bool {
 }
 
 // checkMajorities returns an error if a listing could miss keys. For every possible key of the
-// type, a majority of the replicas must satisfy the given predicate, such as having answered.
+// types, a majority of the replicas must satisfy the given predicate, such as having answered.
 func (c *listAttempt) checkMajorities(counts func(id string, gains bool) bool) error {
+	next := c.placement.NextReplicas()
+	checked := map[[2]int]bool{} // by replica counts
+	for _, typ := range c.types {
+		replicas := [2]int{c.placement.Count(typ), membership.CountOf(next, typ)}
+		if checked[replicas] {
+			continue
+		}
+		checked[replicas] = true
+		if err := c.checkMajoritiesOf(typ, counts); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *listAttempt) checkMajoritiesOf(typ string, counts func(id string, gains bool) bool) error {
 	var silent []string
-	pinned := c.placement.Count(c.typ) == membership.Pinned
+	pinned := c.placement.Count(typ) == membership.Pinned
 	for _, m := range c.placement.Members {
 		if (c.placement.Places(m.ID) || c.placement.Keeps(m.ID)) && !counts(m.ID, !pinned && !membership.In(c.placement.Base, m.ID)) {
 			why := c.why[m.ID]
@@ -418,7 +482,7 @@ func (c *listAttempt) checkMajorities(counts func(id string, gains bool) bool) e
 			silent = append(silent, m.ID+" ("+why+")")
 		}
 	}
-	if len(silent) == 0 || !pinned && c.covered(counts) {
+	if len(silent) == 0 || !pinned && c.covered(typ, counts) {
 		return nil
 	}
 	return retryLater("keys may be missing in the list, because too few of their replicas have answered: not %s",
@@ -427,10 +491,10 @@ func (c *listAttempt) checkMajorities(counts func(id string, gains bool) bool) e
 
 // covered reports whether, for every range of the base and the next ring, a majority of the
 // replicas satisfies the given predicate.
-func (c *listAttempt) covered(counts func(id string, gains bool) bool) bool {
+func (c *listAttempt) covered(typ string, counts func(id string, gains bool) bool) bool {
 	for _, l := range []ring.Layout{c.base, c.next} {
 		for _, a := range l.Arcs() {
-			if !majority(c.replicaSetsAt(a.Hi), counts) {
+			if !majority(c.replicaSetsAt(typ, a.Hi), counts) {
 				return false
 			}
 		}
@@ -477,8 +541,8 @@ func (c *listAttempt) agreed(name string, sets [][]string) (have replicaCopy, me
 // localCopies lists this member's copies, as its contribution to a cluster-wide listing of keys.
 // The answer has these parts:
 //
-//	standing   version, then 1 or 0 for Holds, for Gained and for protocol.Listing.IsPartial
-//	now        the time on its clock
+//	standing   see appendStanding
+//	partial    1 or 0, for protocol.Listing.IsPartial
 //	more       1 or 0; with 1, the name after which the list continues
 //	copies     name, stamp, and 1 with the pages or 0 without
 func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, error) {
@@ -494,20 +558,17 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	if q.Bad() || query.Index >= protocol.Indexes || query.Direction > protocol.Backward {
 		return nil, errMalformed
 	}
-	var standing protocol.Standing
+	var standings []protocol.Standing
 	var out []byte
 	n, full, isPartial := 0, false, false
-	for first, more := true, true; more && !full; first = false {
+	for more := true; more && !full; {
 		query.After = after
 		query.Limit = limit - n
 		l, err := r.Engine.Copies(ctx, query)
 		if err != nil {
 			return nil, err
 		}
-		if first {
-			standing = l.Standing
-		}
-		standing = standing.And(l.Standing)
+		standings = append(standings, l.Standing)
 		isPartial = isPartial || l.IsPartial
 		for _, x := range l.Copies {
 			size := len(out)
@@ -531,8 +592,7 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 			full = more && n >= limit
 		}
 	}
-	head := appendBool(appendBool(binary.AppendUvarint(nil, standing.Version), standing.Holds), standing.Gained)
-	head = appendBool(binary.AppendUvarint(appendBool(head, isPartial), r.Engine.Wall()), full)
+	head := appendBool(appendBool(r.appendStanding(nil, standings), isPartial), full)
 	if full {
 		head = binenc.Append(head, after)
 	}
@@ -550,9 +610,8 @@ func pagesSize(ps []protocol.Page, isBackup bool) (n int) {
 
 func parseCopyList(b []byte) (*copyList, error) {
 	in := binenc.NewReader(b)
-	x := &copyList{copies: map[string]replicaCopy{}}
-	x.Standing = protocol.Standing{Version: in.Number(), Holds: in.Number() == 1, Gained: in.Number() == 1}
-	x.isPartial, x.now = in.Number() == 1, due.Wall(in.Number())
+	x := readStanding(&in)
+	x.isPartial = in.Number() == 1
 	x.more = in.Number() == 1
 	if x.more {
 		x.next = in.Text()

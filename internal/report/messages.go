@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,55 +11,7 @@ import (
 	"chainmail/coordinator/membership"
 	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
-	"chainmail/internal/calls"
-	"chainmail/rpc"
 )
-
-// applyPreImages makes a batch of listed keys consistent with snapshot q.Snapshot, by replacing
-// their states with their pre-images; see package messages. The argument after is the last key
-// name that the batch covers. The batch may get shorter, and applyPreImages returns its new end.
-//
-// The pre-images are read after the keys. So a key without one had not run or removed a message
-// since the snapshot began when it was read.
-func (r *Reporter) applyPreImages(ctx context.Context, q listQuery, try int, page *admin.ListPage, after string) (string, error) {
-	prefix := messages.PreImagePrefix(q.Snapshot, q.Type)
-	saved, savedAfter, err := r.page(ctx, listQuery{index: protocol.ByName,
-		ListQuery: admin.ListQuery{Type: protocol.PreImageType, Prefix: prefix, After: prefix + q.After, Limit: q.Limit}}, try)
-	if err != nil {
-		return "", err
-	}
-	isRunning := func(s membership.RunningSnapshot) bool { return s.Version == q.Snapshot }
-	if p := r.Log.Placement(); !slices.ContainsFunc(p.Delivery.Snapshots, isRunning) {
-		return "", &rpc.Error{Class: rpc.ErrRejected, Type: q.Type, Key: q.Prefix + "*", Method: "list", Version: p.Version,
-			Text: fmt.Sprintf("snapshot %d has ended, or too many others have begun since; begin a new one", q.Snapshot)}
-	}
-	if last := strings.TrimPrefix(savedAfter, prefix); saved.More && (!page.More || last < after) {
-		page.More = true
-		after = last
-	}
-	items := map[string]admin.Item{}
-	for _, x := range page.Items {
-		items[x.Key] = x
-	}
-	for _, x := range saved.Items {
-		name := x.Key[len(prefix):]
-		items[name] = admin.Item{Key: name, Member: items[name].Member, Pages: messages.PagesIn(x.Pages)}
-	}
-	page.Items = nil
-	size := 0
-	for _, name := range slices.Sorted(maps.Keys(items)) {
-		x := items[name]
-		if page.More && name > after || len(x.Pages) == 0 || !strings.HasPrefix(name, q.Prefix) {
-			continue
-		}
-		if n := len(page.Items); n == q.Limit || size >= calls.MaxPageBytes {
-			page.More = true
-			return page.Items[n-1].Key, nil
-		}
-		page.Items, size = append(page.Items, x), size+itemSize(&x)
-	}
-	return after, nil
-}
 
 // StoredTypes returns the types whose keys may send or receive durable messages, sorted.
 func StoredTypes(p *membership.Placement) []string {

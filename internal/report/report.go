@@ -92,6 +92,8 @@ const (
 	kindCopy                         // see settle.go
 	kindActivity                     // the answer is an activity
 	kindIndexed                      // the name of a type, a slash and that of an index; the answer is an admin.IndexStatus
+	kindSums                         // see buckets.go
+	kindRanges                       // see buckets.go
 )
 
 // request sends a request to a member. If that is this member, it answers the request directly.
@@ -132,6 +134,10 @@ func (r *Reporter) Answer(ctx context.Context, kind uint8, payload []byte) ([]by
 		return r.localCopies(ctx, payload)
 	case kindCopy:
 		return r.localCopy(ctx, payload)
+	case kindSums:
+		return r.localSums(ctx, payload)
+	case kindRanges:
+		return r.localRanges(ctx, payload)
 	case kindExplain:
 		var q explainRequest
 		if err := json.Unmarshal(payload, &q); err != nil {

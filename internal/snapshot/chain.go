@@ -1,21 +1,24 @@
 package snapshot
 
 import (
-	"errors"
+	"bytes"
 	"fmt"
 	"io"
+	"iter"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Chain reads a snapshot file together with its base files, if it is incremental. It returns the
 // keys in order, each with its pages.
 type Chain struct {
-	*Reader
+	Head
 	path string
 	file *os.File
-	part *Part // the current part; part.Keys[at:] have not been returned yet
-	at   int
+	own  *reader
+	next *Key   // the result of peek, until advance
 	base *Chain // nil for a full snapshot
 }
 
@@ -32,11 +35,12 @@ func open(path, id string) (*Chain, error) {
 		return nil, err
 	}
 	c := &Chain{path: path, file: f}
-	c.Reader, err = NewReader(f)
+	c.own, err = newReader(f)
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	c.Head = c.own.head
 	if id != "" && c.ID != id {
 		f.Close()
 		return nil, fmt.Errorf("%s is the snapshot %s, and %s is needed; put the right file there", path, c.ID, id)
@@ -65,55 +69,80 @@ func (c *Chain) Close() {
 	}
 }
 
-// Next returns the next key and its actor type. After the last key it returns io.EOF, if all files
-// are intact.
-func (c *Chain) Next() (typ string, k Key, err error) {
-	if typ, k, err = c.next(); err == nil && k.Pages == nil {
-		k.Pages, err = c.pagesFromBase(typ, &k)
+// Fingerprints returns the fingerprints that a later snapshot with the header h can use. There are
+// none if that is of another cluster or of other types.
+func (c *Chain) Fingerprints(h Head) ([]Fingerprint, error) {
+	// A sum also covers the copies of types that were not saved, so it does not show that they are
+	// in the file.
+	if h.Cluster != c.Cluster || !slices.Equal(h.SavedTypes, c.SavedTypes) {
+		return nil, nil
 	}
-	if err == io.EOF && c.base != nil { // verify the rest of the base files too
-		for err = nil; err == nil; {
-			_, _, err = c.base.Next()
-		}
+	all, err := readFingerprints(io.NewSectionReader(c.file, 0, math.MaxInt64))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.path, err)
 	}
-	return typ, k, err
+	return all, nil
 }
 
-// next returns the next key of this file alone. Its Pages are nil if they are in a base file.
-func (c *Chain) next() (string, Key, error) {
-	for c.part == nil || c.at == len(c.part.Keys) {
-		p, err := c.Reader.Next()
-		if err != nil {
-			if err != io.EOF {
-				err = fmt.Errorf("%s: %w", c.path, err)
+// Keys returns an iterator over the remaining keys. It ends with an error unless all files are
+// intact.
+func (c *Chain) Keys() iter.Seq2[Key, error] {
+	return func(yield func(Key, error) bool) {
+		for {
+			k, err := c.peek()
+			if err != nil {
+				yield(Key{}, err)
+				return
 			}
-			return "", Key{}, err
+			c.advance()
+			if k == nil || !yield(*k, nil) {
+				return
+			}
 		}
-		c.part = p
-		c.at = 0
 	}
-	c.at++
-	return c.part.Type, c.part.Keys[c.at-1], nil
 }
 
-// pagesFromBase finds the pages of a key that an incremental snapshot omits as unchanged, in the
-// earlier snapshots that it is based on.
-func (c *Chain) pagesFromBase(typ string, k *Key) (map[string][]byte, error) {
-	for c.base != nil {
-		t, old, err := c.base.next()
-		switch {
-		case errors.Is(err, io.EOF) || err == nil && (t > typ || t == typ && old.Name > k.Name):
-			return nil, fmt.Errorf("%s: %w: %s lacks the key %s/%s", c.path, ErrDamaged, c.base.path, typ, k.Name)
-		case err != nil:
+// peek returns the next key without consuming it, or nil after the last one.
+func (c *Chain) peek() (*Key, error) {
+	for c.next == nil {
+		k, err := c.merge()
+		if k == nil {
 			return nil, err
-		case t != typ || old.Name != k.Name:
-			continue
-		case old.Sum != k.Sum:
-			return nil, fmt.Errorf("%s: %w: %s has another state of %s/%s", c.path, ErrDamaged, c.base.path, typ, k.Name)
-		case old.Pages != nil:
-			return old.Pages, nil
 		}
-		return c.base.pagesFromBase(typ, k)
+		if len(k.Pages) > 0 { // otherwise it was deleted
+			c.next = k
+		}
 	}
-	return nil, fmt.Errorf("%s: %w: %s/%s has no state", c.path, ErrDamaged, typ, k.Name)
+	return c.next, nil
+}
+
+// advance consumes the key that peek has returned.
+func (c *Chain) advance() { c.next = nil }
+
+// merge consumes and returns the next key of this file or of its base. This file takes precedence.
+func (c *Chain) merge() (*Key, error) {
+	own, err := c.own.peek()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.path, err)
+	}
+	var old *Key
+	if c.base != nil {
+		if old, err = c.base.peek(); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case own == nil && old == nil:
+		if c.base != nil && !bytes.Equal(c.own.end.BaseSHA256, c.base.own.end.SHA256) {
+			return nil, fmt.Errorf("%s: %w: %s is not the file that it was based on", c.path, ErrDamaged, c.base.path)
+		}
+		return nil, nil
+	case own == nil || old != nil && Compare(*old, *own) < 0:
+		c.base.advance()
+		return old, nil
+	case old != nil && Compare(*old, *own) == 0:
+		c.base.advance()
+	}
+	c.own.advance()
+	return own, nil
 }

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bufio"
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -14,14 +15,14 @@ import (
 	"time"
 )
 
-// Head is the header of a snapshot file. It is informational, except that Base links an
-// incremental snapshot to the ID of an earlier one.
+// Head is the header of a snapshot file.
 type Head struct {
-	ID      string    `json:"id"` // generated for each snapshot
-	Began   time.Time `json:"began"`
-	Cluster string    `json:"cluster"`
-	Version uint64    `json:"version"` // of the placement
-	Members []string  `json:"members"`
+	ID         string    `json:"id"` // generated for each snapshot
+	Began      time.Time `json:"began"`
+	Cluster    string    `json:"cluster"`
+	Version    uint64    `json:"version"` // of the placement
+	Members    []string  `json:"members"`
+	SavedTypes []string  `json:"saved_types"` // sorted; some may have no keys
 	// Uncoordinated is set if the cluster had no leader. The keys may then disagree on which durable
 	// messages have run, so a restore can lose or repeat some.
 	Uncoordinated bool  `json:"uncoordinated,omitempty"`
@@ -36,24 +37,26 @@ type Base struct {
 
 // End is the trailer of a snapshot file.
 type End struct {
-	Keys   int    `json:"keys"`
-	SHA256 []byte `json:"sha256"` // of all bytes before the trailer block
+	Keys       int    `json:"keys"`
+	SHA256     []byte `json:"sha256"`                // of all bytes before the trailer block
+	BaseSHA256 []byte `json:"base_sha256,omitempty"` // the SHA256 of the base file
 }
 
 const (
 	magic   = "chainmail snapshot "
-	version = "1\n"
+	version = "2\n"
 
-	headKind = 'h'
-	keysKind = 'k'
-	endKind  = 'e'
+	headKind         = 'h'
+	keysKind         = 'k'
+	fingerprintsKind = 'f'
+	endKind          = 'e'
 
 	blockHeaderSize = 1 + 4 + 4
 	maxJSONBytes    = 1 << 20
 )
 
 var (
-	// ErrVersion is the error for a file of a later version.
+	// ErrVersion is the error for a file of another version.
 	ErrVersion = errors.New("the snapshot has a format that this version does not know")
 	// ErrShort is the error for a file that ends too early.
 	ErrShort = errors.New("the snapshot is not complete: its end is missing")
@@ -61,75 +64,24 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// Writer writes a snapshot file. Close must be called to write the trailer.
-type Writer struct {
-	w    io.Writer // also writes to sum
-	sum  hash.Hash
-	keys int
-}
-
-// NewWriter writes the magic string and the header h to w, and returns a Writer for the keys.
-func NewWriter(w io.Writer, h Head) (*Writer, error) {
-	sum := sha256.New()
-	out := &Writer{w: io.MultiWriter(w, sum), sum: sum}
-	if _, err := io.WriteString(out.w, magic+version); err != nil {
-		return nil, err
-	}
-	return out, out.json(headKind, h)
-}
-
-func (w *Writer) json(kind byte, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return w.block(kind, b)
-}
-
-func (w *Writer) block(kind byte, body []byte) error {
-	b := make([]byte, 0, blockHeaderSize)
-	b = binary.BigEndian.AppendUint32(append(b, kind), uint32(len(body)))
-	b = binary.BigEndian.AppendUint32(b, blockChecksum(b, body))
-	if _, err := w.w.Write(b); err != nil {
-		return err
-	}
-	_, err := w.w.Write(body)
-	return err
-}
-
 func blockChecksum(head, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
 }
 
-// Write appends a batch of keys to the snapshot file. They must sort after all keys that were
-// written before.
-func (w *Writer) Write(p *Part) error {
-	b, err := p.Append(nil)
-	if err != nil {
-		return err
-	}
-	w.keys += len(p.Keys)
-	return w.block(keysKind, b)
+// reader reads one snapshot file.
+type reader struct {
+	head  Head
+	end   *End // nil until the whole file is verified
+	r     *bufio.Reader
+	sum   hash.Hash
+	batch []Key // the keys of the current block that are not consumed yet
+	keys  int   // in the blocks so far
+	last  Key   // of the blocks so far
 }
 
-// Close writes the trailer, without which readers reject the file. It does not close the
-// underlying writer.
-func (w *Writer) Close() error {
-	return w.json(endKind, End{w.keys, w.sum.Sum(nil)})
-}
-
-// Reader reads a snapshot.
-type Reader struct {
-	Head
-	r    *bufio.Reader
-	sum  hash.Hash
-	keys int
-	last *Part // the previous part, or nil
-}
-
-// NewReader reads the Head of a snapshot.
-func NewReader(r io.Reader) (*Reader, error) {
-	in := &Reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
+// newReader reads the Head of a snapshot.
+func newReader(r io.Reader) (*reader, error) {
+	in := &reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
 	b, err := in.read(len(magic + version))
 	switch text := string(b); {
 	case err != nil && !strings.HasPrefix(magic+version, text):
@@ -142,7 +94,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		return nil, fmt.Errorf("%w: %q", ErrVersion, text[len(magic):])
 	}
 	kind, b, err := in.block()
-	if err == nil && (kind != headKind || json.Unmarshal(b, &in.Head) != nil) {
+	if err == nil && (kind != headKind || json.Unmarshal(b, &in.head) != nil) {
 		err = fmt.Errorf("%w: it has no head", ErrDamaged)
 	}
 	return in, err
@@ -150,7 +102,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 
 // read returns the next n bytes. It allocates only as data arrives, so a corrupt length cannot
 // cause a large allocation.
-func (r *Reader) read(n int) ([]byte, error) {
+func (r *reader) read(n int) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r.r, int64(n)))
 	r.sum.Write(b)
 	if err == nil && len(b) < n {
@@ -159,14 +111,14 @@ func (r *Reader) read(n int) ([]byte, error) {
 	return b, err
 }
 
-func (r *Reader) block() (kind byte, body []byte, err error) {
+func (r *reader) block() (kind byte, body []byte, err error) {
 	head, err := r.read(blockHeaderSize)
 	if err != nil {
 		return 0, nil, err
 	}
 	kind, maximum := head[0], uint32(maxJSONBytes)
-	if kind == keysKind {
-		maximum = MaxPartBytes + MaxPartBytes/8 // incompressible data grows slightly
+	if kind == keysKind || kind == fingerprintsKind {
+		maximum = maxUnpackedBytes + maxUnpackedBytes/8 // incompressible data grows slightly
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maximum {
@@ -181,52 +133,78 @@ func (r *Reader) block() (kind byte, body []byte, err error) {
 	return kind, body, nil
 }
 
-// Next returns the next batch of keys in the snapshot file. After the last one it verifies the
-// trailer, and returns io.EOF if the whole file is intact.
-func (r *Reader) Next() (*Part, error) {
+// peek returns the next key without consuming it. After the last one it verifies the trailer, and
+// returns nil.
+func (r *reader) peek() (*Key, error) {
+	for len(r.batch) == 0 {
+		if r.end != nil {
+			return nil, nil
+		}
+		if err := r.readBlock(); err != nil {
+			return nil, err
+		}
+	}
+	return &r.batch[0], nil
+}
+
+// advance consumes the key that peek has returned.
+func (r *reader) advance() { r.batch = r.batch[1:] }
+
+func (r *reader) readBlock() error {
 	sum := r.sum.Sum(nil)
 	kind, b, err := r.block()
-	if err != nil {
-		return nil, err
+	switch {
+	case err != nil:
+		return err
+	case kind == keysKind:
+		return r.readKeys(b)
+	case kind == fingerprintsKind:
+		return nil
+	case kind == endKind:
+		return r.readEnd(b, sum)
 	}
-	if kind == endKind {
-		return nil, r.end(b, sum)
-	}
-	if kind != keysKind {
-		return nil, fmt.Errorf("%w: a block has the unknown kind %q", ErrDamaged, kind)
-	}
-	p, err := ParsePart(b)
-	if err != nil {
-		return nil, err
-	}
-	if r.last != nil && !mayFollow(r.last, p) {
-		return nil, fmt.Errorf("%w: keys of type %s are missing or not in order", ErrDamaged, p.Type)
-	}
-	r.keys += len(p.Keys)
-	r.last = p
-	return p, nil
+	return fmt.Errorf("%w: a block has the unknown kind %q", ErrDamaged, kind)
 }
 
-// mayFollow reports whether two consecutive batches of keys in a snapshot file are in order. The
-// second must continue the keys of the same type if prev.More is set, and begin a later type
-// otherwise.
-func mayFollow(prev, next *Part) bool {
-	if !prev.More {
-		return prev.Type < next.Type
+func (r *reader) readKeys(b []byte) error {
+	batch, err := Unpack(b)
+	for _, k := range batch {
+		if r.keys > 0 && Compare(r.last, k) >= 0 {
+			return fmt.Errorf("%w: key %s/%s is not in order", ErrDamaged, k.Type, k.Key)
+		}
+		r.keys++
+		r.last = k
 	}
-	n := len(prev.Keys)
-	return prev.Type == next.Type && (n == 0 || len(next.Keys) == 0 || prev.Keys[n-1].Name < next.Keys[0].Name)
+	r.batch = batch
+	return err
 }
 
-// end verifies the trailer b against sum, the hash of the bytes before it. It returns io.EOF if the
-// file is intact.
-func (r *Reader) end(b, sum []byte) error {
+// readEnd verifies the trailer b against sum, the hash of the bytes before it.
+func (r *reader) readEnd(b, sum []byte) error {
 	var e End
-	if json.Unmarshal(b, &e) != nil || string(e.SHA256) != string(sum) || e.Keys != r.keys || r.last != nil && r.last.More {
+	if json.Unmarshal(b, &e) != nil || !bytes.Equal(e.SHA256, sum) || e.Keys != r.keys {
 		return fmt.Errorf("%w: the trailer does not match the content (checksum or key count)", ErrDamaged)
 	}
 	if _, err := r.r.ReadByte(); err != io.EOF {
 		return fmt.Errorf("%w: there are more data after its end", ErrDamaged)
 	}
-	return io.EOF
+	r.end = &e
+	return nil
+}
+
+// readFingerprints returns the fingerprints of a file. It skips the keys without decoding them.
+func readFingerprints(file io.Reader) ([]Fingerprint, error) {
+	r, err := newReader(file)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		kind, b, err := r.block()
+		if err != nil {
+			return nil, err
+		}
+		if kind == fingerprintsKind {
+			return ParseFingerprints(b)
+		}
+	}
 }

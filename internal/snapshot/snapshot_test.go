@@ -2,50 +2,49 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"chainmail/admin"
 )
 
 var update = flag.Bool("update", false, "write the golden file again")
 
-func key(name string, pages ...string) Key {
-	k := Key{Name: name, Stamp: "1.2.3@a", Pages: map[string][]byte{}}
+func key(typ, name string, pages ...string) Key {
+	k := Key{Type: typ, Key: name, Pages: map[string][]byte{}}
 	for _, p := range pages {
 		k.Pages[p] = []byte("data of " + p)
 	}
-	k.Sum = SumOf(k.Pages)
 	return k
 }
 
-// sample has two types, one of them in two parts.
-var sample = []*Part{
-	{Type: "bank.account", More: true, Keys: []Key{key("a\xff", "Balance", "@remind/pay"), key("b", "Balance", "@req/000000000000")}},
-	{Type: "bank.account", Keys: []Key{key("c")}},
-	{Type: "kv", Keys: []Key{key("k", "v")}},
-}
+var sample = slices.SortedFunc(slices.Values([]Key{
+	key("bank.account", "a\xff", "Balance", "@remind/pay"), key("bank.account", "b", "Balance", "@req/000000000000"),
+	key("bank.account", "c"), key("kv", "k", "v"),
+}), Compare)
 
-func write(t testing.TB, h Head, parts ...*Part) []byte {
+var sampleFingerprints = []Fingerprint{{Bucket: 3, Hash: [16]byte{1}}, {Bucket: 1 << 17, Hash: [16]byte{2}, Expires: 9}}
+
+// write returns a file with a block for each key.
+func write(t testing.TB, h Head, keys ...Key) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	w, err := NewWriter(&b, h)
-	for _, p := range parts {
-		if err == nil {
-			err = w.Write(p)
-		}
+	w := NewWriter(&b, h, nil)
+	for _, k := range keys {
+		w.add(k)
+		w.flush()
 	}
-	if err == nil {
-		err = w.Close()
-	}
-	if err != nil {
+	if err := cmp.Or(w.Write(&Page{Fingerprints: sampleFingerprints}, nil), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
@@ -53,20 +52,17 @@ func write(t testing.TB, h Head, parts ...*Part) []byte {
 
 var began = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-func read(b []byte) (h Head, out []*Part, err error) {
-	r, err := NewReader(bytes.NewReader(b))
+func read(b []byte) (h Head, out []Key, err error) {
+	r, err := newReader(bytes.NewReader(b))
 	if err != nil {
 		return h, nil, err
 	}
-	for {
-		p, err := r.Next()
-		if err == io.EOF {
-			return r.Head, out, nil
+	for ; ; r.advance() {
+		k, err := r.peek()
+		if k == nil {
+			return r.head, out, err
 		}
-		if err != nil {
-			return h, out, err
-		}
-		out = append(out, p)
+		out = append(out, *k)
 	}
 }
 
@@ -74,7 +70,7 @@ func read(b []byte) (h Head, out []*Part, err error) {
 func TestGolden(t *testing.T) {
 	h := Head{ID: "id", Began: began, Cluster: "prod", Version: 7, Members: []string{"a", "b"},
 		Base: &Base{ID: "earlier", File: "monday.snap"}}
-	path := filepath.Join("testdata", "version1.snap")
+	path := filepath.Join("testdata", "version2.snap")
 	if *update {
 		if err := os.WriteFile(path, write(t, h, sample...), 0o644); err != nil {
 			t.Fatal(err)
@@ -84,9 +80,12 @@ func TestGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, parts, err := read(b)
-	if err != nil || !reflect.DeepEqual(got, h) || !reflect.DeepEqual(parts, sample) {
-		t.Errorf("%+v %+v %v", got, parts, err)
+	got, keys, err := read(b)
+	if err != nil || !reflect.DeepEqual(got, h) || !reflect.DeepEqual(keys, sample) {
+		t.Errorf("%+v %+v %v", got, keys, err)
+	}
+	if got, err := readFingerprints(bytes.NewReader(b)); !slices.Equal(got, sampleFingerprints) {
+		t.Errorf("got the fingerprints %v, %v, want %v", got, err, sampleFingerprints)
 	}
 }
 
@@ -104,7 +103,7 @@ func TestDamage(t *testing.T) {
 		}
 	}
 	for want, b := range map[error][]byte{
-		ErrVersion: append([]byte("chainmail snapshot 2\n"), whole[len(magic+version):]...),
+		ErrVersion: append([]byte("chainmail snapshot 1\n"), whole[len(magic+version):]...),
 		ErrDamaged: append(bytes.Clone(whole), 0),
 	} {
 		if _, _, err := read(b); !errors.Is(err, want) {
@@ -113,34 +112,61 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// Parts that are missing or in another order are noticed, although each one is sound.
-func TestOrderOfParts(t *testing.T) {
-	for _, parts := range [][]*Part{
-		{sample[0], sample[2]}, {sample[1], sample[0], sample[1]}, {sample[2], sample[1]}, {sample[0]}, {sample[2], sample[2]},
-		{{Type: "kv", Keys: []Key{key("b"), key("a")}}},
+// Blocks that are missing or in another order are noticed, although each one is sound.
+func TestOrderOfBlocks(t *testing.T) {
+	whole, second := write(t, Head{}, sample...), Pack(sample[1:2])
+	at := bytes.Index(whole, second)
+	for name, b := range map[string][]byte{
+		"swapped":  write(t, Head{}, sample[1], sample[0]),
+		"repeated": write(t, Head{}, sample[0], sample[0]),
+		"missing":  slices.Concat(whole[:at-blockHeaderSize], whole[at+len(second):]),
 	} {
-		if _, _, err := read(write(t, Head{}, parts...)); !errors.Is(err, ErrDamaged) {
-			t.Errorf("%v: %v", parts, err)
+		if _, _, err := read(b); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: got %v, want ErrDamaged", name, err)
 		}
 	}
 }
 
-// save writes a file with the keys of a model. It leaves out the pages of those that the base has.
-func save(t *testing.T, dir, file string, now, base map[string]string, on *Base) {
+// save writes a file with the keys of a model, in two pages. Some of the keys that the base has are
+// in unchanged buckets. It checks that the file has only the differences.
+func save(t *testing.T, dir, file string, now, before map[string]string, on *Base) {
 	t.Helper()
-	p := &Part{Type: "t"}
+	var pages [2]Page
+	pages[0].More = true
+	pages[0].Next = 1 << 63
+	changed := 0
 	for i := range 100 {
 		name := fmt.Sprintf("k%02d", i)
-		if v, ok := now[name]; ok {
-			k := key(name, v)
-			if on != nil && base[name] == v {
-				k.Pages = nil
-			}
+		if now[name] != before[name] {
+			changed++
+		}
+		k := key("t", name, now[name])
+		if p := &pages[Token(k)>>63]; now[name] == before[name] && i%2 == 0 {
+			p.Unchanged = append(p.Unchanged, BucketOf(Token(k)))
+		} else if now[name] != "" {
 			p.Keys = append(p.Keys, k)
 		}
 	}
-	if err := os.WriteFile(filepath.Join(dir, file), write(t, Head{ID: file, Base: on}, p), 0o600); err != nil {
+	var base *Chain
+	var err error
+	if on != nil {
+		if base, err = Open(filepath.Join(dir, on.File)); err != nil {
+			t.Fatal(err)
+		}
+		defer base.Close()
+	}
+	var b bytes.Buffer
+	w, counted := NewWriter(&b, Head{ID: file, Base: on}, base), 0
+	for _, p := range pages {
+		slices.SortFunc(p.Keys, Compare)
+		slices.Sort(p.Unchanged)
+		err = cmp.Or(err, w.Write(&p, func(Key) { counted++ }))
+	}
+	if err := cmp.Or(err, w.Close(), os.WriteFile(filepath.Join(dir, file), b.Bytes(), 0o600)); err != nil {
 		t.Fatal(err)
+	}
+	if w.keys != changed || counted != len(now) {
+		t.Errorf("%s: got %d of %d keys in the file, want %d of %d", file, w.keys, counted, changed, len(now))
 	}
 }
 
@@ -173,18 +199,15 @@ func TestChain(t *testing.T) {
 		}
 		defer c.Close()
 		got := map[string]string{}
-		for {
-			_, k, err := c.Next()
-			if err == io.EOF {
-				return got, nil
-			}
+		for k, err := range c.Keys() {
 			if err != nil {
 				return nil, err
 			}
 			for page := range k.Pages {
-				got[k.Name] = page
+				got[k.Key] = page
 			}
 		}
+		return got, nil
 	}
 	if got, err := all(); err != nil || !reflect.DeepEqual(got, now) {
 		t.Errorf("%v, want %v; %v", got, now, err)
@@ -212,33 +235,47 @@ func TestChain(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add(write(f, Head{ID: "id"}, sample...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, parts, err := read(b); err == nil {
-			if _, again, err := read(write(t, h, parts...)); err != nil || !reflect.DeepEqual(parts, again) {
-				t.Errorf("%v is read as %v, %v", parts, again, err)
+		if h, keys, err := read(b); err == nil {
+			if _, again, err := read(write(t, h, keys...)); err != nil || !reflect.DeepEqual(keys, again) {
+				t.Errorf("%v is read as %v, %v", keys, again, err)
 			}
 		}
 	})
 }
 
-// FuzzPart reads parts without checksums, as members get them.
-func FuzzPart(f *testing.F) {
-	for _, p := range sample {
-		b, err := p.Append(nil)
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(b)
-	}
+// FuzzUnpack reads keys without checksums, as members get them.
+func FuzzUnpack(f *testing.F) {
+	f.Add(Pack(sample))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		p, err := ParsePart(b)
-		if err != nil {
-			return
+		if keys, err := Unpack(b); err == nil {
+			if again, err := Unpack(Pack(keys)); err != nil || !reflect.DeepEqual(keys, again) {
+				t.Errorf("%v is read as %v, %v", keys, again, err)
+			}
 		}
-		if b, err = p.Append(nil); err != nil {
-			t.Fatal(err)
+	})
+}
+
+var samplePage = Page{admin.SnapshotPage{Keys: sample, More: true, Next: 1 << 63}, []Bucket{3}, sampleFingerprints}
+
+func TestTruncatedPageIsRefused(t *testing.T) {
+	b := samplePage.Append(nil)
+	if got, err := ParsePage(b); !reflect.DeepEqual(got, samplePage) {
+		t.Errorf("got %v, %v, want %v", got, err, samplePage)
+	}
+	for n := range b {
+		if _, err := ParsePage(b[:n]); !errors.Is(err, ErrDamaged) {
+			t.Errorf("with %d of %d bytes: got %v, want ErrDamaged", n, len(b), err)
 		}
-		if again, err := ParsePart(b); err != nil || !reflect.DeepEqual(p, again) {
-			t.Errorf("%v is read as %v, %v", p, again, err)
+	}
+}
+
+func FuzzPage(f *testing.F) {
+	f.Add(samplePage.Append(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if p, err := ParsePage(b); err == nil {
+			if again, err := ParsePage(p.Append(nil)); err != nil || !reflect.DeepEqual(p, again) {
+				t.Errorf("%v is read as %v, %v", p, again, err)
+			}
 		}
 	})
 }

@@ -22,8 +22,9 @@ const (
 	// maxBatchesInFlight is the number of such requests that a client sends concurrently.
 	maxBatchesInFlight = 4
 	// maxWritesPerBatch is the number of keys that a member writes concurrently for one request.
-	// Concurrent writes share their frames and their syncs of the disk.
-	maxWritesPerBatch = 256
+	// Concurrent writes share their frames and their syncs of the disk. Many more would queue for
+	// so long that owners resend them, and would delay other calls.
+	maxWritesPerBatch = 64
 )
 
 // SendBatches groups keys into batches that fit in a request, and calls send for several batches

@@ -330,16 +330,25 @@ func (c *Client) attempt(ctx context.Context, method, base, path string, h http.
 	if out == nil {
 		return nil
 	}
+	if body, ok := out.(*binaryBody); ok {
+		*body = b
+		return nil
+	}
 	if err := json.Unmarshal(b, out); err != nil {
 		return fmt.Errorf("answer of %s: %w", base, err)
 	}
 	return nil
 }
 
-// modifies reports whether a request may modify state. GET and ":plan" requests do not.
+// binaryBody receives a response of the type binaryMedia.
+type binaryBody []byte
+
+const binaryMedia = "application/octet-stream"
+
+// modifies reports whether a request may modify state. Some use POST only because they have a body.
 func modifies(method, path string) bool {
 	path, _, _ = strings.Cut(path, "?")
-	return method != http.MethodGet && !strings.HasSuffix(path, ":plan")
+	return method != http.MethodGet && !strings.HasSuffix(path, ":plan") && path != readSnapshotPath
 }
 
 // problemIn decodes the Problem in the body of an error response. If the response did not come

@@ -253,22 +253,19 @@ var (
 	})
 )
 
+const readSnapshotPath = "/v1/snapshot:read"
+
 // Snapshots.
 var (
-	savePart = jsonRoute((*actorHandlers).save, route{
-		pattern: "GET /v1/snapshot", name: "save", right: Operate,
-		summary: "Keys of a type in their order with all that they hold, as a part of a snapshot",
-		query: []parameter{
-			typeParameter,
-			afterParameter,
-			timeoutParameter,
-			optional("snapshot", "integer",
-				"The answer of snapshot:begin. Without it, keys may disagree on durable messages."),
-		},
+	readSnapshot = rawRoute[PageRequest, NoBody]((*actorHandlers).save, route{
+		pattern: "POST " + readSnapshotPath, name: "save", right: Operate,
+		summary: "A page of a snapshot: keys in the order of their tokens, with all that they hold",
+		query:   timeoutOnly,
+		media:   binaryMedia,
 	})
-	restorePart = jsonRoute((*actorHandlers).restore, route{
+	restoreKeys = jsonRoute((*actorHandlers).restore, route{
 		pattern: "POST /v1/snapshot", name: "restore", right: Operate,
-		summary:      "Give keys the states that they have in a part of a snapshot",
+		summary:      "Give keys the states that they have in a snapshot",
 		query:        timeoutOnly,
 		retry:        retryWithKey,
 		maxBodyBytes: maxRestore,

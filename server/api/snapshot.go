@@ -4,26 +4,30 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 	"time"
 
 	"chainmail/admin"
 	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
+	"chainmail/internal/member"
 	"chainmail/internal/snapshot"
+	"chainmail/ring"
 )
 
-// SnapshotPart is a batch of keys of one type with all their pages, encoded in the format of
-// package snapshot.
-type SnapshotPart struct {
-	Part []byte `json:"part"`
+// PageRequest asks for a page of a snapshot. See snapshot.Query.
+type PageRequest struct {
+	Snapshot uint64   `json:"snapshot,omitempty"`
+	Types    []string `json:"types,omitempty"`
+	From     uint64   `json:"from,string"`
+	Last     uint64   `json:"last,string"`
+	Known    []byte   `json:"known,omitempty"` // see snapshot.AppendFingerprints
 }
 
-// RestoreRequest is a request to restore the keys in one part of a snapshot.
+// RestoreRequest is a request to restore a batch of keys from a snapshot.
 type RestoreRequest struct {
-	SnapshotPart
-	Overwrite bool `json:"overwrite,omitempty"` // also replace keys whose current state differs
+	Keys      []byte `json:"keys"`                // see snapshot.Pack
+	Overwrite bool   `json:"overwrite,omitempty"` // also replace keys whose current state differs
 }
 
 // Restored is the result of restoring keys from a snapshot: how many were written, already had the
@@ -59,45 +63,58 @@ func (h *actorHandlers) endSnapshot(ctx context.Context, _ *http.Request, q Snap
 	return struct{}{}, h.node.Admin().EndSnapshot(ctx, q.Snapshot)
 }
 
-// save serves one part of a snapshot: the keys of ?type= that sort after ?after=.
-func (h *actorHandlers) save(ctx context.Context, r *http.Request, _ NoBody) (SnapshotPart, error) {
-	q := r.URL.Query()
-	id := uintParam(r, "snapshot", 0)
-	query := admin.ListQuery{Type: q.Get("type"), After: q.Get("after"), Limit: maxSnapshotKeys, Backup: true, Snapshot: id}
-	list, err := h.node.List(ctx, query)
+// save serves one page of a snapshot. It is binary, because base64 in JSON would take more processor
+// time than reading the keys.
+func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
+	var q PageRequest
+	if err := readBody(r, &q); err != nil {
+		return err
+	}
+	known, err := snapshot.ParseFingerprints(q.Known)
 	if err != nil {
-		return SnapshotPart{}, listHints.apply(err)
+		return problem("bad-request", "%v", err)
 	}
-	p := snapshot.Part{Type: q.Get("type"), More: list.More}
-	for _, x := range list.Items {
-		p.Keys = append(p.Keys, snapshot.Key{Name: x.Key, Stamp: x.Stamp, Pages: x.Pages})
+	if q.From > q.Last {
+		return problem("bad-request", "from is %d, which is after last, %d", q.From, q.Last)
 	}
-	b, err := p.Append(nil)
-	return SnapshotPart{b}, err
+	ctx, done, err := requestContext(r)
+	if err != nil {
+		return err
+	}
+	defer done()
+	page, err := member.Of(h.node).Reporter.ReadChanges(ctx, snapshot.Query{
+		SnapshotQuery: admin.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: q.From},
+		Last:          ring.Token(q.Last), Known: known,
+	})
+	if err != nil {
+		return listHints.apply(err)
+	}
+	w.Header().Set("Content-Type", binaryMedia)
+	w.Write(page.Append(nil)) // if this fails, an error response cannot reach the caller either
+	return nil
 }
 
-// maxSnapshotKeys is the maximum number of keys in one part of a snapshot.
-const maxSnapshotKeys = 1 << 14
-
-// restore writes the keys of a part of a snapshot. It is safe to repeat.
+// restore writes a batch of keys from a snapshot. It is safe to repeat.
 func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreRequest) (Restored, error) {
 	var call calls.Call
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
 	}
 	call.CallerKey = "" // it would turn each key into a durable message, and delivery is paused
-	p, err := snapshot.ParsePart(q.Part)
+	keys, err := snapshot.Unpack(q.Keys)
 	if err != nil {
 		return Restored{}, problem("bad-request", "%v", err)
 	}
-	if !h.types.has(p.Type) && p.Type != protocol.CallType {
-		return Restored{}, h.types.missing(p.Type, "", h.types.unknownType(p.Type))
+	for _, k := range keys {
+		if !h.types.has(k.Type) && k.Type != protocol.CallType {
+			return Restored{}, h.types.missing(k.Type, "", h.types.unknownType(k.Type))
+		}
 	}
-	outcomes := make([]kinds.Restored, len(p.Keys))
-	err = h.writeBatch(ctx, len(p.Keys), func(ctx context.Context, i int) (err error) {
+	outcomes := make([]kinds.Restored, len(keys))
+	err = h.writeBatch(ctx, len(keys), func(ctx context.Context, i int) (err error) {
 		c := call
-		c.Key = protocol.Key{Type: p.Type, Name: p.Keys[i].Name}
-		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, p.Keys[i].Pages, q.Overwrite)
+		c.Key = protocol.Key{Type: keys[i].Type, Name: keys[i].Key}
+		outcomes[i], err = calls.Restore(ctx, calls.Of(h.node), c, keys[i].Pages, q.Overwrite)
 		return err
 	})
 	if err != nil && q.Overwrite {
@@ -111,37 +128,32 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 }
 
 const (
-	// firstRestoreTimeout is the timeout of the first attempt to restore one part. restoreTimeout
+	// firstRestoreTimeout is the timeout of the first attempt to restore a batch. restoreTimeout
 	// is the timeout for all attempts together.
 	firstRestoreTimeout = 10 * time.Second
 	restoreTimeout      = 2 * time.Minute
 )
 
-// Snapshot returns the next part of a snapshot: keys of a type that sort after the key after, with
-// all their pages. id is admin.ListQuery.Snapshot.
-func (c *Client) Snapshot(ctx context.Context, id uint64, typ, after string) (*snapshot.Part, error) {
-	q := url.Values{"type": {typ}, "after": {after}, "snapshot": {fmt.Sprint(id)}}
-	var p SnapshotPart
-	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) (err error) {
-		p, err = savePart.Query(q).Call(ctx, c, nil)
-		return err
+// Snapshot returns a page of a snapshot.
+func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
+	in := PageRequest{Snapshot: q.Snapshot, Types: q.Types, From: q.From, Last: uint64(q.Last),
+		Known: snapshot.AppendFingerprints(nil, q.Known)}
+	var out binaryBody
+	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
+		return readSnapshot.callInto(ctx, c, in, &out)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read keys of type %s after %q: %w", typ, after, err)
+		return snapshot.Page{}, fmt.Errorf("read the keys from token %016x: %w", q.From, err)
 	}
-	return snapshot.ParsePart(p.Part)
+	return snapshot.ParsePage(out)
 }
 
-// Restore restores the keys in one part of a snapshot. Keys whose current state differs are
-// replaced only if overwrite is set.
-func (c *Client) Restore(ctx context.Context, p *snapshot.Part, overwrite bool) (out Restored, err error) {
-	q := RestoreRequest{Overwrite: overwrite}
-	q.Part, err = p.Append(nil)
-	if err != nil {
-		return out, err
-	}
+// Restore restores a batch of keys from a snapshot. Keys whose current state differs are replaced
+// only if overwrite is set.
+func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, overwrite bool) (out Restored, err error) {
+	q := RestoreRequest{Keys: snapshot.Pack(keys), Overwrite: overwrite}
 	send := func(ctx context.Context) error {
-		out, err = restorePart.Call(ctx, c, q)
+		out, err = restoreKeys.Call(ctx, c, q)
 		return err
 	}
 	if !overwrite { // without overwrite, a retry with a new idempotency key is harmless

@@ -196,7 +196,7 @@ func (a *Attacker) peerRequests(to Target) []peerRequest {
 		{"a verdict in the name of a member", coordinator.KindVerdict,
 			msgpack.Marshal(map[string]any{"id": victim.ID, "incarnation": victim.Incarnation}), false},
 	}
-	for kind := uint8(0x50); kind < 0x58; kind++ { // the requests of package report
+	for kind := uint8(0x50); kind < 0x5a; kind++ { // the requests of package report
 		out = append(out, peerRequest{"a question of members about keys", kind, a.noise(a.rng.IntN(20)), false})
 	}
 	thief, squatter := victim, victim

@@ -180,8 +180,7 @@ func (s *Sim) saveKeys(running membership.RunningSnapshot, saved []map[string][]
 	k := msgKey(len(saved))
 	s.after(s.between(0, 500*time.Millisecond), func() {
 		read(k, func(pages map[string][]byte) {
-			name := messages.PreImagePrefix(running.Version, k.Type) + k.Name
-			read(protocol.Key{Type: protocol.PreImageType, Name: name}, func(preImage map[string][]byte) {
+			read(messages.PreImageKey(running.Version, k), func(preImage map[string][]byte) {
 				if len(preImage) > 0 {
 					pages = messages.PagesIn(preImage)
 				}

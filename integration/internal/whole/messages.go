@@ -149,7 +149,7 @@ func (f *featureRun) checkMessages() {
 
 // sumOfBalances returns the sum of all balances in a snapshot. It fails while a sender has messages.
 func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum int, err error) {
-	q := admin.ListQuery{Type: senders.Name(), Limit: len(senderKeys)}
+	q := admin.SnapshotQuery{Types: []string{senders.Name()}, Limit: 100}
 	if _, err = subscribe.Ask(ctx, n, senderKeys[0], false); err == nil {
 		q.Snapshot, err = n.Admin().BeginSnapshot(ctx)
 	}
@@ -157,8 +157,8 @@ func (f *featureRun) sumOfBalances(ctx context.Context, n *chainmail.Node) (sum 
 		return 0, err
 	}
 	defer n.Admin().EndSnapshot(ctx, q.Snapshot)
-	page, err := n.List(ctx, q)
-	for _, x := range page.Items {
+	keys, err := readSnapshot(ctx, n, q)
+	for _, x := range keys {
 		for name := range x.Pages {
 			if strings.HasPrefix(name, protocol.MessagePrefix) {
 				return 0, fmt.Errorf("sender %s still has the page %s", x.Key, name)

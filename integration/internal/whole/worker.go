@@ -249,13 +249,25 @@ func (w *worker) watch(ctx context.Context) {
 // save takes a snapshot of one of the worker's keys.
 func (w *worker) save(n *chainmail.Node) {
 	typ := pick(w.rnd, versionedType, "lock", "queue")
-	page, err := n.List(context.Background(), admin.ListQuery{Type: typ, Limit: 100, Backup: true})
-	i := slices.IndexFunc(page.Items, func(x admin.Item) bool { return x.Key == w.key })
+	keys, err := readSnapshot(context.Background(), n, admin.SnapshotQuery{Types: []string{typ}})
+	i := slices.IndexFunc(keys, func(x admin.SavedKey) bool { return x.Key == w.key })
 	w.allowLosses()
 	if err != nil || i < 0 || typ == versionedType && len(w.possible) > 1 {
 		return
 	}
-	w.saved[typ] = snapshot{page.Items[i].Pages, slices.Collect(maps.Keys(w.possible))[0]}
+	w.saved[typ] = snapshot{keys[i].Pages, slices.Collect(maps.Keys(w.possible))[0]}
+}
+
+// readSnapshot returns the keys of all pages of a snapshot.
+func readSnapshot(ctx context.Context, n *chainmail.Node, q admin.SnapshotQuery) (keys []admin.SavedKey, _ error) {
+	for {
+		page, err := n.Admin().ReadSnapshot(ctx, q)
+		keys = append(keys, page.Keys...)
+		if !page.More {
+			return keys, err
+		}
+		q.From = page.Next
+	}
 }
 
 // restore restores one of the worker's keys.

@@ -1,0 +1,106 @@
+package core
+
+import (
+	"slices"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
+)
+
+// These queries let a snapshot read each key from one replica, and confirm it by the sums of the
+// others. Both take the actor types that the snapshot saves. Types with the same replica counts
+// share their sums and form a group, whose number is the index of its first type in that list.
+
+// NoGroup is the group of the types whose replica counts none of the saved types has.
+const NoGroup = -1
+
+// BucketSum describes the copies of one group in a bucket.
+type BucketSum struct {
+	First  ring.Token // of the bucket
+	Group  int
+	Sum    protocol.Sum
+	Copies int
+}
+
+// BucketSums returns the sums of the buckets that have copies, from the bucket of token from to the
+// one that ends with last. They have about limit copies of each group.
+func (c *Core) BucketSums(types []string, from ring.Token, limit int) (out []BucketSum, last ring.Token) {
+	p := c.cluster.placement
+	if p == nil {
+		return nil, lastToken // the Standing is zero, so this answer does not count
+	}
+	s := &c.copies.sums
+	r := protocol.TokenRange{First: from &^ s.mask, Last: lastToken}
+	if !s.isBuilt {
+		// The build may take minutes after a start, and a snapshot must not wait for it.
+		s, r.Last = c.scanSums(r.First, limit)
+	}
+	for _, t := range s.tables {
+		r = t.limit(r, limit)
+	}
+	for _, t := range s.tables {
+		group := groupOf(p, types, t.width)
+		for tokens, b := range t.overlapping(r) {
+			out = append(out, BucketSum{First: tokens.First, Group: group, Sum: b.sum, Copies: int(b.copies)})
+		}
+	}
+	return out, r.Last
+}
+
+// scanSums computes the sums of the whole buckets from token first to last, which have about limit
+// copies.
+func (c *Core) scanSums(first ring.Token, limit int) (_ *sums, last ring.Token) {
+	s := newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
+	last = lastToken
+	c.copies.scan(protocol.ByToken, protocol.Position{At: uint64(first)}, lastAt, func(e *protocol.Entry) bool {
+		t := ring.Token(e.At)
+		if t > last {
+			return false
+		}
+		s.update(t, e.Key, protocol.CopyMeta{}, e.Meta)
+		limit--
+		if limit <= 0 {
+			last = t | s.mask
+		}
+		return true
+	})
+	return &s, last
+}
+
+func groupOf(p *placement, types []string, w width) int {
+	return slices.IndexFunc(types, func(typ string) bool { return p.width(typ) == w })
+}
+
+// HashedCopy is a copy with what it adds to the sum of its bucket.
+type HashedCopy struct {
+	Key   protocol.Key
+	Stamp protocol.Stamp
+	Group int
+	Hash  protocol.Sum
+	Pages []protocol.Page // nil unless its type is saved
+}
+
+// HashedCopies visits the copies of the saved groups in r, in token order, including tombstones. It
+// stops at the next token once visit has returned false or it has done enough work for one call.
+// It returns the last token that it has covered.
+func (c *Core) HashedCopies(types []string, r protocol.TokenRange, visit func(HashedCopy) bool) ring.Token {
+	p := c.cluster.placement
+	if p == nil {
+		return r.Last // the Standing is zero, so this answer does not count
+	}
+	return rangeWalk{
+		from: r.First, to: r.Last, budget: c.env.memberWalkBudget(),
+		selects: func(*placed) bool { return true },
+		visit: func(e *protocol.Entry, _ *placed) bool {
+			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: groupOf(p, types, p.width(e.Key.Type))}
+			if x.Group == NoGroup {
+				return true
+			}
+			x.Hash = c.copies.sums.hasher.hash(e.Key, e.Meta)
+			if slices.Contains(types, e.Key.Type) {
+				x.Pages = c.copies.pagesOf(e)
+			}
+			return visit(x)
+		},
+	}.run(c.cluster, c.copies)
+}

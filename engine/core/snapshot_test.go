@@ -1,0 +1,44 @@
+package core
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
+)
+
+// The sums of buckets are those of the copies that a snapshot reads, also before they are built.
+func TestBucketSumsMatchHashedCopies(t *testing.T) {
+	have := manyCopies(300)
+	for i := range 100 {
+		have.Copies[i].Key.Type = "wide"
+	}
+	types, counts := []string{"wide", have.Copies[100].Key.Type}, map[string]int{"": 1, "wide": 2}
+	v := (&scene{ids: strings.Split("ab", "")}).placement(1, 5, 0, protocol.Stable, "ab", "ab", "", counts)
+	const bucketBits = 6
+	c := withSums(Config{Self: "a", Incarnation: 1, Sizes: Sizes{BucketBits: bucketBits}}, have, v)
+	want := map[BucketSum]protocol.Sum{}
+	c.HashedCopies(types, protocol.TokenRange{Last: lastToken}, func(x HashedCopy) bool {
+		at := BucketSum{First: x.Key.Token() &^ c.copies.sums.mask, Group: x.Group}
+		want[at] = want[at].Xor(x.Hash)
+		return true
+	})
+	for _, state := range []string{"built", "not built"} {
+		got, copies := map[BucketSum]protocol.Sum{}, 0
+		for from, more := ring.Token(0), true; more; {
+			sums, last := c.BucketSums(types, from, 7)
+			for _, x := range sums {
+				got[BucketSum{First: x.First, Group: x.Group}] = x.Sum
+				copies += x.Copies
+			}
+			from = last + 1
+			more = last != lastToken
+		}
+		if !maps.Equal(got, want) || copies != len(have.Copies) {
+			t.Errorf("%s: got %d copies with the sums %v, want %d with %v", state, copies, got, len(have.Copies), want)
+		}
+		c.copies.sums = newSums(c.cluster.placement, bucketBits)
+	}
+}

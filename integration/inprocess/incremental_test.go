@@ -1,0 +1,174 @@
+package inprocess
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/actor/kv"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/snapshot"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+// snapshotSeries saves snapshots through member 0, each based on the previous one.
+type snapshotSeries struct {
+	*chainmailtest.Cluster
+	t     *testing.T
+	dir   string
+	types []string
+	limit int
+	last  *snapshot.Base
+}
+
+// listed returns what a snapshot must have now, from the listings by name.
+func (s *snapshotSeries) listed() (keys []snapshot.Key) {
+	for _, typ := range s.types {
+		for q, more := (admin.ListQuery{Type: typ, Limit: 1000, Backup: true}), true; more; {
+			page := must(s.Node(0).List(s.t.Context(), q))
+			for _, x := range page.Items {
+				keys = append(keys, snapshot.Key{Type: typ, Key: x.Key, Pages: x.Pages})
+				q.After = x.Key
+			}
+			more = page.More
+		}
+	}
+	slices.SortFunc(keys, snapshot.Compare)
+	return keys
+}
+
+// save returns the keys of a new snapshot, and how many of them the member has sent.
+func (s *snapshotSeries) save(name string, id uint64) (keys []snapshot.Key, sent int) {
+	head := snapshot.Head{ID: name, SavedTypes: s.types, Base: s.last}
+	var base *snapshot.Chain
+	var known []snapshot.Fingerprint
+	if s.last != nil {
+		base = must(snapshot.Open(filepath.Join(s.dir, s.last.File)))
+		defer base.Close()
+		known = must(base.Fingerprints(head))
+	}
+	var file bytes.Buffer
+	w := snapshot.NewWriter(&file, head, base)
+	for q, more := (admin.SnapshotQuery{Snapshot: id, Types: s.types, Limit: s.limit}), true; more; {
+		page := must(member.Of(s.Node(0)).Reporter.ReadChanges(s.t.Context(), snapshot.NewQuery(q, known)))
+		must(0, w.Write(&page, func(snapshot.Key) {}))
+		sent += len(page.Keys)
+		q.From = page.Next
+		more = page.More
+	}
+	must(0, w.Close())
+	must(0, os.WriteFile(filepath.Join(s.dir, name), file.Bytes(), 0o600))
+	s.last = &snapshot.Base{ID: name, File: name}
+	chain := must(snapshot.Open(filepath.Join(s.dir, name)))
+	defer chain.Close()
+	for k, err := range chain.Keys() {
+		keys = append(keys, must(k, err))
+	}
+	return keys, sent
+}
+
+// check saves a snapshot of an idle cluster, and compares it with the listings.
+func (s *snapshotSeries) check(name string, maxSent int) {
+	s.t.Helper()
+	got, sent := s.save(name, 0)
+	if want := s.listed(); !reflect.DeepEqual(got, want) {
+		s.t.Fatalf("%s: got %d keys that differ from the %d listed ones", name, len(got), len(want))
+	}
+	if sent > maxSent {
+		s.t.Errorf("%s: got %d keys from the member, want at most %d", name, sent, maxSent)
+	}
+}
+
+// Incremental snapshots have the present keys after all kinds of events, and read few others.
+func TestIncrementalSnapshots(t *testing.T) {
+	pins := actor.NewType("pin", actor.Options[alarm]{Pinned: true})
+	pin := actor.Handle(pins, "set", func(_ context.Context, a *alarm, n int) (int, error) { a.Set = n; return n, nil })
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const keys, few = 100, 15 // few allows for the buckets that the end of a range cuts
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Types: []actor.Registered{pins}})
+		ctx, values := t.Context(), kv.New(c)
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"counter"}, limit: 20}
+		for i := range keys {
+			must(values.Put(ctx, fmt.Sprint(i), []byte("first")))
+		}
+		for i := range 2 {
+			must(pin.Ask(ctx, c, "k@"+c.Node(i).ID(), 1))
+		}
+		s.check("another type", 0)
+		s.types = []string{"kv", "pin"}
+		s.check("more types", keys+2)
+		s.check("nothing", 1)
+
+		must(values.Put(ctx, "0", []byte("second"), kv.WithTTL(time.Second)))
+		must(values.Delete(ctx, "1"))
+		must(pin.Ask(ctx, c, "k@"+c.Node(1).ID(), 2))
+		s.check("writes", 3)
+		time.Sleep(time.Second)
+		s.check("expiry", 1)
+
+		before := s.listed()
+		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		c.Settle()
+		must(values.Put(ctx, "2", []byte("second"), rpc.WithIdempotencyKey("put")))
+		must(values.Put(ctx, "new", []byte("second"), rpc.WithIdempotencyKey("put")))
+		must(values.Delete(ctx, "3", rpc.WithIdempotencyKey("delete")))
+		time.Sleep(10 * time.Second) // the keys drop their cursors, and then stay as they are
+		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
+			t.Errorf("got %v, want the pre-images: %v", got, before)
+		}
+		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		s.check("after pre-images", 4)
+
+		c.Change(1, 3)
+		s.check("another ring", few)
+		co := c.Any().Coordinator()
+		change := must(co.Submit(ctx, admin.ChangeRequest{Replicas: []admin.Count{{Type: "kv", Replicas: 4}}}))
+		must(co.Wait(ctx, change.ID))
+		s.check("another replica count", few)
+
+		c.Kill(2)
+		s.types = []string{"kv"} // pinned keys need all members
+		s.check("a member is down", keys)
+	})
+}
+
+// States that are much larger than the average end a page early, and none is lost there.
+func TestSnapshotOfLargeStates(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		ctx, values := t.Context(), kv.New(c)
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}}
+		var keys []snapshot.Key
+		for i := range 2500 {
+			keys = append(keys, snapshot.Key{Type: "kv", Key: fmt.Sprint(i)})
+		}
+		slices.SortFunc(keys, snapshot.Compare)
+		sizes := slices.Concat(slices.Repeat([]int{200 << 10}, 50), slices.Repeat([]int{1 << 20}, 10),
+			make([]int, len(keys)))
+		for i, k := range keys {
+			must(values.Put(ctx, k.Key, make([]byte, sizes[i])))
+		}
+		s.check("full", len(keys))
+		s.check("nothing", 10)
+		before := s.listed()
+		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		c.Settle()
+		for _, k := range keys[50:60] {
+			must(values.Delete(ctx, k.Key, rpc.WithIdempotencyKey("delete")))
+		}
+		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
+			t.Errorf("got %d keys that differ from the %d at the beginning", len(got), len(before))
+		}
+	})
+}

@@ -1,0 +1,380 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+
+	"chainmail/engine/core"
+	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
+	"chainmail/internal/calls"
+	"chainmail/internal/snapshot"
+	"chainmail/ring"
+)
+
+// This file has both sides of the requests with which a snapshot reads buckets.
+
+const (
+	// windowBytes is about how much of its store a member covers in one answer with sums, and
+	// maxWindowCopies is the most copies.
+	windowBytes     = 1 << 20
+	maxWindowCopies = 4096
+	// chunkBytes is the size at which an answer with copies ends. The rest of maxAnswerBytes is for
+	// its last copy.
+	chunkBytes = 512 << 10
+	// maxRangeBytes bounds the copies that one member sends for a page, in case they are much larger
+	// than its average.
+	maxRangeBytes = 8 << 20
+)
+
+var errRangeTooLarge = &retryError{why: "the keys of a range of tokens are too large for one page", immediately: true}
+
+// bucketList is a member's answer to a request for sums or for copies.
+type bucketList struct {
+	last   ring.Token // the sums end with this token
+	sums   []bucketSum
+	copies []*hashedCopy
+}
+
+// hashedCopy is one member's copy in a bucket.
+type hashedCopy struct {
+	foundKey
+	group   int
+	hash    protocol.Sum
+	isSaved bool // it is of a saved type, and no tombstone
+}
+
+// askForSums returns the members' sums, sorted by bucket and group. It shortens the page to the
+// tokens that all answers cover.
+func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
+	r, c := s.reporter, s.attempt
+	ids, _ := r.membersToAsk(c)
+	ask := binary.AppendUvarint(appendTypes(nil, c.types), uint64(s.first))
+	ask = binary.AppendUvarint(ask, uint64(cmp.Or(max(s.query.Limit, 0), maxWindowCopies)))
+	ask = binary.AppendUvarint(ask, uint64(min(windowBytes, 2*calls.MaxPageBytes/max(len(ids), 1))))
+	err := r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
+		b, err := r.request(ctx, id, kindSums, ask)
+		if err != nil {
+			return nil, err
+		}
+		return parseSums(b, id, len(c.types))
+	})
+	if err != nil {
+		return nil, err
+	}
+	var lists [][]bucketSum
+	for _, id := range ids {
+		s.last = min(s.last, c.answers[id].buckets.last)
+		lists = append(lists, c.answers[id].buckets.sums)
+	}
+	sums := slices.DeleteFunc(slices.Concat(lists...), func(x bucketSum) bool {
+		return x.group == core.NoGroup || x.bucket.Tokens().First > s.last
+	})
+	rank := func(x bucketSum) string {
+		if x.member == r.ID {
+			return "" // it is the best source, because its copies need not cross the network
+		}
+		return x.member
+	}
+	slices.SortFunc(sums, func(a, b bucketSum) int {
+		if a.bucket != b.bucket {
+			return cmp.Compare(a.bucket, b.bucket)
+		}
+		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(rank(a), rank(b)))
+	})
+	return sums, nil
+}
+
+// localSums answers with the sums of this member's next buckets that have copies:
+//
+//	standing   see appendStanding
+//	last       the last token that the answer covers
+//	sums       bucket, group + 1 and sum of each
+func (r *Reporter) localSums(ctx context.Context, payload []byte) ([]byte, error) {
+	q := binenc.NewReader(payload)
+	types, first, maxCopies, maxBytes := readTypes(&q), ring.Token(q.Number()), q.Number(), q.Number()
+	if !q.Whole() {
+		return nil, errMalformed
+	}
+	// Tokens are hashes, so the copies of any range have about the average size.
+	totals := r.Store.Totals()
+	copyBytes := max(uint64(totals.Bytes)/uint64(max(totals.Copies, 1)), 1)
+	limit := int(min(maxCopies, maxBytes/copyBytes, maxWindowCopies))
+
+	type shardSum struct {
+		core.BucketSum
+		shard int
+	}
+	all := make([]shardSum, 0, limit)
+	var standings []protocol.Standing
+	last := ring.Token(math.MaxUint64)
+	for shard := range protocol.Shards {
+		err := r.Engine.Do(ctx, shard, func(c *core.Core) {
+			sums, end := c.BucketSums(types, first, min(limit, limit/protocol.Shards+16))
+			for _, x := range sums {
+				all = append(all, shardSum{x, shard})
+			}
+			last = min(last, end)
+			standings = append(standings, c.Standing())
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(all, func(a, b shardSum) int { return cmp.Compare(a.First, b.First) })
+	var out []byte
+	for _, x := range all {
+		if x.First > last {
+			break
+		}
+		bucket := snapshot.BucketAt(x.First, x.shard)
+		out = appendSum(appendGroup(binary.AppendUvarint(out, uint64(bucket)), x.Group), x.Sum)
+		limit -= x.Copies
+		if limit <= 0 {
+			last = bucket.Tokens().Last
+		}
+	}
+	return append(binary.AppendUvarint(r.appendStanding(nil, standings), uint64(last)), out...), nil
+}
+
+func parseSums(b []byte, member string, types int) (*copyList, error) {
+	in := binenc.NewReader(b)
+	x := readStanding(&in)
+	x.buckets.last = ring.Token(in.Number())
+	for in.More() {
+		sum := bucketSum{member, snapshot.Bucket(in.Number()), readGroup(&in, types), readSum(&in)}
+		x.buckets.sums = append(x.buckets.sums, sum)
+	}
+	if in.Bad() {
+		return nil, errMalformed
+	}
+	return x, nil
+}
+
+// shardRange is a range of tokens in one shard.
+type shardRange struct {
+	shard int
+	protocol.TokenRange
+}
+
+// askForCopies asks each member that has sent sums for its copies in the buckets that isWanted
+// selects, if there are any. It also returns an attempt with the standings of the asked members.
+func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member string, plan *bucketPlan) bool,
+) (map[snapshot.Bucket][]*hashedCopy, *listAttempt, error) {
+	ranges := map[string][]shardRange{}
+	for id := range s.attempt.answers {
+		if wanted := s.rangesOf(func(plan *bucketPlan) bool { return isWanted(id, plan) }); len(wanted) > 0 {
+			ranges[id] = wanted
+		}
+	}
+	c := *s.attempt
+	c.answers = map[string]*copyList{}
+	ids := slices.Sorted(maps.Keys(ranges))
+	err := s.reporter.askEach(ctx, &c, ids, func(ctx context.Context, id string) (*copyList, error) {
+		return s.readRanges(ctx, id, ranges[id])
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	copies := make(map[snapshot.Bucket][]*hashedCopy, len(s.buckets))
+	for _, id := range ids {
+		switch x := c.answers[id]; {
+		case x == nil:
+			return nil, nil, retryLater("member %s has not sent its copies: %s", id, c.why[id])
+		case x.more:
+			return nil, nil, errRangeTooLarge
+		}
+		for _, x := range c.answers[id].buckets.copies {
+			b := snapshot.BucketOf(ring.Token(x.position.At))
+			x.member = id
+			copies[b] = append(copies[b], x)
+		}
+	}
+	return copies, &c, nil
+}
+
+// rangesOf returns the ranges of the wanted buckets within the page. Only empty buckets lie between
+// the neighbours in a shard, so these share a range, which saves a seek.
+func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
+	var ranges [protocol.Shards][]shardRange
+	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
+	for _, plan := range s.buckets {
+		shard, tokens := plan.bucket.Shard(), plan.bucket.Tokens()
+		tokens = protocol.TokenRange{First: max(tokens.First, s.first), Last: min(tokens.Last, s.last)}
+		switch {
+		case !isWanted(plan):
+			isOpen[shard] = false
+		case isOpen[shard]:
+			ranges[shard][len(ranges[shard])-1].Last = tokens.Last
+		default:
+			ranges[shard] = append(ranges[shard], shardRange{shard, tokens})
+			isOpen[shard] = true
+		}
+	}
+	return slices.Concat(ranges[:]...)
+}
+
+// readRanges reads a member's copies in some ranges, with as many requests as that takes. The result
+// has more set if they exceed maxRangeBytes.
+func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []shardRange) (all *copyList, _ error) {
+	for size := 0; len(ranges) > 0; {
+		if size > maxRangeBytes && s.first < s.last {
+			all.more = true
+			break
+		}
+		b, err := s.reporter.request(ctx, member, kindRanges, appendRanges(appendTypes(nil, s.attempt.types), ranges))
+		if err != nil {
+			return nil, err
+		}
+		size += len(b)
+		var x *copyList
+		x, ranges, err = parseRangeCopies(b, len(s.attempt.types))
+		if err != nil {
+			return nil, err
+		}
+		if all != nil {
+			x.Standing = x.Standing.And(all.Standing)
+			x.buckets.copies = append(all.buckets.copies, x.buckets.copies...)
+		}
+		all = x
+	}
+	return all, nil
+}
+
+// What follows a copy in an answer of localRanges.
+const (
+	notSaved     = iota // nothing: it is a tombstone, or its type is not saved
+	withPages           // its stamp and its pages
+	withoutPages        // its stamp; the pages are too large, and must be fetched
+)
+
+// localRanges answers with this member's copies in some ranges:
+//
+//	standing   see appendStanding
+//	rest       the ranges that the answer does not cover
+//	copies     type, name, group + 1 and hash of each, then notSaved, withPages or withoutPages
+func (r *Reporter) localRanges(ctx context.Context, payload []byte) ([]byte, error) {
+	q := binenc.NewReader(payload)
+	types, ranges := readTypes(&q), readShardRanges(&q)
+	if !q.Whole() || len(ranges) == 0 {
+		return nil, errMalformed
+	}
+	out := make([]byte, 0, chunkBytes+protocol.MaxInlineBytes)
+	add := func(x core.HashedCopy) bool {
+		out = appendHashedCopy(out, x)
+		return len(out) < chunkBytes
+	}
+	var standings []protocol.Standing
+	for len(ranges) > 0 && len(out) < chunkBytes {
+		var covered ring.Token
+		err := r.Engine.Do(ctx, ranges[0].shard, func(c *core.Core) {
+			covered = c.HashedCopies(types, ranges[0].TokenRange, add)
+			standings = append(standings, c.Standing())
+		})
+		if err != nil {
+			return nil, err
+		}
+		if covered == ranges[0].Last {
+			ranges = ranges[1:]
+		} else {
+			ranges[0].First = covered + 1
+		}
+	}
+	return append(appendRanges(r.appendStanding(nil, standings), ranges), out...), nil
+}
+
+func appendHashedCopy(answer []byte, x core.HashedCopy) []byte {
+	const isBackup = true
+	answer = binenc.Append(binenc.Append(answer, x.Key.Type), x.Key.Name)
+	answer = appendSum(appendGroup(answer, x.Group), x.Hash)
+	switch size := pagesSize(x.Pages, isBackup); {
+	case size == 0:
+		return append(answer, notSaved)
+	case len(answer)+size > maxAnswerBytes:
+		return binenc.Append(append(answer, withoutPages), x.Stamp.String())
+	}
+	return appendPages(binenc.Append(append(answer, withPages), x.Stamp.String()), x.Pages, isBackup)
+}
+
+func parseRangeCopies(b []byte, types int) (_ *copyList, rest []shardRange, _ error) {
+	in := binenc.NewReader(b)
+	list := readStanding(&in)
+	rest = readShardRanges(&in)
+	for in.More() {
+		k := protocol.Key{Type: in.Text(), Name: in.Text()}
+		x := &hashedCopy{group: readGroup(&in, types), hash: readSum(&in)}
+		x.position = protocol.Position{At: uint64(k.Token()), Key: k}
+		form := in.Byte()
+		x.isSaved = form != notSaved
+		if x.isSaved {
+			x.agreed.stamp = in.Text()
+		}
+		if form == withPages {
+			x.agreed.pages = in.Pages()
+		}
+		list.buckets.copies = append(list.buckets.copies, x)
+	}
+	if in.Bad() {
+		return nil, nil, errMalformed
+	}
+	return list, rest, nil
+}
+
+func appendTypes(dst []byte, types []string) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(types)))
+	for _, typ := range types {
+		dst = binenc.Append(dst, typ)
+	}
+	return dst
+}
+
+func readTypes(in *binenc.Reader) (types []string) {
+	for n := in.Number(); n > 0 && !in.Bad(); n-- {
+		types = append(types, in.Text())
+	}
+	return types
+}
+
+func appendRanges(dst []byte, ranges []shardRange) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
+	for _, r := range ranges {
+		dst = append(dst, byte(r.shard))
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.First)), uint64(r.Last))
+	}
+	return dst
+}
+
+func readShardRanges(in *binenc.Reader) (ranges []shardRange) {
+	for n := in.Number(); n > 0 && !in.Bad(); n-- {
+		r := shardRange{shard: int(in.Byte())}
+		r.First = ring.Token(in.Number())
+		r.Last = ring.Token(in.Number())
+		if r.shard >= protocol.Shards || r.First > r.Last {
+			in.Fail()
+		}
+		ranges = append(ranges, r)
+	}
+	return ranges
+}
+
+func appendGroup(dst []byte, group int) []byte {
+	return binary.AppendUvarint(dst, uint64(group-core.NoGroup))
+}
+
+func readGroup(in *binenc.Reader, types int) int {
+	n := in.Number()
+	if n > uint64(types) {
+		in.Fail()
+	}
+	return int(n) + core.NoGroup
+}
+
+func appendSum(dst []byte, s protocol.Sum) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, s[0]), s[1])
+}
+
+func readSum(in *binenc.Reader) protocol.Sum { return protocol.Sum{in.Number(), in.Number()} }

@@ -1,0 +1,414 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+	"chainmail/engine/due"
+	"chainmail/engine/messages"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/snapshot"
+	"chainmail/ring"
+	"chainmail/rpc"
+)
+
+// ReadSnapshot returns the next keys of a snapshot, in token order. It is complete in the same way
+// as List, and fails like it.
+func (r *Reporter) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error) {
+	for {
+		page, err := r.ReadChanges(ctx, snapshot.NewQuery(q, nil))
+		if err != nil || len(page.Keys) > 0 || !page.More {
+			return page.SnapshotPage, err
+		}
+		q.From = page.Next
+	}
+}
+
+// ReadChanges is like ReadSnapshot, but skips the buckets that still have the fingerprints in q. Its
+// page may have no keys.
+//
+// A copy is committed if a majority of complete replicas has it; see listAttempt.agreed. If such a
+// majority has the same sum of a bucket, that holds for all its copies, so one replica sends them.
+// The other buckets are read from all members, and decided key by key.
+func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snapshot.Page, err error) {
+	failure := rpc.Error{Type: "*", Key: "*", Method: "snapshot"}
+	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
+		c, err := r.newListAttempt(try, q.Types...)
+		if err != nil {
+			return err
+		}
+		if c.placement.Version < q.Snapshot {
+			return retryLater("member %s does not know snapshot %d yet", r.ID, q.Snapshot)
+		}
+		if len(c.types) == 0 {
+			c.types = StoredTypes(c.placement)
+		}
+		s := snapshotRead{reporter: r, attempt: c, query: q, try: try, first: ring.Token(q.From), last: q.Last}
+		page, err = s.run(ctx)
+		if errors.Is(err, errRangeTooLarge) {
+			q.Last = s.first + (s.last-s.first)/2
+		}
+		return err
+	})
+	return page, err
+}
+
+// snapshotRead is one attempt to read a page of a snapshot.
+type snapshotRead struct {
+	reporter *Reporter
+	attempt  *listAttempt
+	query    snapshot.Query
+	try      int
+
+	first, last ring.Token    // the range of the page; each step may shorten it
+	buckets     []*bucketPlan // of those in which some member has copies; sorted
+	keys        []foundKey
+}
+
+// bucketPlan says how the keys of a bucket are read.
+type bucketPlan struct {
+	bucket      snapshot.Bucket
+	sources     []bucketSum // the confirmed sums, each with a member that has it
+	isDisputed  bool        // its keys are decided one by one
+	isUnchanged bool        // the base snapshot has its keys
+	// fingerprint is nil unless the page has exactly the copies of the confirmed sums.
+	fingerprint *snapshot.Fingerprint
+}
+
+// bucketSum is a member's sum of one group in a bucket; see core.BucketSum.
+type bucketSum struct {
+	member string
+	bucket snapshot.Bucket
+	group  int
+	sum    protocol.Sum
+}
+
+// foundKey is a key that may exist, with a result as that of listAttempt.agreed.
+type foundKey struct {
+	position protocol.Position
+	agreed   replicaCopy
+	member   string
+}
+
+func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) {
+	if err := s.compareSums(ctx); err != nil {
+		return page, err
+	}
+	page.Unchanged = s.findUnchanged()
+	if err := s.readConfirmed(ctx); err != nil {
+		return page, err
+	}
+	if err := s.readDisputed(ctx); err != nil {
+		return page, err
+	}
+	page.Keys, err = s.completeKeys(ctx)
+	if err == nil && s.query.Snapshot != 0 {
+		err = s.applyPreImages(ctx, &page)
+	}
+	if err != nil {
+		return snapshot.Page{}, err
+	}
+	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || snapshot.Token(k) > s.last }
+	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
+	for _, plan := range s.buckets {
+		// The two parts of a bucket that is cut may be from different moments.
+		isWhole := plan.bucket.Tokens().First >= s.first && plan.bucket.Tokens().Last <= s.last
+		if f := plan.fingerprint; f != nil && isWhole {
+			page.Fingerprints = append(page.Fingerprints, *f)
+		}
+	}
+	page.More = s.last != math.MaxUint64
+	page.Next = uint64(s.last) + 1
+	return page, nil
+}
+
+// compareSums asks all members for the sums of their next buckets, and plans how to read them.
+func (s *snapshotRead) compareSums(ctx context.Context) error {
+	sums, err := s.askForSums(ctx)
+	if err != nil {
+		return err
+	}
+	c := s.attempt
+	bounds := rangeEnds(c.layouts)
+	for len(sums) > 0 {
+		at := sums[0]
+		n := slices.IndexFunc(sums, func(x bucketSum) bool { return x.bucket != at.bucket || x.group != at.group })
+		if n < 0 {
+			n = len(sums)
+		}
+		held := sums[:n]
+		sums = sums[n:]
+		if len(s.buckets) == 0 || s.buckets[len(s.buckets)-1].bucket != at.bucket {
+			s.buckets = append(s.buckets, &bucketPlan{bucket: at.bucket})
+		}
+		plan := s.buckets[len(s.buckets)-1]
+		typ := c.types[at.group]
+		if c.placement.Count(typ) == membership.Pinned {
+			// Each member has the only copies of its keys, and all have answered.
+			plan.sources = append(plan.sources, held...)
+			continue
+		}
+		i := slices.IndexFunc(held, func(x bucketSum) bool {
+			return c.confirms(typ, at.bucket.Tokens(), bounds, held, x.sum)
+		})
+		if i >= 0 {
+			plan.sources = append(plan.sources, held[i])
+		} else if !c.confirms(typ, at.bucket.Tokens(), bounds, held, protocol.Sum{}) {
+			plan.isDisputed = true
+		}
+	}
+	for _, plan := range s.buckets {
+		if !plan.isDisputed {
+			plan.fingerprint = fingerprintOf(plan.bucket, plan.sources)
+		}
+	}
+	return nil
+}
+
+// planOf returns the plan of a bucket, or nil if it has no copies.
+func (s *snapshotRead) planOf(b snapshot.Bucket) *bucketPlan {
+	i, found := sort.Find(len(s.buckets), func(i int) int { return cmp.Compare(b, s.buckets[i].bucket) })
+	if !found {
+		return nil
+	}
+	return s.buckets[i]
+}
+
+// rangeEnds returns the sorted tokens after which the replica sets may change.
+func rangeEnds(l *layouts) (ends []ring.Token) {
+	for _, a := range slices.Concat(l.base.Arcs(), l.next.Arcs()) {
+		ends = append(ends, a.Hi)
+	}
+	slices.Sort(ends)
+	return slices.Compact(ends)
+}
+
+// confirms reports whether the complete members that have the given sum of a bucket form majorities
+// for all its tokens. A member that is not in held has the zero sum. ends is a result of rangeEnds.
+//
+// Neighbouring ranges mostly share all replicas but one. So the end of a range rarely keeps its
+// bucket from being confirmed.
+func (c *listAttempt) confirms(typ string, bucket protocol.TokenRange, ends []ring.Token, held []bucketSum,
+	sum protocol.Sum,
+) bool {
+	agrees := func(id string, gains bool) bool {
+		var own protocol.Sum
+		if i := slices.IndexFunc(held, func(x bucketSum) bool { return x.member == id }); i >= 0 {
+			own = held[i].sum
+		}
+		return own == sum && c.countsInQuorum(id, gains)
+	}
+	for i, _ := slices.BinarySearch(ends, bucket.First); i < len(ends) && ends[i] < bucket.Last; i++ {
+		if !majority(c.replicaSetsAt(typ, ends[i]), agrees) {
+			return false
+		}
+	}
+	return majority(c.replicaSetsAt(typ, bucket.Last), agrees)
+}
+
+// fingerprintOf combines the sums of a bucket's groups, so the result depends neither on the ring
+// nor on replica counts. It is hashed because sums must not leave the members: whoever knows many
+// can compute a set of copies whose hashes cancel out.
+func fingerprintOf(b snapshot.Bucket, sources []bucketSum) *snapshot.Fingerprint {
+	var total protocol.Sum
+	for _, x := range sources {
+		total = total.Xor(x.sum)
+	}
+	hash := sha256.Sum256(appendSum(nil, total))
+	return &snapshot.Fingerprint{Bucket: b, Hash: [16]byte(hash[:])}
+}
+
+// findUnchanged marks and returns the buckets whose keys the base snapshot has.
+func (s *snapshotRead) findUnchanged() (unchanged []snapshot.Bucket) {
+	for _, known := range s.query.Known {
+		plan := s.planOf(known.Bucket)
+		isSame := plan != nil && plan.fingerprint != nil && plan.fingerprint.Hash == known.Hash
+		mayHaveExpired := known.Expires != 0 && due.Wall(known.Expires) <= s.attempt.now
+		if isSame && !mayHaveExpired {
+			plan.isUnchanged = true
+			plan.fingerprint.Expires = known.Expires
+			unchanged = append(unchanged, known.Bucket)
+		}
+	}
+	return unchanged
+}
+
+// readConfirmed reads the changed buckets with confirmed sums from their sources.
+func (s *snapshotRead) readConfirmed(ctx context.Context) error {
+	isNeeded := func(plan *bucketPlan) bool { return !plan.isDisputed && !plan.isUnchanged }
+	copies, _, err := s.askForCopies(ctx, func(member string, plan *bucketPlan) bool {
+		isMember := func(x bucketSum) bool { return x.member == member }
+		return isNeeded(plan) && slices.ContainsFunc(plan.sources, isMember)
+	})
+	if err != nil {
+		return err
+	}
+	for _, plan := range s.buckets {
+		if !isNeeded(plan) {
+			continue
+		}
+		before := len(s.keys)
+		for _, source := range plan.sources {
+			var sum protocol.Sum
+			for _, x := range copies[plan.bucket] {
+				if x.member != source.member || x.group != source.group {
+					continue
+				}
+				sum = sum.Xor(x.hash)
+				if x.isSaved {
+					s.keys = append(s.keys, x.foundKey)
+				}
+			}
+			// A write has reached the source since it sent its sum, and may never be committed.
+			plan.isDisputed = plan.isDisputed || sum != source.sum
+		}
+		if plan.isDisputed {
+			plan.fingerprint = nil
+			s.keys = s.keys[:before]
+		}
+	}
+	return nil
+}
+
+// readDisputed reads the other buckets from all members, and applies the rule of a listing to each
+// of their keys.
+func (s *snapshotRead) readDisputed(ctx context.Context) error {
+	copies, c, err := s.askForCopies(ctx, func(_ string, plan *bucketPlan) bool { return plan.isDisputed })
+	if err != nil || len(c.answers) == 0 { // nobody is asked if no bucket is disputed
+		return err
+	}
+	if err := c.checkMajorities(c.countsInQuorum); err != nil {
+		return err
+	}
+	found := map[string]protocol.Position{}
+	for _, plan := range s.buckets {
+		for _, x := range copies[plan.bucket] {
+			if plan.isDisputed && x.isSaved {
+				name := x.position.Key.Type + "/" + x.position.Key.Name
+				c.answers[x.member].copies[name] = x.agreed
+				found[name] = x.position
+			}
+		}
+	}
+	for name, position := range found {
+		agreed, member := c.agreed(name, c.replicaSets(position.Key))
+		s.keys = append(s.keys, foundKey{position, agreed, member})
+	}
+	return nil
+}
+
+// completeKeys returns the found keys in order, with their committed states. It ends the page early
+// if the states that it has to fetch are large.
+func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error) {
+	slices.SortFunc(s.keys, func(a, b foundKey) int { return a.position.Compare(b.position) })
+	keys := make([]snapshot.Key, len(s.keys))
+	var incomplete []int
+	for i, x := range s.keys {
+		keys[i] = snapshot.Key{Type: x.position.Key.Type, Key: x.position.Key.Name, Pages: x.agreed.pages}
+		if s.attempt.isComplete(x.agreed) {
+			s.noteSaved(x, x.agreed)
+		} else {
+			incomplete = append(incomplete, i)
+		}
+	}
+	fetchedBytes := 0
+	for some := range slices.Chunk(incomplete, maxConcurrentFetches) {
+		if next := snapshot.Token(keys[some[0]]); fetchedBytes >= calls.MaxPageBytes && next > s.first {
+			s.last = next - 1
+			break
+		}
+		var found []foundKey
+		for _, i := range some {
+			found = append(found, s.keys[i])
+		}
+		copies, err := s.reporter.complete(ctx, s.attempt, listQuery{ListQuery: admin.ListQuery{Backup: true}}, found)
+		if err != nil {
+			return nil, err
+		}
+		for j, i := range some {
+			keys[i].Pages = copies[j].pages
+			fetchedBytes += snapshot.Size(keys[i])
+			s.noteSaved(found[j], copies[j])
+		}
+	}
+	return keys, nil
+}
+
+// noteSaved updates the fingerprint of a key's bucket for the copy that is saved.
+func (s *snapshotRead) noteSaved(x foundKey, saved replicaCopy) {
+	plan := s.planOf(snapshot.BucketOf(ring.Token(x.position.At)))
+	if saved.stamp != x.agreed.stamp {
+		plan.fingerprint = nil
+	}
+	expires := uint64(due.WallIn(saved.pages[due.ExpiryPage]))
+	if f := plan.fingerprint; f != nil && expires != 0 && (f.Expires == 0 || expires < f.Expires) {
+		f.Expires = expires
+	}
+}
+
+// applyPreImages replaces the states of keys with their pre-images; see package messages.
+//
+// The pre-images are read after the keys. So a key without one had not run or removed a message
+// since the snapshot began when it was read.
+func (s *snapshotRead) applyPreImages(ctx context.Context, page *snapshot.Page) error {
+	preImages, err := s.listPreImages(ctx)
+	if err != nil {
+		return err
+	}
+	isRunning := func(x membership.RunningSnapshot) bool { return x.Version == s.query.Snapshot }
+	if p := s.reporter.Log.Placement(); !slices.ContainsFunc(p.Delivery.Snapshots, isRunning) {
+		const format = "snapshot %d has ended, or too many others have begun since; begin a new one"
+		return &rpc.Error{Class: rpc.ErrRejected, Type: "*", Key: "*", Method: "snapshot", Version: p.Version,
+			Text: fmt.Sprintf(format, s.query.Snapshot)}
+	}
+	// The keys of an unchanged bucket still had the states from before this snapshot began.
+	preImages = slices.DeleteFunc(preImages, page.IsUnchanged)
+	for _, k := range preImages {
+		if plan := s.planOf(snapshot.BucketOf(snapshot.Token(k))); plan != nil {
+			plan.fingerprint = nil // otherwise the next snapshot would keep the pre-image
+		}
+		if i, exists := slices.BinarySearchFunc(page.Keys, k, snapshot.Compare); exists {
+			page.Keys[i] = k
+		} else {
+			page.Keys = slices.Insert(page.Keys, i, k)
+		}
+	}
+	return nil
+}
+
+// listPreImages returns the pre-images of the page's keys. It ends the page early if they are large.
+func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, err error) {
+	q := listQuery{index: protocol.ByName}
+	q.Type = protocol.PreImageType
+	q.Limit = calls.MaxListItems
+	q.After, q.before = messages.PreImageRange(s.query.Snapshot, protocol.TokenRange{First: s.first, Last: s.last})
+	for size, more := 0, true; more; {
+		list, after, err := s.reporter.page(ctx, q, s.try)
+		if err != nil {
+			return nil, err
+		}
+		for _, x := range list.Items {
+			k := messages.OriginalKey(x.Key)
+			if size >= calls.MaxPageBytes && k.Token() > s.first {
+				s.last = k.Token() - 1
+				return keys, nil
+			}
+			size += itemSize(&x)
+			if slices.Contains(s.attempt.types, k.Type) {
+				keys = append(keys, snapshot.Key{Type: k.Type, Key: k.Name, Pages: messages.PagesIn(x.Pages)})
+			}
+		}
+		q.After = after
+		more = list.More
+	}
+	return keys, nil
+}

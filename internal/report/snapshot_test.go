@@ -1,0 +1,115 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"chainmail/coordinator/membership"
+	"chainmail/engine/core"
+	"chainmail/engine/protocol"
+	"chainmail/internal/snapshot"
+	"chainmail/ring"
+)
+
+// scriptedMembers answers for the members a, b, c and so on, which have at most one key. Each string
+// has a character for each member.
+type scriptedMembers struct {
+	Member
+	summed, read string // its state when it sends its sums and its copies; '-': it has no copy
+	standing     string // 'r': it is refilling; 'g': it has not filled the ranges that it gains
+}
+
+var scriptedKey = protocol.Key{Type: "kv", Name: "k"}
+
+func (m scriptedMembers) RequestMember(_ context.Context, id string, kind uint8, _ []byte) ([]byte, error) {
+	i := id[0] - 'a'
+	out := append(appendBool(appendBool([]byte{0}, m.standing[i] != 'r'), m.standing[i] != 'g'), 0)
+	if kind == kindSums {
+		out = binary.AppendUvarint(out, math.MaxUint64)
+		if m.summed[i] == '-' {
+			return out, nil
+		}
+		out = binary.AppendUvarint(out, uint64(snapshot.BucketOf(scriptedKey.Token())))
+		return appendSum(appendGroup(out, 0), protocol.Sum{uint64(m.summed[i])}), nil
+	}
+	out = appendRanges(out, nil)
+	if state := m.read[i]; state != '-' {
+		stamp := protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Member: "a"}, Seq: uint64(state)}
+		pages := []protocol.Page{{Name: "v", Data: []byte{state}}}
+		out = appendHashedCopy(out,
+			core.HashedCopy{Key: scriptedKey, Stamp: stamp, Hash: protocol.Sum{stamp.Seq}, Pages: pages})
+	}
+	return out, nil
+}
+
+// attemptOn returns an attempt in the switch stage between two rings, or on a stable one.
+func attemptOn(t *testing.T, base, next string) *listAttempt {
+	p := &membership.Placement{Ring: ring.Params{Hash: ring.HashV1, VNodes: 8}, Replicas: map[string]int{"": 3}}
+	for _, id := range strings.Split("abcd", "") {
+		p.Members = append(p.Members, membership.Member{ID: id})
+		if strings.Contains(base, id) {
+			p.Base = append(p.Base, ring.Member{ID: id, Weight: 1})
+		}
+		if strings.Contains(next, id) {
+			p.Next = append(p.Next, ring.Member{ID: id, Weight: 1})
+		}
+	}
+	p.Target = p.Next
+	if base != next {
+		p.Stage = membership.StageSwitch
+	}
+	l, err := new(Reporter).ringsOf(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &listAttempt{layouts: l, types: []string{"kv"}, wait: time.Minute,
+		answers: map[string]*copyList{}, why: map[string]string{}}
+}
+
+func TestSnapshotTakesOnlyCommittedCopies(t *testing.T) {
+	for _, x := range []struct{ name, next, summed, read, standing, want string }{
+		{"all agree", "abc", "111", "111", "...", "1"},
+		{"the first is stale", "abc", "122", "122", "...", "2"},
+		{"the first lacks the key", "abc", "-22", "-22", "...", "2"},
+		{"only the first has the key", "abc", "1--", "1--", "...", "none"},
+		{"all differ", "abc", "123", "123", "...", "owner"},
+		{"a write reaches only the source", "abc", "111", "211", "...", "1"},
+		{"the source drops its copy", "abc", "111", "-11", "...", "1"},
+		{"a refilling member agrees", "abc", "112", "112", "r..", "owner"},
+		{"a refilling member is empty", "abc", "--2", "--2", "r..", "owner"},
+		{"too few are complete", "abc", "---", "---", "rr.", "retry"},
+		{"both sets agree", "bcd", "1121", "1121", "....", "1"},
+		{"only the old set agrees", "bcd", "1122", "1122", "....", "owner"},
+		{"the new replica is not filled", "bcd", "1121", "1121", "...g", "owner"},
+	} {
+		r := New(Config{Member: scriptedMembers{summed: x.summed, read: x.read, standing: x.standing}})
+		s := snapshotRead{reporter: r, attempt: attemptOn(t, "abc", x.next), last: math.MaxUint64}
+		got := "none"
+		err := cmp.Or(s.compareSums(t.Context()), s.readConfirmed(t.Context()), s.readDisputed(t.Context()))
+		if err != nil {
+			got = "retry"
+		} else if len(s.keys) > 0 {
+			got = cmp.Or(string(s.keys[0].agreed.pages["v"]), "owner")
+		}
+		if got != x.want || len(s.keys) > 1 {
+			t.Errorf("%s: got %s of %d keys, want %s", x.name, got, len(s.keys), x.want)
+		}
+	}
+}
+
+// A bucket that spans several ranges needs a majority in each of them.
+func TestSumNeedsMajorityOfEachRange(t *testing.T) {
+	c := attemptOn(t, "abcd", "abcd")
+	all := protocol.TokenRange{Last: math.MaxUint64}
+	for i, id := range c.replicaSetsAt("kv", all.Last)[0] {
+		c.answers[id] = &copyList{Standing: protocol.Standing{Holds: true}}
+		if got, want := c.confirms("kv", all, rangeEnds(c.layouts), nil, protocol.Sum{}), i == 2; got != want {
+			t.Errorf("with %d of 4 members: got %t, want %t", i+1, got, want)
+		}
+	}
+}

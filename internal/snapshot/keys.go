@@ -1,0 +1,91 @@
+package snapshot
+
+import (
+	"bytes"
+	"cmp"
+	"compress/flate"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"chainmail/admin"
+	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
+	"chainmail/ring"
+)
+
+// Key is one key of a snapshot.
+type Key = admin.SavedKey
+
+// Token returns the token of a key.
+func Token(k Key) ring.Token { return protocol.Key{Type: k.Type, Name: k.Key}.Token() }
+
+// Compare orders the keys of a snapshot: by token, as the stores do, then by type and name.
+func Compare(a, b Key) int {
+	return cmp.Or(cmp.Compare(Token(a), Token(b)), strings.Compare(a.Type, b.Type), strings.Compare(a.Key, b.Key))
+}
+
+// Size returns the bytes of the names and the data of a key's pages.
+func Size(k Key) (n int) {
+	for name, data := range k.Pages {
+		n += len(name) + len(data)
+	}
+	return n
+}
+
+// maxUnpackedBytes is the maximum size of a batch of keys before compression.
+const maxUnpackedBytes = 64 << 20
+
+// ErrDamaged is the error for snapshot data that is corrupt or cannot be decoded.
+var ErrDamaged = errors.New("the snapshot is damaged")
+
+// Pack encodes a batch of keys, and compresses it with DEFLATE:
+//
+//	key    type (text), name (text), pages
+//	pages  number (varint), then name (text) and data (text) of each, sorted by name
+//
+// A text is its length (varint) and its bytes.
+func Pack(keys []Key) []byte { return compress(appendKeys(nil, keys...)) }
+
+// Unpack returns the keys that Pack has encoded.
+func Unpack(b []byte) ([]Key, error) {
+	packed := bytes.NewReader(b)
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), maxUnpackedBytes+1))
+	if err != nil || len(raw) > maxUnpackedBytes || packed.Len() > 0 {
+		return nil, fmt.Errorf("%w: a batch of %d bytes cannot be decompressed", ErrDamaged, len(b))
+	}
+	return parseKeys(raw)
+}
+
+func compress(b []byte) []byte {
+	out := bytes.NewBuffer(make([]byte, 0, len(b)))
+	w, _ := flate.NewWriter(out, flate.BestSpeed) // the level is valid, and a Buffer never fails
+	w.Write(b)
+	w.Close()
+	return out.Bytes()
+}
+
+func appendKeys(dst []byte, keys ...Key) []byte {
+	for _, k := range keys {
+		dst = binenc.Append(binenc.Append(dst, k.Type), k.Key)
+		dst = binenc.AppendNumber(dst, uint64(len(k.Pages)))
+		for _, name := range slices.Sorted(maps.Keys(k.Pages)) {
+			dst = binenc.Append(binenc.Append(dst, name), k.Pages[name])
+		}
+	}
+	return dst
+}
+
+func parseKeys(b []byte) (keys []Key, err error) {
+	for r := binenc.NewReader(b); r.More(); {
+		k := Key{Type: r.Text(), Key: r.Text(), Pages: r.Pages()}
+		if r.Bad() || k.Type == "" {
+			return nil, fmt.Errorf("%w: key %d of a batch cannot be read", ErrDamaged, len(keys)+1)
+		}
+		keys = append(keys, k)
+	}
+	return keys, nil
+}

@@ -1,0 +1,147 @@
+package snapshot
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+
+	"chainmail/admin"
+	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
+	"chainmail/ring"
+)
+
+// Bucket identifies the keys of one shard in a fixed range of tokens, for which members keep a
+// protocol.Sum. Buckets are numbered by their tokens, then by shard.
+type Bucket uint32
+
+const bucketShift = 64 - protocol.BucketBits
+
+// BucketOf returns the bucket of the keys with token t.
+func BucketOf(t ring.Token) Bucket { return BucketAt(t, protocol.ShardOfToken(t, protocol.Shards)) }
+
+// BucketAt returns the bucket of a shard whose range includes t.
+func BucketAt(t ring.Token, shard int) Bucket {
+	return Bucket(t>>bucketShift)*protocol.Shards + Bucket(shard)
+}
+
+// Shard returns the shard of the bucket's keys.
+func (b Bucket) Shard() int { return int(b % protocol.Shards) }
+
+// Tokens returns the range of the bucket.
+func (b Bucket) Tokens() protocol.TokenRange {
+	first := ring.Token(b/protocol.Shards) << bucketShift
+	return protocol.TokenRange{First: first, Last: first | (1<<bucketShift - 1)}
+}
+
+// Fingerprint identifies the copies from which the keys of a bucket were saved. A later snapshot of
+// the same types that finds the same copies need not read them.
+type Fingerprint struct {
+	Bucket  Bucket
+	Hash    [16]byte
+	Expires uint64 // when the first of the keys expires, as Unix time in nanoseconds; 0: never
+}
+
+// AppendFingerprints encodes fingerprints, which are sorted by bucket. Each has its bucket (varint),
+// its hash and its time of expiry (varint).
+func AppendFingerprints(dst []byte, all []Fingerprint) []byte {
+	for _, f := range all {
+		dst = append(binenc.AppendNumber(dst, uint64(f.Bucket)), f.Hash[:]...)
+		dst = binenc.AppendNumber(dst, f.Expires)
+	}
+	return dst
+}
+
+// ParseFingerprints decodes the result of AppendFingerprints.
+func ParseFingerprints(b []byte) (all []Fingerprint, err error) {
+	for r := binenc.NewReader(b); r.More(); {
+		f := Fingerprint{Bucket: Bucket(r.Number())}
+		copy(f.Hash[:], r.Take(uint64(len(f.Hash))))
+		f.Expires = r.Number()
+		if r.Bad() {
+			return nil, fmt.Errorf("%w: fingerprint %d cannot be read", ErrDamaged, len(all)+1)
+		}
+		all = append(all, f)
+	}
+	return all, nil
+}
+
+// Query asks a member for a page of a snapshot.
+type Query struct {
+	admin.SnapshotQuery
+	Last ring.Token // the page ends with this token at the latest
+	// Known has the fingerprints up to Last of a snapshot of the same types, which had ended before
+	// this one began.
+	Known []Fingerprint
+}
+
+// maxKnown bounds the fingerprints in a Query. A page of small keys covers about that many buckets.
+const maxKnown = 2048
+
+// NewQuery returns the Query for a page. base has all fingerprints of the base snapshot, if any.
+func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
+	from := sort.Search(len(base), func(i int) bool { return uint64(base[i].Bucket.Tokens().First) >= q.From })
+	known := base[from:]
+	if len(known) <= maxKnown {
+		return Query{SnapshotQuery: q, Last: math.MaxUint64, Known: known}
+	}
+	return Query{SnapshotQuery: q, Last: known[maxKnown].Bucket.Tokens().First - 1, Known: known[:maxKnown]}
+}
+
+// Page answers a Query. It has all keys from Query.From to before Next, except those of the
+// unchanged buckets. Its lists are sorted.
+type Page struct {
+	admin.SnapshotPage
+	Unchanged    []Bucket      // these have the keys that they have in the base snapshot
+	Fingerprints []Fingerprint // a bucket without one is read again by the next snapshot
+}
+
+// Append encodes a page, without compression:
+//
+//	more          1 byte
+//	next          varint
+//	unchanged     number (varint), then the buckets (varint)
+//	fingerprints  text; see AppendFingerprints
+//	keys          number (varint), then the keys as for Pack
+func (p *Page) Append(dst []byte) []byte {
+	const overhead = 64 // about the bytes of a key's lengths and of its bucket's fingerprint
+	size := 0
+	for _, k := range p.Keys {
+		size += len(k.Type) + len(k.Key) + Size(k) + overhead
+	}
+	dst = slices.Grow(dst, size)
+	dst = binenc.AppendNumber(binenc.AppendBool(dst, p.More), p.Next)
+	dst = binenc.AppendNumber(dst, uint64(len(p.Unchanged)))
+	for _, b := range p.Unchanged {
+		dst = binenc.AppendNumber(dst, uint64(b))
+	}
+	dst = binenc.Append(dst, AppendFingerprints(nil, p.Fingerprints))
+	return appendKeys(binenc.AppendNumber(dst, uint64(len(p.Keys))), p.Keys...)
+}
+
+// ParsePage decodes the result of Page.Append.
+func ParsePage(b []byte) (p Page, err error) {
+	r := binenc.NewReader(b)
+	p.More = r.Byte() == 1
+	p.Next = r.Number()
+	for n := r.Number(); n > 0 && !r.Bad(); n-- {
+		p.Unchanged = append(p.Unchanged, Bucket(r.Number()))
+	}
+	p.Fingerprints, err = ParseFingerprints(r.Bytes())
+	if err != nil {
+		return Page{}, err
+	}
+	count := r.Number()
+	p.Keys, err = parseKeys(r.Rest())
+	if err != nil || r.Bad() || count != uint64(len(p.Keys)) {
+		return Page{}, fmt.Errorf("%w: a page of %d bytes cannot be read", ErrDamaged, len(b))
+	}
+	return p, nil
+}
+
+// IsUnchanged reports whether the page leaves k to the base snapshot.
+func (p *Page) IsUnchanged(k Key) bool {
+	_, found := slices.BinarySearch(p.Unchanged, BucketOf(Token(k)))
+	return found
+}
