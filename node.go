@@ -129,7 +129,8 @@ func (n *Node) JoinRing(ctx context.Context, opts ...ChangeOption) error {
 
 // Leave removes this member from the cluster. It submits the change, serves until its ranges have
 // moved, and hands over its remaining copies. It returns when the member is no longer part of the
-// cluster. Close the node then. If it is started again, it is a standby; but see UntilRestart.
+// cluster. Close the node then, which frees the disk space of its copies. If it is started again,
+// it is a standby; but see UntilRestart.
 //
 // If ctx ends earlier, the change continues. The error then names what has not been handed over
 // yet, and the contexts of the handlers and Run functions still running on this member are

@@ -162,7 +162,13 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 			return start, fmt.Errorf("archive the outdated Raft log: %w", err)
 		}
 		return n.renew(ctx)
-	case verdict == membership.Removed || start.Retired == store.Removed:
+	case verdict == membership.Removed && answer.HasDrained:
+		// The last process may have ended before it could note that.
+		if err := n.store.Retire(ctx, store.Drained); err != nil {
+			return start, err
+		}
+		return n.renew(ctx)
+	case verdict == membership.Removed || start.Retired == store.Removed || start.Retired == store.Drained:
 		return n.renew(ctx)
 	case verdict == membership.Superseded:
 		return start, ErrSuperseded
@@ -178,6 +184,9 @@ func (n *parts) checkStore(ctx context.Context, start store.Start) (store.Start,
 // used: they may have missed deletes whose tombstones have since been garbage-collected.
 func (n *parts) renew(ctx context.Context) (start store.Start, err error) {
 	n.log.Info("this member has left or was removed: it archives its old copies and registers again", "member", n.id)
+	if err := n.store.DeleteIfDrained(ctx); err != nil { // the last process may have crashed
+		return start, err
+	}
 	if err := n.store.Archive(ctx); err != nil {
 		return start, err
 	}

@@ -1,6 +1,7 @@
 package chainmail
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -25,7 +26,7 @@ func (n *parts) close(orderly bool) error {
 			n.self.Yield() // on the leader, this waits for a write to Raft's log, which may hang
 		}
 		n.stop()
-		done <- n.closeParts()
+		done <- n.closeParts(orderly)
 	}()
 	limit := time.NewTimer(closeTimeout)
 	defer limit.Stop()
@@ -41,7 +42,7 @@ func (n *parts) close(orderly bool) error {
 	return n.closeErr
 }
 
-func (n *parts) closeParts() error {
+func (n *parts) closeParts(orderly bool) error {
 	networkErr := make(chan error)
 	go func() { networkErr <- n.closeNetwork() }()
 	err := n.closeActors()
@@ -51,6 +52,9 @@ func (n *parts) closeParts() error {
 		n.self.Wait()
 	}
 	if n.store != nil {
+		if orderly { // only now, because a running engine would answer that the keys do not exist
+			err = errors.Join(err, n.store.DeleteIfDrained(context.Background()))
+		}
 		err = errors.Join(err, n.store.Close())
 	}
 	if n.reporter != nil {

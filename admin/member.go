@@ -36,6 +36,9 @@ type Member struct {
 	Phase    Phase  `json:"phase,omitempty"`
 	Down     bool   `json:"down,omitempty"`      // it does not answer the Raft leader, or has stopped
 	DiskFull bool   `json:"disk_full,omitempty"` // it has told the leader that it has no space for more copies
+	// Drained is set for a member that has left after the replicas had acknowledged all its copies.
+	// It is not set if the cluster has gone on without the member.
+	Drained bool `json:"drained,omitempty"`
 	// Refilling is set for a member that has lost its copies. It does not count in the quorum of a
 	// key until it has filled that key again.
 	Refilling bool `json:"refilling,omitempty"`

@@ -17,8 +17,9 @@ import (
 //  3. The member reports that it stops.
 //  4. The leader removes its Raft server, and unregisters it.
 
-// ReportDrained tells the leader that this member has no copies left, as of a placement version.
-// If it succeeds, the member has left. The error is a *Refusal if the member is still needed.
+// ReportDrained tells the leader that this member has handed over all its copies, as of a
+// placement version. If it succeeds, the member has left. The error is a *Refusal if the member is
+// still needed.
 func (c *Coordinator) ReportDrained(ctx context.Context, incarnation, version uint64) error {
 	q := membership.Depart{Member: c.cfg.Self.ID, Incarnation: incarnation, Version: version,
 		Event: membership.EventDrained}

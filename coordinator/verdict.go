@@ -21,6 +21,8 @@ type VerdictAnswer struct {
 	Verdict membership.Verdict `json:"verdict"`
 	// IsCertain is set by a leader that is up to date. No other member can then know better.
 	IsCertain bool `json:"certain"`
+	// HasDrained is the result of Placement.HasDrained.
+	HasDrained bool `json:"drained,omitempty"`
 	// RunsAt is the address of the process that holds the member's ID, if the verdict is Duplicate.
 	RunsAt string `json:"runs_at,omitempty"`
 }
@@ -46,7 +48,7 @@ func AskVerdict(ctx context.Context, r Requester, members map[string]string, q V
 		}
 		// An objection is final, so one is enough. MayRun may come from an old placement.
 		if a.Verdict != membership.MayRun {
-			objection = VerdictAnswer{Verdict: a.Verdict, RunsAt: a.RunsAt}
+			objection = VerdictAnswer{Verdict: a.Verdict, RunsAt: a.RunsAt, HasDrained: a.HasDrained}
 		}
 		// After Removed, a member with a newer placement may still know of a replacement.
 		isConclusive := objection.Verdict != membership.MayRun && objection.Verdict != membership.Removed
@@ -90,7 +92,7 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	m, listed := p.Member(q.ID)
 	mayHaveRival := listed && m.Start != q.Start && m.Address != q.Address && m.Phase != membership.Stopped
 	if verdict := p.Verdict(q.Process); verdict != membership.MayRun || !mayHaveRival {
-		return VerdictAnswer{Verdict: verdict, IsCertain: isCertain}
+		return VerdictAnswer{Verdict: verdict, IsCertain: isCertain, HasDrained: p.HasDrained(q.Process)}
 	}
 	// The log cannot tell a member that has moved from a second process. Only the listed process
 	// can.

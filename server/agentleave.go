@@ -117,14 +117,14 @@ type leaveProgress struct {
 	stageBegan  uint64
 	filledBytes int     // sum over the fills of all members
 	compared    float64 // sum of the fractions of their sources
-	remaining   int     // copies and activations of the leaving member, once it is off the ring
+	remaining   int     // orphans and activations of the leaving member, once it is off the ring
 }
 
 func measureLeave(ctx context.Context, n *chainmail.Node) leaveProgress {
 	out := leaveProgress{stageBegan: coordinator.Of(n).Placement().StageBegan}
 	for _, m := range n.Admin().Members(ctx) {
 		if m.ID == n.ID() && m.State == membership.Draining {
-			out.remaining = m.Copies + m.Activations
+			out.remaining = m.Orphans + m.Activations
 		}
 		for _, f := range m.Filling {
 			out.filledBytes += f.Bytes

@@ -105,6 +105,7 @@ func after(m Member, e Event) (Member, bool) {
 			continue
 		}
 		m.State = t.to
+		m.Drained = e == EventDrained || m.Drained && t.to == Left
 		if t.toCause != sameCause {
 			m.Cause = t.toCause
 		}
@@ -196,6 +197,7 @@ type Departure struct {
 	Start       uint64 `json:"start"`
 	Nonce       uint64 `json:"nonce,omitempty"`
 	Cause       Cause  `json:"cause,omitempty"`
+	Drained     bool   `json:"drained,omitempty"`
 }
 
 // MaxDeparted is the maximum length of Placement.Departed. A member whose record was evicted
@@ -211,9 +213,17 @@ func (p *Placement) Record(id string) (Member, bool) {
 	if i := findDeparted(p.Departed, id); i >= 0 {
 		d := p.Departed[i]
 		return Member{ID: id, Incarnation: d.Incarnation, Start: d.Start, Nonce: d.Nonce,
-			State: Left, Cause: d.Cause, Down: true}, true
+			State: Left, Cause: d.Cause, Drained: d.Drained, Down: true}, true
 	}
 	return p.Member(id)
+}
+
+// HasDrained reports whether the incarnation of a process has left after handing over all its
+// copies, so that they may be deleted. The verdict HasLeft does not imply that: the leader also
+// ends the departure of a member that it cannot reach.
+func (p *Placement) HasDrained(x Process) bool {
+	m, _ := p.Record(x.ID)
+	return m.Incarnation == x.Incarnation && m.State == Left && m.Drained
 }
 
 // MayDepart reports whether the cluster has no more use for a member. It must be off the ring, and
@@ -273,7 +283,7 @@ func (p *draft) unregister(c Unregister) Result {
 	p.Pins = slices.DeleteFunc(slices.Clone(p.Pins), func(x Pin) bool { return x.Member == m.ID })
 	p.Members = slices.Delete(slices.Clone(p.Members), i, i+1)
 	p.pruneTypes()
-	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause})
+	p.Departed = append(slices.Clone(p.Departed), Departure{m.ID, m.Incarnation, m.Start, m.Nonce, m.Cause, m.Drained})
 	if len(p.Departed) > MaxDeparted {
 		// Never evict the new record: its process may not know yet that it has left.
 		staysAway := func(d Departure) bool { return d.Cause != CauseDown }

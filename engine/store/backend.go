@@ -21,6 +21,9 @@ type Backend interface {
 	// Write applies a batch atomically and durably. If ctx ends first, the outcome is unknown. Write
 	// must not retain the batch, but may go on reading its Ops after it has returned an error.
 	Write(ctx context.Context, b *Batch) error
+	// Truncate deletes all keys that are not less than from, and frees their space. It is fast if
+	// few keys remain. It counts as a Write, but need not be atomic.
+	Truncate(ctx context.Context, from []byte) error
 
 	Usage() Usage
 	// Space is called several times per second.

@@ -48,7 +48,9 @@ type Identity struct {
 type Retirement string
 
 const (
-	// Removed means that the incarnation has left, or that the cluster has gone on without it.
+	// Drained means that the incarnation has left, and that other members have all its copies.
+	Drained Retirement = "drained"
+	// Removed means that the cluster has gone on without the incarnation.
 	Removed Retirement = "removed"
 	// Replaced means that the member has run with another store since.
 	Replaced Retirement = "replaced"
@@ -110,6 +112,18 @@ func (s *Store) Retire(ctx context.Context, reason Retirement) error {
 	id := s.identity
 	id.Retired = reason
 	return s.explain("retire", s.writeIdentity(ctx, id))
+}
+
+// DeleteIfDrained deletes all copies and frees their space, if the store is retired as Drained.
+// Nothing may use the store meanwhile, and afterwards it may only be closed or archived. The
+// identity and the placement stay, because the next start needs them to ask for its verdict.
+func (s *Store) DeleteIfDrained(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.identity.Retired != Drained {
+		return nil
+	}
+	return s.explain("empty", s.backend.Truncate(ctx, []byte{markRecord}))
 }
 
 // AddStart adds a number to Identity.Starts, which tells this store from earlier copies of it.

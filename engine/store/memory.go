@@ -136,6 +136,22 @@ func (*Memory) Explain(verb string, err error) error {
 	return fmt.Errorf("%s store in memory: %w", verb, err)
 }
 
+// Truncate deletes all keys that are not less than from.
+func (m *Memory) Truncate(_ context.Context, from []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.tree == nil {
+		return ErrClosed
+	}
+	kept := NewMemory().tree
+	m.tree.AscendLessThan(Op{Key: from}, func(op Op) bool {
+		kept.ReplaceOrInsert(op)
+		return true
+	})
+	m.tree = kept
+	return nil
+}
+
 // Archive closes the store and discards its records, because there is no place to keep them for
 // inspection.
 func (m *Memory) Archive(context.Context) error { return m.Close() }

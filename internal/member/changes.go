@@ -150,7 +150,11 @@ func (s *selfChanges) remaining() string {
 	ctx, done := context.WithTimeout(s.ctx, time.Second)
 	defer done()
 	stats, _ := s.Engine.Stats(ctx)
-	all := plural.Of(s.Store.Totals().Copies, "copy", "copies") + " and " + plural.Of(stats.Activations, "activation", "activations")
+	copies := stats.Orphans
+	if membership.In(s.latest().Base, s.ID) { // none is an orphan yet
+		copies = s.Store.Totals().Copies
+	}
+	all := plural.Of(copies, "copy", "copies") + " and " + plural.Of(stats.Activations, "activation", "activations")
 	var names []string
 	err := s.Engine.Each(ctx, func(c *core.Core) { names = append(names, c.Left(maxListedKeys-len(names))...) })
 	if err != nil || len(names) == 0 {

@@ -319,9 +319,9 @@ func (v *view) removalWaits(m membership.Member) (out []admin.Wait) {
 	case votes && up <= (others+1)/2: // Raft still needs its vote until it has been demoted
 		return one("do not end its process: the leader is about to take its vote",
 			"it was removed, and the log has no majority without its vote yet")
-	case s.Reachable && s.Copies+s.Activations > 0:
+	case s.Reachable && s.Orphans+s.Activations > 0:
 		return one("the others have its copies, so its process may be ended", "it was removed, and still has %s and %s",
-			plural.Of(s.Copies, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
+			plural.Of(s.Orphans, "copy", "copies"), plural.Of(s.Activations, "activation", "activations"))
 	}
 	return one("its process may be ended", "it was removed, and has not ended yet")
 }

@@ -129,6 +129,31 @@ func (s *Backend) takeOver(ctx context.Context, c *pgx.Conn) error {
 	})
 }
 
+// Truncate deletes all keys that are not less than from. DELETE would free no space, so it
+// truncates the table and inserts the other records again, in one transaction.
+func (s *Backend) Truncate(ctx context.Context, from []byte) error {
+	return s.do(ctx, s.writer, func(ctx context.Context, c *pgx.Conn) error {
+		return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
+			err := tx.QueryRow(ctx, s.sql.fence, s.session, s.applied.Load()).Scan(nil)
+			if errors.Is(err, pgx.ErrNoRows) { // the table may belong to a new incarnation by now
+				return store.ErrInUse
+			}
+			if err != nil {
+				return err
+			}
+			var keys, values [][]byte
+			if err := tx.QueryRow(ctx, s.sql.below, from).Scan(&keys, &values); err != nil {
+				return err
+			}
+			q := &pgx.Batch{}
+			q.Queue(s.sql.truncate)
+			q.Queue(s.sql.put, keys, values)
+			q.Queue(s.sql.setEntries, len(keys))
+			return tx.SendBatch(ctx, q).Close()
+		})
+	})
+}
+
 // Archive sets the records aside for inspection, leaves the store empty, and closes it. It renames
 // the table "records" to "old_records", and drops an older table with that name.
 func (s *Backend) Archive(ctx context.Context) error {

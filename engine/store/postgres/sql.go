@@ -35,6 +35,7 @@ func lockOf(schema string) int64 {
 type statements struct {
 	session, tables, create, fill, archive, takeOver, unhurried string
 	state, fence, remove, put, finish, scan, scanBackward       string
+	below, truncate, setEntries                                 string
 }
 
 // relations is the query that tells whether a schema is missing, empty, a store or used for
@@ -81,5 +82,9 @@ SELECT count(*) FILTER (WHERE fresh) FROM w`),
 		scan:   in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3`),
 
 		scanBackward: in(`SELECT key, value FROM @records WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3`),
+
+		below:      in(`SELECT array_agg(key), array_agg(value) FROM @records WHERE key < $1`),
+		truncate:   in(`TRUNCATE @records`),
+		setEntries: in(`UPDATE @writer SET entries = $1`),
 	}
 }

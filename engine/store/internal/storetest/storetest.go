@@ -53,7 +53,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Open) {
 		f    func(*testing.T, Open)
 	}{
 		{"identity", identity}, {"cluster", cluster}, {"placement", placementIsKept}, {"changes", changes},
-		{"sizes", sizes}, {"archive", archive}, {"closed", closed},
+		{"sizes", sizes}, {"archive", archive}, {"drained", drained}, {"closed", closed},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
@@ -232,6 +232,28 @@ func archive(t *testing.T, open Open) {
 		if start.Incarnation == before.Incarnation || start.Boot != 1 || len(start.Starts) != 1 ||
 			start.Saved != (protocol.Saved{}) {
 			t.Errorf("after %+v was put away there is %+v", before, start)
+		}
+	}
+}
+
+// drained tests that only a drained store loses its copies, and that it stays retired.
+func drained(t *testing.T, open Open) {
+	s, first := open.Must(t)
+	stored := Copy("a", "x", 1)
+	apply(t, s, Model{}.Put(stored))
+	for _, reason := range []store.Retirement{"", store.Removed, store.Replaced, store.Drained, store.Drained} {
+		if err := errors.Join(s.Retire(t.Context(), reason), s.DeleteIfDrained(t.Context()), s.Close()); err != nil {
+			t.Fatal(err)
+		}
+		var start store.Start
+		s, start = open.Must(t)
+		if start.Incarnation != first.Incarnation || start.Retired != reason {
+			t.Errorf("got %+v, want incarnation %d, retired as %q", start.Identity, first.Incarnation, reason)
+		}
+		got, err := s.Get(stored.Key)
+		wantDeleted := reason == store.Drained
+		if isDeleted := got.Meta.Stamp.IsZero(); isDeleted != wantDeleted || err != nil {
+			t.Errorf("retired as %q: got deleted %v, %v, want %v", reason, isDeleted, err, wantDeleted)
 		}
 	}
 }

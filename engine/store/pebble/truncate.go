@@ -1,0 +1,18 @@
+package pebble
+
+import (
+	"context"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Truncate deletes all keys that are not less than from. It drops their tables without reading them.
+func (b *Backend) Truncate(ctx context.Context, from []byte) error {
+	return b.run(ctx, func() error {
+		if err := b.db.Excise(ctx, pebble.KeyRange{Start: from, End: writeCountKey}); err != nil {
+			return err
+		}
+		// A table that has a remaining key keeps its whole file until it is rewritten.
+		return b.db.Compact(ctx, []byte{0}, []byte{0xff, 0xff}, false)
+	})
+}

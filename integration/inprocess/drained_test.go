@@ -1,0 +1,91 @@
+package inprocess
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"chainmail"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+)
+
+// A member keeps the disk space of its copies only if the cluster has gone on without it.
+func TestOnlyDrainedStoreIsDeleted(t *testing.T) {
+	const keys, valueBytes = 32, 8 << 10
+	testenv.VirtualTime(t, func(t *testing.T) {
+		dirs := map[int]string{}
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Replicas: 4, Durable: true,
+			Config: func(i int, cfg *chainmail.Config) { dirs[i] = filepath.Join(cfg.DataDir, "copies") }})
+		check := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		putRandom(t, c.Node(0), keys, valueBytes)
+		c.Restart(2, 3) // moves their copies from the WAL to tables
+		c.Settle()
+		wantCopies := func(when, dir string, want int64) {
+			t.Helper()
+			if got := tableBytes(t, dir) / valueBytes; got < want || want == 0 && got > 1 {
+				t.Errorf("%s: got tables with the size of %d values, want %d", when, got, want)
+			}
+		}
+
+		c.Pause(3)
+		c.Remove(3)
+		c.Settle()
+		c.Resume(3)
+		c.Restart(3)
+		wantCopies("after a removal without a handover", dirs[3]+".old", keys)
+
+		synctest.Wait()
+		beforeLeave := t.TempDir()
+		check(os.CopyFS(beforeLeave, os.DirFS(dirs[2])))
+		wantCopies("before Leave", beforeLeave, keys)
+		incarnation := c.Node(2).Admin().Incarnation()
+		check(c.Node(2).Leave(t.Context()))
+		c.Stop(2)
+		wantCopies("after Leave and Close", dirs[2], 0)
+
+		// This is the store of a process that has crashed before it learned that it had left.
+		check(os.RemoveAll(dirs[2]))
+		check(os.CopyFS(dirs[2], os.DirFS(beforeLeave)))
+		c.Restart(2)
+		wantCopies("after a crash", dirs[2]+".old", 0)
+		if c.Node(2).Admin().Incarnation() == incarnation {
+			t.Errorf("got incarnation %x again, want a new one", incarnation)
+		}
+	})
+}
+
+// putRandom writes keys with values that cannot be compressed.
+func putRandom(t *testing.T, n *chainmail.Node, keys, valueBytes int) {
+	t.Helper()
+	for k := range keys {
+		value := make([]byte, valueBytes)
+		rand.Read(value)
+		if _, err := n.KV().Put(t.Context(), fmt.Sprint(k), value); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// tableBytes returns the size of the tables of a Pebble store.
+func tableBytes(t *testing.T, dir string) (size int64) {
+	t.Helper()
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range files {
+		if info, err := f.Info(); err == nil && filepath.Ext(f.Name()) == ".sst" {
+			size += info.Size()
+		}
+	}
+	return size
+}
