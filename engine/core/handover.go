@@ -29,6 +29,8 @@ type handover struct {
 	// postponed lists members whose repairs were postponed. The next sweep treats them like the
 	// members in returned.
 	postponed map[string]bool
+
+	expedited int // number of open offers with isExpedited
 }
 
 func newHandover(e *env, view *cluster, store *copies) *handover {
@@ -67,15 +69,8 @@ type offer struct {
 	to     []string              // recipients of a repair; nil: all other members of S and S'
 	fence  uint64                // the key's placed.fence when the offer was made
 	bytes  int                   // size of the copy
-}
 
-// offerStream queues the copies that wait to be offered to one member, for a handover or a repair.
-// One Offer is in flight at a time, until it is answered or times out. Without this backpressure,
-// resends would fill the transfer queue of a busy member and delay its pulls.
-type offerStream struct {
-	pending queue[*offer] // may contain closed offers
-	seq     uint64        // of the last Offer
-	timeout retry         // deadline and backoff of that Offer; zero once it is answered
+	isExpedited bool // see expediter
 }
 
 // noteOutages records which members were lost between placements old and p, and which came back or
@@ -223,6 +218,7 @@ func (h *handover) startHandover(s *slot) {
 // open begins to offer a copy to other members, and tracks the offer until it is closed. It
 // replaces any open offer of the same slot.
 func (h *handover) open(o *offer) {
+	wasExpedited := o.slot.offer != nil && o.slot.offer.isExpedited
 	h.close(o.slot)
 	o.slot.offer = o
 	o.bytes = o.slot.summary.Bytes
@@ -230,6 +226,9 @@ func (h *handover) open(o *offer) {
 	h.offers++
 	h.bytes += o.bytes
 	h.offered.push(o)
+	if wasExpedited {
+		h.moveToFront(o)
+	}
 	h.sendOffer(o.slot)
 }
 
@@ -237,6 +236,9 @@ func (h *handover) close(s *slot) {
 	if s.offer != nil {
 		h.offers--
 		h.bytes -= s.offer.bytes
+		if s.offer.isExpedited {
+			h.expedited--
+		}
 		s.offer = nil
 	}
 }
@@ -286,14 +288,14 @@ func (h *handover) awaits(o *offer, id string) bool {
 // queueOffer queues a copy to be offered to a member, unless it is queued already.
 func (h *handover) queueOffer(to string, o *offer, detail copyDetail) {
 	if h.streams[to] == nil {
-		h.streams[to] = &offerStream{}
+		h.streams[to] = &offerStream{maxBytes: minOfferBytes}
 	}
 	previous, isQueued := o.queued[to]
 	if previous != withPages { // a resend must not cancel the pages that the member has asked for
 		o.queued[to] = detail
 	}
 	if !isQueued {
-		h.streams[to].pending.push(o)
+		h.streams[to].push(o)
 	}
 }
 
@@ -314,14 +316,16 @@ func (h *handover) flushStream(to string) {
 		return // an Offer is in flight, and more would flood a busy member
 	}
 	sizes := &h.env.cfg.Sizes
+	stream.adapt(h.env.now, sizes.OfferBytes)
 	var entries []protocol.SentCopy
 	bytes := 0
-	for stream.pending.len() > 0 && len(entries) < sizes.OfferEntries && bytes < sizes.OfferBytes {
-		o := stream.pending.pop()
+	for stream.len() > 0 && len(entries) < sizes.OfferEntries && bytes < stream.maxBytes {
+		o := stream.pop()
 		// The offer may have been closed or acknowledged while it was queued.
 		isOpen := o.slot.offer == o
-		if isOpen && !slices.Contains(o.acked, to) {
-			e := h.copies.sent(o.slot, o.queued[to])
+		detail, isQueued := o.queued[to]
+		if isOpen && isQueued && !slices.Contains(o.acked, to) {
+			e := h.copies.sent(o.slot, detail)
 			entries = append(entries, e)
 			bytes += e.Size()
 		}
@@ -332,6 +336,8 @@ func (h *handover) flushStream(to string) {
 		return
 	}
 	stream.seq = h.env.nextOp()
+	stream.bytes = bytes
+	stream.sent = h.env.now
 	stream.timeout.backOff(h.env.now, offerInterval, maxOfferTimeout)
 	h.cluster.send(to, &protocol.Offer{Seq: stream.seq, Entries: entries})
 }

@@ -54,6 +54,7 @@ type sweep struct {
 	background, due, expired, pending pass
 	nextExpiry                        protocol.Time // see expiryPause
 	drained                           bool          // see Drain
+	expediter                         expediter
 
 	// The scan of the copies:
 	comparison  comparison
@@ -74,6 +75,7 @@ func (w *sweep) restartPasses() {
 	w.due = pass{}
 	w.expired = pass{}
 	w.pending = pass{}
+	w.expediter = expediter{}
 }
 
 // restart begins a new sweep for a new placement.
@@ -124,6 +126,9 @@ func (w *sweep) tick(busy bool) {
 	yieldsToCalls := busy && !w.urgent()
 	if !w.swept && !yieldsToCalls && w.comparison.advance() {
 		w.scanCopies()
+	}
+	if !busy {
+		w.expediter.tick(w.handover)
 	}
 	w.handover.reoffer()
 	w.handover.flush()
