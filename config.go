@@ -19,6 +19,7 @@ import (
 	"chainmail/actor"
 	"chainmail/admin"
 	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
@@ -276,6 +277,8 @@ func (c *Config) Check() error {
 		return bad("node_id %q: at most 64 bytes without blanks, slashes, commas and equals signs are allowed", c.NodeID)
 	case c.Weight < 1 || c.Weight > ring.MaxWeight:
 		return bad("weight is %d; 1 to %d are allowed", c.Weight, ring.MaxWeight)
+	case membership.CheckLimits(c.Transfer) != nil:
+		return bad("%v", membership.CheckLimits(c.Transfer))
 	case c.Replicas < 0 || c.Replicas > ring.MaxReplicas:
 		return bad("replicas is %d; 1 to %d are allowed", c.Replicas, ring.MaxReplicas)
 	case c.IdempotencyRetention < time.Minute:

@@ -93,8 +93,11 @@ func (o *Outcome) UnmarshalText(b []byte) error { return outcomeNames.Parse(b, (
 // TransferLimits limit the transfer of copies during handoff, for each member. A Rate of 0 means
 // unlimited.
 type TransferLimits struct {
-	Rate          int64 `json:"rate"`           // bytes per second, in and out
-	MaxConcurrent int   `json:"max_concurrent"` // maximum number of concurrent transfers
+	Rate int64 `json:"rate"` // bytes per second, in and out
+	// CPUPercent is the share of the engine's time that transfers, repairs and tombstone collection
+	// may take while the member serves calls, from 5 to 100. 0 means 25. Without calls, they run at
+	// full speed.
+	CPUPercent int `json:"cpu_percent"`
 }
 
 // ChangeProgress is the progress of a change. The fields after Stage are set only for a running

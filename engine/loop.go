@@ -38,7 +38,7 @@ func (w *worker) loop() {
 }
 
 // round is one iteration of the worker's loop. It steps the cores with all queued inputs, then
-// with any tick or overdue work, and then with at most one bulk transfer message.
+// with any tick or overdue work, and then with at most one step of a transfer.
 func (w *worker) round(ticked bool) {
 	w.lock.Lock()
 	defer w.unlock()
@@ -46,13 +46,11 @@ func (w *worker) round(ticked bool) {
 	batch := w.in.take()
 	w.noteForeground(batch)
 	w.work(batch)
-	began := time.Now()
 	if ticked {
-		w.work(w.ticks.next(w.shards, w.Wall()))
+		w.work([]item{w.nextTick()})
 	} else if shards := w.overdue(); shards != 0 {
 		w.work([]item{{in: &core.Again{}, shards: shards}})
 	}
-	w.transfers.spent += time.Since(began)
 	if w.overdue() != 0 {
 		w.in.wakeLoop()
 	}

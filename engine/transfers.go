@@ -1,35 +1,29 @@
 package engine
 
 import (
+	"cmp"
+	"math/bits"
 	"time"
 
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
+	"chainmail/internal/view"
 )
 
-const (
-	// throttleFactor throttles transfers while the member serves calls. After each transfer
-	// message, the worker pauses transfers for throttleFactor times as long as the message took,
-	// but at most maxThrottleDelay. Otherwise transfers would use all CPUs and delay calls. The
-	// pause adapts to load: on a busy machine messages take longer, and so do the pauses.
-	throttleFactor = 10
-	// repairThrottleFactor replaces throttleFactor while keys may lack a replica.
-	repairThrottleFactor = 4
-	maxThrottleDelay     = 50 * time.Millisecond
-)
-
-// transfers is a worker's low-priority queue for bulk transfer messages (see isTransfer). One of
-// them takes the core as long as hundreds of ordinary messages. So they are handled one at a time,
-// each after the ordinary queue has been drained.
+// transfers is a worker's low-priority queue for background work: bulk transfer messages (see
+// isTransfer), and the ticks in which cores scan and compare their copies. One of them takes a core
+// as long as hundreds of ordinary messages. So they are handled one at a time, each after the
+// ordinary queue has been drained, and are throttled while the member serves calls. Messages and
+// ticks share the queue, so that neither can starve the other.
 type transfers struct {
 	inbox
 
 	// The remaining fields are guarded by worker.lock.
-	batch []item        // taken from the queue and not handled yet
-	until time.Time     // transfers are paused until then
-	spent time.Duration // in ticks and overdue work since the last transfer message; they also scan copies
-	timer *time.Timer   // wakes the loop after a pause
-	busy  bool          // the member has done foreground work since the last transfer message
+	batch    []item // taken from the queue and not handled yet
+	hasTick  bool   // a tick is in the queue or in batch
+	throttle throttle
+	timer    *time.Timer // wakes the loop after a pause
+	served   [2]uint64   // Engine.served at the last two ticks, the older one first
 }
 
 func (t *transfers) init(workers int) {
@@ -52,40 +46,17 @@ func isTransfer(b protocol.Body) bool {
 	return false
 }
 
-// throttleAfter returns how long to pause bulk transfers after a transfer message, as a multiple
-// of the time that the message took. The pause is shorter if fragile is true, which means that
-// some keys may not tolerate the loss of another replica.
-func throttleAfter(b protocol.Body, fragile bool) time.Duration {
-	mode := protocol.PullRefill // offers also repair copies, and tombstone GC has to keep up with the calls
-	switch b := b.(type) {
-	case *protocol.Pull:
-		mode = b.Mode
-	case *protocol.Pulled:
-		mode = b.Mode
-	case *protocol.Fetch, *protocol.Fetched:
-		mode = protocol.PullSwitch
-	}
-	switch {
-	case fragile && mode == protocol.PullSwitch:
-		return 0 // calls and listings may need the filling member for a quorum
-	case fragile || mode == protocol.PullRefill:
-		return repairThrottleFactor
-	}
-	return throttleFactor
-}
-
-// noteForeground makes the worker throttle transfers and handovers if the member is serving calls:
-// if batch contains foreground work, or if another worker has had some since the last check. All
-// workers compete for the same CPUs. The caller holds w.lock.
+// noteForeground tells all workers if batch contains foreground work, because they compete for the
+// same CPUs.
 func (w *worker) noteForeground(batch []item) {
 	if hasForeground(batch) {
 		w.served.Add(1)
 	}
-	if n := w.served.Load(); n != w.seenServed {
-		w.seenServed = n
-		w.transfers.busy, w.ticks.busy = true, true
-	}
 }
+
+// servesCalls reports whether the member has had foreground work since the tick before the last.
+// The caller holds w.lock.
+func (w *worker) servesCalls() bool { return w.served.Load() != w.transfers.served[0] }
 
 // hasForeground reports whether batch contains foreground work: calls, or the replication requests that
 // they cause. An unthrottled transfer would delay these.
@@ -104,8 +75,22 @@ func hasForeground(batch []item) bool {
 	return false
 }
 
-// transfer steps a core with the next queued bulk transfer message, unless there is none or
-// transfers are paused to leave the CPU to calls. The caller holds w.lock.
+// nextTick returns the periodic tick for the worker's cores. While the member serves calls, that
+// tick is Busy, and another one for the background work waits with the transfers. The caller holds
+// w.lock.
+func (w *worker) nextTick() item {
+	t := &w.transfers
+	t.served = [2]uint64{t.served[1], w.served.Load()}
+	isBusy := w.servesCalls()
+	if isBusy && !t.hasTick {
+		t.hasTick = true
+		t.put(item{in: &core.Tick{}, shards: w.shards})
+	}
+	return item{in: &core.Tick{Busy: isBusy, Wall: w.Wall()}, shards: w.shards}
+}
+
+// transfer steps one core with the next queued input, unless there is none or transfers have used
+// up their share of the time. The caller holds w.lock.
 func (w *worker) transfer() {
 	t := &w.transfers
 	if len(t.batch) == 0 {
@@ -115,28 +100,24 @@ func (w *worker) transfer() {
 		return
 	}
 	began := time.Now()
-	if left := t.until.Sub(began); left > 0 {
+	isThrottled := w.servesCalls()
+	if left := t.throttle.until.Sub(began); isThrottled && left > 0 {
 		t.timer.Reset(left)
 		return
 	}
-	next := t.batch[:1]
-	t.batch = t.batch[1:]
-	var times time.Duration
-	m := &next[0].in.(*core.Recv).Msg // inspect it before the core takes ownership of it
-	endsPull := m.Body.Kind() == protocol.KindPulled
-	if t.busy {
-		times = throttleAfter(m.Body, w.cores[m.Shard].Fragile())
+	next := &t.batch[0]
+	shard := bits.TrailingZeros64(next.shards)
+	next.shards &^= 1 << shard
+	if next.shards == 0 {
+		t.batch = t.batch[1:]
 	}
-	w.work(next)
-	if times > 0 {
-		now := time.Now()
-		t.until = now.Add(min(times*(t.spent+now.Sub(began)), maxThrottleDelay))
+	if tick, ok := next.in.(*core.Tick); ok {
+		tick.Wall = w.Wall()
+		t.hasTick = next.shards != 0
 	}
-	t.busy = false
-	t.spent = 0
-	for _, x := range w.workers {
-		if x == w || endsPull { // for the next message, and for shards that wait to begin a pull
-			x.in.wakeLoop()
-		}
+	w.work([]item{{in: next.in, shards: 1 << shard}})
+	if p := w.cores[shard].Placement(); isThrottled && p != nil {
+		t.throttle.charge(began, time.Now(), cmp.Or(p.CPUPercent, view.DefaultCPUPercent))
 	}
+	w.in.wakeLoop() // for the next input
 }

@@ -60,51 +60,55 @@ func callersGoBefore(t *testing.T, body func() protocol.Body) {
 	}
 }
 
-// All callers may use one key. The other workers must slow their transfers down too.
+// All callers may use one key. The other workers must slow their transfers down too, until the calls
+// end. Each of their shards gets its turn for background work.
 func TestAllWorkersNoticeCallers(t *testing.T) {
 	e := &Engine{cores: core.NewShards(core.Config{}, protocol.Shards, 0, newMemory(0), protocol.Saved{})}
+	e.start = time.Now()
 	serving, other := newWorker(e, 0, 2), newWorker(e, 1, 2)
-	if other.noteForeground(nil); other.transfers.busy || other.ticks.busy {
-		t.Error("a worker is busy without callers")
+	queue := &other.transfers
+	queue.throttle.until = time.Now().Add(time.Hour)
+	for i, hasCalls := range []bool{false, true, true, false} {
+		if hasCalls {
+			serving.noteForeground([]item{{in: &core.Call{}}})
+		}
+		other.transfer()
+		if got := other.nextTick().in.(*core.Tick).Busy; got != hasCalls {
+			t.Errorf("tick %d: got Busy %v, want %v", i, got, hasCalls)
+		}
 	}
-	serving.noteForeground([]item{{in: &core.Call{}}})
-	if other.noteForeground(nil); !other.transfers.busy || !other.ticks.busy {
-		t.Error("a worker does not notice the callers of another one")
+	// The pause has held back one tick, and does not apply without calls.
+	steps := 0
+	for ; len(queue.batch)+len(queue.items) > 0 && steps < protocol.Shards; steps++ {
+		other.transfer()
 	}
-	other.transfers.busy = false
-	if other.noteForeground(nil); other.transfers.busy {
-		t.Error("a worker notices the same callers twice")
+	if steps != protocol.Shards/2 || queue.hasTick {
+		t.Errorf("got %d steps and hasTick %v, want one step for each shard and false", steps, queue.hasTick)
 	}
 }
 
-// Transfers rest less while keys have no replica to spare, and a switch then does not rest.
-func TestRestsFollowTheRisk(t *testing.T) {
-	for name, x := range map[string]struct {
-		edit         func(v *protocol.Placement)
-		copy, change time.Duration
-	}{
-		"all is well": {func(*protocol.Placement) {}, throttleFactor, throttleFactor},
-		"a stranger is down": {func(v *protocol.Placement) {
-			v.Members = append(v.Members, protocol.MemberInfo{ID: "z", Down: true})
-		}, throttleFactor, throttleFactor},
-		"a member is down": {func(v *protocol.Placement) { v.Members[1].Down = true }, repairThrottleFactor, 0},
-		"a member refills": {func(v *protocol.Placement) { v.Members[1].Refilling = true }, repairThrottleFactor, 0},
-		"two replicas":     {func(v *protocol.Placement) { v.Replicas["t"] = 2 }, repairThrottleFactor, 0},
-		"two members":      {func(v *protocol.Placement) { v.Base = v.Base[:2] }, repairThrottleFactor, 0},
-	} {
-		v := placement("a", "b", "c")
-		x.edit(v)
-		c := core.NewShards(core.Config{Self: "a", Incarnation: 7}, 1, 0, newMemory(0), protocol.Saved{})[0]
-		c.Step(0, &core.PlacementChanged{Placement: v}, nil)
-		for b, want := range map[protocol.Body]time.Duration{
-			&protocol.Pull{Mode: protocol.PullCopy}: x.copy, &protocol.Pulled{Mode: protocol.PullSwitch}: x.change,
-			&protocol.Pull{Mode: protocol.PullRefill}: repairThrottleFactor, &protocol.Offer{}: repairThrottleFactor,
-		} {
-			if got := throttleAfter(b, c.Fragile()); got != want || !isTransfer(b) {
-				t.Errorf("%s: the rest after %+v is %d times its duration, want %d", name, b, got, want)
+func TestThrottleKeepsItsShare(t *testing.T) {
+	const period, timerDelay = 10 * time.Second, time.Millisecond
+	for _, percent := range []int{5, 25, 100} {
+		for _, step := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond} {
+			var x throttle
+			var worked time.Duration
+			start := time.Unix(0, 0)
+			for now := start; now.Sub(start) < period; worked += step {
+				x.charge(now, now.Add(step), percent)
+				now = now.Add(step)
+				if x.until.After(now) {
+					now = x.until.Add(timerDelay)
+				}
+			}
+			if got := int(100 * worked / period); got != percent {
+				t.Errorf("steps of %s: got %d%% of the time, want %d%%", step, got, percent)
 			}
 		}
 	}
+}
+
+func TestPullOfOneKeyIsNoTransfer(t *testing.T) {
 	if isTransfer(&protocol.Pull{One: true}) || isTransfer(&protocol.Pulled{One: true}) {
 		t.Error("the pull of a single key waits behind transfers")
 	}

@@ -12,18 +12,16 @@ import (
 // runner, and never wait for each other.
 type worker struct {
 	*Engine
-	shards     uint64 // a bit for each shard that this worker steps
-	calls      calls  // pending calls to keys of these shards
-	in         inbox
-	transfers  transfers
-	ticks      ticks
-	started    atomic.Int64  // number of pending calls at the last Start; reset to 0 by Flush
-	rounds     atomic.Uint64 // iterations of the loop, for the watchdog (Config.Watch)
-	lock       syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
-	alone      bool          // guarded by lock: a single input is being processed, see stepInline
-	sends      outbox        // guarded by lock: messages to other members
-	durable    durable       // guarded by lock: effects for the committer
-	seenServed uint64        // guarded by lock: the last value of served that this worker has seen
+	shards    uint64 // a bit for each shard that this worker steps
+	calls     calls  // pending calls to keys of these shards
+	in        inbox
+	transfers transfers
+	started   atomic.Int64  // number of pending calls at the last Start; reset to 0 by Flush
+	rounds    atomic.Uint64 // iterations of the loop, for the watchdog (Config.Watch)
+	lock      syncx.Mutex   // held while a core is stepped; only the loop and Close wait for it, others use TryLock
+	alone     bool          // guarded by lock: a single input is being processed, see stepInline
+	sends     outbox        // guarded by lock: messages to other members
+	durable   durable       // guarded by lock: effects for the committer
 	unfinished
 	executed func(*protocol.Executed) // returns an outcome to its core; made once, to save allocations
 }

@@ -20,7 +20,7 @@ import (
 // throttleTransfers makes transfers so slow that a change stays in the copy stage.
 func (c *cluster) throttleTransfers() {
 	c.t.Helper()
-	c.setTransferLimits(membership.Limits{Rate: 1024, MaxConcurrent: 1})
+	c.setTransferLimits(membership.Limits{Rate: 1024})
 }
 
 func (c *cluster) setTransferLimits(l membership.Limits) {

@@ -108,7 +108,7 @@ func TestCommandLine(t *testing.T) {
 		{2, "list TYPE", []string{"actors", "list"}},
 		{2, "TYPE KEY METHOD", []string{"actors", "ask", "kv", "n"}},
 		{2, "is not JSON", []string{"actors", "ask", "kv", "n", "put", "x"}},
-		{0, "max-concurrent", []string{"limits", "--rate", "64MiB", "--max-concurrent", "2"}},
+		{0, "cpu-percent", []string{"limits", "--rate", "64MiB", "--cpu-percent", "50"}},
 		{2, "not a size", []string{"limits", "--rate", "much"}},
 		{0, "m1", []string{"events", "--follow=false"}},
 		{8, "+m4", []string{"change", "plan", "--add", d.ID, "--detailed-exitcode"}},

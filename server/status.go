@@ -18,6 +18,7 @@ import (
 	"chainmail/admin"
 	"chainmail/internal/plural"
 	"chainmail/internal/report"
+	"chainmail/internal/view"
 	"chainmail/server/api"
 	"chainmail/server/internal/config"
 )
@@ -195,10 +196,10 @@ func listRows[T any](w io.Writer, label string, items []T) {
 func limitsCmd(c *cli) *cobra.Command {
 	cmd := newCommand("limits", cobra.NoArgs, "Show or set the transfer limits of all members")
 	rate := cmd.Flags().String("rate", "", "bytes per second into one member, and out of it, for example 64MiB; 0: no limit")
-	streams := cmd.Flags().Int("max-concurrent", 0, "parallel transfers into one member; 0: the default")
+	percent := cmd.Flags().Int("cpu-percent", 0, "share of a member's time for transfers while it has calls, 5 to 100")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, _ []string) error {
 		read := api.GetStatus
-		if cmd.Flags().Changed("rate") || cmd.Flags().Changed("max-concurrent") {
+		if cmd.Flags().Changed("rate") || cmd.Flags().Changed("cpu-percent") {
 			read = api.GetCurrentStatus // a member that has just started knows no limits yet
 		}
 		s, err := read.Call(ctx, cl, nil)
@@ -212,8 +213,8 @@ func limitsCmd(c *cli) *cobra.Command {
 				return usage("--rate: %v", err)
 			}
 		}
-		if cmd.Flags().Changed("max-concurrent") {
-			l.MaxConcurrent = *streams
+		if cmd.Flags().Changed("cpu-percent") {
+			l.CPUPercent = *percent
 		}
 		if l != s.Limits {
 			if _, err := api.SetLimits.Call(ctx, cl, l); err != nil {
@@ -225,7 +226,7 @@ func limitsCmd(c *cli) *cobra.Command {
 			if l.Rate > 0 {
 				text = config.FormatSize(l.Rate) + "/s"
 			}
-			fmt.Fprintf(w, "rate\t%s\nmax-concurrent\t%d\n", text, l.MaxConcurrent)
+			fmt.Fprintf(w, "rate\t%s\ncpu-percent\t%d\n", text, cmp.Or(l.CPUPercent, view.DefaultCPUPercent))
 		})
 	})
 	return cmd

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"chainmail/internal/view"
 	"chainmail/ring"
 )
 
@@ -116,6 +117,9 @@ func (p *draft) init(c Init) Result {
 	if c.ClusterID == "" || c.Replicas < 1 || c.Replicas > ring.MaxReplicas {
 		return invalid("a cluster needs an id and 1 to %d replicas, not %q and %d",
 			ring.MaxReplicas, c.ClusterID, c.Replicas)
+	}
+	if err := CheckLimits(c.Limits); err != nil {
+		return invalid("%v", err)
 	}
 	p.ClusterID = c.ClusterID
 	p.SumKey = c.SumKey
@@ -238,11 +242,21 @@ func (p *draft) setPhase(c PhaseCommand) Result {
 	return Result{}
 }
 
+// CheckLimits returns an error if a transfer limit is out of range.
+func CheckLimits(l Limits) error {
+	if l.Rate < 0 {
+		return fmt.Errorf("the transfer rate is %d bytes per second; it must not be negative", l.Rate)
+	}
+	if l.CPUPercent != 0 && (l.CPUPercent < view.MinCPUPercent || l.CPUPercent > 100) {
+		return fmt.Errorf("the CPU share of transfers is %d percent; %d to 100 are allowed",
+			l.CPUPercent, view.MinCPUPercent)
+	}
+	return nil
+}
+
 func (p *draft) setLimits(l Limits) Result {
-	if l.Rate < 0 || l.MaxConcurrent < 0 || l.MaxConcurrent > 64 {
-		return invalid("limits are %d bytes per second and %d transfers; "+
-			"at least 0 bytes and 0 to 64 transfers are allowed",
-			l.Rate, l.MaxConcurrent)
+	if err := CheckLimits(l); err != nil {
+		return invalid("%v", err)
 	}
 	if p.Limits == l {
 		return Result{Code: CodeUnchanged}

@@ -35,7 +35,7 @@ func samples() map[string]membership.Command {
 	started.Start = 1<<63 + 9
 	return map[string]membership.Command{
 		"init": {At: 1, Init: &membership.Init{ClusterID: "c1", SumKey: [16]byte{1, 15: 0xff}, Ring: ring.Params{Hash: 1, VNodes: 8},
-			Replicas: 3, Limits: membership.Limits{Rate: 9, MaxConcurrent: 4}, Founders: []string{"a", "b"}}},
+			Replicas: 3, Limits: membership.Limits{Rate: 9, CPUPercent: 40}, Founders: []string{"a", "b"}}},
 		"register": {At: 2, Register: &membership.Register{Member: m}},
 		"start":    {At: 2, Register: &membership.Register{Member: started, Starts: []uint64{1 << 62, 8}}},
 		"change": {At: 3, Change: &membership.ChangeCommand{Add: []string{"d"}, Remove: []string{"a"},
@@ -48,7 +48,7 @@ func samples() map[string]membership.Command {
 		"resume":  {At: 8, Resume: ref},
 		"mark":    {At: 9, Mark: &membership.Mark{Member: "a", Incarnation: 5, Down: true}},
 		"phase":   {At: 9, Phase: &membership.PhaseCommand{Member: "a", Incarnation: 5, Start: 6, Phase: membership.Stopping}},
-		"limits":  {At: 10, Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1, MaxConcurrent: 2}}},
+		"limits":  {At: 10, Limits: &membership.LimitsCommand{Limits: membership.Limits{Rate: 1, CPUPercent: 20}}},
 		"declare-lost": {At: 11, DeclareLost: &membership.DeclareLost{Bans: []membership.Ban{{Member: "a", Incarnation: 5}},
 			ExpectVersion: 3, By: "ops", Why: "fire"}},
 		"types": {At: 12, Register: &membership.Register{Member: m, Types: []membership.Type{
@@ -89,7 +89,7 @@ func samplePlacement() *membership.Placement {
 		Ring: ring.Params{Hash: 1, VNodes: 8}, Replicas: map[string]int{"": 3, "kv": 2, "b": 1, "a": 1},
 		Running: &ch, History: []membership.Change{ch},
 		Reports: []membership.Report{{Member: "b", Incarnation: 6, StageBegan: 5, What: membership.Filled}},
-		Limits:  membership.Limits{Rate: 1 << 40, MaxConcurrent: 4},
+		Limits:  membership.Limits{Rate: 1 << 40, CPUPercent: 40},
 		Lost:    []membership.Loss{{Version: 2, Bans: []membership.Ban{{Member: "c", Incarnation: 9}}, By: "ops", Why: "fire"}},
 		Pins:    []membership.Pin{{Member: "a", Type: "kv", Keys: 3}},
 		Recovered: &membership.Recovery{Version: 5, Lost: []string{"c"}, At: 1700000000000,

@@ -125,7 +125,7 @@ func (l *log) draw() membership.Command {
 func (l *log) setting() membership.Command {
 	switch rapid.IntRange(0, 2).Draw(l.t, "setting") {
 	case 0:
-		limits := membership.Limits{Rate: rapid.Int64Range(-1, 2).Draw(l.t, "rate"), MaxConcurrent: 2}
+		limits := membership.Limits{Rate: rapid.Int64Range(-1, 2).Draw(l.t, "rate"), CPUPercent: 20}
 		return membership.Command{Limits: &membership.LimitsCommand{Limits: limits}}
 	case 1:
 		return membership.Command{Pins: []membership.Pin{{Member: l.member(), Type: "t", Keys: rapid.IntRange(0, 2).Draw(l.t, "keys")}}}

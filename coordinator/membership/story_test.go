@@ -175,7 +175,7 @@ func (s *story) command() (c membership.Command, known bool) {
 			s.d.Fatalf(s.t, "%v", err)
 		}
 	case "limits":
-		c.Limits = &membership.LimitsCommand{Limits: membership.Limits{Rate: s.signed("rate"), MaxConcurrent: int(s.signed("concurrent"))}}
+		c.Limits = &membership.LimitsCommand{Limits: membership.Limits{Rate: s.signed("rate"), CPUPercent: int(s.signed("cpu"))}}
 	case "declare-lost":
 		c.DeclareLost = &membership.DeclareLost{Bans: s.bans(), ExpectVersion: s.number("expect", 0), By: s.text("by"), Why: s.text("why")}
 	case "forget":
@@ -278,7 +278,7 @@ func (s *story) show() string {
 		}
 	}
 	if l := s.p.Limits; l != (membership.Limits{}) {
-		fmt.Fprintf(&b, "limits: %d bytes per second, %d transfers\n", l.Rate, l.MaxConcurrent)
+		fmt.Fprintf(&b, "limits: %d bytes per second, %d percent\n", l.Rate, l.CPUPercent)
 	}
 	return b.String()
 }

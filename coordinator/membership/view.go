@@ -17,7 +17,7 @@ func (p *Placement) View() *view.Placement {
 		StageBegan: p.StageBegan, StepBegan: p.StepBegan, ChangeBegan: p.ChangeBegan(), Stage: p.Stage,
 		Base: p.Base, Next: p.Next, Target: p.Target, Ring: p.Ring, Replicas: p.Replicas,
 		Kept: p.Kept, NextKept: p.NextKept(), NoSingles: !p.Single, SumKey: p.SumKey,
-		Rate: p.Limits.Rate, Streams: p.Limits.MaxConcurrent, Lost: p.LostAt(),
+		Rate: p.Limits.Rate, CPUPercent: p.Limits.CPUPercent, Lost: p.LostAt(),
 		Delivery: view.Delivery{Paused: p.Delivery.Paused, Resumed: p.Delivery.Resumed},
 	}
 	if p.Shift != nil { // no other step changes a replica count
@@ -67,7 +67,7 @@ func FromView(p Placement, v *view.Placement) Placement {
 	p.Single = !v.NoSingles
 	p.Kept = v.Kept
 	p.Limits.Rate = v.Rate
-	p.Limits.MaxConcurrent = v.Streams
+	p.Limits.CPUPercent = v.CPUPercent
 	if v.Lost > p.LostAt() { // the lost entries had a declared loss
 		p.Lost = append(slices.Clip(p.Lost), Loss{Version: v.Lost, Why: "the log has lost the reason"})
 	}

@@ -122,8 +122,6 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		c.cluster.send(in.Member, &protocol.WantNewPlacement{Revision: c.cluster.revision()})
 	case *ReachChanged:
 		c.learnReach(in.Reach)
-	case *Again:
-		c.receiver.usePermits()
 	case *Drain:
 		c.sweep.drained = true
 	case *SaveMemory:

@@ -48,8 +48,8 @@ type Loaded struct {
 // harmless.
 type Tick struct {
 	// Busy reports that the member is serving calls, which take priority over background work. The
-	// Core then collects no tombstones, and starts only handovers that something is waiting for.
-	// Some ticks must have Busy false, or obsolete copies would never be dropped.
+	// Core then builds no sums, collects no tombstones, and starts no handovers or repairs. The
+	// caller limits that work by how many ticks have Busy false. Some must.
 	Busy bool
 	// Wall is the Unix time in nanoseconds. It is used only to find the keys that are due, see DuePage.
 	Wall uint64

@@ -238,7 +238,7 @@ func equalSets(a, b []string) bool {
 // in every field that this member acts on. That is true for most new revisions, for example when
 // one only records a progress report, or a submitted change that has not begun.
 func needsNoAction(old, p *protocol.Placement) bool {
-	return old.Version == p.Version && old.Rate == p.Rate && old.Streams == p.Streams && slices.Equal(old.Members, p.Members) &&
+	return old.Version == p.Version && old.Rate == p.Rate && slices.Equal(old.Members, p.Members) &&
 		maps.Equal(old.Replicas, p.Replicas) && slices.Equal(old.Target, p.Target) &&
 		sameTypes(old, p)
 }

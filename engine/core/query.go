@@ -30,18 +30,6 @@ type Stats struct {
 	Postponed              uint64 // messages rejected because their sender exceeded Limits.Starts
 }
 
-// Fragile reports whether some keys may be unable to tolerate the loss of another replica. That is
-// the case if a member on Base or Next is down or refilling, if some type has fewer than three
-// replicas, or if no placement is known.
-func (c *Core) Fragile() bool {
-	p := c.cluster.placement
-	few := func(w width) bool { return min(w.base, w.next, len(p.Base), len(p.Next)) < 3 }
-	lost := func(m protocol.MemberInfo) bool {
-		return (m.Down || m.Refilling) && (p.base.Has(m.ID) || p.next.Has(m.ID))
-	}
-	return p == nil || slices.ContainsFunc(p.widths, few) || slices.ContainsFunc(p.Members, lost)
-}
-
 // Stats returns a snapshot of the Core's counters and status.
 func (c *Core) Stats() Stats {
 	s := Stats{

@@ -12,8 +12,10 @@ const (
 	pullTimeout    = 1000 * ms // initial timeout of a Pull or Fetch; see transferTimeout
 	pullRetryDelay = 30 * ms   // delay before retrying a source that was not ready
 	reportInterval = 1000 * ms
-	fetchKeys      = 128                 // maximum number of keys in one Fetch
-	defaultPulls   = 2 * protocol.Shards // shards pull independently; equals the default in the configuration file
+	fetchKeys      = 128 // maximum number of keys in one Fetch
+	// maxPulls limits the pulls that one fill of a shard has in flight, and so the memory of their
+	// answers. With two, one silent source does not hold up the others.
+	maxPulls = 2
 )
 
 // receiver pulls copies from the members that hold them. In a step it pulls the keys that this
@@ -33,23 +35,13 @@ type receiver struct {
 	throttled    bool   // see Throttle
 	busy         bool   // Tick.Busy of the last tick
 
-	stepPermits, refillPermits shardPermits // pull permits of the step and refill sessions
 }
 
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
 		env: e, cluster: view, copies: store, handover: h, filledStep: store.readMark(filledMark).Version,
-		credit:        credit{env: e, surplus: &e.total.received},
-		stepPermits:   shardPermits{permitPool: &e.total.steps, shard: e.shard},
-		refillPermits: shardPermits{permitPool: &e.total.refills, shard: e.shard},
+		credit: credit{env: e, surplus: &e.total.received},
 	}
-}
-
-func (r *receiver) permitsOf(f *session) *shardPermits {
-	if f == &r.refill {
-		return &r.refillPermits
-	}
-	return &r.stepPermits
 }
 
 // review starts, restarts or ends this member's fills to match a new placement: the one for the
@@ -133,38 +125,11 @@ func (r *receiver) tick() {
 		return
 	}
 	r.credit.earn(r.rateLimit()) // an idle shard passes its credit on
-	r.tickSession(&r.step)
-	r.tickSession(&r.refill)
+	r.advance(&r.step)
+	r.advance(&r.refill)
 	if len(r.env.batch.puts) > 0 && !r.isBatchGrowing(&r.step) && !r.isBatchGrowing(&r.refill) {
 		r.env.finishBulkBatch()
 	}
-}
-
-// canGetPermit reports whether a fill that was held back by the limit on concurrent pulls may now
-// send one.
-func (r *receiver) canGetPermit(f *session) bool {
-	permits := r.permitsOf(f)
-	return permits.queued && permits.due(r.maxPulls())
-}
-
-// usePermits resumes the fills that were held back by the limit on concurrent pulls and may now
-// send one, without waiting for the next tick.
-func (r *receiver) usePermits() {
-	for _, f := range []*session{&r.step, &r.refill} {
-		if r.canGetPermit(f) {
-			r.permitsOf(f).denied = false // it leaves the queue unless it is refused again
-			r.tickSession(f)
-		}
-	}
-}
-
-// maxPulls returns the maximum number of concurrent pulls across all shards. The limit applies
-// separately to the step and to the refill.
-func (r *receiver) maxPulls() int { return cmp.Or(max(r.cluster.placement.Streams, 0), defaultPulls) }
-
-func (r *receiver) tickSession(f *session) {
-	r.advance(f)
-	r.permitsOf(f).tick(f.pullsInFlight())
 }
 
 // advance does the next part of a fill: it drops outdated local copies, sends pulls and fetches,
@@ -238,11 +203,7 @@ func (r *receiver) askSources(f *session) {
 			idle = append(idle, src)
 		}
 	}
-	permits := r.permitsOf(f)
 	inFlight := f.pullsInFlight()
-	if r.env.now-permits.since > maxPermitTime {
-		permits.releaseIdle(inFlight) // other shards get their turn
-	}
 	// Ask the least recently asked source first, so that none starves. Begin at another source in
 	// each shard and member, so that they do not all ask the same one.
 	order := func(src *sourceState) uint64 { return mix(sumText(f.serial, src.id)) }
@@ -260,9 +221,7 @@ func (r *receiver) askSources(f *session) {
 		if phase != comparing && inFlight > 0 && r.copiesInOrder(f) {
 			return // the next pull begins where the answer ends
 		}
-		// Each pull in flight holds one of the member's permits.
-		needsPermit := inFlight == permits.held
-		if needsPermit && !permits.take(r.env.now, r.maxPulls()) {
+		if inFlight >= maxPulls {
 			return
 		}
 		r.askSource(f, src, phase)
@@ -352,8 +311,6 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	src.pullSeq = 0
 	src.timeouts = decayTimeouts(src.timeouts, took)
 	r.credit.charge(b.Entries)
-	// Release the permit only at the end, so that the next pull can reuse it.
-	defer func() { r.permitsOf(f).releaseIdle(f.pullsInFlight()) }()
 	if b.Code == protocol.CodeReceiving && b.Empty {
 		src.empty = true // the source has lost its data too
 	}

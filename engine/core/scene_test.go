@@ -183,7 +183,6 @@ func TestSourcesTakeTurns(t *testing.T) {
 		return filled && (m.To == "a" || m.To == "b")
 	}
 	v := s.placement(1, 7, 6, protocol.Switch, "abcde", "abcdef", "", map[string]int{"": 5})
-	v.Streams = 1
 	v.Members[0].Refilling, v.Members[1].Refilling = true, true
 	s.run(10000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if reports == 0 {

@@ -78,7 +78,6 @@ type total struct {
 	loading         semaphore    // messages that wait for a Load
 	loads           atomic.Int64 // Loads that have not been answered
 	relays          semaphore    // forwarded messages
-	steps, refills  permitPool   // pull permits for steps and for refills
 	received, sent  surplus      // unused credit of the transfer rate limit
 }
 

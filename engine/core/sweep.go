@@ -102,8 +102,8 @@ func (w *sweep) rescan(ranges []comparedRange) {
 	w.sample = nil
 }
 
-// tick does a bounded part of each of the sweep's scans. If the member is busy with calls, only
-// urgent handovers and repairs are started.
+// tick does a bounded part of each of the sweep's scans. If the member is busy with calls, no
+// handovers and repairs are started.
 func (w *sweep) tick(busy bool) {
 	now := w.env.now
 	every := protocol.Time(w.env.cfg.SweepEvery)
@@ -123,8 +123,7 @@ func (w *sweep) tick(busy bool) {
 	if w.swept {
 		w.repeatIfNeeded()
 	}
-	yieldsToCalls := busy && !w.urgent()
-	if !w.swept && !yieldsToCalls && w.comparison.advance() {
+	if !w.swept && !busy && w.comparison.advance() {
 		w.scanCopies()
 	}
 	if !busy {
@@ -188,13 +187,6 @@ func (w *sweep) startBackground(e *protocol.Entry) bool {
 		return true
 	}
 	return w.start(e.Key, protocol.TouchMethod)
-}
-
-// urgent reports whether handovers and repairs must go on even while this member is busy: other
-// members may lack copies, this member is low on memory or disk space, or it is not on the base
-// ring and may be leaving.
-func (w *sweep) urgent() bool {
-	return w.handover.repairing() || w.receiver.isLowOnSpace() || !w.cluster.placement.base.Has(w.env.cfg.Self)
 }
 
 func (w *sweep) mayOffer() bool { return w.handover.hasOfferCapacity(1) }

@@ -400,31 +400,30 @@ func TestMarkAfterAnyMessage(t *testing.T) {
 	}
 }
 
-// TestBusyTicks checks which offers wait while all ticks are Busy. Only a member that stays on the
-// ring and has enough memory may keep its old copies. Its sweeps go on meanwhile.
+// While all ticks are Busy, a member keeps its old copies, but still looks for keys to activate.
 func TestBusyTicks(t *testing.T) {
 	r := map[string]int{"": 3}
 	for name, x := range map[string]struct {
-		ring         string
-		saves, waits bool
-	}{"stays": {"abcd", false, true}, "has left": {"bcd", false, false}, "saves memory": {"abcd", true, false}} {
+		ring  string
+		saves bool
+	}{"stays": {"abcd", false}, "has left": {"bcd", false}, "saves memory": {"abcd", true}} {
 		s := newScene(4, aheadAtC)
 		s.cores["a"].handover.resumed = false // it has just started, and would repair all copies
 		s.step("a", 0, &SaveMemory{On: x.saves})
 		s.busy = true
 		s.run(12000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 0, protocol.Stable, x.ring, x.ring, "", r)})
 		a := s.cores["a"]
-		if waits := a.count() == 200; waits != x.waits {
+		if a.count() != 200 {
 			t.Errorf("a %s: it has %d of 200 copies left", name, a.count())
 		}
 		if a.sweep.background.again < s.now-100*ms {
 			t.Errorf("a %s: its next sweep is due since %v", name, a.sweep.background.again)
 		}
+		s.busy = false
+		s.run(20000*ms, nil)
 		if s.cores["d"].count() == 0 {
 			t.Errorf("a %s: b and c have not repaired the copies of d", name)
 		}
-		s.busy = false
-		s.run(20000*ms, nil)
 		for _, c := range a.Snapshot() {
 			if !a.cluster.placeKey(c.Key.Token(), c.Key).stays {
 				t.Errorf("a %s: it still has %v", name, c.Key)

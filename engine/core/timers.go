@@ -89,13 +89,9 @@ func (c *Core) fireTimers() {
 	})
 }
 
-// Overdue reports whether there is work that should not wait for the next tick: the last Step left
-// due timers unfired, or another shard has released a pull permit that this one is waiting for.
-// The caller should handle other pending inputs first, and then step the Core with Again.
-func (c *Core) Overdue() bool {
-	r := c.receiver
-	return c.env.fatal == nil && (c.env.timers.due(c.env.now) || r.canGetPermit(&r.step) || r.canGetPermit(&r.refill))
-}
+// Overdue reports whether the last Step has left due timers unfired, which should not wait for the
+// next tick. The caller should handle other pending inputs first, and then step the Core with Again.
+func (c *Core) Overdue() bool { return c.env.fatal == nil && c.env.timers.due(c.env.now) }
 
 // fire handles one timer. Timers are never cancelled, so its call or activation may be gone.
 func (c *Core) fire(t timer) {

@@ -108,35 +108,23 @@ func TestShardsUseTheWholeRate(t *testing.T) {
 	}
 }
 
-// TestPullsOfAMemberCountTogether has a joining member whose sources never answer. All its shards
-// together may have as many pulls in progress as the placement allows, and each shard gets its
-// turn.
-func TestPullsOfAMemberCountTogether(t *testing.T) {
-	for _, maximum := range []int{1, 3} {
-		v := stallPlacement(2, protocol.Switch, "bcd", "abcd", "")
-		v.Streams = maximum
-		cores := newShards(Config{Self: "a", Incarnation: 1}, 16, 0, nil)
-		asked := map[int]bool{}
-		for now := protocol.Time(0); now < 200_000*ms && len(asked) < len(cores); now += 10 * ms {
-			open := 0
-			for i, c := range cores {
-				var in Input = &Tick{}
-				if now == 0 {
-					in = &PlacementChanged{Placement: v}
-				}
-				for _, x := range c.Step(now, in, nil) {
-					if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == protocol.KindPull {
-						asked[i] = true
-					}
-				}
-				open += c.receiver.step.pullsInFlight()
-			}
-			if open > maximum {
-				t.Fatalf("%d pulls are in progress, and %d are allowed", open, maximum)
+// The sources of a joining member never answer. A shard limits its pulls, but asks each of them.
+func TestPullsInFlightAreLimited(t *testing.T) {
+	c := newShards(Config{Self: "a", Incarnation: 1}, 1, 0, nil)[0]
+	var in Input = &PlacementChanged{Placement: stallPlacement(2, protocol.Switch, "bcd", "abcd", "")}
+	asked := map[string]bool{}
+	for now := protocol.Time(0); now < 20_000*ms; now += 10 * ms {
+		for _, x := range c.Step(now, in, nil) {
+			if x, ok := x.(*Send); ok && x.Msg.Body.Kind() == protocol.KindPull {
+				asked[x.Msg.To] = true
 			}
 		}
-		if len(asked) < len(cores) {
-			t.Errorf("with %d pulls at a time, only the shards %v have asked", maximum, asked)
+		if got := c.receiver.step.pullsInFlight(); got > maxPulls {
+			t.Fatalf("got %d pulls in flight, want at most %d", got, maxPulls)
 		}
+		in = &Tick{}
+	}
+	if len(asked) != 3 {
+		t.Errorf("got pulls to %v, want b, c and d", asked)
 	}
 }

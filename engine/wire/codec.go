@@ -409,7 +409,7 @@ func (c *coder) placement(v *protocol.Placement) {
 	if c.dec {
 		v.Rate = int64(rate)
 	}
-	c.num(&v.Streams, maxCount)
+	c.num(&v.CPUPercent, 100)
 	if c.cluster >= 2 {
 		c.flag(&v.Delivery.Paused)
 		c.u64(&v.Delivery.Resumed)

@@ -67,7 +67,7 @@ func samples() []protocol.Message {
 		SumKey:   [16]byte{1, 15: 0xff},
 		Kept:     []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		NextKept: []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
-		Lost:     3, Rate: 1 << 20, Streams: 4}
+		Lost:     3, Rate: 1 << 20, CPUPercent: 4}
 	bodies := []protocol.Body{
 		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
 			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},

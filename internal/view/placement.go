@@ -40,7 +40,7 @@ type Placement struct {
 	NextKept     []Kept
 	Lost         uint64 // version at which an operator last declared data lost, 0 if never
 	Rate         int64  // limit for transfers into one member, and out of it, in bytes per second; 0 for no limit
-	Streams      int    // maximum number of concurrent pulls per member, across all its shards
+	CPUPercent   int    // share of the engine's time for transfers while there are calls; 0: the default
 
 	// SumKey keys the hash from which range sums are computed. It never changes. A caller who knew
 	// it could choose keys whose hashes cancel out, so that different copies would have equal sums.
@@ -50,6 +50,13 @@ type Placement struct {
 	// cache, and is neither sent nor stored.
 	Prebuilt any `json:"-"`
 }
+
+const (
+	// DefaultCPUPercent is the default of Placement.CPUPercent.
+	DefaultCPUPercent = 25
+	// MinCPUPercent is its minimum. With less, requests would time out in the queue of transfers.
+	MinCPUPercent = 5
+)
 
 // Member returns the member with an id, and whether there is one.
 func (p *Placement) Member(id string) (Member, bool) {

@@ -38,7 +38,6 @@ type Cluster struct {
 	Durable  bool  // copies survive crashes
 	Shards   int   // shards per member
 	Rate     int64 // transfer limit in bytes per second; 0: none
-	Streams  int
 	Limits   protocol.Limits
 	Sizes    core.Sizes
 
@@ -503,7 +502,7 @@ func (r dice) cluster() Cluster {
 		c.Zones = 1 + r.IntN(3)
 	}
 	if r.IntN(4) == 0 {
-		c.Rate, c.Streams = 32<<10+r.Int64N(1<<20), r.IntN(4)
+		c.Rate = 32<<10 + r.Int64N(1<<20)
 	}
 	if r.IntN(8) == 0 {
 		c.Limits = protocol.Limits{Queued: 1 + r.IntN(16), Mailbox: 1 + r.IntN(4)}
@@ -588,7 +587,6 @@ var faultSwitches = []struct {
 	{"drains", func(o *Options) { o.Faults.Drains = 0 }},
 	{"rate", func(o *Options) {
 		o.Cluster.Rate = 0
-		o.Cluster.Streams = 0
 	}},
 	{"readerrors", func(o *Options) { o.Disk.ReadErrors = 0 }},
 	{"cache", func(o *Options) { o.Cluster.Sizes.CacheEntries = 0 }},

@@ -197,7 +197,7 @@ func (l *oracle) late(c membership.Command) bool {
 func (l *oracle) bootstrap() {
 	o := l.s.o.Cluster
 	l.apply(membership.Command{Init: &membership.Init{ClusterID: "sim", Ring: ring.Params{Hash: ring.HashV1, VNodes: o.VNodes},
-		Replicas: o.Replicas, Limits: membership.Limits{Rate: o.Rate, MaxConcurrent: o.Streams}}})
+		Replicas: o.Replicas, Limits: membership.Limits{Rate: o.Rate}}})
 	var add []string
 	for i, h := range l.s.hosts {
 		l.apply(membership.Command{Register: h.registration(0)})

@@ -260,7 +260,7 @@ func (s *Script) drawLimits(r *rand.Rand) {
 	}
 	s.Limits.Queued, s.Limits.Mailbox, s.Type.Mailbox = pick(r, 0, 1, 3, 10), pick(r, 0, 1, 2, 5), pick(r, 0, 0, 1, 3)
 	s.Limits.QueuedBytes = pick(r, 0, 2000, 100_000, 2<<20)
-	s.Transfer = admin.TransferLimits{Rate: pick[int64](r, 0, 1<<20, 16<<20), MaxConcurrent: pick(r, 0, 1, 4, 64)}
+	s.Transfer = admin.TransferLimits{Rate: pick[int64](r, 0, 1<<20, 16<<20), CPUPercent: pick(r, 0, 5, 50, 100)}
 	if s.Type.Body == 0 {
 		s.Limits.State = pick(r, 0, 20_000, 300_000, chainmail.MaxMessage)
 	}

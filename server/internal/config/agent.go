@@ -64,7 +64,7 @@ func (f *File) Agent() (Agent, error) {
 				PendingPerAddress: f.Limits.PendingPerAddress, ActivationRate: f.Limits.ActivationRate,
 				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls,
 				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes))},
-			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), MaxConcurrent: f.Transfer.MaxConcurrent},
+			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), CPUPercent: f.Transfer.CPUPercent},
 			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
 			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
 				RevokedFile: f.TLS.RevokedFile, AnyRole: !f.TLS.VerifyRole},

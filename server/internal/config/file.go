@@ -5,6 +5,7 @@ package config
 
 import (
 	"chainmail"
+	"chainmail/internal/view"
 	"chainmail/transport"
 )
 
@@ -73,8 +74,8 @@ type Membership struct {
 
 // Transfer limits the handoff traffic into one member.
 type Transfer struct {
-	RateLimit     string `hcl:"rate_limit,optional"`
-	MaxConcurrent int    `hcl:"max_concurrent,optional"`
+	RateLimit  string `hcl:"rate_limit,optional"`
+	CPUPercent int    `hcl:"cpu_percent,optional"`
 }
 
 // Store configures where copies are kept.
@@ -143,7 +144,7 @@ func Default() *File {
 		Raft:       &Raft{SkipEntries: []uint64{}, PerformanceMultiplier: 1},
 		Ring:       &Ring{Replicas: 3},
 		Membership: &Membership{DownAfter: "1s", RemoveDownAfter: "5m", MaxVoters: 5, LeaveOnTerminate: "auto", LeaveTimeout: "0"},
-		Transfer:   &Transfer{RateLimit: "0", MaxConcurrent: 16},
+		Transfer:   &Transfer{RateLimit: "0", CPUPercent: view.DefaultCPUPercent},
 		Store:      &Store{Backend: "pebble"},
 		TLS:        &TLS{VerifyRole: true},
 		ACL:        &ACL{Hosts: []string{}, Origins: []string{}},
