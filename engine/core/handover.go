@@ -338,7 +338,7 @@ func (h *handover) flushStream(to string) {
 	stream.seq = h.env.nextOp()
 	stream.bytes = bytes
 	stream.sent = h.env.now
-	stream.timeout.backOff(h.env.now, offerInterval, maxOfferTimeout)
+	stream.timeout.backOff(h.env.now, stream.firstTimeout(), maxOfferTimeout)
 	h.cluster.send(to, &protocol.Offer{Seq: stream.seq, Entries: entries})
 }
 
@@ -441,6 +441,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 	// multiply the Offers in flight.
 	if stream := h.streams[m.From]; stream != nil && stream.seq == b.Seq {
 		stream.timeout = retry{}
+		stream.latency = h.env.now - stream.sent
 		h.flushStream(m.From)
 	}
 }

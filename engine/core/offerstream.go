@@ -22,6 +22,7 @@ type offerStream struct {
 	bytes    int           // size of that Offer
 	sent     protocol.Time // when it was sent
 	timeout  retry         // its deadline and backoff; zero once it is answered
+	latency  protocol.Time // of the last answer
 }
 
 func (s *offerStream) len() int { return s.expedited.len() + s.pending.len() }
@@ -39,6 +40,12 @@ func (s *offerStream) pop() *offer {
 		return s.expedited.pop()
 	}
 	return s.pending.pop()
+}
+
+// firstTimeout returns the timeout of an Offer before any backoff. If that were below the latency,
+// a second Offer would always be in flight, and make the link's queue longer still.
+func (s *offerStream) firstTimeout() protocol.Time {
+	return min(max(2*s.latency, offerInterval), maxOfferTimeout)
 }
 
 // adapt sets the size of the next Offer, when the last one has been answered or has timed out.

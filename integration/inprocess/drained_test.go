@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -66,13 +67,20 @@ func TestOnlyDrainedStoreIsDeleted(t *testing.T) {
 // putRandom writes keys with values that cannot be compressed.
 func putRandom(t *testing.T, n *chainmail.Node, keys, valueBytes int) {
 	t.Helper()
-	for k := range keys {
-		value := make([]byte, valueBytes)
-		rand.Read(value)
-		if _, err := n.KV().Put(t.Context(), fmt.Sprint(k), value); err != nil {
-			t.Fatal(err)
-		}
+	const writers = 32 // they share the syncs
+	var wg sync.WaitGroup
+	for first := range writers {
+		wg.Go(func() {
+			for k := first; k < keys; k += writers {
+				value := make([]byte, valueBytes)
+				rand.Read(value)
+				if _, err := n.KV().Put(t.Context(), fmt.Sprint(k), value); err != nil {
+					t.Error(err)
+				}
+			}
+		})
 	}
+	wg.Wait()
 }
 
 // tableBytes returns the size of the tables of a Pebble store.

@@ -11,6 +11,8 @@ import (
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator"
+	"chainmail/coordinator/membership"
 	"chainmail/internal/testenv"
 	"chainmail/workflow"
 )
@@ -19,10 +21,10 @@ import (
 // began workflows. It becomes the owner of their keys while it is being repaired.
 func TestNothingWaitsBehindRepair(t *testing.T) {
 	const (
-		missedKeys, valueBytes = 512, 16 << 10
-		linkBytesPerSecond     = 384 << 10
+		missedKeys, valueBytes = 1536, 4 << 10
+		linkBytesPerSecond     = 256 << 10
 		keysPerKind            = 8
-		maxDelay               = 6 * time.Second // includes the failure detector's timeout
+		maxDelay               = 4 * time.Second // after m2 is marked down
 	)
 	var rings, sleeps, steps atomic.Int64
 	var due time.Time
@@ -50,7 +52,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 
 	testenv.VirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := chainmailtest.New(t, chainmailtest.Options{Durable: true,
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Heartbeat: time.Second,
 			Types: []actor.Registered{alarms, sleeper, worker}})
 		n := c.Node(0)
 		next := 0
@@ -68,6 +70,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		}
 		c.Stop(1)
 		putRandom(t, n, missedKeys, valueBytes)
+		time.Sleep(5 * time.Second) // the owners stop resending these writes
 		due = time.Now().Add(3 * time.Second)
 		for range keysPerKind {
 			_, err := set.Ask(ctx, n, newKey("alarm"), due)
@@ -84,6 +87,11 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		if early := rings.Load() + sleeps.Load() + steps.Load(); early > 0 {
 			t.Fatalf("got %d runs on the first owner, want none", early)
 		}
+		isMarkedDown := func(p *membership.Placement) bool { return p.View().IsDown("m2") }
+		if err := coordinator.Of(n).Await(ctx, isMarkedDown); err != nil {
+			t.Fatal(err)
+		}
+		t.Logf("m2 is marked down after %s", time.Since(due))
 		time.Sleep(maxDelay)
 		if got := [3]int64{rings.Load(), sleeps.Load(), steps.Load()}; slices.Min(got[:]) < keysPerKind {
 			t.Errorf("got %v reminders, ended sleeps and resumed steps, want %d of each", got, keysPerKind)
