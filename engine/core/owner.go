@@ -272,7 +272,7 @@ func (o *owner) retryOperation(op uint64) {
 	case active:
 		if a.round == nil {
 			// The last round has its quorum, but some replica may not have acknowledged it.
-			o.proposer.repair(a)
+			o.repair(a)
 			return
 		}
 		lastRoundTimedOut := a.ending != "" && o.env.now-a.round.began > lastRoundWait
@@ -289,6 +289,36 @@ func (o *owner) retryOperation(op uint64) {
 		}
 	}
 	o.proposer.scheduleRetry(a, a.resendAfter())
+}
+
+// repair sends the last committed state to the replicas that have not confirmed that they hold it.
+// If they still have not at the next call, it leaves them to the offers, which have backpressure.
+// Otherwise all activations would resend their states to a member that returns, ahead of calls.
+func (o *owner) repair(a *activation) {
+	if o.proposer.closeIfAllAcked(a) || a.committed.IsZero() {
+		return
+	}
+	p := o.cluster.place(a.slot)
+	var lagging []string
+	for _, id := range union(p.s, p.sn) {
+		if !a.hasAcked(id) && !o.cluster.isDown(id) { // the sweep repairs a member that was down
+			lagging = append(lagging, id)
+		}
+	}
+	if a.tries == 0 {
+		for _, id := range lagging {
+			o.proposer.sendWhole(id, a.slot.id, a.op)
+		}
+		o.proposer.scheduleRetry(a, repairDelay)
+		a.tries++
+		return
+	}
+	if len(lagging) > 0 && p.stays {
+		// Offer it to all replicas, because the local copy may be the one that is behind.
+		o.handover.startRepair(a.slot, nil)
+	}
+	o.proposer.closeOp(a)
+	a.freeWorkIfIdle(o.env)
 }
 
 // windDown ends an activation gracefully. It redirects the messages that have not been executed,

@@ -26,10 +26,8 @@ const (
 	// that have not answered.
 	resendFirst    = 100 * ms
 	maxResendDelay = 800 * ms
-	// repairFirst and maxRepairDelay are the initial and the maximum delay before the state is
-	// resent to a replica that missed a commit.
-	repairFirst    = 500 * ms
-	maxRepairDelay = 8000 * ms
+	// repairDelay is the delay before the state is resent to a replica that missed a commit.
+	repairDelay = 500 * ms
 )
 
 // newOp prepares an activation to send a new request to other members. It discards the answers to
@@ -201,22 +199,6 @@ func (pr *proposer) recordLateAnswer(a *activation, from string, code protocol.C
 	}
 }
 
-// repair sends the last committed state to the replicas that have not confirmed that they hold it.
-func (pr *proposer) repair(a *activation) {
-	allAcked := pr.closeIfAllAcked(a)
-	if allAcked || a.committed.IsZero() {
-		return
-	}
-	p := pr.cluster.place(a.slot)
-	for _, id := range union(p.s, p.sn) {
-		if !a.hasAcked(id) && !pr.cluster.isDown(id) {
-			pr.sendWhole(id, a.slot.id, a.op)
-		}
-	}
-	pr.scheduleRetry(a, min(repairFirst<<min(a.tries, 6), maxRepairDelay))
-	a.tries++
-}
-
 // reviewRound restarts the activation's request in flight if the key's quorums have changed.
 // Answers given under different quorum configurations must not be counted together.
 func (pr *proposer) reviewRound(a *activation, p *placed) {
@@ -228,7 +210,7 @@ func (pr *proposer) reviewRound(a *activation, p *placed) {
 	if a.round == nil {
 		// The round has had its quorum. Only the repair of the other replicas begins again.
 		pr.newOp(a)
-		pr.scheduleRetry(a, repairFirst)
+		pr.scheduleRetry(a, repairDelay)
 		return
 	}
 	pr.newOp(a)

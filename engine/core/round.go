@@ -271,7 +271,7 @@ func (o *owner) committed(a *activation) {
 	// If pump has ended the activation or begun another round, that takes care of the repair.
 	isLastRound := a.slot.act == a && a.round == nil
 	if isLastRound && commit && a.missed {
-		o.proposer.scheduleRetry(a, repairFirst)
+		o.proposer.scheduleRetry(a, repairDelay)
 	}
 }
 

@@ -70,7 +70,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		}
 		c.Stop(1)
 		putRandom(t, n, missedKeys, valueBytes)
-		time.Sleep(5 * time.Second) // the owners stop resending these writes
+		time.Sleep(2 * time.Second) // an outage that outlasts the first resend of these writes
 		due = time.Now().Add(3 * time.Second)
 		for range keysPerKind {
 			_, err := set.Ask(ctx, n, newKey("alarm"), due)
@@ -91,7 +91,6 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		if err := coordinator.Of(n).Await(ctx, isMarkedDown); err != nil {
 			t.Fatal(err)
 		}
-		t.Logf("m2 is marked down after %s", time.Since(due))
 		time.Sleep(maxDelay)
 		if got := [3]int64{rings.Load(), sleeps.Load(), steps.Load()}; slices.Min(got[:]) < keysPerKind {
 			t.Errorf("got %v reminders, ended sleeps and resumed steps, want %d of each", got, keysPerKind)
