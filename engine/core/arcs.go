@@ -82,8 +82,8 @@ func (c *cluster) arcsIn(r protocol.TokenRange, w width) iter.Seq2[protocol.Toke
 	}
 }
 
-// prefixWhere returns the longest prefix of r in which all locations meet a condition. That of
-// r.First must meet it.
+// prefixWhere returns the longest prefix of r in which all locations meet a condition. The first
+// arc is not checked.
 func (c *cluster) prefixWhere(r protocol.TokenRange, w width, condition func(*placed) bool) protocol.TokenRange {
 	for tokens, p := range c.arcsIn(r, w) {
 		if tokens.First > r.First && !condition(p) {

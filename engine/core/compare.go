@@ -12,8 +12,10 @@ import (
 // An equal sum acknowledges all stamps in its range, so the sweep offers only the other ranges.
 //
 // All ranges are compared before any is offered, because an orphan falls behind with each write.
-// The results hold only while the replica sets, and the incarnations and health of their members,
-// stay the same. Core.adopt begins a new sweep when they change.
+//
+// An acknowledgement holds until the sweep ends, for two reasons. No write reaches an orphan. And
+// Core.adopt begins a new sweep if a copy may have become an orphan, or if S, or the incarnation or
+// health of a member, has changed.
 type comparison struct {
 	env      *env
 	cluster  *cluster
@@ -31,22 +33,22 @@ type comparisonState struct {
 	from  ring.Token // the next token to compare in that table
 
 	// The batch in flight:
-	seq     uint64
-	sent    protocol.Time
-	batch   []comparedRange
-	waiting map[string][]int // by member that has not answered, the indexes of its ranges in batch
+	seq       uint64
+	sent      protocol.Time
+	wasResent bool
+	batch     []comparedRange
+	waiting   map[string][]int // by member that has not answered, the indexes of its ranges in batch
 
 	results   []comparedRange // the ranges with work for the sweep
 	skipped   []string        // members that were silent or not ready; they are not asked again
-	undecided int             // orphans that only those members have not acknowledged
+	undecided int             // number of orphans that lack the acknowledgement of a skipped member
 }
 
-// comparedRange is a range of the copies with one pair of replica counts. Either all of them are
-// orphans, or none is.
+// comparedRange is a range of the copies with one pair of replica counts.
 type comparedRange struct {
-	protocol.TokenRange
+	protocol.Digest
 	width    width
-	orphans  int
+	orphans  int // number of orphans among them
 	summedAt protocol.Uptime
 	unacked  int  // members that have not answered with an equal sum
 	differs  bool // the copies have to be offered one by one
@@ -57,10 +59,15 @@ func (c *comparison) advance() (done bool) {
 	if !c.copies.sums.isBuilt {
 		return false
 	}
-	if len(c.waiting) > 0 {
-		if c.env.now-c.sent < transferTimeout(c.timeouts) {
-			return false
-		}
+	switch {
+	case len(c.waiting) == 0:
+	case c.env.now-c.sent < transferTimeout(c.timeouts):
+		return false
+	case !c.wasResent: // otherwise one lost message would cost a whole comparison
+		c.wasResent = true
+		c.sendBatch()
+		return false
+	default:
 		// A silent member must not hold up the repair of the others.
 		c.timeouts++
 		for _, id := range sortedKeys(c.waiting) {
@@ -70,7 +77,8 @@ func (c *comparison) advance() (done bool) {
 	c.finishBatch()
 	reader := sumReader{cluster: c.cluster, copies: c.copies, budget: c.env.cfg.Sizes.PullScan}
 	for c.table < len(c.copies.sums.tables) {
-		c.sendBatch(&reader)
+		c.beginBatch(&reader)
+		c.sendBatch()
 		if len(c.batch) > 0 || reader.budget <= 0 {
 			return false
 		}
@@ -78,7 +86,7 @@ func (c *comparison) advance() (done bool) {
 	return true
 }
 
-// skip leaves a member to the next sweep, because it may lack any copy.
+// skip stops asking a member in this comparison. Its repair is left to the next one.
 func (c *comparison) skip(id string) {
 	delete(c.waiting, id)
 	c.skipped = append(c.skipped, id)
@@ -87,15 +95,16 @@ func (c *comparison) skip(id string) {
 	}
 }
 
-// sendBatch sends the sums of the next ranges of one table to their peers.
-func (c *comparison) sendBatch(reader *sumReader) {
+// beginBatch makes the next ranges of one table the batch.
+func (c *comparison) beginBatch(reader *sumReader) {
 	table := c.copies.sums.tables[c.table]
-	digests := map[string][]protocol.Digest{}
+	c.seq = c.env.nextOp()
+	c.wasResent = false
 	c.waiting = map[string][]int{}
 	for reader.budget > 0 && len(c.batch) < c.env.cfg.Sizes.PullEntries {
 		tokens, p := c.nextRange(table)
 		if p != nil {
-			c.addRange(reader, comparedRange{TokenRange: tokens, width: table.width}, p, digests)
+			c.addRange(reader, tokens, table.width, p)
 		}
 		reader.budget--
 		c.from = tokens.Last + 1
@@ -104,14 +113,18 @@ func (c *comparison) sendBatch(reader *sumReader) {
 			break
 		}
 	}
-	if len(digests) == 0 {
-		return
-	}
-	c.seq = c.env.nextOp()
+}
+
+// sendBatch sends the sums of the batch to the peers that have not answered.
+func (c *comparison) sendBatch() {
 	c.sent = c.env.now
-	for _, id := range sortedKeys(digests) {
-		w := table.width
-		c.cluster.send(id, &protocol.Compare{Seq: c.seq, Replicas: w.base, NextReplicas: w.next, Digests: digests[id]})
+	for _, id := range sortedKeys(c.waiting) {
+		w := c.batch[0].width
+		b := &protocol.Compare{Seq: c.seq, Replicas: w.base, NextReplicas: w.next}
+		for _, i := range c.waiting[id] {
+			b.Digests = append(b.Digests, c.batch[i].Digest)
+		}
+		c.cluster.send(id, b)
 	}
 }
 
@@ -142,8 +155,8 @@ func (c *comparison) nextRange(table *bucketTable) (protocol.TokenRange, *placed
 // peers returns the sorted members with which to compare the copies at p.
 func (c *comparison) peers(p *placed) (ids []string) {
 	switch {
-	case !p.stays: // as for an offer, every live member of S has to acknowledge an orphan
-		ids = slices.DeleteFunc(slices.Clone(p.s), c.cluster.isDown)
+	case !p.stays: // as for an offer, every live member of S with disk space has to acknowledge
+		ids = slices.DeleteFunc(slices.Clone(p.s), func(id string) bool { return c.cluster.isDown(id) || c.cluster.isFull(id) })
 	case p.counts && c.handover.repairing():
 		for _, id := range union(p.s, p.sn) {
 			// A member that is down, refilling or full is repaired when it has recovered.
@@ -157,13 +170,14 @@ func (c *comparison) peers(p *placed) (ids []string) {
 	return ids
 }
 
-// addRange adds a range to the batch, and its sum to the digests for each of its peers.
-func (c *comparison) addRange(reader *sumReader, r comparedRange, p *placed, digests map[string][]protocol.Digest) {
-	own, isKnown := reader.sum(r.TokenRange, r.width)
+// addRange adds a range to the batch, unless it has no copies.
+func (c *comparison) addRange(reader *sumReader, tokens protocol.TokenRange, w width, p *placed) {
+	own, isKnown := reader.sum(tokens, w)
 	if isKnown && own.copies == 0 {
 		return
 	}
 	peers := c.peers(p)
+	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens, Sum: own.sum}, width: w}
 	r.summedAt = c.copies.uptime()
 	r.unacked = len(peers)
 	r.differs = !isKnown || len(peers) == 0 // without any acknowledgement, these may be the last copies
@@ -172,7 +186,6 @@ func (c *comparison) addRange(reader *sumReader, r comparedRange, p *placed, dig
 	}
 	for _, id := range peers {
 		if !r.differs && !slices.Contains(c.skipped, id) {
-			digests[id] = append(digests[id], protocol.Digest{TokenRange: r.TokenRange, Sum: own.sum})
 			c.waiting[id] = append(c.waiting[id], len(c.batch))
 		}
 	}
@@ -190,6 +203,9 @@ func (c *comparison) compared(m *protocol.Message, b *protocol.Compared) {
 		return
 	}
 	delete(c.waiting, m.From)
+	if len(c.waiting) == 0 && len(c.skipped) == 0 {
+		c.timeouts = decayTimeouts(c.timeouts, c.env.now-c.sent)
+	}
 	for i, differs := range b.Differs {
 		if r := &c.batch[asked[i]]; differs {
 			r.differs = true
@@ -240,13 +256,13 @@ func (c *comparison) compare(m *protocol.Message, b *protocol.Compare) {
 }
 
 // admit makes the checks of replica.admit for whole ranges, because the sender may drop its copies
-// if the sums are equal.
+// if the sums are equal. Placement.NoSingles does not matter, because nothing is stored.
 func (c *comparison) admit(m *protocol.Message, w width, digests []protocol.Digest) protocol.Code {
 	if !slices.Contains(c.cluster.placement.widths, w) {
 		return protocol.CodeStale // the replica counts have changed
 	}
 	for i, d := range digests {
-		if i > 0 && d.First <= digests[i-1].Last {
+		if d.Last < d.First || i > 0 && d.First <= digests[i-1].Last {
 			return protocol.CodeRejected // overlapping ranges would make the work unbounded
 		}
 		for _, p := range c.cluster.arcsIn(d.TokenRange, w) {

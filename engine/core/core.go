@@ -264,7 +264,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 	}
 	if !c.copies.sums.fits(c.cluster.placement) {
 		c.copies.sums = newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
-		c.copies.buildSums(c.cluster) // a new member needs no more, so it never scans what it pulls
+		c.copies.buildSums(c.cluster) // one call finishes an empty store, before it pulls anything
 	}
 	// Members that were down may have missed commits, and need repairs.
 	if old != nil {

@@ -12,7 +12,7 @@ import (
 // during a bulk copy, so most larger ranges would differ.
 func (z *Sizes) copiesPerDigest() int { return min(8, z.PullEntries) }
 
-func sumText(h uint64, text string) uint64 {
+func hashText(h uint64, text string) uint64 {
 	for i := range len(text) {
 		h = (h ^ uint64(text[i])) * 0x100000001b3 // FNV-1a
 	}

@@ -76,7 +76,7 @@ type offer struct {
 // noteOutages records which members were lost between placements old and p, and which came back or
 // finished refilling, so that the next sweep repairs the copies that they affect. It compares
 // MemberInfo.Marked, so it also detects an outage that began and ended in placements that this
-// member skipped. A repair reads all copies, so noteOutages ignores standbys, and joining members
+// member skipped. A repair compares all copies, so noteOutages ignores standbys, and joining members
 // before the switch stage.
 //
 // A repair leaves out the copies that this member keeps only for a later step, because the digests

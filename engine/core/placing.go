@@ -121,7 +121,7 @@ func (c *cluster) intern(p placed) *placed {
 	h := p.fence
 	for _, set := range [...][]string{p.s, p.coming} {
 		for _, id := range set {
-			h = sumText(h, id)
+			h = hashText(h, id)
 		}
 	}
 	recent := &c.recent[mix(h)%recentPlaces]

@@ -206,7 +206,7 @@ func (r *receiver) askSources(f *session) {
 	inFlight := f.pullsInFlight()
 	// Ask the least recently asked source first, so that none starves. Begin at another source in
 	// each shard and member, so that they do not all ask the same one.
-	order := func(src *sourceState) uint64 { return mix(sumText(f.serial, src.id)) }
+	order := func(src *sourceState) uint64 { return mix(hashText(f.serial, src.id)) }
 	slices.SortFunc(idle, func(a, b *sourceState) int {
 		return cmp.Or(cmp.Compare(a.pullSent, b.pullSent), cmp.Compare(order(a), order(b)))
 	})
@@ -254,6 +254,7 @@ func (r *receiver) askSource(f *session, src *sourceState, p phase) {
 		src.fail("down", r.env.now)
 		return
 	case p == comparing && !r.copies.sums.isBuilt:
+		src.why = "member " + r.env.cfg.Self + " is still scanning its copies after a start"
 		return
 	case p == comparing:
 		pull.Digests = r.digests(f, src)

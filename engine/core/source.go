@@ -181,6 +181,10 @@ func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) 
 	reader := sumReader{cluster: src.cluster, copies: src.copies, budget: 2 * sizes.PullScan}
 	bytes := 0
 	hasSpace := func() bool { return bytes < sizes.PullBytes && len(ans.Entries) < sizes.PullEntries }
+	read := func(p *placed) bool {
+		reader.budget-- // also for the copies that are not listed
+		return isNeeded(p)
+	}
 	list := func(e *protocol.Entry, _ *placed) bool {
 		x := src.copies.listed(e)
 		ans.Entries = append(ans.Entries, x)
@@ -192,7 +196,7 @@ func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) 
 		// complete without them.
 		ans.To = d.Last
 		if !reader.matches(d, isNeeded) {
-			walk := rangeWalk{from: d.First, to: d.Last, budget: sizes.PullScan, selects: isNeeded, visit: list}
+			walk := rangeWalk{from: d.First, to: d.Last, budget: max(reader.budget, sizes.PullEntries), selects: read, visit: list}
 			ans.To = walk.run(src.cluster, src.copies)
 			reader.budget -= seekCost
 		}

@@ -135,7 +135,7 @@ func (t *bucketTable) overlapping(r protocol.TokenRange) iter.Seq2[protocol.Toke
 	}
 }
 
-// limit shortens r so that it ends with the first bucket by which it has n copies.
+// limit shortens r so that it ends with the bucket of its nth copy.
 func (t *bucketTable) limit(r protocol.TokenRange, n int) protocol.TokenRange {
 	for tokens, b := range t.overlapping(r) {
 		n -= int(b.copies)
@@ -150,7 +150,7 @@ func intersect(a, b protocol.TokenRange) protocol.TokenRange {
 	return protocol.TokenRange{First: max(a.First, b.First), Last: min(a.Last, b.Last)}
 }
 
-// buildSums adds the next copies to the sums, unless they have all.
+// buildSums continues the scan that builds the sums, unless it has ended.
 func (c *copies) buildSums(view *cluster) {
 	s := &c.sums
 	if s.isBuilt || s.placement == nil {
@@ -220,7 +220,7 @@ func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) 
 func (x *sumReader) matches(d protocol.Digest, selects func(*placed) bool) bool {
 	if d.Sum.IsZero() {
 		// The range of an empty receiver may be long, and any copy that is found would be read
-		// again to be listed. So read none.
+		// again to be listed. So use a reader without a budget for reads.
 		x = &sumReader{cluster: x.cluster, copies: x.copies}
 	}
 	own, isKnown := x.sumWhere(d.TokenRange, selects)

@@ -118,6 +118,33 @@ func TestHandoverBySums(t *testing.T) {
 	}
 }
 
+// TestFullRefillingReplicaIsNotAwaited has a replica that cannot finish its refill. It must not keep
+// another member from dropping copies.
+func TestFullRefillingReplicaIsNotAwaited(t *testing.T) {
+	s := newScene(4, func(id string) *contents { return manyCopies(map[string]int{"a": 50, "c": 50, "d": 50}[id]) })
+	for _, id := range s.ids {
+		s.step(id, 0, &ReachChanged{Reach{Full: []string{"b"}}})
+	}
+	v := s.placement(1, 5, 0, protocol.Stable, "bcd", "bcd", "", map[string]int{"": 3})
+	v.Members[1].Refilling = true
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
+	if got := s.cores["a"].count(); got > 0 {
+		t.Errorf("got %d copies, want 0", got)
+	}
+}
+
+// TestMalformedDigestsAreRejected sends ranges that overlap or are inverted.
+func TestMalformedDigestsAreRejected(t *testing.T) {
+	a := withSums(Config{Self: "a", Incarnation: 1}, manyCopies(3), joinOfB(0))
+	for _, second := range []protocol.TokenRange{{First: 0, Last: 9}, {First: 9, Last: 20}, {First: 10, Last: 0}} {
+		digests := []protocol.Digest{{TokenRange: protocol.TokenRange{Last: 9}}, {TokenRange: second}}
+		code := a.sweep.comparison.admit(&protocol.Message{Version: 2}, width{2, 2}, digests)
+		if code != protocol.CodeRejected || areConsecutive(digests, 0) {
+			t.Errorf("%v: got %s for a Compare and %t for a Pull, want rejected and false", second, code, areConsecutive(digests, 0))
+		}
+	}
+}
+
 // TestSilentReplicaKeepsOrphans checks that equal sums of some replicas are not enough to drop a copy.
 func TestSilentReplicaKeepsOrphans(t *testing.T) {
 	const keys = 100

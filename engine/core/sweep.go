@@ -59,9 +59,9 @@ type sweep struct {
 	// The scan of the copies:
 	comparison  comparison
 	retry       retry           // when a comparison that has skipped members is repeated
-	offering    []comparedRange // ranges in which it has offered orphans
-	hasKept     bool            // it has left acknowledged orphans in the store; see keepsOrphans
-	swept       bool            // it has ended
+	offering    []comparedRange // ranges in which the scan has offered orphans
+	hasKept     bool            // the scan has left acknowledged orphans in the store; see keepsOrphans
+	swept       bool            // the scan has ended
 	again       protocol.Time   // when it is repeated if work is left
 	orphans     int             // orphans offered so far
 	lastOrphans int             // orphans that were left after the last complete scan
@@ -142,8 +142,8 @@ func (w *sweep) repeatIfNeeded() {
 	case len(w.handover.postponed) > 0 && isDue, w.hasKept && !w.keepsOrphans():
 		w.recompare()
 	case len(w.offering) > 0 && (w.handover.offers == 0 || isDue):
-		// Only a scan can show that no orphan is left. The other ranges stay acknowledged. Under
-		// load, each new comparison would find that more of them differ.
+		// Check that the offered orphans are gone. Do not compare again: under load, more of the
+		// kept orphans would differ each time.
 		w.rescan(w.offering)
 	}
 }
@@ -214,8 +214,8 @@ func (w *sweep) scanCopies() {
 	w.handover.finishRepair()
 }
 
-// scanRange sweeps the first copies of r, and takes them off r and off the budget. It reports
-// whether none is left.
+// scanRange sweeps the copies of r until the budget is used up. It moves r.First past them, and
+// reports whether it has reached the end.
 func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 	offeredBefore := w.orphans
 	covered := rangeWalk{
@@ -234,8 +234,9 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 	}.run(w.cluster, w.copies)
 	*budget -= seekCost
 	if w.orphans > offeredBefore {
-		scanned := protocol.TokenRange{First: r.First, Last: covered}
-		w.offering = append(w.offering, comparedRange{TokenRange: scanned, width: r.width, differs: true})
+		scanned := comparedRange{width: r.width, differs: true}
+		scanned.TokenRange = protocol.TokenRange{First: r.First, Last: covered}
+		w.offering = append(w.offering, scanned)
 	}
 	r.First = covered + 1
 	return covered == r.Last
