@@ -31,6 +31,8 @@ var direction = []struct{ pkg, not, why string }{
 	{"./engine/core", "./coordinator", "the core knows placements, not the log"},
 	{"./engine/core", "./transport", "the core says what is sent, not how"},
 	{"./engine/core", "net", "the core is pure"},
+	{"./engine/kinds", "net", "it is pure, and so are the due times that it imports"},
+	{"./engine/dedup", "net", "dedup tables are pure"},
 	{"./engine", "./coordinator", "internal/member connects them"},
 	{"./engine", "./transport", "internal/member connects them"},
 	{"./engine", "github.com/hashicorp/raft", "Raft is never in the path of reads and writes"},

@@ -39,9 +39,9 @@ type (
 	Tail struct{ ID int }
 )
 
-type ringed struct { // refers to itself, which is fine
-	Next *ringed
-	All  map[string][]ringed
+type recursive struct { // refers to itself, which is fine
+	Next *recursive
+	All  map[string][]recursive
 }
 
 // check returns the error in a type's definition.
@@ -65,9 +65,9 @@ func TestDefinitionMistakes(t *testing.T) {
 		want string // part of the error, besides the type's name; "": no error
 	}{
 		"fine": {check("typ", actor.Options[struct {
-			A ringed
+			A recursive
 			T time.Time
-			M actor.Map[string, ringed]
+			M actor.Map[string, recursive]
 			L actor.List[[]byte]
 			B actor.Blob
 			h hidden   `page:"-"`

@@ -288,20 +288,20 @@ func TestTellSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// lopsided can be encoded, but not decoded.
-type lopsided struct{ N int }
+// undecodable can be encoded, but not decoded.
+type undecodable struct{ N int }
 
-func (lopsided) MarshalBinary() ([]byte, error) { return []byte{1}, nil }
-func (*lopsided) UnmarshalBinary([]byte) error  { return errors.New("another form") }
+func (undecodable) MarshalBinary() ([]byte, error) { return []byte{1}, nil }
+func (*undecodable) UnmarshalBinary([]byte) error  { return errors.New("another form") }
 
 // If the answer of a write cannot be decoded, the error must not say that nothing has happened.
 func TestAnswerCannotBeDecoded(t *testing.T) {
-	typ := actor.NewType("lopsided", actor.Options[steps]{})
-	write := actor.Handle(typ, "write", func(_ context.Context, s *steps, _ actor.None) (lopsided, error) {
+	typ := actor.NewType("undecodable", actor.Options[steps]{})
+	write := actor.Handle(typ, "write", func(_ context.Context, s *steps, _ actor.None) (undecodable, error) {
 		s.N++
-		return lopsided{}, nil
+		return undecodable{}, nil
 	})
-	read := actor.Query(typ, "read", func(context.Context, *steps, actor.None) (lopsided, error) { return lopsided{}, nil })
+	read := actor.Query(typ, "read", func(context.Context, *steps, actor.None) (undecodable, error) { return undecodable{}, nil })
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		ctx, errs := t.Context(), map[string]error{}
 		_, errs["Ask"] = write.Ask(ctx, c, "k", actor.None{})

@@ -36,22 +36,22 @@ func oneClass(t *testing.T, what string, err, want error) {
 	}
 }
 
-// errand is a message that is passed from actor to actor, and fails at the last one.
-type errand struct {
+// nestedCall is a message that is passed from actor to actor, and fails at the last one.
+type nestedCall struct {
 	Way   []string // keys of the next actors
 	Class string   // of the error at the end
 	How   string   // what else each handler does: "write", "add", "tell", "panic"
 }
 
-type errands struct{ N int }
+type nestedState struct{ N int }
 
-func newErrands() (*actor.Type[errands], *actor.Method[errand, int]) {
-	typ := actor.NewType("errands", actor.Options[errands]{})
-	var run *actor.Method[errand, int]
-	run = actor.Handle(typ, "run", func(ctx context.Context, s *errands, e errand) (int, error) {
+func newErrands() (*actor.Type[nestedState], *actor.Method[nestedCall, int]) {
+	typ := actor.NewType("errands", actor.Options[nestedState]{})
+	var run *actor.Method[nestedCall, int]
+	run = actor.Handle(typ, "run", func(ctx context.Context, s *nestedState, e nestedCall) (int, error) {
 		err := fmt.Errorf("as asked: %w", classes[e.Class])
 		if len(e.Way) > 0 {
-			_, err = run.Ask(ctx, actor.Node(ctx), e.Way[0], errand{e.Way[1:], e.Class, e.How})
+			_, err = run.Ask(ctx, actor.Node(ctx), e.Way[0], nestedCall{e.Way[1:], e.Class, e.How})
 		}
 		switch e.How {
 		case "write":
@@ -61,7 +61,7 @@ func newErrands() (*actor.Type[errands], *actor.Method[errand, int]) {
 				return 0, err
 			}
 		case "tell":
-			if err := run.Tell(ctx, actor.Node(ctx), "told", errand{}); err != nil {
+			if err := run.Tell(ctx, actor.Node(ctx), "told", nestedCall{}); err != nil {
 				return 0, err
 			}
 		case "panic":
@@ -106,7 +106,7 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 					if stays && (want == rpc.ErrUnavailable || want == rpc.ErrOverloaded || want == rpc.ErrRejected) {
 						want = rpc.ErrFailed // because these classes promise that nothing happened
 					}
-					e := errand{way[1:], class, how}
+					e := nestedCall{way[1:], class, how}
 					_, err := run.Ask(ctx, c.Node(0), way[0], e)
 					oneClass(t, what, err, want)
 					oneClass(t, "HTTP "+what, askHTTP(ctx, t, s, api.AskActor.At("errands", way[0], "run").Path(), e), want)
@@ -124,7 +124,7 @@ func TestNestedErrorsKeepTheirClass(t *testing.T) {
 
 // askHTTP sends one request. The client of package api would repeat it while the key is
 // unavailable.
-func askHTTP(ctx context.Context, t *testing.T, s http.Handler, path string, e errand) error {
+func askHTTP(ctx context.Context, t *testing.T, s http.Handler, path string, e nestedCall) error {
 	t.Helper()
 	body, err := json.Marshal(e)
 	if err != nil {
@@ -143,8 +143,8 @@ func askHTTP(ctx context.Context, t *testing.T, s http.Handler, path string, e e
 // its calls would be new messages.
 func TestNestedUnknownOutcomeIsNotRepeated(t *testing.T) {
 	runs := 0
-	typ := actor.NewType("payer", actor.Options[errands]{})
-	pay := actor.Handle(typ, "pay", func(ctx context.Context, s *errands, to string) (int64, error) {
+	typ := actor.NewType("payer", actor.Options[nestedState]{})
+	pay := actor.Handle(typ, "pay", func(ctx context.Context, s *nestedState, to string) (int64, error) {
 		runs++
 		short, done := context.WithTimeout(ctx, time.Second)
 		defer done()
@@ -172,13 +172,17 @@ func TestNestedUnknownOutcomeIsNotRepeated(t *testing.T) {
 
 // If a call ended before its answer came, the error has the cause in addition to its class.
 func TestCallsTellWhyTheyEnded(t *testing.T) {
-	typ := actor.NewType("sleeper", actor.Options[errands]{})
-	sleep := actor.Handle(typ, "sleep", func(ctx context.Context, s *errands, d time.Duration) (int, error) {
+	typ := actor.NewType("sleeper", actor.Options[nestedState]{})
+	sleep := actor.Handle(typ, "sleep", func(ctx context.Context, s *nestedState, d time.Duration) (int, error) {
 		s.N++
 		time.Sleep(d)
 		return s.N, nil
 	})
-	look := actor.Query(typ, "look", func(_ context.Context, s *errands, d time.Duration) (int, error) { time.Sleep(d); return s.N, nil })
+	look := actor.Query(typ, "look", func(_ context.Context, s *nestedState, d time.Duration) (int,
+		error) {
+		time.Sleep(d)
+		return s.N, nil
+	})
 	testenv.VirtualTime(t, func(t *testing.T) {
 		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		causes := []error{context.Canceled, context.DeadlineExceeded, rpc.ErrClosed}
@@ -257,8 +261,8 @@ func TestWhatStaysIsTold(t *testing.T) {
 		for asker := range 3 {
 			testenv.VirtualTime(t, func(t *testing.T) {
 				var added atomic.Int64
-				typ := actor.NewType("payer", actor.Options[errands]{})
-				pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
+				typ := actor.NewType("payer", actor.Options[nestedState]{})
+				pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *nestedState, to string) (int64, error) {
 					sum, err := actor.Node(ctx).(*chainmail.Node).Counter().Add(ctx, to, 1, rpc.WithIdempotencyKey("id"))
 					if err == nil {
 						added.Add(1)
@@ -291,15 +295,15 @@ func TestWhatStaysIsTold(t *testing.T) {
 // A handler asks a second actor, which changes a third one and then fails. The handler's own error
 // must not promise that nothing happened.
 func TestFailedCallCountsAsReached(t *testing.T) {
-	typ := actor.NewType("chain", actor.Options[errands]{})
-	last := actor.Handle(typ, "last", func(_ context.Context, s *errands, _ actor.None) (int, error) { s.N++; return s.N, nil })
-	middle := actor.Handle(typ, "middle", func(ctx context.Context, _ *errands, _ actor.None) (int, error) {
+	typ := actor.NewType("chain", actor.Options[nestedState]{})
+	last := actor.Handle(typ, "last", func(_ context.Context, s *nestedState, _ actor.None) (int, error) { s.N++; return s.N, nil })
+	middle := actor.Handle(typ, "middle", func(ctx context.Context, _ *nestedState, _ actor.None) (int, error) {
 		if _, err := last.Ask(ctx, actor.Node(ctx), "c", actor.None{}); err != nil {
 			return 0, err
 		}
 		return 0, errors.New("as asked")
 	})
-	first := actor.Handle(typ, "first", func(ctx context.Context, _ *errands, class string) (int, error) {
+	first := actor.Handle(typ, "first", func(ctx context.Context, _ *nestedState, class string) (int, error) {
 		_, err := middle.Ask(ctx, actor.Node(ctx), "b", actor.None{})
 		oneClass(t, "the middle", err, rpc.ErrFailed)
 		return 0, classes[class]
@@ -321,8 +325,8 @@ func TestSecondRunDoesNotSpeakForTheFirst(t *testing.T) {
 		"not-found": rpc.ErrNotFound} {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			runs := 0
-			typ := actor.NewType("payer", actor.Options[errands]{})
-			pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *errands, to string) (int64, error) {
+			typ := actor.NewType("payer", actor.Options[nestedState]{})
+			pay := actor.Handle(typ, "pay", func(ctx context.Context, _ *nestedState, to string) (int64, error) {
 				if runs++; runs > 1 {
 					return 0, classes[class]
 				}

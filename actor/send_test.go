@@ -251,7 +251,7 @@ func TestSendNamesWrongArgument(t *testing.T) {
 func TestSnapshotsConserveMoney(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const accounts = 12
-	typ := actor.NewType("purse", actor.Options[steps]{})
+	typ := actor.NewType("account", actor.Options[steps]{})
 	book := actor.Handle(typ, "book", func(_ context.Context, s *steps, n int) (int, error) { s.N += n; return 0, nil })
 	pay := actor.Handle(typ, "pay", func(ctx context.Context, s *steps, to string) (int, error) {
 		n := 1 + rand.IntN(1000)
@@ -284,7 +284,7 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 		for i := range snapshots {
 			time.Sleep(time.Second)
 			n := c.Node(0)
-			q := admin.SnapshotQuery{Types: []string{"purse"}, Limit: 2, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+			q := admin.SnapshotQuery{Types: []string{"account"}, Limit: 2, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
 			c.Kill(1 + i)
 			for page := (admin.SnapshotPage{More: true}); page.More; time.Sleep(200 * time.Millisecond) {
 				page = must(n.Admin().ReadSnapshot(ctx, q))
@@ -305,7 +305,7 @@ func TestSnapshotsConserveMoney(t *testing.T) {
 			restored := chainmailtest.New(t, chainmailtest.Options{Types: options.Types, Members: 1})
 			must(0, restored.Any().Admin().Messages().Pause(ctx))
 			for _, x := range items {
-				must(restored.Any().Admin().Restore(ctx, "purse", x.Key, x.Pages, false))
+				must(restored.Any().Admin().Restore(ctx, "account", x.Key, x.Pages, false))
 				time.Sleep(time.Second)
 			}
 			must(0, restored.Any().Admin().Messages().Resume(ctx))

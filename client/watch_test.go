@@ -13,7 +13,7 @@ import (
 	"chainmail/rpc"
 )
 
-type diary struct {
+type watchedState struct {
 	Last string
 	All  actor.List[string]
 }
@@ -22,8 +22,8 @@ type diary struct {
 // a later state than the one before, also after a pause, and the last write must arrive.
 func TestWatch(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		diaries := actor.NewType("diary", actor.Options[diary]{})
-		write := actor.Handle(diaries, "write", func(_ context.Context, d *diary, line string) (int, error) {
+		diaries := actor.NewType("diary", actor.Options[watchedState]{})
+		write := actor.Handle(diaries, "write", func(_ context.Context, d *watchedState, line string) (int, error) {
 			d.Last = line
 			d.All.Append(line)
 			return d.All.Len(), nil

@@ -41,8 +41,8 @@ func movedCluster(t *testing.T, to map[string]string, here ...string) *cluster {
 	return c
 }
 
-// atHome waits until the log has the present addresses of members, also in the list of Raft's servers.
-func (c *cluster) atHome(ids ...string) {
+// awaitAddresses waits until the log has the present addresses of members, also in the list of Raft's servers.
+func (c *cluster) awaitAddresses(ids ...string) {
 	c.t.Helper()
 	c.eventually("all have the new addresses", func() bool {
 		l := c.leader()
@@ -61,7 +61,7 @@ func (c *cluster) atHome(ids ...string) {
 func TestAllMoved(t *testing.T) {
 	to := map[string]string{"a": "x.test:1", "b": "y.test:1", "c": "z.test:1"}
 	for _, here := range [][]string{{"a", "b", "c"}, {"c", "b"}} {
-		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
+		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).awaitAddresses(here...) })
 	}
 }
 
@@ -69,7 +69,7 @@ func TestAllMoved(t *testing.T) {
 func TestAddressesExchanged(t *testing.T) {
 	to := map[string]string{"a": addrOf("b"), "b": addrOf("c"), "c": addrOf("a")}
 	for _, here := range [][]string{{"a", "b", "c"}, {"b", "a"}} {
-		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).atHome(here...) })
+		runVirtual(t, fmt.Sprint(here), func(t *testing.T) { movedCluster(t, to, here...).awaitAddresses(here...) })
 	}
 }
 
@@ -85,7 +85,7 @@ func TestFoundersMovedBeforeFirstElection(t *testing.T) {
 		for id := range c.moved {
 			c.start(id, func(cfg *Config) { cfg.RetryJoin = addrs("a") })
 		}
-		c.atHome("b", "c")
+		c.awaitAddresses("b", "c")
 	})
 }
 

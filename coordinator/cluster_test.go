@@ -260,8 +260,8 @@ func (c *Coordinator) registerAs(ctx context.Context, incarnation uint64) error 
 	return c.Register(ctx, membership.Process{ID: c.cfg.Self.ID, Incarnation: incarnation, Start: 1, Starts: []uint64{1}})
 }
 
-// signOff makes the reports of a member that a change has removed, until the leader unregisters it.
-func (m *member) signOff() {
+// reportUntilUnregistered makes the reports of a member that a change has removed, until the leader unregisters it.
+func (m *member) reportUntilUnregistered() {
 	m.c.t.Helper()
 	m.c.eventually(m.id+" has left", func() bool {
 		return m.ReportDrained(m.c.ctx, m.incarnation(), m.Placement().Version) == nil

@@ -13,8 +13,8 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// tap sends a member's Raft messages and drops those that the test wants to lose.
-type tap struct {
+// lossyTransport sends a member's Raft messages and drops those that the test wants to lose.
+type lossyTransport struct {
 	*raft.NetworkTransport
 	fast bool // heartbeats take Raft's fast path
 
@@ -22,13 +22,13 @@ type tap struct {
 	lose func(to raft.ServerAddress, req any) bool
 }
 
-func (t *tap) set(lose func(to raft.ServerAddress, req any) bool) {
+func (t *lossyTransport) set(lose func(to raft.ServerAddress, req any) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lose = lose
 }
 
-func (t *tap) way(to raft.ServerAddress, req any) error {
+func (t *lossyTransport) way(to raft.ServerAddress, req any) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.lose != nil && t.lose(to, req) {
@@ -37,7 +37,7 @@ func (t *tap) way(to raft.ServerAddress, req any) error {
 	return nil
 }
 
-func (t *tap) SetHeartbeatHandler(f func(raft.RPC)) {
+func (t *lossyTransport) SetHeartbeatHandler(f func(raft.RPC)) {
 	if t.fast {
 		t.NetworkTransport.SetHeartbeatHandler(f)
 	} else {
@@ -45,11 +45,11 @@ func (t *tap) SetHeartbeatHandler(f func(raft.RPC)) {
 	}
 }
 
-func (t *tap) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+func (t *lossyTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-func (t *tap) AppendEntries(id raft.ServerID, to raft.ServerAddress,
+func (t *lossyTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.way(to, req); err != nil {
 		return err
@@ -57,14 +57,15 @@ func (t *tap) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	return t.NetworkTransport.AppendEntries(id, to, req, resp)
 }
 
-func (t *tap) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *lossyTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse) error {
 	if err := t.way(to, req); err != nil {
 		return err
 	}
 	return t.NetworkTransport.RequestVote(id, to, req, resp)
 }
 
-func (t *tap) RequestPreVote(id raft.ServerID, to raft.ServerAddress,
+func (t *lossyTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress,
 	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if err := t.way(to, req); err != nil {
 		return err
@@ -105,14 +106,14 @@ func (l *loopback) keep(c net.Conn, err error) (net.Conn, error) {
 	return c, nil
 }
 
-// known is a connection to a member.
-type known struct {
+// memberConn is a connection to a member.
+type memberConn struct {
 	net.Conn
 	member string
 }
 
-func (k known) Member() string  { return k.member }
-func (known) ClusterID() string { return "" }
+func (k memberConn) Member() string  { return k.member }
+func (memberConn) ClusterID() string { return "" }
 
 func (l *loopback) Accept() (net.Conn, error) { return l.keep(l.Listener.Accept()) }
 
@@ -122,7 +123,7 @@ func (l *loopback) Dial(name string, timeout time.Duration) (net.Conn, error) {
 		return nil, fmt.Errorf("%s: %w", name, errCut)
 	}
 	c, err := l.keep(net.DialTimeout("tcp", addr.(string), timeout))
-	return known{c, idAt(name)}, err
+	return memberConn{c, idAt(name)}, err
 }
 
 func (l *loopback) Close() error {
@@ -138,7 +139,7 @@ func (l *loopback) Close() error {
 // deposed is a cluster over loopback whose leader is deposed in the order of hashicorp/raft#695.
 type deposed struct {
 	*cluster
-	taps map[string]*tap
+	taps map[string]*lossyTransport
 }
 
 // direct is a raft.StreamLayer that dials the addresses of Raft's configuration.
@@ -149,7 +150,7 @@ func (d direct) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, er
 }
 
 func newDeposed(t *testing.T, fast bool) *deposed {
-	d := &deposed{newCluster(t), map[string]*tap{}}
+	d := &deposed{newCluster(t), map[string]*lossyTransport{}}
 	d.mayFork = fast
 	var names sync.Map
 	for _, id := range []string{"a", "b", "c"} {
@@ -159,7 +160,7 @@ func newDeposed(t *testing.T, fast bool) *deposed {
 		}
 		names.Store(addrOf(id), l.Addr().String())
 		d.transport = func(c *local) raft.Transport { // it bypasses the filter
-			d.taps[id] = &tap{fast: fast, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+			d.taps[id] = &lossyTransport{fast: fast, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 				Stream: direct{&loopback{Listener: l, name: addrOf(id), names: &names}}, Logger: c.log,
 				MaxPool: maxPool, MaxRPCsInFlight: maxRPCsInFlight, Timeout: c.cfg.Heartbeat, MsgpackUseNewTimeFormat: true})}
 			return d.taps[id]

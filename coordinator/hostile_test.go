@@ -27,7 +27,7 @@ type hostile struct {
 	member string
 }
 
-func (c *cluster) hostile(member string) hostile { return hostile{c, c.rogue(member), member} }
+func (c *cluster) hostile(member string) hostile { return hostile{c, c.impersonate(member), member} }
 
 func (h hostile) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.member), Addr: []byte("rogue")}
@@ -235,7 +235,7 @@ func TestVirtualLeaderNeverHeardOf(t *testing.T) {
 			c.joined("d", "e", "f")
 			c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e", "f"}, Remove: gone})
 			for _, id := range gone {
-				c.members[id].signOff()
+				c.members[id].reportUntilUnregistered()
 				c.members[id].kill()
 				c.forget(id)
 			}

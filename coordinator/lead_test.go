@@ -102,7 +102,7 @@ func TestVotePasses(t *testing.T) {
 		c.join("d", "e")
 		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d", "e"}, Remove: []string{m.id}})
 		c.eventually(m.id+" is removed", func() bool { p := m.Placement(); return p.Running == nil && !p.Places(m.id) })
-		m.signOff()
+		m.reportUntilUnregistered()
 		for _, x := range configurations(t, c.leader()) {
 			voters, was := 0, false
 			for _, s := range x.Servers {
@@ -401,7 +401,7 @@ func (c *cluster) depart(m *member) {
 		p := m.Placement()
 		return p.Running == nil && !membership.In(p.Base, m.id)
 	})
-	m.signOff()
+	m.reportUntilUnregistered()
 	m.close()
 	c.forget(m.id)
 }

@@ -36,8 +36,8 @@ func (b bare) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	return b.host.Dial(string(addr), timeout)
 }
 
-// rogue is a transport that sends a leader's messages in the name of a member.
-func (c *cluster) rogue(member string) *raft.NetworkTransport {
+// impersonate is a transport that sends a leader's messages in the name of a member.
+func (c *cluster) impersonate(member string) *raft.NetworkTransport {
 	h := c.net.hostOf("rogue", member)
 	t := raft.NewNetworkTransport(bare{h}, 1, patience, io.Discard)
 	c.t.Cleanup(func() { t.Close(); h.Close() })
@@ -69,7 +69,7 @@ func TestHeartbeatsWait(t *testing.T) {
 			}
 		}()
 		var resp raft.AppendEntriesResponse
-		if err := c.rogue("a").AppendEntries("target", "target", heartbeat("a", 7), &resp); err != nil || !resp.Success {
+		if err := c.impersonate("a").AppendEntries("target", "target", heartbeat("a", 7), &resp); err != nil || !resp.Success {
 			t.Errorf("heartbeat: %+v, %v", resp, err)
 		}
 		<-done
@@ -115,7 +115,7 @@ func TestNewTermBesideWrites(t *testing.T) {
 			}
 		})
 	}
-	rogue := c.rogue("a")
+	rogue := c.impersonate("a")
 	stolen := map[uint64]bool{}
 	for range 10 {
 		c.leader()
@@ -458,7 +458,7 @@ func TestMemberStopsWhenLogCannotBeWritten(t *testing.T) {
 			c.leader().SetLimits(ctx, membership.Limits{Rate: 7})
 		},
 		"term": func(c *cluster, a *member) {
-			c.rogue("b").AppendEntries("a", raft.ServerAddress(addrOf("a")),
+			c.impersonate("b").AppendEntries("a", raft.ServerAddress(addrOf("a")),
 				heartbeat("b", a.raft.CurrentTerm()+5), &raft.AppendEntriesResponse{})
 		},
 	} {

@@ -24,14 +24,14 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// kept is what a Raft node must not forget.
-type kept struct {
+// persistentState is what a Raft node must not forget.
+type persistentState struct {
 	term, vote uint64
 	candidate  string
 	logs       []raft.Log
 }
 
-func readKept(t *testing.T, s *stores) (k kept) {
+func readKept(t *testing.T, s *stores) (k persistentState) {
 	t.Helper()
 	var err error
 	must := func() {
@@ -60,7 +60,7 @@ func readKept(t *testing.T, s *stores) (k kept) {
 }
 
 // wholeLog returns the bytes of a closed log, and its content.
-func wholeLog(t *testing.T) ([]byte, kept) {
+func wholeLog(t *testing.T) ([]byte, persistentState) {
 	t.Helper()
 	dir := t.TempDir()
 	s, err := openStores(dir, "a", hclog.NewNullLogger(), nil, nil)
@@ -95,7 +95,7 @@ func wholeLog(t *testing.T) ([]byte, kept) {
 
 // tryLog opens a log that may be damaged. It must either be refused and left unchanged, or have its
 // full content.
-func tryLog(t *testing.T, what string, raw []byte, want kept) (refused bool) {
+func tryLog(t *testing.T, what string, raw []byte, want persistentState) (refused bool) {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, raftFile)

@@ -34,7 +34,7 @@ func TestUpgrade(t *testing.T) {
 			t.Fatalf("the version rises although a does not support it: %+v, %v", u, err)
 		}
 		c.submit(b, admin.ChangeRequest{Add: []string{"b"}, Remove: []string{"a"}})
-		a.signOff()
+		a.reportUntilUnregistered()
 		a.close()
 		c.forget("a")
 		if u, err := b.FinalizeUpgrade(c.ctx); err != nil || u.Version != upgrade.Supported().Newest || len(u.Prevents) != 0 {

@@ -58,7 +58,7 @@ func TestGarbageOnThePort(t *testing.T) {
 			if _, err := a.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "traffic begins", func() bool { return len(b.heard()) == 1 && b.Stats().Open == 2 })
+			eventually(t, "traffic begins", func() bool { return len(b.receivedFrame()) == 1 && b.Stats().Open == 2 })
 			goroutines := runtime.NumGoroutine()
 			stop := make(chan struct{})
 			wait := traffic(t, a, b, stop)
@@ -70,7 +70,7 @@ func TestGarbageOnThePort(t *testing.T) {
 			wg.Wait()
 			close(stop)
 			sent := wait()
-			eventually(t, "all messages arrive", func() bool { return len(b.heard()) == sent+1 })
+			eventually(t, "all messages arrive", func() bool { return len(b.receivedFrame()) == sent+1 })
 			eventually(t, "nothing is left of the garbage", func() bool {
 				return b.Stats().Open == 2 && runtime.NumGoroutine() <= goroutines
 			})
@@ -180,7 +180,7 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	if _, err := a.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "traffic begins", func() bool { return len(b.heard()) == 1 })
+	eventually(t, "traffic begins", func() bool { return len(b.receivedFrame()) == 1 })
 	eventually(t, "all are known", func() bool { return b.pendingConns() == 0 })
 	b.evictAfter(time.Hour)
 	const maximum, maxPerAddress = 64, 8
@@ -196,7 +196,7 @@ func TestLimitOfUnknownConnections(t *testing.T) {
 	eventually(t, "it is counted", func() bool { return b.Stats().Refused[ErrLimit.Error()] == 1 })
 	stop := make(chan struct{})
 	wait := traffic(t, a, b, stop)
-	eventually(t, "open connections go on", func() bool { return len(b.heard()) > 100 })
+	eventually(t, "open connections go on", func() bool { return len(b.receivedFrame()) > 100 })
 	var more []net.Conn
 	for i := range 8 { // from further hosts that say nothing: they take the places of those above
 		more = append(more, dialFrom(t, fmt.Sprintf("127.0.0.%d", 100+i), b.addr))
@@ -327,7 +327,7 @@ func TestHalfOpenConnectionsLeaveNothing(t *testing.T) {
 	eventually(t, "nothing is left", func() bool {
 		return b.Stats().Open+s.Stats().Open == 0 && runtime.NumGoroutine() <= goroutines
 	})
-	if len(b.heard())+len(s.heard()) > 0 {
+	if len(b.receivedFrame())+len(s.receivedFrame()) > 0 {
 		t.Error("half a frame was handled")
 	}
 }

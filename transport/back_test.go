@@ -21,7 +21,7 @@ func TestAnswerToOneThatIsBack(t *testing.T) {
 		eventually(t, "b may try again", func() bool { return b.Send("a", Messages, 3, nil) == nil })
 		eventually(t, "b's attempt fails", func() bool { return b.down() > downs })
 	}
-	b.onFrame = func(heard) {
+	b.onFrame = func(receivedFrame) {
 		if err := b.Send("a", Messages, 3, []byte("answer")); err != nil {
 			t.Errorf("the answer cannot be sent: %v", err)
 		}
@@ -31,7 +31,7 @@ func TestAnswerToOneThatIsBack(t *testing.T) {
 	if err := a.Send("b", Messages, 3, []byte("question")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the answer arrives", func() bool { return len(a.heard()) == 1 })
+	eventually(t, "the answer arrives", func() bool { return len(a.receivedFrame()) == 1 })
 	if d := time.Since(began); testenv.CheckRealTime && d > maxDialBackoff/4 {
 		t.Errorf("the answer took %s", d)
 	}
@@ -48,22 +48,22 @@ func TestMemberMoves(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the old one has both", func() bool { return len(old.heard()) == 2 })
+	eventually(t, "the old one has both", func() bool { return len(old.receivedFrame()) == 2 })
 	next := n.start("b", &recorder{})
 	a.Readdress()
 	for _, lane := range []Lane{Messages, Bulk} {
-		before := len(next.heard())
+		before := len(next.receivedFrame())
 		eventually(t, "the new one has it", func() bool {
 			a.Send("b", lane, 3, []byte("to the new one"))
-			return len(next.heard()) > before
+			return len(next.receivedFrame()) > before
 		})
 	}
-	was := len(old.heard())
+	was := len(old.receivedFrame())
 	a.Readdress() // nothing has moved
 	if err := a.Send("b", Messages, 3, []byte("once more")); err != nil {
 		t.Errorf("a connection that is right was ended: %v", err)
 	}
-	if len(old.heard()) != was {
+	if len(old.receivedFrame()) != was {
 		t.Error("the old one is still sent to")
 	}
 }

@@ -71,8 +71,8 @@ func BenchmarkPingPong(b *testing.B) {
 			n := loopback(b)
 			back := make(chan struct{}, 1)
 			var there *member
-			a := n.start("a", &recorder{onFrame: func(heard) { back <- struct{}{} }}, set("a"))
-			there = n.start("b", &recorder{onFrame: func(h heard) { there.Send("a", Messages, 1, []byte(h.text)) }}, set("b"))
+			a := n.start("a", &recorder{onFrame: func(receivedFrame) { back <- struct{}{} }}, set("a"))
+			there = n.start("b", &recorder{onFrame: func(h receivedFrame) { there.Send("a", Messages, 1, []byte(h.text)) }}, set("b"))
 			pingPong(b, func() {
 				if err := a.Send("b", Messages, 1, payload); err != nil {
 					b.Fatal(err)
@@ -105,7 +105,7 @@ func BenchmarkFrames(b *testing.B) {
 	n := loopback(b)
 	all := make(chan struct{})
 	var got atomic.Int64
-	n.start("b", &recorder{onFrame: func(heard) {
+	n.start("b", &recorder{onFrame: func(receivedFrame) {
 		if got.Add(1) == int64(b.N) {
 			close(all)
 		}

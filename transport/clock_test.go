@@ -185,7 +185,7 @@ func TestBusyConnectionsLive(t *testing.T) {
 						a.Send("b", Bulk, 1, make([]byte, c.size)) // ErrBusy is fine: the queue is full
 					}
 				}
-				n.start("b", &recorder{onFrame: func(heard) {
+				n.start("b", &recorder{onFrame: func(receivedFrame) {
 					<-started
 					got.Add(1)
 					send(c.each)
@@ -220,8 +220,8 @@ func TestSlowLine(t *testing.T) {
 		const size = 4 << 20
 		a.Send("b", Bulk, 1, make([]byte, size))
 		time.Sleep(size/slowRate*time.Second + time.Second)
-		if len(b.heard()) != 1 || a.Stats().Reconnects != 0 {
-			t.Errorf("%d frames arrived, %d connections were lost", len(b.heard()), a.Stats().Reconnects)
+		if len(b.receivedFrame()) != 1 || a.Stats().Reconnects != 0 {
+			t.Errorf("%d frames arrived, %d connections were lost", len(b.receivedFrame()), a.Stats().Reconnects)
 		}
 	})
 }
@@ -348,7 +348,7 @@ func TestSendBeforeTheMemberListens(t *testing.T) {
 		time.Sleep(firstDialTimeout / 2)
 		b := n.start("b", &recorder{})
 		time.Sleep(firstDialTimeout)
-		if h := b.heard(); len(h) != 1 || h[0].text != "early" || a.down() != 0 {
+		if h := b.receivedFrame(); len(h) != 1 || h[0].text != "early" || a.down() != 0 {
 			t.Errorf("arrived: %v, losses: %d", h, a.down())
 		}
 	})
@@ -378,8 +378,8 @@ func TestReconnectAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if len(b.heard()) != 2 || time.Since(begin) > time.Microsecond {
-			t.Errorf("%d frames after %s", len(b.heard()), time.Since(begin))
+		if len(b.receivedFrame()) != 2 || time.Since(begin) > time.Microsecond {
+			t.Errorf("%d frames after %s", len(b.receivedFrame()), time.Since(begin))
 		}
 		time.Sleep(time.Minute)
 		if len(count()) != 2 || a.down() != 1 {
@@ -413,7 +413,7 @@ func TestNothingComesAfterItsLossWasReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if h := b.heard(); len(h) != 1 || h[0].text != "new" {
+		if h := b.receivedFrame(); len(h) != 1 || h[0].text != "new" {
 			t.Errorf("heard %v", h)
 		}
 	})

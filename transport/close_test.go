@@ -152,7 +152,7 @@ func TestCloseEndsCallers(t *testing.T) {
 func TestCloseWithFramesReadAhead(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		n := inMemory(t)
-		b := n.start("b", &recorder{onFrame: func(heard) { time.Sleep(50 * time.Millisecond) }})
+		b := n.start("b", &recorder{onFrame: func(receivedFrame) { time.Sleep(50 * time.Millisecond) }})
 		c := n.shakeMemory(b.addr, ClassMessages, "x")
 		defer c.Close()
 		var wire []byte

@@ -18,7 +18,7 @@ import (
 
 // texts returns the frames that a member has received.
 func (r *recorder) texts() (out []string) {
-	for _, f := range r.heard() {
+	for _, f := range r.receivedFrame() {
 		out = append(out, f.text)
 	}
 	return out
@@ -37,7 +37,7 @@ func joined(t *testing.T, n *network, r *recorder, set ...func(*member, *Config)
 	if err := a.Send("b", Messages, 1, []byte("first")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first frame arrives", func() bool { return len(b.heard()) == 1 })
+	eventually(t, "the first frame arrives", func() bool { return len(b.receivedFrame()) == 1 })
 	p, err := a.pipe("b", Messages)
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestSenderWrites(t *testing.T) {
 	a.Send("b", Messages, 1, []byte("not alone"))
 	asleep(t, p)
 	a.alone(strings.Repeat("x", directBytes))
-	eventually(t, "all arrive", func() bool { return len(b.heard()) == 103 })
+	eventually(t, "all arrive", func() bool { return len(b.receivedFrame()) == 103 })
 	if wrote != 100 {
 		t.Errorf("senders have written %d times", wrote)
 	}
@@ -98,12 +98,12 @@ func TestSlowWriteKeepsNobody(t *testing.T) {
 			a.Send("b", Messages, 1, []byte(text))
 		}
 	}
-	if len(b.heard()) > 1 {
+	if len(b.receivedFrame()) > 1 {
 		t.Error("frames have overtaken one that is being written")
 	}
 	close(goOn)
 	wg.Wait()
-	eventually(t, "all arrive", func() bool { return len(b.heard()) == 22 })
+	eventually(t, "all arrive", func() bool { return len(b.receivedFrame()) == 22 })
 	for i, s := range b.texts()[1:] {
 		if s != fmt.Sprint(i) {
 			t.Fatalf("in this order: %q", b.texts())
@@ -126,7 +126,7 @@ func TestSocketTakesAPart(t *testing.T) {
 			want = append(want, text)
 		}
 	}
-	eventually(t, "all arrive", func() bool { return len(b.heard()) == len(want) })
+	eventually(t, "all arrive", func() bool { return len(b.receivedFrame()) == len(want) })
 	if got := b.texts(); !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
@@ -185,7 +185,7 @@ func TestConnectionEndsWhileASenderWrites(t *testing.T) {
 	close(goOn)
 	wg.Wait()
 	eventually(t, "the end is reported", func() bool { return a.down() == 1 })
-	eventually(t, "the next frame arrives", func() bool { a.alone("next"); return len(b.heard()) > 1 })
+	eventually(t, "the next frame arrives", func() bool { a.alone("next"); return len(b.receivedFrame()) > 1 })
 	if got := b.texts()[1]; got != "next" || b.Stats().BadFrames != 0 {
 		t.Errorf("%q, %+v", got, b.Stats())
 	}
@@ -229,7 +229,7 @@ func TestOrderOfSendersThatWrite(t *testing.T) {
 	const senders, each = 6, 400
 	var next [senders]uint32
 	wrong, got := 0, 0
-	b := n.start("b", &recorder{onFrame: func(h heard) {
+	b := n.start("b", &recorder{onFrame: func(h receivedFrame) {
 		mu.Lock()
 		defer mu.Unlock()
 		s, i := h.text[0], binary.BigEndian.Uint32([]byte(h.text[1:]))
@@ -289,7 +289,7 @@ func TestQueueKeepsMemoryUntilAPing(t *testing.T) {
 		if err := a.Send("b", Messages, 1, make([]byte, 2*keepBytes)); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the frame arrives", func() bool { return len(b.heard()) == 2 })
+		eventually(t, "the frame arrives", func() bool { return len(b.receivedFrame()) == 2 })
 		if asleep(t, p); kept() <= keepBytes {
 			t.Errorf("after the frame, the pipe has %d bytes", kept())
 		}

@@ -257,8 +257,8 @@ func TestAnotherMemberAtTheAddress(t *testing.T) {
 	// Send reports the reason only during the pause between two attempts to connect.
 	eventually(t, "Send fails", func() bool { return errors.Is(a.Send("b", Messages, 1, nil), ErrWrongMember) })
 	n.place("b", b.addr)
-	eventually(t, "the member is found again", func() bool { a.Send("b", Messages, 1, nil); return len(b.heard()) > 0 })
-	if len(z.heard()) > 0 || asked.Load() > 0 {
+	eventually(t, "the member is found again", func() bool { a.Send("b", Messages, 1, nil); return len(b.receivedFrame()) > 0 })
+	if len(z.receivedFrame()) > 0 || asked.Load() > 0 {
 		t.Error("frames or requests went to another member")
 	}
 	if _, err := a.RequestMember(ctx5(t), "b", 1, nil); err != nil {

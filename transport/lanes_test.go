@@ -61,9 +61,9 @@ func TestOrderIsKeptAndFramesAreCoalesced(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, "all frames arrive", func() bool { return len(b.heard()) == senders*each })
+	eventually(t, "all frames arrive", func() bool { return len(b.receivedFrame()) == senders*each })
 	var next [senders]uint32
-	for _, f := range b.heard() {
+	for _, f := range b.receivedFrame() {
 		s, i := f.text[0], binary.BigEndian.Uint32([]byte(f.text[1:]))
 		if i != next[s] {
 			t.Fatalf("sender %d: frame %d, want %d", s, i, next[s])
@@ -95,8 +95,8 @@ func TestLanesAreToldApart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "three frames arrive", func() bool { return len(b.heard()) == 3 })
-	for _, f := range b.heard() {
+	eventually(t, "three frames arrive", func() bool { return len(b.receivedFrame()) == 3 })
+	for _, f := range b.receivedFrame() {
 		if f.text != f.lane.class().String() || f.kind != uint8(f.lane) {
 			t.Errorf("%+v", f)
 		}
@@ -115,7 +115,8 @@ func TestSendFails(t *testing.T) {
 	if err := a.Send("b", Bulk, 1, make([]byte, maxFrame)); err != nil {
 		t.Errorf("as large as may be: %v", err)
 	}
-	eventually(t, "the largest frame arrives", func() bool { return len(b.heard()) == 1 && len(b.heard()[0].text) == maxFrame })
+	eventually(t, "the largest frame arrives",
+		func() bool { return len(b.receivedFrame()) == 1 && len(b.receivedFrame()[0].text) == maxFrame })
 	a.Close()
 	if err := a.Send("b", Messages, 1, nil); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
@@ -126,13 +127,13 @@ func TestPeerDownAndReconnect(t *testing.T) {
 	n := loopback(t)
 	a, b := n.start("a", &recorder{}), n.start("b", &recorder{})
 	a.Send("b", Messages, 1, []byte("first"))
-	eventually(t, "the first frame arrives", func() bool { return len(b.heard()) == 1 })
+	eventually(t, "the first frame arrives", func() bool { return len(b.receivedFrame()) == 1 })
 	closeSoon(t, b.Transport)
 	eventually(t, "the loss is reported without a send", func() bool { return a.down() == 1 })
 	eventually(t, "sends are refused while nobody listens", func() bool { return errors.Is(a.Send("b", Messages, 1, nil), ErrUnreachable) })
 
 	c := n.start("b", &recorder{})
-	eventually(t, "the next one is found", func() bool { a.Send("b", Messages, 1, []byte("second")); return len(c.heard()) > 0 })
+	eventually(t, "the next one is found", func() bool { a.Send("b", Messages, 1, []byte("second")); return len(c.receivedFrame()) > 0 })
 	if a.Stats().Reconnects == 0 {
 		t.Error("no reconnect was counted")
 	}
@@ -142,7 +143,7 @@ func TestPeerDownAndReconnect(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "later frames arrive", func() bool { h := c.heard(); return h[len(h)-1].text == "third" })
+	eventually(t, "later frames arrive", func() bool { h := c.receivedFrame(); return h[len(h)-1].text == "third" })
 	if a.down() != downs {
 		t.Error("a loss was reported on a connection that works")
 	}
@@ -155,8 +156,8 @@ func TestMissed(t *testing.T) {
 	a, b := n.start("a", &recorder{}), n.start("b", r)
 	missed := func() int { r.mu.Lock(); defer r.mu.Unlock(); return len(r.misses) }
 	send := func() {
-		had := len(b.heard())
-		eventually(t, "a frame arrives", func() bool { a.Send("b", Messages, 1, []byte("x")); return len(b.heard()) > had })
+		had := len(b.receivedFrame())
+		eventually(t, "a frame arrives", func() bool { a.Send("b", Messages, 1, []byte("x")); return len(b.receivedFrame()) > had })
 	}
 	send()
 	if missed() > 0 {
@@ -180,7 +181,7 @@ func TestPeerDownIsForMessages(t *testing.T) {
 	n := loopback(t)
 	a, b := n.start("a", &recorder{}), n.start("b", &recorder{})
 	a.Send("b", Bulk, 1, []byte("x"))
-	eventually(t, "the frame arrives", func() bool { return len(b.heard()) == 1 })
+	eventually(t, "the frame arrives", func() bool { return len(b.receivedFrame()) == 1 })
 	closeSoon(t, b.Transport)
 	eventually(t, "the loss is counted", func() bool { return a.Stats().Reconnects > 0 })
 	if a.down() != 0 {
@@ -195,7 +196,7 @@ func TestOrderIsKeptAcrossConnections(t *testing.T) {
 	hold, held := make(chan struct{}), make(chan struct{})
 	var mu sync.Mutex
 	var got []string
-	b := n.start("b", &recorder{onFrame: func(h heard) {
+	b := n.start("b", &recorder{onFrame: func(h receivedFrame) {
 		if h.text == "hold" {
 			close(held)
 			<-hold
@@ -253,7 +254,7 @@ func TestLanesRefuseOtherFrames(t *testing.T) {
 	}
 	eventually(t, "bad frames are counted", func() bool { return b.Stats().BadFrames == uint64(len(bad)) })
 	good.Write(appendFrame(nil, frame{payload: []byte("still here")}))
-	eventually(t, "the good connection goes on", func() bool { return len(b.heard()) == 1 })
+	eventually(t, "the good connection goes on", func() bool { return len(b.receivedFrame()) == 1 })
 	good.Write(appendFrame(nil, frame{typ: ping}))
 	if f, err := newFrameReader(good, 0).next(); err != nil || f.typ != pong {
 		t.Errorf("ping was answered with %+v, %v", f, err)
@@ -269,7 +270,7 @@ func isTimeout(err error) bool {
 func TestPanicInOnFrame(t *testing.T) {
 	n := loopback(t)
 	var got atomic.Int32
-	n.start("b", &recorder{onFrame: func(h heard) {
+	n.start("b", &recorder{onFrame: func(h receivedFrame) {
 		if h.text == "boom" {
 			panic("boom")
 		}
@@ -303,7 +304,7 @@ func TestBulkDoesNotDelayTheOthers(t *testing.T) {
 	stuck := make(chan struct{})
 	var got atomic.Int64
 	arrived := make(chan time.Time, 1)
-	n.start("b", &recorder{onFrame: func(h heard) {
+	n.start("b", &recorder{onFrame: func(h receivedFrame) {
 		if h.lane == Bulk {
 			<-stuck
 			return
@@ -365,7 +366,7 @@ func TestSlowReceiverGetsAll(t *testing.T) {
 	t.Parallel()
 	n := loopback(t)
 	var got atomic.Int64
-	n.start("b", &recorder{onFrame: func(h heard) {
+	n.start("b", &recorder{onFrame: func(h receivedFrame) {
 		if int64(binary.BigEndian.Uint32([]byte(h.text))) != got.Load() {
 			t.Errorf("frame %d came as number %d", binary.BigEndian.Uint32([]byte(h.text)), got.Load())
 		}
@@ -408,7 +409,7 @@ func TestUnlistedMembersAreCutOff(t *testing.T) {
 	if _, err := a.RequestMember(ctx5(t), "b", 1, nil); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "all frames arrive", func() bool { return len(b.heard()) == int(lanes) })
+	eventually(t, "all frames arrive", func() bool { return len(b.receivedFrame()) == int(lanes) })
 	b.DropUnlisted(func(member string) bool { return member != "a" })
 	if open := b.Stats().Open; open != int(lanes)+1 {
 		t.Errorf("%d connections are open to a member that is listed", open)

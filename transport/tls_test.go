@@ -129,7 +129,7 @@ func TestTLSCarriesEverything(t *testing.T) {
 		if got, err := d.from.RequestMember(ctx5(t), d.to.id, 1, []byte("ask")); err != nil || string(got) != "ask" {
 			t.Errorf("request: %q, %v", got, err)
 		}
-		eventually(t, "the frames arrive", func() bool { return len(d.to.heard()) == int(lanes) })
+		eventually(t, "the frames arrive", func() bool { return len(d.to.receivedFrame()) == int(lanes) })
 		if got := echoRaft(t, d.from, d.to, "raft"); got != "raft" {
 			t.Errorf("raft stream carried %q", got)
 		}
@@ -275,8 +275,8 @@ func TestTLSRenewsConnections(t *testing.T) {
 		}
 		return a.Stats().Renewed >= 5
 	})
-	eventually(t, "all frames arrive", func() bool { return len(b.heard()) == sent })
-	for i, h := range b.heard() {
+	eventually(t, "all frames arrive", func() bool { return len(b.receivedFrame()) == sent })
+	for i, h := range b.receivedFrame() {
 		if h.text != fmt.Sprint(i) {
 			t.Fatalf("frame %d is %s", i, h.text)
 		}

@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// heard is one frame that a handler has received.
-type heard struct {
+// receivedFrame is one frame that a handler has received.
+type receivedFrame struct {
 	from Peer
 	lane Lane
 	kind uint8
@@ -26,14 +26,14 @@ type heard struct {
 
 // recorder is a Handler that records what arrives. Its functions, if set, are called first.
 type recorder struct {
-	onFrame   func(heard)
+	onFrame   func(receivedFrame)
 	onMore    func(more bool)
 	onRequest func(ctx context.Context, from Peer, kind uint8, payload []byte) ([]byte, error)
 	admit     func(peer Identity, class Class) error
 	codes     map[error]uint16
 
 	mu     sync.Mutex
-	frames []heard
+	frames []receivedFrame
 	downs  []string
 	misses []string
 }
@@ -42,7 +42,7 @@ func (r *recorder) OnFrame(from Peer, lane Lane, kind uint8, payload []byte, mor
 	if r.onMore != nil {
 		r.onMore(more)
 	}
-	h := heard{from, lane, kind, string(payload)}
+	h := receivedFrame{from, lane, kind, string(payload)}
 	if r.onFrame != nil {
 		r.onFrame(h)
 		return
@@ -87,10 +87,10 @@ func (r *recorder) ErrorCode(err error) uint16 {
 	return 1
 }
 
-func (r *recorder) heard() []heard {
+func (r *recorder) receivedFrame() []receivedFrame {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return append([]heard(nil), r.frames...)
+	return append([]receivedFrame(nil), r.frames...)
 }
 
 func (r *recorder) down() int {

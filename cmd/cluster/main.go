@@ -1,4 +1,4 @@
-// Command cluster is package server with the actor types lock, queue, map and cron.
+// Command cluster is package server with the actor types lock, queue and cron.
 package main
 
 import (

@@ -13,8 +13,8 @@ import (
 	"chainmail/internal/testenv"
 )
 
-// keeper is a key with its owners. It runs each message unless the key remembers it.
-type keeper struct {
+// dedupKey is a key with its owners. It runs each message unless the key remembers it.
+type dedupKey struct {
 	t       *testing.T
 	answers int
 	state   map[string]protocol.Page
@@ -28,37 +28,37 @@ type keeper struct {
 	written int // bytes of pages
 }
 
-func newKeeper(t *testing.T, answers int) *keeper {
-	return &keeper{t: t, answers: answers, state: map[string]protocol.Page{}, ran: map[string]int{}}
+func newKeeper(t *testing.T, answers int) *dedupKey {
+	return &dedupKey{t: t, answers: answers, state: map[string]protocol.Page{}, ran: map[string]int{}}
 }
 
 // move gives the key a new owner, whose clock shows another time.
-func (k *keeper) move(ahead time.Duration) {
+func (k *dedupKey) move(ahead time.Duration) {
 	k.w, k.ahead = nil, protocol.Time(ahead)
 	k.owners++
 }
 
-func (k *keeper) wait(d time.Duration) { k.real += protocol.Time(d) }
+func (k *dedupKey) wait(d time.Duration) { k.real += protocol.Time(d) }
 
 // delete deletes the key's state, as the Core does: the pages of requests stay.
-func (k *keeper) delete() {
+func (k *dedupKey) delete() {
 	maps.DeleteFunc(k.state, func(name string, _ protocol.Page) bool { return !protocol.IsDedupPage(name) })
 	k.changed = k.real
 	k.stamp.Seq++
 }
 
 // evict forgets a deleted key, as the Core does after a while.
-func (k *keeper) evict() {
+func (k *dedupKey) evict() {
 	clear(k.state)
 	k.w, k.stamp, k.changed = nil, protocol.Stamp{}, k.real
 }
 
 // ask sends a message that was first sent the given time ago, and returns what Find knew of it.
-func (k *keeper) ask(id string, tried time.Duration) (*protocol.Executed, Found) {
+func (k *dedupKey) ask(id string, tried time.Duration) (*protocol.Executed, Found) {
 	return k.send(protocol.Request{RequestID: id}, tried)
 }
 
-func (k *keeper) send(r protocol.Request, tried time.Duration) (*protocol.Executed, Found) {
+func (k *dedupKey) send(r protocol.Request, tried time.Duration) (*protocol.Executed, Found) {
 	id := r.RequestID
 	r.Method = "add"
 	next := protocol.Stamp{Epoch: protocol.Epoch{Version: 1, Number: k.owners, Member: "m"}, Seq: k.stamp.Seq + 1}
@@ -86,7 +86,7 @@ func (k *keeper) send(r protocol.Request, tried time.Duration) (*protocol.Execut
 	return x, New
 }
 
-func (k *keeper) is(what, id string, tried time.Duration, want ...Found) {
+func (k *dedupKey) is(what, id string, tried time.Duration, want ...Found) {
 	k.t.Helper()
 	_, found := k.ask(id, tried)
 	for _, w := range want {
@@ -98,7 +98,7 @@ func (k *keeper) is(what, id string, tried time.Duration, want ...Found) {
 }
 
 // kept returns how many requests have their answers.
-func (k *keeper) kept() (n int) {
+func (k *dedupKey) kept() (n int) {
 	for name, p := range k.state {
 		r, _, _ := parseRequests(nil, name, p.Data)
 		n += r.requests

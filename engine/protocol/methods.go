@@ -85,7 +85,7 @@ type Method struct {
 	IsWatch        bool // it is a watcher's long poll; clients have a separate limit for these
 	AwaitsChange   bool // it may wait long in its activation, which does not make the key slow
 	ReadsLocally   bool // if the core sends it and it writes nothing, it needs no round
-	DelaysEviction bool // its activation may then be waiting for an answer; see fetchWait
+	DelaysEviction bool // its activation may then be waiting for an answer
 }
 
 // Admission is the rule by which a mailbox accepts a message.

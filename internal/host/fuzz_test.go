@@ -18,35 +18,35 @@ import (
 	"chainmail/internal/host"
 )
 
-// nobody is a Sender that reaches no actor.
-type nobody struct{}
+// noopSender is a Sender that reaches no actor.
+type noopSender struct{}
 
-func (nobody) Do(context.Context, calls.Call) (protocol.Result, error) {
+func (noopSender) Do(context.Context, calls.Call) (protocol.Result, error) {
 	return protocol.Result{}, errors.New("nobody")
 }
 
-func (nobody) Placement() *membership.Placement { return new(membership.Placement) }
+func (noopSender) Placement() *membership.Placement { return new(membership.Placement) }
 
-// alone runs an activation without an engine. Changes are committed immediately.
-type alone struct {
+// standaloneActivation runs an activation without an engine. Changes are committed immediately.
+type standaloneActivation struct {
 	h     *host.Host
 	key   protocol.Key
 	pages map[string]protocol.Page
 	seq   uint64
 }
 
-func newAlone(t testing.TB, typ actor.Registered) *alone {
-	h := host.New(host.Config{Caller: &calls.Caller{Self: "m", Placements: nobody{}}, Types: []*host.Type{host.TypeOf(typ)},
-		Node: calls.Via(nobody{})})
+func newAlone(t testing.TB, typ actor.Registered) *standaloneActivation {
+	h := host.New(host.Config{Caller: &calls.Caller{Self: "m", Placements: noopSender{}}, Types: []*host.Type{host.TypeOf(typ)},
+		Node: calls.Via(noopSender{})})
 	t.Cleanup(func() {
 		if err := h.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return &alone{h: h, key: protocol.Key{Type: typ.Name(), Name: "k"}, pages: map[string]protocol.Page{}}
+	return &standaloneActivation{h: h, key: protocol.Key{Type: typ.Name(), Name: "k"}, pages: map[string]protocol.Page{}}
 }
 
-func (a *alone) ask(method string, body []byte) (x *protocol.Executed) {
+func (a *standaloneActivation) ask(method string, body []byte) (x *protocol.Executed) {
 	a.seq++
 	x = a.h.RunNow(&protocol.Execute{Activation: 1, Seq: a.seq, Request: protocol.Request{Key: a.key, Method: method, Body: body},
 		State: pagesOf(a.pages), Stamp: protocol.Stamp{Seq: a.seq}, Next: protocol.Stamp{Epoch: protocol.Epoch{Number: 1}, Seq: a.seq + 1},
@@ -231,7 +231,7 @@ func FuzzIndexQuery(f *testing.F) {
 				t.Errorf("%q is shown as %v: %v", text, index.Show(value), err)
 			}
 		}
-		if _, err := d.Count(t.Context(), calls.Via(nobody{}), host.FindQuery{Index: index, Cursor: text}); err == nil {
+		if _, err := d.Count(t.Context(), calls.Via(noopSender{}), host.FindQuery{Index: index, Cursor: text}); err == nil {
 			t.Errorf("the cursor %q ends a query without asking a member", text)
 		}
 		host.ParseClaim([]byte(text))

@@ -7,7 +7,7 @@ import (
 )
 
 // The internal methods that every actor type of an application has, besides holdsMethod and those
-// of package core. instance.call dispatches them. Clients cannot send them, and interceptors do not
+// of package protocol. instance.call dispatches them. Clients cannot send them, and interceptors do not
 // see them. A method of only one type is declared with Type.DefineInternal.
 const (
 	doMethod    = "@do"    // body: ID of a Self.Do job on this member

@@ -5,24 +5,24 @@ import (
 	"testing"
 )
 
-// keeper keeps the bytes that it is decoded from, without a copy.
-type keeper struct{ b []byte }
+// aliasingValue keeps the bytes that it is decoded from, without a copy.
+type aliasingValue struct{ b []byte }
 
-func (k *keeper) MarshalJSON() ([]byte, error)   { return k.b, nil }
-func (k *keeper) UnmarshalJSON(b []byte) error   { k.b = b; return nil }
-func (k *keeper) MarshalBinary() ([]byte, error) { return k.b, nil }
-func (k *keeper) UnmarshalBinary(b []byte) error { k.b = b; return nil }
+func (k *aliasingValue) MarshalJSON() ([]byte, error)   { return k.b, nil }
+func (k *aliasingValue) UnmarshalJSON(b []byte) error   { k.b = b; return nil }
+func (k *aliasingValue) MarshalBinary() ([]byte, error) { return k.b, nil }
+func (k *aliasingValue) UnmarshalBinary(b []byte) error { k.b = b; return nil }
 
 // A decoded value shares no memory with its page, even if its type keeps the bytes. If a page
 // changed, its member would stop because of the wrong checksum.
 func TestReadsShareNothing(t *testing.T) {
 	for name, c := range map[string]Codec{"cbor": owned(CBOR), "json": owned(JSON), "binary": owned(Binary), "protobuf": owned(Protobuf)} {
-		page, err := c.Marshal(&keeper{[]byte(`"kept"`)})
+		page, err := c.Marshal(&aliasingValue{[]byte(`"kept"`)})
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		was := bytes.Clone(page)
-		var k keeper
+		var k aliasingValue
 		if err := c.Unmarshal(page, &k); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}

@@ -96,7 +96,7 @@ func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessag
 		return nil, c.unknownType(typ)
 	}
 	for name, data := range pages {
-		if strings.HasPrefix(name, "@") { // internal to the engine
+		if protocol.IsInternal(name) { // internal to the engine
 			continue
 		}
 		if typ == kinds.Counter {

@@ -225,7 +225,7 @@ func TestAnswersFitTheDocument(t *testing.T) {
 		{"get", "/v1/actors/lock/{key}/holder", "/v1/actors/lock/k/holder", "", false},
 		{"get", "/v1/actors", "/v1/actors?type=kv", "", false},
 		{"get", "/v1/copies/{type}/{key}", "/v1/copies/kv/k", "", false},
-		{"get", "/v1/watch/{type}/{key}", "/v1/watch/kv/k?from=1.1.1@m", "", true}, // an unknown parameter
+		{"get", "/v1/watch/{type}/{key}", "/v1/watch/kv/k?unknown=1", "", true}, // an unknown parameter
 		{"get", "/v1/watch/{type}", "/v1/watch/kv?prefix=k&from=1.1.1@m", "", true},
 		{"get", "/v1/ring/locate", "/v1/ring/locate?type=kv&key=k", "", false},
 		{"post", "/v1/changes:plan", "/v1/changes:plan", `{"replicas":[{"type":"kv","replicas":2}]}`, false},

@@ -150,7 +150,7 @@ func problemOf(err error) *Problem {
 		}
 		p.Hint = strings.NewReplacer("TYPE", call.Type, "KEY", arg).Replace(p.Hint)
 		return p
-	case errors.As(err, new(*protocol.AppError)): // a message or a resume token that could not be converted
+	case errors.As(err, new(*protocol.AppError)): // a message that could not be converted
 		return problem("bad-request", "%v", err)
 	case errors.As(err, &refused):
 		p = problem(refused.Code.String(), "%v", err)

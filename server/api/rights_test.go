@@ -159,7 +159,7 @@ func ending(path string) string {
 	case path == "/v1/events":
 		return path + "?follow=false"
 	case strings.HasPrefix(path, "/v1/watch/"):
-		return path + "?from=1.1.1@m"
+		return path + "?unknown=1"
 	}
 	return path
 }

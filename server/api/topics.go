@@ -161,7 +161,7 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	isBackward := boolParam(r, "backward", false)
 	// Check the offsets first. An error status stops a browser's EventSource, but one inside the
 	// stream makes it reconnect.
-	at, err := t.StartOffsets(ctx, h.node, resumeToken(r), isBackward)
+	at, err := t.StartOffsets(ctx, h.node, resumeOffsets(r), isBackward)
 	if err != nil {
 		return err
 	}
@@ -236,4 +236,13 @@ func (c *Client) ReadTopic(ctx context.Context, name, from string, isBackward bo
 	return decodeEvents[TopicEvent](c.follow(ctx, from, func(from string) string {
 		return readTopic.At(name).Query(url.Values{"from": {from}, "backward": {fmt.Sprint(isBackward)}}).Path()
 	}))
+}
+
+// lastEventHeader is the header in which a browser sends its resume token when it reconnects.
+const lastEventHeader = "Last-Event-ID"
+
+// resumeOffsets returns the position at which the client wants to resume a stream: the Last-Event-ID
+// header, or else ?from=.
+func resumeOffsets(r *http.Request) string {
+	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
 }

@@ -16,9 +16,6 @@ import (
 	"chainmail/internal/calls"
 )
 
-// lastEventHeader is the header in which a browser sends its resume token when it reconnects.
-const lastEventHeader = "Last-Event-ID"
-
 // Watched is a watch event: the state of a key after a change. Value has the same format as in
 // Item, and is null if the key has no state.
 type Watched struct {
@@ -37,12 +34,6 @@ func (w Watched) event() string {
 	}
 	data, _ := json.Marshal(w) // cannot fail: Value is valid JSON from itemValue
 	return fmt.Sprintf("data: %s\n\n", data)
-}
-
-// resumeToken returns the position at which the client wants to resume a stream: the Last-Event-ID
-// header, or else ?from=.
-func resumeToken(r *http.Request) string {
-	return cmp.Or(r.Header.Get(lastEventHeader), r.URL.Query().Get("from"))
 }
 
 // watch streams the current state of a key.

@@ -381,9 +381,9 @@ func (c *checks) runs(h *host, e *protocol.Execute) {
 	h.turns[t] = a
 }
 
-// thorough reports whether the expensive checks run for this event. Sampling is enough, because
+// runsExpensiveChecks reports whether the expensive checks run for this event. Sampling is enough, because
 // they look for damage that persists.
-func (c *checks) thorough() bool { return c.s.Events%64 == 0 }
+func (c *checks) runsExpensiveChecks() bool { return c.s.Events%64 == 0 }
 
 // state checksums the state that is passed to a handler. The returned function fails the run if
 // that state has been modified since.
@@ -448,7 +448,7 @@ func (c *checks) stepped(h *host) {
 	if st.Queued < 0 || st.QueuedBytes < 0 {
 		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Queued, st.QueuedBytes)
 	}
-	if c.thorough() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.SharedPartsAreEmpty() }) {
+	if c.runsExpensiveChecks() && slices.ContainsFunc(h.cores, func(x program) bool { return !x.SharedPartsAreEmpty() }) {
 		c.s.fail("an activation of %s that has nothing to do was given work", h.id)
 	}
 	if c.s.Events%sumCheckInterval == 0 {
@@ -498,7 +498,7 @@ func (c *checks) bounded(h *host, m protocol.Message) {
 	es := entriesOf(m.Body)
 	for _, e := range es[:max(0, len(es)-1)] {
 		if e.Key != (protocol.Key{}) && e.Key.Type != protocol.MarkType { // the others stand for keys without a copy
-			weight += entryWeight + weigh(e.Pages)
+			weight += entryWeight + pageBytes(e.Pages)
 		}
 	}
 	if maximum > entries || weight >= bytes && weight > 0 {
@@ -507,7 +507,7 @@ func (c *checks) bounded(h *host, m protocol.Message) {
 	}
 }
 
-func weigh(ps []protocol.Page) (n int) {
+func pageBytes(ps []protocol.Page) (n int) {
 	for _, p := range ps {
 		n += len(p.Name) + len(p.Data)
 	}

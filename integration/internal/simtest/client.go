@@ -89,7 +89,7 @@ func (c *client) call() {
 	hist := s.checks.pick(s.rand.IntN(s.o.Load.Keys))
 	o := &op{key: hist.key, method: s.method(hist.key.Type), client: c}
 	if s.o.Load.Looks > 0 {
-		if b := s.blindUp(); b != nil && s.chance(s.o.Load.Looks) {
+		if b := s.hostWithStalePlacement(); b != nil && s.chance(s.o.Load.Looks) {
 			h = b
 		}
 		if s.now < h.blind { // a write could block there and delay the client's later calls
@@ -107,8 +107,8 @@ func localFraction(typ string) float64 {
 	return 0.1
 }
 
-// blindUp returns a running member that is currently cut off from placement updates, or nil.
-func (s *Sim) blindUp() *host {
+// hostWithStalePlacement returns a running member that is currently cut off from placement updates, or nil.
+func (s *Sim) hostWithStalePlacement() *host {
 	for _, h := range s.hosts {
 		if h.up() && s.now >= h.awake && s.now < h.blind {
 			return h
@@ -276,7 +276,7 @@ func (s *Sim) over(o *op, r protocol.Result) {
 		s.reach("too-large")
 	}
 	s.checks.answered(o, r)
-	if o.final && r.Code != protocol.CodeOK && !s.checks.lonely(o.key) {
+	if o.final && r.Code != protocol.CodeOK && !s.checks.isOnlyReplicaDead(o.key) {
 		s.fail("last read of %s: %s %s", o.key, r.Code, r.Text)
 	}
 	if o.client != nil {

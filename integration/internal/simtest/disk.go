@@ -230,8 +230,8 @@ func (h *host) persist(p *core.Persist) {
 	}
 }
 
-// hurry executes those effects in h.out[n:] that need not wait for the disk (core.Early).
-func (h *host) hurry(n int) {
+// runEarlyEffects executes those effects in h.out[n:] that need not wait for the disk (core.Early).
+func (h *host) runEarlyEffects(n int) {
 	if !h.s.o.Cluster.Durable {
 		return
 	}

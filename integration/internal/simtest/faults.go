@@ -77,11 +77,11 @@ func (in injector) schedule() {
 		s.log.mark(h, true)
 		s.after(s.between(10*time.Millisecond, 2*time.Second), func() { s.log.mark(h, false) })
 	})
-	s.every(o.Faults.Beliefs, in.believe)
+	s.every(o.Faults.Beliefs, in.reportReachability)
 	s.every(o.Net.Cuts, func() { in.breakLink(s.net.cut, "cut", 3*time.Second) })
 	s.every(o.Net.Clogs, func() { in.breakLink(s.net.clog, "clog", 4*time.Second) })
 	s.every(o.Net.Isolations, func() { in.isolate(s.anyHost()) })
-	s.every(o.Net.Exiles, in.exile)
+	s.every(o.Net.Exiles, in.isolateLeaseHolder)
 	s.every(o.Log.Outages, func() {
 		s.fault("outage")
 		s.log.dead = s.now.Add(s.between(50*time.Millisecond, 3*time.Second))
@@ -110,10 +110,10 @@ func (in injector) leaveBehind(h *host) {
 	}
 }
 
-// blind cuts a member off from all placement updates for d, both from Raft and from peers. It
+// withholdPlacements cuts a member off from all placement updates for d, both from Raft and from peers. It
 // still receives other messages, but its links to some peers are cut. The member keeps working
 // under its old placement, while the others may have moved on without it.
-func (in injector) blind(h *host, d time.Duration) {
+func (in injector) withholdPlacements(h *host, d time.Duration) {
 	s := in.s
 	s.fault("blind")
 	h.blind = s.now.Add(d)
@@ -126,10 +126,10 @@ func (in injector) blind(h *host, d time.Duration) {
 	}
 }
 
-// bloc partitions the given members from the others and from all placement updates. They keep
+// partitionGroup partitions the given members from the others and from all placement updates. They keep
 // working among themselves under their old placement. They are soon marked down, and the others
 // continue without them.
-func (in injector) bloc(ids []string) {
+func (in injector) partitionGroup(ids []string) {
 	s := in.s
 	if len(ids) == 0 {
 		return
@@ -207,9 +207,9 @@ func (in injector) missed(h *host, until protocol.Time) {
 	s.after(timeLeft(s.now, until)+s.between(0, time.Second), func() { s.log.mark(h, false) })
 }
 
-// exile partitions a member that serves local reads from its peers and from Raft, for longer than
+// isolateLeaseHolder partitions a member that serves local reads from its peers and from Raft, for longer than
 // its read leases last. The member is marked down meanwhile.
-func (in injector) exile() {
+func (in injector) isolateLeaseHolder() {
 	s := in.s
 	h := s.anyHost()
 	v := s.log.newest()
@@ -253,15 +253,15 @@ func (in injector) crash(h *host) {
 		return
 	}
 	if s.chance(s.o.Faults.Farewells) {
-		in.farewell(h, wipe)
+		in.stopGracefully(h, wipe)
 		return
 	}
 	in.crashFor(h, wipe, in.backAfter)
 }
 
-// farewell stops a member gracefully, so that it can hand its keys over first. The Stopped phase
+// stopGracefully stops a member gracefully, so that it can hand its keys over first. The Stopped phase
 // may reach the Raft log late or never.
-func (in injector) farewell(h *host, wipe bool) {
+func (in injector) stopGracefully(h *host, wipe bool) {
 	s := in.s
 	s.reach("farewell")
 	s.log.phase(h, membership.Stopping)
@@ -295,7 +295,7 @@ func (in injector) crashFor(h *host, wipe bool, back func() time.Duration) {
 	known := s.log.knows(h)
 	h.crash(wipe)
 	if !wipe {
-		in.spoil(h, known)
+		in.damageStore(h, known)
 	}
 	s.after(s.between(0, 500*time.Millisecond), func() {
 		if !h.up() {
@@ -314,11 +314,11 @@ func (in injector) crashFor(h *host, wipe bool, back func() time.Duration) {
 	s.after(back(), h.start)
 }
 
-// spoil may corrupt the disk of a crashed member, or restore it from an old backup, if the
+// damageStore may corrupt the disk of a crashed member, or restore it from an old backup, if the
 // protocol tolerates the loss. known reports whether the Raft log had recorded the crashed
 // process. A backup is restored only in that case, because the rollback could not be detected
 // otherwise.
-func (in injector) spoil(h *host, known bool) {
+func (in injector) damageStore(h *host, known bool) {
 	s := in.s
 	flip, older := s.chance(s.o.Disk.Flips), known && len(h.older) > 0 && s.chance(s.o.Disk.Older)
 	switch {
@@ -330,11 +330,11 @@ func (in injector) spoil(h *host, known bool) {
 	}
 }
 
-// ambush may inject a fault right after replica h has sent a successful Promise or Accepted to an
+// injectAfterMessage may inject a fault right after replica h has sent a successful Promise or Accepted to an
 // owner, when these two may be the only members that know of the operation. The owner is cut off
 // from all other members for a while. Meanwhile the replica loses its data, the owner crashes, or
 // the owner is marked down.
-func (in injector) ambush(h *host, m protocol.Message) {
+func (in injector) injectAfterMessage(h *host, m protocol.Message) {
 	s := in.s
 	code := protocol.CodeRefused
 	switch b := m.Body.(type) {
@@ -395,8 +395,8 @@ func (in injector) ambush(h *host, m protocol.Message) {
 	}
 }
 
-// sharp may crash a member within 2 ms after it has sent a reply on which the receiver relies.
-func (in injector) sharp(h *host, b protocol.Body) {
+// crashAfterReply may crash a member within 2 ms after it has sent a reply on which the receiver relies.
+func (in injector) crashAfterReply(h *host, b protocol.Body) {
 	s := in.s
 	switch b.(type) {
 	case *protocol.Promise, *protocol.Accepted, *protocol.Confirmed, *protocol.Pulled, *protocol.Offered:

@@ -29,9 +29,9 @@ type host struct {
 	run    int          // number of the process; events of older processes are ignored
 	calls  uint64       // number of calls made through this process
 	queue  []core.Input // inputs that came during a pause
-	late   late
-	hindered
-	witness
+	late   delayedShard
+	activeFaults
+	checkState
 
 	disk        disk
 	storage     *storage
@@ -48,8 +48,8 @@ type host struct {
 	belief      core.Reach // its view of reachability in the second phase
 }
 
-// hindered holds the temporary faults of a member. Each field is the time at which the fault ends.
-type hindered struct {
+// activeFaults holds the temporary faults of a member. Each field is the time at which the fault ends.
+type activeFaults struct {
 	awake   protocol.Time // the process is paused
 	stalled protocol.Time // its disk hangs
 	deaf    protocol.Time // it receives no placements from Raft
@@ -57,8 +57,8 @@ type hindered struct {
 	blind   protocol.Time // it receives no placements from peers
 }
 
-// witness is the per-member state of the invariant checks.
-type witness struct {
+// checkState is the per-member state of the invariant checks.
+type checkState struct {
 	seen      uint64 // newest revision that Raft has delivered to this process
 	must      map[protocol.Key]mustHold
 	gave      map[protocol.Key]uint64 // placement version under which it last dropped each key
@@ -70,7 +70,7 @@ type witness struct {
 }
 
 func newHost(s *Sim, n int) *host {
-	h := &host{s: s, id: fmt.Sprintf("m%d", n), disk: newDisk(s.o.Cluster.Shards), witness: witness{gave: map[protocol.Key]uint64{}}}
+	h := &host{s: s, id: fmt.Sprintf("m%d", n), disk: newDisk(s.o.Cluster.Shards), checkState: checkState{gave: map[protocol.Key]uint64{}}}
 	h.member = membership.Member{ID: h.id, Address: h.id, Weight: 1, Supports: upgrade.Supported()}
 	if z := s.o.Cluster.Zones; z > 0 {
 		h.member.Zone = fmt.Sprintf("z%d", s.rand.IntN(z))
@@ -132,7 +132,7 @@ func (h *host) start() {
 	h.stalled = 0
 	h.calls, h.endpoints = 0, map[protocol.Key]*endpoint{}
 	h.queue = nil
-	h.late = late{}
+	h.late = delayedShard{}
 	h.out = nil
 	h.syncing = false
 	h.unsynced = nil
@@ -336,7 +336,7 @@ func (h *host) stepShard(i int, in core.Input) {
 		h.s.checks.drained(h, h.cores[i])
 	}
 	h.s.checks.stepped(h)
-	h.hurry(n)
+	h.runEarlyEffects(n)
 	h.drain()
 }
 
@@ -389,8 +389,8 @@ func (h *host) do(e core.Effect) {
 	}
 	switch e := e.(type) {
 	case *core.Send:
-		s.inject.sharp(h, e.Msg.Body)
-		s.inject.ambush(h, e.Msg)
+		s.inject.crashAfterReply(h, e.Msg.Body)
+		s.inject.injectAfterMessage(h, e.Msg)
 		if e.Msg.To == h.id {
 			h.later(0, func() { h.step(&core.Recv{Msg: e.Msg}) })
 			return

@@ -256,7 +256,7 @@ func (n *network) delay(l link) time.Duration {
 func (n *network) carry(ms []protocol.Message) func() []protocol.Message {
 	sent := n.s.now
 	if !n.s.o.Net.Wire {
-		return func() []protocol.Message { return n.late(slices.Clone(ms), sent) }
+		return func() []protocol.Message { return n.delayedShard(slices.Clone(ms), sent) }
 	}
 	b := wire.Append(nil, ms, sent)
 	return func() []protocol.Message {
@@ -271,12 +271,12 @@ func (n *network) carry(ms []protocol.Message) func() []protocol.Message {
 			n.s.fail("%s cannot be read: %v", what(), err)
 			return ms
 		}
-		return n.late(got, sent)
+		return n.delayedShard(got, sent)
 	}
 }
 
-// late records the transit time in each Ask message of ms.
-func (n *network) late(ms []protocol.Message, sent protocol.Time) []protocol.Message {
+// delayedShard records the transit time in each Ask message of ms.
+func (n *network) delayedShard(ms []protocol.Message, sent protocol.Time) []protocol.Message {
 	for i := range ms {
 		if a, ok := ms[i].Body.(*protocol.Ask); ok {
 			b := *a

@@ -154,15 +154,15 @@ type Faults struct {
 	Upgrades     bool          // mix old and new binaries until the upgrade ends; for TestUpgrades
 }
 
-// dice generates random option values.
-type dice struct{ *rand.Rand }
+// optionRand generates random option values.
+type optionRand struct{ *rand.Rand }
 
-func (r dice) dur(lo, hi time.Duration) time.Duration {
+func (r optionRand) dur(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)+1))
 }
 
 // some returns a random duration in [lo, hi] with probability p, and 0 otherwise.
-func (r dice) some(p float64, lo, hi time.Duration) time.Duration {
+func (r optionRand) some(p float64, lo, hi time.Duration) time.Duration {
 	if d := r.dur(lo, hi); r.Float64() < p {
 		return d
 	}
@@ -170,7 +170,7 @@ func (r dice) some(p float64, lo, hi time.Duration) time.Duration {
 }
 
 // rate returns a fraction up to maximum with probability p, and 0 otherwise.
-func (r dice) rate(p, maximum float64) float64 {
+func (r optionRand) rate(p, maximum float64) float64 {
 	if x := r.Float64() * maximum; r.Float64() < p {
 		return x
 	}
@@ -179,7 +179,7 @@ func (r dice) rate(p, maximum float64) float64 {
 
 // Draw derives the options of a run from its seed.
 func Draw(seed uint64) Options {
-	r := dice{rand.New(rand.NewPCG(seed, 0x5eed))}
+	r := optionRand{rand.New(rand.NewPCG(seed, 0x5eed))}
 	o := Options{Seed: seed, Length: r.dur(4*time.Second, 24*time.Second), Cluster: r.cluster()}
 	o.Load = Load{
 		Keys: 1 + r.IntN(50), Clients: 1 + r.IntN(8), Gap: r.dur(5*time.Millisecond, 120*time.Millisecond),
@@ -239,7 +239,7 @@ func Draw(seed uint64) Options {
 	o.Load.Extra, o.Faults.Drains = r.IntN(2) == 0, r.rate(0.5, 1)
 	o.bounds(r)
 	dead := r.IntN(6) == 0
-	o.theme(r)
+	o.applyScenario(r)
 	// The garbage collection of tombstones would wait for the dead member forever.
 	if dead && !o.Faults.Loss {
 		o.Faults.Dead = true
@@ -283,7 +283,7 @@ func Draw(seed uint64) Options {
 }
 
 // bounds picks random body sizes, and limits that are small enough for such calls to reach them.
-func (o *Options) bounds(r dice) {
+func (o *Options) bounds(r optionRand) {
 	if r.IntN(3) == 0 {
 		o.Load.Body = r.IntN(2000)
 	}
@@ -308,8 +308,8 @@ func (o *Options) bounds(r dice) {
 // offers, because a member that still offers a copy from before a delete must find the tombstone.
 const minPurgeAfter = 800 * time.Millisecond
 
-// theme may override options to provoke one scenario that is rare with independent random options.
-func (o *Options) theme(r dice) {
+// applyScenario may override options to provoke one scenario that is rare with independent random options.
+func (o *Options) applyScenario(r optionRand) {
 	switch r.IntN(14) {
 	case 0: // tombstones are collected while a member that missed the deletes is away
 		o.Load.Repeats, o.Load.Deletes, o.Load.Others, o.Load.Keys = 0, 0.25, true, 2+r.IntN(8)
@@ -471,7 +471,7 @@ func (o *Options) theme(r dice) {
 
 // dense configures a run with few keys, many calls, frequent changes and slow propagation of
 // placements. Such runs reach situations that need several events to coincide.
-func (o *Options) dense(r dice) {
+func (o *Options) dense(r optionRand) {
 	o.Length = r.dur(3*time.Second, 8*time.Second)
 	o.Cluster.Replicas = 1 + r.IntN(5)
 	o.Cluster.Members = max(2, o.Cluster.Replicas-1+r.IntN(4))
@@ -490,7 +490,7 @@ func (o *Options) dense(r dice) {
 	}
 }
 
-func (r dice) cluster() Cluster {
+func (r optionRand) cluster() Cluster {
 	c := Cluster{Members: 1 + r.IntN(7), Replicas: 1 + r.IntN(5), VNodes: 1 + r.IntN(12), Durable: r.IntN(2) == 0, Weights: r.IntN(6) == 0}
 	if r.IntN(2) > 0 {
 		c.Replicas = 3

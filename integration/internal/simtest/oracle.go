@@ -57,17 +57,17 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 			l.s.inject.leaveBehind(l.s.host(p.Base[l.s.rand.IntN(len(p.Base))].ID))
 		}
 		if len(p.Base) > 0 && !l.s.calm && l.s.chance(l.blinds(&old)) {
-			l.s.inject.blind(l.s.host(l.blinded(&old)), l.s.between(50*time.Millisecond, 3*time.Second))
+			l.s.inject.withholdPlacements(l.s.host(l.blinded(&old)), l.s.between(50*time.Millisecond, 3*time.Second))
 		}
 		if p.Stage == membership.StageSwitch && old.Stage != p.Stage {
 			for _, m := range p.Base {
 				if !membership.In(p.Next, m.ID) && !l.s.calm && l.s.chance(l.s.o.Log.Left) {
-					l.s.inject.blind(l.s.host(m.ID), l.s.between(time.Second, 4*time.Second))
+					l.s.inject.withholdPlacements(l.s.host(m.ID), l.s.between(time.Second, 4*time.Second))
 				}
 			}
 		}
 		if old.Stage == membership.StageSwitch && !slices.Equal(old.Base, p.Base) && !l.s.calm && l.s.chance(l.s.o.Log.Bloc) {
-			l.s.inject.bloc(l.oldMajority(&old))
+			l.s.inject.partitionGroup(l.oldMajority(&old))
 		}
 		l.spread(v)
 	}
@@ -164,7 +164,7 @@ func (l *oracle) propose(c membership.Command, done func(membership.Result)) {
 	}
 	for range times {
 		s.after(d, func() {
-			if l.late(c) {
+			if l.delayedShard(c) {
 				return
 			}
 			r := l.apply(c)
@@ -176,9 +176,9 @@ func (l *oracle) propose(c membership.Command, done func(membership.Result)) {
 	}
 }
 
-// late reports whether a proposal must be dropped on arrival. In the first phase, that is so while
+// delayedShard reports whether a proposal must be dropped on arrival. In the first phase, that is so while
 // there is no leader. Afterwards, it is so for a delayed proposal that would disturb the recovery.
-func (l *oracle) late(c membership.Command) bool {
+func (l *oracle) delayedShard(c membership.Command) bool {
 	s := l.s
 	switch {
 	case !s.calm:

@@ -10,21 +10,23 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// awaitQuiet runs until the cluster has converged (see unquiet), and fails the run if that takes
+// awaitQuiet runs until the cluster has converged (see whyNotConverged), and fails the run if that takes
 // longer than healLimit. If a change is still running by then, it also gets the time that the
 // transfer rate limit requires. after names the preceding event, for the failure message.
 func (s *Sim) awaitQuiet(after string) {
 	began := s.now
-	within := func(d time.Duration) bool { return s.until(s.now.Add(d), func() bool { return s.unquiet() == "" }) }
+	within := func(d time.Duration) bool {
+		return s.until(s.now.Add(d), func() bool { return s.whyNotConverged() == "" })
+	}
 	if !within(healLimit) && (s.log.p.Running == nil || !within(s.copyTime())) && s.bad == nil {
-		s.fail("not quiet %v after %s: %s", time.Duration(s.now-began).Round(time.Second), after, s.unquiet())
+		s.fail("not quiet %v after %s: %s", time.Duration(s.now-began).Round(time.Second), after, s.whyNotConverged())
 	}
 }
 
-// unquiet returns the first reason why the cluster has not converged, or "". Examples are an open
+// whyNotConverged returns the first reason why the cluster has not converged, or "". Examples are an open
 // call, a running change, a member that is still refilling, a pending handover, or a key whose
 // copies differ or exist outside its replica set.
-func (s *Sim) unquiet() string {
+func (s *Sim) whyNotConverged() string {
 	if s.now <= s.healed.Add(loadAfterHeal) {
 		return "callers go on"
 	}
@@ -45,7 +47,7 @@ func (s *Sim) unquiet() string {
 		return fmt.Sprintf("keys with one replica have not moved: %s", p)
 	}
 	for _, h := range s.hosts {
-		if why := h.restless(); why != "" {
+		if why := h.pendingWork(); why != "" {
 			return why
 		}
 	}
@@ -55,7 +57,7 @@ func (s *Sim) unquiet() string {
 	return s.undelivered()
 }
 
-func (h *host) restless() string {
+func (h *host) pendingWork() string {
 	s := h.s
 	if h == s.dead {
 		return ""
@@ -96,7 +98,7 @@ func (c *checks) unequal() string {
 			continue
 		}
 		for _, r := range h.snapshot() {
-			if c.lonely(r.Key) {
+			if c.isOnlyReplicaDead(r.Key) {
 				continue
 			}
 			if !slices.Contains(s.log.set(r.Key), h.id) {
@@ -117,15 +119,15 @@ func (c *checks) unequal() string {
 		if why := c.missing(k.key, r, ok); why != "" {
 			return why
 		}
-		if !ok && !s.o.Faults.Loss && !c.lonely(k.key) && !k.newest.IsZero() && !c.deleted(k.key, k.newest) {
+		if !ok && !s.o.Faults.Loss && !c.isOnlyReplicaDead(k.key) && !k.newest.IsZero() && !c.deleted(k.key, k.newest) {
 			return fmt.Sprintf("nobody holds %s, of which %s was answered", k.key, k.newest)
 		}
 	}
 	return ""
 }
 
-// lonely reports whether the dead member is the only replica of a key.
-func (c *checks) lonely(k protocol.Key) bool {
+// isOnlyReplicaDead reports whether the dead member is the only replica of a key.
+func (c *checks) isOnlyReplicaDead(k protocol.Key) bool {
 	set := c.s.log.set(k)
 	return len(set) == 1 && c.s.host(set[0]) == c.s.dead
 }

@@ -35,9 +35,9 @@ func (h *host) snapshot() (out []protocol.StoredCopy) {
 	return out
 }
 
-// late describes a shard whose inputs are delayed relative to the other shards. That can happen in
+// delayedShard describes a shard whose inputs are delayed relative to the other shards. That can happen in
 // the engine, where shards run on different workers.
-type late struct {
+type delayedShard struct {
 	shard int
 	until protocol.Time
 	queue []core.Input
@@ -46,7 +46,7 @@ type late struct {
 // maxLag is the maximum delay of a late shard.
 const maxLag = 5 * time.Millisecond
 
-func (l *late) takes(shard int, now protocol.Time) bool {
+func (l *delayedShard) takes(shard int, now protocol.Time) bool {
 	return shard == l.shard && (now < l.until || len(l.queue) > 0)
 }
 

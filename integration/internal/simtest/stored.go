@@ -3,7 +3,6 @@ package simtest
 import (
 	"math/bits"
 	"slices"
-	"strings"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
@@ -91,7 +90,7 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 	}
 	if maximum := c.s.o.Cluster.Limits.State; maximum > 0 {
 		own := slices.DeleteFunc(slices.Clone(after.Pages), func(p protocol.Page) bool { return protocol.IsDedupPage(p.Name) })
-		if n := weigh(own); n > maximum {
+		if n := pageBytes(own); n > maximum {
 			c.s.fail("%s stores %d bytes of %s; at most %d are allowed", h.id, n, p.Key, maximum)
 		}
 	}
@@ -142,7 +141,7 @@ func (c *checks) stamped(h *host, r protocol.StoredCopy) {
 	if c.s.o.Load.Watchers > 0 {
 		own := map[string][]byte{}
 		for _, p := range r.Pages {
-			if !strings.HasPrefix(p.Name, "@") {
+			if !protocol.IsInternal(p.Name) {
 				own[p.Name] = p.Data
 			}
 		}

@@ -3,7 +3,6 @@ package simtest
 import (
 	"bytes"
 	"encoding/binary"
-	"strings"
 	"time"
 
 	"chainmail/engine/kinds"
@@ -151,7 +150,7 @@ func ownSum(pages map[string][]byte) (sum uint64) {
 // numbered returns the call ID (op.id) in the body of a request. Reads and internal methods, such
 // as watches, carry none.
 func numbered(r *protocol.Request) (id uint32, ok bool) {
-	if len(r.Body) == 0 || strings.HasPrefix(r.Method, "@") || r.Key.Type == msgType || r.Key.Type == protocol.PreImageType {
+	if len(r.Body) == 0 || protocol.IsInternal(r.Method) || r.Key.Type == msgType || r.Key.Type == protocol.PreImageType {
 		return 0, false
 	}
 	return binary.BigEndian.Uint32(r.Body), true

@@ -3,6 +3,4 @@
 // snapshots. The test searches two kinds of spaces: those in which nothing may go wrong, and
 // variants with a changed rule, in which the search must find an error. "make model" runs it. No
 // program imports this package.
-//
-// This package may change with every version.
 package model

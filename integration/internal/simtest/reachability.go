@@ -7,29 +7,29 @@ import (
 	"chainmail/engine/core"
 )
 
-// believe gives one member, or all of them, a temporary reachability report (a "belief"), as the
+// reportReachability gives one member, or all of them, a temporary reachability report (a "belief"), as the
 // failure detector would. The report may be true or random.
-func (in injector) believe() {
+func (in injector) reportReachability() {
 	s := in.s
 	s.fault("belief")
 	truth, all := s.chance(0.5), s.chance(0.4)
 	one := s.anyHost()
-	said := in.belief(truth)
+	said := in.drawReachability(truth)
 	for _, h := range s.hosts {
 		if h != one && !all {
 			continue
 		}
 		if all && s.chance(0.3) { // the members do not always agree
-			said = in.belief(truth)
+			said = in.drawReachability(truth)
 		}
 		r := said
-		s.after(s.between(0, 100*time.Millisecond), func() { h.learns(r) })
+		s.after(s.between(0, 100*time.Millisecond), func() { h.deliverReachability(r) })
 	}
 }
 
-// belief generates a reachability report. With truth, it lists the links that are really broken.
+// drawReachability generates a reachability report. With truth, it lists the links that are really broken.
 // Otherwise it lists random ones.
-func (in injector) belief(truth bool) (r core.Reach) {
+func (in injector) drawReachability(truth bool) (r core.Reach) {
 	s := in.s
 	for i, a := range s.hosts {
 		for _, b := range s.hosts[:i] {
@@ -45,9 +45,9 @@ func (in injector) belief(truth bool) (r core.Reach) {
 	return r
 }
 
-// learns delivers a reachability report to the member's current process, and withdraws it after at
+// deliverReachability delivers a reachability report to the member's current process, and withdraws it after at
 // most 3 s.
-func (h *host) learns(r core.Reach) {
+func (h *host) deliverReachability(r core.Reach) {
 	if !h.up() || h.s.calm {
 		return
 	}
