@@ -95,7 +95,7 @@ func measure(b *testing.B, f func() error) {
 // round trip of 64 bytes over plain TCP.
 func BenchmarkRemoteAsk(b *testing.B) {
 	typ, get, _ := points(true)
-	nodes := cluster(b, 3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
+	nodes := loopbackCluster(b, 3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
 	key := keyOf(b, nodes[0], "point", nodes[1].ID())
 	ping, done := pingPong(b)
 	defer done()
@@ -118,7 +118,7 @@ func BenchmarkRemoteAsk(b *testing.B) {
 // process. 256 callers do that at the same time. The processor time of a write depends less on what
 // else the machine does than its duration.
 func BenchmarkReplicatedPut(b *testing.B) {
-	nodes := cluster(b, 3, nil)
+	nodes := loopbackCluster(b, 3, nil)
 	value := make([]byte, 256)
 	put := func(key int) error {
 		_, err := nodes[0].KV().Put(b.Context(), strconv.Itoa(key), value)

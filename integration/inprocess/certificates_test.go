@@ -54,7 +54,7 @@ func TestNoTLSBeyondLoopback(t *testing.T) {
 		"a name":        func(c *chainmail.Config) { c.Advertise = "host1:8621" },
 		"others":        func(c *chainmail.Config) { c.RetryJoin = []string{"127.0.0.1:8621", "192.0.2.1:8621"} },
 	} {
-		c := testConfig(t, "m1")
+		c := loopbackConfig(t, "m1")
 		set(&c)
 		n, err := chainmail.Start(t.Context(), c)
 		if err == nil {
@@ -68,7 +68,7 @@ func TestNoTLSBeyondLoopback(t *testing.T) {
 			}
 		}
 	}
-	c := testConfig(t, "m1")
+	c := loopbackConfig(t, "m1")
 	for range 2 {
 		var log bytes.Buffer
 		c.BindAddr, c.Advertise, c.TLS.Mode = "127.0.0.1:0", "192.0.2.1", chainmail.TLSInsecure
@@ -87,7 +87,7 @@ func TestNoTLSBeyondLoopback(t *testing.T) {
 func TestMutualTLS(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.TLS = ca.issue("default", c.NodeID) })
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.TLS = ca.issue("default", c.NodeID) })
 	ctx := waitContext(t)
 	for i, n := range nodes {
 		if sum, err := n.Counter().Add(ctx, "c", 1); err != nil || sum != int64(i+1) {
@@ -95,7 +95,7 @@ func TestMutualTLS(t *testing.T) {
 		}
 	}
 	for name, tls := range map[string]chainmail.TLS{"another CA": newAuthority(t).issue("default", "m9"), "none": {}} {
-		c := testConfig(t, "m9")
+		c := loopbackConfig(t, "m9")
 		c.TLS = tls
 		n := start(t, c)
 		if err := coordinator.Of(n).Join(withTimeout(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
@@ -124,7 +124,7 @@ func TestCertificateOfAnother(t *testing.T) {
 		"another member":  {ca.issue("default", "m8"), []string{"m8", "m9", "cluster tls cert"}},
 		"another cluster": {ca.issue("other", "m9"), []string{"other", "default", "cluster tls cert"}},
 	} {
-		c := testConfig(t, "m9")
+		c := loopbackConfig(t, "m9")
 		c.TLS = x.tls
 		n, err := chainmail.Start(t.Context(), c)
 		if err == nil {
@@ -145,7 +145,7 @@ func TestCertificateOfAnother(t *testing.T) {
 func TestClusterKey(t *testing.T) {
 	t.Parallel()
 	key := bytes.Repeat([]byte("k"), transport.MinClusterKey)
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.ClusterKeys = [][]byte{key} })
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.ClusterKeys = [][]byte{key} })
 	ctx := waitContext(t)
 	for i, n := range nodes {
 		if sum, err := n.Counter().Add(ctx, "c", 1); err != nil || sum != int64(i+1) {
@@ -153,7 +153,7 @@ func TestClusterKey(t *testing.T) {
 		}
 	}
 	for name, keys := range map[string][][]byte{"another key": {bytes.ToUpper(key)}, "no key": nil} {
-		c := testConfig(t, "m9")
+		c := loopbackConfig(t, "m9")
 		c.ClusterKeys = keys
 		n := start(t, c)
 		if err := coordinator.Of(n).Join(withTimeout(t, 2*time.Second), []string{nodes[0].Addr()}); err == nil {
@@ -207,7 +207,7 @@ func TestReplaceCertificates(t *testing.T) {
 	shared := filepath.Join(t.TempDir(), "ca.pem") // CA file of all members
 	writeCAFile(t, shared, old)
 	files := map[string]chainmail.TLS{}
-	nodes := cluster(t, 3, func(c *chainmail.Config) {
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) {
 		c.TLS = old.issue("default", c.NodeID)
 		c.TLS.MaxConnectionAge = time.Second
 		c.TLS.CAFile = shared
@@ -238,7 +238,7 @@ func TestReplaceCertificates(t *testing.T) {
 	}
 	renewed()
 	writeCAFile(t, shared, next)
-	c := testConfig(t, "m4")
+	c := loopbackConfig(t, "m4")
 	c.TLS, c.RetryJoin = next.issue("default", "m4"), []string{nodes[0].Addr()}
 	if err := start(t, c).JoinRing(waitContext(t)); err != nil {
 		t.Error(err)
@@ -261,7 +261,7 @@ func TestRevoke(t *testing.T) {
 		}
 	}
 	write("")
-	nodes := cluster(t, 3, func(c *chainmail.Config) {
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) {
 		c.TLS = ca.issue("default", c.NodeID)
 		if c.NodeID != "m3" { // the revoked member does not know the list
 			c.TLS.RevokedFile = list

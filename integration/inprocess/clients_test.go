@@ -33,7 +33,7 @@ func clientTransport(t *testing.T) *transport.Transport {
 // member. Only messages to keys and requests for the placement are answered.
 func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 	t.Parallel()
-	n := cluster(t, 1, nil)[0]
+	n := loopbackCluster(t, 1, nil)[0]
 	x := clientTransport(t)
 	send := func(kind uint8, body []byte) (protocol.Result, error) {
 		t.Helper()

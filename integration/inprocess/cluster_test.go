@@ -31,17 +31,34 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // waitTimeout is how long tests wait for something that takes a second on an idle machine.
 const waitTimeout = 2 * time.Minute
 
-func testConfig(t testing.TB, id string) chainmail.Config {
+// testConfig returns the configuration of a member without an address, for group.launch.
+func testConfig(id string) chainmail.Config {
+	return chainmail.Config{NodeID: id, Store: chainmail.StoreMemory, Logger: testLogger(id),
+		Raft:       chainmail.Raft{Heartbeat: 300 * time.Millisecond},
+		Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
+}
+
+// loopbackConfig is testConfig for a member with real sockets.
+func loopbackConfig(t testing.TB, id string) chainmail.Config {
 	t.Helper()
 	addr, err := process.Addresses(1) // a member may start again, and nobody else must have its port then
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := chainmail.Config{NodeID: id, BindAddr: addr[0], Store: chainmail.StoreMemory,
-		Raft:       chainmail.Raft{Heartbeat: 300 * time.Millisecond},
-		Membership: chainmail.Membership{DownAfter: 1500 * time.Millisecond, RemoveDownAfter: -1}}
-	c.Logger = testLogger(id)
+	c := testConfig(id)
+	c.BindAddr = addr[0]
 	return c
+}
+
+// loopbackCluster is group.cluster for tests of real connections and of their cost.
+func loopbackCluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Node {
+	t.Helper()
+	return newGroup(t).cluster(k, func(c *chainmail.Config) {
+		*c = loopbackConfig(t, c.NodeID)
+		if edit != nil {
+			edit(c)
+		}
+	})
 }
 
 // testLogger returns a logger at the level that CHAINMAIL_TEST_LOG names, or nil if that is not set.
@@ -53,18 +70,23 @@ func testLogger(name string) *slog.Logger {
 	return logging.Slog(hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.LevelFromString(level)}))
 }
 
+// start starts a member outside any group, for tests of Start, of Config.Dev and of real sockets.
 func start(t testing.TB, c chainmail.Config) *chainmail.Node {
 	t.Helper()
 	n, err := chainmail.Start(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)
 	}
+	closeAtEnd(t, n)
+	return n
+}
+
+func closeAtEnd(t testing.TB, n *chainmail.Node) {
 	t.Cleanup(func() {
 		if err := n.Close(); err != nil {
 			t.Errorf("close %s: %v", n.ID(), err)
 		}
 	})
-	return n
 }
 
 func withTimeout(t testing.TB, d time.Duration) context.Context {
@@ -76,27 +98,6 @@ func withTimeout(t testing.TB, d time.Duration) context.Context {
 // waitContext returns a context that ends after waitTimeout.
 func waitContext(t testing.TB) context.Context { return withTimeout(t, waitTimeout) }
 
-// cluster starts k members that form a cluster.
-func cluster(t testing.TB, k int, edit func(*chainmail.Config)) []*chainmail.Node {
-	t.Helper()
-	voters := map[string]string{}
-	var nodes []*chainmail.Node
-	for i := range k {
-		c := testConfig(t, fmt.Sprintf("m%d", i+1))
-		if edit != nil {
-			edit(&c)
-		}
-		n := start(t, c)
-		voters[n.ID()] = n.Addr()
-		nodes = append(nodes, n)
-	}
-	if err := coordinator.Of(nodes[0]).Bootstrap(waitContext(t), voters, true); err != nil {
-		t.Fatal(err)
-	}
-	ready(t, nodes...)
-	return nodes
-}
-
 func ready(t testing.TB, nodes ...*chainmail.Node) {
 	t.Helper()
 	for _, n := range nodes {
@@ -104,22 +105,6 @@ func ready(t testing.TB, nodes ...*chainmail.Node) {
 			t.Fatalf("%s is not ready: %v\n%s", n.ID(), err, coordinator.Of(n).Placement())
 		}
 	}
-}
-
-// startFirst starts a member that forms a cluster.
-func startFirst(t testing.TB) *chainmail.Node {
-	t.Helper()
-	c := testConfig(t, "a")
-	c.BootstrapExpect = 1
-	return start(t, c)
-}
-
-// startJoining starts a member that joins the cluster of another one.
-func startJoining(t testing.TB, id string, other *chainmail.Node) *chainmail.Node {
-	t.Helper()
-	c := testConfig(t, id)
-	c.RetryJoin = []string{other.Addr()}
-	return start(t, c)
 }
 
 // bootstrap makes a member form a cluster of its own.
@@ -163,7 +148,7 @@ func until(t *testing.T, what string, ok func() bool) {
 }
 
 // untilWithin waits for a condition that must hold within the timeout.
-func untilWithin(t *testing.T, timeout time.Duration, what string, ok func() bool) {
+func untilWithin(t testing.TB, timeout time.Duration, what string, ok func() bool) {
 	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()

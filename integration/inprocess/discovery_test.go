@@ -104,7 +104,7 @@ func TestClusterByName(t *testing.T) {
 	l.Close()
 	name := fmt.Sprintf("dns:members.test.:%d", dns.port)
 	begin := func(id, ip, dir, join string) *chainmail.Node {
-		c := testConfig(t, id)
+		c := loopbackConfig(t, id)
 		c.BindAddr, c.DataDir, c.Store = fmt.Sprintf("%s:%d", ip, dns.port), dir, chainmail.StorePebble
 		c.RetryJoin, c.TLS.Mode = []string{join}, chainmail.TLSInsecure
 		if join == name {

@@ -2,6 +2,7 @@ package inprocess
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -21,13 +22,13 @@ func joinFounders(c *chainmail.Config) {
 	}
 }
 
-// group has shorthands for tests in which the members on a network find each other by themselves.
+// group has shorthands for the members on a network.
 type group struct {
 	*chainmailtest.Network
-	t *testing.T
+	t testing.TB
 }
 
-func newGroup(t *testing.T) *group { return &group{chainmailtest.NewNetwork(t), t} }
+func newGroup(t testing.TB) *group { return &group{chainmailtest.NewNetwork(t), t} }
 
 // start starts the member id on a host, with a store in memory.
 func (g *group) start(id, at string, set func(*chainmail.Config)) *chainmail.Node {
@@ -42,6 +43,67 @@ func (g *group) start(id, at string, set func(*chainmail.Config)) *chainmail.Nod
 		g.t.Fatal(err)
 	}
 	return n
+}
+
+// tryLaunch starts a member with a complete configuration, on the host that has its ID as the name.
+// If c has an address, the member uses real sockets.
+func (g *group) tryLaunch(c chainmail.Config) (*chainmail.Node, error) {
+	return g.Start(c.NodeID, func(onHost *chainmail.Config) {
+		if c.BindAddr == "" {
+			c.BindAddr = onHost.BindAddr
+			c.Network = onHost.Network
+			c.TLS = onHost.TLS
+		}
+		*onHost = c
+	})
+}
+
+// launch is like tryLaunch, but the member must start, and close without an error after the test.
+func (g *group) launch(c chainmail.Config) *chainmail.Node {
+	g.t.Helper()
+	n, err := g.tryLaunch(c)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	closeAtEnd(g.t, n)
+	return n
+}
+
+// startFirst starts the member a, which forms a cluster.
+func (g *group) startFirst() *chainmail.Node {
+	g.t.Helper()
+	c := testConfig("a")
+	c.BootstrapExpect = 1
+	return g.launch(c)
+}
+
+// startJoining starts a member that joins the cluster of another one.
+func (g *group) startJoining(id string, other *chainmail.Node) *chainmail.Node {
+	g.t.Helper()
+	c := testConfig(id)
+	c.RetryJoin = []string{other.Addr()}
+	return g.launch(c)
+}
+
+// cluster starts k members, and forms a cluster of them by hand. edit may be nil.
+func (g *group) cluster(k int, edit func(*chainmail.Config)) []*chainmail.Node {
+	g.t.Helper()
+	voters := map[string]string{}
+	var nodes []*chainmail.Node
+	for i := range k {
+		c := testConfig(fmt.Sprintf("m%d", i+1))
+		if edit != nil {
+			edit(&c)
+		}
+		n := g.launch(c)
+		voters[n.ID()] = n.Addr()
+		nodes = append(nodes, n)
+	}
+	if err := coordinator.Of(nodes[0]).Bootstrap(waitContext(g.t), voters, true); err != nil {
+		g.t.Fatal(err)
+	}
+	ready(g.t, nodes...)
+	return nodes
 }
 
 // three starts three members that form a cluster. It returns their ids, with the leader first.

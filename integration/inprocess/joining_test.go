@@ -14,7 +14,6 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/admin"
-	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
@@ -28,12 +27,13 @@ import (
 // a new process with its ID joins again.
 func TestJoinRingAndLeave(t *testing.T) {
 	t.Parallel()
-	first := startFirst(t)
+	g := newGroup(t)
+	first := g.startFirst()
 	ready(t, first)
 	ctx := waitContext(t)
 	nodes := []*chainmail.Node{first}
 	for _, id := range []string{"b", "c", "d"} {
-		nodes = append(nodes, startJoining(t, id, first))
+		nodes = append(nodes, g.startJoining(id, first))
 	}
 	var wg sync.WaitGroup
 	for _, n := range nodes { // the first member is on the ring already
@@ -48,7 +48,7 @@ func TestJoinRingAndLeave(t *testing.T) {
 		t.Fatal(err)
 	}
 	nodes[2].Close()
-	again := startJoining(t, "c", first)
+	again := g.startJoining("c", first)
 	if err := again.JoinRing(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -60,9 +60,10 @@ func TestJoinRingAndLeave(t *testing.T) {
 // A standby, which only follows the log, can leave too. Afterwards no member lists it.
 func TestStandbyLeaves(t *testing.T) {
 	t.Parallel()
-	first := startFirst(t)
+	g := newGroup(t)
+	first := g.startFirst()
 	ready(t, first)
-	standby := startJoining(t, "b", first)
+	standby := g.startJoining("b", first)
 	ready(t, standby)
 	ctx := waitContext(t)
 	if err := standby.Leave(ctx); err != nil {
@@ -76,19 +77,15 @@ func TestStandbyLeaves(t *testing.T) {
 	}
 }
 
-// startPair starts the member a, which forms a cluster, on a network in memory. It also returns the
-// configuration of a second member b, which has a data directory and joins a as a standby.
-func startPair(t *testing.T, network *chainmailtest.Network) (*chainmail.Node, chainmail.Config) {
-	config := func(id string) chainmail.Config {
-		c := testConfig(t, id)
-		c.BindAddr, c.Network, c.TLS.Mode = chainmailtest.Address(id), network.Host(id), chainmail.TLSInsecure
-		return c
-	}
-	a, b := config("a"), config("b")
-	a.BootstrapExpect = 1
-	b.DataDir, b.Store, b.RetryJoin = t.TempDir(), chainmail.StorePebble, []string{a.BindAddr}
-	first := start(t, a)
-	ready(t, first)
+// startPair starts the member a, which forms a cluster. It also returns the configuration of a
+// second member b, which has a data directory and joins a as a standby.
+func (g *group) startPair() (*chainmail.Node, chainmail.Config) {
+	first := g.startFirst()
+	ready(g.t, first)
+	b := testConfig("b")
+	b.DataDir = g.Dir("b")
+	b.Store = chainmail.StorePebble
+	b.RetryJoin = []string{first.Addr()}
 	return first, b
 }
 
@@ -103,9 +100,9 @@ func removeWhenDown(t *testing.T, n *chainmail.Node, id string) {
 }
 
 // removeUnnoticed has the member a remove the member b while they cannot reach each other.
-func removeUnnoticed(t *testing.T, network *chainmailtest.Network, a *chainmail.Node) {
+func removeUnnoticed(t *testing.T, g *group, a *chainmail.Node) {
 	t.Helper()
-	cut := func(broken bool) { network.Cut("a", "b", broken); network.Cut("b", "a", broken) }
+	cut := func(broken bool) { g.Cut("a", "b", broken); g.Cut("b", "a", broken) }
 	cut(true)
 	removeWhenDown(t, a, "b")
 	cut(false)
@@ -116,19 +113,20 @@ func removeUnnoticed(t *testing.T, network *chainmailtest.Network, a *chainmail.
 func TestStandbyComesBack(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		first, c := startPair(t, chainmailtest.NewNetwork(t))
-		standby := start(t, c)
+		g := newGroup(t)
+		first, c := g.startPair()
+		standby := g.launch(c)
 		ready(t, standby)
 		c.RetryJoin = nil // its store knows the others
 		ctx := waitContext(t)
 		if err := errors.Join(standby.Leave(ctx), standby.Close()); err != nil {
 			t.Fatal(err)
 		}
-		standby = start(t, c)
+		standby = g.launch(c)
 		ready(t, standby)
 		standby.Close()
 		removeWhenDown(t, first, "b")
-		ready(t, start(t, c))
+		ready(t, g.launch(c))
 	})
 }
 
@@ -146,18 +144,18 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 			}
 			n.Close()
 		}
-		network := chainmailtest.NewNetwork(t)
-		first, c := startPair(t, network)
-		b := start(t, c)
+		g := newGroup(t)
+		first, c := g.startPair()
+		b := g.launch(c)
 		ctx := waitContext(t)
 		if err := errors.Join(b.WaitReady(ctx), b.Leave(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		wantRemoved("after Leave", b)
 		startUnconnected := func() *chainmail.Node {
-			network.Cut("b", "a", true)
-			defer network.Cut("b", "a", false)
-			return start(t, c)
+			g.Cut("b", "a", true)
+			defer g.Cut("b", "a", false)
+			return g.launch(c)
 		}
 		b = startUnconnected()
 		ready(t, b)
@@ -172,11 +170,11 @@ func TestRemovedMemberDoesNotWait(t *testing.T) {
 func TestJoinRingLearnsOfRemoval(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		network := chainmailtest.NewNetwork(t)
-		first, c := startPair(t, network)
-		b := start(t, c)
+		g := newGroup(t)
+		first, c := g.startPair()
+		b := g.launch(c)
 		ready(t, b)
-		removeUnnoticed(t, network, first)
+		removeUnnoticed(t, g, first)
 		ctx := waitContext(t)
 		if err := b.JoinRing(ctx); !errors.Is(err, chainmail.ErrRemoved) || ctx.Err() != nil {
 			t.Errorf("JoinRing gives %v, want ErrRemoved before its deadline", err)
@@ -188,16 +186,16 @@ func TestJoinRingLearnsOfRemoval(t *testing.T) {
 func TestRemovalDuringOnRemoved(t *testing.T) {
 	t.Parallel()
 	testenv.VirtualTime(t, func(t *testing.T) {
-		network := chainmailtest.NewNetwork(t)
-		first, c := startPair(t, network)
+		g := newGroup(t)
+		first, c := g.startPair()
 		called, resume := make(chan struct{}), make(chan struct{})
 		c.OnRemoved = func(context.Context) { close(called); <-resume }
-		b := start(t, c)
+		b := g.launch(c)
 		ready(t, b)
 		left := make(chan error, 1)
 		go func() { left <- b.Leave(waitContext(t)) }()
 		<-called
-		removeUnnoticed(t, network, first)
+		removeUnnoticed(t, g, first)
 		close(resume)
 		if err := errors.Join(<-left, b.Err()); err != nil {
 			t.Errorf("b ends with: %v", err)
@@ -212,9 +210,9 @@ func TestLeaveEndsWithoutError(t *testing.T) {
 	t.Parallel()
 	for outage := 3 * time.Second; outage < 5*time.Second; outage += 50 * time.Millisecond {
 		testenv.VirtualTime(t, func(t *testing.T) {
-			network := chainmailtest.NewNetwork(t)
-			first, c := startPair(t, network)
-			b := start(t, c)
+			g := newGroup(t)
+			first, c := g.startPair()
+			b := g.launch(c)
 			ready(t, b)
 			placements := coordinator.Of(first).Watch()
 			defer placements.Close()
@@ -223,8 +221,8 @@ func TestLeaveEndsWithoutError(t *testing.T) {
 			for listed := true; listed; {
 				_, listed = (<-placements.C()).Member("b")
 			}
-			network.Cut("a", "b", true)
-			time.AfterFunc(outage, func() { network.Cut("a", "b", false) })
+			g.Cut("a", "b", true)
+			time.AfterFunc(outage, func() { g.Cut("a", "b", false) })
 			if err := errors.Join(<-left, b.Err()); err != nil {
 				t.Errorf("with an outage of %s, b ends with: %v", outage, err)
 			}
@@ -234,7 +232,8 @@ func TestLeaveEndsWithoutError(t *testing.T) {
 
 // Leave fails without a cluster, and does not wait for one.
 func TestLeaveNoCluster(t *testing.T) {
-	n := start(t, testConfig(t, "a"))
+	g := newGroup(t)
+	n := g.launch(testConfig("a"))
 	if err := n.Leave(waitContext(t)); !errors.Is(err, chainmail.ErrNoCluster) || !strings.Contains(err.Error(), "member a") {
 		t.Errorf("leaving no cluster gives %v", err)
 	}
@@ -243,12 +242,13 @@ func TestLeaveNoCluster(t *testing.T) {
 // Leave fails on a closed node, whether it was part of a cluster or not.
 func TestLeaveWhenClosed(t *testing.T) {
 	t.Parallel()
-	alone := start(t, testConfig(t, "a"))
+	g := newGroup(t)
+	alone := g.launch(testConfig("a"))
 	one, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	three := cluster(t, 3, nil)
+	three := g.cluster(3, nil)
 	for name, n := range map[string]*chainmail.Node{"without a cluster": alone, "the only member": one, "one of three": three[0]} {
 		n.Close()
 		if err := n.Leave(waitContext(t)); !errors.Is(err, rpc.ErrClosed) {
@@ -259,7 +259,8 @@ func TestLeaveWhenClosed(t *testing.T) {
 
 // Without a cluster, JoinRing waits until its context ends. On a closed node it fails.
 func TestJoinRingEndsWithItsContext(t *testing.T) {
-	n := start(t, testConfig(t, "a"))
+	g := newGroup(t)
+	n := g.launch(testConfig("a"))
 	ctx, done := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer done()
 	if err := n.JoinRing(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "member a") {
@@ -276,10 +277,11 @@ func TestJoinRingEndsWithItsContext(t *testing.T) {
 func TestFirstMemberJoinsRing(t *testing.T) {
 	t.Parallel()
 	for range 10 {
-		c := testConfig(t, "a")
+		c := testConfig("a")
 		c.BootstrapExpect = 1
 		c.Raft.Heartbeat = 100 * time.Millisecond
-		n := start(t, c)
+		g := newGroup(t)
+		n := g.launch(c)
 		if err := n.JoinRing(waitContext(t)); err != nil {
 			t.Fatal(err)
 		}
@@ -291,7 +293,8 @@ func TestFirstMemberJoinsRing(t *testing.T) {
 // balancer may ask at any time.
 func TestReadyDuringChanges(t *testing.T) {
 	testenv.SkipIfShort(t)
-	a := startFirst(t)
+	g := newGroup(t)
+	a := g.startFirst()
 	ctx := waitContext(t)
 	if err := a.JoinRing(ctx); err != nil {
 		t.Fatal(err)
@@ -314,7 +317,7 @@ func TestReadyDuringChanges(t *testing.T) {
 		}
 	})
 	for i := range 3 {
-		b := startJoining(t, fmt.Sprint("b", i), a)
+		b := g.startJoining(fmt.Sprint("b", i), a)
 		if err := b.JoinRing(ctx); err != nil {
 			t.Error(err)
 		}
@@ -334,8 +337,9 @@ func TestJoinRingWithoutAType(t *testing.T) {
 	t.Parallel()
 	type none struct{}
 	typ := actor.NewType("orders", actor.Options[none]{})
-	nodes := cluster(t, 1, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
-	n := startJoining(t, "old", nodes[0])
+	g := newGroup(t)
+	nodes := g.cluster(1, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
+	n := g.startJoining("old", nodes[0])
 	ctx := waitContext(t)
 	err := n.JoinRing(ctx)
 	if err == nil || !strings.Contains(err.Error(), "member old does not have type orders, but member m1 has it") {
@@ -356,7 +360,8 @@ func TestLeaveNamesWhatIsLeft(t *testing.T) {
 		s.N++
 		return s.N, nil
 	})
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
+	g := newGroup(t)
+	nodes := g.cluster(3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
 	key := keyOf(t, nodes[0], "slow", nodes[2].ID())
 	answered := make(chan error, 1)
 	ctx := waitContext(t)
@@ -407,7 +412,8 @@ func TestJoinerDies(t *testing.T) {
 		writeLimit = 10 * time.Second // less than the 15 s after which the change continues without the dead member
 	)
 	two := func(c *chainmail.Config) { c.Replicas = 2 }
-	nodes := cluster(t, 3, two)
+	g := newGroup(t)
+	nodes := g.cluster(3, two)
 	write := func(what string) {
 		t.Helper()
 		for i := range keys {
@@ -417,10 +423,10 @@ func TestJoinerDies(t *testing.T) {
 		}
 	}
 	write("before")
-	cfg := testConfig(t, "m4")
+	cfg := testConfig("m4")
 	two(&cfg)
 	cfg.RetryJoin = []string{nodes[0].Addr()}
-	joiner := start(t, cfg)
+	joiner := g.launch(cfg)
 	waitRegistered(t, joiner)
 	// So that the copy takes some seconds.
 	if err := coordinator.Of(nodes[0]).SetLimits(t.Context(), membership.Limits{Rate: 16 << 10}); err != nil {
@@ -459,7 +465,8 @@ func TestPinnedKeysStay(t *testing.T) {
 	t.Parallel()
 	typ, add := pinnedTally()
 	edit := func(c *chainmail.Config) { c.Types = []actor.Registered{typ} }
-	nodes := cluster(t, 3, edit)
+	g := newGroup(t)
+	nodes := g.cluster(3, edit)
 	ctx := waitContext(t)
 	for i := range 30 {
 		key := fmt.Sprintf("k%d@m%d", i, 1+i%3)
@@ -475,10 +482,10 @@ func TestPinnedKeysStay(t *testing.T) {
 		t.Errorf("a key without a member gives %v", err)
 	}
 
-	c := testConfig(t, "m4")
+	c := testConfig("m4")
 	edit(&c)
 	c.RetryJoin = []string{nodes[0].Addr()}
-	m4 := start(t, c)
+	m4 := g.launch(c)
 	change(t, nodes[0], admin.ChangeRequest{Add: []string{"m4"}})
 	ready(t, m4)
 	for i := range 30 {
@@ -524,13 +531,14 @@ func TestPinnedKeysStay(t *testing.T) {
 func TestPlanBytes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	nodes := cluster(t, 4, nil)
+	g := newGroup(t)
+	nodes := g.cluster(4, nil)
 	ctx := waitContext(t)
 	if _, err := nodes[0].Coordinator().Submit(ctx, admin.ChangeRequest{Remove: []string{"m4"}}); err != nil {
 		t.Fatal(err)
 	}
 	<-nodes[3].Done()
-	joiner := startJoining(t, "m5", nodes[0])
+	joiner := g.startJoining("m5", nodes[0])
 	const keys, size = 300, 1000
 	for i := range keys {
 		if _, err := nodes[i%3].KV().Put(ctx, fmt.Sprint("k", i), make([]byte, size)); err != nil {
@@ -577,9 +585,10 @@ func TestPlanBytes(t *testing.T) {
 func TestProgressErrors(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	nodes := cluster(t, 3, nil)
+	g := newGroup(t)
+	nodes := g.cluster(3, nil)
 	ctx := waitContext(t)
-	joiner := startJoining(t, "m4", nodes[0])
+	joiner := g.startJoining("m4", nodes[0])
 	for i := range 200 {
 		if _, err := nodes[i%3].KV().Put(ctx, fmt.Sprint("k", i), make([]byte, 20000)); err != nil {
 			t.Fatal(err)

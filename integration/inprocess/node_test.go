@@ -25,7 +25,7 @@ func TestPostgresIsMissing(t *testing.T) {
 	driver := store.Postgres
 	defer func() { store.Postgres = driver }()
 	store.Postgres = nil
-	c := testConfig(t, "m1")
+	c := loopbackConfig(t, "m1")
 	c.DataDir, c.Store, c.StoreDSN = t.TempDir(), chainmail.StorePostgres, "host=localhost"
 	if _, err := chainmail.Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), `_ "chainmail/engine/store/postgres"`) {
 		t.Error(err)
@@ -68,7 +68,7 @@ func TestConfigIsRefused(t *testing.T) {
 		{"wildcard", func(c *chainmail.Config) { c.Advertise, c.TLS.Mode = "0.0.0.0", chainmail.TLSInsecure }},
 		{"no such file", func(c *chainmail.Config) { c.TLS = chainmail.TLS{CAFile: "none", CertFile: "none", KeyFile: "none"} }},
 	} {
-		c := testConfig(t, "m1")
+		c := loopbackConfig(t, "m1")
 		x.edit(&c)
 		n, err := chainmail.Start(t.Context(), c)
 		if err == nil {
@@ -115,7 +115,7 @@ func TestDevNode(t *testing.T) {
 // every member.
 func TestWrongCalls(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 3, nil)
+	nodes := newGroup(t).cluster(3, nil)
 	ctx := waitContext(t)
 	for _, n := range nodes { // one of them owns the key, the others send it the call
 		for name, x := range map[string]struct {
@@ -164,7 +164,7 @@ func TestWrongCalls(t *testing.T) {
 // The caller may change an answer. A repeat of its request is answered as before.
 func TestAnswersAreTheCallers(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 1, nil)
+	nodes := newGroup(t).cluster(1, nil)
 	ctx := waitContext(t)
 	one := []byte{0, 0, 0, 0, 0, 0, 0, 1}
 	var first []byte
@@ -187,7 +187,7 @@ func TestAnswersAreTheCallers(t *testing.T) {
 // learns immediately that the message was not run.
 func TestFullPlacementQueueIsOverloaded(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 2, nil)
+	nodes := newGroup(t).cluster(2, nil)
 	caller, owner := nodes[0], nodes[1]
 	key := keyOf(t, caller, "counter", owner.ID())
 	ctx := waitContext(t)

@@ -22,7 +22,7 @@ func TestMemoryOfKeys(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const size, writers = 64, 50
 	startAlone := func() *chainmail.Node { return start(t, chainmail.Config{Dev: true}) }
-	startThree := func() *chainmail.Node { return cluster(t, 3, nil)[0] }
+	startThree := func() *chainmail.Node { return loopbackCluster(t, 3, nil)[0] }
 	for _, c := range []struct {
 		name    string
 		start   func() *chainmail.Node

@@ -32,7 +32,7 @@ import (
 func TestCloseAtAnyInstant(t *testing.T) {
 	t.Parallel()
 	for i := range 12 {
-		c := testConfig(t, "m1")
+		c := loopbackConfig(t, "m1")
 		if i%2 == 1 {
 			c.DataDir, c.Store = t.TempDir(), chainmail.StorePebble
 		}
@@ -70,14 +70,15 @@ func TestPinnedKeysRestart(t *testing.T) {
 	t.Parallel()
 	for _, kept := range []bool{true, false} {
 		typ, add := pinnedTally()
-		c := testConfig(t, "m1")
+		c := testConfig("m1")
 		c.Types = []actor.Registered{typ}
 		c.DataDir = t.TempDir()
 		c.Store = chainmail.StoreMemory
 		if kept {
 			c.Store = chainmail.StorePebble
 		}
-		n := start(t, c)
+		g := newGroup(t)
+		n := g.launch(c)
 		bootstrap(t, n)
 		ready(t, n)
 		ctx := waitContext(t)
@@ -85,7 +86,7 @@ func TestPinnedKeysRestart(t *testing.T) {
 			t.Fatal(x, err)
 		}
 		n.Close()
-		again := start(t, c)
+		again := g.launch(c)
 		ready(t, again)
 		want := map[bool]int{true: 6, false: 1}[kept]
 		if x, err := add.Ask(ctx, again, "k@m1", 1); err != nil || x != want {
@@ -107,11 +108,11 @@ var durable = map[string]func(t *testing.T) func(*chainmail.Config){
 
 // durableCluster starts three members with durable stores. It also returns their configurations,
 // for a restart.
-func durableCluster(t *testing.T, edit func(*chainmail.Config)) ([]*chainmail.Node, []chainmail.Config) {
-	t.Helper()
+func (g *group) durableCluster(edit func(*chainmail.Config)) ([]*chainmail.Node, []chainmail.Config) {
+	g.t.Helper()
 	var configs []chainmail.Config
-	nodes := cluster(t, 3, func(c *chainmail.Config) {
-		c.DataDir = t.TempDir()
+	nodes := g.cluster(3, func(c *chainmail.Config) {
+		c.DataDir = g.Dir(c.NodeID)
 		edit(c)
 		configs = append(configs, *c)
 	})
@@ -158,7 +159,8 @@ func TestAllStopAndStartAgain(t *testing.T) {
 	t.Parallel()
 	for name, place := range durable {
 		t.Run(name, func(t *testing.T) {
-			nodes, configs := durableCluster(t, place(t))
+			g := newGroup(t)
+			nodes, configs := g.durableCluster(place(t))
 			sums := write(t, nodes[1], 40)
 			incs := map[string]uint64{}
 			var starts []uint64
@@ -168,7 +170,7 @@ func TestAllStopAndStartAgain(t *testing.T) {
 			}
 			closeAll(t, nodes)
 			for i, c := range configs {
-				nodes[i] = start(t, c)
+				nodes[i] = g.launch(c)
 			}
 			ready(t, nodes...)
 			for _, n := range nodes {
@@ -181,7 +183,7 @@ func TestAllStopAndStartAgain(t *testing.T) {
 				}
 				check(t, n, sums)
 			}
-			if _, err := chainmail.Start(t.Context(), configs[0]); err == nil {
+			if _, err := g.tryLaunch(configs[0]); err == nil {
 				t.Error("a second process on the same directory and address has started")
 			}
 		})
@@ -192,7 +194,8 @@ func TestAllStopAndStartAgain(t *testing.T) {
 // the member fetches its copies from the others.
 func TestDamagedStore(t *testing.T) {
 	t.Parallel()
-	nodes, configs := durableCluster(t, durable[chainmail.StorePebble](t))
+	g := newGroup(t)
+	nodes, configs := g.durableCluster(durable[chainmail.StorePebble](t))
 	sums := write(t, nodes[0], 40)
 	if err := nodes[2].Close(); err != nil {
 		t.Fatal(err)
@@ -202,7 +205,7 @@ func TestDamagedStore(t *testing.T) {
 	if err := os.Truncate(wals[len(wals)-1], 100); err != nil {
 		t.Fatal(err)
 	}
-	_, err := chainmail.Start(t.Context(), configs[2])
+	_, err := g.tryLaunch(configs[2])
 	if !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), path) ||
 		!strings.Contains(err.Error(), "move the directory away") {
 		t.Fatalf("a store that was cut short gives %v", err)
@@ -211,7 +214,7 @@ func TestDamagedStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	old := nodes[2].Admin().Incarnation()
-	nodes[2] = start(t, configs[2])
+	nodes[2] = g.launch(configs[2])
 	ready(t, nodes...)
 	if nodes[2].Admin().Incarnation() == old {
 		t.Error("the incarnation is the old one")
@@ -235,11 +238,12 @@ func TestOlderStorePutBack(t *testing.T) {
 }
 
 func putBack(t *testing.T, runs int) {
-	nodes, configs := durableCluster(t, durable[chainmail.StorePebble](t))
+	g := newGroup(t)
+	nodes, configs := g.durableCluster(durable[chainmail.StorePebble](t))
 	path := filepath.Join(configs[2].DataDir, "copies")
 	again := func() {
 		t.Helper()
-		nodes[2] = start(t, configs[2])
+		nodes[2] = g.launch(configs[2])
 		ready(t, nodes...)
 	}
 	closeAll(t, nodes[2:])
@@ -255,7 +259,7 @@ func putBack(t *testing.T, runs int) {
 	if err := errors.Join(os.RemoveAll(path), os.Rename(path+".backup", path)); err != nil {
 		t.Fatal(err)
 	}
-	n, err := chainmail.Start(t.Context(), configs[2])
+	n, err := g.tryLaunch(configs[2])
 	if err == nil { // nobody has answered in time
 		defer n.Close()
 		err = n.WaitReady(waitContext(t))
@@ -289,9 +293,10 @@ func refilled(t *testing.T, n *chainmail.Node) {
 func TestCloseWhileDatabaseIsDown(t *testing.T) {
 	t.Parallel()
 	srv := pgtest.Start(t)
-	c := testConfig(t, "m1")
+	c := testConfig("m1")
 	c.DataDir, c.Store, c.StoreDSN = t.TempDir(), chainmail.StorePostgres, srv.DSN()
-	n := start(t, c)
+	g := newGroup(t)
+	n := g.launch(c)
 	bootstrap(t, n)
 	ready(t, n)
 	sums := write(t, n, 3)
@@ -317,7 +322,7 @@ func TestCloseWhileDatabaseIsDown(t *testing.T) {
 	if err := srv.Run(); err != nil {
 		t.Fatal(err)
 	}
-	n = start(t, c)
+	n = g.launch(c)
 	ready(t, n)
 	for k, want := range sums { // the unanswered write may have taken effect
 		if sum, err := n.Counter().Get(waitContext(t), k); err != nil || sum != want && (k != "c0" || sum != want+1) {
@@ -331,10 +336,11 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	for name, place := range durable {
 		t.Run(name, func(t *testing.T) {
-			c := testConfig(t, "m1")
+			c := testConfig("m1")
 			place(t)(&c)
 			c.DataDir = t.TempDir()
-			n := start(t, c)
+			g := newGroup(t)
+			n := g.launch(c)
 			bootstrap(t, n)
 			ready(t, n)
 			write(t, n, 3)
@@ -343,7 +349,7 @@ func TestStoreOfAnotherCluster(t *testing.T) {
 			if err := os.RemoveAll(filepath.Join(c.DataDir, "raft")); err != nil {
 				t.Fatal(err)
 			}
-			n = start(t, c)
+			n = g.launch(c)
 			err := coordinator.Of(n).Bootstrap(waitContext(t), map[string]string{n.ID(): n.Addr()}, false)
 			if !errors.Is(err, coordinator.ErrFormed) || !strings.Contains(err.Error(), id) {
 				t.Errorf("got %v, want ErrFormed with the ID of cluster %s", err, id)
@@ -357,7 +363,8 @@ func TestPlannedRestartsLogNoErrors(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var log strings.Builder
-	nodes, configs := durableCluster(t, func(c *chainmail.Config) {
+	g := newGroup(t)
+	nodes, configs := g.durableCluster(func(c *chainmail.Config) {
 		c.Logger = logging.Slog(hclog.New(&hclog.LoggerOptions{Name: c.NodeID, Level: hclog.Error, Output: &log, Mutex: &mu}))
 		c.Raft.Heartbeat = 2 * time.Second // a busy machine must not cause timeouts
 	})
@@ -368,7 +375,7 @@ func TestPlannedRestartsLogNoErrors(t *testing.T) {
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}
-		nodes[i] = start(t, configs[i])
+		nodes[i] = g.launch(configs[i])
 		ready(t, nodes...)
 	}
 	mu.Lock()

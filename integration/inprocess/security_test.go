@@ -91,7 +91,7 @@ func sendAs(t *testing.T, to *chainmail.Node, connected, member string, body pro
 func TestForgedPlacement(t *testing.T) {
 	t.Parallel()
 	log, refused := warned(t, "no other member confirms")
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
 	for i, n := range nodes {
 		who := nodes[(i+1)%len(nodes)].ID()
 		v := coordinator.Of(n).Placement().View()
@@ -122,7 +122,7 @@ func TestForgedPlacement(t *testing.T) {
 func TestMembersSpeakForThemselves(t *testing.T) {
 	t.Parallel()
 	log, dropped := warned(t, "dropped a message")
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.Logger = log })
 	sendAs(t, nodes[0], "m2", "m3", &protocol.Answer{ID: 1})
 	select {
 	case why := <-dropped:
@@ -145,7 +145,7 @@ func (later) Kind() protocol.Kind { return 200 }
 // version, and keeps its new connection.
 func TestUnknownKinds(t *testing.T) {
 	t.Parallel()
-	n := cluster(t, 1, nil)[0]
+	n := loopbackCluster(t, 1, nil)[0]
 	tr := connectAs(t, n, n.ID())
 	try := func(body protocol.Body, more ...byte) error {
 		ms := []protocol.Message{{From: n.ID(), FromInc: 77, To: n.ID(), Body: body}}
@@ -186,7 +186,7 @@ func TestUnknownKinds(t *testing.T) {
 // joined or were removed. They may open only the connections that are needed to join.
 func TestOnlyListedMembersSend(t *testing.T) {
 	t.Parallel()
-	nodes := cluster(t, 3, nil)
+	nodes := loopbackCluster(t, 3, nil)
 	gone := nodes[2]
 	if err := gone.Leave(waitContext(t)); err != nil {
 		t.Fatal(err)
@@ -211,7 +211,7 @@ func TestOnlyListedMembersSend(t *testing.T) {
 // log lists.
 func TestStrangersReadNoKeys(t *testing.T) {
 	t.Parallel()
-	n := cluster(t, 1, nil)[0]
+	n := loopbackCluster(t, 1, nil)[0]
 	for _, c := range []struct {
 		id   string
 		want error
@@ -235,7 +235,7 @@ func TestLogHasNoKeys(t *testing.T) {
 	var text testenv.Buffer
 	log := slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug - 4}))
 	typ, open := diary(other)
-	nodes := cluster(t, 3, func(c *chainmail.Config) { c.Logger, c.Types = log, []actor.Registered{typ} })
+	nodes := loopbackCluster(t, 3, func(c *chainmail.Config) { c.Logger, c.Types = log, []actor.Registered{typ} })
 	for _, n := range nodes {
 		ctx := waitContext(t)
 		if _, err := n.KV().Put(ctx, name, []byte(value)); err != nil {
