@@ -23,14 +23,17 @@ type caller struct {
 	buf  []byte // for the value of a write; reused after each call
 	ids  []*request
 	last map[int]string // the stamp of its own last write, by key
+
+	deleter *deleter
 }
 
 func newCaller(w *world, id int) *caller {
-	return &caller{w: w, id: id, rnd: rand.New(rand.NewPCG(w.script.Seed, uint64(100+id))), last: map[int]string{}}
+	return &caller{w: w, id: id, rnd: rand.New(rand.NewPCG(w.script.Seed, uint64(100+id))), last: map[int]string{},
+		deleter: newDeleter(w, id)}
 }
 
 func (c *caller) run(ctx context.Context) {
-	d := newDeleter(c.w, c.id)
+	d := c.deleter
 	for ctx.Err() == nil {
 		if all := c.w.running(); len(all) > 0 {
 			c.step(all[c.rnd.IntN(len(all))])
@@ -169,7 +172,7 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 		again, err := m.node.KV().Put(ctx, r.key, c.fill(x), c.w.script.withKey(id))
 		c.w.limitModel.end(sent, began.Add(want.timeout), err)
 		clear(c.buf)
-		if err == nil && again != stamp {
+		if err == nil && again != stamp && !c.w.losses.anySince(x.mark) {
 			c.w.found.add("stamps", "put %s of kv/%s returned stamp %s, and %s when it was repeated", x.name, r.key, stamp, again)
 		}
 	}
@@ -200,7 +203,8 @@ func (c *caller) job(ctx context.Context, m *member, want expectation) {
 		return
 	}
 	key := fmt.Sprint("l", c.rnd.IntN(c.w.script.Keys))
-	r := &request{key: key, id: fmt.Sprintf("r%d.%d", c.id, c.n), refuses: c.rnd.IntN(5) == 0}
+	r := &request{key: key, id: fmt.Sprintf("r%d.%d", c.id, c.n), refuses: c.rnd.IntN(5) == 0,
+		isKeyed: c.w.script.Keyed, mark: c.w.losses.mark()}
 	if c.rnd.IntN(4) == 0 {
 		r.via = fmt.Sprint("v", c.rnd.IntN(c.w.script.Keys))
 		r.repeats = !c.w.script.Keyed

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"chainmail/engine/kinds"
-	"chainmail/engine/protocol"
 )
 
 // deleter writes and deletes a few keys, and repeats old writes. A write has one stamp. A second
@@ -52,7 +51,7 @@ func (d *deleter) step(m *member) {
 	get := func(ctx context.Context) (err error) { value, stamp, err = kv.Get(ctx, to.key); return err }
 	for _, f := range []func(context.Context) error{put, get} {
 		if d.call(m, to, f) == nil {
-			if err := to.read(protocol.Stamp{}, value, stamp, nil); err != nil {
+			if err := to.read(bound{}, value, stamp, nil); err != nil {
 				d.w.found.add("repeated", "after deletes: %v", err)
 			}
 		}

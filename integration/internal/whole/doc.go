@@ -5,7 +5,7 @@
 // Two workloads run side by side. Callers use plain keys; their model knows which calls must
 // succeed, how fast, and what the limits may refuse. Workers use watchers, locks, queues, reminders,
 // durable messages, TTL, workflows, indexes, topics and restores. Both meet every kind of fault.
-// But a script with low limits has no workers, and callers stop before a loss is declared.
+// Some scripts with low limits have no workers, because only then can each refusal be predicted.
 //
 // The run:
 //
@@ -17,12 +17,14 @@
 //	ring.go          checks that the ring is what the operator last asked for
 //	final.go         what must hold after the last fault, and after an idle period
 //
-// The faults. A script has events, and may have either incidents or steps:
+// The faults. Events happen at fixed times and overlap. Steps follow each other meanwhile:
 //
-//	events.go        overlapping faults of links, disks and processes
-//	incidents.go     long outages, and removals by an operator
-//	stores.go        incidents with missing and cloned stores
-//	steps.go         rollouts, lost stores, and a second cluster at a member's address
+//	faults.go        lists all of them
+//	events.go        faults of links, disks and processes
+//	steps.go         draws and runs the steps
+//	lifecycle.go     steps with long outages, and removals by an operator
+//	stores.go        steps with missing and cloned stores
+//	maintenance.go   steps with rollouts, lost stores, and a second cluster at a member's address
 //
 // The callers:
 //

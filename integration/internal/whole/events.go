@@ -13,7 +13,7 @@ import (
 	"chainmail/coordinator/membership"
 )
 
-// injector applies the events and incidents of a script to a world.
+// injector applies the faults of a script to a world.
 type injector struct{ *world }
 
 // runEvent waits until an event is due, runs it, and undoes it after e.Lasts.

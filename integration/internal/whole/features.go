@@ -23,7 +23,6 @@ import (
 type featureRun struct {
 	*world
 	rnd       *rand.Rand // for the goroutine that carries out the steps
-	callers   *tasks
 	client    *client.Client
 	clusterID string
 
@@ -49,10 +48,13 @@ func (w *world) featureTypes(p program) []actor.Registered {
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.indexes.program().typ)
 }
 
-// runFeatures runs the workers until all events, incidents and steps have ended, and checks their
-// keys. It reports whether the cluster has healed.
-func (w *world) runFeatures(callers *tasks) bool {
-	f := &featureRun{world: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 5)), callers: callers}
+// runFeatures runs the steps, and the workers until all faults have ended. Then it checks the
+// workers' keys. It reports whether the cluster has healed.
+func (w *world) runFeatures() bool {
+	f := &featureRun{world: w, rnd: rand.New(rand.NewPCG(w.script.Seed, 5))}
+	if w.script.Workers == 0 {
+		return f.runSteps()
+	}
 	f.other = w.newMember(memberID(f.rnd.IntN(w.script.Founders)), "other")
 	defer func() { w.net.Kill(f.other.host) }()
 	if !f.formOtherCluster() || !w.retry("connect the client", healTimeout, f.dial) {

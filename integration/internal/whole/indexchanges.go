@@ -80,7 +80,7 @@ type indexChange struct {
 
 // changeIndexes runs a step in which the members' programs differ in their indexes. No such step drops
 // the constraint, so no duplicate may be acknowledged. It is the last step of its script.
-func (f *featureRun) changeIndexes(kind StepKind, first int) bool {
+func (f *featureRun) changeIndexes(kind Fault, first int) bool {
 	next := indexVersion{name: 1}
 	switch kind {
 	case TryIndexes:
@@ -112,7 +112,7 @@ func (f *featureRun) changeIndexes(kind StepKind, first int) bool {
 }
 
 // deploy starts a program on the member first. It then rolls it back or out, as kind says.
-func (r *indexChange) deploy(kind StepKind, first int, next indexVersion) bool {
+func (r *indexChange) deploy(kind Fault, first int, next indexVersion) bool {
 	f := r.f
 	restart := func(i int, v indexVersion) bool {
 		return f.restart(i, func(m *member) { m.program.indexes = v })
@@ -130,12 +130,7 @@ func (r *indexChange) deploy(kind StepKind, first int, next indexVersion) bool {
 	if kind == RenameIndex && f.rnd.IntN(2) == 0 && !f.until("drop the former index", drop) {
 		return false
 	}
-	for i := range f.script.Founders {
-		if i != first && !restart(i, next) {
-			return false
-		}
-	}
-	return true
+	return f.restartOthers(first, func(m *member) { m.program.indexes = next })
 }
 
 // claimNumbers gives random numbers to one key, of which it is the only writer, until ctx ends.

@@ -110,11 +110,15 @@ type request struct {
 	maybe    bool   // some attempt has an unknown outcome
 	notRun   error  // the last error that promised that nothing happened
 	open     int    // attempts under way
+	isKeyed  bool   // it has an idempotency key
+	mark     int    // of world.losses, before its first attempt
 }
 
 // ledgerModel is the model of all ledgers. Each request takes effect at most once, and every answer
 // must be consistent with whether it did.
 type ledgerModel struct {
+	losses *periods
+
 	mu  sync.Mutex
 	all []*request
 }
@@ -122,6 +126,12 @@ type ledgerModel struct {
 func (b *ledgerModel) add(r *request) { b.mu.Lock(); defer b.mu.Unlock(); b.all = append(b.all, r) }
 
 func (b *ledgerModel) begin(r *request) { b.mu.Lock(); defer b.mu.Unlock(); r.open++ }
+
+// mayRepeat reports whether a request may take effect twice. A declared loss may include the record
+// of its idempotency key.
+func (b *ledgerModel) mayRepeat(r *request) bool {
+	return r.repeats || r.isKeyed && b.losses.anySince(r.mark)
+}
 
 // end compares the answer to one attempt with the model.
 func (b *ledgerModel) end(r *request, answer jobResult, err error) error {
@@ -131,7 +141,7 @@ func (b *ledgerModel) end(r *request, answer jobResult, err error) error {
 	switch {
 	case err == nil:
 		r.answered = true
-		if answer.Runs != 1 && !r.repeats {
+		if answer.Runs != 1 && !b.mayRepeat(r) {
 			return fmt.Errorf("request %s of %s/%s ran %d times", r.id, ledgerType, r.key, answer.Runs)
 		}
 	case errors.Is(err, errRefused):
@@ -156,10 +166,10 @@ func (b *ledgerModel) check(key string, runs map[string]int) (out []error) {
 		}
 		switch {
 		case r.key != key || r.open > 0:
-		case n > 1 && r.repeats:
+		case n > 1 && b.mayRepeat(r):
 		case n > 1:
 			bad("once was promised")
-		case r.answered && n == 0:
+		case r.answered && n == 0 && !b.losses.anySince(r.mark):
 			bad("it was answered")
 		case r.refused != nil && !r.maybe && n != 0:
 			bad("its handler refused it, which has to leave 0")

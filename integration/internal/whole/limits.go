@@ -116,11 +116,14 @@ func (l *limitModel) end(m *message, deadline time.Time, err error) {
 // waited returns how many messages may have waited at the same key before m.
 func (l *limitModel) waited(m *message) int { l.mu.Lock(); defer l.mu.Unlock(); return m.here }
 
-// isUnpredictable reports whether the limits also apply to the requests that deliver calls with idempotency
-// keys. The model does not know those, so any call may be refused or delayed. Its effects are still checked.
+// isUnpredictable reports whether the limits also apply to messages that the model does not know:
+// those of workers, and those that deliver calls with idempotency keys. Then any call may be refused
+// or delayed. Its effects are still checked.
 func (l *limitModel) isUnpredictable() bool {
 	s := l.script
-	return s.Keyed && s.Limits.Queued+s.Limits.QueuedBytes+s.Limits.Mailbox+s.Type.Mailbox > 0
+	limitsMembers := s.Limits.Queued+s.Limits.QueuedBytes > 0
+	limitsKeys := s.Limits.Mailbox+s.Type.Mailbox > 0 // workers use no key of the callers
+	return s.Keyed && (limitsMembers || limitsKeys) || s.Workers > 0 && limitsMembers
 }
 
 // repairTime is how long after a fault members may still repair copies. A sweep begins the last repairs.
@@ -162,6 +165,11 @@ func (l *limitModel) isQueueFull(m *message) bool {
 
 // reached reports whether a limit is set and n has reached it.
 func reached(n, limit int) bool { return limit > 0 && n >= limit }
+
+// limitsQueues reports whether the queues of all types have a low limit.
+func (s *Script) limitsQueues() bool {
+	return s.Limits.Queued+s.Limits.QueuedBytes+s.Limits.Mailbox > 0
+}
 
 // tooBig returns the class of the error with which a value of this size is always refused, or nil
 // if it fits.

@@ -167,11 +167,15 @@ func isDiskFull(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), diskFullText)
 }
 
-// limitRefusedRetry reports whether a limit has rightly refused the automatic retry of a call. The
-// error's class is then ErrUnknownOutcome, because the first attempt may have taken effect.
+// isRefusedRetry reports whether a limit has refused the automatic retry of a call. The error's
+// class is then ErrUnknownOutcome, because the first attempt may have taken effect.
+func isRefusedRetry(err error) bool {
+	return errors.Is(err, rpc.ErrUnknownOutcome) && strings.Contains(err.Error(), string(rpc.ErrOverloaded))
+}
+
+// limitRefusedRetry reports whether a limit has rightly refused the automatic retry of a call.
 func (w *world) limitRefusedRetry(typ string, l expectation, err error) bool {
-	return errors.Is(err, rpc.ErrUnknownOutcome) && strings.Contains(err.Error(), string(rpc.ErrOverloaded)) &&
-		l.sent != nil && w.limitModel.full(typ, l.sent)
+	return isRefusedRetry(err) && l.sent != nil && w.limitModel.full(typ, l.sent)
 }
 
 // reasonToFail returns why a call may fail now, or "" if it must succeed.

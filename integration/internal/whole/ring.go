@@ -22,11 +22,16 @@ func (w *world) placement() *membership.Placement {
 }
 
 // wanted returns the numbers of the members that should be on the ring.
-func (w *world) wanted() (numbers []int) {
+func (w *world) wanted() []int {
+	return w.numbersOf(func(m *member) bool { return m.wantOnRing })
+}
+
+// numbersOf returns the numbers of the members that meet a condition.
+func (w *world) numbersOf(matches func(*member) bool) (numbers []int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, m := range w.members {
-		if m.wantOnRing {
+		if matches(m) {
 			numbers = append(numbers, i)
 		}
 	}

@@ -22,8 +22,8 @@ func Run(t testing.TB, s *Script, log hclog.Logger) string {
 
 func (w *world) run() {
 	w.bootstrap()
-	callers := w.startCallers()
-	defer callers.stop()
+	w.startCallers()
+	defer func() { w.calling.stop() }()
 	operator := newTasks()
 	defer operator.stop()
 	operator.start(func(ctx context.Context) {
@@ -34,8 +34,7 @@ func (w *world) run() {
 	for _, e := range w.script.Events {
 		w.wg.Go(func() { injector{w}.runEvent(e) })
 	}
-	w.wg.Go(injector{w}.runIncidents)
-	if w.script.Workers > 0 && !w.runFeatures(callers) {
+	if !w.runFeatures() {
 		return
 	}
 	time.Sleep(time.Until(w.began.Add(w.script.Length)))
@@ -44,26 +43,24 @@ func (w *world) run() {
 		return
 	}
 	operator.stop()
-	w.finishCallers(callers)
+	w.finishCallers()
 	w.checkIngested()
 	w.checkIdle()
 	w.settle() // the ring must not have changed by itself since
 }
 
-func (w *world) startCallers() *tasks {
-	callers := newTasks()
-	for i := range w.script.Callers {
-		callers.start(newCaller(w, i).run)
+// startCallers starts the callers, or lets them continue after finishCallers.
+func (w *world) startCallers() {
+	w.calling = newTasks()
+	for _, c := range w.callers {
+		w.calling.start(c.run)
 	}
-	return callers
 }
 
-// finishCallers stops the callers and checks their keys, unless that has been done.
-func (w *world) finishCallers(callers *tasks) {
-	if callers.ctx.Err() == nil {
-		callers.stop()
-		w.readAll()
-	}
+// finishCallers stops the callers and checks their keys.
+func (w *world) finishCallers() {
+	w.calling.stop()
+	w.readAll()
 }
 
 // tasks are goroutines that are stopped together.

@@ -39,12 +39,11 @@ type Script struct {
 	Events     []Event
 
 	RemoveDownAfter time.Duration // 0: the default, which no event outlasts
-	Incidents       []Incident
+	Steps           []Step
 
 	Workers     int           // they use all features, beside the callers
 	WorkerPause time.Duration // between the calls of one worker, on average
 	Shards      int           // of each member; 0: as in production
-	Steps       []Step
 }
 
 // TypeOptions are the options of the script's actor type.
@@ -63,32 +62,10 @@ type Clock struct {
 	Drift  int // nanoseconds per millisecond
 }
 
-// What is a kind of fault or change.
-type What string
-
-const (
-	Cut         What = "cut"          // the link from Who to Whom breaks
-	CutBoth     What = "cut both"     // the link between Who and Whom breaks
-	Slow        What = "slow"         // messages from Who to Whom arrive later, by up to a second
-	Isolate     What = "isolate"      // all links of Who break
-	Split       What = "split"        // members reach each other only in pairs: Raft has no quorum, but some keys have one
-	Kill        What = "kill"         // Who is killed, and started again after Lasts; if that is 0, it stays dead
-	Terminate   What = "terminate"    // Who is told to stop, as by SIGTERM, and started again after Lasts
-	JoinRing    What = "join"         // a new member joins the ring
-	JoinAndDie  What = "join, die"    // a new member joins the ring and is killed after Lasts
-	MissingType What = "missing type" // a new member without the actor type joins the ring
-	Standby     What = "standby"      // a new member follows the Raft log as a standby, is killed after Lasts, and is removed
-	Stray       What = "stray"        // a second process with the id of Who and an empty directory runs for Lasts
-	Hang        What = "hang"         // the disk of Who hangs for Lasts
-	Break       What = "break"        // the disk of Who fails
-	Fill        What = "fill"         // the disk of Who has only its reserve left for Lasts
-	SetReplicas What = "set replicas" // the actor type gets Who replicas
-)
-
 // Event is one fault or change of a script.
 type Event struct {
 	At    time.Duration // since the work began
-	What  What
+	What  Fault
 	Who   int // number of a member, or of replicas
 	Whom  int
 	Lasts time.Duration
@@ -124,15 +101,12 @@ func (s *Script) String() string {
 	fmt.Fprintf(&b, "clocks %v; %d callers, one call each %s, %d keys, values up to %d bytes; "+
 		"%s of work, %s idle, %d visitors; timers %t; idempotency keys %t\n",
 		s.Clocks, s.Callers, s.Pause, s.Keys, s.Big, s.Length, s.Rest, s.Visitors, s.Timers, s.Keyed)
-	fmt.Fprintf(&b, "%d workers\n", s.Workers)
+	fmt.Fprintf(&b, "%d workers; remove_down_after %s\n", s.Workers, s.RemoveDownAfter)
 	for _, e := range s.Events {
 		fmt.Fprintf(&b, "%s\n", e)
 	}
-	for _, x := range s.Incidents {
-		fmt.Fprintf(&b, "%+v, remove_down_after %s\n", x, s.RemoveDownAfter)
-	}
 	for _, x := range s.Steps {
-		fmt.Fprintf(&b, "m%d: %s\n", x.Who, x.Kind)
+		fmt.Fprintf(&b, "%s\n", x)
 	}
 	return b.String()
 }
@@ -190,28 +164,28 @@ func NewScript(seed uint64) *Script {
 	if s.Keyed { // each call makes several commits
 		s.Pause *= 3
 	}
-	isLight := s.Type.Body == 0 && !s.Timers
-	hasSteps := seed%3 == 1 && isLight
-	if !hasSteps && seed%6 != 0 { // so most scripts with incidents have workers
-		s.drawLimits(rand.New(rand.NewPCG(seed, 2)))
-	}
-	if r := rand.New(rand.NewPCG(seed, 3)); s.Founders == 5 && r.IntN(2) == 0 {
+	if s.Founders == 5 && r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(10+r.IntN(50)) * time.Second, What: Split,
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
-	if seed%3 == 0 && isLight {
-		s.drawIncidents(rand.New(rand.NewPCG(seed, 8)))
-	}
-	if r := rand.New(rand.NewPCG(seed, 7)); s.Durable && r.IntN(2) == 0 {
+	if r.IntN(2) == 0 {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(50)) * time.Second, What: Fill,
 			Who: r.IntN(s.Founders), Lasts: time.Duration(1+r.IntN(60)) * time.Second})
 	}
-	if hasSteps {
-		s.drawSteps(rand.New(rand.NewPCG(seed, 277))) // with it, the gate's seeds have most kinds of steps
+	if r.IntN(5) < 3 {
+		s.drawSteps(r)
 	}
-	// The model of the limits must know every queued message, and features send their own.
-	if s.Limits == (chainmail.Limits{}) {
-		s.drawWorkers(rand.New(rand.NewPCG(seed, 9)))
+	if !s.Durable { // there is no disk to fill
+		s.Events = slices.DeleteFunc(s.Events, func(e Event) bool { return e.What == Fill })
+	}
+	if r.IntN(2) == 0 {
+		s.drawLimits(r)
+	}
+	// Only without workers does the model know every queued message, and so each wrong refusal.
+	// Maintenance needs the types of the workers.
+	onlyCallers := s.Limits != (chainmail.Limits{}) && !s.hasStep(maintenanceFaults...) && r.IntN(3) > 0
+	if !onlyCallers {
+		s.drawWorkers(r)
 	}
 	return s
 }
@@ -220,9 +194,12 @@ func NewScript(seed uint64) *Script {
 func (s *Script) drawWorkers(r *rand.Rand) {
 	s.Workers = 2 + r.IntN(3)
 	s.WorkerPause = 200 * time.Millisecond
-	if len(s.Incidents) > 0 { // they take long
+	if s.hasStep(lifecycleFaults...) { // they take long
 		s.Workers = 2
 		s.WorkerPause *= 3
+	}
+	if s.Limits.Queued > 0 { // a watcher is always queued, and watchers get only half of the limit
+		s.Limits.Queued += 2 * s.Workers
 	}
 	s.Rest = min(s.Rest, time.Minute) // pays for the workers; other scripts are idle for long
 	if r.IntN(2) == 0 {
@@ -232,8 +209,7 @@ func (s *Script) drawWorkers(r *rand.Rand) {
 
 // clocksAgree reports whether all members always have the same time.
 func (s *Script) clocksAgree() bool {
-	return !slices.ContainsFunc(s.Clocks, func(c Clock) bool { return c != Clock{} }) &&
-		!slices.ContainsFunc(s.Steps, func(x Step) bool { return x.Kind == CorrectClock })
+	return !slices.ContainsFunc(s.Clocks, func(c Clock) bool { return c != Clock{} }) && !s.hasStep(CorrectClock)
 }
 
 // isHarmless reports whether all calls must succeed during an event, whichever keys they need.
@@ -253,11 +229,8 @@ func (s *Script) withKey(id string) rpc.Option {
 	return rpc.WithIdempotencyKey(id)
 }
 
-// drawLimits draws limits so low that the work reaches them. Half of the scripts have none.
+// drawLimits draws limits so low that the work reaches them.
 func (s *Script) drawLimits(r *rand.Rand) {
-	if r.IntN(2) == 0 {
-		return
-	}
 	s.Limits.Queued, s.Limits.Mailbox, s.Type.Mailbox = pick(r, 0, 1, 3, 10), pick(r, 0, 1, 2, 5), pick(r, 0, 0, 1, 3)
 	s.Limits.QueuedBytes = pick(r, 0, 2000, 100_000, 2<<20)
 	s.Transfer = admin.TransferLimits{Rate: pick[int64](r, 0, 1<<20, 16<<20), CPUPercent: pick(r, 0, 5, 50, 100)}
@@ -271,8 +244,6 @@ func (s *Script) drawLimits(r *rand.Rand) {
 
 // drawEvents draws up to a handful of events, which may overlap.
 func (s *Script) drawEvents(r *rand.Rand) {
-	kinds := []What{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate,
-		JoinRing, JoinRing, JoinAndDie, MissingType, Stray, Hang, Hang, Break, Standby}
 	at := time.Duration(0)
 	if s.Founders == 1 && r.IntN(2) == 0 { // it grows to three members and then loses the first one
 		at = 5 * time.Second
@@ -281,7 +252,7 @@ func (s *Script) drawEvents(r *rand.Rand) {
 	}
 	for range r.IntN(6) {
 		at += time.Duration(r.ExpFloat64() * float64(15*time.Second))
-		e := Event{At: at.Truncate(time.Millisecond), What: pick(r, kinds...), Who: r.IntN(s.Founders),
+		e := Event{At: at.Truncate(time.Millisecond), What: pick(r, eventFaults...), Who: r.IntN(s.Founders),
 			Lasts: time.Duration(1+r.IntN(60)) * time.Second}
 		e.Whom = (e.Who + 1 + r.IntN(max(s.Founders-1, 1))) % s.Founders
 		switch e.What {

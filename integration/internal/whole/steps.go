@@ -1,357 +1,124 @@
 package whole
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"chainmail/admin"
-	"chainmail/chainmailtest"
-	"chainmail/coordinator"
-	"chainmail/engine/store"
 )
 
-// Step is a fault, or an action of an operator, that changes the program, address or store of
-// founders. The steps of a script run one after the other.
+// stepPause is the time between two steps.
+const stepPause = 4 * time.Second
+
+// Step is a fault from which the cluster must heal before the next step. Events overlap steps.
 type Step struct {
-	Kind StepKind
-	Who  int // number of a member; other members that the step needs follow it
+	Kind Fault
+	Who  int // position of the first victim among the members of the ring; the others follow it
+
+	// The other fields apply to lifecycleFaults.
+
+	Count int // number of victims
+	Lasts time.Duration
+	// Until is the state of the first victim at which an outage ends, or at which a crash interrupts
+	// its removal.
+	Until admin.State
+	// Latency is the delay of all links. Without it, a removal ends too soon to be interrupted.
+	Latency time.Duration
 }
 
-// StepKind tells what a Step does.
-type StepKind string
-
-// Kinds of steps.
-const (
-	CorrectClock  StepKind = "restart with a corrected clock"
-	SwapAddress   StepKind = "swap addresses with the other cluster while all members are dead"
-	SwapWiped     StepKind = "lose the disk, and swap addresses with the other cluster"
-	LoseWALBlocks StepKind = "lose blocks at the end of the WAL"
-	DeclareLost   StepKind = "lose two members and their newest writes"
-	Canary        StepKind = "try a new schema version and roll it back"
-	RollOut       StepKind = "roll a new schema version out"
-	JoinAndLeave  StepKind = "add a member and remove it"
-	TryIndexes    StepKind = "try a program with other indexes and roll it back"
-	RenameIndex   StepKind = "rename a unique index"
-	MigrateIndex  StepKind = "roll out a schema version with other indexed values"
-)
-
-// drawSteps turns s into a script with steps.
+// drawSteps adds steps to s, and gives it a cluster and events that they can run with.
 func (s *Script) drawSteps(r *rand.Rand) {
-	// Steps restart members and destroy stores. Each key must survive that.
-	s.Founders = max(s.Founders, 3)
-	s.Durable = true
-	s.Replicas = 3
-	s.Type.Replicas = 0
-	// Less work and idle time pay for the disks.
-	s.Pause = max(s.Pause, time.Second)
+	// Each list rules out some clusters and events. So some scripts draw from only one.
+	kinds := pick(r, lifecycleFaults, maintenanceFaults, slices.Concat(lifecycleFaults, maintenanceFaults))
+	for range 2 + r.IntN(4) {
+		s.Steps = append(s.Steps, Step{Kind: pick(r, kinds...)})
+	}
+	if s.hasStep(maintenanceFaults...) && r.IntN(4) > 0 {
+		s.Steps = append(s.Steps, Step{Kind: pick(r, indexFaults...)})
+	}
+
+	s.Founders = max(s.Founders, minRingSize)
+	// Less work and idle time pay for the additional members and disks.
+	s.Pause = max(s.Pause, 500*time.Millisecond)
 	s.Big = min(s.Big, 10_000)
 	s.Length = 0
-	s.Rest = stepPause
 	s.Visitors = 0
-	s.Shards = 1
+	if s.hasStep(lifecycleFaults...) {
+		s.prepareLifecycle(r)
+	}
+	if s.hasStep(maintenanceFaults...) {
+		s.prepareMaintenance()
+	}
+	s.Rest = max(stepPause, 2*s.RemoveDownAfter)
+	for i, x := range s.Steps {
+		s.Steps[i] = s.drawStep(r, x.Kind)
+	}
+}
 
-	s.keepEvents(Cut, CutBoth, Slow, Isolate, Split, Kill, Terminate, Hang, Break, Fill)
-	for i := range s.Events { // steps wait for events, so those are short, and all members return
-		e := &s.Events[i]
-		e.At /= 2
-		e.Lasts = max(e.Lasts/4, time.Second)
+// drawStep draws the victims and the timing of a step.
+func (s *Script) drawStep(r *rand.Rand, kind Fault) Step {
+	x := Step{Kind: kind, Who: r.IntN(s.Founders)}
+	if !slices.Contains(lifecycleFaults, kind) {
+		return x
 	}
-	for range 2 + r.IntN(4) {
-		kind := pick(r, CorrectClock, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,
-			Canary, RollOut, JoinAndLeave)
-		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Founders)})
+	x.Count = pick(r, 1, 1, 2)
+	x.Lasts = time.Duration(r.IntN(25)) * time.Second
+	x.Until = pick(r, admin.Leaving, admin.Draining, admin.Left)
+	x.Latency = pick[time.Duration](r, 0, 2, 5) * time.Millisecond
+	switch kind {
+	case MissingStores:
+		x.Count = pick(r, 1, 2, s.Founders)
+	case Clone, DistantClone, Shutdown:
+		x.Count = 1
+	case LongCrash:
+		if !s.Durable { // two crashes would lose writes
+			x.Count = 1
+		}
 	}
-	if kind := pick(r, TryIndexes, RenameIndex, MigrateIndex, ""); kind != "" {
-		s.Steps = append(s.Steps, Step{kind, r.IntN(s.Founders)})
+	return x
+}
+
+// String describes the step in one line.
+func (x Step) String() string {
+	s := fmt.Sprintf("%s: position %d", x.Kind, x.Who)
+	if x.Count > 0 {
+		s += fmt.Sprintf(", %d members, for %s, until %s, latency %s", x.Count, x.Lasts, x.Until, x.Latency)
+	}
+	return s
+}
+
+// hasStep reports whether the script has a step of one of the kinds.
+func (s *Script) hasStep(kinds ...Fault) bool {
+	return slices.ContainsFunc(s.Steps, func(x Step) bool { return slices.Contains(kinds, x.Kind) })
+}
+
+// keepEvents drops the events of all other kinds. The script has several founders by now.
+func (s *Script) keepEvents(kinds ...Fault) {
+	s.Events = slices.DeleteFunc(s.Events, func(e Event) bool { return !slices.Contains(kinds, e.What) })
+	for i, e := range s.Events {
+		if e.Who == e.Whom { // drawn for a single founder
+			s.Events[i].Whom++
+		}
 	}
 }
 
 // runSteps runs the script's steps, and reports whether all of them have succeeded.
 func (f *featureRun) runSteps() bool {
-	for _, s := range f.script.Steps {
+	for _, x := range f.script.Steps {
 		time.Sleep(stepPause)
-		f.log.Info("step", "what", s.Kind, "member", s.Who)
-		if !f.runStep(s) {
+		ring := f.wanted()
+		first := x.Who % len(ring)
+		ring = slices.Concat(ring[first:], ring[:first])
+		f.log.Info("step", "what", x.String(), "member", ring[0])
+		run := f.runMaintenance
+		if slices.Contains(lifecycleFaults, x.Kind) {
+			run = injector{f.world}.runLifecycle
+		}
+		if !run(x, ring) {
 			return false
 		}
 	}
 	return true
 }
-
-func (f *featureRun) runStep(s Step) bool {
-	switch s.Kind { // these steps are planned, so no call may fail because of them
-	case CorrectClock:
-		return f.restart(s.Who, func(m *member) { m.clockShift -= clockCorrection })
-	case Canary:
-		if f.snapshot(s.Who).program.schema > 0 {
-			return true
-		}
-		return f.restart(s.Who, withSchema(1)) && f.stayOnSchema(0) && f.restart(s.Who, withSchema(0))
-	case RollOut:
-		return f.rollOut(s.Who)
-	case TryIndexes, RenameIndex, MigrateIndex:
-		return f.changeIndexes(s.Kind, s.Who)
-	case JoinAndLeave:
-		return f.joinAndLeave()
-	}
-
-	// The other steps need members to stay dead, and an event might start them.
-	f.wg.Wait()
-	if !f.settle() {
-		return false
-	}
-	if s.Kind == DeclareLost {
-		f.finishCallers(f.callers) // unlike those of the workers, their models allow no lost write
-		defer f.losses.begin()()
-	}
-	defer f.beginFault()()
-	var ok bool
-	switch s.Kind {
-	case SwapAddress, SwapWiped:
-		ok = f.swapAddresses(s)
-	case LoseWALBlocks:
-		ok = f.loseWALBlocks(s.Who)
-	case DeclareLost:
-		ok = f.declareLost(s.Who, (s.Who+1)%f.script.Founders, (s.Who+2)%f.script.Founders)
-	}
-	time.Sleep(reconnectDelay)
-	if !ok || !f.settle() {
-		return false
-	}
-	f.checkIdentities()
-	return true
-}
-
-// until repeats a command of a step until it succeeds, and reports whether it has.
-func (f *featureRun) until(what string, try func(context.Context) error) bool {
-	return f.retry(what, 2*time.Minute, try)
-}
-
-func withSchema(version int) func(*member) {
-	return func(m *member) { m.program.schema = version }
-}
-
-// restart gracefully restarts member i with changed settings, if possible during a handler. Like
-// an operator, it first waits until the cluster is healthy.
-func (f *featureRun) restart(i int, change func(*member)) bool {
-	f.snapshot(i).handlers.await(pick(f.rnd, delayedMethods...))
-	if !f.settle() {
-		return false
-	}
-	f.update(i, change)
-	f.shutDown(i)
-	return f.start(i) != nil && f.until("wait for "+memberID(i), func(ctx context.Context) error {
-		return f.snapshot(i).node.WaitReady(ctx)
-	})
-}
-
-// stayOnSchema lets the workers run for a while, and checks that no later schema version is written.
-func (f *featureRun) stayOnSchema(version int) bool {
-	time.Sleep(stepPause)
-	return f.until("list the versioned keys", func(ctx context.Context) error {
-		page, err := f.node(0).List(ctx, admin.ListQuery{Type: versionedType, Limit: 100})
-		for _, x := range page.Items {
-			if schemaVersion := string(x.Pages["@schema"]); schemaVersion != "" && schemaVersion != fmt.Sprint(version) {
-				f.found.add("schema", "%s was written in schema version %s, which a running member cannot read", x.Key, schemaVersion)
-			}
-		}
-		return err
-	})
-}
-
-// rollOut restarts all members with schema version 1. The canary is the first.
-func (f *featureRun) rollOut(canary int) bool {
-	if f.snapshot(canary).program.schema > 0 {
-		return true
-	}
-	if !f.restart(canary, withSchema(1)) || !f.stayOnSchema(0) {
-		return false
-	}
-	if f.script.Founders > 3 { // otherwise keys whose replicas all have the new version would wait
-		f.hasTwoSchemas.Store(true)
-		defer f.hasTwoSchemas.Store(false)
-		finalize := func(ctx context.Context) error {
-			c := coordinator.Of(f.snapshot(canary).node)
-			_, err := c.FinalizeSchema(ctx, versionedType)
-			_, err2 := c.FinalizeSchema(ctx, indexedPrograms[1].typ.Name())
-			return errors.Join(err, err2)
-		}
-		if !f.until("finalize the schemas", finalize) {
-			return false
-		}
-	}
-	for i := range f.script.Founders {
-		if i != canary && !f.restart(i, withSchema(1)) {
-			return false
-		}
-	}
-	return f.until("query the converted indexed keys", func(ctx context.Context) error {
-		_, err := indexedPrograms[1].byName.Count(ctx, f.client, uniqueNames[0])
-		return err
-	})
-}
-
-func (f *featureRun) joinAndLeave() bool {
-	i := f.add(false)
-	f.joinRing(i)
-	f.update(i, func(m *member) { m.stopping = true })
-	guest := f.snapshot(i)
-	ok := guest.up && f.until("leave", func(ctx context.Context) error { return guest.node.Leave(ctx) })
-	f.kill(i)
-	f.allowOffRing(i)
-	return ok
-}
-
-// swapAddresses lets a member and the other cluster's member exchange their hosts. With SwapWiped,
-// the member loses its disk. Otherwise all members are dead meanwhile, so that only the other
-// cluster answers the first one that starts.
-func (f *featureRun) swapAddresses(s Step) bool {
-	// The other cluster has the longer history, so its answers do not look outdated.
-	other := coordinator.Of(f.other.node)
-	revision := min(f.placement().Revision, 100) // a recovery skips a million
-	for limits := other.Placement().Limits; other.Placement().Revision < revision+5; {
-		limits.Rate += 1 << 20
-		if !f.until("set limits", func(ctx context.Context) error { return other.SetLimits(ctx, limits) }) {
-			return false
-		}
-	}
-	dead := f.wanted()
-	if s.Kind == SwapWiped {
-		dead = []int{s.Who}
-	}
-	f.net.Kill(f.other.host)
-	f.killAll(dead)
-	if s.Kind == SwapWiped {
-		f.wipe(s.Who)
-	}
-	f.update(s.Who, func(m *member) { m.host, f.other.host = f.other.host, m.host })
-	if !f.startOther() {
-		return false
-	}
-	time.Sleep(stepPause) // for the entries that its own start causes
-	other = coordinator.Of(f.other.node)
-	before := other.Status().LastIndex
-	if !f.startAll(dead) || !f.settle() {
-		return false
-	}
-	if now := other.Status().LastIndex; now != before {
-		f.found.add("foreign", "the Raft log of the other cluster has grown from %d to %d entries", before, now)
-	}
-	want := func(c admin.Conflict) bool {
-		return c.ClusterID == other.ClusterID() && c.Address == chainmailtest.Address(f.other.host)
-	}
-	reports := func(m *member) bool { return slices.ContainsFunc(m.node.Admin().Conflicts(), want) }
-	if !slices.ContainsFunc(f.running(), reports) {
-		f.found.add("foreign", "no member reports the other cluster at the former address of m%d", s.Who)
-	}
-	return true
-}
-
-// checkIdentities checks that each cluster lists exactly its own processes.
-func (f *featureRun) checkIdentities() {
-	for _, cluster := range [][]*member{f.running(), {f.other}} {
-		placement := coordinator.Of(cluster[0].node).Placement()
-		for _, p := range cluster {
-			if id := coordinator.Of(p.node).ClusterID(); (id == f.clusterID) == (p == f.other) {
-				f.found.add("foreign", "%s at %s has joined the wrong cluster %s", p.id, p.host, id)
-			}
-			if m, _ := placement.Member(p.id); m.Incarnation != p.incarnation {
-				f.found.add("foreign", "%s at %s has incarnation %x, but its cluster lists %x",
-					p.id, p.host, p.incarnation, m.Incarnation)
-			}
-		}
-	}
-}
-
-// wipe deletes the data directory of a dead member.
-func (f *featureRun) wipe(i int) {
-	p := f.snapshot(i)
-	if err := os.RemoveAll(p.dir); err != nil {
-		f.found.add("operator", "wipe %s: %v", p.id, err)
-	}
-	f.update(i, func(m *member) { m.incarnation = 0 })
-}
-
-// zeroEndOfWAL zeroes the second half of each WAL file in the directory of a store, and at least its
-// last block.
-func zeroEndOfWAL(dir string) error {
-	files, err := filepath.Glob(filepath.Join(dir, "*.log"))
-	for _, file := range files {
-		wal, reading := os.ReadFile(file)
-		clear(wal[max(min(len(wal)/2, len(wal)-4096), 0):])
-		err = errors.Join(err, reading, os.WriteFile(file, wal, 0o600))
-	}
-	return err
-}
-
-// loseWALBlocks zeroes the end of a member's WAL. The member must refuse
-// to start with it. Then it gets a new store.
-func (f *featureRun) loseWALBlocks(i int) bool {
-	if f.script.Seed%2 == 0 {
-		f.shutDown(i)
-	} else {
-		f.kill(i)
-	}
-	p := f.snapshot(i)
-	dir := filepath.Join(p.dir, "copies")
-	err := zeroEndOfWAL(dir)
-	if err == nil {
-		_, err = f.startNode(i, &p)
-	}
-	if !errors.Is(err, store.ErrDamaged) {
-		f.found.add("wal", "%s has lost synced writes: got %v at its start, want ErrDamaged", p.id, err)
-		return false
-	}
-	if err := errors.Join(os.RemoveAll(dir+".damaged"), os.Rename(dir, dir+".damaged")); err != nil {
-		f.found.add("operator", "move the store of %s away: %v", p.id, err)
-	}
-	f.update(i, func(m *member) { m.incarnation = 0 })
-	return f.start(i) != nil
-}
-
-// declareLost loses two members with their disks, while a third one has missed their newest writes.
-// If that leaves no majority of voters, the Raft cluster is recovered.
-func (f *featureRun) declareLost(stale int, lost ...int) bool {
-	f.kill(stale)
-	time.Sleep(2 * stepPause)
-	f.killAll(lost)
-	var ids []string
-	for _, i := range lost {
-		f.wipe(i)
-		ids = append(ids, memberID(i))
-	}
-	if f.start(stale) == nil {
-		return false
-	}
-	node := f.snapshot(stale).node
-	c := coordinator.Of(node)
-	recovered := f.until("recover", func(ctx context.Context) error {
-		if c.Led() {
-			return nil
-		}
-		plan, err := c.PlanRecovery(ctx)
-		if err == nil {
-			_, err = c.Recover(ctx, admin.RecoveryRequest{Plan: plan.ID})
-		}
-		return err
-	})
-	return recovered && f.until("declare a loss", func(ctx context.Context) error {
-		_, err := node.Admin().DeclareLost(ctx, admin.LossRequest{Members: ids, Why: fmt.Sprint(time.Now().Unix())})
-		return err
-	}) && f.startAll(lost)
-}
-
-const (
-	// stepPause is the time between two steps, and between two incidents.
-	stepPause = 4 * time.Second
-	// clockCorrection is by how much the step CorrectClock sets a clock back.
-	clockCorrection = 10 * time.Minute
-	// dueTimeout is how late a reminder or a delayed message may be.
-	dueTimeout = healTimeout
-)

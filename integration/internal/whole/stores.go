@@ -14,7 +14,7 @@ import (
 
 // runWithoutStores restarts members as if the volumes of their stores were not mounted. After
 // x.Lasts, it restarts them with their stores. No write may be lost, and no key may look empty.
-func (w injector) runWithoutStores(x Incident, victims []int) {
+func (w injector) runWithoutStores(x Step, victims []int) {
 	restart := func(move func(store, volume string) error) {
 		w.killAll(victims)
 		for _, i := range victims {
@@ -35,7 +35,7 @@ const refusalTimeout = time.Minute
 
 // runClones makes two copies of the data directory of member i, which runs. It starts the first one
 // beside the original, and both after the original has crashed. Each start must be refused.
-func (w injector) runClones(x Incident, i int) {
+func (w injector) runClones(x Step, i int) {
 	id := memberID(i)
 	first := fmt.Sprintf("%s-clone%d", id, time.Since(w.began).Milliseconds())
 	second := first + "b"
@@ -45,7 +45,7 @@ func (w injector) runClones(x Incident, i int) {
 			w.found.add("operator", "copy the data directory of %s: %v", id, err)
 			return
 		}
-		w.net.Cut(clone, id, x.Kind == DistantClone)
+		w.net.Cut(clone, w.hostOf(id), x.Kind == DistantClone)
 	}
 	time.Sleep(stepPause) // the clones miss these writes
 	before, _ := w.placement().Member(id)
@@ -64,6 +64,7 @@ func (w injector) runClones(x Incident, i int) {
 // runClone runs a clone of member i until it is refused. name is its host and its data directory.
 func (w injector) runClone(i int, name string) {
 	clone := w.newMember(memberID(i), name)
+	clone.program = w.snapshot(i).program
 	node, err := w.startNode(i, clone)
 	if err == nil {
 		select {

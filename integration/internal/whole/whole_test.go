@@ -30,12 +30,12 @@ const (
 	minIdleSpeedup = 60
 )
 
-// gateSeeds draw rollouts, a declared loss, removals, a full disk and low limits. They make few
-// calls; a seed with many takes ten times as long.
-var gateSeeds = []uint64{4, ingestingSeed, 7, 9}
+// gateSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
+// with and without workers. They make few calls; a seed with many takes ten times as long.
+var gateSeeds = []uint64{19, 25, 70, ingestingSeed, 108}
 
 // ingestingSeed lets durable members join a ring with keys.
-const ingestingSeed = 6
+const ingestingSeed = 104
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)

@@ -105,7 +105,8 @@ func (w *worker) call(n *chainmail.Node, what string, f func(ctx context.Context
 		w.f.found.add("schema", "%s %s: %v", what, w.key, err)
 	}
 	failed := errors.Is(err, rpc.ErrUnavailable) || errors.Is(err, rpc.ErrUnknownOutcome)
-	if failed && served && w.f.serves(through) && w.f.noFaultSince(began) {
+	hitLimit := w.f.script.limitsQueues() && isRefusedRetry(err)
+	if failed && !hitLimit && served && w.f.serves(through) && w.f.noFaultSince(began) {
 		w.f.found.add("progress", "%s %s has failed without a fault: %v", what, w.key, err)
 	}
 	if err != nil && !notRun(err) && !answered(err) {

@@ -33,6 +33,8 @@ type world struct {
 	types       *ledgers
 	ledgerModel ledgerModel
 	limitModel  *limitModel
+	callers     []*caller
+	calling     *tasks // runs the callers
 	registers   []*register
 	deleted     []*register    // keys that callers also delete
 	wg          sync.WaitGroup // events under way
@@ -80,6 +82,8 @@ type member struct {
 	processLock chan struct{}   // see lockProcess; waiting for a mutex would stop virtual time
 	killed      chan struct{}   // closed when the process of node is killed
 	wasAway     bool            // it has been down or cut off, so the cluster may have gone on without it
+	wasVictim   bool            // of one of lifecycleFaults, so it may have got a new store
+	wasWiped    bool            // it has lost its data directory
 	isRetired   bool            // the operator's last request was to remove it
 	retiredNode *chainmail.Node // the process that ran at that time, which must end
 }
@@ -94,10 +98,14 @@ func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.found.began = w.began
 	w.types = newLedgers(w)
+	w.ledgerModel.losses = &w.losses
 	w.limitModel = newLimitModel(s)
 	for i := range s.Keys {
-		w.registers = append(w.registers, newRegister(fmt.Sprint("k", i)))
-		w.deleted = append(w.deleted, newRegister(fmt.Sprint("d", i)))
+		w.registers = append(w.registers, newRegister(fmt.Sprint("k", i), &w.losses))
+		w.deleted = append(w.deleted, newRegister(fmt.Sprint("d", i), &w.losses))
+	}
+	for i := range s.Callers {
+		w.callers = append(w.callers, newCaller(w, i))
 	}
 	return w
 }
@@ -115,13 +123,14 @@ func (t memoryDirs) TempDir() string {
 	return dir
 }
 
-// seedAddresses returns the addresses at which a member looks for the cluster. The founders may all be gone
-// when a later member starts. So that member also gets the addresses of running members, as from an
-// operator. The caller holds mu.
+// seedAddresses returns the addresses at which a member looks for the cluster. The founders may all
+// be gone when a later or wiped member starts. So that member also gets the addresses of running
+// members, as from an operator. The caller holds mu.
 func (w *world) seedAddresses(i int) []string {
+	isNew := i >= w.script.Founders || w.members[i].wasWiped
 	var out []string
 	for j, m := range w.members {
-		if j < w.script.Founders || i >= w.script.Founders && m.up {
+		if j < w.script.Founders || isNew && m.up {
 			out = append(out, chainmailtest.Address(m.host))
 		}
 	}
@@ -153,9 +162,9 @@ func (w *world) configure(i int, m *member, c *chainmail.Config) {
 	c.Replicas = s.Replicas
 	c.Workers = s.Shards
 	c.Membership.RemoveDownAfter = s.RemoveDownAfter
-	// Incidents need the commit timeout of production: they slow all links during a change, and
+	// These steps need the commit timeout of production: they slow all links during a change, and
 	// calls would wait for followers that learn each placement late.
-	if len(s.Incidents) > 0 {
+	if s.hasStep(lifecycleFaults...) {
 		c.Raft = chainmail.Raft{}
 	}
 	if i < s.Founders && !s.ByHand {
@@ -227,7 +236,8 @@ func (w *world) startProcess(i int) *member {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	mustKeepStore := len(w.script.Steps) > 0 && m.incarnation != 0 // such a script removes no founder
+	// With maintenance, no event lasts long enough for a removal.
+	mustKeepStore := w.script.hasStep(maintenanceFaults...) && !m.wasVictim && m.incarnation != 0
 	if mustKeepStore && node.Admin().Incarnation() != m.incarnation {
 		w.found.add("archived", "%s was never removed, but has archived its copies", m.id)
 	}
@@ -357,7 +367,7 @@ func (w *world) setBroken(from, to string, broken bool) {
 	if now {
 		w.noteLostMajorities()
 	}
-	w.net.Cut(from, to, now)
+	w.net.Cut(w.hostOf(from), w.hostOf(to), now)
 }
 
 // delay delays everything that is sent over a link by d; 0 ends that.
@@ -367,7 +377,14 @@ func (w *world) delay(from, to string, d time.Duration) {
 	w.allowDelay(silenceDelay)
 	w.mu.Unlock()
 	w.noteLostMajorities()
-	w.net.Delay(from, to, d)
+	w.net.Delay(w.hostOf(from), w.hostOf(to), d)
+}
+
+// hostOf returns the host on which the member id runs now.
+func (w *world) hostOf(id string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.members[w.indexOf(id)].host
 }
 
 // running returns the members that run.

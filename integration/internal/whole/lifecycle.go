@@ -2,7 +2,6 @@ package whole
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -12,108 +11,38 @@ import (
 	"chainmail/admin"
 )
 
-// Incident is a fault or a request that takes members through their life cycle. The incidents of a
-// script run one after the other, and the cluster must heal after each. Events overlap them.
-type Incident struct {
-	Kind  IncidentKind
-	Who   int // position of the first victim among the members of the ring; the others follow it
-	Count int // number of victims
-	Lasts time.Duration
-	// Until is the state of the first victim at which an outage ends, or at which a crash interrupts
-	// its removal.
-	Until admin.State
-	// Latency is the delay of all links. Without it, a removal ends too soon to be interrupted.
-	Latency time.Duration
-}
-
-// IncidentKind tells what an Incident does.
-type IncidentKind string
-
-// Kinds of incidents.
-const (
-	LongCrash      IncidentKind = "crash for longer than remove_down_after"
-	LongPartition  IncidentKind = "partition for longer than remove_down_after"
-	MissingStores  IncidentKind = "start without the stores, and put them back"
-	Clone          IncidentKind = "start clones"
-	DistantClone   IncidentKind = "start clones that cannot reach the original"
-	Retire         IncidentKind = "retire, and start again"
-	RetireAndCrash IncidentKind = "retire, crash during the removal, and start again"
-	RetireDead     IncidentKind = "crash, retire, and start again"
-	Shutdown       IncidentKind = "leave until the restart"
-)
-
 // minRingSize is the number of members that the operator keeps, so that Raft survives a crash.
 const minRingSize = 3
 
-// drawIncidents turns s into a script about the life cycle of members.
-func (s *Script) drawIncidents(r *rand.Rand) {
+// prepareLifecycle adapts s to steps with lifecycleFaults.
+func (s *Script) prepareLifecycle(r *rand.Rand) {
 	s.Founders = max(s.Founders, pick(r, 3, 4, 5))
 	s.ByHand = s.ByHand || s.Founders%2 == 0 // bootstrap_expect must be odd
-	s.Durable = s.Durable || r.IntN(4) > 0
+	s.Durable = s.Durable || s.hasStep(MissingStores, Clone, DistantClone)
 	s.RemoveDownAfter = time.Duration(5+r.IntN(15)) * time.Second
-	// Less work and idle time pay for the additional members and disks.
-	s.Pause = max(s.Pause, 500*time.Millisecond)
-	s.Big = min(s.Big, 10_000)
 	s.Length = time.Minute
-	s.Rest = 2 * s.RemoveDownAfter
-	s.Visitors = 0
-
-	kinds := []IncidentKind{LongCrash, LongCrash, LongPartition, LongPartition, Retire, RetireAndCrash, RetireDead, Shutdown}
-	if s.Durable {
-		kinds = append(kinds, MissingStores, MissingStores, MissingStores, Clone, DistantClone)
-	}
-	overlapping := []What{Slow, Cut, CutBoth, Isolate, Split}
-	for range 2 + r.IntN(4) {
-		x := Incident{Kind: pick(r, kinds...), Who: r.IntN(s.Founders), Count: pick(r, 1, 1, 2),
-			Lasts: time.Duration(r.IntN(25)) * time.Second, Until: pick(r, admin.Leaving, admin.Draining, admin.Left),
-			Latency: pick[time.Duration](r, 0, 2, 5) * time.Millisecond}
-		switch x.Kind {
-		case MissingStores:
-			x.Count = pick(r, 1, 2, s.Founders)
-		case Clone, DistantClone:
-			x.Count = 1
-			overlapping = []What{Slow} // if nobody reaches the original, a clone is like a moved disk
-		case Shutdown:
-			x.Count = 1
-		case LongCrash:
-			if !s.Durable { // two crashes would lose writes
-				x.Count = 1
-			}
-		}
-		s.Incidents = append(s.Incidents, x)
-	}
-	s.keepEvents(overlapping...)
-}
-
-// keepEvents drops the events of all other kinds. The script has several founders by now.
-func (s *Script) keepEvents(kinds ...What) {
-	s.Events = slices.DeleteFunc(s.Events, func(e Event) bool { return !slices.Contains(kinds, e.What) })
-	for i, e := range s.Events {
-		if e.Who == e.Whom { // drawn for a single founder
-			s.Events[i].Whom++
-		}
+	s.keepEvents(Slow, Fill, Cut, CutBoth, Isolate, Split)
+	if s.hasStep(Clone, DistantClone) { // if nobody reaches the original, a clone is like a moved disk
+		s.keepEvents(Slow, Fill)
 	}
 }
 
-// runIncidents runs the script's incidents, and stops if the cluster does not heal.
-func (w injector) runIncidents() {
-	for _, x := range w.script.Incidents {
-		time.Sleep(stepPause)
-		if !w.settle() {
-			return
-		}
-		w.runIncident(x)
+// runLifecycle runs a step with one of lifecycleFaults, and reports whether the cluster has healed.
+// ring has the members of the ring, with the victims first.
+func (w injector) runLifecycle(x Step, ring []int) bool {
+	if !w.settle() {
+		return false
 	}
+	w.injectLifecycleFault(x, ring)
+	return w.settle()
 }
 
-func (w injector) runIncident(x Incident) {
+func (w injector) injectLifecycleFault(x Step, ring []int) {
 	defer w.beginFault()()
-	ring := w.wanted()
-	var victims []int
-	for k := range min(x.Count, len(ring)) {
-		victims = append(victims, ring[(x.Who+k)%len(ring)])
+	victims := ring[:min(x.Count, len(ring))]
+	for _, i := range victims {
+		w.update(i, func(m *member) { m.wasVictim = true })
 	}
-	w.log.Info("incident", "what", fmt.Sprintf("%+v", x), "member", victims)
 	if x.Latency > 0 {
 		for _, l := range w.linksOf(ring) {
 			w.delay(l.from, l.to, x.Latency)
@@ -172,7 +101,7 @@ func (w *world) startAll(numbers []int) bool {
 
 // awaitRemoval waits until the removal of member i has reached the state x.Until, and after Left
 // for x.Lasts more. It gives up if the removal is held back or stuck.
-func (w injector) awaitRemoval(x Incident, i int) {
+func (w injector) awaitRemoval(x Step, i int) {
 	timeout := w.script.RemoveDownAfter + 3*stepPause
 	w.awaitRecord(i, timeout, func(m admin.Member) bool { return m.State >= x.Until })
 	if x.Until == admin.Left {
@@ -181,7 +110,7 @@ func (w injector) awaitRemoval(x Incident, i int) {
 }
 
 // retireAndRestart removes members permanently, and starts them again. They must stay off the ring.
-func (w injector) retireAndRestart(x Incident, victims []int) {
+func (w injector) retireAndRestart(x Step, victims []int) {
 	first := victims[0]
 	if x.Kind == RetireDead {
 		w.kill(first)
@@ -234,7 +163,7 @@ func (w injector) findOrAddStandby() int {
 }
 
 // leaveUntilRestart lets member i leave, kills it at the state x.Until, and starts it again.
-func (w injector) leaveUntilRestart(x Incident, i int) {
+func (w injector) leaveUntilRestart(x Step, i int) {
 	w.update(i, func(m *member) { m.stopping = true })
 	node := w.snapshot(i).node
 	var leaving sync.WaitGroup
