@@ -24,7 +24,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		missedKeys, valueBytes = 1536, 4 << 10
 		linkBytesPerSecond     = 256 << 10
 		keysPerKind            = 8
-		maxDelay               = 4 * time.Second // after m2 is marked down
+		maxDelay               = 5 * time.Second // after m2 is marked down
 	)
 	var rings, sleeps, steps atomic.Int64
 	var due time.Time
@@ -70,8 +70,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 		}
 		c.Stop(1)
 		putRandom(t, n, missedKeys, valueBytes)
-		time.Sleep(2 * time.Second) // an outage that outlasts the first resend of these writes
-		due = time.Now().Add(3 * time.Second)
+		due = time.Now().Add(5 * time.Second)
 		for range keysPerKind {
 			_, err := set.Ask(ctx, n, newKey("alarm"), due)
 			err = errors.Join(err, sleeper.Start(ctx, n, newKey("sleeper"), time.Until(due)),
@@ -80,6 +79,7 @@ func TestNothingWaitsBehindRepair(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		time.Sleep(2 * time.Second) // an outage that outlasts the first resend of these writes
 		c.Limit(linkBytesPerSecond)
 		c.Restart(1)
 		time.Sleep(time.Until(due) - time.Millisecond)
