@@ -47,7 +47,11 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 		*r = e.full()
 		return nil
 	}
-	w.schedule(n <= maxInlineCalls, false)
+	if n <= maxInlineCalls {
+		w.stepOrWake(&w.in)
+	} else {
+		w.in.wakeLoop()
+	}
 	select {
 	case *r = <-answer:
 	case <-ctx.Done():
@@ -102,7 +106,7 @@ func (e *Engine) Flush() {
 		}
 	}
 	if own != nil {
-		own.schedule(true, false)
+		own.stepOrWake(&own.in)
 	}
 }
 
@@ -120,7 +124,7 @@ func (e *Engine) Tell(ctx context.Context, q *protocol.Request, first time.Time,
 		*r = e.full()
 		return nil
 	}
-	w.schedule(false, false) // the caller of Tell may hold a lock that a handler takes
+	w.in.wakeLoop() // the caller of Tell may hold a lock that a handler takes
 	return nil
 }
 

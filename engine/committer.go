@@ -95,17 +95,24 @@ func (c *committer) behind() bool {
 // full reports whether the backlog of unwritten effects exceeds its limits. The caller holds mu.
 func (c *committer) full() bool { return c.wait.len() > maxEffects || c.wait.size > maxBytes }
 
-// take hands a worker's records, and the effects that wait for them, to the committer for writing.
-// If wait is true, it first blocks until the backlog is within its limits. With a store in memory
-// no reply waits for a write, so records stay in d until a tick, or until there are many.
-func (c *committer) take(d *durable, wait, ticked bool) {
-	if d.len() == 0 || !c.e.cfg.Core.Durable && !ticked && d.len() < maxReusedEffects/2 && d.size < maxBytes/protocol.Shards {
-		return
-	}
+// mayDefer reports whether a worker may keep its records until its next tick. With a store in
+// memory no reply waits for a write, so larger batches cost nothing.
+func (c *committer) mayDefer(d *durable) bool {
+	return !c.e.cfg.Core.Durable && d.len() < maxReusedEffects/2 && d.size < maxBytes/protocol.Shards
+}
+
+// awaitCapacity blocks until the backlog is within its limits.
+func (c *committer) awaitCapacity() {
 	c.mu.Lock()
-	for wait && c.full() && c.e.ctx.Err() == nil {
+	defer c.mu.Unlock()
+	for c.full() && c.e.ctx.Err() == nil {
 		c.notFull.Wait()
 	}
+}
+
+// take hands a worker's records, and the effects that wait for them, to the committer for writing.
+func (c *committer) take(d *durable) {
+	c.mu.Lock()
 	c.wait.takeFrom(d)
 	c.mu.Unlock()
 	syncx.Signal(c.wake)
@@ -134,7 +141,7 @@ func (c *committer) run() {
 	}
 }
 
-// end wakes the workers that are blocked in take, when the committer exits. It holds mu, because a
+// end wakes the workers that are blocked in awaitCapacity, when the committer exits. It holds mu, because a
 // worker could otherwise miss the signal between checking ctx and waiting.
 func (c *committer) end() {
 	c.mu.Lock()
@@ -161,7 +168,7 @@ func (c *committer) commit(batch *durable) error {
 	for i := range batch.messages {
 		c.sends.add(&batch.messages[i])
 	}
-	c.sends.flush(true)
+	c.sends.flush(nothingFollows)
 	for _, x := range batch.memberWide {
 		if r, ok := x.(*core.Report); ok {
 			c.e.report(r)

@@ -269,7 +269,7 @@ func (e *Engine) SetPlacement(v *protocol.Placement, lead bool) {
 // answer a refused protocol.Ask with an error.
 //
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
-// run the handler of an Inline actor type on the calling goroutine (see schedule), so the caller
+// run the handler of an Inline actor type on the calling goroutine (see stepOrWake), so the caller
 // must not hold a lock that such a handler takes.
 func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.Message) {
 	if len(ms) == 1 {
@@ -290,16 +290,21 @@ func (e *Engine) deliver(m protocol.Message, alone bool) (taken bool) {
 	if !e.admit(&m) {
 		return false
 	}
-	in, slow := &core.Recv{Msg: m}, isTransfer(m.Body)
+	in := &core.Recv{Msg: m}
+	isBackground := isTransfer(m.Body)
 	takers := core.Takers(in, protocol.Shards)
 	for _, w := range e.workers {
 		queue := &w.in
-		if slow {
+		if isBackground {
 			queue = &w.transfers.inbox
 		}
 		if s := takers & w.shards; s != 0 && queue.offer(item{in: in, shards: s}) {
 			taken = true
-			w.schedule(alone, slow)
+			if alone {
+				w.stepOrWake(queue)
+			} else {
+				w.in.wakeLoop()
+			}
 		}
 	}
 	if !taken {

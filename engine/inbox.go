@@ -34,7 +34,7 @@ const (
 
 // inbox is a worker's input queue. put always succeeds. It is for the member's own inputs, which
 // are bounded by its work in progress. offer fails if the sender has too much queued; a peer's
-// message is then dropped, and a call is refused. After either method, call worker.schedule or
+// message is then dropped, and a call is refused. After either method, call worker.stepOrWake or
 // wakeLoop to have the input processed.
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do

@@ -55,7 +55,10 @@ func (w *worker) round(ticked bool) {
 		w.in.wakeLoop()
 	}
 	w.transfer()
-	w.commits.take(&w.durable, true, ticked)
+	if w.durable.len() > 0 && (ticked || !w.commits.mayDefer(&w.durable)) {
+		w.commits.awaitCapacity()
+		w.commits.take(&w.durable)
+	}
 	w.rounds.Add(1)
 }
 
@@ -65,15 +68,14 @@ func (w *worker) enqueue(it item) {
 	w.in.wakeLoop()
 }
 
-// schedule ensures that the input that the caller has just queued is processed. If the argument
-// self is true and nothing else is queued, it tries to step the core on the calling goroutine.
-// Otherwise it wakes the worker's loop.
+// stepOrWake ensures that the input that the caller has just put into a queue is processed. If
+// nothing else is queued, it tries to step the core on the calling goroutine. Otherwise it wakes
+// the worker's loop.
 //
-// Stepping the core may run the handler of an Inline actor type. So a caller that may hold a lock
-// that such a handler takes must pass false for self. slow reports that the input was queued in
-// w.transfers.
-func (w *worker) schedule(self, slow bool) {
-	if !self || !w.stepInline(slow) {
+// Stepping the core may run the handler of an Inline actor type. So the caller must hold no lock
+// that such a handler takes.
+func (w *worker) stepOrWake(queue *inbox) {
+	if !w.stepInline(queue) {
 		w.in.wakeLoop()
 	}
 }
@@ -82,7 +84,7 @@ func (w *worker) schedule(self, slow bool) {
 // idle, and switching to the loop and back would take longer than the work itself. stepInline
 // never blocks and does not process a backlog of other inputs: it returns false if another
 // goroutine holds the lock, if several inputs are queued, or if the committer is behind.
-func (w *worker) stepInline(slow bool) bool {
+func (w *worker) stepInline(queue *inbox) bool {
 	if !w.lock.TryLock() {
 		return false
 	}
@@ -101,10 +103,12 @@ func (w *worker) stepInline(slow bool) bool {
 	w.alone = true
 	w.noteForeground(batch)
 	w.work(batch)
-	if slow {
+	if queue == &w.transfers.inbox {
 		w.transfer()
 	}
-	w.commits.take(&w.durable, false, false)
+	if w.durable.len() > 0 && !w.commits.mayDefer(&w.durable) {
+		w.commits.take(&w.durable)
+	}
 	return true
 }
 
@@ -144,7 +148,7 @@ func (w *worker) finish() {
 			w.carryOut(x)
 		case w.localDone < len(w.local):
 			if w.alone {
-				w.sends.flush(true)
+				w.sends.flush(nothingFollows)
 			}
 			in := w.local[w.localDone]
 			w.local[w.localDone] = nil
@@ -165,7 +169,7 @@ func (w *worker) finish() {
 			}
 			w.step(shard, it.in)
 		default:
-			w.sends.flush(true)
+			w.sends.flush(nothingFollows)
 			return
 		}
 	}
@@ -174,7 +178,7 @@ func (w *worker) finish() {
 func (w *worker) step(shard int, in core.Input) {
 	now := w.Now()
 	if w.sends.late(now) {
-		w.sends.flush(false)
+		w.sends.flush(moreFollows)
 	}
 	w.out = w.cores[shard].Step(now, in, w.out[:0])
 	w.outDone = 0

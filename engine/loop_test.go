@@ -264,7 +264,7 @@ func TestStoreIsBehindByBytes(t *testing.T) {
 			e.workers[0].lock.Lock()
 			defer e.workers[0].lock.Unlock()
 			e.workers[0].durable.add(&core.Persist{Puts: []protocol.Put{{Pages: []protocol.Page{{Data: make([]byte, size)}}}}})
-			e.commits.take(&e.workers[0].durable, false, true)
+			e.commits.take(&e.workers[0].durable)
 		}
 		queue(0)
 		synctest.Wait() // the committer is writing now, and takes no more
@@ -285,7 +285,7 @@ func TestPanicOfTheCore(t *testing.T) {
 		mustAsk(t, e, probe("first"))
 		defer func() { recover(); select {} }()
 		e.workers[0].in.put(item{shards: 1, do: func(*core.Core) { panic("it is broken") }})
-		e.workers[0].stepInline(false)
+		e.workers[0].stepInline(&e.workers[0].in)
 		return
 	}
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestPanicOfTheCore$", "-test.timeout", "20s")

@@ -33,6 +33,12 @@ const (
 	maxBatchDelay = 2 * time.Millisecond
 )
 
+// The values of the hint "alone"; see flush.
+const (
+	nothingFollows = true
+	moreFollows    = false
+)
+
 // add buffers a message. It sends the batch if that is full or the message cannot share a frame.
 func (o *outbox) add(m *protocol.Message) {
 	if len(o.batches) == 0 {
@@ -43,12 +49,12 @@ func (o *outbox) add(m *protocol.Message) {
 	size := dataOf(m.Body)
 	together := wire.Together(kind)
 	if n := len(p.messages); n > 0 && (!together || p.size+size > maxBatchBytes || p.messages[0].Version != m.Version) {
-		o.send(p, false)
+		o.send(p, moreFollows)
 	}
 	p.messages = append(p.messages, *m)
 	p.size += size
 	if !together || p.size >= maxBatchBytes || len(p.messages) >= wire.MaxFrameMessages {
-		o.send(p, false)
+		o.send(p, moreFollows)
 	}
 }
 

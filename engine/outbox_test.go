@@ -70,10 +70,10 @@ func TestOutboxKeepsTheOrder(t *testing.T) {
 		m.FromInc = count[lane] // the number within the lane
 		count[lane]++
 		if o.add(&m); i%1000 == 0 {
-			o.flush(false)
+			o.flush(moreFollows)
 		}
 	}
-	if o.flush(false); sent != all {
+	if o.flush(moreFollows); sent != all {
 		t.Errorf("%d of %d messages are sent", sent, all)
 	}
 	if frames > all/2 {
