@@ -14,8 +14,8 @@ const (
 	restorePart  = "restore KEYS DIR"
 	moveFloor    = "store-floor KEYS DIR move"
 	baselineName = "commit " + baselineCommit
-	// restoreDivisor reduces the keys of restorePart, so that baselineCommit needs less than a minute.
-	restoreDivisor = 15
+	// restoreDivisor reduces the keys of restorePart, so that baselineCommit needs only about a minute.
+	restoreDivisor = 10
 )
 
 // moveRows returns the rows about moving, comparing and saving the keys of durable members.
@@ -44,7 +44,7 @@ func moveRows() []row {
 			processorRow("snapshot", source{snapshotPart, "processor"}, "store-floor KEYS DIR save"),
 			countRow("snapshot/since", "an incremental snapshot after 0.1% of the keys have changed: records read for each key",
 				"records", source{snapshotPart, "since"}, 0.1),
-			loadRow("import", "20,000 keys are imported into an empty cluster"),
+			loadRow("import", "30,000 keys are imported into an empty cluster"),
 			loadRow("restore", "their snapshot is restored in an empty cluster"),
 		})
 	for i := range rows {
