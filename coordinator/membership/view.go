@@ -27,7 +27,7 @@ func (p *Placement) View() *view.Placement {
 		v.Members = append(v.Members, view.Member{
 			ID: m.ID, Incarnation: m.Incarnation, Start: m.Start, Address: m.Address, Types: m.Types,
 			Yields: m.Phase != Serving, Down: m.Down, Refilling: m.Refilling, GivenUp: m.GivenUp, Marked: m.Marked,
-			Leaving: m.State == Leaving || m.State == Draining,
+			Leaving: m.State == Leaving || m.State == Draining || m.State == Left,
 		})
 	}
 	for _, s := range p.Delivery.Snapshots {
