@@ -119,8 +119,13 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 	for i := range entries {
 		k := entries[i].Key
 		isFloor := k == (protocol.Key{}) || k == collectedMark // a promise for many keys, not a copy; see floors
-		if !isFloor {
-			wanted = append(wanted, protocol.Position{At: uint64(k.Token()), Key: k})
+		switch token := k.Token(); {
+		case isFloor:
+		case c.sums.isBucketEmpty(token):
+			// In newly gained ranges, a scan would read only the copies between them.
+			c.cacheMissing(k)
+		default:
+			wanted = append(wanted, protocol.Position{At: uint64(token), Key: k})
 		}
 	}
 	if len(wanted) < 2 {
@@ -128,16 +133,10 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 	}
 	slices.SortFunc(wanted, protocol.Position.Compare)
 	wanted = slices.Compact(wanted)
-	// A key that the scan has passed has no copy. Caching that saves its seek too.
-	markMissing := func() {
-		if s := c.cache.entry(wanted[0].Key); !s.loaded {
-			c.fill(s, protocol.StoredCopy{}, nil)
-		}
-	}
 	budget := seekCost * len(wanted)
 	done := c.scan(protocol.ByToken, wanted[0], wanted[len(wanted)-1].At, func(e *protocol.Entry) bool {
 		for ; len(wanted) > 0 && wanted[0].Compare(e.Position) < 0; wanted = wanted[1:] {
-			markMissing()
+			c.cacheMissing(wanted[0].Key) // the scan has passed it
 		}
 		if len(wanted) > 0 && wanted[0] == e.Position {
 			wanted = wanted[1:]
@@ -150,7 +149,14 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 	})
 	// Only a complete scan shows that the remaining keys have no copy.
 	for ; done && len(wanted) > 0; wanted = wanted[1:] {
-		markMissing()
+		c.cacheMissing(wanted[0].Key)
+	}
+}
+
+// cacheMissing notes that the store has no copy of k, which saves a seek.
+func (c *copies) cacheMissing(k protocol.Key) {
+	if s := c.cache.entry(k); !s.loaded {
+		c.fill(s, protocol.StoredCopy{}, nil)
 	}
 }
 

@@ -42,6 +42,16 @@ func (s *sums) fits(p *placement) bool {
 // covers reports whether the sums include the copies with token t.
 func (s *sums) covers(t ring.Token) bool { return s.isBuilt || t < s.unbuilt }
 
+// isBucketEmpty reports whether the bucket of token t is known to have no copy of any type.
+func (s *sums) isBucketEmpty(t ring.Token) bool {
+	for _, table := range s.tables {
+		for range table.overlapping(protocol.TokenRange{First: t, Last: t}) {
+			return false
+		}
+	}
+	return s.isBuilt
+}
+
 // update replaces the hash of a copy in its bucket. The zero CopyMeta stands for no copy.
 func (s *sums) update(t ring.Token, k protocol.Key, before, after protocol.CopyMeta) {
 	var change rangeSum
