@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"time"
 
@@ -73,7 +74,7 @@ type agentRequest struct {
 type usage struct {
 	Processor                            time.Duration
 	RecordsRead, WrittenBytes, WireBytes float64
-	Copies, LiveBytes                    float64
+	Copies                               float64
 }
 
 // partAgent runs "cluster agent", and answers the parent's requests. The process outlives a member
@@ -134,16 +135,13 @@ func loadOwnedKeys(n *chainmail.Node, keys int) error {
 func usageOf(n *chainmail.Node) usage {
 	sums := values{}
 	for _, m := range n.Admin().Metrics() {
-		if m.Labels["direction"] != "in" { // the sender counts these bytes
-			sums[m.Name] += m.Value
-		}
+		sums[path.Join(m.Name, m.Labels["lane"], m.Labels["direction"])] += m.Value
 	}
 	return usage{
 		Processor:    ownProcessorTime(),
 		RecordsRead:  sums["chainmail_store_read_records_total"],
 		WrittenBytes: sums["chainmail_store_written_bytes_total"],
-		WireBytes:    sums["chainmail_transport_bytes_total"],
+		WireBytes:    sums["chainmail_transport_bytes_total/bulk/out"],
 		Copies:       sums["chainmail_copies"],
-		LiveBytes:    sums["chainmail_store_live_bytes"],
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -209,7 +210,7 @@ type memberStatus struct {
 
 // members returns the members that have not left.
 func (a *agents) members() (all []memberStatus, _ error) {
-	body, err := readResponse(httpCaller.Get("http://" + a.configs["m1"].HTTP + "/v1/members"))
+	body, err := readResponse(http.Get("http://" + a.configs["m1"].HTTP + "/v1/members"))
 	if err := cmp.Or(err, json.Unmarshal(body, &all)); err != nil {
 		return nil, err
 	}
@@ -277,7 +278,7 @@ func (a *agents) startProfile(id string) error {
 }
 
 // measure returns what all members and commands use from the start of work until the cluster is
-// quiet again. Copies and LiveBytes are sums over the members that have gained some.
+// quiet again. Copies is the sum over the members that have gained some.
 func (a *agents) measure(phase string, work func() error) (sum usage, _ error) {
 	progress("%s", phase)
 	a.phase = phase
@@ -306,7 +307,6 @@ func (a *agents) measure(phase string, work func() error) (sum usage, _ error) {
 		sum.WrittenBytes += to.WrittenBytes - from.WrittenBytes
 		sum.WireBytes += to.WireBytes - from.WireBytes
 		sum.Copies += max(to.Copies-from.Copies, 0)
-		sum.LiveBytes += max(to.LiveBytes-from.LiveBytes, 0)
 		if a.baseline == "" {
 			progress("  %s: %.2f s of processor time, %.0f records read, %.1f MB written", id,
 				(to.Processor - from.Processor).Seconds(),

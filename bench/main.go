@@ -47,6 +47,7 @@ func exit(err error) {
 type options struct {
 	rounds  int
 	keys    int
+	calls   int
 	busy    bool
 	write   bool
 	list    bool
@@ -62,6 +63,7 @@ func parseOptions(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	flags.IntVar(&o.rounds, "rounds", 0, "how often everything is measured; the medians are printed (default 5, or 3 for the main rows)")
 	flags.IntVar(&o.keys, "keys", moveKeys, "number of keys in the rows below move")
+	flags.IntVar(&o.calls, "calls", moveCallsPerSecond, "calls per second in those rows, if they have any")
 	full := flags.Bool("full", false, "measure all rows, not only the main ones")
 	flags.BoolVar(&o.busy, "busy", false,
 		"run even if other processes use the processors; the numbers are then wrong, and the ratios less so")
@@ -86,10 +88,12 @@ func parseOptions(args []string) (o options, err error) {
 		return o, fmt.Errorf("unknown format %q; use table or json", o.format)
 	case o.write && o.busy:
 		return o, errors.New("--write needs a quiet machine, so it cannot be used with --busy")
-	case o.write && o.keys != moveKeys:
-		return o, errors.New("the rows on the page name their size, so --write cannot be used with --keys")
+	case o.write && (o.keys != moveKeys || o.calls != moveCallsPerSecond):
+		return o, errors.New("the rows on the page name their size, so --write cannot be used with --keys or --calls")
 	case o.keys < 1000:
 		return o, fmt.Errorf("%d keys; at least 1000 are needed", o.keys)
+	case o.calls < 1:
+		return o, fmt.Errorf("%d calls per second; at least 1 is needed", o.calls)
 	case o.rounds < 1:
 		return o, fmt.Errorf("%d rounds; at least 1 is needed", o.rounds)
 	}

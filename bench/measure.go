@@ -74,11 +74,12 @@ func measure(ctx context.Context, rows []row, o options) ([]result, error) {
 // measureParts runs each part in a process of its own, one after the other.
 func measureParts(ctx context.Context, parts []string, o options) (map[string]values, error) {
 	out := map[string]values{}
+	flags := strings.NewReplacer("KEYS", strconv.Itoa(o.keys), "CALLS", strconv.Itoa(o.calls))
 	for _, part := range parts {
 		if err := announceProfiles(o.profile, part); err != nil {
 			return nil, err
 		}
-		v, err := measurePart(ctx, strings.Replace(part, "KEYS", strconv.Itoa(o.keys), 1), o.dir)
+		v, err := measurePart(ctx, flags.Replace(part), o.dir)
 		if err != nil {
 			return nil, fmt.Errorf("measure %q: %w", part, err)
 		}

@@ -92,9 +92,10 @@ func (a *agents) measureChange(c change, keys, callsPerSecond int) (values, erro
 		return nil, err
 	}
 	if a.baseline == "" {
+		movedBytes := used.Copies * float64(len(key(0))+largeValueSize)
 		v["reads"] = used.RecordsRead / used.Copies
-		v["written"] = used.WrittenBytes / used.LiveBytes
-		v["wire"] = used.WireBytes / used.LiveBytes
+		v["written"] = used.WrittenBytes / movedBytes
+		v["wire"] = used.WireBytes / movedBytes
 		v["processor"] = us(used.Processor) / used.Copies
 		v["rate"] = used.Copies / v["took"]
 	}
@@ -150,7 +151,10 @@ func (a *agents) startCalls(keys, perSecond int, v values) (stop func()) {
 }
 
 // httpCaller makes the calls. api.Client would hide failures by its retries.
-var httpCaller = &http.Client{Timeout: waitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 256}}
+// Calls that wait for one of its connections count as slow. Without that limit, an overloaded
+// machine would fill the memory of the members with connections.
+var httpCaller = &http.Client{Timeout: waitTimeout,
+	Transport: &http.Transport{MaxConnsPerHost: 256, MaxIdleConnsPerHost: 256}}
 
 func (a *agents) keyURL(member, key string) string {
 	return "http://" + a.configs[member].HTTP + "/v1/actors/kv/" + key

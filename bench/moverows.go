@@ -2,13 +2,16 @@ package main
 
 import "slices"
 
-// moveKeys is the default of the flag --keys.
-const moveKeys = 300_000
+// The defaults of the flags --keys and --calls.
+const (
+	moveKeys           = 300_000
+	moveCallsPerSecond = 500
+)
 
 const (
 	replacePart  = "change KEYS DIR replace 0"
-	busyPart     = "change KEYS DIR replace 500"
-	resizePart   = "change KEYS DIR resize 500"
+	busyPart     = "change KEYS DIR replace CALLS"
+	resizePart   = "change KEYS DIR resize CALLS"
 	restartPart  = "restart KEYS DIR"
 	snapshotPart = "snapshot KEYS DIR"
 	restorePart  = "restore KEYS DIR"
@@ -25,7 +28,7 @@ func moveRows() []row {
 			"records", source{replacePart, "replace/reads"}, 1.5),
 		countRow("replace/written", "bytes written to disk for each moved one",
 			"bytes", source{replacePart, "replace/written"}, 1.5),
-		countRow("replace/wire", "bytes on the wire for each moved one", "bytes", source{replacePart, "replace/wire"}, 1.3),
+		countRow("replace/wire", "bytes of transfers for each moved one", "bytes", source{replacePart, "replace/wire"}, 1.3),
 		processorRow("replace", source{replacePart, "replace/processor"}, moveFloor),
 		{name: "replace/rate", what: "keys moved, from the command until the old member has left", unit: "keys/s",
 			ours: source{replacePart, "replace/rate"}, beside: "floor: a plain copy", theirs: source{moveFloor, "rate"}},

@@ -15,7 +15,7 @@ type row struct {
 }
 
 // source is a value of a measurement. The measurement is a part of this program with its arguments.
-// DIR stands for an empty directory on the disk, and KEYS for the flag --keys.
+// DIR stands for an empty directory on the disk, and KEYS and CALLS for those flags.
 type source struct{ part, value string }
 
 const (
