@@ -95,8 +95,12 @@ type PlanEstimate struct {
 	Types []TypeTotal `json:"types"`
 	Keys  int         `json:"keys"`  // number of copies that are transferred: the sum of all PlannedMoves
 	Bytes int64       `json:"bytes"` // size of these copies, with metadata
-	// Duration is ChangePlan.DurationAt for the transfer rate limit of the cluster, or 0 if there is none.
+	// Duration is how long the change takes without calls, on machines with 2 cores and local SSDs,
+	// and within the cluster's transfer rate limit. For slow links, see ChangePlan.DurationAt.
 	Duration time.Duration `json:"duration_ns,omitempty"`
+	// BusyDuration is the same while the members serve calls, so that TransferLimits.CPUPercent
+	// applies.
+	BusyDuration time.Duration `json:"busy_duration_ns,omitempty"`
 	// Dropped is the number of copies that a member deletes without a transfer, because no other
 	// member needs them.
 	Dropped int `json:"dropped"`

@@ -81,6 +81,9 @@ func (a *agents) measureChange(c change, keys, callsPerSecond int) (values, erro
 		return nil, err
 	}
 	v["planned"] = plan.Estimate.Duration.Seconds()
+	if callsPerSecond > 0 {
+		v["planned"] = plan.Estimate.BusyDuration.Seconds()
+	}
 	used, err := a.measure(c.name, func() error {
 		defer stopCalls()
 		began := time.Now()

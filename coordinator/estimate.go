@@ -129,9 +129,9 @@ func (m *transferModel) senders(receiver receiverStep) []string {
 }
 
 // Estimate fills in the estimated numbers of keys and bytes that a change moves, and its duration
-// at the given transfer rate limit, in bytes per second. Only the moves are estimated. The totals
+// with the members and transfer limits of a placement. Only the moves are estimated. The totals
 // of the change and of each member are their exact sums.
-func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rate int64) {
+func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, placement *membership.Placement) {
 	e := &admin.PlanEstimate{Types: types, Silent: silent}
 	p.Estimate = e
 	sends := map[string]int64{}
@@ -157,7 +157,7 @@ func Estimate(p *admin.ChangePlan, types []admin.TypeTotal, silent []string, rat
 		x.SendsBytes = sends[x.Member]
 		x.ReceivesBytes = receives[x.Member]
 	}
-	e.Duration = p.DurationAt(rate)
+	e.Duration, e.BusyDuration = estimateDurations(p, placement)
 }
 
 // estimateSize estimates how many keys and bytes lie in a part of the token space, given the

@@ -33,7 +33,7 @@ func TestPlanNumbersAgree(t *testing.T) {
 				keys := r.IntN(1 << r.IntN(20))
 				types = append(types, admin.TypeTotal{Type: typ, Keys: keys, Bytes: int64(keys) * r.Int64N(5000)})
 			}
-			Estimate(&plan, types, nil, 0)
+			Estimate(&plan, types, nil, p)
 			checkPlanSums(t, plan)
 			chain, _ := planChain(p, steps, shifts) // planMoves has built it
 			checkSenders(t, chain, plan)

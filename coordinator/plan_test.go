@@ -286,7 +286,8 @@ func TestPlanTotals(t *testing.T) {
 	}
 	plan := planTo(next)
 	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000},
-		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}}, []string{"c"}, 0)
+		{Type: "one", Replicas: 1, Keys: 1000, Bytes: 500000}, {Type: "all", Replicas: 4, Keys: 10, Bytes: 70}},
+		[]string{"c"}, &membership.Placement{})
 	keys := 1000*next.Held(3)["d"] + 1000*next.Held(1)["d"] + 10
 	bytes := 10000*next.Held(3)["d"] + 500000*next.Held(1)["d"] + 70 + math.Round(keys)*copyOverheadBytes
 	if e := plan.Estimate; math.Abs(float64(e.Keys)-keys) > 5 ||
@@ -296,13 +297,14 @@ func TestPlanTotals(t *testing.T) {
 	// A member leaves although there are no more members than replicas: nobody takes over its
 	// copies.
 	plan = planTo(set("a", "b"))
-	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000}}, nil, 0)
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 10000}}, nil, &membership.Placement{})
 	if e := plan.Estimate; e.Keys != 0 || e.Bytes != 0 || e.Dropped != 1000 {
 		t.Errorf("what nobody takes moves, or is not counted: %+v", *e)
 	}
 	// In a replacement only d receives anything, and the members that are up share the sending.
 	plan = planTo(set("a", "b", "d"))
-	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 1e6 - 1000*copyOverheadBytes}}, nil, 1e4)
+	limited := &membership.Placement{Limits: membership.Limits{Rate: 1e4}}
+	Estimate(&plan, []admin.TypeTotal{{Type: "kv", Replicas: 3, Keys: 1000, Bytes: 1e6 - 1000*copyOverheadBytes}}, nil, limited)
 	isClose := func(a, b int64) bool { return max(a-b, b-a) <= 1 } // a move may have an odd size
 	var got []int64
 	for _, x := range plan.Transfers {

@@ -28,7 +28,7 @@ func changePlanCmd(c *cli) *cobra.Command {
 	cmd.Long = cmd.Short + ".\n\n" + planColumns
 	f.bind(cmd)
 	detailed := cmd.Flags().Bool("detailed-exitcode", false, "exit with 8 if there is something to do")
-	rate := cmd.Flags().String("rate", "0", "bytes per second that a member can transfer, to estimate the duration")
+	rate := cmd.Flags().String("rate", "0", "bytes per second of a member's link, if that limits the duration")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		q, err := f.request()
 		if err != nil {
@@ -44,7 +44,8 @@ func changePlanCmd(c *cli) *cobra.Command {
 				return err
 			}
 			if d := p.DurationAt(bytesPerSecond); d > 0 {
-				p.Estimate.Duration = max(p.Estimate.Duration, d) // the cluster's limit may be lower
+				p.Estimate.Duration = max(p.Estimate.Duration, d) // the members may be slower than their links
+				p.Estimate.BusyDuration = max(p.Estimate.BusyDuration, d)
 			}
 			if err := c.Print(p, func(w io.Writer) { planTable(w, p) }); err != nil {
 				return err
@@ -93,9 +94,8 @@ func planTable(w io.Writer, p admin.ChangePlan) {
 		fmt.Fprintf(w, "\nestimated total: %s, %s\n",
 			plural.Of(e.Keys, "copy of a key moves", "copies of keys move"), config.FormatSize(e.Bytes))
 		if e.Duration > 0 {
-			fmt.Fprintf(w, "estimated duration: %s\n", e.Duration.Round(time.Second))
-		} else if e.Bytes > 0 {
-			fmt.Fprintln(w, "the cluster has no transfer rate limit; for a duration, add --rate")
+			fmt.Fprintf(w, "estimated duration: %s, or %s while the members serve calls\n",
+				e.Duration.Round(time.Second), e.BusyDuration.Round(time.Second))
 		}
 		if e.Dropped > 0 {
 			fmt.Fprintf(w, "%s dropped, because no other member needs one\n", plural.Of(e.Dropped, "copy is", "copies are"))

@@ -32,7 +32,7 @@ func (r *Reporter) Plan(ctx context.Context, q admin.ChangeRequest) (admin.Chang
 	disks := <-members
 	types, err := totals(p, counts)
 	if err == nil && len(counts) > 0 {
-		coordinator.Estimate(&plan, types, silent, p.Limits.Rate)
+		coordinator.Estimate(&plan, types, silent, p)
 		plan.Checks = append(plan.Checks, checkDisks(plan.Transfers, disks)...)
 	}
 	return plan, err

@@ -393,7 +393,7 @@ async function propose() {
     const leave = p.steps.flatMap(s => s.step.split(" ")).filter(s => s.startsWith("-")).map(s => s.slice(1)); // also those of the running change
     const wrong = p.checks.filter(c => !c.ok);
     say(make("p", {}, `${p.steps.length} ${p.steps.length === 1 ? "step" : "steps"}: ${few(p.steps.map(s => s.step.replace(/(^| )-/g, "$1−")), 8).join(", ")}`),
-      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}${p.estimate.duration_ns ? ", in " + span(p.estimate.duration_ns) : ""}.` : "It is not known how much moves."),
+      make("p", {}, p.estimate ? `About ${short(p.estimate.keys)} ${p.estimate.keys === 1 ? "copy moves" : "copies move"}, ${bytes(p.estimate.bytes)}${p.estimate.duration_ns ? ", in " + span(p.estimate.duration_ns) + ", or " + span(p.estimate.busy_duration_ns) + " under calls" : ""}.` : "It is not known how much moves."),
       ...leave.length ? [make("p", {}, `Then the ${leave.length === 1 ? "process" : "processes"} of ${leave.length > 2 ? few(leave, 8).join(", ") : leave.join(" and ")} will end.`)] : [],
       ...wrong.map(c => make("p", { class: c.warning ? "" : "wrong" }, c.why)));
     Object.assign(mine, { add, remove, retarget: Boolean(all.change), expect_version: p.version, by: "console" });

@@ -1,0 +1,69 @@
+package coordinator
+
+import (
+	"cmp"
+	"math"
+	"net"
+	"time"
+
+	"chainmail/admin"
+	"chainmail/coordinator/membership"
+	"chainmail/internal/view"
+)
+
+// The costs of a transfer on 2 cores with a local SSD. The named rows of docs/benchmarks.md show
+// how well each fits.
+const (
+	// A member that joins needs receiveTimePerKey for each copy, plus the time to store its bytes
+	// (move/replace/time).
+	receiveTimePerKey     = 12 * time.Microsecond
+	receiveBytesPerSecond = 100e6
+	// sendFactor is the time to send a copy, relative to the time to receive it.
+	sendFactor = 0.3
+	// rewriteFactor is how much longer a member takes that is on the ring already. It writes
+	// between its own copies, so compactions rewrite both (move/shrink/time).
+	rewriteFactor = 1.5
+	// throttledFraction is the part of a member's time that TransferLimits.CPUPercent stretches
+	// (move/busy/time).
+	throttledFraction = 0.5
+)
+
+// estimateDurations returns how long the moves of a plan take without calls, and with them. Members
+// work in parallel, but those on one host share its processors and its disk.
+func estimateDurations(plan *admin.ChangePlan, p *membership.Placement) (idle, busy time.Duration) {
+	byHost := map[string]time.Duration{}
+	var busiestHost, busiestMember time.Duration
+	for id, work := range workByMember(plan) {
+		m, _ := p.Member(id)
+		host, _, _ := net.SplitHostPort(m.Address)
+		host = cmp.Or(host, id)
+		byHost[host] += work
+		busiestHost = max(busiestHost, byHost[host])
+		busiestMember = max(busiestMember, work)
+	}
+	percent := float64(cmp.Or(p.Limits.CPUPercent, view.DefaultCPUPercent))
+	pauses := scale(busiestMember, throttledFraction*(100-percent)/percent)
+	steps := plan.DurationAt(math.MaxInt64)
+	atRateLimit := plan.DurationAt(p.Limits.Rate)
+	return max(steps+busiestHost, atRateLimit), max(steps+busiestHost+pauses, atRateLimit)
+}
+
+// workByMember returns the time that each member needs to send and receive its copies.
+func workByMember(plan *admin.ChangePlan) map[string]time.Duration {
+	out := map[string]time.Duration{}
+	for _, s := range plan.Steps {
+		for _, m := range s.Moves {
+			work := time.Duration(m.Keys)*receiveTimePerKey + scale(time.Second, float64(m.Bytes)/receiveBytesPerSecond)
+			for _, id := range m.From {
+				out[id] += scale(work, sendFactor/float64(len(m.From)))
+			}
+			if isOnRing := plan.BalanceBefore[m.To] > 0; isOnRing {
+				work = scale(work, rewriteFactor)
+			}
+			out[m.To] += work
+		}
+	}
+	return out
+}
+
+func scale(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }
