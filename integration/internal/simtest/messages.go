@@ -236,7 +236,7 @@ func (s *Sim) undelivered() string {
 	}
 	keys := make([]map[string][]byte, msgKeys)
 	for _, h := range s.hosts {
-		for _, r := range h.snapshot() {
+		for _, r := range h.lastingCopies() {
 			if r.Key.Type != msgType || len(r.Pages) == 0 {
 				continue
 			}

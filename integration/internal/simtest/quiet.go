@@ -94,10 +94,10 @@ func (c *checks) unequal() string {
 	s := c.s
 	want := map[protocol.Key]protocol.StoredCopy{}
 	for _, h := range s.hosts {
-		if m, _ := s.log.newest().Member(h.id); h == s.dead || m.Leaving { // see checks.drained
+		if h == s.dead {
 			continue
 		}
-		for _, r := range h.snapshot() {
+		for _, r := range h.lastingCopies() {
 			if c.isOnlyReplicaDead(r.Key) {
 				continue
 			}

@@ -108,6 +108,15 @@ func (c *checks) drained(h *host, x program) {
 	}
 }
 
+// lastingCopies returns the copies of a member, or none if it is leaving. The simulator does not
+// delete the store of such a member, so that it can be added again with stale copies.
+func (h *host) lastingCopies() []protocol.StoredCopy {
+	if m, _ := h.s.log.newest().Member(h.id); m.Leaving {
+		return nil
+	}
+	return h.snapshot()
+}
+
 // thin may remove copies from the answer to a bulk copy, up to all of them. A bulk copy fills no
 // key, so the comparison that follows has to find what is missing.
 func (n *network) thin(m protocol.Message) protocol.Message {
