@@ -142,6 +142,39 @@ func TestIncrementalSnapshots(t *testing.T) {
 	})
 }
 
+// A key that comes and goes leaves the sum of its bucket as it was. Its pre-image must be saved
+// nevertheless, and must not outlive that snapshot.
+func TestPreImageOfCollectedKey(t *testing.T) {
+	bucketOf := func(name string) snapshot.Bucket {
+		return snapshot.BucketOf(snapshot.Token(snapshot.Key{Type: "kv", Key: name}))
+	}
+	var resident, visitor string // two keys of one bucket
+	for seen := map[snapshot.Bucket]string{}; resident == ""; {
+		visitor = fmt.Sprint(len(seen))
+		resident = seen[bucketOf(visitor)]
+		seen[bucketOf(visitor)] = visitor
+	}
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
+		ctx, values := t.Context(), kv.New(c)
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}}
+		must(values.Put(ctx, resident, []byte("stays")))
+		s.check("base", 1)
+
+		must(values.Put(ctx, visitor, []byte("goes")))
+		want := s.listed()
+		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		c.Settle()
+		must(values.Delete(ctx, visitor, rpc.WithIdempotencyKey("delete")))
+		time.Sleep(7 * time.Minute) // the idle activation ends, and then the tombstone is collected
+		if got, sent := s.save("collected", id); !reflect.DeepEqual(got, want) || sent != 1 {
+			t.Errorf("got %v, of which %d were sent, want %v and 1", got, sent, want)
+		}
+		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		s.check("next", 1)
+	})
+}
+
 // States that are much larger than the average end a page early, and none is lost there.
 func TestSnapshotOfLargeStates(t *testing.T) {
 	testenv.SkipUnlessNightly(t)

@@ -197,8 +197,8 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 	return copies, &c, nil
 }
 
-// rangesOf returns the ranges of the wanted buckets within the page. Only empty buckets lie between
-// the neighbours in a shard, so these share a range, which saves a seek.
+// rangesOf returns the ranges of the wanted buckets within the page. Wanted buckets of a shard
+// share a range if all buckets between them are empty. That saves a seek.
 func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted

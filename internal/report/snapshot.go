@@ -21,6 +21,10 @@ import (
 	"chainmail/rpc"
 )
 
+// maxSavedTypes bounds the types in a query, because the engine's workers search them. It is twice
+// the number that a member may have.
+const maxSavedTypes = 2048
+
 // ReadSnapshot returns the next keys of a snapshot, in token order. It is complete in the same way
 // as List, and fails like it.
 func (r *Reporter) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (admin.SnapshotPage, error) {
@@ -41,6 +45,12 @@ func (r *Reporter) ReadSnapshot(ctx context.Context, q admin.SnapshotQuery) (adm
 // The other buckets are read from all members, and decided key by key.
 func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snapshot.Page, err error) {
 	failure := rpc.Error{Type: "*", Key: "*", Method: "snapshot"}
+	q.Types = slices.Compact(slices.Sorted(slices.Values(q.Types)))
+	if len(q.Types) > maxSavedTypes {
+		failure.Class = rpc.ErrRejected
+		failure.Text = fmt.Sprintf("the query names %d types; name at most %d", len(q.Types), maxSavedTypes)
+		return page, &failure
+	}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
 		c, err := r.newListAttempt(try, q.Types...)
 		if err != nil {
@@ -70,7 +80,7 @@ type snapshotRead struct {
 	try      int
 
 	first, last ring.Token    // the range of the page; each step may shorten it
-	buckets     []*bucketPlan // of those in which some member has copies; sorted
+	buckets     []*bucketPlan // one for each bucket in which some member has copies; sorted
 	keys        []foundKey
 }
 
@@ -92,7 +102,8 @@ type bucketSum struct {
 	sum    protocol.Sum
 }
 
-// foundKey is a key that may exist, with a result as that of listAttempt.agreed.
+// foundKey is a key that may exist. If a majority agrees on its copy, agreed is that copy and member
+// has it; see listAttempt.agreed.
 type foundKey struct {
 	position protocol.Position
 	agreed   replicaCopy
@@ -370,8 +381,8 @@ func (s *snapshotRead) applyPreImages(ctx context.Context, page *snapshot.Page) 
 		return &rpc.Error{Class: rpc.ErrRejected, Type: "*", Key: "*", Method: "snapshot", Version: p.Version,
 			Text: fmt.Sprintf(format, s.query.Snapshot)}
 	}
-	// The keys of an unchanged bucket still had the states from before this snapshot began.
-	preImages = slices.DeleteFunc(preImages, page.IsUnchanged)
+	// Unchanged buckets need their pre-images too. A key that was created after the base snapshot
+	// and has been garbage-collected leaves no trace in the sum, but its pre-image may hold a message.
 	for _, k := range preImages {
 		if plan := s.planOf(snapshot.BucketOf(snapshot.Token(k))); plan != nil {
 			plan.fingerprint = nil // otherwise the next snapshot would keep the pre-image

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"chainmail/engine/protocol"
 	"chainmail/internal/snapshot"
 	"chainmail/ring"
+	"chainmail/rpc"
 )
 
 // scriptedMembers answers for the members a, b, c and so on, which have at most one key. Each string
@@ -111,5 +114,15 @@ func TestSumNeedsMajorityOfEachRange(t *testing.T) {
 		if got, want := c.confirms("kv", all, rangeEnds(c.layouts), nil, protocol.Sum{}), i == 2; got != want {
 			t.Errorf("with %d of 4 members: got %t, want %t", i+1, got, want)
 		}
+	}
+}
+
+func TestSnapshotOfTooManyTypesIsRejected(t *testing.T) {
+	var q snapshot.Query
+	for i := range maxSavedTypes + 1 {
+		q.Types = append(q.Types, fmt.Sprint(i))
+	}
+	if _, err := new(Reporter).ReadChanges(t.Context(), q); !errors.Is(err, rpc.ErrRejected) {
+		t.Errorf("got %v, want %v", err, rpc.ErrRejected)
 	}
 }
