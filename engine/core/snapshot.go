@@ -88,19 +88,33 @@ func (c *Core) HashedCopies(types []string, r protocol.TokenRange, visit func(Ha
 	if p == nil {
 		return r.Last // the Standing is zero, so this answer does not count
 	}
+	type selection struct {
+		group   int
+		isSaved bool
+	}
+	byType := map[string]selection{} // types may be long, so it is not searched for each copy
+	bytesRead := 0
 	return rangeWalk{
 		from: r.First, to: r.Last, budget: c.env.memberWalkBudget(),
 		selects: func(*placed) bool { return true },
 		visit: func(e *protocol.Entry, _ *placed) bool {
-			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: groupOf(p, types, p.width(e.Key.Type))}
+			s, ok := byType[e.Key.Type]
+			if !ok {
+				s = selection{groupOf(p, types, p.width(e.Key.Type)), slices.Contains(types, e.Key.Type)}
+				byType[e.Key.Type] = s
+			}
+			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group}
 			if x.Group == NoGroup {
 				return true
 			}
 			x.Hash = c.copies.sums.hasher.hash(e.Key, e.Meta)
-			if slices.Contains(types, e.Key.Type) {
+			if s.isSaved {
 				x.Pages = c.copies.pagesOf(e)
 			}
-			return visit(x)
+			for _, page := range x.Pages {
+				bytesRead += protocol.PageSize(page.Name, page.Data)
+			}
+			return visit(x) && bytesRead < protocol.MaxTransferBytes
 		},
 	}.run(c.cluster, c.copies)
 }

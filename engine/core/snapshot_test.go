@@ -2,6 +2,7 @@ package core
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,5 +41,25 @@ func TestBucketSumsMatchHashedCopies(t *testing.T) {
 			t.Errorf("%s: got %d copies with the sums %v, want %d with %v", state, copies, got, len(have.Copies), want)
 		}
 		c.copies.sums = newSums(c.cluster.placement, bucketBits)
+	}
+}
+
+// One call reads few large copies, even if the visitor takes them all.
+func TestHashedCopiesLimitsBytes(t *testing.T) {
+	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, protocol.Stable, "a", "a", "", map[string]int{"": 1})
+	c := withSums(Config{Self: "a", Incarnation: 1}, largeCopies(5, protocol.MaxTransferBytes/2), v)
+	var got []int
+	for from, more := ring.Token(0), true; more; {
+		copies := 0
+		last := c.HashedCopies([]string{"t"}, protocol.TokenRange{First: from, Last: lastToken}, func(HashedCopy) bool {
+			copies++
+			return true
+		})
+		got = append(got, copies)
+		from = last + 1
+		more = last != lastToken
+	}
+	if want := []int{2, 2, 1}; !slices.Equal(got, want) {
+		t.Errorf("got calls with %v copies, want %v", got, want)
 	}
 }

@@ -167,7 +167,7 @@ func (r *reader) readBlock() error {
 }
 
 func (r *reader) readKeys(b []byte) error {
-	batch, err := Unpack(b)
+	batch, err := Unpack(b, maxBlockKeys)
 	for _, k := range batch {
 		if r.keys > 0 && Compare(r.last, k) >= 0 {
 			return fmt.Errorf("%w: key %s/%s is not in order", ErrDamaged, k.Type, k.Key)

@@ -39,6 +39,10 @@ func Size(k Key) (n int) {
 // maxUnpackedBytes is the maximum size of a batch of keys before compression.
 const maxUnpackedBytes = 64 << 20
 
+// maxUnpackedPages is the maximum number of pages in a batch. That is enough for 1 MiB of small
+// keys, or for the largest key.
+const maxUnpackedPages = 1 << 20
+
 // ErrDamaged is the error for snapshot data that is corrupt or cannot be decoded.
 var ErrDamaged = errors.New("the snapshot is damaged")
 
@@ -50,14 +54,15 @@ var ErrDamaged = errors.New("the snapshot is damaged")
 // A text is its length (varint) and its bytes.
 func Pack(keys []Key) []byte { return compress(appendKeys(nil, keys...)) }
 
-// Unpack returns the keys that Pack has encoded.
-func Unpack(b []byte) ([]Key, error) {
+// Unpack returns the keys that Pack has encoded. It fails if there are more than maxKeys, because
+// a small input can inflate to millions.
+func Unpack(b []byte, maxKeys int) ([]Key, error) {
 	packed := bytes.NewReader(b)
 	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(packed), maxUnpackedBytes+1))
 	if err != nil || len(raw) > maxUnpackedBytes || packed.Len() > 0 {
 		return nil, fmt.Errorf("%w: a batch of %d bytes cannot be decompressed", ErrDamaged, len(b))
 	}
-	return parseKeys(raw)
+	return parseKeys(raw, maxKeys, maxUnpackedPages)
 }
 
 func compress(b []byte) []byte {
@@ -79,9 +84,17 @@ func appendKeys(dst []byte, keys ...Key) []byte {
 	return dst
 }
 
-func parseKeys(b []byte) (keys []Key, err error) {
+func parseKeys(b []byte, maxKeys, maxPages int) (keys []Key, err error) {
+	pagesLeft := uint64(maxPages)
 	for r := binenc.NewReader(b); r.More(); {
-		k := Key{Type: r.Text(), Key: r.Text(), Pages: r.Pages()}
+		k := Key{Type: r.Text(), Key: r.Text()}
+		ahead := r // a copy, to check the number of pages before they are allocated
+		pages := ahead.Number()
+		if len(keys) == maxKeys || pages > pagesLeft {
+			return nil, fmt.Errorf("%w: a batch has more than %d keys or %d pages", ErrDamaged, maxKeys, maxPages)
+		}
+		pagesLeft -= pages
+		k.Pages = r.Pages()
 		if r.Bad() || k.Type == "" {
 			return nil, fmt.Errorf("%w: key %d of a batch cannot be read", ErrDamaged, len(keys)+1)
 		}

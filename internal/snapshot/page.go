@@ -93,7 +93,7 @@ func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
 // unchanged buckets. Its lists are sorted.
 type Page struct {
 	admin.SnapshotPage
-	Unchanged    []Bucket      // these have the keys that they have in the base snapshot
+	Unchanged    []Bucket      // these have the keys of the base snapshot, and any pre-images in Keys
 	Fingerprints []Fingerprint // a bucket without one is read again by the next snapshot
 }
 
@@ -133,14 +133,14 @@ func ParsePage(b []byte) (p Page, err error) {
 		return Page{}, err
 	}
 	count := r.Number()
-	p.Keys, err = parseKeys(r.Rest())
+	p.Keys, err = parseKeys(r.Rest(), len(b), len(b)) // uncompressed, so its size is the limit
 	if err != nil || r.Bad() || count != uint64(len(p.Keys)) {
 		return Page{}, fmt.Errorf("%w: a page of %d bytes cannot be read", ErrDamaged, len(b))
 	}
 	return p, nil
 }
 
-// IsUnchanged reports whether the page leaves k to the base snapshot.
+// IsUnchanged reports whether k is in an unchanged bucket. If Keys has k, that takes precedence.
 func (p *Page) IsUnchanged(k Key) bool {
 	_, found := slices.BinarySearch(p.Unchanged, BucketOf(Token(k)))
 	return found

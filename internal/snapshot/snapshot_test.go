@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/internal/binenc"
 )
 
 var update = flag.Bool("update", false, "write the golden file again")
@@ -243,12 +244,24 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
+func TestUnpackLimitsCounts(t *testing.T) {
+	if _, err := Unpack(Pack(sample), len(sample)-1); !errors.Is(err, ErrDamaged) {
+		t.Errorf("too many keys: got %v, want %v", err, ErrDamaged)
+	}
+	const pages = maxUnpackedPages/2 + 1
+	key := binenc.AppendNumber(binenc.Append(binenc.Append(nil, "kv"), "k"), pages)
+	key = append(key, make([]byte, 2*pages)...) // empty names and data
+	if _, err := Unpack(compress(slices.Concat(key, key)), 2); !errors.Is(err, ErrDamaged) {
+		t.Errorf("too many pages: got %v, want %v", err, ErrDamaged)
+	}
+}
+
 // FuzzUnpack reads keys without checksums, as members get them.
 func FuzzUnpack(f *testing.F) {
 	f.Add(Pack(sample))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if keys, err := Unpack(b); err == nil {
-			if again, err := Unpack(Pack(keys)); err != nil || !reflect.DeepEqual(keys, again) {
+		if keys, err := Unpack(b, maxBlockKeys); err == nil {
+			if again, err := Unpack(Pack(keys), len(keys)); err != nil || !reflect.DeepEqual(keys, again) {
 				t.Errorf("%v is read as %v, %v", keys, again, err)
 			}
 		}

@@ -13,6 +13,9 @@ import (
 // blockBytes is the size of the encoded keys at which a block is complete.
 const blockBytes = 1 << 20
 
+// maxBlockKeys is the most keys that a block can have, because each takes at least 4 bytes.
+const maxBlockKeys = blockBytes / 4
+
 // Writer writes a snapshot file. Close must be called to write the trailer.
 type Writer struct {
 	w            io.Writer // also writes to sum

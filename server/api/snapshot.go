@@ -101,7 +101,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		return Restored{}, err
 	}
 	call.CallerKey = "" // it would turn each key into a durable message, and delivery is paused
-	keys, err := snapshot.Unpack(q.Keys)
+	keys, err := snapshot.Unpack(q.Keys, maxBatchKeys)
 	if err != nil {
 		return Restored{}, problem("bad-request", "%v", err)
 	}
