@@ -18,6 +18,9 @@ import (
 // bulkTimeout is the default timeout of commands that may move much data.
 const bulkTimeout = 10 * time.Minute
 
+// importBatchTimeout is the default timeout of each batch of an import, the same as for a restore.
+const importBatchTimeout = 2 * time.Minute
+
 // defaultTimeout gives a command its own default timeout d. It does nothing if the user has passed
 // --timeout.
 func (c *cli) defaultTimeout(cmd *cobra.Command, d time.Duration) {
@@ -37,6 +40,7 @@ func kvImportCmd(c *cli) *cobra.Command {
 		"Store what kv export has written; or, with --key, each row of a CSV file as a JSON object")
 	key := cmd.Flags().String("key", "", "the file is CSV, and this column has the keys")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c.defaultTimeout(cmd, importBatchTimeout)
 		in, name := c.stdin.Reader, "standard input"
 		if args[0] != "-" {
 			f, err := os.Open(args[0])

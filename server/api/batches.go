@@ -124,7 +124,8 @@ type ImportRow struct {
 	Value []byte `json:"value_base64"`
 }
 
-// importRows puts a batch of kv values.
+// importRows puts a batch of kv values. All puts have the request ID of the batch, so a retry by
+// Client skips the rows that were written, and keeps what callers have written to them since.
 func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q ImportRequest) (struct{}, error) {
 	if typ := r.PathValue("type"); typ != kinds.KV {
 		return struct{}{}, problem("bad-request", "only keys of the type kv can be imported, not of %.64q", typ)
@@ -138,10 +139,16 @@ func (h *actorHandlers) importRows(ctx context.Context, r *http.Request, q Impor
 			return struct{}{}, fmt.Errorf("key %q: %w", row.Key, err)
 		}
 	}
+	call := calls.Call{Request: protocol.Request{Method: kinds.Put}, Idempotent: true}
+	if err := readCallOptions(r, &call); err != nil {
+		return struct{}{}, err
+	}
+	call.CallerKey = "" // it would turn each row into a durable message
 	err := h.writeBatch(ctx, len(q.Rows), func(ctx context.Context, i int) error {
-		key := protocol.Key{Type: kinds.KV, Name: string(q.Rows[i].Key)}
-		put := protocol.Request{Key: key, Method: kinds.Put, Body: q.Rows[i].Value}
-		_, err := calls.Of(h.node).Do(ctx, calls.Call{Request: put, Idempotent: true})
+		put := call
+		put.Key = protocol.Key{Type: kinds.KV, Name: string(q.Rows[i].Key)}
+		put.Body = q.Rows[i].Value
+		_, err := calls.Of(h.node).Do(ctx, put)
 		return err
 	})
 	if err != nil {

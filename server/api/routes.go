@@ -233,7 +233,7 @@ var (
 		summary:    "Put the values of up to 1024 keys of the type kv, in any order and not atomically",
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
-		retry:      retryAlways,
+		retry:      retryWithKey,
 	})
 	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
 		pattern: "GET /v1/types", name: "types", right: Read,

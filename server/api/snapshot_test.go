@@ -2,12 +2,16 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"chainmail/actor/kv"
 	"chainmail/chainmailtest"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/testenv"
@@ -66,4 +70,34 @@ func TestImportIsAuthorizedLikePut(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The answer to an import is lost, and a caller changes a row before the client retries.
+func TestRetriedImportKeepsLaterWrite(t *testing.T) {
+	c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
+	ctx, done := context.WithTimeout(t.Context(), time.Minute)
+	defer done()
+	server := NewServer(c.Node(0), Options{})
+	var attempts atomic.Int32
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if attempts.Add(1) > 1 {
+			server.ServeHTTP(w, r)
+			return
+		}
+		server.ServeHTTP(httptest.NewRecorder(), r)
+		if _, err := kv.New(c).Put(ctx, "k", []byte("later")); err != nil {
+			t.Error(err)
+		}
+		writeProblem(w, problem("unknown-outcome", "the answer is lost"))
+	}))
+	defer h.Close()
+	client := NewClient([]string{h.URL}, "", nil)
+	defer client.Close()
+	q := ImportRequest{Rows: []ImportRow{{Key: []byte("k"), Value: []byte("imported")}}}
+	if _, err := Import.At("kv").Call(ctx, client, q); err != nil {
+		t.Fatal(err)
+	}
+	if got, _, err := kv.New(c).Get(ctx, "k"); err != nil || string(got) != "later" {
+		t.Errorf("got %q, %v, want the later write", got, err)
+	}
 }

@@ -11,8 +11,9 @@ import (
 )
 
 // Import writes each row to the kv actor with its key, in concurrent batches, and returns how many
-// were acknowledged. It stops at the first error. A batch with an unknown outcome is repeated,
-// which is safe because it writes the same values. timeout limits each batch with its repetitions.
+// were acknowledged. It stops at the first error. A batch with an unknown outcome is retried
+// without writing any row twice, and fails once the keys can no longer recognize the retry; see
+// api.Problem.Expired. timeout limits each batch with its retries.
 func Import(ctx context.Context, c *api.Client, list iter.Seq2[Row, error], timeout time.Duration,
 	progress func(n int)) (int, error) {
 	var mu sync.Mutex

@@ -269,9 +269,14 @@ func (d *demo) awaitStatus(ctx context.Context, m *process.Member, what string, 
 }
 
 func (d *demo) importRows(ctx context.Context) error {
-	n, err := rows.Import(ctx, d.client, rows.Each(d.rows), noTimeout, d.progressOf(len(d.rows), "rows"))
-	d.verdict.Imported = n
-	return err
+	for {
+		n, err := rows.Import(ctx, d.client, rows.Each(d.rows), noTimeout, d.progressOf(len(d.rows), "rows"))
+		d.verdict.Imported = n
+		// A long stall of the machine makes a batch expire. Nobody else writes yet, so start over.
+		if p, ok := errors.AsType[*api.Problem](err); !ok || !p.Expired {
+			return err
+		}
+	}
 }
 
 func (d *demo) startLoad(ctx context.Context) error {
