@@ -27,19 +27,29 @@ type VerdictAnswer struct {
 	RunsAt string `json:"runs_at,omitempty"`
 }
 
-// AskVerdict asks members whether a process may run. members maps their addresses to their IDs, or
-// to "" for the addresses of Config.RetryJoin. It needs no Coordinator and no leader, and is
-// answered for any incarnation. It returns MayRun if nobody has objected by the time ctx ends.
-func AskVerdict(ctx context.Context, r Requester, members map[string]string, q VerdictRequest) VerdictAnswer {
+// AskVerdict asks members whether a process may run. members maps their addresses to their IDs. join
+// has the addresses of Config.RetryJoin, at which any member may answer. AskVerdict needs no
+// Coordinator and no leader, and is answered for any incarnation. It returns MayRun if nobody has
+// objected by the time ctx ends.
+func AskVerdict(ctx context.Context, r Requester, members map[string]string, join []string,
+	q VerdictRequest) VerdictAnswer {
 	ctx, done := context.WithCancel(ctx)
 	defer done()
 	ask := func(ctx context.Context, addr string) (VerdictAnswer, error) {
 		if id := members[addr]; id != "" { // a verdict can cost a store, so a stranger must not answer
-			return decodeAnswer[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, msgpack.Marshal(q)))
+			a, err := decodeAnswer[VerdictAnswer](r.RequestAt(ctx, addr, id, KindVerdict, msgpack.Marshal(q)))
+			if err == nil || !slices.Contains(join, addr) {
+				return a, err
+			}
+			// Another member may have this address now, and may be the only one that can object.
 		}
-		return decodeAnswer[VerdictAnswer](r.Request(ctx, addr, KindVerdict, msgpack.Marshal(q)))
+		a, err := decodeAnswer[VerdictAnswer](r.Request(ctx, addr, KindVerdict, msgpack.Marshal(q)))
+		a.HasDrained = false // only a known member may have the store deleted rather than archived
+		return a, err
 	}
-	others := slices.DeleteFunc(sortedKeys(members), func(addr string) bool { return addr == q.Address })
+	addrs := append(sortedKeys(members), join...)
+	slices.Sort(addrs)
+	others := slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == q.Address })
 	var objection VerdictAnswer
 	fanOut(ctx, others, ask, func(_ string, a VerdictAnswer, err error) {
 		isKnownVerdict := err == nil && a.Verdict <= membership.Duplicate
@@ -68,10 +78,8 @@ func (c *discovery) Verdict(ctx context.Context, x membership.Process) VerdictAn
 	for _, s := range c.servers() {
 		members[string(s.Address)] = string(s.ID)
 	}
-	for _, addr := range c.resolved.Load().addrs {
-		members[addr] = ""
-	}
-	return AskVerdict(ctx, c.cfg.Requests, members, VerdictRequest{x, c.cfg.Self.Address, c.knownCluster()})
+	q := VerdictRequest{x, c.cfg.Self.Address, c.knownCluster()}
+	return AskVerdict(ctx, c.cfg.Requests, members, c.resolved.Load().addrs, q)
 }
 
 // answerVerdict tells a process whether it may run as its member.
@@ -102,7 +110,7 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	// Each member passes the question on, because it may be the only one that reaches that process.
 	ctx, done := context.WithTimeout(ctx, c.cfg.Heartbeat/2)
 	defer done()
-	return AskVerdict(ctx, c.cfg.Requests, map[string]string{m.Address: m.ID}, q)
+	return AskVerdict(ctx, c.cfg.Requests, map[string]string{m.Address: m.ID}, nil, q)
 }
 
 // judgeRival returns Duplicate if another process with this member's ID must never get that ID. m

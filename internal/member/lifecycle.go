@@ -70,13 +70,10 @@ func (l *lifecycle) AskVerdict(ctx context.Context, join []string, saved protoco
 	for _, m := range saved.Placement.Members {
 		members[m.Address] = m.ID
 	}
-	for _, addr := range join {
-		members[addr] = ""
-	}
 	ctx, done := context.WithTimeout(ctx, optionalTimeout)
 	defer done()
 	q := coordinator.VerdictRequest{Process: l.process, Address: l.Address, ClusterID: l.ClusterID}
-	return coordinator.AskVerdict(ctx, Requests{l.Transport}, members, q)
+	return coordinator.AskVerdict(ctx, Requests{l.Transport}, members, join, q)
 }
 
 // run takes the actions that the member's record calls for, until this process is no longer a member.
