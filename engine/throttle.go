@@ -3,8 +3,8 @@ package engine
 import "time"
 
 const (
-	// throttleBurst is the period whose unused share transfers may still use. So short steps need no
-	// timer, and a late timer costs no share.
+	// throttleBurst is the most idle time that is credited against later pauses. So short steps
+	// need no timer, and transfers catch up after a late timer.
 	throttleBurst = tickEvery
 	// maxThrottleDelay bounds the pause after one step. Steps are timed by the clock, so a stall of
 	// the process would otherwise be followed by a much longer one of its transfers.

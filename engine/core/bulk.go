@@ -167,7 +167,8 @@ func (r *receiver) copiesInOrder(f *session) bool {
 	if !r.writesInBulk(f) {
 		return false
 	}
-	// The copies take about twice their size in a batch. Before the first answer, both sides are 0.
+	// The copies take about twice their size in a batch. Before the first answer their size is
+	// unknown: the bytes and the fraction are 0, so the bulk copy starts in order.
 	return float64(2*f.bulk.progress.bytes) >= f.bulk.fraction()*float64(r.env.bulkBatchBytes())
 }
 

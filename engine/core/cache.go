@@ -135,8 +135,10 @@ func (c *cache) evict(s *slot) bool {
 // evictTransient removes the slots that only background work has used, unless they are pinned by
 // work in progress or by an unwritten change.
 func (c *cache) evictTransient() {
+	// This is a heuristic: equal counts suggest that a bulk batch pins all these slots. Visiting them
+	// in each tick would take a tenth of a joiner's time. A wrong guess only delays their eviction.
 	if len(c.transient) == len(c.env.batch.puts) {
-		return // a bulk batch pins them; visiting them in each tick took a tenth of a joiner's time
+		return
 	}
 	c.transient = slices.DeleteFunc(c.transient, func(s *slot) bool { return s.lru != nil || c.evict(s) })
 }

@@ -102,8 +102,8 @@ func (w *sweep) rescan(ranges []comparedRange) {
 	w.sample = nil
 }
 
-// tick does a bounded part of each of the sweep's scans. If the member is busy with calls, no
-// handovers and repairs are started.
+// tick does a bounded part of each of the sweep's scans. A busy tick starts no handovers or
+// repairs. It leaves them to the throttled ticks that a member also gets while it serves calls.
 func (w *sweep) tick(busy bool) {
 	now := w.env.now
 	every := protocol.Time(w.env.cfg.SweepEvery)

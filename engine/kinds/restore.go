@@ -63,14 +63,21 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 			"and the members have version %d; upgrade them first", e.Key, have, maxVersion)
 		return x
 	}
-	// Stop the activation, so that nothing loaded or started from the old state keeps running.
+	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
 	done := func(what Restored) *protocol.Executed {
 		x.Body = []byte{byte(what)}
-		x.Stop = what == Written || e.First
+		if what == Written {
+			// Stop the activation if anything may have run on the old state, or if there is work to
+			// start. Otherwise keep it: if it ended before the slowest replica has acknowledged, it
+			// would offer the copy to all, which would take a third of a restore's processor time.
+			hasWork := protocol.IsActive(saved) || hasMessages || saved.HasPrefix(protocol.MessagePrefix)
+			x.Stop = e.Seq != 1 || hasWork
+		} else {
+			x.Stop = e.First
+		}
 		x.Reason = "restored"
 		return x
 	}
-	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
 	switch {
 	case isEqual(e.State, pages, overwrite):
 		return done(Same)
@@ -97,14 +104,7 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
-	done(Written)
-	if e.Seq == 1 && !protocol.IsActive(saved) && !hasMessages && !saved.HasPrefix(protocol.MessagePrefix) {
-		// Nothing has run in this activation, and the new state has no work to start. If it ended
-		// now, it would miss the slowest replica's acknowledgement, and offer the copy to all. That
-		// would take a third of the processor time of the row restore.
-		x.Stop = false
-	}
-	return x
+	return done(Written)
 }
 
 func isMessagePage(p protocol.Page) bool { return strings.HasPrefix(p.Name, protocol.MessagePrefix) }

@@ -74,8 +74,8 @@ func (b *Backend) ingest(ops []store.Op, count writeCount) error {
 // every second batch, and the time of a bulk copy would grow with the square of its keys.
 // For one shard of 3 million keys, this saves a third of the store's processor time.
 func (b *Backend) compactIndexes() {
-	// Waiting longer makes each compaction into the base level larger, and these ones rarer. The sum
-	// is lowest if the wait grows with the square root of all tables.
+	// A longer wait means fewer compactions into the last level, but larger ones into the base level.
+	// Their total cost is lowest if the wait grows with the square root of the number of tables.
 	const balance = 8
 	w := &b.writer
 	isDue := float64(w.ingested-w.compacted) >= balance*math.Sqrt(float64(w.ingested))
