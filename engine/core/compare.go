@@ -29,8 +29,9 @@ type comparison struct {
 
 // comparisonState is the progress of one comparison. The zero value begins at the start.
 type comparisonState struct {
-	table int        // index in sums.tables
-	from  ring.Token // the next token to compare in that table
+	skipsOrphans bool
+	table        int        // index in sums.tables
+	from         ring.Token // the next token to compare in that table
 
 	// The batch in flight:
 	seq       uint64
@@ -79,7 +80,7 @@ func (c *comparison) advance() (done bool) {
 	for c.table < len(c.copies.sums.tables) {
 		c.beginBatch(&reader)
 		c.sendBatch()
-		if len(c.batch) > 0 || reader.budget <= 0 {
+		if len(c.batch) > 0 || reader.budget <= c.env.cfg.Sizes.PullScan/2 {
 			return false
 		}
 	}
@@ -101,7 +102,8 @@ func (c *comparison) beginBatch(reader *sumReader) {
 	c.seq = c.env.nextOp()
 	c.wasResent = false
 	c.waiting = map[string][]int{}
-	for reader.budget > 0 && len(c.batch) < c.env.cfg.Sizes.PullEntries {
+	// The other half is for the last range, which would count as different if the budget ended in it.
+	for reader.budget > c.env.cfg.Sizes.PullScan/2 {
 		tokens, p := c.nextRange(table)
 		if p != nil {
 			c.addRange(reader, tokens, table.width, p)
@@ -135,7 +137,8 @@ func (c *comparison) nextRange(table *bucketTable) (protocol.TokenRange, *placed
 	for firstBucket := range table.overlapping(rest) {
 		p, arc := c.cluster.placeArc(max(firstBucket.First, c.from), table.width)
 		peers := c.peers(p)
-		if p.stays && len(peers) == 0 {
+		needsNoRepair := p.stays && len(peers) == 0
+		if needsNoRepair || !p.stays && c.skipsOrphans {
 			return arc, nil
 		}
 		rest.First = max(arc.First, c.from)

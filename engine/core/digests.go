@@ -10,7 +10,7 @@ import (
 // copiesPerDigest returns the number of copies that one range digest covers, unless a bucket has
 // more. One changed key makes a member read that many. Calls change a few percent of the keys
 // during a bulk copy, so most larger ranges would differ.
-func (z *Sizes) copiesPerDigest() int { return min(8, z.PullEntries) }
+func (z *Sizes) copiesPerDigest() int { return min(4, z.PullEntries) }
 
 func hashText(h uint64, text string) uint64 {
 	for i := range len(text) {

@@ -357,9 +357,9 @@ func (h *handover) reoffer() {
 		}
 		if h.env.now-o.sent >= offerInterval {
 			h.sendOffer(s)
+			// An offer can complete without an answer, if a recipient has gone down or become full.
+			h.completeIfAcked(s)
 		}
-		// An offer can complete without an answer, if a recipient has gone down or become full.
-		h.completeIfAcked(s)
 		if s.offer == o {
 			h.offered.push(o)
 		}

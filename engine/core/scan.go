@@ -111,9 +111,8 @@ func (c *copies) dirtyEntries(x protocol.Index, from protocol.Position, to uint6
 }
 
 // prefetch loads the local copies of the keys that another member has sent into the cache, with
-// one scan of the store. If they are neighbours in token order, as in a bulk copy, that takes a
-// third of the time of a seek for each. It leaves out large copies, and stops when the scan
-// becomes more expensive than the seeks.
+// a scan for each run of neighbours in token order. That takes a third of the time of a seek for
+// each. It leaves out large copies.
 func (c *copies) prefetch(entries []protocol.SentCopy) {
 	var wanted []protocol.Position
 	for i := range entries {
@@ -128,29 +127,36 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 			wanted = append(wanted, protocol.Position{At: uint64(token), Key: k})
 		}
 	}
-	if len(wanted) < 2 {
-		return // a scan would save no seek
-	}
 	slices.SortFunc(wanted, protocol.Position.Compare)
 	wanted = slices.Compact(wanted)
-	budget := seekCost * len(wanted)
+	for len(wanted) > 1 { // a scan for one key would save no seek
+		wanted = c.prefetchRun(wanted)
+	}
+}
+
+// prefetchRun loads the first of the wanted copies, up to a gap that costs more than a seek, and
+// returns the others.
+func (c *copies) prefetchRun(wanted []protocol.Position) (rest []protocol.Position) {
+	gap := 0 // copies since the last wanted one
 	done := c.scan(protocol.ByToken, wanted[0], wanted[len(wanted)-1].At, func(e *protocol.Entry) bool {
 		for ; len(wanted) > 0 && wanted[0].Compare(e.Position) < 0; wanted = wanted[1:] {
 			c.cacheMissing(wanted[0].Key) // the scan has passed it
 		}
 		if len(wanted) > 0 && wanted[0] == e.Position {
 			wanted = wanted[1:]
+			gap = 0
 			if !e.Large { // hundreds of large copies would take too much memory
 				c.slotOf(e)
 			}
 		}
-		budget--
-		return budget > 0
+		gap++
+		return gap < seekCost
 	})
 	// Only a complete scan shows that the remaining keys have no copy.
 	for ; done && len(wanted) > 0; wanted = wanted[1:] {
 		c.cacheMissing(wanted[0].Key)
 	}
+	return wanted
 }
 
 // cacheMissing notes that the store has no copy of k, which saves a seek.

@@ -60,7 +60,7 @@ type sweep struct {
 	comparison  comparison
 	retry       retry           // when a comparison that has skipped members is repeated
 	offering    []comparedRange // ranges in which the scan has offered orphans
-	hasKept     bool            // the scan has left acknowledged orphans in the store; see keepsOrphans
+	hasKept     bool            // orphans were left in the store; see keepsOrphans
 	swept       bool            // the scan has ended
 	again       protocol.Time   // when it is repeated if work is left
 	orphans     int             // orphans offered so far
@@ -88,8 +88,9 @@ func (w *sweep) restart() {
 // recompare discards the results of the comparison, and begins it again.
 func (w *sweep) recompare() {
 	w.handover.resumePostponed()
-	w.comparison.comparisonState = comparisonState{}
-	w.hasKept = false
+	// A leaving member has to compare its orphans again once it is off the ring, so it waits until then.
+	w.hasKept = w.keepsOrphans() && w.cluster.placement.base.Has(w.env.cfg.Self)
+	w.comparison.comparisonState = comparisonState{skipsOrphans: w.hasKept}
 	w.rescan(nil)
 }
 
@@ -151,7 +152,8 @@ func (w *sweep) repeatIfNeeded() {
 // keepsOrphans reports whether orphans stay in the store once their sums are acknowledged. The
 // whole store of a leaving member is deleted, which is much cheaper than dropping each copy.
 func (w *sweep) keepsOrphans() bool {
-	return w.cluster.placement.self.Leaving && !w.receiver.isLowOnSpace()
+	needsSpace := w.cluster.isFull(w.env.cfg.Self) || w.receiver.saving && !w.env.cfg.Durable
+	return w.cluster.placement.self.Leaving && !needsSpace
 }
 
 // countOrphans returns the number of known copies that are still to be handed over or dropped.

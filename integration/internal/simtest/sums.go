@@ -82,13 +82,14 @@ func digestOf(digests []protocol.Digest, k protocol.Key) int {
 	return slices.IndexFunc(digests, func(d protocol.Digest) bool { return d.First <= t && t <= d.Last })
 }
 
-// isDrained reports whether a member is leaving, and one of its shards has nothing left to hand over.
+// isDrained reports whether a leaving member is off the ring, and one of its shards has nothing left
+// to hand over.
 func isDrained(h *host, shard int) bool {
 	p := h.cores[shard].Placement()
 	if p == nil {
 		return false
 	}
-	if m, _ := p.Member(h.id); !m.Leaving {
+	if m, _ := p.Member(h.id); !m.Leaving || membership.In(p.Base, h.id) {
 		return false
 	}
 	stats := h.cores[shard].Stats()
