@@ -205,6 +205,11 @@ func TestRaftSeesNoBadMessage(t *testing.T) {
 				t.Errorf("%s has taken %s", m.id, what)
 			}
 		}
+		last := m.raft.LastIndex()
+		fromDeposedLeader := entry(&raft.Log{Type: raft.LogNoop}, func(q *raft.AppendEntriesRequest) { q.Term-- })
+		if err := fromDeposedLeader(); err != nil || m.raft.LastIndex() != last {
+			t.Errorf("a newer entry from a deposed leader: got %v and index %d, want no error and %d", err, m.raft.LastIndex(), last)
+		}
 		if err := lead.SetLimits(c.ctx, membership.Limits{Rate: 77}); err != nil {
 			t.Fatal(err)
 		}

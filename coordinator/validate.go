@@ -83,6 +83,11 @@ func (c *rpcFilter) validateEntries(q *raft.AppendEntriesRequest) error {
 	if len(q.Entries) > maxEntries {
 		return fmt.Errorf("message has %d entries; at most %d are allowed", len(q.Entries), maxEntries)
 	}
+	if q.Term < c.raft.CurrentTerm() {
+		// Raft ignores these entries, and answers with its term. They may look invalid: a deposed
+		// leader reads them from its log, which may have entries of its successor by now.
+		return nil
+	}
 	committed := c.raft.CommitIndex()
 	term := q.PrevLogTerm
 	for i, e := range q.Entries {
