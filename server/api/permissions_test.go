@@ -69,7 +69,8 @@ func TestPermissions(t *testing.T) {
 				if strings.Contains(r.pattern, actorsPath) {
 					continue // tried below
 				}
-				may := x.right >= r.right || isCall && slices.Contains([]string{"ask kv." + method, "ask kv.*", "ask *.*"}, x.line)
+				allows := func(line string) bool { return line == "ask kv."+method || line == "ask kv.*" || line == "ask *.*" }
+				may := x.right >= r.right || isCall && slices.ContainsFunc(strings.Split(x.line, ", "), allows)
 				verb, path, _ := strings.Cut(r.pattern, " ")
 				path = strings.NewReplacer("{type}", "kv", "{key...}", "k", "{id}", "c-1").Replace(path)
 				path = ending(path)

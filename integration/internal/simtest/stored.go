@@ -68,6 +68,9 @@ func (c *checks) put(h *host, p *protocol.Put, by origin, before, after protocol
 			c.promised(k)
 		}
 	}
+	if purged {
+		c.collected(h, by, before)
+	}
 	outside := by.placement != nil && !membership.In(by.placement.Base, h.id) && !membership.In(by.placement.Next, h.id)
 	if outside && before.Meta.Stamp.IsZero() && hasState(after.Pages) {
 		c.s.reach("early-copy")
@@ -131,6 +134,23 @@ func (c *checks) dropped(h *host, by origin, r protocol.StoredCopy) {
 		}
 		if has := o.disk.records[r.Key].Meta; has.Stamp.Less(r.Meta.Stamp) {
 			c.s.fail("%s drops %s of %s, and %s of %v holds %s", h.id, r.Meta.Stamp, r.Key, id, e.Base, has.Stamp)
+		}
+	}
+}
+
+// collected checks that a replica collects a tombstone only if no other one has an older copy,
+// which could bring the state back.
+func (c *checks) collected(h *host, by origin, tombstone protocol.StoredCopy) {
+	replicas := by.drops[tombstone.Key].Base
+	if c.s.o.Faults.Loss || !slices.Contains(replicas, h.id) {
+		return
+	}
+	for _, id := range replicas {
+		other := c.s.host(id)
+		has, hasCopy := other.disk.records[tombstone.Key]
+		isOlder := hasCopy && !has.Meta.Stamp.IsZero() && has.Meta.Stamp.Less(tombstone.Meta.Stamp)
+		if isOlder && other.up() && c.s.log.knows(other) && !c.s.log.lostCopies(id) {
+			c.s.fail("%s collects %s of %s, and %s of %v holds %s", h.id, tombstone.Meta.Stamp, tombstone.Key, id, replicas, has.Meta.Stamp)
 		}
 	}
 }

@@ -32,10 +32,10 @@ const (
 
 // gateSeeds draw a rollout, other indexes, a declared loss, removals, faults of disks, and low limits
 // with and without workers. They make few calls; a seed with many takes ten times as long.
-var gateSeeds = []uint64{19, 25, 70, ingestingSeed, 108}
+var gateSeeds = []uint64{19, ingestingSeed, 70, 104, 108}
 
 // ingestingSeed lets durable members join a ring with keys.
-const ingestingSeed = 104
+const ingestingSeed = 25
 
 func TestWhole(t *testing.T) {
 	testenv.SkipIfShort(t)
