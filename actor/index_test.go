@@ -204,6 +204,8 @@ func TestUniqueValueIsFreedByEveryWayToLoseIt(t *testing.T) {
 			time.Sleep(to.TTL)
 			setUser(t, c, "bob", user{Mail: "m"}, nil)
 			setUser(t, c, "bob", user{Deletes: true}, nil)
+			// A new member also looks each value up in the index. Let the later rounds rely on claims alone.
+			time.Sleep(5 * time.Second)
 		}
 		tooLarge := slices.Repeat([]string{strings.Repeat("x", 400)}, 11_000)
 		setUser(t, c, "big", user{Mail: "claimed in vain", Cities: tooLarge}, rpc.ErrRejected)

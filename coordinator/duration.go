@@ -16,16 +16,13 @@ import (
 const (
 	// A member that joins needs receiveTimePerKey for each copy, plus the time to store its bytes
 	// (move/replace/time).
-	receiveTimePerKey     = 12 * time.Microsecond
+	receiveTimePerKey     = 20 * time.Microsecond
 	receiveBytesPerSecond = 100e6
 	// sendFactor is the time to send a copy, relative to the time to receive it.
 	sendFactor = 0.3
 	// rewriteFactor is how much longer a member takes that is on the ring already. It writes
 	// between its own copies, so compactions rewrite both (move/shrink/time).
 	rewriteFactor = 1.5
-	// throttledFraction is the part of a member's time that TransferLimits.CPUPercent stretches
-	// (move/busy/time).
-	throttledFraction = 0.5
 )
 
 // estimateDurations returns how long the moves of a plan take without calls, and with them. Members
@@ -42,7 +39,7 @@ func estimateDurations(plan *admin.ChangePlan, p *membership.Placement) (idle, b
 		busiestMember = max(busiestMember, work)
 	}
 	percent := float64(cmp.Or(p.Limits.CPUPercent, view.DefaultCPUPercent))
-	pauses := scale(busiestMember, throttledFraction*(100-percent)/percent)
+	pauses := scale(busiestMember, (100-percent)/percent) // see the row move/busy/time
 	steps := plan.DurationAt(math.MaxInt64)
 	atRateLimit := plan.DurationAt(p.Limits.Rate)
 	return max(steps+busiestHost, atRateLimit), max(steps+busiestHost+pauses, atRateLimit)
