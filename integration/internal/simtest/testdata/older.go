@@ -98,15 +98,15 @@ func as[To, From any](from From) (to To) {
 func convert(to, from reflect.Value) {
 	switch {
 	case from.IsZero():
-	case from.CanConvert(to.Type()):
-		to.Set(from.Convert(to.Type()))
-	case from.Kind() == reflect.Interface:
+	case from.Kind() == reflect.Interface && from.Type() != to.Type(): // an input or an effect
 		name := from.Elem().Type().Elem().Name()
 		if counterparts[name] == nil {
 			panic("add " + name + " to counterparts in testdata/older.go")
 		}
 		to.Set(reflect.New(counterparts[name]))
 		convert(to.Elem().Elem(), from.Elem().Elem())
+	case from.CanConvert(to.Type()):
+		to.Set(from.Convert(to.Type()))
 	case from.Kind() == reflect.Pointer:
 		to.Set(reflect.New(to.Type().Elem()))
 		convert(to.Elem(), from.Elem())
