@@ -37,8 +37,9 @@ PURE := ./ring ./coordinator/membership ./engine/core ./engine/protocol ./engine
 	./engine/kinds ./engine/wire ./internal/detector
 # These packages start the goroutines of members and clients, and the tests of ./client run whole
 # members. With the race detector, virtual time is ten times slower, so the other packages that
-# test whole members are left to race-all.
-CONCURRENT := ./coordinator ./client ./engine ./engine/store/... ./transport \
+# test whole members are left to race-all. So are the coordinator and Pebble, which would take a
+# ninth of the gate.
+CONCURRENT := ./client ./engine ./engine/store ./engine/store/postgres ./transport \
 	./internal/calls ./internal/host ./internal/member ./internal/syncx ./internal/watchdog
 
 .DEFAULT_GOAL := help
