@@ -10,6 +10,7 @@ import (
 	"sort"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/binenc"
 	"chainmail/ring"
 )
 
@@ -212,7 +213,8 @@ func (x *sumReader) sum(r protocol.TokenRange, w width) (out rangeSum, ok bool) 
 	return out, true
 }
 
-// sumWhere is like sum, but for the copies of all types whose locations meet a condition.
+// sumWhere returns the sum of the selected copies in r, whatever their replica counts. If the
+// budget does not suffice, ok is false.
 func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) (out rangeSum, ok bool) {
 	for _, t := range x.copies.sums.tables {
 		for part := range x.selectedParts(t, r, selects) {
@@ -274,7 +276,7 @@ func newHasher(key [16]byte) hasher {
 }
 
 func (h *hasher) hash(k protocol.Key, meta protocol.CopyMeta) protocol.Sum {
-	b := appendText(appendText(h.input[:0], k.Type), k.Name)
+	b := binenc.Append(binenc.Append(h.input[:0], k.Type), k.Name)
 	b = appendEpoch(b, meta.Promised)
 	b = binary.AppendUvarint(appendEpoch(b, meta.Stamp.Epoch), meta.Stamp.Seq)
 	b = append(b, make([]byte, aes.BlockSize-1)...) // pads the last block
@@ -292,9 +294,5 @@ func (h *hasher) hash(k protocol.Key, meta protocol.CopyMeta) protocol.Sum {
 func appendEpoch(b []byte, e protocol.Epoch) []byte {
 	b = binary.AppendUvarint(b, e.Version)
 	b = binary.AppendUvarint(b, e.Number)
-	return appendText(b, e.Member)
-}
-
-func appendText(b []byte, text string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
+	return binenc.Append(b, e.Member)
 }

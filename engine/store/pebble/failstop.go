@@ -89,7 +89,7 @@ func (f *failStopFS) Rename(old, name string) error {
 	return f.change(name, func() error { return f.FS.Rename(old, name) })
 }
 
-// Link gives an ingested table its final name, unless the store has failed. Its own failure does not
+// Link creates the hard link to an ingested table, unless the store has failed. Its own failure does not
 // fail the store, because Pebble then copies the table.
 func (f *failStopFS) Link(old, name string) error {
 	if err := f.Err(); err != nil {

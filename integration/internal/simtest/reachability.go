@@ -7,7 +7,7 @@ import (
 	"chainmail/engine/core"
 )
 
-// reportReachability gives one member, or all of them, a temporary reachability report (a "belief"), as the
+// reportReachability sends a temporary reachability report to one member or to all, as the
 // failure detector would. The report may be true or random.
 func (in injector) reportReachability() {
 	s := in.s

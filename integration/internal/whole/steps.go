@@ -28,7 +28,7 @@ type Step struct {
 	Latency time.Duration
 }
 
-// drawSteps adds steps to s, and gives it a cluster and events that they can run with.
+// drawSteps adds steps to s, and adapts its cluster and events so that the steps can run.
 func (s *Script) drawSteps(r *rand.Rand) {
 	// Each list rules out some clusters and events. So some scripts draw from only one.
 	kinds := pick(r, lifecycleFaults, maintenanceFaults, slices.Concat(lifecycleFaults, maintenanceFaults))
