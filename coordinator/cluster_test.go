@@ -94,6 +94,9 @@ func makeCluster(t *testing.T, beat, look, patient, life time.Duration) *cluster
 		patient: patient, members: map[string]*member{}, digests: map[string]uint64{}}
 	ctx, done := context.WithTimeout(context.Background(), life)
 	c.ctx = ctx
+	// The first call of TempDir schedules the removal of all the test's directories. That must
+	// follow the cleanup below, or a member may notice that its Raft log was deleted.
+	t.TempDir()
 	t.Cleanup(func() {
 		var wg sync.WaitGroup
 		for _, m := range c.members {

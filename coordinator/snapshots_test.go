@@ -305,7 +305,7 @@ func TestEntryAfterSnapshotTwice(t *testing.T) {
 // The new leader must not take them for servers that have never registered.
 func TestLeaderWithOldSnapshot(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
-		dir := t.TempDir() // first, so that it is removed after the members have ended
+		dir := t.TempDir()
 		c := newCluster(t)
 		start := func(ids ...string) {
 			for _, id := range ids {
