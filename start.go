@@ -301,18 +301,20 @@ func (n *parts) openEngine(start store.Start) (err error) {
 // copiesDir is the directory of a Pebble store in the data directory.
 const copiesDir = "copies"
 
-// The caches take fixed parts of the memory limit. The rest is for messages, for handlers, and for the
+// The caches take fixed parts of the memory above baseMemory. The rest is for messages, for handlers, and for the
 // headroom of the garbage collector.
 const (
+	// baseMemory is what a busy member needs whatever its limit: the runtime, connections, rings and sums.
+	baseMemory        = 48 << 20
 	keyCacheDivisor   = 5
 	blockCacheDivisor = 4
 	// assumedMemory takes the place of the limit if there is none.
 	assumedMemory = 1 << 30
 )
 
-// memoryLimit returns the memory limit of the process in bytes, from which the caches are sized.
+// spareMemory returns the bytes of the memory limit from which the caches are sized.
 // If there is no limit, it returns assumedMemory.
-func (n *parts) memoryLimit() int64 {
+func (n *parts) spareMemory() int64 {
 	limit := debug.SetMemoryLimit(-1)
 	if n.cfg.Memory != nil {
 		_, own := n.cfg.Memory.Usage()
@@ -321,14 +323,14 @@ func (n *parts) memoryLimit() int64 {
 	if limit <= 0 || limit == math.MaxInt64 {
 		return assumedMemory
 	}
-	return limit
+	return max(limit-baseMemory, limit/2)
 }
 
 // coreLimits returns the current resource limits of the engine's cores, including the size of
 // their key cache.
 func (n *parts) coreLimits() protocol.Limits {
 	l := n.limits.Load().core()
-	l.CacheBytes = int(n.memoryLimit()/keyCacheDivisor) + 1
+	l.CacheBytes = int(n.spareMemory()/keyCacheDivisor) + 1
 	return l
 }
 
@@ -341,7 +343,7 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	case StorePebble:
 		quota, _ := n.cfg.Disk.(pebble.Quota)
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
-			MemoryBytes: n.memoryLimit() / blockCacheDivisor, Logger: n.log.Named("store"), Quota: quota})
+			MemoryBytes: n.spareMemory() / blockCacheDivisor, Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}

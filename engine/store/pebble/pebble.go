@@ -171,7 +171,7 @@ func (b *Backend) options() *pebble.Options {
 	for level := range o.TargetFileSizes {
 		o.TargetFileSizes[level] = min(2<<20<<level, table) // Pebble's default, up to the limit
 	}
-	o.Levels[0].FilterPolicy, o.Levels[0].BlockSize = bloom.FilterPolicy(10), 16<<10 // the other levels inherit them
+	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10) // the other levels inherit it
 	return o
 }
 
