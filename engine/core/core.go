@@ -282,6 +282,9 @@ func (c *Core) adopt(p *protocol.Placement) {
 		c.owner.review()
 	}
 	c.router.review()
+	if old == nil || old.StageBegan != p.StageBegan {
+		c.sweep.stageBegan = c.env.now
+	}
 	// Begin a new sweep if it may find new work, or if acknowledgements may no longer hold.
 	repairNeedsScan := c.sweep.swept && c.handover.repairing()
 	if old == nil || !c.cluster.placement.sameSweep(old) || repairNeedsScan {

@@ -118,8 +118,9 @@ func (c *copies) prefetch(entries []protocol.SentCopy) {
 	for i := range entries {
 		k := entries[i].Key
 		isFloor := k == (protocol.Key{}) || k == collectedMark // a promise for many keys, not a copy; see floors
+		cached := c.cached(k)
 		switch token := k.Token(); {
-		case isFloor:
+		case isFloor, cached != nil && cached.loaded:
 		case c.sums.isBucketEmpty(token):
 			// In newly gained ranges, a scan would read only the copies between them.
 			c.cacheMissing(k)

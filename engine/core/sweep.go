@@ -15,6 +15,8 @@ const (
 	sweepEvery      = 5 * time.Second
 	offerEntries    = 128
 	offerBytes      = protocol.MaxTransferBytes
+	// maxSkippedSweeps is how many intervals of Config.SweepEvery a sweep waits for a switch stage.
+	maxSkippedSweeps = 12
 	// largeCopyCost is how many small copies a large one counts as in the budget of a scan.
 	largeCopyCost = 32
 	// minCompareDelay is the first delay before a comparison is repeated for a member that was not
@@ -58,6 +60,7 @@ type sweep struct {
 
 	// The scan of the copies:
 	comparison  comparison
+	stageBegan  protocol.Time   // see yieldsToSwitch
 	retry       retry           // when a comparison that has skipped members is repeated
 	offering    []comparedRange // ranges in which the scan has offered orphans
 	hasKept     bool            // orphans were left in the store; see keepsOrphans
@@ -124,7 +127,7 @@ func (w *sweep) tick(busy bool) {
 	if w.swept {
 		w.repeatIfNeeded()
 	}
-	if !w.swept && !busy && w.comparison.advance() {
+	if !w.swept && !busy && !w.yieldsToSwitch() && w.comparison.advance() {
 		w.scanCopies()
 	}
 	if !busy {
@@ -132,6 +135,19 @@ func (w *sweep) tick(busy bool) {
 	}
 	w.handover.reoffer()
 	w.handover.flush()
+}
+
+// yieldsToSwitch reports whether handovers and repairs wait for the end of the switch stage. Calls
+// cost more in that stage, so its fills should get all the time that transfers have. The next stage
+// would discard an unfinished comparison anyway.
+func (w *sweep) yieldsToSwitch() bool {
+	mayBeStuck := w.env.now >= w.stageBegan.Add(maxSkippedSweeps*w.env.cfg.SweepEvery)
+	return w.cluster.placement.Stage == protocol.Switch && !mayBeStuck && !w.needsSpace()
+}
+
+// needsSpace reports whether the orphans take space of which this member is short.
+func (w *sweep) needsSpace() bool {
+	return w.cluster.isFull(w.env.cfg.Self) || w.receiver.saving && !w.env.cfg.Durable
 }
 
 // repeatIfNeeded repeats a sweep that has ended and left work.
@@ -151,10 +167,7 @@ func (w *sweep) repeatIfNeeded() {
 
 // keepsOrphans reports whether orphans stay in the store once their sums are acknowledged. The
 // whole store of a leaving member is deleted, which is much cheaper than dropping each copy.
-func (w *sweep) keepsOrphans() bool {
-	needsSpace := w.cluster.isFull(w.env.cfg.Self) || w.receiver.saving && !w.env.cfg.Durable
-	return w.cluster.placement.self.Leaving && !needsSpace
-}
+func (w *sweep) keepsOrphans() bool { return w.cluster.placement.self.Leaving && !w.needsSpace() }
 
 // countOrphans returns the number of known copies that are still to be handed over or dropped.
 func (w *sweep) countOrphans() int {
