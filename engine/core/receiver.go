@@ -210,7 +210,9 @@ func (r *receiver) askSources(f *session) {
 	slices.SortFunc(idle, func(a, b *sourceState) int {
 		return cmp.Or(cmp.Compare(a.pullSent, b.pullSent), cmp.Compare(order(a), order(b)))
 	})
-	if phase != comparing { // any source will do, so prefer those that answer
+	if phase == comparing {
+		slices.SortStableFunc(idle, func(a, b *sourceState) int { return cmp.Compare(b.progress(), a.progress()) })
+	} else { // any source will do, so prefer those that answer
 		slices.SortStableFunc(idle, func(a, b *sourceState) int { return cmp.Compare(a.timeouts, b.timeouts) })
 	}
 	for _, src := range idle {
@@ -220,6 +222,11 @@ func (r *receiver) askSources(f *session) {
 		}
 		if phase != comparing && inFlight > 0 && r.copiesInOrder(f) {
 			return // the next pull begins where the answer ends
+		}
+		if phase == comparing && f.isAwaitingProgress() {
+			// Finish one source first. The others then have equal sums, and need not read the
+			// same differences again.
+			return
 		}
 		if inFlight >= maxPulls {
 			return

@@ -250,7 +250,8 @@ func TestReportsGoOn(t *testing.T) {
 			late = append(late, m)
 			return true
 		}
-		return sweeps || asks && m.To == "c"
+		cIsNotAskedYet := len(late) == 0 && m.From == "b" && m.To == "d"
+		return sweeps || asks && m.To == "c" || cIsNotAskedYet
 	}
 	s.run(10000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 6, protocol.Switch, "abc", "abcd", "",
 		map[string]int{"": 3})})

@@ -199,6 +199,24 @@ func (f *session) pullsInFlight() (n int) {
 	return n
 }
 
+// progress returns the token up to which a source has answered, or 0 if its last pull has failed.
+func (s *sourceState) progress() ring.Token {
+	if s.why != "" {
+		return 0
+	}
+	return s.from
+}
+
+// isAwaitingProgress reports whether a pull is in flight to a source that has answered the previous one.
+func (f *session) isAwaitingProgress() bool {
+	for _, src := range f.sources {
+		if src.pullSeq != 0 && src.progress() > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // abandonPulls stops waiting for the pulls that a fill no longer needs, so that they do not count
 // against the member's limit on concurrent pulls.
 func (f *session) abandonPulls() {
