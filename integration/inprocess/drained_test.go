@@ -29,11 +29,12 @@ func TestOnlyDrainedStoreIsDeleted(t *testing.T) {
 		}
 		putRandom(t, c.Node(0), keys, valueBytes)
 		c.Restart(2, 3) // moves their copies from the WAL to tables
+		putRandom(t, c.Node(0), keys/4, valueBytes)
 		c.Settle()
 		wantCopies := func(when, dir string, want int64) {
 			t.Helper()
-			if got := tableBytes(t, dir) / valueBytes; got < want || want == 0 && got > 1 {
-				t.Errorf("%s: got tables with the size of %d values, want %d", when, got, want)
+			if got := dataBytes(t, dir) / valueBytes; got < want || want == 0 && got > 1 {
+				t.Errorf("%s: got files with the size of %d values, want %d", when, got, want)
 			}
 		}
 
@@ -83,15 +84,16 @@ func putRandom(t *testing.T, n *chainmail.Node, keys, valueBytes int) {
 	wg.Wait()
 }
 
-// tableBytes returns the size of the tables of a Pebble store.
-func tableBytes(t *testing.T, dir string) (size int64) {
+// dataBytes returns the size of the tables and WALs of a Pebble store.
+func dataBytes(t *testing.T, dir string) (size int64) {
 	t.Helper()
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range files {
-		if info, err := f.Info(); err == nil && filepath.Ext(f.Name()) == ".sst" {
+		ext := filepath.Ext(f.Name())
+		if info, err := f.Info(); err == nil && (ext == ".sst" || ext == ".log") {
 			size += info.Size()
 		}
 	}

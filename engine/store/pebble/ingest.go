@@ -26,6 +26,8 @@ type writerState struct {
 	needsFlush bool // the memtable may have records
 	ingested   int  // tables
 	compacted  int  // value of ingested when compactIndexes last began a compaction
+
+	isTruncated bool // Close reads it after the last write
 }
 
 // ingest has the same effect as commit, but bypasses the WAL and the memtable. It writes a table for

@@ -507,6 +507,9 @@ func (b *Backend) release() (err error) {
 	if b.db != nil {
 		err = cmp.Or(b.db.Close(), b.files.Err())
 	}
+	if err == nil && b.writer.isTruncated {
+		err = b.removeRecycledWALs()
+	}
 	if b.mark != nil {
 		err = errors.Join(err, b.mark.close())
 	}

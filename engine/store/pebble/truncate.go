@@ -12,7 +12,18 @@ func (b *Backend) Truncate(ctx context.Context, from []byte) error {
 		if err := b.db.Excise(ctx, pebble.KeyRange{Start: from, End: writeCountKey}); err != nil {
 			return err
 		}
+		b.writer.isTruncated = true
 		// A table that has a remaining key keeps its whole file until it is rewritten.
 		return b.db.Compact(ctx, []byte{0}, []byte{0xff, 0xff}, false)
 	})
+}
+
+// removeRecycledWALs deletes the WAL files that a closed database has kept for reuse, and which
+// still have old values. Pebble deletes them only when it opens the database.
+func (b *Backend) removeRecycledWALs() error {
+	db, err := pebble.Open(b.cfg.Dir, b.options())
+	if err != nil {
+		return err
+	}
+	return db.Close()
 }
