@@ -65,7 +65,6 @@ func partCommand(profile string, args []string) error {
 
 // agentRequest is a message to partAgent, which answers each with its usage.
 type agentRequest struct {
-	LoadKeys     int    // write those of the first so many keys that the member owns
 	StartProfile string // the name of the profile
 	StopProfile  bool
 }
@@ -100,8 +99,6 @@ func partAgent(config string) error {
 		}
 		var err error
 		switch {
-		case q.LoadKeys > 0:
-			err = loadOwnedKeys(n, q.LoadKeys)
 		case q.StartProfile != "":
 			stopProfile, err = startProfile(q.StartProfile)
 		case q.StopProfile:
@@ -114,22 +111,6 @@ func partAgent(config string) error {
 			return err
 		}
 	}
-}
-
-func loadOwnedKeys(n *chainmail.Node, keys int) error {
-	return inParallel(bulkLoaders/len(founders), keys, func(i int) error {
-		at, err := n.Admin().Locate("kv", key(i))
-		if err != nil || at.Owner != n.ID() {
-			return err
-		}
-		if i > 0 && i%50_000 == 0 {
-			progress("%d keys", i)
-		}
-		ctx, done := context.WithTimeout(context.Background(), waitTimeout)
-		defer done()
-		_, err = n.KV().Put(ctx, key(i), randomValue())
-		return err
-	})
 }
 
 func usageOf(n *chainmail.Node) usage {

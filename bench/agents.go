@@ -95,20 +95,11 @@ func loadOnce(keys int, dir, build string) (string, error) {
 	}
 	defer a.stop()
 	progress("loading %d keys", keys)
-	if a.baseline != "" {
-		_, err = a.importKeys(keys)
-	} else {
-		err = inParallel(len(founders), len(founders), func(i int) error {
-			return a.running[founders[i]].ask(agentRequest{LoadKeys: keys}, new(usage))
-		})
+	if a.baseline == "" {
+		return loaded, a.fillStores(keys)
 	}
-	if err != nil {
-		return "", err
-	}
-	if _, err := a.awaitQuiet(); err != nil {
-		return "", err
-	}
-	return loaded, a.checkCopies(keys)
+	_, err = a.importKeys(keys) // its stores have another format
+	return loaded, err
 }
 
 // add configures and starts new members.

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+
+	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
+	"chainmail/engine/store"
+	backend "chainmail/engine/store/pebble"
+	"chainmail/transport"
+)
+
+// fillBatchKeys is the number of keys in one write of fillStores.
+const fillBatchKeys = 1000
+
+// fillStores writes one key by a call, stops the founders, and writes similar keys directly into
+// their stores. That takes a fifth of the time of calls. As with calls, they are in no token
+// order, and pass through the WAL and compactions.
+func (a *agents) fillStores(keys int) (err error) {
+	if err := a.put("m1", key(0)); err != nil {
+		return err
+	}
+	if _, err := a.awaitQuiet(); err != nil {
+		return err
+	}
+	a.stop()
+	var stores []*store.Store
+	for _, id := range founders {
+		s, openErr := a.openStore(id)
+		if openErr != nil {
+			return openErr
+		}
+		defer func() { err = cmp.Or(err, s.Close()) }()
+		stores = append(stores, s)
+	}
+	first, err := stores[0].Get(protocol.Key{Type: kinds.KV, Name: key(0)})
+	if err == nil && len(first.Pages) == 0 {
+		err = fmt.Errorf("member m1 has not stored key %s", key(0))
+	}
+	for next := 1; err == nil && next < keys; {
+		var puts []protocol.Put
+		for ; next < keys && len(puts) < fillBatchKeys; next++ {
+			puts = append(puts, putLike(first, next))
+			if next%100_000 == 0 {
+				progress("%d keys", next)
+			}
+		}
+		err = inParallel(len(stores), len(stores), func(i int) error { return stores[i].Apply(context.Background(), puts, nil) })
+	}
+	return err
+}
+
+// openStore opens the store of a member that does not run.
+func (a *agents) openStore(id string) (*store.Store, error) {
+	dir := filepath.Join(a.configs[id].Data(), "copies")
+	b, err := backend.Open(backend.Config{Dir: dir, Member: id, MemoryBytes: agentMemoryBytes, Logger: hclog.NewNullLogger()})
+	if err != nil {
+		return nil, err
+	}
+	s, _, err := store.Open(context.Background(), b, store.Owner{ClusterName: transport.DefaultCluster, Member: id}, protocol.Shards)
+	return s, err
+}
+
+// putLike returns the first write of key i. It has the pages of the given copy, with another epoch
+// and a new random value.
+func putLike(first protocol.StoredCopy, i int) protocol.Put {
+	stamp := first.Meta.Stamp
+	stamp.Epoch.Member = founders[i%len(founders)]
+	stamp.Epoch.Number += protocol.EpochNumber(uint64(i/protocol.Shards), 0)
+	p := protocol.Put{Key: protocol.Key{Type: kinds.KV, Name: key(i)}, Full: true, Pages: slices.Clone(first.Pages)}
+	p.Shard = protocol.ShardOf(p.Key, protocol.Shards)
+	p.Meta = protocol.CopyMeta{Promised: stamp.Epoch, Stamp: stamp}
+	for j := range p.Pages {
+		page := &p.Pages[j]
+		page.Stamp = stamp
+		if protocol.IsStatePage(page.Name) {
+			page.Data = randomValue()
+			page.Sum = protocol.PageSum(page.Name, page.Data)
+		}
+	}
+	p.After = protocol.Summarize(p.Meta, first.Changed, protocol.NewPages(p.Pages))
+	return p
+}
