@@ -29,20 +29,19 @@ const (
 // work in parallel, but those on one host share its processors and its disk.
 func estimateDurations(plan *admin.ChangePlan, p *membership.Placement) (idle, busy time.Duration) {
 	byHost := map[string]time.Duration{}
-	var busiestHost, busiestMember time.Duration
+	var busiestHost time.Duration
 	for id, work := range workByMember(plan) {
 		m, _ := p.Member(id)
 		host, _, _ := net.SplitHostPort(m.Address)
 		host = cmp.Or(host, id)
 		byHost[host] += work
 		busiestHost = max(busiestHost, byHost[host])
-		busiestMember = max(busiestMember, work)
 	}
 	percent := float64(cmp.Or(p.Limits.CPUPercent, view.DefaultCPUPercent))
-	pauses := scale(busiestMember, (100-percent)/percent) // see the row move/busy/time
+	throttled := scale(busiestHost, 100/percent) // see the row move/busy/time
 	steps := plan.DurationAt(math.MaxInt64)
 	atRateLimit := plan.DurationAt(p.Limits.Rate)
-	return max(steps+busiestHost, atRateLimit), max(steps+busiestHost+pauses, atRateLimit)
+	return max(steps+busiestHost, atRateLimit), max(steps+throttled, atRateLimit)
 }
 
 // workByMember returns the time that each member needs to send and receive its copies.
