@@ -54,7 +54,7 @@ func (c *cli) printContent(x *content) error {
 	return c.Print(x, func(w io.Writer) {
 		fmt.Fprintf(w, "snapshot %s of cluster %s, begun %s", x.ID, dash(x.Cluster), x.Began.Format(time.RFC3339))
 		if x.Base != nil {
-			fmt.Fprintf(w, ", based on %s", x.Base.File)
+			fmt.Fprintf(w, ", based on %s, whose keys are included below", x.Base.File)
 		}
 		if x.Uncoordinated {
 			fmt.Fprint(w, "\nwarning: ", uncoordinatedWarning)
