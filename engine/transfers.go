@@ -67,7 +67,7 @@ func hasForeground(batch []item) bool {
 			return true
 		case *core.Recv:
 			switch in.Msg.Body.(type) {
-			case *protocol.Ask, *protocol.Prepare, *protocol.Accept, *protocol.Confirm:
+			case *protocol.Ask, *protocol.Prepare, *protocol.Accept, *protocol.Confirm, *protocol.Probe:
 				return true
 			}
 		}

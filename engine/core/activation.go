@@ -13,6 +13,9 @@ import (
 //	fetching ──► releasing ──► preparing ──► active ──► (ended)
 //	    the copy is    the former owner  W(S) and W(S')   moved, fenced,
 //	    in the cache   released the key  have promised    idle, evicted
+//
+// After fetching, it may alternate between the states probing and reading, for as long as it gets
+// only queries. See probe.go.
 type activation struct {
 	id          uint64
 	slot        *slot
@@ -21,13 +24,14 @@ type activation struct {
 	epoch       protocol.Epoch
 	execSeq     uint64
 	used        protocol.Time
-	confirmedAt protocol.Time // the replicas last confirmed the epoch at or after this time
+	confirmedAt protocol.Time // the replicas last confirmed the epoch, or were probed, at or after this time
 	woken       protocol.Time // when it was last sent DueMethod; 0 if DuePage was written since
 	fetched     protocol.Time // when it last ran NotifyMethod, FetchMethod or DeliverMethod, see fetchWait
 	state       actState
 	missed      bool           // some replica has not acknowledged the last commit yet
 	full        bool           // the next commit carries all pages, to write them under this epoch
 	loaded      bool           // the runner has loaded the current state
+	isTimed     bool           // it has an idle timer
 	pinned      bool           // Executed.Pinned of the last message
 	pages       protocol.Pages // speculative state: includes writes that are not committed yet
 	size        protocol.CopySize
@@ -37,7 +41,7 @@ type activation struct {
 }
 
 // operation tracks an activation's outstanding request to other members, and their answers. The
-// request is a Release, a Prepare or a round.
+// request is a Probe, a Release, a Prepare or a round.
 type operation struct {
 	op      uint64 // operation number, which answers repeat; 0: none is outstanding
 	version uint64 // placement version whose quorums the answers count toward
@@ -53,13 +57,28 @@ type actState uint8
 
 const (
 	fetching actState = iota
+	probing
+	reading
 	releasing
 	preparing
 	active
 )
 
 func (s actState) String() string {
-	return [...]string{"fetching", "releasing", "preparing", "active"}[s]
+	return [...]string{"fetching", "probing", "reading", "releasing", "preparing", "active"}[s]
+}
+
+// mayRun reports whether an activation has a state on which it can run messages.
+func (a *activation) mayRun() bool { return a.state == active || a.state == reading }
+
+// setPages replaces the activation's state.
+func (a *activation) setPages(pages []protocol.Page) {
+	a.pages = protocol.NewPages(pages)
+	a.loaded = false
+	a.size = protocol.CopySize{}
+	for _, p := range pages {
+		a.size.Add(p.Name, protocol.PageSize(p.Name, p.Data))
+	}
 }
 
 // replicaAnswer is the latest answer of one replica to an activation's outstanding request.

@@ -21,7 +21,7 @@ const fetchWait = 1000 * ms
 // activates it if needed. It reports false if the scan must try the key again later. A draining
 // member still delivers the messages of the keys that it owns.
 func (w *sweep) resumeDelivery(e *protocol.Entry) bool {
-	a := w.owner.activationOf(e.Key)
+	a := w.writerOf(e.Key)
 	switch {
 	case w.cluster.placement.Delivery.Paused:
 		// The messages stay in the index, where a scan finds them after the pause.

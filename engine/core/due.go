@@ -67,7 +67,7 @@ func (w *sweep) scanDue() {
 // startDue wakes a key whose wake-up time has come, and activates it if needed. It reports false
 // if the scan must try the key again later.
 func (w *sweep) startDue(e *protocol.Entry) bool {
-	if a := w.owner.activationOf(e.Key); a != nil {
+	if a := w.writerOf(e.Key); a != nil {
 		w.wakeIfDue(a.id)
 		return true
 	}
@@ -81,7 +81,7 @@ func (w *sweep) scanExpired() {
 	w.expired.advance(w.copies, protocol.ByExpiry, now, dueInterval, func(e *protocol.Entry) bool {
 		// The pause limits only the activations that this member starts in order to delete keys.
 		isOverdue := e.At+uint64(maxExpiryDelay) < now
-		if isOverdue || w.owner.activationOf(e.Key) != nil || !w.canRun(e.Key) {
+		if isOverdue || w.writerOf(e.Key) != nil || !w.canRun(e.Key) {
 			return w.startDue(e)
 		}
 		if w.env.now < w.nextExpiry {

@@ -29,9 +29,7 @@ func (o *owner) enqueue(h *queuedMessage) {
 	a.used = o.env.now
 	o.hot.add(&s.id, o.env.now)
 	until := h.until // read now: pump may answer the message, after which h may be reused
-	if a.state == active {
-		o.pump(a)
-	}
+	o.pump(a)
 	// Most messages run and commit at once. Only one that has to wait needs a timer.
 	if len(a.mailbox) > 0 || a.hasSlowRound() {
 		o.mailboxes.watchDeadline(a, until)
@@ -83,19 +81,23 @@ func (o *owner) runInternal(a *activation, method string) {
 // pump drives an activation forward. It executes the next message if none is running, and starts a
 // round for the executed messages if none is in flight.
 func (o *owner) pump(a *activation) {
-	if a.state != active {
-		// The latest state is not known until a quorum has promised.
-		return
+	switch {
+	case a.state == active:
+		o.pumpActive(a)
+	case a.state == reading:
+		o.pumpQueries(a)
+	case a.state == fetching && a.slot.isReady():
+		o.open(a)
+	default:
+		// The latest state is not known until a quorum has answered.
 	}
+}
+
+func (o *owner) pumpActive(a *activation) {
 	// An actor has one turn at a time. A full batch waits for its round, which bounds a commit.
 	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && !a.batch.isFull(&o.env.cfg.Sizes) {
-		h := a.mailbox[0]
-		a.mailbox[0] = nil
-		a.mailbox = a.mailbox[1:]
-		o.mailboxes.unreserve(h)
-		if o.env.now >= h.until {
-			// The caller is about to give up, and can still be told that the message has not run.
-			o.callers.answer(h, protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText})
+		h := o.mailboxes.take(a)
+		if h == nil {
 			continue
 		}
 		if h.Method == protocol.StampMethod {
@@ -128,7 +130,7 @@ func (o *owner) execute(a *activation, h *queuedMessage) {
 	o.running[a.id] = a
 	a.execSeq++
 	e := &protocol.Execute{
-		Activation: a.id, Seq: a.execSeq, First: !a.loaded, Request: *h.Request,
+		Activation: a.id, Seq: a.execSeq, First: !a.loaded, IsReadOnly: a.isReadOnly(), Request: *h.Request,
 		State: a.pages, Stamp: a.stamp, Next: a.next(),
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
 		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
@@ -161,14 +163,13 @@ func (o *owner) executed(in *protocol.Executed) {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
-	r := protocol.Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
+	if e.IsReadOnly {
+		o.queried(a, h, in)
+		return
+	}
+	r := resultOf(in)
 	waits := in.Waits
 	var writes, again bool
-	if in.AppCode != 0 {
-		r.Code = protocol.CodeApp
-		r.AppCode = in.AppCode
-		r.Text = in.Text
-	}
 	if size, refusal := e.CheckChanges(in.Changes); refusal.Code != protocol.CodeOK {
 		// The changes exceed a limit and are dropped. What the handler did to other actors
 		// remains.
@@ -217,6 +218,17 @@ func (o *owner) executed(in *protocol.Executed) {
 	o.pump(a)
 }
 
+// resultOf returns the answer to a message that a handler has run, without its stamp.
+func resultOf(in *protocol.Executed) protocol.Result {
+	r := protocol.Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
+	if in.AppCode != 0 {
+		r.Code = protocol.CodeApp
+		r.AppCode = in.AppCode
+		r.Text = in.Text
+	}
+	return r
+}
+
 // expireHeld answers the activation's messages whose deadline has passed. They may be unexecuted,
 // reads that await confirmation, or writes that may still be committed.
 func (o *owner) expireHeld(a *activation) {
@@ -230,7 +242,7 @@ func (o *owner) expireHeld(a *activation) {
 		o.mailboxes.expireSent(a, &a.round.batch)
 		o.mailboxes.expireSent(a, &a.batch)
 	}
-	if len(a.mailbox) == 0 && a.state != active && a.ending == "" {
+	if len(a.mailbox) == 0 && !a.mayRun() && a.ending == "" {
 		// Nobody waits for the activation any more. Without a quorum it would prepare forever.
 		o.end(a, "idle")
 		return

@@ -134,7 +134,7 @@ func Early(e Effect) bool {
 func early(b protocol.Body) bool {
 	switch b.(type) {
 	case *protocol.Ask, *protocol.Answer, *protocol.Release, *protocol.Released, *protocol.Prepare, *protocol.Accept,
-		*protocol.Confirm, *protocol.NewPlacement, *protocol.WantNewPlacement:
+		*protocol.Confirm, *protocol.Probe, *protocol.NewPlacement, *protocol.WantNewPlacement:
 		return true
 	}
 	return false

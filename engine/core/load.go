@@ -72,6 +72,6 @@ func (c *Core) loaded(in *Loaded) {
 	// The key may have moved during the read, which ends the activation that waited for it.
 	c.owner.renew(s.act)
 	if s.act != nil {
-		c.owner.acquire(s.act)
+		c.owner.pump(s.act)
 	}
 }

@@ -17,6 +17,8 @@ type queuedMessage struct {
 	tried   time.Duration // as in Execute, on arrival
 	arrived protocol.Time
 	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
+
+	isProbed bool // it is a query that had arrived when a Probe was sent
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see
@@ -66,11 +68,31 @@ func (m *mailboxes) addInternal(a *activation, method string) {
 // Executed.Again). Nobody waits for the write that it has made.
 func (m *mailboxes) putBack(a *activation, h *queuedMessage) {
 	a.batch.add(pendingAnswer{held: &queuedMessage{Request: &protocol.Request{Key: h.Key}, origin: m.env.cfg.Self}})
-	m.reserve(h, math.MaxInt, math.MaxInt)
-	a.mailbox = slices.Insert(a.mailbox, 0, h)
+	m.requeue(a, h)
 	if a.batch.isFull(&m.env.cfg.Sizes) {
 		m.watchDeadline(a, h.until)
 	}
+}
+
+// take removes the first message of a mailbox and returns it. If its deadline has passed, take
+// answers it and returns nil.
+func (m *mailboxes) take(a *activation) *queuedMessage {
+	h := a.mailbox[0]
+	a.mailbox[0] = nil
+	a.mailbox = a.mailbox[1:]
+	m.unreserve(h)
+	if m.env.now >= h.until {
+		// The caller is about to give up, and can still be told that the message has not run.
+		m.callers.answer(h, protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText})
+		return nil
+	}
+	return h
+}
+
+// requeue undoes take.
+func (m *mailboxes) requeue(a *activation, h *queuedMessage) {
+	m.reserve(h, math.MaxInt, math.MaxInt)
+	a.mailbox = slices.Insert(a.mailbox, 0, h)
 }
 
 // reserve reserves queue capacity for the message h. It reports false, and counts nothing, if the

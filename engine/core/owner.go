@@ -25,6 +25,10 @@ type owner struct {
 	running map[uint64]*activation // by id, those whose handler is running
 	rounds  int                    // activations with a round in flight
 
+	// lastUnstored is the highest epoch that has ended with a write that the local copy lacked, as
+	// on a full disk.
+	lastUnstored protocol.Epoch
+
 	starts             startLimiter
 	remoteStartLimiter remoteStartLimiter
 	hot                hot
@@ -65,7 +69,8 @@ func (o *owner) tick() {
 	o.reviewSome()
 }
 
-// activate starts an activation of a key that this member owns.
+// activate starts an activation of a key that this member owns. The caller must queue a message,
+// and call pump.
 func (o *owner) activate(s *slot) {
 	a := &activation{id: o.env.nextOp(), slot: s, used: o.env.now, gen: o.cluster.gen, work: &o.env.noWork}
 	a.begin(o.env)
@@ -73,9 +78,7 @@ func (o *owner) activate(s *slot) {
 	o.acts[a.id] = a
 	o.order.add(&a.listNode, a)
 	o.copies.cache.reweigh(s)
-	if o.copies.startLoad(s) {
-		o.acquire(a)
-	}
+	o.copies.startLoad(s)
 }
 
 // activationOf returns the activation of a key, or nil.
@@ -86,9 +89,10 @@ func (o *owner) activationOf(k protocol.Key) *activation {
 	return nil
 }
 
-// acquire begins to take over a key for a new activation, once its copy is loaded. It asks the
+// acquire begins to take over a key for an activation whose copy is loaded. It asks the
 // former owner to release the key, or asks the replicas for promises at once.
 func (o *owner) acquire(a *activation) {
+	a.tries = 0
 	former := o.cluster.formerOwner(a.slot)
 	if !o.cluster.canRelease(former) {
 		// Safety needs no Release: the new epoch fences a former owner. A Release only lets that
@@ -216,18 +220,12 @@ func (o *owner) becomeActive(a *activation) {
 	// Perhaps only a minority has this state. Without the write-back, a caller could read it, and
 	// a later activation could then choose another one.
 	a.full = !best.IsZero()
-	a.pages = protocol.NewPages(pages)
-	a.size = protocol.CopySize{}
-	for _, p := range pages {
-		a.size.Add(p.Name, protocol.PageSize(p.Name, p.Data))
-	}
+	a.setPages(pages)
 	if a.full {
 		a.advance() // the write-back needs a stamp of the new epoch
 	}
 	o.proposer.closeOp(a)
-	if d := o.idleTimeout(a); d > 0 {
-		o.watchIdle(a, d)
-	}
+	o.watchIdleOnce(a)
 	o.mailboxes.checkDue(a)
 	o.pump(a)
 	o.resumeWork(a)
@@ -255,6 +253,9 @@ func (o *owner) retryOperation(op uint64) {
 	}
 	a.due = 0
 	switch a.state {
+	case probing:
+		o.retryProbe(a)
+		return
 	case releasing:
 		if o.env.now < a.giveUp && o.cluster.canRelease(a.former) {
 			o.proposer.askRelease(a)
@@ -335,8 +336,8 @@ func (o *owner) windDown(a *activation, reason string) {
 		o.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Owner: owner, Text: "the key moved"})
 	}
 	a.mailbox = nil
-	if a.state != active {
-		// Nothing has been executed, so there is nothing to commit.
+	if !a.mayRun() {
+		// No handler is running, and there is nothing to commit.
 		o.end(a, reason)
 		return
 	}
@@ -408,6 +409,9 @@ func (o *owner) end(a *activation, reason string) {
 	// Repair the replicas: the write in flight may have reached only some of them. A copy that
 	// this member does not keep needs no repair, because it is handed over anyway.
 	commitInFlight := a.round != nil && a.round.commit
+	if commitInFlight && a.slot.stamp.Less(a.round.stamp) {
+		o.lastUnstored = higher(o.lastUnstored, a.epoch)
+	}
 	if (a.missed || commitInFlight) && o.cluster.place(a.slot).stays {
 		o.handover.startRepair(a.slot, nil)
 	}
@@ -450,7 +454,7 @@ func (o *owner) endIfIdle(a *activation) {
 // isIdle reports whether an activation has nothing to do.
 func (o *owner) isIdle(a *activation) bool {
 	awaitsDelivery := a.fetched != 0 && o.env.now-a.fetched <= fetchWait
-	return a.state == active && !a.hasMessages() && !awaitsDelivery
+	return a.mayRun() && !a.hasMessages() && !awaitsDelivery
 }
 
 // evict ends the activation of a slot to free memory, unless it has messages or background work.
@@ -468,6 +472,14 @@ const maxIdleCheckInterval = 30 * time.Second
 // idleSteps sets the granularity of idle timers: they are rounded up to a multiple of 1/idleSteps
 // of the timeout. They are long-lived, and take less memory if many share a firing time.
 const idleSteps = 128
+
+// watchIdleOnce sets the first idle timer of an activation, if it has a timeout.
+func (o *owner) watchIdleOnce(a *activation) {
+	if d := o.idleTimeout(a); d > 0 && !a.isTimed {
+		a.isTimed = true
+		o.watchIdle(a, d)
+	}
+}
 
 // watchIdle sets a timer to check whether an activation has reached its idle timeout, after d or
 // after maxIdleCheckInterval if that is shorter.

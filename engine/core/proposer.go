@@ -3,7 +3,7 @@ package core
 import "chainmail/engine/protocol"
 
 // proposer is the Paxos proposer role. It sends the requests of activations to other members
-// (Release, Prepare, Accept and Confirm), numbers them, and schedules their resends. The owner
+// (Probe, Release, Prepare, Accept and Confirm), numbers them, and schedules their resends. The owner
 // decides what follows from the answers.
 type proposer struct {
 	env     *env
@@ -66,6 +66,27 @@ func (pr *proposer) scheduleRetry(a *activation, d protocol.Time) {
 func (pr *proposer) askRelease(a *activation) {
 	pr.cluster.send(a.former, &protocol.Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
 	pr.scheduleRetry(a, releaseAgain)
+}
+
+// startProbe asks the replicas whether they have the stamp of a read-only activation.
+func (pr *proposer) startProbe(a *activation) {
+	a.state = probing
+	a.tries = 0
+	a.version = pr.cluster.place(a.slot).fence
+	a.confirmedAt = pr.env.now
+	pr.newOp(a)
+	pr.sendProbe(a)
+}
+
+// sendProbe sends the Probe to the members of both replica sets that have not agreed yet.
+func (pr *proposer) sendProbe(a *activation) {
+	p := pr.cluster.place(a.slot)
+	for _, id := range union(p.s, p.sn) {
+		if !a.hasAcked(id) {
+			pr.cluster.send(id, &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp})
+		}
+	}
+	pr.scheduleRetry(a, a.resendAfter())
 }
 
 // startPrepare asks the replicas for a promise under a new epoch.

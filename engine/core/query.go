@@ -144,7 +144,7 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 		e.Activation = s.act.state.String()
 		e.Epoch = s.act.epoch
 		e.Waiting = len(s.act.mailbox)
-		isWaiting := s.act.state != active || s.act.round != nil || s.act.executing != nil
+		isWaiting := !s.act.mayRun() || s.act.round != nil || s.act.executing != nil
 		if isWaiting {
 			e.Why = s.act.waitReason(c.cluster)
 		}
@@ -345,10 +345,18 @@ func (p FillProgress) TimeLeft() time.Duration {
 		return time.Duration(min(float64(elapsed)*(1-fraction)/fraction, float64(protocol.MaxWait)))
 	}
 	left := extrapolate(p.Copying, p.Copied)
+	var sources, compared float64 // the sources take turns, so their fractions add up
 	for _, s := range p.Sources {
-		if !p.Done && !s.Done && s.Why == "" {
-			left = max(left, extrapolate(p.Comparing, s.Fraction))
+		if s.Done {
+			s.Fraction = 1
 		}
+		if s.Why == "" {
+			sources++
+			compared += s.Fraction
+		}
+	}
+	if !p.Done && sources > 0 {
+		left = max(left, extrapolate(p.Comparing, compared/sources))
 	}
 	return left
 }

@@ -62,6 +62,10 @@ func (c *Core) receive(m *protocol.Message) {
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.confirm(m, s, b)
 		}
+	case *protocol.Probe:
+		if s := c.copies.await(m, b.Key); s != nil {
+			c.replica.probe(m, s, b)
+		}
 	case *protocol.Confirmed:
 		c.owner.roundAnswer(m.From, (*protocol.Accepted)(b))
 	case *protocol.Pull:

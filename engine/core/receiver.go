@@ -223,7 +223,7 @@ func (r *receiver) askSources(f *session) {
 		if phase != comparing && inFlight > 0 && r.copiesInOrder(f) {
 			return // the next pull begins where the answer ends
 		}
-		if phase == comparing && f.isAwaitingProgress() {
+		if phase == comparing && f.isAwaitingProgress(r.env.now) {
 			// Finish one source first. The others then have equal sums, and need not read the
 			// same differences again.
 			return

@@ -95,6 +95,9 @@ func (o *owner) reviewActivation(a *activation) {
 	case a.state == preparing && a.version < p.fence:
 		// Promises from before and after a change of the replica sets must not add up to a quorum.
 		o.proposer.startPrepare(a)
+	case a.state == probing:
+		// The answers to a Probe count only for the replica sets that it was sent to.
+		o.proposer.startProbe(a)
 	case a.state == active:
 		o.proposer.reviewRound(a, p)
 	}
@@ -105,7 +108,7 @@ func (o *owner) reviewActivation(a *activation) {
 // the key's replicas. An activation with work in progress needs no such check, because the
 // replicas will refuse that work if its epoch is outdated.
 func (o *owner) overtakenSince(a *activation, gen uint64) bool {
-	if len(o.cluster.past) == 0 || a.state != active || a.hasUncommitted() {
+	if len(o.cluster.past) == 0 || !a.mayRun() || a.hasUncommitted() {
 		return false
 	}
 	for i := range o.cluster.past {

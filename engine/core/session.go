@@ -208,9 +208,10 @@ func (s *sourceState) progress() ring.Token {
 }
 
 // isAwaitingProgress reports whether a pull is in flight to a source that has answered the previous one.
-func (f *session) isAwaitingProgress() bool {
+// A slow pull does not count, because other sources may form a read quorum sooner.
+func (f *session) isAwaitingProgress(now protocol.Time) bool {
 	for _, src := range f.sources {
-		if src.pullSeq != 0 && src.progress() > 0 {
+		if src.pullSeq != 0 && src.progress() > 0 && now-src.pullSent < pullTimeout/2 {
 			return true
 		}
 	}

@@ -54,10 +54,16 @@ func (l *startLimiter) release(a *activation) {
 	}
 }
 
-// start activates a key for the sweep, without a call, and sends it the given internal message.
+// start activates a key for the sweep, without a call, and sends it the given internal message. If
+// the key has a read-only activation, that acquires an epoch for the message.
 func (o *owner) start(k protocol.Key, method string) {
 	s := o.copies.cache.use(k)
-	o.activate(s)
+	o.renew(s.act)
+	if s.act == nil {
+		o.activate(s)
+	} else if s.act.wave != 0 || s.act.ending != "" {
+		return // an earlier scan has sent its message, or a later one will
+	}
 	s.act.wave = o.starts.wave
 	o.starts.started++
 	o.starts.last = o.env.now

@@ -15,7 +15,7 @@ const (
 	sweepEvery      = 5 * time.Second
 	offerEntries    = 128
 	offerBytes      = protocol.MaxTransferBytes
-	// maxSkippedSweeps is how many intervals of Config.SweepEvery a sweep waits for a switch stage.
+	// maxSkippedSweeps limits the wait for the end of a switch stage, in units of Config.SweepEvery.
 	maxSkippedSweeps = 12
 	// largeCopyCost is how many small copies a large one counts as in the budget of a scan.
 	largeCopyCost = 32
@@ -184,6 +184,14 @@ func (w *sweep) canRun(k protocol.Key) bool {
 	return p.owner == w.env.cfg.Self && w.cluster.quorum(p, W, w.cluster.mayAnswer)
 }
 
+// writerOf returns the activation of a key, or nil if it has none that can do background work.
+func (w *sweep) writerOf(k protocol.Key) *activation {
+	if a := w.owner.activationOf(k); a != nil && !a.isReadOnly() {
+		return a
+	}
+	return nil
+}
+
 // start activates a key for background work, and reports whether it did. It does not if too many
 // activations are starting or the member's queues are full.
 func (w *sweep) start(k protocol.Key, method string) bool {
@@ -197,7 +205,7 @@ func (w *sweep) start(k protocol.Key, method string) bool {
 // startBackground activates a key that has background work, if this member owns it and it is not
 // running. It reports false if the scan must try the key again later.
 func (w *sweep) startBackground(e *protocol.Entry) bool {
-	isRunning := w.owner.activationOf(e.Key) != nil
+	isRunning := w.writerOf(e.Key) != nil
 	if isRunning || w.drained || !w.canRun(e.Key) {
 		return true
 	}

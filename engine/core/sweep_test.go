@@ -483,3 +483,20 @@ func TestSweepKeepsQueueLimit(t *testing.T) {
 		t.Errorf("got up to %d queued messages, want %d", most, queued)
 	}
 }
+
+func TestRepairWaitsForSwitchUnlessStuck(t *testing.T) {
+	s := newScene(4, aheadAtC)
+	var first protocol.Time
+	s.drop = func(m protocol.Message) bool {
+		if m.Body.Kind() == protocol.KindCompare && first == 0 {
+			first = s.now + 1
+		}
+		return false
+	}
+	want := protocol.Time(maxSkippedSweeps * sweepEvery)
+	stuck := s.placement(1, 7, 6, protocol.Switch, "abc", "abcd", "", map[string]int{"": 3})
+	s.run(want+1000*ms, map[protocol.Time]*protocol.Placement{0: stuck})
+	if first < want {
+		t.Errorf("got the first comparison at %d ms (0: none), want it at %d ms", first/ms, want/ms)
+	}
+}

@@ -6,8 +6,8 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// A key that was deleted, or was only ever read, leaves a tombstone: a copy without state. A
-// tombstone may still have dedup pages, so that a request from before the delete does not run
+// A key that was deleted, or activated and never written, leaves a tombstone: a copy without state.
+// It may still have dedup pages, so that a request from before the delete does not run
 // again. It is garbage-collected once all members of the replica set hold the same tombstone and
 // no step is active. To find that out, a member sends the tombstones' stamps and promises to the
 // other replicas (Empty). If all agree (Emptied), it tells them to drop the tombstones (Purge).

@@ -19,7 +19,7 @@ type work struct {
 	sent      round
 
 	committed protocol.Stamp // of the last commit
-	opened    protocol.Time  // when the activation became active
+	opened    protocol.Time  // when the activation last entered the state active or reading
 	wave      uint64         // startLimiter.wave if the sweep started it, until its first commit; else 0
 	ending    string         // if not "", it ends for this reason once its work is finished
 	releasers []releaser
@@ -50,7 +50,7 @@ func (a *activation) begin(e *env) {
 // Only the actor's state remains, which all replicas have by then.
 func (a *activation) freeWorkIfIdle(e *env) {
 	w := a.work
-	if w == &e.noWork || a.state != active || w.hasMessages() {
+	if w == &e.noWork || !a.mayRun() || w.hasMessages() {
 		return
 	}
 	needsReplicas := a.full || w.op != 0 // for the write-back, or for their late answers

@@ -59,8 +59,12 @@ type Execute struct {
 	Version  uint64    // of the placement
 	Delivery *Delivery // of the placement
 	// First reports that the runner must load State. This is the first Execute of the activation,
-	// or the changes of the last one were refused.
+	// or its first with an epoch, or the changes of the last one were refused.
 	First bool
+	// IsReadOnly reports that the activation has no epoch, and can commit nothing. If the runner
+	// returns Changes, Waits or Again, the Core ignores the outcome, acquires an epoch, and executes
+	// the message again.
+	IsReadOnly bool
 
 	Size                        CopySize // of State
 	MaxStateBytes, MaxNameBytes int      // the limits when the Execute was emitted

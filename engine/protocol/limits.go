@@ -84,6 +84,7 @@ type TypeConfig struct {
 	Idle    time.Duration // an activation ends after this time without messages; 0: never
 	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
 	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
+	Queries []string      // the methods that may run without an epoch; see Execute.IsReadOnly
 }
 
 // Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero

@@ -48,6 +48,7 @@ const (
 	KindEmptied
 	KindCompare
 	KindCompared
+	KindProbe
 )
 
 // Ask carries a call from the member at which it was made to the owner of its key.
@@ -135,8 +136,16 @@ type Confirm struct {
 	Epoch Epoch
 }
 
+// Probe asks replicas whether their copy has a stamp and no higher promise, so that an owner
+// without an epoch may answer queries. The answer is a Confirmed, with CodeRefused for no.
+type Probe struct {
+	Op    uint64
+	Key   Key
+	Stamp Stamp
+}
+
 // Confirmed tells the owner whether a replica still accepts its epoch. It answers a Confirm with
-// CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or CodeStale.
+// CodeOK, CodeRefused, CodeCollected, CodeReceiving, CodeMoved or CodeStale. It also answers a Probe.
 type Confirmed Accepted
 
 // PullMode says what a pull is for: a bulk copy, the switch stage, or a refill.
@@ -310,6 +319,7 @@ func (*Prepare) Kind() Kind          { return KindPrepare }
 func (*Promise) Kind() Kind          { return KindPromise }
 func (*Accept) Kind() Kind           { return KindAccept }
 func (*Accepted) Kind() Kind         { return KindAccepted }
+func (*Probe) Kind() Kind            { return KindProbe }
 func (*Confirm) Kind() Kind          { return KindConfirm }
 func (*Confirmed) Kind() Kind        { return KindConfirmed }
 func (*Pull) Kind() Kind             { return KindPull }

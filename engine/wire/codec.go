@@ -40,7 +40,7 @@ func LaneOf(k protocol.Kind) Lane {
 func Together(k protocol.Kind) bool {
 	switch k {
 	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased, protocol.KindPrepare, protocol.KindPromise,
-		protocol.KindAccept, protocol.KindAccepted, protocol.KindConfirm, protocol.KindConfirmed:
+		protocol.KindAccept, protocol.KindAccepted, protocol.KindConfirm, protocol.KindConfirmed, protocol.KindProbe:
 		return true
 	}
 	return false
@@ -152,6 +152,7 @@ var bodies = [...]func() protocol.Body{
 	protocol.KindAccept:           func() protocol.Body { return new(protocol.Accept) },
 	protocol.KindAccepted:         func() protocol.Body { return new(protocol.Accepted) },
 	protocol.KindConfirm:          func() protocol.Body { return new(protocol.Confirm) },
+	protocol.KindProbe:            func() protocol.Body { return new(protocol.Probe) },
 	protocol.KindConfirmed:        func() protocol.Body { return new(protocol.Confirmed) },
 	protocol.KindPull:             func() protocol.Body { return new(protocol.Pull) },
 	protocol.KindPulled:           func() protocol.Body { return new(protocol.Pulled) },
@@ -202,6 +203,10 @@ func (c *coder) body(b protocol.Body) {
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
+	case *protocol.Probe:
+		c.u64(&b.Op)
+		c.key(&b.Key)
+		c.stamp(&b.Stamp)
 	case *protocol.Confirmed:
 		c.accepted((*protocol.Accepted)(b))
 	case *protocol.Release:

@@ -79,6 +79,7 @@ func samples() []protocol.Message {
 		&protocol.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
 		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e},
 		&protocol.Confirm{Op: 1, Key: k, Epoch: e},
+		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
 		&protocol.Confirmed{Op: 1, Key: k, Code: protocol.CodeRefused, Promised: e},
 		&protocol.Pull{Session: 6, Mode: protocol.PullCopy, Seq: 2, From: 5,
 			Ranges: []protocol.TokenRange{{First: 1, Last: 1 << 63}}, Replicas: 3, NextReplicas: 4, MaxBytes: 9,

@@ -35,6 +35,9 @@
 #ifndef READERS
 #define READERS 0	/* activations that read */
 #endif
+#ifndef PROBERS
+#define PROBERS 0	/* activations that read without an epoch, and do nothing else */
+#endif
 #ifndef R0
 #define R0 7		/* the set on the first ring, and where steps lead from there */
 #define R1 14
@@ -84,6 +87,7 @@ byte seen;		/* the longest state that was answered */
 #define WRITING 4
 #define READING 5
 #define OVER 6
+#define PROBING 7
 
 #define REFILL 100
 
@@ -216,7 +220,7 @@ inline rest(a) {
 
 /* ---- activation ---- */
 inline begin(a, v) {
-	ph[a] = PREPARING; av[a] = v; ep[a] = epoch(a, v); need[a] = seen
+	ph[a] = (has(PROBERS, a) -> PROBING : PREPARING); av[a] = v; ep[a] = epoch(a, v); need[a] = seen
 }
 
 #ifdef NO_WRITE_BACK
@@ -297,6 +301,19 @@ inline readdone(a) {
 	rest(a)
 }
 
+/* probe counts a replica with the same stamp as the first one. It changes no copy. */
+inline probe(a, r) {
+	learn(r, av[a]);
+	best[a] = st[r];
+	pm[a] = pm[a] | one(r);
+	if
+	:: confirmed(a) ->
+		x = state(best[a]); answer(a);
+		ph[a] = OVER; av[a] = 0; ep[a] = 0; pm[a] = 0; best[a] = 0
+	:: else
+	fi
+}
+
 #ifdef ACKS_ADDED
 #define recount(a)	skip
 #else
@@ -315,7 +332,7 @@ inline goon(a, v) {
 	:: ph[a] == PREPARING -> prepareagain(a)
 	:: ph[a] == OPENING -> recount(a); sent[2*a] = sent[2*a] | one(v)
 	:: ph[a] == WRITING -> recount(a); sent[2*a+1] = sent[2*a+1] | one(v)
-	:: ph[a] == READING -> pm[a] = 0
+	:: ph[a] == READING || ph[a] == PROBING -> pm[a] = 0
 	:: else
 	fi
 }
@@ -442,7 +459,19 @@ inline drop(r, v) { ver[r] = v; st[r] = 0; prom[r] = 0; got[r] = 0; ses[r] = 0; 
 byte a, w, r, q, v;	/* the choice; nothing between two events */
 
 #define inSets(a, r)	has(S[av[a]] | N[av[a]], r)
-#define asked(a, r)	(inSets(a, r) && !has(pm[a], r) && current(r, av[a]) && counts(r, av[a]) && prom[r] <= ep[a])
+#define admits(a, r)	(inSets(a, r) && !has(pm[a], r) && current(r, av[a]) && counts(r, av[a]))
+#define asked(a, r)	(admits(a, r) && prom[r] <= ep[a])
+
+#ifdef PROBE_ANY_PROMISE
+#define unpromised(r)	true
+#else
+#define unpromised(r)	(prom[r] == st[r] / 2)
+#endif
+#ifdef PROBE_HIGHEST
+#define same(a, r)	(st[r] >= best[a])
+#else
+#define same(a, r)	(pm[a] == 0 || st[r] == best[a])
+#endif
 
 #ifdef OLDER_REPLACES
 #define newer(a, w, r)	(st[r] != stamp(a, w))
@@ -463,6 +492,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 	(newer(a, w, r) || unheard(a, w, r, v)) && counts(r, v))
 #define canRead(a)	(ph[a] == ACTIVE && has(READERS, a) && !red[a])
 #define canConfirm(a, r) (ph[a] == READING && asked(a, r))
+#define canProbe(a, r)	(ph[a] == PROBING && admits(a, r) && same(a, r) && unpromised(r))
 #define canAnswer(a)	(ph[a] == READING && confirmed(a))
 #define canGoOn(a, v)	(ph[a] != IDLE && ph[a] != OVER && av[a] < (v) && (v) <= head)
 #define canPull(r, q, v) (ver[r] <= (v) && (v) <= head && fills(r, v) && source(q, v) && answers(q, r, v) && \
@@ -498,6 +528,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define goOnV(a, v)	:: d_step { canGoOn(a, v) -> goon(a, v) }
 #define promiseR(a, r)	:: canPromise(a, r) -> pick(a, 0, r, 0, 0)
 #define confirmR(a, r)	:: d_step { canConfirm(a, r) -> confirm(a, r) }
+#define probeR(a, r)	:: d_step { canProbe(a, r) -> probe(a, r) }
 #define acceptV(a, w, r, v) :: canAccept(a, w, r, v) -> pick(a, w, r, 0, v)
 #define pullV(r, q, v)	:: canPull(r, q, v) -> pick(0, 0, r, q, v)
 #define dropV(r, v)	:: d_step { canDrop(r, v) -> drop(r, v) }
@@ -507,6 +538,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define goOnA(a)	eachV2(goOnV, a)
 #define promiseA(a)	eachR2(promiseR, a)
 #define confirmA(a)	eachR2(confirmR, a)
+#define probeA(a)	eachR2(probeR, a)
 #define acceptR(a, w, r) eachV4(acceptV, a, w, r)
 #define acceptA(a)	eachR3(acceptR, a, 0) eachR3(acceptR, a, 1)
 #define writeA(a)	:: d_step { canWrite(a) -> write(a) }
@@ -562,6 +594,9 @@ end:	do
 	eachA(readA)
 	eachA(confirmA)
 	eachA(answerA)
+#if PROBERS != 0
+	eachA(probeA)
+#endif
 	:: atomic {
 		if
 		eachA(promiseA)

@@ -36,6 +36,7 @@ const (
 	other    = " -DWRITERS=2 -DREADERS=1"     // the other way round
 	both     = " -DWRITERS=3 -DREADERS=3"     // two activations write and read
 	third    = " -DK=3 -DWRITERS=1 -DREADERS=4"
+	probing  = " -DK=3 -DWRITERS=3 -DPROBERS=4" // two activations write, and one reads without an epoch
 )
 
 var keySpaces = []space{
@@ -52,7 +53,15 @@ var keySpaces = []space{
 	{name: "retarget", defs: "-DM=4 -DR0=3 -DR1=6 -DR2=9 -DV=4 -DRETARGETS" + one, long: true,
 		about: "AB -> BC, retargeted to AD on the way"},
 	{name: "activations", defs: replace2 + " -DV=3" + third, long: true, about: "AB -> BC, three activations"},
+	{name: "probe", defs: replace2 + " -DV=3 -DDROPS" + probing, long: true, about: "AB -> BC, a read without an epoch"},
+	{name: "probe-three", defs: replace3 + " -DV=3 -DDROPS -DWRITERS=1 -DPROBERS=2", about: "ABC -> BCD, a read without an epoch"},
+	{name: "probe-crash", defs: stay3 + " -DV=2 -DCRASHES=1" + probing, long: true,
+		about: "ABC, one member loses its memory, a read without an epoch"},
 
+	{name: "probe-any-promise", defs: stay3 + " -DV=2 -DCRASHES=1 -DPROBE_ANY_PROMISE" + probing, fails: true,
+		about: "a read without an epoch counts replicas that have promised a higher epoch than that of the stamp"},
+	{name: "probe-highest", defs: stay3 + " -DV=2 -DPROBE_HIGHEST" + probing, fails: true,
+		about: "a read without an epoch returns the highest stamp of a majority"},
 	{name: "no-fence", defs: replace3 + " -DV=3 -DNO_FENCE" + one, fails: true, about: "replicas take requests of any version"},
 	{name: "pull-leaves-fence", defs: replace3 + " -DV=3 -DPULL_LEAVES_FENCE" + one, fails: true,
 		about: "a source that answers a pull goes on taking requests of before"},

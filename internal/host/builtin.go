@@ -21,9 +21,6 @@ func (h *Host) runBuiltin(e *protocol.Execute, done func(*protocol.Executed)) (x
 			done(h.goexitOutcome(e, e.Method))
 		}
 	}()
-	if e.First { // the core may have refused the last write, which must not count as run
-		h.dropDedupTable(e.Activation)
-	}
 	return h.finishWrite(e, h.dispatch(e, builtinActor{h}))
 }
 
@@ -102,20 +99,6 @@ func (h *Host) callBuiltin(handler kinds.Handler, e *protocol.Execute) *protocol
 		return failure
 	}
 	return x
-}
-
-// dropDedupTable discards the cached dedup table of an activation, because it may include writes that
-// were rejected. Most activations have none, so it checks under the read lock first to avoid
-// blocking all workers.
-func (h *Host) dropDedupTable(activation uint64) {
-	h.mu.RLock()
-	_, isCached := h.dedup[activation]
-	h.mu.RUnlock()
-	if isCached {
-		h.mu.Lock()
-		delete(h.dedup, activation)
-		h.mu.Unlock()
-	}
 }
 
 // builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no

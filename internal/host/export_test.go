@@ -35,12 +35,13 @@ func KeepUnknown(c Codec, t reflect.Type, old, b []byte) []byte {
 	return mergerOf(c, t).keepUnknown(t, old, b)
 }
 
-// RunNow runs a message on the calling goroutine.
+// RunNow runs a message and waits for its outcome.
 func (h *Host) RunNow(e *protocol.Execute) *protocol.Executed {
-	i := h.instance(h.types[e.Key.Type], e)
-	i.mu.Lock() // as in Host.Run, because timers use the instance too
-	defer i.mu.Unlock()
-	return h.dispatch(e, i)
+	done := make(chan *protocol.Executed, 1)
+	if x := h.Run(e, func(x *protocol.Executed) { done <- x }); x != nil {
+		return x
+	}
+	return <-done
 }
 
 var ParseClaim = parseClaim

@@ -64,6 +64,26 @@ func (a *standaloneActivation) ask(method string, body []byte) (x *protocol.Exec
 	return x
 }
 
+// The core sets Execute.First only once, and may do so for a message that does not reach the actor.
+func TestStateIsReloadedAfterAnyFirstMessage(t *testing.T) {
+	typ := actor.NewType("reloaded", actor.Options[sample]{})
+	actor.Handle(typ, "add", func(_ context.Context, s *sample, by int) (int, error) {
+		s.N += by
+		return s.N, nil
+	})
+	one, _ := actor.CBOR.Marshal(1)
+	for _, method := range []string{protocol.RestoreMethod, protocol.WatchMethod, protocol.DueMethod, "unknown"} {
+		a := newAlone(t, typ)
+		a.ask("add", one)
+		clear(a.pages) // another owner has deleted the key
+		a.seq++
+		a.h.RunNow(&protocol.Execute{Activation: 1, Seq: a.seq, First: true, Request: protocol.Request{Key: a.key, Method: method}})
+		if got := a.ask("add", one).Body; string(got) != string(one) {
+			t.Errorf("after %s: got the sum %x, want %x", method, got, one)
+		}
+	}
+}
+
 // FuzzOwnMessages sends arbitrary bodies to the package's internal methods, as a broken member
 // could. Each message must be answered, and the state must not change.
 func FuzzOwnMessages(f *testing.F) {

@@ -146,6 +146,10 @@ func (h *Host) Now() due.Wall {
 // Run runs one message for its actor, on behalf of the engine. It either returns the outcome, or
 // returns nil and passes the outcome to done later.
 func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed {
+	if e.First && e.Seq > 1 {
+		// This cannot be left to the actor, which not every message reaches.
+		h.invalidate(e.Activation)
+	}
 	d := h.types[e.Key.Type]
 	switch {
 	case e.Key.Type == protocol.PreImageType: // it only stores another key's state, and has no actor
@@ -153,6 +157,8 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	case needsOnlyEndpoint(e.Method):
 		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
 		return h.finishWrite(e, h.runEndpoint(e, nil))
+	case e.IsReadOnly && due.IsExpired(e.State, h.Now):
+		return needsEpoch(e)
 	case due.IsExpired(e.State, h.Now) && !messages.DelaysExpiry(e.State):
 		// No message may see an expired state. The key is deleted, and then the core repeats e.
 		// If earlier reminders must run first, dispatch keeps the callers away.
@@ -182,6 +188,24 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	return nil
 }
 
+// invalidate discards what the Host has decoded of an activation's pages. That may include changes
+// that the core has refused, or lack those of another owner.
+func (h *Host) invalidate(activation uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.dedup, activation)
+	if i := h.instances[activation]; i != nil {
+		i.isStale.Store(true) // the engine must not wait for i.mu
+	}
+}
+
+// needsEpoch returns the outcome of a message that cannot run in a read-only activation.
+func needsEpoch(e *protocol.Execute) *protocol.Executed {
+	x := e.Outcome()
+	x.Again = true
+	return x
+}
+
 // canRestore reports whether this member knows a type, and so which schema versions it can read.
 func (h *Host) canRestore(typ string) bool {
 	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.CallType
@@ -201,7 +225,7 @@ func (i *instance) runToEnd(e *protocol.Execute, done func(*protocol.Executed)) 
 		i.mu.Unlock()
 		done(x)
 	}()
-	if e.First { // the state in memory may have changes that the core has refused
+	if i.isStale.Swap(false) {
 		i.st = nil
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))

@@ -38,6 +38,7 @@ type instance struct {
 
 	timers map[string]*timer
 
+	isStale    atomic.Bool             // the next message must load st again
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
 	workMu     sync.Mutex
@@ -101,6 +102,9 @@ func (i *instance) runTurn(e *protocol.Execute, m *messages.Message) *protocol.E
 	loadChanges, err := i.ensureLoaded(ctx, t, e)
 	if err != nil {
 		return i.failed(t, e, err)
+	}
+	if e.IsReadOnly && (len(loadChanges) > 0 || i.backgroundWork(e) != kinds.NoWork) {
+		return needsEpoch(e) // before the handler, which would otherwise run twice
 	}
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)

@@ -208,14 +208,30 @@ func Describe(types []*Type) []membership.Type {
 
 // CoreTypes returns the engine's settings for the built-in types and the given ones.
 func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
+	value := protocol.TypeConfig{Idle: DefaultIdle, Queries: []string{kinds.Get}}
 	out := map[string]protocol.TypeConfig{
-		kinds.KV: {Idle: DefaultIdle}, kinds.Counter: {Idle: DefaultIdle},
+		kinds.KV: value, kinds.Counter: value,
 		protocol.CallType: {Idle: internalIdle}, protocol.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = protocol.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox}
+		out[d.Name] = protocol.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox, Queries: d.plainQueries()}
 	}
 	return out
+}
+
+// plainQueries returns the names of the queries that only read the stored state. There are none if
+// loading the actor runs code that may rely on being its only activation.
+func (d *Type) plainQueries() (names []string) {
+	runsWhenLoaded := d.Run != nil && d.HasWork == nil
+	if runsWhenLoaded || d.OnActivate != nil || d.OnDeactivate != nil {
+		return nil
+	}
+	for _, m := range d.Methods() {
+		if m.ReadOnly && !m.IsLongPoll {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // Encode encodes the message or answer that v points to.

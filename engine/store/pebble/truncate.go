@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -25,5 +26,5 @@ func (b *Backend) removeRecycledWALs() error {
 	if err != nil {
 		return err
 	}
-	return db.Close()
+	return cmp.Or(db.Close(), b.files.Err())
 }

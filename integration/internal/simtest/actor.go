@@ -122,6 +122,9 @@ func (h *host) ran(e *protocol.Execute, done *protocol.Executed) {
 	if e.Method == refuse && done.HasSideEffects {
 		h.s.left[binary.BigEndian.Uint32(e.Body)] = true
 	}
+	if e.IsReadOnly {
+		h.s.reach("cold-read")
+	}
 	if e.Key.Type == "loc" {
 		h.localKeys[e.Key] = true
 	}

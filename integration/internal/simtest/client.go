@@ -88,6 +88,9 @@ func (c *client) call() {
 	}
 	hist := s.checks.pick(s.rand.IntN(s.o.Load.Keys))
 	o := &op{key: hist.key, method: s.method(hist.key.Type), client: c}
+	if s.o.Load.Reads > 0 && s.chance(s.o.Load.Reads) {
+		o.method = get
+	}
 	if s.o.Load.Looks > 0 {
 		if b := s.hostWithStalePlacement(); b != nil && s.chance(s.o.Load.Looks) {
 			h = b

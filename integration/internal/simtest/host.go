@@ -91,12 +91,18 @@ var types = map[string]protocol.TypeConfig{
 	"loc": {Idle: 3 * time.Second},
 }
 
-// allTypes is types plus those that members do not register.
-var allTypes = func() map[string]protocol.TypeConfig {
+// allTypes returns types plus those that members do not register.
+func (o *Cluster) allTypes() map[string]protocol.TypeConfig {
 	all := maps.Clone(types)
+	if o.Probes {
+		for name, config := range types {
+			config.Queries = []string{get}
+			all[name] = config
+		}
+	}
 	all[msgType], all[protocol.PreImageType] = protocol.TypeConfig{Idle: time.Second}, protocol.TypeConfig{Idle: time.Second}
 	return all
-}()
+}
 
 // start starts a new process of the member. It recovers from the member's disk, or becomes a new
 // incarnation if the data was lost.
@@ -124,7 +130,7 @@ func (h *host) start() {
 	h.joint = core.NewAggregator(o.Shards)
 	h.cores = h.build()(core.Config{
 		Self: h.id, Incarnation: h.inc, Boot: h.boot, Start: h.process(), Durable: o.Durable,
-		Types: allTypes, Limits: o.Limits, Sizes: o.Sizes,
+		Types: o.allTypes(), Limits: o.Limits, Sizes: o.Sizes,
 		PurgeAfter: o.PurgeAfter, SweepEvery: o.SweepEvery,
 	}, o.Shards, h.s.now, h.storage, saved)
 	h.seen = 0

@@ -316,6 +316,8 @@ func describeBody(b protocol.Body) string {
 		return fmt.Sprintf("accepted %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *protocol.Confirm:
 		return fmt.Sprintf("confirm %s %s op %x", b.Key, b.Epoch, b.Op)
+	case *protocol.Probe:
+		return fmt.Sprintf("probe %s %s op %x", b.Key, b.Stamp, b.Op)
 	case *protocol.Confirmed:
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *protocol.Pull:

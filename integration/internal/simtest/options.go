@@ -43,6 +43,7 @@ type Cluster struct {
 
 	PurgeAfter time.Duration // tombstone retention; 0: as in production
 	SweepEvery time.Duration // 0: as in production
+	Probes     bool          // the method get may run without an epoch
 }
 
 // Load describes the client workload.
@@ -60,6 +61,7 @@ type Load struct {
 	// Looks is the fraction of calls that are sent, as reads, to a member that is cut off from
 	// placement updates, if there is one.
 	Looks    float64
+	Reads    float64 // fraction of calls that are turned into reads
 	Local    bool    // all keys are of a type with local reads
 	Extra    bool    // some keys are of the type with many local reads
 	Fresh    float64 // fraction of calls that use a new key
@@ -279,6 +281,13 @@ func Draw(seed uint64) Options {
 	}
 	o.Cluster.Sizes.BucketBits = r.IntN(8) // few, so that keys share buckets and ranges cut them
 	o.Net.BulkGaps = [...]float64{0, 0, 0, 0, 0.3, 1}[r.IntN(6)]
+	o.Cluster.Probes = r.IntN(3) > 0
+	if o.Cluster.Probes && r.IntN(3) == 0 { // many reads of cold keys, whose owners change
+		o.Load.Reads = 0.7
+		o.Load.Fresh = 0.1
+		o.Cluster.Sizes.CacheEntries = 1 + r.IntN(3)
+		o.Faults.Beliefs = r.dur(50*time.Millisecond, 500*time.Millisecond)
+	}
 	return o
 }
 
@@ -573,6 +582,7 @@ var faultSwitches = []struct {
 	{"repeats", func(o *Options) { o.Load.Repeats = 0 }},
 	{"purge", func(o *Options) { o.Cluster.PurgeAfter = 0 }},
 	{"sweeps", func(o *Options) { o.Cluster.SweepEvery = 0 }},
+	{"probes", func(o *Options) { o.Cluster.Probes = false }},
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},
 	{"messages", func(o *Options) { o.Load.Messages = false }},

@@ -1,0 +1,162 @@
+package core
+
+import (
+	"slices"
+	"testing"
+
+	"chainmail/engine/protocol"
+)
+
+// probeScene has three replicas of one key, whose owner is a. The method get is a query.
+type probeScene struct {
+	*scene
+	stable  *protocol.Placement
+	key     protocol.Key
+	writes  int      // to the copies of the key
+	runs    []string // methods that were executed; "?" marks a read-only activation
+	results []protocol.Result
+	outcome func(*protocol.Execute, *protocol.Executed) // may be nil
+}
+
+func newProbeScene(t *testing.T, metas map[string]protocol.CopyMeta) *probeScene {
+	s := &probeScene{}
+	s.stable = (&scene{ids: []string{"a", "b", "c"}}).placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})
+	s.key = keyOn(t, s.stable, "a", "b", "c")
+	s.scene = newScene(3, func(id string) *contents {
+		if meta, ok := metas[id]; ok {
+			return &contents{Copies: []protocol.StoredCopy{stored(s.key, meta)}}
+		}
+		return &contents{}
+	})
+	s.cores["a"].env.cfg.Types = map[string]protocol.TypeConfig{s.key.Type: {Queries: []string{"get"}}}
+	s.drop = func(m protocol.Message) bool { return m.Body.Kind() == protocol.KindCompare } // no anti-entropy
+	s.on = func(id string, x Effect) {
+		switch x := x.(type) {
+		case *Persist:
+			if slices.ContainsFunc(x.Puts, func(p protocol.Put) bool { return p.Key == s.key }) {
+				s.writes++
+			}
+		case *protocol.Execute:
+			s.execute(id, x)
+		case *Reply:
+			s.results = append(s.results, x.Result)
+		}
+	}
+	return s
+}
+
+func (s *probeScene) execute(id string, e *protocol.Execute) {
+	name := e.Method
+	if e.IsReadOnly {
+		name += "?"
+	}
+	s.runs = append(s.runs, name)
+	x := e.Outcome()
+	if s.outcome != nil {
+		s.outcome(e, x)
+	}
+	s.step(id, s.now, x)
+}
+
+// try makes all calls at the same instant.
+func (s *probeScene) try(methods ...string) {
+	s.each = func() {
+		for i := 0; i < len(methods) && s.now == 100*ms; i++ {
+			s.step("a", s.now, &Call{ID: uint64(i + 1), Request: protocol.Request{Key: s.key, Method: methods[i]}, Deadline: 900 * ms})
+		}
+	}
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
+}
+
+// call is like try, and checks that the calls succeed.
+func (s *probeScene) call(t *testing.T, methods ...string) {
+	t.Helper()
+	s.try(methods...)
+	hasFailed := func(r protocol.Result) bool { return r.Code != protocol.CodeOK }
+	if len(s.results) != len(methods) || slices.ContainsFunc(s.results, hasFailed) {
+		t.Fatalf("got results %+v, want %d successes", s.results, len(methods))
+	}
+}
+
+// writtenBy returns the promise and the stamp of a write. The members of a scene have the boot number 2.
+func writtenBy(member string, boot, seq uint64) protocol.CopyMeta {
+	e := protocol.Epoch{Version: 4, Number: protocol.EpochNumber(1, boot), Member: member}
+	return protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}}
+}
+
+func TestColdReadWritesOnlyIfInDoubt(t *testing.T) {
+	type copies = map[string]protocol.CopyMeta
+	own := writtenBy("a", 2, 1)
+	old := writtenBy("a", 1, 1)
+	gone := writtenBy("z", 1, 1)
+	promised := own
+	promised.Promised.Member = "b"
+	for _, c := range []struct {
+		name      string
+		copies    copies
+		dead      string
+		wantWrite bool
+	}{
+		{"no key", nil, "c", false},
+		{"own write at a majority", copies{"a": own, "b": own}, "c", false},
+		{"earlier write at all", copies{"a": old, "b": old, "c": old}, "", false},
+		{"own write at a minority", copies{"a": writtenBy("a", 2, 2), "b": own, "c": own}, "", true},
+		{"earlier write at a minority", copies{"a": old, "b": old, "c": writtenBy("a", 1, 2)}, "", true},
+		{"a silent replica may have a later write", copies{"a": old, "b": old}, "c", true},
+		{"the writer is no replica", copies{"a": gone, "b": gone, "c": gone}, "", true},
+		{"the owner has missed the key", copies{"b": old, "c": old}, "", true},
+		{"higher promise", copies{"a": own, "b": promised}, "c", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newProbeScene(t, c.copies)
+			s.dead[c.dead] = true
+			s.call(t, "get")
+			if (s.writes > 0) != c.wantWrite || len(s.runs) != 1 {
+				t.Errorf("got %d writes and the runs %v, want one run, with writes: %t", s.writes, s.runs, c.wantWrite)
+			}
+		})
+	}
+}
+
+func TestReadOnlyActivationKeepsOrder(t *testing.T) {
+	s := newProbeScene(t, nil)
+	s.call(t, "get", "put", "get")
+	if want := []string{"get?", "put", "get"}; !slices.Equal(s.runs, want) {
+		t.Errorf("got the runs %v, want %v", s.runs, want)
+	}
+}
+
+func TestQueryWithChangesRunsAgainWithEpoch(t *testing.T) {
+	s := newProbeScene(t, nil)
+	s.outcome = func(e *protocol.Execute, x *protocol.Executed) {
+		if !e.First {
+			t.Error("the runner is not told to discard its changes")
+		}
+		x.Changes = []protocol.Change{{Name: "p"}}
+	}
+	s.call(t, "get")
+	if want := []string{"get?", "get"}; !slices.Equal(s.runs, want) || s.results[0].Stamp.IsZero() {
+		t.Errorf("got the runs %v and stamp %s, want %v and a commit", s.runs, s.results[0].Stamp, want)
+	}
+}
+
+func TestIncompleteReplicaAgreesToNoProbe(t *testing.T) {
+	s := newProbeScene(t, map[string]protocol.CopyMeta{"c": writtenBy("c", 1, 1)})
+	s.stable.Members[1].Refilling = true // b had the write too
+	s.dead["c"] = true
+	s.try("get")
+	if len(s.runs) > 0 || len(s.results) != 1 {
+		t.Errorf("got the runs %v and the results %+v, want only an error", s.runs, s.results)
+	}
+}
+
+func TestColdReadFencesFormerOwner(t *testing.T) {
+	old := writtenBy("b", 2, 1)
+	s := newProbeScene(t, map[string]protocol.CopyMeta{"a": old, "b": old, "c": old})
+	// b's handler is still running, although its caller has given up.
+	s.cores["b"].copies.slot(s.key).act = &activation{state: active, work: new(work)}
+	s.call(t, "get")
+	if got := s.cores["c"].Explain(s.key).Copy.Promised; !old.Promised.Less(got) {
+		t.Errorf("got the promise %s, want one that refuses the write of b", got)
+	}
+}
