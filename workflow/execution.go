@@ -70,6 +70,11 @@ func (d *definition) execute(ctx context.Context) error {
 			x.observer = o
 		}
 	}
+	if started, ok := x.host.TakePassed().(loaded); ok {
+		// The start is not committed yet. That is safe, because the function acts only through steps.
+		x.setReplay(newReplay(x, started))
+		x.replay.runBranches()
+	}
 	for ctx.Err() == nil {
 		switch next, err := x.commit(); {
 		case err == nil && !next.hasWork:
@@ -173,7 +178,7 @@ func (x *execution) load(t *turn, next *round) *fault {
 		return faultf("the run has version %d, and member %s has only version %d; upgrade that member",
 			t.Run.Version, t.host.Member(), x.def.Version)
 	}
-	next.replay = newReplay(t, x.host, x.observer)
+	next.replay = newReplay(x, t.loadForReplay())
 	return nil
 }
 

@@ -64,14 +64,17 @@ const (
 	watchdogTimeout = 30 * time.Second
 )
 
-func newReplay(t *turn, background *host.Turn, observer host.StepObserver) *replay {
-	x := &replay{def: t.def, host: background, observer: observer,
-		loaded: loaded{t.Run, t.Input, maps.Collect(t.Steps.All()), map[string]bool{}},
-		names:  map[string]bool{}, answers: map[uint64]string{}, yielded: make(chan struct{}, 1)}
-	for _, parent := range t.Parents.All() {
-		x.parentTypes[parent.Type] = true
+func (s *state) loadForReplay() loaded {
+	l := loaded{s.Run, s.Input, maps.Collect(s.Steps.All()), map[string]bool{}}
+	for _, parent := range s.Parents.All() {
+		l.parentTypes[parent.Type] = true
 	}
-	return x
+	return l
+}
+
+func newReplay(x *execution, l loaded) *replay {
+	return &replay{def: x.def, host: x.host, observer: x.observer, loaded: l,
+		names: map[string]bool{}, answers: map[uint64]string{}, yielded: make(chan struct{}, 1)}
 }
 
 func (x *replay) start(ctx context.Context) {

@@ -117,6 +117,9 @@ func (t *turn) start(input string) error {
 		}
 		t.begin(input)
 		t.host.Count(eventStarted)
+		if m == nil { // a durable message is committed together with others of its batch
+			t.host.PassToRun(t.loadForReplay())
+		}
 	}
 	if !isFromParent {
 		return nil

@@ -186,6 +186,9 @@ func (o *owner) executed(in *protocol.Executed) {
 		}
 		a.advance()
 		a.change(in.Changes)
+		if in.Lingers && a.batch.empty() { // the answers to earlier messages must not wait
+			o.linger(a)
+		}
 		o.mailboxes.resume(a) // long polls must see the new state
 		again = in.Again
 	}
@@ -201,6 +204,10 @@ func (o *owner) executed(in *protocol.Executed) {
 	case h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a):
 		// The caller accepts a stale state, and the read lease bounds how stale it is.
 		o.callers.answer(h, r)
+	case waits && h.hasWaited && len(in.Changes) == 0:
+		// A quorum has confirmed "nothing new" since the long poll arrived, so that stays a valid
+		// answer. Only a different one needs another round.
+		o.mailboxes.wait(a, &pendingAnswer{held: h, result: r})
 	default:
 		// Even a read or an error waits for a quorum. It may reflect writes that are not committed
 		// yet, or miss those of a newer owner.

@@ -18,7 +18,8 @@ type queuedMessage struct {
 	arrived protocol.Time
 	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
 
-	isProbed bool // it is a query that had arrived when a Probe was sent
+	isProbed  bool // it is a query that had arrived when a Probe was sent
+	hasWaited bool // it is a long poll for which a quorum has confirmed that nothing is new
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see

@@ -17,6 +17,8 @@ type batch struct {
 	due     bool     // DuePage was changed
 	bytes   int
 	removed int // bytes of the names of removed pages
+
+	lingersUntil protocol.Time // it waits for a second write until then; see Executed.Lingers
 }
 
 type pendingAnswer struct {
@@ -31,6 +33,9 @@ const (
 	// answers.
 	batchMessages = 256
 	batchBytes    = 1 << 20
+	// maxLinger is how long a commit waits for a write that was announced. That normally takes
+	// microseconds, but much longer on a busy machine, which needs the saving most.
+	maxLinger = 50 * ms
 )
 
 func (b *batch) empty() bool { return len(b.answers) == 0 }
@@ -45,6 +50,7 @@ func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
 // caller has already advanced a.stamp to the stamp of this write.
 func (a *activation) change(changes []protocol.Change) {
 	a.batch.writes = true
+	a.batch.lingersUntil = 0
 	a.batch.due = a.batch.due || changesDueTime(changes)
 	var puts []protocol.Change // consecutive puts are applied together, because each merge copies the page list
 	for i, ch := range changes {
@@ -113,10 +119,20 @@ type round struct {
 	traced  []string // see Span: metadata of the messages in the batch
 }
 
+// linger delays the commit of an activation's batch until its next write, for at most maxLinger.
+func (o *owner) linger(a *activation) {
+	a.batch.lingersUntil = o.env.now + maxLinger
+	o.env.timers.set(a.batch.lingersUntil, timer{kind: timerLinger, id: a.id})
+}
+
 // flush starts a round that commits or confirms the messages executed since the last one. It does
 // nothing if there are none, or if a round is in flight.
 func (o *owner) flush(a *activation) {
 	if a.state != active || a.round != nil || a.batch.empty() {
+		return
+	}
+	mayGrow := a.ending == "" && !a.batch.isFull(&o.env.cfg.Sizes)
+	if mayGrow && o.env.now < a.batch.lingersUntil {
 		return
 	}
 	r := &a.sent

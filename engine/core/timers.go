@@ -19,6 +19,7 @@ const (
 	timerRelay                   // deadline of a forwarded message; id is the relay's op
 	timerAct                     // resend an activation's operation; id is the operation number
 	timerDue                     // time in the DuePage of an activation; id is the activation's
+	timerLinger                  // batch.lingersUntil; id is the activation's
 	timerIdle                    // idle timeout of an activation; id is the activation's
 )
 
@@ -114,6 +115,10 @@ func (c *Core) fire(t timer) {
 		c.owner.retryOperation(t.id)
 	case timerDue:
 		c.sweep.wakeIfDue(t.id)
+	case timerLinger:
+		if a := c.owner.renewed(t.id); a != nil && !a.batch.empty() {
+			c.owner.pump(a)
+		}
 	case timerIdle:
 		if a := c.owner.renewed(t.id); a != nil {
 			c.owner.endIfIdle(a)

@@ -23,6 +23,9 @@ type Executed struct {
 	// all others. The answer is ignored. With Stop, the next activation executes it. Again has no
 	// effect if Changes are empty or refused.
 	Again bool
+	// Lingers announces that another write follows at once. The Core delays the commit of Changes
+	// briefly, so that one round serves both.
+	Lingers bool
 	// Skipped reports that the message has failed before its handler was called. The Core ignores it.
 	Skipped bool
 	// HasSideEffects reports that the message has side effects that remain even if the activation ends and

@@ -39,6 +39,7 @@ type instance struct {
 	timers map[string]*timer
 
 	isStale    atomic.Bool             // the next message must load st again
+	passed     atomic.Pointer[any]     // see Turn.PassToRun
 	running    atomic.Pointer[turnCtx] // of the running message, or nil
 	interrupts atomic.Uint32           // calls of interrupt
 	workMu     sync.Mutex
@@ -256,6 +257,8 @@ func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Execu
 	}
 	x.Stop = t.stop
 	x.Reason = t.reason
+	x.Lingers = t.passed != nil
+	i.passed.Store(t.passed)
 	return recordRequest(table, e, x)
 }
 

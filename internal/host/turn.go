@@ -40,6 +40,7 @@ type Turn struct {
 	called           bool     // the handler was called
 	changedReminders []string // their names
 	changedExpiry    bool
+	passed           *any     // see PassToRun
 	waits            bool     // see WaitForChange
 	timers           []func() // timer changes, applied unless the message's write is rejected
 }
@@ -82,6 +83,19 @@ func (t *Turn) WaitForChange() { t.waits = true }
 // Changed returns a channel that receives a value after a handler has changed the state. Only the Run
 // function may call it.
 func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
+
+// PassToRun lets the Run function begin without a turn: if this handler succeeds, TakePassed returns
+// v until the next write. The handler's commit briefly waits for that write, so the state is not
+// committed yet when Run gets v.
+func (t *Turn) PassToRun(v any) { t.passed = &v }
+
+// TakePassed returns the argument of PassToRun once, and otherwise nil.
+func (t *Turn) TakePassed() any {
+	if v := t.i.passed.Swap(nil); v != nil {
+		return *v
+	}
+	return nil
+}
 
 // Count adds 1 to a metric that the actor's type defines. event must be listed in Type.Events.
 func (t *Turn) Count(event string) { t.i.h.stats.Events[Event{t.i.d.Name, event}].Add(1) }

@@ -92,6 +92,7 @@ func (h *host) execute(e *protocol.Execute) *protocol.Executed {
 		return kinds.RunWatch(e)
 	}
 	done := executeOnce(e, h.s.o.Load.Window)
+	done.Lingers = h.s.o.Load.Reads > 0 && e.Seq%4 == 0 // with many reads, the next write is often late
 	kinds.UpdateActiveMarker(e, done, workOf(e.Key, valueAfter(e, done)))
 	return done
 }

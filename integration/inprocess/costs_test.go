@@ -1,0 +1,142 @@
+//go:build !race
+
+// The race detector makes the runtime allocate more.
+
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"runtime"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/workflow"
+)
+
+// cost is the work that a call causes on three durable members.
+type cost struct {
+	rounds      float64 // synced writes of each replica
+	messages    float64 // frames between the members, without heartbeats and Raft
+	allocations float64 // on all members, including those of the test kit's network
+}
+
+// TestCostsOfCalls fails if a kind of call has become more expensive. When one has become cheaper,
+// lower its numbers. The caller is on the owner of the key. Allocations, and the messages of
+// concurrent work, vary with the order of goroutines, so their ceilings are a tenth higher.
+func TestCostsOfCalls(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		flow := workflow.New("flow", threeSteps, workflow.Options{})
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Latency: costLatency, Types: []actor.Registered{flow}})
+		ctx := t.Context()
+		get := func(key string) error {
+			_, _, err := c.Node(0).KV().Get(ctx, key)
+			return err
+		}
+		miss := func(key string) error {
+			if err := get(key); !errors.Is(err, rpc.ErrNotFound) {
+				return fmt.Errorf("got %v, want ErrNotFound", err)
+			}
+			return nil
+		}
+		put := func(key string) error {
+			_, err := c.Node(0).KV().Put(ctx, key, []byte("value"))
+			return err
+		}
+		putOnce := func(key string) error {
+			_, err := c.Node(0).KV().Put(ctx, key, []byte("value"), rpc.WithIdempotencyKey("once"))
+			return err
+		}
+		run := func(id string) error {
+			_, err := flow.Run(ctx, c.Node(0), id, 0)
+			return err
+		}
+		keys := keysOwnedBy(c, 0, "kv")
+		for _, row := range []struct {
+			name    string
+			call    func(key string) error
+			ceiling cost
+			keys    []string
+			isCold  bool
+		}{
+			{"read of a missing key", miss, cost{0, 4, 160}, keys, false},
+			{"first write", put, cost{2, 8, 400}, keys, false},
+			{"hot write", put, cost{1, 4, 210}, keys, false},
+			{"hot read", get, cost{0, 4, 95}, keys, false},
+			{"cold read", get, cost{0, 4, 160}, keys, true},
+			{"cold write", put, cost{2, 10, 490}, keys, true},
+			{"write with an idempotency key", putOnce, cost{5, 38, 1800}, keys, false},
+			{"workflow of three steps", run, cost{5, 34, 2000}, keysOwnedBy(c, 0, "flow"), false},
+		} {
+			if row.isCold {
+				c.Restart(0)
+				c.Settle()
+			}
+			got := measureCost(t, c, row.keys, row.call)
+			t.Logf("%s: %+v", row.name, got)
+			if want := row.ceiling; got.rounds > want.rounds || got.messages > want.messages || got.allocations > want.allocations {
+				t.Errorf("%s: got %+v, want at most %+v", row.name, got, want)
+			}
+		}
+	})
+}
+
+// costLatency separates the rounds of a call in virtual time, so that they share no write or frame.
+const costLatency = 10 * time.Microsecond
+
+func threeSteps(ctx workflow.Context, n int) (_ int, err error) {
+	for i := 0; i < 3 && err == nil; i++ {
+		n, err = workflow.Step(ctx, fmt.Sprint(i), func(context.Context) (int, error) { return i, nil })
+	}
+	return n, err
+}
+
+// keysOwnedBy returns enough keys of a member that periodic work adds little to the cost of each.
+func keysOwnedBy(c *chainmailtest.Cluster, member int, typ string) (keys []string) {
+	for i := 0; len(keys) < 50; i++ {
+		if key := fmt.Sprint("k", i); c.Owner(typ, key) == member {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// measureCost calls each key once, and returns the rounded mean of their costs.
+func measureCost(t *testing.T, c *chainmailtest.Cluster, keys []string, call func(key string) error) cost {
+	var from, to runtime.MemStats
+	before := totalCost(c)
+	runtime.ReadMemStats(&from)
+	for _, key := range keys {
+		if err := call(key); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * costLatency) // some rounds follow the answer
+	}
+	runtime.ReadMemStats(&to)
+	after := totalCost(c)
+	mean := func(sum float64) float64 { return math.Round(sum / float64(len(keys))) }
+	return cost{mean(after.rounds - before.rounds), mean(after.messages - before.messages), mean(float64(to.Mallocs - from.Mallocs))}
+}
+
+// totalCost returns the rounds and messages since the members have started.
+func totalCost(c *chainmailtest.Cluster) (sum cost) {
+	for i := range c.Len() {
+		for _, m := range c.Node(i).Admin().Metrics() {
+			lane := m.Labels["lane"]
+			isEngineLane := lane == "messages" || lane == "replication" || lane == "bulk"
+			switch {
+			case m.Name == "chainmail_store_writes_total":
+				sum.rounds += m.Value / float64(c.Len())
+			case m.Name == "chainmail_transport_frames_total" && m.Labels["direction"] == "out" && isEngineLane:
+				sum.messages += m.Value
+			}
+		}
+	}
+	return sum
+}
