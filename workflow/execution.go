@@ -71,7 +71,8 @@ func (d *definition) execute(ctx context.Context) error {
 		}
 	}
 	if started, ok := x.host.TakePassed().(loaded); ok {
-		// The start is not committed yet. That is safe, because the function acts only through steps.
+		// The start may never be committed. That is safe, because the function acts only through
+		// steps, and the next round checks that the run exists.
 		x.setReplay(newReplay(x, started))
 		x.replay.runBranches()
 	}

@@ -117,7 +117,7 @@ func (t *turn) start(input string) error {
 		}
 		t.begin(input)
 		t.host.Count(eventStarted)
-		if m == nil { // a durable message is committed together with others of its batch
+		if m == nil { // only the commit of a call can wait for the first step
 			t.host.PassToRun(t.loadForReplay())
 		}
 	}

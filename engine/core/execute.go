@@ -187,9 +187,8 @@ func (o *owner) executed(in *protocol.Executed) {
 		a.advance()
 		a.change(in.Changes)
 		if in.Lingers && a.batch.empty() { // the answers to earlier messages must not wait
-			o.linger(a)
+			o.linger(a, h.until)
 		}
-		o.mailboxes.resume(a) // long polls must see the new state
 		again = in.Again
 	}
 	// A duplicate request gets the stamp of its original write, any other that of the state.
@@ -206,7 +205,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		o.callers.answer(h, r)
 	case waits && h.hasWaited && len(in.Changes) == 0:
 		// A quorum has confirmed "nothing new" since the long poll arrived, so that stays a valid
-		// answer. Only a different one needs another round.
+		// answer. Only a different answer needs another round.
 		o.mailboxes.wait(a, &pendingAnswer{held: h, result: r})
 	default:
 		// Even a read or an error waits for a quorum. It may reflect writes that are not committed

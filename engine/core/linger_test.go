@@ -19,5 +19,8 @@ func TestLingeringWriteSharesRoundOrTimesOut(t *testing.T) {
 		if want := 2 * 3; s.writes != want {
 			t.Errorf("%v: got %d writes, want %d: a promise and a commit on each replica", methods, s.writes, want)
 		}
+		if hasWaited := s.answeredAt > callTime; hasWaited != (len(methods) == 1) {
+			t.Errorf("%v: got the answer after %d ms, want a delay only without a second write", methods, (s.answeredAt-callTime)/ms)
+		}
 	}
 }

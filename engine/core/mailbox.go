@@ -18,8 +18,9 @@ type queuedMessage struct {
 	arrived protocol.Time
 	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
 
-	isProbed  bool // it is a query that had arrived when a Probe was sent
-	hasWaited bool // it is a long poll for which a quorum has confirmed that nothing is new
+	isProbed  bool           // it is a query that had arrived when a Probe was sent
+	hasWaited bool           // it is a long poll for which a quorum has confirmed that nothing is new
+	waitStamp protocol.Stamp // the stamp that was confirmed then
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see

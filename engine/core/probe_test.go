@@ -1,6 +1,7 @@
 package core
 
 import (
+	"encoding/binary"
 	"slices"
 	"testing"
 
@@ -10,12 +11,13 @@ import (
 // probeScene has three replicas of one key, whose owner is a. The method get is a query.
 type probeScene struct {
 	*scene
-	stable  *protocol.Placement
-	key     protocol.Key
-	writes  int      // to the copies of the key
-	runs    []string // methods that were executed; "?" marks a read-only activation
-	results []protocol.Result
-	outcome func(*protocol.Execute, *protocol.Executed) // may be nil
+	stable     *protocol.Placement
+	key        protocol.Key
+	writes     int      // to the copies of the key
+	runs       []string // methods that were executed; "?" marks a read-only activation
+	results    []protocol.Result
+	answeredAt protocol.Time                               // of the last result
+	outcome    func(*protocol.Execute, *protocol.Executed) // may be nil
 }
 
 func newProbeScene(t *testing.T, metas map[string]protocol.CopyMeta) *probeScene {
@@ -40,6 +42,7 @@ func newProbeScene(t *testing.T, metas map[string]protocol.CopyMeta) *probeScene
 			s.execute(id, x)
 		case *Reply:
 			s.results = append(s.results, x.Result)
+			s.answeredAt = s.now
 		}
 	}
 	return s
@@ -58,10 +61,12 @@ func (s *probeScene) execute(id string, e *protocol.Execute) {
 	s.step(id, s.now, x)
 }
 
-// try makes all calls at the same instant.
+const callTime = 100 * ms
+
+// try makes all calls at callTime.
 func (s *probeScene) try(methods ...string) {
 	s.each = func() {
-		for i := 0; i < len(methods) && s.now == 100*ms; i++ {
+		for i := 0; i < len(methods) && s.now == callTime; i++ {
 			s.step("a", s.now, &Call{ID: uint64(i + 1), Request: protocol.Request{Key: s.key, Method: methods[i]}, Deadline: 900 * ms})
 		}
 	}
@@ -158,5 +163,30 @@ func TestColdReadFencesFormerOwner(t *testing.T) {
 	s.call(t, "get")
 	if got := s.cores["c"].Explain(s.key).Copy.Promised; !old.Promised.Less(got) {
 		t.Errorf("got the promise %s, want one that refuses the write of b", got)
+	}
+}
+
+// The work may arrive with a repair, after the query has read an older state.
+func TestSweepWakesKeyWithReadOnlyActivation(t *testing.T) {
+	for page, method := range map[string]string{
+		protocol.DuePage:             protocol.DueMethod,
+		protocol.ActivePage:          protocol.TouchMethod,
+		protocol.PendingPrefix + "x": protocol.ResumeMethod,
+	} {
+		s := newProbeScene(t, nil)
+		s.call(t, "get")
+		meta := writtenBy("b", 1, 1)
+		data := binary.BigEndian.AppendUint64(nil, uint64(2000*ms))
+		pages := []protocol.Page{{Name: page, Stamp: meta.Stamp, Sum: protocol.PageSum(page, data), Data: data}}
+		offer := &protocol.Offer{Entries: []protocol.SentCopy{{Key: s.key, Meta: meta, Has: true, Pages: pages}}}
+		s.queue = append(s.queue, protocol.Message{From: "b", FromInc: 2, To: "a", Version: s.stable.Version, Body: offer})
+		s.each = nil
+		s.run(3000*ms, nil)
+		if !slices.Contains(s.runs, method) {
+			t.Errorf("got the runs %v, want %s", s.runs, method)
+		}
+		if a := s.cores["a"]; a.owner.starts.started != 0 || !a.SharedPartsAreEmpty() {
+			t.Errorf("%s: got %d unfinished starts or a change of env.noWork, want neither", method, a.owner.starts.started)
+		}
 	}
 }

@@ -33,8 +33,8 @@ const (
 	// answers.
 	batchMessages = 256
 	batchBytes    = 1 << 20
-	// maxLinger is how long a commit waits for a write that was announced. That normally takes
-	// microseconds, but much longer on a busy machine, which needs the saving most.
+	// maxLinger is how long a commit waits for a write that was announced. The write normally comes
+	// within microseconds, but takes much longer on a busy machine.
 	maxLinger = 50 * ms
 )
 
@@ -120,13 +120,13 @@ type round struct {
 }
 
 // linger delays the commit of an activation's batch until its next write, for at most maxLinger.
-func (o *owner) linger(a *activation) {
-	a.batch.lingersUntil = o.env.now + maxLinger
+func (o *owner) linger(a *activation, deadline protocol.Time) {
+	a.batch.lingersUntil = o.env.now + min(maxLinger, (deadline-o.env.now)/4)
 	o.env.timers.set(a.batch.lingersUntil, timer{kind: timerLinger, id: a.id})
 }
 
 // flush starts a round that commits or confirms the messages executed since the last one. It does
-// nothing if there are none, or if a round is in flight.
+// nothing if there are none, if a round is in flight, or while the batch lingers.
 func (o *owner) flush(a *activation) {
 	if a.state != active || a.round != nil || a.batch.empty() {
 		return
@@ -264,6 +264,9 @@ func (o *owner) committed(a *activation) {
 	if mayChangeState {
 		o.publish(a.slot, r.stamp)
 	}
+	if r.batch.writes {
+		o.mailboxes.resume(a) // long polls must see the new state
+	}
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]
 		if x.waits {
@@ -293,6 +296,8 @@ func (o *owner) committed(a *activation) {
 	if isLastRound && commit && a.missed {
 		o.proposer.scheduleRetry(a, repairDelay)
 	}
+	// A newer owner may have prepared during the round, and long polls start no round that shows it.
+	o.endIfFenced(a.slot)
 }
 
 // publish announces a committed change of a key's state, with a Committed effect. It omits the

@@ -59,11 +59,15 @@ func (l *startLimiter) release(a *activation) {
 func (o *owner) start(k protocol.Key, method string) {
 	s := o.copies.cache.use(k)
 	o.renew(s.act)
-	if s.act == nil {
+	switch {
+	case s.act == nil:
 		o.activate(s)
-	} else if s.act.wave != 0 || s.act.ending != "" {
-		return // an earlier scan has sent its message, or a later one will
+	case s.act.wave != 0:
+		return // the message of an earlier scan is still queued
+	case s.act.ending != "":
+		return // a later scan starts the next activation
 	}
+	s.act.begin(o.env)
 	s.act.wave = o.starts.wave
 	o.starts.started++
 	o.starts.last = o.env.now

@@ -11,7 +11,7 @@ import (
 const maxChangeWait = 10 * time.Second
 
 // wait suspends a long poll until the state changes, because its handler found nothing new (see
-// Executed.Waits). The replicas have confirmed once that the handler saw the latest state. If
+// Executed.Waits). The replicas have confirmed that its first run saw the latest state. If
 // another member takes over the key later, the message is not stuck here for long: its wait times
 // out, and its caller sends it again.
 func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
@@ -29,7 +29,10 @@ func (m *mailboxes) wait(a *activation, x *pendingAnswer) {
 		return
 	}
 	m.waiting++
-	h.hasWaited = true
+	if !h.hasWaited { // later runs may see writes that are not committed
+		h.hasWaited = true
+		h.waitStamp = x.result.Stamp
+	}
 	h.until = min(h.until, h.arrived.Add(2*maxChangeWait)) // leaves time to run it once more
 	a.waiting = append(a.waiting, h)
 	if x.writes || a.stamp != x.result.Stamp {
@@ -65,7 +68,7 @@ func (m *mailboxes) expireWaiting(a *activation) {
 		}
 		m.unreserve(h)
 		m.waiting--
-		m.callers.answer(h, protocol.Result{Stamp: a.stamp})
+		m.callers.answer(h, protocol.Result{Stamp: h.waitStamp})
 	}
 	clear(a.waiting[len(keep):])
 	a.waiting = keep

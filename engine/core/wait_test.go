@@ -114,3 +114,24 @@ func TestRefusedMessageDoesNotWait(t *testing.T) {
 		t.Errorf("got %+v after a second, want %s", got, protocol.CodeRejected)
 	}
 }
+
+func TestLongPollIsConfirmedOnce(t *testing.T) {
+	s := newProbeScene(t, nil)
+	s.outcome = func(e *protocol.Execute, x *protocol.Executed) {
+		x.Waits = e.Method == "poll"
+		if !x.Waits {
+			x.Changes = []protocol.Change{{Name: "p"}}
+		}
+	}
+	rounds := 0
+	s.drop = func(m protocol.Message) bool {
+		if m.Body.Kind() == protocol.KindConfirm && m.To == "b" {
+			rounds++
+		}
+		return false
+	}
+	s.call(t, "poll", "put")
+	if stamp := s.results[1].Stamp; rounds != 1 || !stamp.IsZero() {
+		t.Errorf("got %d confirmations and the stamp %s, want 1 and the stamp from before the write", rounds, stamp)
+	}
+}

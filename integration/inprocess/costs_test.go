@@ -29,8 +29,9 @@ type cost struct {
 
 // TestCostsOfCalls fails if a kind of call has become more expensive. When one has become cheaper,
 // lower its numbers. The caller is on the owner of the key. Allocations, and the messages of
-// concurrent work, vary with the order of goroutines, so their ceilings are a tenth higher.
+// concurrent work, vary with the order of goroutines, so their ceilings are a tenth above the usual values.
 func TestCostsOfCalls(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in testing.AllocsPerRun
 	testenv.VirtualTime(t, func(t *testing.T) {
 		flow := workflow.New("flow", threeSteps, workflow.Options{})
 		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Latency: costLatency, Types: []actor.Registered{flow}})
@@ -80,8 +81,12 @@ func TestCostsOfCalls(t *testing.T) {
 			}
 			got := measureCost(t, c, row.keys, row.call)
 			t.Logf("%s: %+v", row.name, got)
-			if want := row.ceiling; got.rounds > want.rounds || got.messages > want.messages || got.allocations > want.allocations {
+			want := row.ceiling
+			if got.rounds > want.rounds || got.messages > want.messages || got.allocations > want.allocations {
 				t.Errorf("%s: got %+v, want at most %+v", row.name, got, want)
+			}
+			if got.rounds < want.rounds/2 || got.messages < want.messages/2 {
+				t.Errorf("%s: got %+v, want at least half of %+v; check the metrics, or lower the ceiling", row.name, got, want)
 			}
 		}
 	})

@@ -188,8 +188,8 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	return nil
 }
 
-// invalidate discards what the Host has decoded of an activation's pages. That may include changes
-// that the core has refused, or lack those of another owner.
+// invalidate discards what the Host has decoded of an activation's pages. The decoded state may have
+// changes that the core has refused, or lack those of another owner.
 func (h *Host) invalidate(activation uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

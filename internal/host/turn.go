@@ -84,10 +84,16 @@ func (t *Turn) WaitForChange() { t.waits = true }
 // function may call it.
 func (t *Turn) Changed() <-chan struct{} { return t.i.changed }
 
-// PassToRun lets the Run function begin without a turn: if this handler succeeds, TakePassed returns
-// v until the next write. The handler's commit briefly waits for that write, so the state is not
-// committed yet when Run gets v.
-func (t *Turn) PassToRun(v any) { t.passed = &v }
+// PassToRun hands v to the Run function, which then need not read the state first. If the handler
+// succeeds, TakePassed returns v until the next write. The handler's commit briefly waits for the
+// first write of Run, so v describes a state that may never be committed.
+//
+// It does nothing in a retry, because Run may have killed the process before the first commit.
+func (t *Turn) PassToRun(v any) {
+	if t.e.Tried == 0 {
+		t.passed = &v
+	}
+}
 
 // TakePassed returns the argument of PassToRun once, and otherwise nil.
 func (t *Turn) TakePassed() any {
