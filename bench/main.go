@@ -4,7 +4,7 @@
 //	go run .                    the main rows, within 3 minutes
 //	go run . --full             all rows
 //	go run . write durable/64   only these rows, and those below them
-//	go run . move               changes of members, restarts and snapshots, within 10 minutes
+//	go run . move               changes of members, restarts and snapshots, in about 10 minutes
 //	go run . --list             the names of the rows
 //
 // Everything is measured in separate processes, which end before the next measurement begins. In

@@ -60,7 +60,7 @@ func moveRows() []row {
 			theirs: source{busyPart + " " + baselineCommit, "replace/took"}, target: 1 / 0.15, slow: "10 minutes"},
 		row{name: "move-long/3m", what: "a replacement with 3 million keys: processor time for each", unit: "µs", less: true,
 			ours: source{"change 3000000 DIR replace 0", "replace/processor"}, beside: "with 300,000 keys",
-			theirs: source{replacePart, "replace/processor"}, target: 1 / 1.5, slow: "25 minutes"})
+			theirs: source{replacePart, "replace/processor"}, target: 1 / 1.5, slow: "10 minutes"})
 }
 
 func countRow(name, what, unit string, ours source, limit float64) row {

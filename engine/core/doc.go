@@ -20,6 +20,7 @@
 //	callers      callers.go              tracks local calls until they are answered
 //	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
 //	proposer     proposer.go             sends the requests of activations to their replicas
+//	             probe.go                answers queries without an epoch, if the replicas agree
 //	readLeases   lease.go                decides which activations may answer reads alone
 //	owner        owner.go, round.go      activations of the keys that this member owns
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
