@@ -20,9 +20,9 @@
 //	callers      callers.go              tracks local calls until they are answered
 //	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
 //	proposer     proposer.go             sends the requests of activations to their replicas
-//	             probe.go                answers queries without an epoch, if the replicas agree
 //	readLeases   lease.go                decides which activations may answer reads alone
 //	owner        owner.go, round.go      activations of the keys that this member owns
+//	             probe.go                read-only activations, which answer queries without a write
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go      routes messages to the owners of their keys
 //	sweep        sweep.go, compare.go    starts activations; repairs, hands over and drops copies
