@@ -107,7 +107,7 @@ func (c *checks) made(o *op) {
 	o.minimum = len(h.longest)
 	o.floor = h.newest
 	if o.writes() {
-		h.open++
+		h.open = append(h.open, o)
 		h.made[o.id] = true
 	}
 }

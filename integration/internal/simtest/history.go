@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,7 +24,7 @@ type history struct {
 	epoch   protocol.Epoch // highest epoch that has run a message; no lower one may run any more
 	count   int            // of answers
 	unknown int            // writes with an unknown outcome
-	open    int            // writes without an answer yet
+	open    []*op          // writes without an answer yet
 
 	longest string          // longest state of an append-only list seen in a reply
 	grew    []growth        // recent lengths of longest, for checking local reads
@@ -89,7 +90,7 @@ func grows(typ string) bool { return typ == "list" || typ == "act" || typ == "lo
 // full reports whether the history has reached the size limit for porcupine, so that clients must
 // switch to another key.
 func (h *history) full() bool {
-	return !h.grows && (len(h.ops) >= maxOps || h.unknown+h.open >= maxUnknown)
+	return !h.grows && (len(h.ops) >= maxOps || h.unknown+len(h.open) >= maxUnknown)
 }
 
 // short reports whether the history is small enough for porcupine.
@@ -110,7 +111,7 @@ func certainlyNot(c protocol.Code) bool {
 func (h *history) answered(o *op, r protocol.Result, event int) error {
 	h.count++
 	if o.writes() {
-		h.open--
+		h.open = slices.DeleteFunc(h.open, func(x *op) bool { return x == o })
 		if r.Code == protocol.CodeUnknownOutcome {
 			h.unknown++
 		}
@@ -221,6 +222,12 @@ func ids(list string) string {
 
 // final checks the whole history at the end of the run.
 func (h *history) final() error {
+	// A client may still be pausing before a retry, although its first attempt has taken effect.
+	for _, o := range h.open {
+		h.unknown++
+		h.record(o, protocol.Result{Code: protocol.CodeUnknownOutcome}, 0)
+	}
+	h.open = nil
 	if h.grows {
 		if err := h.whole(); err != nil {
 			return err

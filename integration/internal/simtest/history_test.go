@@ -12,7 +12,7 @@ import (
 func see(h *history, id uint32, method, state string, code protocol.Code, minimum, begin, end int) error {
 	o := &op{id: id, key: h.key, method: method, tries: 1, begin: begin, minimum: minimum}
 	if o.writes() {
-		h.open++
+		h.open = append(h.open, o)
 		h.made[id] = true
 	}
 	return h.answered(o, protocol.Result{Code: code, Body: []byte(state)}, end)
@@ -113,5 +113,19 @@ func TestShortListsAreSearched(t *testing.T) {
 		if err := h.search(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("with %d of unknown outcome: got %v, want %q", unknown, err, want)
 		}
+	}
+}
+
+func TestUnansweredWriteMayHaveTakenEffect(t *testing.T) {
+	h := newHistory(protocol.Key{Type: "reg", Name: "k"})
+	if err := h.answered(&op{method: get, id: 2, begin: 2}, protocol.Result{Body: []byte(apply(set, 1, ""))}, 3); err != nil {
+		t.Fatal(err)
+	}
+	if h.final() == nil {
+		t.Error("got no error for a value that nobody has written")
+	}
+	h.open = []*op{{method: set, id: 1, begin: 1}}
+	if err := h.final(); err != nil {
+		t.Errorf("got %v for the value of an unanswered write, want no error", err)
 	}
 }
