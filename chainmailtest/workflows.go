@@ -119,6 +119,10 @@ type crasher struct {
 	isClosed bool
 }
 
+// crashDelay is the time between a step and its crash. A run's start is answered together with the
+// beginning of its first step. If that answer were lost, the crashes could outlast its retries.
+const crashDelay = 100 * time.Millisecond
+
 // AfterStep restarts the member that has just run a workflow step, and waits until the cluster is
 // stable again. It does so only once for each step ID.
 func (k *crasher) AfterStep(owner, id string) {
@@ -127,6 +131,7 @@ func (k *crasher) AfterStep(owner, id string) {
 	i := slices.IndexFunc(k.c.all(), func(m member) bool { return m.id == owner && m.isActive() })
 	if !k.isClosed && !k.crashed[id] && i >= 0 {
 		k.crashed[id] = true
+		time.Sleep(crashDelay)
 		k.c.Restart(i)
 		k.c.Settle()
 	}
