@@ -38,6 +38,12 @@
 #ifndef PROBERS
 #define PROBERS 0	/* activations that read without an epoch, and do nothing else */
 #endif
+#ifndef EXPIRERS
+#define EXPIRERS 0	/* writers that delete an expired state at once, without a write-back */
+#endif
+#ifndef CREATORS
+#define CREATORS 0	/* writers with a promise for a range, which shows no stamps; this is not safe */
+#endif
 #ifndef R0
 #define R0 7		/* the set on the first ring, and where steps lead from there */
 #define R1 14
@@ -226,7 +232,7 @@ inline begin(a, v) {
 #ifdef NO_WRITE_BACK
 #define backneeded(a)	false
 #else
-#define backneeded(a)	(best[a] != 0)
+#define backneeded(a)	(best[a] != 0 && !has(EXPIRERS, a))
 #endif
 
 /* opened adopts the highest state. It is written back before anything is answered, unless there is none. */
@@ -236,7 +242,11 @@ inline opened(a) {
 	:: backneeded(a) ->
 		ph[a] = OPENING; sent[2*a] = one(av[a])
 	:: else ->
-		x = val[2*a]; check(a); ph[a] = ACTIVE
+		if
+		:: has(EXPIRERS | CREATORS, a) -> need[a] = 0	/* only their commit is checked */
+		:: else -> x = val[2*a]; check(a)
+		fi;
+		ph[a] = ACTIVE
 	fi;
 	best[a] = 0; pm[a] = 0;
 	rest(a)
@@ -245,8 +255,11 @@ inline opened(a) {
 inline promise(a, r) {
 	learn(r, av[a]);
 	prom[r] = ep[a];
+	if
+	:: has(CREATORS, a) || has(EXPIRERS, a) && pm[a] != 0	/* the first promise is the owner's own */
+	:: else -> max(best[a], st[r])
+	fi;
 	pm[a] = pm[a] | one(r);
-	max(best[a], st[r]);
 	if
 	:: prepared(a) -> opened(a)
 	:: else
@@ -473,6 +486,14 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define same(a, r)	(pm[a] == 0 || st[r] == best[a])
 #endif
 
+#ifdef EXPIRY_ANY_STAMP
+#define agrees(a, r)	true
+#else
+#define agrees(a, r)	(!has(EXPIRERS, a) || same(a, r))
+#endif
+/* It does not help that only replicas without a state take the write of a creator. */
+#define takes(a, r)	(!has(CREATORS, a) || st[r] == 0)
+
 #ifdef OLDER_REPLACES
 #define newer(a, w, r)	(st[r] != stamp(a, w))
 #else
@@ -486,10 +507,10 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define unheard(a, w, r, v) (st[r] == stamp(a, w) && ph[a] == OPENING + 2*w && av[a] == v && !has(pm[a], r))
 
 #define canBegin(a, v)	(ph[a] == IDLE && (v) <= head)
-#define canPromise(a, r) (ph[a] == PREPARING && asked(a, r))
+#define canPromise(a, r) (ph[a] == PREPARING && asked(a, r) && agrees(a, r))
 #define canWrite(a)	(ph[a] == ACTIVE && has(WRITERS, a) && sent[2*a+1] == 0)
 #define canAccept(a, w, r, v) (has(sent[2*a+w], v) && has(S[v] | N[v], r) && current(r, v) && bound(a, r) && \
-	(newer(a, w, r) || unheard(a, w, r, v)) && counts(r, v))
+	(newer(a, w, r) || unheard(a, w, r, v)) && counts(r, v) && takes(a, r))
 #define canRead(a)	(ph[a] == ACTIVE && has(READERS, a) && !red[a])
 #define canConfirm(a, r) (ph[a] == READING && asked(a, r))
 #define canProbe(a, r)	(ph[a] == PROBING && admits(a, r) && same(a, r) && unpromised(r))

@@ -36,7 +36,8 @@ const (
 	other    = " -DWRITERS=2 -DREADERS=1"     // the other way round
 	both     = " -DWRITERS=3 -DREADERS=3"     // two activations write and read
 	third    = " -DK=3 -DWRITERS=1 -DREADERS=4"
-	probing  = " -DK=3 -DWRITERS=3 -DPROBERS=4" // two activations write, and one reads without an epoch
+	expiring = " -DK=3 -DWRITERS=3 -DEXPIRERS=2 -DREADERS=4" // a write, a delete without an activation, a read
+	probing  = " -DK=3 -DWRITERS=3 -DPROBERS=4"              // two activations write, and one reads without an epoch
 )
 
 var keySpaces = []space{
@@ -57,7 +58,14 @@ var keySpaces = []space{
 	{name: "probe-three", defs: replace3 + " -DV=3 -DDROPS -DWRITERS=1 -DPROBERS=2", about: "ABC -> BCD, a read without an epoch"},
 	{name: "probe-crash", defs: stay3 + " -DV=2 -DCRASHES=1" + probing, long: true,
 		about: "ABC, one member loses its memory, a read without an epoch"},
+	{name: "expiry", defs: stay3 + " -DV=2" + expiring, about: "ABC, a delete without an activation"},
+	{name: "expiry-replace", defs: replace3 + " -DV=3 -DWRITERS=3 -DEXPIRERS=2", long: true,
+		about: "ABC -> BCD, a delete without an activation"},
 
+	{name: "expiry-any-stamp", defs: stay3 + " -DV=2 -DEXPIRY_ANY_STAMP" + expiring, fails: true,
+		about: "a delete without an activation ignores the stamps of the promises"},
+	{name: "range-promise", defs: stay3 + " -DV=2 -DK=3 -DWRITERS=3 -DCREATORS=2 -DREADERS=4", fails: true,
+		about: "an owner without a copy creates the key under a promise for its range"},
 	{name: "probe-any-promise", defs: stay3 + " -DV=2 -DCRASHES=1 -DPROBE_ANY_PROMISE" + probing, fails: true,
 		about: "a read without an epoch counts replicas that have promised a higher epoch than that of the stamp"},
 	{name: "probe-highest", defs: stay3 + " -DV=2 -DPROBE_HIGHEST" + probing, fails: true,
