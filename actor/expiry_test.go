@@ -198,9 +198,9 @@ func TestCronKeepsDueTick(t *testing.T) {
 	})
 }
 
-// Expired keys are deleted slowly, unless they are an hour late. A reminder does not wait behind them.
+// Expired keys are deleted at a limited rate. A reminder does not wait behind them.
 func TestExpiredKeysDelayNoReminder(t *testing.T) {
-	const keys = 1000
+	const keys = 1400
 	typ := actor.NewType("brief", actor.Options[steps]{TTL: time.Minute, Idle: time.Second})
 	var rang atomic.Bool
 	ring := actor.Handle(typ, "ring", func(context.Context, *steps, int) (bool, error) { return rang.Swap(true), nil })
@@ -212,21 +212,16 @@ func TestExpiredKeysDelayNoReminder(t *testing.T) {
 		return actor.None{}, err
 	})
 	testenv.VirtualTime(t, func(t *testing.T) {
-		offset := testenv.OffsetClock(0)
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Durable: true, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Clock = offset }})
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}})
 		for i := range keys + 1 {
 			must(write.Ask(t.Context(), c, fmt.Sprint(i), i == keys))
 		}
 		left := func() int { return member.Of(c.Any()).Store.Totals().Types["brief"].Keys }
-		if time.Sleep(time.Minute + 2*time.Second); !rang.Load() || left() < keys/2 || left() > keys-100 {
+		if time.Sleep(time.Minute + 2*time.Second); !rang.Load() || left() < 100 || left() > keys-100 {
 			t.Errorf("2 s after the expiry, %d keys are left, and the reminder has run: %t", left(), rang.Load())
 		}
-		offset = testenv.OffsetClock(2 * time.Hour)
-		c.Restart(0)
-		c.Settle()
-		if time.Sleep(3 * time.Second); left() > 0 {
-			t.Errorf("%d keys are left that have expired hours ago", left())
+		if time.Sleep(3 * time.Second); left() != 1 {
+			t.Errorf("got %d keys, want only the one with the reminder", left())
 		}
 	})
 }

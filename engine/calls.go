@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/bits"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"chainmail/engine/core"
@@ -35,14 +36,18 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 	}
 	deadline := e.deadline(ctx)
 	in := e.input(q, first, deadline)
-	w, shards := e.workerOf(in)
+	w, shard := e.workerOf(in)
+	if w.sheds(in, shard) {
+		*r = core.Shed(e.cfg.Core.Self)
+		return nil
+	}
 	answer := w.calls.channel()
-	id, n := w.calls.begin(openCall{answer: answer, until: deadline})
+	id, n := w.calls.begin(openCall{answer: answer, until: deadline, shard: shard, countsUntil: e.countsUntil(q)})
 	if id == 0 {
 		return ErrClosed
 	}
 	in.ID = id
-	if !w.in.offer(item{in: in, shards: shards}) {
+	if !w.in.offer(item{in: in, shards: 1 << shard}) {
 		w.calls.take(id)
 		*r = e.full()
 		return nil
@@ -78,13 +83,17 @@ func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration,
 	deadline := e.Now().Add(min(left, protocol.MaxWait))
 	in := e.input(q, first, deadline)
 	in.FromClient = true
-	w, shards := e.workerOf(in)
-	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline})
+	w, shard := e.workerOf(in)
+	if w.sheds(in, shard) {
+		answer(core.Shed(e.cfg.Core.Self))
+		return nil, nil
+	}
+	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline, shard: shard, countsUntil: e.countsUntil(q)})
 	if id == 0 {
 		return nil, ErrClosed
 	}
 	in.ID = id
-	if !w.in.offer(item{in: in, shards: shards}) {
+	if !w.in.offer(item{in: in, shards: 1 << shard}) {
 		w.calls.answer(id, e.full())
 		return nil, nil
 	}
@@ -118,9 +127,9 @@ func (e *Engine) Tell(ctx context.Context, q *protocol.Request, first time.Time,
 		return ErrClosed
 	}
 	in := e.input(q, first, e.deadline(ctx))
-	w, shards := e.workerOf(in)
+	w, shard := e.workerOf(in)
 	in.ID = w.calls.nextID()
-	if !w.in.offer(item{in: in, shards: shards}) {
+	if !w.in.offer(item{in: in, shards: 1 << shard}) {
 		*r = e.full()
 		return nil
 	}
@@ -143,9 +152,13 @@ var inputs = sync.Pool{New: func() any { return new(core.Call) }}
 // may still refer to it.
 func reuse(in *core.Call, code protocol.Code) {
 	if code == protocol.CodeOK {
-		*in = core.Call{}
-		inputs.Put(in)
+		recycle(in)
 	}
+}
+
+func recycle(in *core.Call) {
+	*in = core.Call{}
+	inputs.Put(in)
 }
 
 func (e *Engine) input(q *protocol.Request, first time.Time, deadline protocol.Time) *core.Call {
@@ -154,10 +167,30 @@ func (e *Engine) input(q *protocol.Request, first time.Time, deadline protocol.T
 	return in
 }
 
-// workerOf returns the worker that is responsible for a call, and the bit of its key's shard.
-func (e *Engine) workerOf(in *core.Call) (w *worker, shards uint64) {
-	shards = core.Takers(in, protocol.Shards)
-	return e.workers[bits.TrailingZeros64(shards)%len(e.workers)], shards
+// workerOf returns the worker that is responsible for a call, and the shard of its key.
+func (e *Engine) workerOf(in *core.Call) (w *worker, shard int) {
+	shard = bits.TrailingZeros64(core.Takers(in, protocol.Shards))
+	return e.workers[shard%len(e.workers)], shard
+}
+
+// maxLoadAge is the age up to which a pending call counts as load. An older one probably waits for
+// a slow actor or a quorum, which is no reason to refuse other calls.
+const maxLoadAge = time.Second
+
+func (e *Engine) countsUntil(q *protocol.Request) protocol.Time {
+	if e.cfg.Core.IsLongPoll(q) {
+		return 0
+	}
+	return e.Now().Add(maxLoadAge)
+}
+
+// sheds reports whether to refuse a call because this member is overloaded, and then frees it.
+func (w *worker) sheds(in *core.Call, shard int) bool {
+	if !w.cores[shard].Sheds(&in.Request, int(w.calls.pending[shard].Load())) {
+		return false
+	}
+	recycle(in)
+	return true
 }
 
 // toEngineTime converts the time of a first attempt to the engine's clock. A time in the future
@@ -186,7 +219,10 @@ func (e *Engine) watch() {
 		select {
 		case <-tick.C:
 			for _, w := range e.workers {
-				w.calls.expire(e.Now().Add(-2*tickEvery), gaveUp)
+				for id, x := range w.calls.takeExpired(e.Now().Add(-2 * tickEvery)) {
+					e.give(&core.Abandon{ID: id, Shard: x.shard}) // first, so that a retry finds its place free
+					x.end(gaveUp)
+				}
 			}
 		case <-e.ctx.Done():
 			for _, w := range e.workers {
@@ -204,13 +240,17 @@ type calls struct {
 	last  uint64
 	open  map[uint64]openCall // nil once the engine has ended
 	spare sync.Pool           // pool of empty answer channels
+
+	pending [protocol.Shards]atomic.Int32 // the number of open calls in each shard that count as load
 }
 
 type openCall struct {
-	answer chan protocol.Result  // capacity 1, so that sending never blocks; nil if reply is used
-	reply  func(protocol.Result) // must not block
-	in     *core.Call            // set only if reply is
-	until  protocol.Time
+	answer      chan protocol.Result  // capacity 1, so that sending never blocks; nil if reply is used
+	reply       func(protocol.Result) // must not block
+	in          *core.Call            // set only if reply is
+	until       protocol.Time
+	shard       int
+	countsUntil protocol.Time // it is in calls.pending until then; 0: it is not
 }
 
 func (x openCall) end(r protocol.Result) {
@@ -232,7 +272,14 @@ func (c *calls) begin(x openCall) (id uint64, n int) {
 	}
 	c.last++
 	c.open[c.last] = x
+	c.count(x, 1)
 	return c.last, len(c.open)
+}
+
+func (c *calls) count(x openCall, n int32) {
+	if x.countsUntil != 0 {
+		c.pending[x.shard].Add(n)
+	}
 }
 
 // nextID returns an id for a message that nobody waits for.
@@ -260,7 +307,10 @@ func (c *calls) take(id uint64) (x openCall, open bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	x, open = c.open[id]
-	delete(c.open, id)
+	if open {
+		delete(c.open, id)
+		c.count(x, -1)
+	}
 	return x, open
 }
 
@@ -282,15 +332,24 @@ func (c *calls) abandon(id uint64, now protocol.Time) {
 	}
 }
 
-func (c *calls) expire(now protocol.Time, r protocol.Result) {
+// takeExpired removes and returns the calls whose deadline is before the given time. It also stops
+// counting old calls as load.
+func (c *calls) takeExpired(before protocol.Time) map[uint64]openCall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	expired := map[uint64]openCall{}
 	for id, x := range c.open {
-		if x.until < now {
+		if x.until < before {
 			delete(c.open, id)
-			x.end(r)
+			c.count(x, -1)
+			expired[id] = x
+		} else if x.countsUntil != 0 && x.countsUntil < before {
+			c.count(x, -1)
+			x.countsUntil = 0
+			c.open[id] = x
 		}
 	}
+	return expired
 }
 
 // end answers all pending calls with r when the engine stops. No new calls are accepted

@@ -22,7 +22,9 @@ type item struct {
 // sender can fill the queue and lock the others out.
 const (
 	maxQueue = 128 << 10
-	maxData  = 256 << 20 // bytes of pages and of callers' messages
+	// The pages and callers' messages may be as large as the key cache, within these bounds.
+	minData = 32 << 20
+	maxData = 256 << 20
 	// maxQueuedPulls limits the pulls and fetches of one peer for each shard, because they take a
 	// core much longer than other messages. It is twice what a peer has in flight: one pull and
 	// one fetch for a step, and the same for a refill. The peer retries those that get no answer.
@@ -39,22 +41,24 @@ const (
 type inbox struct {
 	wake chan struct{} // capacity 1: the loop has something to do
 
-	mu       sync.Mutex
-	items    []item
-	spare    []item
-	messages int             // messages in items; one item may hold several
-	data     int             // bytes in items
-	counted  int             // items[:counted] are accounted for in from
-	from     map[string]load // by sender; "" is this member itself
-	pulls    int             // maximum number of queued pulls and fetches per sender
-	workers  int             // number of workers that the limits are divided among
+	mu        sync.Mutex
+	items     []item
+	spare     []item
+	messages  int // messages in items; one item may hold several
+	data      int // bytes in items
+	dataLimit int
+	counted   int             // items[:counted] are accounted for in from
+	from      map[string]load // by sender; "" is this member itself
+	pulls     int             // maximum number of queued pulls and fetches per sender
+	workers   int             // number of workers that the limits are divided among
 }
 
 // load counts the messages, bytes and pulls that one sender has in a worker's queue, so that no
 // sender can fill it.
 type load struct{ messages, data, pulls int }
 
-func (q *inbox) init(workers int) {
+func (q *inbox) init(workers, cacheBytes int) {
+	q.dataLimit = min(max(cacheBytes, minData), maxData) / workers
 	q.wake = make(chan struct{}, 1)
 	q.from = map[string]load{}
 	q.workers = workers
@@ -76,7 +80,7 @@ func (q *inbox) offer(it item) bool {
 	if l.pulls > 0 || q.messages >= fewItems || q.data >= fewData {
 		q.count()
 		has := q.from[sender]
-		if has.messages >= maxQueue/q.workers-q.messages || has.data > maxData/q.workers-q.data || l.pulls > 0 && has.pulls >= q.pulls {
+		if has.messages >= maxQueue/q.workers-q.messages || has.data > q.dataLimit-q.data || l.pulls > 0 && has.pulls >= q.pulls {
 			return false
 		}
 	}

@@ -14,7 +14,7 @@ func sent(by string, body protocol.Body) item {
 
 func newInbox() *inbox {
 	q := &inbox{}
-	q.init(1)
+	q.init(1, maxData)
 	return q
 }
 

@@ -169,9 +169,9 @@ func TestHandlerEndsItsGoroutine(t *testing.T) {
 	call := func(key, method string) item {
 		in := &core.Call{Request: protocol.Request{Key: protocol.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
 			Deadline: e.deadline(t.Context())}
-		w, shards := e.workerOf(in)
+		w, shard := e.workerOf(in)
 		in.ID = w.calls.nextID()
-		return item{shards: shards, in: in}
+		return item{shards: 1 << shard, in: in}
 	}
 	for who, run := range map[string]func([]item){
 		"the loop": func(batch []item) {

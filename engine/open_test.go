@@ -43,7 +43,9 @@ func TestCallsAreAnsweredOnce(t *testing.T) {
 				t.Fatalf("call %x has not got its answer", id)
 			}
 		default:
-			c.expire(now, protocol.Result{Code: protocol.CodeUnknownOutcome, Version: uint64(now)})
+			for _, x := range c.takeExpired(now) {
+				x.end(protocol.Result{Code: protocol.CodeUnknownOutcome, Version: uint64(now)})
+			}
 			for id, until := range open {
 				if until < now {
 					t.Fatalf("call %x was open until %d, and still is at %d", id, until, now)

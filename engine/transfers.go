@@ -26,8 +26,8 @@ type transfers struct {
 	served   [2]uint64   // Engine.served at the last two ticks, the older one first
 }
 
-func (t *transfers) init(workers int) {
-	t.inbox.init(workers)
+func (t *transfers) init(workers, cacheBytes int) {
+	t.inbox.init(workers, cacheBytes)
 	t.timer = time.NewTimer(0)
 }
 

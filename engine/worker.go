@@ -51,8 +51,9 @@ func newWorker(e *Engine, i, n int) *worker {
 	w.executed = func(x *protocol.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
-	w.in.init(n)
-	w.transfers.init(n)
+	cacheBytes := e.cfg.Core.Limits.WithDefaults().CacheBytes
+	w.in.init(n, cacheBytes)
+	w.transfers.init(n, cacheBytes)
 	return w
 }
 

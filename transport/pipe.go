@@ -74,6 +74,14 @@ func (t *Transport) pipe(to string, lane Lane) (*pipe, error) {
 	return p, nil
 }
 
+// Frames of up to maxSmallFrame bytes may exceed queueBytes by half. So a burst of large answers
+// does not displace the small ones.
+const maxSmallFrame = 16 << 10
+
+func (p *pipe) busy() error {
+	return fmt.Errorf("member %s, %s: %d bytes wait: %w", p.key.member, p.key.lane.class(), len(p.queue), ErrBusy)
+}
+
 // send queues one frame, and makes sure that somebody writes it. See SendFunc for the arguments.
 func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	p.mu.Lock()
@@ -82,8 +90,8 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 		return p.lastErr // fail fast, so that frames do not pile up for an unreachable member
 	}
 	start := len(p.queue)
-	if start > queueBytes { // backpressure: a sender must never block
-		return fmt.Errorf("member %s, %s: %d bytes wait: %w", p.key.member, p.key.lane.class(), start, ErrBusy)
+	if start > queueBytes+queueBytes/2 { // backpressure: a sender must never block
+		return p.busy()
 	}
 	q := beginFrame(p.queue, kind, oneWay, 0)
 	q = add(q)
@@ -91,6 +99,9 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 	if size > maxFrame {
 		// The peer would close the connection on this frame. p.queue does not include it yet.
 		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", size, p.key.member, maxFrame, ErrTooBig)
+	}
+	if size > maxSmallFrame && start > queueBytes {
+		return p.busy()
 	}
 	endFrame(q, start)
 	p.queue = q

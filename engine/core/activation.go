@@ -112,14 +112,6 @@ func (o *operation) recordAnswer(x replicaAnswer) {
 	o.answers = append(o.answers, x)
 }
 
-// resendAfter returns how long to wait before the request is sent again, and counts the attempt.
-// It uses exponential backoff with jitter.
-func (o *operation) resendAfter() protocol.Time {
-	d := min(resendFirst<<min(o.tries, 6), maxResendDelay)
-	o.tries++
-	return d + protocol.Time(mix(o.op)%uint64(d/4))
-}
-
 // has reports whether the activation of k has a given message and has not answered it yet, whether
 // it is queued, running or being committed. The message is identified by its sender and its ID.
 func (o *owner) has(k protocol.Key, origin string, id uint64) bool {

@@ -24,11 +24,12 @@ type slot struct {
 	seq      uint64   // Put.Seq of its last change since it was loaded
 
 	// Each of these pins the slot in the cache.
-	act     *activation
-	offer   *offer
-	want    *want // a newer state that some source has and this member does not
-	one     *answered
-	loading *loading
+	act        *activation
+	offer      *offer
+	want       *want // a newer state that some source has and this member does not
+	one        *answered
+	loading    *loading
+	isExpiring bool // see deletion
 
 	weight int           // bytes that it counts against Limits.CacheBytes
 	lru    *list.Element // its place in cache.lru, or nil if it is transient
@@ -56,6 +57,7 @@ type cache struct {
 	lru       list.List // of *slot, least recently used first
 	transient []*slot
 	bytes     int    // total weight of slots
+	coldBytes int    // moving average of the size of evicted and loaded copies
 	written   uint64 // Storage.Written when this Step began
 
 	hits, misses uint64 // lookups for activations and replication requests, see copies.startLoad
@@ -115,7 +117,7 @@ func (c *cache) setWeight(s *slot, weight int) {
 func (c *cache) isDirty(s *slot) bool { return s.seq > c.written }
 
 func (c *cache) isPinned(s *slot) bool {
-	hasWork := s.act != nil || s.offer != nil || s.want != nil || s.loading != nil
+	hasWork := s.act != nil || s.offer != nil || s.want != nil || s.loading != nil || s.isExpiring
 	awaitsRetry := s.one != nil && c.env.now < s.one.until
 	// If a dirty slot were evicted, the next read would find an older promise or state in the
 	// store.
@@ -127,9 +129,29 @@ func (c *cache) evict(s *slot) bool {
 	if c.isPinned(s) {
 		return false
 	}
+	c.noteCold(s)
 	delete(c.slots, s.id)
 	c.setWeight(s, 0)
 	return true
+}
+
+func (c *cache) noteCold(s *slot) {
+	if s.summary.HasState {
+		c.coldBytes += (s.summary.Bytes - c.coldBytes) / 4
+	}
+}
+
+// Copies that are being loaded may take 1/loadingDivisor of the cache's budget, or minLoadingBytes.
+const (
+	loadingDivisor  = 4
+	minLoadingBytes = 4 << 20
+)
+
+// mayLoad reports whether there is memory for another Load. Their sizes are not known in advance,
+// and hundreds of large copies would arrive before any could be evicted.
+func (c *cache) mayLoad() bool {
+	budget := max(c.env.cfg.Limits.CacheBytes/loadingDivisor, minLoadingBytes)
+	return c.env.total.loads.Load()*int64(c.coldBytes) < int64(budget)
 }
 
 // evictTransient removes the slots that only background work has used, unless they are pinned by

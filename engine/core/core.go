@@ -22,6 +22,7 @@ type Core struct {
 	owner       *owner
 	replica     *replica
 	router      *router
+	expiry      *expiry
 	sweep       *sweep
 	tombstoneGC *tombstoneGC
 	scrub       *scrub
@@ -63,9 +64,10 @@ func newCore(e *env, store *copies) *Core {
 	c.owner = newOwner(e, view, store, c.callers, c.handover)
 	c.replica = &replica{env: e, cluster: view, copies: store, receiver: c.receiver, owner: c.owner}
 	c.router = &router{env: e, cluster: view, callers: c.callers, owner: c.owner, relays: newRelays(e)}
+	c.expiry = &expiry{env: e, cluster: view, copies: store, owner: c.owner, byOp: map[uint64]*deletion{}}
 	c.sweep = &sweep{
 		env: e, cluster: view, copies: store,
-		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica,
+		receiver: c.receiver, handover: c.handover, owner: c.owner, replica: c.replica, expiry: c.expiry,
 		comparison: comparison{env: e, cluster: view, copies: store, receiver: c.receiver, handover: c.handover},
 	}
 	c.tombstoneGC = &tombstoneGC{env: e, cluster: view, copies: store, replica: c.replica, handover: c.handover}
@@ -108,6 +110,8 @@ func (c *Core) Step(now protocol.Time, in Input, out []Effect) []Effect {
 		}
 	case *Call:
 		c.router.call(in)
+	case *Abandon:
+		c.router.abandon(in.ID)
 	case *protocol.Executed:
 		c.owner.executed(in)
 	case *Loaded:

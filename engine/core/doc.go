@@ -19,12 +19,14 @@
 //	source       source.go               answers members that pull
 //	callers      callers.go              tracks local calls until they are answered
 //	mailboxes    mailbox.go, wait.go     limits and deadlines of the messages that activations hold
+//	admission    admission.go            limits the calls while the member is overloaded
 //	proposer     proposer.go             sends the requests of activations to their replicas
 //	readLeases   lease.go                decides which activations may answer reads alone
 //	owner        owner.go, round.go      activations of the keys that this member owns
 //	             probe.go                read-only activations, which answer queries without a write
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go      routes messages to the owners of their keys
+//	expiry       expiry.go               deletes expired keys without an activation
 //	sweep        sweep.go, compare.go    starts activations; repairs, hands over and drops copies
 //	tombstoneGC  tombstones.go           removes the tombstones of deleted keys
 //	scrub        scrub.go                looks for corrupt pages

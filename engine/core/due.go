@@ -13,16 +13,14 @@ const (
 	dueHorizon = 2 * dueInterval
 	// dueAgain is the interval at which DueMethod is repeated while DuePage is not written.
 	dueAgain = 5000 * ms
-	// expiryPause is the pause between two expired keys that a shard deletes. Such keys are invisible, so that is
-	// not urgent. At full speed, the deletes raise the p99 of calls 67 times (row large/expiry/p99).
-	expiryPause = 80 * ms
-	// Keys that have expired more than maxExpiryDelay ago are deleted without a pause, which bounds their number.
-	maxExpiryDelay = 3600 * 1000 * ms
 )
 
 func changesDueTime(changes []protocol.Change) bool {
 	return slices.ContainsFunc(changes, func(ch protocol.Change) bool { return ch.Name == protocol.DuePage })
 }
+
+// isDueSoon reports whether a time of a DuePage may come before the next scan. 0 stands for no time.
+func (e *env) isDueSoon(due uint64) bool { return due != 0 && due <= e.wallTime()+uint64(dueHorizon) }
 
 // checkDue queues a wake-up message for an activation whose wake-up time (see DuePage) has come,
 // or sets a timer if that time is near. The caller must call owner.pump afterwards to run the
@@ -30,9 +28,8 @@ func changesDueTime(changes []protocol.Change) bool {
 func (m *mailboxes) checkDue(a *activation) {
 	due, _ := protocol.DueTime(a.pages)
 	now := m.env.wallTime()
-	isNear := due != 0 && due <= now+uint64(dueHorizon)
 	switch {
-	case !isNear || a.state != active || a.ending != "":
+	case !m.env.isDueSoon(due) || a.state != active || a.ending != "":
 		// The time stays in the index, where a later scan finds it.
 	case due > now:
 		m.env.timers.set(m.env.now+protocol.Time(due-now), timer{kind: timerDue, id: a.id})
@@ -74,20 +71,20 @@ func (w *sweep) startDue(e *protocol.Entry) bool {
 	return w.drained || !w.canRun(e.Key) || w.start(e.Key, protocol.DueMethod)
 }
 
-// scanExpired continues the scan for keys that have expired, and wakes them at a limited rate so
-// that they are deleted.
+// scanExpired continues the scan for keys that have expired, and deletes as many as the rate limit
+// allows.
 func (w *sweep) scanExpired() {
-	now := w.env.wallTime()
-	w.expired.advance(w.copies, protocol.ByExpiry, now, dueInterval, func(e *protocol.Entry) bool {
-		// The pause limits only the activations that this member starts in order to delete keys.
-		isOverdue := e.At+uint64(maxExpiryDelay) < now
-		if isOverdue || w.writerOf(e.Key) != nil || !w.canRun(e.Key) {
-			return w.startDue(e)
+	w.expired.advance(w.copies, protocol.ByExpiry, w.env.wallTime(), dueInterval, func(e *protocol.Entry) bool {
+		a := w.writerOf(e.Key)
+		isRenewed := a != nil && !w.expiry.hasExpired(a.pages)
+		if w.drained || isRenewed || !w.canRun(e.Key) {
+			return w.startDue(e) // this starts no activation
 		}
-		if w.env.now < w.nextExpiry {
+		// Any delete may need an activation in the end.
+		if w.expiry.tokens == 0 || !w.mayStart() {
 			return false
 		}
-		w.nextExpiry = w.env.now + expiryPause
-		return w.startDue(e)
+		w.expiry.tokens--
+		return w.expiry.tryDelete(e.Key) || w.startDue(e)
 	})
 }

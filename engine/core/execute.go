@@ -45,9 +45,13 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	switch {
 	case o.env.now >= h.until:
 		return protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText}
+	case o.admission.sheds(h.Request, o.countBusy()):
+		return Shed(o.env.cfg.Self)
 	case a == nil && !s.loaded && o.env.total.loads.Load() >= int64(limits.Queued+maxParked):
 		// A Load outlives a message that expires, so the limits on messages do not bound the Loads.
 		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
+	case a == nil && !s.loaded && !o.copies.cache.mayLoad():
+		return protocol.Result{Code: protocol.CodeRedirect, Text: "too many large keys are being loaded"} // the sender retries
 	case a == nil:
 		// The message starts an activation. One peer must not use up this member with those.
 		starts := o.env.perShard(limits.Starts)
@@ -69,6 +73,13 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 		return o.mailboxes.full()
 	}
 	return protocol.Result{}
+}
+
+// countBusy estimates the activations that have work. It does not count messages, because one long
+// mailbox must not make the shard refuse the calls of other keys.
+func (o *owner) countBusy() int {
+	starting := min(o.mailboxes.queued(), len(o.proposer.byOp)) // each has a message and a request
+	return starting + len(o.running) + o.rounds
 }
 
 // runInternal sends an activation an internal message for which no caller waits, such as a wake-up. It
@@ -163,6 +174,12 @@ func (o *owner) executed(in *protocol.Executed) {
 		a.pinned = in.Pinned
 	}
 	delete(o.running, a.id)
+	if o.env.now >= h.until && h.hasWaitedLong(e.Now) {
+		// This handler had too little time left after its wait. Shorten the mailbox, or all later
+		// handlers would miss their deadlines too.
+		why := overloaded("%s gets more messages than it can run before their deadlines; back off", a.slot.id)
+		o.mailboxes.remove(a, why, func(x *queuedMessage) bool { return x.hasWaitedLong(o.env.now) })
+	}
 	if e.IsReadOnly {
 		o.queried(a, h, in)
 		return
@@ -189,6 +206,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		if in.Lingers && a.batch.empty() { // the answers to earlier messages must not wait
 			o.linger(a, h.until)
 		}
+		o.mailboxes.resume(a) // long polls must see the new state
 		again = in.Again
 	}
 	// A duplicate request gets the stamp of its original write, any other that of the state.
@@ -203,9 +221,13 @@ func (o *owner) executed(in *protocol.Executed) {
 	case h.ReadLocal && len(in.Changes) == 0 && o.readLeases.covers(a):
 		// The caller accepts a stale state, and the read lease bounds how stale it is.
 		o.callers.answer(h, r)
-	case waits && h.hasWaited && len(in.Changes) == 0:
+	case protocol.MethodOf(h.Method).IsHint && !a.full:
+		// Its answer says nothing about the state. A new activation still needs its write-back.
+		o.callers.answer(h, protocol.Result{})
+	case waits && h.hasWaited && a.batch.empty() && len(in.Changes) == 0:
 		// A quorum has confirmed "nothing new" since the long poll arrived, so that stays a valid
-		// answer. Only a different answer needs another round.
+		// answer. Only a different answer needs a round of its own. If a round follows anyway, the
+		// poll joins it, so that it runs at most once for each commit.
 		o.mailboxes.wait(a, &pendingAnswer{held: h, result: r})
 	default:
 		// Even a read or an error waits for a quorum. It may reflect writes that are not committed

@@ -37,6 +37,13 @@ type Call struct {
 	progress
 }
 
+// Abandon tells a Core that nobody waits for a Call any more. The Call gets its Reply at once, and
+// its message is withdrawn if it is still queued.
+type Abandon struct {
+	ID    uint64
+	Shard int // of the Call's key
+}
+
 // Loaded is the input that delivers a key's copy, read from the store for a Load effect. Copy.Key
 // is set even if the read has failed.
 type Loaded struct {
@@ -96,6 +103,7 @@ func (*PlacementChanged) IsInput() {}
 func (*Group) IsInput()            {}
 func (*Recv) IsInput()             {}
 func (*Call) IsInput()             {}
+func (*Abandon) IsInput()          {}
 func (*Loaded) IsInput()           {}
 func (*Tick) IsInput()             {}
 func (*Again) IsInput()            {}
@@ -134,7 +142,7 @@ func Early(e Effect) bool {
 func early(b protocol.Body) bool {
 	switch b.(type) {
 	case *protocol.Ask, *protocol.Answer, *protocol.Release, *protocol.Released, *protocol.Prepare, *protocol.Accept,
-		*protocol.Confirm, *protocol.Probe, *protocol.NewPlacement, *protocol.WantNewPlacement:
+		*protocol.Confirm, *protocol.Probe, *protocol.Cancel, *protocol.NewPlacement, *protocol.WantNewPlacement:
 		return true
 	}
 	return false

@@ -59,6 +59,7 @@ func (c *Core) loaded(in *Loaded) {
 	s := c.copies.cache.slots[in.Copy.Key]
 	if !s.loaded {
 		c.copies.fill(s, in.Copy, in.Err)
+		c.copies.cache.noteCold(s)
 	}
 	requests := s.loading.requests
 	s.loading = nil

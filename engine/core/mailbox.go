@@ -38,6 +38,12 @@ func (h *queuedMessage) age(opened, now protocol.Time) time.Duration {
 	return protocol.AddCapped(h.tried, waited)
 }
 
+// hasWaitedLong reports whether a caller's message has used half of its time. Long polls do so on
+// purpose.
+func (h *queuedMessage) hasWaitedLong(now protocol.Time) bool {
+	return !protocol.IsInternal(h.Method) && !h.hasWaited && now-h.arrived > h.until-now
+}
+
 // mailboxes enforces the capacity limits and the deadlines of the messages that activations hold.
 // The messages themselves are in each activation's work.
 type mailboxes struct {
@@ -232,21 +238,25 @@ func (m *mailboxes) watchDeadlines(a *activation) {
 
 // expireMailbox fails the unexecuted messages whose deadline has passed.
 func (m *mailboxes) expireMailbox(a *activation) {
-	keep := a.mailbox[:0]
-	why := ""
-	for _, h := range a.mailbox {
-		if h.until > m.env.now {
-			keep = append(keep, h)
-			continue
-		}
-		if why == "" {
-			why = a.waitReason(m.cluster)
+	isLate := func(h *queuedMessage) bool { return h.until <= m.env.now }
+	if slices.ContainsFunc(a.mailbox, isLate) {
+		m.remove(a, protocol.Result{Code: protocol.CodeUnavailable, Text: a.waitReason(m.cluster)}, isLate)
+	}
+}
+
+// remove takes the matching messages out of a mailbox, and answers them with r.
+func (m *mailboxes) remove(a *activation, r protocol.Result, matches func(*queuedMessage) bool) {
+	if len(a.mailbox) == 0 {
+		return // it may have env.noWork
+	}
+	a.mailbox = slices.DeleteFunc(a.mailbox, func(h *queuedMessage) bool {
+		if !matches(h) {
+			return false
 		}
 		m.unreserve(h)
-		m.callers.answer(h, protocol.Result{Code: protocol.CodeUnavailable, Text: why})
-	}
-	clear(a.mailbox[len(keep):])
-	a.mailbox = keep
+		m.callers.answer(h, r)
+		return true
+	})
 }
 
 // expireSent fails the messages in b whose deadline has passed while they waited for the replicas.

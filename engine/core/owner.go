@@ -19,11 +19,13 @@ type owner struct {
 	mailboxes  *mailboxes
 	proposer   *proposer
 	readLeases *readLeases
+	admission  *admission
 
-	acts    map[uint64]*activation // by id
-	order   linkedList[activation] // the same activations, in the order in which they started
-	running map[uint64]*activation // by id, those whose handler is running
-	rounds  int                    // activations with a round in flight
+	acts      map[uint64]*activation // by id
+	order     linkedList[activation] // the same activations, in the order in which they started
+	running   map[uint64]*activation // by id, those whose handler is running
+	rounds    int                    // activations with a round in flight
+	creations int                    // see takeCreations
 
 	// lastUnstored is the highest epoch that has ended with a write that the local copy lacked, as
 	// on a full disk.
@@ -37,11 +39,13 @@ type owner struct {
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
 	minStarts := e.perShard(minSweepStarts)
 	maxStarts := e.perShard(sweepStarts)
+	load := &admission{env: e}
 	return &owner{
 		env: e, cluster: view, copies: store, handover: h, callers: callers,
 		mailboxes:  &mailboxes{env: e, cluster: view, callers: callers},
-		proposer:   newProposer(e, view, store),
+		proposer:   newProposer(e, view, store, load),
 		readLeases: &readLeases{env: e},
+		admission:  load,
 
 		acts: map[uint64]*activation{}, running: map[uint64]*activation{},
 		starts:             startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
@@ -63,8 +67,16 @@ const (
 	receivingWait = 12 * ms
 )
 
-// tick expires old counts of hot keys, and continues to adapt the activations to a new placement.
+// takeCreations returns how many keys without a state were activated since its last call.
+func (o *owner) takeCreations() int {
+	n := o.creations
+	o.creations = 0
+	return n
+}
+
+// tick does the periodic work, and continues to adapt the activations to a new placement.
 func (o *owner) tick() {
+	o.admission.tick(o.countBusy())
 	o.hot.rotate(o.env.now)
 	o.reviewSome()
 }
@@ -221,6 +233,9 @@ func (o *owner) becomeActive(a *activation) {
 	// a later activation could then choose another one.
 	a.full = !best.IsZero()
 	a.setPages(pages)
+	if a.size.State == 0 {
+		o.creations++
+	}
 	if a.full {
 		a.advance() // the write-back needs a stamp of the new epoch
 	}
@@ -289,7 +304,7 @@ func (o *owner) retryOperation(op uint64) {
 			o.mailboxes.watchDeadlines(a)
 		}
 	}
-	o.proposer.scheduleRetry(a, a.resendAfter())
+	o.proposer.scheduleResend(a)
 }
 
 // repair sends the last committed state to the replicas that have not confirmed that they hold it.
@@ -441,7 +456,9 @@ func (o *owner) endIfIdle(a *activation) {
 		o.watchIdle(a, time.Duration(left))
 		return
 	}
-	if o.isIdle(a) {
+	// A stored call stays active until it has run, because messages.Backlog counts activations.
+	isStoredCall := a.slot.id.Type == protocol.CallType && a.slot.summary.Pending
+	if o.isIdle(a) && !isStoredCall {
 		if !protocol.IsActive(a.pages) {
 			o.end(a, "idle")
 			return

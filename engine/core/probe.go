@@ -40,8 +40,7 @@ func (o *owner) mayProbe(a *activation) bool {
 	if slices.ContainsFunc(a.mailbox, isNoQuery) || s.promised != s.stamp.Epoch {
 		return false
 	}
-	isDueSoon := s.summary.Due != 0 && s.summary.Due <= o.env.wallTime()+uint64(dueHorizon)
-	if isDueSoon || s.summary.Background || s.summary.Pending {
+	if o.env.isDueSoon(s.summary.Due) || s.summary.Background || s.summary.Pending {
 		return false // the key is about to write anyway
 	}
 	if a.state == reading && a.stamp != s.stamp {
@@ -102,6 +101,7 @@ func (o *owner) probed(a *activation, from string, code protocol.Code) {
 	case code == protocol.CodeReceiving:
 		o.proposer.scheduleRetry(a, receivingWait)
 	case o.cluster.quorum(o.cluster.place(a.slot), o.probeQuorum(a.stamp), a.hasAcked):
+		o.admission.noteRound(a.confirmedAt)
 		a.state = reading
 		a.opened = o.env.now
 		o.proposer.closeOp(a)

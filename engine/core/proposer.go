@@ -6,16 +6,17 @@ import "chainmail/engine/protocol"
 // (Probe, Release, Prepare, Accept and Confirm), numbers them, and schedules their resends. The owner
 // decides what follows from the answers.
 type proposer struct {
-	env     *env
-	cluster *cluster
-	copies  *copies
+	env       *env
+	cluster   *cluster
+	copies    *copies
+	admission *admission
 
 	byOp   map[uint64]*activation // by the number of the operation that they wait for
 	unsent []uint64               // operations whose rounds this step has to send, see sendRounds
 }
 
-func newProposer(e *env, view *cluster, store *copies) *proposer {
-	return &proposer{env: e, cluster: view, copies: store, byOp: map[uint64]*activation{}}
+func newProposer(e *env, view *cluster, store *copies, load *admission) *proposer {
+	return &proposer{env: e, cluster: view, copies: store, admission: load, byOp: map[uint64]*activation{}}
 }
 
 const (
@@ -63,6 +64,14 @@ func (pr *proposer) scheduleRetry(a *activation, d protocol.Time) {
 	pr.env.timers.set(a.due, timer{kind: timerAct, id: a.op})
 }
 
+// scheduleResend schedules the next attempt of the activation's request, with exponential backoff
+// and jitter.
+func (pr *proposer) scheduleResend(a *activation) {
+	d := min(pr.admission.resendFirst()<<min(a.tries, 6), maxResendDelay)
+	a.tries++
+	pr.scheduleRetry(a, d+protocol.Time(mix(a.op)%uint64(d/4)))
+}
+
 func (pr *proposer) askRelease(a *activation) {
 	pr.cluster.send(a.former, &protocol.Release{Op: a.op, Key: a.slot.id, Revision: pr.cluster.placement.Revision})
 	pr.scheduleRetry(a, releaseAgain)
@@ -78,15 +87,13 @@ func (pr *proposer) startProbe(a *activation) {
 	pr.sendProbe(a)
 }
 
-// sendProbe sends the Probe to the members of both replica sets that have not agreed yet.
 func (pr *proposer) sendProbe(a *activation) {
-	p := pr.cluster.place(a.slot)
-	for _, id := range union(p.s, p.sn) {
-		if !a.hasAcked(id) {
-			pr.cluster.send(id, &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp})
-		}
-	}
-	pr.scheduleRetry(a, a.resendAfter())
+	pr.sendToUnacked(a, &protocol.Probe{Op: a.op, Key: a.slot.id, Stamp: a.stamp})
+	pr.scheduleResend(a)
+}
+
+func (pr *proposer) newEpoch() protocol.Epoch {
+	return protocol.Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
 }
 
 // startPrepare asks the replicas for a promise under a new epoch.
@@ -94,7 +101,7 @@ func (pr *proposer) startPrepare(a *activation) {
 	p := pr.cluster.place(a.slot)
 	a.state = preparing
 	a.version = p.fence
-	a.epoch = protocol.Epoch{Version: pr.cluster.placement.Version, Number: pr.env.nextNumber(), Member: pr.env.cfg.Self}
+	a.epoch = pr.newEpoch()
 	a.confirmedAt = pr.env.now
 	if a.since == 0 || a.have != a.slot.stamp { // a promise alone also counts as a change
 		a.since = pr.copies.changedAt(a.slot)
@@ -102,15 +109,19 @@ func (pr *proposer) startPrepare(a *activation) {
 	a.have = a.slot.stamp
 	pr.newOp(a)
 	pr.sendPrepare(a)
-	pr.scheduleRetry(a, a.resendAfter())
+	pr.scheduleResend(a)
 }
 
-// sendPrepare sends the Prepare to the members of both replica sets that have not promised yet.
 func (pr *proposer) sendPrepare(a *activation) {
+	pr.sendToUnacked(a, &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
+}
+
+// sendToUnacked sends a request to the members of both replica sets that have not agreed yet.
+func (pr *proposer) sendToUnacked(a *activation, b protocol.Body) {
 	p := pr.cluster.place(a.slot)
 	for _, id := range union(p.s, p.sn) {
 		if !a.hasAcked(id) {
-			pr.cluster.send(id, &protocol.Prepare{Op: a.op, Key: a.slot.id, Epoch: a.epoch, Have: a.have})
+			pr.cluster.send(id, b)
 		}
 	}
 }
@@ -236,5 +247,5 @@ func (pr *proposer) reviewRound(a *activation, p *placed) {
 	}
 	pr.newOp(a)
 	pr.sendRound(a)
-	pr.scheduleRetry(a, a.resendAfter())
+	pr.scheduleResend(a)
 }

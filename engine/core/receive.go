@@ -34,6 +34,9 @@ func (c *Core) receive(m *protocol.Message) {
 	case *protocol.Ask:
 		c.router.ask(m, b)
 		return
+	case *protocol.Cancel:
+		c.router.cancel(m.From, b)
+		return
 	case *protocol.Answer:
 		c.router.answered(m, b)
 		return
@@ -52,12 +55,14 @@ func (c *Core) receive(m *protocol.Message) {
 		}
 	case *protocol.Promise:
 		c.owner.promised(m, b)
+		c.expiry.promised(m.From, b)
 	case *protocol.Accept:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToAccept(s, m.From, b) {
 			c.replica.accept(m, s, b)
 		}
 	case *protocol.Accepted:
 		c.owner.roundAnswer(m.From, b)
+		c.expiry.accepted(m.From, b)
 	case *protocol.Confirm:
 		if s := c.copies.await(m, b.Key); s != nil && c.replica.hasSpaceToPromise(s, m.From) {
 			c.replica.confirm(m, s, b)

@@ -10,8 +10,7 @@ import (
 // owner. A message is forwarded at most once. The owner's answer goes back to the sender, even if
 // it is a redirect.
 type relay struct {
-	origin   string        // the sender
-	id       uint64        // the sender's Ask.ID
+	attempt
 	to       string        // the owner
 	inc      uint64        // its incarnation
 	op       uint64        // ID of the forwarded Ask, which the owner's answer repeats
@@ -19,19 +18,29 @@ type relay struct {
 	listNode listNode[relay]
 }
 
+// attempt identifies an Ask.
+type attempt struct {
+	origin string // the sender
+	id     uint64 // the sender's Ask.ID
+}
+
 // relays tracks the forwarded messages that await an answer. After a member is lost they are
 // scanned incrementally, because there may be as many as Limits.Queued.
 type relays struct {
-	open    map[uint64]*relay // by op
-	permits *semaphore        // member-wide semaphore; each open relay holds one permit
-	order   linkedList[relay]
-	lost    map[string]uint64 // by lost member, the last op issued before its connection was lost
+	open      map[uint64]*relay // by op
+	byAttempt map[attempt]*relay
+	permits   *semaphore // member-wide semaphore; each open relay holds one permit
+	order     linkedList[relay]
+	lost      map[string]uint64 // by lost member, the last op issued before its connection was lost
 }
 
-func newRelays(e *env) relays { return relays{open: map[uint64]*relay{}, permits: &e.total.relays} }
+func newRelays(e *env) relays {
+	return relays{open: map[uint64]*relay{}, byAttempt: map[attempt]*relay{}, permits: &e.total.relays}
+}
 
 func (r *relays) add(x *relay) {
 	r.open[x.op] = x
+	r.byAttempt[x.attempt] = x
 	r.order.add(&x.listNode, x)
 }
 
@@ -40,6 +49,7 @@ func (r *relays) remove(op uint64) *relay {
 	x := r.open[op]
 	if x != nil {
 		delete(r.open, op)
+		delete(r.byAttempt, x.attempt)
 		r.order.remove(&x.listNode)
 		r.permits.release(1)
 	}
@@ -58,7 +68,7 @@ func (r *router) forward(m *protocol.Message, b *protocol.Ask, owner string) {
 		}
 		x.ID = r.env.nextOp()
 		to, _ := r.cluster.placement.Member(owner)
-		r.relays.add(&relay{origin: m.From, id: b.ID, to: owner, inc: to.Incarnation, op: x.ID, until: b.Deadline})
+		r.relays.add(&relay{attempt: attempt{m.From, b.ID}, to: owner, inc: to.Incarnation, op: x.ID, until: b.Deadline})
 		r.env.timers.set(min(b.Deadline, r.env.now+maxTimerDelay), timer{kind: timerRelay, id: x.ID})
 	}
 	r.cluster.send(owner, &x)

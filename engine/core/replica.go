@@ -69,7 +69,7 @@ func (r *replica) prepare(m *protocol.Message, s *slot, b *protocol.Prepare) {
 // accept handles an owner's request to store a commit. It verifies the page checksums, applies the
 // commit and answers.
 func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
-	ans := protocol.Accepted{Op: b.Op, Code: r.admit(m, s)}
+	ans := &protocol.Accepted{Op: b.Op, Code: r.admit(m, s)}
 	switch {
 	case ans.Code == protocol.CodeOK && !protocol.SoundPages(b.Pages):
 		r.env.note("corrupt page in an accept", b.Key, m.From, b.Stamp.String())
@@ -87,12 +87,7 @@ func (r *replica) accept(m *protocol.Message, s *slot, b *protocol.Accept) {
 		ans.Key = b.Key
 		ans.Promised = r.copies.effective(s)
 	}
-	if m.From == r.env.cfg.Self && !r.env.cfg.Durable {
-		// There is no disk to wait for, so the owner's own answer needs no message.
-		r.owner.roundAnswer(m.From, &ans)
-	} else {
-		r.cluster.send(m.From, new(ans))
-	}
+	r.cluster.send(m.From, ans)
 }
 
 // acceptCommit applies a commit to the copy. It refuses an epoch below the promise, and skips a

@@ -16,6 +16,7 @@ func (o *owner) renew(a *activation) {
 		o.end(a, "overtaken")
 		return
 	}
+	o.withdrawFromLostMembers(a)
 	p := o.cluster.place(a.slot)
 	moved := p.owner != o.env.cfg.Self
 	quorumsChanged := a.version != p.fence

@@ -29,8 +29,8 @@ type pendingAnswer struct {
 }
 
 const (
-	// batchMessages and batchBytes limit the size of one commit, to bound the latency of its
-	// answers.
+	// batchMessages and batchBytes limit the size of one commit, to bound the latency and the
+	// memory of its answers.
 	batchMessages = 256
 	batchBytes    = 1 << 20
 	// maxLinger is how long a commit waits for a write that was announced. The write normally comes
@@ -44,7 +44,10 @@ func (b *batch) isFull(z *Sizes) bool {
 	return len(b.answers) >= z.BatchMessages || b.bytes >= z.BatchBytes
 }
 
-func (b *batch) add(x pendingAnswer) { b.answers = append(b.answers, x) }
+func (b *batch) add(x pendingAnswer) {
+	b.answers = append(b.answers, x)
+	b.bytes += len(x.result.Body) // each reader of a large state has its own copy of it
+}
 
 // change applies a handler's changes to the activation's state, before they are committed. The
 // caller has already advanced a.stamp to the stamp of this write.
@@ -153,7 +156,7 @@ func (o *owner) flush(a *activation) {
 	a.version = o.cluster.place(a.slot).fence
 	o.proposer.newOp(a)
 	o.proposer.sendRound(a)
-	o.proposer.scheduleRetry(a, a.resendAfter())
+	o.proposer.scheduleResend(a)
 }
 
 // listChanges works out which pages a commit sends to the replicas, and which it removes. The
@@ -259,13 +262,11 @@ func (o *owner) committed(a *activation) {
 	a.committed = r.stamp
 	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.release(a)
+	o.admission.noteRound(r.began)
 	// Watchers need only changes of the state. A write-back may complete a former owner's change.
 	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, protocol.IsStatePage))
 	if mayChangeState {
 		o.publish(a.slot, r.stamp)
-	}
-	if r.batch.writes {
-		o.mailboxes.resume(a) // long polls must see the new state
 	}
 	for i := range r.batch.answers {
 		x := &r.batch.answers[i]

@@ -37,6 +37,8 @@ func Takers(in Input, shards int) uint64 {
 		return s
 	case *Call:
 		return 1 << protocol.ShardOfToken(in.token.of(&in.Key), shards)
+	case *Abandon:
+		return 1 << in.Shard
 	case *Loaded:
 		return 1 << protocol.ShardOf(in.Copy.Key, shards)
 	case *protocol.Executed:

@@ -52,10 +52,10 @@ type sweep struct {
 	handover *handover
 	owner    *owner
 	replica  *replica
+	expiry   *expiry
 
 	background, due, expired, pending pass
-	nextExpiry                        protocol.Time // see expiryPause
-	drained                           bool          // see Drain
+	drained                           bool // see Drain
 	expediter                         expediter
 
 	// The scan of the copies:
@@ -118,7 +118,8 @@ func (w *sweep) tick(busy bool) {
 	if w.due.isDue(now) {
 		w.scanDue()
 	}
-	if w.expired.isDue(now) && now >= w.nextExpiry {
+	w.expiry.tick()
+	if w.expired.isDue(now) && w.expiry.tokens >= expiryBatchKeys {
 		w.scanExpired()
 	}
 	if w.pending.isDue(now) {
@@ -192,10 +193,14 @@ func (w *sweep) writerOf(k protocol.Key) *activation {
 	return nil
 }
 
-// start activates a key for background work, and reports whether it did. It does not if too many
-// activations are starting or the member's queues are full.
+// mayStart reports whether few enough activations are starting, and the member's queues have space.
+func (w *sweep) mayStart() bool {
+	return w.owner.starts.hasCapacity() && w.env.total.below(w.env.cfg.Limits.Queued)
+}
+
+// start activates a key for background work if it may, and reports whether it did.
 func (w *sweep) start(k protocol.Key, method string) bool {
-	if !w.owner.starts.hasCapacity() || !w.env.total.below(w.env.cfg.Limits.Queued) {
+	if !w.mayStart() {
 		return false
 	}
 	w.owner.start(k, method)

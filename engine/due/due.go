@@ -46,11 +46,10 @@ func WallIn(data []byte) Wall {
 	return Wall(binary.BigEndian.Uint64(data))
 }
 
-// Names of the pages that schedule work for a key: its expiry, reminders and delayed messages. The
+// Names of the pages that schedule work for a key: reminders and delayed messages. The
 // data of each begins with the time at which it is due. The key's wake-up time, in protocol.DuePage,
 // is never later than any of them.
 const (
-	ExpiryPage     = "@expiry"                           // the key is deleted at that time
 	ReminderPrefix = "@remind/"                          // followed by the name of a reminder
 	DelayedPrefix  = protocol.MessagePrefix + "delayed/" // messages that enter their queues at that time
 )
@@ -60,7 +59,7 @@ const (
 // vacation.
 const DeadLetterTTL = 30 * 24 * time.Hour
 
-var timedPrefixes = [...]string{ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix}
+var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix}
 
 // At returns when the work of a page is due, or 0 if it has no data. A dead letter begins with
 // the time of its failure, and is due when it expires.
@@ -81,11 +80,11 @@ func isTimed(page string) bool {
 // message sees it. That delete is a write, so a member with a slower clock cannot bring the state
 // back.
 func IsExpired(state protocol.Pages, now func() Wall) bool {
-	data, ok := state.Data(ExpiryPage)
-	return ok && WallIn(data) <= now()
+	at := Wall(protocol.ExpiryTime(state))
+	return at != 0 && at <= now()
 }
 
-// Expiry tells when a key's state is deleted automatically. It is stored in the key's ExpiryPage.
+// Expiry tells when a key's state is deleted automatically. It is stored in protocol.ExpiryPage.
 type Expiry struct {
 	At      Wall // 0: never
 	IsFixed bool // a handler has chosen At, so writes do not renew it
@@ -93,16 +92,16 @@ type Expiry struct {
 
 // ExpiryOf returns when the key with these pages expires. The result is zero if it never does.
 func ExpiryOf(state protocol.Pages) Expiry {
-	data, _ := state.Data(ExpiryPage)
+	data, _ := state.Data(protocol.ExpiryPage)
 	return Expiry{WallIn(data), len(data) > 8 && data[8] == 1}
 }
 
 // Change returns the page change that makes a key expire at x.At, or never if that is 0.
 func (x Expiry) Change() protocol.Change {
 	if x.At == 0 {
-		return protocol.Change{Name: ExpiryPage, Delete: true}
+		return protocol.Change{Name: protocol.ExpiryPage, Delete: true}
 	}
-	return protocol.Change{Name: ExpiryPage, Data: binenc.AppendBool(x.At.Append(nil), x.IsFixed)}
+	return protocol.Change{Name: protocol.ExpiryPage, Data: binenc.AppendBool(x.At.Append(nil), x.IsFixed)}
 }
 
 // RenewExpiry restarts a key's TTL as part of a write. It appends to changes the page change that
@@ -154,7 +153,7 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	for page, at := range times {
 		if at != 0 {
 			due = min(cmp.Or(due, at), at)
-			onlyExpires = onlyExpires && (page == ExpiryPage || page == protocol.DuePage && onlyExpired)
+			onlyExpires = onlyExpires && (page == protocol.ExpiryPage || page == protocol.DuePage && onlyExpired)
 		}
 	}
 	switch data := due.Append(nil); {

@@ -83,7 +83,7 @@ func WrapCall(q *protocol.Request, idempotencyKey, attempt string, f *Fingerprin
 		b.Fingerprint = *f
 	}
 	return protocol.Request{Key: b.recordKey(), Method: protocol.CallMethod, Body: encode(&b), Metadata: q.Metadata,
-		Path: q.Path, IsExternal: q.IsExternal}
+		Path: q.Path, IsExternal: q.IsExternal, IsFromActor: q.IsFromActor}
 }
 
 // UnwrapCall extracts the original request from one that WrapCall has wrapped to take effect at most

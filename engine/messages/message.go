@@ -83,7 +83,7 @@ type cursor struct {
 
 func (x *cursor) code(c *coder) {
 	c.text(&x.From.Type, &x.From.Name, &x.Last)
-	list(c, &x.Outcomes)
+	repeated(c, &x.Outcomes)
 	x.Next.code(c)
 }
 
@@ -214,7 +214,7 @@ func (c *coder) bytes(v *[]byte) {
 	}
 }
 
-func list[T any, P interface {
+func repeated[T any, P interface {
 	*T
 	format
 }](c *coder, all *[]T) {

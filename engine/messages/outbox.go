@@ -186,7 +186,7 @@ func Notifications(e *protocol.Execute, changes []protocol.Change) (all []protoc
 }
 
 func notification(from, to protocol.Key) protocol.Request {
-	return protocol.Request{Key: to, Method: protocol.NotifyMethod, Body: encode(&peer{from}), ReadLocal: true}
+	return protocol.Request{Key: to, Method: protocol.NotifyMethod, Body: encode(&peer{from})}
 }
 
 // peer identifies the other end of a message queue, its sender or its receiver, in the body of a

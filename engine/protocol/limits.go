@@ -81,10 +81,14 @@ func AddCapped(a, b time.Duration) time.Duration {
 
 // TypeConfig is what the engine needs to know about an actor type.
 type TypeConfig struct {
-	Idle    time.Duration // an activation ends after this time without messages; 0: never
-	Large   bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
-	Mailbox int           // maximum number of messages queued for one key; 0: Limits.Mailbox
-	Queries []string      // the methods that may run without an epoch; see Execute.IsReadOnly
+	Idle      time.Duration // an activation ends after this time without messages; 0: never
+	Large     bool          // the limit for a state is MaxStateBytes, whatever Limits.State is
+	Mailbox   int           // maximum number of messages queued for one key; 0: Limits.Mailbox
+	Queries   []string      // the methods that may run without an epoch; see Execute.IsReadOnly
+	LongPolls []string      // the methods that wait for a change; see Executed.Waits
+	// HasPlainExpiry reports that the delete of an expired key sends no message, so that it needs
+	// no runner.
+	HasPlainExpiry bool
 }
 
 // Limits bound the memory that a Core uses, and the load that any one peer can put on it. Zero

@@ -49,6 +49,7 @@ const (
 	KindCompare
 	KindCompared
 	KindProbe
+	KindCancel
 )
 
 // Ask carries a call from the member at which it was made to the owner of its key.
@@ -78,6 +79,12 @@ func (a *Ask) Delayed(d time.Duration) {
 	if a.RequestID != "" && (a.Tried > 0 || d > MaxFreshTransit) {
 		a.Tried = AddCapped(a.Tried, d)
 	}
+}
+
+// Cancel withdraws an Ask whose caller is gone, unless it has begun to run.
+type Cancel struct {
+	ID  uint64 // of the Ask
+	Key Key
 }
 
 // Answer carries the result of a call back to the member that sent it in an Ask.
@@ -319,6 +326,7 @@ func (*Prepare) Kind() Kind          { return KindPrepare }
 func (*Promise) Kind() Kind          { return KindPromise }
 func (*Accept) Kind() Kind           { return KindAccept }
 func (*Accepted) Kind() Kind         { return KindAccepted }
+func (*Cancel) Kind() Kind           { return KindCancel }
 func (*Probe) Kind() Kind            { return KindProbe }
 func (*Confirm) Kind() Kind          { return KindConfirm }
 func (*Confirmed) Kind() Kind        { return KindConfirmed }

@@ -82,6 +82,7 @@ type Method struct {
 	// How it runs.
 
 	IsWakeUp       bool // it only announces that the time in DuePage has come
+	IsHint         bool // it changes nothing and has no answer, so it needs no round
 	IsWatch        bool // it is a watcher's long poll; clients have a separate limit for these
 	AwaitsChange   bool // it may wait long in its activation, which does not make the key slow
 	ReadsLocally   bool // if the core sends it and it writes nothing, it needs no round
@@ -110,7 +111,7 @@ var internalMethods = map[string]Method{
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 
 	ResumeMethod:  {IsDelivery: true, BypassesActor: true, IsUncounted: true, ReadsLocally: true},
-	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, Admission: AdmitUpToHalf},
+	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, IsHint: true, Admission: AdmitUpToHalf},
 	FetchMethod:   {IsDelivery: true, BypassesActor: true, DelaysEviction: true, HasCommittedBody: true},
 	DeliverMethod: {IsDelivery: true, RunsStoredCalls: true, DelaysEviction: true, Admission: AdmitAlways},
 	ControlMethod: {IsDelivery: true, BypassesActor: true, HasCommittedBody: true,

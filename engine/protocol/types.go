@@ -142,12 +142,13 @@ type Request struct {
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
 	// client session with lower numbers. See dedup.Session. It is 0 if RequestID has no
 	// sequence number.
-	AckedSeq   uint64
-	Path       []Key         // call chain: the keys whose handlers wait for the answer, outermost first
-	TTL        time.Duration // for a write of a kv value: the time after which it expires; 0 for never
-	ReadLocal  bool          // a read may be answered from the owner's state without asking its replicas
-	IsExternal bool          // it comes from a client or the HTTP API, so it must not run a private method
-	Metadata   string        // see package calls; at most MaxMetadataBytes bytes
+	AckedSeq    uint64
+	Path        []Key         // call chain: the keys whose handlers wait for the answer, outermost first
+	TTL         time.Duration // for a write of a kv value: the time after which it expires; 0 for never
+	ReadLocal   bool          // a read may be answered from the owner's state without asking its replicas
+	IsExternal  bool          // it comes from a client or the HTTP API, so it must not run a private method
+	IsFromActor bool          // a handler or background work has sent it, so overload does not shed it
+	Metadata    string        // see package calls; at most MaxMetadataBytes bytes
 }
 
 // Size returns the number of bytes that the message counts against the member's limit on queued
@@ -207,4 +208,16 @@ func DueTime(pages Pages) (at uint64, onlyExpires bool) {
 		return binary.BigEndian.Uint64(data), len(data) > 8
 	}
 	return 0, false
+}
+
+// ExpiryPage is the name of the page that begins with the time at which a key is deleted, in the
+// format of DuePage.
+const ExpiryPage = "@expiry"
+
+// ExpiryTime returns the time at which a key expires, in Unix nanoseconds, or 0 for never.
+func ExpiryTime(pages Pages) uint64 {
+	if data, _ := pages.Data(ExpiryPage); len(data) >= 8 {
+		return binary.BigEndian.Uint64(data)
+	}
+	return 0
 }

@@ -25,7 +25,7 @@ const (
 // replication or bulk transfers.
 func LaneOf(k protocol.Kind) Lane {
 	switch k {
-	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased:
+	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased, protocol.KindCancel:
 		return Messages
 	case protocol.KindPull, protocol.KindPulled, protocol.KindFetch, protocol.KindFetched, protocol.KindOffer, protocol.KindOffered,
 		protocol.KindCompare, protocol.KindCompared, protocol.KindPurge, protocol.KindEmpty, protocol.KindEmptied:
@@ -40,7 +40,8 @@ func LaneOf(k protocol.Kind) Lane {
 func Together(k protocol.Kind) bool {
 	switch k {
 	case protocol.KindAsk, protocol.KindAnswer, protocol.KindRelease, protocol.KindReleased, protocol.KindPrepare, protocol.KindPromise,
-		protocol.KindAccept, protocol.KindAccepted, protocol.KindConfirm, protocol.KindConfirmed, protocol.KindProbe:
+		protocol.KindAccept, protocol.KindAccepted, protocol.KindConfirm, protocol.KindConfirmed, protocol.KindProbe,
+		protocol.KindCancel:
 		return true
 	}
 	return false
@@ -153,6 +154,7 @@ var bodies = [...]func() protocol.Body{
 	protocol.KindAccepted:         func() protocol.Body { return new(protocol.Accepted) },
 	protocol.KindConfirm:          func() protocol.Body { return new(protocol.Confirm) },
 	protocol.KindProbe:            func() protocol.Body { return new(protocol.Probe) },
+	protocol.KindCancel:           func() protocol.Body { return new(protocol.Cancel) },
 	protocol.KindConfirmed:        func() protocol.Body { return new(protocol.Confirmed) },
 	protocol.KindPull:             func() protocol.Body { return new(protocol.Pull) },
 	protocol.KindPulled:           func() protocol.Body { return new(protocol.Pulled) },
@@ -203,6 +205,9 @@ func (c *coder) body(b protocol.Body) {
 		c.u64(&b.Op)
 		c.key(&b.Key)
 		c.epoch(&b.Epoch)
+	case *protocol.Cancel:
+		c.u64(&b.ID)
+		c.key(&b.Key)
 	case *protocol.Probe:
 		c.u64(&b.Op)
 		c.key(&b.Key)
@@ -250,6 +255,7 @@ func (c *coder) ask(b *protocol.Ask) {
 	c.keys(&b.Path)
 	c.flag(&b.ReadLocal)
 	c.flag(&b.IsExternal)
+	c.flag(&b.IsFromActor)
 	c.str(&b.Metadata, protocol.MaxMetadataBytes)
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)

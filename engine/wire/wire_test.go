@@ -70,7 +70,7 @@ func samples() []protocol.Message {
 		Lost:     3, Rate: 1 << 20, CPUPercent: 4}
 	bodies := []protocol.Body{
 		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
-			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, Metadata: "m"},
+			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, IsFromActor: true, Metadata: "m"},
 			Pass: true, Deadline: 2_000_000},
 		&protocol.Answer{ID: 3, Result: protocol.Result{Code: protocol.CodeApp, AppCode: 4, Text: "no",
 			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},
@@ -79,6 +79,7 @@ func samples() []protocol.Message {
 		&protocol.Accept{Op: 1, Key: k, Stamp: st, Prev: old, Full: true, Pages: pages, Removed: []string{"c"}},
 		&protocol.Accepted{Op: 1, Key: k, Code: protocol.CodeNeedFull, Promised: e},
 		&protocol.Confirm{Op: 1, Key: k, Epoch: e},
+		&protocol.Cancel{ID: 1, Key: k},
 		&protocol.Probe{Op: 1, Key: k, Stamp: protocol.Stamp{Epoch: e, Seq: 2}},
 		&protocol.Confirmed{Op: 1, Key: k, Code: protocol.CodeRefused, Promised: e},
 		&protocol.Pull{Session: 6, Mode: protocol.PullCopy, Seq: 2, From: 5,

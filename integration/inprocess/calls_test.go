@@ -314,7 +314,20 @@ func waysToWrite() (types []actor.Registered, ways map[string]way) {
 func TestCallsKeepNoBuffers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
 		types, ways := waysToWrite()
-		c := chainmailtest.New(t, chainmailtest.Options{Types: types})
+		// A canceled call may have just begun to run. To keep all of them from being withdrawn, this
+		// interceptor returns early, which those of applications must not.
+		detach := func(ctx context.Context, _ rpc.Message, next func(context.Context) error) error {
+			done := make(chan error, 1)
+			go func() { done <- next(context.WithoutCancel(ctx)) }()
+			select {
+			case err := <-done:
+				return err
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		c := chainmailtest.New(t, chainmailtest.Options{Types: types,
+			Config: func(_ int, c *chainmail.Config) { c.Outgoing = []rpc.Interceptor{detach} }})
 		key := func(typ, what string) string {
 			for i := 0; ; i++ {
 				if k := fmt.Sprint(what, i); c.Owner(typ, k) == 0 {

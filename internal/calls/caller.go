@@ -103,6 +103,7 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	defer func() { *e = exchange{}; exchanges.Put(e) }()
 	e.Call = c
 	e.handler, _ = ctx.Value(HandlerKey{}).(Handler)
+	e.IsFromActor = e.handler != nil
 	if e.handler != nil && !e.OneWay {
 		e.Path, err = e.handler.CallChain(e.Key)
 		if err != nil {
@@ -226,7 +227,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // for the call, and its outcome is unknown.
 func (e *exchange) final(err error, ranBefore bool) error {
 	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
-		ranBefore = e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient()
+		// A refusal to store this attempt says nothing about an earlier one that is still on its way.
+		isRefusal := e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
+		ranBefore = ranBefore && isRefusal || e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient()
 	}
 	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
 	if !ranBefore || !hadNoEffect(err) {

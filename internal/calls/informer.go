@@ -311,7 +311,7 @@ func (w *informer) set(key string, stamp protocol.Stamp, pages map[string][]byte
 		if !w.reserve(w.bytes - w.peak) {
 			return &rpc.Error{Class: rpc.ErrRejected, Type: w.prefix.Type, Key: w.prefix.Name + "*", Method: "watch",
 				Version: w.s.Placement().Version, Text: fmt.Sprintf("the member has no memory for more than %d of the keys; "+
-					"watch a longer prefix, use package client, or raise limits.queued_bytes", len(w.view))}
+					"watch a longer prefix, use package client, or raise limits.queued_bytes and limits.memory", len(w.view))}
 		}
 		w.peak = w.bytes
 	}

@@ -16,12 +16,47 @@ import (
 func (h *Host) runBuiltin(e *protocol.Execute, done func(*protocol.Executed)) (x *protocol.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
-			x = failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
+			x = panicked(e, p)
 		} else if x == nil { // neither a result nor a panic: runtime.Goexit
 			done(h.goexitOutcome(e, e.Method))
 		}
 	}()
 	return h.finishWrite(e, h.dispatch(e, builtinActor{h}))
+}
+
+func panicked(e *protocol.Execute, p any) *protocol.Executed {
+	return failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
+}
+
+// runCall runs a call with an idempotency key on its record. It returns as Run does.
+func (h *Host) runCall(e *protocol.Execute, done func(*protocol.Executed)) (outcome *protocol.Executed) {
+	defer func() {
+		if p := recover(); p != nil {
+			outcome = panicked(e, p)
+		}
+	}()
+	if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) {
+		// Recording the call is a write, and the caller may be permitted only to read.
+		return failed(e, protocol.Errorf(protocol.AppInvalid,
+			"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
+	}
+	x, isRepeat := messages.RunCall(e, h.Now())
+	if !isRepeat || len(h.cfg.Incoming) == 0 {
+		return h.finishWrite(e, x)
+	}
+	// No handler will run, so nothing else would call the interceptors. They may block, which the
+	// engine must not.
+	h.wg.Go(func() {
+		var checked *protocol.Executed
+		defer func() {
+			if checked == nil {
+				checked = h.goexitOutcome(e, e.Method)
+			}
+			done(checked)
+		}()
+		checked = h.interceptDuplicate(h.incomingContext(e), e, x)
+	})
+	return nil
 }
 
 // builtinActor runs the handlers of the built-in types, which keep nothing in memory.
@@ -37,18 +72,6 @@ func (h builtinActor) Handle(e *protocol.Execute, _ *messages.Message) (*protoco
 func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 	handler := builtin[e.Key.Type]
 	switch {
-	case e.Key.Type == protocol.CallType && e.Method == protocol.CallMethod:
-		q, _ := messages.UnwrapCall(&e.Request)
-		if h.isQuery(q.Key.Type, q.Method) {
-			// Recording the call is a write, and the caller may be permitted only to read.
-			return failed(e, protocol.Errorf(protocol.AppInvalid,
-				"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
-		}
-		x, isRepeat := messages.RunCall(e, h.Now())
-		if isRepeat { // no handler will run, so nothing else would call the interceptors
-			return h.interceptDuplicate(h.incomingContext(e), e, x)
-		}
-		return x
 	case handler == nil:
 		return failed(e, protocol.Errorf(protocol.AppNoMethod, "actor type %q is not known on member %s; register it there",
 			e.Key.Type, h.cfg.Caller.Self))

@@ -59,6 +59,9 @@ func (h *Host) env(a messages.Actor) messages.Env {
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
 func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
+	if e.Key.Type == protocol.CallType {
+		x = h.backlog.Admit(e, x, h.cfg.Caller.Limits().Mailbox)
+	}
 	due.Update(e, x)
 	h.addChangeMessages(e, x)
 	for _, ch := range x.Changes {

@@ -53,7 +53,8 @@ type Host struct {
 	indexProblems sync.Map // TYPE/INDEX -> string; see IndexProblem
 	claimed       sync.Map // membership.Constraint -> true; see confirmClaims
 
-	stats Stats
+	stats   Stats
+	backlog messages.Backlog
 
 	process atomic.Uint64 // see messages.Env.Process
 
@@ -166,10 +167,8 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
 	case e.Method == protocol.RestoreMethod && h.canRestore(e.Key.Type):
 		return h.restore(d, e)
-	case e.Key.Type == protocol.CallType && len(h.cfg.Incoming) > 0:
-		// A repeated idempotency key calls the interceptors, which may block. The engine must not.
-		h.wg.Go(func() { done(h.runBuiltin(e, done)) })
-		return nil
+	case e.Key.Type == protocol.CallType && e.Method == protocol.CallMethod:
+		return h.runCall(e, done)
 	case d == nil: // a built-in type, or an unknown one, which runBuiltin refuses
 		return h.runBuiltin(e, done)
 	}
@@ -271,6 +270,9 @@ func (h *Host) instance(d *Type, e *protocol.Execute) *instance {
 // Ended releases what the Host holds for an activation that the engine has ended. It cancels the
 // activation's context, and calls OnDeactivate after the running handler has returned.
 func (h *Host) Ended(e *protocol.Ended) {
+	if e.Key.Type == protocol.CallType {
+		h.backlog.Ended(e.Activation)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.dedup, e.Activation)
@@ -488,12 +490,12 @@ func (i *instance) recoverPanic(what string, err *error) {
 	}
 }
 
-// growStack grows the stack of a new goroutine to 8 KiB up front. Go grows a stack by copying it,
+// growStack grows the stack of a new goroutine to 16 KiB up front. Go grows a stack by copying it,
 // which is cheap while the stack is almost empty. Later it would take longer than most handlers
 // do.
 //
 //go:noinline
 func growStack(i int) byte {
-	var buf [4 << 10]byte
+	var buf [8 << 10]byte
 	return buf[i]
 }

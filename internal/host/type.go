@@ -206,15 +206,34 @@ func Describe(types []*Type) []membership.Type {
 	return out
 }
 
+func (d *Type) longPolls() (names []string) {
+	for _, m := range d.Methods() {
+		if m.IsLongPoll {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 // CoreTypes returns the engine's settings for the built-in types and the given ones.
 func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
-	value := protocol.TypeConfig{Idle: DefaultIdle, Queries: []string{kinds.Get}}
+	value := protocol.TypeConfig{Idle: DefaultIdle, Queries: []string{kinds.Get}, HasPlainExpiry: true}
 	out := map[string]protocol.TypeConfig{
 		kinds.KV: value, kinds.Counter: value,
-		protocol.CallType: {Idle: internalIdle}, protocol.PreImageType: {Idle: internalIdle},
+		protocol.CallType: {Idle: internalIdle, HasPlainExpiry: true}, protocol.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range types {
-		out[d.Name] = protocol.TypeConfig{Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox, Queries: d.plainQueries()}
+		out[d.Name] = protocol.TypeConfig{
+			Idle: max(d.Idle, 0), Large: d.IsLarge, Mailbox: d.Mailbox, Queries: d.plainQueries(), LongPolls: d.longPolls(),
+			HasPlainExpiry: !slices.ContainsFunc(d.indexes, func(x *Index) bool { return x.IsUnique }),
+		}
+	}
+	for _, d := range types {
+		if d.Feed != nil { // it gets a message for each delete
+			source := out[d.Feed.Source]
+			source.HasPlainExpiry = false
+			out[d.Feed.Source] = source
+		}
 	}
 	return out
 }

@@ -141,6 +141,7 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		return nil, fmt.Errorf("parse a client's call: %w", err)
 	}
 	a.IsExternal = true // whatever the client claims
+	a.IsFromActor = false
 	call := &calls.Call{Request: a.Request}
 	asked := call // what the client wants to run
 	if inner, ok := messages.UnwrapCall(&a.Request); ok && !protocol.IsInternal(inner.Method) {

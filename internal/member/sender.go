@@ -45,7 +45,7 @@ func (c *sender) Send(ms []protocol.Message, now protocol.Time, alone bool) {
 	outgoing.Put(o)
 	switch {
 	case err == nil:
-	case errors.Is(err, transport.ErrTooBig) && len(ms) > 1:
+	case len(ms) > 1 && (errors.Is(err, transport.ErrTooBig) || errors.Is(err, transport.ErrBusy)):
 		for i := range ms {
 			c.Send(ms[i:i+1], now, false)
 		}
@@ -75,6 +75,11 @@ func (c *sender) handleSendError(m protocol.Message, now protocol.Time, err erro
 		case errors.Is(err, transport.ErrTooBig):
 			m.Body = &protocol.Answer{ID: b.ID, Result: protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppUnknown,
 				Version: b.Result.Version, Text: "the answer is not told: " + err.Error()}}
+			c.Send([]protocol.Message{m}, now, false)
+		case errors.Is(err, transport.ErrBusy) && len(b.Result.Body) > 0:
+			// Without its body the answer may fit, and the caller need not wait for its deadline.
+			m.Body = &protocol.Answer{ID: b.ID, Result: protocol.Result{Code: protocol.CodeOverloaded, HasSideEffects: true,
+				Version: b.Result.Version, Text: "the answer was dropped; ask for less at a time: " + err.Error()}}
 			c.Send([]protocol.Message{m}, now, false)
 		case errors.Is(err, transport.ErrUnknownMember):
 			c.early.put(m)

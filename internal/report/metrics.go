@@ -204,6 +204,7 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 	put(metricFilled, boolValue(s.Complete))
 	put(metricCacheLookups, float64(s.CacheHits), "key", "hit")
 	put(metricCacheLookups, float64(s.CacheMisses), "key", "miss")
+	put(metricExpired, float64(s.Expired+r.Host.Stats().Expired.Load()))
 	put(metricScrubbed, float64(s.Scrubbed))
 	queue, prepares := r.Engine.Refused()
 	put(metricRefusals, float64(queue), "queue")
@@ -214,7 +215,6 @@ func (r *Reporter) engine(put func(*metric, float64, ...string)) {
 func (r *Reporter) actors(put func(*metric, float64, ...string)) {
 	s, now := r.Host.Stats(), r.Host.Now()
 	put(metricPanics, float64(s.Panics.Load()))
-	put(metricExpired, float64(s.Expired.Load()))
 	put(metricAttempts, float64(s.Delivered.Load()), "ok")
 	put(metricAttempts, float64(s.Retried.Load()), "retried")
 	put(metricAttempts, float64(s.Failed.Load()), "failed")

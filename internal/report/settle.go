@@ -75,7 +75,7 @@ func (r *Reporter) settle(ctx context.Context, c *listAttempt, k protocol.Key, i
 // mayHaveExpired reports whether the TTL of the key with these pages has ended on the clock of
 // some member.
 func (c *listAttempt) mayHaveExpired(pages map[string][]byte) bool {
-	at := due.WallIn(pages[due.ExpiryPage])
+	at := due.WallIn(pages[protocol.ExpiryPage])
 	return at != 0 && at <= c.now
 }
 

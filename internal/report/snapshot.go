@@ -360,7 +360,7 @@ func (s *snapshotRead) noteSaved(x foundKey, saved replicaCopy) {
 	if saved.stamp != x.agreed.stamp {
 		plan.fingerprint = nil
 	}
-	expires := uint64(due.WallIn(saved.pages[due.ExpiryPage]))
+	expires := uint64(due.WallIn(saved.pages[protocol.ExpiryPage]))
 	if f := plan.fingerprint; f != nil && expires != 0 && (f.Expires == 0 || expires < f.Expires) {
 		f.Expires = expires
 	}

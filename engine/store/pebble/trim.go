@@ -16,6 +16,9 @@ static void trim(void) {
 */
 import "C"
 
+// UsesCHeap reports whether Config.MemoryBytes is outside the memory of the Go runtime.
+const UsesCHeap = true
+
 // trimHeap returns the free memory of the C heap to the operating system. With cgo, Pebble allocates its
 // block cache there. glibc has an arena for each of many threads, and each arena keeps its peak size. So
 // without trimming, a cache of 64 MiB occupies up to 270 MiB.

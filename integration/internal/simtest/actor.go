@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"chainmail/engine/dedup"
+	"chainmail/engine/due"
 	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 )
@@ -16,7 +17,8 @@ import (
 //	                 and act does background work (see workOf)
 //	loc              also a list; half of its reads are local
 //	cnt              a counter of adds, 8 bytes: add, get, delete
-//	reg              a register with the call ID of the last set, 4 bytes: set, get, delete
+//	reg              a register with the call ID of the last set, 4 bytes: set, get, delete;
+//	                 lend is like set, but adds a fifth byte, and the value expires
 //
 // "" is the state of a key that was never written or was deleted.
 
@@ -26,6 +28,7 @@ const (
 	app    = "append"
 	add    = "add"
 	set    = "set"
+	lend   = "lend"
 	refuse = "refuse" // the handler answers with an error
 )
 
@@ -64,6 +67,8 @@ func apply(method string, id uint32, state string) string {
 		return state + string(binary.BigEndian.AppendUint32(nil, id))
 	case set:
 		return string(binary.BigEndian.AppendUint32(nil, id))
+	case lend:
+		return apply(set, id, state) + "!"
 	case add:
 		var n uint64
 		if state != "" {
@@ -92,8 +97,32 @@ func (h *host) execute(e *protocol.Execute) *protocol.Executed {
 		return kinds.RunWatch(e)
 	}
 	done := executeOnce(e, h.s.o.Load.Window)
+	if e.Key.Type == "reg" && h.s.o.Load.TTL > 0 {
+		done = h.applyTTL(e, done)
+	}
 	done.Lingers = h.s.o.Load.Reads > 0 && e.Seq%4 == 0 // with many reads, the next write is often late
 	kinds.UpdateActiveMarker(e, done, workOf(e.Key, valueAfter(e, done)))
+	return done
+}
+
+// expires reports whether a state is that of lend.
+func expires(state string) bool { return len(state) == 5 }
+
+// applyTTL adds expiry to the outcome of a register. Calls do not look at the time, as if their
+// owner's clock were slow. So they would see a state that comes back after its delete.
+func (h *host) applyTTL(e *protocol.Execute, done *protocol.Executed) *protocol.Executed {
+	now := func() due.Wall { return due.Wall(h.s.now) }
+	switch {
+	case e.Method == protocol.DueMethod && due.IsExpired(e.State, now):
+		done = due.Expire(e)
+	case len(done.Changes) == 0:
+	case e.Method == lend:
+		done.Changes = due.RenewExpiry(done.Changes, e.State, h.s.o.Load.TTL, now)
+	default:
+		done.Changes = due.RenewExpiry(done.Changes, e.State, 0, now)
+	}
+	due.Update(e, done)
+	done.Stop = done.Stop || len(done.Changes) > 0 // so that most keys expire without an activation
 	return done
 }
 
@@ -137,7 +166,7 @@ func handle(e *protocol.Execute) *protocol.Executed {
 	done := &protocol.Executed{Activation: e.Activation, Seq: e.Seq}
 	state := valueOf(e.State)
 	switch e.Method {
-	case protocol.TouchMethod, protocol.IdleMethod:
+	case protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod:
 		return done
 	case get:
 		done.Body = []byte(state)

@@ -62,6 +62,8 @@ func (c *checks) init(s *Sim) {
 // kindOf returns the actor type of the n-th key.
 func (o Options) kindOf(n int) string {
 	switch {
+	case o.Load.TTL > 0 && n%2 == 0:
+		return "reg"
 	case o.Load.Local:
 		return "loc"
 	case !o.Load.Others:
@@ -445,6 +447,9 @@ func (c *checks) kept(h *host) {
 // stepped checks the limits on queued messages after a step.
 func (c *checks) stepped(h *host) {
 	st := h.stats()
+	if st.Expired > 0 {
+		c.s.reach("expired")
+	}
 	if st.Queued < 0 || st.QueuedBytes < 0 {
 		c.s.fail("%s counts %d messages of %d bytes that wait", h.id, st.Queued, st.QueuedBytes)
 	}

@@ -134,6 +134,9 @@ func (s *Sim) method(typ string) string {
 	case "cnt":
 		return add
 	case "reg":
+		if s.o.Load.TTL > 0 && s.chance(0.6) {
+			return lend
+		}
 		return set
 	}
 	return app
@@ -179,6 +182,13 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		RequestID: o.request, AckedSeq: o.over,
 	}}
 	h.step(o.call)
+	if o.client != nil && s.o.Load.Cancels > 0 && s.chance(s.o.Load.Cancels) {
+		s.after(s.exp(10*time.Millisecond), func() {
+			if h.up() && h.run == id.run {
+				h.step(&core.Abandon{ID: id.id, Shard: protocol.ShardOf(o.key, len(h.cores))})
+			}
+		})
+	}
 	s.after(limit+2*tickEvery+time.Millisecond, func() { s.overdue(h, id, 0) })
 }
 

@@ -24,7 +24,8 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // reachKinds lists the coverage points: rare situations that the runs must reach, by the names
 // under which they are counted.
 var reachKinds = []string{
-	"cold-read", "drain", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "farewell", "fetch-cut", "floor-restored", "left",
+	"cold-read", "drain", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
+	"fetch-cut", "floor-restored", "left",
 	"load", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy", "together",
 	"too-large", "watched",
 }

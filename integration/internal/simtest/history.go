@@ -159,6 +159,9 @@ var model = porcupine.Model{
 	Step: func(state, in, out any) (bool, any) {
 		c, o := in.(call), out.(seen)
 		next := apply(c.method, c.id, state.(string))
+		if c.method == get && o.state == "" && expires(next) {
+			next = ""
+		}
 		return !o.known || c.method == del || o.state == next, next
 	},
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%v -> %x", in, out) },

@@ -87,8 +87,8 @@ func (h *host) up() bool { return h.cores != nil }
 // many activations.
 var types = map[string]protocol.TypeConfig{
 	"list": {Idle: 700 * time.Millisecond}, "act": {Idle: 4 * time.Second},
-	"cnt": {Idle: 100 * time.Millisecond}, "reg": {Idle: 2 * time.Second}, "box": {Idle: 150 * time.Millisecond},
-	"loc": {Idle: 3 * time.Second},
+	"cnt": {Idle: 100 * time.Millisecond}, "box": {Idle: 150 * time.Millisecond},
+	"loc": {Idle: 3 * time.Second}, "reg": {Idle: 2 * time.Second, HasPlainExpiry: true},
 }
 
 // allTypes returns types plus those that members do not register.

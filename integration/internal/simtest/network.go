@@ -301,6 +301,8 @@ func describeBody(b protocol.Body) string {
 	switch b := b.(type) {
 	case *protocol.Ask:
 		return fmt.Sprintf("ask#%d %s %s", b.ID, b.Key, b.Method)
+	case *protocol.Cancel:
+		return fmt.Sprintf("cancel#%d %s", b.ID, b.Key)
 	case *protocol.Answer:
 		return fmt.Sprintf("answer#%d %s %s", b.ID, b.Result.Code, b.Result.Text)
 	case *protocol.Prepare:

@@ -61,13 +61,15 @@ type Load struct {
 	// Looks is the fraction of calls that are sent, as reads, to a member that is cut off from
 	// placement updates, if there is one.
 	Looks    float64
-	Reads    float64 // fraction of calls that are turned into reads
-	Local    bool    // all keys are of a type with local reads
-	Extra    bool    // some keys are of the type with many local reads
-	Fresh    float64 // fraction of calls that use a new key
-	Watchers int     // number of single-key watchers
-	Messages bool    // some keys exchange durable messages
-	Busy     bool    // simulate high load: most ticks have core.Tick.Busy set
+	Reads    float64       // fraction of calls that are turned into reads
+	Cancels  float64       // fraction of the calls whose caller gives up early
+	TTL      time.Duration // of the values of the method lend; 0: it is not called
+	Local    bool          // all keys are of a type with local reads
+	Extra    bool          // some keys are of the type with many local reads
+	Fresh    float64       // fraction of calls that use a new key
+	Watchers int           // number of single-key watchers
+	Messages bool          // some keys exchange durable messages
+	Busy     bool          // simulate high load: most ticks have core.Tick.Busy set
 }
 
 // Net describes network latency and faults.
@@ -287,6 +289,12 @@ func Draw(seed uint64) Options {
 		o.Load.Fresh = 0.1
 		o.Cluster.Sizes.CacheEntries = 1 + r.IntN(3)
 		o.Faults.Beliefs = r.dur(50*time.Millisecond, 500*time.Millisecond)
+	}
+	if r.IntN(4) == 0 {
+		o.Load.TTL = r.dur(time.Millisecond, 300*time.Millisecond)
+	}
+	if r.IntN(6) == 0 {
+		o.Load.Cancels = 0.05
 	}
 	return o
 }
@@ -582,6 +590,8 @@ var faultSwitches = []struct {
 	{"repeats", func(o *Options) { o.Load.Repeats = 0 }},
 	{"purge", func(o *Options) { o.Cluster.PurgeAfter = 0 }},
 	{"sweeps", func(o *Options) { o.Cluster.SweepEvery = 0 }},
+	{"ttl", func(o *Options) { o.Load.TTL = 0 }},
+	{"cancels", func(o *Options) { o.Load.Cancels = 0 }},
 	{"probes", func(o *Options) { o.Cluster.Probes = false }},
 	{"fresh", func(o *Options) { o.Load.Fresh = 0 }},
 	{"watchers", func(o *Options) { o.Load.Watchers = 0 }},

@@ -67,7 +67,7 @@ func (w *world) readAll() {
 			value, stamp, err := m.node.KV().Get(ctx, r.key)
 			done()
 			w.limitModel.end(sent, time.Now(), err)
-			// Canceled calls stay queued until their deadlines, if they wait for a member that is dead.
+			// Tells, and calls whose Cancel was lost, stay queued if they wait for a dead member.
 			if errors.Is(errors.Join(e, err), rpc.ErrOverloaded) && w.limitModel.isQueueFull(sent) {
 				continue
 			}

@@ -1,0 +1,131 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+
+	"chainmail/engine/protocol"
+)
+
+const (
+	// The limit changes after admissionInterval if minRoundSamples rounds have ended, and otherwise
+	// after maxAdmissionInterval.
+	admissionInterval    = slowRound
+	maxAdmissionInterval = 1000 * ms
+	minRoundSamples      = 16
+	// A shard is congested if most of its rounds take longer than slowRound. At that duration, a
+	// call of ten rounds is still well within the default timeout.
+	slowRound = 200 * ms
+	// minCallLimit is enough calls in a shard for full throughput.
+	minCallLimit = 64
+	// The first limit is a part of Limits.Queued, because a call in progress takes much more memory
+	// than a queued one. It is high enough that a short stall refuses nothing.
+	firstLimitDivisor = 8
+	minFirstLimit     = 4 * minCallLimit
+	// A gap of starvedTick between two ticks sets the first limit. A flood of callers' goroutines
+	// can starve the Core before any slow round has ended.
+	starvedTick = 50 * ms
+)
+
+// admission sheds load, by limiting the calls in a shard while its rounds are slow. Without it, an
+// overloaded member would spend its time on resends and on calls whose deadlines pass.
+//
+// The signal is the duration of rounds. It includes the queues of processors, disks and links, but
+// neither slow handlers nor keys without a quorum. As in TCP congestion control, the limit falls
+// faster than it rises.
+type admission struct {
+	env *env
+
+	limit        atomic.Int64 // 0: none
+	ticked       protocol.Time
+	since        protocol.Time // the last change of the limit
+	rounds, slow int           // that have ended since then
+}
+
+// noteRound counts a round or a Probe that has just reached its quorum.
+func (a *admission) noteRound(began protocol.Time) {
+	a.rounds++
+	took := a.env.now - began
+	if took > slowRound {
+		a.slow++
+	}
+	if took > resendFirst { // do not wait for more samples, because resends now multiply the load
+		a.limit.CompareAndSwap(0, a.firstLimit())
+	}
+}
+
+func (a *admission) firstLimit() int64 {
+	return int64(max(a.env.perShard(a.env.cfg.Limits.Queued)/firstLimitDivisor, minFirstLimit))
+}
+
+// tick sets, adapts or lifts the limit. busy is the number of activations that have work.
+func (a *admission) tick(busy int) {
+	first := a.firstLimit()
+	atMostFirst := min(cmp.Or(a.limit.Load(), first), first)
+	if a.ticked != 0 && a.env.now-a.ticked > starvedTick {
+		a.limit.Store(atMostFirst)
+	}
+	a.ticked = a.env.now
+	elapsed := a.env.now - a.since
+	hasSamples := a.rounds >= minRoundSamples
+	if elapsed < admissionInterval || !hasSamples && elapsed < maxAdmissionInterval {
+		return
+	}
+	limit := a.limit.Load()
+	switch {
+	case a.slow > max(a.rounds, minRoundSamples)/2:
+		limit = max(atMostFirst*3/4, minCallLimit)
+	case a.rounds == a.slow && busy >= minCallLimit:
+		// Rounds may be so slow that their calls expire first. That is no reason to admit more.
+	case !hasSamples:
+		limit += limit / 2 // the shard is almost idle
+	default:
+		limit += limit / 8
+	}
+	if limit > 2*max(first, int64(busy)) {
+		limit = 0
+	}
+	a.limit.Store(limit)
+	a.since = a.env.now
+	a.rounds = 0
+	a.slow = 0
+}
+
+// resendFirst returns the pause before the first resend of a request. While there is a limit, late
+// answers are more likely queued than lost.
+func (a *admission) resendFirst() protocol.Time {
+	if a.limit.Load() != 0 {
+		return 2 * slowRound
+	}
+	return resendFirst
+}
+
+// sheds reports whether to refuse q while the given number of calls is in progress. It refuses only
+// new work. The calls of handlers and of the library finish work that was admitted before.
+func (a *admission) sheds(q *protocol.Request, calls int) bool {
+	limit := a.limit.Load()
+	if limit == 0 || int64(calls) < limit || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
+		return false
+	}
+	return !protocol.IsInternal(q.Method) || protocol.MethodOf(q.Method).StoresCall
+}
+
+// IsLongPoll reports whether q normally just waits. Such calls are no sign of overload, and have a
+// limit of their own.
+func (c *Config) IsLongPoll(q *protocol.Request) bool {
+	return protocol.MethodOf(q.Method).IsWatch || slices.Contains(c.Types[q.Key.Type].LongPolls, q.Method)
+}
+
+// Sheds reports whether this member is too overloaded for a new local call, if the given number of
+// them is pending in this shard, without long polls. Refusing it before Step saves most of its
+// cost. Sheds may be called from any goroutine.
+func (c *Core) Sheds(q *protocol.Request, pending int) bool {
+	return c.owner.admission.sheds(q, pending)
+}
+
+// Shed returns the answer to a call that a member refuses because it is overloaded.
+func Shed(member string) protocol.Result {
+	text := "member " + member + " gets more calls than its replicas can commit; back off, or add members"
+	return protocol.Result{Code: protocol.CodeOverloaded, Text: text}
+}

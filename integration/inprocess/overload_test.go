@@ -1,0 +1,110 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail"
+	"chainmail/actor"
+	"chainmail/actor/kv"
+	"chainmail/chainmailtest"
+	"chainmail/internal/member"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+// sleeperType returns a type whose method takes the given time, unless its context ends first.
+func sleeperType(mailbox int) (actor.Registered, *actor.Method[time.Duration, int]) {
+	type count struct{ N int }
+	typ := actor.NewType("sleeper", actor.Options[count]{Mailbox: mailbox})
+	return typ, actor.Handle(typ, "sleep", func(ctx context.Context, c *count, d time.Duration) (int, error) {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+		c.N++
+		return c.N, ctx.Err()
+	})
+}
+
+// One actor gets three times the calls that it can run. Most of its time must go to calls that
+// succeed, and no backlog may remain.
+func TestOverloadedActorKeepsItsRate(t *testing.T) {
+	const handlerTime, capacity = 30 * time.Millisecond, 800
+	for _, hasKey := range []bool{false, true} {
+		typ, sleep := sleeperType(0)
+		testenv.VirtualTime(t, func(t *testing.T) {
+			c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ}})
+			var succeeded, refused atomic.Int32
+			var wg sync.WaitGroup
+			for i := range 3 * capacity {
+				var opts []rpc.Option
+				if hasKey {
+					opts = append(opts, rpc.WithIdempotencyKey(fmt.Sprint(i)))
+				}
+				wg.Go(func() {
+					if _, err := sleep.Ask(t.Context(), c.Node(0), "k", handlerTime, opts...); err == nil {
+						succeeded.Add(1)
+					} else if errors.Is(err, rpc.ErrOverloaded) {
+						refused.Add(1)
+					}
+				})
+				time.Sleep(handlerTime / 3)
+			}
+			wg.Wait()
+			time.Sleep(time.Second)
+			pending := member.Of(c.Node(0)).Store.Totals().Pending
+			if succeeded.Load() < capacity*8/10 || refused.Load() < capacity || pending > 0 {
+				t.Errorf("with keys: %t: got %d successes, %d refusals and %d stored calls, want about %d, %d and 0",
+					hasKey, succeeded.Load(), refused.Load(), pending, capacity, 2*capacity)
+			}
+		})
+	}
+}
+
+func TestCanceledCallLeavesTheMailbox(t *testing.T) {
+	typ, sleep := sleeperType(1)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
+		ctx, done := context.WithTimeout(t.Context(), time.Hour)
+		defer done()
+		go sleep.Ask(ctx, c, "k", 10*time.Second)
+		for _, from := range []actor.Asker{c.Node(0), c.Node(1), c.Node(2), c} {
+			time.Sleep(time.Second)
+			queued, cancel := context.WithCancel(ctx)
+			time.AfterFunc(time.Second, cancel)
+			if _, err := sleep.Ask(queued, from, "k", 0); !errors.Is(err, context.Canceled) {
+				t.Fatalf("got %v, want a call that waits until it is canceled", err)
+			}
+		}
+		time.Sleep(time.Second)
+		if n, err := sleep.Ask(ctx, c, "k", 0); n != 2 {
+			t.Errorf("got %d runs and the error %v, want 2 runs", n, err)
+		}
+	})
+}
+
+// Keys are created at three times the base rate of deletes.
+func TestExpiryKeepsUp(t *testing.T) {
+	testenv.SkipIfShort(t)
+	const perSecond, seconds = 1000, 8
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
+			c.Memory = testenv.TinyMemory{} // no key keeps its activation
+		}})
+		for i := range perSecond * seconds {
+			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint(i), nil, kv.WithTTL(time.Second)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second / perSecond)
+		}
+		if got := member.Of(c.Node(0)).Store.Totals().Types["kv"].Keys; got > 2*perSecond {
+			t.Errorf("got %d keys, want at most those of 2 s", got)
+		}
+	})
+}
