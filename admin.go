@@ -1,6 +1,7 @@
 package chainmail
 
 import (
+	"cmp"
 	"context"
 
 	"chainmail/admin"
@@ -164,11 +165,11 @@ func (o operator) Recover(ctx context.Context, q admin.RecoveryRequest) (admin.R
 }
 
 func (o operator) SetLimits(l Limits) error {
-	if err := l.check(); err != nil {
+	if err := cmp.Or(l.check(), o.n.checkNewMemory(l.Memory)); err != nil {
 		return err
 	}
-	l = l.complete()
-	was := o.n.limits.Swap(&l).byName()
+	was := o.Limits().byName()
+	l = o.n.adoptLimits(l)
 	var changed []any
 	for _, x := range l.all() {
 		if *x.value != was[x.name] {
@@ -180,8 +181,7 @@ func (o operator) SetLimits(l Limits) error {
 	}
 	o.ShowLimits(l.byName())
 	o.n.transport.SetLimits(l.transport())
-	o.n.caller.SetLimits(l.core().WithDefaults())
-	o.n.engine.SetLimits(o.n.coreLimits())
+	o.n.engine.SetLimits(o.n.coreLimits(l))
 	return nil
 }
 

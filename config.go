@@ -92,7 +92,7 @@ type Config struct {
 	Network Network // default: TCP
 	Clock   Clock   // default: time.Now
 	Disk    Disk    // default: writes are made directly
-	Memory  Memory  // default: the Go runtime's live heap and soft memory limit (GOMEMLIMIT)
+	Memory  Memory  // default: the memory of the process, and Limits.Memory
 
 	// Logger receives the member's log output. Its handler decides which levels are logged. The
 	// attribute "logger" names the component. By default, nothing is logged.

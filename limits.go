@@ -12,6 +12,13 @@ import (
 // Fields with the zero value take the values of DefaultLimits. Admin.SetLimits replaces the limits
 // of a running member.
 type Limits struct {
+	// Memory limits the resident anonymous memory of the whole process, in bytes. It is at least
+	// 64 MiB. The member sizes its caches by it, lowers Queued, QueuedBytes and ClientBytes to fit,
+	// and controls the soft limit of the Go runtime until it stops. The default is 90% of the limit
+	// of the cgroup. If GOMEMLIMIT or the program has set a soft limit, the default is to use that
+	// one unchanged.
+	Memory int64
+
 	Queued int // queued messages, over all keys
 
 	// QueuedBytes is the total size of queued messages. The same limit applies to HTTP request
@@ -33,7 +40,7 @@ type Limits struct {
 	// Limits of clients, which are not members. See package client.
 	ClientConnections int // connections of all clients
 	ClientCalls       int // in-flight calls per connection
-	ClientBytes       int // total size of these calls
+	ClientBytes       int // size of these calls; all connections together may have twice as much
 }
 
 // DefaultLimits returns the resource limits that a member has unless others are configured.
@@ -70,6 +77,10 @@ func (l Limits) check() error {
 		if *x.value < 0 {
 			return fmt.Errorf("config: the limit %s is %d; none is below 0", x.name, *x.value)
 		}
+	}
+	if l.Memory != 0 && l.Memory < minMemory {
+		return fmt.Errorf("config: limits.memory is %dMiB; at least %dMiB are needed, or 0 for the default",
+			l.Memory>>20, minMemory>>20)
 	}
 	if l.State > MaxMessage {
 		return fmt.Errorf("config: the limit of a state is %d bytes; at most %d are allowed: "+

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,13 +66,11 @@ type parts struct {
 
 func newParts(id string, cfg Config) *parts {
 	n := &parts{cfg: cfg, id: id, log: logging.Sampled(logging.New(cfg.Logger)), closed: make(chan struct{})}
-	n.cfg.Limits = cfg.Limits.complete()
 	n.watch.Disk = cfg.Disk
-	n.limits.Store(&n.cfg.Limits)
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.caller = &calls.Caller{Self: id, Closed: n.ctx, Outgoing: cfg.Outgoing, Memory: &watchdog.Saver{Member: id, Logger: n.log}}
 	n.caller.Memory.Source = cfg.Memory
-	n.caller.SetLimits(n.cfg.Limits.core().WithDefaults())
+	n.cfg.Limits = n.adoptLimits(cfg.Limits)
 	return n
 }
 
@@ -284,7 +280,7 @@ func (n *parts) openEngine(start store.Start) (err error) {
 	boot := start.Incarnation + start.Boot
 	ec := engine.Config{
 		Core: core.Config{Self: n.id, Incarnation: start.Incarnation, Boot: boot, Start: n.self.StartNumber(),
-			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(), Durable: n.cfg.Store != StoreMemory},
+			Types: host.CoreTypes(n.host.Types()), Limits: n.coreLimits(n.cfg.Limits), Durable: n.cfg.Store != StoreMemory},
 		Saved: start.Saved, Store: watchedStore{n.store, n}, Runner: n.host, Cluster: n.self, Watch: &n.watch, Logger: n.log,
 		Clock: n.cfg.Clock, Workers: n.cfg.Workers, Committed: n.changes.Publish,
 	}
@@ -301,39 +297,6 @@ func (n *parts) openEngine(start store.Start) (err error) {
 // copiesDir is the directory of a Pebble store in the data directory.
 const copiesDir = "copies"
 
-// The caches take fixed parts of the memory above baseMemory. The rest is for messages, for handlers, and for the
-// headroom of the garbage collector.
-const (
-	// baseMemory is what a busy member needs whatever its limit: the runtime, connections, rings and sums.
-	baseMemory        = 48 << 20
-	keyCacheDivisor   = 5
-	blockCacheDivisor = 4
-	// assumedMemory takes the place of the limit if there is none.
-	assumedMemory = 1 << 30
-)
-
-// spareMemory returns the bytes of the memory limit from which the caches are sized.
-// If there is no limit, it returns assumedMemory.
-func (n *parts) spareMemory() int64 {
-	limit := debug.SetMemoryLimit(-1)
-	if n.cfg.Memory != nil {
-		_, own := n.cfg.Memory.Usage()
-		limit = int64(own)
-	}
-	if limit <= 0 || limit == math.MaxInt64 {
-		return assumedMemory
-	}
-	return max(limit-baseMemory, limit/2)
-}
-
-// coreLimits returns the current resource limits of the engine's cores, including the size of
-// their key cache.
-func (n *parts) coreLimits() protocol.Limits {
-	l := n.limits.Load().core()
-	l.CacheBytes = int(n.spareMemory()/keyCacheDivisor) + 1
-	return l
-}
-
 // openStore opens the store of this member's copies. A store in memory is empty at each start, so each
 // start is a new incarnation.
 func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
@@ -341,9 +304,12 @@ func (n *parts) openStore(ctx context.Context) (start store.Start, err error) {
 	var backend store.Backend = store.NewMemory()
 	switch n.cfg.Store {
 	case StorePebble:
+		if pebble.UsesCHeap {
+			n.caller.Memory.Process.Reserve(n.blockCacheBytes())
+		}
 		quota, _ := n.cfg.Disk.(pebble.Quota)
 		backend, err = pebble.Open(pebble.Config{Dir: filepath.Join(n.cfg.DataDir, copiesDir), Member: n.id,
-			MemoryBytes: n.spareMemory() / blockCacheDivisor, Logger: n.log.Named("store"), Quota: quota})
+			MemoryBytes: n.blockCacheBytes(), Logger: n.log.Named("store"), Quota: quota})
 	case StorePostgres:
 		backend, err = store.Postgres.Open(ctx, n.ctx, n.cfg.StoreDSN, owner, n.log)
 	}

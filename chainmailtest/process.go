@@ -27,6 +27,7 @@ func (n *Network) Start(host string, edit func(*chainmail.Config)) (*chainmail.N
 		NodeID:   host,
 		BindAddr: Address(host),
 		Network:  h,
+		Memory:   unlimitedMemory{},
 		DataDir:  n.Dir(host),
 		TLS:      chainmail.TLS{Mode: chainmail.TLSInsecure},
 	}
@@ -87,3 +88,8 @@ func (n *Network) processOn(host string) process {
 	defer n.mu.Unlock()
 	return n.processes[host]
 }
+
+// unlimitedMemory makes members independent of the process that they share, and of its cgroup.
+type unlimitedMemory struct{}
+
+func (unlimitedMemory) Usage() (used, limit uint64) { return 0, 0 }

@@ -89,8 +89,6 @@ spec:
             - name: cluster
               containerPort: 8621
           env:
-            - name: GOMEMLIMIT # eight tenths of the limit below, because the image is built without cgo
-              value: 1638MiB
             - name: CLUSTER_CA_FILE # this and the token are for the command cluster
               value: /etc/cluster-secret/ca.pem
             - name: CLUSTER_TOKEN

@@ -100,8 +100,6 @@ func (a *agent) run(ctx context.Context) error {
 	a.sighup = make(chan os.Signal, 1)
 	signal.Notify(a.sighup, syscall.SIGHUP)
 	defer signal.Stop(a.sighup)
-	limitMemory(a.cfg.Memory)
-	defer limitMemory(0)
 	if a.cfg.Prometheus {
 		a.bridgeRaftMetrics()
 		defer raftmetrics.Shutdown() // the sink is global, and must not outlive the agent
@@ -248,7 +246,7 @@ func (a *agent) start(ctx context.Context) (err error) {
 		Hosts: a.hosts(), Certificate: certificate, Origins: a.cfg.Origins,
 		Cluster: certificateCluster(a.cfg.Node), Rename: a.rename,
 	})
-	a.http = a.newHTTPServer(a.api)
+	a.http = a.newHTTPServer(a.api, a.affordableConnections(a.cfg.HTTPConnections))
 	a.serve(a.http, l)
 	a.warnUnusedGrants(grants)
 	if a.cfg.PlainTokens() {
@@ -287,14 +285,13 @@ func (a *agent) reload(ctx context.Context) {
 	}
 	a.applyOverrides(&next.Node)
 	a.log.SetLevel(next.LogLevel)
-	limitMemory(next.Memory)
-	a.http.callers.setLimit(next.HTTPConnections, descriptors())
-	if a.public != nil {
-		a.public.callers.setLimit(next.HTTPConnections, descriptors())
-	}
 	if err := a.node.Admin().SetLimits(next.Node.Limits); err != nil {
 		a.log.Error("limits are not set", "error", err)
 		return
+	}
+	a.http.callers.setLimit(a.affordableConnections(next.HTTPConnections), descriptors())
+	if a.public != nil {
+		a.public.callers.setLimit(a.affordableConnections(next.HTTPConnections), descriptors())
 	}
 	if next.Node.Transfer != a.cfg.Node.Transfer {
 		ctx, done := context.WithTimeout(ctx, headerTimeout)

@@ -15,6 +15,7 @@ import (
 
 	"chainmail"
 	"chainmail/internal/pki"
+	"chainmail/internal/watchdog"
 	"chainmail/server/api"
 	"chainmail/transport"
 )
@@ -34,13 +35,25 @@ type httpServer struct {
 	callers *connLimiter
 }
 
-func (a *agent) newHTTPServer(h http.Handler) *httpServer {
+func (a *agent) newHTTPServer(h http.Handler, connections int) *httpServer {
 	callers := newConnLimiter(a.log)
-	callers.setLimit(a.cfg.HTTPConnections, descriptors())
+	callers.setLimit(connections, descriptors())
 	return &httpServer{callers: callers, Server: &http.Server{Handler: h,
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, WriteTimeout: responseTimeout,
 		MaxHeaderBytes: maxHeaderBytes, ConnState: callers.trackState,
 		ErrorLog: a.log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})}}
+}
+
+// A server accepts one connection for each memoryPerConnection bytes of limits.memory. A
+// connection takes up to a quarter of that, with its goroutines, buffers and a small response.
+const memoryPerConnection = 256 << 10
+
+// affordableConnections lowers limits.http_connections to what limits.memory allows.
+func (a *agent) affordableConnections(wanted int) int {
+	if memory := cmp.Or(a.node.Admin().Limits().Memory, watchdog.RuntimeLimit()); memory > 0 {
+		return min(wanted, int(memory/memoryPerConnection))
+	}
+	return wanted
 }
 
 // stop shuts the server down gracefully. Idle connections stay open for up to idleGrace, because a

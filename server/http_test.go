@@ -27,7 +27,7 @@ func quietAgent() *agent {
 func TestLongHeadersAreRefused(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
-	a.http = a.newHTTPServer(http.NotFoundHandler())
+	a.http = a.newHTTPServer(http.NotFoundHandler(), a.cfg.HTTPConnections)
 	h.Config = a.http.Server
 	h.Start()
 	defer h.Close()
@@ -54,7 +54,7 @@ func TestLongHeadersAreRefused(t *testing.T) {
 func TestConnectionsAreLimited(t *testing.T) {
 	a := quietAgent()
 	h := httptest.NewUnstartedServer(nil)
-	a.http = a.newHTTPServer(http.NotFoundHandler())
+	a.http = a.newHTTPServer(http.NotFoundHandler(), a.cfg.HTTPConnections)
 	h.Config = a.http.Server
 	if maximum := int64(a.http.callers.maximum); maximum < 1 || maximum > descriptors()/connDivisor {
 		t.Errorf("%d connections are allowed, with %d file descriptors", maximum, descriptors())

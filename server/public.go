@@ -31,7 +31,7 @@ func (a *agent) setUpApplication(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("public_addr: %v; choose another address", err) // not %w: startHint names other ports
 	}
-	a.public = a.newHTTPServer(withStreamsUntil(ctx, routes))
+	a.public = a.newHTTPServer(withStreamsUntil(ctx, routes), a.affordableConnections(a.cfg.HTTPConnections))
 	a.serve(a.public, l)
 	a.log.Info("routes of the application are served", "http", l.Addr().String())
 	return nil

@@ -63,9 +63,9 @@ type controlServer struct {
 
 	mu      sync.Mutex
 	running map[uint64]*inboundRequest // requests in progress, by correlation ID
-	bytes   int                        // total size of the requests in running
+	bytes   byteBudget                 // total size of the requests in running
 	watches int                        // number of watch requests in running
-	unsent  int                        // total size of the large answers that are not sent yet
+	unsent  byteBudget                 // total size of the large answers that are not sent yet
 	ready   []*inboundRequest          // requests in running whose answers wait to be sent
 	wake    chan struct{}              // capacity 1; signals answerLoop that answers are ready; nil for a member
 }
@@ -134,6 +134,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 		maxPayload: maxFrame, code: clientCode,
 		Service: t.cfg.Clients(client, certificate),
 		wake:    make(chan struct{}, 1),
+		bytes:   byteBudget{shared: &t.clientRequestBytes}, unsent: byteBudget{shared: &t.clientAnswerBytes},
 	}
 	s.capacity = func() (int, int) {
 		l := t.conns.limits.Load()
@@ -310,7 +311,7 @@ func (s *controlServer) queueAnswer(r *inboundRequest, b []byte, err error) {
 		// too.
 		err = fmt.Errorf("response of %d bytes, at most %d: %w", len(b), s.maxPayload, errNoAnswer)
 	}
-	if err == nil && len(b) > maxBatchBytes {
+	if err == nil && len(b) > smallBytes {
 		err = s.reserve(r, len(b))
 	}
 	r.answer.payload = b
@@ -329,15 +330,17 @@ func (s *controlServer) reserve(r *inboundRequest, size int) error {
 	_, maximum := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// One answer is always allowed. Otherwise one that exceeds the budget could never be sent.
-	if s.unsent > 0 && s.unsent+size > maximum {
-		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed; "+
-			"ask for less at a time, or raise limits.client_bytes: %w", s.unsent, s.peer.Member, maximum, errNoAnswer)
+	if !s.unsent.tryAdd(size, maximum) {
+		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed, or twice that for all clients; "+
+			"ask for less at a time, or raise limits.client_bytes and limits.memory: %w",
+			s.unsent.own, s.peer.Member, maximum, errNoAnswer)
 	}
 	r.reserved = size
-	s.unsent += size
 	return nil
 }
+
+// smallBytes is the size up to which an answer needs no budget. The number of requests limits those.
+const smallBytes = 1 << 10
 
 // maxBatchBytes is the maximum number of bytes of answers that are batched into one write. A
 // larger answer is written alone. Each connection keeps a write buffer of about this size.
@@ -361,14 +364,33 @@ func (s *controlServer) sendReady() {
 			b = appendFrame(b, ready[n].answer)
 			n++
 		}
-		s.removeRunning(ready[:n]) // free the slots first: the next request may follow the answer immediately
+		reserved := s.removeRunning(ready[:n]) // free the slots first: the next request may follow the answer immediately
 		ready = ready[n:]
-		s.send(b)
+		s.sendAnswers(b, reserved)
 		s.spare = nil
 		if cap(b) <= 2*maxBatchBytes { // an idle connection must not keep the buffer of a large answer
 			s.spare = b
 		}
 	}
+}
+
+// stallTimeout is how long a write to a client may take while unsent answers have more than half
+// of the budget of all clients. Otherwise a few slow readers could keep all of it.
+const stallTimeout = 2 * time.Second
+
+// sendAnswers sends encoded answers, and then releases their bytes in s.unsent.
+func (s *controlServer) sendAnswers(frames []byte, reserved int) {
+	if reserved > 0 && !s.isMember() {
+		defer time.AfterFunc(stallTimeout, func() {
+			if _, maximum := s.capacity(); s.t.clientAnswerBytes.Load() > int64(max(maximum, reserved)) {
+				s.raw.Close()
+			}
+		}).Stop()
+	}
+	s.send(frames)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unsent.release(reserved)
 }
 
 func withTimeout(ctx context.Context, left time.Duration) (context.Context, context.CancelFunc) {
@@ -405,17 +427,15 @@ func (s *controlServer) addRunning(r *inboundRequest) error {
 			maxCount = maxMemberWatches
 		}
 	}
-	// One request is always allowed. Otherwise one that exceeds the budget could never be served.
-	overBudget := len(s.running) > 0 && s.bytes+r.size > maxBytes
-	if count >= maxCount || overBudget {
+	if count >= maxCount || !s.bytes.tryAdd(r.size, maxBytes) {
 		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; "+
-			"at most %d with %d bytes are allowed: %w", count, s.peer.Member, s.bytes, maxCount, maxBytes, ErrBusy)
+			"at most %d with %d bytes are allowed, or twice the bytes for all clients: %w",
+			count, s.peer.Member, s.bytes.own, maxCount, maxBytes, ErrBusy)
 	}
 	if r.watch {
 		s.watches++
 	}
 	s.running[id] = r
-	s.bytes += r.size
 	return nil
 }
 
@@ -465,6 +485,8 @@ func (s *controlServer) cancel(id uint64) {
 func (s *controlServer) cancelAll() {
 	s.mu.Lock()
 	ids := slices.Collect(maps.Keys(s.running))
+	s.bytes.unshare() // only sending an answer releases its bytes, and none will be sent
+	s.unsent.unshare()
 	s.mu.Unlock()
 	for _, id := range ids {
 		s.cancel(id)
@@ -472,17 +494,18 @@ func (s *controlServer) cancelAll() {
 }
 
 // removeRunning unregisters requests that have been answered, so that they no longer count against
-// the connection's limits.
-func (s *controlServer) removeRunning(answered []*inboundRequest) {
+// the connection's limits. It returns the bytes that their answers have in s.unsent.
+func (s *controlServer) removeRunning(answered []*inboundRequest) (reserved int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range answered {
 		delete(s.running, r.answer.correlation)
-		s.bytes -= r.size
-		s.unsent -= r.reserved
+		s.bytes.release(r.size)
+		reserved += r.reserved
 		if r.watch {
 			s.watches--
 		}
 		r.answer.payload = nil // free it now: the rest of the batch may take long to send
 	}
+	return reserved
 }

@@ -440,8 +440,8 @@ func TestAnswersAreLimited(t *testing.T) {
 					t.Errorf("a dropped answer arrives as %v", parseFailure(f.payload))
 				}
 			}
-			if kept != fit+1 { // one was being written
-				t.Errorf("%d answers were kept, want %d", kept, fit+1)
+			if kept != fit {
+				t.Errorf("%d answers were kept, want %d", kept, fit)
 			}
 		}
 	})

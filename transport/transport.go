@@ -202,6 +202,8 @@ type Transport struct {
 
 	wakeup wakeup
 
+	clientRequestBytes, clientAnswerBytes atomic.Int64 // see byteBudget
+
 	conflicts conflicts
 	refused   atomic.Pointer[error] // see Refused
 

@@ -19,9 +19,6 @@ const (
 	MaxWait = 4 * time.Second
 
 	maxLogBytes = 4 << 20
-	// When all logs together exceed maxTotalBytes, those with more than an equal part lose their oldest changes.
-	// So a busy prefix takes nothing from a quiet one.
-	maxTotalBytes = 32 << 20
 	// Beyond maxLogs, a new log replaces one for which no poll waits. So the limits on waiting polls bound the rest.
 	maxLogs = 16384
 	// maxAnswerBytes leaves space for one more change below the transport's limit of 1 MiB.
@@ -30,15 +27,24 @@ const (
 )
 
 // Hub buffers the recent commits of one member for watchers, each of which polls for the keys with
-// some name prefix. It is safe for concurrent use. The zero value is ready to use.
+// some name prefix. It is safe for concurrent use. Call SetMaxBytes first.
 type Hub struct {
 	isInUse atomic.Bool // there are logs; lets Publish skip the lock
 
-	mu      sync.Mutex
-	logs    map[protocol.Key]*log // by type and prefix
-	lengths []int                 // the distinct lengths of the prefixes, for which Publish looks up logs
-	bytes   int                   // of all logs
-	swept   time.Time
+	mu       sync.Mutex
+	logs     map[protocol.Key]*log // by type and prefix
+	lengths  []int                 // the distinct lengths of the prefixes, for which Publish looks up logs
+	bytes    int                   // of all logs
+	maxBytes int
+	swept    time.Time
+}
+
+// SetMaxBytes limits the size of all logs together. Beyond it, those with more than an equal part
+// lose their oldest changes. So a busy prefix takes nothing from a quiet one.
+func (h *Hub) SetMaxBytes(n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.maxBytes = n
 }
 
 // log buffers the latest commit of each key with one watched name prefix, oldest first.
@@ -94,7 +100,7 @@ func (h *Hub) add(l *log, e *entry) {
 	l.byKey[e.key] = l.entries.PushBack(e)
 	l.bytes, h.bytes = l.bytes+e.size(), h.bytes+e.size()
 	h.trim(l, func(*entry) bool { return l.bytes > maxLogBytes })
-	if h.bytes > maxTotalBytes {
+	if h.bytes > h.maxBytes {
 		h.shrink(e.at)
 	}
 	if l.changed != nil {
@@ -106,9 +112,9 @@ func (h *Hub) add(l *log, e *entry) {
 // shrink drops buffered commits until the Hub uses at most three quarters of its memory limit. It
 // begins with old ones, which watchers have probably polled already.
 func (h *Hub) shrink(now time.Time) {
-	for age := MaxAge / 2; h.bytes > maxTotalBytes*3/4; age /= 2 {
+	for age := MaxAge / 2; h.bytes > h.maxBytes*3/4; age /= 2 {
 		for _, l := range h.logs {
-			h.trim(l, func(e *entry) bool { return l.bytes > maxTotalBytes/2/len(h.logs) && now.Sub(e.at) >= age })
+			h.trim(l, func(e *entry) bool { return l.bytes > h.maxBytes/2/len(h.logs) && now.Sub(e.at) >= age })
 		}
 	}
 }

@@ -27,7 +27,7 @@ func poll(t testing.TB, h *Hub, prefix string, after Cursor) Batch {
 }
 
 func TestPollReturnsTheLatestChangeOfEachKey(t *testing.T) {
-	var h Hub
+	h := Hub{maxBytes: 32 << 20}
 	first := poll(t, &h, "a", Cursor{})
 	for i, name := range []string{"a1", "b", "a2", "a1"} {
 		commit(&h, name, uint64(i), 1)
@@ -49,7 +49,7 @@ func TestPollReturnsTheLatestChangeOfEachKey(t *testing.T) {
 // Busy prefixes lose their own changes, and not those of a quiet one. All memory is freed when nobody polls.
 func TestMemoryIsBounded(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		var h Hub
+		h := Hub{maxBytes: 32 << 20}
 		quiet, busy := poll(t, &h, "quiet", Cursor{}), poll(t, &h, "0/", Cursor{})
 		commit(&h, "quiet", 1, 1)
 		for prefix := range 20 {
@@ -63,7 +63,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 		for prefix := range maxLogs + 10 {
 			poll(t, &h, fmt.Sprint("idle", prefix), Cursor{})
-			if h.bytes > maxTotalBytes || len(h.logs) > maxLogs {
+			if h.bytes > h.maxBytes || len(h.logs) > maxLogs {
 				t.Fatalf("%d logs have %d bytes", len(h.logs), h.bytes)
 			}
 		}
@@ -77,7 +77,7 @@ func TestMemoryIsBounded(t *testing.T) {
 // While the hub is short of memory, a large change that was not polled yet outlives the old ones.
 func TestOldChangesGoFirst(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
-		var h Hub
+		h := Hub{maxBytes: 32 << 20}
 		cursors := map[int]Cursor{}
 		for i := range 1000 {
 			cursors[i] = poll(t, &h, fmt.Sprint(i, "/"), Cursor{}).Next
@@ -99,7 +99,7 @@ func TestOldChangesGoFirst(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	var h Hub
+	h := Hub{maxBytes: 32 << 20}
 	at := poll(f, &h, "", Cursor{}).Next
 	commit(&h, "k", 1, 3)
 	f.Add(h.Poll(f.Context(), protocol.Key{Type: "t"}, at))

@@ -16,8 +16,8 @@
 // A [Gauge] detects when the process is close to its memory limit, and a [Saver] then makes the
 // member shed load.
 //
-// The limit is the soft limit of the Go runtime, which GOMEMLIMIT or debug.SetMemoryLimit sets.
-// Without a limit, there is always enough memory.
+// The limit is a [ProcessLimit], or else the soft limit of the Go runtime. Without a limit, there is
+// always enough memory.
 //
 // With such a limit, the runtime may let garbage fill the heap up to the limit before it collects,
 // so the heap size is not a useful signal. A Gauge measures the live heap after each garbage

@@ -66,7 +66,8 @@ type Source interface{ Usage() (used, limit uint64) }
 // Gauge monitors the memory usage of this process. Only Watch modifies it. The other methods may
 // be called from any goroutine.
 type Gauge struct {
-	Source Source // nil: the statistics of the Go runtime
+	Source  Source       // nil: the statistics of the Go runtime
+	Process ProcessLimit // which Watch enforces
 
 	level atomic.Int32
 	usage atomic.Pointer[Usage]
@@ -108,7 +109,11 @@ func (g *Gauge) Watch(ctx context.Context, changed func(Level)) {
 		case <-ctx.Done():
 			return
 		}
-		if g.record(read()) {
+		outside := g.Process.enforce()
+		u := read()
+		u.Used += outside
+		u.Limit += outside
+		if g.record(u) {
 			changed(g.Level())
 		}
 		if g.needsGC && g.idle >= max(g.pause, forceGCAfter) {

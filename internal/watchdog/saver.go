@@ -37,7 +37,7 @@ func (s *Saver) why() string {
 		what += " and copies no more keys"
 	}
 	return "member " + s.Member + " " + what + ": " + s.Usage().String() +
-		"; raise limits.memory or GOMEMLIMIT, add members to the ring, or delete values"
+		"; raise limits.memory, add members to the ring, or delete values"
 }
 
 // Shortage returns the reason to refuse a call because memory is short, or "" if there is enough.

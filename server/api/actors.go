@@ -36,9 +36,12 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 	case r.Method != http.MethodPost && !h.types.reads(typ, name): // GET and HEAD need only the right Read
 		return problem("bad-request", "%s of %s changes the key: use POST", name, typ)
 	}
-	return respond(w, r, func(ctx context.Context) (any, error) {
+	metered := &meter{ResponseWriter: w}
+	defer metered.reset()
+	sender := meteredSender{calls.External(h.node), metered}
+	return respond(metered, r, func(ctx context.Context) (any, error) {
 		if m == nil {
-			return h.askBuiltin(ctx, r, methods[typ][name])
+			return askBuiltin(ctx, sender, r, methods[typ][name])
 		}
 		c := m.Call(key, nil)
 		if err := readCallOptions(r, &c); err != nil {
@@ -52,7 +55,7 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 		if err := h.authorizeJob(r, m, c.Request); err != nil {
 			return nil, err
 		}
-		out, err := m.AskJSON(ctx, calls.External(h.node), c)
+		out, err := m.AskJSON(ctx, sender, c)
 		return json.RawMessage(out), err
 	})
 }
@@ -116,7 +119,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 
 // askBuiltin calls a method of the built-in actor type kv or counter, and returns its answer ready
 // for JSON encoding.
-func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m method) (_ any, err error) {
+func askBuiltin(ctx context.Context, s calls.Sender, r *http.Request, m method) (_ any, err error) {
 	q := protocol.Request{Key: protocol.Key{Type: r.PathValue("type"), Name: r.PathValue("key")}, Method: r.PathValue("method")}
 	c := calls.Call{Request: q, ReadOnly: m.reads, Idempotent: !m.reads}
 	if err = readCallOptions(r, &c); err != nil {
@@ -126,7 +129,7 @@ func (h *actorHandlers) askBuiltin(ctx context.Context, r *http.Request, m metho
 	if err != nil {
 		return nil, err
 	}
-	a, err := calls.Public(calls.Of(h.node).Do(ctx, c))
+	a, err := calls.Public(s.Do(ctx, c))
 	if err != nil {
 		return nil, err
 	}
@@ -198,6 +201,7 @@ func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Pa
 			strings.Join(h.types.typeNames(), ", "), typ)
 	}
 	query := admin.ListQuery{Type: typ, Member: member, Prefix: q.Get("prefix"), After: q.Get("after"), Limit: limitParam(r)}
+	defer h.long.enterListing(ctx)()
 	p, err := h.node.List(ctx, query)
 	if err != nil {
 		return Page{}, listHints.apply(err)

@@ -202,7 +202,7 @@ func TestLostConnectionIsUnknown(t *testing.T) {
 	asked := 0
 	h = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asked++; asked == 1 {
-			reply(w, 200, Value{Stamp: "s"})
+			reply(w, nil, 200, Value{Stamp: "s"})
 			return
 		}
 		h.Listener.Close()

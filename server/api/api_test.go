@@ -106,7 +106,7 @@ func TestRetries(t *testing.T) {
 				writeProblem(w, problem(x.code, "first"))
 				return
 			}
-			reply(w, 200, Value{Stamp: "s"})
+			reply(w, nil, 200, Value{Stamp: "s"})
 		}))
 		c := NewClient([]string{"127.0.0.1:1", h.URL}, "", nil) // nothing listens at the first endpoint
 		ctx, done := context.WithTimeout(t.Context(), time.Minute)
@@ -137,7 +137,7 @@ func TestDeadEndpointHidesNoAnswer(t *testing.T) {
 		asked := 0
 		h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked++; asked > 1 && recovers {
-				reply(w, 200, MakeValue(nil))
+				reply(w, nil, 200, MakeValue(nil))
 				return
 			}
 			writeProblem(w, problem("unavailable", "missing b"))

@@ -390,7 +390,7 @@ func (h *clusterHandlers) submit(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	w.Header().Set("Location", withMountPrefix(r, GetProgress.At(ch.ID).Path()))
-	return reply(w, http.StatusAccepted, ch)
+	return reply(w, r, http.StatusAccepted, ch)
 }
 
 func (h *clusterHandlers) progress(ctx context.Context, r *http.Request, _ NoBody) (admin.ChangeProgress, error) {

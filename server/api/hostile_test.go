@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -317,27 +318,55 @@ func TestListingContinuesAfterBinaryKey(t *testing.T) {
 	})
 }
 
-func TestStalledStreamsAreBounded(t *testing.T) {
-	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
-		web, l := &http.Server{Handler: s}, pipeListener{conns: make(chan net.Conn)}
-		go web.Serve(l)
-		defer web.Close()
-		for range 2 * maxStalls {
-			near, far := net.Pipe()
-			defer near.Close()
-			l.conns <- far
-			fmt.Fprint(near, "GET /v1/topics/feed/read HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		}
-		for _, want := range []struct {
-			after   time.Duration
-			streams int
-		}{{stallTimeout / 2, 2 * maxStalls}, {stallTimeout, maxStalls}, {eventWriteTimeout, 0}} {
-			time.Sleep(want.after)
-			if got := [2]int{s.long.keyWaits.count(), s.long.stalls.count()}; got[0] != want.streams || got[1] > got[0] {
-				t.Errorf("after another %s: got %d streams and %d stalls, want %d streams", want.after, got[0], got[1], want.streams)
+func TestSlowReadersAreBounded(t *testing.T) {
+	const valueBytes, fitting = 100 << 10, 4
+	defer func(n int64) { maxUnsentBytes = n }(maxUnsentBytes)
+	maxUnsentBytes = fitting * valueBytes
+	value := fmt.Sprintf(`{"value":"%s"}`, strings.Repeat("x", valueBytes))
+	get := AskActor.At("kv", "k", "get").Path()
+	for _, path := range []string{get, watchKey.At("kv", "k").Path(), watchPrefix.At("kv").Path()} {
+		withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
+			s.send(probe{pattern: "POST " + AskActor.At("kv", "k", "put").Path(), body: value})
+			web, l := &http.Server{Handler: s}, pipeListener{conns: make(chan net.Conn)}
+			go web.Serve(l)
+			defer web.Close()
+			var writes atomic.Int32
+			for range 3 * fitting {
+				near, far := net.Pipe()
+				defer near.Close()
+				l.conns <- countingConn{far, &writes}
+				fmt.Fprintf(near, "GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path)
 			}
+			for range 10 {
+				if time.Sleep(stallTimeout); writes.Load() < 1 || writes.Load() > fitting {
+					t.Fatalf("%s: got %d blocked responses, want 1 to %d", path, writes.Load(), fitting)
+				}
+			}
+			if got := s.send(probe{pattern: "GET " + get}).Code; got != http.StatusOK {
+				t.Errorf("%s: got status %d for a fast reader, want 200", path, got)
+			}
+			if time.Sleep(eventWriteTimeout); s.long.keyWaits.count() > 0 {
+				t.Errorf("%s: got %d streams after their timeout, want 0", path, s.long.keyWaits.count())
+			}
+		})
+		if unsent.bytes != 0 {
+			t.Errorf("%s: got %d bytes after all responses have ended, want 0", path, unsent.bytes)
 		}
-	})
+	}
+}
+
+// countingConn counts the writes of large responses that are in progress.
+type countingConn struct {
+	net.Conn
+	writes *atomic.Int32
+}
+
+func (c countingConn) Write(b []byte) (int, error) {
+	if len(b) > 2<<10 {
+		c.writes.Add(1)
+		defer c.writes.Add(-1)
+	}
+	return c.Conn.Write(b)
 }
 
 func (ws *waiters) count() int {

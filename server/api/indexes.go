@@ -62,6 +62,7 @@ func (h *actorHandlers) find(ctx context.Context, r *http.Request, _ NoBody) (Hi
 		page.Count = &n
 		return page, findHints.apply(err)
 	}
+	defer h.long.enterListing(ctx)()
 	size, last := 0, ""
 	for x, err := range t.Find(ctx, h.node, q) {
 		if err != nil {

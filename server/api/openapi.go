@@ -52,7 +52,7 @@ func (s *Server) openapi(w http.ResponseWriter, r *http.Request) error {
 	if prefix := withMountPrefix(r, ""); prefix != "" {
 		out["servers"] = []object{{"url": prefix}}
 	}
-	return reply(w, http.StatusOK, out)
+	return reply(w, r, http.StatusOK, out)
 }
 
 // addRoutes adds the operations of all routes. Of two Go types with one name, the first keeps it in

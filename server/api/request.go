@@ -19,15 +19,12 @@ import (
 )
 
 // reply sends v as a JSON response.
-func reply(w http.ResponseWriter, status int, v any) error {
+func reply(w http.ResponseWriter, r *http.Request, status int, v any) error {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	w.Write(append(body, '\n')) // if this fails, an error response cannot reach the caller either
-	return nil
+	return sendBody(w, r, status, "application/json", append(body, '\n'))
 }
 
 // respond calls f with the request's timeout, and sends its result as the JSON response. If f
@@ -42,7 +39,7 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 	if err != nil {
 		return err
 	}
-	return reply(w, http.StatusOK, out)
+	return reply(w, r, http.StatusOK, out)
 }
 
 // readBody parses a JSON body. Unknown fields are an error. So is a missing body, unless v has no

@@ -109,7 +109,7 @@ func jsonRoute[In, Out any, H handlers](
 		if err != nil {
 			return err
 		}
-		return reply(w, cmp.Or(to.status, http.StatusOK), out)
+		return reply(w, r, cmp.Or(to.status, http.StatusOK), out)
 	}, to)
 }
 

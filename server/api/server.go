@@ -67,6 +67,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	auth := &authorizer{node: node, opt: opt, types: types}
 	auth.grants.Store(&opt.Grants)
 	long := &longRequests{node: node, coord: coord, auth: auth, rename: opt.Rename, closed: make(chan struct{})}
+	long.listings = make(chan struct{}, max(node.Admin().Limits().QueuedBytes/listingBytes, 1))
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
 		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},

@@ -89,9 +89,7 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return listHints.apply(err)
 	}
-	w.Header().Set("Content-Type", binaryMedia)
-	w.Write(page.Append(nil)) // if this fails, an error response cannot reach the caller either
-	return nil
+	return sendBody(w, r, http.StatusOK, binaryMedia, page.Append(nil))
 }
 
 // restore writes a batch of keys from a snapshot. It is safe to repeat.

@@ -9,10 +9,12 @@ import (
 	"strings"
 )
 
-// sendEvents writes events to w as a stream of server-sent events. An error before the first event is
+// sendEvents writes the events, and ends the stream. An error before the first event is
 // returned, and becomes an ordinary error response. A later error is sent as a final event of type
 // "problem".
-func (l *longRequests) sendEvents(w http.ResponseWriter, r *http.Request, events iter.Seq2[string, error]) error {
+func (s *stream) sendEvents(r *http.Request, events iter.Seq2[string, error]) error {
+	defer s.reset()
+	l, w := s.long, s.ResponseWriter
 	exit, err := l.enterKeyWait(r)
 	if err != nil {
 		return err
@@ -25,8 +27,7 @@ func (l *longRequests) sendEvents(w http.ResponseWriter, r *http.Request, events
 			setEventStreamHeaders(w)
 			began = true
 		}
-		defer l.limitStall(w, r)()
-		return flush(w, text)
+		return s.write([]byte(text), func(part []byte) bool { return flush(w, part) })
 	}
 	sendProblem := func(err error) {
 		text, _ := json.Marshal(l.rename.problem(err)) // a problem can always be encoded

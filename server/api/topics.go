@@ -165,9 +165,10 @@ func (h *actorHandlers) readTopic(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
+	s := h.long.newStream(w)
+	return s.sendEvents(r, func(yield func(string, error) bool) {
 		for e, err := range withHeartbeats(ctx, func(ctx context.Context) iter.Seq2[topic.Event[any], error] {
-			return t.Read(ctx, h.node, maps.Clone(at), isBackward)
+			return t.Read(ctx, calls.Via(s), maps.Clone(at), isBackward)
 		}) {
 			text := ""
 			if e != nil && err == nil {

@@ -1,13 +1,12 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,10 +22,6 @@ const (
 	totalWaitsFactor = 4
 	// eventWriteTimeout is the write timeout for each server-sent event.
 	eventWriteTimeout = 30 * time.Second
-	// A stream whose write takes longer than stallTimeout is stalled. It holds a page of several
-	// megabytes meanwhile, so a caller may have only maxStalls of them.
-	stallTimeout = 2 * time.Second
-	maxStalls    = 8
 )
 
 // longRequests runs the requests that stay open for minutes: event streams and blocking queries. It
@@ -37,7 +32,7 @@ type longRequests struct {
 	coord                  *coordinator.Coordinator // of node
 	auth                   *authorizer
 	clusterWaits, keyWaits waiters
-	stalls                 waiters       // see limitStall
+	listings               chan struct{} // semaphore; see enterListing
 	views                  budget        // for the keys that prefix watchers remember
 	closed                 chan struct{} // closed by Server.Close
 }
@@ -136,31 +131,12 @@ func setEventStreamHeaders(w http.ResponseWriter) {
 // flush writes text to an event stream and flushes it. It returns false if the caller has
 // disconnected or is too slow. It clears the write deadline afterwards, because HTTP/2 ends a
 // stream at its deadline even if the stream is idle.
-func flush(w http.ResponseWriter, text string) bool {
+func flush(w http.ResponseWriter, text []byte) bool {
 	limitWrites(w)
 	c := http.NewResponseController(w)
 	defer c.SetWriteDeadline(time.Time{})
-	_, err := io.WriteString(w, text)
+	_, err := w.Write(text)
 	return err == nil && c.Flush() == nil
-}
-
-// limitStall keeps slow readers of event streams from tying up memory. It aborts the next write to
-// w if that stalls while too many other writes are stalled. Call done after the write.
-func (l *longRequests) limitStall(w http.ResponseWriter, r *http.Request) (done func()) {
-	exits := make(chan func(), 1)
-	timer := time.AfterFunc(stallTimeout, func() {
-		exit, ok := l.stalls.enter(l.auth.callerOf(r), maxStalls)
-		if !ok {
-			exit = func() {}
-			http.NewResponseController(w).SetWriteDeadline(time.Now())
-		}
-		exits <- exit
-	})
-	return func() {
-		if !timer.Stop() {
-			(<-exits)()
-		}
-	}
 }
 
 // limitWrites sets the write deadline to eventWriteTimeout from now. It ignores errors, because the
@@ -232,7 +208,7 @@ func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	setEventStreamHeaders(w)
 	defer limitWrites(w)
 	for {
-		var text strings.Builder
+		var text bytes.Buffer
 		list, more := h.node.Admin().Events(after)
 		for _, e := range list {
 			b, err := json.Marshal(e)
@@ -242,7 +218,7 @@ func (h *clusterHandlers) events(w http.ResponseWriter, r *http.Request) error {
 			fmt.Fprintf(&text, "id: %d\ndata: %s\n\n", e.Seq, b)
 			after = e.Seq
 		}
-		if !flush(w, text.String()) || !follow {
+		if !flush(w, text.Bytes()) || !follow {
 			return nil
 		}
 		select {

@@ -38,8 +38,8 @@ func (w Watched) event() string {
 
 // watch streams the current state of a key.
 func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
-	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
-		return calls.Watch(ctx, calls.Of(h.node), typ, r.PathValue("key"))
+	return h.follow(w, r, func(ctx context.Context, s calls.Sender, typ string) iter.Seq2[calls.PageEvent, error] {
+		return calls.Watch(ctx, s, typ, r.PathValue("key"))
 	})
 }
 
@@ -47,13 +47,13 @@ func (h *actorHandlers) watch(w http.ResponseWriter, r *http.Request) error {
 func (h *actorHandlers) watchAll(w http.ResponseWriter, r *http.Request) error {
 	memory := &reservation{budget: &h.long.views}
 	defer memory.release()
-	return h.follow(w, r, func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error] {
-		return calls.WatchAll(ctx, calls.Of(h.node), typ, r.URL.Query().Get("prefix"), memory.reserveFairly)
+	return h.follow(w, r, func(ctx context.Context, s calls.Sender, typ string) iter.Seq2[calls.PageEvent, error] {
+		return calls.WatchAll(ctx, s, typ, r.URL.Query().Get("prefix"), memory.reserveFairly)
 	})
 }
 
 func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
-	events func(ctx context.Context, typ string) iter.Seq2[calls.PageEvent, error],
+	events func(ctx context.Context, s calls.Sender, typ string) iter.Seq2[calls.PageEvent, error],
 ) error {
 	typ := r.PathValue("type")
 	if !h.types.has(typ) {
@@ -61,8 +61,12 @@ func (h *actorHandlers) follow(w http.ResponseWriter, r *http.Request,
 	}
 	ctx, done := h.long.untilClosed(r.Context())
 	defer done()
-	return h.long.sendEvents(w, r, func(yield func(string, error) bool) {
-		for e, err := range events(ctx, typ) {
+	s := h.long.newStream(w)
+	return s.sendEvents(r, func(yield func(string, error) bool) {
+		for e, err := range events(ctx, s, typ) {
+			if e.Key == "" { // a progress notification
+				s.reset()
+			}
 			out := Watched{MakeName(e.Key), json.RawMessage("null")}
 			if err == nil && len(e.State) > 0 {
 				out.Value, err = h.types.itemValue(typ, e.State)

@@ -64,6 +64,7 @@ func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody)
 	if err != nil {
 		return RunPage{}, err
 	}
+	defer h.long.enterListing(ctx)()
 	afterName, afterID, _ := strings.Cut(after, "/")
 	page := RunPage{Workflows: all, Runs: []workflow.Info{}}
 	for _, name := range names {

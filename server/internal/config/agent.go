@@ -27,7 +27,6 @@ type Agent struct {
 	LogJSON          bool
 	LeaveOnTerminate bool          // SIGTERM leaves the cluster
 	LeaveTimeout     time.Duration // budget for leaving on SIGTERM; 0: none
-	Memory           int64         // soft memory limit of the Go runtime, in bytes; 0: that of GOMEMLIMIT
 	HTTPConnections  int
 	Prometheus       bool
 	TokenFile        string
@@ -63,7 +62,7 @@ func (f *File) Agent() (Agent, error) {
 				Mailbox: f.Limits.Mailbox, State: int(p.size("limits.max_message", f.Limits.MaxMessage)),
 				PendingPerAddress: f.Limits.PendingPerAddress, ActivationRate: f.Limits.ActivationRate,
 				ClientConnections: f.Limits.ClientConnections, ClientCalls: f.Limits.ClientCalls,
-				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes))},
+				ClientBytes: int(p.size("limits.client_bytes", f.Limits.ClientBytes)), Memory: p.size("limits.memory", f.Limits.Memory)},
 			Transfer: membership.Limits{Rate: p.size("transfer.rate_limit", f.Transfer.RateLimit), CPUPercent: f.Transfer.CPUPercent},
 			Store:    f.Store.Backend, StoreDSN: f.Store.DSN,
 			TLS: chainmail.TLS{Mode: f.TLS.Mode, CAFile: f.TLS.CAFile, CertFile: f.TLS.CertFile, KeyFile: f.TLS.KeyFile,
@@ -74,8 +73,8 @@ func (f *File) Agent() (Agent, error) {
 		LogLevel:   hclog.LevelFromString(f.LogLevel), LogJSON: f.LogJSON,
 		LeaveOnTerminate: p.leaves(f.Membership.LeaveOnTerminate, f.Store.Backend),
 		LeaveTimeout:     p.duration("membership.leave_timeout", f.Membership.LeaveTimeout),
-		Memory:           p.size("limits.memory", f.Limits.Memory), HTTPConnections: f.Limits.HTTPConnections,
-		Prometheus: f.Telemetry.Prometheus, TokenFile: f.ACL.TokenFile, ClusterKeyFile: f.ClusterKeyFile,
+		HTTPConnections:  f.Limits.HTTPConnections,
+		Prometheus:       f.Telemetry.Prometheus, TokenFile: f.ACL.TokenFile, ClusterKeyFile: f.ClusterKeyFile,
 		Hosts: f.ACL.Hosts, Origins: f.ACL.Origins,
 	}
 	if a.Node.Membership.RemoveDownAfter == 0 {
@@ -114,8 +113,6 @@ func (f *File) bindHost() string {
 const (
 	minMultiplier, maxMultiplier = 0.05, 10
 	maxMessageLimit              = chainmail.MaxMessage
-	// minMemory is the smallest limits.memory. An idle member needs about a quarter of it.
-	minMemory = 64 << 20
 )
 
 // check rejects invalid or contradictory settings. chainmail.Config.Check validates the rest.
@@ -140,8 +137,6 @@ func (f *File) check(a Agent) error {
 		return fmt.Errorf("limits.max_message is %s; 1KiB to %d bytes are allowed", f.Limits.MaxMessage, maxMessageLimit)
 	case zeroLimit(a.Node.Limits) != "":
 		return fmt.Errorf("limits.%s is 0; it needs at least 1", zeroLimit(a.Node.Limits))
-	case a.Memory > 0 && a.Memory < minMemory:
-		return fmt.Errorf("limits.memory is %s; at least %s are needed, or \"0\" for no limit", f.Limits.Memory, FormatSize(minMemory))
 	case a.Node.Membership.DownAfter < minDownAfter:
 		return fmt.Errorf("membership.down_after is %s; at least %s are needed, or healthy members would lose their keys",
 			a.Node.Membership.DownAfter, minDownAfter)

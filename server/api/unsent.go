@@ -1,0 +1,230 @@
+package api
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/watchdog"
+	"chainmail/rpc"
+)
+
+const (
+	// Unsent data may take 1/unsentDivisor of the memory limit, and at most maxUnsentBytes. It
+	// exists up to three times: as stored, as JSON, and as an event.
+	unsentDivisor = 20
+	// A reader that takes less than writeStepBytes in stallTimeout loses its connection if another
+	// response needs the memory.
+	writeStepBytes = 256 << 10
+	stallTimeout   = 2 * time.Second
+	// A stream that has not written for streamIdleTime has no unsent data. Not all data becomes events.
+	streamIdleTime = stallTimeout / 2
+	// The API gathers one page of keys at a time for each listingBytes of Limits.QueuedBytes.
+	listingBytes = 2 * calls.MaxPageBytes
+)
+
+// maxUnsentBytes is a variable for tests.
+var maxUnsentBytes int64 = 64 << 20
+
+// unsent limits the memory of the responses of this process that wait for their readers.
+var unsent = unsentBudget{large: map[*meter]bool{}}
+
+type unsentBudget struct {
+	mu    sync.Mutex
+	large map[*meter]bool // those with more than smallBodyBytes
+	bytes int             // of those
+}
+
+// set sets the unsent bytes of a response. The caller holds mu.
+func (b *unsentBudget) set(m *meter, bytes int) {
+	if b.large[m] {
+		delete(b.large, m)
+		b.bytes -= m.bytes
+	}
+	m.bytes = max(bytes, 0)
+	if m.bytes > smallBodyBytes {
+		b.large[m] = true
+		b.bytes += m.bytes
+	}
+}
+
+// hasSpace reports whether the budget is not used up, and aborts stalled responses to achieve that.
+// The last answer may exceed the budget, so that one of any size can be sent. The caller holds mu.
+func (b *unsentBudget) hasSpace() bool {
+	maximum := maxUnsentBytes
+	if limit := watchdog.RuntimeLimit(); limit > 0 {
+		maximum = min(maximum, limit/unsentDivisor)
+	}
+	for m := range b.large {
+		switch quiet := time.Since(m.progressed); {
+		case int64(b.bytes) < maximum:
+			return true
+		case m.isWriting && quiet >= stallTimeout:
+			// This needs the lock, because a ResponseWriter is invalid once its handler has returned.
+			http.NewResponseController(m.ResponseWriter).SetWriteDeadline(time.Now())
+			b.set(m, 0)
+		case !m.isWriting && quiet >= streamIdleTime:
+			b.set(m, 0)
+		}
+	}
+	return int64(b.bytes) < maximum
+}
+
+// meter counts the unsent data of one response. It is guarded by unsent.mu.
+type meter struct {
+	http.ResponseWriter
+	bytes      int
+	isWriting  bool
+	progressed time.Time // when it last got data to send, or began a step of a write
+}
+
+// add counts more data. It reports false if there is no memory for that.
+func (m *meter) add(bytes int) bool {
+	unsent.mu.Lock()
+	defer unsent.mu.Unlock()
+	if m.bytes+bytes > smallBodyBytes && !unsent.hasSpace() {
+		return false
+	}
+	unsent.set(m, m.bytes+bytes)
+	if !m.isWriting {
+		m.progressed = time.Now()
+	}
+	return true
+}
+
+// adjust corrects the count, whatever the budget.
+func (m *meter) adjust(bytes int) {
+	unsent.mu.Lock()
+	defer unsent.mu.Unlock()
+	unsent.set(m, m.bytes+bytes)
+}
+
+// reset records that all data has been sent or discarded.
+func (m *meter) reset() {
+	unsent.mu.Lock()
+	defer unsent.mu.Unlock()
+	unsent.set(m, 0)
+}
+
+// write sends data in steps, with a function that reports whether it has succeeded.
+func (m *meter) write(data []byte, step func([]byte) bool) bool {
+	defer func() {
+		unsent.mu.Lock()
+		defer unsent.mu.Unlock()
+		m.isWriting = false
+		m.progressed = time.Now()
+		unsent.set(m, m.bytes-len(data))
+	}()
+	for part := range slices.Chunk(data, writeStepBytes) {
+		unsent.mu.Lock()
+		unsent.set(m, max(m.bytes, len(data))) // on a busy machine, it may have seemed idle
+		m.isWriting = true
+		m.progressed = time.Now()
+		unsent.mu.Unlock()
+		if !step(part) {
+			return false
+		}
+	}
+	return true
+}
+
+const noMemoryText = "too many large answers wait for their readers; try again later, or raise limits.memory"
+
+func noMemory(isReadOnly bool) error {
+	if isReadOnly {
+		return problem("overloaded", noMemoryText)
+	}
+	return problem("unknown-outcome", "the request was run, but %s", noMemoryText)
+}
+
+// meteredSender counts an actor's answer as soon as it arrives. Encoding it takes long enough for
+// hundreds of others to arrive.
+type meteredSender struct {
+	calls.Sender
+	meter *meter
+}
+
+func (s meteredSender) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
+	r, err := s.Sender.Do(ctx, c)
+	if err == nil && !s.meter.add(len(r.Body)) {
+		return protocol.Result{}, noMemory(c.ReadOnly)
+	}
+	return r, err
+}
+
+// sendBody sends a whole response, or returns an error if there is no memory for it.
+func sendBody(w http.ResponseWriter, r *http.Request, status int, media string, body []byte) error {
+	m, isMetered := w.(*meter) // then it has counted the answer before it was encoded
+	if !isMetered {
+		m = &meter{ResponseWriter: w}
+		if !m.add(len(body)) {
+			return noMemory(r.Method == http.MethodHead || !modifies(r.Method, r.URL.Path))
+		}
+	}
+	w.Header().Set("Content-Type", media)
+	w.WriteHeader(status)
+	m.write(body, func(part []byte) bool { // if this fails, an error cannot reach the caller either
+		_, err := w.Write(part)
+		return err == nil
+	})
+	return nil
+}
+
+// stream is a response of server-sent events. It makes the reads from which they come, in order to
+// count their answers.
+type stream struct {
+	meter
+	calls.Sender
+	long *longRequests
+}
+
+func (l *longRequests) newStream(w http.ResponseWriter) *stream {
+	return &stream{meter: meter{ResponseWriter: w}, Sender: calls.Of(l.node), long: l}
+}
+
+// Do makes a read. If there is no memory for its answer, it discards that and reads again later.
+func (s *stream) Do(ctx context.Context, c calls.Call) (protocol.Result, error) {
+	if c.Method == protocol.WatchMethod || c.Method == protocol.ListMethod {
+		s.reset() // these calls are made between events; other reads prefetch
+	}
+	r, err := s.read(ctx, c)
+	bytes := len(r.Body)
+	if err != nil || s.add(bytes) {
+		return r, err
+	}
+	// Reserve first, or all waiting streams would read again at once.
+	for calls.Sleep(ctx, rand.N(stallTimeout/2)) {
+		if s.add(bytes) {
+			r, err = s.read(ctx, c)
+			s.adjust(len(r.Body) - bytes)
+			return r, err
+		}
+	}
+	return protocol.Result{}, &rpc.Error{Class: rpc.ErrOverloaded, Type: c.Key.Type, Key: c.Key.Name,
+		Method: c.Shown, Version: s.Placement().Version, Text: noMemoryText}
+}
+
+func (s *stream) read(ctx context.Context, c calls.Call) (protocol.Result, error) {
+	if c.Method == protocol.ListMethod {
+		if q, _ := calls.ParseListQuery(&c.Request); q.Limit > 1 {
+			defer s.long.enterListing(ctx)()
+		}
+	}
+	return s.Sender.Do(ctx, c)
+}
+
+// enterListing waits until the API may gather another page of keys, which takes memory before its
+// size is known. If ctx ends first, the caller's listing fails by itself.
+func (l *longRequests) enterListing(ctx context.Context) (exit func()) {
+	select {
+	case l.listings <- struct{}{}:
+		return func() { <-l.listings }
+	case <-ctx.Done():
+		return func() {}
+	}
+}
