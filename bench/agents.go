@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	agentMemoryBytes = 128 << 20
+	agentMemoryBytes = 128 << 20 // unless memoryVariable is set
 	pollInterval     = 250 * time.Millisecond
 )
 
@@ -85,7 +85,7 @@ func copyDir(to, from string) error {
 // loadOnce returns the directory of a stopped cluster with the given number of keys. It is beside
 // dir, so that all parts of a run share it.
 func loadOnce(keys int, dir, build string) (string, error) {
-	loaded := filepath.Join(filepath.Dir(dir), fmt.Sprintf("loaded-%d-%s", keys, build))
+	loaded := filepath.Join(filepath.Dir(dir), fmt.Sprintf("loaded-%d-%d-%s", keys, largeValueSize, build))
 	if _, err := os.Stat(loaded); err == nil {
 		return loaded, nil
 	}
@@ -104,8 +104,9 @@ func loadOnce(keys int, dir, build string) (string, error) {
 
 // add configures and starts new members.
 func (a *agents) add(ids ...string) (err error) {
+	memory := cmp.Or(os.Getenv(memoryVariable), fmt.Sprint(agentMemoryBytes))
 	s := process.Settings{Store: "pebble", Multiplier: 1,
-		Extra: fmt.Sprintf("log_level = \"error\"\nlimits {\n  memory = \"%d\"\n}\n", agentMemoryBytes)}
+		Extra: fmt.Sprintf("log_level = \"error\"\nlimits {\n  memory = %q\n}\n", memory)}
 	if len(a.configs) == 0 {
 		s.Expect = len(founders)
 	}
@@ -148,6 +149,14 @@ func (a *agents) start(ids ...string) (err error) {
 		}
 	}
 	return nil
+}
+
+func (a *agents) monitorMemory() *rssMonitor {
+	rss := startRSSMonitor()
+	for _, m := range a.running {
+		rss.add(m.cmd.Process.Pid)
+	}
+	return rss
 }
 
 func (a *agents) kill(id string) {

@@ -28,8 +28,9 @@ func TestMain(m *testing.M) {
 }
 
 // small are parts with little to do. Each stands for the part of the same name.
-var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "floor 4 outside", "raft 4", "ask m2", "ping",
-	"handler", "memory 1000 DIR", "change 1000 DIR replace 100", "change 1000 DIR resize 100", "restart 1000 DIR",
+var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "raft 4",
+	"cold 1000 DIR", "readers 8 DIR", "overload 4 DIR put", "retention 4 DIR",
+	"memory 1000 DIR", "change 1000 DIR replace 100", "change 1000 DIR resize 100", "restart 1000 DIR",
 	"snapshot 1000 DIR", "restore 1000 DIR", "store-floor 1000 DIR move", "large 1000 DIR",
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",
 	"sleepers 1000 DIR", "watch 4 DIR", "topic 4 DIR", "log 2000 DIR", "find 1000 DIR", "size 4"}
@@ -100,14 +101,14 @@ func TestResult(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	text := "# Before\n\n" + tableHead + "| `gone` | x |\n| `write/64` | old |\n| `write/256` | old |\n\nAfter | this.\n"
-	got, err := updateTable(text, []result{{Name: "write/64", Ours: 12345.6,
+	text := "# Before\n\n" + tableHead + "| `gone` | x |\n| `write/256` | old |\n| `durable/256` | old |\n\nAfter | this.\n"
+	got, err := updateTable(text, []result{{Name: "write/256", Ours: 12345.6,
 		Unit: "writes/s", Beside: "x", Theirs: 2, Ratio: 0.123, Target: 1, Rounds: 5}}, "today")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "# Before\n\n" + tableHead + "| `write/64` | replicated writes in memory, 64 in flight | " +
-		"12346 writes/s | x 2.00 | 0.12 | 1.00 | today, 5 rounds |\n| `write/256` | old |\n\nAfter | this.\n"
+	want := "# Before\n\n" + tableHead + "| `write/256` | replicated writes in memory, 256 in flight | " +
+		"12346 writes/s | x 2.00 | 0.12 | 1.00 | today, 5 rounds |\n| `durable/256` | old |\n\nAfter | this.\n"
 	if got != want {
 		t.Errorf("%s", got)
 	}

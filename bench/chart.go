@@ -18,7 +18,6 @@ var chartRows = [][2]string{
 	{"durable/1", "Durable writes, 1 in flight"},
 	{"durable/64", "Durable writes, 64 in flight"},
 	{"durable/256", "Durable writes, 256 in flight"},
-	{"write/64", "Writes in memory, 64 in flight"},
 	{"write/256", "Writes in memory, 256 in flight"},
 	{"messages/send", "Durable messages, 64 in flight"},
 	{"workflow/1", "Workflows, 1 in flight"},

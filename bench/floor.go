@@ -70,34 +70,6 @@ func partFloorReplica() error {
 	}
 }
 
-// partFloorMember is the process that takes the writes of the floor when the callers are in another
-// process.
-func partFloorMember() (err error) {
-	var answers *sender
-	var numbers [maxCallers]atomic.Uint32 // of the writes that are not yet confirmed
-	f, err := startFloor(func(worker uint32, frame []byte) {
-		if numbers[worker].CompareAndSwap(binary.BigEndian.Uint32(frame[4:]), 0) {
-			answers.send(frame)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	c, err := acceptOne() // now, because the caller begins to measure as soon as it is connected
-	if err != nil {
-		return cmp.Or(err, f.stop())
-	}
-	answers = newSender(c)
-	r, frame := bufio.NewReaderSize(c, 64<<10), make([]byte, writeSize)
-	for {
-		if _, err := io.ReadFull(r, frame); err != nil {
-			return f.stop() // the parent has closed the connection
-		}
-		numbers[binary.BigEndian.Uint32(frame)].Store(binary.BigEndian.Uint32(frame[4:]))
-		f.write(frame)
-	}
-}
-
 // sender writes frames to a connection. Frames that are added during a write go out as one batch.
 type sender struct {
 	mu      sync.Mutex
@@ -198,8 +170,8 @@ type caller struct {
 	done   chan struct{}
 }
 
-// partFloor measures the floor. With outside, the callers are in a fourth process.
-func partFloor(inFlight int, outside bool) (_ values, err error) {
+// partFloor measures the floor.
+func partFloor(inFlight int) (_ values, err error) {
 	callers := make([]caller, maxCallers)
 	for i := range callers {
 		callers[i].done = make(chan struct{}, 1)
@@ -209,12 +181,7 @@ func partFloor(inFlight int, outside bool) (_ values, err error) {
 			w.done <- struct{}{}
 		}
 	}
-	f := &floor{}
-	if outside {
-		err = f.dial("floor-member", wake)
-	} else {
-		f, err = startFloor(wake)
-	}
+	f, err := startFloor(wake)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"time"
@@ -21,12 +20,17 @@ import (
 )
 
 const (
-	memoryLimit    = 256 << 20 // of each member of a large cluster
-	largeValueSize = 512
-	bulkLoaders    = 1024 // writes in flight while the keys are filled, so that many share a sync
+	memoryLimit = 256 << 20 // of each member of a large cluster
+	bulkLoaders = 512       // writes in flight while the keys are filled, so that many share a sync
 	// stride spreads consecutive numbers over all keys. It is a prime.
 	stride = 7919
 )
+
+// largeValueSize is the size of a randomValue. partColdReads changes it.
+var largeValueSize = 512
+
+// memoryVariable is the environment variable with Limits.Memory of all members of a part.
+const memoryVariable = "CHAINMAIL_BENCH_MEMORY"
 
 // large is a durable cluster with more data than memory. Its methods are the phases of partLarge.
 type large struct {
@@ -40,8 +44,7 @@ type large struct {
 
 // startLarge starts three durable members with a memory limit.
 func startLarge(keys int, dir string) (*large, error) {
-	debug.SetMemoryLimit(memoryLimit)
-	if err := os.Setenv("GOMEMLIMIT", strconv.Itoa(memoryLimit)); err != nil { // for the children
+	if err := os.Setenv(memoryVariable, strconv.Itoa(memoryLimit)); err != nil {
 		return nil, err
 	}
 	c, err := startCluster(dir)

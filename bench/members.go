@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"sync"
 	"time"
 
@@ -22,7 +23,8 @@ const waitTimeout = 2 * time.Minute
 // settings returns the settings of a member. Without a directory its copies are in memory.
 func settings(id, dir string, join ...string) chainmail.Config {
 	c := chainmail.Config{NodeID: id, BindAddr: "127.0.0.1:0", RetryJoin: join, Raft: chainmail.Raft{Heartbeat: time.Second},
-		Membership: chainmail.Membership{RemoveDownAfter: -1}, Types: types}
+		Membership: chainmail.Membership{RemoveDownAfter: -1}, Types: types, IdempotencyRetention: retention}
+	c.Limits.Memory, _ = strconv.ParseInt(os.Getenv(memoryVariable), 10, 64) // 0 if it is not set
 	if dir != "" {
 		c.DataDir = filepath.Join(dir, id)
 	}

@@ -78,7 +78,13 @@ func partIdempotent(inFlight int, dir string) (values, error) {
 	}
 	v, value := values{}, make([]byte, valueSize)
 	var next atomic.Int64
+	var stopProfile func() error
 	for _, name := range []string{"plain", "keyed"} {
+		if name == "keyed" {
+			if stopProfile, err = c.profile(); err != nil {
+				return nil, err
+			}
+		}
 		r, err := load.Closed(inFlight, warmUp, window, func(_ int, r *rand.Rand) error {
 			var opts []rpc.Option
 			if name == "keyed" {
@@ -92,7 +98,7 @@ func partIdempotent(inFlight int, dir string) (values, error) {
 		}
 		v[name] = r.Rate
 	}
-	return v, c.stop()
+	return v, cmp.Or(stopProfile(), c.stop())
 }
 
 // partExpiry lets all keys expire at the same time, and measures other calls while they are deleted. That
@@ -105,7 +111,7 @@ func partExpiry(keys int, dir string) (values, error) {
 	l.monitorMemory()
 	defer l.rss.stop()
 	ctx := context.Background()
-	at := time.Now().Add(5*time.Second + 2*window + time.Duration(keys)*400*time.Microsecond) // after all are written
+	at := time.Now().Add(5*time.Second + 2*window + time.Duration(keys)*600*time.Microsecond) // after all are written
 	if err := inParallel(bulkLoaders, keys, func(i int) error { _, err := expireAt.Ask(ctx, l, key(i), at); return err }); err != nil {
 		return nil, err
 	}

@@ -16,12 +16,9 @@ var parts = map[string]func(a arguments) (values, error){
 	"cluster": func(a arguments) (values, error) { return partCluster(a.number(0), a.text(1), "") },
 	"client":  func(a arguments) (values, error) { return partClient(a.number(0)) },
 	"durable": func(a arguments) (values, error) { return partCluster(a.number(0), "", a.text(1)) },
-	"floor":   func(a arguments) (values, error) { return partFloor(a.number(0), a.text(1) == "outside") },
+	"floor":   func(a arguments) (values, error) { return partFloor(a.number(0)) },
 	"raft":    func(a arguments) (values, error) { return partRaft(a.number(0)) },
 	"etcd":    func(a arguments) (values, error) { return partPeer("etcd", a.number(0), a.text(1), "") },
-	"ask":     func(a arguments) (values, error) { return partAsk(a.text(0)) },
-	"ping":    func(arguments) (values, error) { return partPing() },
-	"handler": func(arguments) (values, error) { return partHandler() },
 	"memory":  func(a arguments) (values, error) { return partMemory(a.number(0), a.text(1)) },
 	"change": func(a arguments) (values, error) {
 		return partChange(a.number(0), a.text(1), a.text(2), a.number(3), a.text(4))
@@ -50,6 +47,10 @@ var parts = map[string]func(a arguments) (values, error){
 	"topic":      func(a arguments) (values, error) { return partTopic(a.number(0), a.text(1)) },
 	"log":        func(a arguments) (values, error) { return partLargeTopic(a.number(0), a.text(1)) },
 	"find":       func(a arguments) (values, error) { return partFind(a.number(0), a.text(1)) },
+	"overload":   func(a arguments) (values, error) { return partOverload(a.number(0), a.text(1), a.text(2)) },
+	"retention":  func(a arguments) (values, error) { return partRetention(a.number(0), a.text(1)) },
+	"readers":    func(a arguments) (values, error) { return partSlowReaders(a.number(0), a.text(1)) },
+	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1), a.text(2)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 
@@ -59,9 +60,7 @@ var helpers = map[string]func(a arguments) error{
 	"agent":         func(a arguments) error { return partAgent(a.text(0)) },
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
-	"floor-member":  func(arguments) error { return partFloorMember() },
 	"floor-replica": func(arguments) error { return partFloorReplica() },
-	"echo":          func(arguments) error { return partEcho() },
 	"raft-follower": func(a arguments) error { return partRaftFollower(a.text(0)) },
 }
 

@@ -1,6 +1,9 @@
 package main
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // row compares one number of ours with another one.
 type row struct {
@@ -30,41 +33,22 @@ var rows = slices.Concat([]row{
 	{name: "write/1/own", main: true, unit: "µs", less: true,
 		what: "replicated write in memory, 1 in flight, on the key's owner: median latency",
 		ours: source{"cluster 1 m1", "p50"}, beside: hashicorp, theirs: source{"raft 1", "p50"}, target: 1.25},
-	{name: "write/1/own/floor", what: "the same beside the least work that a replicated write can cause", unit: "µs", less: true,
-		ours: source{"cluster 1 m1", "p50"}, beside: floorName, theirs: source{"floor 1", "p50"}},
-	{name: "write/1/other", unit: "µs", less: true,
-		what: "replicated write in memory, 1 in flight, on another member than the key's owner: median latency",
-		ours: source{"cluster 1 m2", "p50"}, beside: hashicorp, theirs: source{"raft 1", "p50"}, target: 0.83},
-	{name: "write/64", what: "replicated writes in memory, 64 in flight", unit: "writes/s",
-		ours: source{"cluster 64", "rate"}, beside: hashicorp, theirs: source{"raft 64", "rate"}, target: 1},
-	{name: "write/64/floor", what: "the same beside the floor", unit: "writes/s",
-		ours: source{"cluster 64", "rate"}, beside: floorName, theirs: source{"floor 64", "rate"}},
 	{name: "write/256", main: true, what: "replicated writes in memory, 256 in flight", unit: "writes/s",
 		ours: source{"cluster 256", "rate"}, beside: hashicorp, theirs: source{"raft 256", "rate"}, target: 1},
 	{name: "write/256/floor", what: "the same beside the floor", unit: "writes/s",
 		ours: source{"cluster 256", "rate"}, beside: floorName, theirs: source{"floor 256", "rate"}, target: 0.4},
-	{name: "write/256/processor", main: true, what: "processor time of all members for one of these writes", unit: "µs", less: true,
-		ours: source{"cluster 256", "processor"}, beside: hashicorp, theirs: source{"raft 256", "processor"}},
-	{name: "write/256/peer", what: "not Chainmail: hashicorp/raft beside the floor, with 256 in flight", unit: "writes/s",
-		ours: source{"raft 256", "rate"}, beside: floorName, theirs: source{"floor 256", "rate"}},
 	{name: "write/256/client", what: "the same writes from a process that is not a member", unit: "writes/s",
 		ours: source{"client 256", "outside"}, beside: "callers in a member", theirs: source{"client 256", "inside"}, target: 0.9},
-	{name: "write/256/client/floor", what: "the floor, with its callers in a process that has no copies", unit: "writes/s",
-		ours: source{"floor 256 outside", "rate"}, beside: "callers in a process with copies", theirs: source{"floor 256", "rate"}},
-	{name: "write/256/client/members", unit: "µs", less: true,
-		what: "processor time of all members for a write from a process that is not a member",
-		ours: source{"client 256", "outside/members"}, beside: "callers in a member",
-		theirs: source{"client 256", "inside/members"}, target: 0.9},
 	{name: "durable/1", what: "durable writes, three members on one disk, 1 in flight", unit: "writes/s",
 		ours: source{"durable 1 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 1 DIR", "rate"}, target: 1.8},
 	{name: "durable/64", what: "the same, 64 in flight", unit: "writes/s",
 		ours: source{"durable 64 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 64 DIR", "rate"}, target: 2.5},
 	{name: "durable/256", main: true, what: "the same, 256 in flight", unit: "writes/s",
-		ours: source{"durable 256 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 3},
+		ours: source{"durable 256 DIR", "rate"}, beside: "etcd", theirs: source{"etcd 256 DIR", "rate"}, target: 3.5},
 	{name: "messages/send", what: "durable messages between random keys, three members on one disk, 64 chains", unit: "messages/s",
 		ours: source{"messages 64 DIR", "rate"}, beside: "one node of Restate", theirs: source{"restate 64 DIR sends", "rate"}, target: 3},
 	{name: "messages/idempotent", what: "durable writes with an idempotency key, 256 in flight", unit: "writes/s",
-		ours: source{"idempotent 256 DIR", "keyed"}, beside: "without one", theirs: source{"idempotent 256 DIR", "plain"}, target: 0.15},
+		ours: source{"idempotent 256 DIR", "keyed"}, beside: "without one", theirs: source{"idempotent 256 DIR", "plain"}, target: 0.2},
 	{name: "workflow/1", what: "workflows of three steps, three members on one disk, 1 in flight", unit: "runs/s",
 		ours: source{"workflow 1 DIR", "rate"}, beside: "one node of Restate",
 		theirs: source{"restate 1 DIR workflow", "rate"}, target: 1.5},
@@ -72,28 +56,33 @@ var rows = slices.Concat([]row{
 		ours: source{"workflow 1 DIR", "rate"}, beside: "DBOS, one PostgreSQL", theirs: source{"dbos 1 DIR", "rate"}},
 	{name: "workflow/256", what: "the same with 256 in flight", unit: "runs/s",
 		ours: source{"workflow 256 DIR", "rate"}, beside: "one node of Restate",
-		theirs: source{"restate 256 DIR workflow", "rate"}, target: 3},
+		theirs: source{"restate 256 DIR workflow", "rate"}, target: 4},
 	{name: "workflow/256/dbos", what: "the same beside DBOS", unit: "runs/s",
-		ours: source{"workflow 256 DIR", "rate"}, beside: "DBOS, one PostgreSQL", theirs: source{"dbos 256 DIR", "rate"}, target: 3},
+		ours: source{"workflow 256 DIR", "rate"}, beside: "DBOS, one PostgreSQL", theirs: source{"dbos 256 DIR", "rate"}, target: 4},
 	{name: "watch", what: "durable writes, 256 in flight, while one watcher follows all keys", unit: "writes/s",
 		ours: source{"watch 256 DIR", "watched"}, beside: "without it", theirs: source{"watch 256 DIR", "alone"}, target: 0.8},
 	{name: "topic", what: "batches of 100 events of 64 bytes, published and handled by one subscriber", unit: "events/s",
 		ours: source{"topic 256 DIR", "events"}, beside: "durable writes", theirs: source{"topic 256 DIR", "writes"}, target: 1},
-	{name: "topic/lag", what: "time from the last of these batches until the subscriber has handled it", unit: "ms", less: true,
-		ours: source{"topic 256 DIR", "lag"}, beside: wantedName, wanted: 500},
-	{name: "ask/own", what: "a query of an actor that the caller's member owns: median latency", unit: "µs", less: true,
-		ours: source{"ask m1", "p50"}, beside: "a handler that writes", theirs: source{"handler", "p50"}},
-	{name: "ask/other", what: "a query of an actor that another member owns: median latency", unit: "µs", less: true,
-		ours: source{"ask m2", "p50"}, beside: "64 bytes over TCP and back", theirs: source{"ping", "p50"}, target: 0.4},
-	{name: "handler/time", what: "a handler that writes, on a single member: median latency", unit: "µs", less: true,
-		ours: source{"handler", "p50"}, beside: wantedName, wanted: 4, target: 1},
-	{name: "handler/allocations", what: "allocations of the same", unit: "objects", less: true,
-		ours: source{"handler", "allocations"}, beside: wantedName, wanted: 12, target: 1},
 	{name: "memory/active", what: "memory of an active key, on top of its value of 64 bytes", unit: "bytes", less: true,
 		ours: source{"memory 50000 DIR", "active"}, beside: wantedName, wanted: 900, target: 1},
-}, moveRows(), []row{
+	{name: "cold/reads", what: "uniform reads over HTTP of data that is five times the memory", unit: "reads/s", slow: "12 minutes",
+		ours: source{coldPart, "rate"}, beside: baselineName, theirs: source{coldPart + " " + baselineCommit, "rate"}, target: 3},
+	memoryRow("cold", coldPart, agentMemoryBytes, "12 minutes"),
+	{name: "readers/memory", what: "the same with 400 HTTP readers and watchers of 1 MiB values that never read", unit: "MiB", less: true,
+		ours: source{"readers 400 DIR", "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: memoryTarget},
+	{name: "expiry/p99", what: "p99 of 500 writes a second after 100,000 keys have expired in the same second", unit: "ms", less: true,
+		ours: source{expiryPart, "p99"}, beside: "before", theirs: source{expiryPart, "before"}, target: 0.33, slow: "4 minutes"},
+	{name: "expiry/rate", what: "keys that are deleted meanwhile", unit: "keys/s",
+		ours: source{expiryPart, "rate"}, beside: "rate limit", wanted: 960, slow: "4 minutes"},
+	{name: "retention/keys", unit: "keys", less: true, slow: "20 minutes",
+		what: "20 minutes of workflows and idempotent calls, retained for a minute: most keys in the second half",
+		ours: source{retentionPart, "second"}, beside: "first half", theirs: source{retentionPart, "first"}, target: 0.9},
+	{name: "retention/rate", what: "calls in the second half", unit: "calls/s", slow: "20 minutes",
+		ours: source{retentionPart, "second/rate"}, beside: "first half", theirs: source{retentionPart, "first/rate"}},
+	memoryRow("retention", retentionPart, memoryLimit, "20 minutes"),
+}, overloadRows("put", "writes"), overloadRows("keyed", "idempotent calls"), overloadRows("workflow", "workflows"), moveRows(), []row{
 	largeRow(row{name: "memory", what: "5 million keys of 512 bytes on members with 256 MiB: peak resident anonymous memory of a member",
-		unit: "MiB", less: true, beside: "limit", wanted: memoryLimit >> 20, target: 0.8}, "rss"),
+		unit: "MiB", less: true, beside: "limit", wanted: memoryLimit >> 20, target: memoryTarget}, "rss"),
 	largeRow(row{name: "ready", what: "time from the start of a killed member until it is ready", unit: "s", less: true,
 		beside: fewKeys, theirs: source{smallPart, "ready"}, target: 0.5}, "ready"),
 	largeRow(row{name: "failover", what: "time until a key answers after its owner was killed", unit: "s", less: true,
@@ -113,16 +102,10 @@ var rows = slices.Concat([]row{
 	{name: "large/reminders", unit: "s", less: true, slow: "20 minutes",
 		what: "1 million reminders wait without activations while a member is killed, and none is early or lost: the longest delay",
 		ours: source{"reminders 1000000 DIR", "late"}, beside: wantedName, wanted: 1},
-	{name: "large/expiry/p99", what: "p99 of 500 writes a second while 1 million keys expire in the same second", unit: "ms", less: true,
-		ours: source{expiryPart, "p99"}, beside: "before", theirs: source{expiryPart, "before"}, target: 0.33, slow: "15 minutes"},
-	{name: "large/expiry/memory", what: "peak resident anonymous memory of a member meanwhile", unit: "MiB", less: true,
-		ours: source{expiryPart, "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: 0.8, slow: "15 minutes"},
-	{name: "large/expiry/rate", what: "keys that are deleted meanwhile", unit: "keys/s",
-		ours: source{expiryPart, "rate"}, beside: wantedName, wanted: 300, slow: "15 minutes"},
 	{name: "large/sleepers", what: "peak memory of a member while 1 million runs start and wait", unit: "MiB", less: true,
-		ours: source{"sleepers 1000000 DIR", "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: 0.8, slow: "15 minutes"},
+		ours: source{"sleepers 1000000 DIR", "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: memoryTarget, slow: "15 minutes"},
 	{name: "large/topic", what: "peak memory of a member while 2.6 GiB of events are published and read", unit: "MiB", less: true,
-		ours: source{"log 2700000 DIR", "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: 0.8, slow: "5 minutes"},
+		ours: source{"log 2700000 DIR", "rss"}, beside: "limit", wanted: memoryLimit >> 20, target: memoryTarget, slow: "5 minutes"},
 	{name: "large/find", what: "a query of an index with 10 hits among 1 million keys: median latency", unit: "µs", less: true,
 		ours: source{"find 1000000 DIR", "many"}, beside: fewKeys, theirs: source{"find 1000000 DIR", "few"},
 		target: 0.33, slow: "5 minutes"},
@@ -135,6 +118,23 @@ var rows = slices.Concat([]row{
 	{name: "scale/balance", what: "copies on the fullest of 100 members in 3 zones", unit: "copies", less: true,
 		ours: source{"size 100", "fullest"}, beside: "mean", theirs: source{"size 100", "mean"}, target: 0.8, slow: "8 minutes"},
 }, rebalanceRows("add", "8 members are added to 24"), rebalanceRows("remove", "8 of 32 members are removed"))
+
+var coldPart = fmt.Sprintf("cold %d DIR", coldKeys)
+
+// memoryRow returns the row with the peak memory in a part.
+func memoryRow(group, part string, limitBytes int, slow string) row {
+	return row{name: group + "/memory", what: "peak resident anonymous memory of a member meanwhile", unit: "MiB", less: true,
+		ours: source{part, "rss"}, beside: "limit", wanted: float64(limitBytes >> 20), target: memoryTarget, slow: slow}
+}
+
+func overloadRows(kind, calls string) []row {
+	name, part := "overload/"+kind, "overload 256 DIR "+kind
+	return []row{
+		{name: name, what: calls + " that succeed in time under three times the capacity", unit: "calls/s",
+			ours: source{part, "succeeded"}, beside: "capacity", theirs: source{part, "capacity"}, target: 0.8},
+		memoryRow(name, part, memoryLimit, ""),
+	}
+}
 
 // rebalanceRows returns the rows for a change with limited bandwidth.
 func rebalanceRows(verb, what string) []row {
@@ -158,10 +158,12 @@ func rebalanceRows(verb, what string) []row {
 }
 
 const (
-	largePart  = "large 5000000 DIR"
-	expiryPart = "expiry 1000000 DIR"
-	smallPart  = "large 10000 DIR"
-	fewKeys    = "with 10,000 keys"
+	largePart     = "large 5000000 DIR"
+	expiryPart    = "expiry 100000 DIR"
+	retentionPart = "retention 1200 DIR"
+	memoryTarget  = 1 / 1.1
+	smallPart     = "large 10000 DIR"
+	fewKeys       = "with 10,000 keys"
 )
 
 // largeRow completes a row that shows a value of largePart.

@@ -10,14 +10,10 @@ import (
 // types are the actor types of all members.
 var types = []actor.Registered{sums, alarms, relays, threeSteps, naps, events, totals, tagged}
 
-// sum is the smallest useful actor. Its queries need no replica.
+// sum is the smallest useful actor.
 type sum struct{ N int64 }
 
-var (
-	sums = actor.NewType("sum", actor.Options[sum]{Inline: true, LocalReads: true})
-	get  = actor.Query(sums, "get", func(_ context.Context, s *sum, _ actor.None) (int64, error) { return s.N, nil })
-	add  = actor.Handle(sums, "add", func(_ context.Context, s *sum, n int64) (int64, error) { s.N += n; return s.N, nil })
-)
+var sums = actor.NewType("sum", actor.Options[sum]{Inline: true})
 
 // alarm is an actor with one reminder. Its times are Unix nanoseconds.
 type alarm struct{ Due, Fired int64 }

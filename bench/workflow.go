@@ -22,7 +22,7 @@ var (
 			}
 		}
 		return n, err
-	}, workflow.Options{})
+	}, workflow.Options{Retention: retention})
 
 	wakeUp = workflow.NewSignal[actor.None]("wake-up")
 	naps   = workflow.New("nap", func(ctx workflow.Context, awaits bool) (actor.None, error) {

@@ -90,6 +90,32 @@ func StartSteady(gap time.Duration, call func(number int) error) *Steady {
 	return s
 }
 
+// StartPooled is like StartSteady, but has a fixed number of callers, as a server has connections.
+// While all are busy, calls begin after they were due.
+func StartPooled(callers int, gap time.Duration, call func(due time.Time) error) *Steady {
+	s := &Steady{stop: make(chan struct{})}
+	next := make(chan time.Time, callers)
+	s.wg.Go(func() {
+		defer close(next)
+		for due := time.Now(); ; due = due.Add(gap) {
+			time.Sleep(time.Until(due))
+			select {
+			case <-s.stop:
+				return
+			case next <- due:
+			}
+		}
+	})
+	for range callers {
+		s.wg.Go(func() {
+			for due := range next {
+				s.ended(due, call(due))
+			}
+		})
+	}
+	return s
+}
+
 func (s *Steady) ended(began time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
