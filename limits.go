@@ -79,8 +79,8 @@ func (l Limits) check() error {
 		}
 	}
 	if l.Memory != 0 && l.Memory < minMemory {
-		return fmt.Errorf("config: limits.memory is %dMiB; at least %dMiB are needed, or 0 for the default",
-			l.Memory>>20, minMemory>>20)
+		return fmt.Errorf("config: limits.memory is %.3gMiB; at least %dMiB are needed, or 0 for the default",
+			float64(l.Memory)/(1<<20), minMemory>>20)
 	}
 	if l.State > MaxMessage {
 		return fmt.Errorf("config: the limit of a state is %d bytes; at most %d are allowed: "+
@@ -100,7 +100,7 @@ func (l Limits) transport() transport.Limits {
 
 // byName returns the limits under their names in config.hcl.
 func (l Limits) byName() map[string]int {
-	out := map[string]int{}
+	out := map[string]int{"memory": int(l.Memory)}
 	for _, x := range l.all() {
 		out[x.name] = *x.value
 	}
