@@ -140,7 +140,9 @@ func (w *world) allowOffRing(i int) {
 // stops, and the cluster survives that for only one member at a time.
 func (w injector) awaitSafeToStop(i int) bool {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if w.checkStable() == nil {
+		// The check takes time, in which another event may find the cluster stable too.
+		stops := w.stops.Load()
+		if w.checkStable() == nil && w.stops.CompareAndSwap(stops, stops+1) {
 			w.mu.Lock()
 			ok := w.members[i].up && w.members[i].wantOnRing
 			w.mu.Unlock()

@@ -43,6 +43,7 @@ type world struct {
 
 	stepIDs stepIDs
 	skipped atomic.Int64 // nanoseconds by which the time of day has jumped forward
+	stops   atomic.Int64 // how often awaitSafeToStop has found the cluster stable
 	faults  periods      // in which the calls of workers may fail
 	losses  periods      // in which acknowledged writes may be lost
 
