@@ -200,7 +200,7 @@ func TestCronKeepsDueTick(t *testing.T) {
 
 // Expired keys are deleted at a limited rate. A reminder does not wait behind them.
 func TestExpiredKeysDelayNoReminder(t *testing.T) {
-	const keys = 1400
+	const keys = 1000
 	typ := actor.NewType("brief", actor.Options[steps]{TTL: time.Minute, Idle: time.Second})
 	var rang atomic.Bool
 	ring := actor.Handle(typ, "ring", func(context.Context, *steps, int) (bool, error) { return rang.Swap(true), nil })
@@ -220,7 +220,7 @@ func TestExpiredKeysDelayNoReminder(t *testing.T) {
 		if time.Sleep(time.Minute + 2*time.Second); !rang.Load() || left() < 100 || left() > keys-100 {
 			t.Errorf("2 s after the expiry, %d keys are left, and the reminder has run: %t", left(), rang.Load())
 		}
-		if time.Sleep(3 * time.Second); left() != 1 {
+		if time.Sleep(8 * time.Second); left() != 1 {
 			t.Errorf("got %d keys, want only the one with the reminder", left())
 		}
 	})

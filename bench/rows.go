@@ -73,7 +73,7 @@ var rows = slices.Concat([]row{
 	{name: "expiry/p99", what: "p99 of 500 writes a second after 100,000 keys have expired in the same second", unit: "ms", less: true,
 		ours: source{expiryPart, "p99"}, beside: "before", theirs: source{expiryPart, "before"}, target: 0.33, slow: "4 minutes"},
 	{name: "expiry/rate", what: "keys that are deleted meanwhile", unit: "keys/s",
-		ours: source{expiryPart, "rate"}, beside: "rate limit", wanted: 960, slow: "4 minutes"},
+		ours: source{expiryPart, "rate"}, beside: "rate limit", wanted: 300, slow: "4 minutes"},
 	{name: "retention/keys", unit: "keys", less: true, slow: "20 minutes",
 		what: "20 minutes of workflows and idempotent calls, retained for a minute: most keys in the second half",
 		ours: source{retentionPart, "second"}, beside: "first half", theirs: source{retentionPart, "first"}, target: 0.9},

@@ -8,9 +8,9 @@ import (
 
 const (
 	// Expired keys are invisible, so their deletes must not take the processors from calls. A shard
-	// may begin expiryBatchKeys deletes in each expiryInterval.
-	expiryInterval  = 100 * ms
-	expiryBatchKeys = 4
+	// may begin one delete in each expiryInterval. At three times that rate, the p99 of calls was
+	// four times as high (row expiry/p99).
+	expiryInterval = 80 * ms
 	// Each key that a shard creates allows deletesPerCreation more. So a backlog of expired keys
 	// shrinks at any load.
 	deletesPerCreation = 2
@@ -54,7 +54,7 @@ type deletion struct {
 func (x *expiry) tick() {
 	if x.env.now >= x.nextRefill {
 		x.nextRefill = x.env.now + expiryInterval
-		x.tokens += expiryBatchKeys
+		x.tokens++
 	}
 	x.tokens = min(x.tokens+deletesPerCreation*x.owner.takeCreations(), maxExpiryBurst)
 	for x.order.len() > 0 {

@@ -119,7 +119,7 @@ func (w *sweep) tick(busy bool) {
 		w.scanDue()
 	}
 	w.expiry.tick()
-	if w.expired.isDue(now) && w.expiry.tokens >= expiryBatchKeys {
+	if w.expired.isDue(now) && w.expiry.tokens > 0 {
 		w.scanExpired()
 	}
 	if w.pending.isDue(now) {

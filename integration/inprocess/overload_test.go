@@ -89,7 +89,7 @@ func TestCanceledCallLeavesTheMailbox(t *testing.T) {
 	})
 }
 
-// Keys are created at three times the base rate of deletes.
+// Keys are created at ten times the base rate of deletes.
 func TestExpiryKeepsUp(t *testing.T) {
 	testenv.SkipIfShort(t)
 	const perSecond, seconds = 1000, 8
