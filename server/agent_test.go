@@ -341,19 +341,17 @@ func TestLimitsAreReadAgain(t *testing.T) {
 		}
 	}
 	want, lines := limits(), ""
+	want["memory"] = 64 << 30 // its default depends on the cgroup, and a small one lowers other limits
 	_, block, _ := strings.Cut(config.Example(config.Default()), "\nlimits {")
 	keys := regexp.MustCompile(`(?m)^  (\w+) += ("?)`).FindAllStringSubmatch(block, -1)
 	for _, k := range keys {
-		if k[1] == "memory" { // has a metric of its own
-			continue
-		}
 		if want[k[1]] == 0 {
 			t.Errorf("the metrics lack %s: %v", k[1], want)
 		}
 		want[k[1]]++
 		lines += fmt.Sprintf("%s = %s%d%[2]s\n", k[1], k[2], want[k[1]])
 	}
-	if len(want) != len(keys)-1 {
+	if len(want) != len(keys) {
 		t.Errorf("the metrics have %v, but the configuration %v", want, keys)
 	}
 	says := func(words string) bool {
