@@ -367,7 +367,8 @@ func (c *cluster) startLoad() { c.t.Helper(); c.startLoadWithTimeout(callTimeout
 
 func (c *cluster) startLoadWithTimeout(timeout time.Duration) {
 	c.t.Helper()
-	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), TLS: c.tls, Counters: 200, Rows: c.rows,
+	c.load = load.Start(c.t.Context(), load.Config{Endpoints: c.endpoints(), Transport: &http.Transport{TLSClientConfig: c.tls},
+		Counters: 200, Rows: c.rows,
 		Writers: 4, Readers: 4, Interval: testenv.ByTier(0, 3*time.Millisecond, time.Millisecond), Seed: 1, Deadline: timeout})
 	c.awaitLoad(500)
 }

@@ -2,12 +2,8 @@ package integration
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -91,55 +87,24 @@ func buildImage(t *testing.T) (m image) {
 type container struct {
 	*netns
 	image
-	i    int // its place in the network
-	addr string
-	host string
-	env  []string
-	cmd  *exec.Cmd
+	i      int // its place in the network
+	addr   string
+	host   string
+	env    []string
+	mounts map[string]string // directories of this machine, by their paths in the container
+	cmd    *exec.Cmd
 }
 
-// containers prepares containers with the given host names and files. In each hosts file, the name
-// all resolves to all containers.
-func (s *netns) containers(m image, hosts []string, all string, files map[string]string, env ...string) (cs []*container) {
+// newContainer prepares a container in the i-th namespace.
+func (s *netns) newContainer(m image, i int, host string) *container {
 	s.t.Helper()
-	for i, host := range hosts {
-		c := &container{netns: s, image: m, i: i, addr: s.addr(i), host: host}
-		c.env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-			"HOSTNAME=" + strings.Split(host, ".")[0]}, env...)
-		c.root = s.t.TempDir()
-		if out, err := exec.Command("cp", "-a", m.root+"/.", c.root).CombinedOutput(); err != nil {
-			s.t.Fatalf("%v\n%s", err, out)
-		}
-		for path, text := range files {
-			c.write(path, text)
-		}
-		cs = append(cs, c)
+	c := &container{netns: s, image: m, i: i, addr: s.addr(i), host: host}
+	c.env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOSTNAME=" + host}
+	c.root = s.t.TempDir()
+	if out, err := exec.Command("cp", "--archive", "--link", m.root+"/.", c.root).CombinedOutput(); err != nil {
+		s.t.Fatalf("%v\n%s", err, out)
 	}
-	for _, c := range cs {
-		s.t.Cleanup(c.kill)
-	}
-	resolve(cs, all)
-	return cs
-}
-
-// resolve writes the hosts file of each container, with the addresses of all.
-func resolve(cs []*container, all string) {
-	names := "127.0.0.1 localhost\n"
-	for _, c := range cs {
-		names += fmt.Sprintln(c.addr, c.host, all)
-	}
-	for _, c := range cs {
-		c.write("/etc/hosts", names)
-	}
-}
-
-// move gives the container a new address.
-func (c *container) move() {
-	c.t.Helper()
-	device := fmt.Sprint(c.name, "v", c.i)
-	c.ip("-n", c.ns(c.i), "addr", "del", c.addr+"/24", "dev", device)
-	c.addr = c.netns.addr(c.i + 100)
-	c.ip("-n", c.ns(c.i), "addr", "add", c.addr+"/24", "dev", device)
+	return c
 }
 
 // write writes a file that the container may only read.
@@ -164,16 +129,23 @@ func (c *container) write(path, text string) {
 
 // command returns a command that runs in the container.
 func (c *container) command(ctx context.Context, args ...string) *exec.Cmd {
-	enter := []string{"netns", "exec", c.ns(c.i), "chroot", "--userspec=" + c.user, c.root}
+	script := "" // ip gives it a mount namespace, so the mounts end with the process
+	for path, dir := range c.mounts {
+		script += fmt.Sprintf("mkdir -p %[2]q; mount --bind %[1]q %[2]q; ", dir, c.root+path)
+	}
+	enter := []string{"netns", "exec", c.ns(c.i), "sh", "-ec", script + `exec chroot "$@"`, "sh", "--userspec=" + c.user, c.root}
 	cmd := exec.CommandContext(ctx, "ip", append(enter, args...)...)
 	cmd.Env = c.env
 	return cmd
 }
 
-// start starts the member. It also ends when this process ends.
-func (c *container) start(args []string) {
+// launch starts a command line. If that is a member, it also ends when this process ends.
+func (c *container) launch(args []string) {
 	c.t.Helper()
-	c.cmd = c.command(context.Background(), slices.Concat(c.entrypoint, args, []string{"--stop-on-stdin-eof"})...)
+	if slices.Contains(args, "agent") {
+		args = append(slices.Clip(args), "--stop-on-stdin-eof")
+	}
+	c.cmd = c.command(context.Background(), args...)
 	log, err := os.OpenFile(c.root+"/log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		c.t.Fatal(err)
@@ -188,7 +160,7 @@ func (c *container) start(args []string) {
 	}
 }
 
-// stop ends the member as Docker and Kubernetes do.
+// stop ends the member as Docker does.
 func (c *container) stop(grace time.Duration) {
 	c.t.Helper()
 	late := time.AfterFunc(grace, func() { c.cmd.Process.Kill() })
@@ -235,17 +207,21 @@ func TestCompose(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(readFile(t, "../deploy/compose.yaml")), &file); err != nil {
 		t.Fatal(err)
 	}
-	var hosts []string
+	m, names := buildImage(t), "127.0.0.1 localhost\n"
+	var cs []*container
 	for name, service := range file.Services {
 		if service.Hostname != name {
 			t.Errorf("service %s has the host name %q", name, service.Hostname)
 		}
-		hosts = append(hosts, name)
+		c := s.newContainer(m, len(cs), name)
+		t.Cleanup(c.kill)
+		cs = append(cs, c)
+		names += fmt.Sprintln(c.addr, name)
 	}
-	m := buildImage(t)
-	cs := s.containers(m, hosts, "", map[string]string{"/etc/cluster/member.hcl": file.Configs.Member.Content})
 	for _, c := range cs {
-		c.start(c.args)
+		c.write("/etc/hosts", names)
+		c.write("/etc/cluster/member.hcl", file.Configs.Member.Content)
+		c.launch(slices.Concat(m.entrypoint, m.args))
 	}
 	for _, c := range cs {
 		c.run(0, "", m.health...)
@@ -253,130 +229,4 @@ func TestCompose(t *testing.T) {
 	for _, c := range cs {
 		c.stop(90 * time.Second)
 	}
-}
-
-// object is what this test needs of an object in deploy/kubernetes.yaml.
-type object struct {
-	Kind string
-	Data map[string]string
-	Spec struct {
-		Replicas int
-		Template struct {
-			Spec struct {
-				TerminationGracePeriodSeconds int
-				SecurityContext               struct{ RunAsUser, RunAsGroup int }
-				Containers                    []struct {
-					Args []string
-					Env  []struct {
-						Name, Value string
-						ValueFrom   struct{ SecretKeyRef struct{ Key string } }
-					}
-					StartupProbe                  struct{ Exec struct{ Command []string } }
-					LivenessProbe, ReadinessProbe struct {
-						HTTPGet struct{ Scheme, Port, Path string }
-					}
-				}
-			}
-		}
-	}
-}
-
-// The pods of deploy/kubernetes.yaml form a cluster. A rolling update waits until the cluster is
-// healthy before it restarts the next one. Each pod then has a new address. A pod stays ready while
-// another one is down.
-func TestPods(t *testing.T) {
-	testenv.SkipUnlessNightly(t)
-	t.Parallel()
-	s := newNetns(t, 3)
-	var set object
-	files := map[string]string{}
-	for _, text := range strings.Split(readFile(t, "../deploy/kubernetes.yaml"), "\n---\n") {
-		var fields map[string]any
-		var o object
-		err := yaml.Unmarshal([]byte(text), &fields)
-		if err == nil {
-			text, _ := json.Marshal(fields)
-			err = json.Unmarshal(text, &o)
-		}
-		switch {
-		case err != nil:
-			t.Fatal(err)
-		case o.Kind == "StatefulSet":
-			set = o
-		case o.Kind == "ConfigMap":
-			for name, text := range o.Data {
-				files["/etc/cluster/"+name] = text
-			}
-		}
-	}
-	dir, pod := t.TempDir(), set.Spec.Template.Spec
-	script := code(t, "../deploy/README.md", "Kubernetes", "sh")
-	if out, err := shell(t, dir, "trap - EXIT\nkubectl() { :; }\n"+script); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	secrets, err := filepath.Glob(dir + "/secret/*")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, file := range secrets {
-		files["/etc/cluster-secret/"+filepath.Base(file)] = readFile(t, file)
-	}
-	var env []string
-	for _, e := range pod.Containers[0].Env {
-		env = append(env, e.Name+"="+e.Value+files["/etc/cluster-secret/"+e.ValueFrom.SecretKeyRef.Key])
-	}
-	var hosts []string
-	for i := range set.Spec.Replicas {
-		hosts = append(hosts, fmt.Sprintf("chainmail-%d.chainmail", i))
-	}
-	m := buildImage(t)
-	if user := fmt.Sprintf("%d:%d", pod.SecurityContext.RunAsUser, pod.SecurityContext.RunAsGroup); user != m.user {
-		t.Errorf("the pods run as %s, and the image as %s", user, m.user)
-	}
-	c0 := pod.Containers[0]
-	pods := s.containers(m, hosts, "chainmail", files, env...)
-	ready := func(c *container) {
-		t.Helper()
-		for _, g := range []struct{ Scheme, Port, Path string }{c0.LivenessProbe.HTTPGet, c0.ReadinessProbe.HTTPGet} {
-			if status, text := c.get(strings.ToLower(g.Scheme) + "://" + c.addr + ":8620" + g.Path); status != http.StatusOK {
-				t.Errorf("%s of %s: %d\n%s", g.Path, c.host, status, text)
-			}
-		}
-	}
-	for _, c := range pods {
-		c.start(c0.Args)
-	}
-	for _, c := range pods {
-		c.run(0, "", c0.StartupProbe.Exec.Command...)
-		ready(c)
-	}
-	pods[0].run(0, "", "cluster", "kv", "put", "greeting", "hello")
-	for i := len(pods) - 1; i >= 0; i-- {
-		c := pods[i]
-		c.stop(time.Duration(pod.TerminationGracePeriodSeconds) * time.Second)
-		c.move()
-		resolve(pods, "chainmail")
-		c.start(c0.Args)
-		c.run(0, "", c0.StartupProbe.Exec.Command...)
-		ready(c)
-	}
-	pods[1].run(0, "hello", "cluster", "kv", "get", "greeting")
-	pods[2].kill()
-	pods[1].run(exitUnhealthy, "down: [chainmail-2]", c0.StartupProbe.Exec.Command...)
-	ready(pods[1])
-}
-
-// get asks the container as a kubelet does: by its address, without a certificate.
-func (c *container) get(url string) (status int, text string) {
-	c.t.Helper()
-	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
-		DialContext:     func(context.Context, string, string) (net.Conn, error) { return c.dial(c.i, c.addr+":8620") }}}
-	r, err := client.Get(url)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer r.Body.Close()
-	b, _ := io.ReadAll(r.Body)
-	return r.StatusCode, string(b)
 }

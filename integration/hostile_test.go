@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -71,7 +72,8 @@ func TestHostileClient(t *testing.T) {
 	removed := s.join(1)[0]
 	s.addAndRemove(removed)
 	s.guest = s.join(1)[0]
-	s.load = load.Start(s.t.Context(), load.Config{Endpoints: s.endpoints(), TLS: s.tls, Counters: 100, Rows: s.rows,
+	s.load = load.Start(s.t.Context(), load.Config{Endpoints: s.endpoints(), Transport: &http.Transport{TLSClientConfig: s.tls},
+		Counters: 100, Rows: s.rows,
 		Writers: 2, Readers: 2, Interval: 5 * time.Millisecond, Seed: s.seed, Deadline: waitTimeout})
 	s.awaitLoad(500)
 	before := s.usage() // by now everything has happened once

@@ -45,17 +45,22 @@ func newNetns(t *testing.T, members int) *netns {
 	s.ip("-n", s.name+"sw", "link", "add", "br0", "type", "bridge")
 	s.ip("-n", s.name+"sw", "link", "set", "br0", "up")
 	for i := range members {
-		ns, veth, port := s.ns(i), fmt.Sprint(s.name, "v", i), fmt.Sprint("p", i)
-		s.ip("netns", "add", ns)
-		t.Cleanup(func() { exec.Command("ip", "netns", "del", ns).Run() })
-		s.ip("-n", ns, "link", "add", "name", veth, "type", "veth", "peer", "name", port, "netns", s.name+"sw")
-		s.ip("-n", s.name+"sw", "link", "set", port, "master", "br0")
-		s.ip("-n", s.name+"sw", "link", "set", port, "up")
-		s.ip("-n", ns, "addr", "add", s.addr(i)+"/24", "dev", veth)
-		s.ip("-n", ns, "link", "set", veth, "up")
-		s.ip("-n", ns, "link", "set", "lo", "up")
+		s.addHost(i)
 	}
 	return s
+}
+
+// addHost creates the i-th namespace, and connects it to the others.
+func (s *netns) addHost(i int) {
+	ns, veth, port := s.ns(i), fmt.Sprint(s.name, "v", i), fmt.Sprint("p", i)
+	s.ip("netns", "add", ns)
+	s.t.Cleanup(func() { exec.Command("ip", "netns", "del", ns).Run() })
+	s.ip("-n", ns, "link", "add", "name", veth, "type", "veth", "peer", "name", port, "netns", s.name+"sw")
+	s.ip("-n", s.name+"sw", "link", "set", port, "master", "br0")
+	s.ip("-n", s.name+"sw", "link", "set", port, "up")
+	s.ip("-n", ns, "addr", "add", s.addr(i)+"/24", "dev", veth)
+	s.ip("-n", ns, "link", "set", veth, "up")
+	s.ip("-n", ns, "link", "set", "lo", "up")
 }
 
 func (s *netns) ns(i int) string   { return fmt.Sprint(s.name, "n", i) }

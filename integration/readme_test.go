@@ -185,7 +185,7 @@ func tenPorts(t *testing.T) string {
 var blockTests = map[string][]func(*testing.T){
 	"README.md":          {TestReadmeActor, TestSnippets, TestReadmeCluster, TestReadmeImport, TestGoGet, TestDemo},
 	"CONTRIBUTING.md":    {TestSeedsCanBeRepeated},
-	"deploy/README.md":   {TestInstall}, // and TestKubernetes, on Linux
+	"deploy/README.md":   {TestInstall}, // and TestChart, on Linux
 	"docs/actors.md":     {TestFirstCluster, TestSnippets},
 	"docs/workflows.md":  {TestSnippets},
 	"docs/operations.md": {TestBook, TestClusterOnOneMachine},

@@ -99,8 +99,14 @@ func changeApplyCmd(c *cli) *cobra.Command {
 	expect := cmd.Flags().Uint64("expect-version", 0, "refuse the change if the placement has another version")
 	key := cmd.Flags().String("idempotency-key", "", "a repeat with the same key returns the same change")
 	detach := cmd.Flags().Bool("detach", false, "return as soon as the change is in the log, instead of showing its progress")
+	ifShrinking := cmd.Flags().Bool("if-shrinking", false,
+		"with --members: do nothing unless other members hold keys, and wait until those may be stopped")
+	cmd.MarkFlagsMutuallyExclusive("if-shrinking", "detach")
 	c.addYesFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *ifShrinking && f.members == nil {
+			return usage("--if-shrinking needs --members")
+		}
 		q, err := f.requestToApply(args)
 		if err != nil {
 			return err
@@ -115,7 +121,7 @@ func changeApplyCmd(c *cli) *cobra.Command {
 		ctx, done := c.withExplicitTimeout(cmd)
 		defer done()
 		return c.ask(ctx, func(_ context.Context, cl *api.Client) error {
-			t := &targetChange{cli: c, client: cl, request: q, isDetached: *detach}
+			t := &targetChange{cli: c, client: cl, request: q, isDetached: *detach, isShrinkOnly: *ifShrinking}
 			return t.run(ctx)
 		})
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -109,4 +110,10 @@ func TestHangUpKeepsLimitsOfTheProgram(t *testing.T) {
 	if _, out := ask(t, "limits", "--http-addr", addr); !strings.Contains(out, "1MiB/s") {
 		t.Errorf("the transfer limits are now: %s", out)
 	}
+}
+
+// The first call of signal.Notify starts a goroutine of the runtime, which must not be in virtual time.
+func init() {
+	_, stop := interruptible(context.Background())
+	stop()
 }

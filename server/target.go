@@ -21,10 +21,11 @@ const targetPollInterval = 250 * time.Millisecond
 // targetChange is one run of "change apply --members". It follows the ring, not a single change,
 // because the leader replaces a change when a member dies or returns.
 type targetChange struct {
-	cli        *cli
-	client     *api.Client
-	request    admin.ChangeRequest // Members is sorted
-	isDetached bool
+	cli          *cli
+	client       *api.Client
+	request      admin.ChangeRequest // Members is sorted
+	isDetached   bool
+	isShrinkOnly bool // --if-shrinking
 	// isRecorded is set once the Raft log has had these members as its target. They are not
 	// submitted again after that, which would undo an operator's abort.
 	isRecorded bool
@@ -65,8 +66,15 @@ func (t *targetChange) advance(ctx context.Context) (isDone bool, err error) {
 	// The leader's own changes affect neither Wanted nor the replica counts.
 	isUndone := t.isRecorded && (!slices.Equal(p.Wanted(), t.request.Members) || len(rest.Replicas) > 0)
 	absent := absentMembers(&p, rest.Add)
+	others := otherHolders(&p, t.request.Members)
+	isReached := rest.IsEmpty() && p.Running == nil
 	switch {
-	case rest.IsEmpty() && p.Running == nil:
+	case t.isShrinkOnly && len(others) == 0:
+		t.cli.say("only the named members hold keys; all others may be stopped")
+		return true, nil
+	case t.isShrinkOnly && isReached:
+		t.sayWaiting("members to hand over their last copies: %s; see cluster status", plural.List(others, ", "))
+	case isReached:
 		return true, t.printRing(&p)
 	case rest.IsEmpty():
 		return t.await(ctx, p.Changes()[0])
@@ -136,7 +144,8 @@ func (t *targetChange) await(ctx context.Context, ch membership.Change) (isDone 
 	if err != nil {
 		return false, err
 	}
-	if p.Outcome == membership.Done { // ask nothing more: the change may have removed the asked member
+	// If possible, ask nothing more: the change may have removed the asked member.
+	if p.Outcome == membership.Done && !t.isShrinkOnly {
 		return true, t.cli.printOutcome(p)
 	}
 	t.cli.say("change %s was %s", p.ID, outcome(p.Change))
@@ -176,6 +185,18 @@ func (t *targetChange) stoppedWaiting(cause error) error {
 		return fail(exitGaveUp, next, "the ring does not have the named members after %s; %s", t.cli.timeout, state)
 	}
 	return fail(exitDetached, next, "detached; %s", state)
+}
+
+// otherHolders returns the members outside named that hold keys, or are meant to.
+func otherHolders(p *membership.Placement, named []string) []string {
+	ids := slices.Concat(p.Wanted(), p.Founders)
+	for _, m := range p.Members {
+		if p.Places(m.ID) || p.Keeps(m.ID) || m.State == membership.Draining {
+			ids = append(ids, m.ID)
+		}
+	}
+	slices.Sort(ids)
+	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return slices.Contains(named, id) })
 }
 
 // absentMembers describes those of ids that cannot be added before they have been started.

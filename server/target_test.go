@@ -92,6 +92,19 @@ func TestApplyMembersWaitsAndCanBeRepeated(t *testing.T) {
 	})
 }
 
+func TestIfShrinkingSkipsGrowthAndAwaitsHandover(t *testing.T) {
+	inScene(t, 4, func(t *testing.T, s *scene) {
+		s.fill(1 << 10)
+		const apply = "change apply --if-shrinking --yes "
+		s.expect(apply+"--remove m3", exitUsage, "needs --members")
+		s.expect(apply+"--members m0,m1,m2,m3,m4", exitOK, "may be stopped")
+		s.expect(apply+"--members m0,m1,m2", exitOK, "may be stopped")
+		if m, isKnown := s.placement().Record("m3"); isKnown && m.State != membership.Left {
+			t.Errorf("got m3 %s, want left", m.StateText())
+		}
+	})
+}
+
 func TestApplyMembersOutlastsLeaderButNotAbort(t *testing.T) {
 	testenv.SkipIfShort(t)
 	inScene(t, 3, func(t *testing.T, s *scene) {

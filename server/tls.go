@@ -115,8 +115,10 @@ func tlsCertCmd(c *cli) *cobra.Command {
 	f.StringSliceVar(&join, "join", nil, "cluster ports of other members, as HOST:PORT, for server.retry_join")
 	f.StringVar(&caDir, "ca-dir", ".", caDirHelp)
 	f.IntVar(&days, "days", int(certs.CertLifetime/day), certDaysHelp)
+	f.BoolVar(&r.Overwrite, "overwrite", false, "replace ID.pem and ID-key.pem if they exist; while a member uses them, prefer renew")
 	cmd.MarkFlagsMutuallyExclusive("install", "config")
 	cmd.MarkFlagsMutuallyExclusive("install", "dir")
+	cmd.MarkFlagsMutuallyExclusive("install", "overwrite")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		valid, err := lifetime("a certificate", days)
 		if err != nil {

@@ -1,5 +1,5 @@
 // Package certs creates the CA and the certificates of members, admins and clients. It writes PEM
-// files, gives private keys the mode 0600, and never overwrites a file.
+// files, gives private keys the mode 0600, and overwrites a file only on request.
 package certs
 
 import (
@@ -59,11 +59,12 @@ func CreateCA(dir string, lifetime time.Duration) (Pair, error) {
 
 // Request describes the certificate to issue for a member, an admin or a client.
 type Request struct {
-	Cluster  string // the cluster's name
-	Role     string // one of transport.Roles
-	ID       string // the member's id, or the name of an admin or client
-	Hosts    []string
-	Lifetime time.Duration
+	Cluster   string // the cluster's name
+	Role      string // one of transport.Roles
+	ID        string // the member's id, or the name of an admin or client
+	Hosts     []string
+	Lifetime  time.Duration
+	Overwrite bool // replace its files if they exist
 }
 
 // Create writes a certificate to ID.pem and ID-key.pem in dir, signed by the CA in caDir. The
@@ -92,7 +93,15 @@ func Create(dir, caDir string, r Request) (Pair, error) {
 	if err := setValidity(c, r.Lifetime, ca.Leaf); err != nil {
 		return Pair{}, err
 	}
-	return create(c, pairIn(dir, r.ID), &ca)
+	files := pairIn(dir, r.ID)
+	if r.Overwrite {
+		if isKey(files.Cert) { // such as that of the CA, for the ID ca-key
+			return Pair{}, fmt.Errorf("%s is the key of another certificate; choose another id", files.Cert)
+		}
+		os.Remove(files.Cert) // create reports a file that is still there
+		os.Remove(files.Key)
+	}
+	return create(c, files, &ca)
 }
 
 // setValidity sets the validity period of c. It returns an error if c would outlive its CA.

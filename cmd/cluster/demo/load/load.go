@@ -9,7 +9,6 @@ package load
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,7 +28,8 @@ import (
 // Config configures a load generator.
 type Config struct {
 	Endpoints []string
-	TLS       *tls.Config // nil: HTTP without TLS
+	Transport *http.Transport // each worker gets a copy; nil: HTTP without TLS
+	Token     string
 	Counters  int
 	Rows      []rows.Row // rows that were imported before; may be nil
 	Writers   int
@@ -89,7 +89,7 @@ type Report struct {
 }
 
 func (c Config) client() *api.Client {
-	return api.NewClient(c.Endpoints, "", &http.Transport{TLSClientConfig: c.TLS})
+	return api.NewClient(c.Endpoints, c.Token, cmp.Or(c.Transport, &http.Transport{}).Clone())
 }
 
 // Start starts the workers of a load generator. They run until Stop is called. The end of ctx
