@@ -16,9 +16,7 @@ import (
 // chainmail.Limits.State in a state, and to 1 GiB elsewhere.
 type Blob struct{ container[host.BlobKey, byte] }
 
-// blockSize is the number of bytes of a Blob that one page stores. Smaller blocks have more
-// per-page overhead (name and stamp). Larger blocks replicate more bytes for a small change.
-const blockSize = 4 << 10
+const blockSize = host.BlobBlockBytes
 
 // maximum returns the size up to which the Blob may be written: the limit, or the current size if
 // the Blob grew beyond that under an earlier, higher limit.

@@ -8,10 +8,10 @@ import (
 // LossRequest names the members whose copies an operator declares lost. Data that only these
 // members had is lost permanently.
 type LossRequest struct {
-	Members       []string `json:"members"`        // their IDs
-	ExpectVersion uint64   `json:"expect_version"` // version of the reviewed LossPlan; 0: any
-	By            string   `json:"by,omitempty"`   // who asked for it; informational only
-	Why           string   `json:"why,omitempty"`  // the reason given
+	Members       []string `json:"members"`                  // their IDs
+	ExpectVersion uint64   `json:"expect_version,omitempty"` // version of the reviewed LossPlan; 0: any
+	By            string   `json:"by,omitempty"`             // who asked for it; informational only
+	Why           string   `json:"why,omitempty"`            // the reason given
 }
 
 // LossPlan shows what data would be lost if the copies of some members were declared lost. It is

@@ -1,6 +1,9 @@
 package admin
 
-import "time"
+import (
+	"encoding/json"
+	"time"
+)
 
 // CallRecords is the type of the keys that hold the outcomes of calls with an idempotency key. A complete
 // backup lists and restores it like an actor type.
@@ -42,4 +45,9 @@ type Message struct {
 	Since  time.Time `json:"since"`            // when it was or will be queued, or when it failed
 	Queued int       `json:"queued,omitempty"` // messages in its queue, including itself
 	Why    string    `json:"why,omitempty"`    // the error of a dead letter, or what a message waits for
+
+	// Body is the message of a dead letter as JSON. If the asked member cannot decode it, RawBody has
+	// the encoded message instead, which the HTTP API shows only to operators. Internal messages have neither.
+	Body    json.RawMessage `json:"body,omitempty"`
+	RawBody []byte          `json:"body_base64,omitempty"`
 }

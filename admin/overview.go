@@ -10,7 +10,7 @@ type Overview struct {
 	Members   []MemberStatus  `json:"members"`
 	Ownership Ownership       `json:"ownership"`
 	Change    *ChangeProgress `json:"change,omitempty"` // the running change
-	Minutes   []Minute        `json:"minutes"`          // calls of the last hour, the last minute first
+	Load      []CallInterval  `json:"load"`             // calls of the last hour, as far as measured, newest first
 	Hot       []HotKey        `json:"hot"`              // keys that get the most messages, the busiest first
 	Late      []SlowKey       `json:"late"`             // keys with slow pending calls, the oldest call first
 	Events    []Event         `json:"events"`           // events seen by the reporting member, the newest first
@@ -23,10 +23,11 @@ type Ownership struct {
 	Then    []int    `json:"then,omitempty"` // the owners after the running change
 }
 
-// Minute summarizes one minute of calls from local callers and clients, over all members. P50 and
-// P99 are capped at 5 s, so that value means 5 s or more.
-type Minute struct {
-	Began time.Time `json:"began"`
+// CallInterval summarizes calls from local callers and clients, over all members. The intervals of
+// the last 5 minutes have 5 s, and earlier ones a minute. P50 and P99 are capped at 5 s, so that value
+// means 5 s or more.
+type CallInterval struct {
+	Began time.Time `json:"began"` // it ends where the next newer one begins
 	Calls uint64    `json:"calls"`
 	// Failed counts the calls that the cluster did not serve, even if a client's retry succeeded. It
 	// excludes application errors.

@@ -116,7 +116,7 @@ func (b *browser) run(expression string, value any) {
 // text returns the text that is shown in the element with an id, or "" if it is not visible.
 func (b *browser) text(id string) (text string) {
 	b.run(fmt.Sprintf("(x => x?.checkVisibility() ? x.innerText : '')(document.getElementById(%q))", id), &text)
-	return text
+	return strings.Join(strings.Fields(text), " ")
 }
 
 // shows waits until the element with an id shows a text, or nothing if the text is empty.
@@ -133,16 +133,51 @@ func (b *browser) shows(id, want string) {
 	}
 }
 
+// await waits until an expression is true in the page.
+func (b *browser) await(expression string) {
+	b.t.Helper()
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(50 * time.Millisecond) {
+		var isTrue bool
+		b.run("Boolean("+expression+")", &isTrue)
+		if isTrue {
+			return
+		}
+		if time.Now().After(end) {
+			b.t.Fatalf("waited in vain for %s", expression)
+		}
+	}
+}
+
+// awaitLoaded waits until all parts of a page of the console have their data, and none has an error.
+func (b *browser) awaitLoaded() {
+	b.t.Helper()
+	b.await(`!document.querySelector("[aria-busy], .problem")`)
+}
+
+// element waits until a selector matches, and returns the expression for its element.
+func (b *browser) element(selector string) string {
+	b.t.Helper()
+	expression := fmt.Sprintf("document.querySelector(%q)", selector)
+	b.await(expression)
+	return expression
+}
+
+// pick chooses an option of a select element.
+func (b *browser) pick(selector, value string) {
+	b.t.Helper()
+	b.await(fmt.Sprintf(`Object.assign(%s, {value: %q}).dispatchEvent(new Event("change", {bubbles: true}))`, b.element(selector), value))
+}
+
 // click clicks on an element.
 func (b *browser) click(selector string) {
 	b.t.Helper()
 	var at struct{ X, Y float64 }
 	b.run(fmt.Sprintf(`(() => {
-		const x = document.querySelector(%q);
+		const x = %s;
 		x.scrollIntoView({block: "center", behavior: "instant"});
 		const r = x.getBoundingClientRect();
 		return {x: r.x + r.width / 2, y: r.y + r.height / 2};
-	})()`, selector), &at)
+	})()`, b.element(selector)), &at)
 	for _, what := range []string{"mousePressed", "mouseReleased"} {
 		b.call("Input.dispatchMouseEvent", map[string]any{"type": what, "x": at.X, "y": at.Y, "button": "left", "clickCount": 1}, nil)
 	}
@@ -152,7 +187,7 @@ func (b *browser) click(selector string) {
 func (b *browser) choose(selector string) {
 	b.t.Helper()
 	var done bool
-	b.run(fmt.Sprintf("document.querySelector(%q).focus(); true", selector), &done)
+	b.run(b.element(selector)+".focus(); true", &done)
 	b.press("Enter")
 }
 

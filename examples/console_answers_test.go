@@ -46,7 +46,7 @@ func overview(change string) string {
 	return fmt.Sprintf(`{"health": {}, "right": "operate", "status": {"cluster_id": "x", "ring": []},
 		"ownership": {"members": [], "owners": []}, "hot": [], "late": [], "events": [],
 		"members": [{"id": "d", "state": "standby", "reachable": true, "copies": 0}],
-		"minutes": [], "change": %s}`, change)
+		"at": "2027-01-01T00:00:20Z", "workflows": [], "load": [], "change": %s}`, change)
 }
 
 func TestConsoleShowsStateAndCause(t *testing.T) {
@@ -77,13 +77,16 @@ func TestConsoleShowsGigabytes(t *testing.T) {
 // Calls are measured only up to a limit. The console shows that they took longer.
 func TestConsoleShowsSlowCalls(t *testing.T) {
 	maximum := calls.Bounds[len(calls.Bounds)-1]
-	minutes := fmt.Sprintf(`"minutes": [{"per_second": 1, "failed": 0, "p50_ns": %d, "p99_ns": %[1]d}]`, maximum)
+	load := fmt.Sprintf(`"load": [{"began": "2027-01-01T00:00:00Z", "per_second": 1, "failed": 0, "p50_ns": %d, "p99_ns": %[1]d}]`,
+		maximum)
 	b := openConsole(t, map[string]func() string{
-		"/v1/overview": func() string { return strings.Replace(overview("null"), `"minutes": []`, minutes, 1) },
+		"/v1/overview": func() string { return strings.Replace(overview("null"), `"load": []`, load, 1) },
 	})
 	if text := b.text("latency"); !strings.Contains(text, "> 5 s") {
 		t.Errorf("the latency is %q", text)
 	}
+	b.shows("rate", "20 s ago")
+	b.await(`document.querySelector("#rate .main").getBBox().width == 1`) // the data fills the chart
 }
 
 // If another change begins while the console asks for confirmation, that change is not aborted.

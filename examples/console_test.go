@@ -26,8 +26,44 @@ import (
 // hostile is a key that runs a script wherever it is rendered as HTML.
 const hostile = `<img src=x onerror="document.title='broken'">`
 
-// TestConsole looks at a cluster and changes it with the console, which an application serves under a
-// prefix and with tokens of its own.
+// serveConsole serves the API as an application would: under a prefix, and with tokens of its own. It
+// returns the URL of the console.
+func serveConsole(t *testing.T, n *chainmail.Node) string {
+	rights := map[string]httpapi.Right{"Bearer look": httpapi.Read, "Bearer call": httpapi.Write, "Bearer change": httpapi.Operate}
+	h := httpapi.New(n, httpapi.Options{Allow: func(r *http.Request) httpapi.Right { return rights[r.Header.Get("Authorization")] }})
+	s := httptest.NewServer(http.StripPrefix("/ops", h))
+	t.Cleanup(s.Close)
+	t.Cleanup(func() { h.Close() })
+	return s.URL + "/ops/ui/"
+}
+
+func startDev(t *testing.T, types ...actor.Registered) *chainmail.Node {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: types})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	return n
+}
+
+func (b *browser) login(token string) {
+	b.t.Helper()
+	b.click("#access")
+	b.element("#login input:focus")
+	b.write(token)
+	b.press("Enter")
+	b.await(`!document.querySelector("#login")`)
+}
+
+// chooseAsReader presses a button that the page offers to a writer, but sends the token that may only read.
+func (b *browser) chooseAsReader(selector string) {
+	b.t.Helper()
+	b.await(`(sessionStorage.setItem("chainmail-token", "look"), ` + b.element(selector) + `.click(),
+		sessionStorage.setItem("chainmail-token", "call"), true)`)
+	b.await(b.element(".problem") + `.innerText.includes("needs the right write")`)
+}
+
+// TestConsole looks at a cluster and changes it with the console.
 func TestConsole(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
@@ -60,13 +96,6 @@ func TestConsole(t *testing.T) {
 	if err := coordinator.Of(a).SetLimits(ctx, admin.TransferLimits{Rate: 1}); err != nil { // so that a change takes hours
 		t.Fatal(err)
 	}
-	rights := map[string]httpapi.Right{"Bearer look": httpapi.Read, "Bearer change": httpapi.Operate}
-	h := httpapi.New(a, httpapi.Options{Allow: func(r *http.Request) httpapi.Right { return rights[r.Header.Get("Authorization")] }})
-	defer h.Close()
-	mux := http.NewServeMux()
-	mux.Handle("/ops/", http.StripPrefix("/ops", h))
-	s := httptest.NewServer(mux)
-	defer s.Close()
 	load, stop := context.WithCancel(ctx)
 	defer stop()
 	go hold.Ask(load, a, hostile, actor.None{})
@@ -77,16 +106,11 @@ func TestConsole(t *testing.T) {
 		}
 	}()
 
-	b := openPage(t, s.URL+"/ops/ui/")
-	login := func(token string) {
-		b.click("#access")
-		b.write(token)
-		b.press("Enter")
-	}
+	b := openPage(t, serveConsole(t, a))
 	b.shows("health", "A token is needed")
-	login("wrong")
+	b.login("wrong")
 	b.shows("problem", "does not allow this")
-	login("look")
+	b.login("look")
 	b.shows("members", "standby")
 	b.shows("hot", hostile)
 	b.shows("late", "is running hold")
@@ -95,20 +119,20 @@ func TestConsole(t *testing.T) {
 		t.Errorf("without the right to change members, the page has %s", text)
 	}
 
-	login("change")
+	b.login("change")
 	b.shows("members", "Change")
 	b.choose("#edit")
 	b.shows("plan", "Choose who joins or leaves")
 	b.click("#plan input[value=d]")
 	b.shows("plan", "1 step: +d")
-	b.choose("#apply")
+	b.choose("#plan button:enabled")
 	b.shows("change", "+d, copying")
 	b.shows("change", "Waiting for d")
-	b.choose("[data-steer=pause]")
+	b.choose("#pause")
 	b.shows("change", "Resume")
-	b.choose("[data-steer=resume]")
+	b.choose("#pause")
 	b.shows("change", "Pause")
-	b.readable(10)
+	b.readable("change")
 	b.choose("#abort")
 	b.click("#sure button")
 	b.shows("change", "")
@@ -117,29 +141,27 @@ func TestConsole(t *testing.T) {
 
 	nodes[2].Admin().Crash()
 	b.shows("health", "c is down")
-	var page struct {
-		Title  string
-		Images int
-	}
-	if b.run(`({title: document.title, images: document.images.length})`, &page); page.Title != "c is down" || page.Images != 0 {
-		t.Errorf("a key has changed the page: %+v", page)
-	}
+	b.await(`document.title == "c is down"`)
+	b.readable("down")
 }
 
 // readable checks that the page fits on a phone, that all texts have enough contrast in both
-// themes, and that all controls have accessible names.
-func (b *browser) readable(minControls int) {
+// themes, that all controls have accessible names, and that hostile has not become markup.
+func (b *browser) readable(page string) {
 	b.t.Helper()
+	b.await("document.images.length == 0")
 	b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true}, nil)
 	var width int
 	if b.run("document.documentElement.scrollWidth", &width); width > 360 {
-		b.t.Errorf("on a screen of 360 pixels, the page has %d", width)
+		b.t.Errorf("on a screen of 360 pixels, the page %s has %d", page, width)
 	}
-	b.call("Emulation.clearDeviceMetricsOverride", nil, nil)
+	b.call("Emulation.setDeviceMetricsOverride",
+		map[string]any{"width": 1100, "height": 1100, "deviceScaleFactor": 1, "mobile": false}, nil)
 	for _, theme := range []string{"light", "dark"} {
 		b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{
 			{"name": "prefers-color-scheme", "value": theme}, {"name": "prefers-reduced-motion", "value": "reduce"},
 		}}, nil)
+		b.screenshot(page + "-" + theme)
 		var faint []string
 		if b.run(contrast, &faint); len(faint) > 0 {
 			b.t.Errorf("texts with little contrast in the %s theme: %q", theme, faint)
@@ -152,13 +174,14 @@ func (b *browser) readable(minControls int) {
 	controls := 0
 	for _, n := range tree.Nodes {
 		switch n.Role.Value {
-		case "button", "textbox", "checkbox", "image", "table":
-			if controls++; n.Name.Value == "" && n.Role.Value != "table" {
+		case "button", "textbox", "checkbox", "image", "link", "combobox", "searchbox":
+			if controls++; n.Name.Value == "" {
 				b.t.Errorf("a %s has no name", n.Role.Value)
 			}
 		}
 	}
-	if controls < minControls {
+	const inHeader = 6
+	if controls <= inHeader {
 		b.t.Errorf("the page has only %d controls and pictures", controls)
 	}
 }
@@ -184,44 +207,51 @@ const contrast = `(() => {
 	return faint;
 })()`
 
-// The console lists runs, draws one as a timeline, and resumes it.
+// The console lists runs, draws one as a timeline, resumes it, and cancels its child.
 func TestConsoleDrawsARun(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	var isFixed atomic.Bool
+	child := workflow.New("child", func(ctx workflow.Context, _ string) (none actor.None, _ error) {
+		workflow.Sleep(ctx, "long", time.Hour)
+		return none, nil
+	}, workflow.Options{})
 	w := workflow.New("order", func(ctx workflow.Context, _ actor.None) (none actor.None, _ error) {
 		workflow.Sleep(ctx, "first", 300*time.Millisecond)
 		workflow.Sleep(ctx, hostile, 300*time.Millisecond)
 		if !isFixed.Load() {
 			panic("a mistake")
 		}
-		return none, nil
+		return workflow.Child(ctx, "last", child, "..", hostile)
 	}, workflow.Options{})
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{w}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := startDev(t, w, child)
 	if err := w.Start(t.Context(), n, "a/"+hostile, actor.None{}); err != nil {
 		t.Fatal(err)
 	}
-	h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Write }})
-	defer h.Close()
-	s := httptest.NewServer(h)
-	defer s.Close()
-	b := openPage(t, s.URL+"/ui/")
-	b.shows("runs", "order a/"+hostile)
-	b.choose("#runs li button")
+	b := openPage(t, serveConsole(t, n)+"#/workflows")
+	b.login("look")
+	b.shows("runs", "a/"+hostile)
+	b.choose("#runs tbody a")
 	b.shows("run", "panicked: a mistake")
-	b.shows("run", hostile+"\nsucceeded")
+	b.shows("steps", hostile+" succeeded")
 	var bars []struct{ Left, Right float64 }
 	b.run(`[...document.querySelectorAll(".track span")].map(x => x.getBoundingClientRect().toJSON())`, &bars)
 	if len(bars) != 2 || bars[0].Right <= bars[0].Left || bars[1].Left <= bars[0].Left || bars[1].Right <= bars[0].Right {
 		t.Errorf("got the bars %+v, want two, one after the other", bars)
 	}
-	b.readable(3)
+	b.await(`!document.querySelector("main button")`)
+	b.login("call")
+	b.chooseAsReader("#resume")
+	b.readable("paused-run")
 	isFixed.Store(true)
-	b.choose("[data-control=resume]")
-	b.shows("run", "succeeded, started")
+	b.choose("#resume")
+	b.choose("#steps a")
+	b.shows("run", "sleeps until")
+	b.shows("run", "<img src=x")
+	b.choose("#cancel")
+	b.choose("#sure button")
+	b.shows("run", "canceled")
+	b.await("(history.back(), true)")
+	b.shows("run", "failed")
 }
 
 // The console shows the lag of a subscriber with its error, and the indexes.
@@ -230,22 +260,84 @@ func TestConsoleShowsLag(t *testing.T) {
 	orders, readers := topic.New[int]("orders", topic.Options{}), actor.NewType("reader", actor.Options[struct{ N int }]{})
 	handler := topic.Handle(orders, readers, func(context.Context, *struct{ N int }, topic.Event[int]) error { return rpc.ErrRejected })
 	actor.Index(readers, "n", func(s *struct{ N int }) []int { return []int{s.N} })
-	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{orders, readers}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := startDev(t, orders, readers)
 	records := []topic.Record[int]{{Key: "a"}, {Key: "b"}, {Key: "c"}}
 	if err := errors.Join(orders.PublishBatch(t.Context(), n, records), handler.Subscribe(t.Context(), n, hostile)); err != nil {
 		t.Fatal(err)
 	}
-	h := httpapi.New(n, httpapi.Options{Allow: func(*http.Request) httpapi.Right { return httpapi.Read }})
-	defer h.Close()
-	s := httptest.NewServer(h)
-	defer s.Close()
-	b := openPage(t, s.URL+"/ui/")
+	b := openPage(t, serveConsole(t, n)+"#/topics")
+	b.login("look")
 	b.shows("topics", "3 events")
-	b.shows("topics", "reader "+hostile+"\nlag 3\noffset 0: rejected")
-	b.shows("indexes", "reader n\nbuilt")
-	b.readable(1)
+	b.choose("#topics a")
+	b.shows("subscribers", "reader/"+hostile+" 3 offset 0: rejected")
+	b.readable("lag")
+	b.choose(`nav [href="#/actors"]`)
+	b.shows("indexes", "reader n ready")
+}
+
+// The console shows any key with its state, reminders and dead letters, and calls its methods.
+func TestConsoleShowsAndCallsActors(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	type shop struct {
+		Cents int64
+		Note  string
+		Calls int
+		Menu  actor.Map[int, string]
+	}
+	shops := actor.NewType("shop", actor.Options[shop]{})
+	refuse := actor.Handle(shops, "refuse", func(context.Context, *shop, string) (actor.None, error) {
+		return actor.None{}, rpc.ErrRejected
+	})
+	open := actor.Handle(shops, "open", func(ctx context.Context, s *shop, cents int64) (int64, error) {
+		s.Cents = cents
+		s.Note = hostile
+		s.Calls++
+		for i := range 53 {
+			s.Menu.Set(i, fmt.Sprint("dish ", i))
+		}
+		return cents, errors.Join(actor.Send(ctx, refuse, hostile, "lost "+hostile),
+			actor.Remind(ctx, "closing", actor.Now(ctx).Add(time.Hour), 0, refuse, ""))
+	})
+	n := startDev(t, shops)
+	keys := []string{"%2F", ".", "..", "/../../leave?#&+; \\", hostile, strings.Repeat("long", 256), "\xff"} // sorted
+	for i, key := range keys {
+		if _, err := open.Ask(t.Context(), n, key, int64(1000+i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b := openPage(t, serveConsole(t, n)+"#/actors/shop")
+	b.login("look")
+	b.shows("keys", hostile)
+	b.readable("hostile-keys")
+	for i := range keys {
+		b.choose(fmt.Sprintf("#keys tr:nth-child(%d) a", i+1))
+		b.shows("state", fmt.Sprintf(`Cents %d Note "<img src=x`, 1000+i))
+		b.shows("reminders", "closing")
+		b.shows("dead", `"lost <img src=x`)
+		b.shows("call", "no method that you may call")
+		b.awaitLoaded()
+		b.choose(`#title [href="#/actors/shop"]`)
+	}
+	b.choose("#keys tr:nth-child(5) a")
+	b.login("call")
+	const exact = "9223372036854775807"
+	b.click("#call textarea")
+	b.write(exact)
+	b.chooseAsReader("#call button")
+	b.await(`(real => fetch = (url, options) => options.body ? (fetch = real)(url, options).then(() => { throw Error("lost answer") })
+		: real(url, options))(fetch)`)
+	b.choose("#call button")
+	b.shows("call", "lost answer")
+	b.choose("#call button")
+	b.shows("answer", exact)
+	b.choose(`#title [href="#/actors/shop"]`)
+	b.choose("#keys tr:nth-child(5) a")
+	b.shows("state", "Cents "+exact)
+	b.shows("state", "Calls 2 ") // the first one, and one for both clicks
+	b.choose("#state [name=next]")
+	b.shows("state", `53 entries Key Value 50 "dish 50"`)
+	b.readable("actor")
+	b.choose(`nav [href="#/actors"]`)
+	b.shows("dead", `"lost <img src=x`)
+	b.readable("dead-letters")
 }

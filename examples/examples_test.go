@@ -49,6 +49,7 @@ func TestExamples(t *testing.T) {
 	tickets := filepath.Join(bin, "tickets")
 	t.Run("tickets", func(t *testing.T) { t.Parallel(); session(t, tickets) })
 	t.Run("live page", func(t *testing.T) { t.Parallel(); livePage(t, tickets) })
+	t.Run("console", func(t *testing.T) { consoleFindsFailedRun(t, tickets) }) // alone, because it is busy for minutes
 	t.Run("browser", func(t *testing.T) {
 		testenv.SkipUnlessNightly(t)
 		t.Parallel()

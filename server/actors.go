@@ -20,8 +20,8 @@ import (
 )
 
 func actorsCmd(c *cli) *cobra.Command {
-	return newGroup("actors", "Look at actors and ask them",
-		actorsListCmd(c), actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsSchemaCmd(c))
+	return newGroup("actors", "Look at actors, ask them and delete them", actorsListCmd(c), actorsGetCmd(c),
+		actorsShowCmd(c), addCallFlags(actorsAskCmd(c), false), actorsDeleteCmd(c), actorsSchemaCmd(c))
 }
 
 func actorsListCmd(c *cli) *cobra.Command {
@@ -58,7 +58,8 @@ func actorsListCmd(c *cli) *cobra.Command {
 			err = c.Print(items, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tOWNER\tVALUE")
 				for _, it := range items {
-					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, truncate(string(it.Value), maxCellWidth))
+					value := decodedText(api.Decoded{Value: it.Value, Error: it.Error})
+					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, truncate(value, maxCellWidth))
 				}
 			})
 			if *old && !cut {

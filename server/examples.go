@@ -49,6 +49,9 @@ var examples = []example{
 	{"ui", "Get the address to open in a browser"},
 
 	{"actors list kv --prefix user/", "List the keys that begin with user/"},
+	{"actors get restaurant r0", "See a state, with the first entries of its maps, lists and blobs"},
+	{"actors get restaurant r0 --field Menu --limit 1000", "See more entries of one container"},
+	{"actors delete customer c3", "Delete a key, after a question"},
 	{"actors show kv greeting", "Compare the replicas of a key"},
 	{"actors ask counter visits get", "Call a method without a message"},
 	{`actors ask account ada deposit '{"amount":5}' --idempotency-key pay-17`,

@@ -50,7 +50,7 @@ func messagesActionCmd[In any](
 func messagesListCmd(c *cli) *cobra.Command {
 	cmd := newCommand("list [TYPE [KEY]]", cobra.MaximumNArgs(2),
 		"List the queues between keys and why they wait; for one key, also its delayed messages and reminders")
-	dead := cmd.Flags().Bool("dead", false, "list dead letters")
+	dead := cmd.Flags().Bool("dead", false, "list dead letters with their messages; --format json does not shorten those")
 	limit := cmd.Flags().Int("limit", 100, "stop after about this many lines; 0: all")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		sender := append(args, "", "")
@@ -70,23 +70,27 @@ func messagesListCmd(c *cli) *cobra.Command {
 		if len(all) == 0 && !*dead {
 			defer c.say("no message waits; to see dead letters, add --dead")
 		}
-		return c.Print(all, func(w io.Writer) { printMessages(w, all, *dead) })
+		if *dead {
+			return c.Print(all, func(w io.Writer) { printDeadLetters(w, all) })
+		}
+		return c.Print(all, func(w io.Writer) { printQueues(w, all) })
 	})
 	return cmd
 }
 
-func printMessages(w io.Writer, all []admin.Message, dead bool) {
-	column := "QUEUED"
-	if dead {
-		column = "ID"
-	}
-	fmt.Fprintf(w, "TYPE\tKEY\t%s\tTO\tMETHOD\tSINCE\tWHY\n", column)
+func printQueues(w io.Writer, all []admin.Message) {
+	fmt.Fprintln(w, "TYPE\tKEY\tQUEUED\tTO\tMETHOD\tSINCE\tWHY")
 	for _, m := range all {
-		column = strconv.Itoa(m.Queued)
-		if dead {
-			column = oneLine(m.ID)
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.From.Type, oneLine(m.From.Key), column, oneLine(m.To.String()), m.Method,
-			m.Since.Format(time.RFC3339), dash(oneLine(m.Why)))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", m.From.Type, oneLine(m.From.Key), m.Queued,
+			oneLine(m.To.String()), m.Method, m.Since.Format(time.RFC3339), dash(oneLine(m.Why)))
+	}
+}
+
+func printDeadLetters(w io.Writer, all []admin.Message) {
+	fmt.Fprintln(w, "TYPE\tKEY\tID\tTO\tMETHOD\tMESSAGE\tSINCE\tWHY")
+	for _, m := range all {
+		body := dash(truncate(oneLine(string(m.Body)+string(m.RawBody)), maxCellWidth))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.From.Type, oneLine(m.From.Key), oneLine(m.ID),
+			oneLine(m.To.String()), m.Method, body, m.Since.Format(time.RFC3339), dash(oneLine(m.Why)))
 	}
 }

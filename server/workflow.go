@@ -132,7 +132,8 @@ func workflowResumeCmd(c *cli) *cobra.Command {
 		}
 		n := 0
 		defer func() { c.say("%s resumed", plural.Of(n, "run was", "runs were")) }()
-		return c.eachRun(cmd, url.Values{"workflow": {args[0]}, "status": {*status}},
+		// The index may not be ready, because runs are often resumed after a restore.
+		return c.eachRun(cmd, url.Values{"workflow": {args[0]}, "status": {*status}, "by_id": {"true"}},
 			func(ctx context.Context, cl *api.Client, run workflow.Info) error {
 				err := cl.Ask(ctx, run.Workflow, run.ID, "resume", false, nil, nil)
 				if err != nil {
@@ -209,14 +210,15 @@ func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, 
 }
 
 func workflowListCmd(c *cli) *cobra.Command {
-	cmd := newCommand("list [WORKFLOW]", cobra.MaximumNArgs(1), "List runs, and what they wait for")
+	cmd := newCommand("list [WORKFLOW]", cobra.MaximumNArgs(1), "List runs, newest first, and what they wait for")
 	cmd.ValidArgsFunction = c.complete(typeArg)
 	status := cmd.Flags().String("status", "", "only runs with these statuses, separated by commas: "+strings.Join(api.RunStatuses, ", "))
-	prefix := cmd.Flags().String("prefix", "", "only IDs with this prefix")
+	prefix := cmd.Flags().String("prefix", "", "only IDs with this prefix; implies --by-id")
+	byID := cmd.Flags().Bool("by-id", false, "sort by ID, which needs no index")
 	limit := cmd.Flags().Int("limit", 100, "largest number of runs; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		runs := []workflow.Info{}
-		err := c.eachRun(cmd, url.Values{"workflow": args, "status": {*status}, "prefix": {*prefix}},
+		err := c.eachRun(cmd, url.Values{"workflow": args, "status": {*status}, "prefix": {*prefix}, "by_id": {fmt.Sprint(*byID)}},
 			func(_ context.Context, _ *api.Client, run workflow.Info) error {
 				if *limit > 0 && len(runs) == *limit {
 					return errLimitReached

@@ -18,14 +18,14 @@ import (
 )
 
 // state is the actor state of a topic's key, which is a partition or a segment. A segment has only
-// Batches.
+// Batches. Encoded events may have fields that readers must not see, so listings omit them.
 type state struct {
 	Head        head
 	Segments    actor.List[segment] // the number of an element is part of the segment's key
-	Tail        actor.List[batch]   // the events after those of the segments
+	Tail        actor.List[batch]   `json:"-"` // the events after those of the segments
 	Subscribers actor.Map[string, subscription]
 
-	Batches []byte // an encoded []batch
+	Batches []byte `json:"-"` // an encoded []batch
 }
 
 // head holds a partition's offsets, sizes and maintenance times. They share one page, because most

@@ -3,6 +3,7 @@ package topic
 import (
 	"cmp"
 	"context"
+	"errors"
 	"hash/crc32"
 	"reflect"
 	"strconv"
@@ -120,6 +121,9 @@ func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 	o.Partitions = cmp.Or(o.Partitions, defaultPartitions)
 	o.Retention = cmp.Or(o.Retention, defaultRetention)
 	d := &definition{Options: o, typ: host.TypeOf(typ)}
+	d.typ.CheckDelete = func(any) error {
+		return errors.New("it is part of a topic, whose readers rely on its offsets; lower the topic's retention instead")
+	}
 	d.typ.IsLarge = true
 	if o.Partitions < 0 || o.Partitions > maxPartitions || o.MaxBytes < 0 {
 		d.typ.Fail("Partitions is %d, and MaxBytes %d; neither may be negative, and %d partitions are the most",

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"chainmail/actor"
@@ -64,6 +65,9 @@ func NewLimit(name string, slots int) *Limit {
 	typ := actor.NewType(name, actor.Options[semaphore]{})
 	d := host.TypeOf(typ)
 	d.IsLarge = true // a small limit for states must not keep compensations from their slots
+	d.CheckDelete = func(any) error {
+		return errors.New("it holds the slots of a workflow's limit; cancel or terminate the runs that have them")
+	}
 	if slots < 1 {
 		d.Fail("the limit has %d slots; it needs at least 1", slots)
 	}

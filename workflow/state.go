@@ -55,10 +55,10 @@ type state struct {
 
 	Metadata string `json:"-" page:"@metadata"` // of the call that has started the run
 
-	Steps         actor.Map[string, step]         // by name; only putStep and deleteStep change it
+	Steps         actor.Map[string, step]         `json:"-"` // by name; only putStep and deleteStep change it
 	Compensations actor.Map[uint64, string]       // the names of those that are left, by step.Number
-	Signals       actor.Map[string, storedSignal] // not taken yet; see signalKey
-	Answers       actor.Map[uint64, answer]       // for the signals that were taken, by their numbers
+	Signals       actor.Map[string, storedSignal] `json:"-"` // not taken yet; see signalKey
+	Answers       actor.Map[uint64, answer]       `json:"-"` // for the signals that were taken, by their numbers
 	Parents       actor.Map[string, sender]       // the runs that wait for this one, by the ID in their tags
 
 	// isWoken is set when a turn makes the run Running. An execution that finds the run Running
@@ -123,6 +123,17 @@ func (s *state) checkExists() error {
 	if s.Run.Status == "" {
 		return protocol.Errorf(protocol.AppNotFound,
 			"there is no run with this ID; it was never started, or its retention has ended")
+	}
+	return nil
+}
+
+// checkDelete keeps an operator from deleting a run for which parents or a Limit would wait for ever.
+func (s *state) checkDelete() error {
+	switch {
+	case !s.Run.Status.HasEnded():
+		return fmt.Errorf("the run is %s; cancel or terminate it first", s.status())
+	case s.Parents.Len() > 0:
+		return fmt.Errorf("the run has not answered %d of its parents yet; try again later", s.Parents.Len())
 	}
 	return nil
 }

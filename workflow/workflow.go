@@ -156,6 +156,8 @@ func newDefinition(typ *actor.Type[state], o Options) *definition {
 	d.Retention = cmp.Or(o.Retention, defaultRetention)
 	d.typ.Run = d.execute
 	d.typ.HasWork = func(s any) bool { return s.(*state).hasWork() }
+	d.typ.CheckDelete = func(s any) error { return s.(*state).checkDelete() }
+	actor.Index(typ, host.RunIndex, (*state).indexValues)
 	d.typ.Events = events
 	d.typ.IsLarge = true // see capacity.go
 	d.timer = d.internal(timerMethod, (*turn).onTimer)

@@ -54,7 +54,7 @@ func (d Delivery) Receipt() Receipt { return Receipt{d.ID, d.Token} }
 // milliseconds to acknowledge them.
 type PullRequest struct {
 	Within int64 `json:"within_ms"`
-	Max    int   `json:"max"`
+	Max    int   `json:"max,omitempty"`
 }
 
 // Lengths are the numbers of items in a queue that are waiting, and that are taken but not yet

@@ -25,6 +25,8 @@ const (
 	// RestoreMethod restores a key from a snapshot: its state, and its durable messages and
 	// cursors. All actor types have this method.
 	RestoreMethod = "@restore"
+	// DeleteMethod deletes a key for an operator. All actor types have this method.
+	DeleteMethod = "@delete"
 )
 
 // Names of the internal methods that deliver durable messages.
@@ -107,6 +109,7 @@ var internalMethods = map[string]Method{
 	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredCalls: true},
 	StampMethod:   {},
 	RestoreMethod: {ManagesCallRecords: true, CarriesWholeKey: true},
+	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 

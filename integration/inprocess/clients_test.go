@@ -100,6 +100,7 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"a delivery":        frame(add(func(a *protocol.Ask) { a.Method = protocol.DeliverMethod })),
 		"a fetch":           frame(add(func(a *protocol.Ask) { a.Method = protocol.FetchMethod })),
 		"a list of calls":   frame(add(func(a *protocol.Ask) { a.Key.Type, a.Method = protocol.CallType, protocol.ListMethod })),
+		"a wrapped delete":  wrapped(func(a *protocol.Ask) { a.Method = protocol.DeleteMethod }, plain),
 		"a wrapped restore": wrapped(func(a *protocol.Ask) { a.Method = protocol.RestoreMethod }, plain),
 		"a wrapped list":    wrapped(func(a *protocol.Ask) { a.Method = protocol.ListMethod }, plain),
 		"a wrapped mark":    wrapped(func(a *protocol.Ask) { a.Key.Type = protocol.MarkType }, plain),

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Load is the number, the latencies and the failures of the actor calls in one minute, over all
+// Load is the number, the latencies and the failures of the actor calls in one interval, over all
 // methods.
 type Load struct {
-	Seconds float64                 `json:"seconds"` // how many of the 60 seconds were measured
+	Seconds float64                 `json:"seconds"` // how much of the interval was measured
 	Failed  uint64                  `json:"failed"`  // calls that the cluster did not serve, see rpc.Class.Transient
 	Within  [len(Bounds) + 1]uint64 `json:"within"`  // calls in each latency bucket of Bounds
 }
 
-// Add adds the calls that another member measured in the same minute.
+// Add adds the calls that another member measured in the same interval.
 func (l *Load) Add(o Load) {
 	l.Seconds = max(l.Seconds, o.Seconds)
 	l.Failed += o.Failed
@@ -60,8 +60,9 @@ func (l *Load) Quantile(fraction float64) time.Duration {
 
 const (
 	loadStep = 5 * time.Second
-	// KeptMinutes is how many minutes of call history are kept.
-	KeptMinutes = 60
+	// Calls are reported for each loadStep of the last fineHistory, and by the minute before that.
+	fineHistory = 5 * time.Minute
+	maxHistory  = time.Hour
 )
 
 // history holds the call counts and latencies of the last hour, in intervals of length loadStep.
@@ -99,38 +100,38 @@ func (h *history) advance(now time.Time, total func() Load) {
 		h.past = append(h.past, step{h.began, l})
 	}
 	h.sum, h.began = sum, now.Truncate(loadStep)
-	for len(h.past) > 0 && h.began.Sub(h.past[0].began) > KeptMinutes*time.Minute {
+	for len(h.past) > 0 && h.began.Sub(h.past[0].began) > maxHistory {
 		h.past = h.past[1:]
 	}
 	h.ends.Store(h.began.Add(loadStep).UnixNano())
 }
 
-// minutes returns the call counts and latencies for each minute of the last hour, newest first.
-func (h *history) minutes() []Load {
+// intervals returns the calls of the last hour, as far as they were measured, newest first.
+func (h *history) intervals() (out []Load) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	out := make([]Load, KeptMinutes)
-	for i := range out {
-		out[i].Seconds = min(max(h.began.Sub(h.since).Seconds()-60*float64(i), 0), 60)
-	}
-	for _, s := range h.past {
-		if age := h.began.Sub(s.began) - 1; age >= 0 && age < KeptMinutes*time.Minute {
-			out[age/time.Minute].Add(s.Load)
+	measured := min(h.began.Sub(h.since), maxHistory)
+	next := len(h.past) - 1
+	for age, length := time.Duration(0), loadStep; age < measured; age += length {
+		if age >= fineHistory {
+			length = time.Minute
 		}
-	}
-	for len(out) > 0 && out[len(out)-1].Seconds == 0 {
-		out = out[:len(out)-1]
+		l := Load{Seconds: min(length, measured-age).Seconds()}
+		for ; next >= 0 && h.began.Sub(h.past[next].began) <= age+length; next-- {
+			l.Add(h.past[next].Load)
+		}
+		out = append(out, l)
 	}
 	return out
 }
 
-// Minutes returns the call counts and latencies for each minute of the last hour, newest first.
-// Calls of the last few seconds are not included yet. Measuring starts with the first call of
-// Minutes or Read.
-func (m *Measures) Minutes() []Load {
+// History returns the calls of the last hour in consecutive intervals, newest first. These have the
+// same lengths on all members. Calls of the last few seconds are not included yet. Measuring starts
+// with the first call of History or Read.
+func (m *Measures) History() []Load {
 	m.on.Store(true)
 	m.history.advance(time.Now(), m.total)
-	return m.history.minutes()
+	return m.history.intervals()
 }
 
 // total returns the cumulative counts of all calls since measuring started.

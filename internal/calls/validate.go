@@ -38,7 +38,7 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 }
 
 // Overloaded returns the reason to refuse a call because memory is short, or "" to accept it. Calls
-// that free memory are always accepted: deletes of kv values, and an operator's commands for durable messages.
+// that free memory are always accepted: deletes of kv values, and an operator's deletes of keys and messages.
 func (x *Caller) Overloaded(to protocol.Key, method string) string {
 	freesMemory := to.Type == kinds.KV && method == kinds.Delete || protocol.MethodOf(method).FreesMemory
 	if x.Memory == nil || freesMemory {

@@ -36,10 +36,19 @@ type anyContainer interface {
 	layout() string
 }
 
+// The results of anyContainer.layout. The first word of each is the kind of the container.
+const (
+	blobLayout      = "blob"
+	listLayout      = "list"
+	intMapLayout    = "map of int"
+	uintMapLayout   = "map of uint"
+	stringMapLayout = "map of string"
+)
+
 func (c *Container[K, V]) slot() **Pages { return &c.p }
 
 func (c *Container[K, V]) elem() reflect.Type {
-	if c.layout() == "blob" {
+	if c.layout() == blobLayout {
 		return nil
 	}
 	return reflect.TypeFor[V]()
@@ -48,15 +57,15 @@ func (c *Container[K, V]) elem() reflect.Type {
 func (c *Container[K, V]) layout() string {
 	switch k := reflect.Zero(reflect.TypeFor[K]()); {
 	case k.Type() == reflect.TypeFor[ListKey]():
-		return "list"
+		return listLayout
 	case k.Type() == reflect.TypeFor[BlobKey]():
-		return "blob"
+		return blobLayout
 	case k.CanInt():
-		return "map of int"
+		return intMapLayout
 	case k.CanUint():
-		return "map of uint"
+		return uintMapLayout
 	}
-	return "map of string"
+	return stringMapLayout
 }
 
 // Read returns the pages that store the entries of a Map, List or Blob, for reading. A container
@@ -94,7 +103,7 @@ func attach(c anyContainer, p *Pages) {
 // copyEntries copies the pages of the container c from src to dst, in the codec of dst.
 func copyEntries(c anyContainer, dst, src *Pages) {
 	layout := c.layout()
-	if layout == "blob" { // outside a state, a Blob has a higher limit
+	if layout == blobLayout { // outside a state, a Blob has a higher limit
 		header, _ := src.Get("")
 		if size, _ := binary.Uvarint(header); size > uint64(dst.MaxBytes()) {
 			Fail("field %s: a blob would have %d bytes; at most %d are allowed", dst.Field(), size, dst.MaxBytes())
@@ -104,7 +113,7 @@ func copyEntries(c anyContainer, dst, src *Pages) {
 	changesCodec := elem != nil && reflect.TypeOf(dst.codec) != reflect.TypeOf(src.codec)
 	for _, name := range src.Names().All() {
 		b, _ := src.Get(name)
-		isHeader := name == "" && layout == "list" // no codec has written it
+		isHeader := name == "" && layout == listLayout // no codec has written it
 		if changesCodec && !isHeader {
 			v := reflect.New(elem).Interface()
 			src.Decode(b, v)

@@ -72,7 +72,7 @@ func TestStateIsReloadedAfterAnyFirstMessage(t *testing.T) {
 		return s.N, nil
 	})
 	one, _ := actor.CBOR.Marshal(1)
-	for _, method := range []string{protocol.RestoreMethod, protocol.WatchMethod, protocol.DueMethod, "unknown"} {
+	for _, method := range []string{protocol.RestoreMethod, protocol.DeleteMethod, protocol.WatchMethod, protocol.DueMethod, "unknown"} {
 		a := newAlone(t, typ)
 		a.ask("add", one)
 		clear(a.pages) // another owner has deleted the key

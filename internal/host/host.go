@@ -165,8 +165,10 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		// If earlier reminders must run first, dispatch keeps the callers away.
 		h.stats.Expired.Add(1)
 		return h.finishWrite(e, messages.Expire(e, h.env(nil)))
-	case e.Method == protocol.RestoreMethod && h.canRestore(e.Key.Type):
+	case e.Method == protocol.RestoreMethod && h.hasType(e.Key.Type):
 		return h.restore(d, e)
+	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
+		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))
 	case e.Key.Type == protocol.CallType && e.Method == protocol.CallMethod:
 		return h.runCall(e, done)
 	case d == nil: // a built-in type, or an unknown one, which runBuiltin refuses
@@ -205,8 +207,8 @@ func needsEpoch(e *protocol.Execute) *protocol.Executed {
 	return x
 }
 
-// canRestore reports whether this member knows a type, and so which schema versions it can read.
-func (h *Host) canRestore(typ string) bool {
+// hasType reports whether this member knows a type, and so its schema versions and its indexes.
+func (h *Host) hasType(typ string) bool {
 	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.CallType
 }
 
@@ -397,6 +399,19 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
 	}
+	x := h.replaceState(e, func() *protocol.Executed { return kinds.RunRestore(e, version) })
+	h.addChangeMessages(e, x)
+	hasIndexes := d != nil && len(d.indexes) > 0
+	if hasIndexes && len(x.Changes) > 0 {
+		// Index the key now. If this message is lost, BuildIndexes finds the key by a scan.
+		q := protocol.Request{Key: e.Key, Method: convertMethod}
+		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
+	}
+	return x
+}
+
+// replaceState runs an operator's write, which bypasses the actor, at most once.
+func (h *Host) replaceState(e *protocol.Execute, write func() *protocol.Executed) *protocol.Executed {
 	var table *dedup.Table
 	if e.RequestID != "" { // a retry must not overwrite later writes
 		table = dedup.Load(e, dedup.Answers)
@@ -405,16 +420,9 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 			return x
 		}
 	}
-	x := recordRequest(table, e, kinds.RunRestore(e, version))
-	if x.Stop { // the old instance's timers and Run function must not act on the restored state
+	x := recordRequest(table, e, write())
+	if x.Stop { // the old instance's timers and Run function must not act on the new state
 		h.Ended(&protocol.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
-	}
-	h.addChangeMessages(e, x)
-	hasIndexes := d != nil && len(d.indexes) > 0
-	if hasIndexes && len(x.Changes) > 0 {
-		// Index the key now. If this message is lost, BuildIndexes finds the key by a scan.
-		q := protocol.Request{Key: e.Key, Method: convertMethod}
-		h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
 	}
 	return x
 }

@@ -428,8 +428,8 @@ func (i *instance) end(reason string) {
 	}
 	i.ended = true
 	cancelTimers(i.timers)
-	// OnDeactivate must not see a state that was discarded, or that OnActivate has not prepared.
-	isPrepared := i.st != nil && i.activated == (i.d.OnActivate != nil)
+	// OnDeactivate must not see a state that was discarded or deleted, or that OnActivate has not prepared.
+	isPrepared := i.st != nil && reason != deletedByOperator && i.activated == (i.d.OnActivate != nil)
 	if i.d.OnDeactivate == nil || !isPrepared {
 		return
 	}

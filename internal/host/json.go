@@ -5,10 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"reflect"
-	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -91,54 +89,4 @@ func MarshalJSON(v any) ([]byte, error) {
 		return protojson.Marshal(m)
 	}
 	return json.Marshal(v)
-}
-
-// ShowState renders a key's pages as human-readable JSON: fields with their values, and containers
-// with the number of their pages. Values that JSON cannot represent are shown as text. The
-// tag json renames or hides a field; its options do not apply.
-func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
-	if d.IsNewer(pages) { // the fields may have changed their meaning
-		return nil, protocol.Errorf(protocol.AppNewerSchema, "the state has schema version %s of type %s, and this program "+
-			"knows only schema version %d; ask a member with the later program",
-			pages[schemaPage], d.Name, d.SchemaVersion)
-	}
-	if d.IsOld(pages) {
-		// If Migrate fails, show the old state to help debug it.
-		if converted, err := d.migratedPages(pages); err == nil {
-			pages = converted
-		}
-	}
-	out := map[string]any{}
-	state := reflect.New(d.State).Elem()
-	for _, f := range d.plan {
-		if f.jsonName == "" { // hidden by its tag
-			continue
-		}
-		if f.isContainer {
-			out[f.jsonName] = map[string]int{"pages": countPages(pages, f.name+"/")}
-			continue
-		}
-		v := state.FieldByIndex(f.index)
-		if b, ok := pages[f.name]; ok {
-			if err := d.Codec.Unmarshal(b, v.Addr().Interface()); err != nil {
-				return nil, fmt.Errorf("type %s: page %s of %d bytes: %w", d.Name, f.name, len(b), err)
-			}
-		}
-		b, err := MarshalJSON(v.Addr().Interface())
-		if err != nil { // not every value can be JSON
-			out[f.jsonName] = fmt.Sprintf("%+v", v.Interface())
-			continue
-		}
-		out[f.jsonName] = json.RawMessage(b)
-	}
-	return json.Marshal(out)
-}
-
-func countPages(pages map[string][]byte, prefix string) (n int) {
-	for name := range pages {
-		if strings.HasPrefix(name, prefix) && name != prefix { // the page named prefix holds the bounds
-			n++
-		}
-	}
-	return n
 }

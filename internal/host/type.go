@@ -39,6 +39,8 @@ type Type struct {
 	// is called again whenever there is new work. If it is nil, Run is kinds.StoppableWork.
 	HasWork func(state any) bool
 	Events  []string // the arguments that Turn.Count takes
+	// CheckDelete returns the reason why an operator must not delete a key, or nil. It may be nil.
+	CheckDelete func(state any) error
 
 	// Package topic sets these fields.
 	Topic   any   // its own definition, for the HTTP API
@@ -128,6 +130,9 @@ func (d *Type) Fail(format string, args ...any) {
 		d.err = fmt.Errorf("actor type %q: "+format, append([]any{d.Name}, args...)...)
 	}
 }
+
+// RunIndex is the secondary index of each workflow, which orders its runs by their start.
+const RunIndex = "started"
 
 // IsWorkflow reports whether the actor type is a workflow.
 func (d *Type) IsWorkflow() bool { return d.HasWork != nil }

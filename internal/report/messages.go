@@ -47,7 +47,7 @@ func (r *Reporter) ListMessages(ctx context.Context, q admin.MessageQuery) (admi
 			return out, err
 		}
 		for _, x := range page.Items {
-			out.Messages = appendMessages(out.Messages, admin.Address{Type: typ, Key: x.Key}, x.Pages, status)
+			out.Messages = r.appendMessages(out.Messages, admin.Address{Type: typ, Key: x.Key}, x.Pages, status)
 		}
 		left -= len(page.Items)
 		if page.More || left == 0 {
@@ -70,10 +70,10 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 		return out, err
 	}
 	from, pages := admin.Address{Type: q.Type, Key: q.Key}, page.Items[0].Pages
-	out.Messages = appendMessages(out.Messages, from, pages, status)
+	out.Messages = r.appendMessages(out.Messages, from, pages, status)
 	if !q.Dead {
 		explainQueues(ctx, r, out.Messages)
-		out.Messages = appendMessages(out.Messages, from, pages, messages.Delayed)
+		out.Messages = r.appendMessages(out.Messages, from, pages, messages.Delayed)
 	}
 	return out, nil
 }
@@ -81,7 +81,9 @@ func messagesOf(ctx context.Context, r *Reporter, q admin.MessageQuery, status m
 // appendMessages decodes the durable messages and reminders in a key's pages, and appends those
 // with the wanted status to out. Of each queue, it appends only the first message, with the
 // queue's length.
-func appendMessages(out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status) []admin.Message {
+func (r *Reporter) appendMessages(
+	out []admin.Message, from admin.Address, pages map[string][]byte, want messages.Status,
+) []admin.Message {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		m, status := messages.Parse(name, pages[name])
 		if reminder, ok := messages.ReminderIn(protocol.Key{Type: from.Type, Name: from.Key}, name, pages[name]); ok {
@@ -93,6 +95,10 @@ func appendMessages(out []admin.Message, from admin.Address, pages map[string][]
 		switch n := len(out) - 1; {
 		case status != want:
 		case status == messages.Dead:
+			x.Body = r.Host.ShowMessage(&m)
+			if x.Body == nil && !protocol.IsInternal(m.Method) {
+				x.RawBody = m.Body
+			}
 			out = append(out, x)
 		case status == messages.Delayed:
 			x.Why = cmp.Or(x.Why, "its time has not come")

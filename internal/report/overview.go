@@ -26,16 +26,16 @@ const (
 	slowCallThreshold = 500 * time.Millisecond
 )
 
-// activity is one member's recent load, for the cluster overview: its calls per minute, and its
+// activity is one member's recent load, for the cluster overview: its calls, and its
 // busiest and slowest keys.
 type activity struct {
-	Minutes []calls.Load
-	Hot     []core.HotKey
-	Late    []core.SlowKey
+	Load []calls.Load
+	Hot  []core.HotKey
+	Late []core.SlowKey
 }
 
 func (r *Reporter) localActivity(ctx context.Context) (activity, error) {
-	a := activity{Minutes: r.Caller.Measures.Minutes()}
+	a := activity{Load: r.Caller.Measures.History()}
 	err := r.Engine.Each(ctx, func(c *core.Core) {
 		a.Hot = append(a.Hot, c.Hot()...)
 		a.Late = append(a.Late, c.Late(slowCallThreshold, maxSlowKeys)...)
@@ -70,7 +70,7 @@ func (r *Reporter) Overview(ctx context.Context) (admin.Overview, error) {
 			out.Change = &ch
 		}
 	}
-	out.Minutes = minutes(out.At, all)
+	out.Load = sumLoad(out.At, all)
 	for i, m := range p.Members {
 		for _, k := range all[i].Hot {
 			out.Hot = append(out.Hot, admin.HotKey{Type: k.Key.Type, Key: k.Key.Name, Member: m.ID, Rate: k.Rate})
@@ -98,20 +98,23 @@ func (r *Reporter) activities(ctx context.Context, p *membership.Placement) []ac
 	})
 }
 
-func minutes(now time.Time, all []activity) []admin.Minute {
-	sum := make([]calls.Load, calls.KeptMinutes)
+// sumLoad adds up the calls of all members. Their newest interval ends at the given time.
+func sumLoad(end time.Time, all []activity) []admin.CallInterval {
+	var sum []calls.Load
 	for _, a := range all {
-		for i, l := range a.Minutes[:min(len(a.Minutes), len(sum))] {
+		for i, l := range a.Load {
+			if i == len(sum) {
+				sum = append(sum, calls.Load{})
+			}
 			sum[i].Add(l)
 		}
 	}
-	out := []admin.Minute{}
-	for i, l := range sum {
-		if l.Seconds == 0 {
-			break
-		}
-		out = append(out, admin.Minute{Began: now.Add(-time.Duration(i+1) * time.Minute), Calls: l.Calls(), Failed: l.Failed,
+	out := []admin.CallInterval{}
+	for _, l := range sum {
+		began := end.Add(-time.Duration(l.Seconds * float64(time.Second)))
+		out = append(out, admin.CallInterval{Began: began, Calls: l.Calls(), Failed: l.Failed,
 			Rate: float64(l.Calls()) / l.Seconds, P50: l.Quantile(.5), P99: l.Quantile(.99)})
+		end = began
 	}
 	return out
 }

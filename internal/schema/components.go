@@ -4,20 +4,24 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
+	"strings"
 )
 
 // Components collects the schemas of named types, so that the schemas of one OpenAPI document can
 // share them by reference.
 type Components struct {
-	Schemas map[string]*Schema // by name
-	path    string
-	names   map[reflect.Type]string
+	Schemas     map[string]*Schema // by name
+	path        string
+	unqualified []string
+	names       map[reflect.Type]string
 }
 
 // NewComponents returns an empty set of shared schemas for an OpenAPI document. path is the prefix
-// of references to them, for example #/components/schemas/.
-func NewComponents(path string) *Components {
-	return &Components{map[string]*Schema{}, path, map[reflect.Type]string{}}
+// of references to them, for example #/components/schemas/. Names begin with that of their Go package,
+// except for package main and the packages with the import paths in unqualified.
+func NewComponents(path string, unqualified ...string) *Components {
+	return &Components{map[string]*Schema{}, path, append(unqualified, "main"), map[reflect.Type]string{}}
 }
 
 // Of returns the schema of a type. A named struct, slice, array or map type without a custom JSON
@@ -40,7 +44,7 @@ func (c *Components) Of(t reflect.Type) *Schema {
 	}
 	name, found := c.names[t]
 	if !found {
-		name = c.unusedName(t)
+		name = c.unusedName(c.nameOf(t))
 		c.names[t] = name
 		c.Schemas[name] = &Schema{} // reserve the name before recursing
 		c.Schemas[name] = plain(t, c.Of)
@@ -49,14 +53,53 @@ func (c *Components) Of(t reflect.Type) *Schema {
 	return &Schema{Ref: c.path + name}
 }
 
-// invalidNameChars matches the characters that are not allowed in the name of an OpenAPI component.
-// They occur in the names of generic types.
-var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
+// Inline returns a new schema of t that is not a reference, so that the caller may change it.
+func (c *Components) Inline(t reflect.Type) *Schema { return plain(t, c.Of) }
 
-// unusedName returns an unused component name for t. It appends a number if necessary, because types
-// from different packages may have the same name.
-func (c *Components) unusedName(t reflect.Type) string {
-	base := invalidNameChars.ReplaceAllString(t.Name(), "_")
+// Add makes s a component whose name is made of the given words, and returns a reference to it.
+// Adding the same schema again returns the same reference.
+func (c *Components) Add(words string, s *Schema) *Schema {
+	name := pascalCase(words)
+	if !reflect.DeepEqual(c.Schemas[name], s) {
+		name = c.unusedName(name)
+		c.Schemas[name] = s
+	}
+	return &Schema{Ref: c.path + name}
+}
+
+var (
+	// qualifier matches the import path and the dot before the name of a type argument.
+	qualifier = regexp.MustCompile(`[\w.~%/-]+\.`)
+	// typeOperators spells out the punctuation in the name of a generic type.
+	typeOperators = strings.NewReplacer("[]", " list of ", "[", " of ", ",", " and ")
+	word          = regexp.MustCompile(`[A-Za-z0-9]+`)
+)
+
+// nameOf returns the preferred name of t, such as WorkflowOutcomeOfTicket for
+// workflow.outcome[main.Ticket].
+func (c *Components) nameOf(t reflect.Type) string {
+	name := pascalCase(typeOperators.Replace(qualifier.ReplaceAllString(t.Name(), "")))
+	pkg, _, _ := strings.Cut(t.String(), ".")
+	if pkg == "main" {
+		pkg = "app"
+	}
+	isClear := slices.Contains(c.unqualified, t.PkgPath()) || strings.HasPrefix(name, pascalCase(pkg))
+	if isClear && name != "" && c.Schemas[name] == nil {
+		return name
+	}
+	return pascalCase(pkg) + name
+}
+
+// pascalCase joins the words in text. It drops what the name of a component must not contain.
+func pascalCase(text string) (name string) {
+	for _, w := range word.FindAllString(text, -1) {
+		name += strings.ToUpper(w[:1]) + w[1:]
+	}
+	return name
+}
+
+// unusedName appends a number to base if necessary. Even packages may have the same name.
+func (c *Components) unusedName(base string) string {
 	name := base
 	for n := 2; c.Schemas[name] != nil; n++ {
 		name = fmt.Sprint(base, n)

@@ -25,6 +25,8 @@ type Schema struct {
 	Encoding    string             `json:"contentEncoding,omitempty"`
 	Description string             `json:"description,omitempty"`
 	Properties  Properties         `json:"properties,omitempty"`
+	Required    []string           `json:"required,omitempty"` // the properties that encoding/json always writes
+	Enum        []int              `json:"enum,omitempty"`
 	Others      *Schema            `json:"additionalProperties,omitempty"` // the values of a map
 	Items       *Schema            `json:"items,omitempty"`
 	Defs        map[string]*Schema `json:"$defs,omitempty"` // recursive types, by name
@@ -45,6 +47,12 @@ func (s Schema) MarshalJSON() ([]byte, error) {
 		}{[]string{s.Type, "null"}, plain(s)})
 	}
 	return json.Marshal(plain(s))
+}
+
+// Replace gives the named property, which must exist, another schema.
+func (s *Schema) Replace(property string, with *Schema) {
+	i := slices.IndexFunc(s.Properties, func(p Property) bool { return p.Name == property })
+	s.Properties[i].Schema = with
 }
 
 // Properties are the fields of an object, in the order of the Go type.
@@ -126,8 +134,12 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 		return &Schema{Type: "boolean"}
 	case reflect.String:
 		return &Schema{Type: "string"}
-	case reflect.Float32, reflect.Float64:
-		return &Schema{Type: "number"}
+	case reflect.Float32:
+		return &Schema{Type: "number", Format: "float"}
+	case reflect.Float64:
+		return &Schema{Type: "number", Format: "double"}
+	case reflect.Int8, reflect.Int16, reflect.Int32, reflect.Uint8, reflect.Uint16:
+		return &Schema{Type: "integer", Format: "int32"}
 	case reflect.Interface:
 		return &Schema{}
 	case reflect.Slice, reflect.Array:
@@ -146,10 +158,14 @@ func plain(t reflect.Type, of func(reflect.Type) *Schema) *Schema {
 			}
 			x.null = x.null && !f.omitted
 			s.Properties = append(s.Properties, Property{f.name, x})
+			if !f.omitted && !isBehindPointer(t, f.Index) {
+				s.Required = append(s.Required, f.name)
+			}
 		}
 		return s
 	}
-	return &Schema{Type: "integer"}
+	// This includes uint64. Many generators do not know that format, and would choose 32 bits.
+	return &Schema{Type: "integer", Format: "int64"}
 }
 
 // customSchema returns the schema of a type that has a custom JSON encoding, or nil for other types.
@@ -179,7 +195,7 @@ type field struct {
 	reflect.StructField
 	name    string
 	quoted  bool // a number or bool, written as a string
-	omitted bool // tagged omitempty
+	omitted bool // tagged omitempty or omitzero
 }
 
 // fieldsOf returns the fields that encoding/json writes, including those of embedded structs.
@@ -197,7 +213,7 @@ func fieldsOf(t reflect.Type) (out []field) {
 			name = f.Name
 		}
 		all := strings.Split(options, ",")
-		x := field{f, name, slices.Contains(all, "string"), slices.Contains(all, "omitempty")}
+		x := field{f, name, slices.Contains(all, "string"), slices.Contains(all, "omitempty") || slices.Contains(all, "omitzero")}
 		same := slices.IndexFunc(out, func(o field) bool { return o.name == name })
 		switch {
 		case same < 0:
@@ -214,6 +230,16 @@ func fieldsOf(t reflect.Type) (out []field) {
 func isInNamedEmbedding(t reflect.Type, index []int) bool {
 	for i := 1; i < len(index); i++ {
 		if name, _, _ := strings.Cut(t.FieldByIndex(index[:i]).Tag.Get("json"), ","); name != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// isBehindPointer reports whether the field at index is promoted through a pointer, which may be nil.
+func isBehindPointer(t reflect.Type, index []int) bool {
+	for i := 1; i < len(index); i++ {
+		if t.FieldByIndex(index[:i]).Type.Kind() == reflect.Pointer {
 			return true
 		}
 	}
@@ -275,7 +301,7 @@ func (s *Schema) text() string {
 		return "-"
 	case s.Type == "":
 		return "any"
-	case s.Format+s.Encoding != "":
+	case s.Type == "string" && s.Format+s.Encoding != "":
 		return s.Format + s.Encoding
 	}
 	return s.Type

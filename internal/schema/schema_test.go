@@ -53,14 +53,15 @@ func TestSchemas(t *testing.T) {
 		of         any
 		line, json string
 	}{
-		{0, "integer", `{"type":"integer"}`},
+		{0, "integer", `{"type":"integer","format":"int64"}`},
 		{struct{}{}, "-", `{"type":"object"}`},
 		{[]Inner{}, `[{"deep": integer, "Hidden": integer}]`,
-			`{"type":"array","items":{"type":"object","properties":{"deep":{"type":"integer"},"Hidden":{"type":"integer"}}}}`},
+			`{"type":"array","items":{"type":"object","properties":{"deep":{"type":"integer","format":"int64"},` +
+				`"Hidden":{"type":"integer","format":"int64"}},"required":["deep","Hidden"]}}`},
 		{tree{}, `tree; tree: {"name": string, "children": [tree], "by_name": {string: tree}}`,
 			`{"$ref":"#/$defs/tree","$defs":{"tree":{"type":"object","properties":{"name":{"type":"string"},` +
 				`"children":{"type":"array","items":{"$ref":"#/$defs/tree"}},` +
-				`"by_name":{"type":"object","additionalProperties":{"$ref":"#/$defs/tree"}}}}}}`},
+				`"by_name":{"type":"object","additionalProperties":{"$ref":"#/$defs/tree"}}},"required":["name","by_name"]}}}`},
 		{loop{}, "loop; loop: [loop]", `{"$ref":"#/$defs/loop","$defs":{"loop":{"type":"array","items":{"$ref":"#/$defs/loop"}}}}`},
 		{&durationpb.Duration{}, "protobuf message durationpb.Duration",
 			`{"type":"object","description":"protobuf message durationpb.Duration"}`},
@@ -101,26 +102,50 @@ func TestFieldsAreThoseOfJSON(t *testing.T) {
 // Types with names are shared. What can be null in JSON is marked.
 func TestComponents(t *testing.T) {
 	type Inner struct{ Other string }
-	c := NewComponents("#/x/")
+	c := NewComponents("#/x/", reflect.TypeFor[Inner]().PkgPath())
 	for _, x := range []struct {
 		of   any
 		json string
 	}{
-		{0, `{"type":"integer"}`},
+		{0, `{"type":"integer","format":"int64"}`},
 		{[]Inner{}, `{"type":["array","null"],"items":{"$ref":"#/x/Inner"}}`},
-		{tree{}, `{"$ref":"#/x/tree"}`},
-		{&tree{}, `{"anyOf":[{"$ref":"#/x/tree"},{"type":"null"}]}`},
-		{all{}.Inner, `{"$ref":"#/x/Inner2"}`}, // another type with the name
+		{tree{}, `{"$ref":"#/x/Tree"}`},
+		{&tree{}, `{"anyOf":[{"$ref":"#/x/Tree"},{"type":"null"}]}`},
+		{all{}.Inner, `{"$ref":"#/x/SchemaInner"}`}, // another type with the name
 	} {
 		if b, err := json.Marshal(c.Of(reflect.TypeOf(x.of))); err != nil || string(b) != x.json {
 			t.Errorf("%T is\n%s\nnot\n%s\n%v", x.of, b, x.json, err)
 		}
 	}
-	const want = `{"Inner":{"type":"object","properties":{"Other":{"type":"string"}}},` +
-		`"Inner2":{"type":"object","properties":{"deep":{"type":"integer"},"Hidden":{"type":"integer"}}},` +
-		`"tree":{"type":"object","properties":{"name":{"type":"string"},"children":{"type":"array","items":{"$ref":"#/x/tree"}},` +
-		`"by_name":{"type":["object","null"],"additionalProperties":{"anyOf":[{"$ref":"#/x/tree"},{"type":"null"}]}}}}}`
+	const want = `{"Inner":{"type":"object","properties":{"Other":{"type":"string"}},"required":["Other"]},` +
+		`"SchemaInner":{"type":"object","properties":{"deep":{"type":"integer","format":"int64"},` +
+		`"Hidden":{"type":"integer","format":"int64"}},"required":["deep","Hidden"]},` +
+		`"Tree":{"type":"object","properties":{"name":{"type":"string"},"children":{"type":"array","items":{"$ref":"#/x/Tree"}},` +
+		`"by_name":{"type":["object","null"],"additionalProperties":{"anyOf":[{"$ref":"#/x/Tree"},{"type":"null"}]}}},` +
+		`"required":["name","by_name"]}}`
 	if b, err := json.Marshal(c.Schemas); err != nil || string(b) != want {
 		t.Errorf("the components are\n%s\nnot\n%s\n%v", b, want, err)
+	}
+}
+
+type pair[A, B any] struct{}
+
+func TestNamesOfGenericTypes(t *testing.T) {
+	got := NewComponents("").Of(reflect.TypeFor[pair[[]*big.Int, tree]]()).Ref
+	if want := "SchemaPairOfListOfIntAndTree"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// The required fields are those that even a zero value has.
+func TestRequiredFields(t *testing.T) {
+	type optional struct {
+		*Inner
+		Empty  []int     `json:",omitempty"`
+		Zero   time.Time `json:",omitzero"`
+		Always *int
+	}
+	if got, want := Of(reflect.TypeFor[optional]()).Required, []string{"Always"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

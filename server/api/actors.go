@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"reflect"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -56,9 +57,20 @@ func (h *actorHandlers) ask(w http.ResponseWriter, r *http.Request) error {
 			return nil, err
 		}
 		out, err := m.AskJSON(ctx, sender, c)
+		if mayAnswerLater(m) && string(out) == "null" {
+			return noAnswerYet(nil), err
+		}
 		return json.RawMessage(out), err
 	})
 }
+
+// mayAnswerLater reports whether m is a long poll whose answer is null if it times out, such as the
+// result of a run.
+func mayAnswerLater(m *host.Method) bool { return m.IsLongPoll && m.Answer.Kind() == reflect.Pointer }
+
+// noAnswerYet is the answer of a long poll that has timed out. respond sends it as null with the
+// status 202, so that nobody takes it for a result.
+type noAnswerYet *struct{}
 
 // authorizeJob checks that whoever sets a cron job may call its method. The body of q is JSON.
 func (h *actorHandlers) authorizeJob(r *http.Request, m *host.Method, q protocol.Request) (err error) {
@@ -179,6 +191,7 @@ type Item struct {
 	Value  json.RawMessage `json:"value"`
 	Old    bool            `json:"old,omitempty"`   // the state has an earlier schema version, so Value is null; see actor.Options.Migrate
 	Newer  bool            `json:"newer,omitempty"` // the state has a newer schema version than the queried member knows, so Value is null
+	Error  string          `json:"error,omitempty"` // why the state cannot be decoded, so Value is null
 }
 
 // Page is one page of a listing of a type's keys, in key order.
@@ -206,7 +219,7 @@ func (h *actorHandlers) list(ctx context.Context, r *http.Request, _ NoBody) (Pa
 	if err != nil {
 		return Page{}, listHints.apply(err)
 	}
-	return h.types.page(typ, p)
+	return h.types.page(typ, p), nil
 }
 
 // listHints replaces the advice in the error of a failed listing. It points to the members,

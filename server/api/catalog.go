@@ -112,7 +112,7 @@ func (c *catalog) itemValue(typ string, pages map[string][]byte) (json.RawMessag
 }
 
 // page converts one page of a listing to its JSON form.
-func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
+func (c *catalog) page(typ string, p admin.ListPage) Page {
 	t, out := c.custom[typ], Page{Items: []Item{}, More: p.More}
 	for _, it := range p.Items {
 		x := Item{Name: MakeName(it.Key), Member: it.Member, Stamp: it.Stamp, Value: json.RawMessage("null")}
@@ -120,13 +120,12 @@ func (c *catalog) page(typ string, p admin.ListPage) (_ Page, err error) {
 			x.Old = true
 		} else if t != nil && t.IsNewer(it.Pages) {
 			x.Newer = true
+		} else if value, err := c.itemValue(typ, it.Pages); err != nil {
+			x.Error = err.Error() // the operator must be able to find this key, and to list those after it
 		} else {
-			x.Value, err = c.itemValue(typ, it.Pages)
-			if err != nil {
-				return Page{}, err
-			}
+			x.Value = value
 		}
 		out.Items = append(out.Items, x)
 	}
-	return out, nil
+	return out
 }

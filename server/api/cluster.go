@@ -22,6 +22,7 @@ type clusterHandlers struct {
 	node      *chainmail.Node
 	coord     *coordinator.Coordinator // of node
 	opt       Options
+	types     *catalog
 	auth      *authorizer
 	long      *longRequests
 	overviews overviews

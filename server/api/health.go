@@ -60,8 +60,8 @@ func healthOf(o Overview) Health {
 	case len(o.Late) > 0:
 		return Health{levelWarning, plural.Of(len(o.Late), "key keeps its callers waiting", "keys keep their callers waiting"),
 			"cluster actors show TYPE KEY"}
-	case len(o.Minutes) > 0 && o.Minutes[0].Failed > 0:
-		return Health{levelWarning, plural.Of(o.Minutes[0].Failed, "call failed in the last minute", "calls failed in the last minute"),
+	case o.recentFailures() > 0:
+		return Health{levelWarning, plural.Of(o.recentFailures(), "call failed in the last minute", "calls failed in the last minute"),
 			"look for chainmail_requests_total in /metrics"}
 	case s.MissingMembers > 0:
 		return Health{levelWarning, fmt.Sprintf("The ring has %s, %d too few for all copies of its keys",

@@ -34,7 +34,13 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 		return nil
 	}
 	to := s.keyed[i]
-	typ, key, ok := strings.Cut(line[len(to.prefix):], "/")
+	rest := line[len(to.prefix):]
+	if !strings.Contains(rest, "/") {
+		// Browsers remove the segments "." and "..", even if they are escaped. To name such a key,
+		// the console sends it in one segment with its type and method.
+		rest = strings.ReplaceAll(rest, "%2F", "/")
+	}
+	typ, key, ok := strings.Cut(rest, "/")
 	values := map[string]string{"type": typ, "key": key}
 	if ok && to.hasMethod {
 		end := strings.LastIndexByte(key, '/')

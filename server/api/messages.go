@@ -25,7 +25,13 @@ func (h *actorHandlers) listMessages(ctx context.Context, r *http.Request, _ NoB
 	if q.Key != "" && q.Type == "" {
 		return admin.MessagePage{}, problem("bad-request", "key needs the parameter type too")
 	}
+	defer h.long.enterListing(ctx)()
 	page, err := h.node.Admin().Messages().List(ctx, q)
+	if has, _, _ := h.auth.rights(r); has < Operate { // an encoded message also has the fields that JSON hides
+		for i := range page.Messages {
+			page.Messages[i].RawBody = nil
+		}
+	}
 	page.Next = encodeCursor(page.Next)
 	return page, listHints.apply(err)
 }

@@ -21,7 +21,7 @@ import (
 // JSON. Only callers of a counter can bring one of them, its sum, above 2^53.
 var counts = strings.Fields(`after age_ns applied_index at before began bulk_bytes_in bulk_bytes_out busy_duration_ns
 	bytes calls compaction_debt_bytes disk_bytes duration_ns ended_at ended_version failed first for_ns free_bytes id lag
-	last_contact_ns last_error_age_ns last_index left_ms log_lag marked next offset p50_ns p99_ns rate receives_bytes
+	last_contact_ns last_error_age_ns last_index left_ms len log_lag marked next offset p50_ns p99_ns rate receives_bytes
 	refused_messages reserve_bytes resumed revision sends_bytes seq skipped_entries snapshot started_at started_version
 	step sum taken_keys term time_left_ns token types uptime_ns version`)
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -10,12 +11,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/actor/lock"
 	"chainmail/actor/queue"
 	"chainmail/internal/member"
+	"chainmail/topic"
+	"chainmail/workflow"
 )
 
 // described is the part of an OpenAPI document that the tests read.
@@ -23,8 +27,10 @@ type described struct {
 	OpenAPI string
 	Info    struct{ Title, Version string }
 	Servers []struct{ URL string }
+	Tags    []tag
 	Paths   map[string]map[string]struct {
 		OperationID string
+		Tags        []string
 		Summary     string
 		Parameters  []struct {
 			Name, In string
@@ -36,6 +42,7 @@ type described struct {
 	}
 	Components struct {
 		Responses       map[string]response
+		Schemas         map[string]any
 		SecuritySchemes map[string]struct{ Type string }
 	}
 	whole any
@@ -63,8 +70,23 @@ func documentOf(t *testing.T, s *Server) (d described) {
 
 func ownTypes(t *testing.T) *chainmail.Node {
 	t.Helper()
+	type person struct {
+		City  string
+		Notes actor.List[string]
+	}
+	people := actor.NewType("person", actor.Options[person]{})
+	actor.Index(people, "city", func(p *person) []string { return []string{p.City} })
+	actor.Handle(people, "move", func(_ context.Context, p *person, city string) (actor.None, error) {
+		p.City = city
+		p.Notes.Append("moved")
+		return actor.None{}, nil
+	})
+	nap := workflow.New("nap", func(ctx workflow.Context, _ actor.None) (actor.None, error) {
+		workflow.Sleep(ctx, "sleep", time.Hour)
+		return actor.None{}, nil
+	}, workflow.Options{})
 	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev",
-		Types: []actor.Registered{lock.Type, queue.Type}})
+		Types: []actor.Registered{lock.Type, queue.Type, people, nap, topic.New[int]("numbers", topic.Options{})}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,6 +207,34 @@ func TestDocumentIsValid(t *testing.T) {
 	}
 }
 
+func TestDocumentSuitsGenerators(t *testing.T) {
+	d := documentOf(t, NewServer(ownTypes(t), Options{}))
+	for path, all := range d.Paths {
+		for verb, o := range all {
+			isDescribed := func(x tag) bool { return x.Description != "" && slices.Equal(o.Tags, []string{x.Name}) }
+			if !slices.ContainsFunc(d.Tags, isDescribed) {
+				t.Errorf("%s %s: got the tags %q, want one of the document", verb, path, o.Tags)
+			}
+		}
+	}
+	for name := range d.Components.Schemas {
+		if !regexp.MustCompile(`^[A-Z][A-Za-z]+$`).MatchString(name) {
+			t.Errorf("got the name %s, want only words", name)
+		}
+	}
+	for ref, want := range map[string]string{
+		"Sum/required":                           "[sum]",
+		"Sum/properties/sum/format":              "int64",
+		"LockErrorCode/description":              "1: " + lock.ErrHeld.Error(),
+		"LockProblem/properties/error_code/$ref": "LockErrorCode",
+		"PersonState/required":                   "[City Notes]",
+	} {
+		if got := fmt.Sprint(lookUp(d.whole, schemasPath+ref)); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", ref, got, want)
+		}
+	}
+}
+
 // refs calls f with every reference in a part of the document.
 func refs(part any, f func(string)) {
 	switch p := part.(type) {
@@ -223,6 +273,14 @@ func TestAnswersFitTheDocument(t *testing.T) {
 		{"post", "/v1/actors/counter/{key}/add", "/v1/actors/counter/k/add", `{"delta":2}`, false},
 		{"post", "/v1/actors/lock/{key}/acquire", "/v1/actors/lock/k/acquire", `{"holder":"a","ttl_ms":60000}`, false},
 		{"get", "/v1/actors/lock/{key}/holder", "/v1/actors/lock/k/holder", "", false},
+		{"post", "/v1/actors/lock/{key}/acquire", "/v1/actors/lock/k/acquire", `{"holder":"b","ttl_ms":60000}`, true},
+		{"post", "/v1/actors/person/{key}/move", "/v1/actors/person/k/move", `"Oslo"`, false},
+		{"get", "/v1/indexes/person/city", "/v1/indexes/person/city", "", false},
+		{"get", "/v1/states/{type}/{key}", "/v1/states/person/k", "", false},
+		{"post", "/v1/actors/nap/{key}/start", "/v1/actors/nap/k/start", "", false},
+		{"get", "/v1/actors/nap/{key}/result", "/v1/actors/nap/k/result?timeout=2s", "", false}, // null fits only 202
+		{"get", "/v1/workflows", "/v1/workflows", "", false},
+		{"get", "/v1/overview", "/v1/overview", "", false},
 		{"get", "/v1/actors", "/v1/actors?type=kv", "", false},
 		{"get", "/v1/copies/{type}/{key}", "/v1/copies/kv/k", "", false},
 		{"get", "/v1/watch/{type}/{key}", "/v1/watch/kv/k?unknown=1", "", true}, // an unknown parameter
@@ -249,6 +307,9 @@ func TestAnswersFitTheDocument(t *testing.T) {
 		}
 		a, found := o.Responses[fmt.Sprint(w.Code)]
 		if !found {
+			a = o.Responses["default"]
+		}
+		if a.Ref != "" {
 			a = d.Components.Responses["Problem"]
 		}
 		if !found != x.refused {
@@ -290,6 +351,12 @@ func misfit(whole, of, value any) string {
 	switch v := value.(type) {
 	case map[string]any:
 		kind = "object"
+		required, _ := s["required"].([]any)
+		for _, name := range required {
+			if _, isPresent := v[name.(string)]; !isPresent {
+				return fmt.Sprint(name, " is missing")
+			}
+		}
 		properties, _ := s["properties"].(map[string]any)
 		for name, x := range v {
 			inside := properties[name]

@@ -53,7 +53,11 @@ func TestOverview(t *testing.T) {
 	}
 	var o Overview
 	complete := func() bool {
-		return len(o.Late) > 0 && o.Late[0].Calls >= 3 && len(o.Minutes) > 0 && o.Minutes[0].Calls >= 20
+		calls := uint64(0)
+		for _, x := range o.Load {
+			calls += x.Calls
+		}
+		return len(o.Late) > 0 && o.Late[0].Calls >= 3 && calls == 20
 	}
 	for end := time.Now().Add(time.Minute); !complete(); time.Sleep(50 * time.Millisecond) {
 		if o, err = GetOverview.Call(patient, c, nil); err != nil || time.Now().After(end) {
@@ -66,8 +70,10 @@ func TestOverview(t *testing.T) {
 	if k := first.Hot; len(k) != 1 || k[0].Type != "counter" || k[0].Key != odd || k[0].Member != "dev" || k[0].Rate <= 0 {
 		t.Errorf("busy keys: %+v", k)
 	}
-	if m := o.Minutes[0]; m.Calls != 20 || m.Failed != 0 || m.Rate <= 0 || m.P50 <= 0 || m.P99 < m.P50 {
-		t.Errorf("the last minute: %+v", m)
+	for _, x := range o.Load {
+		if x.Failed != 0 || x.Calls > 0 && (x.Rate <= 0 || x.P50 <= 0 || x.P99 < x.P50) {
+			t.Errorf("got the interval %+v, want a rate, latencies and no failures", x)
+		}
 	}
 	if len(o.Members) != 1 || o.Members[0].ID != "dev" || o.Members[0].Incarnation == 0 ||
 		!slices.Equal(o.Ownership.Members, []string{"dev"}) ||
@@ -116,7 +122,7 @@ func TestOverviewIsShared(t *testing.T) {
 // under a prefix.
 func TestConsole(t *testing.T) {
 	s := http.StripPrefix("/ops", NewServer(devNode(t), Options{Grants: Grants{{Token: HashToken(readToken), Right: Read}}}))
-	for path, want := range map[string]int{"/ops/ui/": http.StatusOK,
+	for path, want := range map[string]int{"/ops/ui/": http.StatusOK, "/ops/ui/console.js": http.StatusOK,
 		"/ops/ui": http.StatusTemporaryRedirect, "/ops/ui/other": http.StatusTemporaryRedirect} {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest("GET", "http://localhost"+path, nil))
@@ -125,8 +131,7 @@ func TestConsole(t *testing.T) {
 			t.Errorf("%s: %d, %v", path, w.Code, h)
 		}
 		policy := h.Get("Content-Security-Policy")
-		if want == http.StatusOK && (!strings.HasPrefix(policy, "default-src 'none'; style-src 'sha256-") ||
-			strings.Contains(policy, "unsafe") || strings.Contains(page, "/*s")) {
+		if want == http.StatusOK && (!strings.HasPrefix(policy, "default-src 'none'; ") || strings.Contains(policy, "unsafe")) {
 			t.Errorf("the policy is %q, and the page\n%s", policy, page)
 		}
 	}
@@ -139,7 +144,7 @@ func TestHealth(t *testing.T) {
 		"bad: b and c are down":                                      func(o *Overview) { o.Status.Down = []string{"b", "c"} },
 		"bad: a knows no cluster":                                    func(o *Overview) { o.Status.ClusterID = "" },
 		"bad: No leader: keys are served, but members cannot change": func(o *Overview) { o.Status.Leader = "" },
-		"warning: 2 calls failed in the last minute":                 func(o *Overview) { o.Minutes = []admin.Minute{{Failed: 2}} },
+		"warning: 2 calls failed in the last minute":                 func(o *Overview) { o.Load = []admin.CallInterval{{Failed: 2}} },
 		"busy: Adding d, removing b, c": func(o *Overview) {
 			o.Status.Running = &membership.Change{Add: []string{"d"}, Remove: []string{"b", "c"}}
 		},

@@ -186,7 +186,7 @@ func writeProblem(w http.ResponseWriter, err error) {
 	if p.Status == 0 { // this version does not know the code
 		p.Status = http.StatusInternalServerError
 	}
-	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Content-Type", problemMedia)
 	if p.Status == http.StatusServiceUnavailable || p.Status == http.StatusTooManyRequests {
 		w.Header().Set("Retry-After", "1")
 	}

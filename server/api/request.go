@@ -24,7 +24,7 @@ func reply(w http.ResponseWriter, r *http.Request, status int, v any) error {
 	if err != nil {
 		return err
 	}
-	return sendBody(w, r, status, "application/json", append(body, '\n'))
+	return sendBody(w, r, status, jsonMedia, append(body, '\n'))
 }
 
 // respond calls f with the request's timeout, and sends its result as the JSON response. If f
@@ -38,6 +38,9 @@ func respond[T any](w http.ResponseWriter, r *http.Request, f func(context.Conte
 	out, err := f(ctx)
 	if err != nil {
 		return err
+	}
+	if _, isPending := any(out).(noAnswerYet); isPending {
+		return reply(w, r, http.StatusAccepted, out)
 	}
 	return reply(w, r, http.StatusOK, out)
 }

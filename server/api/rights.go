@@ -124,6 +124,19 @@ func (a *authorizer) credentials(r *http.Request) (c Caller) {
 	return c
 }
 
+// describeCaller names the sender of r for the log. It names a token by the beginning of its hash,
+// which an operator can look up in the token file.
+func (a *authorizer) describeCaller(r *http.Request) string {
+	c, text := a.credentials(r), r.RemoteAddr
+	if c.Certificate != "" {
+		text += " certificate:" + c.Certificate
+	}
+	if c.Token != "" && a.opt.Allow == nil { // the application's own header may hold a weak password
+		text += fmt.Sprintf(" sha256:%.4x", HashToken(c.Token))
+	}
+	return text
+}
+
 // setGrants replaces the access control list, and cancels the requests in flight that it no longer
 // allows.
 func (a *authorizer) setGrants(g Grants) {

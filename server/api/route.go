@@ -16,12 +16,14 @@ import (
 type route struct {
 	pattern       string // as for http.ServeMux
 	name, summary string // for the OpenAPI document
+	tag           tag    // likewise
 	right         Right
 	// permission returns the actor method whose permission suffices in place of right. It is nil if
 	// none does.
 	permission     func(*http.Request) string
 	query, headers []parameter
 	isBlocking     bool        // a blocking query; see longRequests.block
+	isPartial      bool        // no field of the request's body is required
 	retry          retryPolicy // of the client; requests that modify nothing are always retried
 	maxBodyBytes   int64       // 0: maxBody
 	status         int         // HTTP status on success; 0: 200

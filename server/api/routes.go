@@ -10,6 +10,20 @@ import (
 
 // This file declares all routes. To add one, declare it here and write its handler.
 
+// The tags that group the routes in the OpenAPI document. Each actor type has one more.
+var (
+	keysTag      = tag{"Keys", "List, read, watch and delete the keys of any actor type."}
+	indexesTag   = tag{"Indexes", "Secondary indexes."}
+	workflowsTag = tag{"Workflows", "The runs of all workflows. The methods of a run are those of an actor."}
+	topicsTag    = tag{"Topics", "Publish, read and subscribe."}
+	messagesTag  = tag{"Messages", "Durable messages that wait, and dead letters."}
+	statusTag    = tag{"Status", "Probes, metrics, and the state of the cluster."}
+	changesTag   = tag{"Membership", "Form a cluster, and change its members."}
+	upgradesTag  = tag{"Upgrades", "The versions of the cluster and of actor types."}
+	snapshotsTag = tag{"Snapshots", "Backup and restore."}
+	recoveryTag  = tag{"Recovery", "Continue after the loss of copies, or of the Raft quorum."}
+)
+
 const indexAbout = "Answer when the index is above this one. Send the " + indexHeader + " of your last answer."
 
 // Descriptions of the query parameters that several routes share, for the OpenAPI document and for
@@ -21,7 +35,17 @@ var (
 	afterParameter  = optional("after", "string", "Only keys after this one.")
 	prefixParameter = optional("prefix", "string", "Only keys that begin with this.")
 
-	timeoutOnly        = []parameter{timeoutParameter}
+	timeoutOnly    = []parameter{timeoutParameter}
+	findParameters = []parameter{
+		optional("value", "string", "Only keys with this value."),
+		optional("from", "string", "Without value: the lowest value."),
+		optional("to", "string", "Without value: the highest value."),
+		optional("backward", "boolean", "Begin with the highest value."),
+		optional("count", "boolean", "Only count the hits."),
+		optional("after", "string", "The field next of the previous page."),
+		optional("limit", "integer", "How many hits; the default is 100, and the most is 1000."),
+		timeoutParameter,
+	}
 	blockingParameters = []parameter{optional("index", "integer", indexAbout),
 		optional("wait", "string",
 			"How long to wait for that, for example 30s. The default is 5s, and the most is 5m.")}
@@ -37,25 +61,25 @@ var (
 // Probes, metrics and documents.
 var (
 	Livez = rawRoute[NoBody, NoBody]((*clusterHandlers).livez, route{
-		pattern: "GET /livez", name: "livez", right: Open,
+		pattern: "GET /livez", name: "livez", right: Open, tag: statusTag,
 		summary: "Check that the member has not failed",
 	})
 	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).readyz, route{
-		pattern: "GET /readyz", name: "readyz", right: Open,
+		pattern: "GET /readyz", name: "readyz", right: Open, tag: statusTag,
 		summary: "Check that the member is ready; 503 with the reasons if not",
 		query:   []parameter{optional("verbose", "string", "List all checks.")},
 	})
 	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).metrics, route{
-		pattern: "GET /metrics", name: "metrics", right: Read,
+		pattern: "GET /metrics", name: "metrics", right: Read, tag: statusTag,
 		summary: "Metrics in the text format of Prometheus",
 	})
 	_ = rawRoute[NoBody, NoBody]((*Server).ui, route{
-		pattern: "GET /ui/", name: "ui", right: Open,
+		pattern: "GET /ui/", name: "ui", right: Open, tag: statusTag,
 		summary: "The console, a page for browsers",
 		media:   "text/html",
 	})
 	_ = rawRoute[NoBody, map[string]any]((*Server).openapi, route{
-		pattern: "GET /v1/openapi.json", name: "openapi", right: Read,
+		pattern: "GET /v1/openapi.json", name: "openapi", right: Read, tag: statusTag,
 		summary: "This document",
 	})
 )
@@ -63,7 +87,7 @@ var (
 // The state of the cluster, and its members.
 var (
 	GetStatus = jsonRoute((*clusterHandlers).status, route{
-		pattern: "GET /v1/status", name: "status", right: Read,
+		pattern: "GET /v1/status", name: "status", right: Read, tag: statusTag,
 		summary: "Overview of the cluster, as this member sees it",
 		query: []parameter{
 			optional("current", "boolean", "First catch up with the leader."),
@@ -71,21 +95,21 @@ var (
 		},
 	})
 	GetOverview = jsonRoute((*clusterHandlers).overview, route{
-		pattern: "GET /v1/overview", name: "overview", right: Read,
+		pattern: "GET /v1/overview", name: "overview", right: Read, tag: statusTag,
 		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
 			"events. It is at most a second old.",
 	})
 	ListMembers = jsonRoute((*clusterHandlers).members, route{
-		pattern: "GET /v1/members", name: "members", right: Read,
+		pattern: "GET /v1/members", name: "members", right: Read, tag: statusTag,
 		summary: "Status of each member",
 	})
 	GetPlacement = jsonRoute((*clusterHandlers).placement, route{
-		pattern: "GET /v1/placement", name: "placement", right: Read,
+		pattern: "GET /v1/placement", name: "placement", right: Read, tag: statusTag,
 		summary:    "Who the members are, and which of them hold keys",
 		isBlocking: true,
 	})
 	StreamEvents = rawRoute[NoBody, NoBody]((*clusterHandlers).events, route{
-		pattern: "GET /v1/events", name: "events", right: Read,
+		pattern: "GET /v1/events", name: "events", right: Read, tag: statusTag,
 		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
 		query: []parameter{
 			optional("after", "integer", "Only events with a larger seq."),
@@ -94,39 +118,40 @@ var (
 		media: "text/event-stream",
 	})
 	GetRaft = jsonRoute((*clusterHandlers).raft, route{
-		pattern: "GET /v1/operator/raft", name: "raft", right: Read,
+		pattern: "GET /v1/operator/raft", name: "raft", right: Read, tag: recoveryTag,
 		summary: "State of the replicated log at this member",
 	})
 	Bootstrap = jsonRoute((*clusterHandlers).bootstrap, route{
-		pattern: "POST /v1/bootstrap", name: "bootstrap", right: Operate,
+		pattern: "POST /v1/bootstrap", name: "bootstrap", right: Operate, tag: changesTag,
 		summary: "Form a cluster",
 		query:   timeoutOnly,
 	})
 	Join = jsonRoute((*clusterHandlers).join, route{
-		pattern: "POST /v1/join", name: "join", right: Operate,
+		pattern: "POST /v1/join", name: "join", right: Operate, tag: changesTag,
 		summary: "Join a cluster",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
 	Leave = jsonRoute((*clusterHandlers).leave, route{
-		pattern: "POST /v1/leave", name: "leave", right: Operate,
+		pattern: "POST /v1/leave", name: "leave", right: Operate, tag: changesTag,
 		summary: "Leave the cluster and stop",
 		query:   []parameter{optional("drop_pinned", "boolean", "Give up the pinned keys of the member.")},
 		status:  http.StatusAccepted,
 	})
 	SetLimits = rawRoute[membership.Limits, membership.Limits]((*clusterHandlers).limits, route{
-		pattern: "PUT /v1/limits", name: "limits", right: Operate,
-		summary: "Change the cluster's limits; fields that are left out stay",
-		query:   timeoutOnly,
-		retry:   retryAlways,
+		pattern: "PUT /v1/limits", name: "limits", right: Operate, tag: changesTag,
+		summary:   "Change the cluster's limits; fields that are left out stay",
+		isPartial: true,
+		query:     timeoutOnly,
+		retry:     retryAlways,
 	})
 	GetUpgrade = jsonRoute((*clusterHandlers).upgrade, route{
-		pattern: "GET /v1/upgrade", name: "upgrade", right: Read,
+		pattern: "GET /v1/upgrade", name: "upgrade", right: Read, tag: upgradesTag,
 		summary: "The version of the cluster, and what prevents a newer one",
 		query:   timeoutOnly,
 	})
 	DropIndex = jsonRoute((*clusterHandlers).dropIndex, route{
-		pattern: "POST /v1/indexes:drop", name: "dropIndex", right: Operate,
+		pattern: "POST /v1/indexes:drop", name: "dropIndex", right: Operate, tag: indexesTag,
 		summary: "Stop enforcing a unique index that some members lack",
 		query: []parameter{
 			required("type", "string", "The actor type."),
@@ -136,7 +161,7 @@ var (
 		retry: retryAlways,
 	})
 	FinalizeUpgrade = jsonRoute((*clusterHandlers).finalizeUpgrade, route{
-		pattern: "POST /v1/upgrade:finalize", name: "finalizeUpgrade", right: Operate,
+		pattern: "POST /v1/upgrade:finalize", name: "finalizeUpgrade", right: Operate, tag: upgradesTag,
 		summary: "Raise the version of the cluster; no older program can be started afterwards",
 		query: []parameter{
 			optional("type", "string", "Finish the rollout of this actor type's newest schema version instead."),
@@ -145,7 +170,7 @@ var (
 		retry: retryAlways,
 	})
 	Locate = jsonRoute((*clusterHandlers).locate, route{
-		pattern: "GET /v1/ring/locate", name: "locate", right: Read,
+		pattern: "GET /v1/ring/locate", name: "locate", right: Read, tag: keysTag,
 		summary: "Where a key is",
 		query:   []parameter{typeParameter, required("key", "string", "The key.")},
 	})
@@ -154,17 +179,17 @@ var (
 // Membership changes, and recovery from losses.
 var (
 	ListChanges = jsonRoute((*clusterHandlers).changes, route{
-		pattern: "GET /v1/changes", name: "changes", right: Read,
+		pattern: "GET /v1/changes", name: "changes", right: Read, tag: changesTag,
 		summary:    "The running change, then ended ones",
 		isBlocking: true,
 	})
 	PlanChange = jsonRoute((*clusterHandlers).plan, route{
-		pattern: "POST /v1/changes:plan", name: "plan", right: Read,
+		pattern: "POST /v1/changes:plan", name: "plan", right: Read, tag: changesTag,
 		summary: "What a change would do",
 		query:   timeoutOnly,
 	})
 	submitChange = rawRoute[admin.ChangeRequest, membership.Change]((*clusterHandlers).submit, route{
-		pattern: "POST /v1/changes", name: "change", right: Operate,
+		pattern: "POST /v1/changes", name: "change", right: Operate, tag: changesTag,
 		summary: "Start a change; members names the whole ring instead of add and remove, and is safe to repeat",
 		query:   timeoutOnly,
 		headers: idHeaders,
@@ -172,36 +197,36 @@ var (
 		status:  http.StatusAccepted,
 	})
 	GetProgress = jsonRoute((*clusterHandlers).progress, route{
-		pattern: "GET /v1/changes/{id}", name: "progress", right: Read,
+		pattern: "GET /v1/changes/{id}", name: "progress", right: Read, tag: changesTag,
 		summary:    "Progress of a change; the id running is the running one",
 		query:      timeoutOnly,
 		isBlocking: true,
 	})
 	SteerChange = jsonRoute((*clusterHandlers).steer, route{
-		pattern: "POST /v1/changes/{id}", right: Operate,
+		pattern: "POST /v1/changes/{id}", right: Operate, tag: changesTag,
 		summary: "Tell a change to %s; the id running is the running one",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 		actions: []string{"pause", "resume", "abort"},
 	})
 	PlanLoss = jsonRoute((*clusterHandlers).planLoss, route{
-		pattern: "POST /v1/operator/losses:plan", name: "planLoss", right: Read,
+		pattern: "POST /v1/operator/losses:plan", name: "planLoss", right: Read, tag: recoveryTag,
 		summary: "What would be lost if members never came back",
 		query:   timeoutOnly,
 	})
 	DeclareLost = jsonRoute((*clusterHandlers).declareLost, route{
-		pattern: "POST /v1/operator/losses", name: "declareLost", right: Operate,
+		pattern: "POST /v1/operator/losses", name: "declareLost", right: Operate, tag: recoveryTag,
 		summary: "Give up the copies of members that never come back",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
 	PlanRecovery = jsonRoute((*clusterHandlers).planRecovery, route{
-		pattern: "POST /v1/operator/recovery:plan", name: "planRecovery", right: Read,
+		pattern: "POST /v1/operator/recovery:plan", name: "planRecovery", right: Read, tag: recoveryTag,
 		summary: "What it would mean to form the log again without the voters that do not answer",
 		query:   timeoutOnly,
 	})
 	Recover = jsonRoute((*clusterHandlers).recover, route{
-		pattern: "POST /v1/operator/recovery", name: "recover", right: Operate,
+		pattern: "POST /v1/operator/recovery", name: "recover", right: Operate, tag: recoveryTag,
 		summary: "Form the log again from the members that are left",
 		query:   timeoutOnly,
 	})
@@ -209,19 +234,36 @@ var (
 
 // Keys and their types.
 var (
+	GetState = rawRoute[NoBody, State]((*actorHandlers).getState, route{
+		pattern: "GET /v1/states/{type}/{key...}", name: "getState", right: Read, tag: keysTag,
+		summary:    "The state of a key, with a page of the entries of each container",
+		permission: methodNamed("watch"),
+		query: []parameter{
+			optional("field", "string", "Only this field."),
+			optional("after", "string", "With field: the cursor that the previous answer had in next."),
+			optional("limit", "integer", "How many entries of each container; the default is 100, and the most is 1000."),
+			timeoutParameter,
+		},
+	})
+	DeleteState = jsonRoute((*actorHandlers).deleteState, route{
+		pattern: "DELETE /v1/states/{type}/{key...}", name: "deleteState", right: Operate, tag: keysTag,
+		summary: "Delete a key, with its reminders, index entries and unique values",
+		query:   timeoutOnly,
+		retry:   retryWithKey,
+	})
 	Explain = jsonRoute((*actorHandlers).explain, route{
-		pattern: "GET /v1/copies/{type}/{key...}", name: "explain", right: Read,
+		pattern: "GET /v1/copies/{type}/{key...}", name: "explain", right: Read, tag: keysTag,
 		summary: "The copies of a key, and what it waits for",
 	})
 	watchKey = rawRoute[NoBody, Watched]((*actorHandlers).watch, route{
-		pattern: "GET /v1/watch/{type}/{key...}", name: "watch", right: Read,
+		pattern: "GET /v1/watch/{type}/{key...}", name: "watch", right: Read, tag: keysTag,
 		summary: "The current state of a key, as server-sent events. States in between may be skipped." +
 			" The last event has the type problem.",
 		permission: methodNamed("watch"),
 		media:      "text/event-stream",
 	})
 	watchPrefix = rawRoute[NoBody, Watched]((*actorHandlers).watchAll, route{
-		pattern: "GET /v1/watch/{type}", name: "watchAll", right: Read,
+		pattern: "GET /v1/watch/{type}", name: "watchAll", right: Read, tag: keysTag,
 		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be " +
 			"skipped. An event of the type progress follows the existing keys.",
 		permission: methodNamed("watch"),
@@ -229,18 +271,18 @@ var (
 		media:      "text/event-stream",
 	})
 	Import = jsonRoute((*actorHandlers).importRows, route{
-		pattern: "POST /v1/import/{type}", name: "import", right: Write,
+		pattern: "POST /v1/import/{type}", name: "import", right: Write, tag: keysTag,
 		summary:    "Put the values of up to 1024 keys of the type kv, in any order and not atomically",
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
 		retry:      retryWithKey,
 	})
 	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
-		pattern: "GET /v1/types", name: "types", right: Read,
+		pattern: "GET /v1/types", name: "types", right: Read, tag: keysTag,
 		summary: "The methods of the actor types that this member knows",
 	})
 	listKeys = jsonRoute((*actorHandlers).list, route{
-		pattern: "GET /v1/actors", name: "list", right: Read,
+		pattern: "GET /v1/actors", name: "listKeys", right: Read, tag: keysTag,
 		summary: "Keys of a type in their order, with their states. None is missing in between",
 		query: []parameter{
 			typeParameter,
@@ -258,26 +300,26 @@ const readSnapshotPath = "/v1/snapshot:read"
 // Snapshots.
 var (
 	readSnapshot = rawRoute[PageRequest, NoBody]((*actorHandlers).save, route{
-		pattern: "POST " + readSnapshotPath, name: "save", right: Operate,
+		pattern: "POST " + readSnapshotPath, name: "readSnapshot", right: Operate, tag: snapshotsTag,
 		summary: "A page of a snapshot: keys in the order of their tokens, with all that they hold",
 		query:   timeoutOnly,
 		media:   binaryMedia,
 	})
 	restoreKeys = jsonRoute((*actorHandlers).restore, route{
-		pattern: "POST /v1/snapshot", name: "restore", right: Operate,
+		pattern: "POST /v1/snapshot", name: "restore", right: Operate, tag: snapshotsTag,
 		summary:      "Give keys the states that they have in a snapshot",
 		query:        timeoutOnly,
 		retry:        retryWithKey,
 		maxBodyBytes: maxRestore,
 	})
 	BeginSnapshot = jsonRoute((*actorHandlers).beginSnapshot, route{
-		pattern: "POST /v1/snapshot:begin", name: "beginSnapshot", right: Operate,
+		pattern: "POST /v1/snapshot:begin", name: "beginSnapshot", right: Operate, tag: snapshotsTag,
 		summary: "Begin a snapshot",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
 	EndSnapshot = jsonRoute((*actorHandlers).endSnapshot, route{
-		pattern: "POST /v1/snapshot:end", name: "endSnapshot", right: Operate,
+		pattern: "POST /v1/snapshot:end", name: "endSnapshot", right: Operate, tag: snapshotsTag,
 		summary: "End a snapshot, and free what keys keep for it",
 		query:   timeoutOnly,
 		retry:   retryAlways,
@@ -287,7 +329,7 @@ var (
 // Durable messages, workflows and indexes.
 var (
 	ListMessages = jsonRoute((*actorHandlers).listMessages, route{
-		pattern: "GET /v1/messages", name: "messages", right: Read,
+		pattern: "GET /v1/messages", name: "messages", right: Read, tag: messagesTag,
 		summary: "The first message of each queue and why it waits, or the dead letters",
 		query: []parameter{
 			optional("dead", "boolean", "List dead letters."),
@@ -299,76 +341,68 @@ var (
 		},
 	})
 	RetryMessage = jsonRoute((*actorHandlers).retryMessage, route{
-		pattern: "POST /v1/messages:retry", name: "retryMessage", right: Operate,
+		pattern: "POST /v1/messages:retry", name: "retryMessage", right: Operate, tag: messagesTag,
 		summary: "Send a dead letter again",
 		query:   timeoutOnly,
 	})
 	DiscardMessages = jsonRoute((*actorHandlers).discardMessages, route{
-		pattern: "POST /v1/messages:discard", name: "discardMessages", right: Operate,
+		pattern: "POST /v1/messages:discard", name: "discardMessages", right: Operate, tag: messagesTag,
 		summary: "Delete a dead letter, or all messages that wait for a receiver",
 		query:   timeoutOnly,
 	})
 	PauseMessages = jsonRoute((*actorHandlers).pauseMessages, route{
-		pattern: "POST /v1/messages:pause", name: "pauseMessages", right: Operate,
+		pattern: "POST /v1/messages:pause", name: "pauseMessages", right: Operate, tag: messagesTag,
 		summary: "Stop delivering durable messages",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
 	ResumeMessages = jsonRoute((*actorHandlers).resumeMessages, route{
-		pattern: "POST /v1/messages:resume", name: "resumeMessages", right: Operate,
+		pattern: "POST /v1/messages:resume", name: "resumeMessages", right: Operate, tag: messagesTag,
 		summary: "Deliver durable messages again",
 		query:   timeoutOnly,
 		retry:   retryAlways,
 	})
 	ListRuns = jsonRoute((*actorHandlers).listRuns, route{
-		pattern: "GET /v1/workflows", name: "runs", right: Read,
-		summary: "Runs of workflows, and what they wait for",
+		pattern: "GET /v1/workflows", name: "listRuns", right: Read, tag: workflowsTag,
+		summary: "Runs of workflows, newest first, and what they wait for",
 		query: []parameter{
 			optional("workflow", "string", "Only runs of this workflow."),
 			optional("status", "string", "Only runs with these statuses, separated by commas."),
-			prefixParameter,
+			optional("prefix", "string", "Only IDs that begin with this. It implies by_id."),
+			optional("by_id", "boolean", "Sort by ID, which needs no index."),
 			optional("after", "string", "The field next of the previous page."),
 			optional("limit", "integer", "How many runs; the default is 100, and the most is 1000."),
 			timeoutParameter,
 		},
 	})
 	ListIndexes = jsonRoute((*actorHandlers).listIndexes, route{
-		pattern: "GET /v1/indexes", name: "indexes", right: Read,
+		pattern: "GET /v1/indexes", name: "indexes", right: Read, tag: indexesTag,
 		summary: "The secondary indexes, and how far they are built",
 		query:   timeoutOnly,
 	})
 	Find = jsonRoute((*actorHandlers).find, route{
-		pattern: "GET /v1/indexes/{type}/{index}", name: "find", right: Read,
+		pattern: "GET /v1/indexes/{type}/{index}", name: "find", right: Read, tag: indexesTag,
 		summary:    "Keys by their values in an index",
 		permission: indexInPath,
-		query: []parameter{
-			optional("value", "string", "Only keys with this value."),
-			optional("from", "string", "Without value: the lowest value."),
-			optional("to", "string", "Without value: the highest value."),
-			optional("backward", "boolean", "Begin with the highest value."),
-			optional("count", "boolean", "Only count the hits."),
-			optional("after", "string", "The field next of the previous page."),
-			optional("limit", "integer", "How many hits; the default is 100, and the most is 1000."),
-			timeoutParameter,
-		},
+		query:      findParameters,
 	})
 )
 
 // Topics.
 var (
 	ListTopics = jsonRoute((*actorHandlers).listTopics, route{
-		pattern: "GET /v1/topics", name: "topics", right: Read,
+		pattern: "GET /v1/topics", name: "topics", right: Read, tag: topicsTag,
 		summary: "The topics, with their offsets and subscribers",
 		query:   timeoutOnly,
 	})
 	DescribeTopic = jsonRoute((*actorHandlers).describeTopic, route{
-		pattern: "GET /v1/topics/{type}/describe", name: "describeTopic", right: Read,
+		pattern: "GET /v1/topics/{type}/describe", name: "describeTopic", right: Read, tag: topicsTag,
 		summary:    "The offsets and subscribers of a topic",
 		permission: methodNamed("describe"),
 		query:      timeoutOnly,
 	})
 	readTopic = rawRoute[NoBody, TopicEvent]((*actorHandlers).readTopic, route{
-		pattern: "GET /v1/topics/{type}/read", name: "readTopic", right: Read,
+		pattern: "GET /v1/topics/{type}/read", name: "readTopic", right: Read, tag: topicsTag,
 		summary: "The events of a topic, as server-sent events. The ID of each has the offsets at which to " +
 			"resume.",
 		permission: methodNamed("read"),
@@ -381,7 +415,7 @@ var (
 		media: "text/event-stream",
 	})
 	Publish = jsonRoute((*actorHandlers).publish, route{
-		pattern: "POST /v1/topics/{type}/publish", name: "publish", right: Write,
+		pattern: "POST /v1/topics/{type}/publish", name: "publish", right: Write, tag: topicsTag,
 		summary:    "Append events to a topic",
 		permission: methodNamed("publish"),
 		query:      timeoutOnly,
@@ -389,13 +423,13 @@ var (
 		retry:      retryWithKey,
 	})
 	Subscribe = jsonRoute((*actorHandlers).subscribe, route{
-		pattern: "POST /v1/topics/{type}/subscribe", name: "subscribe", right: Write,
+		pattern: "POST /v1/topics/{type}/subscribe", name: "subscribe", right: Write, tag: topicsTag,
 		summary:    "Subscribe an actor to a topic, or set its offsets",
 		permission: methodNamed("subscribe"),
 		query:      timeoutOnly,
 	})
 	Unsubscribe = jsonRoute((*actorHandlers).unsubscribe, route{
-		pattern: "POST /v1/topics/{type}/unsubscribe", name: "unsubscribe", right: Write,
+		pattern: "POST /v1/topics/{type}/unsubscribe", name: "unsubscribe", right: Write, tag: topicsTag,
 		summary:    "End a subscription",
 		permission: methodNamed("unsubscribe"),
 		query:      timeoutOnly,
@@ -404,7 +438,7 @@ var (
 )
 
 // Calls of actors. GET is for methods that only read. The OpenAPI document describes each method;
-// see addCalls.
+// see document.addCall.
 var (
 	AskActor = rawRoute[any, json.RawMessage]((*actorHandlers).ask, route{
 		pattern: "POST /v1/actors/{type}/{key}/{method}", right: Write,

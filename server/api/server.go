@@ -70,7 +70,7 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 	long.listings = make(chan struct{}, max(node.Admin().Limits().QueuedBytes/listingBytes, 1))
 	s := &Server{
 		node: node, coord: coord, auth: auth, long: long,
-		cluster: &clusterHandlers{node: node, coord: coord, opt: opt, auth: auth, long: long},
+		cluster: &clusterHandlers{node: node, coord: coord, types: types, opt: opt, auth: auth, long: long},
 		actors:  &actorHandlers{node: node, types: types, auth: auth, long: long, rename: opt.Rename},
 		routes:  routes, mux: http.NewServeMux(),
 	}

@@ -1,21 +1,23 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
-	"chainmail/admin"
+	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
+	"chainmail/internal/member"
 	"chainmail/workflow"
 )
 
-// RunPage is one page of a listing of runs, sorted by workflow and ID.
+// RunPage is one page of a listing of runs. They are sorted by their start, newest first, or by ID.
 type RunPage struct {
-	Workflows []string        `json:"workflows"` // the names of all that the member has
-	Runs      []workflow.Info `json:"runs"`
+	Runs []workflow.Info `json:"runs"`
 	// Next is the value of ?after= for the next page, or "" after the last. A page may be empty before that.
 	Next string `json:"next,omitempty"`
 }
@@ -23,6 +25,7 @@ type RunPage struct {
 // runState is the stored state of a workflow run, as far as a listing of runs needs it.
 type runState interface {
 	Summarize(workflow, id string) workflow.Info
+	IndexGroup(workflow.Status) string
 }
 
 // workflows returns the types that are workflows, sorted by name.
@@ -33,72 +36,155 @@ func (c *catalog) workflows() (names []string) {
 // RunStatuses are the statuses that a run can have.
 var RunStatuses = []string{"pending", "running", "waiting", "compensating", "paused", "succeeded", "failed", "canceled", "terminated"}
 
-// runQuery selects the workflow runs for one page of a listing. Empty filters select all.
-type runQuery struct {
-	admin.ListQuery
-	statuses []string
-	limit    int
+// runListing gathers one page of runs, by merging a scan for each workflow and index group. It reads
+// one page of each scan, whatever the number of runs.
+//
+// The scans are merged by the positions of their runs. In a listing by ID, the position is the ID.
+// Otherwise it is the index entry without its group: the time of the start, and the ID.
+type runListing struct {
+	statuses  []string // none: all
+	prefix    string
+	isByID    bool
+	after     string // the position at which the previous page has ended, or ""
+	limit     int
+	direction protocol.Direction
+
+	runs []listedRun
+	end  string // the position after which some scan has unread runs, or ""
 }
 
-// listRuns serves one page of a listing of workflow runs, filtered by ?workflow=, ?status= and
-// ?prefix=. Statuses are not indexed, so a page scans at most calls.MaxListItems runs of one
-// workflow.
+type listedRun struct {
+	position string
+	workflow.Info
+}
+
+// listRuns serves one page of a listing of workflow runs, filtered by ?workflow=, ?status= and ?prefix=.
 func (h *actorHandlers) listRuns(ctx context.Context, r *http.Request, _ NoBody) (RunPage, error) {
-	v, all := r.URL.Query(), h.types.workflows()
-	q := runQuery{admin.ListQuery{Prefix: v.Get("prefix"), Limit: calls.MaxListItems}, nil, limitParam(r)}
-	for status := range strings.FieldsFuncSeq(v.Get("status"), func(r rune) bool { return r == ',' }) {
-		q.statuses = append(q.statuses, status)
-		if !slices.Contains(RunStatuses, status) {
-			return RunPage{}, problem("bad-request", "status=%q is none of %s", status,
-				strings.Join(RunStatuses, ", "))
-		}
+	l, err := newRunListing(r)
+	if err != nil {
+		return RunPage{}, err
 	}
+	all := h.types.workflows()
 	names := all
-	if name := v.Get("workflow"); name != "" {
+	if name := r.URL.Query().Get("workflow"); name != "" {
 		names = []string{name}
 		if !slices.Contains(all, name) {
 			return RunPage{}, problem("rejected", "member %s has no workflow %q; it has %q", h.node.ID(), name, all)
 		}
 	}
-	after, err := cursorParam(r)
-	if err != nil {
-		return RunPage{}, err
-	}
 	defer h.long.enterListing(ctx)()
-	afterName, afterID, _ := strings.Cut(after, "/")
-	page := RunPage{Workflows: all, Runs: []workflow.Info{}}
 	for _, name := range names {
-		q.Type = name
-		q.After = ""
-		if name < afterName {
-			continue
-		} else if name == afterName {
-			q.After = afterID
-		}
-		if err := h.appendRuns(ctx, &page, h.types.custom[name], q); err != nil || page.Next != "" {
-			return page, listHints.apply(err)
+		t := h.types.custom[name]
+		for _, group := range l.groups(t) {
+			if err := l.scan(ctx, member.Of(h.node).Reporter, t, group); err != nil {
+				return RunPage{}, runHints.apply(err)
+			}
 		}
 	}
-	return page, nil
+	return l.page(), nil
 }
 
-func (h *actorHandlers) appendRuns(ctx context.Context, page *RunPage, t *host.Type, q runQuery) error {
-	if len(q.statuses) == 0 {
-		q.Limit = q.limit
+var runHints = hints{"unavailable": "cluster members; while an index is built: cluster workflow list --by-id"}
+
+func newRunListing(r *http.Request) (l *runListing, err error) {
+	v := r.URL.Query()
+	l = &runListing{prefix: v.Get("prefix"), limit: limitParam(r), direction: protocol.Backward}
+	if l.prefix != "" || boolParam(r, "by_id", false) {
+		l.isByID = true
+		l.direction = protocol.Forward
 	}
-	keys, err := h.node.List(ctx, q.ListQuery)
-	for i, x := range keys.Items {
-		state, err := t.Read(x.Pages)
-		if err != nil {
-			return err
-		}
-		if run := state.(runState).Summarize(t.Name, x.Key); len(q.statuses) == 0 || slices.Contains(q.statuses, string(run.Status)) {
-			page.Runs = append(page.Runs, run)
-		}
-		if len(page.Runs) == q.limit || keys.More && i == len(keys.Items)-1 {
-			page.Next = encodeCursor(t.Name + "/" + x.Key)
-			break
+	l.statuses = strings.FieldsFunc(v.Get("status"), func(r rune) bool { return r == ',' })
+	for _, status := range l.statuses {
+		if !slices.Contains(RunStatuses, status) {
+			return nil, problem("bad-request", "status=%q is none of %s", status, strings.Join(RunStatuses, ", "))
 		}
 	}
-	return err
+	l.after, err = cursorParam(r)
+	return l, err
+}
+
+// groups returns the index groups of a workflow that have the wanted runs, or only "" for a scan by ID.
+func (l *runListing) groups(t *host.Type) []string {
+	groupOf := func(status string) string {
+		return reflect.New(t.State).Interface().(runState).IndexGroup(workflow.Status(status))
+	}
+	switch {
+	case l.isByID:
+		return []string{""}
+	case len(l.statuses) == 0:
+		return []string{groupOf("")}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(mapSlice(l.statuses, groupOf))))
+}
+
+// scan adds the next runs of a workflow in one of its groups.
+func (l *runListing) scan(ctx context.Context, s host.Scanner, t *host.Type, group string) error {
+	q := calls.ListQuery{Type: t.Name, Prefix: l.prefix, Limit: l.limit, Direction: l.direction}
+	beforePosition := ""
+	if group != "" {
+		q.Index = host.RunIndex
+		q.From = group
+		q.To = group + "\xff"
+		beforePosition = host.RunIndex + "/" + group
+	}
+	if l.after != "" {
+		q.After = beforePosition + l.after
+	}
+	keys, err := s.Scan(ctx, q)
+	if err != nil {
+		return err
+	}
+	position := ""
+	for _, x := range keys.Items {
+		position = strings.TrimPrefix(x.Key, beforePosition)
+		id := x.Key
+		if group != "" {
+			_, id = protocol.SplitEntry(x.Key)
+		}
+		run := summarize(t, id, x.Pages)
+		if len(l.statuses) == 0 || slices.Contains(l.statuses, string(run.Status)) {
+			l.runs = append(l.runs, listedRun{position, run})
+		}
+	}
+	if keys.More {
+		l.endAt(position)
+	}
+	return nil
+}
+
+// summarize describes a run. One that cannot be decoded has no status, and is listed so that an
+// operator can find it.
+func summarize(t *host.Type, id string, pages map[string][]byte) workflow.Info {
+	state, err := t.Read(pages)
+	if err != nil {
+		return workflow.Info{Workflow: t.Name, ID: id, Error: err.Error()}
+	}
+	return state.(runState).Summarize(t.Name, id)
+}
+
+// endAt makes the page end at a position, unless it ends earlier.
+func (l *runListing) endAt(position string) {
+	if l.end == "" || l.direction.Compare(position, l.end) < 0 {
+		l.end = position
+	}
+}
+
+// page returns the runs up to the position that all scans have reached. Runs of several workflows may
+// have the same position. They stay on one page, even if that exceeds the limit.
+func (l *runListing) page() RunPage {
+	compare := func(a, b listedRun) int {
+		return cmp.Or(l.direction.Compare(a.position, b.position), strings.Compare(a.Workflow, b.Workflow))
+	}
+	slices.SortFunc(l.runs, compare)
+	runs := slices.CompactFunc(l.runs, func(a, b listedRun) bool { return compare(a, b) == 0 }) // groups overlap
+	if len(runs) > l.limit {
+		l.endAt(runs[l.limit-1].position)
+	}
+	page := RunPage{Runs: []workflow.Info{}, Next: encodeCursor(l.end)}
+	for _, run := range runs {
+		if l.end == "" || l.direction.Compare(run.position, l.end) <= 0 {
+			page.Runs = append(page.Runs, run.Info)
+		}
+	}
+	return page
 }

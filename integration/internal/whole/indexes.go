@@ -122,6 +122,9 @@ func (w *worker) writeIndexed(n *chainmail.Node) {
 	}
 	to := indexedState{pick(w.rnd, append(uniqueNames[:3:3], "")...), w.n, pick(w.rnd, 0, 0, 0, time.Second)}
 	err := w.call(n, "rename", func(ctx context.Context, a actor.Asker) error {
+		if isByOperator := to.Name == "" && to.Number%2 == 0 && a == n; isByOperator { // clients may not
+			return deleteAsOperator(ctx, n, protocol.Key{Type: p.typ.Name(), Name: w.key})
+		}
 		asked := time.Now()
 		hadTwoSchemas := w.f.hasTwoSchemas.Load()
 		_, err := p.set.Ask(ctx, a, w.key, to)
@@ -266,4 +269,11 @@ func (f *featureRun) compareFeed(ctx context.Context, listed map[string]indexedS
 		return fmt.Errorf("the feed ends with %v, and a listing has %v", last, listed)
 	}
 	return nil
+}
+
+// deleteAsOperator makes the call behind "cluster actors delete".
+func deleteAsOperator(ctx context.Context, n *chainmail.Node, key protocol.Key) error {
+	q := protocol.Request{Key: key, Method: protocol.DeleteMethod}
+	_, err := calls.Of(n).Do(ctx, calls.Call{Request: q, Idempotent: true})
+	return err
 }

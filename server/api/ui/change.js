@@ -1,0 +1,103 @@
+// The running change of members, and the plan for a new one.
+
+import { newIdempotencyHeader, post, useLoad } from "./api.js";
+import { Dialog, html, useState } from "./components.js";
+import { bytes, count, duration, few, percent, short } from "./format.js";
+
+// A member that is up may only be busy. So the advice to remove it is shown only after this time.
+const adviceDelayNs = 60e9;
+
+const stepText = step => step.replace(/(^| )-/g, "$1−");
+
+export function Change({ change, mayOperate, action }) {
+  const [abortID, setAbortID] = useState(); // another change may begin while the question is open
+  const steer = (id, verb) => action.run(post(`changes/${encodeURIComponent(id)}:${verb}`));
+  return html`<section id="change" aria-label="Running change">
+    <${Chain} ...${change} />
+    <ul class="reasons">${reasonsOf(change).map(text => html`<li>${text}</li>`)}</ul>
+    ${mayOperate && html`<p class="actions">
+      <button id="pause" onClick=${() => steer(change.id, change.paused ? "resume" : "pause")}>${change.paused ? "Resume" : "Pause"}</button>
+      <button id="abort" class="quiet" onClick=${() => setAbortID(change.id)}>Abort</button>
+    </p>`}
+    ${abortID && html`<${Dialog} id="sure" title="Abort the change?" action="Abort" isDangerous
+      onSubmit=${() => steer(abortID, "abort")} onClose=${() => setAbortID()}>
+      <p>Finished steps are kept. The ring stays as it is now.</p>
+    <//>`}
+  </section>`;
+}
+
+function Chain({ add, remove, chain, step, stage, steps_done }) {
+  const all = [...(add ?? []).map(id => "+" + id), ...(remove ?? []).map(id => "-" + id)];
+  const done = all.filter(s => !chain?.includes(s)).slice(0, steps_done);
+  const active = (step ?? "").split(" "); // members that are down may leave together
+  const note = { copy: ", copying", switch: ", switching" }[stage];
+  return html`<ol class="chain">
+    ${(done.length > 3 ? [`${done.length} done`] : done).map(s => html`<li class="done">${stepText(s)}</li>`)}
+    ${few(chain ?? [], 5).map((s, i) => i === 0 || active.includes(s)
+      ? html`<li class="now" aria-current="step">${stepText(s)}${note}</li>`
+      : html`<li>${stepText(s)}</li>`)}
+  </ol>`;
+}
+
+function reasonsOf({ time_left_ns, waiting, filling, errors }) {
+  const waits = (waiting ?? []).map(w => {
+    const needsAdvice = w.down || !w.member || w.for_ns >= adviceDelayNs;
+    return (w.member && `Waiting for ${w.member}: `) + w.why + (needsAdvice ? `, for ${duration(w.for_ns)}; ${w.help}` : "");
+  });
+  const fills = (filling ?? []).flatMap(m => m.filling.map(f => ({ ...f, id: m.id })))
+    .filter(f => f.copied < 1)
+    .sort((a, b) => a.copied - b.copied)
+    .map(f => `${f.id} has copied ${percent(f.copied)} of its ranges, ${short(f.keys)} keys` +
+      (f.keys_left > 0 ? `, about ${short(f.keys_left)} left` : ""));
+  const failures = (errors ?? []).map(e => `Last error of ${e.member}, ${duration(e.age_ns)} ago: ${e.what}`);
+  return [...time_left_ns ? [`About ${duration(time_left_ns)} left`] : [], ...few(waits), ...few(fills), ...few(failures)];
+}
+
+async function loadPlan(body) {
+  const { add, remove } = JSON.parse(body);
+  return add.length + remove.length ? post("changes:plan", body) : undefined;
+}
+
+export function PlanDialog({ overview, action, onClose }) {
+  const [members] = useState(overview.members); // a choice must keep its meaning while the dialog is open
+  const target = members.filter(m => m.state === "active" || m.state === "joining").map(m => m.id);
+  const [chosen, setChosen] = useState(target);
+  const toggle = id => setChosen(chosen.includes(id) ? chosen.filter(x => x !== id) : [...chosen, id]);
+  const request = {
+    add: chosen.filter(id => !target.includes(id)),
+    remove: target.filter(id => !chosen.includes(id)),
+    retarget: Boolean(overview.change),
+  };
+  const { data: plan, error } = useLoad(loadPlan, JSON.stringify(request));
+  const apply = () =>
+    action.run(post("changes", JSON.stringify({ ...request, expect_version: plan.version, by: "console" }), newIdempotencyHeader()));
+  return html`<${Dialog} id="plan" title="Change the ring" action="Apply" onSubmit=${apply} onClose=${onClose}
+    isDisabled=${!plan?.checks.every(c => c.ok || c.warning)}>
+    <fieldset>
+      <legend>Members that are to hold keys</legend>
+      ${members.map(({ id }) => html`<label>
+        <input type="checkbox" value=${id} checked=${chosen.includes(id)} onChange=${() => toggle(id)} />${id}
+      </label>`)}
+    </fieldset>
+    <div class="planned" aria-live="polite">
+      ${plan && html`<${Plan} ...${plan} />`}
+      ${error && html`<p class="wrong">${error.message}</p>`}
+      ${!plan && !error && "Choose who joins or leaves the ring."}
+    </div>
+  <//>`;
+}
+
+function Plan({ steps, estimate, checks }) {
+  // These include the members that the running change removes.
+  const leaving = steps.flatMap(s => s.step.split(" ")).filter(s => s.startsWith("-")).map(s => s.slice(1));
+  return html`
+    <p>${count(steps.length, "step", "steps")}: ${few(steps.map(s => stepText(s.step)), 8).join(", ")}</p>
+    <p>${estimate ? estimateText(estimate) : "It is not known how much moves."}</p>
+    ${leaving.length > 0 && html`<p>Then these processes will end: ${few(leaving, 8).join(", ")}.</p>`}
+    ${checks.filter(c => !c.ok).map(c => html`<p class=${!c.warning && "wrong"}>${c.why}</p>`)}`;
+}
+
+function estimateText(e) {
+  const time = e.duration_ns ? `, in ${duration(e.duration_ns)}, or ${duration(e.busy_duration_ns)} under calls` : "";
+  return `About ${count(e.keys, "copy moves", "copies move")}, ${bytes(e.bytes)}${time}.`;
+}

@@ -1,0 +1,142 @@
+// The page about the cluster: its health, load, members and events.
+
+import { Change, PlanDialog } from "./change.js";
+import { Charts } from "./charts.js";
+import { html, KeyLink, Problem, Section, Table, Time, useAction, useState, useTitle } from "./components.js";
+import { bytes, count, duration, number, percent } from "./format.js";
+
+export function ClusterPage({ overview, isStale, reloadOverview }) {
+  const action = useAction(reloadOverview);
+  const mayOperate = overview.right === "operate";
+  const link = key => html`<${KeyLink} overview=${overview} of=${key} />`;
+  return html`
+    ${!isStale && html`<${Health} ...${overview.health} />`}
+    <${Problem} error=${action.error} />
+    ${overview.change && html`<${Change} change=${overview.change} mayOperate=${mayOperate} action=${action} />`}
+    ${overview.status.cluster_id && html`
+      <${Charts} at=${overview.at} load=${overview.load} />
+      <${Members} overview=${overview} mayOperate=${mayOperate} action=${action} />
+      <div class="columns">
+        <${Section} id="hot" title="Busy keys">
+          <${Table} columns=${["Key", "Owner", "Messages"]} empty="No key gets many calls."
+            rows=${overview.hot.slice(0, 7).map(k => [link(k), k.member, number(k.per_second, 2) + " /s"])} />
+        <//>
+        <${Section} id="late" title="Keys that wait">
+          <${Table} columns=${["Key", "Why"]} empty="No caller waits for a key."
+            rows=${overview.late.map(k => [link(k), `${count(k.calls, "call", "calls")}, ${duration(k.age_ns)}: ${k.why}`])} />
+        <//>
+      </div>
+      <${Events} events=${overview.events} />`}`;
+}
+
+export function Health({ level, text, next }) {
+  useTitle(text);
+  return html`<section id="health" data-level=${level} aria-live="polite">
+    <h1 class="status">${text}</h1>
+    ${next && html`<p class="next">Next: ${next}</p>`}
+  </section>`;
+}
+
+// colorOf returns the attributes that give an element the color of a member. That depends only on its
+// ID. IDs with consecutive numbers are the golden angle apart, so they differ much.
+function colorOf(id) {
+  const hash = [...id].reduce((h, c) => (10 * h + c.codePointAt()) % 144, 0);
+  return { "data-hue": "", style: { "--hue": String(137.5 * hash % 360) } };
+}
+
+const shareOf = ({ members, owners }, id) => owners.filter(i => members[i] === id).length / (owners.length || 1);
+
+function Members({ overview, mayOperate, action }) {
+  const [chosen, choose] = useState(); // the member whose part of the ring stands out
+  const [isPlanning, setPlanning] = useState(false);
+  const troubledFirst = overview.members.toSorted((a, b) => !troubleOf(a).level - !troubleOf(b).level);
+  return html`<section id="members">
+    <${Ring} ownership=${overview.ownership} size=${overview.status.ring.length} chosen=${chosen} />
+    <div>
+      <div class="title">
+        <h2>Members</h2>
+        ${mayOperate && html`<button id="edit" class="quiet" onClick=${() => setPlanning(true)}>Change</button>`}
+      </div>
+      <div class="scroll"><table>
+        <thead><tr>
+          <th>Member</th><th>State</th><th class="number">Owns</th><th class="number">Copies</th>
+          <th class="number wide">Disk</th>
+          <th class="number wide" title="Key cache, since the member's start">Cache hits</th>
+          <th class="number wide" title="Compaction debt">To compact</th>
+        </tr></thead>
+        <tbody>${troubledFirst.map(m => html`
+          <${MemberRow} key=${m.id} member=${m} share=${shareOf(overview.ownership, m.id)} choose=${choose} />`)}
+        </tbody>
+      </table></div>
+    </div>
+    ${isPlanning && html`<${PlanDialog} overview=${overview} action=${action} onClose=${() => setPlanning(false)} />`}
+  </section>`;
+}
+
+function troubleOf(m) {
+  if (m.store_missing) return { text: "store is missing", level: "bad" };
+  if (m.down) return { text: "down", level: "bad" };
+  if (!m.reachable) return { text: "no answer", level: "bad" };
+  if (m.store?.full) return { text: "disk is full", level: "busy" };
+  if (m.refilling) return { text: "fetching its copies", level: "busy" };
+  if (m.phase && m.phase !== "serving") return { text: m.phase, level: "busy" };
+  return {};
+}
+
+function stateText(m) {
+  const trouble = troubleOf(m).text, state = m.cause ? `${m.state} (${m.cause})` : m.state;
+  if (state === "active") return trouble ?? (m.leader ? "leader" : "up");
+  return trouble ? `${state}, ${trouble}` : state;
+}
+
+function MemberRow({ member: m, share, choose }) {
+  const store = m.reachable && m.store || {};
+  const orDash = (format, value) => value ? format(value) : "–";
+  const about = [m.address, m.zone && "zone " + m.zone, m.reachable ? "up for " + duration(m.uptime_ns) : m.error];
+  return html`<tr ...${colorOf(m.id)} title=${about.filter(Boolean).join(", ")}
+    onPointerEnter=${() => choose(m.id)} onPointerLeave=${() => choose()}>
+    <th scope="row"><button onFocus=${() => choose(m.id)} onBlur=${() => choose()}>${m.id}</button></th>
+    <td data-level=${troubleOf(m).level}>${stateText(m)}</td>
+    <td class="number">${orDash(percent, share)}</td>
+    <td class="number">${m.reachable ? m.copies.toLocaleString("en") : "–"}</td>
+    <td class="number wide" title="${orDash(bytes, store.free_bytes)} free">${orDash(bytes, store.disk_bytes)}</td>
+    <td class="number wide">${orDash(percent, store.cache_hit_rate)}</td>
+    <td class="number wide">${orDash(bytes, store.compaction_debt_bytes)}</td>
+  </tr>`;
+}
+
+// Each part of the circle is a tick in the color of its owner. During a change, a second tick
+// outside shows the next owner, if that is another one.
+function Ring({ ownership, size, chosen }) {
+  const { members, owners, then } = ownership;
+  const tick = (part, innerRadius, outerRadius) => {
+    const angle = 2 * Math.PI * (part + .5) / owners.length;
+    const point = radius => `${(radius * Math.sin(angle)).toFixed(1)} ${(-radius * Math.cos(angle)).toFixed(1)}`;
+    return `M${point(innerRadius)}L${point(outerRadius)}`;
+  };
+  const pathOf = member => owners.map((owner, part) => {
+    if (owner === member) return tick(part, 118, 140);
+    return then?.[part] === member ? tick(part, 147, 156) : "";
+  }).join("");
+  const isChosen = members.includes(chosen);
+  const about = members.map(id => `${id} owns ${percent(shareOf(ownership, id))}`).join(", ");
+  return html`<svg class="ring" viewBox="-160 -160 320 320" role="img" aria-label="The ring: ${about}">
+    ${members.map((id, i) => html`<path ...${colorOf(id)} d=${pathOf(i)} class=${isChosen && id !== chosen && "faint"} />`)}
+    <text y="10">${isChosen ? percent(shareOf(ownership, chosen)) : size}</text>
+    <text y="34" class="label">${isChosen ? chosen : "on the ring"}</text>
+  </svg>`;
+}
+
+function Events({ events }) {
+  const firstEvents = 8;
+  const [isExpanded, setExpanded] = useState(false);
+  const shown = isExpanded ? events : events.slice(0, firstEvents);
+  return html`<${Section} id="events" title="Events">
+    <${Table} columns=${["Time", "Event"]} rows=${shown.map(e => [html`<${Time} at=${e.at} />`, e.text])} />
+    ${events.length > firstEvents && html`<p class="actions">
+      <button class="quiet" aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>
+        ${isExpanded ? "Only the last ones" : "Older events"}
+      </button>
+    </p>`}
+  <//>`;
+}
