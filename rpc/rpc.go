@@ -60,7 +60,7 @@ type Option func(Request) Request
 //
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.
 // The key "" means none. A query with a key fails with ErrRejected.
-// A call with a key costs about four commits instead of one.
+// A call with a key costs five synced rounds instead of one.
 func WithIdempotencyKey(key string) Option {
 	return func(r Request) Request {
 		r.IdempotencyKey = key
