@@ -71,6 +71,7 @@ func TestChart(t *testing.T) {
 	}
 	r.runAndFail(`kubectl patch statefulset chainmail -p '{"spec": {"ordinals": {"start": 4}}}'`, "numbered from 0")
 	r.runAndFail(helmUpgrade+"--set replicas=2", "needs 3 members")
+	r.runAndFail(helmUpgrade+"--set replicaCount=7", "replicaCount")
 	r.failPlanCheck()
 	r.expectRing(7)
 	r.expectStops(4)
@@ -118,7 +119,7 @@ func TestChartAfterDeletions(t *testing.T) {
 	r.expectRing(5)
 
 	r.update(func() { r.beforeStop = r.checkStop })
-	r.run("kubectl delete statefulset chainmail --cascade orphan")
+	r.run("kubectl delete statefulset chainmail --cascade=orphan")
 	r.run(helmUpgrade + "--set replicas=3")
 	r.expectRing(3)
 

@@ -67,8 +67,8 @@ func messagesListCmd(c *cli) *cobra.Command {
 		if page.Next != "" {
 			defer c.say("there may be more than these %d; to see all, use --limit 0", len(all))
 		}
-		if len(all) == 0 && !*dead {
-			defer c.say("no message waits; to see dead letters, add --dead")
+		if !*dead {
+			defer c.say("to see dead letters, add --dead")
 		}
 		if *dead {
 			return c.Print(all, func(w io.Writer) { printDeadLetters(w, all) })

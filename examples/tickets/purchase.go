@@ -14,8 +14,8 @@ type Order struct {
 	Event    string `json:"event"`
 	Seat     int    `json:"seat"`
 	Customer string `json:"customer"`
-	Card     string `json:"card"`     // the provider's token, not the card's number
-	PDFSize  int    `json:"pdf_size"` // in bytes; 0 means defaultPDFSize
+	Card     string `json:"card"`               // the provider's token, not the card's number
+	PDFSize  int    `json:"pdf_size,omitempty"` // in bytes; 0 means defaultPDFSize
 }
 
 // Purchase turns a hold into a paid ticket. If it fails, is canceled or takes an hour, the money is

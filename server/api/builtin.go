@@ -93,12 +93,12 @@ type method struct {
 // These types give the exact JSON schemas of the kv requests and answers that use only some fields
 // of Value.
 type (
-	justStamp struct {
+	writeResult struct {
 		Stamp string `json:"stamp"`
 	}
 	stampedValue struct {
 		Content
-		justStamp
+		writeResult
 	}
 	expectedValue struct {
 		Content
@@ -152,8 +152,8 @@ var methods = map[string]map[string]method{
 			v.Stamp = stamp
 			return v, err
 		}},
-		kinds.Put: {false, reflect.TypeFor[Content](), reflect.TypeFor[justStamp](), put, stamped},
-		kinds.CAS: {false, reflect.TypeFor[expectedValue](), reflect.TypeFor[justStamp](), cas, stamped},
+		kinds.Put: {false, reflect.TypeFor[Content](), reflect.TypeFor[writeResult](), put, stamped},
+		kinds.CAS: {false, reflect.TypeFor[expectedValue](), reflect.TypeFor[writeResult](), cas, stamped},
 		kinds.Delete: {false, reflect.TypeFor[actor.None](), reflect.TypeFor[Deleted](), none, func(a rpc.Result) (any, error) {
 			return Deleted{len(a.Body) == 1 && a.Body[0] == 1}, nil
 		}},

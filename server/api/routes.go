@@ -70,16 +70,16 @@ var (
 		query:   []parameter{optional("verbose", "string", "List all checks.")},
 	})
 	_ = rawRoute[NoBody, NoBody]((*clusterHandlers).metrics, route{
-		pattern: "GET /metrics", name: "metrics", right: Read, tag: statusTag,
+		pattern: "GET /metrics", name: "getMetrics", right: Read, tag: statusTag,
 		summary: "Metrics in the text format of Prometheus",
 	})
 	_ = rawRoute[NoBody, NoBody]((*Server).ui, route{
-		pattern: "GET /ui/", name: "ui", right: Open, tag: statusTag,
+		pattern: "GET /ui/", name: "getConsole", right: Open, tag: statusTag,
 		summary: "The console, a page for browsers",
 		media:   "text/html",
 	})
 	_ = rawRoute[NoBody, map[string]any]((*Server).openapi, route{
-		pattern: "GET /v1/openapi.json", name: "openapi", right: Read, tag: statusTag,
+		pattern: "GET /v1/openapi.json", name: "getOpenAPI", right: Read, tag: statusTag,
 		summary: "This document",
 	})
 )
@@ -87,7 +87,7 @@ var (
 // The state of the cluster, and its members.
 var (
 	GetStatus = jsonRoute((*clusterHandlers).status, route{
-		pattern: "GET /v1/status", name: "status", right: Read, tag: statusTag,
+		pattern: "GET /v1/status", name: "getStatus", right: Read, tag: statusTag,
 		summary: "Overview of the cluster, as this member sees it",
 		query: []parameter{
 			optional("current", "boolean", "First catch up with the leader."),
@@ -95,21 +95,21 @@ var (
 		},
 	})
 	GetOverview = jsonRoute((*clusterHandlers).overview, route{
-		pattern: "GET /v1/overview", name: "overview", right: Read, tag: statusTag,
+		pattern: "GET /v1/overview", name: "getOverview", right: Read, tag: statusTag,
 		summary: "What the members are doing: their load, busy keys, keys that wait, the running change and " +
 			"events. It is at most a second old.",
 	})
 	ListMembers = jsonRoute((*clusterHandlers).members, route{
-		pattern: "GET /v1/members", name: "members", right: Read, tag: statusTag,
+		pattern: "GET /v1/members", name: "listMembers", right: Read, tag: statusTag,
 		summary: "Status of each member",
 	})
 	GetPlacement = jsonRoute((*clusterHandlers).placement, route{
-		pattern: "GET /v1/placement", name: "placement", right: Read, tag: statusTag,
+		pattern: "GET /v1/placement", name: "getPlacement", right: Read, tag: statusTag,
 		summary:    "Who the members are, and which of them hold keys",
 		isBlocking: true,
 	})
 	StreamEvents = rawRoute[NoBody, NoBody]((*clusterHandlers).events, route{
-		pattern: "GET /v1/events", name: "events", right: Read, tag: statusTag,
+		pattern: "GET /v1/events", name: "streamEvents", right: Read, tag: statusTag,
 		summary: "What happened in the cluster, as server-sent events; the data of each is an Event in JSON",
 		query: []parameter{
 			optional("after", "integer", "Only events with a larger seq."),
@@ -118,7 +118,7 @@ var (
 		media: "text/event-stream",
 	})
 	GetRaft = jsonRoute((*clusterHandlers).raft, route{
-		pattern: "GET /v1/operator/raft", name: "raft", right: Read, tag: recoveryTag,
+		pattern: "GET /v1/operator/raft", name: "getRaft", right: Read, tag: recoveryTag,
 		summary: "State of the replicated log at this member",
 	})
 	Bootstrap = jsonRoute((*clusterHandlers).bootstrap, route{
@@ -139,14 +139,14 @@ var (
 		status:  http.StatusAccepted,
 	})
 	SetLimits = rawRoute[membership.Limits, membership.Limits]((*clusterHandlers).limits, route{
-		pattern: "PUT /v1/limits", name: "limits", right: Operate, tag: changesTag,
+		pattern: "PUT /v1/limits", name: "setLimits", right: Operate, tag: changesTag,
 		summary:   "Change the cluster's limits; fields that are left out stay",
 		isPartial: true,
 		query:     timeoutOnly,
 		retry:     retryAlways,
 	})
 	GetUpgrade = jsonRoute((*clusterHandlers).upgrade, route{
-		pattern: "GET /v1/upgrade", name: "upgrade", right: Read, tag: upgradesTag,
+		pattern: "GET /v1/upgrade", name: "getUpgrade", right: Read, tag: upgradesTag,
 		summary: "The version of the cluster, and what prevents a newer one",
 		query:   timeoutOnly,
 	})
@@ -170,7 +170,7 @@ var (
 		retry: retryAlways,
 	})
 	Locate = jsonRoute((*clusterHandlers).locate, route{
-		pattern: "GET /v1/ring/locate", name: "locate", right: Read, tag: keysTag,
+		pattern: "GET /v1/ring/locate", name: "locateKey", right: Read, tag: keysTag,
 		summary: "Where a key is",
 		query:   []parameter{typeParameter, required("key", "string", "The key.")},
 	})
@@ -179,17 +179,17 @@ var (
 // Membership changes, and recovery from losses.
 var (
 	ListChanges = jsonRoute((*clusterHandlers).changes, route{
-		pattern: "GET /v1/changes", name: "changes", right: Read, tag: changesTag,
+		pattern: "GET /v1/changes", name: "listChanges", right: Read, tag: changesTag,
 		summary:    "The running change, then ended ones",
 		isBlocking: true,
 	})
 	PlanChange = jsonRoute((*clusterHandlers).plan, route{
-		pattern: "POST /v1/changes:plan", name: "plan", right: Read, tag: changesTag,
+		pattern: "POST /v1/changes:plan", name: "planChange", right: Read, tag: changesTag,
 		summary: "What a change would do",
 		query:   timeoutOnly,
 	})
 	submitChange = rawRoute[admin.ChangeRequest, membership.Change]((*clusterHandlers).submit, route{
-		pattern: "POST /v1/changes", name: "change", right: Operate, tag: changesTag,
+		pattern: "POST /v1/changes", name: "submitChange", right: Operate, tag: changesTag,
 		summary: "Start a change; members names the whole ring instead of add and remove, and is safe to repeat",
 		query:   timeoutOnly,
 		headers: idHeaders,
@@ -197,7 +197,7 @@ var (
 		status:  http.StatusAccepted,
 	})
 	GetProgress = jsonRoute((*clusterHandlers).progress, route{
-		pattern: "GET /v1/changes/{id}", name: "progress", right: Read, tag: changesTag,
+		pattern: "GET /v1/changes/{id}", name: "getChange", right: Read, tag: changesTag,
 		summary:    "Progress of a change; the id running is the running one",
 		query:      timeoutOnly,
 		isBlocking: true,
@@ -252,18 +252,18 @@ var (
 		retry:   retryWithKey,
 	})
 	Explain = jsonRoute((*actorHandlers).explain, route{
-		pattern: "GET /v1/copies/{type}/{key...}", name: "explain", right: Read, tag: keysTag,
+		pattern: "GET /v1/copies/{type}/{key...}", name: "explainKey", right: Read, tag: keysTag,
 		summary: "The copies of a key, and what it waits for",
 	})
 	watchKey = rawRoute[NoBody, Watched]((*actorHandlers).watch, route{
-		pattern: "GET /v1/watch/{type}/{key...}", name: "watch", right: Read, tag: keysTag,
+		pattern: "GET /v1/watch/{type}/{key...}", name: "watchKey", right: Read, tag: keysTag,
 		summary: "The current state of a key, as server-sent events. States in between may be skipped." +
 			" The last event has the type problem.",
 		permission: methodNamed("watch"),
 		media:      "text/event-stream",
 	})
 	watchPrefix = rawRoute[NoBody, Watched]((*actorHandlers).watchAll, route{
-		pattern: "GET /v1/watch/{type}", name: "watchAll", right: Read, tag: keysTag,
+		pattern: "GET /v1/watch/{type}", name: "watchPrefix", right: Read, tag: keysTag,
 		summary: "The current state of all keys with a prefix, as server-sent events. States in between may be " +
 			"skipped. An event of the type progress follows the existing keys.",
 		permission: methodNamed("watch"),
@@ -271,14 +271,14 @@ var (
 		media:      "text/event-stream",
 	})
 	Import = jsonRoute((*actorHandlers).importRows, route{
-		pattern: "POST /v1/import/{type}", name: "import", right: Write, tag: keysTag,
+		pattern: "POST /v1/import/{type}", name: "importValues", right: Write, tag: keysTag,
 		summary:    "Put the values of up to 1024 keys of the type kv, in any order and not atomically",
 		permission: methodNamed("put"),
 		query:      timeoutOnly,
 		retry:      retryWithKey,
 	})
 	ListTypes = jsonRoute((*actorHandlers).typeMethods, route{
-		pattern: "GET /v1/types", name: "types", right: Read, tag: keysTag,
+		pattern: "GET /v1/types", name: "listTypes", right: Read, tag: keysTag,
 		summary: "The methods of the actor types that this member knows",
 	})
 	listKeys = jsonRoute((*actorHandlers).list, route{
@@ -299,14 +299,14 @@ const readSnapshotPath = "/v1/snapshot:read"
 
 // Snapshots.
 var (
-	readSnapshot = rawRoute[PageRequest, NoBody]((*actorHandlers).save, route{
+	readSnapshot = rawRoute[SnapshotPageRequest, NoBody]((*actorHandlers).save, route{
 		pattern: "POST " + readSnapshotPath, name: "readSnapshot", right: Operate, tag: snapshotsTag,
 		summary: "A page of a snapshot: keys in the order of their tokens, with all that they hold",
 		query:   timeoutOnly,
 		media:   binaryMedia,
 	})
 	restoreKeys = jsonRoute((*actorHandlers).restore, route{
-		pattern: "POST /v1/snapshot", name: "restore", right: Operate, tag: snapshotsTag,
+		pattern: "POST /v1/snapshot", name: "restoreKeys", right: Operate, tag: snapshotsTag,
 		summary:      "Give keys the states that they have in a snapshot",
 		query:        timeoutOnly,
 		retry:        retryWithKey,
@@ -329,7 +329,7 @@ var (
 // Durable messages, workflows and indexes.
 var (
 	ListMessages = jsonRoute((*actorHandlers).listMessages, route{
-		pattern: "GET /v1/messages", name: "messages", right: Read, tag: messagesTag,
+		pattern: "GET /v1/messages", name: "listMessages", right: Read, tag: messagesTag,
 		summary: "The first message of each queue and why it waits, or the dead letters",
 		query: []parameter{
 			optional("dead", "boolean", "List dead letters."),
@@ -376,12 +376,12 @@ var (
 		},
 	})
 	ListIndexes = jsonRoute((*actorHandlers).listIndexes, route{
-		pattern: "GET /v1/indexes", name: "indexes", right: Read, tag: indexesTag,
+		pattern: "GET /v1/indexes", name: "listIndexes", right: Read, tag: indexesTag,
 		summary: "The secondary indexes, and how far they are built",
 		query:   timeoutOnly,
 	})
 	Find = jsonRoute((*actorHandlers).find, route{
-		pattern: "GET /v1/indexes/{type}/{index}", name: "find", right: Read, tag: indexesTag,
+		pattern: "GET /v1/indexes/{type}/{index}", name: "findKeys", right: Read, tag: indexesTag,
 		summary:    "Keys by their values in an index",
 		permission: indexInPath,
 		query:      findParameters,
@@ -391,7 +391,7 @@ var (
 // Topics.
 var (
 	ListTopics = jsonRoute((*actorHandlers).listTopics, route{
-		pattern: "GET /v1/topics", name: "topics", right: Read, tag: topicsTag,
+		pattern: "GET /v1/topics", name: "listTopics", right: Read, tag: topicsTag,
 		summary: "The topics, with their offsets and subscribers",
 		query:   timeoutOnly,
 	})

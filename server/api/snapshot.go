@@ -15,8 +15,8 @@ import (
 	"chainmail/ring"
 )
 
-// PageRequest asks for a page of a snapshot. See snapshot.Query.
-type PageRequest struct {
+// SnapshotPageRequest asks for a page of a snapshot. See snapshot.Query.
+type SnapshotPageRequest struct {
 	Snapshot uint64   `json:"snapshot,omitempty"`
 	Types    []string `json:"types,omitempty"`
 	From     uint64   `json:"from,string"`
@@ -66,7 +66,7 @@ func (h *actorHandlers) endSnapshot(ctx context.Context, _ *http.Request, q Snap
 // save serves one page of a snapshot. It is binary, because base64 in JSON would take more processor
 // time than reading the keys.
 func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
-	var q PageRequest
+	var q SnapshotPageRequest
 	if err := readBody(r, &q); err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ const (
 
 // Snapshot returns a page of a snapshot.
 func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
-	in := PageRequest{Snapshot: q.Snapshot, Types: q.Types, From: q.From, Last: uint64(q.Last),
+	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, From: q.From, Last: uint64(q.Last),
 		Known: snapshot.AppendFingerprints(nil, q.Known)}
 	var out binaryBody
 	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
