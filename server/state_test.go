@@ -144,6 +144,7 @@ func TestActorsDeleteLeavesNothing(t *testing.T) {
 		s.expect(`actors ask user bob join "a@example.com"`, exitOK)
 
 		s.expect("counter add c 7", exitOK)
+		s.expect("actors get counter c --field x", exitFailed, "no fields")
 		s.expect("actors get counter c", exitOK, `{"sum":7}`)
 		s.expect("actors delete counter c --yes", exitOK)
 		s.expect("counter add c", exitOK, "1\n")
@@ -180,7 +181,9 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 		s.expect("workflow list --by-id", exitOK, "bad", "cannot decode")
 		s.expect("workflow resume nap --status paused", exitOK)
 		s.expect("actors delete nap bad --yes", exitOK)
-		s.expect("workflow list", exitOK)
+		s.expect("workflow start nap \xff", exitOK)
+		s.expect("workflow list", exitOK, `\xff`)
+		s.expect("workflow resume nap --status running,waiting", exitOK, "1 run was")
 	}, w)
 }
 

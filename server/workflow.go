@@ -134,7 +134,7 @@ func workflowResumeCmd(c *cli) *cobra.Command {
 		defer func() { c.say("%s resumed", plural.Of(n, "run was", "runs were")) }()
 		// The index may not be ready, because runs are often resumed after a restore.
 		return c.eachRun(cmd, url.Values{"workflow": {args[0]}, "status": {*status}, "by_id": {"true"}},
-			func(ctx context.Context, cl *api.Client, run workflow.Info) error {
+			func(ctx context.Context, cl *api.Client, run api.Run) error {
 				err := cl.Ask(ctx, run.Workflow, run.ID, "resume", false, nil, nil)
 				if err != nil {
 					return err
@@ -188,7 +188,7 @@ func (c *cli) awaitRun(cmd *cobra.Command, args []string) error {
 }
 
 // eachRun calls f for each run that the query selects.
-func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, *api.Client, workflow.Info) error) error {
+func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, *api.Client, api.Run) error) error {
 	c.defaultTimeout(cmd, bulkTimeout)
 	return c.ask(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 		for q.Set("limit", "1000"); ; {
@@ -197,6 +197,7 @@ func (c *cli) eachRun(cmd *cobra.Command, q url.Values, f func(context.Context, 
 				return err
 			}
 			for _, run := range page.Runs {
+				run.ID = cmp.Or(string(run.RawID), run.ID)
 				if err := f(ctx, cl, run); err != nil {
 					return err
 				}
@@ -217,9 +218,9 @@ func workflowListCmd(c *cli) *cobra.Command {
 	byID := cmd.Flags().Bool("by-id", false, "sort by ID, which needs no index")
 	limit := cmd.Flags().Int("limit", 100, "largest number of runs; 0: all")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		runs := []workflow.Info{}
+		runs := []api.Run{}
 		err := c.eachRun(cmd, url.Values{"workflow": args, "status": {*status}, "prefix": {*prefix}, "by_id": {fmt.Sprint(*byID)}},
-			func(_ context.Context, _ *api.Client, run workflow.Info) error {
+			func(_ context.Context, _ *api.Client, run api.Run) error {
 				if *limit > 0 && len(runs) == *limit {
 					return errLimitReached
 				}

@@ -51,7 +51,8 @@ func (s *Server) byKey(r *http.Request) http.Handler {
 	for name, text := range values {
 		text, err := url.PathUnescape(text)
 		if err != nil || text == "" && name != "key" { // an empty key gets a better error later
-			return nil
+			// A redirect to the clean path would drop the empty segment, and so name another key.
+			return http.HandlerFunc(s.unknownPath)
 		}
 		r.SetPathValue(name, text)
 	}

@@ -89,10 +89,12 @@ func NewServer(node *chainmail.Node, opt Options) *Server {
 			s.mux.Handle(r.pattern, h)
 		}
 	}
-	s.mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
-		writeProblem(w, opt.Rename.problem(problem("unknown-path", "%s is not part of this API", requestLine(q))))
-	})
+	s.mux.HandleFunc("/", s.unknownPath)
 	return s
+}
+
+func (s *Server) unknownPath(w http.ResponseWriter, r *http.Request) {
+	writeProblem(w, s.cluster.opt.Rename.problem(problem("unknown-path", "%s is not part of this API", requestLine(r))))
 }
 
 // isLeaving reports whether the server is closed or the member is leaving. Each response then closes

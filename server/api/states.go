@@ -107,6 +107,8 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 		return nil, err
 	case after != "" && only == "":
 		return nil, problem("bad-request", "after needs the parameter field too")
+	case c.custom[typ] == nil && only != "":
+		return nil, problem("bad-request", "type %s has no fields; leave out field", typ)
 	case c.custom[typ] == nil: // kv and counter have one value, and no fields
 		return []StateField{{Name: typ, Decoded: makeDecoded(c.itemValue(typ, pages))}}, nil
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -8,8 +9,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"chainmail"
+	"chainmail/actor"
+	"chainmail/chainmailtest"
+	"chainmail/internal/testenv"
 )
 
 func TestDeleteNeedsOperatorAndIsLoggedAndRunsOnce(t *testing.T) {
@@ -33,6 +38,7 @@ func TestDeleteNeedsOperatorAndIsLoggedAndRunsOnce(t *testing.T) {
 		{"reader", "DELETE", "states/kv/private-name", "", http.StatusForbidden},
 		{"caller", "DELETE", "states/kv/private-name", "", http.StatusForbidden},
 		{"caller", "POST", "actors/kv/private-name/@delete", "", http.StatusUnprocessableEntity},
+		{"boss", "DELETE", "states//kv%2Fprivate-name", "", http.StatusNotFound},
 		{"boss", "DELETE", "states/kv/private-name", "first 0s", http.StatusOK},
 		{"reader", "GET", "states/kv/private-name", "", http.StatusNotFound},
 		{"caller", "POST", "actors/kv/private-name/put", "", http.StatusOK},
@@ -54,4 +60,27 @@ func TestDeleteNeedsOperatorAndIsLoggedAndRunsOnce(t *testing.T) {
 	if !strings.Contains(got, want) || strings.Contains(got, "boss") || strings.Contains(got, "private-name") {
 		t.Errorf("got the log\n%s\nwant %s, and neither the token nor the key", got, want)
 	}
+}
+
+func TestOnlyOperatorsSeeEncodedDeadLetters(t *testing.T) {
+	otherProgram := actor.NewType("bank", actor.Options[struct{}]{})
+	payText := actor.Handle(otherProgram, "pay", func(context.Context, *struct{}, string) (int, error) { return 0, nil })
+	banks := actor.NewType("bank", actor.Options[struct{}]{})
+	pay := actor.Handle(banks, "pay", func(ctx context.Context, _ *struct{}, _ int) (int, error) {
+		return 0, actor.Send(ctx, payText, "b", "not a number")
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{banks}}).Any()
+		if _, err := pay.Ask(t.Context(), n, "a", 1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		for right, want := range map[Right]bool{Read: false, Write: false, Operate: true} {
+			s := NewServer(n, Options{Allow: func(*http.Request) Right { return right }})
+			page, err := s.actors.listMessages(t.Context(), httptest.NewRequest("GET", "/?dead=true", nil), nil)
+			if err != nil || len(page.Messages) != 1 || strings.Contains(string(page.Messages[0].RawBody), "not a number") != want {
+				t.Errorf("%s: got %+v, %v, want one dead letter, with its body: %t", right, page, err, want)
+			}
+		}
+	})
 }

@@ -17,9 +17,15 @@ import (
 
 // RunPage is one page of a listing of runs. They are sorted by their start, newest first, or by ID.
 type RunPage struct {
-	Runs []workflow.Info `json:"runs"`
+	Runs []Run `json:"runs"`
 	// Next is the value of ?after= for the next page, or "" after the last. A page may be empty before that.
 	Next string `json:"next,omitempty"`
+}
+
+// Run is a run in a listing.
+type Run struct {
+	workflow.Info
+	RawID []byte `json:"id_base64,omitempty"` // set only if the ID is not valid UTF-8, as in Name
 }
 
 // runState is the stored state of a workflow run, as far as a listing of runs needs it.
@@ -180,10 +186,10 @@ func (l *runListing) page() RunPage {
 	if len(runs) > l.limit {
 		l.endAt(runs[l.limit-1].position)
 	}
-	page := RunPage{Runs: []workflow.Info{}, Next: encodeCursor(l.end)}
+	page := RunPage{Runs: []Run{}, Next: encodeCursor(l.end)}
 	for _, run := range runs {
 		if l.end == "" || l.direction.Compare(run.position, l.end) <= 0 {
-			page.Runs = append(page.Runs, run.Info)
+			page.Runs = append(page.Runs, Run{run.Info, MakeName(run.ID).Raw})
 		}
 	}
 	return page

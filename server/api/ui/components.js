@@ -13,7 +13,7 @@ export const pageURL = (section, type, name) =>
 // KeyLink leads to the page of a run if the type is a workflow, and otherwise to that of an actor.
 export function KeyLink({ overview, of, text = html`${of.type}/<bdi>${of.key}</bdi>` }) {
   // JSON has replaced the bytes that are not UTF-8. A link would lead to another key.
-  if (of.key.includes("\uFFFD")) return text;
+  if (of.key.includes("\uFFFD") && !of.key_base64) return text;
   const section = overview.workflows.includes(of.type) ? "workflows" : "actors";
   return html`<a href=${pageURL(section, of.type, of)}>${text}</a>`;
 }

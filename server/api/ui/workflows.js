@@ -37,7 +37,7 @@ export function RunsPage({ overview, query }) {
   const prefix = query.get("prefix") ?? "";
   const isByID = prefix || query.get("by_id") === "true";
   const row = run => [
-    html`<${KeyLink} overview=${overview} of=${{ type: run.workflow, key: run.id }} text=${run.id} />`,
+    html`<${KeyLink} overview=${overview} of=${{ type: run.workflow, key: run.id, key_base64: run.id_base64 }} text=${run.id} />`,
     run.workflow,
     html`<${Status} of=${run.status} />`,
     html`<${Time} at=${run.started} />`,
