@@ -124,6 +124,13 @@ func partExpiry(keys int, dir string) (values, error) {
 	calls.Take()
 	time.Sleep(time.Until(at))
 	before, err := calls.Take()
+	if err != nil {
+		return nil, err
+	}
+	stopProfile, err := l.profile()
+	if err != nil {
+		return nil, err
+	}
 	l.rss.takePeak()
 	left := keys
 	for ; left > 0 && time.Since(at) < 2*time.Minute; time.Sleep(warmUp) {
@@ -133,5 +140,5 @@ func partExpiry(keys int, dir string) (values, error) {
 	v := values{"before": ms(before.Quantile(0.99)), "p99": ms(during.Quantile(0.99)),
 		"rate": float64(keys-left) / time.Since(at).Seconds(), "rss": float64(l.rss.takePeak() >> 20)}
 	calls.Stop()
-	return v, cmp.Or(err, failed, l.stop())
+	return v, cmp.Or(failed, stopProfile(), l.stop())
 }
