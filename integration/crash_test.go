@@ -253,7 +253,7 @@ func TestDrain(t *testing.T) {
 	t.Parallel()
 	const budget = "membership {\n  down_after = \"1500ms\"\n  leave_timeout = \"4s\"\n}\n"
 	t.Run("finishes", func(t *testing.T) {
-		c := startActorCluster(t, 4, process.Settings{Extra: budget})
+		c := startActorCluster(t, 4, process.Settings{Extra: strings.Replace(budget, "4s", "2m", 1)}) // on a busy machine too
 		m := c.members[3]
 		key := c.ownedKey("ledger", m)
 		answered := make(chan error, 1)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/admin"
 	"chainmail/coordinator/membership"
 	"chainmail/integration/internal/member/types"
 	"chainmail/internal/process"
@@ -233,8 +232,9 @@ func TestRollingRestart(t *testing.T) {
 			c.wipe(m)
 			c.must(m.Start())
 			c.client.SetEndpoints(c.endpoints())
-			c.awaitRegistered(m.ID)
-			c.must(c.apply(admin.ChangeRequest{Add: []string{m.ID}}))
+			c.awaitPlacement("the leader has added "+m.ID, func(p *membership.Placement) bool {
+				return membership.In(p.Base, m.ID) && p.Running == nil
+			})
 		})
 		after := c.placement()
 		if fmt.Sprint(after.Base) != fmt.Sprint(before.Base) || len(after.History)-len(before.History) != 10 {

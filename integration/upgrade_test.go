@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -79,8 +80,11 @@ func TestBaselineDataIsRead(t *testing.T) {
 	upgraded := startClusterWith(t, baseline, 3, process.Settings{Store: chainmail.StorePebble}, nil)
 	tickets(baseline, upgraded, "load --rate 20 --duration 3s")
 	tickets(baseline, upgraded, "snapshot save baseline.snap")
-	const listRuns = "workflow list purchase --status succeeded --format ndjson"
-	runs := tickets(baseline, upgraded, listRuns)
+	listRuns := func(binary string, c *cluster) string { // sorted, because the builds differ in their order
+		lines := strings.Lines(tickets(binary, c, "workflow list purchase --status succeeded --format ndjson"))
+		return strings.Join(slices.Sorted(lines), "")
+	}
+	runs := listRuns(baseline, upgraded)
 	for _, m := range upgraded.members {
 		upgraded.must(m.Signal(syscall.SIGTERM))
 		upgraded.awaitExit(m)
@@ -93,7 +97,7 @@ func TestBaselineDataIsRead(t *testing.T) {
 
 	for _, c := range []*cluster{upgraded, restored} {
 		tickets(present, c, "audit")
-		if got := tickets(present, c, listRuns); got != runs || !strings.Contains(got, "{") {
+		if got := listRuns(present, c); got != runs || !strings.Contains(got, "{") {
 			t.Errorf("got the runs\n%s\nwant\n%s", got, runs)
 		}
 	}
