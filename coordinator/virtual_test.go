@@ -391,6 +391,9 @@ func TestVirtualDeadlines(t *testing.T) {
 			"pause":     func(ctx context.Context) error { _, err := left.Pause(ctx, ""); return err },
 			"depart":    func(ctx context.Context) error { return left.ReportDrained(ctx, left.inc, 1) },
 		}
+		if led { // a leader needs nobody to refuse the departure of a voter
+			delete(calls, "depart")
+		}
 		var wg sync.WaitGroup
 		for name, call := range calls {
 			wg.Go(func() {
