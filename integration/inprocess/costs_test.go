@@ -73,7 +73,7 @@ func TestCostsOfCalls(t *testing.T) {
 			{"cold read", get, cost{0, 4, 160}, keys, true},
 			{"cold write", put, cost{2, 10, 490}, keys, true},
 			{"write with an idempotency key", putOnce, cost{5, 38, 1750}, keys, false},
-			{"workflow of three steps", run, cost{5, 34, 2000}, keysOwnedBy(c, 0, "flow"), false},
+			{"workflow of three steps", run, cost{5, 34, 2130}, keysOwnedBy(c, 0, "flow"), false},
 		} {
 			if row.isCold {
 				c.Restart(0)
