@@ -364,6 +364,9 @@ func exitCodeOf(p *api.Problem) int {
 // CLUSTER_<FLAG>.
 func fromEnv(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Name == "members" { // CLUSTER_MEMBERS has the addresses for client.ConfigFromEnv
+			return
+		}
 		name := "CLUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		if v := os.Getenv(name); v != "" && !f.Changed && err == nil { // an empty variable counts as not set
 			if e := flags.Set(f.Name, v); e != nil {

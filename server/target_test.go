@@ -92,6 +92,13 @@ func TestApplyMembersWaitsAndCanBeRepeated(t *testing.T) {
 	})
 }
 
+func TestAddressesForClientsAreNoTarget(t *testing.T) {
+	t.Setenv("CLUSTER_MEMBERS", "127.0.0.1:8621")
+	if code, out := ask(t, "change", "apply"); code != exitUsage || !strings.Contains(out, "say what changes") {
+		t.Errorf("got exit code %d and %s, want a request to say what changes", code, out)
+	}
+}
+
 func TestIfShrinkingSkipsGrowthAndAwaitsHandover(t *testing.T) {
 	inScene(t, 4, func(t *testing.T, s *scene) {
 		s.fill(1 << 10)
