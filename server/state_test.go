@@ -119,7 +119,6 @@ func TestActorsDeleteLeavesNothing(t *testing.T) {
 		s.expect(`actors ask user ada join "a@example.com"`, exitOK)
 		s.expect("actors delete user ada", exitUsage, "user/ada", "--yes")
 		s.expect("actors delete user.unique email/a@example.com --yes", exitFailed, "claim")
-		s.expect("actors delete users 0 --yes", exitFailed, "topic")
 		s.expect("actors delete user ada --yes", exitOK, "deleted user/ada")
 		time.Sleep(5 * time.Second) // a timer or a reminder would create the key again
 		for _, typ := range []string{"user", "user.unique"} {
@@ -139,6 +138,7 @@ func TestActorsDeleteLeavesNothing(t *testing.T) {
 			}
 			break
 		}
+		s.expect("actors delete users 0 --yes", exitFailed, "topic")
 		s.expect("events", exitOK, "an operator has deleted the key user/#")
 		s.expect("actors delete user ada --yes", exitFailed, "no state")
 		s.expect(`actors ask user bob join "a@example.com"`, exitOK)

@@ -153,8 +153,8 @@ const maxRestartPause = 200 * time.Millisecond
 const maxClose = 5 * time.Second
 
 // TestComesBackAfterRemoval removes a member while it runs or while it is down, and starts it again
-// with its old directory. The member joins by itself and gets its place on the ring back. Nothing
-// is lost.
+// with its old directory. It is a standby, because an operator has removed it. When it joins the
+// ring again, nothing is lost, and no deleted key returns.
 func TestComesBackAfterRemoval(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	for _, durable := range []bool{true, false} {
@@ -187,12 +187,11 @@ func TestComesBackAfterRemoval(t *testing.T) {
 					c.Restart(1)
 					ctx, done := context.WithTimeout(t.Context(), time.Minute)
 					defer done()
-					for len(coordinator.Of(c.Node(1)).Placement().Base) != 4 {
-						select {
-						case <-time.After(100 * time.Millisecond):
-						case <-ctx.Done():
-							t.Fatalf("member 1 is not on the ring again: %s", coordinator.Of(c.Node(0)).Placement())
-						}
+					if err := c.Node(1).JoinRing(ctx); err != nil {
+						t.Fatal(err)
+					}
+					if p := coordinator.Of(c.Node(1)).Placement(); len(p.Base) != 4 {
+						t.Fatalf("got %s, want m1 on the ring again", p)
 					}
 					c.Settle()
 					for k := range 30 {

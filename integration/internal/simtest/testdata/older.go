@@ -28,7 +28,7 @@ func init() {
 		return all
 	}
 	for _, x := range []any{oldcore.PlacementChanged{}, oldcore.Recv{}, oldcore.Group{}, oldcore.Call{},
-		oldprotocol.Executed{}, oldcore.Tick{},
+		oldprotocol.Executed{}, oldcore.Tick{}, oldcore.Abandon{},
 		oldcore.Again{}, oldcore.Loaded{}, oldcore.PeerLost{}, oldcore.AnswersLost{}, oldcore.ReachChanged{},
 		oldcore.Behind{}, oldcore.Drain{}, oldcore.SaveMemory{}, oldcore.Throttle{}, oldcore.SetLimits{},
 		core.Corrupt{}, core.Persist{}, core.Send{}, core.Reply{}, protocol.Execute{}, protocol.Ended{},
