@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 
 // small are parts with little to do. Each stands for the part of the same name.
 var small = []string{"cluster 4 m2", "client 4", "durable 4 DIR", "floor 4", "raft 4",
-	"cold 1000 DIR", "readers 8 DIR", "overload 4 DIR put", "retention 4 DIR",
+	"cold 1000 DIR", "readers 8 DIR", "overload 4 DIR put", "retention 40 DIR",
 	"memory 1000 DIR", "change 1000 DIR replace 100", "change 1000 DIR resize 100", "restart 1000 DIR",
 	"snapshot 1000 DIR", "restore 1000 DIR", "store-floor 1000 DIR move", "large 1000 DIR",
 	"reminders 1000 DIR", "expiry 1000 DIR", "messages 4 DIR", "idempotent 4 DIR", "workflow 4 DIR",

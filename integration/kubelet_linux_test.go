@@ -37,7 +37,7 @@ type pod struct {
 	}
 	Spec struct {
 		Subdomain, RestartPolicy      string
-		TerminationGracePeriodSeconds time.Duration
+		TerminationGracePeriodSeconds int
 		SecurityContext               struct{ RunAsUser, RunAsGroup int }
 		InitContainers, Containers    []containerSpec
 		Volumes                       []volumeSpec
@@ -308,7 +308,7 @@ func (k *kubelet) runContainer(ctx context.Context, p *pod, spec containerSpec) 
 	}
 	defer context.AfterFunc(ctx, func() {
 		c.cmd.Process.Signal(syscall.SIGTERM)
-		if calls.Sleep(running, p.Spec.TerminationGracePeriodSeconds*time.Second) {
+		if calls.Sleep(running, time.Duration(p.Spec.TerminationGracePeriodSeconds)*time.Second) {
 			k.t.Errorf("%s has not ended within its grace period", p.Metadata.Name)
 		}
 		c.cmd.Process.Kill()
