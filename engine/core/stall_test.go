@@ -421,6 +421,11 @@ func (s *stalls) queries() {
 func (s *stalls) pulls(who string, mode protocol.PullMode, session uint64) {
 	v := s.c.cluster.placement.Placement
 	m, _ := v.Member(who)
+	for !s.c.copies.sums.isBuilt { // until then, a source compares nothing
+		s.now += 10 * ms
+		s.step("building sums", &Tick{})
+		s.queue = nil
+	}
 	for _, isBulk := range []bool{true, false} {
 		for from, done := ring.Token(0), false; !done; {
 			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: digestFrom(from)}

@@ -130,6 +130,14 @@ func (t *bucketTable) add(at ring.Token, change rangeSum) {
 	t.groups[group] = buckets
 }
 
+// firstPart returns the tokens that r shares with the first bucket that overlaps it and has copies.
+func (t *bucketTable) firstPart(r protocol.TokenRange) (_ protocol.TokenRange, ok bool) {
+	for tokens := range t.overlapping(r) {
+		return intersect(tokens, r), true
+	}
+	return protocol.TokenRange{}, false
+}
+
 // overlapping returns the buckets that overlap r and have copies, in order, with their tokens.
 func (t *bucketTable) overlapping(r protocol.TokenRange) iter.Seq2[protocol.TokenRange, bucket] {
 	return func(yield func(protocol.TokenRange, bucket) bool) {
@@ -231,32 +239,48 @@ func (x *sumReader) sumWhere(r protocol.TokenRange, selects func(*placed) bool) 
 // matches reports whether the selected copies in the range of a digest are known to have its sum.
 func (x *sumReader) matches(d protocol.Digest, selects func(*placed) bool) bool {
 	if d.Sum.IsZero() {
-		// The range of an empty receiver may be long, and any copy that is found would be read
-		// again to be listed. So use a reader without a budget for reads.
-		x = &sumReader{cluster: x.cluster, copies: x.copies}
+		return x.isKnownEmpty(d.TokenRange, selects)
 	}
 	own, isKnown := x.sumWhere(d.TokenRange, selects)
 	return isKnown && own.sum == d.Sum
+}
+
+// isKnownEmpty reports whether the buckets alone show that r has no selected copy. The range of an
+// empty receiver may be the whole ring, so it stops at the first bucket that may have one.
+func (x *sumReader) isKnownEmpty(r protocol.TokenRange, selects func(*placed) bool) bool {
+	// It has no budget for reads, because a copy that it found would be read again to be listed.
+	buckets := sumReader{cluster: x.cluster, copies: x.copies}
+	for _, t := range x.copies.sums.tables {
+		for part := range x.selectedParts(t, r, selects) {
+			if s, isKnown := buckets.sum(part, t.width); !isKnown || !s.sum.IsZero() {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // selectedParts returns the parts of a table's buckets that are in r and whose locations meet a
 // condition.
 func (x *sumReader) selectedParts(t *bucketTable, r protocol.TokenRange, selects func(*placed) bool) iter.Seq[protocol.TokenRange] {
 	return func(yield func(protocol.TokenRange) bool) {
-		for tokens := range t.overlapping(r) {
-			rest := intersect(tokens, r)
-			for {
-				p, _ := x.cluster.placeArc(rest.First, t.width)
-				isSelected := selects(p)
-				part := x.cluster.prefixWhere(rest, t.width, func(q *placed) bool { return selects(q) == isSelected })
-				if isSelected && !yield(part) {
+		for rest := r; ; {
+			part, ok := t.firstPart(rest)
+			if !ok {
+				return
+			}
+			if p, arc := x.cluster.placeArc(part.First, t.width); selects(p) {
+				part = x.cluster.prefixWhere(part, t.width, selects)
+				if !yield(part) {
 					return
 				}
-				if part == rest {
-					break
-				}
-				rest.First = part.Last + 1
+			} else {
+				part = arc // skip all its buckets; for pinned keys, that is the whole table
 			}
+			if part.Last >= r.Last {
+				return
+			}
+			rest.First = part.Last + 1
 		}
 	}
 }
