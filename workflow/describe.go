@@ -2,14 +2,12 @@ package workflow
 
 import (
 	"cmp"
-	"encoding"
 	"encoding/json"
 	"fmt"
 	"math"
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"chainmail/actor"
@@ -189,40 +187,4 @@ func showValue(t reflect.Type, encoded string) json.RawMessage {
 	}
 	text, _ := json.Marshal(v)
 	return text
-}
-
-var hiddenFields sync.Map // of reflect.Type to bool
-
-// hasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
-func hasHiddenFields(t reflect.Type) bool {
-	has, ok := hiddenFields.Load(t)
-	if !ok {
-		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
-		hiddenFields.Store(t, has)
-	}
-	return has.(bool)
-}
-
-func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] {
-		return false
-	}
-	seen[t] = true
-	switch reflect.New(t).Interface().(type) {
-	case json.Marshaler, encoding.TextMarshaler:
-		return true
-	}
-	switch t.Kind() {
-	case reflect.Interface:
-		return true
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return findHiddenField(t.Elem(), seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			if f.Tag.Get("json") == "-" || findHiddenField(f.Type, seen) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"chainmail/engine/protocol"
+	"chainmail/internal/host"
 	"chainmail/rpc"
 )
 
@@ -116,7 +117,7 @@ func (t *turn) takeSignal(name string, s step) step {
 	signal, _ := t.Signals.Get(key)
 	t.Signals.Delete(key)
 	t.Run.InboxBytes -= signalSize(s.Case, signal.Value)
-	s.IsHidden = hasHiddenFields(t.def.signals[s.Case].send.Message)
+	s.IsHidden = host.HasHiddenFields(t.def.signals[s.Case].send.Message)
 	t.Answers.Set(s.SignalNumber, answer{ID: signal.ID})
 	t.Run.HistoryBytes += entryOverhead
 	return t.endStep(name, s, result{Value: signal.Value})

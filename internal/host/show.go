@@ -1,6 +1,7 @@
 package host
 
 import (
+	"encoding"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 	"unicode/utf8"
 
 	"chainmail/engine/kinds"
@@ -60,7 +63,7 @@ func (d *Type) ShowState(pages map[string][]byte) (json.RawMessage, error) {
 }
 
 // ShownField is a field of a stored state, which can be rendered as JSON. Values that JSON cannot
-// represent are shown as text.
+// represent are shown as text, unless they may have hidden fields.
 type ShownField struct {
 	Name      string
 	Container string // "map", "list" or "blob"; "" for other fields
@@ -202,8 +205,50 @@ func (h *Host) ShowMessage(m *messages.Message) json.RawMessage {
 // showValue renders the value that ptr points to.
 func showValue(ptr reflect.Value) json.RawMessage {
 	text, err := MarshalJSON(ptr.Interface())
-	if err != nil { // not every value can be JSON
+	switch {
+	case err == nil:
+	case HasHiddenFields(ptr.Type()): // package fmt would print them
+		text, _ = json.Marshal(fmt.Sprintf("not shown: %v", err))
+	default:
 		text, _ = json.Marshal(fmt.Sprintf("%+v", ptr.Elem().Interface()))
 	}
 	return text
+}
+
+var hiddenFields sync.Map // of reflect.Type to bool
+
+// HasHiddenFields reports whether the stored form of a t may contain more than its JSON does.
+func HasHiddenFields(t reflect.Type) bool {
+	has, ok := hiddenFields.Load(t)
+	if !ok {
+		has = findHiddenField(t, map[reflect.Type]bool{reflect.TypeFor[time.Time](): true})
+		hiddenFields.Store(t, has)
+	}
+	return has.(bool)
+}
+
+func findHiddenField(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch reflect.New(t).Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Interface:
+		return true
+	case reflect.Map:
+		return findHiddenField(t.Key(), seen) || findHiddenField(t.Elem(), seen)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return findHiddenField(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Tag.Get("json") == "-" || findHiddenField(f.Type, seen) {
+				return true
+			}
+		}
+	}
+	return false
 }
