@@ -89,6 +89,8 @@ func TestNegativeNumbers(t *testing.T) {
 		{"counter add --format ndjson k -5", `{"sum":-15}`, exitOK},
 		{"counter add k -5 --format json", "write all flags first, then --", exitUsage},
 		{"actors list counter --prefix -1", "KEY", exitOK},
+		{"actors list counter --limit -1", "must not be negative", exitUsage},
+		{"workflow list --limit -1", "must not be negative", exitUsage},
 	} {
 		if code, out, msgs := cluster(strings.Fields(x.args)...); code != x.code || !strings.Contains(out+msgs, x.says) {
 			t.Errorf("%s: code %d, %s%s", x.args, code, out, msgs)

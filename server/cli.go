@@ -80,6 +80,9 @@ func (c *cli) root() *cobra.Command {
 			if err := fromEnv(cmd.Flags()); err != nil {
 				return err
 			}
+			if limit, _ := cmd.Flags().GetInt("limit"); limit < 0 { // 0 if the command has no such flag
+				return usage("--limit is %d; it must not be negative", limit)
+			}
 			switch c.format {
 			case formatTable, formatJSON, formatNDJSON:
 				return nil

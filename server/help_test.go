@@ -63,3 +63,9 @@ func TestExamplesParse(t *testing.T) {
 		}
 	}
 }
+
+func TestHelpOfApplicationCommandHasNoGlobalFlags(t *testing.T) {
+	if got := runShop(t, programWithCommand, "help", "load"); strings.Contains(got, "--http-addr") {
+		t.Errorf("got %s, want no flag that the command does not take", got)
+	}
+}

@@ -163,7 +163,7 @@ type Command struct {
 }
 
 func (own Command) cobra(program string) *cobra.Command {
-	return &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true, GroupID: applicationGroup,
+	cmd := &cobra.Command{Use: own.Name, Short: own.Summary, DisableFlagParsing: true, GroupID: applicationGroup,
 		Example: "  " + strings.TrimSpace(program+" "+own.Name+" "+own.Example),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := interruptible(cmd.Context())
@@ -171,6 +171,9 @@ func (own Command) cobra(program string) *cobra.Command {
 			context.AfterFunc(ctx, stop) // a second signal ends the process
 			return fromApplication(own.Run(ctx, args))
 		}}
+	// The default template lists the global flags, but Run parses its own.
+	cmd.SetUsageTemplate("Usage:\n  {{.UseLine}}\n\nExamples:\n{{.Example}}\n")
+	return cmd
 }
 
 // Run runs the command given by os.Args, with the application's actor types, hooks and subcommands
