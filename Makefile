@@ -13,10 +13,10 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 
 # All targets use these build flags, and so do the go commands that tests start. So each package is
-# compiled once. Debug information and Pebble's C version of zstd would slow down each build and
-# link. To use a debugger, run go directly.
+# compiled once, and with -trimpath also only once for all clones. Debug information and Pebble's C
+# version of zstd would slow down each build and link. To use a debugger, run go directly.
 export CGO_ENABLED = 0
-export GOFLAGS := -gcflags=all=-dwarf=false -ldflags=-w $(shell $(GO) env GOFLAGS)
+export GOFLAGS := -trimpath -gcflags=all=-dwarf=false -ldflags=-w $(shell $(GO) env GOFLAGS)
 
 # TIER has the flags of go test that select a tier; see internal/testenv. The gate has none.
 TIER = -short

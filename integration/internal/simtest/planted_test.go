@@ -239,6 +239,12 @@ func readPlants(t *testing.T, file string) []*plant {
 // TestPlants checks that the lists still fit the source. The old lines of each edit must be in
 // their file exactly once. The nightly tier also checks that the changed packages compile.
 func TestPlants(t *testing.T) {
+	// The importer needs GOROOT, which -trimpath removes from the binary.
+	goroot, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	build.Default.GOROOT = strings.TrimSpace(string(goroot))
 	names := map[string]bool{}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "source", nil)
