@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -14,8 +15,8 @@ const (
 	admissionInterval    = slowRound
 	maxAdmissionInterval = 1000 * ms
 	minRoundSamples      = 16
-	// A shard is congested if most of its rounds take longer than slowRound. At that duration, a
-	// call of ten rounds is still well within the default timeout.
+	// A shard is congested if most of its rounds have a queueing delay above slowRound. With that
+	// delay, a call of ten rounds is still well within the default timeout.
 	slowRound = 200 * ms
 	// minCallLimit is enough calls in a shard for full throughput.
 	minCallLimit = 64
@@ -31,9 +32,10 @@ const (
 // admission sheds load, by limiting the calls in a shard while its rounds are slow. Without it, an
 // overloaded member would spend its time on resends and on calls whose deadlines pass.
 //
-// The signal is the duration of rounds. It includes the queues of processors, disks and links, but
-// neither slow handlers nor keys without a quorum. As in TCP congestion control, the limit falls
-// faster than it rises.
+// The signal is the queueing delay of rounds. As in LEDBAT (RFC 6817), that is their duration minus
+// the shortest one seen, so distance alone is no overload. It includes the queues of processors,
+// disks and links, but neither slow handlers nor keys without a quorum. As in TCP congestion control,
+// the limit falls faster than it rises.
 type admission struct {
 	env *env
 
@@ -41,18 +43,36 @@ type admission struct {
 	ticked       protocol.Time
 	since        protocol.Time // the last change of the limit
 	rounds, slow int           // that have ended since then
+
+	// fastest has the shortest round that each member's answer has completed. It never rises, or a
+	// lasting overload would come to look like distance.
+	fastest map[string]protocol.Time
 }
 
-// noteRound counts a round or a Probe that has just reached its quorum.
-func (a *admission) noteRound(began protocol.Time) {
+// noteRound counts a round or a Probe whose quorum the answer of a member has just completed.
+func (a *admission) noteRound(member string, began protocol.Time) {
 	a.rounds++
 	took := a.env.now - began
-	if took > slowRound {
+	fastest, isKnown := a.fastest[member]
+	if !isKnown || took < fastest {
+		fastest = took
+		a.fastest[member] = took
+	}
+	queued := took - fastest
+	if queued > slowRound {
 		a.slow++
 	}
-	if took > resendFirst { // do not wait for more samples, because resends now multiply the load
+	if queued > resendFirst { // do not wait for more samples, because resends now multiply the load
 		a.limit.CompareAndSwap(0, a.firstLimit())
 	}
+}
+
+// dropFormerMembers keeps fastest from growing with each replaced member.
+func (a *admission) dropFormerMembers(p *protocol.Placement) {
+	maps.DeleteFunc(a.fastest, func(id string, _ protocol.Time) bool {
+		_, isListed := p.Member(id)
+		return !isListed
+	})
 }
 
 func (a *admission) firstLimit() int64 {

@@ -10,8 +10,14 @@ import (
 // loadScene has an owner whose replicas handle only a limited number of requests in each tick.
 type loadScene struct {
 	*probeScene
-	backlog []protocol.Message
+	backlog []queuedRequest
+	latency protocol.Time // of the link to the replica
 	made    uint64
+}
+
+type queuedRequest struct {
+	protocol.Message
+	arrives protocol.Time
 }
 
 func newLoadScene(t *testing.T) *loadScene {
@@ -22,7 +28,7 @@ func newLoadScene(t *testing.T) *loadScene {
 	s.stable.Members[2].Yields = true
 	s.drop = func(m protocol.Message) bool {
 		if m.To == "b" {
-			s.backlog = append(s.backlog, m)
+			s.backlog = append(s.backlog, queuedRequest{m, s.now + s.latency})
 		}
 		return m.To == "b"
 	}
@@ -36,8 +42,8 @@ func (s *loadScene) offer(calls, capacity int) {
 		q := protocol.Request{Key: protocol.Key{Type: s.key.Type, Name: fmt.Sprint(s.made)}, Method: "get"}
 		s.step("a", s.now, &Call{ID: s.made, Request: q, Deadline: s.now + 1000*ms})
 	}
-	for ; capacity > 0 && len(s.backlog) > 0; capacity-- {
-		s.step("b", s.now, &Recv{s.backlog[0]})
+	for ; capacity > 0 && len(s.backlog) > 0 && s.backlog[0].arrives <= s.now; capacity-- {
+		s.step("b", s.now, &Recv{s.backlog[0].Message})
 		s.backlog = s.backlog[1:]
 	}
 }
@@ -80,6 +86,16 @@ func TestShortStallShedsNothing(t *testing.T) {
 		}
 	}
 	s.run(3000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
+	if got := s.count(protocol.CodeOK); got != len(s.results) || got == 0 {
+		t.Errorf("got %d successes, want %d", got, len(s.results))
+	}
+}
+
+func TestDistantReplicasShedNothing(t *testing.T) {
+	s := newLoadScene(t)
+	s.latency = 300 * ms
+	s.each = func() { s.offer(40, 1000) } // 600 calls are in progress
+	s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
 	if got := s.count(protocol.CodeOK); got != len(s.results) || got == 0 {
 		t.Errorf("got %d successes, want %d", got, len(s.results))
 	}

@@ -285,6 +285,7 @@ func (c *Core) adopt(p *protocol.Placement) {
 		// Activations may have to end, or to repeat their requests with the new replica sets.
 		c.owner.review()
 	}
+	c.owner.admission.dropFormerMembers(p)
 	c.router.review()
 	if old == nil || old.StageBegan != p.StageBegan {
 		c.sweep.stageBegan = c.env.now

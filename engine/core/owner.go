@@ -39,7 +39,7 @@ type owner struct {
 func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handover) *owner {
 	minStarts := e.perShard(minSweepStarts)
 	maxStarts := e.perShard(sweepStarts)
-	load := &admission{env: e}
+	load := &admission{env: e, fastest: map[string]protocol.Time{}}
 	return &owner{
 		env: e, cluster: view, copies: store, handover: h, callers: callers,
 		mailboxes:  &mailboxes{env: e, cluster: view, callers: callers},

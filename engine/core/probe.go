@@ -101,7 +101,7 @@ func (o *owner) probed(a *activation, from string, code protocol.Code) {
 	case code == protocol.CodeReceiving:
 		o.proposer.scheduleRetry(a, receivingWait)
 	case o.cluster.quorum(o.cluster.place(a.slot), o.probeQuorum(a.stamp), a.hasAcked):
-		o.admission.noteRound(a.confirmedAt)
+		o.admission.noteRound(from, a.confirmedAt)
 		a.state = reading
 		a.opened = o.env.now
 		o.proposer.closeOp(a)

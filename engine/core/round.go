@@ -231,6 +231,7 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 	case protocol.CodeOK:
 		// Reads need a majority too, which overlaps the promises to any newer owner.
 		if p := o.cluster.place(a.slot); o.cluster.quorum(p, W, a.hasAcked) {
+			o.admission.noteRound(from, a.round.began)
 			o.committed(a)
 		}
 	}
@@ -262,7 +263,6 @@ func (o *owner) committed(a *activation) {
 	a.committed = r.stamp
 	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.release(a)
-	o.admission.noteRound(r.began)
 	// Watchers need only changes of the state. A write-back may complete a former owner's change.
 	mayChangeState := commit && (r.full || slices.ContainsFunc(r.batch.changed, protocol.IsStatePage))
 	if mayChangeState {
