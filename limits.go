@@ -13,10 +13,10 @@ import (
 // of a running member.
 type Limits struct {
 	// Memory limits the resident anonymous memory of the whole process, in bytes. It is at least
-	// 64 MiB. The member sizes its caches by it, lowers Queued, QueuedBytes and ClientBytes to fit,
-	// and controls the soft limit of the Go runtime until it stops. The default is 90% of the limit
-	// of the cgroup. If GOMEMLIMIT or the program has set a soft limit, the default is to use that
-	// one unchanged.
+	// 64 MiB. The member sizes its caches by it, and lowers Queued, QueuedBytes, ClientBytes and
+	// ClientConnections to fit. It controls the soft limit of the Go runtime until it stops. The
+	// default is 90% of the limit of the cgroup. If GOMEMLIMIT or the program has set a soft limit,
+	// the default is to use that one unchanged.
 	Memory int64
 
 	Queued int // queued messages, over all keys

@@ -20,6 +20,8 @@ const (
 	minQueueBytes = 16 << 20
 	// queuedMessageBytes estimates the memory of a queued message without its body.
 	queuedMessageBytes = 1 << 10
+	// memoryPerClient allows one client connection. Its buffers take up to a quarter of that.
+	memoryPerClient = 1 << 20
 	// minMemory is the smallest Limits.Memory. An idle member needs about a quarter of it.
 	minMemory = 64 << 20
 	// assumedMemory takes the place of the spare memory if there is no limit.
@@ -41,8 +43,9 @@ func (n *parts) adoptLimits(l Limits) Limits {
 		l.Queued = min(l.Queued, queueBytes/queuedMessageBytes)
 		l.QueuedBytes = min(l.QueuedBytes, queueBytes)
 		l.ClientBytes = min(l.ClientBytes, queueBytes)
-		n.log.Info("memory is limited", "limit", n.memoryLimit(l),
-			"queued_messages", l.Queued, "queued_bytes", l.QueuedBytes, "client_bytes", l.ClientBytes)
+		l.ClientConnections = min(l.ClientConnections, int(max(n.memoryLimit(l), minMemory)/memoryPerClient))
+		n.log.Info("memory is limited", "limit", n.memoryLimit(l), "queued_messages", l.Queued,
+			"queued_bytes", l.QueuedBytes, "client_bytes", l.ClientBytes, "client_connections", l.ClientConnections)
 	}
 	n.limits.Store(&l)
 	n.caller.SetLimits(l.core().WithDefaults())

@@ -20,8 +20,8 @@ func TestMemoryLimitSizesTheMember(t *testing.T) {
 	if got := watchdog.RuntimeLimit(); got == 0 || got > limit {
 		t.Errorf("got the runtime limit %d, want at most %d", got, limit)
 	}
-	if got := n.Admin().Limits(); got.QueuedBytes > limit/16 || got.ClientBytes > limit/16 {
-		t.Errorf("got %+v, want queues of at most a sixteenth of the memory", got)
+	if got := n.Admin().Limits(); got.QueuedBytes > limit/16 || got.ClientBytes > limit/16 || got.ClientConnections != 512 {
+		t.Errorf("got %+v, want queues of at most a sixteenth of the memory, and one client for each MiB", got)
 	}
 	if err := n.Admin().SetLimits(chainmail.Limits{Memory: limit / 4}); err == nil || !strings.Contains(err.Error(), "restart") {
 		t.Errorf("got %v for a limit that the block cache would fill, want the advice to restart", err)

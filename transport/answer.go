@@ -52,7 +52,7 @@ type controlServer struct {
 	capacity   func() (requests, bytes int) // limits on the number and total size of concurrent requests
 	maxPayload int                          // maximum payload size of a request or response
 	Service
-	checkLarge func(frame) error  // see frameReader
+	checkLarge func(frame) error  // authenticates the first chunk of a large frame; nil if not needed
 	admit      func([]byte) error // takes a client slot once a request authenticates; nil if not needed
 	code       func(error) uint16 // maps an error to its wire code
 	// writeLock is a channel of capacity 1. It is not a sync.Mutex because a write may
@@ -63,7 +63,7 @@ type controlServer struct {
 
 	mu      sync.Mutex
 	running map[uint64]*inboundRequest // requests in progress, by correlation ID
-	bytes   byteBudget                 // total size of the requests in running
+	bytes   byteBudget                 // total size of the requests in running, and of a large one that is being read
 	watches int                        // number of watch requests in running
 	unsent  byteBudget                 // total size of the large answers that are not sent yet
 	ready   []*inboundRequest          // requests in running whose answers wait to be sent
@@ -174,7 +174,7 @@ func (t *Transport) serveClient(conn, raw net.Conn, client Identity) {
 // member's memory with large requests.
 func (t *Transport) checkLargeRequest(certificate string, f frame) ([]byte, error) {
 	_, payload, err := parseRequest(f.payload)
-	if err == nil && (f.typ != request || !t.cfg.AnyClient(certificate, payload)) {
+	if err == nil && !t.cfg.AnyClient(certificate, payload) {
 		err = fmt.Errorf("long request of an unknown client: %w", ErrFrame)
 	}
 	return payload, err
@@ -185,14 +185,14 @@ func (s *controlServer) serve() {
 	defer done()
 	s.writeLock = make(chan struct{}, 1)
 	s.running = map[uint64]*inboundRequest{}
+	fr := newFrameReader(s.conn, s.maxPayload)
 	if !s.isMember() {
+		fr.large = s
 		// Only clients have non-blocking requests. These have no goroutine that sends their
 		// answer, and no context that ends with the connection.
 		s.t.wg.Go(func() { s.answerLoop(ctx) })
 		defer s.cancelAll()
 	}
-	fr := newFrameReader(s.conn, s.maxPayload)
-	fr.checkLarge = s.checkLarge
 	err := s.t.runReadLoop(s.peer, func() error { return s.readLoop(ctx, fr) })
 	s.t.stats.countIfBadFrame(err)
 }
@@ -203,6 +203,8 @@ func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 		f, err := fr.next()
 		if err == nil {
 			err = s.handleFrame(ctx, f)
+		} else if errors.Is(err, ErrBusy) {
+			err = s.refuse(f, err)
 		}
 		if err != nil {
 			return err
@@ -213,6 +215,12 @@ func (s *controlServer) readLoop(ctx context.Context, fr *frameReader) error {
 			s.Pause()
 		}
 	}
+}
+
+// refuse answers a request with ErrBusy.
+func (s *controlServer) refuse(f frame, why error) error {
+	s.t.stats.busy.Add(1)
+	return s.write(s.errorFrame(f, why))
 }
 
 func (s *controlServer) handleFrame(ctx context.Context, f frame) error {
@@ -248,8 +256,7 @@ func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):
-		s.t.stats.busy.Add(1)
-		return s.write(s.errorFrame(f, err))
+		return s.refuse(f, err)
 	case err != nil:
 		return err // the peer has violated the protocol, which ends the connection
 	case mode != ModeBlocking:
@@ -323,25 +330,6 @@ func (s *controlServer) queueAnswer(r *inboundRequest, b []byte, err error) {
 	s.ready = append(s.ready, r)
 }
 
-// reserve charges a large answer to the connection's byte budget until it is sent, and fails if
-// that would exceed the budget. Otherwise a client that sends small requests and never reads the
-// answers could exhaust the member's memory.
-func (s *controlServer) reserve(r *inboundRequest, size int) error {
-	_, maximum := s.capacity()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.unsent.tryAdd(size, maximum) {
-		return fmt.Errorf("%d bytes of answers wait for %s, and at most %d are allowed, or twice that for all clients; "+
-			"ask for less at a time, or raise limits.client_bytes and limits.memory: %w",
-			s.unsent.own, s.peer.Member, maximum, errNoAnswer)
-	}
-	r.reserved = size
-	return nil
-}
-
-// smallBytes is the size up to which an answer needs no budget. The number of requests limits those.
-const smallBytes = 1 << 10
-
 // maxBatchBytes is the maximum number of bytes of answers that are batched into one write. A
 // larger answer is written alone. Each connection keeps a write buffer of about this size.
 const maxBatchBytes = 16 << 10
@@ -374,18 +362,10 @@ func (s *controlServer) sendReady() {
 	}
 }
 
-// stallTimeout is how long a write to a client may take while unsent answers have more than half
-// of the budget of all clients. Otherwise a few slow readers could keep all of it.
-const stallTimeout = 2 * time.Second
-
 // sendAnswers sends encoded answers, and then releases their bytes in s.unsent.
 func (s *controlServer) sendAnswers(frames []byte, reserved int) {
 	if reserved > 0 && !s.isMember() {
-		defer time.AfterFunc(stallTimeout, func() {
-			if _, maximum := s.capacity(); s.t.clientAnswerBytes.Load() > int64(max(maximum, reserved)) {
-				s.raw.Close()
-			}
-		}).Stop()
+		defer s.closeIfStalled(&s.t.clientAnswerBytes, reserved).Stop()
 	}
 	s.send(frames)
 	s.mu.Lock()
@@ -412,11 +392,11 @@ const maxMemberWatches = 1 << 16
 // would exceed a limit, and ErrFrame if the correlation ID is in use.
 func (s *controlServer) addRunning(r *inboundRequest) error {
 	id := r.answer.correlation
-	maxCount, maxBytes := s.capacity()
+	maxCount, _ := s.capacity()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, ok := s.running[id]; ok {
-		return fmt.Errorf("request %d is being answered already: %w", id, ErrFrame)
+	if err := s.chargeRequest(id, r.size); err != nil {
+		return err
 	}
 	// Watches wait for long, so they are counted separately. Otherwise they would crowd out calls.
 	count := len(s.running) - s.watches
@@ -427,10 +407,10 @@ func (s *controlServer) addRunning(r *inboundRequest) error {
 			maxCount = maxMemberWatches
 		}
 	}
-	if count >= maxCount || !s.bytes.tryAdd(r.size, maxBytes) {
-		return fmt.Errorf("%d requests of %s with %d bytes are being answered already; "+
-			"at most %d with %d bytes are allowed, or twice the bytes for all clients: %w",
-			count, s.peer.Member, s.bytes.own, maxCount, maxBytes, ErrBusy)
+	if count >= maxCount {
+		s.bytes.release(r.size)
+		return fmt.Errorf("%d requests of %s are being answered already; at most %d are allowed: %w",
+			count, s.peer.Member, maxCount, ErrBusy)
 	}
 	if r.watch {
 		s.watches++

@@ -447,6 +447,56 @@ func TestAnswersAreLimited(t *testing.T) {
 	})
 }
 
+// Requests count against the budget of all clients from their first chunk on. Those that do not fit
+// are refused, and clients that stall while the budget is short are disconnected.
+func TestUnfinishedRequestsAreLimited(t *testing.T) {
+	const clients, size, fit = 10, 1 << 20, 4
+	testenv.VirtualTime(t, func(t *testing.T) {
+		n := inMemory(t)
+		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) { c.Limits.ClientBytes = fit / 2 * size })
+		x := n.visitor("x", nil)
+		x.cfg.Dial = n.dial
+		whole := appendFrame(nil, frame{kind: 1, typ: request, payload: make([]byte, size)})
+		start, end := whole[:len(whole)-1], whole[len(whole)-1:]
+		var conns []net.Conn
+		for range clients {
+			conn, raw, _, err := x.dial(t.Context(), b.addr, ClassClient, "b")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer x.conns.remove(raw)
+			conn.Write(start)
+			synctest.Wait()
+			conns = append(conns, conn)
+		}
+		if got := b.clientRequestBytes.Load(); got != fit*size {
+			t.Errorf("got %d bytes of unfinished requests, want %d", got, fit*size)
+		}
+		if _, _, err := x.Request(t.Context(), b.addr, 1, []byte("small")); err != nil {
+			t.Errorf("a small request: %v", err)
+		}
+
+		refused := conns[fit]
+		answers := newFrameReader(refused, maxFrame)
+		refused.Write(end)
+		if f, err := answers.next(); err != nil || !errors.Is(parseFailure(f.payload), &RemoteError{Code: ClientBusy}) {
+			t.Fatalf("got an answer of type %d and the error %v, want ClientBusy", f.typ, err)
+		}
+		corrupt := conns[fit+1]
+		corrupt.Write([]byte{^end[0]})
+		if f, err := newFrameReader(corrupt, maxFrame).next(); err == nil {
+			t.Errorf("got an answer of type %d to a corrupt frame, want a closed connection", f.typ)
+		}
+
+		time.Sleep(stallTimeout)
+		synctest.Wait()
+		refused.Write(whole)
+		if f, err := answers.next(); err != nil || f.typ != response {
+			t.Errorf("got an answer of type %d and the error %v after the others have stalled, want a response", f.typ, err)
+		}
+	})
+}
+
 // A caller that has given up must not be told to send less.
 func TestLateIsNotBusy(t *testing.T) {
 	n := loopback(t)

@@ -2,7 +2,9 @@ package transport
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -66,8 +68,11 @@ func endFrame(dst []byte, start int) {
 	h := dst[start : start+headerSize]
 	payload := dst[start+headerSize:]
 	binary.BigEndian.PutUint32(h[4:], uint32(len(payload)))
-	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, payload)
-	binary.BigEndian.PutUint32(h[16:], sum)
+	binary.BigEndian.PutUint32(h[16:], frameSum(h, payload))
+}
+
+func frameSum(header, payload []byte) uint32 {
+	return crc32.Update(crc32.Checksum(header[:16], castagnoli), castagnoli, payload)
 }
 
 func appendFrame(dst []byte, f frame) []byte {
@@ -80,13 +85,20 @@ func appendFrame(dst []byte, f frame) []byte {
 
 // frameReader reads the frames of one connection. A payload is valid until the next call.
 type frameReader struct {
-	conn       net.Conn // nil: no deadlines
-	r          *bufio.Reader
-	limit      int
-	checkLarge func(frame) error // if set, may reject a frame larger than readStep after its first chunk
-	head       [headerSize]byte
-	buf        []byte
-	deadline   time.Time // the deadline that was set last
+	conn     net.Conn // nil: no deadlines
+	r        *bufio.Reader
+	limit    int
+	large    largeFrameGate // nil: all frames up to limit are read
+	head     [headerSize]byte
+	buf      []byte
+	deadline time.Time // the deadline that was set last
+}
+
+// largeFrameGate decides whether a frame larger than readStep may take memory.
+type largeFrameGate interface {
+	// admitLarge gets a frame with the first chunk of its payload, and the size of the whole payload.
+	// Unless it fails, release is called when the reading of that frame has ended.
+	admitLarge(f frame, size int) (release func(), err error)
 }
 
 // newFrameReader returns a reader for frames of up to limit bytes. Connections for small frames
@@ -126,7 +138,8 @@ func (fr *frameReader) hasFrame() bool {
 	return len(b) >= headerSize && binary.BigEndian.Uint32(b[4:]) <= uint32(len(b)-headerSize)
 }
 
-// next reads and verifies the next frame. The package comment has its layout.
+// next reads and verifies the next frame. The package comment has its layout. If the gate refuses
+// the frame with ErrBusy, next skips its payload, and returns its header with that error.
 func (fr *frameReader) next() (frame, error) {
 	h := fr.head[:]
 	if err := fr.fill(h); err != nil {
@@ -155,27 +168,53 @@ func (fr *frameReader) next() (frame, error) {
 			return frame{}, noEOF(err)
 		}
 		beginsLargeFrame := old == 0 && n > readStep
-		if beginsLargeFrame && fr.checkLarge != nil {
+		if beginsLargeFrame && fr.large != nil {
 			f.payload = buf
-			if err := fr.checkLarge(f); err != nil {
+			release, err := fr.large.admitLarge(f, n)
+			if errors.Is(err, ErrBusy) {
+				return f, cmp.Or(fr.skip(f, n), err)
+			}
+			if err != nil {
 				return frame{}, err
 			}
+			defer release()
 		}
 	}
 	fr.buf = buf
 	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way
-	// frames, so it keeps up to keepBytes until the next ping.
-	oversized := cap(fr.buf) > readStep && n < readStep/4
+	// frames, so it keeps up to keepBytes until the next ping. A gate does not count a kept buffer.
+	oversized := cap(fr.buf) > readStep && (n < readStep/4 || fr.large != nil)
 	keepForBulk := f.typ == oneWay && cap(fr.buf) <= keepBytes
 	if oversized && !keepForBulk {
 		fr.buf = nil
 	}
-	sum := crc32.Update(crc32.Checksum(h[:16], castagnoli), castagnoli, buf)
-	if sum != binary.BigEndian.Uint32(h[16:]) {
-		return frame{}, fmt.Errorf("frame of kind %d: checksum: %w", f.kind, ErrFrame)
-	}
 	f.payload = buf
+	if err := fr.verify(frameSum(h, buf)); err != nil {
+		return frame{}, err
+	}
 	return f, nil
+}
+
+// skip reads and discards the rest of a payload of size bytes, of which f has the first chunk. It
+// verifies the checksum, because a refusal with a corrupt correlation ID would reach another request.
+func (fr *frameReader) skip(f frame, size int) error {
+	sum := frameSum(fr.head[:], f.payload)
+	for left := size - len(f.payload); left > 0; left -= len(f.payload) {
+		chunk := f.payload[:min(left, len(f.payload))]
+		if err := fr.fill(chunk); err != nil {
+			return noEOF(err)
+		}
+		sum = crc32.Update(sum, castagnoli, chunk)
+	}
+	return fr.verify(sum)
+}
+
+// verify compares a checksum with that in the header of the current frame.
+func (fr *frameReader) verify(sum uint32) error {
+	if sum != binary.BigEndian.Uint32(fr.head[16:]) {
+		return fmt.Errorf("frame of kind %d: checksum: %w", fr.head[0], ErrFrame)
+	}
+	return nil
 }
 
 // writeAll writes data in chunks of writeStep bytes, each with its own deadline. Each full chunk

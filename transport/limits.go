@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 )
 
@@ -52,45 +51,6 @@ func (l Limits) withDefaults() Limits {
 // SetLimits replaces the limits on inbound connections and their requests. It does not close
 // existing connections.
 func (t *Transport) SetLimits(l Limits) { t.conns.limits.Store(new(l.withDefaults())) }
-
-// byteBudget limits the bytes of a connection's requests, or of its answers. The connections of all
-// clients together may hold twice the limit of one.
-type byteBudget struct {
-	own    int
-	shared *atomic.Int64 // the bytes of all clients; nil for a member
-}
-
-// tryAdd adds n bytes, and reports false instead if they do not fit.
-func (b *byteBudget) tryAdd(n, maximum int) bool {
-	// One message may exceed the limit, or it could never be handled.
-	if b.own > 0 && b.own+n > maximum {
-		return false
-	}
-	if b.shared != nil {
-		// A connection may not hold more than is free, so that the largest ones are refused first.
-		// Small calls always fit.
-		free := 2*maximum - int(b.shared.Load())
-		if b.own+n > maxBatchBytes && b.own >= free {
-			return false
-		}
-		b.shared.Add(int64(n))
-	}
-	b.own += n
-	return true
-}
-
-func (b *byteBudget) release(n int) {
-	b.own -= n
-	if b.shared != nil {
-		b.shared.Add(-int64(n))
-	}
-}
-
-// unshare takes the bytes of a connection that has ended out of the shared count.
-func (b *byteBudget) unshare() {
-	b.shared.Add(-int64(b.own))
-	b.shared = nil
-}
 
 // evictAfter is how long a connection may stay unidentified before a new one from the same address
 // can evict it. Members send their HELLO much sooner.
