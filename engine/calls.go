@@ -42,7 +42,7 @@ func (e *Engine) Exchange(ctx context.Context, q *protocol.Request, first time.T
 		return nil
 	}
 	answer := w.calls.channel()
-	id, n := w.calls.begin(openCall{answer: answer, until: deadline, shard: shard, countsUntil: e.countsUntil(q)})
+	id, n := w.calls.begin(openCall{answer: answer, until: deadline, key: q.Key, shard: shard, countsUntil: e.countsUntil(q)})
 	if id == 0 {
 		return ErrClosed
 	}
@@ -88,7 +88,7 @@ func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration,
 		answer(core.Shed(e.cfg.Core.Self))
 		return nil, nil
 	}
-	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline, shard: shard, countsUntil: e.countsUntil(q)})
+	id, n := w.calls.begin(openCall{reply: answer, in: in, until: deadline, key: q.Key, shard: shard, countsUntil: e.countsUntil(q)})
 	if id == 0 {
 		return nil, ErrClosed
 	}
@@ -186,7 +186,7 @@ func (e *Engine) countsUntil(q *protocol.Request) protocol.Time {
 
 // sheds reports whether to refuse a call because this member is overloaded, and then frees it.
 func (w *worker) sheds(in *core.Call, shard int) bool {
-	if !w.cores[shard].Sheds(&in.Request, int(w.calls.pending[shard].Load())) {
+	if !w.cores[shard].Sheds(&in.Request, int(w.calls.busyKeys[shard].Load())) {
 		return false
 	}
 	recycle(in)
@@ -241,7 +241,9 @@ type calls struct {
 	open  map[uint64]openCall // nil once the engine has ended
 	spare sync.Pool           // pool of empty answer channels
 
-	pending [protocol.Shards]atomic.Int32 // the number of open calls in each shard that count as load
+	// The load is measured in keys, because one long mailbox must not make a shard refuse other calls.
+	byKey    map[protocol.Key]int32        // the number of open calls that count as load
+	busyKeys [protocol.Shards]atomic.Int32 // the number of those keys in each shard
 }
 
 type openCall struct {
@@ -249,8 +251,9 @@ type openCall struct {
 	reply       func(protocol.Result) // must not block
 	in          *core.Call            // set only if reply is
 	until       protocol.Time
+	key         protocol.Key
 	shard       int
-	countsUntil protocol.Time // it is in calls.pending until then; 0: it is not
+	countsUntil protocol.Time // it is in calls.byKey until then; 0: it is not
 }
 
 func (x openCall) end(r protocol.Result) {
@@ -276,9 +279,20 @@ func (c *calls) begin(x openCall) (id uint64, n int) {
 	return c.last, len(c.open)
 }
 
+// count adds a call to the load if n is 1, and subtracts it if n is -1. The caller holds mu.
 func (c *calls) count(x openCall, n int32) {
-	if x.countsUntil != 0 {
-		c.pending[x.shard].Add(n)
+	if x.countsUntil == 0 {
+		return
+	}
+	before := c.byKey[x.key]
+	after := before + n
+	if after == 0 {
+		delete(c.byKey, x.key)
+	} else {
+		c.byKey[x.key] = after
+	}
+	if before == 0 || after == 0 {
+		c.busyKeys[x.shard].Add(n)
 	}
 }
 

@@ -51,6 +51,7 @@ func newWorker(e *Engine, i, n int) *worker {
 	w.executed = func(x *protocol.Executed) { e.give(x) }
 	w.sends.e = e
 	w.calls.open = map[uint64]openCall{}
+	w.calls.byKey = map[protocol.Key]int32{}
 	cacheBytes := e.cfg.Core.Limits.WithDefaults().CacheBytes
 	w.in.init(n, cacheBytes)
 	w.transfers.init(n, cacheBytes)

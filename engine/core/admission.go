@@ -29,7 +29,7 @@ const (
 	starvedTick = 50 * ms
 )
 
-// admission sheds load, by limiting the calls in a shard while its rounds are slow. Without it, an
+// admission sheds load, by limiting the busy keys of a shard while its rounds are slow. Without it, an
 // overloaded member would spend its time on resends and on calls whose deadlines pass.
 //
 // The signal is the queueing delay of rounds. As in LEDBAT (RFC 6817), that is their duration minus
@@ -79,8 +79,9 @@ func (a *admission) firstLimit() int64 {
 	return int64(max(a.env.perShard(a.env.cfg.Limits.Queued)/firstLimitDivisor, minFirstLimit))
 }
 
-// tick sets, adapts or lifts the limit. busy is the number of activations that have work.
-func (a *admission) tick(busy int) {
+// tick sets, adapts or lifts the limit. busy is the number of activations that have work. Of those,
+// inHandlers wait for their handler, and the others for replicas.
+func (a *admission) tick(busy, inHandlers int) {
 	first := a.firstLimit()
 	atMostFirst := min(cmp.Or(a.limit.Load(), first), first)
 	if a.ticked != 0 && a.env.now-a.ticked > starvedTick {
@@ -96,8 +97,8 @@ func (a *admission) tick(busy int) {
 	switch {
 	case a.slow > max(a.rounds, minRoundSamples)/2:
 		limit = max(atMostFirst*3/4, minCallLimit)
-	case a.rounds == a.slow && busy >= minCallLimit:
-		// Rounds may be so slow that their calls expire first. That is no reason to admit more.
+	case a.rounds == a.slow && busy-inHandlers >= minCallLimit:
+		// No fast round has ended, although many keys wait for replicas. Keep the limit.
 	case !hasSamples:
 		limit += limit / 2 // the shard is almost idle
 	default:
@@ -121,11 +122,11 @@ func (a *admission) resendFirst() protocol.Time {
 	return resendFirst
 }
 
-// sheds reports whether to refuse q while the given number of calls is in progress. It refuses only
-// new work. The calls of handlers and of the library finish work that was admitted before.
-func (a *admission) sheds(q *protocol.Request, calls int) bool {
+// sheds reports whether to refuse q while busyKeys keys have calls in progress. It refuses only new
+// work. The calls of handlers and of the library finish work that was admitted before.
+func (a *admission) sheds(q *protocol.Request, busyKeys int) bool {
 	limit := a.limit.Load()
-	if limit == 0 || int64(calls) < limit || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
+	if limit == 0 || int64(busyKeys) < limit || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
 		return false
 	}
 	return !protocol.IsInternal(q.Method) || protocol.MethodOf(q.Method).StoresCall
@@ -137,11 +138,11 @@ func (c *Config) IsLongPoll(q *protocol.Request) bool {
 	return protocol.MethodOf(q.Method).IsWatch || slices.Contains(c.Types[q.Key.Type].LongPolls, q.Method)
 }
 
-// Sheds reports whether this member is too overloaded for a new local call, if the given number of
-// them is pending in this shard, without long polls. Refusing it before Step saves most of its
-// cost. Sheds may be called from any goroutine.
-func (c *Core) Sheds(q *protocol.Request, pending int) bool {
-	return c.owner.admission.sheds(q, pending)
+// Sheds reports whether this member is too overloaded for a new local call, while busyKeys keys of
+// this shard have local calls other than long polls. Refusing it before Step saves most of its cost.
+// Sheds may be called from any goroutine.
+func (c *Core) Sheds(q *protocol.Request, busyKeys int) bool {
+	return c.owner.admission.sheds(q, busyKeys)
 }
 
 // Shed returns the answer to a call that a member refuses because it is overloaded.

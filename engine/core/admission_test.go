@@ -101,6 +101,31 @@ func TestDistantReplicasShedNothing(t *testing.T) {
 	}
 }
 
+func TestBlockedHandlersDoNotKeepTheLimit(t *testing.T) {
+	s := newLoadScene(t)
+	on := s.on
+	s.on = func(id string, x Effect) {
+		if _, isExecute := x.(*protocol.Execute); !isExecute {
+			on(id, x)
+		}
+	}
+	load := s.cores["a"].owner.admission
+	s.each = func() {
+		switch s.now {
+		case 100 * ms:
+			s.offer(2*minFirstLimit, 0)
+		case 2000 * ms:
+			load.limit.Store(minFirstLimit) // as after one late tick
+		default:
+			s.offer(0, 2*minFirstLimit)
+		}
+	}
+	s.run(9000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
+	if running := len(s.cores["a"].owner.running); running != 2*minFirstLimit || load.limit.Load() != 0 {
+		t.Errorf("got %d running handlers and the limit %d, want %d and none", running, load.limit.Load(), 2*minFirstLimit)
+	}
+}
+
 func TestOnlyNewWorkIsShed(t *testing.T) {
 	c := newSingle(Config{Self: "a", Types: map[string]protocol.TypeConfig{"": {LongPolls: []string{"result"}}}}, 0, nil)
 	c.Step(ms, &Tick{}, nil)

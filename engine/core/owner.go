@@ -76,7 +76,7 @@ func (o *owner) takeCreations() int {
 
 // tick does the periodic work, and continues to adapt the activations to a new placement.
 func (o *owner) tick() {
-	o.admission.tick(o.countBusy())
+	o.admission.tick(o.countBusy(), len(o.running))
 	o.hot.rotate(o.env.now)
 	o.reviewSome()
 }

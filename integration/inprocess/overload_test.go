@@ -67,6 +67,61 @@ func TestOverloadedActorKeepsItsRate(t *testing.T) {
 	}
 }
 
+// One slow round sets a limit. The long mailbox of one actor must not reach it.
+func TestHotKeyShedsNoOtherKeys(t *testing.T) {
+	const callers = 400 // above the first limit of a shard
+	typ, sleep := sleeperType(0)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 2, Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.Queued = 16384 }})
+		owner := c.Node(c.Owner("sleeper", "k"))
+		if _, err := sleep.Ask(t.Context(), owner, "k", 0); err != nil {
+			t.Fatal(err)
+		}
+		c.Delay(0, 1, 120*time.Millisecond)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for range callers {
+			wg.Go(func() { sleep.Ask(t.Context(), owner, "k", 3*time.Millisecond) })
+		}
+		time.Sleep(300 * time.Millisecond) // the first slow round has ended
+		for i := range 50 {
+			wg.Go(func() {
+				if _, err := owner.KV().Put(t.Context(), fmt.Sprint(i), nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	})
+}
+
+// The link to the caller's member cannot take all answers. A read has no outcome that could be unknown.
+func TestReadWithDroppedAnswerIsOverloaded(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		if _, err := c.Node(0).KV().Put(t.Context(), "k", make([]byte, 900<<10)); err != nil {
+			t.Fatal(err)
+		}
+		from := c.Node((c.Owner("kv", "k") + 1) % 3)
+		c.Limit(20 << 20)
+		var refused atomic.Int32
+		var wg sync.WaitGroup
+		for range 40 {
+			wg.Go(func() {
+				if _, _, err := from.KV().Get(t.Context(), "k"); errors.Is(err, rpc.ErrOverloaded) {
+					refused.Add(1)
+				} else if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if refused.Load() == 0 {
+			t.Error("got no refused read, want some")
+		}
+	})
+}
+
 func TestCanceledCallLeavesTheMailbox(t *testing.T) {
 	typ, sleep := sleeperType(1)
 	testenv.VirtualTime(t, func(t *testing.T) {

@@ -260,6 +260,8 @@ func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	case err != nil:
 		*r = protocol.Result{}
 		return rpc.ErrClosed
+	case r.Code == protocol.CodeOverloaded && e.ReadOnly:
+		r.HasSideEffects = false // a member that drops an answer cannot tell that it was that of a read
 	case r.Code == protocol.CodeApp && r.AppCode == protocol.AppNoMethod && !r.HasSideEffects:
 		if ids := x.MembersWith(e.Key.Type, cmp.Or(e.Shown, e.Method)); len(ids) > 0 {
 			return x.notSent(rpc.ErrUnavailable, &e.Call, "the owner of the key does not have this method yet, only %s has it: "+
