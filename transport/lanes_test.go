@@ -282,6 +282,18 @@ func TestPanicInOnFrame(t *testing.T) {
 	eventually(t, "the member goes on", func() bool { a.Send("b", Messages, 1, []byte("fine")); return got.Load() > 0 })
 }
 
+func TestRefusedFramesDoNotCopyTheQueue(t *testing.T) {
+	p := &pipe{t: &Transport{}, queue: make([]byte, queueBytes+1)}
+	payload := make([]byte, 2*maxSmallFrame)
+	add := func(dst []byte) []byte { return append(dst, payload...) }
+	if err := p.send(1, false, add); !errors.Is(err, ErrBusy) || len(p.queue) != queueBytes+1 {
+		t.Fatalf("got %v and a queue of %d bytes, want ErrBusy and %d", err, len(p.queue), queueBytes+1)
+	}
+	if spare := cap(p.queue) - len(p.queue); spare < len(payload) {
+		t.Errorf("got room for %d more bytes, want room for the next attempt with %d", spare, len(payload))
+	}
+}
+
 // fillBulk fills the lane to a receiver that does not read, until every send returns ErrBusy.
 func fillBulk(t *testing.T, a *member) {
 	t.Helper()

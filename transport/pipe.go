@@ -101,6 +101,7 @@ func (p *pipe) send(kind uint8, alone bool, add func(dst []byte) []byte) error {
 		return fmt.Errorf("frame of %d bytes for %s, at most %d: %w", size, p.key.member, maxFrame, ErrTooBig)
 	}
 	if size > maxSmallFrame && start > queueBytes {
+		p.queue = q[:start] // keep the grown buffer, or each refused frame would copy the whole queue
 		return p.busy()
 	}
 	endFrame(q, start)
