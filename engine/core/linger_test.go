@@ -24,3 +24,21 @@ func TestLingeringWriteSharesRoundOrTimesOut(t *testing.T) {
 		}
 	}
 }
+
+// A notification needs no round, so its answer must not show a stamp that may not be committed.
+func TestHintNeedsOnlyTheWriteBack(t *testing.T) {
+	old := writtenBy("a", 1, 1)
+	s := newProbeScene(t, map[string]protocol.CopyMeta{"a": old, "b": old, "c": old})
+	rounds := map[protocol.Kind]int{}
+	s.drop = func(m protocol.Message) bool {
+		if m.To == "b" {
+			rounds[m.Body.Kind()]++
+		}
+		return false
+	}
+	s.call(t, protocol.NotifyMethod, protocol.NotifyMethod)
+	accepts, confirms, stamp := rounds[protocol.KindAccept], rounds[protocol.KindConfirm], s.results[0].Stamp
+	if accepts != 1 || confirms != 0 || !stamp.IsZero() {
+		t.Errorf("got %d commits, %d confirmations and the stamp %s, want 1, 0 and none", accepts, confirms, stamp)
+	}
+}

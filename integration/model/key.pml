@@ -8,7 +8,8 @@
  *
  * How: a request that was sent stays sent. Each member may take it at any time, late, again, or never, and its answer
  * counts at once or never; so loss, doubling, delay and reordering need no channel. Owners are not modelled: anybody may
- * activate the key at any version at any time, and goes on as long as it likes.
+ * activate the key at any version at any time, and goes on as long as it likes. A write may wait for any time before it is
+ * sent, which covers commits that linger. A notification shows no state and changes none, so it is no event.
  *
  * A state of the key is the set of writes that led to it. An answer shows a state; the answers of one run form a chain,
  * and each holds what was answered before its call began. That is checked at each activation, write and read.
@@ -34,6 +35,9 @@
 #endif
 #ifndef READERS
 #define READERS 0	/* activations that read */
+#endif
+#ifndef POLLERS
+#define POLLERS 0	/* readers that wait after their confirmation, and answer later without another one */
 #endif
 #ifndef PROBERS
 #define PROBERS 0	/* activations that read without an epoch, and do nothing else */
@@ -84,6 +88,7 @@ byte val[2*K];		/* state under its stamps: of the write-back and of the write */
 byte sent[2*K];		/* versions at which that was sent, a bit each */
 byte need[K];		/* what had been answered when the operation began */
 bool red[K];		/* it has read */
+byte polled[K];		/* WAITING and the confirmed state, while its long poll waits */
 byte seen;		/* the longest state that was answered */
 
 #define IDLE 0
@@ -96,6 +101,7 @@ byte seen;		/* the longest state that was answered */
 #define PROBING 7
 
 #define REFILL 100
+#define WAITING 128
 
 /* Epochs are led by the version; at one version they differ by activation. Two stamps of an epoch: write-back, write. */
 #define epoch(a, v)	((v) * K + (a) + 1)
@@ -195,21 +201,25 @@ inline max(p, q) {
 
 hidden byte x;		/* the state at hand */
 
+#define chained		((x & seen) == seen || (x & seen) == x)
+
 /* check looks at a state that an operation has found. */
 inline check(a) {
-	assert((x & need[a]) == need[a]);		/* an answered write is missing */
-	assert((x & seen) == seen || (x & seen) == x);	/* two owners wrote beside each other */
+	assert((x & need[a]) == need[a]);	/* an answered write is missing */
+	assert(chained);			/* two owners wrote beside each other */
 	need[a] = 0
 }
 
-/* answer shows it to a caller. */
-inline answer(a) {
-	check(a);
+/* reveal shows it to a caller. */
+inline reveal() {
+	assert(chained);
 	if
 	:: (x & seen) == seen -> seen = x
 	:: else
 	fi
 }
+
+inline answer(a) { check(a); reveal() }
 
 /* rest ends an activation that has nothing left to do. Its late messages stay. */
 inline rest(a) {
@@ -309,9 +319,24 @@ inline confirm(a, r) {
 }
 
 inline readdone(a) {
-	x = now(a); answer(a);
+	x = now(a);
+	if
+	:: has(POLLERS, a) -> check(a); polled[a] = WAITING | x
+	:: else -> answer(a)
+	fi;
 	ph[a] = ACTIVE; pm[a] = 0;
 	rest(a)
+}
+
+/* endpoll answers a long poll at its timeout, whatever has been written or promised since its confirmation. */
+inline endpoll(a) {
+#ifdef POLL_LATEST
+	x = now(a);
+#else
+	x = polled[a] - WAITING;
+#endif
+	reveal();
+	polled[a] = 0
 }
 
 /* probe counts a replica with the same stamp as the first one. It changes no copy. */
@@ -565,6 +590,7 @@ byte a, w, r, q, v;	/* the choice; nothing between two events */
 #define writeA(a)	:: d_step { canWrite(a) -> write(a) }
 #define readA(a)	:: d_step { canRead(a) -> read(a) }
 #define answerA(a)	:: d_step { canAnswer(a) -> readdone(a) }
+#define endPollA(a)	:: d_step { polled[a] != 0 -> endpoll(a) }
 #define dropR(r)	eachV2(dropV, r)
 #define pullQ(r, q)	eachV3(pullV, r, q)
 
@@ -615,6 +641,9 @@ end:	do
 	eachA(readA)
 	eachA(confirmA)
 	eachA(answerA)
+#if POLLERS != 0
+	eachA(endPollA)
+#endif
 #if PROBERS != 0
 	eachA(probeA)
 #endif

@@ -37,6 +37,7 @@ const (
 	both     = " -DWRITERS=3 -DREADERS=3"     // two activations write and read
 	third    = " -DK=3 -DWRITERS=1 -DREADERS=4"
 	expiring = " -DK=3 -DWRITERS=3 -DEXPIRERS=2 -DREADERS=4" // a write, a delete without an activation, a read
+	polling  = both + " -DPOLLERS=1"                         // the read of the first activation is a long poll
 	probing  = " -DK=3 -DWRITERS=3 -DPROBERS=4"              // two activations write, and one reads without an epoch
 )
 
@@ -58,10 +59,13 @@ var keySpaces = []space{
 	{name: "probe-three", defs: replace3 + " -DV=3 -DDROPS -DWRITERS=1 -DPROBERS=2", about: "ABC -> BCD, a read without an epoch"},
 	{name: "probe-crash", defs: stay3 + " -DV=2 -DCRASHES=1" + probing, long: true,
 		about: "ABC, one member loses its memory, a read without an epoch"},
+	{name: "poll", defs: replace2 + " -DV=3" + polling, about: "AB -> BC, a long poll that is confirmed once"},
 	{name: "expiry", defs: stay3 + " -DV=2" + expiring, about: "ABC, a delete without an activation"},
 	{name: "expiry-replace", defs: replace3 + " -DV=3 -DWRITERS=3 -DEXPIRERS=2", long: true,
 		about: "ABC -> BCD, a delete without an activation"},
 
+	{name: "poll-latest", defs: stay3 + " -DV=2 -DPOLL_LATEST" + polling, fails: true,
+		about: "a long poll that times out shows the owner's latest state, and not the confirmed one"},
 	{name: "expiry-any-stamp", defs: stay3 + " -DV=2 -DEXPIRY_ANY_STAMP" + expiring, fails: true,
 		about: "a delete without an activation ignores the stamps of the promises"},
 	{name: "range-promise", defs: stay3 + " -DV=2 -DK=3 -DWRITERS=3 -DCREATORS=2 -DREADERS=4", fails: true,
