@@ -78,7 +78,7 @@ func (w *sweep) scanExpired() {
 		a := w.writerOf(e.Key)
 		isRenewed := a != nil && !w.expiry.hasExpired(a.pages)
 		if w.drained || isRenewed || !w.canRun(e.Key) {
-			return w.startDue(e) // this starts no activation
+			return w.startDue(e) // needs no token, because it only wakes an existing activation
 		}
 		// Any delete may need an activation in the end.
 		if w.expiry.tokens == 0 || !w.mayStart() {

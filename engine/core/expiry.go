@@ -38,7 +38,7 @@ type expiry struct {
 	deleted    uint64
 }
 
-// deletion is the delete of one expired key. It pins its slot.
+// deletion tracks the Prepare and the Accept that delete one expired key. It pins its slot.
 type deletion struct {
 	slot      *slot
 	op        uint64

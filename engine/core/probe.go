@@ -47,7 +47,7 @@ func (o *owner) mayProbe(a *activation) bool {
 		return false // another owner has written
 	}
 	if a.state == reading && !o.knowsAllWrites(a.stamp) {
-		return false // the key is no longer cold, and its reads should not wait for all replicas
+		return false // each Probe of this stamp needs all replicas; with an epoch, a majority is enough
 	}
 	p := o.cluster.place(s)
 	if !s.stamp.IsZero() && !slices.Contains(p.s, s.stamp.Epoch.Member) {

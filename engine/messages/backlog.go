@@ -8,7 +8,7 @@ import (
 )
 
 // A new call is refused if more than maxLateCalls have waited for 1/backlogTimeoutDivisor of its
-// timeout. It would wait several times as long, behind all that have come since. Fewer late calls
+// timeout. It would queue behind those and all later ones, and miss its deadline. Fewer late calls
 // may just be waiting for a failover or a slow handler.
 const (
 	maxLateCalls          = 16

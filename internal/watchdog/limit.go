@@ -87,8 +87,8 @@ func (l *ProcessLimit) Set(bytes int64) {
 	l.bytes = bytes
 }
 
-// Reserve declares bytes that the process will hold outside the runtime. More count only on Linux,
-// where they are measured.
+// Reserve declares bytes that the process will hold outside the runtime. On Linux, the measured
+// amount is used if it is larger.
 func (l *ProcessLimit) Reserve(bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

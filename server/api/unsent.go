@@ -22,7 +22,8 @@ const (
 	// response needs the memory.
 	writeStepBytes = 256 << 10
 	stallTimeout   = 2 * time.Second
-	// A stream that has not written for streamIdleTime has no unsent data. Not all data becomes events.
+	// A stream may read data that it never sends, so its count is cleared after streamIdleTime
+	// without a write.
 	streamIdleTime = stallTimeout / 2
 	// The API gathers one page of keys at a time for each listingBytes of Limits.QueuedBytes.
 	listingBytes = 2 * calls.MaxPageBytes
@@ -122,7 +123,7 @@ func (m *meter) write(data []byte, step func([]byte) bool) bool {
 	}()
 	for part := range slices.Chunk(data, writeStepBytes) {
 		unsent.mu.Lock()
-		unsent.set(m, max(m.bytes, len(data))) // on a busy machine, it may have seemed idle
+		unsent.set(m, max(m.bytes, len(data))) // hasSpace may have cleared the count before this write
 		m.isWriting = true
 		m.progressed = time.Now()
 		unsent.mu.Unlock()
