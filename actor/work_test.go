@@ -15,6 +15,7 @@ import (
 	"chainmail/actor"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
 )
@@ -247,6 +248,48 @@ func TestTimers(t *testing.T) {
 		j.take()
 		time.Sleep(time.Minute)
 		j.want(t, "after a move")
+	})
+}
+
+// A timer fires while a slow handler runs, and that handler or a message before the timer's ends it.
+func TestEndedTimerRunsNoQueuedMessage(t *testing.T) {
+	j := &journal{}
+	typ := actor.NewType("timed", actor.Options[steps]{})
+	tick := actor.Handle(typ, "tick", func(_ context.Context, s *steps, which string) (int, error) {
+		j.note("%s", which)
+		s.N++
+		return 0, nil
+	})
+	set := actor.Handle(typ, "set", func(ctx context.Context, _ *steps, _ actor.None) (int, error) {
+		return 0, actor.After(ctx, "t", time.Second, tick, "first")
+	})
+	slow := actor.Handle(typ, "slow", func(ctx context.Context, _ *steps, then string) (int, error) {
+		time.Sleep(2 * time.Second)
+		switch then {
+		case "replace":
+			return 0, actor.After(ctx, "t", time.Second, tick, "second")
+		case "stop the timer":
+			actor.StopTimer(ctx, "t")
+		case "stop the activation":
+			actor.Current(ctx).Stop()
+		case "delete":
+			actor.Current(ctx).Delete()
+		}
+		return 0, nil
+	})
+	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		ctx := within(t, time.Hour)
+		for then, want := range map[string][]string{"nothing": {"first"}, "replace": {"second"},
+			"stop the timer": nil, "stop the activation": nil, "delete": nil, "operator deletes": nil} {
+			must(set.Ask(ctx, c, then, actor.None{}))
+			if then == "operator deletes" {
+				remove := calls.Call{Request: protocol.Request{Key: protocol.Key{Type: "timed", Name: then}, Method: protocol.DeleteMethod}}
+				time.AfterFunc(time.Second/2, func() { must(calls.Of(c.Node(0)).Do(ctx, remove)) })
+			}
+			must(slow.Ask(ctx, c, then, then))
+			time.Sleep(10 * time.Second)
+			j.want(t, then, want...)
+		}
 	})
 }
 

@@ -48,7 +48,12 @@ type instance struct {
 }
 
 // run runs a call, and returns its changes and its answer. The caller holds mu.
-func (i *instance) run(e *protocol.Execute) *protocol.Executed { return i.runTurn(e, nil) }
+func (i *instance) run(e *protocol.Execute) *protocol.Executed {
+	if e.Method == timerMethod || e.Method == pollMethod {
+		return i.runTimer(e)
+	}
+	return i.runTurn(e, nil)
+}
 
 // Handle runs the handler for the durable message m, or for a reminder if m is nil. It returns the
 // outcome, and a verdict on whether to retry.

@@ -12,7 +12,7 @@ import (
 const (
 	doMethod    = "@do"    // body: ID of a Self.Do job on this member
 	doneMethod  = "@done"  // Run has returned nil
-	timerMethod = "@timer" // body: name of a method, and its message
+	timerMethod = "@timer" // body: name and ID of a timer, name of a method, and its message
 	pollMethod  = "@poll"  // like timerMethod, for a query
 	// convertMethod brings a key's schema version and indexes up to date, by loading its state. It
 	// has no body. If the key was activated only for this message, the activation then ends.

@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"chainmail/engine/protocol"
@@ -19,14 +20,16 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 		return err
 	}
 	i := t.i
-	c := m.Call(t.Key(), append(binenc.Append(nil, m.Name), body...))
+	id := rand.Uint64()
+	header := binenc.AppendNumber(binenc.Append(nil, name), id)
+	c := m.Call(t.Key(), append(binenc.Append(header, m.Name), body...))
 	c.Method = timerMethod
 	c.Shown = m.Name
 	if c.ReadOnly {
 		c.Method = pollMethod
 	}
 	return t.mutate(fmt.Sprintf("timer %q", name), t.onAcceptedWrite(func() {
-		i.startTimer(name, first, every, c)
+		i.startTimer(name, id, first, every, c)
 	}))
 }
 
@@ -79,7 +82,21 @@ func (i *instance) fireTimer(c calls.Call) {
 	}
 }
 
-// runTimerHandler runs the message of a timer.
+// runTimer runs the message of a timer, unless that timer has ended while the message was queued.
+// Such a message could otherwise create a deleted key again, or act on a timeout that was extended.
+func (i *instance) runTimer(e *protocol.Execute) *protocol.Executed {
+	r := binenc.NewReader(e.Body)
+	t := i.timers[r.Text()]
+	if t == nil || t.id != r.Number() {
+		return e.Outcome()
+	}
+	inner := *e
+	inner.Body = r.Rest()
+	return i.runTurn(&inner, nil)
+}
+
+// runTimerHandler runs the handler of a timer or a reminder. body has the name of its method, and
+// its message.
 func (i *instance) runTimerHandler(ctx context.Context, body []byte) ([]byte, error) {
 	r := binenc.NewReader(body)
 	name := r.Text()
@@ -93,16 +110,19 @@ func (i *instance) runTimerHandler(ctx context.Context, body []byte) ([]byte, er
 }
 
 // timer sends its actor a message after some time.
-type timer struct{ t *time.Timer }
+type timer struct {
+	t  *time.Timer
+	id uint64 // random, so that it differs from those of other activations, also on other members
+}
 
 // startTimer starts the named timer, which makes the call c after the delay first. If the interval every
 // is not 0, it repeats that long after each answer. The caller holds mu.
-func (i *instance) startTimer(name string, first, every time.Duration, c calls.Call) {
+func (i *instance) startTimer(name string, id uint64, first, every time.Duration, c calls.Call) {
 	if i.timers == nil {
 		i.timers = map[string]*timer{}
 	}
 	cancelTimer(i.timers, name) // a timer replaces that of the same name
-	t := new(timer)
+	t := &timer{id: id}
 	i.timers[name] = t
 	t.t = time.AfterFunc(max(first, 0), func() {
 		if !i.h.addGoroutine() { // the member is closing
