@@ -65,11 +65,13 @@ func TestChart(t *testing.T) {
 	t.Log("refusals")
 	for _, command := range []string{
 		"kubectl scale statefulset chainmail --replicas 3", "kubectl scale statefulset chainmail --replicas 0",
-		`kubectl patch statefulset chainmail -p '{"spec": {"replicas": 3}}'`,
+		`kubectl patch statefulset chainmail --field-manager other -p '{"spec": {"replicas": 3}}'`,
+		"helm get manifest chainmail | sed -E 's/(replicas: |members: \")7/\\13/' | kubectl apply -f -",
 	} {
 		r.runAndFail(command, "run: helm upgrade chainmail")
 	}
 	r.runAndFail(`kubectl patch statefulset chainmail -p '{"spec": {"ordinals": {"start": 4}}}'`, "numbered from 0")
+	r.runAndFail("helm upgrade chainmail deploy/chart --set replicas=3", "needs --reuse-values")
 	r.runAndFail(helmUpgrade+"--set replicas=2", "needs 3 members")
 	r.runAndFail(helmUpgrade+"--set replicaCount=7", "replicaCount")
 	r.failPlanCheck()
@@ -108,7 +110,7 @@ func TestChartAfterDeletions(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	r := newRelease(t)
 	r.update(func() { r.beforeStop = func(string) {} })
-	const install = "helm install chainmail deploy/chart --set replicas=5"
+	const install = "helm install chainmail deploy/chart --set image=chainmail,replicas=5"
 	r.run(install)
 	r.connect()
 	r.expectRing(5)

@@ -1,8 +1,8 @@
 # The number of members, at least 3. Change it with helm upgrade, in either direction.
 replicas: 3
 
-# The image of deploy/Dockerfile, or that of your own binary that calls server.Main or server.Run.
-image: chainmail
+# Required: the image of deploy/Dockerfile, or that of your own binary that calls server.Main or server.Run.
+image: ""
 # That binary, as a path or as a name in the image's PATH.
 command: cluster
 

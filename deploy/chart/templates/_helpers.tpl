@@ -13,7 +13,8 @@
 
 {{/* The fields that all containers share. */}}
 {{- define "chainmail.container" -}}
-image: {{ .Values.image | quote }}
+{{- /* With a default, an upgrade that has lost its values would replace the application. */ -}}
+image: {{ required "set image; an upgrade needs --reuse-values, or all values in -f FILE" .Values.image | quote }}
 command: [{{ .Values.command | quote }}]
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -43,7 +44,7 @@ securityContext:
     items: [{key: ca.pem, path: ca.pem}]
 {{- end }}
 
-{{/* It must not depend on replicas, or scaling would restart all members. */}}
+{{/* The members' configuration. It must not depend on replicas, or scaling would restart all members. */}}
 {{- define "chainmail.config" -}}
 {{- $domain := include "chainmail.domain" . -}}
 node_id   = env("POD_NAME")

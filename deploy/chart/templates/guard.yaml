@@ -1,7 +1,8 @@
 {{- if .Values.guardScaling }}
 {{- $name := printf "chainmail.%s.%s" .Release.Namespace .Release.Name }}
 # The number of pods may only change together with the annotation that Helm sets. kubectl scale and
-# autoscalers send a Scale object, which has no annotations. It omits replicas: 0.
+# autoscalers send a Scale object, which has no annotations, and no replicas if their number is 0.
+# kubectl apply may have the annotation from helm template, but does not wait for the hooks.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -18,10 +19,11 @@ spec:
         resourceNames: [{{ .Release.Name | quote }}]
   variables:
     - {name: replicas, expression: "object.spec.?replicas.orValue(0)"}
+    - {name: isKubectl, expression: "string(request.options.?fieldManager.orValue('')).startsWith('kubectl')"}
   validations:
     - expression: >-
         variables.replicas == oldObject.spec.?replicas.orValue(0) ||
-        string(variables.replicas) == object.metadata.?annotations['chainmail/members'].orValue('')
+        !variables.isKubectl && string(variables.replicas) == object.metadata.?annotations['chainmail/members'].orValue('')
       messageExpression: >-
         'the keys must move together with the pods; run: helm upgrade {{ .Release.Name }} CHART
         --namespace {{ .Release.Namespace }} --reuse-values --set replicas=' + string(variables.replicas)

@@ -18,7 +18,8 @@ spec:
   template:
     metadata:
       labels: {{ include "chainmail.memberLabels" . }}
-      # A ConfigMap would also give a broken configuration to the pods that have not been updated.
+      # The configuration is in annotations, so that each pod keeps its version. A broken ConfigMap
+      # would reach all pods at once.
       annotations:
         chainmail/member.hcl: |
           {{- include "chainmail.config" . | nindent 10 }}
