@@ -3,6 +3,7 @@ package core
 import (
 	"encoding/binary"
 	"slices"
+	"strings"
 	"testing"
 
 	"chainmail/engine/protocol"
@@ -189,4 +190,20 @@ func TestSweepWakesKeyWithReadOnlyActivation(t *testing.T) {
 			t.Errorf("%s: got %d unfinished starts or a change of env.noWork, want neither", method, a.owner.starts.started)
 		}
 	}
+}
+
+func TestExplainNamesReplicasOnlyAfterAResend(t *testing.T) {
+	s := newProbeScene(t, nil)
+	s.dead["b"] = true
+	s.dead["c"] = true
+	s.each = func() {
+		if s.now == callTime {
+			s.step("a", s.now, &Call{ID: 1, Request: protocol.Request{Key: s.key, Method: "put"}, Deadline: 900 * ms})
+		}
+		why := s.cores["a"].Explain(s.key).Why
+		if s.now == callTime && why != "" || s.now == callTime+2*resendFirst && !strings.Contains(why, "b (no answer)") {
+			t.Errorf("got %q after %d ms, want the silent replicas only after a resend", why, (s.now-callTime)/ms)
+		}
+	}
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
 }

@@ -147,8 +147,9 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 		e.Activation = s.act.state.String()
 		e.Epoch = s.act.epoch
 		e.Waiting = len(s.act.mailbox)
-		isWaiting := !s.act.mayRun() || s.act.round != nil || s.act.executing != nil
-		if isWaiting {
+		// Answers are not missing before the first resend. Any busy key would seem to lack its replicas.
+		awaitsReplicas := (!s.act.mayRun() || s.act.round != nil) && s.act.tries != 1
+		if awaitsReplicas || s.act.executing != nil {
 			e.Why = s.act.waitReason(c.cluster)
 		}
 	case !e.Filled && p.counts:
