@@ -59,7 +59,7 @@ func actorsListCmd(c *cli) *cobra.Command {
 				fmt.Fprintln(w, "KEY\tOWNER\tVALUE")
 				for _, it := range items {
 					value := decodedText(api.Decoded{Value: it.Value, Error: it.Error})
-					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Key), it.Member, truncate(value, maxCellWidth))
+					fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(it.Name.String()), it.Member, truncate(value, maxCellWidth))
 				}
 			})
 			if *old && !cut {

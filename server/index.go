@@ -89,7 +89,8 @@ func indexFindCmd(c *cli) *cobra.Command {
 		return c.Print(hits, func(w io.Writer) {
 			fmt.Fprintln(w, "VALUE\tKEY\tSTATE")
 			for _, x := range hits {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(string(x.Indexed)), oneLine(x.Key), truncate(oneLine(string(x.Value)), maxCellWidth))
+				state := truncate(oneLine(string(x.Value)), maxCellWidth)
+				fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(string(x.Indexed)), oneLine(x.Name.String()), state)
 			}
 		})
 	})

@@ -67,12 +67,10 @@ func messagesListCmd(c *cli) *cobra.Command {
 		if page.Next != "" {
 			defer c.say("there may be more than these %d; to see all, use --limit 0", len(all))
 		}
-		if !*dead {
-			defer c.say("to see dead letters, add --dead")
-		}
 		if *dead {
 			return c.Print(all, func(w io.Writer) { printDeadLetters(w, all) })
 		}
+		defer c.say("to see dead letters, add --dead")
 		return c.Print(all, func(w io.Writer) { printQueues(w, all) })
 	})
 	return cmd

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"iter"
 	"math"
 	"regexp"
 	"slices"
@@ -75,6 +76,10 @@ func TestActorsGetShowsContainersPageByPage(t *testing.T) {
 				t.Errorf("got the page %s, want %s, and a cursor unless it is the last", got, entry)
 			}
 		}
+		ofMenu := regexp.MustCompile(`--after=\S+`).FindString(s.words("actors get shop a --field Menu --limit 1"))
+		s.expect("actors get shop a --field Floors "+ofMenu, exitFailed, "no cursor of the field Floors")
+		s.expect("kv put \xfe v", exitOK)
+		s.expect("actors list kv", exitOK, `\xfe`)
 		s.expect("actors get shop a --field Secret", exitFailed, "has no field")
 		s.expect("actors get shop b", exitFailed, "shop/b", "no state")
 
@@ -132,12 +137,11 @@ func TestActorsDeleteLeavesNothing(t *testing.T) {
 		if running.Load() != 0 || deactivated.Load() != 0 {
 			t.Errorf("got %d Run functions and %d calls of OnDeactivate, want none", running.Load(), deactivated.Load())
 		}
-		for e, err := range feed.ReadBackward(t.Context(), s.Any(), nil) {
-			if err != nil || !e.Value.Deleted {
-				t.Errorf("got the last change %+v, %v, want the delete", e, err)
-			}
-			break
+		next, stop := iter.Pull2(feed.ReadBackward(t.Context(), s.Any(), nil))
+		if e, err, _ := next(); err != nil || !e.Value.Deleted {
+			t.Errorf("got the last change %+v, %v, want the delete", e, err)
 		}
+		stop()
 		s.expect("actors delete users 0 --yes", exitFailed, "topic")
 		s.expect("events", exitOK, "an operator has deleted the key user/#")
 		s.expect("actors delete user ada --yes", exitFailed, "no state")
@@ -167,6 +171,19 @@ func TestActorsGetAndDeleteRespectRuns(t *testing.T) {
 			t.Errorf("got %s, want no hidden field", got)
 		}
 		s.expect("actors delete nap a --yes", exitFailed, "terminate it first")
+
+		// A run with a step that cannot be decoded cannot be terminated, so it may be deleted.
+		backup, err := s.Any().List(t.Context(), admin.ListQuery{Type: "nap", Backup: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		backup.Items[0].Pages["Steps/sleep"] = []byte{0xff}
+		if _, err := s.Any().Admin().Restore(t.Context(), "nap", "broken", backup.Items[0].Pages, false); err != nil {
+			t.Fatal(err)
+		}
+		s.expect("workflow list --by-id", exitOK, "broken", "cannot decode")
+		s.expect("actors delete nap broken --yes", exitOK)
+
 		s.expect("workflow terminate nap a", exitOK)
 		s.expect("actors delete nap a --yes", exitOK)
 		if got := strings.Fields(s.do("cluster workflow list")); slices.Contains(got, "nap") {

@@ -99,7 +99,7 @@ func topicReadCmd(c *cli) *cobra.Command {
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
 			return printStream(ctx, c, cl.ReadTopic(ctx, args[0], *from, *isBackward), *limit, func(e api.TopicEvent) string {
 				return fmt.Sprintf("%d:%d  %s  %s  %s", e.Partition, e.Offset, e.Time.Format(time.RFC3339),
-					oneLine(e.Key), oneLine(cmp.Or(e.Error, string(e.Value))))
+					oneLine(e.Name.String()), oneLine(cmp.Or(e.Error, string(e.Value))))
 			})
 		})
 	}

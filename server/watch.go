@@ -22,7 +22,7 @@ func watchKeyCmd(c *cli) *cobra.Command {
 			return usage("name either a key or --prefix; for all keys of the type, give --prefix ''")
 		}
 		return c.askUntilSignal(cmd.Context(), func(ctx context.Context, cl *api.Client) error {
-			line := func(e api.Watched) string { return oneLine(e.Key) + "  " + oneLine(string(e.Value)) }
+			line := func(e api.Watched) string { return oneLine(e.Name.String()) + "  " + oneLine(string(e.Value)) }
 			if many {
 				return printStream(ctx, c, cl.WatchAll(ctx, args[0], *prefix), 0, line)
 			}

@@ -72,7 +72,7 @@ func (s *state) status() Status {
 
 const maxWaitsFor = 5
 
-// Summarize returns the Info of a run. The HTTP API recognizes workflows by this method.
+// Summarize returns the Info of a run.
 func (s *state) Summarize(workflow, id string) Info {
 	x := Info{Workflow: workflow, ID: id, Status: s.status(), Version: s.Run.Version, Skipped: s.Run.SkippedSteps,
 		Started: timeOf(s.Run.Started), Deadline: timeOf(s.Origin.Deadline), Ended: timeOf(s.Run.Ended),

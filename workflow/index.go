@@ -12,8 +12,8 @@ func (s *state) indexValues() []string {
 // IndexGroup returns the prefix of the values in host.RunIndex under which to look for the runs with
 // a status. The status "" stands for all runs. The receiver is not used.
 //
-// An index entry costs a write, so the common statuses share their groups. A run that succeeds
-// changes the index only at its start and its end.
+// An index entry costs a write. So succeeded runs are only in all/, and running and waiting ones share
+// open/. A run that succeeds then changes the index only at its start and its end.
 func (*state) IndexGroup(status Status) string {
 	switch status {
 	case "", Succeeded:

@@ -35,9 +35,13 @@ func (d *Type) checkDelete(pages protocol.Pages) error {
 	case d.CheckDelete == nil:
 		return nil
 	}
-	s, err := d.load(pages)
-	if err != nil {
-		return nil // no handler can run on this key, and only a delete or a restore can repair it
+	byName := map[string][]byte{}
+	for p := range pages.Each() {
+		byName[p.Name] = p.Data
 	}
-	return d.CheckDelete(s.ptr.Interface())
+	state, err := d.ReadAll(byName)
+	if err != nil {
+		return nil // handlers fail on this key, and only a delete or a restore can repair it
+	}
+	return d.CheckDelete(state)
 }

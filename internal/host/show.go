@@ -92,14 +92,35 @@ func (d *Type) ShowFields(pages map[string][]byte) (fields []ShownField, _ error
 		if f.jsonName == "" { // hidden by its tag
 			continue
 		}
-		x := ShownField{Name: f.jsonName, d: d, field: f, pages: pages}
-		if f.isContainer {
-			x.layout = reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer).layout()
-			x.Container, _, _ = strings.Cut(x.layout, " ")
-		}
-		fields = append(fields, x)
+		fields = append(fields, d.shownField(f, pages))
 	}
 	return fields, nil
+}
+
+func (d *Type) shownField(f field, pages map[string][]byte) ShownField {
+	x := ShownField{Name: f.jsonName, d: d, field: f, pages: pages}
+	if f.isContainer {
+		x.layout = reflect.New(d.State.FieldByIndex(f.index).Type).Interface().(anyContainer).layout()
+		x.Container, _, _ = strings.Cut(x.layout, " ")
+	}
+	return x
+}
+
+// ReadAll is like Read, but also fails if an entry of a container cannot be decoded. After Read, the
+// use of that entry would panic. The type must not need a migration of its entries.
+func (d *Type) ReadAll(pages map[string][]byte) (any, error) {
+	for _, f := range d.plan {
+		if !f.isContainer || f.elem == nil { // a blob has plain bytes
+			continue
+		}
+		x := d.shownField(f, pages)
+		for _, name := range x.entryNames() {
+			if _, err := x.decodePage(name, f.elem); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return d.Read(pages)
 }
 
 // Value returns the value of a field that is not a container.
@@ -138,6 +159,9 @@ func (f *ShownField) Entries(after string) iter.Seq2[ShownEntry, error] {
 	}
 }
 
+// HasPage reports whether a page's name is that of an entry of this container, stored or not.
+func (f *ShownField) HasPage(name string) bool { return strings.HasPrefix(name, f.prefix()) }
+
 func (f *ShownField) prefix() string { return f.field.name + "/" }
 
 // entryNames returns the names of the pages that hold a container's entries, unsorted.
@@ -170,17 +194,25 @@ func (f *ShownField) showKey(name string) string {
 
 // showPage renders a page that holds a t, or plain bytes if t is nil.
 func (f *ShownField) showPage(name string, t reflect.Type) (json.RawMessage, error) {
-	data, isStored := f.pages[name]
 	if t == nil {
-		return json.Marshal(data)
+		return json.Marshal(f.pages[name])
 	}
-	v := reflect.New(t)
-	if isStored { // a zero value has no page
-		if err := f.d.Codec.Unmarshal(data, v.Interface()); err != nil {
-			return nil, fmt.Errorf("type %s: page %q of %d bytes: %w", f.d.Name, name, len(data), err)
-		}
+	v, err := f.decodePage(name, t)
+	if err != nil {
+		return nil, err
 	}
 	return showValue(v), nil
+}
+
+// decodePage returns a pointer to the t that a page holds.
+func (f *ShownField) decodePage(name string, t reflect.Type) (reflect.Value, error) {
+	v := reflect.New(t)
+	if data, isStored := f.pages[name]; isStored { // a zero value has no page
+		if err := f.d.Codec.Unmarshal(data, v.Interface()); err != nil {
+			return v, fmt.Errorf("type %s: cannot decode page %q of %d bytes: %w", f.d.Name, name, len(data), err)
+		}
+	}
+	return v, nil
 }
 
 // ShowMessage renders the body of a durable message as JSON. It returns nil if this program cannot

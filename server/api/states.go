@@ -122,9 +122,13 @@ func (c *catalog) stateFields(r *http.Request, typ string, pages map[string][]by
 	}
 	out := []StateField{}
 	for _, f := range fields {
-		if only == "" || f.Name == only {
-			out = append(out, makeStateField(&f, after, limitParam(r)))
+		if only != "" && f.Name != only {
+			continue
 		}
+		if after != "" && !f.HasPage(after) {
+			return nil, problem("bad-request", "after is no cursor of the field %s; pass the next of that field", f.Name)
+		}
+		out = append(out, makeStateField(&f, after, limitParam(r)))
 	}
 	return out, nil
 }

@@ -56,7 +56,7 @@ type runListing struct {
 	direction protocol.Direction
 
 	runs []listedRun
-	end  string // the position after which some scan has unread runs, or ""
+	end  string // the last position of the page, because a scan is incomplete beyond it; "": none
 }
 
 type listedRun struct {
@@ -161,7 +161,7 @@ func (l *runListing) scan(ctx context.Context, s host.Scanner, t *host.Type, gro
 // summarize describes a run. One that cannot be decoded has no status, and is listed so that an
 // operator can find it.
 func summarize(t *host.Type, id string, pages map[string][]byte) workflow.Info {
-	state, err := t.Read(pages)
+	state, err := t.ReadAll(pages)
 	if err != nil {
 		return workflow.Info{Workflow: t.Name, ID: id, Error: err.Error()}
 	}
