@@ -298,8 +298,12 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 		return cents, errors.Join(actor.Send(ctx, refuse, hostile, "lost "+hostile),
 			actor.Remind(ctx, "closing", actor.Now(ctx).Add(time.Hour), 0, refuse, ""))
 	})
+	actor.Handle(shops, "close", func(ctx context.Context, _ *shop, _ actor.None) (actor.None, error) {
+		t.Error("a write without a message was the default method")
+		return actor.None{}, nil
+	})
 	n := startDev(t, shops)
-	keys := []string{"%2F", ".", "..", "/../../leave?#&+; \\", hostile, strings.Repeat("long", 256), "\xff"} // sorted
+	keys := []string{" ", "%2F", ".", "..", "/../../leave?#&+; \\", hostile, strings.Repeat("long", 256), "\xff"} // sorted
 	for i, key := range keys {
 		if _, err := open.Ask(t.Context(), n, key, int64(1000+i)); err != nil {
 			t.Fatal(err)
@@ -308,6 +312,8 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 	b := openPage(t, serveConsole(t, n)+"#/actors/shop")
 	b.login("look")
 	b.shows("keys", hostile)
+	b.shows("keys", `State " " `)
+	b.shows("keys", "%ff (not UTF-8)")
 	b.readable("hostile-keys")
 	for i := range keys {
 		b.choose(fmt.Sprintf("#keys tr:nth-child(%d) a", i+1))
@@ -318,7 +324,7 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 		b.awaitLoaded()
 		b.choose(`#title [href="#/actors/shop"]`)
 	}
-	b.choose("#keys tr:nth-child(5) a")
+	b.choose("#keys tr:nth-child(6) a")
 	b.login("call")
 	const exact = "9223372036854775807"
 	b.click("#call textarea")
@@ -331,7 +337,7 @@ func TestConsoleShowsAndCallsActors(t *testing.T) {
 	b.choose("#call button")
 	b.shows("answer", exact)
 	b.choose(`#title [href="#/actors/shop"]`)
-	b.choose("#keys tr:nth-child(5) a")
+	b.choose("#keys tr:nth-child(6) a")
 	b.shows("state", "Cents "+exact)
 	b.shows("state", "Calls 2 ") // the first one, and one for both clicks
 	b.choose("#state [name=next]")

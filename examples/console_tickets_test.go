@@ -30,7 +30,7 @@ func consoleFindsFailedRun(t *testing.T, program string) {
 	latest := *purchases * 9 / 10 // neither the highest ID of a failed run, nor on the first page
 	sellTickets(t, "http://"+public, func(seat int) bool { return seat%1000 == 999 && seat < latest-500 || seat == latest })
 
-	b := openPage(t, "http://"+m.HTTP+"/ui/")
+	var b *browser
 	visit := func(name string, navigate func()) {
 		t.Helper()
 		before := recordsRead(t, m)
@@ -48,7 +48,10 @@ func consoleFindsFailedRun(t *testing.T, program string) {
 		t.Helper()
 		visit(name, func() { b.choose(link); b.shows(id, want) })
 	}
-	visit("tickets", func() { b.shows("members", "leader") })
+	visit("tickets", func() {
+		b = openPage(t, "http://"+m.HTTP+"/ui/")
+		b.shows("members", "leader")
+	})
 	follow("runs", `nav [href="#/workflows"]`, "runs", "succeeded")
 	visit("failed-runs", func() { b.pick("[name=status]", "failed"); b.shows("runs", "declined") })
 	follow("run", "#runs tbody a", "title", fmt.Sprint("order-", latest))

@@ -188,12 +188,15 @@ func successResponse(media string, s *schema.Schema) object {
 // pathParameter matches the placeholders in a route's path, such as {key}.
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
+const pathParameterText = "Escape it as one segment of the path: / is %2F. Some clients remove the segments . and .. " +
+	"even if they are escaped. For such a key, join the type, the key and the method with %2F instead of /."
+
 // add adds one operation (an HTTP verb and a path) to the OpenAPI document, with its parameters,
 // bodies and security requirements. The caller may change the responses, which are keyed by status.
 func (d *document) add(verb, path string, o route) (responses object) {
 	given := []object{}
 	for _, p := range pathParameter.FindAllStringSubmatch(path, -1) {
-		given = append(given, parameter{p[1], "string", "Escape it as one segment of the path: / is %2F.", true}.in("path"))
+		given = append(given, parameter{p[1], "string", pathParameterText, true}.in("path"))
 	}
 	for _, p := range o.query {
 		given = append(given, p.in("query"))

@@ -1,6 +1,6 @@
 // The pages about actors: their types, the keys of a type, and one actor.
 
-import { decode, encodeKey, get, getExact, keyPath, newIdempotencyHeader, post, useLoad } from "./api.js";
+import { encodeKey, get, getExact, keyPath, newIdempotencyHeader, post, showKey, useLoad } from "./api.js";
 import {
   Filters, html, KeyLink, Loaded, NextPage, pageURL, Problem, Section, Table, Time, Title, useAction, useRef, useState, Value,
 } from "./components.js";
@@ -52,7 +52,7 @@ export function KeysPage({ type, query }) {
   const after = query.get("after") ?? ""; // a result of encodeKey
   const page = useLoad(getExact, `actors?${new URLSearchParams({ type, prefix, limit: pageSize })}&after=${after}`);
   const row = item => [
-    html`<a href=${pageURL("actors", type, item)}>${item.key}</a>`,
+    html`<a href=${pageURL("actors", type, item)}>${showKey(encodeKey(item))}</a>`,
     item.member,
     item.old || item.newer ? "has another schema version" : html`<${Value} value=${item.value} error=${item.error} />`,
   ];
@@ -88,7 +88,7 @@ export function ActorPage({ overview, type, encodedKey, query }) {
     html`<${KeyLink} overview=${overview} of=${m.to} />`, m.method, html`<${Time} at=${m.since} />`, m.why,
   ];
   return html`
-    <${Title} text=${decode(encodedKey)} parents=${[["Actors", "#/actors"], [type, pageURL("actors", type)]]} />
+    <${Title} text=${showKey(encodedKey)} parents=${[["Actors", "#/actors"], [type, pageURL("actors", type)]]} />
     <section id="state">
       <div class="title"><h2>State</h2><button class="quiet" onClick=${reload}>Reload</button></div>
       <${Loaded} of=${state}>${({ stamp, fields, warning }) => html`
@@ -126,11 +126,12 @@ function Container({ first, statePath }) {
   const page = useLoad(loadPage, cursors.at(-1) ?? "");
   const isBlob = first.container === "blob";
   const columns = { map: ["Key", "Value"], list: ["Index", "Value"], blob: ["Offset", "Bytes in base64"] }[first.container];
+  const row = e => [showKey(encodeKey(e)), html`<${Value} value=${e.value} error=${e.error} />`];
   const { len = 0, next } = page.data ?? { len: first.len };
   return html`
     ${first.container} of ${isBlob ? count(len, "byte", "bytes") : count(len, "entry", "entries")}
     <${Loaded} of=${page}>${({ entries }) => entries && html`
-      <${Table} columns=${columns} rows=${entries.map(e => [e.key, html`<${Value} value=${e.value} error=${e.error} />`])} />`}
+      <${Table} columns=${columns} rows=${entries.map(row)} />`}
     <//>
     ${first.next && html`<p class="actions">
       <button class="quiet" disabled=${!cursors.length} onClick=${() => setCursors(cursors.slice(0, -1))}>Previous</button>
@@ -140,13 +141,15 @@ function Container({ first, statePath }) {
 
 function MethodChoice({ methods, ...rest }) {
   const [name, setName] = useState();
-  const m = methods.find(x => x.method === name) ?? methods.find(x => x.reads) ?? methods[0];
-  if (!m) return html`<p class="none">The type has no method that you may call.</p>`;
+  // A write without a message is never the default, because one click would run it.
+  const m = methods.find(x => x.method === name) ?? methods.find(x => x.reads) ?? methods.find(x => x.takes !== "-");
+  if (!methods.length) return html`<p class="none">The type has no method that you may call.</p>`;
   return html`
-    <p class="filters"><select aria-label="Method" value=${m.method} onChange=${e => setName(e.target.value)}>
+    <p class="filters"><select aria-label="Method" value=${m?.method ?? ""} onChange=${e => setName(e.target.value)}>
+      ${!m && html`<option value="">Choose a method</option>`}
       ${methods.map(x => html`<option value=${x.method}>${x.method}${x.reads ? "" : " (writes)"}</option>`)}
     </select></p>
-    <${CallForm} key=${m.method} method=${m} ...${rest} />`;
+    ${m && html`<${CallForm} key=${m.method} method=${m} ...${rest} />`}`;
 }
 
 // The message begins empty. A template with zero values could overwrite a state with one click.

@@ -21,7 +21,8 @@ function errorOf(problem, status) {
   return Object.assign(error, { status, code: problem.code, hint: problem.hint });
 }
 
-// parseExact keeps the digits of integers that a Number would round. They can only be displayed.
+// parseExact keeps the digits of integers that a Number would round. Those become JSON.rawJSON
+// objects: display them, but do not compute with them.
 const parseExact = text => JSON.parse(text, (_, value, context) =>
   Number.isInteger(value) && !Number.isSafeInteger(value) && context ? JSON.rawJSON(context.source) : value);
 
@@ -84,6 +85,16 @@ export function encodeKey({ key, key_base64 }) {
 
 // decode undoes percent-encoding. Unlike decodeURIComponent, it does not fail on invalid UTF-8.
 export const decode = encoded => new URLSearchParams("x=" + encoded).get("x");
+
+// showKey returns a percent-encoded key as text. It quotes one whose characters are not all visible.
+export function showKey(encoded) {
+  try {
+    const key = decodeURIComponent(encoded);
+    return /^$|^\s|\s$|\s\s|\p{C}/u.test(key) ? JSON.stringify(key) : key;
+  } catch {
+    return encoded + " (not UTF-8)";
+  }
+}
 
 // keyPath returns TYPE/KEY or TYPE/KEY/METHOD for a path of the API.
 export function keyPath(type, encodedKey, ...method) {

@@ -1,6 +1,6 @@
 // What all pages share. Preact turns each interpolated text into a text node, whatever it contains.
 
-import { encodeKey } from "./api.js";
+import { encodeKey, showKey } from "./api.js";
 import { truncate } from "./format.js";
 
 export const html = htm.bind(preact.h);
@@ -11,7 +11,7 @@ export const pageURL = (section, type, name) =>
   `#/${section}/${encodeURIComponent(type)}` + (name ? "/" + encodeKey(name) : "");
 
 // KeyLink leads to the page of a run if the type is a workflow, and otherwise to that of an actor.
-export function KeyLink({ overview, of, text = html`${of.type}/<bdi>${of.key}</bdi>` }) {
+export function KeyLink({ overview, of, text = html`${of.type}/<bdi>${showKey(encodeKey(of))}</bdi>` }) {
   // JSON has replaced the bytes that are not UTF-8. A link would lead to another key.
   if (of.key.includes("\uFFFD") && !of.key_base64) return text;
   const section = overview.workflows.includes(of.type) ? "workflows" : "actors";

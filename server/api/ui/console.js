@@ -53,11 +53,16 @@ function Console() {
     ${!overview && !error && html`<${Health} text="Connecting" />`}
     ${error && html`
       <${Health} level=${!isDenied && "bad"} text=${isDenied ? "A token is needed" : "This member does not answer"} />
-      <${Problem} id="problem" error=${error.status ? error : { message: otherConsoles(overview) }} />`}
+      <${Problem} id="problem" error=${problemOf(error, overview)} />`}
     ${isShown && html`<main key=${path} class=${error && "stale"}>
       <${Page} ...${route} overview=${overview} isStale=${Boolean(error)} reloadOverview=${reload} />
       <${Footer} ...${overview} />
     </main>`}`;
+}
+
+function problemOf(error, overview) {
+  if (!error.status) return { message: otherConsoles(overview) };
+  return error.status === 401 ? { message: error.message, hint: "enter one with the button Token" } : error;
 }
 
 function otherConsoles(overview) {

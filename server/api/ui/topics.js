@@ -1,6 +1,6 @@
 // The pages about topics: their list, and one topic.
 
-import { get, getEvents, useLoad } from "./api.js";
+import { encodeKey, get, getEvents, showKey, useLoad } from "./api.js";
 import { html, KeyLink, Loaded, pageURL, Section, Table, Time, Title, Value } from "./components.js";
 import { bytes, count, sum } from "./format.js";
 
@@ -40,7 +40,8 @@ export function TopicPage({ overview, type }) {
   const events = useLoad(stream => getEvents(stream, shownEvents), path + "/read?backward=true");
   const subscriberRow = s => [html`<${KeyLink} overview=${overview} of=${s} />`, s.lag, html`<span class="wrong">${s.error}</span>`];
   const eventRow = e => [
-    html`<${Time} at=${e.time} />`, `${e.partition}:${e.offset}`, e.key, html`<${Value} value=${e.value} error=${e.error} />`,
+    html`<${Time} at=${e.time} />`, `${e.partition}:${e.offset}`, showKey(encodeKey(e)),
+    html`<${Value} value=${e.value} error=${e.error} />`,
   ];
   return html`
     <${Title} text=${type} parents=${[["Topics", "#/topics"]]} />

@@ -1,6 +1,6 @@
 // The pages about workflows: the list of runs, and one run.
 
-import { decode, get, getExact, keyPath, post, useLoad } from "./api.js";
+import { encodeKey, get, getExact, keyPath, post, showKey, useLoad } from "./api.js";
 import {
   Dialog, Filters, html, KeyLink, Loaded, NextPage, Problem, Section, Table, Time, Title, useAction, useState, Value,
 } from "./components.js";
@@ -36,8 +36,9 @@ export function RunsPage({ overview, query }) {
   const page = useLoad(getRuns, String(query));
   const prefix = query.get("prefix") ?? "";
   const isByID = prefix || query.get("by_id") === "true";
+  const link = key => html`<${KeyLink} overview=${overview} of=${key} text=${showKey(encodeKey(key))} />`;
   const row = run => [
-    html`<${KeyLink} overview=${overview} of=${{ type: run.workflow, key: run.id, key_base64: run.id_base64 }} text=${run.id} />`,
+    link({ type: run.workflow, key: run.id, key_base64: run.id_base64 }),
     run.workflow,
     html`<${Status} of=${run.status} />`,
     html`<${Time} at=${run.started} />`,
@@ -73,7 +74,7 @@ export function RunPage({ overview, type, encodedKey }) {
   const action = useAction(history.reload);
   const parents = [["Workflows", "#/workflows"], [type, "#/workflows?" + new URLSearchParams({ workflow: type })]];
   return html`
-    <${Title} text=${decode(encodedKey)} parents=${parents} />
+    <${Title} text=${showKey(encodedKey)} parents=${parents} />
     <${Problem} error=${action.error} />
     <${Loaded} of=${history}>${run => html`
       <section id="run">
