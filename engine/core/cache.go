@@ -141,17 +141,21 @@ func (c *cache) noteCold(s *slot) {
 	}
 }
 
-// Copies that are being loaded may take 1/loadingDivisor of the cache's budget, or minLoadingBytes.
+// Copies that are being loaded may take 1/transitDivisor of the cache's budget, or minTransitBytes.
+// So may the states in flight.
 const (
-	loadingDivisor  = 4
-	minLoadingBytes = 4 << 20
+	transitDivisor  = 4
+	minTransitBytes = 4 << 20
 )
+
+func (c *cache) transitBudget() int64 {
+	return int64(max(c.env.cfg.Limits.CacheBytes/transitDivisor, minTransitBytes))
+}
 
 // mayLoad reports whether there is memory for another Load. Their sizes are not known in advance,
 // and hundreds of large copies would arrive before any could be evicted.
 func (c *cache) mayLoad() bool {
-	budget := max(c.env.cfg.Limits.CacheBytes/loadingDivisor, minLoadingBytes)
-	return c.env.total.loads.Load()*int64(c.coldBytes) < int64(budget)
+	return c.env.total.loads.Load()*int64(c.coldBytes) < c.transitBudget()
 }
 
 // evictTransient removes the slots that only background work has used, unless they are pinned by

@@ -24,6 +24,7 @@
 //	readLeases   lease.go                decides which activations may answer reads alone
 //	owner        owner.go, round.go      activations of the keys that this member owns
 //	             probe.go                read-only activations, which answer queries without a write
+//	             inflight.go             limits the bytes of large states that are in use at once
 //	replica      replica.go              answers owners that ask it to promise, accept or confirm
 //	router       route.go, relay.go      routes messages to the owners of their keys
 //	expiry       expiry.go               deletes expired keys without an activation

@@ -52,6 +52,8 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 		return overloaded("%s is not in memory, and the store of member %s is far behind with its reads", s.id, o.env.cfg.Self)
 	case a == nil && !s.loaded && !o.copies.cache.mayLoad():
 		return protocol.Result{Code: protocol.CodeRedirect, Text: "too many large keys are being loaded"} // the sender retries
+	case o.mustWaitForMemory(s, h):
+		return protocol.Result{Code: protocol.CodeRedirect, Text: "too many large keys are in use"} // the sender retries
 	case a == nil:
 		// The message starts an activation. One peer must not use up this member with those.
 		starts := o.env.perShard(limits.Starts)
@@ -101,6 +103,9 @@ func (o *owner) pump(a *activation) {
 		o.open(a)
 	default:
 		// The latest state is not known until a quorum has answered.
+	}
+	if a.slot.act == a { // it has not ended
+		o.setInFlight(a, a.inFlightBytes())
 	}
 }
 

@@ -24,6 +24,7 @@ type owner struct {
 	acts      map[uint64]*activation // by id
 	order     linkedList[activation] // the same activations, in the order in which they started
 	running   map[uint64]*activation // by id, those whose handler is running
+	inFlight  map[uint64]int         // by id, see setInFlight
 	rounds    int                    // activations with a round in flight
 	creations int                    // see takeCreations
 
@@ -47,7 +48,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		readLeases: &readLeases{env: e},
 		admission:  load,
 
-		acts: map[uint64]*activation{}, running: map[uint64]*activation{},
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, inFlight: map[uint64]int{},
 		starts:             startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
@@ -382,6 +383,7 @@ func (o *owner) end(a *activation, reason string) {
 	o.order.remove(&a.listNode)
 	o.proposer.closeOp(a)
 	o.starts.release(a)
+	o.setInFlight(a, 0)
 	a.slot.act = nil
 	o.copies.cache.reweigh(a.slot)
 	retry := protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(a.slot).owner, Text: "the activation ended: " + reason}

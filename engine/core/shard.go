@@ -79,6 +79,7 @@ type total struct {
 	parked          semaphore    // messages that wait for a newer placement
 	loading         semaphore    // messages that wait for a Load
 	loads           atomic.Int64 // Loads that have not been answered
+	inFlight        atomic.Int64 // bytes of large states; see inflight.go
 	relays          semaphore    // forwarded messages
 	received, sent  surplus      // unused credit of the transfer rate limit
 }

@@ -15,6 +15,10 @@ const (
 	backlogTimeoutDivisor = 5
 )
 
+// Calls of at least minLargeCallBytes may take a quarter of Limits.QueuedBytes, and those for one actor
+// an eighth. Each is held several times until it has run. Smaller calls are limited by their number.
+const minLargeCallBytes = 16 << 10
+
 // Backlog gives backpressure to calls with an idempotency key. They wait in their records and not
 // in the mailbox of their actor, so its limits do not apply. A Backlog tracks the unfinished records
 // that are active on one member. It is safe for concurrent use. The zero value is ready to use.
@@ -22,16 +26,18 @@ type Backlog struct {
 	mu           sync.Mutex
 	byActor      map[protocol.Key]*list.List // of waitingCall, oldest first
 	byActivation map[uint64]*list.Element
+	bytes        int // of the large calls
 }
 
 type waitingCall struct {
 	actor protocol.Key
 	since protocol.Time
+	bytes int // 0 unless it is large
 }
 
 // Admit must see the outcome x of each request to a record. It returns x, or a refusal if x would
-// store a call for an actor that is too far behind or has maxCalls waiting.
-func (b *Backlog) Admit(e *protocol.Execute, x *protocol.Executed, maxCalls int) *protocol.Executed {
+// store a call for an actor that is too far behind, or beyond the limits Mailbox and QueuedBytes.
+func (b *Backlog) Admit(e *protocol.Execute, x *protocol.Executed, limits protocol.Limits) *protocol.Executed {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, ch := range x.Changes {
@@ -40,17 +46,21 @@ func (b *Backlog) Admit(e *protocol.Execute, x *protocol.Executed, maxCalls int)
 			return x
 		}
 		if m, status := Parse(ch.Name, ch.Data); status == Queued && e.Check(x.Changes).Code == protocol.CodeOK {
-			if n, isFull := b.isFull(m.To, e, maxCalls); isFull {
+			if n, isFull := b.isFull(m.To, e, limits.Mailbox); isFull {
 				return fail(e, protocol.AppOverloaded, "%s has not run %d earlier calls with an idempotency key yet; "+
 					"this one was not stored, so repeat it later", m.To, n)
 			}
-			b.add(e, m.To)
+			if !b.hasMemoryFor(&m, limits.QueuedBytes) {
+				return fail(e, protocol.AppOverloaded, "%d bytes of large calls with an idempotency key have not run yet; "+
+					"this one to %s was not stored, so repeat it later", b.bytes, m.To)
+			}
+			b.add(e, &m)
 		}
 	}
 	if b.byActivation[e.Activation] == nil { // an earlier activation may have stored the call
 		for page := range e.State.Under(queuePrefix, "") {
 			m, _ := Parse(page.Name, page.Data)
-			b.add(e, m.To)
+			b.add(e, &m)
 		}
 	}
 	return x
@@ -77,7 +87,28 @@ func (b *Backlog) isFull(actor protocol.Key, e *protocol.Execute, maxCalls int) 
 	return calls, calls >= maxCalls || isLate
 }
 
-func (b *Backlog) add(e *protocol.Execute, actor protocol.Key) {
+// hasMemoryFor reports whether a call may be stored. The last one may exceed a limit, so that one of
+// any size can run.
+func (b *Backlog) hasMemoryFor(m *Message, queuedBytes int) bool {
+	if len(m.Body) < minLargeCallBytes {
+		return true
+	}
+	ofActor := 0
+	if waiting := b.byActor[m.To]; waiting != nil {
+		for entry := waiting.Front(); entry != nil; entry = entry.Next() {
+			ofActor += entry.Value.(waitingCall).bytes
+		}
+	}
+	return b.bytes <= queuedBytes/4 && ofActor <= queuedBytes/8
+}
+
+func (b *Backlog) add(e *protocol.Execute, m *Message) {
+	actor := m.To
+	call := waitingCall{actor: actor, since: e.Now}
+	if len(m.Body) >= minLargeCallBytes {
+		call.bytes = len(m.Body)
+	}
+	b.bytes += call.bytes
 	b.remove(e.Activation)
 	if b.byActor == nil {
 		b.byActor = map[protocol.Key]*list.List{}
@@ -86,7 +117,7 @@ func (b *Backlog) add(e *protocol.Execute, actor protocol.Key) {
 	if b.byActor[actor] == nil {
 		b.byActor[actor] = list.New()
 	}
-	b.byActivation[e.Activation] = b.byActor[actor].PushBack(waitingCall{actor, e.Now})
+	b.byActivation[e.Activation] = b.byActor[actor].PushBack(call)
 }
 
 func (b *Backlog) remove(activation uint64) {
@@ -95,6 +126,7 @@ func (b *Backlog) remove(activation uint64) {
 		return
 	}
 	delete(b.byActivation, activation)
+	b.bytes -= entry.Value.(waitingCall).bytes
 	actor := entry.Value.(waitingCall).actor
 	b.byActor[actor].Remove(entry)
 	if b.byActor[actor].Len() == 0 {

@@ -60,7 +60,7 @@ func (h *Host) env(a messages.Actor) messages.Env {
 // messages.
 func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
 	if e.Key.Type == protocol.CallType {
-		x = h.backlog.Admit(e, x, h.cfg.Caller.Limits().Mailbox)
+		x = h.backlog.Admit(e, x, h.cfg.Caller.Limits())
 	}
 	due.Update(e, x)
 	h.addChangeMessages(e, x)

@@ -1,0 +1,62 @@
+package core
+
+import "chainmail/engine/protocol"
+
+// A small request to a large key makes several copies of its state: for the handler, the answer and
+// the replicas. The limits on queued messages do not see those. So a member counts the bytes of
+// large states in flight, and lets further calls of large keys wait at their callers.
+
+// minCountedBytes is the size from which a state or a round counts. Admission limits smaller ones
+// by their number.
+const minCountedBytes = 64 << 10
+
+// inFlightBytes returns the size of what an activation is opening or committing. An open activation
+// without a round has none, because a small change of a large state copies little.
+func (a *activation) inFlightBytes() int {
+	switch {
+	case a.round != nil && a.round.full:
+		return a.round.batch.bytes + a.pages.Bytes()
+	case a.round != nil:
+		return a.round.batch.bytes
+	case !a.mayRun():
+		return a.slot.summary.Bytes
+	case a.executing != nil && (a.full || a.isReadOnly()): // the key was cold
+		return a.slot.summary.Bytes
+	}
+	return 0
+}
+
+// setInFlight records the bytes that an activation has in flight.
+func (o *owner) setInFlight(a *activation, bytes int) {
+	if bytes < minCountedBytes {
+		bytes = 0
+	}
+	before := o.inFlight[a.id]
+	if bytes == before {
+		return
+	}
+	o.env.total.inFlight.Add(int64(bytes - before))
+	if bytes == 0 {
+		delete(o.inFlight, a.id)
+	} else {
+		o.inFlight[a.id] = bytes
+	}
+}
+
+// mustWaitForMemory reports whether a message would put another large state in flight, although the
+// budget for those is used up.
+func (o *owner) mustWaitForMemory(s *slot, h *queuedMessage) bool {
+	cache := &o.copies.cache
+	bytes := s.summary.Bytes
+	if !s.loaded {
+		bytes = cache.coldBytes
+	}
+	if bytes < minCountedBytes || o.env.total.inFlight.Load() < cache.transitBudget() {
+		return false
+	}
+	if s.act != nil && o.inFlight[s.act.id] > 0 {
+		return false // it only joins a mailbox
+	}
+	// The work in flight may wait for the calls of handlers and of the library.
+	return !h.IsFromActor && (!protocol.IsInternal(h.Method) || protocol.MethodOf(h.Method).IsWatch)
+}
