@@ -208,7 +208,7 @@ func (c *Core) Copies(q protocol.CopyQuery) (out protocol.Listing) {
 			return false
 		}
 		s := c.copies.peek(q.Index.KeyOf(e.Key))
-		x := protocol.ListedCopy{Name: e.Key.Name, Stamp: s.stamp}
+		x := protocol.ListedCopy{Name: e.Key.Name, Stamp: s.stamp, Bytes: s.summary.Bytes}
 		if firstWithout(c.cluster.place(s).s, q.Without) == c.env.cfg.Self {
 			// One replica sends the pages. The stamps of the others show whether they are current.
 			x.Pages = s.pages.All()

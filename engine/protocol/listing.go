@@ -14,6 +14,7 @@ type Listing struct {
 type ListedCopy struct {
 	Name  string // of its entry in the index; see Index.KeyOf
 	Stamp Stamp
+	Bytes int    // of its pages
 	Pages []Page // nil if another member is to send them, see Core.Copies
 }
 

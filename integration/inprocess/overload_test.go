@@ -2,8 +2,10 @@ package inprocess
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"chainmail"
 	"chainmail/actor"
 	"chainmail/actor/kv"
+	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/internal/member"
 	"chainmail/internal/testenv"
@@ -118,6 +121,66 @@ func TestReadWithDroppedAnswerIsOverloaded(t *testing.T) {
 		wg.Wait()
 		if refused.Load() == 0 {
 			t.Error("got no refused read, want some")
+		}
+	})
+}
+
+// Stored calls wait for actors that are blocked. Large ones must not take all memory, nor that of
+// the calls to other actors.
+func TestLargeStoredCallsAreLimited(t *testing.T) {
+	const size, queuedBytes, callsOfOneActor, callsOfAll = 1 << 20, 16 << 20, 2, 4
+	var unblock chan struct{}
+	typ := actor.NewType("blocked", actor.Options[struct{}]{})
+	take := actor.Handle(typ, "take", func(ctx context.Context, _ *struct{}, _ []byte) (actor.None, error) {
+		<-unblock
+		return actor.None{}, nil
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		unblock = make(chan struct{})
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = queuedBytes }})
+		stored := func(key string, bytes int) (n int) {
+			for range 6 {
+				ctx, done := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				_, err := take.Ask(ctx, c.Node(0), key, make([]byte, bytes), rpc.WithIdempotencyKey(rand.Text()))
+				done()
+				if !errors.Is(err, rpc.ErrOverloaded) {
+					n++
+				}
+			}
+			return n
+		}
+		got := []int{stored("a", size), stored("b", size), stored("c", size), stored("a", 1)}
+		close(unblock)
+		time.Sleep(time.Second)
+		got = append(got, stored("c", size))
+		if want := []int{callsOfOneActor, callsOfAll - callsOfOneActor, 0, 6, 6}; !slices.Equal(got, want) {
+			t.Errorf("got %v stored calls, want %v", got, want)
+		}
+	})
+}
+
+// A page of a listing ends after a few large values, so the members must not read many more.
+func TestListingOfLargeValuesReadsOnePage(t *testing.T) {
+	const keys, size = 64, 1 << 20
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Config: func(_ int, c *chainmail.Config) {
+			c.Memory = testenv.TinyMemory{} // no key stays in the cache
+		}})
+		for i := range keys {
+			if _, err := c.Node(0).KV().Put(t.Context(), fmt.Sprint(i), make([]byte, size)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		recordsRead := func() float64 {
+			all := c.Node(0).Admin().Metrics()
+			return all[slices.IndexFunc(all, func(m admin.Metric) bool { return m.Name == "chainmail_store_read_records_total" })].Value
+		}
+		before := recordsRead()
+		page, err := c.Node(0).List(t.Context(), admin.ListQuery{Type: "kv", Limit: keys})
+		if got := recordsRead() - before; err != nil || len(page.Items) != 4 || got > 4*keys {
+			t.Errorf("got %d keys, %.0f records read and the error %v, want 4 keys and at most %d", len(page.Items), got, err, 4*keys)
 		}
 	})
 }

@@ -561,6 +561,7 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 	var standings []protocol.Standing
 	var out []byte
 	n, full, isPartial := 0, false, false
+	readBytes := 0 // a page ends at MaxPageBytes, so further copies would be read in vain
 	for more := true; more && !full; {
 		query.After = after
 		query.Limit = limit - n
@@ -578,18 +579,19 @@ func (r *Reporter) localCopies(ctx context.Context, payload []byte) ([]byte, err
 			} else {
 				out = append(out, 0)
 			}
-			if n > 0 && len(out) > budget {
+			if n > 0 && (len(out) > budget || readBytes >= calls.MaxPageBytes) {
 				out = out[:size]
 				full = true
 				break
 			}
-			n = n + 1
+			n++
+			readBytes += x.Bytes
 			after = x.Name
 		}
 		if !full {
 			after = l.Next
 			more = l.More
-			full = more && n >= limit
+			full = more && (n >= limit || readBytes >= calls.MaxPageBytes)
 		}
 	}
 	head := appendBool(appendBool(r.appendStanding(nil, standings), isPartial), full)
