@@ -251,7 +251,7 @@ func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	mode := s.Mode(f.kind)
 	r := &inboundRequest{
 		answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
-		size:   len(payload),
+		size:   len(payload) + requestOverhead,
 		watch:  s.isWatch(f.kind, mode),
 	}
 	switch err := s.addRunning(r); {

@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// requestOverhead estimates the memory of a request in progress, without its payload. So the budget
+// of all clients also limits the number of their requests.
+const requestOverhead = 1 << 10
+
 // byteBudget limits the bytes of a connection's requests, or of its answers. The connections of all
 // clients together may hold twice the limit of one.
 type byteBudget struct {
@@ -70,6 +74,7 @@ func (s *controlServer) admitLarge(f frame, size int) (release func(), err error
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	size += requestOverhead
 	if err := s.chargeRequest(f.correlation, size); err != nil {
 		return nil, err
 	}

@@ -108,7 +108,7 @@ func TestLimitsOfClients(t *testing.T) {
 	var entered sync.WaitGroup
 	hold := make(chan struct{})
 	b := n.start("b", &recorder{}, func(_ *member, c *Config) {
-		c.Limits = Limits{ClientCalls: 3, ClientBytes: 1000}
+		c.Limits = Limits{ClientCalls: 3, ClientBytes: 10000 + 2*requestOverhead}
 		c.Clients = func(Identity, string) Service {
 			return service{Rest: func(_ context.Context, kind uint8, payload []byte) ([]byte, error) {
 				if kind == 1 {
@@ -137,14 +137,14 @@ func TestLimitsOfClients(t *testing.T) {
 		}
 		entered.Wait()
 	}
-	waiting(600)
-	if err := ask(2, 401); !errors.Is(err, busy) {
+	waiting(6000)
+	if err := ask(2, 4001); !errors.Is(err, busy) {
 		t.Errorf("too many bytes: %v", err)
 	}
-	if err := ask(2, 400); err != nil {
+	if err := ask(2, 4000); err != nil {
 		t.Errorf("no more bytes than allowed: %v", err)
 	}
-	eventually(t, "the answered request no longer counts", func() bool { return ask(2, 400) == nil })
+	eventually(t, "the answered request no longer counts", func() bool { return ask(2, 4000) == nil })
 	waiting(1, 1)
 	if err := ask(2, 0); !errors.Is(err, busy) {
 		t.Errorf("too many requests: %v", err)
@@ -152,7 +152,7 @@ func TestLimitsOfClients(t *testing.T) {
 	close(hold)
 	asked.Wait()
 	eventually(t, "there is room again", func() bool { return ask(2, 0) == nil })
-	eventually(t, "a large request is answered alone", func() bool { return ask(2, 5000) == nil })
+	eventually(t, "a large request is answered alone", func() bool { return ask(2, 50000) == nil })
 	if got := b.Stats().Busy; got < 2 {
 		t.Errorf("%d refused requests are counted", got)
 	}
@@ -456,7 +456,7 @@ func TestUnfinishedRequestsAreLimited(t *testing.T) {
 		b := n.start("b", &recorder{}, welcomes, func(_ *member, c *Config) { c.Limits.ClientBytes = fit / 2 * size })
 		x := n.visitor("x", nil)
 		x.cfg.Dial = n.dial
-		whole := appendFrame(nil, frame{kind: 1, typ: request, payload: make([]byte, size)})
+		whole := appendFrame(nil, frame{kind: 1, typ: request, payload: make([]byte, size-requestOverhead)})
 		start, end := whole[:len(whole)-1], whole[len(whole)-1:]
 		var conns []net.Conn
 		for range clients {

@@ -163,7 +163,12 @@ func (fr *frameReader) next() (frame, error) {
 		old := len(buf)
 		// Take larger steps if the buffer already has the capacity.
 		step := min(n-old, max(readStep, min(cap(buf)-old, writeStep)))
-		buf = slices.Grow(buf, step)[:old+step]
+		if cap(buf) < old+step {
+			// Double it. With the smaller steps of append, copying took a third of the processor time
+			// of large writes.
+			buf = slices.Grow(buf, min(n-old, max(step, old)))
+		}
+		buf = buf[:old+step]
 		if err := fr.fill(buf[old:]); err != nil {
 			return frame{}, noEOF(err)
 		}
