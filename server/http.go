@@ -24,7 +24,7 @@ const (
 	headerTimeout   = 5 * time.Second
 	bodyTimeout     = 30 * time.Second
 	responseTimeout = bodyTimeout + api.MaxWait + bodyTimeout // from reading the request header to the end of the response
-	maxHeaderBytes  = 16 << 10
+	maxHeaderBytes  = 8 << 10
 	httpDrain       = 3 * time.Second // how long a stopping member waits for requests in flight
 	idleGrace       = 500 * time.Millisecond
 )
@@ -45,8 +45,9 @@ func (a *agent) newHTTPServer(h http.Handler, connections int) *httpServer {
 }
 
 // A server accepts one connection for each memoryPerConnection bytes of limits.memory. A
-// connection takes up to a quarter of that, with its goroutines, buffers and a small response.
-const memoryPerConnection = 256 << 10
+// connection takes up to a third of that. The worst case is a header of thousands of empty fields,
+// which net/http holds at ten times their size.
+const memoryPerConnection = 512 << 10
 
 // affordableConnections lowers limits.http_connections to what limits.memory allows.
 func (a *agent) affordableConnections(wanted int) int {
