@@ -288,9 +288,17 @@ func (r *release) failPlanCheck() {
 // interrupt begins an upgrade, and sends Helm a signal during its change. It leaves handoff throttled.
 func (r *release) interrupt(values string, signal os.Signal) {
 	r.exec(0, "", "limits", "--rate", "1KiB")
-	helm := r.command(strings.Fields(helmUpgrade + "--set " + values)...)
+	helm := r.command(strings.Fields(helmUpgrade + "--debug --set " + values)...)
+	var output bytes.Buffer
+	helm.Stdout = &output
+	helm.Stderr = &output
 	r.must(helm.Start())
-	defer helm.Wait()
+	defer func() {
+		helm.Wait()
+		if r.t.Failed() {
+			r.t.Logf("helm says:\n%s", &output)
+		}
+	}()
 	defer helm.Process.Signal(signal)
 	r.await("the change runs", func() error {
 		if r.placement().Running == nil {
