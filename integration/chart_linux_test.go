@@ -66,7 +66,7 @@ func TestChart(t *testing.T) {
 	for _, command := range []string{
 		"kubectl scale statefulset chainmail --replicas 3", "kubectl scale statefulset chainmail --replicas 0",
 		`kubectl patch statefulset chainmail --field-manager other -p '{"spec": {"replicas": 3}}'`,
-		"helm get manifest chainmail | sed -E 's/(replicas: |members: \")7/\\13/' | kubectl apply -f -",
+		"helm get manifest chainmail | sed -E 's/(replicas: |members: \")7/\\13/' | kubectl apply --dry-run=server -f -",
 	} {
 		r.runAndFail(command, "run: helm upgrade chainmail")
 	}
