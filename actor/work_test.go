@@ -293,6 +293,36 @@ func TestEndedTimerRunsNoQueuedMessage(t *testing.T) {
 	})
 }
 
+// A key moves while the message of its timer is queued. That message activates it on the new owner.
+func TestEndedTimerResumesRun(t *testing.T) {
+	const keys = 100 // so many that the sweep does not come first for all
+	var running atomic.Int32
+	typ := actor.NewType("worker", actor.Options[steps]{Run: func(ctx context.Context, _ *actor.Self[steps]) error {
+		running.Add(1)
+		defer running.Add(-1)
+		<-ctx.Done()
+		return ctx.Err()
+	}})
+	touch := actor.Handle(typ, "touch", func(context.Context, *steps, int) (int, error) { return 0, nil })
+	slow := actor.Handle(typ, "slow", func(context.Context, *steps, int) (int, error) {
+		time.Sleep(2 * time.Second)
+		return 0, nil
+	})
+	set := actor.Handle(typ, "set", func(ctx context.Context, _ *steps, _ int) (int, error) {
+		return 0, errors.Join(actor.After(ctx, "first", time.Second, slow, 0), actor.After(ctx, "queued", 2*time.Second, touch, 0))
+	})
+	bubble(t, 3, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		for i := range keys {
+			must(set.Ask(t.Context(), c, fmt.Sprint(i), 0))
+		}
+		time.Sleep(2100 * time.Millisecond)
+		c.Add(1)
+		if time.Sleep(10 * time.Second); running.Load() != keys {
+			t.Errorf("got %d keys that run, want %d", running.Load(), keys)
+		}
+	})
+}
+
 // Each reminder takes effect once at each due time, whoever owns the key then. It is kept while the
 // actor is not active.
 func TestRemindersSurvive(t *testing.T) {

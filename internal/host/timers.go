@@ -88,6 +88,11 @@ func (i *instance) runTimer(e *protocol.Execute) *protocol.Executed {
 	r := binenc.NewReader(e.Body)
 	t := i.timers[r.Text()]
 	if t == nil || t.id != r.Number() {
+		// The message may have started this activation. The core then sends no TouchMethod, which
+		// would resume the background work.
+		if protocol.IsActive(e.State) && !e.IsReadOnly {
+			i.startRun()
+		}
 		return e.Outcome()
 	}
 	inner := *e
