@@ -6,9 +6,27 @@ import "chainmail/engine/protocol"
 // the replicas. The limits on queued messages do not see those. So a member counts the bytes of
 // large states in flight, and lets further calls of large keys wait at their callers.
 
-// minCountedBytes is the size from which a state or a round counts. Admission limits smaller ones
-// by their number.
-const minCountedBytes = 64 << 10
+const (
+	// minCountedBytes is the size from which a state or a round counts. Admission limits smaller
+	// ones by their number.
+	minCountedBytes = 64 << 10
+	// maxCountedAge is how long it counts. By then it probably waits for a slow handler or for a
+	// quorum, which must not keep other keys out.
+	maxCountedAge = 2000 * ms
+)
+
+// inFlight is what one activation adds to total.inFlight.
+type inFlight struct {
+	bytes int
+	until protocol.Time // 0 once it no longer counts
+}
+
+func (x inFlight) counted() int64 {
+	if x.until == 0 {
+		return 0
+	}
+	return int64(x.bytes)
+}
 
 // inFlightBytes returns the size of what an activation is opening or committing. An open activation
 // without a round has none, because a small change of a large state copies little.
@@ -32,14 +50,24 @@ func (o *owner) setInFlight(a *activation, bytes int) {
 		bytes = 0
 	}
 	before := o.inFlight[a.id]
-	if bytes == before {
+	if bytes == before.bytes {
 		return
 	}
-	o.env.total.inFlight.Add(int64(bytes - before))
+	o.env.total.inFlight.Add(int64(bytes) - before.counted())
 	if bytes == 0 {
 		delete(o.inFlight, a.id)
 	} else {
-		o.inFlight[a.id] = bytes
+		o.inFlight[a.id] = inFlight{bytes: bytes, until: o.env.now + maxCountedAge}
+	}
+}
+
+// ageInFlight stops counting the states that have been in flight for maxCountedAge.
+func (o *owner) ageInFlight() {
+	for id, x := range o.inFlight { // the order does not matter
+		if x.until != 0 && x.until <= o.env.now {
+			o.env.total.inFlight.Add(-x.counted())
+			o.inFlight[id] = inFlight{bytes: x.bytes}
+		}
 	}
 }
 
@@ -54,7 +82,7 @@ func (o *owner) mustWaitForMemory(s *slot, h *queuedMessage) bool {
 	if bytes < minCountedBytes || o.env.total.inFlight.Load() < cache.transitBudget() {
 		return false
 	}
-	if s.act != nil && o.inFlight[s.act.id] > 0 {
+	if s.act != nil && o.inFlight[s.act.id].bytes > 0 {
 		return false // it only joins a mailbox
 	}
 	// The work in flight may wait for the calls of handlers and of the library.

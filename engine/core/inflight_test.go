@@ -24,7 +24,7 @@ func TestLargeStatesInFlightAreLimited(t *testing.T) {
 		q.Key = protocol.Key{Type: s.key.Type, Name: fmt.Sprint(key)}
 		s.step("a", s.now, &Call{ID: s.made, Request: q, Deadline: s.now + 5000*ms})
 	}
-	const filled, stalled, resumed = 100 * ms, 1000 * ms, 1500 * ms
+	const filled, stalled, resumed = 100 * ms, 1000 * ms, 1000*ms + maxCountedAge + 500*ms
 	s.each = func() {
 		switch s.now {
 		case filled, stalled:
@@ -38,12 +38,16 @@ func TestLargeStatesInFlightAreLimited(t *testing.T) {
 			if got := len(a.owner.inFlight); got != fit+1 || len(first.mailbox) != 2 {
 				t.Errorf("got %d states in flight and %d calls of the first, want %d and 2", got, len(first.mailbox), fit+1)
 			}
+		case resumed - 100*ms:
+			if got := len(a.owner.inFlight); got <= fit+1 {
+				t.Errorf("got %d states in flight, want more once the first are too old to count", got)
+			}
 		}
 		if s.now < stalled || s.now >= resumed {
 			s.offer(0, 1000)
 		}
 	}
-	s.run(4000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
+	s.run(6000*ms, map[protocol.Time]*protocol.Placement{0: s.stable})
 	if got, left := s.count(protocol.CodeOK), a.env.total.inFlight.Load(); got != int(s.made) || left != 0 {
 		t.Errorf("got %d successes and %d bytes in flight, want %d and 0", got, left, s.made)
 	}

@@ -24,7 +24,7 @@ type owner struct {
 	acts      map[uint64]*activation // by id
 	order     linkedList[activation] // the same activations, in the order in which they started
 	running   map[uint64]*activation // by id, those whose handler is running
-	inFlight  map[uint64]int         // by id, see setInFlight
+	inFlight  map[uint64]inFlight    // by id, see setInFlight
 	rounds    int                    // activations with a round in flight
 	creations int                    // see takeCreations
 
@@ -48,7 +48,7 @@ func newOwner(e *env, view *cluster, store *copies, callers *callers, h *handove
 		readLeases: &readLeases{env: e},
 		admission:  load,
 
-		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, inFlight: map[uint64]int{},
+		acts: map[uint64]*activation{}, running: map[uint64]*activation{}, inFlight: map[uint64]inFlight{},
 		starts:             startLimiter{wave: 1, fewest: minStarts, maximum: maxStarts, allowed: maxStarts},
 		remoteStartLimiter: remoteStartLimiter{started: map[string]int{}},
 	}
@@ -78,6 +78,7 @@ func (o *owner) takeCreations() int {
 // tick does the periodic work, and continues to adapt the activations to a new placement.
 func (o *owner) tick() {
 	o.admission.tick(o.countBusy(), len(o.running))
+	o.ageInFlight()
 	o.hot.rotate(o.env.now)
 	o.reviewSome()
 }

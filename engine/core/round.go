@@ -260,6 +260,7 @@ func (o *owner) committed(a *activation) {
 	a.round = nil
 	a.tries = 0
 	o.rounds--
+	o.setInFlight(a, 0) // so that the next round counts anew, even if it has the same size
 	a.committed = r.stamp
 	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.release(a)
