@@ -16,6 +16,7 @@ import (
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/internal/calls"
 	"chainmail/internal/member"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -181,6 +182,30 @@ func TestListingOfLargeValuesReadsOnePage(t *testing.T) {
 		page, err := c.Node(0).List(t.Context(), admin.ListQuery{Type: "kv", Limit: keys})
 		if got := recordsRead() - before; err != nil || len(page.Items) != 4 || got > 4*keys {
 			t.Errorf("got %d keys, %.0f records read and the error %v, want 4 keys and at most %d", len(page.Items), got, err, 4*keys)
+		}
+	})
+}
+
+// Each member has memory for one listing at a time, and a listing takes one round trip.
+func TestListingsOfClientsTakeTurns(t *testing.T) {
+	const members, turns, latency = 2, 4, 50 * time.Millisecond
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: members,
+			Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = calls.MaxPageBytes }})
+		client := c.Client()
+		c.Delay(0, 1, latency)
+		began := time.Now()
+		var wg sync.WaitGroup
+		for range members * turns {
+			wg.Go(func() {
+				if _, err := calls.ListPage(t.Context(), calls.Of(client), calls.ListQuery{Type: "kv", Limit: 10}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if got := time.Since(began); got < turns*latency {
+			t.Errorf("got all listings after %s, want at least %d turns of %s", got, turns, latency)
 		}
 	})
 }

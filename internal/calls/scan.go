@@ -52,6 +52,9 @@ type ListQuery struct {
 	// NeedsClaims makes a unique index unavailable until all keys have claimed their values. Only a
 	// member's own queries have it, so it is not encoded.
 	NeedsClaims bool
+	// IsExternal makes the query wait for the memory that the listings of all clients share. The
+	// member sets it, so it is not encoded either.
+	IsExternal bool
 }
 
 // MaxListItems is the maximum number of keys that one listing request returns.

@@ -26,16 +26,6 @@ type clients struct {
 	sender *sender
 	mu     sync.Mutex
 	view   *calls.View // cached view of the placement that was last sent to a client
-
-	allLists func() chan struct{} // returns the semaphore for the listings of all clients
-}
-
-func newClients(view *clusterView, s *sender) *clients {
-	c := &clients{clusterView: view, sender: s}
-	c.allLists = sync.OnceValue(func() chan struct{} { // the limits are not known before the start
-		return make(chan struct{}, max(c.Caller.Limits().QueuedBytes/calls.MaxPageBytes, 1))
-	})
-	return c
 }
 
 // newService returns the handler for the requests on a new client connection.

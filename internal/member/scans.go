@@ -66,6 +66,7 @@ func (e *env) answerScan(ctx context.Context, q *protocol.Request) ([]byte, erro
 			return e.pollMember(ctx, member, q.Key, after)
 		}
 	} else if list, ok := calls.ParseListQuery(q); ok {
+		list.IsExternal = q.IsExternal
 		page, err := e.Reporter.Scan(ctx, list)
 		return calls.AppendPage(nil, page), err
 	}
@@ -106,15 +107,11 @@ func (conn *clientConn) startScan(q *protocol.Request, left time.Duration, answe
 		r := protocol.Result{Code: protocol.CodeUnavailable, Text: "the scan did not finish on member " + c.ID}
 		defer func() { cancel(); answer(r) }() // also if an interceptor calls runtime.Goexit
 		if !calls.IsWatch(q.Method) {
-			// A listing takes memory before its size is known. The connection's own limit comes first,
-			// so that one client cannot fill the queue of all.
-			for _, lists := range []chan struct{}{conn.lists, c.allLists()} {
-				select {
-				case lists <- struct{}{}:
-					defer func() { <-lists }()
-				case <-ctx.Done():
-					return
-				}
+			select {
+			case conn.lists <- struct{}{}:
+				defer func() { <-conn.lists }()
+			case <-ctx.Done():
+				return
 			}
 		}
 		r = c.scan(ctx, q)

@@ -68,7 +68,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	s := &Self{clusterView: k, reachability: newReachability(k), sender: &sender{clusterView: k}}
 	s.lifecycle = newLifecycle(k, s.sender)
 	s.handler = &handler{sender: s.sender, verifier: &verifier{sender: s.sender}}
-	s.clients = newClients(k, s.sender)
+	s.clients = &clients{clusterView: k, sender: s.sender}
 	s.supervisor = &supervisor{clusterView: k, lifecycle: s.lifecycle, reachability: s.reachability, failed: make(chan struct{})}
 	s.checks = &checks{clusterView: k, lifecycle: s.lifecycle, supervisor: s.supervisor, reachability: s.reachability}
 	s.selfChanges = &selfChanges{clusterView: k, checks: s.checks}

@@ -53,6 +53,7 @@ func (r *Reporter) List(ctx context.Context, q admin.ListQuery) (admin.ListPage,
 // unavailable until a majority of every key's replicas has built the index.
 func (r *Reporter) Scan(ctx context.Context, q calls.ListQuery) (admin.ListPage, error) {
 	list := listQuery{ListQuery: admin.ListQuery{Type: q.Type, Prefix: q.Prefix, After: q.After, Limit: q.Limit}, index: protocol.ByName}
+	list.isExternal = q.IsExternal
 	if q.Index != "" {
 		list.index = protocol.ByTerm
 		list.secondary = q.Index
@@ -85,12 +86,24 @@ type listQuery struct {
 	schema    int    // see calls.ListQuery
 	mark      string // see protocol.CopyQuery
 	direction protocol.Direction
+
+	isExternal bool // see calls.ListQuery
 }
 
 func (r *Reporter) list(ctx context.Context, q listQuery) (out admin.ListPage, err error) {
 	q.Limit = max(q.Limit, 1)
 	failure := rpc.Error{Type: q.Type, Key: q.Prefix + "*", Method: "list"}
 	err = r.retry(ctx, failure, func(ctx context.Context, try int) error {
+		// A page takes memory before its size is known. The permit is for one attempt, so that
+		// queries that wait for an index keep no others out.
+		if q.isExternal {
+			select {
+			case r.listings() <- struct{}{}:
+				defer func() { <-r.listings() }()
+			case <-ctx.Done():
+				return retryLater("member %s serves too many listings; ask for fewer at a time", r.ID)
+			}
+		}
 		for {
 			page, after, err := r.page(ctx, q, try)
 			if err != nil {

@@ -38,6 +38,7 @@ type Reporter struct {
 	unresponsive sync.Map                // ID of a member that did not answer List -> time until which List may skip it
 	large        largeCopies
 	limits       atomic.Pointer[map[string]int]
+	listings     func() chan struct{} // returns the semaphore for clients' listings, sized at its first use
 }
 
 // Config holds the parts of a member that a Reporter reads.
@@ -80,6 +81,9 @@ func (r *Reporter) ShowLimits(limits map[string]int) { r.limits.Store(&limits) }
 func New(c Config) *Reporter {
 	r := &Reporter{Config: c}
 	r.events.more = make(chan struct{})
+	r.listings = sync.OnceValue(func() chan struct{} {
+		return make(chan struct{}, max(r.Caller.Limits().QueuedBytes/calls.MaxPageBytes, 1))
+	})
 	return r
 }
 
