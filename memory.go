@@ -20,7 +20,8 @@ const (
 	minQueueBytes = 16 << 20
 	// queuedMessageBytes estimates the memory of a queued message without its body.
 	queuedMessageBytes = 1 << 10
-	// memoryPerClient allows one client connection. Its buffers take up to a quarter of that.
+	// A member accepts one client connection for each memoryPerClient bytes. Its buffers take up to
+	// a quarter of that.
 	memoryPerClient = 1 << 20
 	// minMemory is the smallest Limits.Memory. An idle member needs about a quarter of it.
 	minMemory = 64 << 20

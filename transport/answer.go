@@ -251,8 +251,11 @@ func (s *controlServer) serveRequest(ctx context.Context, f frame) error {
 	mode := s.Mode(f.kind)
 	r := &inboundRequest{
 		answer: frame{kind: f.kind, typ: response, correlation: f.correlation},
-		size:   len(payload) + requestOverhead,
+		size:   len(payload),
 		watch:  s.isWatch(f.kind, mode),
+	}
+	if !r.watch { // idle watches must not crowd out calls
+		r.size += requestOverhead
 	}
 	switch err := s.addRunning(r); {
 	case errors.Is(err, ErrBusy):

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// requestOverhead estimates the memory of a request in progress, without its payload. So the budget
-// of all clients also limits the number of their requests.
+// requestOverhead estimates the memory of a call in progress, without its payload. So the budget of
+// all clients also limits the number of their calls.
 const requestOverhead = 1 << 10
 
 // byteBudget limits the bytes of a connection's requests, or of its answers. The connections of all
@@ -25,7 +25,7 @@ func (b *byteBudget) tryAdd(n, maximum int) bool {
 	}
 	if b.shared != nil {
 		// A connection may not hold more than is free, so that the largest ones are refused first.
-		// Small calls always fit.
+		// A few small calls always fit.
 		free := 2*maximum - int(b.shared.Load())
 		if b.own+n > maxBatchBytes && b.own >= free {
 			return false

@@ -187,7 +187,8 @@ func (fr *frameReader) next() (frame, error) {
 	}
 	fr.buf = buf
 	// A small frame frees a large buffer. But a bulk transfer mixes small and large one-way
-	// frames, so it keeps up to keepBytes until the next ping. A gate does not count a kept buffer.
+	// frames, so it keeps up to keepBytes until the next ping.
+	// A client's connection keeps no large buffer, because no budget counts it.
 	oversized := cap(fr.buf) > readStep && (n < readStep/4 || fr.large != nil)
 	keepForBulk := f.typ == oneWay && cap(fr.buf) <= keepBytes
 	if oversized && !keepForBulk {

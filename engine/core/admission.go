@@ -47,8 +47,8 @@ type admission struct {
 	since        protocol.Time // the last change of the limit
 	rounds, slow int           // that have ended since then
 
-	// fastest has the shortest round that each member's answer has completed. It never rises, or a
-	// lasting overload would come to look like distance.
+	// fastest holds, by member, the shortest round in which its answer completed the quorum. It never
+	// rises, or a lasting overload would come to look like distance.
 	fastest map[string]protocol.Time
 }
 

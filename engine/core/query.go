@@ -147,7 +147,7 @@ func (c *Core) Explain(k protocol.Key) Explanation {
 		e.Activation = s.act.state.String()
 		e.Epoch = s.act.epoch
 		e.Waiting = len(s.act.mailbox)
-		// Answers are not missing before the first resend. Any busy key would seem to lack its replicas.
+		// Report missing answers only after a resend. Otherwise every busy key would seem to lack replicas.
 		awaitsReplicas := (!s.act.mayRun() || s.act.round != nil) && s.act.tries != 1
 		if awaitsReplicas || s.act.executing != nil {
 			e.Why = s.act.waitReason(c.cluster)

@@ -16,7 +16,8 @@ const (
 )
 
 // Calls of at least minLargeCallBytes may take a quarter of Limits.QueuedBytes, and those for one actor
-// an eighth. Each is held several times until it has run. Smaller calls are limited by their number.
+// an eighth. Memory holds several copies of each until it has run. Smaller calls are limited by
+// their number.
 const minLargeCallBytes = 16 << 10
 
 // Backlog gives backpressure to calls with an idempotency key. They wait in their records and not
