@@ -72,6 +72,9 @@ func TestGoGet(t *testing.T) {
 			os.Remove(f)
 		}
 	})
+	// If the cache has a parent of a neighbour's path but not the neighbour, go get settles for that
+	// parent at the first proxy, and never asks the second.
+	sh(app, "go mod download "+strings.Join(neighbours, " "))
 	out := sh(app, "go mod init app && go get "+published.String()+" "+strings.Join(neighbours, " ")+" && go run .",
 		"GOPROXY=file://"+proxy+","+strings.TrimSpace(sh(app, "go env GOPROXY")), "GONOSUMDB="+published.Path,
 		"GOFLAGS=-modcacherw "+os.Getenv("GOFLAGS"))
