@@ -24,9 +24,6 @@ const (
 	// than a queued one. It is high enough that a short stall refuses nothing.
 	firstLimitDivisor = 8
 	minFirstLimit     = 4 * minCallLimit
-	// A call with an idempotency key takes several rounds on two keys, so it meets a lower limit.
-	// Otherwise even minCallLimit would admit more of them than can finish in time.
-	storedCallDivisor = 4
 	// A gap of starvedTick between two ticks sets the first limit. A flood of callers' goroutines
 	// can starve the Core before any slow round has ended.
 	starvedTick = 50 * ms
@@ -129,13 +126,10 @@ func (a *admission) resendFirst() protocol.Time {
 // work. The calls of handlers and of the library finish work that was admitted before.
 func (a *admission) sheds(q *protocol.Request, busyKeys int) bool {
 	limit := a.limit.Load()
-	if limit == 0 || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
+	if limit == 0 || int64(busyKeys) < limit || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
 		return false
 	}
-	if protocol.MethodOf(q.Method).StoresCall {
-		return int64(busyKeys) >= limit/storedCallDivisor
-	}
-	return int64(busyKeys) >= limit && !protocol.IsInternal(q.Method)
+	return !protocol.IsInternal(q.Method) || protocol.MethodOf(q.Method).StoresCall
 }
 
 // IsLongPoll reports whether q normally just waits. Such calls are no sign of overload, and have a

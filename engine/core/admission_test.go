@@ -136,10 +136,6 @@ func TestOnlyNewWorkIsShed(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", method, got, want)
 		}
 	}
-	half := int(c.owner.admission.firstLimit() / 2)
-	if c.Sheds(&protocol.Request{Method: "put"}, half) || !c.Sheds(&protocol.Request{Method: protocol.CallMethod}, half) {
-		t.Error("at half of the limit, want only calls with an idempotency key to be shed")
-	}
 	if c.Sheds(&protocol.Request{Method: "put", IsFromActor: true}, 1<<20) {
 		t.Error("the call of a handler is shed")
 	}
