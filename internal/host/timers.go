@@ -20,7 +20,7 @@ func (m *Method) SetTimer(ctx context.Context, name string, first, every time.Du
 		return err
 	}
 	i := t.i
-	id := rand.Uint64()
+	id := rand.Uint64() | 1<<63 // always ten bytes, so that a seed of the tests reproduces its frames
 	header := binenc.AppendNumber(binenc.Append(nil, name), id)
 	c := m.Call(t.Key(), append(binenc.Append(header, m.Name), body...))
 	c.Method = timerMethod
