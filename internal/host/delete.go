@@ -3,6 +3,7 @@ package host
 import (
 	"errors"
 
+	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 )
 
@@ -35,11 +36,7 @@ func (d *Type) checkDelete(pages protocol.Pages) error {
 	case d.CheckDelete == nil:
 		return nil
 	}
-	byName := map[string][]byte{}
-	for p := range pages.Each() {
-		byName[p.Name] = p.Data
-	}
-	state, err := d.ReadAll(byName)
+	state, err := d.ReadAll(kinds.PagesAfter(pages.Each(), nil))
 	if err != nil {
 		return nil // handlers fail on this key, and only a delete or a restore can repair it
 	}
