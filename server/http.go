@@ -45,8 +45,8 @@ func (a *agent) newHTTPServer(h http.Handler, connections int) *httpServer {
 }
 
 // A server accepts one connection for each memoryPerConnection bytes of limits.memory. A
-// connection takes up to a third of that. The worst case is a header of thousands of empty fields,
-// which net/http holds at ten times their size.
+// connection takes up to half of that. The worst case is a header of thousands of empty fields,
+// which net/http holds at twenty times their size.
 const memoryPerConnection = 512 << 10
 
 // affordableConnections lowers limits.http_connections to what limits.memory allows.

@@ -260,7 +260,8 @@ func (o *owner) committed(a *activation) {
 	a.round = nil
 	a.tries = 0
 	o.rounds--
-	o.setInFlight(a, 0) // so that the next round counts anew, even if it has the same size
+	// Without this reset, a next round of the same size would inherit the age of this one.
+	o.setInFlight(a, 0)
 	a.committed = r.stamp
 	a.confirmedAt = r.began // not now: a replica may have promised a higher epoch since it answered
 	o.starts.release(a)
