@@ -1,8 +1,13 @@
 package coordinator
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
+
+	raftmetrics "github.com/hashicorp/go-metrics/compat"
+	"github.com/hashicorp/raft"
 
 	"chainmail/admin"
 	"chainmail/coordinator/membership"
@@ -37,5 +42,62 @@ func TestVotesComeFirst(t *testing.T) {
 		c.eventually("another member leads", func() bool {
 			return slices.ContainsFunc([]string{"b", "c"}, func(id string) bool { return c.members[id].IsLeader() })
 		})
+	})
+}
+
+const dispatchDelay = time.Millisecond
+
+// slowDispatch is a metrics sink that delays Raft's main loop after it has started to replicate
+// entries, as a busy machine may. Raft offers no other way to pause there.
+type slowDispatch struct {
+	raftmetrics.BlackholeSink
+}
+
+func (*slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []raftmetrics.Label) {
+	if slices.Equal(key, []string{"raft", "leader", "dispatchLog"}) {
+		time.Sleep(dispatchDelay)
+	}
+}
+
+// slowExcept is a transport that delays AppendEntries for longer than slowDispatch, except to one
+// member.
+type slowExcept struct {
+	raft.Transport
+	fast raft.ServerID
+}
+
+func (t slowExcept) AppendEntries(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if id != t.fast {
+		time.Sleep(2 * dispatchDelay)
+	}
+	return t.Transport.AppendEntries(id, to, req, resp)
+}
+
+// TestVirtualNewVoterAnswersEarly replaces a dead voter. The new voter acknowledges each entry
+// before the leader has finished appending it, and the other voter afterwards. Each change of the
+// configuration must still be committed, although nothing else is written to the log.
+func TestVirtualNewVoterAnswersEarly(t *testing.T) {
+	// The sink is global, so this test must not be parallel.
+	cfg := &raftmetrics.Config{FilterDefault: true, TimerGranularity: time.Millisecond}
+	if _, err := raftmetrics.NewGlobal(cfg, new(slowDispatch)); err != nil {
+		t.Fatal(err)
+	}
+	defer raftmetrics.NewGlobal(cfg, new(raftmetrics.BlackholeSink))
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.transport = func(l *local) raft.Transport { return slowExcept{l.filteredTransport(), "d"} }
+		c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = time.Minute }, "a", "b", "c")
+		dead := c.follower()
+		c.join("d")
+		c.submit(c.leader(), admin.ChangeRequest{Add: []string{"d"}})
+		c.placed(names(4)...)
+		if got := c.votes(); !slices.Equal(got, names(3)) {
+			c.t.Fatalf("got the voters %v, want %v", got, names(3))
+		}
+		dead.kill()
+		c.forget(dead.id)
+		rest := slices.DeleteFunc(names(4), func(id string) bool { return id == dead.id })
+		c.placed(rest...)
+		c.eventually(dead.id+" has left Raft", func() bool { return len(c.leader().Status().Servers) == len(rest) })
 	})
 }
