@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"math/bits"
 	"sync"
 
 	"chainmail/engine/core"
@@ -14,6 +15,20 @@ type item struct {
 	in     core.Input
 	do     func(*core.Core)
 	shards uint64 // bit mask of the shards that must process it
+}
+
+// popShard removes one shard from the first item of a batch, and the item itself with its last
+// shard. It returns that shard, and the item with the shards that are left.
+func popShard(batch *[]item) (it item, shard int) {
+	first := &(*batch)[0]
+	shard = bits.TrailingZeros64(first.shards)
+	first.shards &^= 1 << shard
+	it = *first
+	if it.shards == 0 {
+		*first = item{} // frees its memory, which the inbox no longer counts
+		*batch = (*batch)[1:]
+	}
+	return it, shard
 }
 
 // Limits on the inputs queued for the cores. They are divided equally among the workers. The queue

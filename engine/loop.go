@@ -155,12 +155,7 @@ func (w *worker) finish() {
 			w.localDone++
 			w.step(bits.TrailingZeros64(core.Takers(in, protocol.Shards)), in)
 		case len(w.batch) > 0:
-			it := &w.batch[0]
-			shard := bits.TrailingZeros64(it.shards)
-			it.shards &^= 1 << shard
-			if it.shards == 0 {
-				w.batch = w.batch[1:]
-			}
+			it, shard := popShard(&w.batch)
 			w.local = w.local[:0]
 			w.localDone = 0
 			if it.do != nil {

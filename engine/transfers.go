@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"math/bits"
 	"time"
 
 	"chainmail/engine/core"
@@ -105,12 +104,7 @@ func (w *worker) transfer() {
 		t.timer.Reset(left)
 		return
 	}
-	next := &t.batch[0]
-	shard := bits.TrailingZeros64(next.shards)
-	next.shards &^= 1 << shard
-	if next.shards == 0 {
-		t.batch = t.batch[1:]
-	}
+	next, shard := popShard(&t.batch)
 	if tick, ok := next.in.(*core.Tick); ok {
 		tick.Wall = w.Wall()
 		t.hasTick = next.shards != 0

@@ -3,11 +3,14 @@ package engine
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
 	"time"
+	"weak"
 
+	"chainmail/engine/core"
 	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 )
@@ -88,5 +91,24 @@ func TestOneWorkerIsFull(t *testing.T) {
 	}
 	if refused := e.Deliver([]protocol.Message{ask(0), ask(1)}, false); len(refused) != 1 || refused[0].Shard != 1 {
 		t.Errorf("%d of the messages are returned: %+v", len(refused), refused)
+	}
+}
+
+// The inbox stops counting a batch when the worker takes it. If the worker kept the batch's messages
+// until its end, a busy member would hold twice the inbox's limit.
+func TestProcessedInputsAreFreed(t *testing.T) {
+	w := startProbe(t, nil, oneWorker).workers[0]
+	answer := &protocol.Answer{ID: 1, Result: protocol.Result{Body: make([]byte, 1<<20)}}
+	body := weak.Make(&answer.Result.Body[0])
+	isFreed := make(chan bool)
+	w.lock.Lock() // so that both items are in one batch
+	w.enqueue(item{in: &core.Recv{Msg: protocol.Message{From: "a", To: "a", Body: answer}}, shards: 1})
+	w.enqueue(item{shards: 1, do: func(*core.Core) {
+		runtime.GC()
+		isFreed <- body.Value() == nil
+	}})
+	w.lock.Unlock()
+	if !<-isFreed {
+		t.Error("the worker still holds a message that it has processed")
 	}
 }
