@@ -17,8 +17,8 @@ type item struct {
 	shards uint64 // bit mask of the shards that must process it
 }
 
-// popShard removes one shard from the first item of a batch, and the item itself with its last
-// shard. It returns that shard, and the item with the shards that are left.
+// popShard removes one shard from the first item of a batch. It returns the item with its remaining
+// shards, and the removed one. An item without remaining shards leaves the batch.
 func popShard(batch *[]item) (it item, shard int) {
 	first := &(*batch)[0]
 	shard = bits.TrailingZeros64(first.shards)

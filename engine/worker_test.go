@@ -94,8 +94,8 @@ func TestOneWorkerIsFull(t *testing.T) {
 	}
 }
 
-// The inbox stops counting a batch when the worker takes it. If the worker kept the batch's messages
-// until its end, a busy member would hold twice the inbox's limit.
+// The inbox stops counting a batch when the worker takes it, and fills again meanwhile. So the worker
+// must free each message as soon as it has processed it.
 func TestProcessedInputsAreFreed(t *testing.T) {
 	w := startProbe(t, nil, oneWorker).workers[0]
 	answer := &protocol.Answer{ID: 1, Result: protocol.Result{Body: make([]byte, 1<<20)}}
