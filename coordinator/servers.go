@@ -29,6 +29,27 @@ func (c *local) changeServers(seen []raft.Server, change func() raft.IndexFuture
 		if seen != nil && !slices.Equal(seen, c.configured()) {
 			return errServersChanged
 		}
-		return change().Error()
+		return c.awaitCommit(change())
 	})
+}
+
+// awaitCommit waits until a change of Raft's configuration is committed, and appends an empty entry
+// after each heartbeat timeout.
+//
+// Raft replicates a promotion before it adds the new voter to the quorum, and drops an
+// acknowledgement that arrives in between. If the majority needs that voter, the promotion is
+// committed only with the next entry. There may be none, because the leader loop waits here.
+func (c *local) awaitCommit(change raft.Future) error {
+	done := make(chan error, 1)
+	go func() { done <- change.Error() }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(c.cfg.Heartbeat):
+			c.raft.Barrier(queueTimeout)
+		case <-c.ctx.Done():
+			return <-done // see callRaft
+		}
+	}
 }

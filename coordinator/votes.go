@@ -261,12 +261,7 @@ func (c *leader) promoteVoter(p *membership.Placement) (promoted bool, err error
 // promote gives a server a vote. It fails if Raft's configuration no longer equals servers.
 func (c *leader) promote(servers []raft.Server, s raft.Server) error {
 	return c.changeServers(servers, func() raft.IndexFuture {
-		promotion := c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout)
-		// Raft starts to replicate the promotion before it counts the new voter, and so may ignore
-		// that voter's acknowledgement. If the majority depends on it, the promotion is committed
-		// only with the next entry. Append one, or the leader loop could wait here forever.
-		c.raft.Barrier(queueTimeout)
-		return promotion
+		return c.raft.AddVoter(s.ID, s.Address, 0, queueTimeout)
 	})
 }
 
