@@ -28,13 +28,38 @@ func (m *member) hang(d time.Duration) {
 	synctest.Wait()
 }
 
+// makeReadsNeedLog commits an entry that is no command. The leader then cannot tell that its
+// placement is up to date; see appliedAll.
+func (m *member) makeReadsNeedLog() {
+	if err := m.raft.Barrier(0).Error(); err != nil {
+		m.c.t.Fatal(err)
+	}
+}
+
+// A leader with an up-to-date placement answers reads, and commands without an effect, even while
+// its log hangs.
+func TestVirtualReadsWhileTheLogHangs(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a")
+		a := c.leader()
+		a.hang(time.Minute)
+		ctx, done := context.WithTimeout(c.ctx, time.Second)
+		defer done()
+		_, err := a.LeaderPlacement(ctx)
+		if err := errors.Join(err, a.SetLimits(ctx, a.Placement().Limits)); err != nil {
+			c.t.Error(err)
+		}
+		c.pass(time.Minute)
+	})
+}
+
 // A call at a leader whose log hangs ends at its deadline. Only a command that was given to Raft
 // has an unknown outcome.
 func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown("a")
 		a := c.leader()
-		limits := a.Placement().Limits
+		a.makeReadsNeedLog()
 		a.hang(time.Minute)
 		for _, x := range []struct {
 			name    string
@@ -42,7 +67,6 @@ func TestVirtualDeadlinesWhileTheLogHangs(t *testing.T) {
 			call    func(context.Context) error
 		}{
 			{"placement", false, func(ctx context.Context) error { _, err := a.LeaderPlacement(ctx); return err }},
-			{"same limits", false, func(ctx context.Context) error { return a.SetLimits(ctx, limits) }},
 			{"new limits", true, func(ctx context.Context) error { return a.SetLimits(ctx, membership.Limits{Rate: 5}) }},
 		} {
 			ctx, done := context.WithTimeout(c.ctx, time.Second)
@@ -71,11 +95,12 @@ func TestVirtualAbandonedCallsAreBounded(t *testing.T) {
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
 		c.grown("a")
 		a := c.leader()
+		a.makeReadsNeedLog()
 		a.hang(time.Minute)
 		read := func(ctx context.Context) error { _, err := a.LeaderPlacement(ctx); return err }
 		write := func(ctx context.Context) error { return a.SetLimits(ctx, membership.Limits{Rate: 5}) }
 		briefly := func(call func(context.Context) error) error {
-			ctx, done := context.WithTimeout(c.ctx, time.Millisecond)
+			ctx, done := context.WithTimeout(c.ctx, time.Microsecond) // all calls fit into one queueTimeout
 			defer done()
 			return call(ctx)
 		}

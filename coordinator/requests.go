@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"chainmail/coordinator/membership"
 	"chainmail/coordinator/msgpack"
@@ -170,14 +173,37 @@ func (c *requestHandler) answerClaim(ctx context.Context, q claimRequest) error 
 	return c.checkDuplicateProcess(ctx, q)
 }
 
-// verifyLeader verifies with a majority that this member is still the leader, and returns nil if
-// so.
-func (c *local) verifyLeader(ctx context.Context) error {
-	err := c.callRaft(ctx, func() error { return c.raft.VerifyLeader().Error() })
-	if err != nil && !errors.Is(err, ErrClosed) {
-		return fmt.Errorf("%w: %w", ErrNotLeader, err)
+// verifyLeader returns nil if this member is the leader, and a majority of the voters is still in
+// its term. Then it had no successor when the call began (Ongaro 2014, section 6.4). Raft's
+// VerifyLeader cannot be used, because it also counts the answers of non-voters.
+func (c *discovery) verifyLeader(ctx context.Context) error {
+	term := c.raft.CurrentTerm()
+	if !c.IsLeader() {
+		return ErrNotLeader
 	}
-	return err
+	voters := slices.DeleteFunc(c.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	missing := len(voters)/2 + 1
+	ctx, done := context.WithCancel(ctx)
+	defer done()
+	termOf := func(ctx context.Context, s raft.Server) (uint64, error) {
+		if string(s.ID) == c.cfg.Self.ID {
+			return c.raft.CurrentTerm(), nil
+		}
+		status, err := c.statusOfServer(ctx, s)
+		return status.Term, err
+	}
+	fanOut(ctx, voters, termOf, func(_ raft.Server, theirs uint64, err error) {
+		if err == nil && theirs == term {
+			missing--
+		}
+		if missing <= 0 { // do not wait for a voter that is down
+			done()
+		}
+	})
+	if missing > 0 {
+		return fmt.Errorf("no majority of the voters confirms term %d of member %s: %w", term, c.cfg.Self.ID, ErrNotLeader)
+	}
+	return nil
 }
 
 // maxPendingCalls is the maximum number of pending Raft calls. A call cannot be canceled, so

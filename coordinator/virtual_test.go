@@ -163,7 +163,8 @@ func TestVirtualDetector(t *testing.T) {
 				}
 				continue
 			}
-			maximum := defaultDownAfter + defaultHeartbeat // until a heartbeat fails
+			// The next heartbeat is sent within a fifth of its timeout, and must fail first.
+			maximum := defaultHeartbeat/5 + defaultHeartbeat + defaultDownAfter + 2*leaderInterval
 			if led {
 				maximum += 4*defaultHeartbeat + settle // and until another leads, and knows enough
 			}

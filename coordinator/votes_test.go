@@ -1,9 +1,11 @@
 package coordinator
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	raftmetrics "github.com/hashicorp/go-metrics/compat"
@@ -59,10 +61,10 @@ func (*slowDispatch) AddSampleWithLabels(key []string, _ float32, _ []raftmetric
 	}
 }
 
-// slowExcept is a transport that delays AppendEntries for longer than slowDispatch, except to one
+// slowExcept is a transport that delays AppendEntries for longer than dispatchDelay, except to one
 // member.
 type slowExcept struct {
-	raft.Transport
+	redialing
 	fast raft.ServerID
 }
 
@@ -71,12 +73,12 @@ func (t slowExcept) AppendEntries(id raft.ServerID, to raft.ServerAddress,
 	if id != t.fast {
 		time.Sleep(2 * dispatchDelay)
 	}
-	return t.Transport.AppendEntries(id, to, req, resp)
+	return t.redialing.AppendEntries(id, to, req, resp)
 }
 
 // TestVirtualNewVoterAnswersEarly replaces a dead voter. The new voter acknowledges each entry
-// before the leader has finished appending it, and the other voter afterwards. Each change of the
-// configuration must still be committed, although nothing else is written to the log.
+// before the leader has finished appending it. The surviving voter acknowledges only after that. The
+// promotion must still be committed, although the members propose no command.
 func TestVirtualNewVoterAnswersEarly(t *testing.T) {
 	// The sink is global, so this test must not be parallel.
 	cfg := &raftmetrics.Config{FilterDefault: true, TimerGranularity: time.Millisecond}
@@ -85,7 +87,7 @@ func TestVirtualNewVoterAnswersEarly(t *testing.T) {
 	}
 	defer raftmetrics.NewGlobal(cfg, new(raftmetrics.BlackholeSink))
 	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
-		c.transport = func(l *local) raft.Transport { return slowExcept{l.filteredTransport(), "d"} }
+		c.transport = func(l *local) raft.Transport { return slowExcept{l.filteredTransport().(redialing), "d"} }
 		c.grownWith(func(cfg *Config) { cfg.RemoveDownAfter = time.Minute }, "a", "b", "c")
 		dead := c.follower()
 		c.join("d")
@@ -99,5 +101,24 @@ func TestVirtualNewVoterAnswersEarly(t *testing.T) {
 		rest := slices.DeleteFunc(names(4), func(id string) bool { return id == dead.id })
 		c.placed(rest...)
 		c.eventually(dead.id+" has left Raft", func() bool { return len(c.leader().Status().Servers) == len(rest) })
+	})
+}
+
+// A leader that reaches only a non-voter may already have a successor. It must not answer reads,
+// even before its lease has expired.
+func TestVirtualNonVoterConfirmsNoLeader(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		c.grown("a", "b", "c")
+		c.join("d")
+		l := c.leader()
+		for _, s := range l.otherVoters() {
+			c.net.isolate(string(s.Address))
+		}
+		synctest.Wait()
+		ctx, done := context.WithTimeout(c.ctx, 2*defaultHeartbeat)
+		defer done()
+		if p, err := l.LeaderPlacement(ctx); err == nil {
+			c.t.Errorf("got the placement %s from a leader without a majority, want an error", p)
+		}
 	})
 }
