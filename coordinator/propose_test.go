@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -123,6 +124,37 @@ func TestVirtualAbandonedCallsAreBounded(t *testing.T) {
 		}
 		if err := a.SetLimits(c.ctx, membership.Limits{Rate: 6}); err != nil {
 			c.t.Errorf("a command that waits for the log: %v", err)
+		}
+	})
+}
+
+// banned is the Requester of a member that the others refuse once isBanned is set.
+type banned struct {
+	Requester
+	isBanned atomic.Bool
+}
+
+func (b *banned) Request(ctx context.Context, addr string, kind uint8, payload []byte) ([]byte, error) {
+	if b.isBanned.Load() {
+		return nil, ErrRemoved
+	}
+	return b.Requester.Request(ctx, addr, kind, payload)
+}
+
+// A member that knows no leader relays its requests through another one, which may just have left.
+// The sender must retry then. It must not conclude that it was removed itself.
+func TestVirtualRelayThatWasRemoved(t *testing.T) {
+	virtual(t, 1, func(c *cluster, _ *rand.Rand) {
+		requesters := map[string]*banned{}
+		c.grownWith(func(cfg *Config) {
+			requesters[cfg.Self.ID] = &banned{Requester: cfg.Requests}
+			cfg.Requests = requesters[cfg.Self.ID]
+		}, "a", "b", "c")
+		relay := c.follower()
+		requesters[relay.id].isBanned.Store(true)
+		_, err := relay.HandleRequest(c.ctx, c.leader().id, KindPass, []byte{KindPlacement})
+		if errors.Is(err, ErrRemoved) || !notAppended(err) {
+			c.t.Errorf("got %v, want an error after which the sender retries", err)
 		}
 	})
 }

@@ -323,5 +323,9 @@ func (c *requestHandler) relayToLeader(ctx context.Context, b []byte) ([]byte, e
 	if addr == "" {
 		return nil, ErrNoLeader
 	}
-	return c.cfg.Requests.Request(ctx, string(addr), b[0], b[1:])
+	answer, err := c.cfg.Requests.Request(ctx, string(addr), b[0], b[1:])
+	if errors.Is(err, ErrRemoved) { // the sender would conclude that it was removed itself
+		return nil, fmt.Errorf("member %s has left and cannot relay requests: %w", c.cfg.Self.ID, ErrNoLeader)
+	}
+	return answer, err
 }

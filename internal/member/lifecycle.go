@@ -188,7 +188,7 @@ func (l *lifecycle) register(ctx context.Context) membership.Verdict {
 	default:
 		l.Logger.Debug("not registered yet", "member", l.ID, "error", err)
 	}
-	// No other error is final, not even ErrRemoved, which may be about a member that relays.
+	// No other error is final, not even ErrRemoved, which does not say how this member has ended.
 	return l.askOthers()
 }
 
