@@ -154,10 +154,10 @@ func (a *agents) startCalls(keys, perSecond int, v values) (stop func()) {
 }
 
 // httpCaller makes the calls. api.Client would hide failures by its retries.
-// Calls that wait for one of its connections count as slow. Without that limit, an overloaded
-// machine would fill the memory of the members with connections.
+// Calls that wait for one of its connections count as slow. A member with 128 MiB accepts 256
+// connections, and the commands and the reads of metrics need some of them.
 var httpCaller = &http.Client{Timeout: waitTimeout,
-	Transport: &http.Transport{MaxConnsPerHost: 256, MaxIdleConnsPerHost: 256}}
+	Transport: &http.Transport{MaxConnsPerHost: 240, MaxIdleConnsPerHost: 240}}
 
 func (a *agents) keyURL(member, key string) string {
 	return "http://" + a.configs[member].HTTP + "/v1/actors/kv/" + key
