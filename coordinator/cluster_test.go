@@ -272,7 +272,10 @@ func (m *member) reportUntilUnregistered() {
 	if err := m.SetPhase(m.c.ctx, m.incarnation(), 1, membership.Stopped); err != nil {
 		m.c.t.Fatal(err)
 	}
-	m.c.eventually(m.id+" is unregistered", func() bool { return !m.c.lists(m.id) })
+	m.c.eventually(m.id+" is unregistered", func() bool {
+		_, isListed := m.c.leaderPlacement().Member(m.id) // the leader removes the Raft server first
+		return !isListed && !m.c.lists(m.id)
+	})
 }
 
 func (m *member) setSilent(on bool) {
