@@ -89,9 +89,9 @@ type Registered interface {
 	definer
 }
 
-// NewType defines an actor type. The name has 1 to 64 bytes, without blanks, / and @. It must not
-// change while the cluster stores keys of the type. Define its methods and indexes before a member
-// starts with it. Errors in the definition are reported then, or by Check.
+// NewType defines an actor type. The name has 1 to 64 bytes, without blanks, control characters,
+// / and @. It must not change while the cluster stores keys of the type. Define its methods and
+// indexes before a member starts with it. Errors in the definition are reported then, or by Check.
 func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &host.Type{
 		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors,

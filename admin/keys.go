@@ -19,16 +19,23 @@ type SnapshotQuery struct {
 	// Snapshot is a result of chainmail.Admin.BeginSnapshot. The keys of all pages with the same
 	// Snapshot agree on which durable messages have been sent and have run. With 0, they may not.
 	Snapshot uint64
-	Types    []string // the actor types; none: all that the member knows of, and CallRecords
-	From     uint64   // 0, or the Next of the previous page
-	Limit    int      // about how many copies of each member a page covers; 0: as many as fit
+	Types    []string       // the actor types; none: all that the member knows of, and CallRecords
+	From     SnapshotCursor // zero, or the Next of the previous page
+	Limit    int            // about how many copies of each member a page covers; 0: as many as fit
 }
 
 // SnapshotPage is one page of a snapshot. Its keys are in the order of their tokens.
 type SnapshotPage struct {
 	Keys []SavedKey
-	More bool   // another page follows, which may be empty
-	Next uint64 // with More: the From of that page
+	More bool           // another page follows, which may be empty
+	Next SnapshotCursor // with More: the From of that page
+}
+
+// SnapshotCursor is a place between the keys of a snapshot, which are ordered by token, then by type
+// and key. It is after the key that it names, or before all keys of Token if it names none.
+type SnapshotCursor struct {
+	Token     uint64
+	Type, Key string
 }
 
 // SavedKey is a key in a snapshot, with everything that chainmail.Admin.Restore needs.

@@ -45,10 +45,9 @@ type bulkCopy struct {
 	progress    bulkProgress
 
 	// leftovers are the ranges in which this member may still have copies from before the change.
-	// Nothing is pulled until discardLeftovers has dropped them. It resumes at the token
-	// discarded.
+	// Nothing is pulled until discardLeftovers has dropped them. It resumes at discarded.
 	leftovers []assignedRange
-	discarded ring.Token
+	discarded protocol.Position
 }
 
 // bulkProgress counts the ranges, keys and bytes that a bulk copy has received, for progress
@@ -112,7 +111,7 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 	if r.busy || r.throttled { // leave the store to calls and compactions
 		budget = budget/slowDiscardDivisor + 1
 	}
-	covered := rangeWalk{
+	next, done := rangeWalk{
 		from: b.discarded, to: lastToken, budget: budget,
 		selects: func(p *placed) bool { return !p.inBase }, // quorums rely on the copies of a member of S
 		visit: func(e *protocol.Entry, _ *placed) bool {
@@ -124,11 +123,11 @@ func (r *receiver) discardLeftovers(b *bulkCopy) bool {
 			return true
 		},
 	}.run(r.cluster, r.copies)
-	b.discarded = covered + 1
-	if covered == lastToken {
+	b.discarded = next
+	if done {
 		b.leftovers = nil
 	}
-	return covered == lastToken
+	return done
 }
 
 // isCopying reports whether the bulk copy b still has ranges to transfer in phase p. It ignores
@@ -206,12 +205,13 @@ func (r *receiver) askForRanges(f *session, source string, pull *protocol.Pull, 
 func (b *bulkCopy) copied(answer *protocol.Pulled, took protocol.Time) {
 	size := sizeOf(b.missing)
 	count := len(b.missing)
-	isCovered := func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= answer.To }
+	last := ring.Token(answer.Next.At - 1)
+	isCovered := func(x assignedRange) bool { return x.pull == answer.Seq && x.Last <= last }
 	b.missing = slices.DeleteFunc(b.missing, isCovered)
 	// The answer may end within a range.
 	for i := range b.missing {
 		if x := &b.missing[i]; x.pull == answer.Seq {
-			x.First = max(x.First, answer.To+1)
+			x.First = max(x.First, last+1)
 		}
 	}
 	b.progress.done += size - sizeOf(b.missing)

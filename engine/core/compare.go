@@ -51,8 +51,9 @@ type comparedRange struct {
 	width    width
 	orphans  int // number of orphans among them
 	summedAt protocol.Uptime
-	unacked  int  // members that have not answered with an equal sum
-	differs  bool // the copies have to be offered one by one
+	unacked  int          // members that have not answered with an equal sum
+	differs  bool         // the copies have to be offered one by one
+	firstKey protocol.Key // the scan of the sweep resumes at this key of the token First
 }
 
 // advance compares the next batch of ranges, and reports whether all have been compared.

@@ -186,7 +186,7 @@ func (c *copies) setMeta(s *slot, promised protocol.Epoch, stamp protocol.Stamp)
 	before := s.meta()
 	s.promised = promised
 	s.stamp = stamp
-	if c.sums.covers(s.token) { // otherwise the scan that builds them will find the change
+	if c.sums.covers(s.position()) { // otherwise the scan that builds them will find the change
 		c.sums.update(s.token, s.id, before, s.meta())
 	}
 }

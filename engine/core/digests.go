@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 // copiesPerDigest returns the number of copies that one range digest covers, unless a bucket has
@@ -37,8 +38,8 @@ func needs(p *placed, source, to string, mode protocol.PullMode) bool {
 }
 
 // digests returns this member's range digests for the next pull from src, so that the source can
-// skip the ranges that are equal. They begin at src.from, and the pull asks for no more than they
-// cover.
+// skip the ranges that are equal. They begin at the token of src.from, and the pull asks for no more
+// than they cover.
 func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest) {
 	sizes := &r.env.cfg.Sizes
 	reader := sumReader{cluster: r.cluster, copies: r.copies, budget: sizes.PullScan}
@@ -46,7 +47,7 @@ func (r *receiver) digests(f *session, src *sourceState) (out []protocol.Digest)
 	// Digests beyond the end of the answer are wasted. So send about twice as many as the source's
 	// last answer has reached.
 	maxDigests := cmp.Or(2*src.stride, sizes.PullEntries)
-	for from := src.from; reader.budget > 0 && len(out) < maxDigests; reader.budget-- {
+	for from := ring.Token(src.from.At); reader.budget > 0 && len(out) < maxDigests; reader.budget-- {
 		tokens := protocol.TokenRange{First: from, Last: lastToken}
 		for _, table := range r.copies.sums.tables {
 			tokens = table.limit(tokens, sizes.copiesPerDigest())

@@ -60,7 +60,7 @@ func (r *receiver) countAnswers(f *session, s *slot) int {
 	n := r.ownAnswers(f, r.cluster.place(s).s)
 	for _, id := range r.cluster.place(s).s {
 		src := f.sources[id]
-		answeredRange := src != nil && (src.done || s.token < src.from)
+		answeredRange := src != nil && (src.done || s.position().Compare(src.from) < 0)
 		if answeredRange || s.answered(f.serial, id) {
 			n++
 		}

@@ -320,7 +320,7 @@ func (r *receiver) progress(f *session) FillProgress {
 	}
 	for _, id := range sortedKeys(f.sources) {
 		src := f.sources[id]
-		s := SourceProgress{Member: id, Fraction: float64(src.from) / float64(lastToken), Why: src.why, LastError: src.lastError}
+		s := SourceProgress{Member: id, Fraction: float64(src.from.At) / float64(lastToken), Why: src.why, LastError: src.lastError}
 		mustCompare := f.mode != protocol.PullCopy && src.isNeeded
 		hasWork := holdsMissing[id] || mustCompare
 		s.Done = src.done || !hasWork

@@ -298,8 +298,8 @@ func (r *receiver) sessionOf(mode protocol.PullMode, id uint64) *session {
 }
 
 // pulled handles a source's response to a Pull. An entry replaces the local copy only if it is
-// newer. Except in the bulk copy, the source then counts as having answered for all tokens up to
-// b.To.
+// newer. Except in the bulk copy, the source then counts as having answered for all keys before
+// b.Next.
 func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	f := r.sessionOf(b.Mode, b.Session)
 	if f == nil {
@@ -311,7 +311,7 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 		return
 	}
 	src := f.sources[m.From]
-	if src == nil || src.pullSeq != b.Seq || src.from != b.From {
+	if src == nil || src.pullSeq != b.Seq {
 		// Only the pull in flight counts. Another answer may cover other tokens than it asks for.
 		return
 	}
@@ -346,9 +346,9 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 			r.env.finishBulkBatch()
 		}
 	case !b.Done:
-		// The source counts for the tokens up to b.To. The next pull continues after them.
-		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return src.digests[i].Last > b.To })
-		src.from = b.To + 1
+		// The source counts for the keys before b.Next, where the next pull continues.
+		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return uint64(src.digests[i].Last) >= b.Next.At })
+		src.from = b.Next
 	default:
 		src.done = true
 	}

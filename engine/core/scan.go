@@ -201,11 +201,13 @@ func (p *pass) advance(c *copies, x protocol.Index, to uint64, interval protocol
 }
 
 // rangeWalk is a scan of the copies in a token range that stops when its budget is used up, so
-// that a long scan can be done in parts.
+// that a long scan can be done in parts. A part ends at a position, not at a token: callers can
+// compute any number of keys with the same token.
 type rangeWalk struct {
-	from, to ring.Token           // inclusive
-	budget   int                  // number of copies after which the part ends
-	selects  func(p *placed) bool // chooses the keys to visit by their location
+	from    protocol.Position    // inclusive
+	to      ring.Token           // inclusive
+	budget  int                  // number of copies after which the part ends; at least 1
+	selects func(p *placed) bool // chooses the keys to visit by their location
 	// visit is called for each selected copy. The part ends once it has returned false.
 	visit func(e *protocol.Entry, p *placed) bool
 }
@@ -213,45 +215,43 @@ type rangeWalk struct {
 // seekCost is the number of copies that can be read in the time of one seek.
 const seekCost = 8
 
-// run visits the selected copies in token order, and returns the last token that it has covered.
-// That is w.to if the scan is complete, and at least w.from. It seeks past the arcs that have no
-// selected keys. It never ends between two copies with the same token.
-func (w rangeWalk) run(view *cluster, store *copies) (covered ring.Token) {
-	from := w.from
-	previous := w.from // token of the last copy that was read
-	for {
-		seeks := false // the scan has stopped in order to seek past covered
-		done := store.scan(protocol.ByToken, protocol.Position{At: uint64(from)}, uint64(w.to), func(e *protocol.Entry) bool {
-			t := ring.Token(e.At)
-			// The caller resumes after the covered token, and would miss further copies that have
-			// it.
-			if w.budget <= 0 && t != previous {
-				covered = t - 1
+// run visits the selected copies in order, and seeks past the arcs that have no selected keys. It
+// returns the first position that it has not covered, and whether that is beyond w.to.
+func (w rangeWalk) run(view *cluster, store *copies) (next protocol.Position, done bool) {
+	for next = w.from; w.budget > 0; w.budget -= seekCost {
+		skipsRest := false
+		reachedEnd := store.scan(protocol.ByToken, next, uint64(w.to), func(e *protocol.Entry) bool {
+			if w.budget <= 0 {
+				next = e.Position
 				return false
 			}
-			previous = t
 			w.budget--
-			p := view.placeKey(t, e.Key)
-			if !w.selects(p) {
-				covered, seeks = w.skip(view, t)
-				return !seeks
+			t := ring.Token(e.At)
+			if p := view.placeKey(t, e.Key); w.selects(p) {
+				if !w.visit(e, p) {
+					w.budget = 0
+				}
+				return true
 			}
-			if !w.visit(e, p) {
-				w.budget = 0 // stop at the next token
+			last, seeks := w.skip(view, t)
+			if seeks {
+				next = startOf(last + 1)
+				skipsRest = last >= w.to
 			}
-			return true
+			return !seeks
 		})
-		w.budget -= seekCost
-		reachedEnd := done || seeks && covered >= w.to
-		if reachedEnd {
-			return w.to
+		if reachedEnd || skipsRest {
+			return startOf(w.to + 1), true
 		}
-		if w.budget <= 0 {
-			return covered
-		}
-		from = covered + 1
 	}
+	return next, false
 }
+
+// startOf returns the position in protocol.ByToken before all copies with token t.
+func startOf(t ring.Token) protocol.Position { return protocol.Position{At: uint64(t)} }
+
+// position returns the position of the slot's copy in protocol.ByToken.
+func (s *slot) position() protocol.Position { return protocol.Position{At: uint64(s.token), Key: s.id} }
 
 // skip reports whether the scan can seek past the ring range that contains t, because it selects
 // no key of any type there. If so, it returns the last token of that range.

@@ -131,8 +131,8 @@ func (f *session) trySinglePull(x singlePull, now protocol.Time) bool {
 // copies in token order.
 type sourceState struct {
 	id        string
-	isNeeded  bool       // it is in one of session.needs; other sources serve only the bulk copy
-	from      ring.Token // the source has answered for all tokens below this, unless done
+	isNeeded  bool              // it is in one of session.needs; other sources serve only the bulk copy
+	from      protocol.Position // the source has answered for all keys before it, unless done
 	done      bool
 	stride    int            // number of digests that the last response reached; 0: no response yet
 	pullSeq   uint64         // Seq of the Pull in flight, 0 if none
@@ -204,7 +204,7 @@ func (s *sourceState) progress() ring.Token {
 	if s.why != "" {
 		return 0
 	}
-	return s.from
+	return ring.Token(s.from.At)
 }
 
 // isAwaitingProgress reports whether a pull is in flight to a source that has answered the previous one.

@@ -33,8 +33,8 @@ func (c *Core) SumsMatchCopies() bool {
 	}
 	scanned := newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
 	c.copies.scan(protocol.ByToken, protocol.Position{}, lastAt, func(e *protocol.Entry) bool {
-		if t := ring.Token(e.At); kept.covers(t) {
-			scanned.update(t, e.Key, protocol.CopyMeta{}, e.Meta)
+		if kept.covers(e.Position) {
+			scanned.update(ring.Token(e.At), e.Key, protocol.CopyMeta{}, e.Meta)
 		}
 		return true
 	})

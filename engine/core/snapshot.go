@@ -33,7 +33,7 @@ func (c *Core) BucketSums(types []string, from ring.Token, limit int) (out []Buc
 	r := protocol.TokenRange{First: from &^ s.mask, Last: lastToken}
 	if !s.isBuilt {
 		// The build may take minutes after a start, and a snapshot must not wait for it.
-		s, r.Last = c.scanSums(r.First, limit)
+		s, r.Last = c.scanSums(types, r.First, limit)
 	}
 	for _, t := range s.tables {
 		r = t.limit(r, limit)
@@ -49,12 +49,21 @@ func (c *Core) BucketSums(types []string, from ring.Token, limit int) (out []Buc
 
 // scanSums computes the sums of the whole buckets from token first to last, which have about limit
 // copies.
-func (c *Core) scanSums(first ring.Token, limit int) (_ *sums, last ring.Token) {
+func (c *Core) scanSums(types []string, first ring.Token, limit int) (_ *sums, last ring.Token) {
 	s := newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
 	last = lastToken
-	c.copies.scan(protocol.ByToken, protocol.Position{At: uint64(first)}, lastAt, func(e *protocol.Entry) bool {
+	c.copies.scan(protocol.ByToken, startOf(first), lastAt, func(e *protocol.Entry) bool {
 		t := ring.Token(e.At)
 		if t > last {
+			return false
+		}
+		if limit < -c.env.memberWalkBudget() {
+			// This bucket is too large for one call. Give it sums that match neither those of
+			// another member nor its copies, so that the snapshot reads it key by key.
+			own := protocol.CopyMeta{Promised: protocol.Epoch{Member: c.env.cfg.Self}}
+			for _, typ := range types {
+				s.update(t, protocol.Key{Type: typ}, protocol.CopyMeta{}, own)
+			}
 			return false
 		}
 		s.update(t, e.Key, protocol.CopyMeta{}, e.Meta)
@@ -80,13 +89,14 @@ type HashedCopy struct {
 	Pages []protocol.Page // nil unless its type is saved
 }
 
-// HashedCopies visits the copies of the saved groups in r, in token order, including tombstones. It
-// stops at the next token once visit has returned false or it has done enough work for one call.
-// It returns the last token that it has covered.
-func (c *Core) HashedCopies(types []string, r protocol.TokenRange, visit func(HashedCopy) bool) ring.Token {
+// HashedCopies visits the copies from a position up to the token to, in order, including tombstones.
+// It stops once visit has returned false or it has done enough work for one call. It returns the
+// first position that it has not covered, and whether that is beyond to.
+func (c *Core) HashedCopies(types []string, from protocol.Position, to ring.Token, visit func(HashedCopy) bool,
+) (next protocol.Position, done bool) {
 	p := c.cluster.placement
 	if p == nil {
-		return r.Last // the Standing is zero, so this answer does not count
+		return next, true // the Standing is zero, so this answer does not count
 	}
 	type selection struct {
 		group   int
@@ -95,7 +105,7 @@ func (c *Core) HashedCopies(types []string, r protocol.TokenRange, visit func(Ha
 	byType := map[string]selection{} // types may be long, so it is not searched for each copy
 	bytesRead := 0
 	return rangeWalk{
-		from: r.First, to: r.Last, budget: c.env.memberWalkBudget(),
+		from: from, to: to, budget: c.env.memberWalkBudget(),
 		selects: func(*placed) bool { return true },
 		visit: func(e *protocol.Entry, _ *placed) bool {
 			s, ok := byType[e.Key.Type]
@@ -103,11 +113,7 @@ func (c *Core) HashedCopies(types []string, r protocol.TokenRange, visit func(Ha
 				s = selection{groupOf(p, types, p.width(e.Key.Type)), slices.Contains(types, e.Key.Type)}
 				byType[e.Key.Type] = s
 			}
-			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group}
-			if x.Group == NoGroup {
-				return true
-			}
-			x.Hash = c.copies.sums.hasher.hash(e.Key, e.Meta)
+			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group, Hash: c.copies.sums.hasher.hash(e.Key, e.Meta)}
 			if s.isSaved {
 				x.Pages = c.copies.pagesOf(e)
 			}

@@ -21,7 +21,7 @@ func TestBucketSumsMatchHashedCopies(t *testing.T) {
 	const bucketBits = 6
 	c := withSums(Config{Self: "a", Incarnation: 1, Sizes: Sizes{BucketBits: bucketBits}}, have, v)
 	want := map[BucketSum]protocol.Sum{}
-	c.HashedCopies(types, protocol.TokenRange{Last: lastToken}, func(x HashedCopy) bool {
+	c.HashedCopies(types, startOf(0), lastToken, func(x HashedCopy) bool {
 		at := BucketSum{First: x.Key.Token() &^ c.copies.sums.mask, Group: x.Group}
 		want[at] = want[at].Xor(x.Hash)
 		return true
@@ -49,15 +49,13 @@ func TestHashedCopiesLimitsBytes(t *testing.T) {
 	v := (&scene{ids: []string{"a"}}).placement(1, 5, 0, protocol.Stable, "a", "a", "", map[string]int{"": 1})
 	c := withSums(Config{Self: "a", Incarnation: 1}, largeCopies(5, protocol.MaxTransferBytes/2), v)
 	var got []int
-	for from, more := ring.Token(0), true; more; {
+	for from, done := startOf(0), false; !done; {
 		copies := 0
-		last := c.HashedCopies([]string{"t"}, protocol.TokenRange{First: from, Last: lastToken}, func(HashedCopy) bool {
+		from, done = c.HashedCopies([]string{"t"}, from, lastToken, func(HashedCopy) bool {
 			copies++
 			return true
 		})
 		got = append(got, copies)
-		from = last + 1
-		more = last != lastToken
 	}
 	if want := []int{2, 2, 1}; !slices.Equal(got, want) {
 		t.Errorf("got calls with %v copies, want %v", got, want)

@@ -65,7 +65,7 @@ func (src *source) answerWaiting() {
 
 // answer responds to a Pull with the copies that it asks for, in token order.
 func (src *source) answer(m *protocol.Message, b *protocol.Pull) {
-	ans := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: b.From, One: b.One, Key: b.Key}
+	ans := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, One: b.One, Key: b.Key}
 	ans.Code = src.validatePull(m, b)
 	switch {
 	case ans.Code != protocol.CodeOK:
@@ -77,7 +77,7 @@ func (src *source) answer(m *protocol.Message, b *protocol.Pull) {
 	case len(b.Ranges) > 0:
 		src.pullBulk(b, ans)
 		src.credit.charge(ans.Entries)
-	case !areConsecutive(b.Digests, b.From):
+	case !areConsecutive(b.Digests, ring.Token(b.From.At)):
 		ans.Code = protocol.CodeRejected // the answer would count for tokens that it does not cover
 	case !src.copies.sums.isBuilt:
 		ans.Code = protocol.CodeReceiving
@@ -144,11 +144,13 @@ func (src *source) pullBulk(b *protocol.Pull, ans *protocol.Pulled) {
 		return bytes < min(b.MaxBytes, sizes.PullBytes) && len(ans.Entries) < sizes.PullEntries && budget > 0
 	}
 	for _, r := range b.Ranges[:min(len(b.Ranges), maxBulkRanges)] {
-		ans.To = rangeWalk{
-			from: r.First, to: r.Last, budget: budget,
+		var last ring.Token // of the last copy that was visited
+		next, done := rangeWalk{
+			from: startOf(r.First), to: r.Last, budget: budget,
 			selects: func(*placed) bool { return true }, // so that all ranges share the budget
 			visit: func(e *protocol.Entry, p *placed) bool {
 				budget--
+				last = ring.Token(e.At)
 				// The ranges apply only to actor types with the replica counts that the Pull names.
 				isRequested := p.inBase && src.cluster.placement.width(e.Key.Type) == requestedWidth(b)
 				if isRequested {
@@ -161,8 +163,14 @@ func (src *source) pullBulk(b *protocol.Pull, ans *protocol.Pulled) {
 				return hasSpace()
 			},
 		}.run(src.cluster, src.copies)
-		if ans.To < r.Last || !hasSpace() {
-			return // the answer covers all ranges up to ans.To, so it must leave no gap
+		ans.Next = next
+		if !done {
+			// This leaves out any further copies with the same token. A bulk copy may be
+			// incomplete, because the comparison that follows finds them.
+			ans.Next = startOf(last + 1)
+		}
+		if !done || !hasSpace() {
+			return // the answer covers all ranges before ans.Next, so it must leave no gap
 		}
 	}
 }
@@ -171,7 +179,7 @@ func (src *source) pullBulk(b *protocol.Pull, ans *protocol.Pulled) {
 // that differ, without their pages. That includes tombstones, which replace the states of deleted
 // keys, and copies that are only a promise, which the receiver must honor.
 func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) {
-	if b.From == 0 {
+	if b.From == (protocol.Position{}) {
 		// The first answer carries the promises that belong to no copy, before any key is filled.
 		ans.Entries = src.copies.floors()
 	}
@@ -191,20 +199,26 @@ func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) 
 		bytes += x.Size()
 		return hasSpace()
 	}
+	ans.Next = b.From
 	for _, d := range b.Digests {
-		// With an equal sum, the receiver has the same promises and stamps. So the answer is
-		// complete without them.
-		ans.To = d.Last
-		if !reader.matches(d, isNeeded) {
-			walk := rangeWalk{from: d.First, to: d.Last, budget: max(reader.budget, sizes.PullEntries), selects: read, visit: list}
-			ans.To = walk.run(src.cluster, src.copies)
+		if reader.matches(d, isNeeded) {
+			// With an equal sum, the receiver has the same promises and stamps. So the answer is
+			// complete without them.
+			ans.Next = startOf(d.Last + 1)
+		} else {
+			walk := rangeWalk{from: ans.Next, to: d.Last, budget: max(reader.budget, sizes.PullEntries), selects: read, visit: list}
+			var done bool
+			ans.Next, done = walk.run(src.cluster, src.copies)
+			if !done {
+				return
+			}
 			reader.budget -= seekCost
 		}
-		if ans.To < d.Last || !hasSpace() || reader.budget <= 0 {
-			break
+		ans.Done = d.Last == lastToken
+		if !hasSpace() || reader.budget <= 0 {
+			return
 		}
 	}
-	ans.Done = ans.To == lastToken
 }
 
 // areConsecutive reports whether there are digests, and they cover the tokens from first on without

@@ -427,8 +427,9 @@ func (s *stalls) pulls(who string, mode protocol.PullMode, session uint64) {
 		s.queue = nil
 	}
 	for _, isBulk := range []bool{true, false} {
-		for from, done := ring.Token(0), false; !done; {
-			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: from, Digests: digestFrom(from)}
+		for next, done := startOf(0), false; !done; {
+			from := ring.Token(next.At)
+			pull := &protocol.Pull{Session: v.StepBegan, Mode: mode, Seq: 1, From: next, Digests: digestFrom(from)}
 			if isBulk {
 				pull.Ranges, pull.Replicas, pull.NextReplicas,
 					pull.MaxBytes = []protocol.TokenRange{{First: from, Last: lastToken}}, 3, 3, pullBytes
@@ -439,7 +440,7 @@ func (s *stalls) pulls(who string, mode protocol.PullMode, session uint64) {
 					if a.Code != protocol.CodeOK {
 						s.t.Fatalf("pull: %v", a.Code)
 					}
-					from, done = a.To+1, a.To == lastToken
+					next, done = a.Next, a.Next == startOf(0)
 				}
 			}
 			s.queue = nil
@@ -491,12 +492,12 @@ func decoded(k protocol.Key) protocol.Key {
 
 // pulled returns a source's answer to a pull. The source gets all copies after the bulk copy.
 func (s *stalls) pulled(slots []slot, b *protocol.Pull) *protocol.Pulled {
-	a := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, From: b.From, To: lastToken, Done: true}
-	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from ring.Token) int { return cmp.Compare(x.token, from) })
+	a := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, Done: true}
+	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from protocol.Position) int { return x.position().Compare(from) })
 	for ; i < len(slots) && len(b.Ranges) == 0; i++ {
 		x := &slots[i]
 		if len(a.Entries) >= s.c.env.cfg.Sizes.PullEntries {
-			a.To, a.Done = x.token-1, false
+			a.Next, a.Done = x.position(), false
 			break
 		}
 		if slices.Contains(s.c.cluster.placement.next.Replicas(x.token, 3), "d") {

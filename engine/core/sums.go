@@ -28,7 +28,7 @@ type sums struct {
 	tables []*bucketTable
 
 	isBuilt bool
-	unbuilt ring.Token // unless isBuilt, the tables have only the copies below this token
+	unbuilt protocol.Position // unless isBuilt, the tables have only the copies before it
 }
 
 func newSums(p *placement, bucketBits int) sums {
@@ -40,8 +40,8 @@ func (s *sums) fits(p *placement) bool {
 	return s.placement != nil && s.placement.SumKey == p.SumKey && sameCounts(s.placement.Placement, p.Placement)
 }
 
-// covers reports whether the sums include the copies with token t.
-func (s *sums) covers(t ring.Token) bool { return s.isBuilt || t < s.unbuilt }
+// covers reports whether the sums include the copy at p.
+func (s *sums) covers(p protocol.Position) bool { return s.isBuilt || p.Compare(s.unbuilt) < 0 }
 
 // isBucketEmpty reports whether the bucket of token t is known to have no copy of any type.
 func (s *sums) isBucketEmpty(t ring.Token) bool {
@@ -175,7 +175,7 @@ func (c *copies) buildSums(view *cluster) {
 	if s.isBuilt || s.placement == nil {
 		return
 	}
-	covered := rangeWalk{
+	s.unbuilt, s.isBuilt = rangeWalk{
 		from: s.unbuilt, to: lastToken, budget: c.env.memberWalkBudget(),
 		selects: func(*placed) bool { return true },
 		visit: func(e *protocol.Entry, _ *placed) bool {
@@ -183,8 +183,6 @@ func (c *copies) buildSums(view *cluster) {
 			return true
 		},
 	}.run(view, c)
-	s.unbuilt = covered + 1
-	s.isBuilt = covered == lastToken
 }
 
 // sumReader computes the sums of token ranges, once sums.isBuilt. It reads copies only where it
@@ -212,8 +210,7 @@ func (x *sumReader) sum(r protocol.TokenRange, w width) (out rangeSum, ok bool) 
 			out.add(b.sum, int(b.copies))
 			continue
 		}
-		start := protocol.Position{At: uint64(part.First)}
-		if x.budget <= 0 || !x.copies.scan(protocol.ByToken, start, uint64(part.Last), addCopy) {
+		if x.budget <= 0 || !x.copies.scan(protocol.ByToken, startOf(part.First), uint64(part.Last), addCopy) {
 			return rangeSum{}, false
 		}
 		x.budget -= seekCost

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"chainmail/engine/protocol"
+	"chainmail/ring"
 )
 
 const (
@@ -242,12 +243,12 @@ func (w *sweep) scanCopies() {
 	w.handover.finishRepair()
 }
 
-// scanRange sweeps the copies of r until the budget is used up. It moves r.First past them, and
+// scanRange sweeps the copies of r until the budget is used up. It moves the start of r past them, and
 // reports whether it has reached the end.
 func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 	offeredBefore := w.orphans
-	covered := rangeWalk{
-		from: r.First, to: r.Last, budget: *budget,
+	next, done := rangeWalk{
+		from: protocol.Position{At: uint64(r.First), Key: r.firstKey}, to: r.Last, budget: *budget,
 		selects: func(*placed) bool { return true },
 		visit: func(e *protocol.Entry, p *placed) bool {
 			*budget--
@@ -261,13 +262,26 @@ func (w *sweep) scanRange(r *comparedRange, budget *int) (done bool) {
 		},
 	}.run(w.cluster, w.copies)
 	*budget -= seekCost
-	if w.orphans > offeredBefore {
-		scanned := comparedRange{width: r.width, differs: true}
-		scanned.TokenRange = protocol.TokenRange{First: r.First, Last: covered}
-		w.offering = append(w.offering, scanned)
+	scanned := r.TokenRange
+	if !done {
+		scanned.Last = ring.Token(next.At)
 	}
-	r.First = covered + 1
-	return covered == r.Last
+	if w.orphans > offeredBefore {
+		w.noteOffering(scanned, r.width)
+	}
+	r.First = ring.Token(next.At)
+	r.firstKey = next.Key
+	return done
+}
+
+// noteOffering records a range in which the scan has offered orphans. It joins the parts of a scan
+// that share a token, so that the next scan reads no copy twice.
+func (w *sweep) noteOffering(tokens protocol.TokenRange, of width) {
+	if n := len(w.offering); n > 0 && w.offering[n-1].width == of && w.offering[n-1].Last == tokens.First {
+		w.offering[n-1].Last = tokens.Last
+		return
+	}
+	w.offering = append(w.offering, comparedRange{Digest: protocol.Digest{TokenRange: tokens}, width: of, differs: true})
 }
 
 // maxSampledOrphans is how many keys the sweep remembers, for diagnostics, of the copies that no

@@ -20,7 +20,7 @@ func TestDigestsFindEveryDifference(t *testing.T) {
 	a := withSums(Config{Self: "a", Incarnation: 1}, changed, joinOfB(0))
 	b := withSums(Config{Self: "b", Incarnation: 1}, same, joinOfB(0))
 	listed, src := map[protocol.Key]bool{}, &sourceState{id: "a"}
-	for ans := (protocol.Pulled{}); !ans.Done; src.from = ans.To + 1 {
+	for ans := (protocol.Pulled{}); !ans.Done; src.from = ans.Next {
 		ans = protocol.Pulled{}
 		a.source.pullRange("b", &protocol.Pull{Mode: protocol.PullSwitch, From: src.from,
 			Digests: b.receiver.digests(&session{mode: protocol.PullSwitch}, src)}, &ans)
@@ -61,8 +61,7 @@ func TestRangeWalkVisitsEachCopyOnce(t *testing.T) {
 		}
 		c.storage().reads = 0
 		for done := false; !done; {
-			covered := w.run(c.cluster, c.copies)
-			w.from, done = covered+1, covered == lastToken
+			w.from, done = w.run(c.cluster, c.copies)
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("budget %d: got %d copies, want %d", budget, len(got), len(want))

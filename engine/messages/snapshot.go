@@ -10,7 +10,6 @@ import (
 	"chainmail/engine/due"
 	"chainmail/engine/protocol"
 	"chainmail/internal/binenc"
-	"chainmail/ring"
 )
 
 // Page names and the check interval of the internal keys (protocol.PreImageType) that store
@@ -26,27 +25,23 @@ const (
 )
 
 // PreImageKey returns the key that stores the pre-image of k for a snapshot. The snapshot is
-// identified by the placement version at which it began. The names sort by the token of k, which is
-// the order in which a snapshot reads.
+// identified by the placement version at which it began.
 func PreImageKey(snapshot uint64, k protocol.Key) protocol.Key {
-	name := fmt.Sprintf("%s/%s/%s", preImagePrefix(snapshot, k.Token()), k.Type, k.Name)
-	return protocol.Key{Type: protocol.PreImageType, Name: name}
+	return protocol.Key{Type: protocol.PreImageType, Name: PreImageName(snapshot, protocol.Position{At: uint64(k.Token()), Key: k})}
 }
 
-// PreImageRange returns the exclusive bounds of the names of the pre-images of the keys in r.
-func PreImageRange(snapshot uint64, r protocol.TokenRange) (after, before string) {
-	return preImagePrefix(snapshot, r.First), preImagePrefix(snapshot, r.Last) + "\xff"
-}
-
-func preImagePrefix(snapshot uint64, t ring.Token) string {
-	return fmt.Sprintf("%d/%016x", snapshot, uint64(t))
+// PreImageName returns the name of the pre-image of the key at a position of protocol.ByToken. The
+// names sort like the positions, which is the order in which a snapshot reads: a space is below all
+// characters of types.
+func PreImageName(snapshot uint64, p protocol.Position) string {
+	return fmt.Sprintf("%d/%016x/%s %s", snapshot, p.At, p.Key.Type, p.Key.Name)
 }
 
 // OriginalKey returns the key whose pre-image has the given name.
 func OriginalKey(name string) (k protocol.Key) {
 	_, name, _ = strings.Cut(name, "/") // the snapshot
 	_, name, _ = strings.Cut(name, "/") // the token
-	k.Type, k.Name, _ = strings.Cut(name, "/")
+	k.Type, k.Name, _ = strings.Cut(name, " ")
 	return k
 }
 

@@ -172,11 +172,11 @@ const (
 type Pull struct {
 	Session uint64 // StepBegan or, for a refill, the receiver's incarnation
 	Mode    PullMode
-	Seq     uint64     // number of this request; the answer repeats it
-	From    ring.Token // first token asked for
+	Seq     uint64   // number of this request; the answer repeats it
+	From    Position // the first position in ByToken that the Digests ask for
 	// Digests are the receiver's consecutive range digests, over the keys that it needs from this
-	// source. The first begins at From. The source skips each range for which its own digest is
-	// equal, and lists the copies of the others without their pages.
+	// source. The first begins at the token of From. The source skips each range for which its own
+	// digest is equal, and lists the copies of the others without their pages.
 	Digests []Digest
 
 	// A Pull of a bulk copy has Ranges instead, in ascending order. It asks for about MaxBytes of whole
@@ -198,9 +198,9 @@ type SentCopy struct {
 	Pages []Page
 }
 
-// Pulled is a source's answer to a pull: its copies for the tokens From to To, inclusive. This
-// range never wraps around. If Done is true, it ends at the highest token. For a bulk copy, only
-// To counts: the answer covers the Ranges of the Pull up to that token.
+// Pulled is a source's answer to a pull: its copies from Pull.From to before Next or, if Done is
+// true, to the end of the ring. The answer for a bulk copy ends before the token of Next, where 0
+// is the end of the ring. It may lack copies of its last token.
 //
 // CodeReceiving means that the source is refilling itself, or has not built its sums. Empty reports
 // that it is refilling and has filled nothing yet.
@@ -212,8 +212,7 @@ type Pulled struct {
 	Seq     uint64
 	Code    Code
 	Empty   bool
-	From    ring.Token
-	To      ring.Token
+	Next    Position
 	Done    bool
 	One     bool
 	Key     Key

@@ -287,7 +287,7 @@ func (c *coder) bulk(b protocol.Body) {
 		c.u64(&b.Session)
 		c.mode(&b.Mode)
 		c.u64(&b.Seq)
-		c.u64((*uint64)(&b.From))
+		c.position(&b.From)
 		c.digests(&b.Digests)
 		c.ranges(b)
 		c.flag(&b.One)
@@ -300,8 +300,7 @@ func (c *coder) bulk(b protocol.Body) {
 		c.u64(&b.Seq)
 		c.code(&b.Code)
 		c.flag(&b.Empty)
-		c.u64((*uint64)(&b.From))
-		c.u64((*uint64)(&b.To))
+		c.position(&b.Next)
 		c.flag(&b.Done)
 		c.flag(&b.One)
 		if b.One {
@@ -355,6 +354,11 @@ func (c *coder) digests(all *[]protocol.Digest) {
 		c.u64(&d.Sum[0])
 		c.u64(&d.Sum[1])
 	})
+}
+
+func (c *coder) position(p *protocol.Position) {
+	c.u64(&p.At)
+	c.key(&p.Key)
 }
 
 func (c *coder) tokens(r *protocol.TokenRange) {

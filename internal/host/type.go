@@ -75,8 +75,8 @@ func (d *Type) Init() Ref {
 	}
 	err := d.makePlan()
 	switch {
-	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsAny(d.Name, "/@ \t\n"):
-		d.Fail("a name has 1 to %d bytes, without blanks, / and @", maxTypeName)
+	case d.Name == "" || len(d.Name) > maxTypeName || strings.ContainsFunc(d.Name, isReserved):
+		d.Fail("a name has 1 to %d bytes, without blanks, control characters, / and @", maxTypeName)
 	case err != nil:
 		d.Fail("%w", err)
 	case d.TTL < 0:
@@ -313,3 +313,6 @@ type withCause struct{ err, cause error }
 
 func (e *withCause) Error() string   { return e.err.Error() }
 func (e *withCause) Unwrap() []error { return []error{e.err, e.cause} }
+
+// isReserved reports whether a character may not occur in the name of a type.
+func isReserved(r rune) bool { return r <= ' ' || r == '/' || r == '@' }

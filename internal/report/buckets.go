@@ -23,19 +23,17 @@ const (
 	// maxWindowCopies is the most copies.
 	windowBytes     = 1 << 20
 	maxWindowCopies = 4096
-	// chunkBytes is the size at which an answer with copies ends. The rest of maxAnswerBytes is for
-	// its last copy.
+	// chunkBytes is the size at which an answer with copies ends, including the pages that were read
+	// but not sent. The rest of maxAnswerBytes is for its last copy.
 	chunkBytes = 512 << 10
-	// maxRangeBytes bounds the copies that one member sends for a page, in case they are much larger
-	// than its average.
-	maxRangeBytes = 8 << 20
+	// maxShardChunks bounds the answers that one shard of a member fills for a page, in case its
+	// copies are much larger than the average, or crowd into a bucket.
+	maxShardChunks = 2
 )
-
-var errRangeTooLarge = &retryError{why: "the keys of a range of tokens are too large for one page", immediately: true}
 
 // bucketList is a member's answer to a request for sums or for copies.
 type bucketList struct {
-	last   ring.Token // the sums end with this token
+	last   protocol.Position // the answer covers no key after it
 	sums   []bucketSum
 	copies []*hashedCopy
 }
@@ -53,7 +51,7 @@ type hashedCopy struct {
 func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	r, c := s.reporter, s.attempt
 	ids, _ := r.membersToAsk(c)
-	ask := binary.AppendUvarint(appendTypes(nil, c.types), uint64(s.first))
+	ask := binary.AppendUvarint(appendTypes(nil, c.types), s.after.At)
 	ask = binary.AppendUvarint(ask, uint64(cmp.Or(max(s.query.Limit, 0), maxWindowCopies)))
 	ask = binary.AppendUvarint(ask, uint64(min(windowBytes, 2*calls.MaxPageBytes/max(len(ids), 1))))
 	err := r.askMajorities(ctx, c, ids, func(ctx context.Context, id string) (*copyList, error) {
@@ -68,11 +66,11 @@ func (s *snapshotRead) askForSums(ctx context.Context) ([]bucketSum, error) {
 	}
 	var lists [][]bucketSum
 	for _, id := range ids {
-		s.last = min(s.last, c.answers[id].buckets.last)
+		s.endAt(c.answers[id].buckets.last)
 		lists = append(lists, c.answers[id].buckets.sums)
 	}
 	sums := slices.DeleteFunc(slices.Concat(lists...), func(x bucketSum) bool {
-		return x.group == core.NoGroup || x.bucket.Tokens().First > s.last
+		return x.group == core.NoGroup || !s.endsAfter(startOf(x.bucket))
 	})
 	rank := func(x bucketSum) string {
 		if x.member == r.ID {
@@ -144,7 +142,7 @@ func (r *Reporter) localSums(ctx context.Context, payload []byte) ([]byte, error
 func parseSums(b []byte, member string, types int) (*copyList, error) {
 	in := binenc.NewReader(b)
 	x := readStanding(&in)
-	x.buckets.last = ring.Token(in.Number())
+	x.buckets.last = endOf(ring.Token(in.Number()))
 	for in.More() {
 		sum := bucketSum{member, snapshot.Bucket(in.Number()), readGroup(&in, types), readSum(&in)}
 		x.buckets.sums = append(x.buckets.sums, sum)
@@ -155,14 +153,16 @@ func parseSums(b []byte, member string, types int) (*copyList, error) {
 	return x, nil
 }
 
-// shardRange is a range of tokens in one shard.
+// shardRange is the keys of one shard from a position up to a token, inclusive.
 type shardRange struct {
 	shard int
-	protocol.TokenRange
+	from  protocol.Position
+	to    ring.Token
 }
 
 // askForCopies asks each member that has sent sums for its copies in the buckets that isWanted
-// selects, if there are any. It also returns an attempt with the standings of the asked members.
+// selects, if there are any. It shortens the page to the keys that all answers cover. It also returns
+// an attempt with the standings of the asked members.
 func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member string, plan *bucketPlan) bool,
 ) (map[snapshot.Bucket][]*hashedCopy, *listAttempt, error) {
 	ranges := map[string][]shardRange{}
@@ -182,12 +182,10 @@ func (s *snapshotRead) askForCopies(ctx context.Context, isWanted func(member st
 	}
 	copies := make(map[snapshot.Bucket][]*hashedCopy, len(s.buckets))
 	for _, id := range ids {
-		switch x := c.answers[id]; {
-		case x == nil:
+		if c.answers[id] == nil {
 			return nil, nil, retryLater("member %s has not sent its copies: %s", id, c.why[id])
-		case x.more:
-			return nil, nil, errRangeTooLarge
 		}
+		s.endAt(c.answers[id].buckets.last)
 		for _, x := range c.answers[id].buckets.copies {
 			b := snapshot.BucketOf(ring.Token(x.position.At))
 			x.member = id
@@ -203,34 +201,35 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
 	for _, plan := range s.buckets {
-		shard, tokens := plan.bucket.Shard(), plan.bucket.Tokens()
-		tokens = protocol.TokenRange{First: max(tokens.First, s.first), Last: min(tokens.Last, s.last)}
-		switch {
-		case !isWanted(plan):
+		r := shardRange{plan.bucket.Shard(), startOf(plan.bucket), min(plan.bucket.Tokens().Last, ring.Token(s.last.At))}
+		if r.from.Compare(s.after) <= 0 {
+			r.from = s.after
+			r.from.Key.Name += "\x00" // the next possible key
+		}
+		switch shard := r.shard; {
+		case !isWanted(plan) || s.endsBefore(r.from):
 			isOpen[shard] = false
 		case isOpen[shard]:
-			ranges[shard][len(ranges[shard])-1].Last = tokens.Last
+			ranges[shard][len(ranges[shard])-1].to = r.to
 		default:
-			ranges[shard] = append(ranges[shard], shardRange{shard, tokens})
+			ranges[shard] = append(ranges[shard], r)
 			isOpen[shard] = true
 		}
 	}
 	return slices.Concat(ranges[:]...)
 }
 
-// readRanges reads a member's copies in some ranges, with as many requests as that takes. The result
-// has more set if they exceed maxRangeBytes.
+// readRanges reads a member's copies in some ranges, with as many requests as that takes. It leaves
+// out the rest of a shard after maxShardChunks answers, and notes that in buckets.last.
 func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []shardRange) (all *copyList, _ error) {
-	for size := 0; len(ranges) > 0; {
-		if size > maxRangeBytes && s.first < s.last {
-			all.more = true
-			break
-		}
+	last := s.last
+	var chunks [protocol.Shards]int
+	for len(ranges) > 0 {
+		shard := ranges[0].shard
 		b, err := s.reporter.request(ctx, member, kindRanges, appendRanges(appendTypes(nil, s.attempt.types), ranges))
 		if err != nil {
 			return nil, err
 		}
-		size += len(b)
 		var x *copyList
 		x, ranges, err = parseRangeCopies(b, len(s.attempt.types))
 		if err != nil {
@@ -241,7 +240,15 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 			x.buckets.copies = append(all.buckets.copies, x.buckets.copies...)
 		}
 		all = x
+		chunks[shard]++
+		if isUnfinished := len(ranges) > 0 && ranges[0].shard == shard; isUnfinished && chunks[shard] >= maxShardChunks {
+			// The answer was full, and has only copies of this shard.
+			end := all.buckets.copies[len(all.buckets.copies)-1].position
+			last = slices.MinFunc([]protocol.Position{last, end}, protocol.Position.Compare)
+			ranges = slices.DeleteFunc(ranges, func(r shardRange) bool { return r.shard == shard })
+		}
 	}
+	all.buckets.last = last
 	return all, nil
 }
 
@@ -264,24 +271,25 @@ func (r *Reporter) localRanges(ctx context.Context, payload []byte) ([]byte, err
 		return nil, errMalformed
 	}
 	out := make([]byte, 0, chunkBytes+protocol.MaxInlineBytes)
+	size := 0
 	add := func(x core.HashedCopy) bool {
+		before := len(out)
 		out = appendHashedCopy(out, x)
-		return len(out) < chunkBytes
+		size += max(len(out)-before, (&protocol.SentCopy{Pages: x.Pages}).Size())
+		return size < chunkBytes
 	}
 	var standings []protocol.Standing
-	for len(ranges) > 0 && len(out) < chunkBytes {
-		var covered ring.Token
+	for len(ranges) > 0 && size < chunkBytes {
+		var done bool
 		err := r.Engine.Do(ctx, ranges[0].shard, func(c *core.Core) {
-			covered = c.HashedCopies(types, ranges[0].TokenRange, add)
+			ranges[0].from, done = c.HashedCopies(types, ranges[0].from, ranges[0].to, add)
 			standings = append(standings, c.Standing())
 		})
 		if err != nil {
 			return nil, err
 		}
-		if covered == ranges[0].Last {
+		if done {
 			ranges = ranges[1:]
-		} else {
-			ranges[0].First = covered + 1
 		}
 	}
 	return append(appendRanges(r.appendStanding(nil, standings), ranges), out...), nil
@@ -318,7 +326,7 @@ func parseRangeCopies(b []byte, types int) (_ *copyList, rest []shardRange, _ er
 		}
 		list.buckets.copies = append(list.buckets.copies, x)
 	}
-	if in.Bad() {
+	if in.Bad() || len(rest) > 0 && len(list.buckets.copies) == 0 {
 		return nil, nil, errMalformed
 	}
 	return list, rest, nil
@@ -343,7 +351,8 @@ func appendRanges(dst []byte, ranges []shardRange) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
 	for _, r := range ranges {
 		dst = append(dst, byte(r.shard))
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(r.First)), uint64(r.Last))
+		dst = binenc.Append(binenc.Append(binary.AppendUvarint(dst, r.from.At), r.from.Key.Type), r.from.Key.Name)
+		dst = binary.AppendUvarint(dst, uint64(r.to))
 	}
 	return dst
 }
@@ -351,9 +360,9 @@ func appendRanges(dst []byte, ranges []shardRange) []byte {
 func readShardRanges(in *binenc.Reader) (ranges []shardRange) {
 	for n := in.Number(); n > 0 && !in.Bad(); n-- {
 		r := shardRange{shard: int(in.Byte())}
-		r.First = ring.Token(in.Number())
-		r.Last = ring.Token(in.Number())
-		if r.shard >= protocol.Shards || r.First > r.Last {
+		r.from = protocol.Position{At: in.Number(), Key: protocol.Key{Type: in.Text(), Name: in.Text()}}
+		r.to = ring.Token(in.Number())
+		if r.shard >= protocol.Shards || r.from.At > uint64(r.to) {
 			in.Fail()
 		}
 		ranges = append(ranges, r)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -62,11 +61,8 @@ func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snap
 		if len(c.types) == 0 {
 			c.types = StoredTypes(c.placement)
 		}
-		s := snapshotRead{reporter: r, attempt: c, query: q, try: try, first: ring.Token(q.From), last: q.Last}
+		s := snapshotRead{reporter: r, attempt: c, query: q, try: try, after: snapshot.PositionAt(q.From), last: endOf(q.Last)}
 		page, err = s.run(ctx)
-		if errors.Is(err, errRangeTooLarge) {
-			q.Last = s.first + (s.last-s.first)/2
-		}
 		return err
 	})
 	return page, err
@@ -79,9 +75,35 @@ type snapshotRead struct {
 	query    snapshot.Query
 	try      int
 
-	first, last ring.Token    // the range of the page; each step may shorten it
+	// The page has the keys in (after, last]. Each step may shorten it. The bounds are not tokens,
+	// because callers can compute any number of keys with the same token.
+	after, last protocol.Position
 	buckets     []*bucketPlan // one for each bucket in which some member has copies; sorted
 	keys        []foundKey
+}
+
+// endOf returns a position after all keys with token t, and before all later ones.
+func endOf(t ring.Token) protocol.Position {
+	if t == math.MaxUint64 {
+		return protocol.Position{At: uint64(t), Key: protocol.Key{Type: "\xff"}} // above all types
+	}
+	return protocol.Position{At: uint64(t) + 1}
+}
+
+// endAt shortens the page so that it has no key after p.
+func (s *snapshotRead) endAt(p protocol.Position) {
+	if s.endsAfter(p) {
+		s.last = p
+	}
+}
+
+func (s *snapshotRead) endsAfter(p protocol.Position) bool { return p.Compare(s.last) < 0 }
+
+func (s *snapshotRead) endsBefore(p protocol.Position) bool { return s.last.Compare(p) < 0 }
+
+// startOf returns a position before all keys of a bucket.
+func startOf(b snapshot.Bucket) protocol.Position {
+	return protocol.Position{At: uint64(b.Tokens().First)}
 }
 
 // bucketPlan says how the keys of a bucket are read.
@@ -128,17 +150,17 @@ func (s *snapshotRead) run(ctx context.Context) (page snapshot.Page, err error) 
 	if err != nil {
 		return snapshot.Page{}, err
 	}
-	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || snapshot.Token(k) > s.last }
+	isOmitted := func(k snapshot.Key) bool { return len(k.Pages) == 0 || s.endsBefore(snapshot.Position(k)) }
 	page.Keys = slices.DeleteFunc(page.Keys, isOmitted)
 	for _, plan := range s.buckets {
 		// The two parts of a bucket that is cut may be from different moments.
-		isWhole := plan.bucket.Tokens().First >= s.first && plan.bucket.Tokens().Last <= s.last
+		isWhole := s.after.Compare(startOf(plan.bucket)) <= 0 && !s.endsBefore(endOf(plan.bucket.Tokens().Last))
 		if f := plan.fingerprint; f != nil && isWhole {
 			page.Fingerprints = append(page.Fingerprints, *f)
 		}
 	}
-	page.More = s.last != math.MaxUint64
-	page.Next = uint64(s.last) + 1
+	page.More = s.endsBefore(endOf(math.MaxUint64))
+	page.Next = admin.SnapshotCursor{Token: s.last.At, Type: s.last.Key.Type, Key: s.last.Key.Name}
 	return page, nil
 }
 
@@ -320,6 +342,7 @@ func (s *snapshotRead) readDisputed(ctx context.Context) error {
 // completeKeys returns the found keys in order, with their committed states. It ends the page early
 // if the states that it has to fetch are large.
 func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error) {
+	s.keys = slices.DeleteFunc(s.keys, func(x foundKey) bool { return s.endsBefore(x.position) })
 	slices.SortFunc(s.keys, func(a, b foundKey) int { return a.position.Compare(b.position) })
 	keys := make([]snapshot.Key, len(s.keys))
 	var incomplete []int
@@ -333,8 +356,8 @@ func (s *snapshotRead) completeKeys(ctx context.Context) ([]snapshot.Key, error)
 	}
 	fetchedBytes := 0
 	for some := range slices.Chunk(incomplete, maxConcurrentFetches) {
-		if next := snapshot.Token(keys[some[0]]); fetchedBytes >= calls.MaxPageBytes && next > s.first {
-			s.last = next - 1
+		if fetchedBytes >= calls.MaxPageBytes {
+			s.endAt(s.keys[some[0]-1].position)
 			break
 		}
 		var found []foundKey
@@ -401,7 +424,8 @@ func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, 
 	q := listQuery{index: protocol.ByName}
 	q.Type = protocol.PreImageType
 	q.Limit = calls.MaxListItems
-	q.After, q.before = messages.PreImageRange(s.query.Snapshot, protocol.TokenRange{First: s.first, Last: s.last})
+	q.After = messages.PreImageName(s.query.Snapshot, s.after)
+	q.before = messages.PreImageName(s.query.Snapshot, s.last) + "\x00" // the bound is exclusive
 	for size, more := 0, true; more; {
 		list, after, err := s.reporter.page(ctx, q, s.try)
 		if err != nil {
@@ -409,13 +433,13 @@ func (s *snapshotRead) listPreImages(ctx context.Context) (keys []snapshot.Key, 
 		}
 		for _, x := range list.Items {
 			k := messages.OriginalKey(x.Key)
-			if size >= calls.MaxPageBytes && k.Token() > s.first {
-				s.last = k.Token() - 1
-				return keys, nil
-			}
-			size += itemSize(&x)
 			if slices.Contains(s.attempt.types, k.Type) {
 				keys = append(keys, snapshot.Key{Type: k.Type, Key: k.Name, Pages: messages.PagesIn(x.Pages)})
+			}
+			size += len(x.Key) + itemSize(&x)
+			if size >= calls.MaxPageBytes {
+				s.endAt(protocol.Position{At: uint64(k.Token()), Key: k})
+				return keys, nil
 			}
 		}
 		q.After = after

@@ -91,7 +91,7 @@ func TestSnapshotTakesOnlyCommittedCopies(t *testing.T) {
 		{"the new replica is not filled", "bcd", "1121", "1121", "...g", "owner"},
 	} {
 		r := New(Config{Member: scriptedMembers{summed: x.summed, read: x.read, standing: x.standing}})
-		s := snapshotRead{reporter: r, attempt: attemptOn(t, "abc", x.next), last: math.MaxUint64}
+		s := snapshotRead{reporter: r, attempt: attemptOn(t, "abc", x.next), last: endOf(math.MaxUint64)}
 		got := "none"
 		err := cmp.Or(s.compareSums(t.Context()), s.readConfirmed(t.Context()), s.readDisputed(t.Context()))
 		if err != nil {

@@ -2,14 +2,12 @@ package snapshot
 
 import (
 	"bytes"
-	"cmp"
 	"compress/flate"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"strings"
 
 	"chainmail/admin"
 	"chainmail/engine/protocol"
@@ -23,10 +21,18 @@ type Key = admin.SavedKey
 // Token returns the token of a key.
 func Token(k Key) ring.Token { return protocol.Key{Type: k.Type, Name: k.Key}.Token() }
 
-// Compare orders the keys of a snapshot: by token, as the stores do, then by type and name.
-func Compare(a, b Key) int {
-	return cmp.Or(cmp.Compare(Token(a), Token(b)), strings.Compare(a.Type, b.Type), strings.Compare(a.Key, b.Key))
+// Position returns the position of a key in protocol.ByToken.
+func Position(k Key) protocol.Position {
+	return PositionAt(admin.SnapshotCursor{Token: uint64(Token(k)), Type: k.Type, Key: k.Key})
 }
+
+// PositionAt returns the position in protocol.ByToken that a cursor follows.
+func PositionAt(c admin.SnapshotCursor) protocol.Position {
+	return protocol.Position{At: c.Token, Key: protocol.Key{Type: c.Type, Name: c.Key}}
+}
+
+// Compare orders the keys of a snapshot: by token, as the stores do, then by type and name.
+func Compare(a, b Key) int { return Position(a).Compare(Position(b)) }
 
 // Size returns the bytes of the names and the data of a key's pages.
 func Size(k Key) (n int) {

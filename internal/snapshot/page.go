@@ -81,7 +81,7 @@ const maxKnown = 2048
 
 // NewQuery returns the Query for a page. base has all fingerprints of the base snapshot, if any.
 func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
-	from := sort.Search(len(base), func(i int) bool { return uint64(base[i].Bucket.Tokens().First) >= q.From })
+	from := sort.Search(len(base), func(i int) bool { return uint64(base[i].Bucket.Tokens().First) >= q.From.Token })
 	known := base[from:]
 	if len(known) <= maxKnown {
 		return Query{SnapshotQuery: q, Last: math.MaxUint64, Known: known}
@@ -89,7 +89,7 @@ func NewQuery(q admin.SnapshotQuery, base []Fingerprint) Query {
 	return Query{SnapshotQuery: q, Last: known[maxKnown].Bucket.Tokens().First - 1, Known: known[:maxKnown]}
 }
 
-// Page answers a Query. It has all keys from Query.From to before Next, except those of the
+// Page answers a Query. It has all keys between Query.From and Next, except those of the
 // unchanged buckets. Its lists are sorted.
 type Page struct {
 	admin.SnapshotPage
@@ -100,7 +100,7 @@ type Page struct {
 // Append encodes a page, without compression:
 //
 //	more          1 byte
-//	next          varint
+//	next          token (varint), type (text), key (text)
 //	unchanged     number (varint), then the buckets (varint)
 //	fingerprints  text; see AppendFingerprints
 //	keys          number (varint), then the keys as for Pack
@@ -111,7 +111,8 @@ func (p *Page) Append(dst []byte) []byte {
 		size += len(k.Type) + len(k.Key) + Size(k) + overhead
 	}
 	dst = slices.Grow(dst, size)
-	dst = binenc.AppendNumber(binenc.AppendBool(dst, p.More), p.Next)
+	dst = binenc.AppendNumber(binenc.AppendBool(dst, p.More), p.Next.Token)
+	dst = binenc.Append(binenc.Append(dst, p.Next.Type), p.Next.Key)
 	dst = binenc.AppendNumber(dst, uint64(len(p.Unchanged)))
 	for _, b := range p.Unchanged {
 		dst = binenc.AppendNumber(dst, uint64(b))
@@ -124,7 +125,7 @@ func (p *Page) Append(dst []byte) []byte {
 func ParsePage(b []byte) (p Page, err error) {
 	r := binenc.NewReader(b)
 	p.More = r.Byte() == 1
-	p.Next = r.Number()
+	p.Next = admin.SnapshotCursor{Token: r.Number(), Type: r.Text(), Key: r.Text()}
 	for n := r.Number(); n > 0 && !r.Bad(); n-- {
 		p.Unchanged = append(p.Unchanged, Bucket(r.Number()))
 	}

@@ -134,7 +134,7 @@ func save(t *testing.T, dir, file string, now, before map[string]string, on *Bas
 	t.Helper()
 	var pages [2]Page
 	pages[0].More = true
-	pages[0].Next = 1 << 63
+	pages[0].Next.Token = 1 << 63
 	changed := 0
 	for i := range 100 {
 		name := fmt.Sprintf("k%02d", i)
@@ -268,7 +268,8 @@ func FuzzUnpack(f *testing.F) {
 	})
 }
 
-var samplePage = Page{admin.SnapshotPage{Keys: sample, More: true, Next: 1 << 63}, []Bucket{3}, sampleFingerprints}
+var samplePage = Page{admin.SnapshotPage{Keys: sample, More: true, Next: admin.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
+	[]Bucket{3}, sampleFingerprints}
 
 func TestTruncatedPageIsRefused(t *testing.T) {
 	b := samplePage.Append(nil)

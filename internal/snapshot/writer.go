@@ -50,7 +50,7 @@ func (w *Writer) Write(p *Page, count func(Key)) error {
 		if err != nil {
 			return err
 		}
-		if old == nil || p.More && uint64(Token(*old)) >= p.Next {
+		if old == nil || p.More && Position(*old).Compare(PositionAt(p.Next)) > 0 {
 			break
 		}
 		w.base.advance()

@@ -20,6 +20,8 @@ type SnapshotPageRequest struct {
 	Snapshot uint64   `json:"snapshot,omitempty"`
 	Types    []string `json:"types,omitempty"`
 	From     uint64   `json:"from,string"`
+	FromType string   `json:"from_type,omitempty"`
+	FromKey  []byte   `json:"from_key,omitempty"`
 	Last     uint64   `json:"last,string"`
 	Known    []byte   `json:"known,omitempty"` // see snapshot.AppendFingerprints
 }
@@ -82,8 +84,9 @@ func (h *actorHandlers) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
+	from := admin.SnapshotCursor{Token: q.From, Type: q.FromType, Key: string(q.FromKey)}
 	page, err := member.Of(h.node).Reporter.ReadChanges(ctx, snapshot.Query{
-		SnapshotQuery: admin.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: q.From},
+		SnapshotQuery: admin.SnapshotQuery{Snapshot: q.Snapshot, Types: q.Types, From: from},
 		Last:          ring.Token(q.Last), Known: known,
 	})
 	if err != nil {
@@ -134,14 +137,14 @@ const (
 
 // Snapshot returns a page of a snapshot.
 func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
-	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, From: q.From, Last: uint64(q.Last),
-		Known: snapshot.AppendFingerprints(nil, q.Known)}
+	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, Last: uint64(q.Last),
+		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key), Known: snapshot.AppendFingerprints(nil, q.Known)}
 	var out binaryBody
 	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
 		return readSnapshot.callInto(ctx, c, in, &out)
 	})
 	if err != nil {
-		return snapshot.Page{}, fmt.Errorf("read the keys from token %016x: %w", q.From, err)
+		return snapshot.Page{}, fmt.Errorf("read the keys from token %016x: %w", q.From.Token, err)
 	}
 	return snapshot.ParsePage(out)
 }

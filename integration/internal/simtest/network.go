@@ -324,7 +324,7 @@ func describeBody(b protocol.Body) string {
 		return fmt.Sprintf("confirmed %s %s promised %s op %x", b.Key, b.Code, b.Promised, b.Op)
 	case *protocol.Pull:
 		return fmt.Sprintf("pull %d mode %d from %x digests %d ranges %d one %v %s",
-			b.Session, b.Mode, uint64(b.From), len(b.Digests), len(b.Ranges), b.One, b.Key)
+			b.Session, b.Mode, b.From.At, len(b.Digests), len(b.Ranges), b.One, b.Key)
 	case *protocol.NewPlacement:
 		return "newview " + b.Placement.String()
 	case *protocol.Purge:

@@ -1,0 +1,60 @@
+package inprocess
+
+import (
+	"reflect"
+	"testing"
+
+	"chainmail/actor/kv"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/internal/snapshot"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+	"chainmail/transport"
+)
+
+// A caller can compute keys that share a token. Together their values exceed a frame, and yet they
+// stop no refill, change, listing or snapshot.
+func TestKeysWithOneToken(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.SkipIfRace(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{})
+		ctx, values := t.Context(), kv.New(c)
+		names := testenv.NamesWithOneToken()
+		const large = transport.MaxPayload>>20 + 1
+		for i, name := range names {
+			value := []byte(name)
+			if i < large {
+				value = make([]byte, 1<<20)
+			}
+			must(values.Put(ctx, name, value))
+		}
+		c.Kill(2)
+		c.Restart(2)
+		c.Settle()
+		c.Change(2, 1, 2)
+
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}}
+		before := s.listed()
+		if len(before) != len(names) {
+			t.Fatalf("got a list of %d keys, want %d", len(before), len(names))
+		}
+		q := admin.SnapshotQuery{From: admin.SnapshotCursor{Token: uint64(snapshot.Token(before[0]))}}
+		if page := must(c.Any().Admin().ReadSnapshot(ctx, q)); len(page.Keys) >= large {
+			t.Errorf("got a page of %d keys, want fewer than %d", len(page.Keys), large)
+		}
+		s.check("full", len(names))
+
+		id := must(c.Any().Admin().BeginSnapshot(ctx))
+		c.Settle()
+		for _, name := range names[large-6 : large+6] { // their pre-images exceed a page
+			must(values.Delete(ctx, name, rpc.WithIdempotencyKey("delete")))
+		}
+		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
+			t.Errorf("got %d keys that differ from the %d before the snapshot", len(got), len(before))
+		}
+		must(0, c.Any().Admin().EndSnapshot(ctx, id))
+		s.check("deletes", len(names))
+	})
+}
