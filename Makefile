@@ -147,6 +147,9 @@ wholetest:
 whole: wholetest ## whole members, work and faults drawn from seeds: make whole SEEDS=500 START=1 WHOLE_FOR=5m
 	cd integration/internal/whole && $(WHOLETEST) -test.timeout 0 -test.run 'TestWhole$$' -seeds $(SEEDS) -start $(START) -for $(WHOLE_FOR)
 
+mutants: ## forces each condition of the protocol, and runs seeds and tests against it: make mutants MUTANTS='-only admit'
+	$(GO) run ./integration/internal/mutants $(MUTANTS)
+
 planted: simtest ## the simulator against every planted bug, up to 2,000 seeds each; writes docs/planted.md
 	cd integration/internal/simtest && $(SIMTEST) -test.v -test.run 'TestPlanted$$|TestPlantedElsewhere$$' -planted 2000 -tabulate
 
@@ -204,4 +207,4 @@ module: ## make module MODULE=example.com/you/chainmail: changes go.mod and all 
 	gofmt -w . # the imports may have another order now
 
 .PHONY: apidiff help build demo check test ci nightly vet lint vulnerabilities race race-all packages integration integration-all \
-	vet-macos hundred simtest sim wholetest whole planted planted-known model fuzz soak bench cover module
+	vet-macos hundred simtest sim wholetest whole mutants planted planted-known model fuzz soak bench cover module
