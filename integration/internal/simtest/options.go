@@ -474,6 +474,13 @@ func (o *Options) applyScenario(r optionRand) {
 		o.Net = Net{Delay: 200 * time.Microsecond, Jitter: time.Millisecond, Cuts: r.dur(500*time.Millisecond, 2*time.Second)}
 		o.Log = Log{Lag: r.dur(time.Millisecond, 20*time.Millisecond)}
 		o.Faults = Faults{}
+		if r.IntN(2) == 0 { // or their polls are slow, and overlap with calls and with new incarnations
+			o.Net = Net{Delay: 5 * time.Millisecond, Jitter: r.dur(20*time.Millisecond, 100*time.Millisecond),
+				Loss: 0.05, Dup: 0.2, Stragglers: 0.03}
+			o.Load.Limit = time.Second
+			o.Load.Fresh = 0
+			o.Faults = Faults{Crashes: r.some(0.5, 2*time.Second, 5*time.Second), Wipes: 0.5}
+		}
 	case 5:
 		// More data is lost than the protocol tolerates, and members whose disks were wiped
 		// restart again with their new disks.
