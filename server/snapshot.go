@@ -265,7 +265,8 @@ func (s *saver) saveKeys(ctx context.Context, f io.Writer, head snapshot.Head) (
 		case !page.More:
 			return w.Close()
 		case snapshot.PositionAt(page.Next).Compare(snapshot.PositionAt(q.From)) <= 0:
-			return fail(exitFailed, "cluster members", "a member's page does not advance beyond token %016x", q.From.Token)
+			return fail(exitFailed, "cluster members", "a member's page does not advance beyond token %016x",
+				q.From.Token)
 		}
 		q.From = page.Next
 		s.progress("%d keys so far, about %d%%", keys, q.From.Token/(math.MaxUint64/100))

@@ -3,8 +3,10 @@ package topic
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"math"
 	"reflect"
 	"strconv"
 	"sync"
@@ -92,7 +94,7 @@ func New[T any](name string, o Options) *Topic[T] {
 	d := t.d
 	d.publish = d.typ.Define(&host.Method{Name: "publish", Message: reflect.TypeFor[[]Record[T]](), Answer: reflect.TypeFor[uint64](),
 		Handle: func(ctx context.Context, s any, body []byte) ([]byte, error) {
-			if err := checkBatch(body, 0); err != nil {
+			if err := checkBatch(body, maxRecordsIn(body)); err != nil {
 				return nil, err
 			}
 			records, err := t.decode(body)
@@ -138,6 +140,19 @@ func newTopic[T any](name string, o Options, decode decoder[T]) *Topic[T] {
 func decodeRecords[T any](data []byte) (records []Record[T], err error) {
 	err = actor.CBOR.Unmarshal(data, &records)
 	return records, err
+}
+
+// maxRecordsIn returns an upper bound on the records in an encoded batch, from the head of its CBOR
+// array. Decoding them first could take a thousand times the memory of the batch.
+func maxRecordsIn(data []byte) int {
+	const emptyArray, arrayWith16BitCount, arrayWith32BitCount = 0x80, 0x99, 0x9a
+	switch {
+	case len(data) > 4 && data[0] == arrayWith32BitCount:
+		return int(min(binary.BigEndian.Uint32(data[1:]), math.MaxInt32))
+	case len(data) > 0 && data[0] >= emptyArray && data[0] <= arrayWith16BitCount:
+		return math.MaxUint16
+	}
+	return len(data)
 }
 
 // converted returns a decoder that applies f to the values of another one.

@@ -347,7 +347,8 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 		}
 	case !b.Done:
 		// The source counts for the keys before b.Next, where the next pull continues.
-		src.stride = 1 + sort.Search(len(src.digests), func(i int) bool { return uint64(src.digests[i].Last) >= b.Next.At })
+		isOpen := func(i int) bool { return uint64(src.digests[i].Last) >= b.Next.At }
+		src.stride = 1 + sort.Search(len(src.digests), isOpen)
 		src.from = b.Next
 	default:
 		src.done = true

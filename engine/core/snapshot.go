@@ -113,7 +113,8 @@ func (c *Core) HashedCopies(types []string, from protocol.Position, to ring.Toke
 				s = selection{groupOf(p, types, p.width(e.Key.Type)), slices.Contains(types, e.Key.Type)}
 				byType[e.Key.Type] = s
 			}
-			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group, Hash: c.copies.sums.hasher.hash(e.Key, e.Meta)}
+			x := HashedCopy{Key: e.Key, Stamp: e.Meta.Stamp, Group: s.group}
+			x.Hash = c.copies.sums.hasher.hash(e.Key, e.Meta)
 			if s.isSaved {
 				x.Pages = c.copies.pagesOf(e)
 			}

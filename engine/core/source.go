@@ -206,7 +206,8 @@ func (src *source) pullRange(to string, b *protocol.Pull, ans *protocol.Pulled) 
 			// complete without them.
 			ans.Next = startOf(d.Last + 1)
 		} else {
-			walk := rangeWalk{from: ans.Next, to: d.Last, budget: max(reader.budget, sizes.PullEntries), selects: read, visit: list}
+			budget := max(reader.budget, sizes.PullEntries)
+			walk := rangeWalk{from: ans.Next, to: d.Last, budget: budget, selects: read, visit: list}
 			var done bool
 			ans.Next, done = walk.run(src.cluster, src.copies)
 			if !done {

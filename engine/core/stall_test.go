@@ -493,7 +493,8 @@ func decoded(k protocol.Key) protocol.Key {
 // pulled returns a source's answer to a pull. The source gets all copies after the bulk copy.
 func (s *stalls) pulled(slots []slot, b *protocol.Pull) *protocol.Pulled {
 	a := &protocol.Pulled{Session: b.Session, Mode: b.Mode, Seq: b.Seq, Done: true}
-	i, _ := slices.BinarySearchFunc(slots, b.From, func(x slot, from protocol.Position) int { return x.position().Compare(from) })
+	compare := func(x slot, from protocol.Position) int { return x.position().Compare(from) }
+	i, _ := slices.BinarySearchFunc(slots, b.From, compare)
 	for ; i < len(slots) && len(b.Ranges) == 0; i++ {
 		x := &slots[i]
 		if len(a.Entries) >= s.c.env.cfg.Sizes.PullEntries {

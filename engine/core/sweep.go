@@ -281,7 +281,8 @@ func (w *sweep) noteOffering(tokens protocol.TokenRange, of width) {
 		w.offering[n-1].Last = tokens.Last
 		return
 	}
-	w.offering = append(w.offering, comparedRange{Digest: protocol.Digest{TokenRange: tokens}, width: of, differs: true})
+	r := comparedRange{Digest: protocol.Digest{TokenRange: tokens}, width: of, differs: true}
+	w.offering = append(w.offering, r)
 }
 
 // maxSampledOrphans is how many keys the sweep remembers, for diagnostics, of the copies that no

@@ -27,7 +27,8 @@ func TestFillResumesWithinToken(t *testing.T) {
 	const maxEntries = 3
 	have := copiesWithOneToken(t, 1)
 	for _, mode := range []protocol.PullMode{protocol.PullSwitch, protocol.PullRefill} {
-		s := newScene(4, func(id string) *contents { return map[string]*contents{"a": have, "b": have, "c": have}[id] })
+		disks := map[string]*contents{"a": have, "b": have, "c": have}
+		s := newScene(4, func(id string) *contents { return disks[id] })
 		for _, c := range s.cores {
 			c.env.cfg.Sizes.PullEntries = maxEntries
 		}
@@ -63,11 +64,15 @@ func TestHandoverResumesWithinToken(t *testing.T) {
 	a := s.cores["a"]
 	a.env.cfg.Sizes.Walk = walk
 	s.each = func() {
-		if a.handover.offers > walk || !a.SumsMatchCopies() {
-			t.Fatalf("got %d new offers, want at most %d; the sums match: %t", a.handover.offers, walk, a.SumsMatchCopies())
+		if a.handover.offers > walk {
+			t.Fatalf("got %d new offers, want at most %d", a.handover.offers, walk)
+		}
+		if !a.SumsMatchCopies() {
+			t.Fatal("the sums differ from those of the copies")
 		}
 	}
-	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 7, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})})
+	v := s.placement(1, 7, 0, protocol.Stable, "b", "b", "", map[string]int{"": 1})
+	s.run(1000*ms, map[protocol.Time]*protocol.Placement{0: v})
 	if got := s.cores["b"].count(); got != len(have.Copies) || a.count() > 0 {
 		t.Errorf("a has %d copies and b has %d, want 0 and %d", a.count(), got, len(have.Copies))
 	}

@@ -44,9 +44,11 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	r := binenc.NewReader(e.Body)
 	overwrite := r.Byte() == 1
 	var pages []protocol.Page
-	for r.More() {
+	for size := 0; r.More(); {
 		p := protocol.Page{Name: r.Text(), Data: r.Bytes()}
-		if n := len(pages); p.Name == "" || protocol.IsDedupPage(p.Name) || n > 0 && p.Name <= pages[n-1].Name {
+		size += protocol.PageSize(p.Name, p.Data) // checked here, because tiny pages take much memory
+		isInOrder := len(pages) == 0 || pages[len(pages)-1].Name < p.Name
+		if p.Name == "" || protocol.IsDedupPage(p.Name) || !isInOrder || size > protocol.MaxKeyBytes {
 			r.Fail()
 		}
 		pages = append(pages, p)

@@ -94,7 +94,7 @@ func UnwrapCall(q *protocol.Request) (inner protocol.Request, ok bool) {
 	if q.Method != protocol.CallMethod || !decode(q.Body, &b) || q.Key != b.recordKey() {
 		return inner, false
 	}
-	if len(b.Attempt) > maxAttemptBytes || len(b.Fingerprint.Fields) > MaxFields {
+	if len(b.Attempt) > maxAttemptBytes {
 		return inner, false
 	}
 	return protocol.Request{Key: b.Key, Method: b.Method, Body: b.Body, RequestID: b.IdempotencyKey, TTL: b.TTL,

@@ -27,7 +27,7 @@ type Field struct {
 func (f *Fingerprint) code(c *coder) {
 	number(c, &f.JSON)
 	number(c, &f.Type)
-	repeated(c, &f.Fields)
+	repeated(c, &f.Fields, MaxFields)
 	c.flag(&f.IsRepeatOnly)
 }
 

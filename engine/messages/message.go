@@ -83,7 +83,7 @@ type cursor struct {
 
 func (x *cursor) code(c *coder) {
 	c.text(&x.From.Type, &x.From.Name, &x.Last)
-	repeated(c, &x.Outcomes)
+	repeated(c, &x.Outcomes, maxBatchMessages)
 	x.Next.code(c)
 }
 
@@ -214,12 +214,17 @@ func (c *coder) bytes(v *[]byte) {
 	}
 }
 
+// repeated encodes or decodes a list. Decoding fails at once if it has more than maximum items, because
+// an item takes more memory than its encoding.
 func repeated[T any, P interface {
 	*T
 	format
-}](c *coder, all *[]T) {
+}](c *coder, all *[]T, maximum int) {
 	n := len(*all)
 	number(c, &n)
+	if c.decodes && uint(n) > uint(maximum) {
+		c.in.Fail()
+	}
 	for i := 0; i < n && !c.in.Bad(); i++ {
 		if c.decodes {
 			*all = append(*all, *new(T))

@@ -30,7 +30,7 @@ type fetch struct {
 
 func (f *fetch) code(c *coder) {
 	c.text(&f.Receiver.Type, &f.Receiver.Name, &f.Ack)
-	repeated(c, &f.Outcomes)
+	repeated(c, &f.Outcomes, maxBatchMessages)
 	number(c, &f.Version)
 	c.flag(&f.Continues)
 	c.flag(&f.OnlyOne)
@@ -45,7 +45,7 @@ type batch struct {
 }
 
 func (b *batch) code(c *coder) {
-	repeated(c, &b.Messages)
+	repeated(c, &b.Messages, maxBatchMessages)
 	c.flag(&b.IsRedelivery)
 }
 

@@ -27,7 +27,8 @@ const (
 // PreImageKey returns the key that stores the pre-image of k for a snapshot. The snapshot is
 // identified by the placement version at which it began.
 func PreImageKey(snapshot uint64, k protocol.Key) protocol.Key {
-	return protocol.Key{Type: protocol.PreImageType, Name: PreImageName(snapshot, protocol.Position{At: uint64(k.Token()), Key: k})}
+	name := PreImageName(snapshot, protocol.Position{At: uint64(k.Token()), Key: k})
+	return protocol.Key{Type: protocol.PreImageType, Name: name}
 }
 
 // PreImageName returns the name of the pre-image of the key at a position of protocol.ByToken. The

@@ -15,6 +15,11 @@ const (
 	DefaultState = 4 << 20
 	// DefaultName is the default of Limits.Name.
 	DefaultName = 1 << 10
+	// maxMessagePageName bounds the name of a message page, which may contain the name of a key. A
+	// restore may bring any name, but messages between members and stores take only bounded ones.
+	maxMessagePageName = DefaultName + 256
+	// MaxPath is the maximum length of Request.Path, and so the depth of nested calls between actors.
+	MaxPath = 32
 	// MaxMetadataBytes is the maximum size of Request.Metadata. It is enough for a trace context
 	// plus the application's own entries.
 	MaxMetadataBytes = 4 << 10

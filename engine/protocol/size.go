@@ -44,8 +44,13 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 		return CopySize{}, Result{Code: code, Text: fmt.Sprintf(format, args...)}
 	}
 	for _, ch := range changes {
-		if len(ch.Name) > e.MaxNameBytes && !IsMessagePage(ch.Name) {
-			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed", e.Key, len(ch.Name), e.MaxNameBytes)
+		maximum := e.MaxNameBytes
+		if IsMessagePage(ch.Name) {
+			maximum = maxMessagePageName
+		}
+		if len(ch.Name) > maximum {
+			return refuse(CodeRejected, "a page of %s has a name of %d bytes; at most %d are allowed",
+				e.Key, len(ch.Name), maximum)
 		}
 	}
 	isOfActor := func(ch Change) bool { return ch.Name != ActivePage && IsStatePage(ch.Name) } // even a read may add ActivePage

@@ -71,6 +71,14 @@ func Append(dst []byte, ms []protocol.Message, now protocol.Time) []byte {
 // invalid, Parse appends none, and returns an error that wraps ErrShort, ErrCorrupt or
 // ErrUnknownKind.
 func Parse(dst []protocol.Message, src []byte, now protocol.Time) ([]protocol.Message, error) {
+	return parse(dst, src, now, anyKind)
+}
+
+// anyKind is the kind of no message.
+const anyKind protocol.Kind = 0
+
+// parse is Parse. Unless only is anyKind, the frame must have exactly one message of that kind.
+func parse(dst []protocol.Message, src []byte, now protocol.Time, only protocol.Kind) ([]protocol.Message, error) {
 	c := newCoder(src, true, now)
 	defer c.free()
 	var head protocol.Message
@@ -95,6 +103,10 @@ func Parse(dst []protocol.Message, src []byte, now protocol.Time) ([]protocol.Me
 		if int(k) >= len(bodies) || bodies[k] == nil {
 			return dst, fmt.Errorf("parse message of kind %d: %w", k, ErrUnknownKind)
 		}
+		if only != anyKind && (c.several || protocol.Kind(k) != only) {
+			// A decoded list of copies can take 34 times the memory of its frame.
+			return dst, fmt.Errorf("got %d messages of kind %d, want one of kind %d: %w", n, k, only, ErrCorrupt)
+		}
 		head.Body = bodies[k]()
 		c.cut = LaneOf(protocol.Kind(k)) == Bulk
 		c.body(head.Body)
@@ -110,17 +122,14 @@ func Parse(dst []protocol.Message, src []byte, now protocol.Time) ([]protocol.Me
 
 // ParseOne parses a frame that must contain exactly one message, with a body of type B, as the
 // frames between a client and a member do. Deadlines are computed relative to time 0. It returns
-// the errors of Parse, or one that wraps ErrCorrupt if the frame has other content.
+// the errors of Parse, or one that wraps ErrCorrupt if the frame has other content, which it does
+// not decode.
 func ParseOne[B protocol.Body](src []byte) (m protocol.Message, body B, err error) {
-	ms, err := Parse(make([]protocol.Message, 0, 1), src, 0)
+	ms, err := parse(make([]protocol.Message, 0, 1), src, 0, body.Kind())
 	if err != nil {
 		return m, body, err
 	}
-	body, ok := ms[0].Body.(B)
-	if !ok || len(ms) > 1 {
-		return m, body, fmt.Errorf("got %d messages, the first is a %T; want one %T: %w", len(ms), ms[0].Body, body, ErrCorrupt)
-	}
-	return ms[0], body, nil
+	return ms[0], ms[0].Body.(B), nil
 }
 
 // minMessageBytes is the minimum encoded size of a message: its kind, its shard and an empty list.
@@ -252,7 +261,7 @@ func (c *coder) ask(b *protocol.Ask) {
 	if c.dec {
 		b.TTL = time.Duration(ttl)
 	}
-	c.keys(&b.Path)
+	list(c, &b.Path, 2, protocol.MaxPath, c.key)
 	c.flag(&b.ReadLocal)
 	c.flag(&b.IsExternal)
 	c.flag(&b.IsFromActor)

@@ -227,7 +227,7 @@ const unlimited = math.MaxInt
 // of an item.
 func list[T any](c *coder, items *[]T, minBytes, maxItems int, item func(*T)) {
 	n := c.size(len(*items), minBytes)
-	if n > maxItems {
+	if c.dec && n > maxItems {
 		c.fail(ErrCorrupt)
 		return
 	}

@@ -308,14 +308,14 @@ func TestPagesDoNotKeepTheirFrame(t *testing.T) {
 // word must keep its meaning, and be written only once.
 func TestManyWords(t *testing.T) {
 	const words = 200
-	var path []protocol.Key
+	var keys []protocol.Key
 	for range 3 {
 		for i := range words {
 			k := protocol.Key{Type: "type" + strconv.Itoa(i), Name: "k"}
-			path = append(path, k, k)
+			keys = append(keys, k, k)
 		}
 	}
-	m := protocol.Message{From: "m1", To: "m2", Body: &protocol.Ask{Request: protocol.Request{Path: path}}}
+	m := protocol.Message{From: "m1", To: "m2", Body: &protocol.Fetch{Keys: keys}}
 	b := encode(&m, 0)
 	if got, err := decode(b, 0); err != nil || !reflect.DeepEqual(got, m) {
 		t.Errorf("got %+v, %v", got.Body, err)

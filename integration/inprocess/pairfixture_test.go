@@ -307,7 +307,8 @@ func (p *pair) withSum(sum int) string {
 // backup returns the pages of a key. snapshot may be 0.
 func (p *pair) backup(typ, key string, snapshot uint64) map[string][]byte {
 	from := protocol.Key{Type: typ, Name: key}.Token()
-	q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}, From: admin.SnapshotCursor{Token: uint64(from)}, Limit: 1}
+	q := admin.SnapshotQuery{Snapshot: snapshot, Types: []string{typ}, Limit: 1}
+	q.From.Token = uint64(from)
 	saved := must(p.Any().Admin().ReadSnapshot(p.ctx, q)).Keys[0]
 	p.want("the saved key", saved.Key, key)
 	return saved.Pages

@@ -278,9 +278,6 @@ func (t *Turn) hasSideEffects() bool {
 	return t.sideEffects
 }
 
-// maxPath is the maximum depth of a chain of nested calls between actors.
-const maxPath = 32
-
 // CallChain returns the keys that would wait if this handler called the given key: its callers and
 // then its own key, or none outside a message. It fails if the target is among them, which would
 // deadlock, or if there are too many. It also fails in Inline handlers, which must not block.
@@ -296,7 +293,7 @@ func (t *Turn) CallChain(to protocol.Key) ([]protocol.Key, error) {
 	case slices.Contains(path, to):
 		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); "+
 			"use Tell, or answer first", t.i.key, to, path)
-	case len(path) > maxPath:
+	case len(path) > protocol.MaxPath:
 		return nil, fmt.Errorf("%d actors already wait for each other, which is the limit: %s asks %s",
 			len(path), t.i.key, to)
 	}

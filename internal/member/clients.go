@@ -199,15 +199,18 @@ func authorize(q *protocol.Request, may func(typ, method string) bool) error {
 	if may == nil {
 		return nil
 	}
-	needed := []rpc.Message{calls.Called(q)}
-	if target, isJob := host.JobTarget(q); isJob {
-		needed = append(needed, target)
-	}
-	for _, m := range needed {
-		if !may(m.Type, m.Method) {
-			return fmt.Errorf("a message to %s needs the permission \"ask %.128s.%.128s\", "+
-				"and the client does not have it", q.Key, m.Type, m.Method)
+	check := func(m rpc.Message) error {
+		if may(m.Type, m.Method) {
+			return nil
 		}
+		return fmt.Errorf("a message to %s needs the permission \"ask %.128s.%.128s\", "+
+			"and the client does not have it", q.Key, m.Type, m.Method)
+	}
+	if err := check(calls.Called(q)); err != nil { // before JobTarget decodes the body
+		return err
+	}
+	if target, isJob := host.JobTarget(q); isJob {
+		return check(target)
 	}
 	return nil
 }

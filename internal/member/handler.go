@@ -37,7 +37,7 @@ func (x *frameBuffers) free() {
 }
 
 // OnFrame passes the messages of a frame to the engine. It drops messages that arrive before the
-// engine is open, and messages that name a wrong sender or receiver.
+// engine is open, and messages that name a wrong sender, receiver or shard.
 func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payload []byte, more bool) {
 	if !h.isOpen() {
 		return
@@ -56,6 +56,12 @@ func (h *handler) OnFrame(from transport.Peer, _ transport.Lane, _ uint8, payloa
 	if head.From != from.Member || head.To != h.ID {
 		h.dropMessage(from, fmt.Errorf("it is from %q to %q", head.From, head.To))
 		return
+	}
+	for i := range x.all {
+		if m := &x.all[i]; !m.IsInShard() {
+			h.dropMessage(from, fmt.Errorf("a %T for shard %d has a key of another shard", m.Body, m.Shard))
+			return
+		}
 	}
 	var late time.Duration
 	if head.Sent != 0 { // the messages come from an engine

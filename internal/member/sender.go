@@ -2,6 +2,7 @@ package member
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,6 +62,11 @@ func (c *sender) Send(ms []protocol.Message, now protocol.Time, alone bool) {
 // address is not known yet is queued until it is. A call that is too big is rejected, and an
 // answer that is too big is replaced by an error. Other messages are dropped.
 func (c *sender) handleSendError(m protocol.Message, now protocol.Time, err error) {
+	if errors.Is(err, transport.ErrTooBig) {
+		// The limits in package protocol should rule this out. Sending it again will fail too.
+		c.Logger.Error("a message is too large to send; report this as a bug", "peer", m.To, "version", m.Version,
+			"error", fmt.Errorf("%T: %w", m.Body, err))
+	}
 	switch b := m.Body.(type) {
 	case *protocol.Ask:
 		if b.ID != 0 && c.isOpen() {

@@ -201,7 +201,8 @@ func (s *snapshotRead) rangesOf(isWanted func(*bucketPlan) bool) []shardRange {
 	var ranges [protocol.Shards][]shardRange
 	var isOpen [protocol.Shards]bool // the shard's previous bucket is wanted
 	for _, plan := range s.buckets {
-		r := shardRange{plan.bucket.Shard(), startOf(plan.bucket), min(plan.bucket.Tokens().Last, ring.Token(s.last.At))}
+		r := shardRange{shard: plan.bucket.Shard(), from: startOf(plan.bucket)}
+		r.to = min(plan.bucket.Tokens().Last, ring.Token(s.last.At))
 		if r.from.Compare(s.after) <= 0 {
 			r.from = s.after
 			r.from.Key.Name += "\x00" // the next possible key
@@ -241,7 +242,8 @@ func (s *snapshotRead) readRanges(ctx context.Context, member string, ranges []s
 		}
 		all = x
 		chunks[shard]++
-		if isUnfinished := len(ranges) > 0 && ranges[0].shard == shard; isUnfinished && chunks[shard] >= maxShardChunks {
+		isUnfinished := len(ranges) > 0 && ranges[0].shard == shard
+		if isUnfinished && chunks[shard] >= maxShardChunks {
 			// The answer was full, and has only copies of this shard.
 			end := all.buckets.copies[len(all.buckets.copies)-1].position
 			last = slices.MinFunc([]protocol.Position{last, end}, protocol.Position.Compare)

@@ -61,7 +61,9 @@ func (r *Reporter) ReadChanges(ctx context.Context, q snapshot.Query) (page snap
 		if len(c.types) == 0 {
 			c.types = StoredTypes(c.placement)
 		}
-		s := snapshotRead{reporter: r, attempt: c, query: q, try: try, after: snapshot.PositionAt(q.From), last: endOf(q.Last)}
+		s := snapshotRead{reporter: r, attempt: c, query: q, try: try}
+		s.after = snapshot.PositionAt(q.From)
+		s.last = endOf(q.Last)
 		page, err = s.run(ctx)
 		return err
 	})

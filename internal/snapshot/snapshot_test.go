@@ -268,8 +268,10 @@ func FuzzUnpack(f *testing.F) {
 	})
 }
 
-var samplePage = Page{admin.SnapshotPage{Keys: sample, More: true, Next: admin.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
-	[]Bucket{3}, sampleFingerprints}
+var samplePage = Page{
+	admin.SnapshotPage{Keys: sample, More: true, Next: admin.SnapshotCursor{Token: 1 << 63, Type: "kv", Key: "k"}},
+	[]Bucket{3}, sampleFingerprints,
+}
 
 func TestTruncatedPageIsRefused(t *testing.T) {
 	b := samplePage.Append(nil)

@@ -138,7 +138,8 @@ const (
 // Snapshot returns a page of a snapshot.
 func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page, error) {
 	in := SnapshotPageRequest{Snapshot: q.Snapshot, Types: q.Types, Last: uint64(q.Last),
-		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key), Known: snapshot.AppendFingerprints(nil, q.Known)}
+		From: q.From.Token, FromType: q.From.Type, FromKey: []byte(q.From.Key),
+		Known: snapshot.AppendFingerprints(nil, q.Known)}
 	var out binaryBody
 	err := c.withGrowingTimeout(ctx, firstPageTimeout, pageTimeout, func(ctx context.Context) error {
 		return readSnapshot.callInto(ctx, c, in, &out)
