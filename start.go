@@ -202,13 +202,17 @@ func (n *parts) listen(ctx context.Context, start store.Start) error {
 	if err != nil {
 		return err
 	}
+	minVersion, err := coordinator.OpenMinVersion(n.raftDir())
+	if err != nil {
+		return err
+	}
 	l, err := n.cfg.Network.Listen(ctx, n.cfg.BindAddr)
 	if err != nil {
 		return err
 	}
 	mc := member.Config{ID: n.id, ClusterID: clusterID, Incarnation: start.Incarnation, Starts: start.Starts,
 		DownAfter: n.cfg.Membership.DownAfter, Durable: n.cfg.Store != StoreMemory, Rings: new(member.RingDigests),
-		Revoked: n.revoked, Logger: n.log}
+		MinVersion: minVersion, Revoked: n.revoked, Logger: n.log}
 	mc.Address, err = n.cfg.advertised(l)
 	if err != nil {
 		l.Close()
@@ -263,7 +267,7 @@ func (n *parts) openCoordinator() (err error) {
 			NonVoter: c.NonVoter, Program: c.Version,
 			Incarnation: n.self.Incarnation, Start: n.self.StartNumber(), Durable: n.self.Durable},
 		Types: n.caller.Types, Init: membership.Init{Replicas: c.Replicas, Limits: c.Transfer},
-		DataDir: n.raftDir(), ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
+		DataDir: n.raftDir(), MinVersion: n.self.MinVersion, ClusterName: c.ClusterName, ClusterID: n.self.ClusterID,
 		Streams: n.transport.RaftLayer(), Requests: member.Requests{Transport: n.transport},
 		Peers: n.self, Node: n.self, Planner: n.self,
 		BootstrapExpect: c.BootstrapExpect, RetryJoin: c.RetryJoin,

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"errors"
 	"fmt"
 	"os"
 )
@@ -41,11 +42,16 @@ func ArchiveLog(dataDir string, replaced uint64) error {
 	if err != nil {
 		return err
 	}
+	minVersion, err := readLine(dataDir, minVersionFile)
+	if err != nil {
+		return err
+	}
 	if err := os.RemoveAll(dataDir + ".old"); err != nil {
 		return err
 	}
 	if err := os.Rename(dataDir, dataDir+".old"); err != nil {
 		return err
 	}
-	return writeLine(dataDir, clusterIDFile, clusterID) // so that the member forms no new cluster
+	// The member must neither form a new cluster, nor serve under a Raft log that was given up.
+	return errors.Join(writeLine(dataDir, clusterIDFile, clusterID), writeLine(dataDir, minVersionFile, minVersion))
 }

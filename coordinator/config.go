@@ -66,6 +66,7 @@ type Config struct {
 	Self        membership.Member
 	Types       []membership.Type // actor types of this binary, sorted by name
 	DataDir     string            // "": everything is in memory, for a single process or tests
+	MinVersion  *MinVersion       // of DataDir; nil: always 0
 	Streams     StreamLayer
 	Requests    Requester
 	ClusterName string // the member refuses to join a cluster with another name
@@ -125,6 +126,7 @@ const (
 )
 
 func (c *Config) complete() error {
+	c.MinVersion = cmp.Or(c.MinVersion, new(MinVersion))
 	if c.Self.ID == "" || c.Self.Address == "" || c.Streams == nil || c.Requests == nil {
 		return errors.New("coordinator: a member id, an address, streams and requests are needed")
 	}

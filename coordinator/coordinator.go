@@ -44,8 +44,9 @@ type Coordinator struct {
 
 	bootstrapMu     sync.Mutex  // serializes bootstrap
 	hasSteppedAside atomic.Bool // StepAside was called
-	closeOnce       sync.Once
-	closeErr        error
+	isClosing       atomic.Bool
+	closed          chan struct{} // closed when Close is done
+	closeErr        error         // set before closed is closed
 }
 
 // local is the state that all components of a Coordinator share: this member's Raft node, and the
@@ -122,7 +123,7 @@ func open(cfg Config, transport func(*local) raft.Transport) (*Coordinator, erro
 	d := &discovery{local: l}
 	d.resolved.Store(&seeds{addrs: slices.DeleteFunc(slices.Clone(cfg.RetryJoin), isName)})
 	c := &Coordinator{local: l, discovery: d, proposer: &proposer{local: l, discovery: d},
-		rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}}
+		rpcFilter: &rpcFilter{l, d}, prover: &prover{l, d}, closed: make(chan struct{})}
 	c.comparison = &comparison{local: l, discovery: d, suspect: make(chan uint64, 1),
 		failed: make(chan struct{}), end: c.Close}
 	c.leader = &leader{local: l, discovery: d, proposer: c.proposer, nudge: make(chan struct{}, 1)}
@@ -152,27 +153,31 @@ const (
 
 // Close stops all goroutines. It returns within 5 seconds, whatever the state of the other members.
 func (c *Coordinator) Close() error {
-	c.closeOnce.Do(func() {
-		c.StepAside(c.ctx)
-		c.drainRaftCalls()
-		f := c.raft.Shutdown()
-		// Close the connections before waiting, because Raft's goroutines may be blocked on them.
-		c.netTransport.Close()
-		c.cfg.Streams.Close()
-		done := make(chan error, 1)
-		go func() { done <- f.Error() }()
-		select {
-		case c.closeErr = <-done:
-		case <-time.After(shutdownTimeout):
-			c.log.Warn("raft did not stop in time", "member", c.cfg.Self.ID)
-		}
-		close(c.ended)
-		c.health.close()
-		c.wg.Wait()
-		if err := c.stores.close.Close(); c.closeErr == nil {
-			c.closeErr = err
-		}
-	})
+	// A goroutine that waits for a sync.Once would stop the virtual clock of a synctest bubble.
+	if c.isClosing.Swap(true) {
+		<-c.closed
+		return c.closeErr
+	}
+	defer close(c.closed)
+	c.StepAside(c.ctx)
+	c.drainRaftCalls()
+	f := c.raft.Shutdown()
+	// Close the connections before waiting, because Raft's goroutines may be blocked on them.
+	c.netTransport.Close()
+	c.cfg.Streams.Close()
+	done := make(chan error, 1)
+	go func() { done <- f.Error() }()
+	select {
+	case c.closeErr = <-done:
+	case <-time.After(shutdownTimeout):
+		c.log.Warn("raft did not stop in time", "member", c.cfg.Self.ID)
+	}
+	close(c.ended)
+	c.health.close()
+	c.wg.Wait()
+	if err := c.stores.close.Close(); c.closeErr == nil {
+		c.closeErr = err
+	}
 	return c.closeErr
 }
 

@@ -65,10 +65,12 @@ func (c *discovery) askForLeader(ctx context.Context) (leader, via string, err e
 	fanOut(ctx, c.knownAddresses(), c.statusAt, func(addr string, s Status, err error) {
 		// A member that names this one as the leader is out of date.
 		knowsLeader := err == nil && c.isOwn(s) && s.LeaderAddr != "" && s.LeaderAddr != c.cfg.Self.Address
+		// The leader of a log that a recovery has replaced must not decide about this member.
+		hasOlderLog := s.Recovered.Began() < c.Placement().Recovered.Began()
 		switch {
 		case errors.Is(err, ErrRemoved):
 			removed = err
-		case leader == "" && knowsLeader:
+		case leader == "" && knowsLeader && !hasOlderLog:
 			leader = s.LeaderAddr
 			via = addr
 			done()

@@ -32,7 +32,8 @@ import (
 //   - The survivors elect a leader.
 //
 // The terms, indexes and versions of the new log are far above those of the old one. A lost voter
-// that comes back detects that it is not part of the new log, and stops. See checkLogNotReplaced.
+// that comes back detects that it is not part of the new log, and stops. See checkLogNotReplaced
+// and MinVersion.
 
 // leaderlessFactor is how many heartbeat timeouts a member must have been without a leader before
 // it lets a recovery replace its Raft log. An election takes one or two.
@@ -444,7 +445,8 @@ func (c *requestHandler) checkNotLeftOut(q claimRequest) error {
 
 func leftOutError(id string) error {
 	return fmt.Errorf("member %s: %w; rename the directory raft in its data_dir, keep everything else, "+
-		"and start the member again under the same id: it joins without a vote, and its copies count",
+		"and start the member again under the same id: it joins without a vote, "+
+		"and its copies count unless they were declared lost",
 		id, ErrFormedAgain)
 }
 
@@ -455,11 +457,16 @@ func leftOutError(id string) error {
 // In two cases it keeps running, because it may have the only copies of keys:
 //   - This process has seen the old log working, so it was only partitioned. It asks to rejoin,
 //     and receives the new log.
-//   - The old log has a leader. The recovery was then a mistake, which an operator has to resolve.
-//     The transport reports that there are two logs.
+//   - The old log has a leader, and the new one has declared no loss. The recovery may then be a
+//     mistake, which an operator has to resolve. The transport reports that there are two logs.
+//
+// After a declared loss, each leader of the old log stops, so that its followers ask to rejoin.
 func (c *comparison) checkLogNotReplaced() error {
 	if !hasVote(c.servers(), c.cfg.Self.ID) {
 		return nil
+	}
+	if c.IsLeader() && c.Placement().Version < c.cfg.MinVersion.Load() {
+		return leftOutError(c.cfg.Self.ID)
 	}
 	later, led := laterLog(c.cfg.Self.ID, c.Placement().Recovered, c.askVoters())
 	if later != nil && !led && !c.Led() && !c.hadLeader() {

@@ -97,6 +97,9 @@ func (c *local) answerVerdict(ctx context.Context, q VerdictRequest) VerdictAnsw
 	if c.raft.CommitIndex() == 0 && c.cfg.Node != nil {
 		p = cmp.Or(c.cfg.Node.Seen(ctx, p), p)
 	}
+	if p.Version < c.cfg.MinVersion.Load() { // a log that was given up must not refuse a new member
+		return VerdictAnswer{}
+	}
 	m, listed := p.Member(q.ID)
 	mayHaveRival := listed && m.Start != q.Start && m.Address != q.Address && m.Phase != membership.Stopped
 	if verdict := p.Verdict(q.Process); verdict != membership.MayRun || !mayHaveRival {

@@ -25,7 +25,7 @@ func (c Conflict) Error() string {
 	if c.IsSplit() {
 		return fmt.Sprintf("there are two logs: member %s at %s follows another Raft log of cluster %s, "+
 			"because members that `cluster operator recover` left out have elected a leader; "+
-			"stop the members that were left out, and keep their data", c.Member, c.Address, c.Own)
+			"stop the members that were left out and keep their data, or declare them lost", c.Member, c.Address, c.Own)
 	}
 	return fmt.Sprintf("member %s at %s belongs to cluster %s, not to %s", c.Member, c.Address, c.ClusterID, c.Own)
 }

@@ -37,7 +37,7 @@
 //	         | length of the rest (2)
 //	         | cluster id, member id (length (1) and bytes each)
 //	         | incarnation (8) | placement version (8) | ring digest (8) | generation (8)
-//	         | start (8) | clock (8) | CRC-32C of all before (4)
+//	         | minimum version (8) | start (8) | clock (8) | CRC-32C of all before (4)
 //	REFUSED  magic "CMLX" | code (2) | length (2) | text | CRC-32C of all before (4)
 //
 // In the listener's HELLO, the lowest and the highest protocol are both the chosen version, and
@@ -80,6 +80,9 @@
 // cases the listener answers HELLO and then closes the connection, so that both sides can report
 // the [Conflict]. A member that has not joined a cluster yet has an empty cluster id, and may only
 // open raft and control connections.
+//
+// A member learns the minimum version of each member of its cluster that it meets, whichever side
+// has dialed, and also if one refuses the other; see [Config.RaiseMinVersion].
 //
 // If two members have the same placement version but different ring digests, they would place keys
 // differently. They log an error and refuse all connections except raft and control. They use the

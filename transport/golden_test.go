@@ -26,7 +26,7 @@ var update = flag.Bool("update", false, "write the golden files")
 
 var helloSample = hello{2, 2, ClassMessages,
 	Identity{ClusterID: "c1", Member: "n-1", Incarnation: 7, Version: 3, RingDigest: 0x0102030405060708,
-		Generation: 1, Start: 9, Clock: 1000}}
+		Generation: 1, MinVersion: 2, Start: 9, Clock: 1000}}
 
 // samples has one example of everything that is sent over the wire.
 func samples() map[string][]byte {

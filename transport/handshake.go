@@ -168,6 +168,7 @@ func (h *handshake) checkCluster() error {
 	// either the check below sees it, or DropOtherClusters sees this connection. The same holds
 	// for authorize and DropRevoked.
 	h.info = h.t.conns.identify(h.raw, h.peer, peerCertificates(h.conn))
+	h.learnMinVersion()
 	self := h.t.cfg.Identity()
 	peer := h.peer.id
 	if !self.conflictsWith(peer) {
@@ -184,6 +185,17 @@ func (h *handshake) checkCluster() error {
 		h.t.conflicts.add(c)
 	}
 	return c
+}
+
+// learnMinVersion passes the peer's minimum version on, if the peer is a member of this cluster.
+func (h *handshake) learnMinVersion() {
+	cfg := &h.t.cfg
+	peer := h.peer.id
+	isOwnCluster := peer.ClusterID != "" && peer.ClusterID == cfg.Identity().ClusterID
+	isMember := isOwnCluster && h.peer.class != ClassClient && h.t.checkRevoked(h.info) == nil
+	if isMember && cfg.RaiseMinVersion != nil && cfg.RaiseMinVersion(peer.MinVersion) {
+		h.t.conns.drop(func(c net.Conn, _ connInfo) bool { return c != h.raw })
+	}
 }
 
 // authorize checks whether a peer of this member's cluster may open or accept a connection.

@@ -44,6 +44,9 @@ type Identity struct {
 	// Generation distinguishes the Raft logs of one cluster: it increases when the Raft log is
 	// formed again by a recovery. It is 0 unless the member knows a leader.
 	Generation uint64
+	// MinVersion is the lowest placement version with which a member may serve. Lower ones belong to
+	// a Raft log whose members were declared lost after a recovery.
+	MinVersion uint64
 	// Start identifies this start of the process. Clock is the reading of that process's monotonic
 	// clock, in nanoseconds. The receiver uses both as a baseline to measure the delay of later
 	// messages.
@@ -53,13 +56,13 @@ type Identity struct {
 // numbers returns pointers to the integer fields of id in their order on the wire, for encoding
 // and decoding the handshake.
 func (id *Identity) numbers() []*uint64 {
-	return []*uint64{&id.Incarnation, &id.Version, &id.RingDigest, &id.Generation, &id.Start, &id.Clock}
+	return []*uint64{&id.Incarnation, &id.Version, &id.RingDigest, &id.Generation, &id.MinVersion, &id.Start, &id.Clock}
 }
 
 const (
 	helloMagic   = "CML1"
 	refusedMagic = "CMLX"
-	protocol     = 7
+	protocol     = 8
 	headLen      = 8 // bytes read first, to identify a handshake message
 	helloFixed   = 10
 	maxHello     = 600

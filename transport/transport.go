@@ -117,6 +117,10 @@ type Config struct {
 	// nil. The two members then refuse all connections to each other except raft and control,
 	// which the cluster needs to find out which ring is wrong.
 	Diverged func()
+	// RaiseMinVersion is called with Identity.MinVersion of each member of this cluster, before the
+	// handshake decides about the connection. It may be nil. If it returns true, all other
+	// connections are closed, so that their peers get this member's new identity.
+	RaiseMinVersion func(version uint64) (isOutdated bool)
 	// Clients returns the Service for a new client connection. It is called once per connection.
 	// certificate is the "ROLE/ID" from the client's certificate, or "" if there is no certificate
 	// with such a name. If Clients is nil, clients are refused.

@@ -15,6 +15,21 @@ func Beyond(n uint64) uint64 { return (n/recoveryGap + 1) * recoveryGap }
 // the first recovery, and so on. It assumes fewer than a million elections in each log.
 func Generation(term uint64) uint64 { return term/recoveryGap + 1 }
 
+// MinVersion returns the first version of the newest recovered Raft log in which copies were declared
+// lost, or 0 if there is none. Lower versions belong to logs that are given up: a declaration names
+// all members of the ring that are down, so it names those that still follow such a log.
+func (p *Placement) MinVersion() (version uint64) {
+	if p.Recovered == nil {
+		return 0
+	}
+	for _, gap := range p.Recovered.Forgot {
+		if gap.Before <= p.LostAt() {
+			version = gap.Before
+		}
+	}
+	return version
+}
+
 // Recover returns the placement with which a new Raft log starts, after a majority of the voters
 // was lost permanently. p is the newest placement that survived.
 //

@@ -20,8 +20,8 @@ type Process struct {
 	Starts []uint64 `json:"starts,omitempty"`
 	// ListedAt is a revision that has listed this incarnation, or 0 if the process knows none.
 	ListedAt uint64 `json:"listed_at,omitempty"`
-	// Version is that of the placement in the store. It shows a store that is ahead of a recovered
-	// log; see Recovery.IsInLostLog. It is 0 once this start is listed.
+	// Version is that of the last placement that the process or its store has used. It shows a store
+	// that is ahead of a recovered log; see Recovery.IsInLostLog.
 	Version uint64 `json:"version,omitempty"`
 }
 
@@ -56,6 +56,9 @@ func (p *Placement) Verdict(x Process) Verdict {
 	newest := cmp.Or(m.Nonce, m.Start)
 	hasUnknownStart := newest != 0 && newest != x.Start && !slices.Contains(x.Starts, newest)
 	switch {
+	case x.ListedAt >= Beyond(p.Revision):
+		// A recovery has replaced the log of p. What that log has decided since then does not count.
+		return MayRun
 	case isSameStore && isRecent && hasUnknownStart:
 		return Superseded // also after Left, or a refused copy would come back empty in the member's place
 	case isSameStore && m.State == Left:

@@ -1,7 +1,6 @@
 package inprocess
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -71,9 +70,18 @@ func (w *twoClusters) certificate(role, id string) certs.Pair {
 // run starts the process with a disk on a host. It looks for its cluster on the hosts in seeds.
 func (w *twoClusters) run(disk, host string, expect int, seeds ...string) *chainmail.Node {
 	w.t.Helper()
+	return w.runWith(disk, host, func(c *chainmail.Config) {
+		c.BootstrapExpect = expect
+		c.RetryJoin = hostAddrs(seeds...)
+	})
+}
+
+// runWith is like run, but set says how the process finds its cluster.
+func (w *twoClusters) runWith(disk, host string, set func(*chainmail.Config)) *chainmail.Node {
+	w.t.Helper()
 	return w.start("m"+disk[1:], host, func(c *chainmail.Config) {
 		c.DataDir, c.Store = w.Dir(disk), chainmail.StorePebble
-		c.BootstrapExpect, c.RetryJoin = expect, hostAddrs(seeds...)
+		set(c)
 		c.Logger = slog.New(slog.NewTextHandler(&w.logs, nil))
 		if w.ca != "" {
 			files := w.certificate(transport.RoleMember, c.NodeID)
@@ -269,30 +277,6 @@ func TestMembersOfTwoClustersExchangeAddresses(t *testing.T) {
 	}
 }
 
-// Two voters are declared lost, return behind a partition, and elect a leader. After the partition,
-// both sides must report the split brain.
-func TestSplitAfterRecoveryIsReported(t *testing.T) {
-	withTwoClusters(t, func(t *testing.T, w *twoClusters) {
-		w.formCluster("x1", "x2", "x3")
-		w.Kill("x1")
-		w.Kill("x2")
-		w.recover(w.Node("x3"), "m1", "m2")
-		w.cut("x3", true, "x1", "x2")
-		w.run("x1", "x1", 3, "x1", "x2", "x3")
-		w.run("x2", "x2", 3, "x1", "x2", "x3")
-		w.until(time.Minute, "the old log has a leader", coordinator.Of(w.Node("x1")).Led)
-		w.cut("x3", false, "x1", "x2")
-		for _, host := range []string{"x1", "x2", "x3"} {
-			w.until(10*time.Second, host+" reports the split", func() bool {
-				return slices.ContainsFunc(w.Node(host).Admin().Conflicts(), admin.Conflict.IsSplit)
-			})
-		}
-		if !strings.Contains(w.logs.String(), "there are two logs") {
-			t.Error("got no log line about the split")
-		}
-	})
-}
-
 // Members that have lost their disks cannot vote, so they must not stand in the way of a recovery.
 func TestRecoveryBesideWipedMembers(t *testing.T) {
 	testenv.VirtualTime(t, func(t *testing.T) {
@@ -306,28 +290,10 @@ func TestRecoveryBesideWipedMembers(t *testing.T) {
 			w.run(disk, disk, 3, "x1", "x2", "x3")
 		}
 		w.recover(w.Node("x3"), "m1", "m2")
+		w.declareLost(w.Node("x3"), "m1", "m2")
 		for _, host := range []string{"x1", "x2", "x3"} {
 			w.ready(host)
 		}
-	})
-}
-
-// recover rebuilds the Raft cluster at a member, and declares the given members lost.
-func (g *group) recover(n *chainmail.Node, lost ...string) {
-	g.t.Helper()
-	time.Sleep(15 * time.Second) // a member takes a new log only after it has been without a leader
-	ctx, done := context.WithTimeout(g.t.Context(), time.Minute)
-	defer done()
-	plan, err := coordinator.Of(n).PlanRecovery(ctx)
-	if err != nil || !slices.Equal(plan.Lost, lost) {
-		g.t.Fatalf("got a plan without %v, %v, want one without %v", plan.Lost, err, lost)
-	}
-	if _, err := coordinator.Of(n).Recover(ctx, admin.RecoveryRequest{Plan: plan.ID}); err != nil {
-		g.t.Fatal(err)
-	}
-	g.until(time.Minute, "the loss is declared", func() bool {
-		_, err := n.Admin().DeclareLost(ctx, admin.LossRequest{Members: lost, Why: "test"})
-		return err == nil
 	})
 }
 

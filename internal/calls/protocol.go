@@ -37,7 +37,8 @@ import (
 //   - The client retries a message only if it was certainly not run, or has a request ID.
 //   - Members measure how long each message was in transit. So a delayed retry is not mistaken for
 //     a new request after the first attempt was evicted from the dedup table.
-//   - A member that is still starting answers no requests, and the client asks another one.
+//   - A member that is still starting, or knows that it is lost, answers no requests. The client
+//     asks another one.
 //   - The client gives up on a member that has not answered a ping for 1.5 seconds, and retries
 //     its calls on another one.
 

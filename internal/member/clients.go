@@ -90,6 +90,9 @@ func (conn *clientConn) authenticate(payload []byte) (rest []byte, may func(typ,
 	if !conn.c.isOpen() { // the client can use another member meanwhile
 		return nil, nil, fmt.Errorf("member %s: %w", conn.c.ID, transport.ErrStarting)
 	}
+	if err := conn.c.checkNotLost(); err != nil {
+		return nil, nil, fmt.Errorf("%v: %w", err, transport.ErrStarting)
+	}
 	token, rest, err := calls.CutToken(payload)
 	if allow := conn.c.AllowClient; err == nil && allow != nil {
 		may = allow(conn.certificate, token)

@@ -1,11 +1,15 @@
 package member
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
 
+	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/core"
 	"chainmail/engine/protocol"
@@ -25,6 +29,7 @@ type clusterView struct {
 }
 
 func newClusterView(e *env) *clusterView {
+	e.MinVersion = cmp.Or(e.MinVersion, new(coordinator.MinVersion))
 	k := &clusterView{env: e}
 	k.cluster.Store(&e.ClusterID)
 	k.identity.Store(&transport.Identity{})
@@ -36,6 +41,7 @@ func newClusterView(e *env) *clusterView {
 func (k *clusterView) Identity() transport.Identity {
 	id := *k.identity.Load()
 	id.ClusterID, id.Member, id.Incarnation, id.Start = *k.cluster.Load(), k.ID, k.Incarnation, k.StartNumber()
+	id.MinVersion = k.MinVersion.Load()
 	if k.isOpen() {
 		id.Generation, id.Clock = k.Coordinator.Generation(), uint64(k.Engine.Now())
 	}
@@ -47,6 +53,30 @@ func (k *clusterView) Identity() transport.Identity {
 func (k *clusterView) SetClusterID(id string) {
 	k.cluster.Store(&id)
 	k.Transport.DropOtherClusters()
+}
+
+// raiseMinVersion records a membership.Placement.MinVersion. It reports whether this member has just
+// learned that its own placement is below it.
+func (k *clusterView) raiseMinVersion(version uint64) (isOutdated bool) {
+	isHigher, err := k.MinVersion.Raise(version)
+	if err != nil {
+		k.Logger.Warn("cannot save that an older Raft log was given up", "member", k.ID, "error", err)
+	}
+	return isHigher && k.isOpen() && k.latest().Version < version
+}
+
+// checkNotLost returns an error if this member knows that the cluster has gone on without it, or
+// without its Raft log. It must then serve nothing, although it may still reach a quorum of some
+// keys: their values are old, and their writes are lost. Call it only after Start.
+func (k *clusterView) checkNotLost() error {
+	if err := k.Err(); errors.Is(err, ErrRemoved) {
+		return err
+	}
+	if p := k.latest(); p.ClusterID != "" && p.Version < k.MinVersion.Load() {
+		return fmt.Errorf("member %s is at version %d of a Raft log whose members were declared lost; "+
+			"use the members of the recovered log, and let this one reach them", k.ID, p.Version)
+	}
+	return nil
 }
 
 // resolve returns the address of a member.

@@ -29,9 +29,10 @@ type Config struct {
 	ID, Address string
 	ClusterID   string // cluster that the member's data belongs to, or "" if none yet
 	Incarnation uint64
-	Starts      []uint64      // random IDs of this incarnation's starts; the current one is last
-	Durable     bool          // the copies survive a restart
-	DownAfter   time.Duration // heartbeat timeout of the failure detector
+	Starts      []uint64                // random IDs of this incarnation's starts; the current one is last
+	Durable     bool                    // the copies survive a restart
+	DownAfter   time.Duration           // heartbeat timeout of the failure detector
+	MinVersion  *coordinator.MinVersion // nil: kept only in memory
 	Rings       RingDigester
 	Revoked     *pki.Revoked
 	Logger      hclog.Logger

@@ -46,6 +46,7 @@ func (f *follower) apply(p *membership.Placement) {
 	if !f.bind(p.ClusterID) {
 		return
 	}
+	f.raiseMinVersion(p.MinVersion())
 	moved := false
 	f.updateAddresses(func(addresses map[string]string) {
 		for _, m := range p.Members {

@@ -181,6 +181,7 @@ func (h *handler) diverged() {
 //     Otherwise a removed member could continue with a new incarnation.
 //   - While this member itself joins, it accepts no messages for its engine, because it cannot
 //     know yet which members were removed.
+//   - If this member knows that it is lost, it has only the connections needed to join.
 func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	early := class == transport.ClassControl || class == transport.ClassRaft
 	if !early && (!h.isOpen() || h.latest().ClusterID == "") {
@@ -188,6 +189,9 @@ func (h *handler) Admit(peer transport.Identity, class transport.Class) error {
 	}
 	if !h.isOpen() {
 		return nil
+	}
+	if err := h.checkNotLost(); err != nil && !early {
+		return fmt.Errorf("%v: %w", err, transport.ErrNoCluster)
 	}
 	p := h.Coordinator.Placement()
 	if class != transport.ClassControl && p.IsBanned(peer.Member, peer.Incarnation) {

@@ -85,7 +85,9 @@ func (l *lifecycle) run() {
 		verdict := l.act()
 		if l.Coordinator.Led() {
 			lastContact = time.Now()
-		} else if verdict == membership.MayRun && time.Since(lastContact) > 2*l.DownAfter {
+		}
+		isCutOff := time.Since(lastContact) > 2*l.DownAfter || l.checkNotLost() != nil
+		if verdict == membership.MayRun && isCutOff {
 			// Nobody sends the Raft log to a process that was removed or replaced, so it has to ask.
 			verdict = l.askOthers()
 			l.fetchPlacement() // another member relays this if only the link to the leader is broken
@@ -112,13 +114,13 @@ func (l *lifecycle) run() {
 // act takes the next action for this process, if there is one, and returns whether it may go on.
 func (l *lifecycle) act() membership.Verdict {
 	p := l.latest()
-	m, _ := p.Member(l.ID)
-	if l.isSelf(m) {
-		l.process.ListedAt = max(l.process.ListedAt, p.Revision)
-		l.process.Version = 0
-	}
 	if verdict := p.Verdict(l.process); verdict != membership.MayRun {
 		return verdict
+	}
+	m, _ := p.Member(l.ID)
+	if l.isSelf(m) { // after the verdict, which needs the version that this process had before a recovery
+		l.process.ListedAt = max(l.process.ListedAt, p.Revision)
+		l.process.Version = p.Version
 	}
 	ctx, done := context.WithTimeout(l.ctx, requestTimeout)
 	defer done()

@@ -47,7 +47,8 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 	stalled := c.supervisor.Hangs()
 	minority := c.minority(st.Servers)
 	noLeader := cmp.Or(refused, c.Coordinator.Alone(), minority, "no leader is known")
-	if c.isRemoved() { // the other members only seem to be down, because they refuse this one
+	isOut := c.isRemoved() || c.checkNotLost() != nil
+	if isOut { // the other members only seem to be down, because they refuse this one
 		noLeader = c.unlistedText()
 	}
 	if !st.HasState && c.Coordinator.NotJoined() != nil {
@@ -63,7 +64,7 @@ func (c *checks) Ready(ctx context.Context) []admin.Check {
 		disk,
 		check("cluster", p.ClusterID != "", c.unknownText(st.HasState, refused)),
 		check("leader", st.LeaderID != "" && minority == "", noLeader),
-		check("registered", listed && c.isSelf(m) && s.Registered && !c.isRemoved(), c.unlistedText()),
+		check("registered", listed && c.isSelf(m) && s.Registered && !isOut, c.unlistedText()),
 		check("engine", err == nil && s.Version >= p.Version, fmt.Sprintf("the engine is at version %d of %d", s.Version, p.Version)),
 		// The placement, too, must show that this member has finished refilling. Until the other
 		// members know that, it is not safe to stop another member.
@@ -152,6 +153,9 @@ func (c *checks) WaitReady(ctx context.Context) error {
 func (c *checks) unlistedText() string {
 	if c.isRemoved() {
 		return "this member is no longer part of the cluster"
+	}
+	if err := c.checkNotLost(); err != nil {
+		return err.Error()
 	}
 	if err := c.lifecycle.refusal.Load(); err != nil {
 		return (*err).Error()

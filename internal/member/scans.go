@@ -21,19 +21,25 @@ const kindChanges uint8 = 0x60
 // many keys of a type, and passes all other calls to the engine.
 type router struct {
 	*engine.Engine
-	env *env
+	view *clusterView
 }
 
 // Router returns the dispatcher for the calls that are made on this member. It passes calls to
 // single keys to e. Scans, which list or watch many keys, work only after Start.
-func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.env} }
+func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.clusterView} }
 
 func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Time, result *protocol.Result) error {
+	if r.view.isOpen() {
+		if err := r.view.checkNotLost(); err != nil {
+			*result = protocol.Result{Code: protocol.CodeUnavailable, Text: err.Error()}
+			return nil
+		}
+	}
 	if !calls.IsScan(q.Method) {
 		return r.Engine.Exchange(ctx, q, first, result)
 	}
-	*result = r.env.scan(ctx, q)
-	if r.env.ctx.Err() != nil {
+	*result = r.view.scan(ctx, q)
+	if r.view.ctx.Err() != nil {
 		return engine.ErrClosed
 	}
 	return nil

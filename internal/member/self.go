@@ -80,6 +80,7 @@ func New(c Config, tc transport.Config) (*Self, error) {
 	tc.Resolve = k.resolve
 	tc.Handler = s.handler
 	tc.Diverged = s.diverged
+	tc.RaiseMinVersion = k.raiseMinVersion
 	tc.HeartbeatHandler = s.reachability
 	tc.Beat = s.every
 	tc.Clients = s.newService

@@ -37,7 +37,7 @@ func hello(class transport.Class, id transport.Identity) []byte {
 	for _, s := range []string{id.ClusterID, id.Member} {
 		rest = append(append(rest, byte(len(s))), s...)
 	}
-	for _, x := range []uint64{id.Incarnation, id.Version, id.RingDigest, id.Generation, id.Start, id.Clock} {
+	for _, x := range []uint64{id.Incarnation, id.Version, id.RingDigest, id.Generation, id.MinVersion, id.Start, id.Clock} {
 		rest = binary.BigEndian.AppendUint64(rest, x)
 	}
 	b := append([]byte("CML1"), 1, 255, byte(class), 0) // it claims every version of the protocol
