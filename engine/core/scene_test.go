@@ -230,6 +230,41 @@ func TestRefillBesideAChange(t *testing.T) {
 	}
 }
 
+// A source that has left a key's replica set must not count for the key in the refill of a member
+// that does not know that yet.
+func TestRefillIgnoresSourceWithNewerRing(t *testing.T) {
+	key := protocol.Key{Type: "t", Name: "k"}
+	e := protocol.Epoch{Version: 5, Number: 1, Member: "b"}
+	// c has lost a write that a has missed. d has received it from b, and has taken its place.
+	s := newScene(4, func(id string) *contents {
+		seq := map[string]uint64{"a": 1, "b": 2, "d": 2}[id]
+		if seq == 0 {
+			return nil
+		}
+		return &contents{Copies: []protocol.StoredCopy{stored(key,
+			protocol.CopyMeta{Promised: e, Stamp: protocol.Stamp{Epoch: e, Seq: seq}})}}
+	})
+	r := map[string]int{"": 3}
+	before := s.placement(1, 7, 0, protocol.Stable, "abc", "abc", "", r)
+	after := s.placement(2, 8, 0, protocol.Stable, "acd", "acd", "", r)
+	before.Members[2].Refilling = true
+	after.Members[2].Refilling = true
+	s.step("a", 0, &PlacementChanged{Placement: before})
+	s.step("b", 0, &PlacementChanged{Placement: after})
+	s.step("c", 0, &PlacementChanged{Placement: before})
+	s.drop = func(m protocol.Message) bool {
+		return m.Body.Kind() == protocol.KindOffer || m.Body.Kind() == protocol.KindNewPlacement
+	}
+	s.run(5000*ms, nil)
+	if x := s.cores["c"].Explain(key); x.Filled {
+		t.Fatalf("under the old ring, c counts for the key with %s, want it to wait", x.Copy.Stamp)
+	}
+	s.run(10_000*ms, map[protocol.Time]*protocol.Placement{5000 * ms: after})
+	if x := s.cores["c"].Explain(key); !x.Filled || x.Copy.Stamp.Seq != 2 {
+		t.Errorf("under the new ring, got filled: %t with %s, want the write with the sequence number 2", x.Filled, x.Copy.Stamp)
+	}
+}
+
 // TestReportsGoOn has a source that names copies after enough others have answered. This must not
 // end the repeated reports, because the first report may be lost.
 func TestReportsGoOn(t *testing.T) {

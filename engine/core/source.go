@@ -96,7 +96,9 @@ func (src *source) validatePull(m *protocol.Message, b *protocol.Pull) protocol.
 	switch b.Mode {
 	case protocol.PullRefill:
 		to, _ := v.Member(m.From)
-		stale = !to.Refilling || b.Session != m.FromInc
+		// A refill outlasts steps. Under a newer ring, the answer would leave out the keys that this
+		// member has lost, and the receiver would still count it for them.
+		stale = !to.Refilling || b.Session != m.FromInc || m.Version < v.Version
 	case protocol.PullCopy:
 		stale = v.Stage == protocol.Stable || b.Session != v.StepBegan
 	case protocol.PullSwitch:
