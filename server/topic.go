@@ -111,11 +111,7 @@ func topicSubscribeCmd(c *cli) *cobra.Command {
 	at := cmd.Flags().String("at", "", "continue at oldest, end, or offsets such as 0:17,1:4; this skips or repeats events")
 	cmd.RunE = c.withClient(func(ctx context.Context, cl *api.Client, args []string) error {
 		q := api.Subscription{Subscriber: topic.Subscriber{Type: args[1], Key: args[2]}, Offsets: *at}
-		route := api.Subscribe.At(args[0])
-		if *at == "" { // setting the offsets twice would repeat or skip events
-			route = route.Idempotent()
-		}
-		_, err := route.Call(ctx, cl, q)
+		_, err := api.Subscribe.At(args[0]).Call(ctx, cl, q)
 		return err
 	})
 	return cmd

@@ -433,7 +433,6 @@ var (
 		summary:    "End a subscription",
 		permission: methodNamed("unsubscribe"),
 		query:      timeoutOnly,
-		retry:      retryAlways,
 	})
 )
 
