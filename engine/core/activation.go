@@ -112,21 +112,31 @@ func (o *operation) recordAnswer(x replicaAnswer) {
 	o.answers = append(o.answers, x)
 }
 
-// has reports whether the activation of k has a given message and has not answered it yet, whether
-// it is queued, running or being committed. The message is identified by its sender and its ID.
-func (o *owner) has(k protocol.Key, origin string, id uint64) bool {
+// unanswered returns the message with the given sender and ID, if the activation of k has it and has
+// not answered it yet. It may be queued, running or being committed. Otherwise the result is nil.
+func (o *owner) unanswered(k protocol.Key, origin string, id uint64) *queuedMessage {
+	if id == 0 {
+		return nil
+	}
 	a := o.activationOf(k)
 	if a == nil {
-		return false
+		return nil
 	}
-	is := func(h *queuedMessage) bool { return h.origin == origin && h.id == id }
-	sent := func(x pendingAnswer) bool { return is(x.held) }
-	isQueued := slices.ContainsFunc(a.mailbox, is) || slices.ContainsFunc(a.waiting, is)
-	isRunning := a.executing != nil && is(a.executing)
-	if isQueued || isRunning || slices.ContainsFunc(a.batch.answers, sent) {
-		return true
+	all := slices.Concat(a.mailbox, a.waiting)
+	if a.executing != nil {
+		all = append(all, a.executing)
 	}
-	return a.round != nil && slices.ContainsFunc(a.round.batch.answers, sent)
+	answers := a.batch.answers
+	if a.round != nil {
+		answers = slices.Concat(answers, a.round.batch.answers)
+	}
+	for _, x := range answers {
+		all = append(all, x.held)
+	}
+	if i := slices.IndexFunc(all, func(h *queuedMessage) bool { return h.origin == origin && h.id == id }); i >= 0 {
+		return all[i]
+	}
+	return nil
 }
 
 // awaited reports whether anyone still needs the activation's work: a handler is running, or a

@@ -56,10 +56,8 @@ func (s *twoCores) deliver(to string) {
 
 // finish ends the oldest handler with a write, and returns its request ID.
 func (s *twoCores) finish() string {
-	e := s.running[0]
-	s.running = s.running[1:]
-	id := e.RequestID
-	s.step("b", &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Changes: []protocol.Change{{Name: "v", Data: []byte(id)}}})
+	id := s.running[0].RequestID
+	s.end(protocol.Executed{Changes: []protocol.Change{{Name: "v", Data: []byte(id)}}})
 	return id
 }
 
@@ -82,6 +80,67 @@ func TestRefusalOfOneAttemptIsNotFinal(t *testing.T) {
 	s.deliver("a")
 	if r := s.replies[3]; r.Code != protocol.CodeOK && r.Code != protocol.CodeUnknownOutcome {
 		t.Errorf("got %s (%s) for a committed write, want success or an unknown outcome", r.Code, r.Text)
+	}
+}
+
+// end ends the oldest handler with the outcome x, and returns its Execute.
+func (s *twoCores) end(x protocol.Executed) *protocol.Execute {
+	e := s.running[0]
+	s.running = s.running[1:]
+	x.Activation = e.Activation
+	x.Seq = e.Seq
+	s.step("b", &x)
+	return e
+}
+
+var withdrawal = protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "withdraw", RequestID: "1"}
+
+// The first attempt of a call fails, and the member sends a repeat before that answer arrives. The
+// repeat may succeed, so the caller must not get the failure.
+func TestAnswerToFirstAttemptIsIgnoredAfterRepeat(t *testing.T) {
+	s := newTwoCores()
+	s.step("a", &Call{ID: 1, Deadline: 5000 * ms, Request: withdrawal})
+	s.deliver("b")
+	s.end(protocol.Executed{AppCode: protocol.AppFailed})
+	s.step("a", &AnswersLost{Member: "b"})
+	s.deliver("a")
+	if r, ok := s.replies[1]; ok {
+		t.Fatalf("got the answer %s while the repeat is on its way, want none", r.Code)
+	}
+	s.deliver("b")
+	if e := s.end(protocol.Executed{Changes: []protocol.Change{{Name: protocol.FirstRequestPage}}}); !e.IsRepeat {
+		t.Error("the second attempt is not marked as a repeat")
+	}
+	s.deliver("a")
+	if r, ok := s.replies[1]; !ok || r.Code != protocol.CodeOK {
+		t.Errorf("got the answer %s (%t), want the success of the repeat", r.Code, ok)
+	}
+}
+
+func TestFailedRepeatIsDefiniteOnlyIfRecorded(t *testing.T) {
+	record := protocol.Change{Name: protocol.FirstRequestPage}
+	tooLarge := protocol.Change{Name: "v", Data: make([]byte, protocol.MaxStateBytes+1)}
+	for name, c := range map[string]struct {
+		outcome protocol.Executed
+		want    uint16
+	}{
+		"recorded":        {protocol.Executed{AppCode: protocol.AppFailed, Changes: []protocol.Change{record}}, protocol.AppFailed},
+		"found":           {protocol.Executed{AppCode: protocol.AppFailed, Stamp: protocol.Stamp{Seq: 1}}, protocol.AppFailed},
+		"not recorded":    {protocol.Executed{AppCode: protocol.AppFailed}, protocol.AppUnknown},
+		"changes refused": {protocol.Executed{Changes: []protocol.Change{tooLarge, record}}, protocol.AppUnknown},
+		"to be retried":   {protocol.Executed{AppCode: protocol.AppRetry}, protocol.AppRetry},
+		"too old":         {protocol.Executed{AppCode: protocol.AppTooOld}, protocol.AppTooOld},
+	} {
+		s := newTwoCores()
+		repeat := withdrawal
+		repeat.IsRepeat = true
+		s.step("b", &Call{ID: 1, Deadline: 5000 * ms, Request: repeat})
+		s.deliver("b")
+		s.end(c.outcome)
+		s.deliver("b")
+		if got := s.replies[1].AppCode; got != c.want {
+			t.Errorf("%s: got the code %d, want %d", name, got, c.want)
+		}
 	}
 }
 

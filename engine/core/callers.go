@@ -42,7 +42,6 @@ type progress struct {
 	sentInc uint64
 	ask     uint64        // ID of the current attempt at another member; 0: none
 	asked   protocol.Time // when it was first sent to another member
-	again   uint64        // ID of a second attempt at the same member, see answersLost; 0: none
 	waiting bool
 	// hasSideEffects reports that an earlier execution, which ended without an answer, may have
 	// had side effects. See Executed.HasSideEffects.
@@ -74,13 +73,12 @@ func (c *callers) add(p *Call) {
 	c.watchCall(p)
 }
 
-// newAttempt returns the ID for a new attempt to send a call to another member. The argument
-// replaced is the ID of an earlier attempt, or 0. Answers to that one are ignored from now on.
-func (c *callers) newAttempt(p *Call, replaced uint64) uint64 {
-	delete(c.asks, replaced)
-	id := c.env.nextOp()
-	c.asks[id] = p
-	return id
+// beginAttempt gives the call an ID for a new attempt at another member. Answers to earlier
+// attempts are ignored from now on.
+func (c *callers) beginAttempt(p *Call) {
+	c.abandonAttempt(p)
+	p.ask = c.env.nextOp()
+	c.asks[p.ask] = p
 }
 
 // watchCall sets a timer for the call's deadline. If the deadline is distant, the timer fires
@@ -100,9 +98,7 @@ func (c *callers) abandonAttempt(p *Call) {
 		return
 	}
 	delete(c.asks, p.ask)
-	delete(c.asks, p.again)
 	p.ask = 0
-	p.again = 0
 }
 
 // retryLater schedules the call to be routed again, with exponential backoff. If the call expires

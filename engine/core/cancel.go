@@ -8,16 +8,14 @@ import "chainmail/engine/protocol"
 // callerGone is the answer to a withdrawn call. A caller that still waits sends it again.
 var callerGone = protocol.Result{Code: protocol.CodeRedirect, Text: "the caller seemed to be gone"}
 
-// abandon ends a local call for which nobody waits any more, and cancels its attempts.
+// abandon ends a local call for which nobody waits any more, and cancels its attempt.
 func (r *router) abandon(id uint64) {
 	p := r.callers.calls[id]
 	if p == nil {
 		return
 	}
-	for _, ask := range [...]uint64{p.ask, p.again} {
-		if ask != 0 {
-			r.cluster.send(p.sentTo, &protocol.Cancel{ID: ask, Key: p.Key})
-		}
+	if p.ask != 0 {
+		r.cluster.send(p.sentTo, &protocol.Cancel{ID: p.ask, Key: p.Key})
 	}
 	r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, "the caller gave up"))
 	r.owner.withdraw(p.Key, r.env.cfg.Self, id)

@@ -191,6 +191,7 @@ func (o *owner) executed(in *protocol.Executed) {
 	}
 	r := resultOf(in)
 	waits := in.Waits
+	isRecorded := !in.Stamp.IsZero() // the runner has found the request in the dedup table
 	var writes, again bool
 	if size, refusal := e.CheckChanges(in.Changes); refusal.Code != protocol.CodeOK {
 		// The changes exceed a limit and are dropped. What the handler did to other actors
@@ -204,7 +205,8 @@ func (o *owner) executed(in *protocol.Executed) {
 		// A message that changed only the @active marker is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return ch.Name != protocol.ActivePage })
 		if slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return protocol.IsDedupPage(ch.Name) }) {
-			a.since = e.Now // the dedup table may have a new request
+			a.since = e.Now // the dedup table has a new request
+			isRecorded = true
 		}
 		a.advance()
 		a.change(in.Changes)
@@ -213,6 +215,9 @@ func (o *owner) executed(in *protocol.Executed) {
 		}
 		o.mailboxes.resume(a) // long polls must see the new state
 		again = in.Again
+	}
+	if h.IsRepeat && !isRecorded && !o.isQuery(h) {
+		r = unrecordedResult(r)
 	}
 	// A duplicate request gets the stamp of its original write, any other that of the state.
 	r.Stamp = in.Stamp
@@ -260,6 +265,19 @@ func resultOf(in *protocol.Executed) protocol.Result {
 		r.Text = in.Text
 	}
 	return r
+}
+
+// unrecordedResult returns the answer to a repeated request whose result r is not in the dedup
+// table. Another attempt may have taken effect or may still arrive, so a failure is not definite.
+func unrecordedResult(r protocol.Result) protocol.Result {
+	isUnknown := r.AppCode == protocol.AppUnknown || r.AppCode == protocol.AppTooOld
+	// The caller reports a refusal as an unknown outcome itself, unless it sends the request again.
+	isRefusal := r.Code == protocol.CodeOverloaded || protocol.IsRefusal(r.AppCode)
+	if r.Code == protocol.CodeOK || isUnknown || isRefusal {
+		return r
+	}
+	return protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppUnknown, HasSideEffects: true,
+		Text: "an earlier attempt may take effect, and its repeat has failed: " + r.Text}
 }
 
 // expireHeld answers the activation's messages whose deadline has passed. They may be unexecuted,

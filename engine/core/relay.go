@@ -60,6 +60,7 @@ func (r *relays) remove(op uint64) *relay {
 func (r *router) forward(m *protocol.Message, b *protocol.Ask, owner string) {
 	x := *b
 	x.Pass = false // at most one hop, so that members with different views cannot form a loop
+	x.Again = 0    // the owner would take it for an ID of this member
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.tryAcquire(r.env.cfg.Limits.Queued) {
 			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)

@@ -80,14 +80,15 @@ func (r *router) route(p *Call) {
 	}
 	m, _ := r.cluster.placement.Member(to)
 	p.sentInc = m.Incarnation // if that is replaced, no answer will come; see reviewCall
-	p.ask = r.callers.newAttempt(p, 0)
 	p.asked = cmp.Or(p.asked, r.env.now)
-	r.sendAsk(p, &protocol.Ask{ID: p.ask, Pass: to != pl.owner})
+	r.sendAsk(p, &protocol.Ask{Pass: to != pl.owner})
 }
 
-// sendAsk completes ask, one attempt of a call, with the call's request, age and deadline. It
-// sends it to the member that the call was routed to.
+// sendAsk begins an attempt of a call. It completes ask with an ID and with the call's request, age
+// and deadline, and sends it to the member that the call was routed to.
 func (r *router) sendAsk(p *Call, ask *protocol.Ask) {
+	r.callers.beginAttempt(p)
+	ask.ID = p.ask
 	ask.Request = p.Request
 	ask.Tried = p.tried(r.env.now)
 	ask.Deadline = answerDeadline(r.env.now, p.Deadline)
@@ -121,9 +122,10 @@ func (r *router) ask(m *protocol.Message, b *protocol.Ask) {
 		r.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Owner: pl.owner, Text: "another member owns the key"})
 		return
 	}
-	if b.Again != 0 && r.owner.has(b.Key, m.From, b.Again) {
-		// The sender suspects that an answer was lost, but its first attempt is still here and
-		// will be answered.
+	if earlier := r.owner.unanswered(b.Key, m.From, b.Again); earlier != nil {
+		// No answer was lost: the earlier attempt is still here. The two become one, so neither can
+		// run after the other has been answered.
+		earlier.id = b.ID
 		return
 	}
 	r.owner.enqueue(h)
@@ -139,11 +141,6 @@ func (r *router) answered(m *protocol.Message, b *protocol.Answer) {
 		// The call is finished, or this attempt was abandoned.
 		return
 	}
-	code := b.Result.Code
-	failed := code != protocol.CodeOK && code != protocol.CodeApp && code != protocol.CodeRedirect
-	if b.ID == p.again && failed {
-		return // the answer to the first attempt may still come
-	}
 	r.callers.finish(p, b.Result)
 }
 
@@ -155,9 +152,9 @@ func (r *router) peerLost(member string) {
 }
 
 // answersLost resends the calls that are pending at a member, because their answers may have been
-// lost. The first attempt may still be answered too. Calls without a request ID are not
-// resent and keep waiting, because the member would run them twice. Calls also keep waiting if the
-// answer was lost between the owner and a forwarding member.
+// lost. Calls without a request ID are not resent and keep waiting, because the member would run
+// them twice. Calls also keep waiting if the answer was lost between the owner and a forwarding
+// member.
 func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.answersLostAt) }
 
 func (r *router) reviewCallsAt(member string, last *map[string]uint64) {
@@ -203,7 +200,6 @@ func (r *router) reviewSomeCalls() {
 
 func (r *router) reviewCall(p *Call) {
 	last, lost := r.lost[p.sentTo]
-	latestAttempt := max(p.ask, p.again)
 	switch {
 	case p.waiting:
 		if p.gen != r.cluster.gen { // otherwise nothing has changed since it was last routed
@@ -211,17 +207,18 @@ func (r *router) reviewCall(p *Call) {
 		}
 	case p.sentTo == r.env.cfg.Self:
 		// The local activation answers or redirects it.
-	case lost && latestAttempt <= last:
+	case lost && p.ask <= last:
 		// It was sent before the connection broke, so it may or may not have run.
 		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.RequestID != "" && latestAttempt <= r.answersLostAt[p.sentTo]:
+	case p.RequestID != "" && p.ask <= r.answersLostAt[p.sentTo]:
 		// The answer may be lost. Asking again is safe, because the owner detects a duplicate by
-		// its request ID.
-		p.again = r.callers.newAttempt(p, p.again)
+		// its request ID. Only the answer to the repeat counts. The earlier one may not be in the
+		// dedup table, and the repeat could then take effect after the caller has got it.
+		p.IsRepeat = true
 		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)
-		r.sendAsk(p, &protocol.Ask{ID: p.again, Again: p.ask, Pass: true})
+		r.sendAsk(p, &protocol.Ask{Again: p.ask, Pass: true})
 	}
 }

@@ -17,10 +17,9 @@ import (
 // that retries get them without running again.
 const Answers = 16
 
-// Table records the requests that have changed a key, by their request IDs
-// ("id" in this file), so that an automatic retry is answered without running again. The table is
-// stored in pages of the key and moves with it. When the key is deleted, these pages stay for at
-// least protocol.MaxRetryAge.
+// Table records the outcomes of a key's requests by their request IDs ("id" in this file), so that
+// other attempts of a request are answered without running. The table is stored in pages of the key
+// and moves with it. When the key is deleted, these pages stay for at least protocol.MaxRetryAge.
 //
 // A Table value is one activation's view of these pages. Create one with Load for each
 // message, unless the previous one reports Big. Always create a new one after the state was
@@ -279,7 +278,8 @@ func answerOf(e *protocol.Execute, r record) (*protocol.Executed, Found) {
 	if r.flags&flagTooLong != 0 {
 		return nil, RanBefore
 	}
-	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), HasSideEffects: true}
+	x := &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Stamp: r.stamp(), HasSideEffects: true,
+		AppCode: r.code, Text: string(r.text)}
 	x.Body = bytes.Clone(r.answer) // the caller may modify the answer, but the page must stay immutable
 	return x, Ran
 }
@@ -287,10 +287,26 @@ func answerOf(e *protocol.Execute, r record) (*protocol.Executed, Found) {
 // seed is the seed for hashing request IDs, for fast lookups in dedup tables.
 var seed = maphash.MakeSeed()
 
-// Note records message e and its outcome x in the table, so that a retry gets the same answer. It
-// appends to x.Changes the page changes that store the request, and those that evict expired
-// requests.
+// mustRecord reports whether another attempt of request e must not run, now that e has had the
+// outcome x.
+func mustRecord(e *protocol.Execute, x *protocol.Executed) bool {
+	if x.AppCode == 0 && len(x.Changes) > 0 {
+		return true
+	}
+	// An error, or a write that changed nothing, depends on the state. A late attempt could find
+	// another state, and take effect after the caller has got this outcome. A first attempt needs no
+	// record, because a caller that has sent a repeat ignores its answer.
+	isOutcome := !x.Skipped && !x.Waits && !protocol.IsRefusal(x.AppCode)
+	return e.IsRepeat && isOutcome
+}
+
+// Note records request e and its outcome x if x is a write, or if e is a repeat that its handler
+// has answered. It then appends to x.Changes the page changes that store the request, and those
+// that evict expired requests. Call it after Find has returned New.
 func (w *Table) Note(e *protocol.Execute, x *protocol.Executed) {
+	if !mustRecord(e, x) {
+		return
+	}
 	now := w.now(e)
 	var parts [2 * MaxIdempotencyKeyBytes]byte
 	r := newRecord(parts[:0], e, x, now)

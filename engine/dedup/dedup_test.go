@@ -72,9 +72,9 @@ func (k *dedupKey) send(r protocol.Request, tried time.Duration) (*protocol.Exec
 	}
 	k.ran[id]++
 	k.stamp = next
-	x := &protocol.Executed{Body: []byte(id), Stamp: k.stamp}
+	x := &protocol.Executed{Body: []byte(id), Stamp: k.stamp, Changes: []protocol.Change{{Name: "v"}}}
 	k.w.Note(e, x)
-	for _, ch := range x.Changes {
+	for _, ch := range x.Changes[1:] {
 		if ch.Delete {
 			delete(k.state, ch.Name)
 			continue
@@ -258,9 +258,9 @@ func TestLargeAnswers(t *testing.T) {
 			k.w = Load(e, k.answers)
 		}
 		k.stamp.Seq++
-		x := &protocol.Executed{Body: []byte(long)}
+		x := &protocol.Executed{Body: []byte(long), Changes: []protocol.Change{{Name: "v"}}}
 		k.w.Note(e, x)
-		for _, ch := range x.Changes {
+		for _, ch := range x.Changes[1:] {
 			if ch.Delete {
 				delete(k.state, ch.Name)
 			} else {
@@ -288,6 +288,7 @@ func TestAnswersOfRequests(t *testing.T) {
 	}
 	w := Load(e("add", "a"), k.answers)
 	note := func(id string, x *protocol.Executed) {
+		x.Changes = []protocol.Change{{Name: "v"}}
 		w.Note(e("add", id), x)
 		for _, ch := range x.Changes {
 			k.state[ch.Name] = protocol.Page{Data: ch.Data}
@@ -300,6 +301,39 @@ func TestAnswersOfRequests(t *testing.T) {
 	}
 	if x, found := w.Find(e("add", "long")); found != RanBefore || x != nil {
 		t.Errorf("a request with a long answer gives %+v, %d", x, found)
+	}
+}
+
+func TestNoteRecordsWritesAndRepeats(t *testing.T) {
+	write := []protocol.Change{{Name: "v"}}
+	for name, c := range map[string]struct {
+		outcome               protocol.Executed
+		wantFirst, wantRepeat Found
+	}{
+		"write":                   {protocol.Executed{Body: []byte("ok"), Changes: write}, Ran, Ran},
+		"no change":               {protocol.Executed{Body: []byte("nothing")}, New, Ran},
+		"error":                   {protocol.Executed{AppCode: protocol.AppListed, Text: "no funds", Body: []byte("why")}, New, Ran},
+		"error after a migration": {protocol.Executed{AppCode: protocol.AppFailed, Changes: write}, New, Ran},
+		"refusal":                 {protocol.Executed{AppCode: protocol.AppRetry}, New, New},
+		"handler not called":      {protocol.Executed{AppCode: protocol.AppFailed, Skipped: true}, New, New},
+		"long poll":               {protocol.Executed{Waits: true}, New, New},
+	} {
+		for isRepeat, want := range map[bool]Found{false: c.wantFirst, true: c.wantRepeat} {
+			e := &protocol.Execute{Request: protocol.Request{RequestID: "id", IsRepeat: isRepeat}}
+			x := c.outcome
+			Load(e, Answers).Note(e, &x)
+			pages := map[string]protocol.Page{}
+			for _, ch := range x.Changes {
+				pages[ch.Name] = protocol.Page{Data: ch.Data}
+			}
+			late := &protocol.Execute{Request: protocol.Request{RequestID: "id"}, State: pagesOf(pages)}
+			got, found := Load(late, Answers).Find(late)
+			if found != want {
+				t.Errorf("%s, repeat: %t: got %d for a late attempt, want %d", name, isRepeat, found, want)
+			} else if found == Ran && (got.AppCode != x.AppCode || got.Text != x.Text || !bytes.Equal(got.Body, x.Body)) {
+				t.Errorf("%s: got the outcome %+v, want %+v", name, got, c.outcome)
+			}
+		}
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 //	         Request.AckedSeq (varint)
 //	epoch    only with flagEpoch: version, number (varints), member (1 byte for its length, bytes)
 //	seq      sequence number of its write within the epoch (varint)
+//	failure  only with flagFailed: the code of the handler's error (varint), and its text: length
+//	         (varint), bytes
 //	answer   length (varint), bytes
 type record struct {
 	flags  byte
@@ -25,11 +27,14 @@ type record struct {
 	acked  uint64 // the session's acknowledged sequence number, see protocol.Request.AckedSeq
 	epoch  []byte // encoded; may be inherited from an earlier record of the page
 	seq    uint64
+	code   uint16 // as protocol.Executed.AppCode
+	text   []byte
 	answer []byte
 }
 
 const (
 	flagTooLong  = 1 // the answer exceeded MaxKept and was not stored
+	flagFailed   = 2 // the handler has returned an error
 	flagEpoch    = 4 // the epoch differs from that of the previous record
 	flagNumbered = 8 // the id comes from a Session and has a sequence number
 )
@@ -37,8 +42,8 @@ const (
 // recordOverhead is a size hint for a dedup record without the handler's answer, in bytes.
 const recordOverhead = 64
 
-// newRecord returns the record for message e and its successful outcome x. It uses buf as scratch
-// space for the id and the encoded epoch.
+// newRecord returns the record for message e and its outcome x. It uses buf as scratch space
+// for the id and the encoded epoch.
 func newRecord(buf []byte, e *protocol.Execute, x *protocol.Executed, at protocol.Time) record {
 	r := record{at: at, acked: e.AckedSeq, seq: e.Next.Seq, answer: x.Body}
 	buf = append(buf, e.RequestID...)
@@ -48,9 +53,14 @@ func newRecord(buf []byte, e *protocol.Execute, x *protocol.Executed, at protoco
 	if e.AckedSeq > 0 {
 		r.flags |= flagNumbered
 	}
-	if len(x.Body) > MaxKept {
+	switch {
+	case len(x.Body)+len(x.Text) > MaxKept:
 		r.flags |= flagTooLong
 		r.answer = nil
+	case x.AppCode != 0:
+		r.flags |= flagFailed
+		r.code = x.AppCode
+		r.text = []byte(x.Text)
 	}
 	return r
 }
@@ -72,6 +82,9 @@ func appendRecord(dst []byte, r *record, last []byte) []byte {
 		dst = append(dst, r.epoch...)
 	}
 	dst = binary.AppendUvarint(dst, r.seq)
+	if r.flags&flagFailed != 0 {
+		dst = binenc.Append(binary.AppendUvarint(dst, uint64(r.code)), r.text)
+	}
 	return binenc.Append(dst, r.answer)
 }
 
@@ -100,6 +113,10 @@ func parseRecords(rs []record, data []byte) ([]record, bool) {
 			epoch = before[:len(before)-len(r.Rest())]
 		}
 		x.epoch, x.seq = epoch, r.Number()
+		if x.flags&flagFailed != 0 {
+			x.code = uint16(r.Number())
+			x.text = r.Bytes()
+		}
 		x.answer = r.Bytes()
 		rs = append(rs, x)
 	}

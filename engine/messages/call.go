@@ -103,16 +103,16 @@ func UnwrapCall(q *protocol.Request) (inner protocol.Request, ok bool) {
 
 // UnwrapAnswer turns the answer to a call with an idempotency key (see WrapCall) into the result
 // of the original request, in place. That is protocol.CodeUnknownOutcome if the request has not run
-// yet. If r is a failure, it stays as it is.
-func UnwrapAnswer(r *protocol.Result) {
+// yet. If r is a failure, it stays as it is. The result is Outcome.NotRun.
+func UnwrapAnswer(r *protocol.Result) (notRun bool) {
 	var o Outcome
 	if r.Code != protocol.CodeOK {
-		return
+		return false
 	}
 	if !decode(r.Body, &o) {
 		r.Code = protocol.CodeUnknownOutcome
 		r.Text = "the request is stored, and will run when its key can; repeat it to get its outcome"
-		return
+		return false
 	}
 	r.AppCode = o.AppCode
 	r.Text = o.Text
@@ -122,6 +122,7 @@ func UnwrapAnswer(r *protocol.Result) {
 	if o.AppCode != 0 {
 		r.Code = protocol.CodeApp
 	}
+	return o.NotRun
 }
 
 // RunCall makes a call with an idempotency key take effect at most once. It runs on an internal

@@ -40,3 +40,13 @@ const (
 
 	AppListed uint16 = 1000 // added to the codes of actor.Options.Errors
 )
+
+// IsRefusal reports whether the code of an AppError means that the message was refused before its
+// handler ran, and that another attempt may succeed. Dedup tables do not store such outcomes.
+func IsRefusal(code uint16) bool {
+	switch code {
+	case AppNoMethod, AppBadBody, AppUnavailable, AppNewerSchema, AppRetry:
+		return true
+	}
+	return false
+}

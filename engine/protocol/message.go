@@ -56,7 +56,7 @@ const (
 type Ask struct {
 	ID uint64 // the sender's ID for this attempt; 0: nobody waits for an answer
 	Request
-	Again    uint64        // ID of the first attempt, if its answer may have been lost; see answersLost
+	Again    uint64        // ID of the Ask that this one replaces, whose answer may have been lost; 0: none
 	Tried    time.Duration // as in Execute
 	Pass     bool          // the sender cannot reach the owner, so the recipient should relay the message
 	Deadline Time          // encoded on the wire as the time remaining

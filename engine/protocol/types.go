@@ -142,7 +142,10 @@ type Request struct {
 	// AckedSeq is the acknowledged sequence number: the caller has finished all requests of the same
 	// client session with lower numbers. See dedup.Session. It is 0 if RequestID has no
 	// sequence number.
-	AckedSeq    uint64
+	AckedSeq uint64
+	// IsRepeat reports that an earlier attempt with this RequestID has had no definite answer. That
+	// attempt may still arrive, so the outcome of this one counts only if it is in the dedup table.
+	IsRepeat    bool
 	Path        []Key         // call chain: the keys whose handlers wait for the answer, outermost first
 	TTL         time.Duration // for a write of a kv value: the time after which it expires; 0 for never
 	ReadLocal   bool          // a read may be answered from the owner's state without asking its replicas

@@ -256,6 +256,7 @@ func (c *coder) ask(b *protocol.Ask) {
 	c.str(&b.RequestID, maxName)
 	c.span(&b.Tried)
 	c.uv(&b.AckedSeq)
+	c.flag(&b.IsRepeat)
 	ttl := uint64(b.TTL)
 	c.uv(&ttl)
 	if c.dec {

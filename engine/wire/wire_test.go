@@ -69,7 +69,7 @@ func samples() []protocol.Message {
 		NextKept: []protocol.Kept{{Member: "m3", Ring: []ring.Member{{ID: "m3", Weight: 1}}}},
 		Lost:     3, Rate: 1 << 20, CPUPercent: 4}
 	bodies := []protocol.Body{
-		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r",
+		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r", IsRepeat: true,
 			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, IsFromActor: true, Metadata: "m"},
 			Pass: true, Deadline: 2_000_000},
 		&protocol.Answer{ID: 3, Result: protocol.Result{Code: protocol.CodeApp, AppCode: 4, Text: "no",

@@ -82,6 +82,8 @@ type exchange struct {
 	result  protocol.Result
 	wrapped *protocol.Request // what is sent instead of a request with a CallerKey
 	ownsKey bool              // Do has generated the request ID, so nobody else makes attempts with it
+
+	wasNotRun bool // the last attempt of wrapped has failed, and its record lets another one run
 }
 
 // hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
@@ -152,11 +154,8 @@ func (x *Caller) send(ctx context.Context, e *exchange) error {
 	return err
 }
 
+// minPause and maxPause bound the exponential backoff while no member accepts a message.
 const (
-	// maxFirstAttemptAge is the age up to which a request counts as a first attempt. An older request may have
-	// been sent before, and the earlier attempt may have taken effect.
-	maxFirstAttemptAge = 100 * time.Millisecond
-	// minPause and maxPause bound the exponential backoff while no member accepts a message.
 	minPause = 10 * time.Millisecond
 	maxPause = 100 * time.Millisecond
 )
@@ -166,7 +165,6 @@ const (
 // fails with ErrUnavailable, because it changes nothing.
 func (x *Caller) retry(ctx context.Context, e *exchange) error {
 	began, repeatable := time.Now(), !e.OneWay && (e.Idempotent || e.ReadOnly)
-	ranBefore := repeatable && !e.ReadOnly && !e.First.IsZero() && began.Sub(e.First) > maxFirstAttemptAge
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := x.attempt(ctx, e)
 		if err == nil {
@@ -179,7 +177,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 		isRefused := e.result.Code == protocol.CodeOverloaded
 		unknown := repeatable && call != nil && call.Class == rpc.ErrUnknownOutcome && call.AppCode == 0 && !isRefused
 		if !unknown && !AsksForRetry(&e.result) && !e.hasOnlyWaited() {
-			return e.final(err, ranBefore)
+			return e.final(err)
 		}
 		deadline, bound := ctx.Deadline()
 		if !bound { // all attempts together get the default timeout
@@ -189,7 +187,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			defer done()
 		}
 		if unknown {
-			ranBefore = !e.ReadOnly
+			e.IsRepeat = !e.ReadOnly
 			e.First = cmp.Or(e.First, began)
 		} else {
 			Sleep(ctx, min(pause, time.Until(deadline)))
@@ -198,7 +196,7 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			if e.ReadOnly {
 				call.Class = rpc.ErrUnavailable
 			}
-			return e.final(call, ranBefore)
+			return e.final(call)
 		}
 		if e.wrapped != nil && e.result.AppCode == protocol.AppRetry { // the same attempt would get the stored refusal again
 			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
@@ -225,14 +223,15 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // final returns the error of a call whose last attempt has failed with err. That error may guarantee
 // that the attempt had no effect. If an earlier attempt may have run, the guarantee does not hold
 // for the call, and its outcome is unknown.
-func (e *exchange) final(err error, ranBefore bool) error {
+func (e *exchange) final(err error) error {
+	ranBefore := e.IsRepeat
 	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
-		// A refusal to store this attempt says nothing about an earlier one that is still on its way.
-		isRefusal := e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
+		// A refusal of this attempt says nothing about an earlier one that is still on its way.
+		isRefusal := e.wasNotRun || e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
 		ranBefore = ranBefore && isRefusal || e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient()
 	}
 	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
-	if !ranBefore || !hadNoEffect(err) {
+	if !ranBefore || !hadNoEffect(err) && !e.wasNotRun {
 		return err
 	}
 	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
@@ -248,13 +247,14 @@ func (e *exchange) final(err error, ranBefore bool) error {
 // attempt sends a call once.
 func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	e.result = protocol.Result{}
+	e.wasNotRun = false
 	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
 		return err
 	}
 	if q := cmp.Or(e.wrapped, &e.Request); e.OneWay {
 		err = x.Router.Tell(ctx, q, e.First, &e.result)
 	} else if err = x.Router.Exchange(ctx, q, e.First, &e.result); err == nil && e.wrapped != nil {
-		messages.UnwrapAnswer(&e.result)
+		e.wasNotRun = messages.UnwrapAnswer(&e.result)
 	}
 	switch r := &e.result; {
 	case err != nil:

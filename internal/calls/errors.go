@@ -26,12 +26,12 @@ var outcomes = map[outcome]meaning{
 	{app: protocol.AppUnknown}:       {class: rpc.ErrUnknownOutcome},
 	{app: protocol.AppTooOld}:        {class: rpc.ErrUnknownOutcome},
 	{app: protocol.AppGone}:          {class: rpc.ErrUnavailable},
-	{app: protocol.AppNoMethod}:      {class: rpc.ErrRejected, beforeHandler: true},
-	{app: protocol.AppBadBody}:       {class: rpc.ErrRejected, beforeHandler: true},
+	{app: protocol.AppNoMethod}:      {class: rpc.ErrRejected},
+	{app: protocol.AppBadBody}:       {class: rpc.ErrRejected},
 	{app: protocol.AppOverloaded}:    {class: rpc.ErrOverloaded},
-	{app: protocol.AppUnavailable}:   {class: rpc.ErrUnavailable, beforeHandler: true},
-	{app: protocol.AppRetry}:         {class: rpc.ErrUnavailable, beforeHandler: true},
-	{app: protocol.AppNewerSchema}:   {class: rpc.ErrUnavailable, beforeHandler: true},
+	{app: protocol.AppUnavailable}:   {class: rpc.ErrUnavailable},
+	{app: protocol.AppRetry}:         {class: rpc.ErrUnavailable},
+	{app: protocol.AppNewerSchema}:   {class: rpc.ErrUnavailable},
 }
 
 // outcome identifies how a call has failed, for looking up its error class: by the actor's error
@@ -42,16 +42,15 @@ type outcome struct {
 }
 
 type meaning struct {
-	class         rpc.Class
-	cause         error
-	beforeHandler bool // the message was refused before its handler ran
+	class rpc.Class
+	cause error
 }
 
 // handlerCode returns the error code to report for a call whose outcome is unknown. That is app if
 // the handler itself returned the error. If the message was refused before its handler ran, it is
 // 0, which allows a retry.
 func handlerCode(app uint16) uint16 {
-	if outcomes[outcome{app: app}].beforeHandler {
+	if protocol.IsRefusal(app) {
 		return 0
 	}
 	return app

@@ -124,11 +124,11 @@ func (h *Host) callBuiltin(handler kinds.Handler, e *protocol.Execute) *protocol
 	return x
 }
 
-// builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message has no
-// request ID. isCached reports whether the table is cached for later messages; if not, the caller
-// must free it.
+// builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message is a
+// query or has no request ID. isCached reports whether the table is cached for later messages; if not,
+// the caller must free it.
 func (h *Host) builtinDedupTable(e *protocol.Execute) (table *dedup.Table, isCached bool) {
-	if e.RequestID == "" {
+	if e.RequestID == "" || e.Method == kinds.Get {
 		return nil, false
 	}
 	h.mu.RLock()

@@ -421,8 +421,11 @@ func (h *Host) replaceState(e *protocol.Execute, write func() *protocol.Executed
 		}
 	}
 	x := recordRequest(table, e, write())
-	if x.Stop { // the old instance's timers and Run function must not act on the new state
+	switch {
+	case x.Stop: // the old instance's timers and Run function must not act on the new state
 		h.Ended(&protocol.Ended{Activation: e.Activation, Key: e.Key, Reason: x.Reason})
+	case len(x.Changes) > 0: // a cached dedup table lacks this request
+		h.invalidate(e.Activation)
 	}
 	return x
 }
@@ -446,10 +449,9 @@ func findDuplicate(table *dedup.Table, e *protocol.Execute) *protocol.Executed {
 	return x
 }
 
-// recordRequest records the message in the dedup table, as part of x.Changes, so that a retry is
-// recognized. A message that changed nothing can safely run again and is not recorded. dedup may be nil.
+// recordRequest passes a message and its outcome to the dedup table, which may be nil. It returns x.
 func recordRequest(table *dedup.Table, e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
-	if table != nil && len(x.Changes) > 0 {
+	if table != nil {
 		table.Note(e, x)
 	}
 	return x

@@ -112,9 +112,32 @@ func (i *instance) runTurn(e *protocol.Execute, m *messages.Message) *protocol.E
 	if e.IsReadOnly && (len(loadChanges) > 0 || i.backgroundWork(e) != kinds.NoWork) {
 		return needsEpoch(e) // before the handler, which would otherwise run twice
 	}
+	if e.RequestID == "" || i.d.isReadOnly(e.Method) { // a query may run again
+		return i.runLoaded(ctx, e, loadChanges, nil)
+	}
+	table := i.dedupTable(e)
+	if isCached := table == i.dedup; !isCached {
+		defer table.Free()
+	}
+	if duplicate := findDuplicate(table, e); duplicate != nil {
+		return i.runLoaded(ctx, e, loadChanges, duplicate)
+	}
+	// This comes last, because a unique index may still turn the handler's success into a failure.
+	return recordRequest(table, e, i.runLoaded(ctx, e, loadChanges, nil))
+}
+
+// runLoaded is the part of a turn after the state is loaded, which has made loadChanges. duplicate
+// is the outcome that the dedup table has for the message. If it is nil, the handler runs.
+func (i *instance) runLoaded(ctx *turnCtx, e *protocol.Execute, loadChanges []protocol.Change,
+	duplicate *protocol.Executed) (x *protocol.Executed) {
+	t := &ctx.turn
 	st := i.st // a failing message may set i.st to nil
 	unindexed := unindexedTerms(i, e)
-	x := i.runHandler(ctx, e)
+	if duplicate != nil {
+		x = i.h.interceptDuplicate(ctx, e, duplicate)
+	} else {
+		x = i.runHandler(ctx, e)
+	}
 	if !st.exists && !kinds.ChangesState(x.Changes) {
 		// A query or a failed handler must not create the key, so loadChanges are not committed.
 		i.unsaved = i.d.OnActivate != nil
@@ -203,21 +226,11 @@ func (i *instance) protected(what string, f func() error) (err error) {
 	return f()
 }
 
-// runHandler runs the handler of a message on the loaded state, unless the dedup table shows that it
-// has run before. It returns the answer and the changed pages.
+// runHandler runs the handler of a message on the loaded state. It returns the answer and the
+// changed pages.
 func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Executed {
 	t := &ctx.turn
 	isQuery := i.d.isReadOnly(e.Method)
-	var table *dedup.Table
-	if e.RequestID != "" && !isQuery { // a retried write must run once; a query may run again
-		table = i.dedupTable(e)
-		if isCached := table == i.dedup; !isCached {
-			defer table.Free()
-		}
-		if x := findDuplicate(table, e); x != nil {
-			return i.h.interceptDuplicate(ctx, e, x)
-		}
-	}
 	var body []byte
 	var changes []protocol.Change
 	var err error
@@ -264,7 +277,7 @@ func (i *instance) runHandler(ctx *turnCtx, e *protocol.Execute) *protocol.Execu
 	x.Reason = t.reason
 	x.Lingers = t.passed != nil
 	i.passed.Store(t.passed)
-	return recordRequest(table, e, x)
+	return x
 }
 
 // dedupTable returns the key's dedup table. A large table is cached in i.dedup; a small one is

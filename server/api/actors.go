@@ -114,7 +114,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	}
 	c.CallerKey = IdempotencyKey(r)
 	attempt := r.Header.Get(attemptHeader)
-	if attempt == "" || c.CallerKey != "" {
+	if attempt == "" {
 		return nil
 	}
 	id, text, _ := strings.Cut(attempt, " ")
@@ -122,8 +122,11 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	c.RequestID = id
+	if c.CallerKey == "" {
+		c.RequestID = id
+	}
 	if age > 0 {
+		c.IsRepeat = !c.ReadOnly
 		c.First = time.Now().Add(-age)
 	}
 	return nil

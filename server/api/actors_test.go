@@ -195,6 +195,46 @@ func TestClientSendsAgain(t *testing.T) {
 	}
 }
 
+// The connection of a request breaks before the member has handled it. The repeat at another endpoint
+// finds nothing to delete. The first attempt must not delete a later value.
+func TestLateAttemptDeletesNothing(t *testing.T) {
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	s := NewServer(n, Options{})
+	good := serve(t, s)
+	stalled := make(chan *http.Request, 1)
+	bad := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		late := r.Clone(t.Context())
+		late.Body = http.NoBody
+		stalled <- late
+		panic(http.ErrAbortHandler)
+	}))
+	t.Cleanup(bad.Close)
+	for key, remove := range map[string]func(c *Client, key string) error{
+		"caller": func(c *Client, key string) error { _, err := c.Delete(t.Context(), key); return err },
+		"operator": func(c *Client, key string) error {
+			_, err := DeleteState.At("kv", key).Call(t.Context(), c, nil)
+			return err
+		},
+	} {
+		c := NewClient([]string{bad.URL, good.URL}, "", nil)
+		defer c.Close()
+		if err := remove(c, key); err != nil && !errors.Is(err, rpc.ErrNotFound) {
+			t.Fatalf("%s: got %v, want a definite outcome", key, err)
+		}
+		if _, err := n.KV().Put(t.Context(), key, []byte("acknowledged")); err != nil {
+			t.Fatal(err)
+		}
+		s.ServeHTTP(httptest.NewRecorder(), <-stalled)
+		if _, _, err := n.KV().Get(t.Context(), key); err != nil {
+			t.Errorf("%s: got %v after the late attempt, want the value", key, err)
+		}
+	}
+}
+
 // A member dies after it has run a request on a reused connection, and no other member is left.
 // Package http would repeat the request, but the outcome is unknown.
 func TestLostConnectionIsUnknown(t *testing.T) {

@@ -210,13 +210,14 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 			return ErrNoEndpoint
 		}
 		h := http.Header{}
-		switch options := optionsOf(ctx); {
-		case id == "":
-		case options.IdempotencyKey != "":
+		if key := optionsOf(ctx).IdempotencyKey; id != "" && key != "" {
 			// The header name is in lower case on purpose. If net/http sees the canonical name, it
 			// retries the request itself after a lost connection, and reports only the error of
 			// the last attempt.
-			h[strings.ToLower(idHeader)] = []string{options.IdempotencyKey}
+			h[strings.ToLower(idHeader)] = []string{key}
+		}
+		switch {
+		case id == "":
 		case uncertain:
 			h.Set(attemptHeader, id+" "+time.Since(began).String())
 		default:
