@@ -16,11 +16,12 @@ import (
 //	list, act, box   a list of call IDs, 4 bytes each: append and get; box also has delete,
 //	                 and act does background work (see workOf)
 //	loc              also a list; half of its reads are local
-//	cnt              a counter of adds, 8 bytes: add, get, delete
-//	reg              a register with the call ID of the last set, 4 bytes: set, get, delete;
+//	cnt              a counter, 8 bytes: add, withdraw, get, delete
+//	reg              a register with the call ID of the last set, 4 bytes: set, cas, get, delete;
 //	                 lend is like set, but adds a fifth byte, and the value expires
 //
-// "" is the state of a key that was never written or was deleted.
+// "" is the state of a key that was never written or was deleted. The types with delete also have
+// remove. The effects of cas, withdraw and remove depend on the state; see call.isApplicable.
 
 const (
 	get    = "get"
@@ -30,6 +31,10 @@ const (
 	set    = "set"
 	lend   = "lend"
 	refuse = "refuse" // the handler answers with an error
+
+	cas      = "cas"      // like set, but fails unless the register has the expected value
+	withdraw = "withdraw" // subtracts 1, and fails if the counter is 0
+	remove   = "remove"   // like delete, but succeeds without a write if there is no state
 )
 
 // statePage is the page that holds the actor's state. The actor's other pages are filler.
@@ -60,33 +65,79 @@ func workOf(k protocol.Key, state string) kinds.Work {
 	return cycle[len(state)/4%len(cycle)]
 }
 
+// call is a message to an actor, and the input of an operation for porcupine.
+type call struct {
+	method   string
+	id       uint32
+	expected uint32 // for cas: the ID in the register, or 0 for none
+}
+
+// callOf decodes the message of e, which must be a write.
+func callOf(e *protocol.Execute) call {
+	c := call{method: e.Method, id: binary.BigEndian.Uint32(e.Body)}
+	if e.Method == cas {
+		c.expected = binary.BigEndian.Uint32(e.Body[4:])
+	}
+	return c // the rest of the body is padding
+}
+
+// toNumber returns the value of a counter or a register, or 0 if it has none.
+func toNumber(state string) (n uint64) {
+	for _, b := range []byte(state) {
+		n = n<<8 | uint64(b)
+	}
+	return n
+}
+
+// isApplicable reports whether an actor's state meets the condition of a call.
+func (c call) isApplicable(state string) bool {
+	switch c.method {
+	case cas:
+		return toNumber(state) == uint64(c.expected)
+	case withdraw:
+		return toNumber(state) > 0
+	case remove:
+		return state != ""
+	}
+	return true
+}
+
 // apply returns an actor's state after a call.
-func apply(method string, id uint32, state string) string {
-	switch method {
+func (c call) apply(state string) string {
+	if !c.isApplicable(state) {
+		return state
+	}
+	id := string(binary.BigEndian.AppendUint32(nil, c.id))
+	switch c.method {
 	case app:
-		return state + string(binary.BigEndian.AppendUint32(nil, id))
-	case set:
-		return string(binary.BigEndian.AppendUint32(nil, id))
+		return state + id
+	case set, cas:
+		return id
 	case lend:
-		return apply(set, id, state) + "!"
+		return id + "!"
 	case add:
-		var n uint64
-		if state != "" {
-			n = binary.BigEndian.Uint64([]byte(state))
-		}
-		return string(binary.BigEndian.AppendUint64(nil, n+1))
-	case del:
+		return string(binary.BigEndian.AppendUint64(nil, toNumber(state)+1))
+	case withdraw:
+		return string(binary.BigEndian.AppendUint64(nil, toNumber(state)-1))
+	case del, remove:
 		return ""
 	}
 	return state
 }
 
-// refusedCode is the application error code that the method refuse returns.
-const refusedCode = 7
+// The application error codes of the simulated actors.
+const (
+	refusedCode      = protocol.AppListed     // of the method refuse
+	inapplicableCode = protocol.AppListed + 1 // of cas and withdraw
+)
 
-// expiredCode is the application error code for a retry that the dedup table can no longer decide.
-// The call may have been executed before.
-const expiredCode = 8
+// nothingRemoved is the answer to a remove that has found no state.
+const nothingRemoved = "none"
+
+// wasInapplicable reports whether an answer says that the state did not meet the call's condition.
+func wasInapplicable(method string, r protocol.Result) bool {
+	return r.AppCode == inapplicableCode || method == remove && string(r.Body) == nothingRemoved
+}
 
 // execute runs a handler, at most once for each request ID.
 func (h *host) execute(e *protocol.Execute) *protocol.Executed {
@@ -115,7 +166,7 @@ func (h *host) applyTTL(e *protocol.Execute, done *protocol.Executed) *protocol.
 	switch {
 	case e.Method == protocol.DueMethod && due.IsExpired(e.State, now):
 		done = due.Expire(e)
-	case len(done.Changes) == 0:
+	case !kinds.ChangesState(done.Changes):
 	case e.Method == lend:
 		done.Changes = due.RenewExpiry(done.Changes, e.State, h.s.o.Load.TTL, now)
 	default:
@@ -137,13 +188,11 @@ func executeOnce(e *protocol.Execute, window int) *protocol.Executed {
 	case found == dedup.Ran:
 		return x
 	case found != dedup.New && window > 0:
-		return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: expiredCode,
+		return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, AppCode: protocol.AppTooOld,
 			Text: fmt.Sprint("made again too late: ", found)}
 	}
 	done := handle(e)
-	if len(done.Changes) > 0 {
-		w.Note(e, done)
-	}
+	w.Note(e, done)
 	return done
 }
 
@@ -176,12 +225,21 @@ func handle(e *protocol.Execute) *protocol.Executed {
 		done.Text = "as asked"
 		done.HasSideEffects = true // as if it had already changed another actor
 		return done
-	case del:
+	}
+	c := callOf(e)
+	switch isApplicable := c.isApplicable(state); {
+	case !isApplicable && c.method == remove:
+		done.Body = []byte(nothingRemoved)
+		return done
+	case !isApplicable:
+		done.AppCode = inapplicableCode
+		done.Text = "the condition is not met"
+		return done
+	case c.method == del || c.method == remove:
 		done.Changes = []protocol.Change{{Delete: true}}
 		return done
 	}
-	id := binary.BigEndian.Uint32(e.Body) // the rest of the body is padding
-	next := []byte(apply(e.Method, id, state))
+	id, next := c.id, []byte(c.apply(state))
 	done.Body = next
 	done.Changes = []protocol.Change{
 		{Name: statePage, Data: next},

@@ -66,6 +66,8 @@ func (o Options) kindOf(n int) string {
 		return "reg"
 	case o.Load.Local:
 		return "loc"
+	case o.Load.Conditions > 0 && n%4 < 3:
+		return [...]string{"reg", "cnt", "box"}[n%4]
 	case !o.Load.Others:
 		return "list"
 	}
@@ -123,6 +125,13 @@ func (c *checks) answered(o *op, r protocol.Result) {
 	if err := h.answered(o, r, c.s.Events); err != nil {
 		c.s.fail("%v", err)
 		return
+	}
+	if wasInapplicable(o.method, r) {
+		c.s.reach("inapplicable")
+		if o.tries > 1 {
+			c.s.reach("inapplicable-repeat")
+		}
+		return // it has written no state, so only porcupine checks it
 	}
 	if r.Code != protocol.CodeOK || o.local {
 		if r.Code == protocol.CodeOK && h.grows {
@@ -318,6 +327,25 @@ func (c *checks) counts(h *host, m protocol.Message, k protocol.Key, does string
 	delete(h.must, k)
 	if with.Less(must.stamp) && c.keys[k].purged.Less(must.stamp) {
 		c.s.fail("%s %s for %s with %s, though it lost or never had %s", h.id, does, k, with, must.stamp)
+	}
+}
+
+// refilled checks that a shard which has finished its refill holds every write that was acknowledged
+// before the member lost its data. Waiting for its first promise would give a repair time to hide a gap.
+func (c *checks) refilled(h *host, shard int) {
+	if c.s.o.Faults.Loss {
+		return
+	}
+	for _, hist := range c.order {
+		k := hist.key
+		must, ok := h.must[k]
+		if !ok || must.version != 0 || protocol.ShardOf(k, len(h.cores)) != shard {
+			continue
+		}
+		x := h.cores[shard].Explain(k)
+		if x.Filled && x.Copy.Stamp.Less(must.stamp) && hist.purged.Less(must.stamp) {
+			c.s.fail("%s has refilled %s with %s, though it lost %s", h.id, k, x.Copy.Stamp, must.stamp)
+		}
 	}
 }
 

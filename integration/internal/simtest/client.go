@@ -41,6 +41,8 @@ type op struct {
 	floor   protocol.Stamp // newest acknowledged stamp when the call began
 	request string         // request ID, "" for none
 
+	expected uint32 // see call.expected
+
 	over  uint64        // acknowledged sequence number, see protocol.Request.AckedSeq
 	call  *core.Call    // of the last attempt
 	first protocol.Time // time of the first attempt
@@ -88,6 +90,9 @@ func (c *client) call() {
 	}
 	hist := s.checks.pick(s.rand.IntN(s.o.Load.Keys))
 	o := &op{key: hist.key, method: s.method(hist.key.Type), client: c}
+	if !hist.grows && o.writes() && s.chance(s.o.Load.Conditions) {
+		s.makeConditional(o, hist)
+	}
 	if s.o.Load.Reads > 0 && s.chance(s.o.Load.Reads) {
 		o.method = get
 	}
@@ -101,6 +106,21 @@ func (c *client) call() {
 	}
 	o.local = o.reads() && hist.grows && (s.now < h.exile || s.chance(localFraction(hist.key.Type)))
 	s.invoke(h, o, s.o.Load.Limit)
+}
+
+// makeConditional turns a write into one whose effect depends on the state.
+func (s *Sim) makeConditional(o *op, h *history) {
+	switch {
+	case s.chance(0.4) && !s.o.Faults.Dead: // tombstones would wait for the dead member forever
+		o.method = remove
+	case o.key.Type == "cnt":
+		o.method = withdraw
+	case o.key.Type == "reg" && s.o.Load.TTL == 0: // the model could not tell whether a value has expired
+		o.method = cas
+		if s.chance(0.3) {
+			o.expected = uint32(toNumber(h.lastSeen))
+		}
+	}
 }
 
 func localFraction(typ string) float64 {
@@ -171,6 +191,9 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 		if n := s.o.Load.Body; n > 0 {
 			body = body[:4+int(o.id*2654435761)%n]
 		}
+		if o.method == cas {
+			body = binary.BigEndian.AppendUint32(body[:4], o.expected)
+		}
 	}
 	first := o.first
 	if o.tries == 1 {
@@ -179,7 +202,7 @@ func (s *Sim) invoke(h *host, o *op, limit time.Duration) {
 	s.trace.add(s.now, "call#%d at %s: %s %s, the process's %d", o.id, h.id, o.method, o.key, id.id)
 	o.call = &core.Call{ID: id.id, First: first, Deadline: o.limit, Request: protocol.Request{
 		Key: o.key, Method: o.method, Body: body, ReadLocal: o.local,
-		RequestID: o.request, AckedSeq: o.over,
+		RequestID: o.request, AckedSeq: o.over, IsRepeat: o.request != "" && o.tries > 1,
 	}}
 	h.step(o.call)
 	if o.client != nil && s.o.Load.Cancels > 0 && s.chance(s.o.Load.Cancels) {
@@ -242,8 +265,9 @@ func (s *Sim) replied(h *host, r *core.Reply) {
 				o.id, o.key, c, r.Result.Text)
 		}
 	}
-	switch {
-	case r.Result.Code == protocol.CodeApp && r.Result.AppCode == expiredCode, o.tries > 1 && certainlyNot(r.Result.Code):
+	isUnknown := r.Result.AppCode == protocol.AppTooOld || r.Result.AppCode == protocol.AppUnknown
+	isRefusedRepeat := o.tries > 1 && r.Result.Code != protocol.CodeApp && certainlyNot(r.Result.Code)
+	if isUnknown || isRefusedRepeat {
 		r.Result.Code = protocol.CodeUnknownOutcome // an earlier try may have taken effect
 		s.over(o, r.Result)
 		return

@@ -15,7 +15,8 @@ var faultKinds = []string{
 	"abort", "ambush", "apart", "behind", "belief", "blind", "bloc", "clog", "crash", "cut", "dead", "delay",
 	"double", "echo", "exile", "flip-disk", "flip-page", "gone", "hold", "isolation", "lacking-type", "late-shard",
 	"log-double", "log-late", "log-lost", "log-skip", "loss", "lost", "mark", "outage", "pause", "put-back",
-	"read-error", "recount", "release", "sharp", "stall", "torn", "twin", "unsynced", "wipe",
+	"read-error", "recount", "release", "sharp", "stage-clog", "stage-wipe", "stall", "stalled-call",
+	"stalled-owner", "stalled-refill", "stalled-repeat", "torn", "twin", "unsynced", "wipe",
 }
 
 // fault counts a fault.
@@ -25,7 +26,7 @@ func (s *Sim) fault(kind string) { s.Faults[kind]++ }
 // under which they are counted.
 var reachKinds = []string{
 	"cold-read", "drain", "early-copy", "empty-bulk-copy", "equal-sum", "evicted", "expired", "farewell",
-	"fetch-cut", "floor-restored", "left",
+	"fetch-cut", "floor-restored", "inapplicable", "inapplicable-repeat", "left",
 	"load", "local-read", "orphan-kept", "overload", "passed-on", "pull-cut", "snapshot", "stale-bulk-copy", "together",
 	"too-large", "watched",
 }
@@ -234,12 +235,21 @@ func (in injector) pause(h *host) {
 	if !h.up() || s.now < h.awake {
 		return
 	}
-	s.fault("pause")
-	h.awake = s.now.Add(s.between(50*time.Millisecond, 4*time.Second))
-	s.trace.add(s.now, "%s pauses until %s", h.id, at(h.awake))
+	in.pauseFor(h, s.between(50*time.Millisecond, 4*time.Second))
 	if s.chance(0.5) {
 		in.missed(h, h.awake)
 	}
+}
+
+// pauseFor suspends a process for d, unless it is down or suspended already.
+func (in injector) pauseFor(h *host, d time.Duration) {
+	s := in.s
+	if !h.up() || s.now < h.awake {
+		return
+	}
+	s.fault("pause")
+	h.awake = s.now.Add(d)
+	s.trace.add(s.now, "%s pauses until %s", h.id, at(h.awake))
 }
 
 // crash crashes a member and restarts it later. The member may lose its data only if the protocol

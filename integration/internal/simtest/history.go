@@ -26,6 +26,8 @@ type history struct {
 	unknown int            // writes with an unknown outcome
 	open    []*op          // writes without an answer yet
 
+	lastSeen string // the state in the latest answer
+
 	longest string          // longest state of an append-only list seen in a reply
 	grew    []growth        // recent lengths of longest, for checking local reads
 	made    map[uint32]bool // all appends
@@ -123,15 +125,11 @@ func (h *history) answered(o *op, r protocol.Result, event int) error {
 	return nil
 }
 
-// call and seen are the input and the output of an operation for porcupine.
-type call struct {
-	method string
-	id     uint32
-}
-
+// seen is the output of an operation for porcupine.
 type seen struct {
-	known bool
-	state string
+	known          bool
+	state          string
+	isInapplicable bool // the state did not meet the call's condition; state is not set
 }
 
 // record adds an operation to the history for porcupine. Once the history of an append-only list
@@ -141,10 +139,13 @@ func (h *history) record(o *op, r protocol.Result, event int) {
 		h.ops = nil
 		return
 	}
-	x := porcupine.Operation{Input: call{o.method, o.id}, Call: int64(o.begin), Return: int64(event)}
+	x := porcupine.Operation{Input: call{o.method, o.id, o.expected}, Call: int64(o.begin), Return: int64(event)}
 	switch {
+	case wasInapplicable(o.method, r):
+		x.Output = seen{known: true, isInapplicable: true}
 	case r.Code == protocol.CodeOK && !o.local:
-		x.Output = seen{true, string(r.Body)}
+		x.Output = seen{known: true, state: string(r.Body)}
+		h.lastSeen = string(r.Body)
 	case o.writes() && !certainlyNot(r.Code):
 		x.Output = seen{}
 		x.Return = math.MaxInt64
@@ -158,11 +159,16 @@ var model = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, in, out any) (bool, any) {
 		c, o := in.(call), out.(seen)
-		next := apply(c.method, c.id, state.(string))
-		if c.method == get && o.state == "" && expires(next) {
-			next = ""
+		before := state.(string)
+		sawNothing := c.method == get && o.state == "" || o.isInapplicable
+		if sawNothing && expires(before) {
+			before = ""
 		}
-		return !o.known || c.method == del || o.state == next, next
+		next := c.apply(before)
+		if !c.isApplicable(before) {
+			return !o.known || o.isInapplicable, next
+		}
+		return !o.known || !o.isInapplicable && o.state == next, next
 	},
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%v -> %x", in, out) },
 }

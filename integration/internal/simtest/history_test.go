@@ -20,7 +20,7 @@ func see(h *history, id uint32, method, state string, code protocol.Code, minimu
 
 func list(ids ...uint32) (s string) {
 	for _, id := range ids {
-		s = apply(app, id, s)
+		s = call{method: app, id: id}.apply(s)
 	}
 	return s
 }
@@ -118,7 +118,7 @@ func TestShortListsAreSearched(t *testing.T) {
 
 func TestUnansweredWriteMayHaveTakenEffect(t *testing.T) {
 	h := newHistory(protocol.Key{Type: "reg", Name: "k"})
-	if err := h.answered(&op{method: get, id: 2, begin: 2}, protocol.Result{Body: []byte(apply(set, 1, ""))}, 3); err != nil {
+	if err := h.answered(&op{method: get, id: 2, begin: 2}, protocol.Result{Body: []byte(list(1))}, 3); err != nil {
 		t.Fatal(err)
 	}
 	if h.final() == nil {
@@ -127,5 +127,17 @@ func TestUnansweredWriteMayHaveTakenEffect(t *testing.T) {
 	h.open = []*op{{method: set, id: 1, begin: 1}}
 	if err := h.final(); err != nil {
 		t.Errorf("got %v for the value of an unanswered write, want no error", err)
+	}
+}
+
+func TestInapplicableCallMustNotTakeEffect(t *testing.T) {
+	for state, isLinearizable := range map[string]bool{list(2): true, "": false} {
+		h := newHistory(protocol.Key{Type: "reg", Name: "k"})
+		see(h, 1, remove, nothingRemoved, protocol.CodeOK, 0, 1, 2)
+		see(h, 2, set, list(2), protocol.CodeOK, 0, 3, 4)
+		see(h, 3, get, state, protocol.CodeOK, 0, 5, 6)
+		if err := h.final(); (err == nil) != isLinearizable {
+			t.Errorf("a read of %q after the set: got %v, want linearizable: %t", state, err, isLinearizable)
+		}
 	}
 }

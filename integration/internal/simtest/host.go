@@ -46,6 +46,8 @@ type host struct {
 	missingType string     // name of the actor type that its binary lacks, "" for none
 	beliefs     int        // counts reachability reports; only the latest one may expire
 	belief      core.Reach // its view of reachability in the second phase
+
+	wasRefillStalled bool // once in this process; see stallRefill
 }
 
 // activeFaults holds the temporary faults of a member. Each field is the time at which the fault ends.
@@ -147,6 +149,7 @@ func (h *host) start() {
 	h.turns = map[fromTo]arrival{}
 	h.localKeys = map[protocol.Key]bool{}
 	h.drained = false
+	h.wasRefillStalled = false
 	h.again = false
 	h.s.trace.add(h.s.now, "%s starts, incarnation %x boot %d", h.id, h.inc, h.boot)
 	run := h.run
@@ -336,6 +339,10 @@ func (h *host) stepShard(i int, in core.Input) {
 			return
 		case *core.Send:
 			h.s.checks.compares(h, e.Msg)
+		case *core.Report:
+			if e.What == protocol.ReportRefilled {
+				h.s.checks.refilled(h, i)
+			}
 		}
 	}
 	if !wasDrained && isDrained(h, i) {
@@ -401,6 +408,8 @@ func (h *host) do(e core.Effect) {
 			h.later(0, func() { h.step(&core.Recv{Msg: e.Msg}) })
 			return
 		}
+		s.inject.stallCall(h, e.Msg)
+		s.inject.stallRefill(h, e.Msg)
 		s.net.post(h, e.Msg)
 	case *core.Reply:
 		s.replied(h, e)

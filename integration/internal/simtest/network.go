@@ -37,6 +37,12 @@ func (n *network) heal() {
 	clear(n.clog)
 }
 
+// stall clogs a link for at least d.
+func (n *network) stall(l link, d time.Duration) {
+	n.clog[l] = max(n.clog[l], n.s.now.Add(d))
+	n.s.trace.add(n.s.now, "clog %s->%s until %s", l.from, l.to, at(n.clog[l]))
+}
+
 func (n *network) isCut(l link) bool { return !n.s.calm && n.s.now < n.cut[l] }
 
 // hides reports whether m carries a placement to a member that is cut off from placement updates.

@@ -69,7 +69,10 @@ type Load struct {
 	Fresh    float64       // fraction of calls that use a new key
 	Watchers int           // number of single-key watchers
 	Messages bool          // some keys exchange durable messages
-	Busy     bool          // simulate high load: most ticks have core.Tick.Busy set
+	// Conditions is the fraction of the writes to counters, registers and boxes whose effect depends
+	// on the state.
+	Conditions float64
+	Busy       bool // simulate high load: most ticks have core.Tick.Busy set
 }
 
 // Net describes network latency and faults.
@@ -155,6 +158,8 @@ type Faults struct {
 	Loss         bool          // more data is lost than the protocol tolerates
 	Recounts     float64       // fraction of changes that set new replica counts
 	MissingTypes float64       // fraction of starts with a binary that lacks an actor type
+	StalledCalls float64       // fraction of the calls with a request ID whose link or owner stalls
+	Stages       float64       // fraction of the stages of changes that begin with faults; see disturbStage
 	Upgrades     bool          // mix old and new binaries until the upgrade ends; for TestUpgrades
 }
 
@@ -295,6 +300,18 @@ func Draw(seed uint64) Options {
 	}
 	if r.IntN(6) == 0 {
 		o.Load.Cancels = 0.05
+	}
+	if r.IntN(4) == 0 {
+		o.Load.Conditions = 0.3 + 0.5*r.Float64()
+		o.Load.Repeats = 1
+		o.Cluster.PurgeAfter = 0 // see above
+		o.Faults.StalledCalls = 0.2 * r.Float64()
+	}
+	if r.IntN(4) == 0 && o.Faults.Changes > 0 { // many steps, with members to spare for them
+		o.Faults.Stages = 0.5 + 0.5*r.Float64()
+		o.Faults.Changes = min(o.Faults.Changes, r.dur(100*time.Millisecond, 500*time.Millisecond))
+		o.Cluster.Start = max(o.Cluster.Start, min(o.Cluster.Replicas, 4))
+		o.Cluster.Members = max(o.Cluster.Members, min(o.Cluster.Start+3, 7))
 	}
 	return o
 }
@@ -547,6 +564,9 @@ var faultSwitches = []struct {
 	{"ambush", func(o *Options) { o.Faults.Ambush = 0 }},
 	{"farewells", func(o *Options) { o.Faults.Farewells = 0 }},
 	{"sharp", func(o *Options) { o.Faults.Sharp = 0 }},
+	{"stalledcalls", func(o *Options) { o.Faults.StalledCalls = 0 }},
+	{"stages", func(o *Options) { o.Faults.Stages = 0 }},
+	{"conditions", func(o *Options) { o.Load.Conditions = 0 }},
 	{"pauses", func(o *Options) { o.Faults.Pauses = 0 }},
 	{"marks", func(o *Options) { o.Faults.WrongMarks = 0 }},
 	{"beliefs", func(o *Options) {

@@ -69,6 +69,9 @@ func (l *oracle) apply(c membership.Command) membership.Result {
 		if old.Stage == membership.StageSwitch && !slices.Equal(old.Base, p.Base) && !l.s.calm && l.s.chance(l.s.o.Log.Bloc) {
 			l.s.inject.partitionGroup(l.oldMajority(&old))
 		}
+		if p.StageBegan != old.StageBegan && len(old.Base) > 0 {
+			l.s.inject.disturbStage(&p)
+		}
 		l.spread(v)
 	}
 	l.s.after(l.s.between(time.Millisecond, 10*time.Millisecond), l.drive)
