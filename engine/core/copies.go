@@ -9,6 +9,7 @@ import (
 
 var (
 	filledMark = protocol.Key{Type: protocol.MarkType, Name: "filled"} // Promised.Version holds StepBegan of the last filled step
+	cleanMark  = protocol.Key{Type: protocol.MarkType, Name: "clean"}  // Promised.Version holds receiver.cleanStep
 	floorMark  = protocol.Key{Type: protocol.MarkType, Name: "floor"}  // Promised holds copies.floor
 
 	collectedMark = protocol.Key{Type: protocol.MarkType, Name: "forgotten"} // Promised holds copies.collected; also sent in pulls

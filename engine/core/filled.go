@@ -216,8 +216,9 @@ func (r *receiver) allLost(f *session, set []string) bool {
 			return false
 		}
 		// A member that is refilling may already have pulled states that now exist nowhere else.
+		// It may also have done so after an answer from before the last member lost its data.
 		src := f.sources[id]
-		hasNothingMore := src != nil && (src.done || src.empty)
+		hasNothingMore := src != nil && (src.done || src.emptyAt >= r.cluster.placement.Version)
 		if id != r.env.cfg.Self && !hasNothingMore {
 			return false
 		}

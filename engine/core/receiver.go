@@ -28,6 +28,7 @@ type receiver struct {
 
 	step, refill session
 	filledStep   uint64                                   // StepBegan of the last step filled here; survives restarts
+	cleanStep    uint64                                   // likewise, of the last step whose switch stage had no leftovers
 	reported     [protocol.ReportSingle + 1]protocol.Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls
@@ -40,7 +41,7 @@ type receiver struct {
 func newReceiver(e *env, view *cluster, store *copies, h *handover) *receiver {
 	return &receiver{
 		env: e, cluster: view, copies: store, handover: h, filledStep: store.readMark(filledMark).Version,
-		credit: credit{env: e, surplus: &e.total.received},
+		cleanStep: store.readMark(cleanMark).Version, credit: credit{env: e, surplus: &e.total.received},
 	}
 }
 
@@ -83,6 +84,12 @@ func (r *receiver) reviewStep() {
 			return !x.inBase && !alreadyFilled
 		})
 		next.bulk = r.planBulkCopy(wanted, f.bulk)
+		if r.cleanStep == v.StepBegan {
+			// Before it restarted, this member may have acknowledged writes and promises that still
+			// count. Its sources may get them only after they have answered, so it must keep them.
+			gained := v.rangesWhere(func(x *assignedRange) bool { return x.inNext })
+			next.bulk.leftovers = subtract(next.bulk.leftovers, gained)
+		}
 		f.replace(next)
 	}
 	if f.mode != mode {
@@ -140,10 +147,20 @@ func (r *receiver) advance(f *session) {
 	}
 	// Pull only after the leftovers are gone. Discarding cannot tell them from pulled copies.
 	if r.discardLeftovers(&f.bulk) {
+		r.markClean(f)
 		r.askSources(f)
 		r.fetchPending(f)
 	}
 	r.checkSession(f)
+}
+
+// markClean stores that the leftovers of a step are gone, before any key is filled in its switch
+// stage. filledMark cannot say that, because a key counts in quorums long before the fill is done.
+func (r *receiver) markClean(f *session) {
+	if f.mode == protocol.PullSwitch && r.cluster.placement.gains && r.cleanStep != f.id {
+		r.cleanStep = f.id
+		r.copies.writeMark(cleanMark, protocol.Epoch{Version: f.id})
+	}
 }
 
 // isLowOnSpace reports whether this member is low on memory (see SaveMemory) or on disk space.
@@ -320,7 +337,7 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 	src.timeouts = decayTimeouts(src.timeouts, took)
 	r.credit.charge(b.Entries)
 	if b.Code == protocol.CodeReceiving && b.Empty {
-		src.empty = true // the source has lost its data too
+		src.emptyAt = m.Version // the source has lost its data too
 	}
 	r.env.batch.isOpen = src.digests == nil && r.writesInBulk(f)
 	merged := b.Code == protocol.CodeOK && r.mergeCopies(f, m.From, b.Entries)

@@ -143,7 +143,7 @@ type sourceState struct {
 	notBefore protocol.Time     // the source is not asked before this time
 	timeouts  int               // grows with each timeout, and shrinks with each quick answer
 	digests   []protocol.Digest // of the Pull in flight; nil if that is for the bulk copy
-	empty     bool              // it reported that it is refilling too and has filled nothing
+	emptyAt   uint64            // the placement version at which it was refilling too and had filled nothing
 	why       string            // why the pull is stalled, "" if it is not
 
 	lastError string // the last value of why that was not ""

@@ -164,6 +164,10 @@ func (f *tombstoneGC) answerPoll(m *protocol.Message, b *protocol.Empty) {
 // agrees reports whether this member agrees to collect a tombstone that the sender of m holds with
 // the given promise and stamp.
 func (f *tombstoneGC) agrees(m *protocol.Message, s *slot, with protocol.CopyMeta) bool {
+	if m.Version != f.cluster.placement.Version {
+		// A change may have begun, in which a member has copied an older state from this one.
+		return false
+	}
 	if f.replica.admit(m, s) != protocol.CodeOK || s.act != nil || f.handover.repairing() {
 		return false
 	}
