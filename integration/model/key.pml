@@ -14,6 +14,9 @@
  * A state of the key is the set of writes that led to it. An answer shows a state; the answers of one run form a chain,
  * and each holds what was answered before its call began. That is checked at each activation, write and read.
  *
+ * A comment that begins with "Go:" names the functions of engine/core and coordinator/membership that have the guard
+ * below it. Tombstones, listings and snapshots are not in the model.
+ *
  * Sizes and the variants that must fail are chosen by -D; spaces_test.go lists them.
  */
 
@@ -60,6 +63,7 @@
 #define has(s, m)	(((s) >> (m)) & 1)
 #define one(m)		(1 << (m))
 #define size(s)		(has(s,0) + has(s,1) + has(s,2) + has(s,3) + has(s,4))
+/* Go: core.W, core.R */
 #define W(s)		(size(s) / 2 + 1)
 #define R(s)		(size(s) - W(s) + 1)
 
@@ -104,6 +108,7 @@ byte seen;		/* the longest state that was answered */
 #define WAITING 128
 
 /* Epochs are led by the version; at one version they differ by activation. Two stamps of an epoch: write-back, write. */
+/* Go: core.proposer.newEpoch, core.env.nextNumber */
 #define epoch(a, v)	((v) * K + (a) + 1)
 #define stamp(a, w)	(ep[a] * 2 + (w))
 #define whose(x)	(((x) / 2 - 1) % K)
@@ -115,17 +120,20 @@ byte seen;		/* the longest state that was answered */
 #define joins(r, v)	(has(N[v], r) && !has(S[v], r))
 #define shrinks(v)	(switching(v) && size(N[v]) < size(S[v]))
 
+/* Go: core.receiver.filledKey, core.receiver.complete */
 #ifdef AMNESIAC_COUNTS
 #define holds(r)	true
 #else
 #define holds(r)	(!lost[r])
 #endif
 
+/* Go: core.receiver.reviewStep, core.receiver.sessionOf */
 #ifdef FILLED_MARK_REUSED
 #define filled(r, v)	(fil[r] != 0)
 #else
 #define filled(r, v)	(fil[r] == T[v])
 #endif
+/* Go: core.receiver.filledKey, core.receiver.isFilledBy */
 #ifdef RECEIVING_COUNTS
 #define received(r, v)	true
 #else
@@ -133,8 +141,11 @@ byte seen;		/* the longest state that was answered */
 #endif
 
 /* counts says whether r may answer a request of version v. */
+/* Go: core.replica.admit, core.receiver.filledKey */
 #define counts(r, v)	((has(S[v], r) && holds(r)) || (joins(r, v) && received(r, v)))
 
+/* The code fences each key by itself, and parks a request until it has its version. */
+/* Go: core.replica.admit, core.cluster.fence, core.Core.receive */
 #ifdef NO_FENCE
 #define current(r, v)	true
 #else
@@ -147,6 +158,7 @@ byte seen;		/* the longest state that was answered */
 #define majS(a)		(inS(a) >= W(S[av[a]]))
 #define majN(a)		(inN(a) >= W(N[av[a]]))
 
+/* Go: core.owner.promised, core.cluster.quorum */
 #if defined(PREPARE_BY_R)
 #define prepared(a)	(inS(a) >= R(S[av[a]]) && inN(a) >= R(N[av[a]]))
 #elif defined(PREPARE_BASE_ALONE)
@@ -157,6 +169,7 @@ byte seen;		/* the longest state that was answered */
 #define prepared(a)	(majS(a) && majN(a))
 #endif
 
+/* Go: core.owner.roundAnswer, core.expiry.reachesQuorum, core.cluster.quorum */
 #if defined(NEXT_ALONE)
 #define committed(a)	majN(a)
 #elif defined(WRITE_BASE_ALONE)
@@ -167,6 +180,7 @@ byte seen;		/* the longest state that was answered */
 #define committed(a)	(majS(a) && majN(a))
 #endif
 
+/* Go: core.owner.roundAnswer, core.owner.probed, core.cluster.quorum */
 #if defined(READ_BY_R)
 #define confirmed(a)	(inS(a) >= R(S[av[a]]) && inN(a) >= R(N[av[a]]))
 #elif defined(READ_BASE_ALONE)
@@ -180,6 +194,8 @@ byte seen;		/* the longest state that was answered */
 #endif
 
 /* ---- a member learns a version: what it held of a key that it is to gain was not kept up to date ---- */
+/* The copy is discarded once in a step. A restart is no event here, so it must not discard it again. */
+/* Go: core.cluster.enter, core.receiver.discardLeftovers, core.receiver.markClean */
 inline learn(r, v) {
 	if
 	:: ver[r] < v ->
@@ -239,6 +255,7 @@ inline begin(a, v) {
 	ph[a] = (has(PROBERS, a) -> PROBING : PREPARING); av[a] = v; ep[a] = epoch(a, v); need[a] = seen
 }
 
+/* Go: core.owner.becomeActive, core.owner.flush */
 #ifdef NO_WRITE_BACK
 #define backneeded(a)	false
 #else
@@ -283,6 +300,7 @@ inline write(a) {
 }
 
 /* acks of two versions are not added up */
+/* Go: core.owner.activationByOp, core.proposer.reviewRound, core.expiry.reachesQuorum */
 #ifdef ACKS_ADDED
 #define adds(a, v)	(v < av[a])
 #else
@@ -329,6 +347,7 @@ inline readdone(a) {
 }
 
 /* endpoll answers a long poll at its timeout, whatever has been written or promised since its confirmation. */
+/* Go: core.mailboxes.wait, core.mailboxes.expireWaiting */
 inline endpoll(a) {
 #ifdef POLL_LATEST
 	x = now(a);
@@ -352,11 +371,13 @@ inline probe(a, r) {
 	fi
 }
 
+/* Go: core.proposer.reviewRound, core.proposer.startProbe */
 #ifdef ACKS_ADDED
 #define recount(a)	skip
 #else
 #define recount(a)	pm[a] = 0
 #endif
+/* Go: core.owner.reviewActivation, core.proposer.startPrepare */
 #ifdef PROMISES_ADDED
 #define prepareagain(a)	skip
 #else
@@ -376,15 +397,20 @@ inline goon(a, v) {
 }
 
 /* ---- filling ---- */
+/* Go: core.Assignment.addRanges, core.needs */
 #ifdef STAYERS_UNFILLED
 #define stays(r, v)	false
 #else
 #define stays(r, v)	(shrinks(v) && has(N[v], r) && has(S[v], r))
 #endif
+/* Go: core.receiver.reviewRefill */
 #define refills(r, v)	(lost[r] && has(S[v], r))
+/* Go: core.receiver.sessionOf, core.receiver.pulledOne, core.receiver.reviewRefill */
 #define session(r, v)	(refills(r, v) -> REFILL : T[v])
+/* Go: core.receiver.reviewStep, core.receiver.reviewRefill, core.receiver.phaseOf */
 #define fills(r, v)	(refills(r, v) || ((joins(r, v) || stays(r, v)) && fil[r] != T[v]))
 
+/* Go: core.receiver.countAnswers, core.receiver.tryFillSet, core.receiver.answersNeeded */
 #if defined(ONE_SOURCE)
 #define enough(r, v)	(got[r] != 0)
 #elif defined(SOURCES_OF_RANGE)
@@ -393,6 +419,7 @@ inline goon(a, v) {
 #define enough(r, v)	(size(got[r] & S[v]) >= R(S[v]))
 #endif
 
+/* Go: core.source.validatePull, core.source.pullOne, core.needs */
 #if defined(REFILLING_SOURCE)
 #define source(q, v)	has(S[v], q)
 #elif defined(SOURCES_OF_RANGE)
@@ -401,8 +428,10 @@ inline goon(a, v) {
 #define source(q, v)	(has(S[v], q) && holds(q))
 #endif
 /* a source that is ahead answers as long as it is in the same step, or the receiver still has to refill */
+/* Go: core.source.validatePull, core.source.pullOne */
 #define answers(q, r, v) (current(q, v) || (refills(r, v) -> has(S[ver[q]], q) && refills(r, ver[q]) : T[ver[q]] == T[v] && switching(ver[q])))
 
+/* Go: core.Core.receive, core.source.validatePull */
 #ifdef PULL_LEAVES_FENCE
 #define fenced(q, v)	skip
 #else
@@ -410,6 +439,7 @@ inline goon(a, v) {
 #endif
 
 /* pull has r ask q at version v. A member that stays counts itself among those that have answered. */
+/* Go: core.receiver.ownAnswers, core.receiver.mergeCopy, core.receiver.discardIfVanished, core.copies.floors */
 inline pull(r, q, v) {
 	learn(r, v);
 	if
@@ -449,15 +479,18 @@ inline pull(r, q, v) {
 #define each(f)		(f(0) && f(1) && f(2))
 #define sum(f)		(f(0) + f(1) + f(2))
 #endif
+/* Go: membership.Placement.awaited, membership.Placement.reported, core.Aggregator.report */
 #define gained(r)	(!joins(r, head) || filled(r, head))
 #define compared(r)	(has(N[head], r) && has(S[head], r) && holds(r) && fil[r] == T[head])
 #define whole(r)	(has(N[head], r) && holds(r))
 
+/* Go: membership.Placement.awaited, membership.majority, core.receiver.checkSession */
 #ifdef STAYERS_UNFILLED
 #define enoughcompared	true
 #else
 #define enoughcompared	(!shrinks(head) || sum(compared) >= W(N[head]))
 #endif
+/* Go: membership.Waiting */
 #ifdef ADVANCE_UNFILLED
 #define ready		true
 #else
@@ -471,6 +504,7 @@ inline place(s, n, t) {
 }
 
 /* crash takes a member's memory. The log gives the new run a version, and what it needs. */
+/* Go: membership.draft.register, membership.draft.registered, core.sameSets, core.placement.lists */
 inline crash(r) {
 	crashes++;
 	place(S[head], N[head], T[head]);
@@ -481,10 +515,13 @@ inline crash(r) {
 
 /* tolerated: fewer are without memory than a write needs members */
 #define without(r)	(has(S[head], r) && lost[r])
+/* Beyond that, keys wait for a durable store, and start empty only if all their replicas have nothing. */
+/* Go: membership.draft.whyStoreIsNeeded, core.receiver.allLost */
 #define tolerated(r)	(has(S[head] | N[head], r) && !lost[r] && \
 	(!has(S[head], r) || (sum(without) + 1 < W(S[head]) && (!has(N[head], r) || size(N[head]) > 1))))
 
 /* A member that is in no set may forget its copy and its promise. */
+/* Go: core.cluster.placeToken, core.sweep.sweepCopy, core.handover.completeIfAcked */
 #ifdef DROP_EARLY
 #define leaves(r, v)	(ver[r] <= v && v <= head && !has(N[v], r))
 #else
@@ -496,77 +533,103 @@ inline drop(r, v) { ver[r] = v; st[r] = 0; prom[r] = 0; got[r] = 0; ses[r] = 0; 
 /* ---- what may happen next: an event is enabled for a choice of activation, write, member, other member, version ---- */
 byte a, w, r, q, v;	/* the choice; nothing between two events */
 
+/* Go: core.replica.admit, core.cluster.quorum */
 #define inSets(a, r)	has(S[av[a]] | N[av[a]], r)
+/* Go: core.replica.admit, core.operation.hasAcked */
 #define admits(a, r)	(inSets(a, r) && !has(pm[a], r) && current(r, av[a]) && counts(r, av[a]))
+/* Go: core.replica.prepare, core.replica.confirm, core.copies.effective */
 #define asked(a, r)	(admits(a, r) && prom[r] <= ep[a])
 
+/* Go: core.replica.probe */
 #ifdef PROBE_ANY_PROMISE
 #define unpromised(r)	true
 #else
 #define unpromised(r)	(prom[r] == st[r] / 2)
 #endif
+/* Go: core.replica.probe */
 #ifdef PROBE_HIGHEST
 #define same(a, r)	(st[r] >= best[a])
 #else
 #define same(a, r)	(pm[a] == 0 || st[r] == best[a])
 #endif
 
+/* Go: core.expiry.promised */
 #ifdef EXPIRY_ANY_STAMP
 #define agrees(a, r)	true
 #else
 #define agrees(a, r)	(!has(EXPIRERS, a) || same(a, r))
 #endif
-/* It does not help that only replicas without a state take the write of a creator. */
+/* It does not help that only replicas without a state take the write of a creator. The code has no creators. */
 #define takes(a, r)	(!has(CREATORS, a) || st[r] == 0)
 
+/* Go: core.replica.acceptCommit, core.sweep.offered */
 #ifdef OLDER_REPLACES
 #define newer(a, w, r)	(st[r] != stamp(a, w))
 #else
 #define newer(a, w, r)	(st[r] < stamp(a, w))
 #endif
+/* Go: core.replica.acceptCommit, core.sweep.offered */
 #ifdef LOWER_EPOCH
 #define bound(a, r)	true
 #else
 #define bound(a, r)	(prom[r] <= ep[a])
 #endif
+/* Go: core.replica.acceptCommit, core.owner.roundAnswer */
 #define unheard(a, w, r, v) (st[r] == stamp(a, w) && ph[a] == OPENING + 2*w && av[a] == v && !has(pm[a], r))
 
+/* Go: core.proposer.startPrepare, core.proposer.startProbe, core.expiry.tryDelete */
 #define canBegin(a, v)	(ph[a] == IDLE && (v) <= head)
+/* Go: core.replica.prepare, core.owner.promised, core.expiry.promised */
 #define canPromise(a, r) (ph[a] == PREPARING && asked(a, r) && agrees(a, r))
+/* Go: core.owner.flush */
 #define canWrite(a)	(ph[a] == ACTIVE && has(WRITERS, a) && sent[2*a+1] == 0)
+/* Go: core.replica.accept */
 #define canAccept(a, w, r, v) (has(sent[2*a+w], v) && has(S[v] | N[v], r) && current(r, v) && bound(a, r) && \
 	(newer(a, w, r) || unheard(a, w, r, v)) && counts(r, v) && takes(a, r))
+/* Go: core.owner.executed, core.owner.flush */
 #define canRead(a)	(ph[a] == ACTIVE && has(READERS, a) && !red[a])
+/* Go: core.replica.confirm */
 #define canConfirm(a, r) (ph[a] == READING && asked(a, r))
+/* Go: core.replica.probe, core.owner.pumpQueries */
 #define canProbe(a, r)	(ph[a] == PROBING && admits(a, r) && same(a, r) && unpromised(r))
+/* Go: core.owner.roundAnswer, core.owner.committed */
 #define canAnswer(a)	(ph[a] == READING && confirmed(a))
+/* Go: core.owner.renew, core.cluster.enter */
 #define canGoOn(a, v)	(ph[a] != IDLE && ph[a] != OVER && av[a] < (v) && (v) <= head)
+/* Go: core.source.answer, core.receiver.pulled, core.receiver.pulledOne */
 #define canPull(r, q, v) (ver[r] <= (v) && (v) <= head && fills(r, v) && source(q, v) && answers(q, r, v) && \
 	!(ver[r] == (v) && ses[r] == session(r, v) && has(got[r], q)))
 
+/* Go: core.sweep.sweepCopy, core.handover.completeIfAcked */
 #ifdef DROPS
 #define canDrop(r, v)	((st[r] != 0 || prom[r] != 0) && leaves(r, v))
 #else
 #define canDrop(r, v)	false
 #endif
+/* Go: membership.draft.change, membership.draft.start */
 #define canStep(to)	((to) != 0 && !switching(head) && \
 	((S[head] == R0 && (to) == R1) || (S[head] == R1 && (to) == R2)))
+/* Go: membership.draft.advance */
 #define canAdvance	(switching(head) && ready)
+/* Go: membership.draft.abort, membership.Recover */
 #ifdef ABORTS
 #define canAbort	switching(head)
 #else
 #define canAbort	false
 #endif
+/* Go: membership.draft.change */
 #if defined(RETARGETS) || defined(RETARGET_FROM_NEXT)
 #define canRetarget	(switching(head) && N[head] == R1 && R2 != 0)
 #else
 #define canRetarget	false
 #endif
+/* Go: membership.Preview */
 #ifdef RETARGET_FROM_NEXT
 #define from		N[head]
 #else
 #define from		S[head]
 #endif
+/* Go: membership.draft.register */
 #define canCrash(r)	(crashes < CRASHES && head + 1 < V && tolerated(r))
 
 /* All choices, one option each: one that is not enabled costs a look at its guard and no state. */
