@@ -66,15 +66,7 @@ func TestWipeEachInTurn(t *testing.T) {
 		c.awaitLoad(300)
 		c.must(m.Start())
 		c.awaitReady(c.members...)
-		c.until(m.ID+" has a vote again", func(context.Context) (bool, string) {
-			votes := 0
-			for _, s := range c.raft() {
-				if s.Voter {
-					votes++
-				}
-			}
-			return votes == 3, fmt.Sprint(c.raft())
-		})
+		c.awaitVoters(3)
 		c.awaitLoad(200)
 		told := 0
 		for _, x := range c.members {
@@ -253,6 +245,21 @@ func (c *cluster) raft() []coordinator.Server {
 	s, err := api.GetRaft.Call(waitContext(c.t), c.client, nil)
 	c.must(err)
 	return s.Servers
+}
+
+// awaitVoters waits until Raft has n voters.
+func (c *cluster) awaitVoters(n int) {
+	c.t.Helper()
+	c.until(fmt.Sprint(n, " members vote"), func(context.Context) (bool, string) {
+		servers := c.raft()
+		votes := 0
+		for _, s := range servers {
+			if s.Voter {
+				votes++
+			}
+		}
+		return votes == n, fmt.Sprint(servers)
+	})
 }
 
 // A member gains ranges while two of their three old replicas cannot be reached. A read there waits

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -35,6 +36,9 @@ func newNetns(t *testing.T, members int) *netns {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Skip("only root can make network namespaces")
+	}
+	if runtime.GOARCH != "amd64" {
+		t.Skip("the number of setns is known for amd64 only")
 	}
 	testenv.Program(t, "ip")
 	s := &netns{t, fmt.Sprintf("cm%d-%d", os.Getpid(), netnsCount.Add(1))}
@@ -162,9 +166,6 @@ func (c *cluster) isolate(network *netns, i int) (heal func()) {
 func TestNetworkPartition(t *testing.T) {
 	testenv.SkipUnlessNightly(t)
 	t.Parallel()
-	if runtime.GOARCH != "amd64" {
-		t.Skip("the number of setns is known for amd64 only")
-	}
 	b, err := ownBinary()
 	if err != nil {
 		t.Fatal(err)
@@ -197,6 +198,25 @@ func TestNetworkPartition(t *testing.T) {
 	}
 	l.check()
 	t.Logf("%d own mails, errors %v", total, len(l.failed()))
+}
+
+// This is TestLinearizableUnderFaults with partitions too. A member that is cut off still gets calls.
+func TestLinearizableUnderPartitions(t *testing.T) {
+	testenv.SkipUnlessNightly(t)
+	t.Parallel()
+	network := newNetns(t, 0)
+	place := func(i int) *process.Place {
+		network.addHost(i)
+		return network.place(i)
+	}
+	r := newHistoryRun(startClusterWith(t, binary, 3, defaults(chainmail.StorePebble), place))
+	partition := func(m *process.Member) {
+		i := slices.Index(r.members, m)
+		network.setLinkUp(i, false)
+		r.stall("cut off", m)
+		network.setLinkUp(i, true)
+	}
+	r.run(partition, partition, r.suspend)
 }
 
 // checkIsolated sends requests to a member that is cut off and owned the key. The member must not
