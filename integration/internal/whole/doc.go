@@ -23,7 +23,7 @@
 //	events.go        faults of links, disks and processes
 //	steps.go         draws and runs the steps
 //	lifecycle.go     steps with long outages, and removals by an operator
-//	stores.go        steps with missing and cloned stores
+//	stores.go        steps with missing, cloned and lost stores
 //	maintenance.go   steps with rollouts, lost stores, and a second cluster at a member's address
 //
 // The callers:
@@ -38,6 +38,8 @@
 //	features.go      starts them, and has what they share
 //	worker.go        the workload and its model
 //	periods.go       when calls may fail, and when writes may be lost
+//	conditional.go   writes that depend on the state, and the check of their history
+//	routes.go        sends those through members, the client and HTTP
 //	schemas.go       an actor type in two schema versions
 //	messages.go      durable messages, and values with a TTL
 //	idempotency.go   repeated calls whose programs differ in the fields of the message

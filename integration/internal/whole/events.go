@@ -34,13 +34,13 @@ func (w injector) runEvent(e Event) {
 		time.Sleep(e.Lasts)
 		w.delay(id, to, 0)
 	case Isolate:
-		var all []link
-		for _, m := range w.running() {
-			if m.id != id {
-				all = append(all, link{id, m.id}, link{m.id, id})
-			}
-		}
-		w.breakFor(e.Lasts, all...)
+		w.breakFor(e.Lasts, w.linksToRunning(id)...)
+	case CutClient:
+		w.breakFor(e.Lasts, link{clientHost, id})
+	case CutAnswers:
+		w.breakFor(e.Lasts, link{id, clientHost})
+	case Pause:
+		w.breakFor(e.Lasts, append(w.linksToRunning(id), link{clientHost, id}, link{id, clientHost})...)
 	case Split:
 		w.breakFor(e.Lasts, w.linksBetweenPairs()...)
 	case Kill:
@@ -79,6 +79,16 @@ func (w injector) runEvent(e Event) {
 	case SetReplicas:
 		w.setReplicas(e.Who)
 	}
+}
+
+// linksToRunning returns the links between a member and the others that run, in both directions.
+func (w injector) linksToRunning(id string) (out []link) {
+	for _, m := range w.running() {
+		if m.id != id {
+			out = append(out, link{id, m.id}, link{m.id, id})
+		}
+	}
+	return out
 }
 
 // linksBetweenPairs returns all links except those within a pair of members.

@@ -9,6 +9,9 @@ const (
 	CutBoth     Fault = "cut both"     // the link between Who and Whom breaks
 	Slow        Fault = "slow"         // messages from Who to Whom arrive later, by up to a second
 	Isolate     Fault = "isolate"      // all links of Who break
+	CutClient   Fault = "cut client"   // the link from the client to Who breaks
+	CutAnswers  Fault = "cut answers"  // the link from Who to the client breaks
+	Pause       Fault = "pause"        // nothing reaches or leaves Who, also not from or to the client; its timers still run
 	Split       Fault = "split"        // members reach each other only in pairs: Raft has no quorum, but some keys have one
 	Kill        Fault = "kill"         // Who is killed, and started again after Lasts; if that is 0, it stays dead
 	Terminate   Fault = "terminate"    // Who is told to stop, as by SIGTERM, and started again after Lasts
@@ -55,6 +58,8 @@ const (
 var (
 	eventFaults = []Fault{Cut, CutBoth, CutBoth, Slow, Slow, Isolate, Kill, Kill, Terminate,
 		JoinRing, JoinRing, JoinAndDie, MissingType, Stray, Hang, Hang, Break, Standby}
+	// stallFaults are also drawn so short that they end within the deadline of a call.
+	stallFaults     = []Fault{Cut, Cut, Cut, CutBoth, CutClient, CutAnswers, Pause, Pause}
 	lifecycleFaults = []Fault{LongCrash, LongCrash, LongPartition, LongPartition, Retire, RetireAndCrash, RetireDead,
 		Shutdown, MissingStores, MissingStores, Clone, DistantClone}
 	maintenanceFaults = []Fault{CorrectClock, SwapAddress, SwapWiped, LoseWALBlocks, DeclareLost, DeclareLost,

@@ -26,6 +26,8 @@ type featureRun struct {
 	client    *client.Client
 	clusterID string
 
+	conditional *conditionalLoad // a declared loss replaces it
+
 	other  *member  // the only member of another cluster with the same name
 	stamps []string // issued by the other cluster for stampKey
 
@@ -43,7 +45,7 @@ type program struct {
 
 // featureTypes returns the types of a program that the workers use.
 func (w *world) featureTypes(p program) []actor.Registered {
-	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs,
+	return append(indexedPrograms[p.schema].types(), lock.Type, queue.Type, senders, callLogs, accounts,
 		childWorkflow, stepLimit, sagas[p.schema],
 		versionedPrograms[p.schema].typ, w.idempotentProgram(p.schema).typ, p.indexes.program().typ)
 }
@@ -78,6 +80,8 @@ func (w *world) runFeatures() bool {
 		workers = append(workers, x)
 		load.start(x.run)
 	}
+	f.startConditionalLoad()
+	defer func() { f.conditional.tasks.stop() }()
 
 	healthy := f.runSteps()
 	w.wg.Wait()
@@ -96,6 +100,7 @@ func (w *world) runFeatures() bool {
 	for _, x := range workers {
 		x.finish()
 	}
+	f.conditional.finish()
 	f.checkMessages()
 	f.checkIndexed(view, workers)
 	return true
@@ -137,6 +142,9 @@ func (f *featureRun) startOther() bool {
 	return f.until("wait for the other cluster", node.WaitReady)
 }
 
+// clientHost is the host on which the client runs.
+const clientHost = "client"
+
 // dial connects the client. It knows the hosts of both clusters, so it meets both wherever their
 // members are.
 func (f *featureRun) dial(ctx context.Context) (err error) {
@@ -144,7 +152,7 @@ func (f *featureRun) dial(ctx context.Context) (err error) {
 		return errors.New("the cluster has not formed")
 	}
 	f.clusterID = coordinator.Of(f.newest()).ClusterID()
-	cfg := client.Config{ClusterID: f.clusterID, Dial: f.net.Host("client").Dial}
+	cfg := client.Config{ClusterID: f.clusterID, Dial: f.net.Host(clientHost).Dial}
 	for _, m := range append(f.running(), f.other) {
 		cfg.Members = append(cfg.Members, chainmailtest.Address(m.host))
 	}

@@ -116,7 +116,12 @@ func (w injector) retireAndRestart(x Step, victims []int) {
 		w.kill(first)
 		time.Sleep(x.Lasts) // the leader may remove it first
 	}
+	var loss sync.WaitGroup
+	if x.DiskLoss != nil {
+		loss.Go(func() { w.loseDiskInChange(*x.DiskLoss) })
+	}
 	w.retire(victims)
+	loss.Wait()
 	w.awaitRemoval(x, first)
 	switch x.Kind {
 	case Retire:

@@ -69,6 +69,8 @@ func (f *featureRun) runMaintenance(s Step, ring []int) bool {
 		// The loss excuses any earlier write that is missing, so those are checked now.
 		f.finishCallers()
 		f.startCallers()
+		f.conditional.finish()
+		defer f.startConditionalLoad()
 		defer f.losses.begin()()
 	}
 	defer f.beginFault()()
@@ -239,18 +241,6 @@ func (f *featureRun) checkIdentities() {
 			}
 		}
 	}
-}
-
-// wipe deletes the data directory of a dead member.
-func (f *featureRun) wipe(i int) {
-	p := f.snapshot(i)
-	if err := os.RemoveAll(p.dir); err != nil {
-		f.found.add("operator", "wipe %s: %v", p.id, err)
-	}
-	f.update(i, func(m *member) {
-		m.incarnation = 0
-		m.wasWiped = true
-	})
 }
 
 // zeroEndOfWAL zeroes the second half of each WAL file in the directory of a store, and at least its

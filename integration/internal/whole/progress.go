@@ -130,6 +130,10 @@ func (w *world) noteLostMajorities() {
 
 // probe reads every key from every member, right after a fault began or ended.
 func (w *world) probe() {
+	w.mu.Lock()
+	close(w.probed)
+	w.probed = make(chan struct{})
+	w.mu.Unlock()
 	var wg sync.WaitGroup
 	for _, m := range w.running() {
 		for _, r := range w.registers {
@@ -144,6 +148,13 @@ func (w *world) probe() {
 		}
 	}
 	wg.Wait()
+}
+
+// nextProbe returns a channel that is closed when a fault next begins or ends.
+func (w *world) nextProbe() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.probed
 }
 
 // answered reports whether an error is a regular answer of the actor.

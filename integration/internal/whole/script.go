@@ -187,7 +187,27 @@ func NewScript(seed uint64) *Script {
 	if !onlyCallers {
 		s.drawWorkers(r)
 	}
+	if s.Founders > 1 && !s.hasStep(Clone, DistantClone) && r.IntN(3) > 0 { // see prepareLifecycle
+		s.drawStalls(r)
+	}
+	if s.hasStep(lifecycleFaults...) && s.Type.Replicas != 1 && r.IntN(3) > 0 {
+		s.drawDiskLoss(r)
+	}
 	return s
+}
+
+// drawStalls adds events that mostly last so long that calls are sent again, and that end within the
+// deadline of those calls. So both attempts of a call may arrive, in either order.
+func (s *Script) drawStalls(r *rand.Rand) {
+	const minStall = time.Second
+	at := s.Late
+	for range 2 + r.IntN(5) {
+		at += time.Duration(3000+r.IntN(6000)) * time.Millisecond
+		e := Event{At: at, What: pick(r, stallFaults...), Who: r.IntN(s.Founders)}
+		e.Whom = (e.Who + 1 + r.IntN(s.Founders-1)) % s.Founders
+		e.Lasts = minStall + time.Duration(r.Int64N(int64(defaultTimeout-minStall))).Truncate(time.Millisecond)
+		s.Events = append(s.Events, e)
+	}
 }
 
 // drawWorkers adds the workload that uses all features.

@@ -10,7 +10,7 @@ const coverageSeeds = 5000
 
 var (
 	stepFaults = slices.Concat(lifecycleFaults, maintenanceFaults, indexFaults)
-	allFaults  = slices.Concat(eventFaults, []Fault{Split, Fill, SetReplicas}, stepFaults)
+	allFaults  = slices.Concat(eventFaults, stallFaults, []Fault{Split, Fill, SetReplicas}, stepFaults)
 )
 
 // features has what a script may or may not use. Each worker uses workflows, topics, indexes and

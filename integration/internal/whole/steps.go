@@ -26,6 +26,15 @@ type Step struct {
 	Until admin.State
 	// Latency is the delay of all links. Without it, a removal ends too soon to be interrupted.
 	Latency time.Duration
+	// DiskLoss is a second fault during the step Retire. It is nil in other steps.
+	DiskLoss *DiskLoss
+}
+
+// DiskLoss is the loss of a member's disk at some point of a change.
+type DiskLoss struct {
+	Who      int           // position among the members of the old and the new ring
+	Versions uint64        // placements since the change began
+	After    time.Duration // since the last of those
 }
 
 // drawSteps adds steps to s, and adapts its cluster and events so that the steps can run.
@@ -80,11 +89,26 @@ func (s *Script) drawStep(r *rand.Rand, kind Fault) Step {
 	return x
 }
 
+// drawDiskLoss adds a first step in which a disk is lost during a change. s has been prepared for
+// lifecycleFaults, so no event kills a second member meanwhile.
+func (s *Script) drawDiskLoss(r *rand.Rand) {
+	// A step of a change has a placement for each stage, and a replacement has two steps.
+	const maxVersions = 6
+	x := s.drawStep(r, Retire)
+	x.Latency = pick[time.Duration](r, 2, 5, 20) * time.Millisecond
+	x.DiskLoss = &DiskLoss{Who: r.IntN(2 * s.Founders), Versions: r.Uint64N(maxVersions),
+		After: time.Duration(r.Int64N(int64(maxTrips * x.Latency)))}
+	s.Steps = slices.Insert(s.Steps, 0, x)
+}
+
 // String describes the step in one line.
 func (x Step) String() string {
 	s := fmt.Sprintf("%s: position %d", x.Kind, x.Who)
 	if x.Count > 0 {
 		s += fmt.Sprintf(", %d members, for %s, until %s, latency %s", x.Count, x.Lasts, x.Until, x.Latency)
+	}
+	if x.DiskLoss != nil {
+		s += fmt.Sprintf(", with the loss of a disk %+v", *x.DiskLoss)
 	}
 	return s
 }

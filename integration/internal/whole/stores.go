@@ -10,6 +10,7 @@ import (
 	"chainmail"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/coordinator/membership"
 )
 
 // runWithoutStores restarts members as if the volumes of their stores were not mounted. After
@@ -28,6 +29,41 @@ func (w injector) runWithoutStores(x Step, victims []int) {
 	restart(os.Rename)
 	time.Sleep(x.Lasts)
 	restart(func(store, volume string) error { return errors.Join(os.RemoveAll(store), os.Rename(volume, store)) })
+}
+
+// wipe deletes the data directory of a dead member.
+func (w *world) wipe(i int) {
+	p := w.snapshot(i)
+	if err := os.RemoveAll(p.dir); err != nil {
+		w.found.add("operator", "wipe %s: %v", p.id, err)
+	}
+	w.update(i, func(m *member) {
+		m.incarnation = 0
+		m.wasWiped = true
+	})
+}
+
+// loseDiskInChange waits for a point of the next change, and restarts a member without its data
+// directory. If the change ends before that point, it does so then.
+func (w injector) loseDiskInChange(x DiskLoss) {
+	await := func(ok func(p *membership.Placement) bool) *membership.Placement {
+		for end := time.Now().Add(healTimeout); !ok(w.placement()) && time.Now().Before(end); {
+			time.Sleep(time.Millisecond)
+		}
+		return w.placement()
+	}
+	first := await(func(p *membership.Placement) bool { return p.Running != nil })
+	await(func(p *membership.Placement) bool { return p.Version >= first.Version+x.Versions || p.Running == nil })
+	time.Sleep(x.After)
+	involved := w.numbersOf(func(m *member) bool {
+		return membership.In(first.Base, m.id) || membership.In(first.Target, m.id)
+	})
+	i := involved[x.Who%len(involved)]
+	w.log.Info("lose a disk", "member", memberID(i), "placement", w.placement())
+	w.update(i, func(m *member) { m.wasVictim = true })
+	w.kill(i)
+	w.wipe(i)
+	w.start(i)
 }
 
 // refusalTimeout is how long the cluster may take to refuse a clone, or to outdate other clones.

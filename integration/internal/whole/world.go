@@ -23,6 +23,7 @@ import (
 // world is the state of a running Script. Its methods run the events, and check the calls and the
 // final state.
 type world struct {
+	t           testing.TB
 	script      *Script
 	log         hclog.Logger
 	ctx         context.Context // ends when the world is closed
@@ -50,6 +51,7 @@ type world struct {
 	mu             sync.Mutex
 	members        []*member
 	links          linkStates
+	probed         chan struct{}      // see nextProbe
 	delaysEnd      time.Time          // from this time on, the faults so far may not delay calls
 	soleReplica    map[string]*member // by ledger: the member that died with the only copy
 	records        map[path]bool      // of the calls with an idempotency key that are under way
@@ -93,9 +95,9 @@ type member struct {
 func memberID(i int) string { return fmt.Sprint("m", i) }
 
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
-	w := &world{script: s, log: log, began: time.Now(), net: chainmailtest.NewNetwork(memoryDirs{t}),
+	w := &world{t: t, script: s, log: log, began: time.Now(), net: chainmailtest.NewNetwork(memoryDirs{t}),
 		links: newLinkStates(s), soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{},
-		records: map[path]bool{}}
+		records: map[path]bool{}, probed: make(chan struct{})}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.found.began = w.began
 	w.types = newLedgers(w)
@@ -352,8 +354,10 @@ func (w *world) setBroken(from, to string, broken bool) {
 	l := link{from, to}
 	if broken {
 		w.links.cut[l]++
-		w.members[w.indexOf(from)].wasAway = true
-		w.members[w.indexOf(to)].wasAway = true
+		if from != clientHost && to != clientHost {
+			w.members[w.indexOf(from)].wasAway = true
+			w.members[w.indexOf(to)].wasAway = true
+		}
 	} else {
 		w.links.cut[l]--
 	}
@@ -381,8 +385,11 @@ func (w *world) delay(from, to string, d time.Duration) {
 	w.net.Delay(w.hostOf(from), w.hostOf(to), d)
 }
 
-// hostOf returns the host on which the member id runs now.
+// hostOf returns the host on which the member id runs now. id may also be clientHost.
 func (w *world) hostOf(id string) string {
+	if id == clientHost {
+		return id
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.members[w.indexOf(id)].host
