@@ -24,7 +24,7 @@ func TestJoint(t *testing.T) {
 		{0, &Report{protocol.ReportFilled, 5, 1}, false},
 		{0, &Report{protocol.ReportCopied, 5, 1}, true},
 		{0, &Report{protocol.ReportFilled, 7, 0}, false},
-		{0, &Report{protocol.ReportFilled, 5, 0}, false},
+		{0, &Report{protocol.ReportFilled, 5, 1}, false},
 		{0, &Report{protocol.ReportFilled, 7, 1}, true},
 		// When it is repeated, it waits again.
 		{0, &Report{protocol.ReportFilled, 7, 1}, false},

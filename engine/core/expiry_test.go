@@ -104,3 +104,36 @@ func TestExpiryEndsWithItsReplicaSets(t *testing.T) {
 		t.Errorf("got %d deletes and the runs %v, want only an activation", s.deletes, s.runs)
 	}
 }
+
+func TestExpiryIsLeftToAnActivationAfterInterference(t *testing.T) {
+	for name, interfere := range map[string]func(owner *Core, x *slot, m protocol.Message){
+		"the tombstone is refused": func(_ *Core, _ *slot, m protocol.Message) {
+			if b, ok := m.Body.(*protocol.Accepted); ok {
+				b.Code = protocol.CodeRefused
+			}
+		},
+		"the owner promises a higher epoch": func(owner *Core, x *slot, m protocol.Message) {
+			if m.Body.Kind() == protocol.KindAccepted {
+				owner.copies.promise(x, protocol.Epoch{Version: 5, Number: 1 << 40, Member: "b"})
+			}
+		},
+		"the owner pulls a later write": func(owner *Core, x *slot, m protocol.Message) {
+			if later := writtenBy("a", 1, 2); m.Body.Kind() == protocol.KindPromise && x.stamp.Less(later.Stamp) {
+				owner.copies.install(x, later.Promised, later.Stamp, x.pages.All())
+			}
+		},
+	} {
+		s := newExpiryScene(t, "")
+		owner := s.cores["a"]
+		s.drop = func(m protocol.Message) bool {
+			if m.From != "a" && len(owner.expiry.byOp) > 0 {
+				interfere(owner, owner.copies.slot(s.key), m)
+			}
+			return false
+		}
+		s.try()
+		if owner.expiry.deleted > 0 || len(s.runs) == 0 {
+			t.Errorf("%s: got %d deletes and the runs %v, want only an activation", name, owner.expiry.deleted, s.runs)
+		}
+	}
+}

@@ -109,6 +109,7 @@ func TestColdReadWritesOnlyIfInDoubt(t *testing.T) {
 		{"own write at a minority", copies{"a": writtenBy("a", 2, 2), "b": own, "c": own}, "", true},
 		{"earlier write at a minority", copies{"a": old, "b": old, "c": writtenBy("a", 1, 2)}, "", true},
 		{"a silent replica may have a later write", copies{"a": old, "b": old}, "c", true},
+		{"a silent writer may have a later write", copies{"a": writtenBy("c", 2, 1), "b": writtenBy("c", 2, 1)}, "c", true},
 		{"the writer is no replica", copies{"a": gone, "b": gone, "c": gone}, "", true},
 		{"the owner has missed the key", copies{"b": old, "c": old}, "", true},
 		{"higher promise", copies{"a": own, "b": promised}, "c", true},

@@ -258,3 +258,120 @@ func TestReturningMemberPromisesWhatWasForgotten(t *testing.T) {
 		}
 	}
 }
+
+// tombstoneSolo returns the owner of the key, which has a tombstone of it.
+func tombstoneSolo(t *testing.T) *solo {
+	s := stableSolo(t, "a")
+	s.hold(protocol.StoredCopy{Key: s.key, Meta: metaOfB(5, 2)})
+	return s
+}
+
+// collect does what a Purge of the key's tombstone does.
+func (s *solo) collect() {
+	s.copies.raiseCollected(epochAbove(s.meta()))
+	s.copies.drop(s.copies.slot(s.key))
+}
+
+// useWithoutWrite activates the key, and leaves its copy as it is.
+func (s *solo) useWithoutWrite() { s.ask("get") }
+
+func TestReplicaAgreesToAndPurgesOnlyTheSameUnusedTombstone(t *testing.T) {
+	for _, c := range []struct {
+		name                  string
+		prepare               func(*solo)
+		version               uint64 // of the messages
+		wantAgrees, wantEmpty bool
+	}{
+		{"same", func(*solo) {}, 5, true, true},
+		{"collected", (*solo).collect, 5, true, true},
+		{"never held", func(s *solo) { s.copies.drop(s.copies.slot(s.key)) }, 5, false, true},
+		{"repairing", func(s *solo) { s.handover.resumed = true }, 5, false, true},
+		{"sender is behind", (*solo).skipVersion, 5, false, false},
+		{"active", (*solo).useWithoutWrite, 5, false, false},
+		{"higher promise", func(s *solo) { s.copies.promise(s.copies.slot(s.key), epochOfB(9)) }, 5, false, false},
+		{"later write", func(s *solo) { s.hold(stored(s.key, metaOfB(9, 3))) }, 5, false, false},
+		{"state", func(s *solo) { s.hold(stored(s.key, metaOfB(5, 2))) }, 5, false, false},
+		{"no replica", func(s *solo) { s.adopt(s.next(protocol.Stable, "bc", "bc")) }, 6, false, false},
+		{"being fetched", func(s *solo) { s.copies.slot(s.key).want = &want{} }, 5, true, false},
+		{"change", func(s *solo) { s.adopt(s.next(protocol.Copy, "abc", "abcd")) }, 6, true, false},
+		{"replica is down", func(s *solo) { s.markDown("c") }, 5, true, false},
+	} {
+		s := tombstoneSolo(t)
+		copies := []protocol.SentCopy{{Key: s.key, Meta: s.meta()}}
+		c.prepare(s)
+		s.hearAt(c.version, "b", &protocol.Empty{Copies: copies})
+		agrees := len(last[*protocol.Emptied](s).Kept) == 0
+		s.hearAt(c.version, "b", &protocol.Purge{Copies: copies})
+		if isEmpty := s.count() == 0; agrees != c.wantAgrees || isEmpty != c.wantEmpty {
+			t.Errorf("%s: got agreement %t, and no copy after a Purge %t; want %t and %t",
+				c.name, agrees, isEmpty, c.wantAgrees, c.wantEmpty)
+		}
+	}
+}
+
+// awaitPoll returns the next poll about tombstones, or nil if there is none for a long time.
+func (s *solo) awaitPoll() *protocol.Empty {
+	for end := s.scene.now.Add(3 * purgeAfter); s.scene.now < end; s.pass(20 * ms) {
+		if polls := take[*protocol.Empty](s); len(polls) > 0 {
+			return polls[0]
+		}
+	}
+	return nil
+}
+
+func TestPollBeginsAfterRetentionAndIsRepeated(t *testing.T) {
+	s := tombstoneSolo(t)
+	if s.awaitPoll() == nil || s.scene.now < protocol.Time(purgeAfter) {
+		t.Errorf("got the first poll or none at %v, want it after %v", s.scene.now, purgeAfter)
+	}
+	if s.awaitPoll() == nil {
+		t.Error("got no second poll, want one, because the first had no answer")
+	}
+}
+
+// b agrees. The answer of c arrives twice.
+func TestPollPurgesOnlyIfAllAgreeAndNothingHasChanged(t *testing.T) {
+	keep := func(k protocol.Key, meta protocol.CopyMeta) []protocol.SentCopy {
+		return []protocol.SentCopy{{Key: k, Meta: meta}}
+	}
+	for _, c := range []struct {
+		name        string
+		change      func(s *solo, answerOfC *protocol.Emptied)
+		wantPurge   bool
+		wantPromise uint64 // afterwards; 0: there is no copy
+	}{
+		{"agrees", func(*solo, *protocol.Emptied) {}, true, 0},
+		{"agrees slowly", func(s *solo, _ *protocol.Emptied) { s.pass(pullTimeout / 2) }, true, 0},
+		{"keeps another key", func(_ *solo, b *protocol.Emptied) { b.Kept = keep(protocol.Key{}, metaOfB(5, 2)) }, true, 0},
+		{"has a higher promise", func(s *solo, b *protocol.Emptied) { b.Kept = keep(s.key, metaOfB(9, 2)) }, false, 9},
+		{"answers an earlier poll", func(_ *solo, b *protocol.Emptied) { b.Seq-- }, false, 5},
+		{"agrees after a new version", func(s *solo, _ *protocol.Emptied) { s.skipVersion() }, false, 5},
+		{"agrees after a call", func(s *solo, _ *protocol.Emptied) { s.useWithoutWrite() }, false, 5},
+		{"agrees after a promise", func(s *solo, _ *protocol.Emptied) { s.copies.promise(s.copies.slot(s.key), epochOfB(9)) }, false, 9},
+		{"has a lower promise after a Purge", func(s *solo, b *protocol.Emptied) {
+			s.collect()
+			b.Kept = keep(s.key, protocol.CopyMeta{Promised: epochOfB(1)})
+		}, false, 0},
+	} {
+		s := tombstoneSolo(t)
+		answer := &protocol.Emptied{Seq: s.awaitPoll().Seq}
+		s.hear("b", answer)
+		c.change(s, answer)
+		s.hear("c", answer)
+		s.hear("c", answer)
+		purges := len(take[*protocol.Purge](s)) > 0
+		if promise := s.meta().Promised.Number; purges != c.wantPurge || promise != c.wantPromise {
+			t.Errorf("c %s: got a Purge %t and the promise %d, want %t and %d", c.name, purges, promise, c.wantPurge, c.wantPromise)
+		}
+	}
+}
+
+// A replica that lacks the key would refuse the repair, if its epoch is below that of collected keys.
+func TestNoPollBeginsDuringARepair(t *testing.T) {
+	s := tombstoneSolo(t)
+	s.pass(100 * ms) // the sweep ends, so it does not finish the repair
+	s.handover.resumed = true
+	if s.awaitPoll() != nil {
+		t.Error("got a poll, want none")
+	}
+}

@@ -3,6 +3,7 @@ package dedup
 import (
 	"bytes"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -377,4 +378,21 @@ func FuzzWindow(f *testing.F) {
 			t.Error("a window that is made again has lost the newest")
 		}
 	})
+}
+
+func TestRequestWithTheHashOfAnotherIsNew(t *testing.T) {
+	k := newKeeper(t, 8)
+	k.ask("one", 0)
+	k.w.recent.list[0] = maphash.String(seed, "other")
+	k.is("after a collision", "other", 0, New)
+}
+
+func TestUnparsablePageIsDeleted(t *testing.T) {
+	k := newKeeper(t, 8)
+	const name = requestPrefix + "damaged"
+	k.state[name] = protocol.Page{Name: name}
+	k.ask("one", 0)
+	if _, ok := k.state[protocol.FirstRequestPage]; !ok || len(k.state) != 1 {
+		t.Errorf("got the pages %v, want only the first one", k.state)
+	}
 }

@@ -95,3 +95,33 @@ func TestSeries(t *testing.T) {
 		t.Errorf("%d requests have ended, but only those below %d are over", number-1, over)
 	}
 }
+
+func TestEndIgnoresEndedRequestsAndOtherSessions(t *testing.T) {
+	var s, other Session
+	ended := numbered(&s)
+	s.End(ended.RequestID)
+	numbered(&s)
+	numbered(&other)
+	s.End(ended.RequestID)
+	s.End(numbered(&other).RequestID) // it has the number of the open request
+	if got := numbered(&s).AckedSeq; got != 2 {
+		t.Errorf("got the acknowledged sequence number %d, want 2", got)
+	}
+}
+
+// Only an ID from a Session has a sequence number, whatever the bytes of another one are.
+func TestSessionAcknowledgesNoOtherID(t *testing.T) {
+	k := newKeeper(t, 8)
+	var s Session
+	send := func() {
+		r := numbered(&s)
+		k.send(r, 0)
+		s.End(r.RequestID)
+	}
+	id, _ := s.Begin()
+	s.End(id)
+	send()
+	k.is("first", id, 0, New)
+	send()
+	k.is("repeat", id, time.Second, Ran)
+}

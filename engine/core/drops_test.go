@@ -1,0 +1,167 @@
+package core
+
+import (
+	"testing"
+
+	"chainmail/engine/protocol"
+)
+
+// orphanSolo returns member d, which is not on the ring and has a copy of the key.
+func orphanSolo(t *testing.T) *solo {
+	s := newSolo(t, "d")
+	s.hold(stored(s.key, metaOfB(5, 2)))
+	s.adopt(s.next(protocol.Stable, "abc", "abc"))
+	return s
+}
+
+func (s *solo) markDown(ids string) {
+	s.edit(func(v *protocol.Placement) {
+		for _, id := range ids {
+			v.Members[id-'a'].Down = true
+		}
+	})
+}
+
+// a and b have equal sums.
+func TestOrphanIsDroppedOnlyIfAllSumsAreEqual(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		change   func(s *solo, answerOfC *protocol.Compared)
+		wantDrop bool
+	}{
+		{"equal", func(*solo, *protocol.Compared) {}, true},
+		{"different", func(_ *solo, b *protocol.Compared) { b.Differs[0] = true }, false},
+		{"about an earlier batch", func(_ *solo, b *protocol.Compared) { b.Seq-- }, false},
+		{"refused", func(_ *solo, b *protocol.Compared) { b.Code = protocol.CodeStale }, false},
+		{"about other ranges", func(_ *solo, b *protocol.Compared) { b.Differs = append(b.Differs, false) }, false},
+		{"about an older copy", func(s *solo, _ *protocol.Compared) { s.hold(stored(s.key, metaOfB(5, 3))) }, false},
+	} {
+		s := orphanSolo(t)
+		s.pass(100 * ms)
+		seq := last[*protocol.Compare](s).Seq
+		for _, id := range []string{"a", "b", "c"} {
+			answer := &protocol.Compared{Seq: seq, Differs: []bool{false}}
+			if id == "c" {
+				c.change(s, answer)
+			}
+			s.hear(id, answer)
+		}
+		s.pass(100 * ms)
+		if got := s.count() == 0; got != c.wantDrop {
+			t.Errorf("the answer of c is %s: got a drop %t, want %t", c.name, got, c.wantDrop)
+		}
+	}
+}
+
+func TestOrphanStaysWhileAllReplicasAreDown(t *testing.T) {
+	s := orphanSolo(t)
+	s.markDown("abc")
+	s.pass(4 * offerInterval)
+	if s.count() == 0 {
+		t.Error("got no copy, want the orphan")
+	}
+}
+
+// The budget does not suffice for a part of a bucket. The replicas have no copies, so their sums are
+// equal to an unknown one that is taken for zero.
+func TestOrphansWithUnknownSumsAreHandedOver(t *testing.T) {
+	const orphans = 100
+	s := newScene(4, func(id string) *contents { return map[string]*contents{"d": manyCopies(orphans)}[id] })
+	s.cores["d"].env.cfg.Sizes.BucketBits = 1
+	s.cores["d"].env.cfg.Sizes.PullScan = 4
+	s.run(5000*ms, map[protocol.Time]*protocol.Placement{0: s.placement(1, 5, 0, protocol.Stable, "abc", "abc", "", map[string]int{"": 3})})
+	if got := s.cores["a"].count(); got != orphans {
+		t.Errorf("got %d copies on a replica, want %d", got, orphans)
+	}
+}
+
+func TestOnlyAReplicaThatCountsComparesSums(t *testing.T) {
+	join := func(replicas int, sources ...string) func(*solo) {
+		return func(s *solo) {
+			v := s.next(protocol.Switch, "abc", "abcd")
+			v.Replicas = map[string]int{"": replicas}
+			s.adopt(v)
+			s.complete(&s.receiver.step, sources...)
+		}
+	}
+	for _, c := range []struct {
+		name, self string
+		prepare    func(*solo)
+		version    uint64 // of the request
+		replicas   int
+		want       protocol.Code
+	}{
+		{"in S", "a", func(*solo) {}, 5, 5, protocol.CodeOK},
+		{"sender is behind", "a", (*solo).skipVersion, 5, 5, protocol.CodeStale},
+		{"other replica count", "a", func(*solo) {}, 5, 4, protocol.CodeStale},
+		{"without sums", "a", func(s *solo) { s.copies.sums.isBuilt = false }, 5, 5, protocol.CodeReceiving},
+		{"in S', filled", "d", join(5, "a", "b"), 6, 5, protocol.CodeOK},
+		{"in S', not filled", "d", join(5, "a"), 6, 5, protocol.CodeReceiving},
+		{"in S' of only some ranges", "d", join(3, "a", "b"), 6, 3, protocol.CodeReceiving},
+	} {
+		s := stableSolo(t, c.self)
+		c.prepare(s)
+		s.hearAt(c.version, "b", &protocol.Compare{Replicas: c.replicas, NextReplicas: c.replicas, Digests: digestFrom(0)})
+		if got := last[*protocol.Compared](s).Code; got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOfferedOrphanIsDroppedOnlyAfterCurrentAcknowledgements(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		prepare  func(*solo)
+		acks     string
+		seq      uint64 // of the stamp that they are about
+		wantDrop bool
+	}{
+		{"all", func(*solo) {}, "abc", 2, true},
+		{"a majority", func(*solo) {}, "ab", 2, false},
+		{"all that are up", func(s *solo) { s.markDown("c") }, "ab", 2, true},
+		{"all that have space", func(s *solo) { s.fillDisk("c") }, "ab", 2, true},
+		{"about an older stamp", func(*solo) {}, "abc", 1, false},
+		{"under earlier replica sets", (*solo).skipVersion, "abc", 2, false},
+	} {
+		s := orphanSolo(t)
+		s.handover.startHandover(s.copies.slot(s.key))
+		c.prepare(s)
+		stamp := metaOfB(5, c.seq).Stamp
+		for _, id := range c.acks {
+			s.hear(string(id), &protocol.Offered{Answers: []protocol.OfferAnswer{{Key: s.key, Offer: stamp, Stamp: stamp}}})
+		}
+		if got := s.count() == 0; got != c.wantDrop {
+			t.Errorf("%s: got a drop %t, want %t", c.name, got, c.wantDrop)
+		}
+	}
+}
+
+func TestRepairThatIsBehindHasTheKeyRewritten(t *testing.T) {
+	s := stableSolo(t, "b")
+	s.hold(stored(s.key, metaOfB(5, 1)))
+	s.handover.startRepair(s.copies.slot(s.key), nil)
+	s.hear("c", &protocol.Offered{Answers: []protocol.OfferAnswer{{Key: s.key, Offer: s.meta().Stamp, Stamp: metaOfB(5, 2).Stamp}}})
+	if got := last[*protocol.Ask](s).Method; got != protocol.TouchMethod {
+		t.Errorf("got the method %s, want %s", got, protocol.TouchMethod)
+	}
+}
+
+// Either may make orphans of early copies.
+func TestSweepBeginsAgainWithAnotherNextRingOrTarget(t *testing.T) {
+	for _, c := range []struct {
+		next, target string
+		wantSame     bool
+	}{{"abcd", "abcde", true}, {"abce", "abcde", false}, {"abcd", "abcd", false}} {
+		s := stableSolo(t, "e")
+		var old *placement
+		for _, rings := range [][2]string{{"abcd", "abcde"}, {c.next, c.target}} {
+			old = s.cluster.placement
+			v := s.next(protocol.Copy, "abc", rings[0])
+			v.Target = s.next(protocol.Stable, rings[1], rings[1]).Base
+			s.adopt(v)
+		}
+		if got := s.cluster.placement.sameSweep(old); got != c.wantSame {
+			t.Errorf("%+v: got the same sweep: %t", c, got)
+		}
+	}
+}

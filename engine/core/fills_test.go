@@ -1,0 +1,478 @@
+package core
+
+import (
+	"maps"
+	"slices"
+	"testing"
+
+	"chainmail/engine/protocol"
+	"chainmail/ring"
+)
+
+// joinerSolo returns member d, which joins a, b and c, in the switch stage.
+func joinerSolo(t *testing.T) *solo {
+	s := newSolo(t, "d")
+	s.adopt(s.next(protocol.Switch, "abc", "abcd"))
+	return s
+}
+
+// startRefill marks members as refilling.
+func (s *solo) startRefill(ids string) {
+	s.edit(func(v *protocol.Placement) {
+		for _, id := range ids {
+			v.Members[id-'a'].Refilling = true
+		}
+	})
+}
+
+// finalAnswer skips the bulk copy of a fill, and waits until a source is asked for a comparison. It
+// returns an answer that completes that.
+func (s *solo) finalAnswer(f *session, from string, entries ...protocol.SentCopy) *protocol.Pulled {
+	s.t.Helper()
+	f.bulk.missing = nil
+	for range 1000 {
+		if src := f.sources[from]; src.pullSeq != 0 && src.digests != nil {
+			return &protocol.Pulled{Session: f.id, Mode: f.mode, Seq: src.pullSeq, Done: true, Entries: entries}
+		}
+		s.pass(20 * ms)
+	}
+	s.t.Fatalf("got no pull from %s, want one", from)
+	return nil
+}
+
+// complete lets sources answer a comparison to its end, without any copy.
+func (s *solo) complete(f *session, sources ...string) {
+	s.t.Helper()
+	for _, id := range sources {
+		s.hear(id, s.finalAnswer(f, id))
+	}
+}
+
+// singleAnswer returns an answer to a pull of the key in the active step.
+func (s *solo) singleAnswer(entries ...protocol.SentCopy) *protocol.Pulled {
+	f := &s.receiver.step
+	return &protocol.Pulled{Session: f.id, Mode: f.mode, Seq: f.serial, One: true, Key: s.key, Done: true, Entries: entries}
+}
+
+func (s *solo) isFilled() bool { return s.Explain(s.key).Filled }
+
+func TestKeyIsFilledOnlyByAnswersThatCoverIt(t *testing.T) {
+	key := newSolo(t, "d").key
+	corrupt := whole(key, metaOfB(5, 1))
+	corrupt.Pages[0].Sum++
+	for _, c := range []struct {
+		name, from string
+		isSingle   bool
+		change     func(*protocol.Pulled)
+		want       bool
+	}{
+		{"complete", "b", false, func(*protocol.Pulled) {}, true},
+		{"ends after the key", "b", false, func(b *protocol.Pulled) { b.Done, b.Next = false, startOf(key.Token()+1) }, true},
+		{"ends before the key", "b", false, func(b *protocol.Pulled) { b.Done, b.Next = false, startOf(key.Token()) }, false},
+		{"to an earlier pull", "b", false, func(b *protocol.Pulled) { b.Seq-- }, false},
+		{"from no source", "e", false, func(*protocol.Pulled) {}, false},
+		{"single", "b", true, func(*protocol.Pulled) {}, true},
+		{"single, refused", "b", true, func(b *protocol.Pulled) { b.Code = protocol.CodeReceiving }, false},
+		{"single, corrupt", "b", true, func(b *protocol.Pulled) { b.Entries = []protocol.SentCopy{corrupt} }, false},
+	} {
+		s := joinerSolo(t)
+		s.complete(&s.receiver.step, "a")
+		answer := s.finalAnswer(&s.receiver.step, "b")
+		if c.isSingle {
+			answer = s.singleAnswer()
+		}
+		c.change(answer)
+		s.hear(c.from, answer)
+		if got := s.isFilled(); got != c.want {
+			t.Errorf("the second answer is %s: got filled %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestSingleAnswersAddUpOnlyWithinAStep(t *testing.T) {
+	s := joinerSolo(t)
+	s.hear("a", s.singleAnswer())
+	s.adopt(s.next(protocol.Switch, "abc", "abcd"))
+	for _, c := range []struct {
+		from string
+		want bool
+	}{{"b", false}, {"a", true}} {
+		s.hear(c.from, s.singleAnswer())
+		if got := s.isFilled(); got != c.want {
+			t.Errorf("after the answer of %s: got filled %t, want %t", c.from, got, c.want)
+		}
+	}
+}
+
+// a has listed a state that may be committed, and b has none.
+func TestSourceCountsOnlyIfItSendsWhatItHasListed(t *testing.T) {
+	key := newSolo(t, "d").key
+	for _, c := range []struct {
+		name               string
+		answer             protocol.Fetched
+		wantNow, wantWithC bool
+	}{
+		{"sent", protocol.Fetched{Entries: []protocol.SentCopy{whole(key, metaOfB(5, 1))}}, true, true},
+		{"postponed", protocol.Fetched{Rest: []protocol.Key{key}}, false, false},
+		{"vanished", protocol.Fetched{}, false, true},
+	} {
+		for _, hasSingle := range []bool{false, true} {
+			s := joinerSolo(t)
+			s.hear("a", s.finalAnswer(&s.receiver.step, "a", protocol.SentCopy{Key: key, Meta: metaOfB(5, 1)}))
+			s.hear("b", s.singleAnswer())
+			if hasSingle {
+				s.hear("a", s.singleAnswer())
+			}
+			fetch := last[*protocol.Fetch](s)
+			c.answer.Session, c.answer.Seq = fetch.Session, fetch.Seq
+			s.hear("e", &c.answer) // it is no source
+			s.hear("a", &c.answer)
+			now := s.isFilled()
+			s.hear("c", s.singleAnswer())
+			if withC := s.isFilled(); now != c.wantNow || withC != c.wantWithC {
+				t.Errorf("%s, single answer %t: got filled %t, and %t with c; want %t and %t",
+					c.name, hasSingle, now, withC, c.wantNow, c.wantWithC)
+			}
+		}
+	}
+}
+
+func TestFetchOfEvictedKeyKeepsTheSource(t *testing.T) {
+	s := joinerSolo(t)
+	s.complete(&s.receiver.step, "a")
+	s.receiver.discardIfVanished("a", []protocol.Key{s.key}, nil)
+	if !s.receiver.step.sources["a"].done {
+		t.Error("got a source that begins again, want it to stay complete")
+	}
+}
+
+func TestMergeKeepsHigherPromiseAndNewerStamp(t *testing.T) {
+	key := newSolo(t, "d").key
+	for _, c := range []struct {
+		sent protocol.SentCopy
+		want protocol.CopyMeta
+	}{
+		{whole(key, metaOfB(7, 1)), metaOfB(7, 2)},
+		{whole(key, metaOfB(5, 3)), metaOfB(6, 3)},
+		{protocol.SentCopy{Key: key, Meta: metaOfB(7, 3)}, metaOfB(7, 2)},
+	} {
+		s := joinerSolo(t)
+		s.hear("a", s.singleAnswer(whole(key, metaOfB(6, 2))))
+		s.hear("b", s.singleAnswer(c.sent))
+		if got := s.meta(); got != c.want {
+			t.Errorf("after %+v: got %v, want %v", c.sent, got, c.want)
+		}
+	}
+}
+
+// keyWhere returns a key whose location meets a condition.
+func (s *solo) keyWhere(condition func(*placed) bool) protocol.Key {
+	s.t.Helper()
+	for _, c := range manyCopies(200).Copies {
+		if condition(s.cluster.placeKey(c.Key.Token(), c.Key)) {
+			return c.Key
+		}
+	}
+	s.t.Fatal("got no key with such a location")
+	return protocol.Key{}
+}
+
+// Raft may have ended the step on the member's report. Its early copies may be of any age.
+func TestRestartKeepsFilledCopiesAndDiscardsEarlyOnes(t *testing.T) {
+	s := newSolo(t, "d")
+	v := s.next(protocol.Switch, "abc", "abcd")
+	v.Replicas = map[string]int{"": 2}
+	v.Target = slices.Delete(slices.Clone(v.Next), 2, 3)
+	s.adopt(v)
+	gained := s.keyWhere(func(p *placed) bool { return p.counts })
+	early := s.keyWhere(func(p *placed) bool { return p.stays && !p.counts })
+	s.hold(stored(gained, metaOfB(5, 1)))
+	s.hold(stored(early, metaOfB(5, 1)))
+	s.receiver.finishSession(&s.receiver.step)
+	s.receiver.finishSession(&session{mode: protocol.PullRefill, id: 4})
+	s.pass(20 * ms)
+
+	c := NewShards(s.env.cfg, 1, 0, s.storage(), protocol.Saved{Placement: v})[0]
+	if x := c.Explain(gained); !x.Filled || x.Copy.Stamp.IsZero() {
+		t.Errorf("got %v of a gained key, filled %t, want its copy to count", x.Copy, x.Filled)
+	}
+	if got := c.Explain(early).Copy.Stamp; !got.IsZero() {
+		t.Errorf("got the early copy %s, want none", got)
+	}
+}
+
+// If all sources were declared lost, no answer is needed, so only the leftovers delay the fill.
+func TestFillWaitsUntilLeftoversAreDiscarded(t *testing.T) {
+	for _, areLost := range []bool{false, true} {
+		s := newSolo(t, "d")
+		s.env.cfg.Sizes.Walk = 1
+		for _, c := range manyCopies(20).Copies {
+			s.hold(c)
+		}
+		v := s.next(protocol.Switch, "abc", "abcd")
+		for i := 0; areLost && i < 3; i++ {
+			v.Lost = v.Version
+			v.Members[i].GivenUp = true
+		}
+		s.adopt(v)
+		for ticks := 0; s.count() > 0; ticks++ {
+			if pulls := len(take[*protocol.Pull](s)); pulls > 0 || s.isFilled() || ticks > 1000 {
+				t.Fatalf("lost %t: got %d pulls and filled %t with %d leftovers after %d ticks, want neither",
+					areLost, pulls, s.isFilled(), s.count(), ticks)
+			}
+			s.pass(20 * ms)
+		}
+	}
+}
+
+// Two types get a third replica, one after the other. The ranges of both steps are the same.
+func TestLeftoversAreDiscardedForEachReplicaCount(t *testing.T) {
+	s := newSolo(t, "c")
+	s.hold(stored(s.key, metaOfB(5, 1)))
+	counts := []map[string]int{{"": 2}, {"": 2, "other": 3}, {"": 2, "other": 3, s.key.Type: 3}}
+	for i := range 2 {
+		v := s.next(protocol.Copy, "abc", "abc")
+		v.ChangeBegan = 5
+		v.Replicas, v.NextReplicas = counts[i], counts[i+1]
+		s.adopt(v)
+		if isKept := s.count() > 0; isKept != (i == 0) {
+			t.Errorf("step %d: got a copy: %t, want it to be discarded when its key is gained", i, isKept)
+		}
+	}
+}
+
+func TestRefillingMemberIsNoAnswerForItsShrinkingSet(t *testing.T) {
+	s := stableSolo(t, "a")
+	v := s.next(protocol.Switch, "abc", "ab")
+	v.Members[0].Refilling = true
+	s.adopt(v)
+	s.complete(&s.receiver.step, "b")
+	if s.receiver.step.done {
+		t.Error("got a filled step with the answer of b alone, want it to wait for c or for the refill")
+	}
+}
+
+// a refills, and b has answered that it has lost everything too.
+func TestKeysStartEmptyOnlyIfAllReplicasHaveNothing(t *testing.T) {
+	for _, c := range []struct {
+		name, refilling      string
+		code                 protocol.Code // of c's answer
+		isEmpty              bool
+		wantDone, wantReport bool
+	}{
+		{"is empty", "abc", protocol.CodeReceiving, true, true, false},
+		{"has started empty", "abc", protocol.CodeOK, false, true, true},
+		{"has pulled something", "abc", protocol.CodeReceiving, false, false, false},
+		{"is at another version", "abc", protocol.CodeStale, true, false, false},
+		{"has refilled since", "ab", protocol.CodeReceiving, true, false, false},
+	} {
+		s := stableSolo(t, "a")
+		s.startRefill(c.refilling)
+		f := &s.receiver.refill
+		answer := s.finalAnswer(f, "b")
+		answer.Code, answer.Empty = protocol.CodeReceiving, true
+		s.hear("b", answer)
+		answer = s.finalAnswer(f, "c")
+		answer.Code, answer.Empty = c.code, c.isEmpty
+		s.hear("c", answer)
+		if reports := len(take[*Report](s)) > 0; f.done != c.wantDone || reports != c.wantReport {
+			t.Errorf("c %s: got done %t and a report %t, want %t and %t", c.name, f.done, reports, c.wantDone, c.wantReport)
+		}
+	}
+}
+
+func TestJoinerWaitsForSourcesThatHaveLostTheirData(t *testing.T) {
+	s := joinerSolo(t)
+	s.startRefill("abc")
+	for _, id := range []string{"a", "b", "c"} {
+		answer := s.finalAnswer(&s.receiver.step, id)
+		answer.Code, answer.Empty = protocol.CodeReceiving, true
+		s.hear(id, answer)
+	}
+	if s.isFilled() {
+		t.Error("got a filled key, want none")
+	}
+}
+
+func TestRefillingSourceSaysWhetherItHasAnyState(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.startRefill("abc")
+	f := &s.receiver.refill
+	promise := protocol.SentCopy{Key: s.key, Meta: protocol.CopyMeta{Promised: epochOfB(5)}}
+	for i, c := range []struct {
+		do        func()
+		wantCode  protocol.Code
+		wantEmpty bool
+	}{
+		{func() { s.receiver.mergeCopy(f, "c", &promise) }, protocol.CodeReceiving, true},
+		{func() { s.receiver.mergeCopy(f, "c", new(whole(s.key, metaOfB(5, 1)))) }, protocol.CodeReceiving, false},
+		{func() { s.receiver.mergeCopy(f, "c", &promise) }, protocol.CodeReceiving, false},
+		{func() { s.complete(f, "b", "c") }, protocol.CodeOK, false},
+	} {
+		c.do()
+		s.hear("b", &protocol.Pull{Mode: protocol.PullRefill, Session: 2, Digests: digestFrom(0)})
+		if got := last[*protocol.Pulled](s); got.Code != c.wantCode || got.Empty != c.wantEmpty {
+			t.Errorf("%d: got %s, empty %t, want %s, %t", i, got.Code, got.Empty, c.wantCode, c.wantEmpty)
+		}
+	}
+}
+
+// The answer of b has left out the keys that it has gained with the new count.
+func TestRefillBeginsAgainWithNewReplicaCounts(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.startRefill("a")
+	s.complete(&s.receiver.refill, "b")
+	s.edit(func(v *protocol.Placement) { v.Version, v.Replicas = 6, map[string]int{"": 3} })
+	s.complete(&s.receiver.refill, "c")
+	if s.isFilled() {
+		t.Error("got a filled key, want it to wait for a new answer of b")
+	}
+}
+
+func TestUnregisteredProcessFillsNothing(t *testing.T) {
+	for _, self := range []string{"a", "d"} {
+		s := newSolo(t, self)
+		v := s.next(protocol.Switch, "abc", "abcd")
+		v.Members[0].Refilling = true
+		v.Members[self[0]-'a'].Start++
+		s.adopt(v)
+		s.pass(100 * ms)
+		if got := take[*protocol.Pull](s); len(got) > 0 {
+			t.Errorf("%s: got %d pulls, want none", self, len(got))
+		}
+	}
+}
+
+func TestSourceRefusesPullThatDoesNotFit(t *testing.T) {
+	all := digestFrom(0)
+	for _, c := range []struct {
+		name    string
+		self    string
+		stage   protocol.Stage
+		from    string // c is refilling
+		pull    protocol.Pull
+		hasSums bool
+		want    protocol.Code
+	}{
+		{"comparison", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: all}, true, protocol.CodeOK},
+		{"without sums", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: all}, false,
+			protocol.CodeReceiving},
+		{"with a gap", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: digestFrom(1)}, true,
+			protocol.CodeRejected},
+		{"too early", "a", protocol.Copy, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5}, true, protocol.CodeStale},
+		{"earlier step", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 4}, true, protocol.CodeStale},
+		{"copy, earlier step", "a", protocol.Copy, "d", protocol.Pull{Mode: protocol.PullCopy, Session: 4}, true, protocol.CodeStale},
+		{"copy, no step", "a", protocol.Stable, "d", protocol.Pull{Mode: protocol.PullCopy}, true, protocol.CodeStale},
+		{"refill", "a", protocol.Stable, "c", protocol.Pull{Mode: protocol.PullRefill, Session: 3, Digests: all}, true, protocol.CodeOK},
+		{"refill, ended", "a", protocol.Stable, "b", protocol.Pull{Mode: protocol.PullRefill, Session: 2}, true, protocol.CodeStale},
+		{"refill, other store", "a", protocol.Stable, "c", protocol.Pull{Mode: protocol.PullRefill, Session: 9}, true, protocol.CodeStale},
+		{"not in S", "d", protocol.Switch, "c", protocol.Pull{Mode: protocol.PullRefill, Session: 3, One: true}, true, protocol.CodeMoved},
+	} {
+		s := newSolo(t, c.self)
+		v := s.next(c.stage, "abc", "abcd")
+		v.Members[2].Refilling = true
+		s.adopt(v)
+		s.copies.sums.isBuilt = c.hasSums
+		s.hear(c.from, &c.pull)
+		if got := last[*protocol.Pulled](s).Code; got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+// The source also has orphans, which may be states of keys that were deleted and collected since.
+func TestSourceListsExactlyTheKeysThatTheReceiverFillsFromIt(t *testing.T) {
+	s := newSolo(t, "a")
+	v := s.next(protocol.Switch, "abcd", "abcde")
+	v.Replicas = map[string]int{"": 2}
+	v.Members[1].Refilling = true
+	s.adopt(v)
+	copies := manyCopies(100).Copies
+	for _, c := range copies {
+		s.hold(c)
+	}
+	for _, c := range []struct {
+		to     string
+		pull   protocol.Pull
+		layout *ring.Ring // on which it has the keys; nil: it needs none
+	}{
+		{"e", protocol.Pull{Mode: protocol.PullSwitch, Session: 5}, s.cluster.placement.next},
+		{"c", protocol.Pull{Mode: protocol.PullSwitch, Session: 5}, nil},
+		{"b", protocol.Pull{Mode: protocol.PullRefill, Session: 2}, s.cluster.placement.base},
+	} {
+		got, want := map[protocol.Key]bool{}, map[protocol.Key]bool{}
+		for _, x := range copies {
+			isSource := slices.Contains(s.cluster.placement.base.Replicas(x.Key.Token(), 2), "a")
+			if isSource && c.layout != nil && slices.Contains(c.layout.Replicas(x.Key.Token(), 2), c.to) {
+				want[x.Key] = true
+			}
+		}
+		c.pull.Digests = digestFrom(0)
+		s.hear(c.to, &c.pull)
+		for _, e := range last[*protocol.Pulled](s).Entries {
+			got[e.Key] = true
+		}
+		if !maps.Equal(got, want) || c.layout != nil && len(want) == 0 {
+			t.Errorf("%s: got the keys %v, want %v", c.to, got, want)
+		}
+	}
+}
+
+func TestFetchHasOnlyFilledKeysAndALimitedSize(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.env.cfg.Sizes.PullBytes = 1
+	s.hold(stored(s.key, metaOfB(5, 1)))
+	fetch := &protocol.Fetch{Keys: []protocol.Key{s.key, s.key}}
+	s.hear("b", fetch)
+	if got := last[*protocol.Fetched](s); len(got.Entries) != 1 || len(got.Rest) != 1 {
+		t.Errorf("got %+v, want one copy, and one key for the next Fetch", got)
+	}
+	s.startRefill("a")
+	s.hear("b", fetch)
+	if got := last[*protocol.Fetched](s); len(got.Entries) > 0 {
+		t.Errorf("got %+v from a member that refills, want no copy", got)
+	}
+}
+
+// Each key is compared with the rings themselves.
+func TestAssignmentHasExactlyTheRangesAndSourcesOfAMember(t *testing.T) {
+	for _, c := range []struct {
+		base, next, target string
+		replicas           int
+	}{{"abc", "abcd", "abd", 2}, {"abcd", "abc", "abc", 2}, {"abc", "ab", "ab", 3}, {"abc", "abcd", "abd", 1}} {
+		for _, self := range []string{"a", "c", "d"} {
+			s := newSolo(t, self)
+			v := s.next(protocol.Switch, c.base, c.next)
+			v.Target = s.next(protocol.Stable, c.target, c.target).Base
+			v.Replicas = map[string]int{"": c.replicas}
+			v.NoSingles = true
+			s.adopt(v)
+			a := s.cluster.placement.Assignment
+			var step, refill [][]string
+			gains := false
+			for _, r := range []*ring.Ring{a.base, a.next, a.target} {
+				for arc := range r.Arcs() {
+					holds := func(r *ring.Ring) bool { return slices.Contains(r.Replicas(arc.Hi, c.replicas), self) }
+					from := a.base.Replicas(arc.Hi, c.replicas)
+					inNext := c.replicas > 1 && holds(a.next)
+					gains = gains || inNext && !holds(a.base)
+					if inNext && (!holds(a.base) || len(c.next) < c.replicas) {
+						step = append(step, from)
+					}
+					if holds(a.base) {
+						refill = append(refill, from)
+					}
+					got := slices.ContainsFunc(a.ranges, func(x assignedRange) bool { return x.First <= arc.Hi && arc.Hi <= x.Last })
+					if want := holds(a.base) || inNext || c.replicas > 1 && holds(a.target); got != want {
+						t.Errorf("%+v, %s: got a range with token %d: %t, want %t", c, self, arc.Hi, got, want)
+					}
+				}
+			}
+			step, refill = distinctSets(step), distinctSets(refill)
+			if !slices.EqualFunc(a.stepNeeds, step, slices.Equal) || !slices.EqualFunc(a.refillNeeds, refill, slices.Equal) || a.gains != gains {
+				t.Errorf("%+v, %s: got the sources %v and %v, gains %t; want %v and %v, %t",
+					c, self, a.stepNeeds, a.refillNeeds, a.gains, step, refill, gains)
+			}
+		}
+	}
+}
