@@ -155,11 +155,11 @@ func (p *Placement) isVacant(id string) bool {
 }
 
 // reported reports whether a member's current incarnation has sent the given report for the
-// current stage. The Filled report of a refilling member does not count, because the member still
-// lacks copies.
+// current stage. The report of a refilling member does not count, because the member still lacks
+// copies.
 func (p *Placement) reported(id string, what What) bool {
 	m, _ := p.Member(id)
-	if what == Filled && m.Refilling {
+	if m.Refilling {
 		return false
 	}
 	return slices.Contains(p.Reports, Report{id, m.Incarnation, p.StageBegan, what})

@@ -210,9 +210,8 @@ func (p *draft) registered(old, m Member) Member {
 // replaced only if other members can supply all its keys now.
 func (p *draft) whyStoreIsNeeded(c Register) string {
 	old, _ := p.Member(c.Member.ID)
-	isDeclaredLost := old.GivenUp || old.Incarnation == 0
 	// Nothing can be saved if the old store was in memory, is this store, or was given up.
-	if !old.Durable || old.Incarnation == c.Member.Incarnation || isDeclaredLost {
+	if !old.Durable || old.Incarnation == c.Member.Incarnation || old.GivenUp {
 		return ""
 	}
 	hasPins := slices.ContainsFunc(p.Pins, func(x Pin) bool { return x.Member == old.ID })

@@ -215,7 +215,7 @@ func (r *receiver) fetching(f *session, s *slot) bool {
 func (r *receiver) fetched(m *protocol.Message, b *protocol.Fetched) {
 	for _, f := range []*session{&r.step, &r.refill} {
 		src := f.sources[m.From]
-		isAwaited := f.on && f.id == b.Session && src != nil && src.fetchSeq == b.Seq
+		isAwaited := f.id == b.Session && src != nil && src.fetchSeq == b.Seq
 		if !isAwaited {
 			continue
 		}

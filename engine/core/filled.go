@@ -9,7 +9,7 @@ import (
 // complete reports whether this member holds every key of its ranges on the base ring, that is,
 // whether it has no refill left to do.
 func (r *receiver) complete() bool {
-	return !r.cluster.placement.self.Refilling || r.refill.on && r.refill.done
+	return !r.cluster.placement.self.Refilling || r.refill.done
 }
 
 // filledKey reports whether this member has filled a key, and so counts in its quorums. That is
@@ -20,8 +20,8 @@ func (r *receiver) filledKey(s *slot) bool {
 	switch {
 	case p.inBase:
 		return !r.cluster.placement.self.Refilling || r.isFilledBy(&r.refill, s)
-	case p.counts: // this member is only in S'
-		return r.step.mode == protocol.PullSwitch && r.isFilledBy(&r.step, s)
+	case p.counts: // this member is only in S', so the step is in the switch stage
+		return r.isFilledBy(&r.step, s)
 	}
 	return false
 }
@@ -35,9 +35,8 @@ func (r *receiver) filledArc(p *placed) bool {
 }
 
 // hasFilledStep reports whether this member has filled all keys that it gains in the active step.
-func (r *receiver) hasFilledStep() bool {
-	return r.step.on && r.step.mode == protocol.PullSwitch && r.step.done
-}
+// A fill is never done in the copy stage.
+func (r *receiver) hasFilledStep() bool { return r.step.done }
 
 // isFilledBy reports whether the fill f has filled a key. That may be so before f is done.
 func (r *receiver) isFilledBy(f *session, s *slot) bool {
@@ -105,9 +104,6 @@ func (r *receiver) answersNeeded(f *session, set []string) int {
 // checkSession marks a fill as done once enough sources have answered, and reports that to Raft.
 // It repeats the report until the placement reflects it.
 func (r *receiver) checkSession(f *session) {
-	if !f.on {
-		return
-	}
 	if len(f.needs) > 0 && len(f.bulk.leftovers) > 0 {
 		return // copies from before the change could bring deleted keys back
 	}
@@ -212,7 +208,7 @@ func (r *receiver) mayReportRefill(f *session) bool {
 // survives anywhere, and the keys start empty.
 func (r *receiver) allLost(f *session, set []string) bool {
 	for _, id := range set {
-		if m, ok := r.cluster.placement.Member(id); !ok || !m.Refilling {
+		if m, _ := r.cluster.placement.Member(id); !m.Refilling {
 			return false
 		}
 		// A member that is refilling may already have pulled states that now exist nowhere else.

@@ -462,7 +462,7 @@ func (h *handover) touchOwner(s *slot) {
 // member. In that case at least one recipient must have acknowledged.
 func (h *handover) completeIfAcked(s *slot) {
 	o := s.offer
-	if o == nil || !h.isCurrent(o) {
+	if !h.isCurrent(o) {
 		return
 	}
 	hasAck := false

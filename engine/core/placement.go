@@ -273,6 +273,6 @@ func (p *placement) sameQuorums(old *placement) bool {
 // completes.
 func (p *placement) sameSweep(old *placement) bool {
 	sameRings := p.next == old.next && p.target == old.target
-	hadOneRing := old.next == old.base && old.target == old.base
+	hadOneRing := old.target == old.base
 	return p.sameOwners(old) && (sameRings || hadOneRing)
 }

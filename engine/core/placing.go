@@ -177,7 +177,7 @@ func (c *cluster) registered() bool {
 		return false
 	}
 	m := &c.placement.self
-	return m.ID != "" && m.Incarnation == c.env.cfg.Incarnation && m.Start == c.env.cfg.Start
+	return m.Incarnation == c.env.cfg.Incarnation && m.Start == c.env.cfg.Start
 }
 
 func (c *cluster) result(code protocol.Code, text string) protocol.Result {

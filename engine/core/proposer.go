@@ -234,7 +234,7 @@ func (pr *proposer) recordLateAnswer(a *activation, from string, code protocol.C
 // reviewRound restarts the activation's request in flight if the key's quorums have changed.
 // Answers given under different quorum configurations must not be counted together.
 func (pr *proposer) reviewRound(a *activation, p *placed) {
-	awaitsAnswers := a.round != nil || a.op != 0
+	awaitsAnswers := a.op != 0
 	if a.version == p.fence || !awaitsAnswers {
 		return
 	}

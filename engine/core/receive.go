@@ -25,9 +25,6 @@ func (c *Core) receive(m *protocol.Message) {
 			c.parked.add(*m)
 			return
 		}
-		if c.cluster.placement == nil {
-			return
-		}
 	}
 	// Calls and their answers count in no quorum, so the sender's incarnation does not matter.
 	switch b := m.Body.(type) {

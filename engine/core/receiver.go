@@ -69,7 +69,7 @@ func (r *receiver) reviewStep() {
 	if v.Stage == protocol.Switch {
 		mode = protocol.PullSwitch
 	}
-	if !f.on || f.id != v.StepBegan {
+	if f.id != v.StepBegan {
 		// Answers from an earlier step lack the writes since then, so each step has its own
 		// session.
 		next := newSession(r.env, v.StepBegan, mode, v.Version)
@@ -108,7 +108,7 @@ func (r *receiver) reviewStep() {
 func (r *receiver) reviewRefill(old *placement) {
 	v := r.cluster.placement
 	f := &r.refill
-	if !v.self.Refilling || !r.cluster.registered() || !v.base.Has(r.env.cfg.Self) {
+	if !v.self.Refilling || !r.cluster.registered() {
 		f.replace(session{})
 		return
 	}
@@ -306,9 +306,7 @@ func (r *receiver) sessionOf(mode protocol.PullMode, id uint64) *session {
 	if mode == protocol.PullRefill {
 		f = &r.refill
 	}
-	// A bulk copy may go on in the switch stage, so its answers fit either mode.
-	modeFits := mode == f.mode || mode == protocol.PullCopy
-	if !f.on || f.id != id || !modeFits {
+	if f.id != id {
 		return nil
 	}
 	return f
@@ -377,7 +375,7 @@ func (r *receiver) pulled(m *protocol.Message, b *protocol.Pulled) {
 
 // pulledOne handles a source's answer to the pull of a single key; see fillOne.
 func (r *receiver) pulledOne(f *session, from string, b *protocol.Pulled) {
-	if b.Seq != f.serial || b.Mode != f.mode {
+	if b.Seq != f.serial {
 		// The pull was sent by an earlier process or for other replica sets, so it proves too
 		// little.
 		return

@@ -48,9 +48,7 @@ func (r *replica) prepare(m *protocol.Message, s *slot, b *protocol.Prepare) {
 	r.env.observe(b.Epoch) // keep up: after tombstone GC, members refuse low epoch numbers
 	ans := &protocol.Promise{Op: b.Op, Key: b.Key, Code: r.admit(m, s)}
 	if ans.Code == protocol.CodeOK {
-		// A Prepare may be repeated, but only by the member whose epoch it has.
-		promisedToOther := b.Epoch == s.promised && b.Epoch.Member != m.From
-		if b.Epoch.Less(r.copies.effective(s)) || promisedToOther {
+		if b.Epoch.Less(r.copies.effective(s)) { // an equal epoch is a repeated Prepare
 			ans.Code = protocol.CodeRefused
 		} else {
 			r.copies.promise(s, b.Epoch)

@@ -20,7 +20,7 @@ func (o *owner) renew(a *activation) {
 	p := o.cluster.place(a.slot)
 	moved := p.owner != o.env.cfg.Self
 	quorumsChanged := a.version != p.fence
-	if moved || quorumsChanged || a.ending != "" {
+	if moved || quorumsChanged {
 		o.reviewActivation(a)
 	}
 }
@@ -75,8 +75,8 @@ func (o *owner) reviewSome() {
 	}
 }
 
-// reviewActivation adapts an activation to a new placement. If this member still owns the key, the
-// activation continues with its epoch and the new quorums. Otherwise it ends.
+// reviewActivation adapts an activation to a new owner or new quorums. If this member still owns the
+// key, the activation continues with the new quorums. Otherwise it ends.
 func (o *owner) reviewActivation(a *activation) {
 	p := o.cluster.place(a.slot)
 	hasSuccessor := p.owner != o.env.cfg.Self && p.owner != ""
@@ -90,10 +90,7 @@ func (o *owner) reviewActivation(a *activation) {
 		// Commit what has been executed, with the new quorums, so that callers learn the outcome.
 		o.proposer.reviewRound(a, p)
 		o.windDown(a, "moved")
-	case a.ending != "":
-		// Its last round needs the new quorums too.
-		o.proposer.reviewRound(a, p)
-	case a.state == preparing && a.version < p.fence:
+	case a.state == preparing:
 		// Promises from before and after a change of the replica sets must not add up to a quorum.
 		o.proposer.startPrepare(a)
 	case a.state == probing:

@@ -194,7 +194,7 @@ func (f *tombstoneGC) repair(s *slot, theirs protocol.Stamp, member string) {
 // higher promises from the answer, so that the next poll includes them.
 func (f *tombstoneGC) answered(m *protocol.Message, b *protocol.Emptied) {
 	a := f.poll
-	if a == nil || a.seq != b.Seq || !a.wait[m.From] {
+	if a == nil || a.seq != b.Seq {
 		return
 	}
 	for _, e := range b.Kept {
