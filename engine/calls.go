@@ -80,9 +80,10 @@ func (e *Engine) full() protocol.Result {
 //
 // The call is only queued. Call Flush when no more calls are about to follow.
 func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration, answer func(protocol.Result)) (cancel func(), err error) {
-	deadline := e.Now().Add(min(left, protocol.MaxWait))
+	now := e.Now()
+	deadline := now.Add(min(left, protocol.MaxWait))
 	in := e.input(q, first, deadline)
-	in.FromClient = true
+	in.ReceivedAt = max(now, 1) // 0 means a local caller
 	w, shard := e.workerOf(in)
 	if w.sheds(in, shard) {
 		answer(core.Shed(e.cfg.Core.Self))

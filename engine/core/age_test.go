@@ -40,3 +40,29 @@ func TestAgeOfRequests(t *testing.T) {
 		t.Error("a message without an id has an age")
 	}
 }
+
+// A process is paused after it has received a first attempt, and before its core gets it. The caller may
+// have repeated the request elsewhere, and the dedup table may have dropped that since.
+func TestPauseBeforeStepCountsAsAge(t *testing.T) {
+	const receivedAt, pause = 10 * ms, 20 * time.Second
+	ask := func(from, to string, fromInc uint64) Input {
+		body := &protocol.Ask{ID: 1, Request: withdrawal, Pass: true, Deadline: 60_000 * ms}
+		return &Recv{protocol.Message{From: from, To: to, FromInc: fromInc, Version: 5, ArrivedAt: receivedAt, Body: body}}
+	}
+	for name, c := range map[string]struct {
+		at string
+		in Input
+	}{
+		"of a member": {"b", ask("a", "b", 1)},
+		"relayed":     {"a", ask("c", "a", 3)},
+		"of a client": {"a", &Call{ID: 1, Request: withdrawal, ReceivedAt: receivedAt, Deadline: 60_000 * ms}},
+	} {
+		s := newTwoCores()
+		s.now = receivedAt.Add(pause)
+		s.step(c.at, c.in)
+		s.deliver("b")
+		if len(s.running) != 1 || s.running[0].Tried < pause {
+			t.Errorf("%s: got %+v, want one execution with an age of %s", name, s.running, pause)
+		}
+	}
+}

@@ -191,7 +191,7 @@ func (c *callers) expired(id uint64) {
 func (p *Call) tried(now protocol.Time) time.Duration {
 	if p.First == 0 {
 		// A client may have retried at another member while its first attempt waited here.
-		if waited := time.Duration(now - p.arrived); p.FromClient && waited > protocol.MaxFreshWait {
+		if waited := time.Duration(now - p.ReceivedAt); p.ReceivedAt != 0 && waited > protocol.MaxFreshWait {
 			return waited
 		}
 		return 0

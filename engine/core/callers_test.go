@@ -58,8 +58,12 @@ func TestOldCallOfClient(t *testing.T) {
 				s.step(id, s.now, &protocol.Executed{Activation: e.Activation, Seq: e.Seq})
 			}
 		}
-		s.step("a", 1, &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add", RequestID: "r"},
-			Deadline: 30000 * ms, FromClient: fromClient})
+		call := &Call{ID: 1, Request: protocol.Request{Key: protocol.Key{Type: "t", Name: "k"}, Method: "add", RequestID: "r"},
+			Deadline: 30000 * ms}
+		if fromClient {
+			call.ReceivedAt = 1
+		}
+		s.step("a", 1, call)
 		s.run(21000*ms, map[protocol.Time]*protocol.Placement{20000 * ms: s.placement(1, 1, 1, protocol.Stable, "a",
 			"a", "", map[string]int{"": 1})})
 		if len(tried) != 1 || (tried[0] >= 19*time.Second) != fromClient {

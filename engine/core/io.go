@@ -31,9 +31,9 @@ type Call struct {
 	// First is when the request was first made with this request ID. It is 0 for a first attempt.
 	First    protocol.Time
 	Deadline protocol.Time
-	// FromClient reports that the caller is a remote client. If the client loses its connection, it may
-	// retry the request at another member while this Call is still pending.
-	FromClient bool
+	// ReceivedAt is when the call came from a remote client. It is 0 for a local caller. A client that
+	// gets no answer may retry the request at another member while this Call is still pending.
+	ReceivedAt protocol.Time
 	progress
 }
 

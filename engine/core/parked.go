@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -54,10 +55,9 @@ func (p *parked) add(m protocol.Message) {
 	}
 }
 
-// withArrivalTime returns m stamped with the current time, as the start of its wait for a newer
-// placement.
+// withArrivalTime returns m with the current time as that of its arrival, unless it has one.
 func (p *parked) withArrivalTime(m protocol.Message) protocol.Message {
-	m.ParkedAt = max(p.env.now, 1)
+	m.ArrivedAt = cmp.Or(m.ArrivedAt, p.env.now, 1)
 	return m
 }
 

@@ -1,7 +1,9 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 
 	"chainmail/engine/protocol"
 )
@@ -61,6 +63,7 @@ func (r *router) forward(m *protocol.Message, b *protocol.Ask, owner string) {
 	x := *b
 	x.Pass = false // at most one hop, so that members with different views cannot form a loop
 	x.Again = 0    // the owner would take it for an ID of this member
+	x.Delayed(time.Duration(r.env.now - cmp.Or(m.ArrivedAt, r.env.now)))
 	if b.ID != 0 { // otherwise nobody waits for an answer
 		if !r.relays.permits.tryAcquire(r.env.cfg.Limits.Queued) {
 			why := fmt.Sprintf("member %s passes %d messages on already", r.env.cfg.Self, r.env.cfg.Limits.Queued)

@@ -101,7 +101,7 @@ func (r *router) ask(m *protocol.Message, b *protocol.Ask) {
 	pl := r.cluster.placeKey(b.Key.Token(), b.Key)
 	h := &queuedMessage{
 		Request: &b.Request, origin: m.From, id: b.ID,
-		tried: b.Tried, arrived: cmp.Or(m.ParkedAt, r.env.now), until: b.Deadline,
+		tried: b.Tried, arrived: cmp.Or(m.ArrivedAt, r.env.now), until: b.Deadline,
 	}
 	if !r.cluster.registered() { // an unregistered member must not ask replicas for promises either
 		r.callers.answer(h, protocol.Result{Code: protocol.CodeRedirect, Text: "member " + r.env.cfg.Self +

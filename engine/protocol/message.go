@@ -15,7 +15,9 @@ type Message struct {
 	Cluster  uint8  // sender's cluster version, which determines the encoded fields; 0 means 1
 	Sent     Time   // send time on the sender's clock, monotonic across restarts; set outside the Core
 	Body     Body
-	ParkedAt Time // when its recipient parked it to wait for a placement, or 0; not encoded
+	// ArrivedAt is when its recipient received it, if it may have waited since. 0 means now. It is
+	// not encoded.
+	ArrivedAt Time
 }
 
 // Body is the payload of a message between members. Each kind of message has its own type.

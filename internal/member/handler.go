@@ -99,6 +99,8 @@ func (h *handler) intercept(m *protocol.Message, now protocol.Time, late time.Du
 	}
 	h.lastAsk.Store(int64(now))
 	applyDelay(a, late)
+	// The process may be paused before the core gets the call, and that time counts as its age.
+	m.ArrivedAt = now
 	if a.ID == 0 { // nobody waits for an answer
 		return false
 	}
