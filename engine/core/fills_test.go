@@ -184,6 +184,7 @@ func TestRestartKeepsFilledCopiesAndDiscardsEarlyOnes(t *testing.T) {
 	v.Replicas = map[string]int{"": 2}
 	v.Target = slices.Delete(slices.Clone(v.Next), 2, 3)
 	s.adopt(v)
+	s.pass(20 * ms)
 	gained := s.keyWhere(func(p *placed) bool { return p.counts })
 	early := s.keyWhere(func(p *placed) bool { return p.stays && !p.counts })
 	s.hold(stored(gained, metaOfB(5, 1)))
