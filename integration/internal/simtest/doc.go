@@ -7,7 +7,8 @@
 //   - The first phase injects faults. Messages are dropped, duplicated and delayed, and links are
 //     stalled or cut. Members crash with and without data loss, pause, have slow disks, and
 //     receive placements late or skip them. Proposals are lost, delayed or duplicated. Changes are
-//     submitted, paused, aborted and retargeted.
+//     submitted, paused, aborted and retargeted. Some faults are aimed at rare races: they stall
+//     one attempt of a call, or delay placements and wipe disks at the end of a stage (aimed.go).
 //   - In the second phase all faults end, and the cluster must recover. Every call is answered,
 //     the change finishes, and each key has identical copies on its replica set and none
 //     elsewhere.
@@ -31,7 +32,8 @@
 //
 // The history of each key is checked for linearizability (history.go). For append-only lists this
 // needs no search. Short list histories, and the histories of all other actors, are checked with
-// porcupine.
+// porcupine. Some writes depend on the state, such as a compare-and-swap, so that an attempt that
+// takes effect after its call has failed shows in the history.
 //
 // In some runs, keys exchange durable messages while snapshots are taken (messages.go).
 //
