@@ -199,8 +199,10 @@ func (w *world) reasonToFail(m *member, typ, key string) string {
 	if err != nil {
 		return "there is no placement"
 	}
+	isFirstSingle := len(loc.Replicas) == 1 && !coordinator.Of(n).Placement().Single
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	_, isAnyLinkBroken := w.links.anyBroken()
 	switch x := w.members[w.indexOf(m.id)]; {
 	case !x.serves():
 		return "the caller's member is down, starts or stops"
@@ -208,6 +210,8 @@ func (w *world) reasonToFail(m *member, typ, key string) string {
 		return "the replicas have no connected majority"
 	case w.needsSlowLink(m.id, loc.Owner, loc.Replicas) || w.needsSlowLink(m.id, loc.Owner, loc.Next):
 		return "the owner is behind a link that is too slow"
+	case isFirstSingle && isAnyLinkBroken:
+		return "the first key with one replica waits for Raft"
 	}
 	return ""
 }
