@@ -83,7 +83,7 @@ ci: ## the gate, which .ci/run calls: lint, make test with the slower tests, the
 integration: ## clusters of real processes that change and fail under load; names each scenario
 	@.ci/scenarios $(GOTEST) -tags integration ./integration
 
-nightly: ## everything else: other programs, random seeds, fuzzing, planted bugs; STEPS and SEED repeat a part
+nightly: ## everything else: other programs, random seeds, fuzzing, mutants; STEPS and SEED repeat a part
 	@CHAINMAIL_SEED=$(or $(SEED),$(RANDOM_START)) MAKE="$(MAKE)" .ci/nightly $(STEPS)
 
 # Parts of the tiers.

@@ -48,7 +48,8 @@ const (
 const plantedTimeout = 20 * time.Minute
 
 // plant is a bug that the simulator has to find. No normal build contains it. The tests are built
-// with changed copies of the files that the bug is in.
+// with changed copies of the files that the bug is in. A bug that only forces a condition of the
+// protocol needs no plant, because ../mutants generates those.
 type plant struct {
 	name, what string
 	test       string // only in elsewhereFile: the package, the test that finds it, and its flags
@@ -437,43 +438,4 @@ func short(s string) string {
 		return s[:maximum] + "…"
 	}
 	return s
-}
-
-// found lists bugs that seeds have found in the code. A seed does not guard against a bug for long,
-// because the next new option changes its run. So each bug is planted again, and "make planted"
-// looks for a seed or runs a test that finds it now.
-var found = []struct{ plant, what string }{
-	{"older-store", "a disk of an earlier start was taken for the newest one when its member had been started twice without a leader"},
-	{"reads-unknown", "a read whose write-back was fenced was of unknown outcome"},
-	{"discard-promises", "a member that came back to a key's replicas counted with its old promise, " +
-		"which was below what the others had forgotten"},
-	{"fenced-unrepaired", "an owner that was fenced kept a write that nobody else had, and no one was told of it until the key's next use"},
-	{"start-unmarked", "a copy was behind until its key's next use: " +
-		"its owner had crashed before its own write was durable, and was back before anybody had noticed"},
-	{"later-ring-counts", "an owner wrote without end what a member of a later ring alone lacked, while a change was stuck"},
-	{"refill-not-restarted", "what a source had answered a member without memory counted for keys that the source had gained since"},
-	{"runs-meet", "a run of a member that went beyond another's epochs met those of its own next run"},
-}
-
-// unplanted lists further bugs that seeds have found in the code.
-var unplanted = []string{
-	"a copy that two sessions of a member wanted was waited for by the first one alone",
-	"nobody gave a third member what the owner had forgotten and been given back",
-}
-
-// TestFound checks that every bug that found names is planted, and logs what it guards.
-func TestFound(t *testing.T) {
-	guards := map[string]bool{}
-	for _, p := range append(readPlants(t, plantedFile), readPlants(t, elsewhereFile)...) {
-		guards[p.name] = true
-	}
-	for _, f := range found {
-		if !guards[f.plant] {
-			t.Errorf("no bug %s is planted: %s", f.plant, f.what)
-		}
-		t.Logf("%s: %s", f.plant, f.what)
-	}
-	for _, what := range unplanted {
-		t.Logf("not planted: %s", what)
-	}
 }
