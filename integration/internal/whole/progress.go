@@ -178,6 +178,12 @@ func isDiskFull(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), diskFullText)
 }
 
+// isBacklogged reports whether a call was refused because it had spent half of its time behind other
+// messages of its key.
+func isBacklogged(err error) bool {
+	return errors.Is(err, rpc.ErrOverloaded) && strings.Contains(err.Error(), "before their deadlines")
+}
+
 // isRefusedRetry reports whether a limit has refused the automatic retry of a call. The error's
 // class is then ErrUnknownOutcome, because the first attempt may have taken effect.
 func isRefusedRetry(err error) bool {
