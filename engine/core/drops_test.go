@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 
 	"chainmail/engine/protocol"
@@ -162,6 +163,19 @@ func TestSweepBeginsAgainWithAnotherNextRingOrTarget(t *testing.T) {
 		}
 		if got := s.cluster.placement.sameSweep(old); got != c.wantSame {
 			t.Errorf("%+v: got the same sweep: %t", c, got)
+		}
+	}
+}
+
+func TestSecondRepairKeepsAllRecipients(t *testing.T) {
+	for _, second := range [][]string{nil, {"c"}} {
+		s := stableSolo(t, "a")
+		s.hold(stored(s.key, metaOfB(5, 2)))
+		slot := s.copies.cached(s.key)
+		s.handover.startRepair(slot, []string{"b"})
+		s.handover.startRepair(slot, second)
+		if got := slices.Collect(s.handover.recipients(slot.offer)); !slices.Equal(got, []string{"b", "c"}) {
+			t.Errorf("after a repair for b and one for %v: got the recipients %v, want b and c", second, got)
 		}
 	}
 }

@@ -477,3 +477,56 @@ func TestAssignmentHasExactlyTheRangesAndSourcesOfAMember(t *testing.T) {
 		}
 	}
 }
+
+// An earlier loss of another member must not let a member count for the keys that it alone had. Its
+// promises are lost too, so it has to refuse all earlier epochs.
+func TestOnlyReplicaRefillsWithFloorAfterUnrelatedLoss(t *testing.T) {
+	s := newSolo(t, "a")
+	v := s.next(protocol.Stable, "a", "a")
+	v.Lost = 2
+	v.Members[0].Refilling = true
+	s.adopt(v)
+	s.pass(100 * ms)
+	if got := s.copies.floor.Version; got != v.Version {
+		t.Errorf("got a floor at version %d, want %d", got, v.Version)
+	}
+}
+
+// Without a registration there is no fill, even if it would need no answer.
+func TestUnregisteredMemberFillsNothing(t *testing.T) {
+	s := newSolo(t, "d")
+	v := s.next(protocol.Switch, "abc", "abcd")
+	v.Lost = v.Version
+	for i := range 3 {
+		v.Members[i].GivenUp = true
+	}
+	v.Members[3].Start++
+	s.adopt(v)
+	if s.isFilled() {
+		t.Error("got a filled key, want none")
+	}
+}
+
+// A member fills a step and refills at the same time.
+func TestRefillDelaysReportAndKeepsMarkOfStep(t *testing.T) {
+	s := newSolo(t, "a")
+	v := s.next(protocol.Switch, "abcd", "abc")
+	v.Replicas = map[string]int{"": 3}
+	v.Members[0].Refilling = true
+	s.adopt(v)
+	for _, id := range []string{"b", "c", "d"} {
+		if !s.receiver.step.done {
+			s.complete(&s.receiver.step, id)
+		}
+	}
+	s.pass(2 * reportInterval)
+	if !s.receiver.step.done || s.receiver.complete() {
+		t.Fatalf("got the step done: %t, and the refill done: %t; want only the step", s.receiver.step.done, s.receiver.complete())
+	}
+	if got := take[*Report](s); len(got) > 0 {
+		t.Errorf("got the report %s, want none", got[0].What)
+	}
+	if got := s.copies.readMark(cleanMark).Version; got != v.StepBegan {
+		t.Errorf("got the mark of step %d, want %d", got, v.StepBegan)
+	}
+}

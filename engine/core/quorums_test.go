@@ -248,3 +248,80 @@ func TestActivationEndsWhenOnlyTheOwnerChanges(t *testing.T) {
 		t.Errorf("got the reason %q, want moved", got)
 	}
 }
+
+// Each outcome needs more than the handler's run before its caller may get it.
+func TestOutcomeIsNotAnsweredEarly(t *testing.T) {
+	for name, outcome := range map[string]func(*protocol.Execute) *protocol.Executed{
+		"of another execution": func(e *protocol.Execute) *protocol.Executed {
+			x := e.Outcome()
+			x.Seq--
+			return x
+		},
+		"of a local read that writes": writeOf,
+	} {
+		s := ownerSolo(t)
+		s.call(protocol.Request{Key: s.key, Method: "get", ReadLocal: true})
+		s.step(outcome(last[*protocol.Execute](s)))
+		if got := take[*Reply](s); len(got) > 0 {
+			t.Errorf("outcome %s: got the answer %+v, want none", name, got[0])
+		}
+	}
+}
+
+func TestMessageRunsAgainIfItsRunnerAsks(t *testing.T) {
+	s := ownerSolo(t)
+	s.ask("set")
+	x := writeOf(last[*protocol.Execute](s))
+	x.Again = true
+	s.step(x)
+	s.acknowledge("b")
+	if runs, answers := len(take[*protocol.Execute](s)), len(take[*Reply](s)); runs != 1 || answers != 0 {
+		t.Errorf("got %d more runs and %d answers, want 1 and 0", runs, answers)
+	}
+}
+
+// The answer of a long poll that has waited is a read like any other.
+func TestLongPollWithAnswerIsConfirmed(t *testing.T) {
+	s := ownerSolo(t)
+	s.ask("poll")
+	x := last[*protocol.Execute](s).Outcome()
+	x.Waits = true
+	s.step(x)
+	s.acknowledge("b")
+	s.write()
+	poll := last[*protocol.Execute](s)
+	s.acknowledge("b")
+	s.effects = nil
+	s.step(poll.Outcome())
+	s.acknowledge("b")
+	if got := take[*Reply](s); len(got) != 1 {
+		t.Errorf("got %d answers, want that of the long poll", len(got))
+	}
+}
+
+func TestActivationEndsOnceWhenItsKeyMoves(t *testing.T) {
+	s := ownerSolo(t)
+	a := s.copies.cached(s.key).act
+	s.edit(func(v *protocol.Placement) { v.Members[0].Yields = true })
+	if got := len(take[*protocol.Ended](s)); got != 1 {
+		t.Errorf("got %d ends after the key has moved, want 1", got)
+	}
+	s.owner.end(a, "again")
+	s.pass(20 * ms)
+	if got := len(take[*protocol.Ended](s)); got != 0 {
+		t.Errorf("got %d further ends, want none", got)
+	}
+}
+
+// Two members may use the same ID.
+func TestRepeatReplacesNoCallOfAnotherMember(t *testing.T) {
+	s := ownerSolo(t)
+	request := protocol.Request{Key: s.key, Method: "set"}
+	s.hear("b", &protocol.Ask{ID: 1, Request: request, Deadline: 5000 * ms})
+	s.hear("c", &protocol.Ask{ID: 2, Again: 1, Request: request, Deadline: 5000 * ms})
+	s.step(writeOf(last[*protocol.Execute](s)))
+	s.acknowledge("b")
+	if got := last[*protocol.Answer](s).ID; got != 1 {
+		t.Errorf("got an answer to call %d, want one to call 1", got)
+	}
+}
