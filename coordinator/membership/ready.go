@@ -81,12 +81,12 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 			}
 			// The gaining member is not enough. After the step, every quorum of the new set must
 			// include a member that has all committed writes.
-			need := majority(m.To, vacant)
+			need := len(m.To)/2 + 1
 			var rest []string
 			for _, id := range m.To {
 				if holds(id) {
 					need--
-				} else if !listed(id) && !vacant(id) {
+				} else if !listed(id) && !vacant(id) { // if most are vacant, the others are enough
 					rest = append(rest, id)
 				}
 			}
@@ -117,19 +117,6 @@ func memoize(f func(id string) bool) func(id string) bool {
 		}
 		return is
 	}
-}
-
-// majority returns how many members of a replica set must hold its copies before a step can end:
-// more than half. Members whose copies were declared lost (vacant) hold none, so the result never
-// exceeds the number of the others.
-func majority(set []string, vacant func(id string) bool) int {
-	n := 0
-	for _, id := range set {
-		if !vacant(id) {
-			n++
-		}
-	}
-	return min(n, len(set)/2+1)
 }
 
 // isAvailable reports whether a member can take part in a step now: it is neither down nor

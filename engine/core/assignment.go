@@ -171,8 +171,8 @@ func (a *Assignment) addRanges(w width) {
 		gains := x.inNext && !x.inBase
 		// A majority of a smaller set need not overlap the quorum of an earlier write. So the
 		// members that stay must catch up too.
-		staysInSmallerSet := x.inNext && x.inBase && len(to) < len(x.from)
-		if gains || staysInSmallerSet {
+		isInSmallerSet := x.inNext && len(to) < len(x.from)
+		if gains || isInSmallerSet {
 			a.stepNeeds = append(a.stepNeeds, x.from)
 		}
 		a.gains = a.gains || gains

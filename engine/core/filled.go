@@ -50,13 +50,13 @@ func (r *receiver) isFilledBy(f *session, s *slot) bool {
 		// The local copy lacks a state that may be committed, or it may be from before the change.
 		return false
 	}
-	return r.countAnswers(f, s) >= r.answersNeeded(f, r.cluster.place(s).s)
+	return r.countAnswers(f, s) >= r.answersNeeded(r.cluster.place(s).s)
 }
 
 // countAnswers returns how many members of a key's replica set on the base ring have told the fill
 // f what they hold of that key.
 func (r *receiver) countAnswers(f *session, s *slot) int {
-	n := r.ownAnswers(f, r.cluster.place(s).s)
+	n := r.ownAnswers(r.cluster.place(s).s)
 	for _, id := range r.cluster.place(s).s {
 		src := f.sources[id]
 		answeredRange := src != nil && (src.done || s.position().Compare(src.from) < 0)
@@ -71,8 +71,8 @@ func (r *receiver) countAnswers(f *session, s *slot) int {
 // given replica set, and 0 otherwise. They count in the switch stage for keys that it keeps,
 // unless it must refill them first. Without this, a set could not shrink after a member is
 // permanently lost: a set of three needs R(S) = 2 answers, but only one other member is left.
-func (r *receiver) ownAnswers(f *session, set []string) int {
-	if f.mode == protocol.PullSwitch && slices.Contains(set, r.env.cfg.Self) && r.complete() {
+func (r *receiver) ownAnswers(set []string) int {
+	if slices.Contains(set, r.env.cfg.Self) && r.complete() {
 		return 1
 	}
 	return 0
@@ -81,13 +81,13 @@ func (r *receiver) ownAnswers(f *session, set []string) int {
 // answersNeeded returns how many members of a replica set must answer before its keys are filled.
 // That is normally a read quorum, however many members are missing. If an operator has declared
 // members of the set lost, it is at most the number of remaining members.
-func (r *receiver) answersNeeded(f *session, set []string) int {
+func (r *receiver) answersNeeded(set []string) int {
 	minimum := R(len(set))
 	if r.cluster.placement.Lost == 0 { // no loss was ever declared
 		return minimum
 	}
 	anyLost := false
-	remaining := r.ownAnswers(f, set)
+	remaining := r.ownAnswers(set)
 	for _, id := range set {
 		m, _ := r.cluster.placement.Member(id)
 		anyLost = anyLost || m.GivenUp
@@ -158,13 +158,13 @@ func (r *receiver) finishSession(f *session) {
 // tryFillSet reports whether the keys of a replica set are filled: enough of its members have
 // answered for all of them or, in a refill, all have lost their data.
 func (r *receiver) tryFillSet(f *session, set []string) bool {
-	n := r.ownAnswers(f, set)
+	n := r.ownAnswers(set)
 	for _, id := range set {
 		if src := f.sources[id]; src != nil && src.done {
 			n++
 		}
 	}
-	if n >= r.answersNeeded(f, set) {
+	if n >= r.answersNeeded(set) {
 		return true
 	}
 	if f.mode != protocol.PullRefill || !r.allLost(f, set) {

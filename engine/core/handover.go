@@ -406,7 +406,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		if s == nil || s.offer == nil {
 			continue // the offer is closed
 		}
-		if s.stamp != a.Offer || s.offer.stamp != a.Offer {
+		if s.offer.stamp != a.Offer {
 			// If an answer about another state counted, a copy that no replica has could be
 			// dropped.
 			continue
@@ -420,8 +420,7 @@ func (h *handover) answered(m *protocol.Message, b *protocol.Offered) {
 		case protocol.CodeOK:
 			// A repair may find that this member is the one that is behind. A rewrite fixes that,
 			// but it would never reach a member that has only an early copy.
-			isBehind := s.offer.repair && s.stamp.Less(a.Stamp)
-			if isBehind && h.cluster.place(s).counts {
+			if s.stamp.Less(a.Stamp) && h.cluster.place(s).counts {
 				h.touchOwner(s)
 				continue
 			}

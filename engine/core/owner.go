@@ -166,7 +166,7 @@ func (o *owner) released(_ *protocol.Message, b *protocol.Released) {
 // promised handles one replica's answer to a Prepare.
 func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 	a := o.activationByOp(b.Op)
-	if a == nil || a.state != preparing {
+	if a == nil {
 		// The Prepare has its quorum or was abandoned. A promise counts only for its own epoch.
 		return
 	}
@@ -212,7 +212,7 @@ func (o *owner) becomeActive(a *activation) {
 	best := a.slot.stamp
 	var pages []protocol.Page
 	for _, x := range a.answers {
-		if x.code == protocol.CodeOK && best.Less(x.promise.Stamp) {
+		if best.Less(x.promise.Stamp) { // a refusal has no stamp
 			best = x.promise.Stamp
 			pages = x.promise.Pages
 		}

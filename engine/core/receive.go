@@ -35,7 +35,7 @@ func (c *Core) receive(m *protocol.Message) {
 		c.router.cancel(m.From, b)
 		return
 	case *protocol.Answer:
-		c.router.answered(m, b)
+		c.router.answered(b)
 		return
 	}
 	if !c.cluster.registered() || !c.cluster.placement.lists(m.From, m.FromInc) {

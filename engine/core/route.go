@@ -131,13 +131,15 @@ func (r *router) ask(m *protocol.Message, b *protocol.Ask) {
 	r.owner.enqueue(h)
 }
 
-func (r *router) answered(m *protocol.Message, b *protocol.Answer) {
-	if x := r.relays.open[b.ID]; x != nil && x.to == m.From {
+// answered handles the answer to a call that this member has sent or forwarded. The ID is enough to
+// find it, because each attempt has its own, and goes to one member.
+func (r *router) answered(b *protocol.Answer) {
+	if r.relays.open[b.ID] != nil {
 		r.relayed(b.ID, b.Result)
 		return
 	}
 	p := r.callers.asks[b.ID]
-	if p == nil || p.sentTo != m.From {
+	if p == nil {
 		// The call is finished, or this attempt was abandoned.
 		return
 	}
@@ -199,7 +201,6 @@ func (r *router) reviewSomeCalls() {
 }
 
 func (r *router) reviewCall(p *Call) {
-	last, lost := r.lost[p.sentTo]
 	switch {
 	case p.waiting:
 		if p.gen != r.cluster.gen { // otherwise nothing has changed since it was last routed
@@ -207,7 +208,7 @@ func (r *router) reviewCall(p *Call) {
 		}
 	case p.sentTo == r.env.cfg.Self:
 		// The local activation answers or redirects it.
-	case lost && p.ask <= last:
+	case p.ask <= r.lost[p.sentTo]:
 		// It was sent before the connection broke, so it may or may not have run.
 		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):

@@ -484,7 +484,7 @@ inline pull(r, q, v) {
 #define compared(r)	(has(N[head], r) && has(S[head], r) && holds(r) && fil[r] == T[head])
 #define whole(r)	(has(N[head], r) && holds(r))
 
-/* Go: membership.Placement.awaited, membership.majority, core.receiver.checkSession */
+/* Go: membership.Placement.awaited, core.receiver.checkSession */
 #ifdef STAYERS_UNFILLED
 #define enoughcompared	true
 #else
