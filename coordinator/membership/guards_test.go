@@ -54,7 +54,7 @@ func TestVerdictAfterDepartureOrReplacement(t *testing.T) {
 		{"another store has left", left(CauseRequested), Process{Incarnation: 3, Start: 8, ListedAt: 4}, Removed},
 		{"another store runs", replaced, Process{Incarnation: 1, Start: 8, ListedAt: 4}, Replaced},
 		{"listed after this placement", replaced, Process{Incarnation: 2, Start: 8, ListedAt: 10}, MayRun},
-		{"listed by the log that has replaced this one", replaced, Process{Incarnation: 1, Start: 8, ListedAt: Beyond(9)}, MayRun},
+		{"removed by a log that is replaced", left(CauseDown), Process{Incarnation: 1, Start: 7, ListedAt: Beyond(9)}, MayRun},
 		{"ahead of a recovered log", recovered, Process{Incarnation: 1, Version: 6}, Removed},
 	} {
 		c.x.ID = "a"

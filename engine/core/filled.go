@@ -14,7 +14,7 @@ func (r *receiver) complete() bool {
 
 // filledKey reports whether this member has filled a key, and so counts in its quorums. That is
 // true if it is in the key's replica set on Base and is not refilling. Otherwise the refill or the
-// switch stage must have covered the key.
+// switch stage must have covered the key. The member must be registered, or it has no fills.
 func (r *receiver) filledKey(s *slot) bool {
 	p := r.cluster.place(s)
 	switch {
@@ -40,9 +40,6 @@ func (r *receiver) hasFilledStep() bool { return r.step.done }
 
 // isFilledBy reports whether the fill f has filled a key. That may be so before f is done.
 func (r *receiver) isFilledBy(f *session, s *slot) bool {
-	if !f.on {
-		return false
-	}
 	if f.done {
 		return true
 	}

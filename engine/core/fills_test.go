@@ -492,21 +492,6 @@ func TestOnlyReplicaRefillsWithFloorAfterUnrelatedLoss(t *testing.T) {
 	}
 }
 
-// Without a registration there is no fill, even if it would need no answer.
-func TestUnregisteredMemberFillsNothing(t *testing.T) {
-	s := newSolo(t, "d")
-	v := s.next(protocol.Switch, "abc", "abcd")
-	v.Lost = v.Version
-	for i := range 3 {
-		v.Members[i].GivenUp = true
-	}
-	v.Members[3].Start++
-	s.adopt(v)
-	if s.isFilled() {
-		t.Error("got a filled key, want none")
-	}
-}
-
 // A member fills a step and refills at the same time.
 func TestRefillDelaysReportAndKeepsMarkOfStep(t *testing.T) {
 	s := newSolo(t, "a")

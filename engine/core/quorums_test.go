@@ -302,7 +302,9 @@ func TestLongPollWithAnswerIsConfirmed(t *testing.T) {
 func TestActivationEndsOnceWhenItsKeyMoves(t *testing.T) {
 	s := ownerSolo(t)
 	a := s.copies.cached(s.key).act
+	s.write()
 	s.edit(func(v *protocol.Placement) { v.Members[0].Yields = true })
+	s.acknowledge("b")
 	if got := len(take[*protocol.Ended](s)); got != 1 {
 		t.Errorf("got %d ends after the key has moved, want 1", got)
 	}
