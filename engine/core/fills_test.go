@@ -515,3 +515,11 @@ func TestRefillDelaysReportAndKeepsMarkOfStep(t *testing.T) {
 		t.Errorf("got the mark of step %d, want %d", got, v.StepBegan)
 	}
 }
+
+func TestAnswerWithoutAFillIsIgnored(t *testing.T) {
+	s := stableSolo(t, "a")
+	s.hear("b", s.singleAnswer(whole(s.key, metaOfB(5, 1))))
+	if got := s.meta(); !got.Stamp.IsZero() {
+		t.Errorf("got the copy %v, want none", got)
+	}
+}

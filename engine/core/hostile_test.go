@@ -59,7 +59,7 @@ func TestChangedMessagesStopNoCore(t *testing.T) {
 	}
 }
 
-// changeFields returns a message in which a few values differ, as its recipient decodes it.
+// changeFields returns a message in which a few values or the kind differ, as its recipient decodes it.
 func changeFields(r *rand.Rand, m protocol.Message) (_ protocol.Message, ok bool) {
 	recode := func() bool {
 		ms, err := wire.Parse(nil, wire.Append(nil, []protocol.Message{m}, 0), 0)
@@ -71,6 +71,12 @@ func changeFields(r *rand.Rand, m protocol.Message) (_ protocol.Message, ok bool
 	// A member verifies a placement before its Cores get it. The first round trip makes a deep copy.
 	if m.Body.Kind() == protocol.KindNewPlacement || !recode() {
 		return m, false
+	}
+	switch b := m.Body.(type) { // the answers of replicas share their numbers
+	case *protocol.Promise:
+		m.Body = oneOf[protocol.Body](r, b, b, &protocol.Accepted{Op: b.Op, Key: b.Key})
+	case *protocol.Accepted:
+		m.Body = oneOf[protocol.Body](r, b, b, &protocol.Promise{Op: b.Op, Key: b.Key})
 	}
 	for range 1 + r.IntN(3) {
 		changeValue(r, reflect.ValueOf(m.Body).Elem())

@@ -166,7 +166,7 @@ func (o *owner) released(_ *protocol.Message, b *protocol.Released) {
 // promised handles one replica's answer to a Prepare.
 func (o *owner) promised(m *protocol.Message, b *protocol.Promise) {
 	a := o.activationByOp(b.Op)
-	if a == nil {
+	if a == nil || a.state != preparing {
 		// The Prepare has its quorum or was abandoned. A promise counts only for its own epoch.
 		return
 	}

@@ -28,7 +28,7 @@ type receiver struct {
 
 	step, refill session
 	filledStep   uint64                                   // StepBegan of the last step filled here; survives restarts
-	cleanStep    uint64                                   // likewise, of the last step whose switch stage had no leftovers
+	cleanStep    uint64                                   // likewise, of the last step whose leftovers are gone; see markClean
 	reported     [protocol.ReportSingle + 1]protocol.Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls
@@ -306,7 +306,7 @@ func (r *receiver) sessionOf(mode protocol.PullMode, id uint64) *session {
 	if mode == protocol.PullRefill {
 		f = &r.refill
 	}
-	if f.id != id {
+	if !f.on || f.id != id {
 		return nil
 	}
 	return f

@@ -189,12 +189,12 @@ func (o *owner) roundAnswer(from string, b *protocol.Accepted) {
 		o.proposer.sendWhole(from, b.Key, b.Op)
 	}
 	a := o.activationByOp(b.Op)
-	if a == nil {
-		// An answer counts only for the round and the replica sets that it was requested for.
+	if a != nil && a.state == probing {
+		o.probed(a, from, b.Code)
 		return
 	}
-	if a.state == probing {
-		o.probed(a, from, b.Code)
+	if a == nil || a.state != active {
+		// An answer counts only for the round and the replica sets that it was requested for.
 		return
 	}
 	if b.Code == protocol.CodeRefused {
