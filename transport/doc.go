@@ -81,8 +81,9 @@
 // the [Conflict]. A member that has not joined a cluster yet has an empty cluster id, and may only
 // open raft and control connections.
 //
-// A member learns the minimum version of each member of its cluster that it meets, whichever side
-// has dialed, and also if one refuses the other; see [Config.RaiseMinVersion].
+// A member learns the minimum version from each HELLO of a member of its cluster, even if it then
+// refuses the connection; see [Config.RaiseMinVersion]. A banned or unlisted dialer that has yet to
+// learn that it is below the listener's minimum version gets a HELLO in place of the refusal.
 //
 // If two members have the same placement version but different ring digests, they would place keys
 // differently. They log an error and refuse all connections except raft and control. They use the

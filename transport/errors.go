@@ -14,7 +14,7 @@ var (
 	ErrUnknownMember = errors.New("address of the member is unknown")
 	ErrUnreachable   = errors.New("member cannot be reached")
 	ErrFrame         = errors.New("bad frame")
-	ErrStarting      = errors.New("member does not serve yet")
+	ErrStarting      = errors.New("member does not serve")
 	ErrTooBig        = fmt.Errorf("%w: it is too big", ErrFrame) // the frame was not sent
 
 	ErrProtocol     = errors.New("no protocol version in common")

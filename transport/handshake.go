@@ -49,7 +49,13 @@ func (h *handshake) accept() error {
 		h.sendHello(h.peer.class, cfg.Identity()) // lets the dialer detect the conflict too
 		return err
 	}
-	if err := h.authorize(self); err != nil {
+	err = h.authorize(self)
+	if isAny(err, ErrRemoved, ErrUnlisted) && h.peer.id.isOutdatedBy(self) {
+		// Nobody dials a member that was declared lost and removed, so it must learn that here.
+		h.sendHello(h.peer.class, self)
+		return err
+	}
+	if err != nil {
 		return h.refuse(err)
 	}
 	// With AnyClient, a client gets its slot only after a request has authenticated it. Otherwise

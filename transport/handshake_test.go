@@ -132,6 +132,36 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+// The listener has no leader, so there is no conflict that would make it send a HELLO.
+func TestRefusedDialerLearnsMinVersion(t *testing.T) {
+	const minVersion = 1_000_000
+	for _, refusal := range []error{ErrRemoved, ErrUnlisted} {
+		n := loopback(t)
+		var learned atomic.Uint64
+		a := n.start("a", &recorder{}, func(m *member, c *Config) {
+			c.Identity = func() Identity {
+				self := m.self
+				self.MinVersion = learned.Load()
+				return self
+			}
+			c.RaiseMinVersion = func(version uint64) bool { return learned.Swap(version) < version }
+		})
+		b := n.start("b", &recorder{admit: func(Identity, Class) error { return refusal }}, identity(func(i *Identity) {
+			i.Version = minVersion
+			i.MinVersion = minVersion
+		}))
+		if _, raw, _, err := a.dial(ctx5(t), b.addr, ClassHeartbeat, "b"); err == nil {
+			a.conns.remove(raw)
+		}
+		if got := learned.Load(); got != minVersion {
+			t.Errorf("%v: got the minimum version %d, want %d", refusal, got, minVersion)
+		}
+		if _, _, _, err := a.dial(ctx5(t), b.addr, ClassHeartbeat, "b"); !errors.Is(err, refusal) {
+			t.Errorf("got %v for the next dial, want %v", err, refusal)
+		}
+	}
+}
+
 // TestRingOfUnlistedPeer lets a process that may only join show another ring. This must not cause
 // an alarm.
 func TestRingOfUnlistedPeer(t *testing.T) {

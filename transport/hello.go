@@ -53,6 +53,12 @@ type Identity struct {
 	Start, Clock uint64
 }
 
+// isOutdatedBy reports whether the placement of id is below the minimum version of another member of
+// its cluster, and id does not know that yet.
+func (id Identity) isOutdatedBy(other Identity) bool {
+	return id.ClusterID == other.ClusterID && max(id.Version, id.MinVersion) < other.MinVersion
+}
+
 // numbers returns pointers to the integer fields of id in their order on the wire, for encoding
 // and decoding the handshake.
 func (id *Identity) numbers() []*uint64 {

@@ -14,6 +14,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/internal/testenv"
+	"chainmail/rpc"
 )
 
 // recover rebuilds the Raft log at a member, without the given voters.
@@ -111,7 +112,7 @@ func (s *splitCluster) giveUp() {
 	s.put("x3", "new")
 }
 
-// serving returns the hosts of the old log that are ready, or answer a read or a write.
+// serving returns the hosts of the old log that are ready, or accept any kind of call.
 func (s *splitCluster) serving() (hosts []string) {
 	for _, host := range s.old {
 		succeeds := func(call func(context.Context) error) bool {
@@ -121,6 +122,7 @@ func (s *splitCluster) serving() (hosts []string) {
 		}
 		n := s.Node(host)
 		if n != nil && (succeeds(n.WaitReady) ||
+			succeeds(func(ctx context.Context) error { return n.Tell(ctx, rpc.Request{Type: "kv", Key: "k", Method: "put"}) }) ||
 			succeeds(func(ctx context.Context) error { _, _, err := n.KV().Get(ctx, "k"); return err }) ||
 			succeeds(func(ctx context.Context) error { _, err := n.KV().Put(ctx, "k", nil); return err })) {
 			hosts = append(hosts, host)

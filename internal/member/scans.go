@@ -29,11 +29,8 @@ type router struct {
 func (s *Self) Router(e *engine.Engine) calls.Router { return router{e, s.clusterView} }
 
 func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Time, result *protocol.Result) error {
-	if r.view.isOpen() {
-		if err := r.view.checkNotLost(); err != nil {
-			*result = protocol.Result{Code: protocol.CodeUnavailable, Text: err.Error()}
-			return nil
-		}
+	if r.refuseIfLost(result) {
+		return nil
 	}
 	if !calls.IsScan(q.Method) {
 		return r.Engine.Exchange(ctx, q, first, result)
@@ -43,6 +40,25 @@ func (r router) Exchange(ctx context.Context, q *protocol.Request, first time.Ti
 		return engine.ErrClosed
 	}
 	return nil
+}
+
+func (r router) Tell(ctx context.Context, q *protocol.Request, first time.Time, result *protocol.Result) error {
+	if r.refuseIfLost(result) {
+		return nil
+	}
+	return r.Engine.Tell(ctx, q, first, result)
+}
+
+// refuseIfLost reports whether this member knows that it was declared lost, and sets *result if so.
+func (r router) refuseIfLost(result *protocol.Result) bool {
+	if !r.view.isOpen() {
+		return false
+	}
+	err := r.view.checkNotLost()
+	if err != nil {
+		*result = protocol.Result{Code: protocol.CodeUnavailable, Text: err.Error()}
+	}
+	return err != nil
 }
 
 // scan serves a call that lists or watches many keys of a type. It runs the application's
