@@ -224,14 +224,12 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 // that the attempt had no effect. If an earlier attempt may have run, the guarantee does not hold
 // for the call, and its outcome is unknown.
 func (e *exchange) final(err error) error {
-	ranBefore := e.IsRepeat
-	if e.wrapped != nil && !e.OneWay { // unless the call's record has answered, an earlier call with this key may have run
-		// A refusal of this attempt says nothing about an earlier one that is still on its way.
-		isRefusal := e.wasNotRun || e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
-		ranBefore = ranBefore && isRefusal || e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient()
+	if !e.mayRunOtherAttempt(err) {
+		return err
 	}
-	e.result.HasSideEffects = e.result.HasSideEffects || ranBefore
-	if !ranBefore || !hadNoEffect(err) && !e.wasNotRun {
+	e.result.HasSideEffects = true
+	promisesNoEffect := hadNoEffect(err) || e.wasNotRun
+	if !promisesNoEffect {
 		return err
 	}
 	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
@@ -242,6 +240,20 @@ func (e *exchange) final(err error) error {
 		unknown.Cause = rpc.ErrClosed
 	}
 	return unknown
+}
+
+// mayRunOtherAttempt reports whether another attempt of the call may have run, or may still run,
+// although the last one has failed with err.
+func (e *exchange) mayRunOtherAttempt(err error) bool {
+	if e.wrapped == nil || e.OneWay {
+		return e.IsRepeat
+	}
+	if e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient() {
+		return true // the call's record has not answered, so an earlier call with this key may have run
+	}
+	// The record keeps no refusal, so an attempt that is still on its way could run.
+	isRefusal := e.wasNotRun || e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
+	return e.IsRepeat && isRefusal
 }
 
 // attempt sends a call once.

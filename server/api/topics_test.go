@@ -2,14 +2,18 @@ package api
 
 import (
 	"bufio"
+	"context"
+	"errors"
 	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"chainmail"
 	"chainmail/actor"
 	"chainmail/chainmailtest"
+	"chainmail/rpc"
 	"chainmail/topic"
 )
 
@@ -49,6 +53,30 @@ func TestTopicStreamResumes(t *testing.T) {
 		r := get(id)
 		if r.Body.Close(); r.StatusCode != want {
 			t.Errorf("from %s: got status %d, want %d", id, r.StatusCode, want)
+		}
+	}
+}
+
+// The first attempt may be on its way to a member whose interceptor lets it pass.
+func TestRefusedRepeatOfPublishIsUnknown(t *testing.T) {
+	numbers := topic.New[float64]("numbers", topic.Options{Partitions: 1})
+	refuse := func(context.Context, rpc.Message, func(context.Context) error) error {
+		return errors.New("not now")
+	}
+	n, err := chainmail.Start(t.Context(), chainmail.Config{Dev: true, NodeID: "dev", Types: []actor.Registered{numbers},
+		Incoming: []rpc.Interceptor{refuse}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	s := NewServer(n, Options{})
+	defer s.Close()
+	for attempt, want := range map[string]string{"first 0s": "handler-failed", "repeat 1ms": "unknown-outcome"} {
+		r := httptest.NewRequest(http.MethodPost, "http://localhost"+Publish.At("numbers").Path(), strings.NewReader(`[{"value":1}]`))
+		r.Header.Set(attemptHeader, attempt)
+		w := httptest.NewRecorder()
+		if s.ServeHTTP(w, r); !strings.Contains(w.Body.String(), `"`+want+`"`) {
+			t.Errorf("%s: got %s, want %s", attempt, w.Body, want)
 		}
 	}
 }
