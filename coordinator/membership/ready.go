@@ -80,13 +80,14 @@ func (p *Placement) awaited(what What, done, holds func(id string) bool) []Waite
 				add(m.Gains, what, "it gains ranges")
 			}
 			// The gaining member is not enough. After the step, every quorum of the new set must
-			// include a member that has all committed writes.
+			// include a member that has all committed writes. A vacant member is never awaited,
+			// even if no majority is left without it.
 			need := len(m.To)/2 + 1
 			var rest []string
 			for _, id := range m.To {
 				if holds(id) {
 					need--
-				} else if !listed(id) && !vacant(id) { // if most are vacant, the others are enough
+				} else if !listed(id) && !vacant(id) {
 					rest = append(rest, id)
 				}
 			}

@@ -16,8 +16,8 @@ func Beyond(n uint64) uint64 { return (n/recoveryGap + 1) * recoveryGap }
 func Generation(term uint64) uint64 { return term/recoveryGap + 1 }
 
 // MinVersion returns the first version of the newest recovered Raft log in which copies were declared
-// lost, or 0 if there is none. Lower versions belong to logs that are given up: a declaration names
-// all members of the ring that are down, so it names those that still follow such a log.
+// lost, or 0 if there is none. Lower versions belong to logs that are given up. Members that still
+// follow such a log are down in this one, so the declaration has named them.
 func (p *Placement) MinVersion() (version uint64) {
 	if p.Recovered == nil {
 		return 0

@@ -271,7 +271,7 @@ func resultOf(in *protocol.Executed) protocol.Result {
 // table. Another attempt may have taken effect or may still arrive, so a failure is not definite.
 func unrecordedResult(r protocol.Result) protocol.Result {
 	isUnknown := r.AppCode == protocol.AppUnknown || r.AppCode == protocol.AppTooOld
-	// The caller reports a refusal as an unknown outcome itself, unless it sends the request again.
+	// A refusal stays as it is. The caller retries it, or turns it into an unknown outcome.
 	isRefusal := r.Code == protocol.CodeOverloaded || protocol.IsRefusal(r.AppCode)
 	if r.Code == protocol.CodeOK || isUnknown || isRefusal {
 		return r

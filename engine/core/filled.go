@@ -14,7 +14,7 @@ func (r *receiver) complete() bool {
 
 // filledKey reports whether this member has filled a key, and so counts in its quorums. That is
 // true if it is in the key's replica set on Base and is not refilling. Otherwise the refill or the
-// switch stage must have covered the key. The member must be registered, or it has no fills.
+// switch stage must have covered the key. Call it only if this member is registered.
 func (r *receiver) filledKey(s *slot) bool {
 	p := r.cluster.place(s)
 	switch {

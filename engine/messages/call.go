@@ -103,7 +103,8 @@ func UnwrapCall(q *protocol.Request) (inner protocol.Request, ok bool) {
 
 // UnwrapAnswer turns the answer to a call with an idempotency key (see WrapCall) into the result
 // of the original request, in place. That is protocol.CodeUnknownOutcome if the request has not run
-// yet. If r is a failure, it stays as it is. The result is Outcome.NotRun.
+// yet. If r is a failure, it stays as it is. It reports whether the request has failed before its
+// handler ran.
 func UnwrapAnswer(r *protocol.Result) (notRun bool) {
 	var o Outcome
 	if r.Code != protocol.CodeOK {

@@ -437,7 +437,7 @@ func findDuplicate(table *dedup.Table, e *protocol.Execute) *protocol.Executed {
 	switch found {
 	case dedup.RanBefore:
 		// Not protocol.AppFailed: that would mean that the changes were undone, but they are committed.
-		x = failed(e, protocol.Errorf(protocol.AppUnknown, "a request of %s took effect the first time, but its answer is no "+
+		x = failed(e, protocol.Errorf(protocol.AppUnknown, "a request of %s has run before, but its answer is no "+
 			"longer kept (only recent answers of up to %d bytes are); read what it changed", e.Key, dedup.MaxKept))
 		x.HasSideEffects = true
 	case dedup.Unknown:

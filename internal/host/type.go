@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/kinds"
@@ -315,4 +316,4 @@ func (e *withCause) Error() string   { return e.err.Error() }
 func (e *withCause) Unwrap() []error { return []error{e.err, e.cause} }
 
 // isReserved reports whether a character may not occur in the name of a type.
-func isReserved(r rune) bool { return r <= ' ' || r == '/' || r == '@' }
+func isReserved(r rune) bool { return unicode.IsControl(r) || r == ' ' || r == '/' || r == '@' }
