@@ -187,12 +187,22 @@ type contextError struct{ err, cause error }
 func (e *contextError) Error() string   { return e.err.Error() }
 func (e *contextError) Unwrap() []error { return []error{e.err, e.cause} }
 
+// sharedRequest is a value of a context. It makes several calls of doWithRetries attempts of one
+// request, so that an abandoned one has no effect after a later one has been answered.
+type sharedRequest struct {
+	id       string
+	isRepeat bool
+}
+
+type sharedRequestKey struct{}
+
 // doWithRetries sends a request to the endpoints in turn until it succeeds, fails with an error
 // that is not retryable, or runs out of time.
 func (c *Client) doWithRetries(ctx context.Context, method, path string, retry retryPolicy, in, out any) error {
+	shared, _ := ctx.Value(sharedRequestKey{}).(sharedRequest)
 	id := ""
 	if retry == retryWithKey {
-		id = coordinator.NewKey()
+		id = cmp.Or(shared.id, coordinator.NewKey())
 	}
 	began, uncertain := time.Now(), false // uncertain: an attempt may have taken effect
 	var payload []byte
@@ -218,8 +228,8 @@ func (c *Client) doWithRetries(ctx context.Context, method, path string, retry r
 		}
 		switch {
 		case id == "":
-		case uncertain:
-			h.Set(attemptHeader, id+" "+time.Since(began).String())
+		case uncertain || shared.isRepeat: // an age above 0 marks a repeat
+			h.Set(attemptHeader, id+" "+max(time.Since(began), time.Nanosecond).String())
 		default:
 			h.Set(attemptHeader, id+" 0s")
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"chainmail/admin"
+	"chainmail/coordinator"
 	"chainmail/engine/kinds"
 	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
@@ -154,11 +155,13 @@ func (c *Client) Snapshot(ctx context.Context, q snapshot.Query) (snapshot.Page,
 // only if overwrite is set.
 func (c *Client) Restore(ctx context.Context, keys []snapshot.Key, overwrite bool) (out Restored, err error) {
 	q := RestoreRequest{Keys: snapshot.Pack(keys), Overwrite: overwrite}
+	request := sharedRequest{id: coordinator.NewKey()}
 	send := func(ctx context.Context) error {
-		out, err = restoreKeys.Call(ctx, c, q)
+		out, err = restoreKeys.Call(context.WithValue(ctx, sharedRequestKey{}, request), c, q)
+		request.isRepeat = true
 		return err
 	}
-	if !overwrite { // without overwrite, a retry with a new idempotency key is harmless
+	if !overwrite { // it may then run twice, so it can be repeated for longer than the dedup table lasts
 		err = c.withGrowingTimeout(ctx, firstRestoreTimeout, restoreTimeout, send)
 		return out, err
 	}

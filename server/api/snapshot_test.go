@@ -101,3 +101,43 @@ func TestRetriedImportKeepsLaterWrite(t *testing.T) {
 		t.Errorf("got %q, %v, want the later write", got, err)
 	}
 }
+
+// stallsFirst passes requests to a server, except that it holds the first one until its client gives up.
+type stallsFirst struct {
+	server http.Handler
+	first  *http.Request
+}
+
+func (s *stallsFirst) RoundTrip(r *http.Request) (*http.Response, error) {
+	in := httptest.NewRequest(r.Method, r.URL.String(), r.Body)
+	in.Header = r.Header
+	if s.first == nil {
+		s.first = in
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	s.server.ServeHTTP(w, in)
+	return w.Result(), nil
+}
+
+func TestLateAttemptRestoresNoDeletedKey(t *testing.T) {
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
+		network := &stallsFirst{server: NewServer(c.Node(0), Options{})}
+		client := NewClient([]string{"localhost"}, "", nil)
+		client.http.Transport = network
+		keys := []snapshot.Key{{Type: "kv", Key: "k", Pages: map[string][]byte{"v": nil}}}
+		if got, err := client.Restore(t.Context(), keys, false); err != nil || got.Written != 1 {
+			t.Fatalf("got %+v, %v, want one key written", got, err)
+		}
+		if _, err := kv.New(c).Delete(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		late := httptest.NewRecorder()
+		network.server.ServeHTTP(late, network.first)
+		if existed, err := kv.New(c).Delete(t.Context(), "k"); existed || err != nil || late.Code != http.StatusOK {
+			t.Errorf("got the key back: %t, %v, after the answer %s; want no key", existed, err, late.Body)
+		}
+	})
+}

@@ -111,7 +111,6 @@ func (r *router) RoundTrip(q *http.Request) (*http.Response, error) {
 		time.Sleep(delay)
 		serve(context.Background())
 	})
-	time.Sleep(time.Millisecond) // a retry after no time at all would look like a first attempt
 	return nil, syscall.ECONNRESET
 }
 
