@@ -201,8 +201,8 @@ func onlyCluster(members map[string]Status) (string, error) {
 		strings.Join(where, ", "), ErrWrongCluster)
 }
 
-// Generation returns 1 plus the number of recoveries of the Raft log (see Recover), according to
-// the term of the current leader. It returns 0 if this member knows no leader, or if its log was
+// Generation returns a number that rises with each recovery of the Raft log (see Recover), according
+// to the term of the current leader. It returns 0 if this member knows no leader, or if its log was
 // given up, because it must then reach the members of the new log.
 func (c *local) Generation() uint64 {
 	if !c.Led() || c.Placement().Version < c.cfg.MinVersion.Load() {

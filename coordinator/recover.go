@@ -303,7 +303,7 @@ func (c *Coordinator) Recover(ctx context.Context, q admin.RecoveryRequest) (mem
 	}
 	p = membership.Recover(p, membership.Recovery{Lost: plan.Lost, At: time.Now().UnixMilli(), By: q.By, Why: q.Why})
 	// Start far above the old log, so that no lost voter can win an election or overwrite entries.
-	n := newLog{Servers: servers}
+	n := newLog{Term: p.Version, Index: p.Version, Servers: servers}
 	for _, r := range have {
 		n.Term = max(n.Term, membership.Beyond(r.Term))
 		n.Index = max(n.Index, membership.Beyond(r.LastIndex))

@@ -16,9 +16,9 @@ import (
 const (
 	// maxEntries is the maximum number of entries in one AppendEntries RPC. Raft sends at most 64.
 	maxEntries = 1024
-	// maxAhead is how far a term or an index in an RPC may be ahead of this member's. No real
-	// cluster gets that far. The limit keeps a bogus value from making Raft's counters overflow.
-	maxAhead = 1 << 40
+	// maxAhead is how far a term or an index in an RPC may be ahead of this member's. No
+	// recovery jumps that far. The limit keeps a bogus value from making Raft's counters overflow.
+	maxAhead = 1 << 53
 	// maxSnapshot is the maximum size of a snapshot, which holds one placement, in bytes.
 	maxSnapshot = membership.MaxSnapshot
 )

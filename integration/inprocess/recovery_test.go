@@ -229,6 +229,38 @@ func TestLostMembersStopServing(t *testing.T) {
 	}
 }
 
+// The operator recovers m1 and m2 without m3. Later it is the other way round, and m3 does not know of
+// the first recovery.
+func TestLaterOfTwoRecoveriesWins(t *testing.T) {
+	testenv.SkipIfShort(t)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // virtual time begins in 2000
+		s := &splitCluster{twoClusters: &twoClusters{group: newGroup(t)}, survivor: "x3",
+			all: []string{"x1", "x2", "x3"}, old: []string{"x1", "x2"}}
+		s.formCluster(s.all...)
+		s.put("x3", "old")
+		s.cut("x3", true, s.old...)
+		s.Kill("x2")
+		s.recover(s.Node("x1"), "m2", "m3")
+		if err := os.RemoveAll(filepath.Join(s.Dir("x2"), "raft")); err != nil {
+			t.Fatal(err)
+		}
+		s.restart("x2")
+		s.put("x1", "stale")
+
+		s.recover(s.Node("x3"), "m1", "m2")
+		s.giveUp()
+		s.Kill("x3")
+		s.cut("x3", false, s.old...)
+		s.restart("x3")
+		time.Sleep(20 * time.Second)
+		if hosts := s.serving(); len(hosts) > 0 {
+			t.Errorf("got %v serving, want none", hosts)
+		}
+		s.wantSurvivor("new")
+	})
+}
+
 // A recovery without a declared loss may be a mistake. Both logs then go on, and report each other.
 func TestSplitAfterRecoveryIsReported(t *testing.T) {
 	testenv.SkipIfShort(t)
