@@ -41,7 +41,7 @@ const (
 	// One of four callers gives up during a stall, so that calls fail and have unknown outcomes.
 	shortCallTimeout = time.Second
 
-	stallsPerRun = 6
+	stallsPerRun = 12
 	// minAnswers is how many calls must have had each of kvhistory.Answers when a run ends.
 	minAnswers = 100
 	// writesPerFault is how many puts must succeed after a fault, before the next one begins.
