@@ -488,7 +488,11 @@ func (c *checks) stepped(h *host) {
 		c.summed(h)
 	}
 	maximum := c.s.o.Cluster.Limits
-	if n := cmp.Or(maximum.Queued, 65536); st.Queued > n {
+	wakeUps := 0
+	if c.s.o.Load.TTL > 0 {
+		wakeUps = st.Activations // the limit does not apply to the wake-up of an expired key
+	}
+	if n := cmp.Or(maximum.Queued, 65536) + wakeUps; st.Queued > n {
 		c.s.fail("%s holds %d messages; at most %d are allowed", h.id, st.Queued, n)
 	}
 	if n := cmp.Or(maximum.QueuedBytes, 64<<20); st.QueuedBytes > n {
