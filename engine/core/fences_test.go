@@ -146,7 +146,8 @@ func TestInternKeepsLocationsApart(t *testing.T) {
 			want := placed{gen: c.gen}
 			vary(&want, i)
 			got := c.intern(want)
-			if got.fence != want.fence || got.stays != want.stays || !slices.Equal(got.s, want.s) || !slices.Equal(got.coming, want.coming) {
+			hasSameSets := slices.Equal(got.s, want.s) && slices.Equal(got.coming, want.coming)
+			if got.fence != want.fence || got.stays != want.stays || !hasSameSets {
 				t.Fatalf("%s: got %+v, want %+v", name, *got, want)
 			}
 		}

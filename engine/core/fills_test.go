@@ -355,7 +355,8 @@ func TestSourceRefusesPullThatDoesNotFit(t *testing.T) {
 		hasSums bool
 		want    protocol.Code
 	}{
-		{"comparison", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: all}, true, protocol.CodeOK},
+		{"comparison", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: all},
+			true, protocol.CodeOK},
 		{"without sums", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: all}, false,
 			protocol.CodeReceiving},
 		{"with a gap", "a", protocol.Switch, "d", protocol.Pull{Mode: protocol.PullSwitch, Session: 5, Digests: digestFrom(1)}, true,
@@ -470,7 +471,8 @@ func TestAssignmentHasExactlyTheRangesAndSourcesOfAMember(t *testing.T) {
 				}
 			}
 			step, refill = distinctSets(step), distinctSets(refill)
-			if !slices.EqualFunc(a.stepNeeds, step, slices.Equal) || !slices.EqualFunc(a.refillNeeds, refill, slices.Equal) || a.gains != gains {
+			hasSameNeeds := slices.EqualFunc(a.stepNeeds, step, slices.Equal) && slices.EqualFunc(a.refillNeeds, refill, slices.Equal)
+			if !hasSameNeeds || a.gains != gains {
 				t.Errorf("%+v, %s: got the sources %v and %v, gains %t; want %v and %v, %t",
 					c, self, a.stepNeeds, a.refillNeeds, a.gains, step, refill, gains)
 			}
