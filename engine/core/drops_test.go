@@ -15,14 +15,6 @@ func orphanSolo(t *testing.T) *solo {
 	return s
 }
 
-func (s *solo) markDown(ids string) {
-	s.edit(func(v *protocol.Placement) {
-		for _, id := range ids {
-			v.Members[id-'a'].Down = true
-		}
-	})
-}
-
 // a and b have equal sums.
 func TestOrphanIsDroppedOnlyIfAllSumsAreEqual(t *testing.T) {
 	for _, c := range []struct {

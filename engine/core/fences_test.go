@@ -43,7 +43,7 @@ func TestReplicaStoresAndAgreesOnlyIfItMay(t *testing.T) {
 		{"ready", func(*solo) {}, 5, true},
 		{"leaves in this step", func(s *solo) { s.adopt(s.next(protocol.Switch, "abc", "bc")) }, 6, true},
 		{"sender is behind", (*solo).skipVersion, 5, false},
-		{"refilling", func(s *solo) { s.edit(func(v *protocol.Placement) { v.Members[0].Refilling = true }) }, 5, false},
+		{"refilling", func(s *solo) { s.startRefill("a") }, 5, false},
 		{"declared lost", func(s *solo) { s.edit(func(v *protocol.Placement) { v.Members[0].Incarnation = 0 }) }, 5, false},
 		{"sender is not listed", func(s *solo) {
 			s.edit(func(v *protocol.Placement) { v.Members = slices.Delete(v.Members, 1, 2) })

@@ -16,15 +16,6 @@ func joinerSolo(t *testing.T) *solo {
 	return s
 }
 
-// startRefill marks members as refilling.
-func (s *solo) startRefill(ids string) {
-	s.edit(func(v *protocol.Placement) {
-		for _, id := range ids {
-			v.Members[id-'a'].Refilling = true
-		}
-	})
-}
-
 // finalAnswer skips the bulk copy of a fill, and waits until a source is asked for a comparison. It
 // returns an answer that completes that.
 func (s *solo) finalAnswer(f *session, from string, entries ...protocol.SentCopy) *protocol.Pulled {

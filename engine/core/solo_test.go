@@ -62,6 +62,23 @@ func (s *solo) edit(change func(*protocol.Placement)) {
 	s.adopt(&v)
 }
 
+// editMembers is like edit for the records of some members. Each letter of ids names one.
+func (s *solo) editMembers(ids string, change func(*protocol.MemberInfo)) {
+	s.edit(func(v *protocol.Placement) {
+		for _, id := range ids {
+			change(&v.Members[id-'a'])
+		}
+	})
+}
+
+func (s *solo) markDown(ids string) {
+	s.editMembers(ids, func(m *protocol.MemberInfo) { m.Down = true })
+}
+
+func (s *solo) startRefill(ids string) {
+	s.editMembers(ids, func(m *protocol.MemberInfo) { m.Refilling = true })
+}
+
 // skipVersion raises the fences of all keys, and changes nothing else.
 func (s *solo) skipVersion() { s.edit(func(v *protocol.Placement) { v.Version += 2 }) }
 

@@ -51,6 +51,13 @@ type splitCluster struct {
 // newSplitCluster returns a splitCluster with further members on the ring, which have no vote.
 // The key "k" has the value "old".
 func newSplitCluster(t *testing.T, nonVoters ...string) *splitCluster {
+	s := newPartitionedCluster(t, nonVoters...)
+	s.recover(s.Node("x3"), "m1", "m2")
+	return s
+}
+
+// newPartitionedCluster is like newSplitCluster, but m3 has not recovered the Raft log yet.
+func newPartitionedCluster(t *testing.T, nonVoters ...string) *splitCluster {
 	voters := []string{"x1", "x2", "x3"}
 	s := &splitCluster{twoClusters: &twoClusters{group: newGroup(t)}, survivor: "x3",
 		all: append(voters, nonVoters...), old: append([]string{"x1", "x2"}, nonVoters...)}
@@ -64,7 +71,6 @@ func newSplitCluster(t *testing.T, nonVoters ...string) *splitCluster {
 	}
 	s.put("x3", "old")
 	s.cut("x3", true, s.old...)
-	s.recover(s.Node("x3"), "m1", "m2")
 	return s
 }
 
@@ -235,11 +241,7 @@ func TestLaterOfTwoRecoveriesWins(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.VirtualTime(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // virtual time begins in 2000
-		s := &splitCluster{twoClusters: &twoClusters{group: newGroup(t)}, survivor: "x3",
-			all: []string{"x1", "x2", "x3"}, old: []string{"x1", "x2"}}
-		s.formCluster(s.all...)
-		s.put("x3", "old")
-		s.cut("x3", true, s.old...)
+		s := newPartitionedCluster(t)
 		s.Kill("x2")
 		s.recover(s.Node("x1"), "m2", "m3")
 		if err := os.RemoveAll(filepath.Join(s.Dir("x2"), "raft")); err != nil {
