@@ -38,7 +38,7 @@ const (
 	// A stall lasts so long that calls are sent again, but ends before their deadline.
 	minStall, maxStall = 1300 * time.Millisecond, 2 * time.Second
 	historyCallTimeout = 10 * time.Second
-	// One of four callers gives up during a stall, so that calls fail and have unknown outcomes.
+	// Every fourth caller has this timeout. It ends during a stall, so some outcomes are unknown.
 	shortCallTimeout = time.Second
 
 	stallsPerRun = 12

@@ -28,7 +28,7 @@ type receiver struct {
 
 	step, refill session
 	filledStep   uint64                                   // StepBegan of the last step filled here; survives restarts
-	cleanStep    uint64                                   // likewise, of the last step whose leftovers are gone; see markClean
+	cleanStep    uint64                                   // StepBegan of the last step that markClean has stored
 	reported     [protocol.ReportSingle + 1]protocol.Time // when each kind of report was last sent
 	credit       credit
 	taken        uint64 // states installed from pulls

@@ -112,7 +112,7 @@ func (s *solo) call(r protocol.Request) {
 
 func (s *solo) ask(method string) { s.call(protocol.Request{Key: s.key, Method: method}) }
 
-// hold gives the member a copy.
+// hold installs a copy on the member.
 func (s *solo) hold(c protocol.StoredCopy) {
 	s.copies.install(s.copies.slot(c.Key), c.Meta.Promised, c.Meta.Stamp, c.Pages)
 }

@@ -102,7 +102,8 @@ func TestRetriedImportKeepsLaterWrite(t *testing.T) {
 	}
 }
 
-// stallsFirst passes requests to a server, except that it holds the first one until its client gives up.
+// stallsFirst is an http.RoundTripper that passes requests to a server. It saves the first request
+// instead, and blocks until the context of that request ends.
 type stallsFirst struct {
 	server http.Handler
 	first  *http.Request
