@@ -20,7 +20,7 @@ import (
 	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
-	"chainmail/engine/messages"
+	"chainmail/engine/dedup"
 	"chainmail/engine/protocol"
 	"chainmail/engine/store"
 	"chainmail/internal/disk"
@@ -245,7 +245,7 @@ func (c *Config) complete() error {
 		}
 	}
 	c.Weight = cmp.Or(c.Weight, 1)
-	c.IdempotencyRetention = cmp.Or(c.IdempotencyRetention, messages.DefaultRetention)
+	c.IdempotencyRetention = cmp.Or(c.IdempotencyRetention, dedup.DefaultRetention)
 	c.Membership.DownAfter = cmp.Or(c.Membership.DownAfter, time.Second)
 	c.Membership.RemoveDownAfter = cmp.Or(c.Membership.RemoveDownAfter, 5*time.Minute)
 	return c.Check()

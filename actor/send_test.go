@@ -402,7 +402,7 @@ func TestQueriesTakeNoIdempotencyKey(t *testing.T) {
 				t.Errorf("%s: got %v, want ErrRejected", r.Method, err)
 			}
 		}
-		if left := listed(t, c.Any(), admin.CallRecords); len(left) > 0 {
+		if left := listed(t, c.Any(), admin.OutcomeRecords); len(left) > 0 {
 			t.Errorf("got the records %q", left)
 		}
 	})

@@ -9,8 +9,9 @@ type ListQuery struct {
 	Limit  int    // maximum number of keys on a page; a value below 1 means 1
 
 	Member string // only keys that this member owns; "": all
-	// Backup includes everything that chainmail.Admin.Restore needs: undelivered messages, and the deleted
-	// keys that still have some.
+	// Backup includes everything that chainmail.Admin.Restore needs: undelivered messages, the
+	// outcomes of idempotency keys, and the deleted keys that still have messages. Only a snapshot also has
+	// the outcomes of other deleted keys.
 	Backup bool
 }
 
@@ -19,7 +20,7 @@ type SnapshotQuery struct {
 	// Snapshot is a result of chainmail.Admin.BeginSnapshot. The keys of all pages with the same
 	// Snapshot agree on which durable messages have been sent and have run. With 0, they may not.
 	Snapshot uint64
-	Types    []string       // the actor types; none: all that the member knows of, and CallRecords
+	Types    []string       // the actor types; none: all that the member knows of, and OutcomeRecords
 	From     SnapshotCursor // zero, or the Next of the previous page
 	Limit    int            // about how many copies of each member a page covers; 0: as many as fit
 }

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// CallRecords is the type of the keys that hold the outcomes of calls with an idempotency key. A complete
-// backup lists and restores it like an actor type.
-const CallRecords = "@call"
+// OutcomeRecords is the type of the keys that hold the outcomes of idempotency keys for which their actors
+// have no room. A complete backup saves and restores it like an actor type.
+const OutcomeRecords = "@outcome"
 
 // MessageQuery selects durable messages that have not been delivered.
 type MessageQuery struct {

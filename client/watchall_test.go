@@ -306,7 +306,7 @@ func TestScansAreAuthorized(t *testing.T) {
 			{Key: protocol.Key{Type: "kv", Name: "mine"}, Method: protocol.ListMethod, Body: list},
 			{Key: protocol.Key{Type: "kv"}, Method: protocol.ChangesMethod, Body: poll},
 			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: "@find:x", Body: list},
-			{Key: protocol.Key{Type: protocol.CallType, Name: "mine/"}, Method: protocol.ListMethod, Body: list},
+			{Key: protocol.Key{Type: protocol.OutcomeType, Name: "mine/"}, Method: protocol.ListMethod, Body: list},
 			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: protocol.ListMethod, Body: list[1:]},
 			{Key: protocol.Key{Type: "kv", Name: "mine/"}, Method: protocol.ChangesMethod},
 		} {

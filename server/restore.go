@@ -137,7 +137,7 @@ func (c *cli) restoreSnapshot(ctx context.Context, cl *api.Client, args []string
 	}
 	var unknown []string
 	for _, t := range x.Types {
-		if len(p.Knowing(t.Type, "")) == 0 && t.Type != admin.CallRecords {
+		if len(p.Knowing(t.Type, "")) == 0 && t.Type != admin.OutcomeRecords {
 			unknown = append(unknown, t.Type)
 		}
 	}
@@ -215,12 +215,12 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 	}
 	// The outcomes of calls come first. A restored actor may repeat a call with an idempotency key,
 	// which would otherwise count as new.
-	hasCalls := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.CallRecords })
+	hasCalls := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.OutcomeRecords })
 	if err == nil && hasCalls {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == admin.CallRecords && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == admin.OutcomeRecords && want(k) })
 	}
 	if err == nil {
-		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != admin.CallRecords && want(k) })
+		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type != admin.OutcomeRecords && want(k) })
 	}
 	if err == nil && pause {
 		err = control(api.ResumeMessages)

@@ -189,7 +189,7 @@ func (s *saver) save(ctx context.Context, f io.Writer, head snapshot.Head, only 
 	if err != nil {
 		return err
 	}
-	types = append(types, admin.CallRecords)
+	types = append(types, admin.OutcomeRecords)
 	if len(only) > 0 {
 		types = only
 	}

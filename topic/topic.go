@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"chainmail/actor"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/host"
@@ -203,9 +202,10 @@ func (t *Topic[T]) PublishBatch(ctx context.Context, a actor.Asker, records []Re
 	return t.publishBatch(ctx, a, records, opts, nil)
 }
 
-// publishBatch implements PublishBatch. f is nil unless the records were decoded from JSON.
+// publishBatch implements PublishBatch. If decodeErr is not nil, the records could not be decoded from
+// JSON, and the call can only repeat an earlier one.
 func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Record[T], opts []rpc.Option,
-	f *messages.Fingerprint) error {
+	decodeErr error) error {
 	d := t.d
 	if d.publish == nil {
 		return d.errIsFeed()
@@ -229,7 +229,7 @@ func (t *Topic[T]) publishBatch(ctx context.Context, a actor.Asker, records []Re
 		}
 		c := d.publish.Call(key, bodies[n])
 		c.Apply(opts)
-		c.Fingerprint = f
+		c.IsRepeatOnly = decodeErr != nil
 		err := d.append(ctx, a, c)
 		if !rpc.ClassOf(err).NoEffect() {
 			isPartial.Store(true)

@@ -12,9 +12,7 @@ import (
 
 	"chainmail/actor"
 	"chainmail/engine/protocol"
-	"chainmail/internal/binenc"
 	"chainmail/internal/calls"
-	"chainmail/internal/host"
 	"chainmail/internal/schema"
 	"chainmail/rpc"
 )
@@ -44,11 +42,9 @@ func (u untyped) PublishJSON(ctx context.Context, a actor.Asker, records []Recor
 // separately, so that an error describes a value and not the list.
 func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Record[json.RawMessage], opts []rpc.Option) error {
 	var typed []Record[T]
-	var text []byte
 	var decodeErr error
 	for i, r := range records {
 		typed = append(typed, Record[T]{Key: r.Key})
-		text = binenc.Append(binenc.Append(text, r.Key), []byte(r.Value))
 		in := json.NewDecoder(bytes.NewReader(r.Value))
 		in.DisallowUnknownFields()
 		err := cmp.Or(schema.CheckPresent(r.Value, reflect.TypeFor[T]()), in.Decode(&typed[i].Value))
@@ -59,11 +55,11 @@ func (t *Topic[T]) publishJSON(ctx context.Context, a actor.Asker, records []Rec
 	}
 	var c calls.Call
 	c.Apply(opts)
-	if decodeErr != nil && c.CallerKey == "" {
+	if decodeErr != nil && c.IdempotencyKey == "" {
 		return decodeErr
 	}
 	// Even records that this program refuses may repeat a call that another version has run.
-	err := t.publishBatch(ctx, a, typed, opts, host.JSONFingerprint(text, decodeErr))
+	err := t.publishBatch(ctx, a, typed, opts, decodeErr)
 	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody {
 		return decodeErr
 	}

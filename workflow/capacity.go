@@ -90,7 +90,7 @@ func (s *state) inboxCapacity(limit int) int {
 func (t *turn) fit(s *step, r result) result {
 	// Queued replies count for the size of the key too. If they made this commit fail, they could
 	// never be handled.
-	excessReplies := max(t.host.MessageBytes()-(protocol.MaxKeyBytes-protocol.MaxStateBytes), 0)
+	excessReplies := max(t.host.BytesBesideState()-(protocol.MaxKeyBytes-protocol.MaxStateBytes), 0)
 	isMostlyEmpty := r.size() < min(t.host.StateLimit()/4-t.usedBytes(), t.freeBytes()-excessReplies)
 	switch {
 	case r.size() <= minResultBytes:

@@ -180,6 +180,9 @@ func (a *activation) waitReason(view *cluster) string {
 	if a.executing != nil {
 		return fmt.Sprintf("%s is running %s", a.slot.id, a.executing.Method)
 	}
+	if a.round == nil && a.nextMessage() > 0 {
+		return fmt.Sprintf("%s is waiting for the keys that hold the outcomes of its idempotency keys", a.slot.id)
+	}
 	if a.state == fetching {
 		return fmt.Sprintf("key %s is being read from the store of %s", a.slot.id, view.env.cfg.Self)
 	}

@@ -129,7 +129,7 @@ func (a *admission) sheds(q *protocol.Request, busyKeys int) bool {
 	if limit == 0 || int64(busyKeys) < limit || q.IsFromActor || a.env.cfg.IsLongPoll(q) {
 		return false
 	}
-	return !protocol.IsInternal(q.Method) || protocol.MethodOf(q.Method).StoresCall
+	return !protocol.IsInternal(q.Method)
 }
 
 // IsLongPoll reports whether q normally just waits. Such calls are no sign of overload, and have a

@@ -130,8 +130,7 @@ func TestOnlyNewWorkIsShed(t *testing.T) {
 	c := newSingle(Config{Self: "a", Types: map[string]protocol.TypeConfig{"": {LongPolls: []string{"result"}}}}, 0, nil)
 	c.Step(ms, &Tick{}, nil)
 	c.Step(2*starvedTick, &Tick{}, nil)
-	for method, want := range map[string]bool{"put": true, protocol.CallMethod: true,
-		"result": false, protocol.WatchMethod: false, protocol.FetchMethod: false} {
+	for method, want := range map[string]bool{"put": true, "result": false, protocol.WatchMethod: false, protocol.FetchMethod: false} {
 		if got := c.Sheds(&protocol.Request{Method: method}, 1<<20); got != want {
 			t.Errorf("%s: got %t, want %t", method, got, want)
 		}

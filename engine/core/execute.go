@@ -25,7 +25,7 @@ func (o *owner) enqueue(h *queuedMessage) {
 	}
 	a := s.act
 	a.begin(o.env)
-	a.mailbox = append(a.mailbox, h)
+	a.addMessage(h)
 	a.used = o.env.now
 	o.hot.add(&s.id, o.env.now)
 	until := h.until // read now: pump may answer the message, after which h may be reused
@@ -42,6 +42,7 @@ func (o *owner) enqueue(h *queuedMessage) {
 func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	a := s.act
 	limits := &o.env.cfg.Limits
+	mailbox := cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)
 	switch {
 	case o.env.now >= h.until:
 		return protocol.Result{Code: protocol.CodeUnavailable, Text: expiredText}
@@ -64,11 +65,15 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 	case a.ending != "":
 		// This activation runs no more messages. The sender retries, and reaches the next one.
 		return protocol.Result{Code: protocol.CodeRedirect, Owner: o.cluster.place(s).owner, Text: "the activation is ending"}
-	case a.isMailboxFull(h, cmp.Or(o.env.configOf(s.id.Type).Mailbox, limits.Mailbox)):
-		return overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
 	case o.mailboxes.exceedsKeyBytes(a, h):
 		// One busy key must not take the queue capacity of all others.
 		return overloaded("the messages that wait for %s have more than %d bytes", s.id, limits.QueuedBytes/reserveFraction)
+	case a.isMailboxFull(h, mailbox):
+		refusal := overloaded("%s has %d messages waiting", s.id, len(a.mailbox))
+		if h.IdempotencyKey == "" || len(a.mailbox) >= 2*mailbox {
+			return refusal
+		}
+		h.refusal = refusal.Text
 	}
 	maxMessages, maxBytes := o.mailboxes.limitsFor(a, h)
 	if !o.mailboxes.reserve(h, maxMessages, maxBytes) {
@@ -111,9 +116,15 @@ func (o *owner) pump(a *activation) {
 
 func (o *owner) pumpActive(a *activation) {
 	// An actor has one turn at a time. A full batch waits for its round, which bounds a commit.
-	for a.executing == nil && a.ending == "" && len(a.mailbox) > 0 && !a.batch.isFull(&o.env.cfg.Sizes) {
+	for a.executing == nil && a.ending == "" && a.nextMessage() < len(a.mailbox) && !a.batch.isFull(&o.env.cfg.Sizes) {
 		h := o.mailboxes.take(a)
 		if h == nil {
+			continue
+		}
+		if h.Method == protocol.ContinueMethod {
+			// It has waited for its turn, so the message that it is meant for is back in the mailbox.
+			a.continuePostponed(h.IdempotencyKey)
+			o.callers.answer(h, protocol.Result{})
 			continue
 		}
 		if h.Method == protocol.StampMethod {
@@ -151,7 +162,7 @@ func (o *owner) execute(a *activation, h *queuedMessage) {
 		Tried: h.age(a.opened, o.env.now), Since: a.since, Now: o.env.now, Deadline: h.until,
 		Version: o.cluster.placement.Version, Delivery: &o.cluster.placement.Delivery,
 		Size: a.size, MaxStateBytes: o.env.cfg.Limits.State, MaxNameBytes: o.env.cfg.Limits.Name,
-		FullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
+		Refusal: h.refusal, FullReplica: o.cluster.neededFullReplica(a.slot, o.env.cfg.Self),
 	}
 	if o.env.configOf(a.slot.id.Type).Large {
 		e.MaxStateBytes = protocol.MaxStateBytes
@@ -183,15 +194,19 @@ func (o *owner) executed(in *protocol.Executed) {
 		// This handler had too little time left after its wait. Shorten the mailbox, or all later
 		// handlers would miss their deadlines too.
 		why := overloaded("%s gets more messages than it can run before their deadlines; back off", a.slot.id)
-		o.mailboxes.remove(a, why, func(x *queuedMessage) bool { return x.hasWaitedLong(o.env.now) })
+		o.mailboxes.refuseLate(a, why)
 	}
 	if e.IsReadOnly {
 		o.queried(a, h, in)
 		return
 	}
+	if in.IsPostponed {
+		o.postpone(a, h)
+		return
+	}
 	r := resultOf(in)
 	waits := in.Waits
-	isRecorded := !in.Stamp.IsZero() // the runner has found the request in the dedup table
+	isRecorded := !in.Stamp.IsZero() // the runner has found the request in the dedup table, or its outcome
 	var writes, again bool
 	if size, refusal := e.CheckChanges(in.Changes); refusal.Code != protocol.CodeOK {
 		// The changes exceed a limit and are dropped. What the handler did to other actors
@@ -201,6 +216,7 @@ func (o *owner) executed(in *protocol.Executed) {
 		waits = false    // nothing was stored, so there is nothing to wait for
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
+		isRecorded = isRecorded || h.IdempotencyKey != "" && slices.ContainsFunc(in.Changes, isOutcome)
 		a.size = size
 		// A message that changed only the @active marker is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return ch.Name != protocol.ActivePage })
@@ -256,6 +272,21 @@ func (o *owner) executed(in *protocol.Executed) {
 	o.pump(a)
 }
 
+func isOutcome(ch protocol.Change) bool { return protocol.IsOutcomePage(ch.Name) }
+
+// postpone returns a message that has not run to the mailbox; see Executed.IsPostponed. There its
+// deadline, the limits and the end of the activation apply to it as before.
+func (o *owner) postpone(a *activation, h *queuedMessage) {
+	o.mailboxes.requeue(a, h)
+	if a.ending != "" {
+		o.windDown(a, a.ending) // redirects it
+		return
+	}
+	h.isPostponed = true
+	o.mailboxes.watchDeadline(a, h.until)
+	o.pump(a)
+}
+
 // resultOf returns the answer to a message that a handler has run, without its stamp.
 func resultOf(in *protocol.Executed) protocol.Result {
 	r := protocol.Result{Body: in.Body, HasSideEffects: in.HasSideEffects}
@@ -267,8 +298,8 @@ func resultOf(in *protocol.Executed) protocol.Result {
 	return r
 }
 
-// unrecordedResult returns the answer to a repeated request whose result r is not in the dedup
-// table. Another attempt may have taken effect or may still arrive, so a failure is not definite.
+// unrecordedResult returns the answer to a repeated request whose result r the key has not
+// recorded. Another attempt may have taken effect or may still arrive, so a failure is not definite.
 func unrecordedResult(r protocol.Result) protocol.Result {
 	isUnknown := r.AppCode == protocol.AppUnknown || r.AppCode == protocol.AppTooOld
 	// A refusal stays as it is. The caller retries it, or turns it into an unknown outcome.

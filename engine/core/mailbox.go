@@ -18,9 +18,11 @@ type queuedMessage struct {
 	arrived protocol.Time
 	until   protocol.Time // deadline for answering, executed or not; just before the caller's deadline
 
-	isProbed  bool           // it is a query that had arrived when a Probe was sent
-	hasWaited bool           // it is a long poll for which a quorum has confirmed that nothing is new
-	waitStamp protocol.Stamp // the stamp that was confirmed then
+	refusal     string         // see Execute.Refusal
+	isPostponed bool           // see Executed.IsPostponed
+	isProbed    bool           // it is a query that had arrived when a Probe was sent
+	hasWaited   bool           // it is a long poll for which a quorum has confirmed that nothing is new
+	waitStamp   protocol.Stamp // the stamp that was confirmed then
 }
 
 // age returns how long ago the request was first made, or 0 for a first attempt (see
@@ -72,6 +74,28 @@ func (m *mailboxes) addInternal(a *activation, method string) {
 	m.env.total.add(1, 0)
 }
 
+// addMessage puts a new message into the mailbox. One that will be refused goes first, so that its caller
+// can back off. But it must not overtake an earlier call with its idempotency key, whose outcome it needs.
+func (a *activation) addMessage(h *queuedMessage) {
+	hasSameKey := func(x *queuedMessage) bool { return x.IdempotencyKey == h.IdempotencyKey }
+	if h.refusal != "" && !slices.ContainsFunc(a.mailbox, hasSameKey) {
+		a.mailbox = slices.Insert(a.mailbox, 0, h)
+	} else {
+		a.mailbox = append(a.mailbox, h)
+	}
+}
+
+// refuseLate answers the calls in a mailbox that have used half of their time with r. Those with an
+// idempotency key stay until the runner has looked for their outcomes.
+func (m *mailboxes) refuseLate(a *activation, r protocol.Result) {
+	for _, h := range a.mailbox {
+		if h.IdempotencyKey != "" && h.hasWaitedLong(m.env.now) {
+			h.refusal = r.Text
+		}
+	}
+	m.remove(a, r, func(h *queuedMessage) bool { return h.refusal == "" && h.hasWaitedLong(m.env.now) })
+}
+
 // putBack returns an executed message to the front of its mailbox, so that it runs again (see
 // Executed.Again). Nobody waits for the write that it has made.
 func (m *mailboxes) putBack(a *activation, h *queuedMessage) {
@@ -82,10 +106,30 @@ func (m *mailboxes) putBack(a *activation, h *queuedMessage) {
 	}
 }
 
-// take removes the first message of a mailbox and returns it. If its deadline has passed, take
+// nextMessage returns the index of the first message in the mailbox that is not postponed, or the
+// length of the mailbox if there is none.
+func (a *activation) nextMessage() (i int) {
+	for i < len(a.mailbox) && a.mailbox[i].isPostponed {
+		i++
+	}
+	return i
+}
+
+// continuePostponed lets the postponed messages with an idempotency key run again, or all if it is "".
+func (a *activation) continuePostponed(idempotencyKey string) {
+	for _, h := range a.mailbox {
+		if idempotencyKey == "" || h.IdempotencyKey == idempotencyKey {
+			h.isPostponed = false
+		}
+	}
+}
+
+// take removes the next message of a mailbox and returns it. If its deadline has passed, take
 // answers it and returns nil.
 func (m *mailboxes) take(a *activation) *queuedMessage {
-	h := a.mailbox[0]
+	i := a.nextMessage()
+	h := a.mailbox[i]
+	copy(a.mailbox[1:], a.mailbox[:i]) // the postponed ones close the gap
 	a.mailbox[0] = nil
 	a.mailbox = a.mailbox[1:]
 	m.unreserve(h)
@@ -100,7 +144,7 @@ func (m *mailboxes) take(a *activation) *queuedMessage {
 // requeue undoes take.
 func (m *mailboxes) requeue(a *activation, h *queuedMessage) {
 	m.reserve(h, math.MaxInt, math.MaxInt)
-	a.mailbox = slices.Insert(a.mailbox, 0, h)
+	a.mailbox = slices.Insert(a.mailbox, a.nextMessage(), h)
 }
 
 // reserve reserves queue capacity for the message h. It reports false, and counts nothing, if the
@@ -177,8 +221,8 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
 }
 
 // isMailboxFull reports whether the mailbox is full for h, that is, whether it already holds maximum
-// messages. Earlier attempts of the same request, watch requests and the engine's own messages are
-// not counted. Calls and delivery requests are counted separately, so that each kind has room.
+// messages. Earlier attempts of the same request, refused calls, watch requests and the engine's own
+// messages are not counted. Calls and delivery requests are counted separately, so that each kind has room.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
@@ -195,7 +239,7 @@ func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
 	for _, x := range a.mailbox {
 		queued := protocol.MethodOf(x.Method)
 		earlier := h.RequestID != "" && x.RequestID == h.RequestID
-		if queued.IsUncounted || earlier || queued.IsDelivery != method.IsDelivery {
+		if queued.IsUncounted || earlier || x.refusal != "" || queued.IsDelivery != method.IsDelivery {
 			n--
 		}
 	}

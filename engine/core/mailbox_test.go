@@ -11,17 +11,16 @@ import (
 // not keep a key's outgoing messages from being fetched.
 func TestMailboxCountsCallsSeparately(t *testing.T) {
 	internal := []string{protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod, protocol.WatchMethod,
-		protocol.ResumeMethod, protocol.NotifyMethod, protocol.FetchMethod, protocol.ControlMethod, protocol.DeliverMethod}
+		protocol.ResumeMethod, protocol.NotifyMethod, protocol.FetchMethod, protocol.ControlMethod, protocol.DeliverMethod,
+		protocol.ContinueMethod, protocol.MoveOutcomesMethod}
 	for _, waiting := range internal {
-		for _, call := range []string{"put", protocol.CallMethod} {
-			a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall(waiting)}}}
-			if a.isMailboxFull(queuedCall(call), 1) {
-				t.Errorf("%s is refused behind %s", call, waiting)
-			}
-			a.mailbox = append(a.mailbox, queuedCall(call))
-			if !a.isMailboxFull(queuedCall(call), 1) {
-				t.Errorf("a second %s is admitted behind %s", call, waiting)
-			}
+		a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall(waiting)}}}
+		if a.isMailboxFull(queuedCall("put"), 1) {
+			t.Errorf("a call is refused behind %s", waiting)
+		}
+		a.mailbox = append(a.mailbox, queuedCall("put"))
+		if !a.isMailboxFull(queuedCall("put"), 1) {
+			t.Errorf("a second call is admitted behind %s", waiting)
 		}
 	}
 	a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall("put")}}}

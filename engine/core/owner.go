@@ -463,9 +463,7 @@ func (o *owner) endIfIdle(a *activation) {
 		o.watchIdle(a, time.Duration(left))
 		return
 	}
-	// A stored call stays active until it has run, because messages.Backlog counts activations.
-	isStoredCall := a.slot.id.Type == protocol.CallType && a.slot.summary.Pending
-	if o.isIdle(a) && !isStoredCall {
+	if o.isIdle(a) {
 		if !protocol.IsActive(a.pages) {
 			o.end(a, "idle")
 			return

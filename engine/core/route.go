@@ -213,10 +213,10 @@ func (r *router) reviewCall(p *Call) {
 		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, "the connection to "+p.sentTo+" was lost"))
 	case r.cluster.unreachable(p.sentTo, p.sentInc):
 		r.callers.done(p, r.cluster.result(protocol.CodeUnknownOutcome, p.sentTo+" went down before it answered"))
-	case p.RequestID != "" && p.ask <= r.answersLostAt[p.sentTo]:
-		// The answer may be lost. Asking again is safe, because the owner detects a duplicate by
-		// its request ID. Only the answer to the repeat counts. The earlier one may not be in the
-		// dedup table, and the repeat could then take effect after the caller has got it.
+	case p.IsDeduplicated() && p.ask <= r.answersLostAt[p.sentTo]:
+		// The answer may be lost. Asking again is safe, because the owner detects a duplicate.
+		// Only the answer to the repeat counts. The key may not have recorded the earlier one, and the
+		// repeat could then take effect after the caller has got it.
 		p.IsRepeat = true
 		p.hasSideEffects = true // a refusal of one attempt says nothing about the other
 		p.First = cmp.Or(p.First, p.asked)

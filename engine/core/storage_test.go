@@ -400,14 +400,23 @@ func TestFullDiskRefusesGrowth(t *testing.T) {
 	}
 }
 
-// A full disk refuses a new call with an idempotency key, but stores the outcome of an earlier one.
+// A full disk refuses new outcomes, in an actor and in a record, but lets an actor remove one.
 func TestFullDiskRefusesIdempotencyKeys(t *testing.T) {
-	for method, want := range map[string]protocol.Code{protocol.CallMethod: protocol.CodeOverloaded,
-		protocol.FetchMethod: protocol.CodeOK} {
-		e := protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: protocol.CallType, Name: "k"},
-			Method: method}, FullReplica: "c", MaxNameBytes: 100}
-		if got := e.Check([]protocol.Change{{Name: "page", Data: []byte{1}}}); got.Code != want {
-			t.Errorf("%s: got %s, want %s", method, got.Code, want)
+	const old = protocol.OutcomePrefix + "old"
+	for _, x := range []struct {
+		typ    string
+		change protocol.Change
+		want   protocol.Code
+	}{
+		{"kv", protocol.Change{Name: protocol.OutcomePrefix + "new"}, protocol.CodeOverloaded},
+		{protocol.OutcomeType, protocol.Change{Name: "page"}, protocol.CodeOverloaded},
+		{"kv", protocol.Change{Name: old, Delete: true}, protocol.CodeOK},
+	} {
+		e := protocol.Execute{Request: protocol.Request{Key: protocol.Key{Type: x.typ, Name: "k"}},
+			State: protocol.NewPages([]protocol.Page{{Name: old}}), FullReplica: "c", MaxNameBytes: 100}
+		e.Size.Add(old, protocol.PageSize(old, nil))
+		if got := e.Check([]protocol.Change{x.change}); got.Code != x.want {
+			t.Errorf("%+v in %s: got %s, want %s", x.change, x.typ, got.Code, x.want)
 		}
 	}
 }

@@ -59,7 +59,8 @@ const (
 // vacation.
 const DeadLetterTTL = 30 * 24 * time.Hour
 
-var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix}
+var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix,
+	protocol.OutcomePrefix}
 
 // At returns when the work of a page is due, or 0 if it has no data. A dead letter begins with
 // the time of its failure, and is due when it expires.

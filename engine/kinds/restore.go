@@ -65,7 +65,8 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 		x.Text = "the message does not have the pages of a snapshot"
 		return x
 	}
-	pages = slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) })
+	outcomes := missingOutcomes(e.State, pages)
+	pages = slices.DeleteFunc(pages, func(p protocol.Page) bool { return IsIndexPage(p.Name) || protocol.IsOutcomePage(p.Name) })
 	saved := protocol.NewPages(pages)
 	if have := SchemaVersion(saved); have > maxVersion {
 		x.AppCode, x.Text = protocol.AppInvalid, fmt.Sprintf("the snapshot has %s in schema version %d, "+
@@ -75,6 +76,10 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	hasMessages := slices.ContainsFunc(e.State.All(), isMessagePage)
 	done := func(what Restored) *protocol.Executed {
 		x.Body = []byte{byte(what)}
+		if !isDryRun {
+			x.Changes = append(x.Changes, outcomes...)
+			due.Update(e, x)
+		}
 		if what == Written && !isDryRun {
 			// Stop the activation if anything may have run on the old state, or if there is work to
 			// start. Otherwise keep it: if it ended before the slowest replica has acknowledged, it
@@ -87,8 +92,10 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 		x.Reason = "restored"
 		return x
 	}
-	switch {
-	case isEqual(e.State, pages, overwrite):
+	switch isSame := isEqual(e.State, pages, overwrite); {
+	case isSame && !saved.HasState() && len(outcomes) > 0:
+		return done(Written) // a deleted key, which lacks only outcomes
+	case isSame:
 		return done(Same)
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		return done(Kept)
@@ -113,11 +120,24 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 	for p := range e.State.Under(protocol.TermPrefix, "") {
 		x.Changes = append(x.Changes, protocol.Change{Name: p.Name, Data: p.Data})
 	}
-	due.Update(e, x)
 	if last := LastToken(e.State); last > LastToken(saved) {
 		x.Changes = append(x.Changes, TokenChange(last))
 	}
 	return done(Written)
+}
+
+// missingOutcomes returns the changes that add the outcomes among the saved pages to a key, unless it has
+// them or later ones. A restore removes no outcome, whatever it does with the state.
+func missingOutcomes(state protocol.Pages, saved []protocol.Page) (changes []protocol.Change) {
+	for _, p := range saved {
+		if !protocol.IsOutcomePage(p.Name) {
+			continue
+		}
+		if have, _ := state.Data(p.Name); due.WallIn(have) < due.WallIn(p.Data) {
+			changes = append(changes, protocol.Change{Name: p.Name, Data: p.Data})
+		}
+	}
+	return changes
 }
 
 func isMessagePage(p protocol.Page) bool { return strings.HasPrefix(p.Name, protocol.MessagePrefix) }
@@ -128,12 +148,13 @@ func IsIndexPage(page string) bool {
 }
 
 // isEqual reports whether a key already has the given pages from a snapshot and no others, so that
-// it needs no restore. It ignores tokenPage, protocol.DuePage, and the pages of indexes and of the
-// dedup table. Unless isExact is set, the key may have more messages, such as the one with
+// it needs no restore. It ignores tokenPage, protocol.DuePage, and outcomes, and the pages of indexes and
+// of the dedup table. Unless isExact is set, the key may have more messages, such as the one with
 // which a change feed learns of an earlier restore.
 func isEqual(state protocol.Pages, pages []protocol.Page, isExact bool) bool {
 	compared := func(name string) bool {
-		return !protocol.IsDedupPage(name) && !IsIndexPage(name) && name != tokenPage && name != protocol.DuePage
+		isContent := protocol.IsStatePage(name) || protocol.IsMessagePage(name)
+		return isContent && !IsIndexPage(name) && name != tokenPage && name != protocol.DuePage
 	}
 	counted := func(name string) bool { return compared(name) && (isExact || !protocol.IsMessagePage(name)) }
 	now, then := 0, 0

@@ -23,7 +23,8 @@ const (
 // Actor is the interface through which durable messages and reminders call the handlers of the key
 // that receives them.
 type Actor interface {
-	// Handle runs e's request. m is the message that it comes from, or nil for a reminder.
+	// Handle runs e's request. m is the message that it comes from. It is nil for a reminder, and for
+	// a call with an idempotency key.
 	Handle(e *protocol.Execute, m *Message) (*protocol.Executed, Verdict)
 	// Discard undoes the last Handle, whose changes will not be committed.
 	Discard()
@@ -143,6 +144,12 @@ func attempt(e *protocol.Execute, actor Actor, q protocol.Request, m *Message, m
 	if refusal.Code == protocol.CodeOK {
 		return x, v
 	}
+	return Discarded(e, actor, x, refusal)
+}
+
+// Discarded undoes a handler whose outcome x the core would refuse, and returns the failure that takes its
+// place. refusal is a result of Execute.Check.
+func Discarded(e *protocol.Execute, actor Actor, x *protocol.Executed, refusal protocol.Result) (*protocol.Executed, Verdict) {
 	actor.Discard()
 	failure := fail(e, protocol.AppInvalid, "%s", refusal.Text)
 	failure.HasSideEffects = x.HasSideEffects

@@ -116,9 +116,6 @@ func control(e *protocol.Execute, env Env) *protocol.Executed {
 		if len(out.changes) == 0 {
 			return fail(e, protocol.AppNotFound, "%s has no messages that wait for %s", e.Key, b.Peer.Key)
 		}
-		if e.Key.Type == protocol.CallType {
-			out.recordOutcome(&discarded)
-		}
 	default:
 		return malformed(e)
 	}

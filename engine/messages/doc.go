@@ -46,10 +46,5 @@
 // A restore writes keys at different times too. So delivery pauses while it runs. Afterwards, keys ignore
 // the answers that were given before it ended.
 //
-// # Calls with an idempotency key
-//
-// A call with a caller's idempotency key goes to a key of its own, see [RunCall]. That key sends the
-// request as a durable message, and keeps the outcome.
-//
 // This package may change with every version.
 package messages

@@ -1,8 +1,6 @@
 package messages
 
 import (
-	"time"
-
 	"chainmail/engine/due"
 	"chainmail/engine/protocol"
 )
@@ -36,11 +34,10 @@ func (c *Call) Answered(r *protocol.Result) { c.then(r) }
 // Env holds what the runner provides for the delivery of messages and reminders: the time,
 // settings, the key's handlers and the counters for metrics.
 type Env struct {
-	Now       due.Wall
-	Retention time.Duration // see RunCall
-	Process   uint64        // not 0; changes with each start of a member, and when a handler calls runtime.Goexit
-	Actor     Actor         // used only for protocol.DeliverMethod
-	Stats     *Stats
+	Now     due.Wall
+	Process uint64 // not 0; changes with each start of a member, and when a handler calls runtime.Goexit
+	Actor   Actor  // used only for protocol.DeliverMethod
+	Stats   *Stats
 }
 
 // Run handles one request of the delivery protocol of durable messages, such as a notification or
@@ -95,9 +92,9 @@ func (p *Endpoint) resume(e *protocol.Execute, env Env) {
 	}
 }
 
-// mayStep reports whether a key may run or remove a message, or drop a cursor, without making a
+// MayStep reports whether a key may run or remove a message, or drop a cursor, without making a
 // snapshot or a restore inconsistent. version is the placement version at which the other key has
 // answered. The key must have saved its pre-images too. The package comment has the reasons.
-func mayStep(e *protocol.Execute, version uint64) bool {
+func MayStep(e *protocol.Execute, version uint64) bool {
 	return !e.Delivery.Paused && e.Delivery.Resumed <= version && version <= e.Version
 }

@@ -53,23 +53,16 @@ func (m *Message) code(c *coder) {
 // Outcome is the answer or error with which a receiver has handled a durable message. It is
 // reported back to the sender.
 type Outcome struct {
-	ID             string // of the message
-	AppCode        uint16 // as in protocol.Result; 0 means success
-	Text           string
-	Body           []byte
-	Stamp          string // of the receiver's commit
-	HasSideEffects bool   // as in protocol.Result
-	// NotRun reports that the message had no effect, and that it may succeed if it is sent again. Only
-	// a call has such an outcome, because other messages are retried.
-	NotRun bool
+	ID      string // of the message
+	AppCode uint16 // as in protocol.Result; 0 means success
+	Text    string
+	Body    []byte
 }
 
 func (o *Outcome) code(c *coder) {
-	c.text(&o.ID, &o.Text, &o.Stamp)
+	c.text(&o.ID, &o.Text)
 	number(c, &o.AppCode)
 	c.bytes(&o.Body)
-	c.flag(&o.HasSideEffects)
-	c.flag(&o.NotRun)
 }
 
 // cursor is a receiver's stored progress through the messages of one sender. It is committed with

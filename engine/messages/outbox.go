@@ -3,7 +3,6 @@ package messages
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"chainmail/engine/due"
 	"chainmail/engine/protocol"
@@ -21,18 +20,17 @@ const (
 // Outbox collects the page changes with which one write queues or removes a key's outgoing durable
 // messages, so that they are committed together with its state.
 type Outbox struct {
-	e         *protocol.Execute
-	now       due.Wall
-	retention time.Duration // see RunCall
-	changes   []protocol.Change
-	sent      int
-	last      map[string]uint64 // by queue: the last position
+	e       *protocol.Execute
+	now     due.Wall
+	changes []protocol.Change
+	sent    int
+	last    map[string]uint64 // by queue: the last position
 }
 
 // NewOutbox returns an empty Outbox, to collect the durable messages that a key sends or removes
 // while it handles e.
 func NewOutbox(e *protocol.Execute, env Env) *Outbox {
-	return &Outbox{e: e, now: env.Now, retention: env.Retention}
+	return &Outbox{e: e, now: env.Now}
 }
 
 // AppendSent adds outgoing durable messages to the write that handles e, and returns its extended
@@ -102,13 +100,11 @@ func (o *Outbox) keepDeadLetter(m Message, why string) {
 }
 
 // finish removes a message that has run or failed from its sender's queue, and passes its outcome
-// on: to the waiting caller, to the sender's ReplyTo or OnFailure method, or as a dead letter.
+// on: to the sender's ReplyTo or OnFailure method, or as a dead letter.
 func (o *Outbox) finish(page string, m *Message, result *Outcome) {
 	o.remove(page)
 	callback := Message{To: o.e.Key, Metadata: m.Metadata, Origin: m.To, Tag: m.Tag}
 	switch {
-	case o.e.Key.Type == protocol.CallType:
-		o.recordOutcome(result)
 	case result.AppCode == 0 && m.ReplyTo != "":
 		callback.Method = m.ReplyTo
 		callback.Body = result.Body

@@ -35,7 +35,7 @@ type session struct {
 
 	// What the next fetch acknowledges.
 	cursor     cursor
-	version    uint64 // see mayStep
+	version    uint64 // see MayStep
 	hasCursor  bool
 	isVerified bool // cursor is known to be committed
 	continues  bool // see fetch.Continues
@@ -199,7 +199,7 @@ func (p *Endpoint) deliver(e *protocol.Execute, env Env) *protocol.Executed {
 		s.hasCursor = hasCursor
 		t.next = thenFetch
 		return answer(e, nil)
-	case c.Last != s.cursor.Last || !mayStep(e, s.version): // rule 1
+	case c.Last != s.cursor.Last || !MayStep(e, s.version): // rule 1
 		return fail(e, protocol.AppUnavailable, "%s cannot run messages of %s at version %d", e.Key, s.from, e.Version)
 	case !p.hasPreImages(e):
 		p.savePreImages(e)
@@ -250,11 +250,9 @@ func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Execut
 			return answer(e, nil)
 		}
 	}
-	isCall, verdict := c.From.Type == protocol.CallType, Final
+	verdict := Final
 	maxAnswerBytes := 0 // the answer is not needed
-	if isCall {
-		maxAnswerBytes = protocol.MaxStateBytes
-	} else if m.ReplyTo != "" {
+	if m.ReplyTo != "" {
 		maxAnswerBytes = MaxBodyBytes
 	}
 	if x == nil {
@@ -264,16 +262,13 @@ func (t *step) runNext(e *protocol.Execute, env Env, c *cursor) *protocol.Execut
 		x, verdict = attempt(e, env.Actor, q, m, maxAnswerBytes)
 	}
 	t.next = thenFetch
-	again := !isCall && a.end(x, verdict, env.Now)
+	again := a.end(x, verdict, env.Now)
 	env.Stats.noteAttempt(x.AppCode, again)
 	if again {
 		return x
 	}
 	if maxAnswerBytes > 0 || x.AppCode != 0 {
-		o := Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body, Stamp: e.Next.String(),
-			NotRun: x.AppCode != 0 && (x.Skipped || verdict == Transient) && !x.HasSideEffects}
-		o.HasSideEffects = x.HasSideEffects || o.NotRun && !isFirst // an interrupted attempt may have changed other keys
-		c.Outcomes = append(c.Outcomes, o)
+		c.Outcomes = append(c.Outcomes, Outcome{ID: m.ID, AppCode: x.AppCode, Text: x.Text, Body: x.Body})
 	}
 	c.Last = m.ID
 	c.Next = Attempts{}

@@ -14,11 +14,14 @@ const (
 	DeadLetterPrefix = MessagePrefix + "dead/"
 )
 
-// Internal actor types for the keys that support durable messages. All members can run them. The
-// sizes of their states follow from those of other keys and of messages, so Limits.State does not
-// apply.
+// OutcomePrefix begins the names of the pages that hold the outcomes of calls with an idempotency key;
+// see package dedup. The core treats them like the pages of durable messages.
+const OutcomePrefix = "@outcome/"
+
+// Internal actor types, which all members can run. The sizes of their states follow from those of
+// other keys and of messages, so Limits.State does not apply.
 const (
-	CallType     = "@call"     // records a call with a caller's idempotency key, and its outcome
+	OutcomeType  = "@outcome"  // a record: it holds one outcome for which its actor had no room
 	PreImageType = "@preimage" // holds the state that another key has in a running snapshot
 )
 
@@ -29,7 +32,13 @@ func IsMessagePage(page string) bool {
 	return strings.HasPrefix(page, MessagePrefix) || page == DuePage
 }
 
-// IsStatePage reports whether the named page belongs to the actor's state.
-func IsStatePage(page string) bool { return !IsDedupPage(page) && !IsMessagePage(page) }
+// IsOutcomePage reports whether the named page is under OutcomePrefix.
+func IsOutcomePage(page string) bool { return strings.HasPrefix(page, OutcomePrefix) }
 
-func HasLimits(k Key) bool { return k.Type != CallType && k.Type != PreImageType }
+// IsStatePage reports whether the named page belongs to the actor's state.
+func IsStatePage(page string) bool {
+	return !IsInternal(page) || !IsDedupPage(page) && !IsMessagePage(page) && !IsOutcomePage(page)
+}
+
+// HasLimits reports whether Limits.State applies to a key.
+func HasLimits(k Key) bool { return k.Type != OutcomeType && k.Type != PreImageType }

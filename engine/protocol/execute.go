@@ -23,6 +23,10 @@ type Executed struct {
 	// all others. The answer is ignored. With Stop, the next activation executes it. Again has no
 	// effect if Changes are empty or refused.
 	Again bool
+	// IsPostponed reports that the message has not run, because it needs something that the runner is
+	// fetching. It stays in the mailbox, and later messages overtake it, until the runner sends
+	// ContinueMethod. The other fields are ignored. The activation must not be read-only.
+	IsPostponed bool
 	// Lingers announces that another write follows at once. The Core delays the commit of Changes
 	// briefly, so that one round serves both.
 	Lingers bool
@@ -69,6 +73,10 @@ type Execute struct {
 	// returns Changes, Waits or Again, the Core ignores the outcome, acquires an epoch, and executes
 	// the message again.
 	IsReadOnly bool
+	// Refusal is the reason for which the key is too busy to run this call, which has an idempotency key. The
+	// runner answers a repeat as usual, and fails a new call with AppOverloaded. Only then does that error
+	// mean that no call with this idempotency key has run.
+	Refusal string
 
 	Size                        CopySize // of State
 	MaxStateBytes, MaxNameBytes int      // the limits when the Execute was emitted

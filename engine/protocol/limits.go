@@ -29,7 +29,7 @@ const (
 	// MaxDedupBytes bounds the pages of a key's dedup table. They do not count against
 	// Limits.State, so that a large dedup table never causes writes to be rejected.
 	MaxDedupBytes = 1536 << 10
-	// MaxKeyBytes bounds a key's state and its message pages together, see IsMessagePage.
+	// MaxKeyBytes bounds all pages of a key together, except those of its dedup table.
 	MaxKeyBytes = MaxStateBytes + 2<<20
 	// MaxTransferBytes is the size at which an Offer or an answer to a pull takes no more copies.
 	MaxTransferBytes = 256 << 10

@@ -22,6 +22,9 @@ const (
 	// StampMethod is a read that is answered without the runner. The answer carries the stamp of
 	// the current state, confirmed by a quorum of the replicas.
 	StampMethod = "@stamp"
+	// ContinueMethod makes the core execute the postponed messages with its IdempotencyKey again, or all
+	// of them if it has none. The runner sends it, and does not see it. See Executed.IsPostponed.
+	ContinueMethod = "@continue"
 	// RestoreMethod restores a key from a snapshot: its state, and its durable messages and
 	// cursors. All actor types have this method.
 	RestoreMethod = "@restore"
@@ -41,8 +44,15 @@ const (
 	ControlMethod = "@msg.control"
 	// DeliverMethod makes a key run the messages that it has fetched.
 	DeliverMethod = "@msg.deliver"
-	// CallMethod is a call with a caller's idempotency key. It is sent to a key of CallType.
-	CallMethod = "@msg.call"
+)
+
+// Names of the internal methods that keep the outcomes of idempotency keys in records.
+const (
+	// MoveOutcomesMethod makes an actor drop the outcomes that records have, and return further ones.
+	MoveOutcomesMethod = "@outcome.move"
+	// WriteOutcomeMethod and ReadOutcomeMethod are sent to a record.
+	WriteOutcomeMethod = "@outcome.write"
+	ReadOutcomeMethod  = "@outcome.read"
 )
 
 // Names of the internal methods of scans, which are calls about many keys of a type.
@@ -60,9 +70,9 @@ const (
 type Method struct {
 	// Who may send it.
 
-	IsOpenToClients    bool   // clients may send it although it is internal
-	PublicName         string // its name for permissions and interceptors; "": the name itself
-	ManagesCallRecords bool   // an operator may address it to keys of CallType
+	IsOpenToClients bool   // clients may send it although it is internal
+	PublicName      string // its name for permissions and interceptors; "": the name itself
+	IsForRecords    bool   // it may be addressed to keys of OutcomeType
 
 	// Which limits apply to it.
 
@@ -71,7 +81,6 @@ type Method struct {
 	HasCommittedBody bool      // its sender cannot make it smaller, so its own size never refuses it
 	CarriesWholeKey  bool      // its body may have MaxKeyBytes
 	FreesMemory      bool      // it is accepted even if the member is short of memory
-	StoresCall       bool      // it stores a caller's idempotency key, so a full disk refuses it
 
 	// What runs it.
 
@@ -104,12 +113,13 @@ const (
 )
 
 var internalMethods = map[string]Method{
-	TouchMethod:   {IsUncounted: true},
-	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
-	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredCalls: true},
-	StampMethod:   {},
-	RestoreMethod: {ManagesCallRecords: true, CarriesWholeKey: true},
-	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
+	TouchMethod:    {IsUncounted: true},
+	IdleMethod:     {IsUncounted: true, ReadsLocally: true},
+	DueMethod:      {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredCalls: true},
+	StampMethod:    {},
+	ContinueMethod: {IsUncounted: true, Admission: AdmitAlways},
+	RestoreMethod:  {IsForRecords: true, CarriesWholeKey: true},
+	DeleteMethod:   {BypassesActor: true, FreesMemory: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 
@@ -118,9 +128,11 @@ var internalMethods = map[string]Method{
 	FetchMethod:   {IsDelivery: true, BypassesActor: true, DelaysEviction: true, HasCommittedBody: true},
 	DeliverMethod: {IsDelivery: true, RunsStoredCalls: true, DelaysEviction: true, Admission: AdmitAlways},
 	ControlMethod: {IsDelivery: true, BypassesActor: true, HasCommittedBody: true,
-		ManagesCallRecords: true, FreesMemory: true},
-	// A client's call is unwrapped first, and validated and authorized as the call inside.
-	CallMethod: {BypassesActor: true, StoresCall: true, AwaitsChange: true},
+		IsForRecords: true, FreesMemory: true},
+
+	MoveOutcomesMethod: {BypassesActor: true, IsUncounted: true, Admission: AdmitAlways},
+	WriteOutcomeMethod: {BypassesActor: true, IsForRecords: true, HasCommittedBody: true, CarriesWholeKey: true},
+	ReadOutcomeMethod:  {BypassesActor: true, IsForRecords: true},
 
 	ListMethod:    {IsOpenToClients: true, PublicName: "watch", IsScan: true},
 	ChangesMethod: {IsOpenToClients: true, PublicName: "watch", IsScan: true, IsWatch: true},

@@ -7,22 +7,23 @@ import (
 	"strings"
 )
 
-// CopySize holds the sizes in bytes of a key's state and of its durable messages, to check them
-// against their limits. Dedup pages do not count.
-type CopySize struct{ State, Messages int32 }
+// CopySize holds the sizes in bytes of a key's state, of its durable messages and of its outcomes, to
+// check them against their limits. Dedup pages do not count.
+type CopySize struct{ State, Messages, Outcomes int32 }
 
-// Add adds n bytes to the size of the state or to that of the durable messages, whichever the
-// named page belongs to.
+// Add adds n bytes to the size of the part to which the named page belongs.
 func (s *CopySize) Add(page string, n int) {
 	switch {
+	case IsStatePage(page):
+		s.State += int32(n)
+	case IsOutcomePage(page):
+		s.Outcomes += int32(n)
 	case IsMessagePage(page):
 		s.Messages += int32(n)
-	case !IsDedupPage(page):
-		s.State += int32(n)
 	}
 }
 
-func (s CopySize) total() int { return int(s.State) + int(s.Messages) }
+func (s CopySize) total() int { return int(s.State) + int(s.Messages) + int(s.Outcomes) }
 
 // FreeBytes returns by how many bytes the actor's state may grow.
 func (e *Execute) FreeBytes() int { return max(e.MaxStateBytes-int(e.Size.State), 0) }
@@ -46,7 +47,7 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 	}
 	for _, ch := range changes {
 		maximum := e.MaxNameBytes
-		if IsMessagePage(ch.Name) {
+		if IsMessagePage(ch.Name) || IsOutcomePage(ch.Name) {
 			maximum = maxMessagePageName
 		}
 		if len(ch.Name) > maximum {
@@ -58,8 +59,10 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 	// A full key must still be able to record that an index has skipped it.
 	isLimited := slices.ContainsFunc(changes, func(ch Change) bool { return !strings.HasPrefix(ch.Name, IndexSetPrefix) })
 	size = e.sizeAfter(changes)
-	switch grows := size.State > e.Size.State; {
-	case grows && e.FullReplica != "" && MethodOf(e.Method).StoresCall:
+	grows := size.State > e.Size.State
+	addsOutcome := size.Outcomes > e.Size.Outcomes || grows && e.Key.Type == OutcomeType
+	switch {
+	case addsOutcome && e.FullReplica != "":
 		return refuse(CodeOverloaded, "the idempotency key cannot be stored, because the disk of member %s is almost full; "+
 			"delete keys without an idempotency key, add a member or enlarge that disk", e.FullReplica)
 	case !HasLimits(e.Key):
@@ -87,7 +90,7 @@ func (e *Execute) sizeAfter(changes []Change) CopySize {
 	var changed map[string]int // sizes of the pages changed so far; nil if only one is changed
 	for i, ch := range changes {
 		if ch.Name == "" && ch.Delete {
-			// This deletes the whole state, including earlier changes, but no durable messages.
+			// This deletes the whole state, including earlier changes, but no other pages.
 			size.State = 0
 			stateDeleted = true
 			maps.DeleteFunc(changed, func(page string, _ int) bool { return IsStatePage(page) })
@@ -98,7 +101,7 @@ func (e *Execute) sizeAfter(changes []Change) CopySize {
 		}
 		// The change replaces the result of an earlier change, or else the page in e.State.
 		old, changedBefore := changed[ch.Name]
-		deletedBefore := stateDeleted && !IsMessagePage(ch.Name)
+		deletedBefore := stateDeleted && IsStatePage(ch.Name)
 		if data, ok := e.State.Data(ch.Name); ok && !changedBefore && !deletedBefore {
 			old = PageSize(ch.Name, data)
 		}

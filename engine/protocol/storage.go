@@ -79,7 +79,8 @@ type Put struct {
 // store need not read a copy before it overwrites it.
 type Summary struct {
 	Exists      bool  // there is a copy: a promise, and possibly pages
-	HasState    bool  // it has a state or message pages; any other existing copy is a tombstone
+	HasState    bool  // it has a state, messages or outcomes; any other existing copy is a tombstone
+	IsListed    bool  // it has a state or messages
 	Pending     bool  // it has pages under PendingPrefix
 	DeadLetters int32 // number of its pages under DeadLetterPrefix
 	Background  bool  // it has an ActivePage
@@ -96,6 +97,21 @@ type Summary struct {
 // writes all its pages, which is cheaper than one record for each page.
 const MaxInlineBytes = 4 << 10
 
+// maxInlineOutcomes is the number of outcomes up to which a copy is stored as one record. Outcomes never
+// change, so writing more of them again with each change would cost more than separate records.
+const maxInlineOutcomes = 8
+
+func hasManyOutcomes(pages Pages) bool {
+	if pages.Len() <= maxInlineOutcomes {
+		return false
+	}
+	n := 0
+	for range pages.Under(OutcomePrefix, "") {
+		n++
+	}
+	return n > maxInlineOutcomes
+}
+
 // Summarize returns the Summary of a copy.
 func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	if meta == (CopyMeta{}) {
@@ -107,7 +123,8 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 		s.DeadLetters++
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
-	s.Large = s.Pages > MaxBlockPages || s.Bytes > MaxInlineBytes
+	s.IsListed = pages.has(IsStatePage) || pages.HasPrefix(MessagePrefix)
+	s.Large = s.Pages > MaxBlockPages || s.Bytes > MaxInlineBytes || hasManyOutcomes(pages)
 	s.Background = IsActive(pages)
 	s.IndexSet = IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)
@@ -121,7 +138,7 @@ type Index uint8
 // The indexes. Their numbers are part of the format of stores.
 const (
 	ByToken     Index = iota // all copies, by token
-	ByName                   // copies with a state; At is 0
+	ByName                   // copies with a state or messages; At is 0
 	Background               // copies with background work, by token
 	Tombstones               // copies without a state, by Changed
 	ByDueTime                // copies with a DuePage, by its time, except those in ByExpiry
@@ -137,7 +154,7 @@ const (
 func (s *Summary) At(x Index, token uint64) (at uint64, ok bool) {
 	switch x {
 	case ByName:
-		return 0, s.HasState
+		return 0, s.IsListed
 	case Background:
 		return token, s.Background
 	case Tombstones:

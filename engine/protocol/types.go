@@ -143,8 +143,8 @@ type Request struct {
 	// client session with lower numbers. See dedup.Session. It is 0 if RequestID has no
 	// sequence number.
 	AckedSeq uint64
-	// IsRepeat reports that an earlier attempt with this RequestID has had no definite answer. That
-	// attempt may still arrive, so the outcome of this one counts only if it is in the dedup table.
+	// IsRepeat reports that an earlier attempt of this call has had no definite answer. That attempt
+	// may still arrive, so the outcome of this one counts only if the key records it.
 	IsRepeat    bool
 	Path        []Key         // call chain: the keys whose handlers wait for the answer, outermost first
 	TTL         time.Duration // for a write of a kv value: the time after which it expires; 0 for never
@@ -152,7 +152,18 @@ type Request struct {
 	IsExternal  bool          // it comes from neither the program nor an operator, so it runs no private method
 	IsFromActor bool          // a handler or background work has sent it, so overload does not shed it
 	Metadata    string        // see package calls; at most MaxMetadataBytes bytes
+
+	// IdempotencyKey is chosen by the caller, or is "". It takes the place of RequestID. The other two
+	// fields matter only with it; see dedup.Outcome.
+	IdempotencyKey string
+	MessageType    uint64 // hash of the declaration of the type that Body encodes; 0: unknown
+	// IsRepeatOnly reports that the sender's program could not decode the message. The call can get the
+	// outcome of one that another version has sent, but cannot run.
+	IsRepeatOnly bool
 }
+
+// IsDeduplicated reports whether the owner recognizes a second attempt of the request.
+func (r *Request) IsDeduplicated() bool { return r.RequestID != "" || r.IdempotencyKey != "" }
 
 // Size returns the number of bytes that the message counts against the member's limit on queued
 // bytes.

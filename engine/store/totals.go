@@ -98,7 +98,7 @@ func (t *Totals) count(k protocol.Key, s *protocol.Summary, sign int) {
 		t.Pending += sign
 	}
 	t.Bytes += int64(sign * (copyOverhead + 2*(len(k.Type)+len(k.Name)) + s.Pages*pageOverhead + s.Bytes)) // a key is in two indexes
-	if s.HasState {
+	if s.IsListed {
 		n := t.Types[k.Type]
 		t.Types[k.Type] = (TypeCount{n.Keys + sign, n.Bytes + int64(sign*s.Bytes)})
 		if n.Keys+sign == 0 {

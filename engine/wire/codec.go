@@ -280,6 +280,11 @@ func (c *coder) ask(b *protocol.Ask) {
 	c.flag(&b.IsExternal)
 	c.flag(&b.IsFromActor)
 	c.str(&b.Metadata, protocol.MaxMetadataBytes)
+	c.str(&b.IdempotencyKey, maxName)
+	if b.IdempotencyKey != "" {
+		c.u64(&b.MessageType)
+		c.flag(&b.IsRepeatOnly)
+	}
 	c.flag(&b.Pass)
 	c.deadline(&b.Deadline)
 }

@@ -72,7 +72,8 @@ func samples() []protocol.Message {
 	pull := protocol.PullID{Session: 6, Mode: protocol.PullSwitch, Seq: 2}
 	bodies := []protocol.Body{
 		&protocol.Ask{ID: 3, Again: 2, Request: protocol.Request{Key: k, Method: "put", Body: []byte("v"), RequestID: "r", IsRepeat: true,
-			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, IsFromActor: true, Metadata: "m"},
+			Path: []protocol.Key{{Type: "t", Name: "first"}, k}, ReadLocal: true, IsExternal: true, IsFromActor: true, Metadata: "m",
+			IdempotencyKey: "once", MessageType: 7, IsRepeatOnly: true},
 			Pass: true, Deadline: 2_000_000},
 		&protocol.Answer{ID: 3, Result: protocol.Result{Code: protocol.CodeApp, AppCode: 4, Text: "no",
 			Body: []byte("b"), Stamp: st, Owner: "m2", Version: 7, HasSideEffects: true}},

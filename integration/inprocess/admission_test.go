@@ -35,7 +35,7 @@ func TestInvalidCallsAreNotRouted(t *testing.T) {
 			{Type: "kv", Key: long, Method: "get"},
 			{Type: "kv", Key: "k", Method: ""},
 			{Type: "kv", Key: "k", Method: "@timer"},
-			{Type: protocol.CallType, Key: "k", Method: "put"},
+			{Type: protocol.OutcomeType, Key: "k", Method: "put"},
 			{Type: "kv", Key: "k", Method: long},
 		} {
 			errs := map[string]error{}

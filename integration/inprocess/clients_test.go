@@ -9,7 +9,6 @@ import (
 	"chainmail/coordinator"
 	"chainmail/engine/dedup"
 	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
@@ -62,10 +61,6 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		return wire.Append(nil, ms, 0)
 	}
 	plain := func(*protocol.Ask) {}
-	// wrapped returns a call with a caller's idempotency key, changed before and after wrapping.
-	wrapped := func(inner, outer func(*protocol.Ask)) []byte {
-		return frame(add(func(a *protocol.Ask) { inner(a); a.Request = messages.WrapCall(&a.Request, "id", "", nil); outer(a) }))
-	}
 
 	if r, err := send(calls.KindCall, frame(add(plain))); err != nil || r.Code != protocol.CodeOK {
 		t.Fatalf("a message to a key: %+v, %v", r, err)
@@ -97,15 +92,12 @@ func TestClientsOnlySendMessagesToKeys(t *testing.T) {
 		"an idle key": frame(add(func(a *protocol.Ask) { a.Method = protocol.IdleMethod })),
 		"a touch":     frame(add(func(a *protocol.Ask) { a.Method = protocol.TouchMethod })),
 
-		"a delivery":        frame(add(func(a *protocol.Ask) { a.Method = protocol.DeliverMethod })),
-		"a fetch":           frame(add(func(a *protocol.Ask) { a.Method = protocol.FetchMethod })),
-		"a list of calls":   frame(add(func(a *protocol.Ask) { a.Key.Type, a.Method = protocol.CallType, protocol.ListMethod })),
-		"a wrapped delete":  wrapped(func(a *protocol.Ask) { a.Method = protocol.DeleteMethod }, plain),
-		"a wrapped restore": wrapped(func(a *protocol.Ask) { a.Method = protocol.RestoreMethod }, plain),
-		"a wrapped list":    wrapped(func(a *protocol.Ask) { a.Method = protocol.ListMethod }, plain),
-		"a wrapped mark":    wrapped(func(a *protocol.Ask) { a.Key.Type = protocol.MarkType }, plain),
-		"a wrapped path":    wrapped(plain, func(a *protocol.Ask) { a.Path = []protocol.Key{{Type: "x", Name: "y"}} }),
-		"another's record":  wrapped(plain, func(a *protocol.Ask) { a.Key.Name = "other" }),
+		"a delivery":         frame(add(func(a *protocol.Ask) { a.Method = protocol.DeliverMethod })),
+		"a fetch":            frame(add(func(a *protocol.Ask) { a.Method = protocol.FetchMethod })),
+		"a list of calls":    frame(add(func(a *protocol.Ask) { a.Key.Type, a.Method = protocol.OutcomeType, protocol.ListMethod })),
+		"a read of a record": frame(add(func(a *protocol.Ask) { a.Key.Type, a.Method = protocol.OutcomeType, protocol.ReadOutcomeMethod })),
+		"a move of outcomes": frame(add(func(a *protocol.Ask) { a.Method = protocol.MoveOutcomesMethod })),
+		"a keyed delete":     frame(add(func(a *protocol.Ask) { a.Method, a.IdempotencyKey = protocol.DeleteMethod, "id" })),
 	} {
 		if r, err := send(calls.KindCall, b); !errors.Is(err, bad) {
 			t.Errorf("%s: %+v, %v", what, r, err)

@@ -72,7 +72,7 @@ func TestCostsOfCalls(t *testing.T) {
 			{"hot read", get, cost{0, 4, 95}, keys, false},
 			{"cold read", get, cost{0, 4, 160}, keys, true},
 			{"cold write", put, cost{2, 10, 490}, keys, true},
-			{"write with an idempotency key", putOnce, cost{5, 38, 1750}, keys, false},
+			{"write with an idempotency key", putOnce, cost{1, 4, 225}, keys, false},
 			{"workflow of three steps", run, cost{5, 34, 2130}, keysOwnedBy(c, 0, "flow"), false},
 		} {
 			if row.isCold {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"chainmail"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/binenc"
@@ -74,7 +73,8 @@ func TestExtremeRequests(t *testing.T) {
 			a.Tried = time.Duration(extremeNumber(r))
 			a.TTL = time.Duration(extremeNumber(r) * uint64(r.IntN(2)))
 			if r.IntN(4) == 0 {
-				a.Request = messages.WrapCall(&a.Request, extremeText(r), "", nil)
+				a.IdempotencyKey = extremeText(r)
+				a.MessageType = extremeNumber(r)
 			}
 			m := protocol.Message{Sent: protocol.Time(extremeNumber(r)), Body: a}
 			send(x.method, client, calls.KindCall, wire.Append(calls.AppendToken(nil, ""), []protocol.Message{m}, 0))

@@ -89,13 +89,32 @@ func (s *snapshotSeries) check(name string, maxSent int) {
 	}
 }
 
+// note is a write of a key of the type "note". The text "" deletes it.
+type note struct{ Key, Text string }
+
+var (
+	notes     = actor.NewType("note", actor.Options[note]{})
+	writeNote = actor.Handle(notes, "write", func(ctx context.Context, n *note, text string) (actor.None, error) {
+		n.Text = text
+		if text == "" {
+			actor.Current(ctx).Delete()
+		}
+		return actor.None{}, nil
+	})
+	couriers = actor.NewType("courier", actor.Options[struct{}]{})
+	// sendNote writes a note with a durable message. During a snapshot, the note first saves its pre-image.
+	sendNote = actor.Handle(couriers, "send", func(ctx context.Context, _ *struct{}, n note) (actor.None, error) {
+		return actor.None{}, actor.Send(ctx, writeNote, n.Key, n.Text)
+	})
+)
+
 // Incremental snapshots have the present keys after all kinds of events, and read few others.
 func TestIncrementalSnapshots(t *testing.T) {
 	pins := actor.NewType("pin", actor.Options[alarm]{Pinned: true})
 	pin := actor.Handle(pins, "set", func(_ context.Context, a *alarm, n int) (int, error) { a.Set = n; return n, nil })
 	testenv.VirtualTime(t, func(t *testing.T) {
 		const keys, few = 100, 15 // few allows for the buckets that the end of a range cuts
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Types: []actor.Registered{pins}})
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 4, Types: []actor.Registered{pins, notes, couriers}})
 		ctx, values := t.Context(), kv.New(c)
 		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"counter"}, limit: 20}
 		for i := range keys {
@@ -104,9 +123,11 @@ func TestIncrementalSnapshots(t *testing.T) {
 		for i := range 2 {
 			must(pin.Ask(ctx, c, "k@"+c.Node(i).ID(), 1))
 		}
+		must(writeNote.Ask(ctx, c, "changed", "first"))
+		must(writeNote.Ask(ctx, c, "deleted", "first"))
 		s.check("another type", 0)
-		s.types = []string{"kv", "pin"}
-		s.check("more types", keys+2)
+		s.types = []string{"kv", "note", "pin"}
+		s.check("more types", keys+4)
 		s.check("nothing", 1)
 
 		must(values.Put(ctx, "0", []byte("second"), kv.WithTTL(time.Second)))
@@ -119,9 +140,9 @@ func TestIncrementalSnapshots(t *testing.T) {
 		before := s.listed()
 		id := must(c.Any().Admin().BeginSnapshot(ctx))
 		c.Settle()
-		must(values.Put(ctx, "2", []byte("second"), rpc.WithIdempotencyKey("put")))
-		must(values.Put(ctx, "new", []byte("second"), rpc.WithIdempotencyKey("put")))
-		must(values.Delete(ctx, "3", rpc.WithIdempotencyKey("delete")))
+		for _, n := range []note{{"changed", "second"}, {"new", "second"}, {"deleted", ""}} {
+			must(sendNote.Ask(ctx, c, "c", n))
+		}
 		time.Sleep(10 * time.Second) // the keys drop their cursors, and then stay as they are
 		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
 			t.Errorf("got %v, want the pre-images: %v", got, before)
@@ -146,7 +167,7 @@ func TestIncrementalSnapshots(t *testing.T) {
 // nevertheless, and must not outlive that snapshot.
 func TestPreImageOfCollectedKey(t *testing.T) {
 	bucketOf := func(name string) snapshot.Bucket {
-		return snapshot.BucketOf(snapshot.Token(snapshot.Key{Type: "kv", Key: name}))
+		return snapshot.BucketOf(snapshot.Token(snapshot.Key{Type: "note", Key: name}))
 	}
 	var resident, visitor string // two keys of one bucket
 	for seen := map[snapshot.Bucket]string{}; resident == ""; {
@@ -155,17 +176,17 @@ func TestPreImageOfCollectedKey(t *testing.T) {
 		seen[bucketOf(visitor)] = visitor
 	}
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1})
-		ctx, values := t.Context(), kv.New(c)
-		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"kv"}}
-		must(values.Put(ctx, resident, []byte("stays")))
+		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{notes, couriers}})
+		ctx := t.Context()
+		s := &snapshotSeries{Cluster: c, t: t, dir: t.TempDir(), types: []string{"note"}}
+		must(writeNote.Ask(ctx, c, resident, "stays"))
 		s.check("base", 1)
 
-		must(values.Put(ctx, visitor, []byte("goes")))
+		must(writeNote.Ask(ctx, c, visitor, "goes"))
 		want := s.listed()
 		id := must(c.Any().Admin().BeginSnapshot(ctx))
 		c.Settle()
-		must(values.Delete(ctx, visitor, rpc.WithIdempotencyKey("delete")))
+		must(sendNote.Ask(ctx, c, "c", note{Key: visitor}))
 		time.Sleep(7 * time.Minute) // the idle activation ends, and then the tombstone is collected
 		if got, sent := s.save("collected", id); !reflect.DeepEqual(got, want) || sent != 1 {
 			t.Errorf("got %v, of which %d were sent, want %v and 1", got, sent, want)

@@ -2,7 +2,6 @@ package inprocess
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -37,7 +36,7 @@ func sleeperType(mailbox int) (actor.Registered, *actor.Method[time.Duration, in
 }
 
 // One actor gets three times the calls that it can run. Most of its time must go to calls that
-// succeed, and no backlog may remain.
+// succeed.
 func TestOverloadedActorKeepsItsRate(t *testing.T) {
 	const handlerTime, capacity = 30 * time.Millisecond, 800
 	for _, hasKey := range []bool{false, true} {
@@ -61,11 +60,9 @@ func TestOverloadedActorKeepsItsRate(t *testing.T) {
 				time.Sleep(handlerTime / 3)
 			}
 			wg.Wait()
-			time.Sleep(time.Second)
-			pending := member.Of(c.Node(0)).Store.Totals().Pending
-			if succeeded.Load() < capacity*8/10 || refused.Load() < capacity || pending > 0 {
-				t.Errorf("with keys: %t: got %d successes, %d refusals and %d stored calls, want about %d, %d and 0",
-					hasKey, succeeded.Load(), refused.Load(), pending, capacity, 2*capacity)
+			if succeeded.Load() < capacity*8/10 || refused.Load() < capacity {
+				t.Errorf("with keys: %t: got %d successes and %d refusals, want about %d and %d",
+					hasKey, succeeded.Load(), refused.Load(), capacity, 2*capacity)
 			}
 		})
 	}
@@ -122,41 +119,6 @@ func TestReadWithDroppedAnswerIsOverloaded(t *testing.T) {
 		wg.Wait()
 		if refused.Load() == 0 {
 			t.Error("got no refused read, want some")
-		}
-	})
-}
-
-// Stored calls wait for actors that are blocked. Large ones must not take all memory, nor that of
-// the calls to other actors.
-func TestLargeStoredCallsAreLimited(t *testing.T) {
-	const size, queuedBytes, callsOfOneActor, callsOfAll = 1 << 20, 16 << 20, 2, 4
-	var unblock chan struct{}
-	typ := actor.NewType("blocked", actor.Options[struct{}]{})
-	take := actor.Handle(typ, "take", func(ctx context.Context, _ *struct{}, _ []byte) (actor.None, error) {
-		<-unblock
-		return actor.None{}, nil
-	})
-	testenv.VirtualTime(t, func(t *testing.T) {
-		unblock = make(chan struct{})
-		c := chainmailtest.New(t, chainmailtest.Options{Members: 1, Types: []actor.Registered{typ},
-			Config: func(_ int, c *chainmail.Config) { c.Limits.QueuedBytes = queuedBytes }})
-		stored := func(key string, bytes int) (n int) {
-			for range 6 {
-				ctx, done := context.WithTimeout(t.Context(), 100*time.Millisecond)
-				_, err := take.Ask(ctx, c.Node(0), key, make([]byte, bytes), rpc.WithIdempotencyKey(rand.Text()))
-				done()
-				if !errors.Is(err, rpc.ErrOverloaded) {
-					n++
-				}
-			}
-			return n
-		}
-		got := []int{stored("a", size), stored("b", size), stored("c", size), stored("a", 1)}
-		close(unblock)
-		time.Sleep(time.Second)
-		got = append(got, stored("c", size))
-		if want := []int{callsOfOneActor, callsOfAll - callsOfOneActor, 0, 6, 6}; !slices.Equal(got, want) {
-			t.Errorf("got %v stored calls, want %v", got, want)
 		}
 	})
 }

@@ -14,7 +14,6 @@ import (
 	"chainmail/chainmailtest"
 	"chainmail/coordinator"
 	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/internal/testenv"
 	"chainmail/rpc"
@@ -243,18 +242,13 @@ var lossPairs = map[string]func(*pair, string){
 		p.wantDuplicate(key, edit{Mail: mail})
 	},
 	"idempotency key": func(p *pair, _ string) {
-		record := func(key string, goesBack bool) rpc.Option {
-			q := protocol.Request{Key: protocol.Key{Type: "card", Name: key}}
-			return rpc.WithIdempotencyKey(p.pick(goesBack, func(id string) protocol.Key { return messages.WrapCall(&q, id, "", nil).Key }))
-		}
-		lost, kept := p.lost("card"), p.kept("card")
-		keptRecord, lostRecord := record(lost, false), record(kept, true)
-		for _, want := range []int{1, 2} {
+		lost, kept, once := p.lost("card"), p.kept("card"), rpc.WithIdempotencyKey("once")
+		for range 2 {
 			p.next()
-			p.want("a call whose effect is lost", p.write(lost, edit{Add: 1}, keptRecord), 1)
-			p.want("a call whose outcome is lost", p.write(kept, edit{Add: 1}, lostRecord), want)
+			p.want("a call whose outcome is lost with its effect", p.write(lost, edit{Add: 1}, once), 1)
+			p.want("a call that is kept", p.write(kept, edit{Add: 1}, once), 1)
 		}
-		p.wantSum(lost, -1)
+		p.wantSum(lost, 1)
 	},
 	"message": func(p *pair, _ string) {
 		lost, kept := p.lost("card"), p.kept("card")

@@ -71,7 +71,7 @@ func TestRestoredKeysAreWhole(t *testing.T) {
 		if got := restoreAll(t, from, to, "alarm", false); got[admin.RestoreWritten] != 10 {
 			t.Fatal(got)
 		}
-		restoreAll(t, from, to, admin.CallRecords, false)
+		restoreAll(t, from, to, admin.OutcomeRecords, false)
 		again := func(want int, class error) {
 			t.Helper()
 			for i := range 10 {
@@ -130,7 +130,7 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 // repeats of the first and the last ones return their first outcomes, errors of the handler included.
 func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	t.Parallel()
-	calls, ctx := testenv.ByTier(100, 100, 200_000), t.Context()
+	calls, ctx := testenv.ByTier(1200, 3000, 200_000), t.Context()
 	typ := actor.NewType("tally", actor.Options[alarm]{})
 	count := actor.Handle(typ, "count", func(_ context.Context, a *alarm, fails bool) (int, error) {
 		a.Set++
@@ -177,6 +177,6 @@ func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	check("after a failover", from)
 	to := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}, Members: 1})
 	restoreAll(t, from, to, "tally", false)
-	restoreAll(t, from, to, admin.CallRecords, false)
+	restoreAll(t, from, to, admin.OutcomeRecords, false)
 	check("after a restore", to)
 }

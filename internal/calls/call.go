@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
@@ -18,17 +17,12 @@ type Call struct {
 	protocol.Request
 	Shown string    // the method's name in errors; "": Method
 	First time.Time // when Request.RequestID was first sent; zero until the call is retried
-	// CallerKey is the idempotency key that the caller has chosen, or "". See messages.WrapCall.
-	CallerKey string
-	// Fingerprint lets other versions of the program repeat a call with a CallerKey. It may be
-	// nil.
-	Fingerprint *messages.Fingerprint
 
 	// A call that is Idempotent or ReadOnly is retried while its outcome is unknown.
-	Idempotent bool // it gets a request ID unless it has one, or a CallerKey
+	Idempotent bool // it gets a request ID unless it has one, or an IdempotencyKey
 	ReadOnly   bool // it changes nothing
 	OneWay     bool // nobody waits for the answer; the message is delivered at most once
-	ForCommit  bool // a running handler needs it to claim or check a unique value; a stopping member sends it
+	ForCommit  bool // a call that was accepted before needs it, so a stopping or overloaded member sends it
 
 	badOption string // why Apply could not apply an option, or ""
 }
@@ -39,7 +33,7 @@ func (c *Call) Apply(opts []rpc.Option) {
 	if len(opts) == 0 {
 		return
 	}
-	r := rpc.Request{IdempotencyKey: c.CallerKey, TTL: c.TTL, ReadLocal: c.ReadLocal}
+	r := rpc.Request{IdempotencyKey: c.IdempotencyKey, TTL: c.TTL, ReadLocal: c.ReadLocal}
 	for _, o := range opts {
 		next := o(r)
 		switch {
@@ -52,7 +46,7 @@ func (c *Call) Apply(opts []rpc.Option) {
 		}
 		r = next
 	}
-	c.CallerKey = r.IdempotencyKey
+	c.IdempotencyKey = r.IdempotencyKey
 	c.TTL = r.TTL
 	c.ReadLocal = r.ReadLocal
 }
@@ -60,7 +54,7 @@ func (c *Call) Apply(opts []rpc.Option) {
 // optionProblem returns why an option of c would have no effect, or "".
 func (c *Call) optionProblem() string {
 	switch {
-	case c.ReadOnly && c.CallerKey != "":
+	case c.ReadOnly && c.IdempotencyKey != "":
 		return "a query takes no idempotency key, because its answer is not stored; leave the key out"
 	case c.ReadLocal && !c.ReadOnly:
 		return "ReadLocal applies only to queries; leave it out"
@@ -122,8 +116,8 @@ func FromRequest(r *rpc.Request) (Call, error) {
 			Text: "types and methods that begin with @ are the engine's own"}
 	}
 	q := protocol.Request{Key: protocol.Key{Type: r.Type, Name: r.Key}, Method: r.Method, Body: bytes.Clone(r.Body),
-		TTL: r.TTL, ReadLocal: r.ReadLocal}
-	return Call{Request: q, CallerKey: r.IdempotencyKey, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
+		TTL: r.TTL, ReadLocal: r.ReadLocal, IdempotencyKey: r.IdempotencyKey}
+	return Call{Request: q, Idempotent: !r.ReadOnly, ReadOnly: r.ReadOnly}, nil
 }
 
 // Public converts the internal result of a call into the rpc.Result that applications get.

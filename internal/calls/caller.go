@@ -3,7 +3,6 @@ package calls
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"hash/maphash"
 	"strings"
@@ -13,7 +12,6 @@ import (
 
 	"chainmail/coordinator/membership"
 	"chainmail/engine/dedup"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/internal/watchdog"
 	"chainmail/rpc"
@@ -80,10 +78,7 @@ type exchange struct {
 	Call
 	handler Handler // that makes the call; nil for other callers
 	result  protocol.Result
-	wrapped *protocol.Request // what is sent instead of a request with a CallerKey
-	ownsKey bool              // Do has generated the request ID, so nobody else makes attempts with it
-
-	wasNotRun bool // the last attempt of wrapped has failed, and its record lets another one run
+	ownsKey bool // Do has generated the request ID, so nobody else makes attempts with it
 }
 
 // hasOnlyWaited reports whether the owner has refused the last attempt as a possible duplicate
@@ -115,7 +110,7 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 	if why := e.optionProblem(); why != "" {
 		return e.result, x.notSent(rpc.ErrRejected, &e.Call, "%s", why)
 	}
-	if e.Idempotent && !e.OneWay && e.RequestID+e.CallerKey == "" {
+	if e.Idempotent && !e.OneWay && !e.IsDeduplicated() {
 		session := &x.sessions[maphash.String(seed, e.Key.Name)%uint64(len(x.sessions))]
 		e.RequestID, e.AckedSeq = session.Begin()
 		e.ownsKey = true
@@ -136,9 +131,6 @@ func (x *Caller) Do(ctx context.Context, c Call) (_ protocol.Result, err error) 
 func (x *Caller) send(ctx context.Context, e *exchange) error {
 	began := x.Measures.Begin()
 	e.Metadata = MetadataOf(ctx, SentMetadata)
-	if e.CallerKey != "" {
-		e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
-	}
 	err := x.retry(ctx, e)
 	if e.handler != nil && (e.OneWay || !e.ReadOnly) {
 		if err == nil || e.result.HasSideEffects || errors.Is(err, rpc.ErrUnknownOutcome) {
@@ -198,9 +190,6 @@ func (x *Caller) retry(ctx context.Context, e *exchange) error {
 			}
 			return e.final(call)
 		}
-		if e.wrapped != nil && e.result.AppCode == protocol.AppRetry { // the same attempt would get the stored refusal again
-			e.wrapped = new(messages.WrapCall(&e.Request, e.CallerKey, rand.Text(), e.Fingerprint))
-		}
 	}
 }
 
@@ -228,14 +217,12 @@ func (e *exchange) final(err error) error {
 		return err
 	}
 	e.result.HasSideEffects = true
-	promisesNoEffect := hadNoEffect(err) || e.wasNotRun
-	if !promisesNoEffect {
+	if !hadNoEffect(err) {
 		return err
 	}
 	unknown := &rpc.Error{Class: rpc.ErrUnknownOutcome, Type: e.Key.Type, Key: e.Key.Name, Method: cmp.Or(e.Shown, e.Method),
 		Version: e.result.Version, Text: "repeated: " + err.Error()}
-	// An error that the record has not kept says nothing about the outcome, which a repeat can still get.
-	if call, ok := errors.AsType[*rpc.Error](err); ok && !e.wasNotRun {
+	if call, ok := errors.AsType[*rpc.Error](err); ok {
 		unknown.AppCode = handlerCode(call.AppCode)
 	} else if errors.Is(err, rpc.ErrClosed) { // a closing member refuses calls before Caller.Closed is canceled
 		unknown.Cause = rpc.ErrClosed
@@ -246,28 +233,26 @@ func (e *exchange) final(err error) error {
 // mayRunOtherAttempt reports whether another attempt of the call may have run, or may still run,
 // although the last one has failed with err.
 func (e *exchange) mayRunOtherAttempt(err error) bool {
-	if e.wrapped == nil || e.OneWay {
+	if e.IdempotencyKey == "" || e.OneWay {
 		return e.IsRepeat
 	}
 	if e.result.Code != protocol.CodeApp && rpc.ClassOf(err).Transient() {
-		return true // the call's record has not answered, so an earlier call with this key may have run
+		return true // the actor has not looked for an outcome, so an earlier call with this key may have run
 	}
-	// The record keeps no refusal, so an attempt that is still on its way could run.
-	isRefusal := e.wasNotRun || e.result.AppCode == protocol.AppOverloaded || e.result.AppCode == protocol.AppUnavailable
-	return e.IsRepeat && isRefusal
+	// The actor keeps no refusal, so an attempt that is still on its way could run.
+	return e.IsRepeat && protocol.IsRefusal(e.result.AppCode)
 }
 
 // attempt sends a call once.
 func (x *Caller) attempt(ctx context.Context, e *exchange) (err error) {
 	e.result = protocol.Result{}
-	e.wasNotRun = false
 	if err := x.Admit(ctx, &e.Call, e.handler != nil); err != nil {
 		return err
 	}
-	if q := cmp.Or(e.wrapped, &e.Request); e.OneWay {
-		err = x.Router.Tell(ctx, q, e.First, &e.result)
-	} else if err = x.Router.Exchange(ctx, q, e.First, &e.result); err == nil && e.wrapped != nil {
-		e.wasNotRun = messages.UnwrapAnswer(&e.result)
+	if e.OneWay {
+		err = x.Router.Tell(ctx, &e.Request, e.First, &e.result)
+	} else {
+		err = x.Router.Exchange(ctx, &e.Request, e.First, &e.result)
 	}
 	switch r := &e.result; {
 	case err != nil:

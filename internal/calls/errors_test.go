@@ -40,11 +40,12 @@ func TestSideEffectsAreNeverDenied(t *testing.T) {
 	}
 }
 
-// A late attempt may still run after an error that is not final, so the caller must not act on that error.
-func TestErrorThatIsNotKeptDoesNotHideALostAttempt(t *testing.T) {
-	e := &exchange{wrapped: new(protocol.Request), wasNotRun: true}
+// A late attempt may still run after a refusal, so the caller must not act on that error.
+func TestRefusalDoesNotHideALostAttempt(t *testing.T) {
+	e := new(exchange)
+	e.IdempotencyKey = "k"
 	e.IsRepeat = true
-	e.result = protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppListed}
+	e.result = protocol.Result{Code: protocol.CodeApp, AppCode: protocol.AppUnavailable}
 	err := e.final(ResultError(e.Key, "add", &e.result))
 	if rpc.ClassOf(err) != rpc.ErrUnknownOutcome || AppCode(err) != 0 {
 		t.Errorf("got %v with the code %d, want an unknown outcome without a code", err, AppCode(err))

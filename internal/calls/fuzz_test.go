@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"chainmail/admin"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/internal/changes"
 )
@@ -13,7 +12,7 @@ import (
 // FuzzScanRequest parses a client's scan. It must need the permission for what it will read.
 func FuzzScanRequest(f *testing.F) {
 	for _, c := range []Call{(&ListQuery{After: "k"}).call(), (&ListQuery{Index: "age", From: "a", To: "b", Limit: 5}).call(),
-		changesCall(protocol.Key{}, "m", changes.Cursor{}), {Request: messages.WrapCall(&protocol.Request{Method: "get"}, "id", "", nil)}} {
+		changesCall(protocol.Key{}, "m", changes.Cursor{})} {
 		f.Add(c.Method, c.Body)
 	}
 	f.Fuzz(func(t *testing.T, method string, body []byte) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
@@ -14,9 +13,6 @@ import (
 // Called returns the type, key and method of a request as authorization and interceptors see them.
 // The method of a watcher's message or of a listing is "watch".
 func Called(q *protocol.Request) rpc.Message {
-	if inner, ok := messages.UnwrapCall(q); ok {
-		return rpc.Message{Type: inner.Key.Type, Key: inner.Key.Name, Method: inner.Method}
-	}
 	method := cmp.Or(protocol.MethodOf(q.Method).PublicName, q.Method)
 	m := rpc.Message{Type: q.Key.Type, Key: shownKey(q).Name, Method: method}
 	if strings.HasPrefix(q.Method, protocol.FindMethodPrefix) { // an index query may return any key

@@ -31,7 +31,7 @@ func (x *Caller) Admit(ctx context.Context, c *Call, fromActor bool) error {
 	if err := x.Validate(c); err != nil {
 		return err
 	}
-	if why := x.Overloaded(c.Key, c.Method); why != "" && !fromActor {
+	if why := x.Overloaded(c.Key, c.Method); why != "" && !fromActor && !c.ForCommit {
 		return x.notSent(rpc.ErrOverloaded, c, "%s", why)
 	}
 	return nil
@@ -89,9 +89,9 @@ func (x *Caller) Validate(c *Call) error {
 		return bad("a message of %d bytes; at most %d are allowed", size, maximum)
 	case len(c.Metadata) > protocol.MaxMetadataBytes:
 		return bad("metadata of %d bytes; at most %d are allowed", len(c.Metadata), protocol.MaxMetadataBytes)
-	case len(c.RequestID+c.CallerKey) > dedup.MaxIdempotencyKeyBytes:
+	case len(c.RequestID+c.IdempotencyKey) > dedup.MaxIdempotencyKeyBytes:
 		return bad("an idempotency key of %d bytes; at most %d are allowed",
-			len(c.RequestID+c.CallerKey), dedup.MaxIdempotencyKeyBytes)
+			len(c.RequestID+c.IdempotencyKey), dedup.MaxIdempotencyKeyBytes)
 	case c.TTL < 0:
 		return bad("the TTL is %s; it must not be negative", c.TTL)
 	case c.TTL > 0 && (c.Key.Type != kinds.KV || c.Method != kinds.Put && c.Method != kinds.CAS):
@@ -106,7 +106,7 @@ func (x *Caller) Validate(c *Call) error {
 func (x *Caller) validateType(c *Call) error {
 	typ := c.Key.Type
 	switch {
-	case x.Known(typ), typ == protocol.CallType && protocol.MethodOf(c.Method).ManagesCallRecords:
+	case x.Known(typ), typ == protocol.OutcomeType && protocol.MethodOf(c.Method).IsForRecords:
 		return nil
 	case c.Method == protocol.DeleteMethod && x.Placements.Placement().IsAbandoned(typ):
 		return nil

@@ -28,37 +28,6 @@ func panicked(e *protocol.Execute, p any) *protocol.Executed {
 	return failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
 }
 
-// runCall runs a call with an idempotency key on its record. It returns as Run does.
-func (h *Host) runCall(e *protocol.Execute, done func(*protocol.Executed)) (outcome *protocol.Executed) {
-	defer func() {
-		if p := recover(); p != nil {
-			outcome = panicked(e, p)
-		}
-	}()
-	if q, _ := messages.UnwrapCall(&e.Request); h.isQuery(q.Key.Type, q.Method) {
-		// Recording the call is a write, and the caller may be permitted only to read.
-		return failed(e, protocol.Errorf(protocol.AppInvalid,
-			"%s of %s is a query, which takes no idempotency key; mark the request as ReadOnly", q.Method, q.Key))
-	}
-	x, isRepeat := messages.RunCall(e, h.Now())
-	if !isRepeat || len(h.cfg.Incoming) == 0 {
-		return h.finishWrite(e, x)
-	}
-	// No handler will run, so nothing else would call the interceptors. They may block, which the
-	// engine must not.
-	h.wg.Go(func() {
-		var checked *protocol.Executed
-		defer func() {
-			if checked == nil {
-				checked = h.goexitOutcome(e, e.Method)
-			}
-			done(checked)
-		}()
-		checked = h.interceptDuplicate(h.incomingContext(e), e, x)
-	})
-	return nil
-}
-
 // builtinActor runs the handlers of the built-in types, which keep nothing in memory.
 type builtinActor struct{ *Host }
 
@@ -131,17 +100,13 @@ func (h *Host) builtinDedupTable(e *protocol.Execute) (table *dedup.Table, isCac
 	if e.RequestID == "" || e.Method == kinds.Get {
 		return nil, false
 	}
-	h.mu.RLock()
-	table, isCached = h.dedup[e.Activation]
-	h.mu.RUnlock()
-	if !isCached {
-		table = dedup.Load(e, dedup.Answers) // built outside the lock, which all workers share
-		isCached = table.Big()
-		if isCached {
-			h.mu.Lock()
-			h.dedup[e.Activation] = table
-			h.mu.Unlock()
-		}
+	if a := h.findActivation(e.Activation); a != nil && a.dedup != nil {
+		return a.dedup, true
+	}
+	table = dedup.Load(e, dedup.Answers)
+	isCached = table.Big()
+	if isCached {
+		h.activation(e).dedup = table
 	}
 	return table, isCached
 }

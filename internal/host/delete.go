@@ -53,5 +53,5 @@ func (h *Host) runAbandoned(e *protocol.Execute) *protocol.Executed {
 		"start one with it, or delete the key", e.Key))
 	x.Stop = true // or its reminders would wake it again and again
 	x.Reason = stopped
-	return x
+	return h.finishWrite(e, x) // its outcomes expire all the same
 }

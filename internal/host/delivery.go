@@ -3,9 +3,9 @@ package host
 import (
 	"context"
 	"strings"
-	"sync/atomic"
 	"time"
 
+	"chainmail/engine/dedup"
 	"chainmail/engine/due"
 	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
@@ -19,21 +19,31 @@ import (
 type actor interface {
 	messages.Actor
 	run(e *protocol.Execute) *protocol.Executed
+	activation(e *protocol.Execute) *activation
 }
 
 // dispatch routes a request of the engine by its kind: it delivers durable messages, fires a due
 // reminder, or runs an ordinary call.
 func (h *Host) dispatch(e *protocol.Execute, a actor) *protocol.Executed {
-	if due.IsExpired(e.State, h.Now) && messages.DelaysExpiry(e.State) {
-		return h.runBeforeExpiry(e, a)
+	if e.Size.Outcomes > dedup.MaxKeptOutcomeBytes {
+		h.startMovingOutcomes(a.activation(e), e.Key)
 	}
-	switch e.Method {
-	case protocol.DeliverMethod:
-		return h.runEndpoint(e, a)
-	case protocol.DueMethod:
+	switch {
+	case e.IdempotencyKey != "":
+		return h.runOnce(e, a)
+	case h.awaitsExpiry(e):
+		return h.runBeforeExpiry(e, a)
+	case e.Method == protocol.DeliverMethod:
+		return h.runEndpoint(a.activation(e), e, a)
+	case e.Method == protocol.DueMethod:
 		return messages.RunDue(e, h.env(a), nextTime)
 	}
 	return a.run(e)
+}
+
+// awaitsExpiry reports whether a key has expired, but must first run its earlier reminders.
+func (h *Host) awaitsExpiry(e *protocol.Execute) bool {
+	return due.IsExpired(e.State, h.Now) && messages.DelaysExpiry(e.State)
 }
 
 // runBeforeExpiry handles a request to an expired key whose reminders are late. Only they may see
@@ -51,16 +61,15 @@ func (h *Host) runBeforeExpiry(e *protocol.Execute, a actor) *protocol.Executed 
 }
 
 func (h *Host) env(a messages.Actor) messages.Env {
-	return messages.Env{Now: h.Now(), Retention: h.cfg.Retention, Process: h.process.Load(), Actor: a,
-		Stats: &h.stats.Stats}
+	return messages.Env{Now: h.Now(), Process: h.process.Load(), Actor: a, Stats: &h.stats.Stats}
 }
 
 // finishWrite adds to a handler's write the bookkeeping that is committed with it, such as the key's
 // next due time and its change feed messages. It also notifies the receivers of new durable
 // messages.
 func (h *Host) finishWrite(e *protocol.Execute, x *protocol.Executed) *protocol.Executed {
-	if e.Key.Type == protocol.CallType {
-		x = h.backlog.Admit(e, x, h.cfg.Caller.Limits())
+	if e.Size.Outcomes > 0 && protocol.MethodOf(e.Method).IsWakeUp {
+		x.Changes = append(x.Changes, dedup.ExpireOutcomes(e.State, h.Now())...)
 	}
 	due.Update(e, x)
 	h.addChangeMessages(e, x)
@@ -110,7 +119,6 @@ func (h *Host) verdict(e *protocol.Execute, x *protocol.Executed) messages.Verdi
 // endpoint is the state with which one activation sends and receives durable messages, with a
 // lock.
 type endpoint struct {
-	ended atomic.Bool // the activation has ended
 	// mu is held while a handler runs. That cannot block the engine, which sends an activation one request
 	// at a time.
 	mu syncx.Mutex
@@ -128,53 +136,42 @@ func (p *endpoint) locked(f func()) []messages.Call {
 
 // runEndpoint handles a request of the protocol for durable messages, such as a delivery, for e's
 // activation. The argument a may be nil if the request runs no handler.
-func (h *Host) runEndpoint(e *protocol.Execute, a messages.Actor) (x *protocol.Executed) {
-	h.withEndpoint(e, func(p *endpoint) { x = p.Run(e, h.env(a)) })
+func (h *Host) runEndpoint(act *activation, e *protocol.Execute, a messages.Actor) (x *protocol.Executed) {
+	h.withEndpoint(act, func(p *endpoint) { x = p.Run(e, h.env(a)) })
 	return x
 }
 
 // withEndpoint calls f with the locked endpoint that sends and receives the durable messages of
-// e's activation. It then starts the requests to other keys that f has queued.
-func (h *Host) withEndpoint(e *protocol.Execute, f func(*endpoint)) {
-	h.mu.Lock()
-	p := h.endpoints[e.Activation]
-	if p == nil {
-		p = new(endpoint)
-		// A request that runs a handler may outlive its activation. An endpoint would then leak.
-		if h.instances[e.Activation] != nil || needsOnlyEndpoint(e.Method) {
-			h.endpoints[e.Activation] = p
-		}
+// an activation. It then starts the requests to other keys that f has queued.
+func (h *Host) withEndpoint(act *activation, f func(*endpoint)) {
+	if act.endpoint == nil {
+		act.endpoint = new(endpoint)
 	}
-	h.mu.Unlock()
+	p := act.endpoint
 	for _, c := range p.locked(func() { f(p) }) {
 		if c.IsOneWay() {
 			h.makeCall(&c)
 			continue
 		}
 		// Waiting for the answer here would block the key, which the request may be addressed to.
-		if h.addGoroutine() {
-			go func() {
-				defer h.wg.Done()
-				h.continueCalls(p, c)
-			}()
-		}
+		h.goUnlessClosed(func() { h.continueCalls(act, c) })
 	}
 }
 
 // continueCalls sends a request of the protocol for durable messages, passes the answer to the
-// endpoint p, and sends the requests that follow from it, until none is left.
-func (h *Host) continueCalls(p *endpoint, c messages.Call) {
-	for !p.ended.Load() && h.ctx.Err() == nil {
+// activation's endpoint, and sends the requests that follow from it, until none is left.
+func (h *Host) continueCalls(act *activation, c messages.Call) {
+	for !act.hasEnded.Load() && h.ctx.Err() == nil {
 		r := h.makeCall(&c)
 		if c.IsOneWay() {
 			return
 		}
-		next := p.locked(func() { c.Answered(r) })
+		next := act.endpoint.locked(func() { c.Answered(r) })
 		if len(next) == 0 {
 			return
 		}
 		for _, other := range next[1:] {
-			h.wg.Go(func() { h.continueCalls(p, other) })
+			h.wg.Go(func() { h.continueCalls(act, other) })
 		}
 		c = next[0]
 	}

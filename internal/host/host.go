@@ -5,15 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"chainmail/engine/dedup"
@@ -34,6 +33,8 @@ import (
 //	Run function       the first message    end of the activation  Close
 //	timer message      the timer            the answer             Close
 //	delivery call      an endpoint          the answer             Close
+//	read of a record   takeLookup           the call's deadline    Close
+//	move of outcomes   dispatch, runOnce    end of the activation  Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
 	cfg   Config
@@ -51,17 +52,16 @@ type Host struct {
 	indexProblems sync.Map // TYPE/INDEX -> string; see IndexProblem
 
 	stats   Stats
-	backlog messages.Backlog
+	records records
 
 	process atomic.Uint64 // see messages.Env.Process
+	lastJob atomic.Uint64
 
-	mu        sync.RWMutex
-	closed    bool
-	instances map[uint64]*instance
-	dedup     map[uint64]*dedup.Table // cached large dedup tables of built-in types, by activation
-	endpoints map[uint64]*endpoint    // by activation
-	jobs      map[uint64]*job         // pending Self.Do calls, by job ID
-	lastJob   uint64
+	activations sync.Map // ID -> *activation
+
+	// Only Close locks closing exclusively. It keeps instances and goroutines from starting afterwards.
+	closing sync.RWMutex
+	closed  bool
 }
 
 // Config configures a Host.
@@ -108,8 +108,7 @@ var builtin = kinds.Builtin()
 // New returns a Host that runs the actors of the types in cfg.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, log: cmp.Or(cfg.Logger, hclog.NewNullLogger()).Named("actor"), types: map[string]*Type{},
-		instances: map[uint64]*instance{}, dedup: map[uint64]*dedup.Table{}, jobs: map[uint64]*job{},
-		endpoints: map[uint64]*endpoint{}, feeds: map[string][]*Feed{}}
+		feeds: map[string][]*Feed{}, records: records{writes: semaphore.NewWeighted(maxRecordWrites)}}
 	h.stats.Events = map[Event]*atomic.Uint64{}
 	for _, d := range withAllClaims(cfg.Types) {
 		h.types[d.Name] = d
@@ -120,7 +119,7 @@ func New(cfg Config) *Host {
 			h.stats.Events[Event{d.Name, name}] = new(atomic.Uint64)
 		}
 	}
-	h.lastJob = rand.Uint64() // random, so that a delayed message from a former owner matches no job here
+	h.lastJob.Store(rand.Uint64()) // random, so that a delayed message from a former owner matches no job here
 	h.process.Store(rand.Uint64())
 	h.keys = newKeyPatterns(h.typeNames())
 	h.ctx, h.stop = context.WithCancel(context.Background())
@@ -154,7 +153,9 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return messages.RunPreImage(e, h.Now())
 	case needsOnlyEndpoint(e.Method):
 		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
-		return h.finishWrite(e, h.runEndpoint(e, nil))
+		return h.finishWrite(e, h.runEndpoint(h.activation(e), e, nil))
+	case e.Method == protocol.MoveOutcomesMethod: // the same holds for the room that outcomes take
+		return h.finishWrite(e, h.runMoveOutcomes(e))
 	case !h.hasType(e.Key.Type) && h.cfg.Caller.Placements.Placement().IsAbandoned(e.Key.Type):
 		return h.runAbandoned(e)
 	case e.IsReadOnly && due.IsExpired(e.State, h.Now):
@@ -168,8 +169,8 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return h.restore(d, e)
 	case e.Method == protocol.DeleteMethod && h.hasType(e.Key.Type):
 		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))
-	case e.Key.Type == protocol.CallType && e.Method == protocol.CallMethod:
-		return h.runCall(e, done)
+	case e.Key.Type == protocol.OutcomeType:
+		return h.finishWrite(e, h.runRecord(e))
 	case d == nil: // a built-in type, or an unknown one, which runBuiltin refuses
 		return h.runBuiltin(e, done)
 	}
@@ -188,17 +189,6 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	return nil
 }
 
-// invalidate discards what the Host has decoded of an activation's pages. The decoded state may have
-// changes that the core has refused, or lack those of another owner.
-func (h *Host) invalidate(activation uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.dedup, activation)
-	if i := h.instances[activation]; i != nil {
-		i.isStale.Store(true) // the engine must not wait for i.mu
-	}
-}
-
 // needsEpoch returns the outcome of a message that cannot run in a read-only activation.
 func needsEpoch(e *protocol.Execute) *protocol.Executed {
 	x := e.Outcome()
@@ -208,7 +198,7 @@ func needsEpoch(e *protocol.Execute) *protocol.Executed {
 
 // hasType reports whether this member knows a type, and so its schema versions and its indexes.
 func (h *Host) hasType(typ string) bool {
-	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.CallType
+	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.OutcomeType
 }
 
 // runToEnd runs a message and releases mu, which the caller holds. If the handler calls
@@ -250,56 +240,11 @@ func (h *Host) goexitOutcome(e *protocol.Execute, method string) *protocol.Execu
 	return x
 }
 
-// instance returns the in-memory object of e's activation, creating it if necessary. It returns
-// nil if the Host is closed.
-func (h *Host) instance(d *Type, e *protocol.Execute) *instance {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.closed {
-		return nil
-	}
-	i := h.instances[e.Activation]
-	if i == nil {
-		i = &instance{h: h, d: d, key: e.Key}
-		i.background = Turn{i: i, isBackground: true}
-		i.ctx = lazyCtx{Context: h.ctx, of: &i.background}
-		h.instances[e.Activation] = i
-	}
-	return i
-}
-
-// Ended releases what the Host holds for an activation that the engine has ended. It cancels the
-// activation's context, and calls OnDeactivate after the running handler has returned.
-func (h *Host) Ended(e *protocol.Ended) {
-	if e.Key.Type == protocol.CallType {
-		h.backlog.Ended(e.Activation)
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.dedup, e.Activation)
-	if p := h.endpoints[e.Activation]; p != nil {
-		p.ended.Store(true)
-		delete(h.endpoints, e.Activation)
-	}
-	i := h.instances[e.Activation]
-	if i == nil {
-		return
-	}
-	delete(h.instances, e.Activation)
-	i.ctx.end()
-	if !h.closed { // otherwise Close ends the instance, and may be waiting for wg already
-		h.wg.Go(func() { i.end(e.Reason) })
-	}
-}
-
 // Interrupt cancels the contexts of the handlers and of the actors' background Run functions that
 // are currently running. Later messages run normally. The result of an interrupted handler is
 // processed as usual.
 func (h *Host) Interrupt() {
-	h.mu.Lock()
-	instances := slices.Collect(maps.Values(h.instances))
-	h.mu.Unlock()
-	for _, i := range instances {
+	for _, i := range h.instances() {
 		i.interrupt()
 	}
 }
@@ -310,10 +255,10 @@ const closeTimeout = 2 * time.Second
 // Close cancels all contexts and waits for everything that runs. A handler that does not return is
 // abandoned, and Close returns an error.
 func (h *Host) Close() error {
-	h.mu.Lock()
+	h.closing.Lock()
 	h.closed = true
-	instances := slices.Collect(maps.Values(h.instances))
-	h.mu.Unlock()
+	instances := h.instances()
+	h.closing.Unlock()
 	h.stop()
 	finished := make(chan struct{})
 	go func() {

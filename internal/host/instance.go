@@ -24,6 +24,7 @@ import (
 type instance struct {
 	h   *Host
 	d   *Type
+	act *activation
 	key protocol.Key
 	ctx lazyCtx // ends with the activation; its Turn is &background
 
@@ -39,6 +40,7 @@ type instance struct {
 	changed    chan struct{} // see Turn.Changed; capacity 1, or nil
 
 	timers map[string]*timer
+	jobs   jobs
 
 	isStale    atomic.Bool             // the next message must load st again
 	passed     atomic.Pointer[any]     // see Turn.PassToRun
@@ -57,12 +59,15 @@ func (i *instance) run(e *protocol.Execute) *protocol.Executed {
 	return i.runTurn(e, nil)
 }
 
-// Handle runs the handler for the durable message m, or for a reminder if m is nil. It returns the
-// outcome, and a verdict on whether to retry.
+// Handle runs the handler for the durable message m, or else for a reminder or a call with an
+// idempotency key. It returns the outcome, and a verdict on whether to retry.
 func (i *instance) Handle(e *protocol.Execute, m *messages.Message) (*protocol.Executed, messages.Verdict) {
 	inner := *e
 	inner.Deadline = e.Now.Add(internalTimeout)
-	if m == nil { // a reminder has no caller, so it bypasses the interceptors as a timer does
+	if e.IdempotencyKey != "" {
+		// The caller's deadline must not cut the handler short, because each repeat would get that failure.
+		inner.Deadline = max(inner.Deadline, e.Deadline)
+	} else if m == nil { // a reminder has no caller, so it bypasses the interceptors as a timer does
 		inner.Method = timerMethod
 		inner.Body = append(binenc.Append(nil, e.Method), e.Body...)
 	}
@@ -77,6 +82,8 @@ func (i *instance) Handle(e *protocol.Execute, m *messages.Message) (*protocol.E
 	}
 	return x, v
 }
+
+func (i *instance) activation(*protocol.Execute) *activation { return i.act }
 
 // Discard drops the in-memory state, because the last handler's changes will not be committed. The
 // next message loads it again.
@@ -351,7 +358,7 @@ func (i *instance) call(ctx context.Context, t *Turn, e *protocol.Execute) ([]by
 		t.stop = true
 		return nil, nil
 	case doMethod: // Self.Do, through which Run changes the state
-		return nil, i.h.runJob(ctx, i, e.Body, state)
+		return nil, i.runJob(ctx, e.Body, state)
 	case timerMethod, pollMethod: // the timer of a write, and that of a query
 		return i.runTimerHandler(ctx, e.Body)
 	}
@@ -372,8 +379,7 @@ func (i *instance) failed(t *Turn, e *protocol.Execute, err error) *protocol.Exe
 		x.AppCode = CodeUnlisted
 	}
 	x.Body = calls.PassOn(err, x.HasSideEffects)
-	hasIdempotencyKey := t.received != nil && t.received.Origin.Type == protocol.CallType
-	x.Skipped = !t.called || hasIdempotencyKey && !isFinal(err)
+	x.Skipped = !t.called || e.IdempotencyKey != "" && !isFinal(err)
 	return x
 }
 

@@ -48,13 +48,13 @@ func (m *Method) toJSON(body []byte) ([]byte, error) {
 // AskJSON calls the actor method m with a message in JSON, and returns the answer in JSON.
 func (m *Method) AskJSON(ctx context.Context, s calls.Sender, c calls.Call) (answer []byte, err error) {
 	body, decodeErr := m.FromJSON(c.Body)
-	if c.CallerKey != "" && !c.ReadOnly {
-		// Even a text that this program refuses may repeat a call that another version has run.
-		c.Fingerprint = m.fingerprint(body, JSONFingerprint(c.Body, decodeErr))
-	} else if decodeErr != nil {
+	if decodeErr != nil && (c.IdempotencyKey == "" || c.ReadOnly) {
 		return nil, decodeErr
 	}
 	c.Body = body
+	c.MessageType = m.messageType
+	// Even a text that this program refuses may repeat a call that another version has run.
+	c.IsRepeatOnly = decodeErr != nil
 	r, err := m.do(ctx, s, c)
 	if decodeErr != nil && calls.AppCode(err) == protocol.AppBadBody { // it was not a repeat
 		return nil, decodeErr

@@ -30,13 +30,15 @@ type Method struct {
 	IsPrivate  bool // see actor.Private
 	IsGetter   bool // its answer is the state; see actor.Getter
 
-	d *Type
+	d           *Type
+	messageType uint64 // see protocol.Request.MessageType
 }
 
 // Define adds a method to d. A missing handler, an invalid name, or a message or answer type that
 // cannot be encoded is an error in the definition of d.
 func (d *Type) Define(m *Method, hasHandler bool) *Method {
 	m.d = d
+	m.messageType = hashDeclaration(d.Codec, m.Message)
 	if !hasHandler {
 		d.Fail("method %q has no handler", m.Name)
 	}
@@ -132,17 +134,12 @@ func (m *Method) Type() *Type { return m.d }
 // Call builds, but does not send, a call of m on the given key. body is the encoded message.
 func (m *Method) Call(key string, body []byte) calls.Call {
 	q := protocol.Request{Key: protocol.Key{Type: m.d.Name, Name: key}, Method: m.Name, Body: body,
-		ReadLocal: m.ReadOnly && m.d.LocalReads}
+		ReadLocal: m.ReadOnly && m.d.LocalReads, MessageType: m.messageType}
 	return calls.Call{Request: q, ReadOnly: m.ReadOnly, Idempotent: !m.ReadOnly}
 }
 
 // Ask makes a call of m, and decodes the answer into the value that answer points to.
 func (m *Method) Ask(ctx context.Context, s calls.Sender, c calls.Call, answer any) error {
-	if c.CallerKey != "" && !c.ReadOnly {
-		// A repeat of the idempotency key must be recognized even if another version of the program
-		// encodes the same message differently.
-		c.Fingerprint = m.fingerprint(c.Body, c.Fingerprint)
-	}
 	r, err := m.do(ctx, s, c)
 	if err != nil {
 		return m.d.withListed(err)

@@ -108,8 +108,9 @@ func (t *Turn) Withdraw(tags map[string]bool, cause protocol.AppError) {
 	}))
 }
 
-// MessageBytes returns the size of the durable messages that the key stored when the turn began.
-func (t *Turn) MessageBytes() int { return t.e.MessageBytes() }
+// BytesBesideState returns the size of the durable messages and the outcomes that the key stored when the
+// turn began.
+func (t *Turn) BytesBesideState() int { return int(t.e.Size.Messages + t.e.Size.Outcomes) }
 
 // OutboxIsFull reports whether the durable messages that the key stores, with those of this turn,
 // have reached the size limit of its outbox.
@@ -201,13 +202,7 @@ func (t *Turn) takeMessages() []protocol.Change {
 }
 
 // Received returns the durable message that the turn runs, or nil.
-func (t *Turn) Received() *messages.Message {
-	// A call with an idempotency key travels as a message.
-	if t.received == nil || t.received.Origin.Type == protocol.CallType {
-		return nil
-	}
-	return t.received
-}
+func (t *Turn) Received() *messages.Message { return t.received }
 
 // EncodeJSON converts a message for a method of one of this member's actor types from JSON to its codec.
 func (t *Turn) EncodeJSON(typ, method string, text []byte) ([]byte, error) {

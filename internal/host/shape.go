@@ -1,6 +1,8 @@
 package host
 
 import (
+	"fmt"
+	"hash/fnv"
 	"reflect"
 	"slices"
 	"strings"
@@ -143,4 +145,39 @@ func countStructs(types []reflect.Type) (n int) {
 		}
 	}
 	return n
+}
+
+// hashDeclaration returns a hash of all that the encoding of a type depends on: the codec, and the order,
+// names, tags and types of its fields at any depth. Equal values have equal bytes if the hashes are equal.
+func hashDeclaration(c Codec, t reflect.Type) uint64 {
+	hash := fnv.New64a()
+	fmt.Fprintf(hash, "%T", c)
+	numbers := map[reflect.Type]int{} // a type may contain itself
+	var add func(reflect.Type)
+	add = func(t reflect.Type) {
+		if n, isKnown := numbers[t]; isKnown {
+			fmt.Fprintln(hash, n)
+			return
+		}
+		numbers[t] = len(numbers)
+		fmt.Fprintln(hash, t.Kind(), hasOwnEncoding(baseCodec(c), t))
+		switch t.Kind() {
+		case reflect.Struct:
+			for f := range t.Fields() {
+				fmt.Fprintln(hash, f.Name, f.Tag, f.Anonymous)
+				add(f.Type)
+			}
+			fmt.Fprintln(hash, "end")
+		case reflect.Map:
+			add(t.Key())
+			add(t.Elem())
+		case reflect.Array:
+			fmt.Fprintln(hash, t.Len())
+			add(t.Elem())
+		case reflect.Pointer, reflect.Slice:
+			add(t.Elem())
+		}
+	}
+	add(t)
+	return hash.Sum64()
 }

@@ -129,11 +129,7 @@ func (i *instance) startTimer(name string, id uint64, first, every time.Duration
 	cancelTimer(i.timers, name) // a timer replaces that of the same name
 	t := &timer{id: id}
 	i.timers[name] = t
-	t.t = time.AfterFunc(max(first, 0), func() {
-		if !i.h.addGoroutine() { // the member is closing
-			return
-		}
-		defer i.h.wg.Done()
+	fire := func() {
 		i.fireTimer(c)
 		i.mu.Lock()
 		defer i.mu.Unlock()
@@ -144,7 +140,8 @@ func (i *instance) startTimer(name string, id uint64, first, every time.Duration
 		default:
 			delete(i.timers, name)
 		}
-	})
+	}
+	t.t = time.AfterFunc(max(first, 0), func() { i.h.goUnlessClosed(fire) })
 }
 
 func cancelTimer(in map[string]*timer, name string) {
@@ -158,16 +155,4 @@ func cancelTimers(in map[string]*timer) {
 	for name := range in {
 		cancelTimer(in, name)
 	}
-}
-
-// addGoroutine registers a goroutine that the engine did not start, so that Close waits for it. It
-// returns false, and registers nothing, if the Host is closed.
-func (h *Host) addGoroutine() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.closed {
-		return false
-	}
-	h.wg.Add(1)
-	return true
 }

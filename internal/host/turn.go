@@ -312,12 +312,38 @@ func (t *Turn) CallChain(to protocol.Key) ([]protocol.Key, error) {
 // job is a function that background code has submitted with Self.Do, and that waits to run in a
 // turn of its actor.
 type job struct {
-	i     *instance
 	f     func(ctx context.Context, state any) error
 	ended chan struct{} // closed when f has returned
 
-	begun bool  // f is running or has returned; guarded by Host.mu
+	begun bool  // f is running or has returned; guarded by jobs.mu
 	err   error // error of f; valid after ended is closed
+}
+
+// jobs holds the pending calls of Self.Do of one actor.
+type jobs struct {
+	mu   sync.Mutex
+	byID map[uint64]*job
+}
+
+func (all *jobs) add(id uint64, j *job) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byID == nil {
+		all.byID = map[uint64]*job{}
+	}
+	all.byID[id] = j
+}
+
+// remove makes sure that a job can no longer begin, and reports whether it has begun before.
+func (all *jobs) remove(id uint64) (hasBegun bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	hasBegun = all.byID[id].begun
+	delete(all.byID, id)
+	if len(all.byID) == 0 {
+		all.byID = nil // an actor may be idle for long
+	}
+	return hasBegun
 }
 
 // Do runs f on the actor's state in a new turn, like a handler, and returns after its changes are
@@ -325,18 +351,11 @@ type job struct {
 func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error {
 	i := t.i
 	h := i.h
-	j := &job{i: i, f: f, ended: make(chan struct{})}
-	h.mu.Lock()
-	h.lastJob++
-	id := h.lastJob
-	h.jobs[id] = j
-	h.mu.Unlock()
+	j := &job{f: f, ended: make(chan struct{})}
+	id := h.lastJob.Add(1)
+	i.jobs.add(id, j)
 	_, err := calls.Of(h.cfg.Node).Do(ctx, i.toSelf(doMethod, binary.BigEndian.AppendUint64(nil, id)))
-	h.mu.Lock()
-	delete(h.jobs, id) // if the call has timed out, its message can no longer start f
-	begun := j.begun
-	h.mu.Unlock()
-	if begun {
+	if hasBegun := i.jobs.remove(id); hasBegun {
 		<-j.ended                                    // f may use the caller's variables, so it must not outlive Do
 		if calls.AppCode(err) != 0 && j.err != nil { // err has only the text and the code of j.err
 			return j.err
@@ -347,8 +366,8 @@ func (t *Turn) Do(ctx context.Context, f func(context.Context, any) error) error
 
 // runJob runs a function that the actor's background code has submitted with Turn.Do. body has the ID
 // of that job. It rejects jobs of an earlier activation, whose Run function has been cancelled.
-func (h *Host) runJob(ctx context.Context, i *instance, body []byte, state any) error {
-	j := h.beginJob(i, body)
+func (i *instance) runJob(ctx context.Context, body []byte, state any) error {
+	j := i.jobs.begin(body)
 	if j == nil {
 		return protocol.Errorf(protocol.AppGone, "the activation of %s has ended", i.key)
 	}
@@ -357,16 +376,16 @@ func (h *Host) runJob(ctx context.Context, i *instance, body []byte, state any) 
 	return j.err
 }
 
-// beginJob marks the job with the encoded ID as begun, and returns it. It returns nil if Do has
+// begin marks the job with the encoded ID as begun, and returns it. It returns nil if Do has
 // given up on the job, if another activation has submitted it, or if the message is a duplicate.
-func (h *Host) beginJob(i *instance, id []byte) *job {
+func (all *jobs) begin(id []byte) *job {
 	if len(id) != 8 {
 		return nil
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	j := h.jobs[binary.BigEndian.Uint64(id)]
-	if j == nil || j.i != i || j.begun {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	j := all.byID[binary.BigEndian.Uint64(id)]
+	if j == nil || j.begun {
 		return nil
 	}
 	j.begun = true

@@ -245,7 +245,8 @@ func CoreTypes(types []*Type) map[string]protocol.TypeConfig {
 	value := protocol.TypeConfig{Idle: DefaultIdle, Queries: []string{kinds.Get}, HasPlainExpiry: true}
 	out := map[string]protocol.TypeConfig{
 		kinds.KV: value, kinds.Counter: value,
-		protocol.CallType: {Idle: internalIdle, HasPlainExpiry: true}, protocol.PreImageType: {Idle: internalIdle},
+		protocol.OutcomeType:  {Idle: internalIdle, Queries: []string{protocol.ReadOutcomeMethod}, HasPlainExpiry: true},
+		protocol.PreImageType: {Idle: internalIdle},
 	}
 	for _, d := range withAllClaims(types) {
 		out[d.Name] = protocol.TypeConfig{

@@ -93,10 +93,9 @@ func claimName(index, value string) string { return index + "/" + value }
 // It returns the random ID (claim.Token) with which the claim is later released.
 func (i *instance) claim(ctx context.Context, index *Index, value string) ([]byte, error) {
 	t, isSaved := Current(ctx), true
-	// The delivery of a message has saved the pre-images, and holds the endpoint's lock. That includes
-	// a call with an idempotency key, for which Received returns nil.
+	// The delivery of a message has saved the pre-images, and holds the endpoint's lock.
 	if t.received == nil && len(t.e.Delivery.Snapshots) > 0 {
-		i.h.withEndpoint(t.e, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
+		i.h.withEndpoint(i.act, func(p *endpoint) { isSaved = p.RequirePreImages(t.e) })
 	}
 	if !isSaved {
 		return nil, protocol.Errorf(protocol.AppRetry, "%s is being saved for a snapshot", i.key)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"chainmail/coordinator/membership"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/engine/wire"
 	"chainmail/internal/calls"
@@ -148,18 +147,13 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	a.IsExternal = true // whatever the client claims
 	a.IsFromActor = false
 	call := &calls.Call{Request: a.Request}
-	asked := call // what the client wants to run
-	if inner, ok := messages.UnwrapCall(&a.Request); ok && !protocol.IsInternal(inner.Method) {
-		inner.Path = a.Path
-		asked = &calls.Call{Request: inner}
-	}
-	if err := validateClientRequest(&asked.Request); err != nil {
+	if err := validateClientRequest(&call.Request); err != nil {
 		return nil, err
 	}
 	if watch && !calls.IsWatch(a.Method) {
 		return nil, fmt.Errorf("a client has sent method %.64q as the request of a watcher", a.Method)
 	}
-	if err := authorize(&asked.Request, may); err != nil {
+	if err := authorize(&call.Request, may); err != nil {
 		return nil, err
 	}
 	c.sender.lastAsk.Store(int64(c.Engine.Now()))
@@ -173,9 +167,9 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 		frame := []protocol.Message{{Body: &protocol.Answer{ID: id, Result: r}}}
 		answer(wire.Append(make([]byte, 0, answerOverhead+len(r.Body)), frame, 0), nil)
 	}
-	if err := c.Caller.Admit(context.Background(), asked, false); err != nil {
+	if err := c.Caller.Admit(context.Background(), call, false); err != nil {
 		if errors.Is(err, rpc.ErrOverloaded) {
-			c.Caller.Measures.End(asked.Key.Type, asked.Method, c.Caller.Measures.Begin(), err)
+			c.Caller.Measures.End(call.Key.Type, call.Method, c.Caller.Measures.Begin(), err)
 		}
 		reply(c.Caller.Refusal(err))
 		return nil, nil
@@ -189,13 +183,9 @@ func (c *clients) call(conn *clientConn, payload []byte, watch bool, may func(ty
 	}
 	began := c.Caller.Measures.Begin()
 	return c.start(call, left, func(r protocol.Result) {
-		if outcome := r; !began.IsZero() {
-			if asked != call {
-				messages.UnwrapAnswer(&outcome)
-			}
-			if !calls.AsksForRetry(&outcome) { // the client's call has not failed, and must not raise an alert
-				c.Caller.Measures.End(asked.Key.Type, asked.Method, began, calls.ResultError(asked.Key, asked.Method, &outcome))
-			}
+		// If the client tries again, its call has not failed, and must not raise an alert.
+		if !began.IsZero() && !calls.AsksForRetry(&r) {
+			c.Caller.Measures.End(call.Key.Type, call.Method, began, calls.ResultError(call.Key, call.Method, &r))
 		}
 		reply(r)
 	}), nil

@@ -10,7 +10,7 @@ import (
 )
 
 // appendPages encodes the pages of a copy for a listing of keys: those of the actor's state and,
-// in a backup, those that store durable messages.
+// in a backup, those of durable messages and outcomes.
 func appendPages(dst []byte, ps []protocol.Page, isBackup bool) []byte {
 	n := 0
 	for _, p := range ps {
@@ -28,9 +28,9 @@ func appendPages(dst []byte, ps []protocol.Page, isBackup bool) []byte {
 }
 
 // isListedPage reports whether a page belongs in a listing. The pages of the state always do, and
-// those of durable messages do in a backup.
+// those of durable messages and outcomes do in a backup.
 func isListedPage(page string, isBackup bool) bool {
-	return protocol.IsStatePage(page) || isBackup && protocol.IsMessagePage(page)
+	return protocol.IsStatePage(page) || isBackup && !protocol.IsDedupPage(page)
 }
 
 // appendStanding begins an answer with what held throughout all reads for it: the placement

@@ -15,7 +15,7 @@ import (
 
 // StoredTypes returns the types whose keys may send or receive durable messages, sorted.
 func StoredTypes(p *membership.Placement) []string {
-	types := append(slices.Collect(maps.Keys(p.Replicas)), protocol.CallType)
+	types := append(slices.Collect(maps.Keys(p.Replicas)), protocol.OutcomeType)
 	slices.Sort(types)
 	return slices.DeleteFunc(types, func(typ string) bool { return typ == "" })
 }

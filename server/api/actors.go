@@ -130,7 +130,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil {
 		return err
 	}
-	c.CallerKey = IdempotencyKey(r)
+	c.IdempotencyKey = IdempotencyKey(r)
 	attempt := r.Header.Get(attemptHeader)
 	if attempt == "" {
 		return nil
@@ -140,7 +140,7 @@ func readCallOptions(r *http.Request, c *calls.Call) (err error) {
 	if err != nil || age < 0 {
 		return problem("bad-request", "%s is %q; leave it out, and send %s", attemptHeader, attempt, idHeader)
 	}
-	if c.CallerKey == "" {
+	if c.IdempotencyKey == "" {
 		c.RequestID = id
 	}
 	if age > 0 {

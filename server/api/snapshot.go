@@ -97,7 +97,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 	if err := readCallOptions(r, &call); err != nil {
 		return Restored{}, err
 	}
-	call.CallerKey = "" // it would turn each key into a durable message, and delivery is paused
+	call.IdempotencyKey = "" // a restore keeps no outcome
 	if q.DryRun {
 		call = calls.Call{} // a request ID would be written to each key's dedup table
 	}
@@ -106,7 +106,7 @@ func (h *actorHandlers) restore(ctx context.Context, r *http.Request, q RestoreR
 		return Restored{}, problem("bad-request", "%v", err)
 	}
 	for _, k := range keys {
-		if !h.types.has(k.Type) && k.Type != protocol.CallType {
+		if !h.types.has(k.Type) && k.Type != protocol.OutcomeType {
 			return Restored{}, h.types.missing(k.Type, "", h.types.unknownType(k.Type))
 		}
 	}

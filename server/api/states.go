@@ -160,7 +160,7 @@ func (h *actorHandlers) deleteState(ctx context.Context, r *http.Request, _ NoBo
 	if err != nil {
 		return struct{}{}, err
 	}
-	if c.CallerKey != "" {
+	if c.IdempotencyKey != "" {
 		return struct{}{}, problem("bad-request", "a delete takes no %s; leave it out", idHeader)
 	}
 	// The request is logged first, so that no crash and no lost answer leaves a delete without a trace.

@@ -110,7 +110,7 @@ func (h *actorHandlers) publish(ctx context.Context, r *http.Request, records []
 	if i := slices.IndexFunc(records, func(x TopicRecord) bool { return x.Value == nil }); i >= 0 {
 		return struct{}{}, problem("bad-request", "record %d has no value", i)
 	}
-	err = t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.CallerKey, c.RequestID)))
+	err = t.PublishJSON(ctx, h.node, records, rpc.WithIdempotencyKey(cmp.Or(c.IdempotencyKey, c.RequestID)))
 	if c.IsRepeat && rpc.ClassOf(err) == rpc.ErrFailed {
 		// An interceptor has refused this attempt. The earlier one may still arrive, and pass.
 		err = problem("unknown-outcome", "repeated: %v", err)

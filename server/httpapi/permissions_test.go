@@ -20,7 +20,6 @@ import (
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/client"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/internal/calls"
 	"chainmail/internal/member"
@@ -200,10 +199,9 @@ func TestRolloutOpensNoPrivateMethod(t *testing.T) {
 		for i := range c.Len() {
 			wantError(t, post(t, handlerOf(c.Node(i)), "/v1/actors/account/eve/credit", "writer", "1"), isPrivate)
 			// A member whose placement is behind would let these pass.
-			for _, sent := range []protocol.Request{q, messages.WrapCall(&q, fmt.Sprint(i), "attempt", nil)} {
+			for _, q.IdempotencyKey = range []string{"", fmt.Sprint(i)} {
 				var r protocol.Result
-				wantError(t, member.Of(c.Node(i)).Caller.Router.Exchange(ctx, &sent, time.Time{}, &r), "")
-				messages.UnwrapAnswer(&r)
+				wantError(t, member.Of(c.Node(i)).Caller.Router.Exchange(ctx, &q, time.Time{}, &r), "")
 				wantError(t, calls.ResultError(q.Key, q.Method, &r), isPrivate)
 			}
 		}

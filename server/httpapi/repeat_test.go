@@ -62,14 +62,16 @@ func TestRepeatIsRecognizedByEveryProgram(t *testing.T) {
 				{old, "a", `{"Cents":5}`, 200},
 				{tip, "a", `{"Cents":5}`, 200},
 				{tip, "a", `{"Tip":0, "Cents":5}`, 200},
-				{tip, "a", `{"Cents":6}`, 409},
-				{tip, `"a"`, `{"Cents":6}`, 409},
-				{tip, "a", `{"Cents":5,"Tip":1}`, 409},
+				{tip, "a", `{"Cents":6}`, 200}, // another program's bytes say nothing
+				{old, "a", `{ "Cents": 5 }`, 200},
+				{old, "a", `{"Cents":6}`, 409},
+				{old, `"a"`, `{"Cents":6}`, 409},
+				{old, "a", `{"Cents":5,"Tip":1}`, 409},
 				{old, "b", `{"Cents":5,"Tip":1}`, 400},
 				{tip, "b", `{"Cents":5,"Tip":1}`, 200},
 				{old, "b", `{"Cents":5,"Tip":1}`, 200},
-				{old, "b", `{"Cents":5,"Tip":2}`, 409},
-				{old, "b", `{"Cents":5}`, 409},
+				{tip, "b", `{"Cents":5,"Tip":2}`, 409},
+				{tip, "b", `{"Cents":5}`, 409},
 			} {
 				r := httptest.NewRequest("POST", "http://localhost"+path,
 					strings.NewReader(fmt.Sprintf(format, x.body)))

@@ -26,7 +26,7 @@ func Method[Req, Resp any](a actor.Asker, m *actor.Method[Req, Resp]) http.Handl
 	}
 	return JSON(func(r *http.Request, message schema.Unchecked) (json.RawMessage, error) {
 		c := method.Call(r.PathValue("key"), message.RawMessage)
-		c.CallerKey = api.IdempotencyKey(r)
+		c.IdempotencyKey = api.IdempotencyKey(r)
 		return method.AskJSON(r.Context(), calls.External(a), c)
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"chainmail/engine/kinds"
-	"chainmail/engine/messages"
 	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
@@ -72,7 +71,6 @@ type expectation struct {
 	oldestVersion uint64        // the oldest placement that a member used when the call began
 	sent          *message      // the message in the model of the limits
 	sizeError     error         // the class of the error with which the limits must refuse the message; nil if it fits
-	record        string        // the key that records the outcome of a call with an idempotency key; "": none
 	mayBeFull     bool          // the state of the key may be at its limit
 }
 
@@ -88,17 +86,6 @@ func (c *caller) begin(m *member, typ, key string, l *expectation, size int, inn
 	}
 	l.sent = c.w.limitModel.begin(m.node, size, keys...)
 	return now
-}
-
-// expectRecord notes that a call with the idempotency key id also needs the key that records its outcome.
-func (c *caller) expectRecord(m *member, typ, key, id string, l *expectation) {
-	if c.w.script.Keyed {
-		l.record = messages.WrapCall(&protocol.Request{Key: protocol.Key{Type: typ, Name: key}}, id, "", nil).Key.Name
-		l.mayFail = cmp.Or(l.mayFail, c.w.reasonToFail(m, protocol.CallType, l.record))
-		c.w.mu.Lock()
-		defer c.w.mu.Unlock()
-		c.w.records[path{m.id, protocol.CallType, l.record}] = true
-	}
 }
 
 // deadline draws the timeout of a call, and whether its caller cancels it.
@@ -159,7 +146,6 @@ func (c *caller) put(ctx context.Context, m *member, want expectation) {
 	x, id := c.newWrite(), fmt.Sprintf("p%d.%d", c.id, c.n)
 	want.sizeError = c.w.script.tooBig(len(x.value()))
 	began, floor := c.begin(m, kinds.KV, r.key, &want, x.size+valueOverhead, ""), r.begin(x)
-	c.expectRecord(m, kinds.KV, r.key, id, &want)
 	stamp, err := m.node.KV().Put(ctx, r.key, c.fill(x), c.w.script.withKey(id))
 	clear(c.buf)
 	c.checkAnswer("put", m, kinds.KV, r.key, began, want, err, r.wrote(x, floor, stamp, err))
@@ -231,7 +217,6 @@ func (c *caller) ask(ctx context.Context, m *member, want expectation, r *reques
 	if r.via == "" {
 		j.Wait = 0 // the same in every attempt, because an idempotency key belongs to one message
 	}
-	c.expectRecord(m, ledgerType, key, id, &want)
 	answer, err := method.Ask(ctx, m.node, key, j, c.w.script.withKey(id))
 	want.nested = r.via != ""
 	if errors.Is(err, rpc.ErrFailed) && !errors.Is(err, errRefused) && !want.nested {

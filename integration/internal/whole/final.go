@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"time"
 
 	"chainmail"
 	"chainmail/actor"
-	"chainmail/admin"
 	"chainmail/coordinator"
 	"chainmail/coordinator/membership"
 	"chainmail/engine/kinds"
@@ -38,25 +36,9 @@ func (w *world) settle() bool {
 // maxLocalReadAge is longer than a local read may lag behind the writes.
 const maxLocalReadAge = 3 * time.Second
 
-// awaitDelivery waits until the calls with an idempotency key have run whose callers gave up. Calls to a
-// lost key may wait for ever.
-func (w *world) awaitDelivery(n *chainmail.Node) {
-	var page admin.MessagePage
-	var err error
-	for end := time.Now().Add(healTimeout); time.Now().Before(end); time.Sleep(time.Second) {
-		page, err = n.Admin().Messages().List(context.Background(), admin.MessageQuery{Type: admin.CallRecords, Limit: 10000})
-		page.Messages = slices.DeleteFunc(page.Messages, func(m admin.Message) bool { return w.isLedgerLost(m.To.Key) })
-		if err == nil && len(page.Messages) == 0 && page.Next == "" {
-			return
-		}
-	}
-	w.found.add("messages", "%s after the last call, messages still wait: %+v: %v", healTimeout, page.Messages, err)
-}
-
 // readAll reads every key once more, and checks all earlier answers against the result.
 func (w *world) readAll() {
 	all := w.running()
-	w.awaitDelivery(all[0].node)
 	time.Sleep(maxLocalReadAge)
 	for _, r := range w.registers {
 		for _, m := range all {

@@ -7,23 +7,48 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"reflect"
+	"sync/atomic"
+	"time"
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/engine/dedup"
 	"chainmail/rpc"
 )
 
 const idempotentType = "idempotent"
 
-// callCounter counts its calls, and answers each with its number. So a call that runs twice has two
-// numbers.
+// callCounter is the state of the type "idempotent". It only makes the key exist.
 type callCounter struct{ Calls int }
+
+// receipt is the answer to a call. Each run of a handler has its own number, so a call that runs twice has two.
+type receipt struct {
+	Number  int
+	Padding []byte // a few such answers are more than an actor can keep
+}
+
+var lastReceipt atomic.Int64
+
+// countCall is the handler. The value of the message decides whether it also deletes the key or lets it expire.
+func countCall(ctx context.Context, t *callCounter, value int) receipt {
+	t.Calls++
+	switch value % 7 {
+	case 0:
+		actor.Current(ctx).Delete()
+	case 1:
+		actor.ExpireAt(ctx, actor.Now(ctx).Add(time.Second))
+	}
+	paddings := [...]int{0, 0, 0, dedup.MaxKeptOutcomeBytes / 3, dedup.MaxOutcomeBytes}
+	return receipt{int(lastReceipt.Add(1)), make([]byte, paddings[uint(value)%uint(len(paddings))])}
+}
 
 // idempotentProgram is the type "idempotent" with one version of its message.
 type idempotentProgram struct {
 	typ     actor.Registered
 	message func(value int) any
-	count   func(ctx context.Context, a actor.Asker, key string, value int, once rpc.Option) (int, error)
+	count   func(ctx context.Context, a actor.Asker, key string, value int, once rpc.Option) (receipt, error)
 }
 
 // The versions of the message. Any two differ in added, removed or reordered fields.
@@ -54,14 +79,13 @@ var idempotentPrograms = [...]idempotentProgram{
 
 func newIdempotentProgram[M any](message func(value int) M) idempotentProgram {
 	typ := actor.NewType(idempotentType, actor.Options[callCounter]{})
-	count := actor.Handle(typ, "count", func(_ context.Context, t *callCounter, _ M) (int, error) {
-		t.Calls++
-		return t.Calls, nil
+	count := actor.Handle(typ, "count", func(ctx context.Context, t *callCounter, m M) (receipt, error) {
+		return countCall(ctx, t, int(reflect.ValueOf(m).FieldByName("Value").Int())), nil
 	})
 	return idempotentProgram{
 		typ:     typ,
 		message: func(value int) any { return message(value) },
-		count: func(ctx context.Context, a actor.Asker, key string, value int, once rpc.Option) (int, error) {
+		count: func(ctx context.Context, a actor.Asker, key string, value int, once rpc.Option) (receipt, error) {
 			return count.Ask(ctx, a, key, message(value), once)
 		},
 	}
@@ -79,57 +103,82 @@ func (w *world) idempotentProgram(schema int) idempotentProgram {
 type keyedCall struct {
 	id     string
 	value  int
-	body   any // if it is sent over HTTP; otherwise nil
+	schema int  // of the program that has made it first
+	isHTTP bool // otherwise a Go caller sends it
 	began  phase
-	number int // its first answer; 0 until it has one
+	number int // of its first receipt; 0 until it has one
 }
 
-// repeatCall makes a new call, and repeats one. The repeat must get the first answer, whichever programs
-// the caller and the member have. Another value with the same idempotency key must be refused.
+// repeatCall makes a new call, and repeats one. The repeat must get the first answer, whichever programs the
+// caller and the member have, and wherever the outcome is by now. The program of the first call must not
+// be able to use its idempotency key for another value.
 func (w *worker) repeatCall(n *chainmail.Node) {
 	w.n++
-	s := &keyedCall{id: fmt.Sprint("call", w.n), value: w.n, began: w.f.phase()}
-	if w.rnd.IntN(2) == 0 {
-		s.body = w.f.idempotentProgram(w.rnd.IntN(2)).message(s.value)
-	}
+	s := &keyedCall{id: fmt.Sprint("call", w.n), value: w.n, schema: w.rnd.IntN(2), isHTTP: w.rnd.IntN(2) == 0,
+		began: w.f.phase()}
 	var err error
-	s.number, err = w.sendKeyedCall(n, s)
+	s.number, err = w.sendKeyedCall(n, s, s.schema)
 	if err == nil {
 		w.keyedCalls = append(w.keyedCalls, s)
 	}
 	if len(w.keyedCalls) == 0 {
 		return
 	}
+	w.saveOrRestoreOutcomes(n)
 	s = pick(w.rnd, w.keyedCalls...)
-	number, err := w.sendKeyedCall(n, s)
+	schema := s.schema // an HTTP caller repeats its text
+	if !s.isHTTP {
+		schema = w.rnd.IntN(2)
+	}
+	number, err := w.sendKeyedCall(n, s, schema)
 	isWrong := err == nil && number != s.number || errors.Is(err, rpc.ErrRejected)
 	if isWrong && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "the repeat of %s of idempotent/%s: got %d, %v, want %d",
 			s.id, w.key, number, err, s.number)
 	}
-	if _, err := w.sendKeyedCall(n, &keyedCall{id: s.id, value: -s.value}); err == nil && !w.f.lostSince(s.began) {
+	if s.isHTTP { // any member's program may have encoded it
+		return
+	}
+	if _, err := w.sendKeyedCall(n, &keyedCall{id: s.id, value: -s.value}, s.schema); err == nil && !w.f.lostSince(s.began) {
 		w.f.found.add("repeated", "%s of idempotent/%s was accepted with another value", s.id, w.key)
 	}
 }
 
-// sendKeyedCall sends a call over HTTP, or from a Go caller with one of the two programs.
-func (w *worker) sendKeyedCall(n *chainmail.Node, s *keyedCall) (number int, err error) {
-	err = w.call(n, "count", func(ctx context.Context, a actor.Asker) (err error) {
-		if s.body == nil {
-			p := w.f.idempotentProgram(w.rnd.IntN(2))
-			number, err = p.count(ctx, a, w.key, s.value, rpc.WithIdempotencyKey(s.id))
+// saveOrRestoreOutcomes sometimes saves the worker's key of the type "idempotent", or restores it. Neither
+// may make it forget an outcome.
+func (w *worker) saveOrRestoreOutcomes(n *chainmail.Node) {
+	ctx, done := context.WithTimeout(context.Background(), defaultTimeout)
+	defer done()
+	switch k := w.rnd.IntN(8); {
+	case k == 0:
+		page, _ := n.List(ctx, admin.ListQuery{Type: idempotentType, Prefix: w.key, Limit: 1, Backup: true})
+		if len(page.Items) == 1 && page.Items[0].Key == w.key {
+			w.savedOutcomes = page.Items[0].Pages
+		}
+	case k <= 2 && w.savedOutcomes != nil:
+		n.Admin().Restore(ctx, idempotentType, w.key, w.savedOutcomes, k == 1)
+	}
+}
+
+// sendKeyedCall sends a call with the message of one of the two programs, and returns the number of its receipt.
+func (w *worker) sendKeyedCall(n *chainmail.Node, s *keyedCall, schema int) (int, error) {
+	var got receipt
+	p := w.f.idempotentProgram(schema)
+	err := w.call(n, "count", func(ctx context.Context, a actor.Asker) (err error) {
+		if !s.isHTTP {
+			got, err = p.count(ctx, a, w.key, s.value, rpc.WithIdempotencyKey(s.id))
 			return err
 		}
-		r := newHTTPCall(ctx, idempotentType, w.key, "count", s.body)
+		r := newHTTPCall(ctx, idempotentType, w.key, "count", p.message(s.value))
 		r.Header.Set("Idempotency-Key", s.id)
 		answer := serveRequest(n, r)
 		switch answer.Code {
 		case http.StatusOK:
-			return json.Unmarshal(answer.Body.Bytes(), &number)
+			return json.Unmarshal(answer.Body.Bytes(), &got)
 		case http.StatusBadRequest, http.StatusConflict:
 			return fmt.Errorf("%w: %.200s", rpc.ErrRejected, answer.Body)
 		}
 		return fmt.Errorf("status %d: %.200s", answer.Code, answer.Body)
 	})
-	return number, err
+	return got.Number, err
 }

@@ -117,7 +117,7 @@ func (l *limitModel) end(m *message, deadline time.Time, err error) {
 func (l *limitModel) waited(m *message) int { l.mu.Lock(); defer l.mu.Unlock(); return m.here }
 
 // isUnpredictable reports whether the limits also apply to messages that the model does not know:
-// those of workers, and those that deliver calls with idempotency keys. Then any call may be refused
+// those of workers, and those that move the outcomes of idempotency keys. Then any call may be refused
 // or delayed. Its effects are still checked.
 func (l *limitModel) isUnpredictable() bool {
 	s := l.script

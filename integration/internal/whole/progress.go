@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"chainmail"
 	"chainmail/coordinator"
 	"chainmail/engine/kinds"
-	"chainmail/engine/protocol"
 	"chainmail/rpc"
 )
 
@@ -43,12 +41,6 @@ const (
 	// fault. Members dial on demand, and a call needs up to four connections of two round trips each.
 	dialTrips  = 16
 	dialWindow = 5 * time.Second
-	// keyedCalls is how many calls a call with an idempotency key makes one after the other: it is
-	// recorded, announced, fetched, run and acknowledged.
-	keyedCalls = 5
-	// resumeDelay is how long a durable message may wait after a fault or a new placement has interrupted its
-	// delivery.
-	resumeDelay = 2 * time.Second
 	// reconnectDelay is how long members may take to connect over a repaired link. They pause for up to
 	// 2 s between two attempts.
 	reconnectDelay = 2200 * time.Millisecond
@@ -70,12 +62,7 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 	_, placed := w.versions()
 	w.mu.Lock()
 	settled, bound := w.delaysEnd, w.latencyBound(l, placed != l.oldestVersion)
-	record := path{m.id, protocol.CallType, l.record}
-	lost := !w.majorityLostAt[path{m.id, typ, key}].Before(began) || !w.majorityLostAt[record].Before(began)
-	delete(w.records, record)
-	if l.record != "" && (placed != l.oldestVersion || began.Sub(settled) < resumeDelay) {
-		bound += resumeDelay
-	}
+	lost := !w.majorityLostAt[path{m.id, typ, key}].Before(began)
 	w.mu.Unlock()
 	due := began
 	if settled.After(began) {
@@ -94,7 +81,7 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 	case !late && settled.After(began): // the member that had the call may have been lost
 		return
 	}
-	if w.reasonToFail(m, typ, key) != "" || l.record != "" && w.reasonToFail(m, protocol.CallType, l.record) != "" {
+	if w.reasonToFail(m, typ, key) != "" {
 		return
 	}
 	kind := "progress"
@@ -110,7 +97,7 @@ func (w *world) checkProgress(m *member, typ, key string, began time.Time, l exp
 // under way may wait until the fault ends.
 func (w *world) noteLostMajorities() {
 	w.mu.Lock()
-	paths := slices.Collect(maps.Keys(w.records))
+	var paths []path
 	for _, m := range w.members {
 		for i := range w.script.Keys {
 			paths = append(paths, path{m.id, kinds.KV, fmt.Sprint("k", i)},
@@ -254,9 +241,6 @@ func (w *world) latencyBound(l expectation, newPlacement bool) time.Duration {
 	}
 	if time.Since(w.delaysEnd) < dialWindow {
 		d += dialTrips * slowest
-	}
-	if l.record != "" {
-		slowest *= keyedCalls
 	}
 	return d + maxTrips*slowest
 }

@@ -168,7 +168,7 @@ func NewScript(seed uint64) *Script {
 		s.Events = append(s.Events, Event{At: time.Duration(r.IntN(40)) * time.Second, What: SetReplicas, Who: 1 + r.IntN(4)})
 	}
 	s.Keyed = r.IntN(3) == 0
-	if s.Keyed { // each call makes several commits
+	if s.Keyed { // callers then repeat calls too
 		s.Pause *= 3
 	}
 	if s.Founders == 5 && r.IntN(2) == 0 {

@@ -54,7 +54,6 @@ type world struct {
 	probed         chan struct{}      // see nextProbe
 	delaysEnd      time.Time          // from this time on, the faults so far may not delay calls
 	soleReplica    map[string]*member // by ledger: the member that died with the only copy
-	records        map[path]bool      // of the calls with an idempotency key that are under way
 	majorityLostAt map[path]time.Time // when a fault last left a key without a connected majority
 }
 
@@ -97,7 +96,7 @@ func memberID(i int) string { return fmt.Sprint("m", i) }
 func newWorld(t testing.TB, s *Script, log hclog.Logger) *world {
 	w := &world{t: t, script: s, log: log, began: time.Now(), net: chainmailtest.NewNetwork(memoryDirs{t}),
 		links: newLinkStates(s), soleReplica: map[string]*member{}, majorityLostAt: map[path]time.Time{},
-		records: map[path]bool{}, probed: make(chan struct{})}
+		probed: make(chan struct{})}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.found.began = w.began
 	w.types = newLedgers(w)

@@ -99,7 +99,7 @@ func (m Model) Diff(s *store.Store) error {
 				want[x] = append(want[x], protocol.Position{At: at, Key: k})
 			}
 		}
-		if n := types[k.Type]; summary.HasState {
+		if n := types[k.Type]; summary.IsListed {
 			types[k.Type] = store.TypeCount{Keys: n.Keys + 1, Bytes: n.Bytes + int64(summary.Bytes)}
 		}
 	}

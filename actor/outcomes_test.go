@@ -1,0 +1,298 @@
+package actor_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"chainmail/actor"
+	"chainmail/admin"
+	"chainmail/chainmailtest"
+	"chainmail/engine/dedup"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/member"
+	"chainmail/internal/testenv"
+	"chainmail/rpc"
+)
+
+// ticket is the answer of tickets. With its padding, an actor has room for only ticketsKept of them.
+type ticket struct {
+	Number  int
+	Padding []byte
+}
+
+const ticketsKept = 8
+
+// tickets is an actor that numbers its calls. So the calls have each run once if their numbers are 1 to N.
+type tickets struct {
+	types []actor.Registered
+	typ   *actor.Type[steps]
+	take  *actor.Method[time.Duration, ticket] // its handler takes the given time
+	count *actor.Method[actor.None, int]
+}
+
+func newTickets(o actor.Options[steps]) tickets {
+	typ := actor.NewType("tickets", o)
+	return tickets{
+		types: []actor.Registered{typ}, typ: typ,
+		take: actor.Handle(typ, "take", func(ctx context.Context, s *steps, d time.Duration) (ticket, error) {
+			time.Sleep(d)
+			s.N++
+			return ticket{s.N, make([]byte, dedup.MaxKeptOutcomeBytes/ticketsKept)}, ctx.Err()
+		}),
+		count: actor.Query(typ, "count", func(_ context.Context, s *steps, _ actor.None) (int, error) { return s.N, nil }),
+	}
+}
+
+// number makes or repeats the call with the idempotency key id, until it has an answer.
+func (x tickets) number(t *testing.T, a actor.Asker, id int) int {
+	for try := 1; ; try++ {
+		got, err := x.take.Ask(t.Context(), a, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint(id)))
+		if err == nil {
+			return got.Number
+		}
+		if !rpc.ClassOf(err).Transient() || try == 10 {
+			t.Errorf("call %d: %v", id, err)
+			return 0
+		}
+	}
+}
+
+// wantEachOnce repeats the calls 0 to n-1, and checks that each has one effect.
+func (x tickets) wantEachOnce(t *testing.T, what string, a actor.Asker, n int) {
+	t.Helper()
+	numbers := make([]int, n)
+	var wg sync.WaitGroup
+	for id := range n {
+		wg.Go(func() { numbers[id] = x.number(t, a, id) })
+	}
+	wg.Wait()
+	slices.Sort(numbers)
+	count := must(x.count.Ask(t.Context(), a, "k", actor.None{}))
+	if distinct := len(slices.Compact(numbers)); distinct != n || count != n {
+		t.Errorf("%s: got %d numbers and %d effects, want %d of each", what, distinct, count, n)
+	}
+}
+
+// Outcomes move to records while callers repeat recent calls, members die, and snapshots are saved. No
+// call may run twice, and each snapshot must have an outcome if and only if it has the effect.
+func TestOutcomesMoveUnderFaultsAndSnapshots(t *testing.T) {
+	testenv.SkipIfShort(t)
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: x.types, Latency: 2 * time.Millisecond})
+		load, stop := context.WithCancel(ctx)
+		var made atomic.Int64
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() {
+				for ; load.Err() == nil; time.Sleep(40 * time.Millisecond) {
+					id := int(made.Add(1)) - 1
+					var repeat sync.WaitGroup
+					repeat.Go(func() { x.number(t, c, id) }) // at the same time as the first call
+					first := x.number(t, c, id)
+					time.Sleep(time.Duration(id%20) * time.Millisecond)
+					if again := x.number(t, c, id); again != first {
+						t.Errorf("call %d: got %d, and then %d", id, first, again)
+					}
+					repeat.Wait()
+				}
+			})
+		}
+		var snapshots [2][]admin.SavedKey
+		for i := range snapshots {
+			time.Sleep(time.Second)
+			owner := c.Owner("tickets", "k")
+			n := c.Node((owner + 1) % 3)
+			q := admin.SnapshotQuery{Limit: 8, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
+			c.Kill((owner + 2*i) % 3)
+			for page := (admin.SnapshotPage{More: true}); page.More; time.Sleep(50 * time.Millisecond) {
+				page = must(n.Admin().ReadSnapshot(ctx, q))
+				snapshots[i] = append(snapshots[i], page.Keys...)
+				q.From = page.Next
+			}
+			must(0, n.Admin().EndSnapshot(ctx, q.Snapshot))
+			c.Restart((owner + 2*i) % 3)
+			c.Settle()
+		}
+		stop()
+		wg.Wait()
+		x.wantEachOnce(t, "the cluster", c, int(made.Load()))
+		for i, keys := range snapshots {
+			if len(keys) < ticketsKept {
+				t.Errorf("snapshot %d: got %d keys, want some records", i, len(keys))
+			}
+			restored := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
+			for _, k := range keys {
+				must(restored.Any().Admin().Restore(ctx, k.Type, k.Key, k.Pages, false))
+			}
+			x.wantEachOnce(t, fmt.Sprint("snapshot ", i), restored, int(made.Load()))
+		}
+	})
+}
+
+// One-way calls run too, although they must wait for their records, and for room in the actor.
+func TestOneWayCallsWaitForTheirRecords(t *testing.T) {
+	const calls = 20 * ticketsKept
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Latency: time.Millisecond})
+		for id := range calls {
+			if id < 2*ticketsKept {
+				x.number(t, c, id)
+			}
+			must(0, c.Tell(t.Context(), rpc.Request{Type: "tickets", Key: "k", Method: "take",
+				Body: must(actor.CBOR.Marshal(0)), IdempotencyKey: fmt.Sprint(id)}))
+		}
+		testenv.Eventually(t, "all calls have run", func() bool { return must(x.count.Ask(t.Context(), c, "k", actor.None{})) >= calls })
+		x.wantEachOnce(t, "after Tell", c, calls)
+	})
+}
+
+// A call whose record has no majority fails, and delays no other call of its actor.
+func TestUnavailableRecordStopsOnlyItsCall(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 5})
+		for id := range 2 * ticketsKept {
+			x.number(t, c, id)
+		}
+		owner := c.Node(c.Owner("tickets", "k"))
+		replicas := must(owner.Admin().Locate("tickets", "k")).Replicas
+		for i := range c.Len() {
+			if !slices.Contains(replicas, c.Node(i).ID()) {
+				c.Kill(i)
+			}
+		}
+		time.Sleep(3 * time.Second)
+		var succeeded, failed atomic.Int32
+		var wg sync.WaitGroup
+		for id := range 100 {
+			wg.Go(func() {
+				_, err := x.take.Ask(ctx, owner, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint("new", id)))
+				switch {
+				case err == nil:
+					succeeded.Add(1)
+				case errors.Is(err, rpc.ErrUnknownOutcome):
+					failed.Add(1)
+				default:
+					t.Errorf("got %v, want an unknown outcome, because an earlier call may have run", err)
+				}
+			})
+		}
+		soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		must(x.take.Ask(soon, owner, "k", 0))
+		wg.Wait()
+		if succeeded.Load() < 30 || failed.Load() == 0 {
+			t.Errorf("got %d successes and %d failures, want both", succeeded.Load(), failed.Load())
+		}
+	})
+}
+
+// Outcomes are no messages and no state. They are kept for the whole retention, and leave nothing behind.
+func TestOutcomesLeaveNoTrace(t *testing.T) {
+	const calls = 3 * ticketsKept
+	x := newTickets(actor.Options[steps]{})
+	remove := actor.Handle(x.typ, "remove", func(ctx context.Context, _ *steps, _ actor.None) (actor.None, error) {
+		actor.Current(ctx).Delete()
+		return actor.None{}, nil
+	})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
+		totals := func() (keys, copies int) {
+			all := member.Of(c.Node(0)).Store.Totals()
+			return all.Types["tickets"].Keys, all.Copies
+		}
+		x.wantEachOnce(t, "at first", c, calls)
+		must(remove.Ask(t.Context(), c, "k", actor.None{}))
+		c.Skip(dedup.DefaultRetention - time.Minute)
+		if keys, _ := totals(); keys != 0 || len(listed(t, c.Any(), "tickets")) > 0 {
+			t.Errorf("got %d keys after the delete, want none", keys)
+		}
+		for id := range calls {
+			x.number(t, c, id)
+		}
+		if n := must(x.count.Ask(t.Context(), c, "k", actor.None{})); n != 0 {
+			t.Errorf("got %d effects of repeats just before the end of the retention, want none", n)
+		}
+		c.Skip(2 * time.Minute)
+		x.wantEachOnce(t, "after the retention", c, calls)
+		must(remove.Ask(t.Context(), c, "k", actor.None{}))
+		c.Skip(2 * dedup.DefaultRetention)
+		time.Sleep(10 * time.Minute)
+		if _, copies := totals(); copies != 0 {
+			t.Errorf("got %d copies long after the retention, want none", copies)
+		}
+	})
+}
+
+// A repeat must not get a failure that only the first caller's impatience has caused.
+func TestCallOutlastsItsCaller(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c, once := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1}), rpc.WithIdempotencyKey("id")
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := x.take.Ask(soon, c, "k", 2*time.Second, once); !errors.Is(err, rpc.ErrUnknownOutcome) {
+			t.Errorf("got %v, want an unknown outcome", err)
+		}
+		if got, err := x.take.Ask(t.Context(), c, "k", 2*time.Second, once); got.Number != 1 || err != nil {
+			t.Errorf("the repeat: got %d, %v, want 1", got.Number, err)
+		}
+	})
+}
+
+// With an idempotency key, overloaded means that no call with that key has run. So a full mailbox refuses only
+// new calls, wherever the outcomes of the others are.
+func TestFullMailboxAnswersRepeats(t *testing.T) {
+	const calls, mailbox = 3 * ticketsKept, 2
+	x := newTickets(actor.Options[steps]{Mailbox: mailbox})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		ctx, c := t.Context(), chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
+		for id := range calls {
+			x.number(t, c, id)
+		}
+		for id := range calls + 1 {
+			for range 1 + mailbox {
+				must(0, x.take.Tell(ctx, c, "k", 100*time.Millisecond))
+				time.Sleep(time.Millisecond)
+			}
+			got, err := x.take.Ask(ctx, c, "k", 0, rpc.WithIdempotencyKey(fmt.Sprint(id)))
+			if id < calls && got.Number != id+1 || id == calls && !errors.Is(err, rpc.ErrOverloaded) {
+				t.Errorf("call %d of %d: got %d, %v", id, calls, got.Number, err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// A restore adds the saved outcomes, and removes none. It does not take those of a deleted key for a newer state.
+func TestRestoreMergesOutcomes(t *testing.T) {
+	x := newTickets(actor.Options[steps]{})
+	for _, overwrite := range []bool{false, true} {
+		testenv.VirtualTime(t, func(t *testing.T) {
+			ctx := t.Context()
+			from := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
+			x.wantEachOnce(t, "before the backup", from, 2)
+			saved := must(from.Any().List(ctx, admin.ListQuery{Type: "tickets", Backup: true})).Items[0].Pages
+			to := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Members: 1})
+			x.number(t, to, 100)
+			must(calls.Of(to).Do(ctx, calls.Call{Request: protocol.Request{
+				Key: protocol.Key{Type: "tickets", Name: "k"}, Method: protocol.DeleteMethod}}))
+			for _, want := range []admin.Restored{admin.RestoreWritten, admin.RestoreSame} {
+				if got := must(to.Any().Admin().Restore(ctx, "tickets", "k", saved, overwrite)); got != want {
+					t.Errorf("overwrite %t: got %v, want %v", overwrite, got, want)
+				}
+			}
+			x.number(t, to, 100)
+			x.wantEachOnce(t, "after the restore", to, 2)
+		})
+	}
+}
