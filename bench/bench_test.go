@@ -45,7 +45,7 @@ func TestParts(t *testing.T) {
 			a := strings.Fields(strings.Replace(rest, "DIR", t.TempDir(), 1))
 			run := parts[name]
 			if name == "size" { // it ends its process
-				run = func(arguments) (values, error) { return measurePart(t.Context(), part, "") }
+				run = func(arguments) (values, error) { return measurePart(t.Context(), part, options{}) }
 			}
 			v, err := run(a)
 			if err != nil {

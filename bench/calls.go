@@ -38,7 +38,7 @@ func (a *agents) startCalls(keys int, rate string, v values) (*coldCalls, error)
 			return nil, fmt.Errorf("unknown rate %q; use a number of calls per second, third or overload", rate)
 		}
 		c.start(perSecond)
-		time.Sleep(window)
+		c.measureBefore(v, func() { time.Sleep(window) })
 	}
 	return c, nil
 }
@@ -62,10 +62,15 @@ func (c *coldCalls) startThird(v values) {
 		c.Stop()
 	}
 	c.start(perSecond)
-	v["share"] = 100 * c.shareOfProcessors(20*window)
+	c.measureBefore(v, func() { v["share"] = 100 * c.shareOfProcessors(20*window) })
+	progress("they take %.0f%% of the processors, with a p99 of %.1f ms", v["share"], v["before"])
+}
+
+// measureBefore adds to v the p99 of the calls until wait returns.
+func (c *coldCalls) measureBefore(v values, wait func()) {
+	wait()
 	before, _ := c.Take() // finish reports the error
 	v["before"] = ms(before.Quantile(0.99))
-	progress("they take %.0f%% of the processors, with a p99 of %.1f ms", v["share"], v["before"])
 }
 
 // shareOfProcessors watches the members and this process for a time, and returns their share of

@@ -3,7 +3,7 @@ package main
 import "slices"
 
 const (
-	allChangesPart     = "change KEYS/3 DIR grow,shrink,replace CALLS "
+	allChangesPart     = "change KEYS/3 DIR grow,shrink,replace CALLS " + shipped
 	largeChangesPart   = "change KEYS DIR grow,shrink CALLS " + shipped
 	overloadChangePart = "change KEYS/3 DIR shrink overload " + shipped
 	thirdChangePart    = "change KEYS/3 DIR replace third " + shipped
@@ -13,10 +13,9 @@ const (
 func changeRows() []row {
 	return slices.Concat(
 		changeGroup("baseline", "12 minutes", 3, slices.Concat(
-			baselineRows(grow, "growing from 3 to 6 members with 100,000 keys, under 500 calls a second",
-				values{"took": 1, "p99": 0.8}),
-			baselineRows(shrink, "shrinking back", values{"took": 0.65, "p99": 0.6, "written": 0.6}),
-			baselineRows(replace, "replacing a member", values{"took": 1, "p99": 0.8}))),
+			baselineRows(grow, "growing from 3 to 6 members with 100,000 keys, under 500 calls a second", 175),
+			baselineRows(shrink, "shrinking back", 640),
+			baselineRows(replace, "replacing a member", 260))),
 		changeGroup("large", "12 minutes", 3, []row{
 			timeRow("grow/time", "growing with 300,000 keys, under 500 calls a second", largeChangesPart, "grow/"),
 			succeededRow("grow/calls", largeChangesPart, grow),
@@ -45,25 +44,16 @@ func changeGroup(name, slow string, rounds int, rows []row) []row {
 	return rows
 }
 
-// baselineRows compares a change with the same one in changeCommit. limits has, for some values,
-// the highest wanted fraction of that commit's.
-func baselineRows(c change, what string, limits values) (rows []row) {
-	const ours = allChangesPart + shipped
-	for _, m := range []struct{ name, value, what, unit string }{
-		{"time", "took", what, "s"},
-		{"p99", "p99", "p99 of the calls meanwhile", "ms"},
-		{"written", "written", "written to disk by all members", "MB"},
-		{"processor", "processor", "their processor time", "s"},
-	} {
-		value := c.name + "/" + m.value
-		r := row{name: c.name + "/" + m.name, what: m.what, unit: m.unit, less: true, ours: source{ours, value},
-			beside: "commit " + changeCommit, theirs: source{allChangesPart + changeCommit, value}}
-		if limit, ok := limits[m.value]; ok {
-			r.target = 1 / limit
-		}
-		rows = append(rows, r)
+// baselineRows returns the rows of one change in allChangesPart. It should write at most writtenMB.
+func baselineRows(c change, what string, writtenMB float64) []row {
+	value := func(name string) source { return source{allChangesPart, c.name + "/" + name} }
+	return []row{
+		timeRow(c.name+"/time", what, allChangesPart, c.name+"/"),
+		{name: c.name + "/p99", what: "p99 of the calls meanwhile", unit: "ms", less: true, ours: value("p99"),
+			beside: "before", theirs: value("before")},
+		countRow(c.name+"/written", "written to disk by all members", "MB", value("written"), writtenMB),
+		succeededRow(c.name+"/calls", allChangesPart, c),
 	}
-	return append(rows, succeededRow(c.name+"/calls", ours, c), timeRow(c.name+"/plan", "the duration", ours, c.name+"/"))
 }
 
 func succeededRow(name, part string, c change) row {

@@ -44,7 +44,11 @@ func dialChild(part string) (*child, net.Conn, error) {
 }
 
 func startProgram(program string, args ...string) (*child, error) {
-	c := &child{cmd: exec.Command(program, args...)}
+	return startCommand(exec.Command(program, args...))
+}
+
+func startCommand(cmd *exec.Cmd) (*child, error) {
+	c := &child{cmd: cmd}
 	c.cmd.Stderr = os.Stderr
 	in, err := c.cmd.StdinPipe()
 	if err != nil {

@@ -33,11 +33,7 @@ func partFill(keys int, dir string, members int, build string) (values, error) {
 // are the founders, or sixMembers. It is in the cache, or else beside dir, so that all parts of a
 // run share it.
 func loadOnce(keys int, dir, build string, ids []string) (string, error) {
-	format := "present"
-	if isCommit(build) { // its Raft log has another format
-		format = build
-	}
-	name := fmt.Sprintf("loaded-%d-%d-%d-%s", keys, largeValueSize, len(ids), format)
+	name := fmt.Sprintf("loaded-%d-%d-%d", keys, largeValueSize, len(ids))
 	loaded := filepath.Join(cmp.Or(os.Getenv(cacheVariable), filepath.Dir(dir)), name)
 	if _, err := os.Stat(loaded); err == nil {
 		return loaded, nil
@@ -65,10 +61,6 @@ func loadFounders(keys int, dir, build string) error {
 	}
 	defer a.stop()
 	progress("loading %d keys", keys)
-	if build == scanCommit { // its stores have another format
-		_, err := a.importKeys(keys)
-		return err
-	}
 	if err := a.fillStores(keys); err != nil {
 		return err
 	}

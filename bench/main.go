@@ -6,6 +6,8 @@
 //	go run . write durable/64   only these rows, and those below them
 //	go run . move               changes of members, restarts and snapshots, in about 6 minutes
 //	go run . change             changes of members under calls, in about half an hour
+//	go run . --versus main move                  those rows beside the same ones of another commit
+//	go run . --versus main --workload durable    two clusters that take short turns, for small differences
 //	go run . --list             the names of the rows
 //
 // Everything is measured in separate processes, which end before the next measurement begins. In
@@ -58,6 +60,9 @@ type options struct {
 	part    string
 	profile string
 	rows    []row
+
+	versus, workload string
+	other            string // the program of the build versus
 }
 
 // parseOptions parses the command line, on which flags may come before and after names of rows. It
@@ -78,6 +83,8 @@ func parseOptions(args []string) (o options, err error) {
 	flags.StringVar(&o.part, "part", "", "run only this part, once, and print its values; see "+page)
 	flags.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
 		"a later round replaces those of the one before")
+	flags.StringVar(&o.versus, "versus", "", "compare with another build in place of the peers: a commit, or the root of a source tree")
+	flags.StringVar(&o.workload, "workload", "", "with --versus: measure no rows, but short turns of one of "+strings.Join(workloadNames(), ", "))
 	flags.BoolVar(&o.list, "list", false, "print the names of the rows and end")
 	var names []string
 	for flags.Parse(args); flags.NArg() > 0; flags.Parse(flags.Args()[1:]) {
@@ -85,7 +92,7 @@ func parseOptions(args []string) (o options, err error) {
 	}
 	if o.rounds == 0 {
 		o.rounds = 5
-		if len(names) == 0 && !*full {
+		if len(names) == 0 && !*full && o.workload == "" {
 			o.rounds = 3
 		}
 	}
@@ -98,6 +105,12 @@ func parseOptions(args []string) (o options, err error) {
 		return o, errors.New("the rows on the page name their size, so --write cannot be used with --keys or --calls")
 	case o.part != "" && (len(names) > 0 || *full || o.write):
 		return o, errors.New("--part measures no row, so it cannot be used with names of rows, --full or --write")
+	case o.versus != "" && (o.write || o.part != ""):
+		return o, errors.New("--versus cannot be used with --write or --part")
+	case o.workload != "" && (o.versus == "" || len(names) > 0 || *full):
+		return o, errors.New("--workload needs --versus, and cannot be used with names of rows or --full")
+	case o.workload != "" && workloads[o.workload] == nil:
+		return o, fmt.Errorf("no workload is called %q; use one of %s", o.workload, strings.Join(workloadNames(), ", "))
 	case o.keys < 1000:
 		return o, fmt.Errorf("%d keys; at least 1000 are needed", o.keys)
 	case o.calls < 1:
@@ -143,9 +156,12 @@ func run() error {
 	defer os.RemoveAll(o.dir)
 	ctx, done := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer done()
-	if o.part != "" {
+	switch {
+	case o.part != "":
 		err = printPart(ctx, o)
-	} else {
+	case o.versus != "":
+		err = compare(ctx, o)
+	default:
 		err = measureAll(ctx, o.rows, o)
 	}
 	if ctx.Err() != nil {

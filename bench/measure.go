@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -79,7 +80,7 @@ func measureParts(ctx context.Context, parts []string, o options) (map[string]va
 		if err := announceProfiles(o.profile, part); err != nil {
 			return nil, err
 		}
-		v, err := measurePart(ctx, flags.Replace(part), o.dir)
+		v, err := measurePart(ctx, flags.Replace(part), o)
 		if err != nil {
 			return nil, fmt.Errorf("measure %q: %w", part, err)
 		}
@@ -88,7 +89,13 @@ func measureParts(ctx context.Context, parts []string, o options) (map[string]va
 	return out, nil
 }
 
-func measurePart(ctx context.Context, part, dir string) (v values, err error) {
+func measurePart(ctx context.Context, part string, o options) (v values, err error) {
+	part, isOther := strings.CutPrefix(part, otherPrefix)
+	dir, start := o.dir, func(args ...string) (*child, error) { return startChild(args[0], args[1:]...) }
+	if isOther {
+		dir = filepath.Join(dir, "other") // parts share the stores that they find beside their directory
+		start = func(args ...string) (*child, error) { return startOther(o.other, args...) }
+	}
 	args := strings.Fields(part)
 	if i := slices.Index(args, "DIR"); i >= 0 {
 		args[i], err = os.MkdirTemp(dir, args[0])
@@ -97,7 +104,7 @@ func measurePart(ctx context.Context, part, dir string) (v values, err error) {
 		}
 		defer os.RemoveAll(args[i])
 	}
-	c, err := startChild(args[0], args[1:]...)
+	c, err := start(args...)
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,10 @@ func partMember(id, dir, join string) error {
 		if in.Decode(&question) != nil {
 			return nil // the parent has closed the input, or is gone
 		}
+		var answer any = true
 		switch question {
+		case askCounters:
+			answer = counters(n)
 		case awaitReady:
 			err = n.WaitReady(context.Background())
 		case beginProfile:
@@ -71,7 +74,7 @@ func partMember(id, dir, join string) error {
 		case stopProfile:
 			err = stop()
 		}
-		if err := cmp.Or(err, out.Encode(true)); err != nil {
+		if err := cmp.Or(err, out.Encode(answer)); err != nil {
 			return err
 		}
 	}
@@ -79,6 +82,7 @@ func partMember(id, dir, join string) error {
 
 // Commands that the parent sends to a member in a child process.
 const (
+	askCounters  = "counters"
 	awaitReady   = "ready"
 	beginProfile = "profile"
 	stopProfile  = "profiled"

@@ -11,7 +11,6 @@ import (
 	"chainmail/actor"
 	"chainmail/bench/load"
 	"chainmail/internal/member"
-	"chainmail/rpc"
 )
 
 var (
@@ -67,7 +66,8 @@ func partMessages(chains int, dir string) (values, error) {
 	return values{"rate": float64(after-before) / took.Seconds()}, cmp.Or(err, failed, stop(), c.stop())
 }
 
-// partIdempotent measures durable writes with and without an idempotency key of the caller.
+// partIdempotent measures durable writes with and without an idempotency key. Then all go to one
+// actor, which soon has more outcomes than it can keep.
 func partIdempotent(inFlight int, dir string) (values, error) {
 	c, keys, err := startClusterWithKeys(dir, "kv", "", manyKeys)
 	if err != nil {
@@ -76,22 +76,17 @@ func partIdempotent(inFlight int, dir string) (values, error) {
 	if err := fill(c.Node, keys, valueSize); err != nil {
 		return nil, err
 	}
-	v, value := values{}, make([]byte, valueSize)
+	v := values{}
 	var next atomic.Int64
 	var stopProfile func() error
-	for _, name := range []string{"plain", "keyed"} {
+	for _, name := range []string{"durable", "keyed", "keyed-one"} {
 		if name == "keyed" {
 			if stopProfile, err = c.profile(); err != nil {
 				return nil, err
 			}
 		}
 		r, err := load.Closed(inFlight, warmUp, window, func(_ int, r *rand.Rand) error {
-			var opts []rpc.Option
-			if name == "keyed" {
-				opts = append(opts, rpc.WithIdempotencyKey(fmt.Sprint(next.Add(1))))
-			}
-			_, err := c.KV().Put(context.Background(), keys[r.IntN(manyKeys)], value, opts...)
-			return err
+			return workloads[name](c, keys[r.IntN(manyKeys)], int(next.Add(1)))
 		})
 		if err != nil {
 			return nil, err

@@ -123,9 +123,8 @@ func partSnapshot(keys int, dir string) (values, error) {
 }
 
 // partRestore imports keys into an empty cluster, and restores its snapshot in another one.
-func partRestore(keys int, dir, build string) (values, error) {
-	progress("both builds import and restore only %d keys, because commit %s is slow", keys, scanCommit)
-	from, err := startAgents(filepath.Join(dir, "from"), build, founders)
+func partRestore(keys int, dir string) (values, error) {
+	from, err := startAgents(filepath.Join(dir, "from"), "", founders)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +138,7 @@ func partRestore(keys int, dir, build string) (values, error) {
 		return nil, err
 	}
 	from.stop()
-	to, err := startAgents(filepath.Join(dir, "to"), build, founders)
+	to, err := startAgents(filepath.Join(dir, "to"), "", founders)
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,7 @@ const (
 	snapshotPart = "snapshot KEYS DIR"
 	restorePart  = "restore KEYS DIR"
 	moveFloor    = "store-floor KEYS DIR move"
-	scanName     = "commit " + scanCommit
-	// restoreDivisor reduces the keys of restorePart, so that scanCommit needs only about a minute.
+	// restoreDivisor reduces the keys of restorePart, because each is written by a call.
 	restoreDivisor = 10
 )
 
@@ -68,5 +67,5 @@ func timeRow(name, what, part, prefix string) row {
 
 func loadRow(name, what string) row {
 	return row{name: name, what: what, unit: "keys/s", ours: source{restorePart, name},
-		beside: scanName, theirs: source{restorePart + " " + scanCommit, name}, target: 5}
+		beside: "writes of hot keys", theirs: source{"durable 256 DIR", "rate"}}
 }

@@ -28,7 +28,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"restart":  func(a arguments) (values, error) { return partRestart(a.number(0), a.text(1)) },
 	"snapshot": func(a arguments) (values, error) { return partSnapshot(a.number(0), a.text(1)) },
 	"restore": func(a arguments) (values, error) {
-		return partRestore(a.number(0)/restoreDivisor, a.text(1), a.text(2))
+		return partRestore(a.number(0)/restoreDivisor, a.text(1))
 	},
 	"store-floor": func(a arguments) (values, error) { return partStoreFloor(a.number(0), a.text(1), a.text(2)) },
 	"large":       func(a arguments) (values, error) { return partLarge(a.number(0), a.text(1)) },
@@ -52,7 +52,7 @@ var parts = map[string]func(a arguments) (values, error){
 	"overload":   func(a arguments) (values, error) { return partOverload(a.number(0), a.text(1), a.text(2)) },
 	"retention":  func(a arguments) (values, error) { return partRetention(a.number(0), a.text(1)) },
 	"readers":    func(a arguments) (values, error) { return partSlowReaders(a.number(0), a.text(1)) },
-	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1), a.text(2)) },
+	"cold":       func(a arguments) (values, error) { return partColdReads(a.number(0), a.text(1)) },
 	"reminders":  func(a arguments) (values, error) { return partReminders(a.number(0), a.text(1)) },
 }
 
@@ -62,6 +62,7 @@ var helpers = map[string]func(a arguments) error{
 	"agent":         func(a arguments) error { return partAgent(a.text(0)) },
 	"command":       func(a arguments) error { return partCommand(a.text(0), a[1:]) },
 	"caller":        func(a arguments) error { return partCaller(a.number(0), a.text(1)) },
+	"turns":         func(a arguments) error { return partTurns(a.text(0), a.text(1)) },
 	"floor-replica": func(arguments) error { return partFloorReplica() },
 	"raft-follower": func(a arguments) error { return partRaftFollower(a.text(0)) },
 }

@@ -38,7 +38,7 @@ func measureWrites(inFlight int, children []*child, write func(worker int, r *ra
 		"p99": us(res.P99), "processor": us(processorTime(children)-before) / float64(res.Calls)}, nil
 }
 
-// partCluster writes to a cluster of three processes, with idempotency keys. The caller's process is one
+// partCluster writes to a cluster of three processes, with request IDs. The caller's process is one
 // of the members. owner restricts the keys to those of one member.
 func partCluster(inFlight int, owner, dir string) (values, error) {
 	c, keys, err := startClusterWithKeys(dir, "kv", owner, manyKeys)
@@ -52,10 +52,8 @@ func partCluster(inFlight int, owner, dir string) (values, error) {
 	if err != nil {
 		return nil, err
 	}
-	value := make([]byte, valueSize)
-	v, err := measureWrites(inFlight, c.others, func(_ int, r *rand.Rand) error {
-		_, err := c.KV().Put(context.Background(), keys[r.IntN(manyKeys)], value)
-		return err
+	v, err := c.measureCosts(func() (values, error) {
+		return measureWrites(inFlight, c.others, func(_ int, r *rand.Rand) error { return put(c, keys[r.IntN(manyKeys)], 0) })
 	})
 	return v, cmp.Or(err, stop(), c.stop())
 }
