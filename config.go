@@ -101,9 +101,6 @@ type Config struct {
 	// Outgoing interceptors wrap the calls made through this Node. Incoming interceptors wrap the
 	// handlers that run on this member, wherever the call came from. The first in each list is the
 	// outermost.
-	//
-	// For kv, counter and Inline types, Incoming interceptors run on the engine's goroutine. They
-	// must not block there, because that would stall many other keys.
 	Outgoing, Incoming []rpc.Interceptor
 	// Spans receives tracing spans for the time that a message spends on this member outside its
 	// handler. Only messages with metadata are traced; see actor.WithMetadata. It is called
@@ -115,7 +112,7 @@ type Config struct {
 	OnRemoved func(context.Context)
 
 	// Workers is the number of goroutines that run the replication protocol. The default is half of
-	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
+	// GOMAXPROCS, but at least 1.
 	Workers int
 }
 

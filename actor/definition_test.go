@@ -175,9 +175,7 @@ func TestDefinitionMistakes(t *testing.T) {
 				N int
 			}
 		}](), "time.Time is embedded in struct { time.Time; N int }, and its encoding would replace that of the other fields"},
-		"not swallowed": {state[struct{ A struct{ time.Time } }](), ""},
-		"inline body": {check("typ", actor.Options[plain]{Inline: true,
-			Run: func(context.Context, *actor.Self[plain]) error { return nil }}), "an Inline type cannot have a Run"},
+		"not swallowed":     {state[struct{ A struct{ time.Time } }](), ""},
 		"negative replicas": {check("typ", actor.Options[plain]{Replicas: -1}), "none of them may be negative"},
 		"pinned with replicas": {check("typ", actor.Options[plain]{Pinned: true, Replicas: 3}),
 			"pinned keys have one copy, but Replicas is 3"},

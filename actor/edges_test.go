@@ -189,40 +189,30 @@ func TestInterceptorOfKVEndsItsGoroutine(t *testing.T) {
 	})
 }
 
-// An Inline handler may run in the goroutine that reads a connection. If it ends that goroutine, its
-// caller gets a failure, and the other calls of the connection go on.
-func TestInlineHandlerEndsAReader(t *testing.T) {
-	inline, _, inc := edgeType("inline", actor.Options[edge]{Inline: true, LocalReads: true})
-	var runs atomic.Int32
-	exit := func(context.Context, *edge, actor.None) (int, error) { runs.Add(1); runtime.Goexit(); return 0, nil }
-	write, query := actor.Handle(inline, "write", exit), actor.Query(inline, "query", exit)
-	other := actor.NewType("other", actor.Options[edge]{})
-	slow := actor.Handle(other, "slow", func(_ context.Context, s *edge, _ actor.None) (int, error) {
-		time.Sleep(time.Second)
-		s.N++
-		return s.N, nil
-	})
-	bubble(t, 3, []actor.Registered{inline, other}, func(t *testing.T, c *chainmailtest.Cluster) {
-		owner, beside := c.Owner("inline", "k"), "k"
-		for c.Owner("other", beside) != owner {
-			beside += "k"
+// A handler or an interceptor that never returns delays no other key, although the member has one worker.
+func TestSlowHandlerStopsOnlyItsKey(t *testing.T) {
+	typ, _, inc := edgeType("edge", actor.Options[edge]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		block := func(ctx context.Context, m rpc.Message, next func(context.Context) error) error {
+			if m.Key == "slow" {
+				<-t.Context().Done()
+			}
+			return next(ctx)
 		}
-		for name, from := range map[string]actor.Asker{"member": c.Node((owner + 1) % 3), "client": c.Client()} {
-			must(inc.Ask(t.Context(), from, "k", actor.None{}))
-			answered := make(chan error)
-			go func() { _, err := slow.Ask(t.Context(), from, beside, actor.None{}); answered <- err }()
-			time.Sleep(time.Second / 2)
-			if _, err := write.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) || runs.Swap(0) != 1 {
-				t.Errorf("%s: the write did not run once and fail: %v", name, err)
-			}
-			if err := <-answered; err != nil {
-				t.Errorf("%s: another call: %v", name, err)
-			}
-			must(inc.Ask(t.Context(), from, "k", actor.None{}))
-			if _, err := query.Ask(t.Context(), from, "k", actor.None{}); !errors.Is(err, rpc.ErrFailed) {
-				t.Errorf("%s: the query: %v", name, err)
-			}
-			runs.Store(0)
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ},
+			Config: func(_ int, c *chainmail.Config) {
+				c.Workers = 1
+				c.Incoming = []rpc.Interceptor{block}
+			}})
+		for i := range c.Len() {
+			go c.Node(i).KV().Put(t.Context(), "slow", nil)
+			go inc.Ask(t.Context(), c.Node(i), "slow", actor.None{})
+			synctest.Wait()
+		}
+		for i := range 30 {
+			n, key := c.Node(i%c.Len()), fmt.Sprint(i)
+			must(n.KV().Put(t.Context(), key, nil))
+			must(inc.Ask(t.Context(), n, key, actor.None{}))
 		}
 	})
 }

@@ -62,7 +62,7 @@ type UniqueIndex[S any, V MapKey] struct {
 // chainmail.Admin.Indexes reports it until its value changes or becomes free.
 //
 // Each new value costs about eight more commits, and the write waits for one of them. They go to a type with the name
-// of t and the suffix ".unique", which members register together with t. t must not be Inline.
+// of t and the suffix ".unique", which members register together with t.
 func Unique[S any, V MapKey](t *Type[S], name string, values func(state *S) []V) *UniqueIndex[S, V] {
 	return &UniqueIndex[S, V]{defineIndex(t, &host.Index{Name: name, IsUnique: true}, values)}
 }

@@ -444,12 +444,11 @@ func TestSnapshotHasNoDuplicates(t *testing.T) {
 func TestIndexDefinitionErrors(t *testing.T) {
 	values := func(*user) []string { return nil }
 	for want, define := range map[string]func(*actor.Type[user]){
-		"without blanks":   func(typ *actor.Type[user]) { actor.Index(typ, "a/b", values) },
-		"defined twice":    func(typ *actor.Type[user]) { actor.Index(typ, "a", values); actor.Index(typ, "a", values) },
-		"has no function":  func(typ *actor.Type[user]) { actor.Index[user, int](typ, "a", nil) },
-		"cannot be Inline": func(typ *actor.Type[user]) { actor.Unique(typ, "a", values) },
+		"without blanks":  func(typ *actor.Type[user]) { actor.Index(typ, "a/b", values) },
+		"defined twice":   func(typ *actor.Type[user]) { actor.Index(typ, "a", values); actor.Index(typ, "a", values) },
+		"has no function": func(typ *actor.Type[user]) { actor.Index[user, int](typ, "a", nil) },
 	} {
-		typ := actor.NewType("user", actor.Options[user]{Inline: true})
+		typ := actor.NewType("user", actor.Options[user]{})
 		if define(typ); !strings.Contains(fmt.Sprint(actor.Check(typ)), want) {
 			t.Errorf("got %v, want an error with %q", actor.Check(typ), want)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -145,32 +144,6 @@ func failing(j *journal) (typ *actor.Type[visits], fail *actor.Method[string, in
 		return actor.None{}, nil
 	})
 	return typ, fail, look, badQuery
-}
-
-// If an Inline handler ends its goroutine, that may end the caller's goroutine, but nothing else.
-func TestInlineHandlerEndsItsGoroutine(t *testing.T) {
-	typ := actor.NewType("inline", actor.Options[visits]{Inline: true})
-	ends := actor.Handle(typ, "ends", func(_ context.Context, v *visits, _ actor.None) (int, error) {
-		v.N = 100
-		runtime.Goexit()
-		return 0, nil
-	})
-	adds := actor.Handle(typ, "adds", func(_ context.Context, v *visits, _ actor.None) (int, error) { v.N++; return v.N, nil })
-	bubble(t, 3, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
-		ctx := within(t, time.Hour)
-		for n := range 30 {
-			var wg sync.WaitGroup
-			wg.Go(func() {
-				if _, err := ends.Ask(ctx, c.Node(n%3), "a", actor.None{}); !errors.Is(err, rpc.ErrFailed) {
-					t.Errorf("a handler that ends its goroutine gives %v", err)
-				}
-			})
-			wg.Wait()
-			if got, err := adds.Ask(ctx, c.Node(n%3), "a", actor.None{}); err != nil || got != n+1 {
-				t.Fatalf("the next one gives %d, %v; want %d", got, err, n+1)
-			}
-		}
-	})
 }
 
 // A failed message leaves the persisted fields as they were, and the activation goes on.

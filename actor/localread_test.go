@@ -16,7 +16,7 @@ import (
 
 // However a local read ends, the key takes further messages.
 func TestQueryReleasesItsKey(t *testing.T) {
-	typ, get, inc := edgeType("edge", actor.Options[edge]{Inline: true, LocalReads: true})
+	typ, get, inc := edgeType("edge", actor.Options[edge]{LocalReads: true})
 	bubble(t, 1, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -34,7 +34,7 @@ func TestQueryReleasesItsKey(t *testing.T) {
 
 // An owner that is cut off from its replicas answers local reads until its read lease expires.
 func TestLocalReadsEndWithTheLease(t *testing.T) {
-	typ, get, inc := edgeType("edge", actor.Options[edge]{Inline: true, LocalReads: true})
+	typ, get, inc := edgeType("edge", actor.Options[edge]{LocalReads: true})
 	bubble(t, 3, []actor.Registered{typ}, func(t *testing.T, c *chainmailtest.Cluster) {
 		n := c.Node(0)
 		key := keyOwnedBy(c, "edge", 0)

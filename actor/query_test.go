@@ -15,8 +15,7 @@ import (
 // A query fails if it asks for a timer, a reminder, Delete or Stop, in whatever way it is answered.
 // A handler that has already returned gets an error, too. None of the requests has an effect.
 func TestQueriesAskForNothing(t *testing.T) {
-	for name, o := range map[string]actor.Options[steps]{"usual": {}, "local": {LocalReads: true},
-		"inline": {LocalReads: true, Inline: true}} {
+	for name, o := range map[string]actor.Options[steps]{"usual": {}, "local": {LocalReads: true}} {
 		t.Run(name, func(t *testing.T) { queriesAskForNothing(t, o) })
 	}
 }

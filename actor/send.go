@@ -12,7 +12,7 @@ import (
 // Send sends req to the method m of a key as a durable message. ctx is the context that a handler got. The
 // message is committed with the handler's changes, or not at all. It then takes effect exactly once, also
 // if members fail or the sender is deleted. Messages from one key to another run in the order of sending.
-// Send does not wait, so a key may send to itself, and Inline handlers may send.
+// Send does not wait, so a key may send to itself.
 //
 // What follows if the receiver's handler fails depends on the error:
 //   - One of Options.Errors, or one of the classes rejected, not-found, stamp-mismatch and duplicate: the message

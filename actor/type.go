@@ -34,9 +34,6 @@ type Options[S any] struct {
 	// Durable means that the keys must survive a crash of all members. A member without a store
 	// does not start with such a type.
 	Durable bool
-	// Inline declares that the type's handlers never block: no Ask, no I/O, no locks. They then
-	// run on the engine's or the caller's goroutine, which saves two goroutine switches.
-	Inline bool
 	// Errors lists the sentinel errors that handlers return and that callers can test for with
 	// errors.Is. The map key is the error's code on the wire. Never change a code. An
 	// rpc.HandlerError can also have an HTTP status, or be marked as not final.
@@ -103,7 +100,7 @@ func NewType[S any](name string, o Options[S]) *Type[S] {
 	d := &host.Type{
 		Name: name, State: reflect.TypeFor[S](), Codec: o.Codec, Errors: o.Errors,
 		Replicas: o.Replicas, Pinned: o.Pinned, LocalReads: o.LocalReads, Durable: o.Durable,
-		Idle: o.Idle, Mailbox: o.Mailbox, Inline: o.Inline,
+		Idle: o.Idle, Mailbox: o.Mailbox,
 		TTL: o.TTL, SchemaVersion: o.SchemaVersion,
 	}
 	if f := o.Migrate; f != nil {

@@ -20,7 +20,7 @@ var (
 	totals = actor.NewType("total", actor.Options[sum]{})
 	adder  = topic.Handle(events, totals, func(_ context.Context, s *sum, _ topic.Event[[]byte]) error { s.N++; return nil })
 
-	tagged = actor.NewType("tagged", actor.Options[sum]{Inline: true, Idle: time.Second})
+	tagged = actor.NewType("tagged", actor.Options[sum]{Idle: time.Second})
 	setTag = actor.Handle(tagged, "set", func(_ context.Context, s *sum, n int64) (int64, error) { s.N = n; return n, nil })
 	byTag  = actor.Index(tagged, "tag", func(s *sum) []int64 { return []int64{s.N} })
 )

@@ -13,7 +13,7 @@ var types = []actor.Registered{sums, alarms, relays, threeSteps, naps, events, t
 // sum is the smallest useful actor.
 type sum struct{ N int64 }
 
-var sums = actor.NewType("sum", actor.Options[sum]{Inline: true})
+var sums = actor.NewType("sum", actor.Options[sum]{})
 
 // alarm is an actor with one reminder. Its times are Unix nanoseconds.
 type alarm struct{ Due, Fired int64 }

@@ -79,7 +79,7 @@ func TestMetadata(t *testing.T) {
 // metadata and refuse messages.
 func TestInterceptors(t *testing.T) {
 	t.Parallel()
-	g := newGuests(actor.Options[guest]{LocalReads: true, Inline: true})
+	g := newGuests(actor.Options[guest]{LocalReads: true})
 	var mu sync.Mutex
 	var seen []string
 	note := func(where string) rpc.Interceptor {

@@ -103,7 +103,7 @@ func (e *Engine) Start(q *protocol.Request, first time.Time, left time.Duration,
 }
 
 // Flush makes the workers process the calls that Start has queued, which otherwise wait for the
-// next tick. Like Deliver, it may run the handler of an Inline actor type.
+// next tick.
 func (e *Engine) Flush() {
 	var own *worker // stepped inline, after the other workers have been woken
 	for _, w := range e.workers {
@@ -134,7 +134,7 @@ func (e *Engine) Tell(ctx context.Context, q *protocol.Request, first time.Time,
 		*r = e.full()
 		return nil
 	}
-	w.in.wakeLoop() // the caller of Tell may hold a lock that a handler takes
+	w.in.wakeLoop() // the caller may be a Runner that this worker is running
 	return nil
 }
 

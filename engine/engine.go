@@ -31,8 +31,9 @@ type Store interface {
 // activations.
 //
 // Run handles one message. It returns the outcome if it is available immediately. Otherwise it
-// returns nil and calls done exactly once, later and from another goroutine. Run blocks the core
-// until it returns, and may be called on the goroutine of a caller. Ended tells the Runner that an
+// returns nil and calls done exactly once, later and from another goroutine. Run blocks many
+// keys until it returns, and may be called on the goroutine of a caller or a connection. So it must not
+// wait, nor run code of the application. Ended tells the Runner that an
 // activation has ended.
 type Runner interface {
 	Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol.Executed
@@ -66,7 +67,7 @@ type Config struct {
 	Cluster Cluster
 
 	// Workers is the number of goroutines that step cores, from 1 to protocol.Shards. 0 means half of
-	// GOMAXPROCS, but at least 2 if GOMAXPROCS is at least 2.
+	// GOMAXPROCS, but at least 1.
 	Workers int
 	Watch   *watchdog.Watch // watchdog that detects a hung core; nil: none
 	Logger  hclog.Logger
@@ -172,7 +173,7 @@ func Start(cfg Config) (*Engine, error) {
 	e.loads.start(e)
 	e.reports.e, e.reports.wake = e, make(chan struct{}, 1)
 	for _, w := range e.workers {
-		cfg.Watch.Loop("the engine's loop, which a handler that runs inline can hold up,", w.rounds.Load)
+		cfg.Watch.Loop("the engine's loop", w.rounds.Load)
 		e.wg.Go(w.loop)
 	}
 	e.wg.Go(e.watch)
@@ -269,8 +270,7 @@ func (e *Engine) SetPlacement(v *protocol.Placement, lead bool) {
 // answer a refused protocol.Ask with an error.
 //
 // Deliver does not retain the slice, but takes ownership of the messages that it accepts. It may
-// run the handler of an Inline actor type on the calling goroutine (see stepOrWake), so the caller
-// must not hold a lock that such a handler takes.
+// step a core on the calling goroutine; see stepOrWake.
 func (e *Engine) Deliver(ms []protocol.Message, more bool) (refused []protocol.Message) {
 	if len(ms) == 1 {
 		if !e.deliver(ms[0], !more) {

@@ -12,13 +12,7 @@ import (
 )
 
 // loop is the worker's goroutine. It processes ticks and all inputs that are not stepped inline.
-// If a handler exits the goroutine (runtime.Goexit), the loop restarts in a new one.
 func (w *worker) loop() {
-	defer func() {
-		if w.ctx.Err() == nil {
-			w.wg.Go(w.loop)
-		}
-	}()
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	for {
@@ -44,7 +38,6 @@ func (w *worker) loop() {
 func (w *worker) round(ticked bool) {
 	w.lock.Lock()
 	defer w.unlock()
-	w.finish()
 	batch := w.in.take()
 	w.noteForeground(batch)
 	w.work(batch)
@@ -81,9 +74,6 @@ func (w *worker) enqueue(it item) {
 // stepOrWake ensures that the input that the caller has just put into w.in is processed. If
 // nothing else is queued, it tries to step the core on the calling goroutine. Otherwise it wakes
 // the worker's loop.
-//
-// Stepping the core may run the handler of an Inline actor type. So the caller must hold no lock
-// that such a handler takes.
 func (w *worker) stepOrWake() {
 	if !w.stepInline() {
 		w.in.wakeLoop()
@@ -105,7 +95,6 @@ func (w *worker) stepInline() bool {
 	if w.commits.behind() {
 		return false
 	}
-	w.finish()
 	batch, ok := w.in.takeOne()
 	if !ok {
 		return false
@@ -140,8 +129,7 @@ func (w *worker) work(batch []item) {
 }
 
 // finish steps the cores and carries out their effects until the current batch of inputs
-// (w.unfinished) is done, and then flushes the outgoing messages. Work is left over from an
-// earlier holder of w.lock only if a handler exited that goroutine. The caller holds w.lock.
+// (w.unfinished) is done, and then flushes the outgoing messages. The caller holds w.lock.
 //
 // It carries out the effects of the last step first, then processes the inputs that those effects
 // produced, then the next item of the batch. If w.alone is set, messages to other members are

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync"
@@ -151,57 +150,6 @@ func TestTellInAHandler(t *testing.T) {
 	mustAsk(t, e, probe("first"))
 	mustAsk(t, e, probe("tells"))
 	<-told
-}
-
-// If a handler ends its goroutine, that may be the goroutine of a caller. The core continues and
-// does all remaining work, even if the loop itself ran the handler.
-func TestHandlerEndsItsGoroutine(t *testing.T) {
-	ran := make(chan string, 2)
-	e := startProbe(t, func(method string) error {
-		if method == "exit" {
-			runtime.Goexit()
-		}
-		ran <- method
-		return nil
-	}, oneWorker)
-	mustAsk(t, e, probe("first"))
-	<-ran
-	call := func(key, method string) item {
-		in := &core.Call{Request: protocol.Request{Key: protocol.Key{Type: "probe", Name: key}, Method: method, ReadLocal: true},
-			Deadline: e.deadline(t.Context())}
-		w, shard := e.workerOf(in)
-		in.ID = w.calls.nextID()
-		return item{shards: 1 << shard, in: in}
-	}
-	for who, run := range map[string]func([]item){
-		"the loop": func(batch []item) {
-			e.workers[0].lock.Lock() // so that the loop finds the whole batch
-			defer e.workers[0].lock.Unlock()
-			for _, it := range batch {
-				e.workers[0].enqueue(it)
-			}
-		},
-		"a caller": func(batch []item) {
-			var wg sync.WaitGroup
-			wg.Go(func() {
-				e.workers[0].lock.Lock()
-				defer e.workers[0].unlock()
-				e.workers[0].work(batch)
-				t.Error("the caller went on")
-			})
-			wg.Wait()
-		},
-	} {
-		run([]item{call("ended by "+who, "exit"), call("another", "after "+who)})
-		select {
-		case got := <-ran:
-			if got != "after "+who {
-				t.Errorf("after %s: %q was run", who, got)
-			}
-		case <-time.After(time.Minute):
-			t.Fatalf("what was behind a handler that has ended %s was not run", who)
-		}
-	}
 }
 
 // stuck is a store that never finishes a write.

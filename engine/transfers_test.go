@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -154,42 +153,36 @@ func queueTogether(t *testing.T, e *Engine, methods []string, n int, body protoc
 	}
 }
 
-// The handlers of a long batch see how many messages of a transfer have been handled. One of them may end
-// its goroutine.
+// The handlers of a long batch see how many messages of a transfer have been handled.
 func TestTransfersAndCallsTakeTurns(t *testing.T) {
-	for _, exitAt := range []int{-1, maxEffectsPerTurn} {
-		testenv.VirtualTime(t, func(t *testing.T) {
-			const calls, messages = 2 * maxEffectsPerTurn, 12 * costPerTurn
-			var e *Engine
-			var handled []int
-			e = startProbe(t, func(string) error {
-				handled = append(handled, messages-queuedTransfers(e.workers[0]))
-				if len(handled) == exitAt {
-					runtime.Goexit()
-				}
-				return nil
-			}, oneWorker)
-			synctest.Wait()
-			queueTogether(t, e, slices.Repeat([]string{"x"}, calls), messages, &protocol.Offered{})
-			synctest.Wait()
-			if left := queuedTransfers(e.workers[0]); len(handled) != calls || left > 0 {
-				t.Fatalf("got %d calls, and %d messages left; want %d and 0", len(handled), left, calls)
+	testenv.VirtualTime(t, func(t *testing.T) {
+		const calls, messages = 2 * maxEffectsPerTurn, 12 * costPerTurn
+		var e *Engine
+		var handled []int
+		e = startProbe(t, func(string) error {
+			handled = append(handled, messages-queuedTransfers(e.workers[0]))
+			return nil
+		}, oneWorker)
+		synctest.Wait()
+		queueTogether(t, e, slices.Repeat([]string{"x"}, calls), messages, &protocol.Offered{})
+		synctest.Wait()
+		if left := queuedTransfers(e.workers[0]); len(handled) != calls || left > 0 {
+			t.Fatalf("got %d calls, and %d messages left; want %d and 0", len(handled), left, calls)
+		}
+		callsAfterTurn := map[int]int{}
+		for _, n := range handled {
+			callsAfterTurn[n]++
+		}
+		for turn := range len(callsAfterTurn) - 1 {
+			// A call has a few effects.
+			if got := callsAfterTurn[turn*costPerTurn]; got < maxEffectsPerTurn/8 || got > maxEffectsPerTurn {
+				t.Errorf("got %d calls after turn %d, want about %d effects", got, turn, maxEffectsPerTurn)
 			}
-			callsAfterTurn := map[int]int{}
-			for _, n := range handled {
-				callsAfterTurn[n]++
-			}
-			for turn := range len(callsAfterTurn) - 1 {
-				// A call has a few effects.
-				if got := callsAfterTurn[turn*costPerTurn]; got < maxEffectsPerTurn/8 || got > maxEffectsPerTurn {
-					t.Errorf("got %d calls after turn %d, want about %d effects", got, turn, maxEffectsPerTurn)
-				}
-			}
-			if len(callsAfterTurn) < 2 {
-				t.Error("got no turn of transfers during the calls")
-			}
-		})
-	}
+		}
+		if len(callsAfterTurn) < 2 {
+			t.Error("got no turn of transfers during the calls")
+		}
+	})
 }
 
 // The clock stands still, so the steps take no time. Transfers get only the credit of throttleBurst.

@@ -27,8 +27,7 @@ type worker struct {
 }
 
 // unfinished holds the inputs and effects that a worker has yet to process in its current batch.
-// With it, another goroutine can continue if a handler calls runtime.Goexit. It is guarded by
-// worker.lock.
+// It is guarded by worker.lock.
 type unfinished struct {
 	batch     []item
 	local     []core.Input  // inputs produced by the effects of the current item
@@ -39,9 +38,9 @@ type unfinished struct {
 }
 
 // workersFor returns the default number of workers: half the processors, because handlers and
-// connections need the rest. With two or three processors it is two, because callers would often
-// queue behind a single worker while another processor is idle.
-func workersFor(processors int) int { return max(processors/2, min(processors, 2)) }
+// connections need the rest. Each worker sends frames of its own, so a second one on two processors costs
+// a sixth of the row durable/256.
+func workersFor(processors int) int { return max(processors/2, 1) }
 
 // newWorker returns worker i of n. Every n-th shard belongs to it.
 func newWorker(e *Engine, i, n int) *worker {

@@ -65,12 +65,9 @@ const (
 // minutes. Later events of its partition wait. Topic.Describe shows the error, and Seek skips the event.
 // An event that kills its process 3 times is not retried until Seek is called.
 //
-// typ must not be Inline. Interceptors see the method topic:NAME.
+// Interceptors see the method topic:NAME.
 func Handle[T, S any](t *Topic[T], typ *actor.Type[S], f func(ctx context.Context, state *S, e Event[T]) error) *Handler {
 	target := host.TypeOf(typ)
-	if target.Inline {
-		target.Fail("a subscriber of topic %s must not be Inline", t.Name())
-	}
 	none := reflect.TypeFor[actor.None]()
 	target.Define(&host.Method{Name: handlerPrefix + t.Name(), Message: none, Answer: none, IsPrivate: true,
 		Handle: func(ctx context.Context, state any, body []byte) ([]byte, error) {

@@ -43,8 +43,7 @@ func (id Identity) peer(addr string) Peer { return Peer{id.Member, id.Incarnatio
 type Handler interface {
 	// OnFrame receives a one-way frame. It is called in order for each connection. payload is
 	// valid only during the call. more reports that further data is already buffered, so the
-	// handler may batch its output with that for the next frame. If OnFrame calls runtime.Goexit,
-	// reading continues in a new goroutine.
+	// handler may batch its output with that for the next frame.
 	OnFrame(from Peer, lane Lane, kind uint8, payload []byte, more bool)
 	// OnRequest answers a request on a control connection. ctx has the caller's deadline, and is
 	// cancelled when the connection ends.
@@ -498,28 +497,16 @@ func (t *Transport) dial(ctx context.Context,
 	return hs.conn, raw, hs.peer, nil
 }
 
-// runReadLoop runs a connection's read loop in a new goroutine, and restarts it if that goroutine
-// exits before the loop returns. That can happen because the loop may run an actor's handler,
-// which may call runtime.Goexit. runReadLoop returns the loop's error. A panic is logged and
-// returned as an error.
+// runReadLoop runs a connection's read loop, and returns its error. A panic is logged and returned as an
+// error.
 func (t *Transport) runReadLoop(peer Peer, read func() error) (err error) {
-	for returned := false; !returned; {
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			defer func() {
-				if p := recover(); p != nil {
-					t.logPanic("panic in a connection", peer.Addr, p)
-					err = fmt.Errorf("panic: %v", p)
-					returned = true
-				}
-			}()
-			err = read()
-			returned = true // not reached after runtime.Goexit
-		}()
-		<-ended
-	}
-	return err
+	defer func() {
+		if p := recover(); p != nil {
+			t.logPanic("panic in a connection", peer.Addr, p)
+			err = fmt.Errorf("panic: %v", p)
+		}
+	}()
+	return read()
 }
 
 // readFrames handles the frames of a lane's connection, and returns the error that ended it.

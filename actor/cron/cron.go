@@ -56,7 +56,7 @@ type State struct {
 
 var (
 	// Type is the actor type "cron".
-	Type = actor.NewType(host.CronType, actor.Options[State]{Inline: true})
+	Type = actor.NewType(host.CronType, actor.Options[State]{})
 	// Set creates or replaces a job, and answers with the time of its next tick. Setting the same job again
 	// changes nothing. It fails with rpc.ErrRejected if a field is wrong.
 	Set = actor.Handle(Type, host.CronSetMethod, set)

@@ -17,7 +17,7 @@ import (
 // are in this process, so the objects of all of them count. When a path becomes cheaper, lower its
 // ceiling.
 func TestAllocations(t *testing.T) {
-	typ, get, add := points(true)
+	typ, get, add := points()
 	types := []actor.Registered{typ}
 	check := func(t *testing.T, name string, n *chainmail.Node, key string, query, write float64) {
 		checkAllocations(t, "query on "+name, query, func() error { _, err := get.Ask(t.Context(), n, key, actor.None{}); return err })
@@ -27,8 +27,8 @@ func TestAllocations(t *testing.T) {
 		testenv.VirtualTime(t, func(t *testing.T) {
 			alone := chainmailtest.New(t, chainmailtest.Options{Members: 1, Replicas: 1, Types: types})
 			three := chainmailtest.New(t, chainmailtest.Options{Types: types})
-			check(t, "a single member", alone.Node(0), "p", 11, 24)
-			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 38, 112)
+			check(t, "a single member", alone.Node(0), "p", 13, 28)
+			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 40, 116)
 		})
 	})
 	t.Run("TCP", func(t *testing.T) {

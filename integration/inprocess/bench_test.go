@@ -51,8 +51,8 @@ type point struct{ N int64 }
 
 // points defines a type whose queries need no replica, so a benchmark measures only the path to the
 // actor and back.
-func points(inline bool) (t *actor.Type[point], get *actor.Method[actor.None, int64], add *actor.Method[int64, int64]) {
-	t = actor.NewType("point", actor.Options[point]{Inline: inline, LocalReads: true})
+func points() (t *actor.Type[point], get *actor.Method[actor.None, int64], add *actor.Method[int64, int64]) {
+	t = actor.NewType("point", actor.Options[point]{LocalReads: true})
 	get = actor.Query(t, "get", func(_ context.Context, p *point, _ actor.None) (int64, error) { return p.N, nil })
 	add = actor.Handle(t, "add", func(_ context.Context, p *point, n int64) (int64, error) { p.N += n; return p.N, nil })
 	return t, get, add
@@ -60,21 +60,18 @@ func points(inline bool) (t *actor.Type[point], get *actor.Method[actor.None, in
 
 // BenchmarkLocalAsk measures calls to an actor that this member owns.
 func BenchmarkLocalAsk(b *testing.B) {
-	for _, inline := range []bool{true, false} {
-		typ, get, add := points(inline)
-		n, err := chainmail.Start(b.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
-		if err != nil {
-			b.Fatal(err)
-		}
-		defer n.Close()
-		name := map[bool]string{true: "inline", false: "goroutine"}[inline]
-		b.Run(name+"/query", func(b *testing.B) {
-			measure(b, func() error { _, err := get.Ask(b.Context(), n, "p", actor.None{}); return err })
-		})
-		b.Run(name+"/handle", func(b *testing.B) {
-			measure(b, func() error { _, err := add.Ask(b.Context(), n, "p", 1); return err })
-		})
+	typ, get, add := points()
+	n, err := chainmail.Start(b.Context(), chainmail.Config{Dev: true, Types: []actor.Registered{typ}})
+	if err != nil {
+		b.Fatal(err)
 	}
+	defer n.Close()
+	b.Run("query", func(b *testing.B) {
+		measure(b, func() error { _, err := get.Ask(b.Context(), n, "p", actor.None{}); return err })
+	})
+	b.Run("handle", func(b *testing.B) {
+		measure(b, func() error { _, err := add.Ask(b.Context(), n, "p", 1); return err })
+	})
 }
 
 // measure runs f repeatedly, and reports the median in addition to the mean.
@@ -94,7 +91,7 @@ func measure(b *testing.B, f func() error) {
 // BenchmarkRemoteAsk measures calls to an actor that another member owns, and compares them with a
 // round trip of 64 bytes over plain TCP.
 func BenchmarkRemoteAsk(b *testing.B) {
-	typ, get, _ := points(true)
+	typ, get, _ := points()
 	nodes := loopbackCluster(b, 3, func(c *chainmail.Config) { c.Types = []actor.Registered{typ} })
 	key := keyOf(b, nodes[0], "point", nodes[1].ID())
 	ping, done := pingPong(b)

@@ -110,7 +110,7 @@ func TestRepeatHasItsOwnStamp(t *testing.T) {
 func TestReadsHaveTheStampOfTheState(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]actor.Options[int64Box]{
-		"usual": {}, "local": {LocalReads: true}, "inline": {LocalReads: true, Inline: true},
+		"usual": {}, "local": {LocalReads: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			typ := actor.NewType("box", o)

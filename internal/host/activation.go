@@ -39,14 +39,8 @@ func (h *Host) activation(e *protocol.Execute) *activation {
 	return a
 }
 
-// instance returns the actor of e's activation, creating it if necessary. It returns nil if the Host is
-// closed.
+// instance returns the actor of e's activation, creating it if necessary.
 func (h *Host) instance(d *Type, e *protocol.Execute) *instance {
-	h.closing.RLock()
-	defer h.closing.RUnlock()
-	if h.closed {
-		return nil
-	}
 	a := h.activation(e)
 	i := a.instance.Load()
 	if i == nil {
@@ -97,11 +91,13 @@ func (h *Host) Ended(e *protocol.Ended) {
 	h.activations.Delete(e.Activation)
 }
 
-// goUnlessClosed runs f on a goroutine for which Close waits. It does nothing if Close has been called.
-func (h *Host) goUnlessClosed(f func()) {
+// goUnlessClosed runs f on a goroutine for which Close waits. It reports false, and does nothing, if Close
+// has been called.
+func (h *Host) goUnlessClosed(f func()) bool {
 	h.closing.RLock()
 	defer h.closing.RUnlock()
 	if !h.closed {
 		h.wg.Go(f)
 	}
+	return !h.closed
 }

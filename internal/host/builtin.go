@@ -11,25 +11,28 @@ import (
 	"chainmail/internal/calls"
 )
 
-// runBuiltin runs a message for a built-in actor type, such as kv or counter. If an interceptor
-// calls runtime.Goexit, runBuiltin does not return and passes a failure to done instead.
-func (h *Host) runBuiltin(e *protocol.Execute, done func(*protocol.Executed)) (x *protocol.Executed) {
+// runBuiltin runs a message for a built-in actor type, such as kv or counter.
+func (h *Host) runBuiltin(e *protocol.Execute, a builtinActor) (x *protocol.Executed) {
 	defer func() {
 		if p := recover(); p != nil {
-			x = panicked(e, p)
-		} else if x == nil { // neither a result nor a panic: runtime.Goexit
-			done(h.goexitOutcome(e, e.Method))
+			x = failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
 		}
 	}()
-	return h.finishWrite(e, h.dispatch(e, builtinActor{h}))
+	return h.finishWrite(e, h.dispatch(e, a))
 }
 
-func panicked(e *protocol.Execute, p any) *protocol.Executed {
-	return failed(e, protocol.Errorf(protocol.AppPanic, "handler of %s panicked on %q: %v", e.Key, e.Method, p))
+// builtinActor runs the handlers of the built-in types, which keep no state in memory.
+type builtinActor struct {
+	*Host
+	act *activation // may be nil on the engine's goroutine, where it can be created when it is needed
 }
 
-// builtinActor runs the handlers of the built-in types, which keep nothing in memory.
-type builtinActor struct{ *Host }
+func (h builtinActor) activation(e *protocol.Execute) *activation {
+	if h.act != nil {
+		return h.act
+	}
+	return h.Host.activation(e)
+}
 
 func (builtinActor) Discard() {}
 
@@ -47,7 +50,7 @@ func (h builtinActor) run(e *protocol.Execute) *protocol.Executed {
 	case e.Method == protocol.WatchMethod:
 		return h.runWatch(h.incomingContext(e), e)
 	}
-	table, isCached := h.builtinDedupTable(e)
+	table, isCached := h.dedupTable(e)
 	if table != nil { // the call has a request ID, so a retry must not run it again
 		if !isCached {
 			defer table.Free()
@@ -93,10 +96,10 @@ func (h *Host) callBuiltin(handler kinds.Handler, e *protocol.Execute) *protocol
 	return x
 }
 
-// builtinDedupTable returns the dedup table for a key of a built-in type, or nil if the message is a
+// dedupTable returns the dedup table for a key of a built-in type, or nil if the message is a
 // query or has no request ID. isCached reports whether the table is cached for later messages; if not,
 // the caller must free it.
-func (h *Host) builtinDedupTable(e *protocol.Execute) (table *dedup.Table, isCached bool) {
+func (h builtinActor) dedupTable(e *protocol.Execute) (table *dedup.Table, isCached bool) {
 	if e.RequestID == "" || e.Method == kinds.Get {
 		return nil, false
 	}

@@ -25,8 +25,8 @@ import (
 )
 
 // Host runs the actors of one member. It is the engine's Runner. Handlers of one key run one at a
-// time. A handler runs on its own goroutine, unless its type is Inline. An Inline handler also
-// gets a goroutine if the actor's lock is taken, so that the engine does not block.
+// time. Handlers and interceptors of the application run on goroutines of their own, so a slow one
+// delays only its key. The engine's goroutine runs only this module's code, such as the type kv.
 //
 //	goroutine          started by           ended by               waited for by
 //	handler            Host.Run             its return             Close
@@ -59,7 +59,7 @@ type Host struct {
 
 	activations sync.Map // ID -> *activation
 
-	// Only Close locks closing exclusively. It keeps instances and goroutines from starting afterwards.
+	// Only Close locks closing exclusively. It keeps goroutines from starting afterwards.
 	closing sync.RWMutex
 	closed  bool
 }
@@ -171,21 +171,33 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 		return h.finishWrite(e, h.replaceState(e, func() *protocol.Executed { return runDelete(d, e) }))
 	case e.Key.Type == protocol.OutcomeType:
 		return h.finishWrite(e, h.runRecord(e))
-	case d == nil: // a built-in type, or an unknown one, which runBuiltin refuses
-		return h.runBuiltin(e, done)
+	case d == nil && len(h.cfg.Incoming) == 0: // a built-in type, or an unknown one, which is refused
+		return h.runBuiltin(e, builtinActor{Host: h})
+	case d == nil:
+		a := builtinActor{Host: h, act: h.activation(e)}
+		return h.goRun(e, done, func() *protocol.Executed { return h.runBuiltin(e, a) })
 	}
 	i := h.instance(d, e)
-	if i == nil {
+	return h.goRun(e, done, func() *protocol.Executed { return i.runLocked(e) })
+}
+
+// goRun passes the outcome of run to done, on a new goroutine. If the application calls runtime.Goexit, as
+// t.FailNow does, the outcome is a failure. It returns as Run does.
+func (h *Host) goRun(e *protocol.Execute, done func(*protocol.Executed), run func() *protocol.Executed) *protocol.Executed {
+	hasStarted := h.goUnlessClosed(func() {
+		growStack(0)
+		var x *protocol.Executed
+		defer func() {
+			if x == nil {
+				x = h.goexitOutcome(e)
+			}
+			done(x)
+		}()
+		x = run()
+	})
+	if !hasStarted {
 		return failed(e, protocol.Errorf(protocol.AppFailed, "member %s is closing", h.cfg.Caller.Self))
 	}
-	if d.Inline && i.mu.TryLock() { // the engine must not wait for the lock
-		return i.runToEnd(e, done)
-	}
-	h.wg.Go(func() {
-		growStack(0)
-		i.mu.Lock()
-		done(i.runToEnd(e, done))
-	})
 	return nil
 }
 
@@ -201,19 +213,14 @@ func (h *Host) hasType(typ string) bool {
 	return h.types[typ] != nil || builtin[typ] != nil || typ == protocol.OutcomeType
 }
 
-// runToEnd runs a message and releases mu, which the caller holds. If the handler calls
-// runtime.Goexit, as t.FailNow does, runToEnd does not return and passes a failure to done
-// instead.
-func (i *instance) runToEnd(e *protocol.Execute, done func(*protocol.Executed)) (x *protocol.Executed) {
+// runLocked runs a message under mu.
+func (i *instance) runLocked(e *protocol.Execute) (x *protocol.Executed) {
+	i.mu.Lock()
 	defer func() {
-		if x != nil { // the handler has returned
-			i.mu.Unlock()
-			return
+		if x == nil { // the handler has called runtime.Goexit, so its changes must be discarded
+			i.st = nil
 		}
-		i.st = nil // discards the handler's changes; the next message reloads the state
-		x = i.h.goexitOutcome(e, displayName(e.Method))
 		i.mu.Unlock()
-		done(x)
 	}()
 	if i.isStale.Swap(false) {
 		i.st = nil
@@ -230,8 +237,8 @@ func (i *instance) runToEnd(e *protocol.Execute, done func(*protocol.Executed)) 
 }
 
 // goexitOutcome returns the outcome of a message whose handler called runtime.Goexit.
-func (h *Host) goexitOutcome(e *protocol.Execute, method string) *protocol.Executed {
-	x := failed(e, protocol.Errorf(protocol.AppPanic, "%s of %s ended its goroutine", method, e.Key))
+func (h *Host) goexitOutcome(e *protocol.Execute) *protocol.Executed {
+	x := failed(e, protocol.Errorf(protocol.AppPanic, "%s of %s ended its goroutine", displayName(e.Method), e.Key))
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
 	h.process.Add(1)
@@ -257,7 +264,7 @@ const closeTimeout = 2 * time.Second
 func (h *Host) Close() error {
 	h.closing.Lock()
 	h.closed = true
-	instances := h.instances()
+	instances := h.instances() // a later one runs nothing, so it need not be ended
 	h.closing.Unlock()
 	h.stop()
 	finished := make(chan struct{})

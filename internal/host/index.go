@@ -45,8 +45,6 @@ func (d *Type) DefineIndex(x *Index, hasFunction bool) {
 		d.Fail("index %q has no function", x.Name)
 	case len(d.indexes) == maxIndexes:
 		d.Fail("a type has at most %d indexes", maxIndexes)
-	case x.IsUnique && d.Inline:
-		d.Fail("the unique index %q waits for other keys, so the type cannot be Inline", x.Name)
 	case x.IsUnique && d.claims.err != nil:
 		d.Fail("%w", d.claims.err)
 	}

@@ -289,16 +289,13 @@ func (t *Turn) hasSideEffects() bool {
 
 // CallChain returns the keys that would wait if this handler called the given key: its callers and
 // then its own key, or none outside a message. It fails if the target is among them, which would
-// deadlock, or if there are too many. It also fails in Inline handlers, which must not block.
+// deadlock, or if there are too many.
 func (t *Turn) CallChain(to protocol.Key) ([]protocol.Key, error) {
 	if t.isBackground {
 		return nil, nil
 	}
 	path := append(slices.Clone(t.path), t.i.key)
 	switch {
-	case t.i.d.Inline:
-		return nil, fmt.Errorf("a handler of type %s asks %s, but the type is Inline, "+
-			"and Inline handlers must not wait; use Tell, or set Inline to false", t.i.d.Name, to)
 	case slices.Contains(path, to):
 		return nil, fmt.Errorf("ask cycle: %s asks %s, which already waits for its answer (%v); "+
 			"use Tell, or answer first", t.i.key, to, path)

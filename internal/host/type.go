@@ -28,9 +28,9 @@ type Type struct {
 	Codec  Codec
 	Errors map[uint16]error
 
-	Replicas, Mailbox, SchemaVersion    int
-	Pinned, LocalReads, Durable, Inline bool
-	Idle, TTL                           time.Duration
+	Replicas, Mailbox, SchemaVersion int
+	Pinned, LocalReads, Durable      bool
+	Idle, TTL                        time.Duration
 
 	Migrate      func(old *Migration, state any) error
 	OnActivate   func(ctx context.Context, state any) error
@@ -87,8 +87,6 @@ func (d *Type) Init() Ref {
 		d.Fail("TTL is %s; it must not be negative", d.TTL)
 	case min(d.Replicas, d.Mailbox) < 0:
 		d.Fail("Replicas is %d, Mailbox %d; none of them may be negative", d.Replicas, d.Mailbox)
-	case d.Inline && d.Run != nil:
-		d.Fail("an Inline type cannot have a Run, because Run waits; remove one of them")
 	case d.Pinned && d.Replicas > 1:
 		d.Fail("pinned keys have one copy, but Replicas is %d", d.Replicas)
 	case d.SchemaVersion < 0 || (d.SchemaVersion > 0) != (d.Migrate != nil):
