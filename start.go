@@ -341,9 +341,11 @@ type watchedStore struct {
 	n *parts
 }
 
-func (s watchedStore) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
+func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (func() error, error) {
 	if s.n.cfg.Store == StoreMemory {
-		return s.Store.Apply(ctx, puts, placement)
+		return s.Store.Begin(ctx, puts, placement)
 	}
-	return s.n.watch.Write("copies", member.CopiesWrite, func() error { return s.Store.Apply(ctx, puts, placement) })
+	defer s.n.watch.Begin(member.CopiesWrite)()
+	finish, err := s.Store.Begin(ctx, puts, placement)
+	return func() error { return s.n.watch.Write("copies", member.CopiesWrite, finish) }, err
 }

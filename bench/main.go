@@ -84,7 +84,8 @@ func parseOptions(args []string) (o options, err error) {
 	flags.StringVar(&o.profile, "profile", "", "write CPU and heap profiles of the members to this existing directory; "+
 		"a later round replaces those of the one before")
 	flags.StringVar(&o.versus, "versus", "", "compare with another build in place of the peers: a commit, or the root of a source tree")
-	flags.StringVar(&o.workload, "workload", "", "with --versus: measure no rows, but short turns of one of "+strings.Join(workloadNames(), ", "))
+	flags.StringVar(&o.workload, "workload", "", "with --versus: measure no rows, but short turns of one of "+
+		strings.Join(workloadNames(), ", "))
 	flags.BoolVar(&o.list, "list", false, "print the names of the rows and end")
 	var names []string
 	for flags.Parse(args); flags.NArg() > 0; flags.Parse(flags.Args()[1:]) {

@@ -40,7 +40,8 @@ func compare(ctx context.Context, o options) (err error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	if o.other, err = buildOther(o.versus, dir); err != nil {
+	o.other, err = buildOther(o.versus, dir)
+	if err != nil {
 		return err
 	}
 	if o.workload != "" {

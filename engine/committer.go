@@ -2,6 +2,8 @@ package engine
 
 import (
 	"fmt"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,9 +15,12 @@ import (
 
 // committer implements group commit. It writes the pending records of all workers to the store in
 // one call. Then it sends the messages and reports that had to wait for the write.
+//
+// One goroutine begins the writes, and another finishes them, in the same order. So a large batch is encoded
+// and applied while the previous one is synced, and no message overtakes an earlier record.
 type committer struct {
 	e     *Engine
-	sends outbox // messages that waited for the disk; used only by the committer's goroutine
+	sends outbox // messages that waited for the disk; used only by finishWrites
 
 	writes atomic.Uint64
 	took   atomic.Int64 // total duration of the writes, in nanoseconds
@@ -23,13 +28,38 @@ type committer struct {
 	mu      sync.Mutex
 	notFull *sync.Cond
 	wait    durable
-	wake    chan struct{} // capacity 1
+	idle    []*write      // those of the maxWrites that are not in progress
+	wake    chan struct{} // capacity 1; signaled when mayBegin is true
+
+	begun chan *write // capacity maxWrites, so a send never blocks
 }
+
+// write is a batch on its way to the store.
+type write struct {
+	durable
+	began  time.Time
+	finish func() error // nil if the batch has no records
+}
+
+const (
+	// maxWrites is the number of batches in progress: one that is being synced, and the next.
+	maxWrites = 2
+	// minOverlapPuts is the size from which a batch begins during the previous sync. Applying it then takes
+	// about as long as a sync. A smaller one waits and grows, which saves syncs and frames.
+	minOverlapPuts = 128
+	// After a write of minYieldPuts or more, the committer lets waiting work run first. So a busy machine
+	// needs fewer syncs, and an idle one is not delayed.
+	minYieldPuts = 8
+)
 
 func (c *committer) init(e *Engine) {
 	c.e, c.sends.e = e, e
 	c.notFull = sync.NewCond(&c.mu)
 	c.wake = make(chan struct{}, 1)
+	c.begun = make(chan *write, maxWrites)
+	for range maxWrites {
+		c.idle = append(c.idle, new(write))
+	}
 }
 
 // durable is a batch of records to write, with the effects that must wait until they are durable.
@@ -113,31 +143,89 @@ func (c *committer) awaitCapacity() {
 // take hands a worker's records, and the effects that wait for them, to the committer for writing.
 func (c *committer) take(d *durable) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.wait.takeFrom(d)
-	c.mu.Unlock()
-	syncx.Signal(c.wake)
+	if c.mayBegin() {
+		syncx.Signal(c.wake)
+	}
 }
 
-func (c *committer) run() {
+// mayBegin reports whether the waiting batch should be written now. The caller holds mu.
+func (c *committer) mayBegin() bool {
+	if len(c.idle) == maxWrites {
+		return c.wait.len() > 0
+	}
+	return len(c.idle) > 0 && len(c.wait.puts) >= minOverlapPuts
+}
+
+// next returns the waiting batch as a write, or nil if it should not begin now.
+func (c *committer) next() *write {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.mayBegin() {
+		return nil
+	}
+	w := c.idle[0]
+	c.idle = slices.Delete(c.idle, 0, 1)
+	w.takeFrom(&c.wait)
+	c.notFull.Broadcast()
+	return w
+}
+
+// release makes room for the next write, after w has finished.
+func (c *committer) release(w *write) {
+	w.reset()
+	w.finish = nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.idle = append(c.idle, w)
+	if c.mayBegin() {
+		syncx.Signal(c.wake)
+	}
+}
+
+func (c *committer) beginWrites() {
 	defer c.end()
-	var batch durable
 	for {
 		select {
 		case <-c.wake:
 		case <-c.e.ctx.Done():
 			return
 		}
-		c.mu.Lock()
-		batch.takeFrom(&c.wait)
-		c.notFull.Broadcast()
-		c.mu.Unlock()
-		if err := c.commit(&batch); err != nil {
-			if c.e.ctx.Err() == nil { // an error after Close is no failure
-				c.e.Fail(fmt.Errorf("%w: %w", ErrStore, err))
-			}
+		w := c.next()
+		if w == nil {
+			continue
+		}
+		if err := c.begin(w); err != nil {
+			c.fail(err)
 			return
 		}
-		batch.reset()
+		c.begun <- w
+	}
+}
+
+func (c *committer) finishWrites() {
+	for {
+		select {
+		case w := <-c.begun:
+			if err := c.finish(w); err != nil {
+				c.fail(err) // the next write must not be acknowledged either
+				return
+			}
+			if len(w.puts) >= minYieldPuts {
+				runtime.Gosched()
+				yieldProcessor()
+			}
+			c.release(w)
+		case <-c.e.ctx.Done():
+			return
+		}
+	}
+}
+
+func (c *committer) fail(err error) {
+	if c.e.ctx.Err() == nil { // an error after Close is no failure
+		c.e.Fail(fmt.Errorf("%w: %w", ErrStore, err))
 	}
 }
 
@@ -149,27 +237,35 @@ func (c *committer) end() {
 	c.mu.Unlock()
 }
 
-// commit makes a batch durable and then carries out its other effects.
-func (c *committer) commit(batch *durable) error {
+// begin passes the records of a batch to the store.
+func (c *committer) begin(w *write) (err error) {
 	var placement *protocol.Placement
-	for _, x := range batch.memberWide {
+	for _, x := range w.memberWide {
 		if p, ok := x.(*core.Persist); ok && c.e.passes(p) {
 			placement = p.Placement
 		}
 	}
-	if len(batch.puts) > 0 || placement != nil {
-		began := time.Now()
-		if err := c.e.cfg.Store.Apply(c.e.ctx, batch.puts, placement); err != nil {
+	if len(w.puts) > 0 || placement != nil {
+		w.began = time.Now()
+		w.finish, err = c.e.cfg.Store.Begin(c.e.ctx, w.puts, placement)
+	}
+	return err
+}
+
+// finish waits until a batch is durable, and then carries out its other effects.
+func (c *committer) finish(w *write) error {
+	if w.finish != nil {
+		if err := w.finish(); err != nil {
 			return err
 		}
 		c.writes.Add(1)
-		c.took.Add(int64(time.Since(began)))
+		c.took.Add(int64(time.Since(w.began)))
 	}
-	for i := range batch.messages {
-		c.sends.add(&batch.messages[i])
+	for i := range w.messages {
+		c.sends.add(&w.messages[i])
 	}
 	c.sends.flush(nothingFollows)
-	for _, x := range batch.memberWide {
+	for _, x := range w.memberWide {
 		if r, ok := x.(*core.Report); ok {
 			c.e.report(r)
 		}

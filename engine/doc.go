@@ -11,9 +11,10 @@
 // same reason, a loop that is woken first yields the processor, so that runnable callers can queue
 // more inputs.
 //
-// A separate goroutine, the committer, writes the records of all workers and
-// then carries out the effects that had to wait for them. Whatever accumulates during one write
-// goes into the next (group commit). Effects that need not wait for the disk (see core.Early)
+// The committer writes the records of all workers, and then carries out the effects that had to
+// wait for them. Whatever accumulates during one write goes into the next (group commit), which
+// begins before the sync has ended if it is large.
+// Effects that need not wait for the disk (see core.Early)
 // bypass the committer. Other goroutines read the keys that are not in the cache of a core (see
 // core.Load). The Runner decides on which goroutine the handlers of actors run.
 //

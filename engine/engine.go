@@ -22,9 +22,10 @@ import (
 // implements it.
 type Store interface {
 	protocol.Storage
-	// Apply writes puts, and placement unless it is nil. It may be slow, but must return when ctx is
-	// done. It must not retain the puts slice.
-	Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error
+	// Begin starts to write puts, and placement unless it is nil. finish returns when they are durable. Both
+	// may be slow, but must return when ctx is done. Begin must not retain the puts slice. The engine may
+	// begin the next write before it calls finish, but finishes the writes in order.
+	Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (finish func() error, err error)
 }
 
 // Runner runs the handlers of actors. Several workers may call it at the same time, for different
@@ -104,7 +105,7 @@ var (
 //	goroutine  started by        ended by  waited for by
 //	loops      Start             Close     Close
 //	watch      Start             Close     Close
-//	committer  Start             Close     Close
+//	committers Start             Close     Close
 //	loaders    Start (Durable)   Close     Close
 //	reporter   Start             Close     Close
 type Engine struct {
@@ -178,7 +179,8 @@ func Start(cfg Config) (*Engine, error) {
 	}
 	e.wg.Go(e.watch)
 	e.wg.Go(e.reports.run)
-	e.wg.Go(e.commits.run)
+	e.wg.Go(e.commits.beginWrites)
+	e.wg.Go(e.commits.finishWrites)
 	return e, nil
 }
 

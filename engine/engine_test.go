@@ -50,16 +50,20 @@ func newMemory(slow time.Duration) *memory {
 	return &memory{Store: s, slow: slow}
 }
 
-func (s *memory) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
-	if s.slow > 0 {
-		<-time.After(s.slow)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.fail != nil {
-		return s.fail
-	}
-	return s.Store.Apply(ctx, puts, placement)
+// Begin changes nothing until finish, so that the store has only what is durable.
+func (s *memory) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (func() error, error) {
+	puts = slices.Clone(puts)
+	return func() error {
+		if s.slow > 0 {
+			<-time.After(s.slow)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.fail != nil {
+			return s.fail
+		}
+		return s.Store.Apply(ctx, puts, placement)
+	}, nil
 }
 
 func (s *memory) holds(k protocol.Key) protocol.CopyMeta {

@@ -155,9 +155,9 @@ func TestTellInAHandler(t *testing.T) {
 // stuck is a store that never finishes a write.
 type stuck struct{ Store }
 
-func (stuck) Apply(ctx context.Context, _ []protocol.Put, _ *protocol.Placement) error {
+func (stuck) Begin(ctx context.Context, _ []protocol.Put, _ *protocol.Placement) (func() error, error) {
 	<-ctx.Done()
-	return ctx.Err()
+	return nil, ctx.Err()
 }
 
 // A slow store stops the loop. It does not hold up a caller beyond its deadline, nor a caller

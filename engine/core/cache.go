@@ -20,8 +20,9 @@ type slot struct {
 	stamp    protocol.Stamp
 	pages    protocol.Pages
 	summary  protocol.Summary
-	terms    []string // see Terms
-	seq      uint64   // Put.Seq of its last change since it was loaded
+	hash     protocol.Sum // its part of the range digest, as of promised and stamp; zero: not computed
+	terms    []string     // see Terms
+	seq      uint64       // Put.Seq of its last change since it was loaded
 
 	// Each of these pins the slot in the cache.
 	act        *activation
@@ -33,6 +34,7 @@ type slot struct {
 
 	weight int           // bytes that it counts against Limits.CacheBytes
 	lru    *list.Element // its place in cache.lru, or nil if it is transient
+	isUsed bool          // it was used again since it got that place
 }
 
 func (s *slot) hasCopy() bool { return s.summary.Exists }
@@ -47,14 +49,14 @@ func (s *slot) ReadPages() ([]protocol.Page, error) { return s.pages.All(), nil 
 // cache holds the slots of a shard. A slot is pinned while work is in progress for its key, and
 // until the store has its last change. Any other slot can be evicted without losing information.
 //
-// Slots that calls have used are retained, and the least recently used one is evicted first. Slots
+// Slots that calls have used are retained, and evicted by the CLOCK algorithm (Corbató, 1968). Slots
 // that only background work has used are transient, so that a transfer does not evict the hot keys.
 // Slots are evicted only at the end of a Step, so a *slot stays valid during one.
 type cache struct {
 	env *env
 
 	slots     map[protocol.Key]*slot
-	lru       list.List // of *slot, least recently used first
+	lru       list.List // of *slot; the front is the next candidate for eviction
 	transient []*slot
 	bytes     int    // total weight of slots
 	coldBytes int    // moving average of the size of evicted and loaded copies
@@ -84,14 +86,24 @@ func (c *cache) entry(k protocol.Key) *slot {
 
 // use returns the slot of k, creating it if needed, and marks it as recently used so that it stays
 // in the cache. Its copy may not be loaded.
-func (c *cache) use(k protocol.Key) *slot {
-	s := c.entry(k)
+func (c *cache) use(k protocol.Key) *slot { return c.retain(c.entry(k)) }
+
+// retain marks a slot as recently used. Only an eviction reorders the list, because that touches the
+// memory of three other keys. With the cached hash and the map of store.Memory, this gains 20% in the row
+// write/256.
+func (c *cache) retain(s *slot) *slot {
+	s.isUsed = s.lru != nil
 	if s.lru == nil {
 		s.lru = c.lru.PushBack(s)
-	} else {
-		c.lru.MoveToBack(s.lru)
 	}
 	return s
+}
+
+// discardHashes makes all slots compute their hashes again, because the key of the hash has changed.
+func (c *cache) discardHashes() {
+	for _, s := range c.slots { // the order does not matter
+		s.hash = protocol.Sum{}
+	}
 }
 
 // reweigh updates the estimate of a slot's memory use after its pages or its activation have
@@ -184,13 +196,18 @@ func (c *cache) overBudget() bool {
 // tick may evict more.
 const evictionsPerStep = 16
 
-// shrinkCache evicts the least recently used slots while the cache is over its memory budget. The
+// shrinkCache evicts slots that were not used recently, while the cache is over its memory budget. The
 // argument limits how many it tries. It ends idle activations in order to evict their slots. A
 // pinned slot moves to the back of the list.
 func (c *Core) shrinkCache(maximum int) {
 	cache := &c.copies.cache
 	for n := min(maximum, cache.lru.Len()); n > 0 && cache.overBudget(); n-- {
 		s := cache.lru.Front().Value.(*slot)
+		for skipped := 0; s.isUsed && skipped < evictionsPerStep; skipped++ {
+			s.isUsed = false // it gets a second chance
+			cache.lru.MoveToBack(s.lru)
+			s = cache.lru.Front().Value.(*slot)
+		}
 		c.owner.evict(s)
 		if cache.evict(s) {
 			cache.lru.Remove(s.lru)

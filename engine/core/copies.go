@@ -143,6 +143,7 @@ func (c *copies) fill(s *slot, stored protocol.StoredCopy, err error) {
 
 func (s *slot) set(stored protocol.StoredCopy) {
 	s.loaded = true
+	s.hash = protocol.Sum{}
 	s.promised = stored.Meta.Promised
 	s.stamp = stored.Meta.Stamp
 	s.pages = protocol.NewPages(stored.Pages)
@@ -173,10 +174,12 @@ func (c *copies) save(s *slot, changed []protocol.Page, removed []string) {
 			c.lowest[x] = min(c.lowest[x], at)
 		}
 	}
-	terms := protocol.Terms(s.pages)
-	p.AddedTerms = subtractSorted(terms, s.terms)
-	p.RemovedTerms = subtractSorted(s.terms, terms)
-	s.terms = terms
+	if len(s.terms) > 0 || !s.pages.IsPlain() {
+		terms := protocol.Terms(s.pages)
+		p.AddedTerms = subtractSorted(terms, s.terms)
+		p.RemovedTerms = subtractSorted(s.terms, terms)
+		s.terms = terms
+	}
 	s.summary = p.After
 	s.seq = p.Seq // pins the slot until the store has this change
 	c.unwritten.push(change{s, p.Seq})
@@ -191,7 +194,9 @@ func (c *copies) setMeta(s *slot, promised protocol.Epoch, stamp protocol.Stamp)
 	s.promised = promised
 	s.stamp = stamp
 	if c.sums.covers(s.position()) { // otherwise the scan that builds them will find the change
-		c.sums.update(s.token, s.id, before, s.meta())
+		s.hash = c.sums.replace(s.token, s.id, before, s.meta(), s.hash)
+	} else {
+		s.hash = protocol.Sum{}
 	}
 }
 

@@ -271,6 +271,9 @@ func (c *Core) adopt(p *protocol.Placement) {
 		return
 	}
 	if !c.copies.sums.fits(c.cluster.placement) {
+		if last := c.copies.sums.placement; last != nil && last.SumKey != p.SumKey {
+			c.copies.cache.discardHashes() // this happens only when the cluster is formed
+		}
 		c.copies.sums = newSums(c.cluster.placement, c.env.cfg.Sizes.BucketBits)
 		c.copies.buildSums(c.cluster) // one call finishes an empty store, before it pulls anything
 	}

@@ -39,9 +39,11 @@ func (c *copies) startLoad(s *slot) (ready bool) {
 // it starts to read the copy from the store and returns nil, and m is handled again afterwards. If
 // too many messages are waiting, m is dropped, and its sender will repeat it.
 func (c *copies) await(m *protocol.Message, k protocol.Key) *slot {
-	cached := c.cached(k)
-	mustWait := c.env.cfg.Durable && (cached == nil || !cached.isReady())
-	if mustWait && !c.env.total.loading.tryAcquire(maxParked) {
+	if s := c.cached(k); s != nil && s.isReady() {
+		c.cache.hits++
+		return c.cache.retain(s)
+	}
+	if c.env.cfg.Durable && !c.env.total.loading.tryAcquire(maxParked) {
 		return nil
 	}
 	s := c.cache.use(k)

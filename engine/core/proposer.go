@@ -230,10 +230,13 @@ func (pr *proposer) sendRoundTo(a *activation, id string) {
 		return
 	}
 	r := a.round
-	pr.cluster.send(id, &protocol.Accept{
-		Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
-		Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: pr.isRepeat(a),
-	})
+	if isRepeat := pr.isRepeat(a); r.accept == nil || r.accept.Op != a.op || r.accept.IsRepeat != isRepeat {
+		r.accept = &protocol.Accept{
+			Op: a.op, Key: a.slot.id, Stamp: r.stamp, Prev: a.committed,
+			Full: r.full, Pages: r.pages, Removed: r.removed, IsRepeat: isRepeat,
+		}
+	}
+	pr.cluster.send(id, r.accept)
 }
 
 // sendWhole sends the full state to a replica that cannot apply a delta because it lacks the

@@ -119,7 +119,8 @@ type round struct {
 	full    bool
 	pages   []protocol.Page
 	removed []string
-	traced  []string // see Span: metadata of the messages in the batch
+	accept  *protocol.Accept // the last one that was sent; it is shared too
+	traced  []string         // see Span: metadata of the messages in the batch
 }
 
 // linger delays the commit of an activation's batch until its next write, for at most maxLinger.

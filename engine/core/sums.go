@@ -55,14 +55,26 @@ func (s *sums) isBucketEmpty(t ring.Token) bool {
 
 // update replaces the hash of a copy in its bucket. The zero CopyMeta stands for no copy.
 func (s *sums) update(t ring.Token, k protocol.Key, before, after protocol.CopyMeta) {
+	s.replace(t, k, before, after, protocol.Sum{})
+}
+
+// replace is like update. The argument old is the hash of before, or zero if that is not known. It returns
+// the hash of after.
+func (s *sums) replace(t ring.Token, k protocol.Key, before, after protocol.CopyMeta, old protocol.Sum) protocol.Sum {
+	var hash protocol.Sum
 	var change rangeSum
 	if before != (protocol.CopyMeta{}) {
-		change.add(s.hasher.hash(k, before), -1)
+		if old.IsZero() {
+			old = s.hasher.hash(k, before)
+		}
+		change.add(old, -1)
 	}
 	if after != (protocol.CopyMeta{}) {
-		change.add(s.hasher.hash(k, after), +1)
+		hash = s.hasher.hash(k, after)
+		change.add(hash, +1)
 	}
 	s.table(s.placement.width(k.Type)).add(t, change)
+	return hash
 }
 
 func (s *sums) table(w width) *bucketTable {

@@ -70,6 +70,17 @@ func (l Pages) IsSmall() bool { return l.many == nil }
 // HasState reports whether the key exists, that is, whether it has a page of the actor's state.
 func (l Pages) HasState() bool { return l.has(IsStatePage) }
 
+// IsPlain reports whether the list is small, and has no internal page except those of the dedup table.
+// Most keys are like that, and need no search for special pages.
+func (l Pages) IsPlain() bool {
+	for i := range l.one {
+		if name := l.one[i].Name; IsInternal(name) && !IsDedupPage(name) {
+			return false
+		}
+	}
+	return l.IsSmall()
+}
+
 // HasPrefix reports whether the name of some page begins with prefix.
 func (l Pages) HasPrefix(prefix string) bool {
 	for range l.Under(prefix, "") {
@@ -245,10 +256,14 @@ func (m *pageBlocks) blockOf(name string) int {
 }
 
 // Merge returns the list with the pages in changed added or replaced, and the pages named in
-// removed deleted. changed must be sorted by name. l must not be used afterwards.
+// removed deleted. changed must be sorted by name. Afterwards, l must not be used, and changed must not
+// be modified.
 func (l Pages) Merge(changed []Page, removed []string) Pages {
 	if !slices.IsSorted(removed) {
 		removed = slices.Sorted(slices.Values(removed))
+	}
+	if l.many == nil && len(removed) == 0 && sameNames(l.one, changed) {
+		return NewPages(changed) // every page is replaced
 	}
 	if l.many == nil {
 		return NewPages(mergePages(l.one, changed, removed))
@@ -339,10 +354,6 @@ func firstName(changed []Page, removed []string) string {
 // mergePages returns a new slice: old with the pages in changed added or replaced, and the pages
 // named in removed deleted. All three must be sorted by name. old is not modified.
 func mergePages(old, changed []Page, removed []string) []Page {
-	if len(removed) == 0 && sameNames(old, changed) {
-		// Fast path: every page is replaced.
-		return append(make([]Page, 0, len(changed)), changed...)
-	}
 	// Count the new names first, so that the result takes one allocation.
 	n := len(old)
 	for i := range changed {

@@ -75,6 +75,13 @@ type Put struct {
 	Before, After Summary // the copy is removed if After.Exists is false
 }
 
+// IsRewrite reports whether p changes nothing in the Summary of the copy but the time.
+func (p *Put) IsRewrite() bool {
+	after := p.After
+	after.Changed = p.Before.Changed
+	return after == p.Before
+}
+
 // Summary has the properties of a copy that determine its index entries and its stored form. So a
 // store need not read a copy before it overwrites it.
 type Summary struct {
@@ -119,12 +126,17 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	}
 	s := Summary{Exists: true, Pages: pages.Len(), Bytes: pages.Bytes(), Changed: changed}
 	s.HasState = pages.has(func(page string) bool { return !IsDedupPage(page) })
+	s.Large = s.Pages > MaxBlockPages || s.Bytes > MaxInlineBytes || hasManyOutcomes(pages)
+	if s.HasState && pages.IsPlain() { // the searches below would find this
+		s.IsListed = true
+		s.IndexSet = IndexSetPrefix
+		return s
+	}
+	s.IsListed = pages.has(IsStatePage) || pages.HasPrefix(MessagePrefix)
 	for range pages.Under(DeadLetterPrefix, "") {
 		s.DeadLetters++
 	}
 	s.Pending = pages.HasPrefix(PendingPrefix)
-	s.IsListed = pages.has(IsStatePage) || pages.HasPrefix(MessagePrefix)
-	s.Large = s.Pages > MaxBlockPages || s.Bytes > MaxInlineBytes || hasManyOutcomes(pages)
 	s.Background = IsActive(pages)
 	s.IndexSet = IndexSetOf(pages)
 	s.Due, s.OnlyExpires = DueTime(pages)

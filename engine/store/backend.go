@@ -40,6 +40,13 @@ type Backend interface {
 	Close() error
 }
 
+// Overlapper is a Backend that can begin a write while the previous ones are being synced.
+type Overlapper interface {
+	// BeginWrite is like Write, but returns as soon as the batch has its place in the order of writes. The
+	// next write may then begin. awaitSync returns when this batch and all earlier ones are durable.
+	BeginWrite(ctx context.Context, b *Batch) (awaitSync func() error, err error)
+}
+
 // Usage describes the resources that a backend uses. What it does not know is 0.
 type Usage struct {
 	MemTableBytes       uint64 // memory of the memtables; without cgo, it is on the Go heap

@@ -87,7 +87,11 @@ func (s *Store) writeIdentity(ctx context.Context, id Identity) error {
 	value, _ := json.Marshal(id)
 	s.batch.reset()
 	s.batch.set(identityKey, value)
-	if err := s.write(ctx, s.Totals()); err != nil {
+	awaitSync, err := s.beginBatch(ctx, s.begun)
+	if err == nil {
+		err = awaitSync()
+	}
+	if err != nil {
 		return err
 	}
 	s.identity = id

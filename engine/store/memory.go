@@ -14,21 +14,26 @@ import (
 // Memory is a Backend in memory, for members without a disk and for the simulator. Unlike Pebble on a
 // file system in memory, it has no background work, so it is deterministic.
 type Memory struct {
-	mu   sync.RWMutex
-	tree *btree.BTreeG[Op] // nil after Close
+	mu     sync.RWMutex
+	tree   *btree.BTreeG[string] // the keys, for scans; nil after Close
+	values map[string]*[]byte    // a pointer, so that a change of a value needs no new key
 }
 
 // NewMemory returns an empty Memory.
 func NewMemory() *Memory {
 	const degree = 16
-	return &Memory{tree: btree.NewG(degree, func(a, b Op) bool { return bytes.Compare(a.Key, b.Key) < 0 })}
+	return &Memory{tree: btree.NewOrderedG[string](degree), values: map[string]*[]byte{}}
 }
 
-// Clone returns an independent Memory with the same records, in constant time.
+// Clone returns an independent Memory with the same records.
 func (m *Memory) Clone() *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return &Memory{tree: m.tree.Clone()}
+	c := &Memory{tree: m.tree.Clone(), values: make(map[string]*[]byte, len(m.values))}
+	for key, value := range m.values {
+		c.values[key] = new(*value)
+	}
+	return c
 }
 
 // Get returns the value of a key, or nil if there is none.
@@ -38,8 +43,10 @@ func (m *Memory) Get(key []byte) ([]byte, error) {
 	if m.tree == nil {
 		return nil, ErrClosed
 	}
-	found, _ := m.tree.Get(Op{Key: key})
-	return found.Value, nil
+	if value := m.values[string(key)]; value != nil {
+		return *value, nil
+	}
+	return nil, nil
 }
 
 // Scan calls visit for the records in the key range [from, to), in order, until visit returns
@@ -60,20 +67,20 @@ func (m *Memory) read(d protocol.Direction, from, to []byte, limit int) (part []
 	if m.tree == nil {
 		return nil, ErrClosed
 	}
-	add := func(found Op) bool {
-		part = append(part, found)
+	add := func(key string) bool {
+		part = append(part, Op{[]byte(key), *m.values[key]})
 		return len(part) < limit
 	}
 	if d == protocol.Forward {
-		m.tree.AscendRange(Op{Key: from}, Op{Key: to}, add)
+		m.tree.AscendRange(string(from), string(to), add)
 		return part, nil
 	}
 	// DescendRange would include to and exclude from.
-	m.tree.DescendLessOrEqual(Op{Key: to}, func(found Op) bool {
-		if bytes.Equal(found.Key, to) {
+	m.tree.DescendLessOrEqual(string(to), func(key string) bool {
+		if key == string(to) {
 			return true
 		}
-		return bytes.Compare(found.Key, from) >= 0 && add(found)
+		return key >= string(from) && add(key)
 	})
 	return part, nil
 }
@@ -114,13 +121,17 @@ func (m *Memory) Write(_ context.Context, b *Batch) error {
 		return ErrClosed
 	}
 	for _, op := range b.Ops {
-		if op.Value == nil {
-			m.tree.Delete(op)
-			continue
+		switch value := m.values[string(op.Key)]; {
+		case op.Value == nil:
+			m.tree.Delete(string(op.Key))
+			delete(m.values, string(op.Key))
+		case value != nil:
+			*value = bytes.Clone(op.Value)
+		default:
+			key := string(op.Key)
+			m.tree.ReplaceOrInsert(key)
+			m.values[key] = new(bytes.Clone(op.Value))
 		}
-		n := len(op.Key)
-		both := append(append(make([]byte, 0, n+len(op.Value)), op.Key...), op.Value...)
-		m.tree.ReplaceOrInsert(Op{both[:n:n], both[n:]})
 	}
 	return nil
 }
@@ -143,12 +154,13 @@ func (m *Memory) Truncate(_ context.Context, from []byte) error {
 	if m.tree == nil {
 		return ErrClosed
 	}
-	kept := NewMemory().tree
-	m.tree.AscendLessThan(Op{Key: from}, func(op Op) bool {
-		kept.ReplaceOrInsert(op)
+	kept := NewMemory()
+	m.tree.AscendLessThan(string(from), func(key string) bool {
+		kept.tree.ReplaceOrInsert(key)
+		kept.values[key] = m.values[key]
 		return true
 	})
-	m.tree = kept
+	m.tree, m.values = kept.tree, kept.values
 	return nil
 }
 
@@ -166,6 +178,6 @@ func (m *Memory) DeleteArchive(context.Context) error { return nil }
 func (m *Memory) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.tree = nil
+	m.tree, m.values = nil, nil
 	return nil
 }

@@ -33,9 +33,10 @@ type Store struct {
 	backend *countingBackend
 	shards  int
 	written [protocol.Shards]atomic.Uint64 // see Written
-	totals  atomic.Pointer[Totals]         // as of the last write
+	totals  atomic.Pointer[Totals]         // as of the last durable write
 
-	mu       sync.Mutex // held during a write; it guards the next fields
+	mu       sync.Mutex // held while a write begins; it guards the next fields
+	begun    *Totals    // as of the last write that has begun
 	identity Identity
 	batch    Batch
 }
@@ -74,6 +75,7 @@ func (s *Store) begin(ctx context.Context, owner Owner) (start Start, err error)
 		return start, err
 	}
 	s.totals.Store(totals)
+	s.begun = totals
 	start.Saved.Uptime = totals.Uptime
 	start.Saved.HasCopies = totals.Copies > 0
 	start.Boot++
@@ -95,45 +97,71 @@ func (s *Store) readJSON(key []byte, into any) (found bool, err error) {
 // Apply makes puts durable, together with their index entries and with placement unless that is nil.
 // It writes all of them or none. If ctx ends first, the outcome is unknown. It does not retain puts.
 func (s *Store) Apply(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) error {
+	finish, err := s.Begin(ctx, puts, placement)
+	if err != nil {
+		return err
+	}
+	return finish()
+}
+
+// Begin is the first half of Apply, and finish is the second: it returns when the write is durable. The next
+// write may begin before that, but writes must finish in the order in which they have begun.
+func (s *Store) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (finish func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.batch.reset()
-	totals := s.Totals().clone()
+	totals := s.begun.clone()
+	var lastSeq [protocol.Shards]uint64
 	for i := range puts {
-		s.encode(&puts[i])
-		totals.add(&puts[i])
-		s.batch.IsBulk = s.batch.IsBulk || puts[i].IsBulk
+		p := &puts[i]
+		s.encode(p)
+		totals.add(p)
+		s.batch.IsBulk = s.batch.IsBulk || p.IsBulk
+		lastSeq[p.Shard] = max(lastSeq[p.Shard], p.Seq)
 	}
 	if placement != nil {
 		value, err := json.Marshal(placement)
 		if err != nil {
-			return s.explain("write", err)
+			return nil, s.explain("write", err)
 		}
 		s.batch.set(placementKey, value)
 	}
-	if err := s.write(ctx, totals); err != nil {
-		return s.explain("write", err)
+	awaitSync, err := s.beginBatch(ctx, totals)
+	if err != nil {
+		return nil, s.explain("write", err)
 	}
-	for i := range puts {
-		if p := &puts[i]; p.Seq != 0 {
-			s.written[p.Shard].Store(p.Seq)
+	return func() error {
+		if err := awaitSync(); err != nil {
+			return s.explain("write", err)
 		}
-	}
-	return nil
+		s.totals.Store(totals)
+		for shard, seq := range lastSeq {
+			if seq != 0 {
+				s.written[shard].Store(seq)
+			}
+		}
+		return nil
+	}, nil
 }
 
-// write commits s.batch to the backend, together with the store's updated counts of keys and
-// bytes.
-func (s *Store) write(ctx context.Context, totals *Totals) error {
+// beginBatch passes s.batch to the backend, together with the store's updated counts of keys and bytes.
+// The caller holds mu.
+func (s *Store) beginBatch(ctx context.Context, totals *Totals) (awaitSync func() error, err error) {
 	s.batch.set(totalsKey, totals.append(nil))
 	s.batch.LiveBytes = totals.Bytes
-	if err := s.backend.Write(ctx, &s.batch); err != nil {
+	if b, ok := s.backend.Backend.(Overlapper); ok {
+		awaitSync, err = b.BeginWrite(ctx, &s.batch)
+	} else {
+		awaitSync = func() error { return nil }
+		err = s.backend.Write(ctx, &s.batch)
+	}
+	if err != nil {
 		s.batch = Batch{} // the backend may still be reading its memory
-		return err
+		return nil, err
 	}
 	s.batch.reset() // frees the memory of a large batch
-	s.totals.Store(totals)
-	return nil
+	s.begun = totals
+	return awaitSync, nil
 }
 
 // Written returns the sequence number (protocol.Put.Seq) of a shard's latest stored write, so that its

@@ -50,8 +50,10 @@ func (t *Totals) clone() *Totals {
 func (t *Totals) add(p *protocol.Put) {
 	if p.Key.Type != protocol.MarkType {
 		t.Uptime = max(t.Uptime, p.After.Changed)
-		t.count(p.Key, &p.Before, -1)
-		t.count(p.Key, &p.After, 1)
+		if !p.IsRewrite() {
+			t.count(p.Key, &p.Before, -1)
+			t.count(p.Key, &p.After, 1)
+		}
 	}
 	if p.Before.IndexSet != p.After.IndexSet {
 		t.countIndexSet(indexSetKey{p.Key.Type, p.Before.IndexSet}, -1)

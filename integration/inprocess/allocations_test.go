@@ -28,7 +28,7 @@ func TestAllocations(t *testing.T) {
 			alone := chainmailtest.New(t, chainmailtest.Options{Members: 1, Replicas: 1, Types: types})
 			three := chainmailtest.New(t, chainmailtest.Options{Types: types})
 			check(t, "a single member", alone.Node(0), "p", 13, 28)
-			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 40, 116)
+			check(t, "another member", three.Node(0), keyOf(t, three.Node(0), "point", three.Node(1).ID()), 40, 112)
 		})
 	})
 	t.Run("TCP", func(t *testing.T) {

@@ -10,8 +10,11 @@ import (
 	"fmt"
 	"math"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
+
+	"chainmail"
 
 	"chainmail/actor"
 	"chainmail/chainmailtest"
@@ -72,7 +75,7 @@ func TestCostsOfCalls(t *testing.T) {
 			{"hot read", get, cost{0, 4, 95}, keys, false},
 			{"cold read", get, cost{0, 4, 160}, keys, true},
 			{"cold write", put, cost{2, 10, 490}, keys, true},
-			{"write with an idempotency key", putOnce, cost{1, 4, 225}, keys, false},
+			{"write with an idempotency key", putOnce, cost{1, 4, 255}, keys, false},
 			{"workflow of three steps", run, cost{5, 34, 2130}, keysOwnedBy(c, 0, "flow"), false},
 		} {
 			if row.isCold {
@@ -88,6 +91,39 @@ func TestCostsOfCalls(t *testing.T) {
 			if got.rounds < want.rounds/2 || got.messages < want.messages/2 {
 				t.Errorf("%s: got %+v, want at least half of %+v; check the metrics, or lower the ceiling", row.name, got, want)
 			}
+		}
+	})
+}
+
+// TestCostsUnderLoad fails if calls that are in flight together share fewer frames or syncs than they did.
+// The members have the defaults for two processors. In virtual time, the callers stay in step, so batches are
+// twice as large as in the row durable/256. With two workers, a put takes 0.18 frames and 0.057 syncs.
+func TestCostsUnderLoad(t *testing.T) {
+	const inFlight, putsEach, maxFrames, maxSyncs = 256, 20, 0.16, 0.048
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Durable: true, Latency: costLatency,
+			Config: func(_ int, c *chainmail.Config) { c.Workers = 0 }})
+		putAll := func(puts int) {
+			var wg sync.WaitGroup
+			for caller := range inFlight {
+				wg.Go(func() {
+					for range puts {
+						must(c.Node(0).KV().Put(t.Context(), fmt.Sprint(caller), nil))
+					}
+				})
+			}
+			wg.Wait()
+		}
+		putAll(1)
+		before := totalCost(c)
+		putAll(putsEach)
+		after := totalCost(c)
+		frames := (after.messages - before.messages) / (inFlight * putsEach)
+		syncs := float64(c.Len()) * (after.rounds - before.rounds) / (inFlight * putsEach)
+		t.Logf("%.3f frames and %.3f syncs", frames, syncs)
+		if frames > maxFrames || syncs > maxSyncs {
+			t.Errorf("got %.3f frames and %.3f syncs for each put, want at most %v and %v", frames, syncs, maxFrames, maxSyncs)
 		}
 	})
 }

@@ -30,6 +30,7 @@ type highWater struct {
 	file vfs.File
 
 	mu      sync.Mutex
+	begun   uint64 // number of the latest write that has begun
 	latest  uint64 // number of the latest write that is durable
 	synced  uint64 // the value of latest that is durable in file
 	damaged bool
@@ -157,14 +158,15 @@ func (h *highWater) catchUp(db *pebble.DB) error {
 func (h *highWater) next() writeCount {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return writeCount{count: 1, latest: h.latest + 1}
+	h.begun = max(h.begun, h.latest) + 1
+	return writeCount{count: 1, latest: h.begun}
 }
 
 // raise advances the high-water mark to the number of a write that has become durable. It syncs
 // the file only for the first write of a process.
 func (h *highWater) raise(number uint64) error {
 	h.mu.Lock()
-	h.latest = number
+	h.latest = max(h.latest, number) // a later write may have shared the sync, and come first
 	err, first := h.write(), h.synced == 0
 	h.mu.Unlock()
 	if err == nil && first {

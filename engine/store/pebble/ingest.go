@@ -21,7 +21,7 @@ import (
 // incomingPrefix begins the name of a table that has not been ingested yet.
 const incomingPrefix = "incoming-"
 
-// writerState is what a write must know about earlier ones. Only the write in progress uses it.
+// writerState is what a write must know about earlier ones. Only the write that is beginning uses it.
 type writerState struct {
 	needsFlush bool // the memtable may have records
 	ingested   int  // tables
@@ -34,7 +34,7 @@ type writerState struct {
 // each span, and adds all of them to the database at once. A table that overlaps no other goes to
 // the last level, so its records are written only once.
 //
-// An ingested record replaces any other version. So this must not run beside another write.
+// An ingested record replaces any other version. So all earlier writes must have been applied.
 func (b *Backend) ingest(ops []store.Op, count writeCount) error {
 	spans := map[store.Span][]store.Op{}
 	for _, op := range ops {

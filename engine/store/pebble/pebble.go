@@ -42,7 +42,7 @@ type Quota interface {
 //	maintain    Open        Close, or a failure      Close
 //	compact     maintain    its end, or like above   Close
 //	compact     ingest      its end, or like above   Close
-//	one write   Write       its end                  Close, for at most closeTimeout after a failure
+//	a write     BeginWrite  its end                  Close, for at most closeTimeout after a failure
 type Backend struct {
 	cfg   Config
 	files failStopFS
@@ -241,15 +241,26 @@ func (b *Backend) enter() error {
 // may block or panic after a failure. run returns when f does, soon after ctx ends, or when the
 // Backend fails.
 func (b *Backend) run(ctx context.Context, f func() error) error {
-	if err := b.enter(); err != nil {
-		return err
-	}
 	done := make(chan error, 1)
+	b.start(f, done)
+	return b.await(ctx, done)
+}
+
+// start is the first half of run. It sends the result of f to done, which must have room for it.
+func (b *Backend) start(f func() error, done chan<- error) {
+	if err := b.enter(); err != nil {
+		done <- err
+		return
+	}
 	go func() {
 		defer b.users.Done()
 		err := recovered(f)
 		done <- cmp.Or(b.files.Err(), err)
 	}()
+}
+
+// await is the second half of run.
+func (b *Backend) await(ctx context.Context, done <-chan error) error {
 	select {
 	case err := <-done:
 		return err
@@ -337,29 +348,46 @@ func (b *Backend) iterate(o *pebble.IterOptions, use func(*pebble.Iterator)) err
 // Write applies a batch atomically, and waits until it is synced to disk. After a failed write,
 // all later reads and writes fail too.
 func (b *Backend) Write(ctx context.Context, changes *store.Batch) error {
-	write := b.commit
-	if changes.IsBulk {
-		write = b.ingest
-	}
-	ops := changes.Ops
-	err := b.run(ctx, func() error {
-		count := b.mark.next()
-		// Pebble may not know that the write has failed, and the mark must never be ahead of the disk.
-		if err := cmp.Or(write(ops, count), b.files.Err()); err != nil {
-			return err
-		}
-		return errors.Join(b.mark.raise(count.latest), b.link.Check())
-	})
+	awaitSync, err := b.BeginWrite(ctx, changes)
 	if err != nil {
-		b.fail(err) // the next write must not follow one that may be missing
 		return err
 	}
-	b.reclaimer.live.Store(changes.LiveBytes) // only now can a compaction see the deletions
-	return nil
+	return awaitSync()
 }
 
-// commit applies ops and adds count to the count of writes, atomically, and syncs the WAL.
-func (b *Backend) commit(ops []store.Op, count writeCount) error {
+// BeginWrite implements store.Overlapper. Pebble appends batches to its WAL in order, so a synced one implies
+// all earlier ones.
+func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSync func() error, err error) {
+	ops, isBulk, liveBytes := changes.Ops, changes.IsBulk, changes.LiveBytes
+	count := b.mark.next()
+	results := make(chan error, 2) // nil once the batch has its place, and then the result of the write
+	b.start(func() (err error) {
+		if isBulk {
+			err = b.ingest(ops, count)
+			results <- err
+		} else {
+			err = b.commit(ops, count, results)
+		}
+		// Pebble may not know that the write has failed, and the mark must never be ahead of the disk.
+		if err := cmp.Or(err, b.files.Err()); err != nil {
+			return err
+		}
+		b.reclaimer.live.Store(liveBytes) // only now can a compaction see the deletions
+		return errors.Join(b.mark.raise(count.latest), b.link.Check())
+	}, results)
+	next := func() error {
+		err := b.await(ctx, results)
+		if err != nil {
+			b.fail(err) // the next write must not follow one that may be missing
+		}
+		return err
+	}
+	return next, next()
+}
+
+// commit applies ops and adds count to the count of writes, atomically. It then sends nil to applied, and waits
+// for the sync of the WAL.
+func (b *Backend) commit(ops []store.Op, count writeCount, applied chan<- error) error {
 	batch := b.db.NewBatch()
 	for _, op := range ops { // these fail only for an indexed batch
 		if op.Value == nil {
@@ -374,6 +402,7 @@ func (b *Backend) commit(ops []store.Op, count writeCount) error {
 	if err := b.db.ApplyNoSyncWait(batch, pebble.Sync); err != nil {
 		return err
 	}
+	applied <- nil
 	if err := batch.SyncWait(); err != nil {
 		return err
 	}
