@@ -11,7 +11,7 @@
 // A caller that chooses an idempotency key may repeat its call for a day. The actor commits the call's
 // [Outcome] with its effect, in one round, and answers repeats from that page.
 //
-// A copy is loaded and repaired as a whole, so an actor has room for only some hundred outcomes. It moves
+// A copy is loaded and repaired as a whole, so an actor has room for only about a hundred outcomes. It moves
 // the others in batches, each to a key of its own: a record.
 //
 //	actor                                     record

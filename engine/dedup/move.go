@@ -20,7 +20,7 @@ const recordPage = "outcome"
 // A batch of outcomes that move ends with the one that reaches either limit.
 const (
 	maxMovedOutcomes = 256
-	maxMovedBytes    = MaxKeptOutcomeBytes
+	maxMovedBytes    = MaxOutcomeBytes / 4
 )
 
 // MayHaveRecords reports whether an actor has moved outcomes that have not expired. If it has no page for

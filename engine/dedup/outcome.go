@@ -17,11 +17,12 @@ import (
 const DefaultRetention = 24 * time.Hour
 
 const (
-	// MaxKeptOutcomeBytes is the size of an actor's outcomes above which some move to records. That is about
-	// 500 with short answers. Each new activation reads and writes all of them.
-	MaxKeptOutcomeBytes = 64 << 10
+	// MaxKeptOutcomeBytes is the size of an actor's outcomes above which they move to records. That is about
+	// 130 with short answers. Each new activation reads and sends all of them. With 130, that costs four times
+	// as much as a record would for each call, but an actor that stays active pays it only once.
+	MaxKeptOutcomeBytes = 16 << 10
 	// MaxOutcomeBytes is the size from which new calls with an idempotency key wait for that move.
-	MaxOutcomeBytes = 4 * MaxKeptOutcomeBytes
+	MaxOutcomeBytes = 256 << 10
 	// removalsPerRetention bounds how often a key is woken to remove expired outcomes.
 	removalsPerRetention = 8
 )

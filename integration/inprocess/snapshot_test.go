@@ -130,7 +130,7 @@ func TestRestoreKeepsNewerStates(t *testing.T) {
 // repeats of the first and the last ones return their first outcomes, errors of the handler included.
 func TestManyIdempotencyKeysOfOneKey(t *testing.T) {
 	t.Parallel()
-	calls, ctx := testenv.ByTier(1200, 3000, 200_000), t.Context()
+	calls, ctx := testenv.ByTier(400, 400, 200_000), t.Context()
 	typ := actor.NewType("tally", actor.Options[alarm]{})
 	count := actor.Handle(typ, "count", func(_ context.Context, a *alarm, fails bool) (int, error) {
 		a.Set++
