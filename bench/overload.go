@@ -56,7 +56,11 @@ func partOverload(inFlight int, dir, kind string) (values, error) {
 		return nil, err
 	}
 	call := l.workload(kind)
-	capacity, err := load.Closed(inFlight, warmUp, 3*window, func(int, *rand.Rand) error { return call(context.Background()) })
+	untilSteady := warmUp
+	if kind == "keyed" { // the actors gain outcomes until the first ones expire, and then no longer fit the cache
+		untilSteady = retention
+	}
+	capacity, err := load.Closed(inFlight, untilSteady, 3*window, func(int, *rand.Rand) error { return call(context.Background()) })
 	if err != nil {
 		return nil, err
 	}
