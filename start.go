@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -344,6 +345,11 @@ type watchedStore struct {
 func (s watchedStore) Begin(ctx context.Context, puts []protocol.Put, placement *protocol.Placement) (func() error, error) {
 	if s.n.cfg.Store == StoreMemory {
 		return s.Store.Begin(ctx, puts, placement)
+	}
+	if s.n.cfg.Disk != nil { // it must be able to delay or refuse the whole write
+		puts = slices.Clone(puts)
+		write := func() error { return s.Apply(ctx, puts, placement) }
+		return func() error { return s.n.watch.Write("copies", member.CopiesWrite, write) }, nil
 	}
 	defer s.n.watch.Begin(member.CopiesWrite)()
 	finish, err := s.Store.Begin(ctx, puts, placement)

@@ -18,6 +18,7 @@ import (
 
 	"chainmail"
 	"chainmail/actor"
+	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
 	"chainmail/engine/protocol"
@@ -455,13 +456,21 @@ func TestIndexDefinitionErrors(t *testing.T) {
 	}
 }
 
-// A call with an idempotency key runs as a durable message, so its key has saved the pre-image.
+// The key saves its pre-image before the handler runs. Afterwards, the handler's side effect would make the
+// failure final.
 func TestUniqueValueWithIdempotencyKeyDuringSnapshot(t *testing.T) {
-	bubble(t, 1, []actor.Registered{users.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+	p := newUserProgram(true)
+	var node actor.Asker
+	set := actor.Handle(p.typ, "audited", func(ctx context.Context, u *user, mail string) (string, error) {
+		u.Mail = mail
+		return kv.New(node).Put(ctx, "audit", nil)
+	})
+	bubble(t, 1, []actor.Registered{p.typ}, func(t *testing.T, c *chainmailtest.Cluster) {
+		node = c.Any()
 		ctx, n := t.Context(), c.Any()
 		q := admin.SnapshotQuery{Types: []string{"user"}, Snapshot: must(n.Admin().BeginSnapshot(ctx))}
 		c.Settle() // so that the write below is not part of the snapshot
-		if _, err := users.set.Ask(ctx, c, "ada", user{Mail: "m"}, rpc.WithIdempotencyKey("id")); err != nil {
+		if _, err := set.Ask(ctx, c, "ada", "m", rpc.WithIdempotencyKey("id")); err != nil {
 			t.Fatalf("got %v, want no error", err)
 		}
 		if got := must(n.Admin().ReadSnapshot(ctx, q)).Keys; len(got) > 0 {

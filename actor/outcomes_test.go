@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"chainmail/actor"
@@ -42,7 +44,9 @@ func newTickets(o actor.Options[steps]) tickets {
 	return tickets{
 		types: []actor.Registered{typ}, typ: typ,
 		take: actor.Handle(typ, "take", func(ctx context.Context, s *steps, d time.Duration) (ticket, error) {
-			time.Sleep(d)
+			if d > 0 {
+				calls.Sleep(ctx, d)
+			}
 			s.N++
 			return ticket{s.N, make([]byte, dedup.MaxKeptOutcomeBytes/ticketsKept)}, ctx.Err()
 		}),
@@ -196,6 +200,27 @@ func TestUnavailableRecordStopsOnlyItsCall(t *testing.T) {
 	})
 }
 
+// A call that has waited for its record keeps its place, however long other handlers take meanwhile.
+func TestPostponedCallIsNotStarved(t *testing.T) {
+	const handlerTime = 20 * time.Second
+	x := newTickets(actor.Options[steps]{})
+	testenv.VirtualTime(t, func(t *testing.T) {
+		c := chainmailtest.New(t, chainmailtest.Options{Types: x.types, Latency: time.Millisecond})
+		x.wantEachOnce(t, "at first", c, 2*ticketsKept)
+		time.Sleep(time.Second) // the outcomes move
+		ctx, owner := within(t, 10*handlerTime), c.Node(c.Owner("tickets", "k"))
+		number := make(chan int)
+		go func() { got, _ := x.take.Ask(ctx, owner, "k", 0, rpc.WithIdempotencyKey("new")); number <- got.Number }()
+		synctest.Wait()
+		for range 3 {
+			must(0, x.take.Tell(ctx, owner, "k", handlerTime))
+		}
+		if got, want := <-number, 2*ticketsKept+2; got != want {
+			t.Errorf("got the number %d, want %d, after the handler that was running", got, want)
+		}
+	})
+}
+
 // Outcomes are no messages and no state. They are kept for the whole retention, and leave nothing behind.
 func TestOutcomesLeaveNoTrace(t *testing.T) {
 	const calls = 3 * ticketsKept
@@ -293,6 +318,11 @@ func TestRestoreMergesOutcomes(t *testing.T) {
 			}
 			x.number(t, to, 100)
 			x.wantEachOnce(t, "after the restore", to, 2)
+			maps.DeleteFunc(saved, func(page string, _ []byte) bool { return protocol.IsStatePage(page) })
+			if got := must(to.Any().Admin().Restore(ctx, "tickets", "k", saved, overwrite)); got != admin.RestoreSame {
+				t.Errorf("overwrite %t with only outcomes: got %v, want Same", overwrite, got)
+			}
+			x.wantEachOnce(t, "after the restore of a key that did not exist", to, 2)
 		})
 	}
 }

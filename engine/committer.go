@@ -28,7 +28,7 @@ type committer struct {
 	mu      sync.Mutex
 	notFull *sync.Cond
 	wait    durable
-	idle    []*write      // those of the maxWrites that are not in progress
+	idle    []*write      // unused; the others of the maxWrites are in progress
 	wake    chan struct{} // capacity 1; signaled when mayBegin is true
 
 	begun chan *write // capacity maxWrites, so a send never blocks

@@ -55,13 +55,13 @@ type Option func(Request) Request
 // period, 24 hours by default, a repeat returns the first outcome, an error of the handler included. With
 // another method or message, the error is ErrKeyReused. So the message must not contain anything that
 // differs between attempts, such as the time. A repeat may come from another version of the
-// program: a field that only one of the two versions has is not compared, unless it may have been
-// renamed. Invoke knows no fields, and compares the bytes of Request.Body.
+// program. If that declares the type of the message differently, only the method is compared. Invoke
+// always compares the bytes of Request.Body.
 //
 // ErrUnavailable, ErrOverloaded and a HandlerError with IsNotFinal are no outcomes, so a repeat runs.
 // A call that has failed with ErrUnknownOutcome may still run later. Repeat it to get its outcome.
 // The key "" means none. A query with a key fails with ErrRejected.
-// A call with a key costs five synced rounds instead of one.
+// The outcome is committed with the effect, in one round.
 func WithIdempotencyKey(key string) Option {
 	return func(r Request) Request {
 		r.IdempotencyKey = key

@@ -213,10 +213,10 @@ func (r *restorer) restoreAll(ctx context.Context, x *content, want func(snapsho
 		hint += "; durable messages stay paused until you run: cluster messages resume"
 		err = control(api.PauseMessages)
 	}
-	// The outcomes of calls come first. A restored actor may repeat a call with an idempotency key,
-	// which would otherwise count as new.
-	hasCalls := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.OutcomeRecords })
-	if err == nil && hasCalls {
+	// The records of outcomes come first. A restored actor may get the repeat of a call with an
+	// idempotency key, which would otherwise count as new.
+	hasRecords := slices.ContainsFunc(x.Types, func(t typeContent) bool { return t.Type == admin.OutcomeRecords })
+	if err == nil && hasRecords {
 		err = r.restore(ctx, x.File, func(k snapshot.Key) bool { return k.Type == admin.OutcomeRecords && want(k) })
 	}
 	if err == nil {

@@ -14,6 +14,12 @@ const expiredText = "the deadline passed before the message was run"
 // enqueue puts a message into the mailbox of its key, which this member owns. It starts an
 // activation if none runs.
 func (o *owner) enqueue(h *queuedMessage) {
+	if h.Method == protocol.ContinueMethod {
+		// It takes no place in the mailbox, so neither a limit nor a slow handler can keep it out.
+		o.continuePostponed(h.Key, h.IdempotencyKey)
+		o.callers.answer(h, protocol.Result{})
+		return
+	}
 	s := o.copies.cache.use(h.Key)
 	o.renew(s.act)
 	if r := o.admit(s, h); r.Code != protocol.CodeOK {
@@ -25,7 +31,7 @@ func (o *owner) enqueue(h *queuedMessage) {
 	}
 	a := s.act
 	a.begin(o.env)
-	a.addMessage(h)
+	a.mailbox = append(a.mailbox, h)
 	a.used = o.env.now
 	o.hot.add(&s.id, o.env.now)
 	until := h.until // read now: pump may answer the message, after which h may be reused
@@ -73,7 +79,7 @@ func (o *owner) admit(s *slot, h *queuedMessage) protocol.Result {
 		if h.IdempotencyKey == "" || len(a.mailbox) >= 2*mailbox {
 			return refusal
 		}
-		h.refusal = refusal.Text
+		h.refusal = refusal.Text // it may be a repeat, which only the runner can tell
 	}
 	maxMessages, maxBytes := o.mailboxes.limitsFor(a, h)
 	if !o.mailboxes.reserve(h, maxMessages, maxBytes) {
@@ -121,12 +127,6 @@ func (o *owner) pumpActive(a *activation) {
 		if h == nil {
 			continue
 		}
-		if h.Method == protocol.ContinueMethod {
-			// It has waited for its turn, so the message that it is meant for is back in the mailbox.
-			a.continuePostponed(h.IdempotencyKey)
-			o.callers.answer(h, protocol.Result{})
-			continue
-		}
 		if h.Method == protocol.StampMethod {
 			// The stamp is known without the runner, but like any read it needs a quorum.
 			a.batch.add(pendingAnswer{held: h, result: protocol.Result{Stamp: a.stamp}})
@@ -154,6 +154,7 @@ func (o *owner) pumpActive(a *activation) {
 func (o *owner) execute(a *activation, h *queuedMessage) {
 	o.beforeRun(a, h)
 	a.executing = h
+	h.isContinued = false
 	o.running[a.id] = a
 	a.execSeq++
 	e := &protocol.Execute{
@@ -216,7 +217,10 @@ func (o *owner) executed(in *protocol.Executed) {
 		waits = false    // nothing was stored, so there is nothing to wait for
 		a.loaded = false // the runner's state includes the refused changes
 	} else if len(in.Changes) > 0 {
-		isRecorded = isRecorded || h.IdempotencyKey != "" && slices.ContainsFunc(in.Changes, isOutcome)
+		if h.IdempotencyKey != "" && slices.ContainsFunc(in.Changes, isOutcome) {
+			isRecorded = true
+			o.creations++ // the outcome will expire like a key
+		}
 		a.size = size
 		// A message that changed only the @active marker is safe to execute again.
 		writes = slices.ContainsFunc(in.Changes, func(ch protocol.Change) bool { return ch.Name != protocol.ActivePage })
@@ -282,8 +286,26 @@ func (o *owner) postpone(a *activation, h *queuedMessage) {
 		o.windDown(a, a.ending) // redirects it
 		return
 	}
-	h.isPostponed = true
+	h.isPostponed = !h.isContinued // the runner may have been faster than its own Executed
 	o.mailboxes.watchDeadline(a, h.until)
+	o.pump(a)
+}
+
+// continuePostponed lets the postponed messages of a key run again: those with an idempotency key, or all if
+// it is "".
+func (o *owner) continuePostponed(k protocol.Key, idempotencyKey string) {
+	a := o.activationOf(k)
+	o.renew(a)
+	if a == nil || o.activationOf(k) != a || !a.hasMessages() {
+		return
+	}
+	matches := func(h *queuedMessage) bool { return idempotencyKey == "" || h.IdempotencyKey == idempotencyKey }
+	if h := a.executing; h != nil && matches(h) {
+		h.isContinued = true
+	}
+	for _, h := range a.mailbox {
+		h.isPostponed = h.isPostponed && !matches(h)
+	}
 	o.pump(a)
 }
 

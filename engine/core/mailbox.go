@@ -20,6 +20,7 @@ type queuedMessage struct {
 
 	refusal     string         // see Execute.Refusal
 	isPostponed bool           // see Executed.IsPostponed
+	isContinued bool           // a ContinueMethod for it has arrived since it was last executed
 	isProbed    bool           // it is a query that had arrived when a Probe was sent
 	hasWaited   bool           // it is a long poll for which a quorum has confirmed that nothing is new
 	waitStamp   protocol.Stamp // the stamp that was confirmed then
@@ -74,17 +75,6 @@ func (m *mailboxes) addInternal(a *activation, method string) {
 	m.env.total.add(1, 0)
 }
 
-// addMessage puts a new message into the mailbox. One that will be refused goes first, so that its caller
-// can back off. But it must not overtake an earlier call with its idempotency key, whose outcome it needs.
-func (a *activation) addMessage(h *queuedMessage) {
-	hasSameKey := func(x *queuedMessage) bool { return x.IdempotencyKey == h.IdempotencyKey }
-	if h.refusal != "" && !slices.ContainsFunc(a.mailbox, hasSameKey) {
-		a.mailbox = slices.Insert(a.mailbox, 0, h)
-	} else {
-		a.mailbox = append(a.mailbox, h)
-	}
-}
-
 // refuseLate answers the calls in a mailbox that have used half of their time with r. Those with an
 // idempotency key stay until the runner has looked for their outcomes.
 func (m *mailboxes) refuseLate(a *activation, r protocol.Result) {
@@ -115,21 +105,12 @@ func (a *activation) nextMessage() (i int) {
 	return i
 }
 
-// continuePostponed lets the postponed messages with an idempotency key run again, or all if it is "".
-func (a *activation) continuePostponed(idempotencyKey string) {
-	for _, h := range a.mailbox {
-		if idempotencyKey == "" || h.IdempotencyKey == idempotencyKey {
-			h.isPostponed = false
-		}
-	}
-}
-
 // take removes the next message of a mailbox and returns it. If its deadline has passed, take
 // answers it and returns nil.
 func (m *mailboxes) take(a *activation) *queuedMessage {
 	i := a.nextMessage()
 	h := a.mailbox[i]
-	copy(a.mailbox[1:], a.mailbox[:i]) // the postponed ones close the gap
+	copy(a.mailbox[1:], a.mailbox[:i]) // shifts the postponed messages back by one place, over h
 	a.mailbox[0] = nil
 	a.mailbox = a.mailbox[1:]
 	m.unreserve(h)
@@ -222,7 +203,8 @@ func (m *mailboxes) exceedsKeyBytes(a *activation, h *queuedMessage) bool {
 
 // isMailboxFull reports whether the mailbox is full for h, that is, whether it already holds maximum
 // messages. Earlier attempts of the same request, refused calls, watch requests and the engine's own
-// messages are not counted. Calls and delivery requests are counted separately, so that each kind has room.
+// messages are not counted. Postponed calls count only for calls that may be postponed too.
+// Calls and delivery requests are counted separately, so that each kind has room.
 //
 // DeliverMethod is always admitted. Senders keep notifying a key until it has run their messages, so
 // notifications could otherwise lock it out forever. NotifyMethod is refused if the mailbox is more than
@@ -239,7 +221,8 @@ func (a *activation) isMailboxFull(h *queuedMessage, maximum int) bool {
 	for _, x := range a.mailbox {
 		queued := protocol.MethodOf(x.Method)
 		earlier := h.RequestID != "" && x.RequestID == h.RequestID
-		if queued.IsUncounted || earlier || x.refusal != "" || queued.IsDelivery != method.IsDelivery {
+		isOutOfTheWay := x.refusal != "" || x.isPostponed && h.IdempotencyKey == ""
+		if queued.IsUncounted || earlier || isOutOfTheWay || queued.IsDelivery != method.IsDelivery {
 			n--
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func TestMailboxCountsCallsSeparately(t *testing.T) {
 	internal := []string{protocol.TouchMethod, protocol.IdleMethod, protocol.DueMethod, protocol.WatchMethod,
 		protocol.ResumeMethod, protocol.NotifyMethod, protocol.FetchMethod, protocol.ControlMethod, protocol.DeliverMethod,
-		protocol.ContinueMethod, protocol.MoveOutcomesMethod}
+		protocol.MoveOutcomesMethod}
 	for _, waiting := range internal {
 		a := &activation{work: &work{mailbox: []*queuedMessage{queuedCall(waiting)}}}
 		if a.isMailboxFull(queuedCall("put"), 1) {

@@ -69,7 +69,8 @@ const (
 	receivingWait = 12 * ms
 )
 
-// takeCreations returns how many keys without a state were activated since its last call.
+// takeCreations returns how many keys without a state were activated since its last call, plus the
+// number of new outcomes of idempotency keys.
 func (o *owner) takeCreations() int {
 	n := o.creations
 	o.creations = 0

@@ -67,8 +67,8 @@ func (a *activation) change(changes []protocol.Change) {
 			a.removePages(ch.Name)
 			continue
 		}
-		// A delete without a name removes the whole state. The dedup table and the durable
-		// messages stay, or a retry would run twice and messages would be lost.
+		// A delete without a name removes the whole state. The dedup table, the outcomes and
+		// the durable messages stay, or a retry would run twice and messages would be lost.
 		var names []string
 		for p := range a.pages.Each() {
 			if protocol.IsStatePage(p.Name) {

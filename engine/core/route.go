@@ -154,8 +154,8 @@ func (r *router) peerLost(member string) {
 }
 
 // answersLost resends the calls that are pending at a member, because their answers may have been
-// lost. Calls without a request ID are not resent and keep waiting, because the member would run
-// them twice. Calls also keep waiting if the answer was lost between the owner and a forwarding
+// lost. Calls that the member would not recognize are not resent and keep waiting, because it
+// would run them twice. Calls also keep waiting if the answer was lost between the owner and a forwarding
 // member.
 func (r *router) answersLost(member string) { r.reviewCallsAt(member, &r.answersLostAt) }
 

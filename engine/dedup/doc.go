@@ -27,8 +27,8 @@
 //  1. Only a committed outcome is written to its record.
 //  2. The actor removes an outcome only after the record has committed it. The same write notes how long
 //     records may have outcomes; see [MayHaveRecords].
-//  3. For that time, a call runs only after a read has found its record empty. The read counts only if the
-//     activation has not removed that outcome since the read began.
+//  3. While records may have outcomes, a call runs only after a read has found its record empty. If the
+//     actor removes the call's outcome after that read has begun, the read is repeated.
 //  4. For snapshots, the write and the removal are delivery steps of package messages. So a snapshot has an
 //     outcome if and only if it has the effect.
 //

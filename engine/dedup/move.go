@@ -40,7 +40,7 @@ func RecordKey(actor protocol.Key, page string) protocol.Key {
 // placement version, which the other one needs to keep snapshots consistent; see messages.MayStep.
 type Moving struct {
 	Page    string
-	Outcome Outcome       // once the record has it, only its lifetime
+	Outcome Outcome       // a result of Saved has only the first 16 bytes, which identify it
 	Left    time.Duration // of its retention, because the record may have another clock
 	Version uint64        // of the last answer
 }
@@ -102,8 +102,9 @@ func MoveOutcomes(e *protocol.Execute, saved []Moving, now due.Wall) *protocol.E
 	return x
 }
 
-// nextBatch encodes some outcomes of an actor. Any will do, because each new call reads a record in any case.
-// Each batch begins at another page, so that records which are unavailable do not hold up the others.
+// nextBatch encodes some outcomes of an actor. It does not prefer old ones, because that would save no read:
+// a new call reads its record in any case. Each batch begins at another page, so that records which are
+// unavailable do not hold up the others.
 func nextBatch(e *protocol.Execute, isRemoved map[string]bool, now due.Wall) (body []byte) {
 	pages := slices.Collect(e.State.Under(protocol.OutcomePrefix, ""))
 	pages = slices.DeleteFunc(pages, func(p *protocol.Page) bool { return p.Name == movedPage || isRemoved[p.Name] })

@@ -18,8 +18,8 @@ const DefaultRetention = 24 * time.Hour
 
 const (
 	// MaxKeptOutcomeBytes is the size of an actor's outcomes above which they move to records. That is about
-	// 130 with short answers. Each new activation reads and sends all of them. With 130, that costs four times
-	// as much as a record would for each call, but an actor that stays active pays it only once.
+	// 130 with short answers. Each new activation reads and sends all of them, which then costs as much as four
+	// plain writes of cold keys.
 	MaxKeptOutcomeBytes = 16 << 10
 	// MaxOutcomeBytes is the size from which new calls with an idempotency key wait for that move.
 	MaxOutcomeBytes = 256 << 10
@@ -30,12 +30,11 @@ const (
 // Outcome is what an actor keeps of a call with an idempotency key. It is the data of the page
 // OutcomePage, and is committed with the call's effect:
 //
-//	removeAt, expiresAt  8 bytes each; see lifetime
-//	method, type, body   8 bytes each; see callHash
-//	stamp                version, number, sequence, member
-//	result               AppCode, HasSideEffects, Text, Body
-//
-// The last two lines are encoded as in package binenc.
+//	removeAt     8 bytes; when the key is woken to remove it
+//	expiresAt    8 bytes; the end of the retention period. These two are its lifetime.
+//	callHash     3 times 8 bytes
+//	stamp        version, number, sequence and member, as in package binenc
+//	result       AppCode, HasSideEffects, Text and Body, as in package binenc
 type Outcome []byte
 
 const (
@@ -128,8 +127,8 @@ func hashCall(q *protocol.Request) callHash {
 }
 
 // isRepeatedBy is the rule for repeats. The method must be the same. If the message's type is the same too,
-// or is not known, the bytes must be equal. Otherwise another version of the program has sent the call,
-// and its bytes say nothing.
+// or is not known, the bytes must be equal. Otherwise another version of the program has sent the call.
+// It may encode the same message differently, so the bytes are not compared.
 func (first callHash) isRepeatedBy(q *protocol.Request) bool {
 	this := hashCall(q)
 	isOtherVersion := this.messageType != first.messageType && this.messageType != 0 && first.messageType != 0

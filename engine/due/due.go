@@ -59,6 +59,7 @@ const (
 // vacation.
 const DeadLetterTTL = 30 * 24 * time.Hour
 
+// timedPrefixes has all pages with work that becomes due.
 var timedPrefixes = [...]string{protocol.ExpiryPage, ReminderPrefix, DelayedPrefix, protocol.DeadLetterPrefix,
 	protocol.OutcomePrefix}
 
@@ -154,7 +155,9 @@ func Update(e *protocol.Execute, x *protocol.Executed) {
 	for page, at := range times {
 		if at != 0 {
 			due = min(cmp.Or(due, at), at)
-			onlyExpires = onlyExpires && (page == protocol.ExpiryPage || page == protocol.DuePage && onlyExpired)
+			// Nobody waits for the removal of an outcome either, so the same rate limit applies to it.
+			isExpiry := page == protocol.ExpiryPage || protocol.IsOutcomePage(page)
+			onlyExpires = onlyExpires && (isExpiry || page == protocol.DuePage && onlyExpired)
 		}
 	}
 	switch data := due.Append(nil); {

@@ -92,10 +92,15 @@ func RunRestore(e *protocol.Execute, maxVersion int) *protocol.Executed {
 		x.Reason = "restored"
 		return x
 	}
-	switch isSame := isEqual(e.State, pages, overwrite); {
-	case isSame && !saved.HasState() && len(outcomes) > 0:
-		return done(Written) // a deleted key, which lacks only outcomes
-	case isSame:
+	switch {
+	case !saved.HasState() && !saved.HasPrefix(protocol.MessagePrefix):
+		// The key did not exist, and had only outcomes. It may have been created since.
+		x := done(Same)
+		if len(outcomes) > 0 {
+			x.Body[0] = byte(Written)
+		}
+		return x
+	case isEqual(e.State, pages, overwrite):
 		return done(Same)
 	case !overwrite && (e.State.HasState() || hasMessages && !saved.HasState()):
 		return done(Kept)

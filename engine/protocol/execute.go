@@ -73,9 +73,9 @@ type Execute struct {
 	// returns Changes, Waits or Again, the Core ignores the outcome, acquires an epoch, and executes
 	// the message again.
 	IsReadOnly bool
-	// Refusal is the reason for which the key is too busy to run this call, which has an idempotency key. The
-	// runner answers a repeat as usual, and fails a new call with AppOverloaded. Only then does that error
-	// mean that no call with this idempotency key has run.
+	// Refusal is set if the key is too busy to run this call, which has an idempotency key. The runner
+	// answers a repeat as usual, and fails a new call with AppOverloaded and this text. So a caller that gets
+	// that error knows that no earlier call with its idempotency key has run.
 	Refusal string
 
 	Size                        CopySize // of State

@@ -84,11 +84,11 @@ type Method struct {
 
 	// What runs it.
 
-	IsScan          bool // no activation: the member that gets it asks the other members
-	IsDelivery      bool // the delivery protocol of durable messages, in package messages
-	BypassesActor   bool // the runner, without loading the actor's state
-	OnlyObserves    bool // the runner, which reads the pages and starts no background work
-	RunsStoredCalls bool // the handlers of the durable messages or reminders that are due, if any
+	IsScan         bool // no activation: the member that gets it asks the other members
+	IsDelivery     bool // the delivery protocol of durable messages, in package messages
+	BypassesActor  bool // the runner, without loading the actor's state
+	OnlyObserves   bool // the runner, which reads the pages and starts no background work
+	RunsStoredWork bool // the handlers of the durable messages or reminders that are due, if any
 
 	// How it runs.
 
@@ -113,20 +113,19 @@ const (
 )
 
 var internalMethods = map[string]Method{
-	TouchMethod:    {IsUncounted: true},
-	IdleMethod:     {IsUncounted: true, ReadsLocally: true},
-	DueMethod:      {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredCalls: true},
-	StampMethod:    {},
-	ContinueMethod: {IsUncounted: true, Admission: AdmitAlways},
-	RestoreMethod:  {IsForRecords: true, CarriesWholeKey: true},
-	DeleteMethod:   {BypassesActor: true, FreesMemory: true},
+	TouchMethod:   {IsUncounted: true},
+	IdleMethod:    {IsUncounted: true, ReadsLocally: true},
+	DueMethod:     {IsUncounted: true, ReadsLocally: true, IsWakeUp: true, RunsStoredWork: true},
+	StampMethod:   {},
+	RestoreMethod: {IsForRecords: true, CarriesWholeKey: true},
+	DeleteMethod:  {BypassesActor: true, FreesMemory: true},
 	WatchMethod: {IsOpenToClients: true, PublicName: "watch", IsWatch: true,
 		IsUncounted: true, OnlyObserves: true, AwaitsChange: true},
 
 	ResumeMethod:  {IsDelivery: true, BypassesActor: true, IsUncounted: true, ReadsLocally: true},
 	NotifyMethod:  {IsDelivery: true, BypassesActor: true, DelaysEviction: true, IsHint: true, Admission: AdmitUpToHalf},
 	FetchMethod:   {IsDelivery: true, BypassesActor: true, DelaysEviction: true, HasCommittedBody: true},
-	DeliverMethod: {IsDelivery: true, RunsStoredCalls: true, DelaysEviction: true, Admission: AdmitAlways},
+	DeliverMethod: {IsDelivery: true, RunsStoredWork: true, DelaysEviction: true, Admission: AdmitAlways},
 	ControlMethod: {IsDelivery: true, BypassesActor: true, HasCommittedBody: true,
 		IsForRecords: true, FreesMemory: true},
 

@@ -72,8 +72,8 @@ func (e *Execute) CheckChanges(changes []Change) (size CopySize, refusal Result)
 		return refuse(CodeRejected, "state of %s would take %d bytes; at most %d are allowed", e.Key, size.State, e.MaxStateBytes)
 	case size.total() > max(e.Size.total(), MaxKeyBytes):
 		// A copy must fit into one message between members, or it could not be handed off.
-		return refuse(CodeOverloaded, "%s would take %d bytes with its undelivered messages; at most %d are allowed; "+
-			"to see what they wait for, run: cluster messages list", e.Key, size.total(), MaxKeyBytes)
+		return refuse(CodeOverloaded, "%s would take %d bytes with its undelivered messages and outcomes; "+
+			"at most %d are allowed; to see what messages wait for, run: cluster messages list", e.Key, size.total(), MaxKeyBytes)
 	case grows && e.FullReplica != "" && slices.ContainsFunc(changes, isOfActor):
 		// The key has no quorum without the full replica, which relies on the owner to refuse
 		// this.

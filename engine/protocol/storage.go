@@ -96,7 +96,7 @@ type Summary struct {
 	Bytes       int   // size of their names and data
 	Changed     Uptime
 	Due         uint64 // time in its DuePage, or 0
-	OnlyExpires bool   // nothing but its expiry is due then
+	OnlyExpires bool   // nothing but its expiry, or that of outcomes, is due then
 	IndexSet    IndexSet
 }
 
@@ -127,7 +127,7 @@ func Summarize(meta CopyMeta, changed Uptime, pages Pages) Summary {
 	s := Summary{Exists: true, Pages: pages.Len(), Bytes: pages.Bytes(), Changed: changed}
 	s.HasState = pages.has(func(page string) bool { return !IsDedupPage(page) })
 	s.Large = s.Pages > MaxBlockPages || s.Bytes > MaxInlineBytes || hasManyOutcomes(pages)
-	if s.HasState && pages.IsPlain() { // the searches below would find this
+	if s.HasState && pages.IsPlain() { // it has none of the pages that are searched for below
 		s.IsListed = true
 		s.IndexSet = IndexSetPrefix
 		return s
@@ -156,7 +156,7 @@ const (
 	ByDueTime                // copies with a DuePage, by its time, except those in ByExpiry
 	Pending                  // copies with pages under PendingPrefix; At is 0
 	DeadLetters              // copies with dead letters; At is 0
-	ByExpiry                 // copies whose DuePage stands only for their expiry, by its time
+	ByExpiry                 // copies whose DuePage has Summary.OnlyExpires, by its time
 	ByTerm                   // one entry for each of the Terms of a copy; see TermPosition
 	Indexes                  // the number of indexes
 )

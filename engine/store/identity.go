@@ -16,7 +16,7 @@ import (
 //
 // An older binary must be able to open the store until an upgrade is finalized. So write a new format
 // only when the saved placement has a new cluster version.
-const format = 7
+const format = 8
 
 // Owner is the member that a store belongs to.
 type Owner struct {

@@ -24,7 +24,7 @@ func (h *Host) runBuiltin(e *protocol.Execute, a builtinActor) (x *protocol.Exec
 // builtinActor runs the handlers of the built-in types, which keep no state in memory.
 type builtinActor struct {
 	*Host
-	act *activation // may be nil on the engine's goroutine, where it can be created when it is needed
+	act *activation // set in advance if the message runs on a goroutine; see Host.activation
 }
 
 func (h builtinActor) activation(e *protocol.Execute) *activation {

@@ -184,7 +184,7 @@ func (h *Host) makeCall(c *messages.Call) *protocol.Result {
 	send := h.cfg.Caller.Router.Exchange
 	if c.IsOneWay() {
 		send = h.cfg.Caller.Router.Tell
-	} else if protocol.MethodOf(c.Method).RunsStoredCalls { // the answer waits for handlers
+	} else if protocol.MethodOf(c.Method).RunsStoredWork { // the answer waits for handlers
 		var done context.CancelFunc
 		ctx, done = context.WithTimeout(ctx, internalTimeout)
 		defer done()

@@ -33,8 +33,8 @@ import (
 //	Run function       the first message    end of the activation  Close
 //	timer message      the timer            the answer             Close
 //	delivery call      an endpoint          the answer             Close
-//	read of a record   takeLookup           the call's deadline    Close
-//	move of outcomes   dispatch, runOnce    end of the activation  Close
+//	read of a record   takeLookup           the answer             Close
+//	move of outcomes   dispatch, runOnce    enough have moved      Close
 //	OnDeactivate       Ended                its return             Close
 type Host struct {
 	cfg   Config
@@ -154,7 +154,7 @@ func (h *Host) Run(e *protocol.Execute, done func(*protocol.Executed)) *protocol
 	case needsOnlyEndpoint(e.Method):
 		// This comes before the expiry, which may need room in the outbox. Only delivery frees it.
 		return h.finishWrite(e, h.runEndpoint(h.activation(e), e, nil))
-	case e.Method == protocol.MoveOutcomesMethod: // the same holds for the room that outcomes take
+	case e.Method == protocol.MoveOutcomesMethod: // also before the expiry, because it frees room too
 		return h.finishWrite(e, h.runMoveOutcomes(e))
 	case !h.hasType(e.Key.Type) && h.cfg.Caller.Placements.Placement().IsAbandoned(e.Key.Type):
 		return h.runAbandoned(e)
@@ -227,7 +227,7 @@ func (i *instance) runLocked(e *protocol.Execute) (x *protocol.Executed) {
 	}
 	x = i.h.finishWrite(e, i.h.dispatch(e, i))
 	_, isActive := e.State.Get(protocol.ActivePage)
-	if isActive && !x.Stop && protocol.MethodOf(e.Method).RunsStoredCalls {
+	if isActive && !x.Stop && protocol.MethodOf(e.Method).RunsStoredWork {
 		// A key with the @active marker must run. These methods may have run no handler, which
 		// would start it, and the core sends no protocol.TouchMethod after them.
 		i.startRun()
@@ -242,7 +242,7 @@ func (h *Host) goexitOutcome(e *protocol.Execute) *protocol.Executed {
 	x.HasSideEffects = true // the handler may already have changed other actors
 	// As after a crash, the next activation counts the attempt of a message or a reminder.
 	h.process.Add(1)
-	x.Stop = protocol.MethodOf(e.Method).RunsStoredCalls
+	x.Stop = protocol.MethodOf(e.Method).RunsStoredWork
 	x.Reason = stopped
 	return x
 }
@@ -264,7 +264,7 @@ const closeTimeout = 2 * time.Second
 func (h *Host) Close() error {
 	h.closing.Lock()
 	h.closed = true
-	instances := h.instances() // a later one runs nothing, so it need not be ended
+	instances := h.instances() // those that are created from now on never run a message
 	h.closing.Unlock()
 	h.stop()
 	finished := make(chan struct{})
@@ -349,6 +349,9 @@ func (h *Host) restore(d *Type, e *protocol.Execute) *protocol.Executed {
 		if d.isDerived { // claims are made again when the restored keys are indexed
 			return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Skipped)}}
 		}
+	}
+	if e.Key.Type == protocol.OutcomeType && e.State.HasState() { // it has that outcome, or a later one
+		return &protocol.Executed{Activation: e.Activation, Seq: e.Seq, Body: []byte{byte(kinds.Same)}}
 	}
 	x := h.replaceState(e, func() *protocol.Executed { return kinds.RunRestore(e, version) })
 	h.addChangeMessages(e, x)

@@ -50,6 +50,11 @@ func (h *Host) runOnce(e *protocol.Execute, a actor) *protocol.Executed {
 	if e.Refusal != "" {
 		return failed(e, protocol.Errorf(protocol.AppOverloaded, "%s", e.Refusal))
 	}
+	// Claiming a unique value needs the pre-images. Asking for them after the handler would fail a call that
+	// may have had side effects, and each repeat would get that failure.
+	if d := h.types[e.Key.Type]; d != nil && d.hasUniqueIndex() && !h.hasPreImages(a.activation(e), e) {
+		return waitsForSnapshot(e)
+	}
 	return h.runAndKeep(e, a, page)
 }
 
@@ -68,7 +73,7 @@ func (h *Host) runAndKeep(e *protocol.Execute, a actor, page string) *protocol.E
 		// The core would drop the outcome together with the other changes.
 		x = keep(messages.Discarded(e, a, x, refusal))
 	}
-	if len(x.Body) > dedup.MaxKeptOutcomeBytes { // it must not stay until the next message
+	if len(x.Body) > dedup.MaxKeptOutcomeBytes { // dispatch would notice it only with the next message
 		h.startMovingOutcomes(a.activation(e), e.Key)
 	}
 	return x

@@ -23,10 +23,12 @@ const (
 	// maxRecordWrites is the number of records that a member writes at the same time. Many actors may
 	// reach their limit together.
 	maxRecordWrites = 256
-	// recordWriteTimeout is how long a batch waits for one record. The next batch can try it again.
-	recordWriteTimeout = 2 * time.Second
-	// movePause is the pause after a batch of which no outcome has moved.
-	movePause = 250 * time.Millisecond
+	// recordTimeout is how long a read or a write of a record is retried.
+	recordTimeout = protocol.DefaultTimeout
+	// batchWait is how long a move waits for the slowest records of a batch, before it asks for the next.
+	batchWait = 100 * time.Millisecond
+	// maxLookupAge is how long the result of a read is kept for a call that may have been canceled.
+	maxLookupAge = 10 * time.Minute
 	// Outcomes that were read from records, and that wait for their calls, may take
 	// 1/foundBytesFraction of Limits.QueuedBytes.
 	foundBytesFraction = 4
@@ -46,7 +48,7 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 		x.Body = dedup.ReadRecord(e.State)
 	case protocol.WriteOutcomeMethod:
 		for _, m := range dedup.ParseMoving(e.Body) {
-			if !messages.MayStep(e, m.Version) || !h.hasPreImages(e) {
+			if !messages.MayStep(e, m.Version) || !h.hasPreImages(h.activation(e), e) {
 				return waitsForSnapshot(e)
 			}
 			x.Changes = dedup.WriteRecord(e.State, m, h.Now())
@@ -59,7 +61,7 @@ func (h *Host) runRecord(e *protocol.Execute) *protocol.Executed {
 func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 	// An outcome that cannot be removed at this version stays, and is saved again later.
 	saved := slices.DeleteFunc(dedup.ParseMoving(e.Body), func(m dedup.Moving) bool { return !messages.MayStep(e, m.Version) })
-	if len(saved) > 0 && !h.hasPreImages(e) {
+	if len(saved) > 0 && !h.hasPreImages(h.activation(e), e) {
 		return waitsForSnapshot(e)
 	}
 	if all := h.activation(e).lookups; all != nil {
@@ -72,11 +74,11 @@ func (h *Host) runMoveOutcomes(e *protocol.Execute) *protocol.Executed {
 
 // hasPreImages reports whether e's key may take a step without making a snapshot inconsistent. If not, it
 // begins to save the key's pre-images.
-func (h *Host) hasPreImages(e *protocol.Execute) (has bool) {
+func (h *Host) hasPreImages(a *activation, e *protocol.Execute) (has bool) {
 	if len(e.Delivery.Snapshots) == 0 {
 		return true
 	}
-	h.withEndpoint(h.activation(e), func(p *endpoint) { has = p.RequirePreImages(e) })
+	h.withEndpoint(a, func(p *endpoint) { has = p.RequirePreImages(e) })
 	return has
 }
 
@@ -90,62 +92,97 @@ func (h *Host) startMovingOutcomes(a *activation, key protocol.Key) {
 	if a.isMovingOutcomes.Swap(true) {
 		return
 	}
+	m := &move{h: h, actor: key, results: make(chan writtenRecord, maxRecordWrites), writing: map[string]bool{}}
 	h.goUnlessClosed(func() {
-		var saved []dedup.Moving
-		for !a.hasEnded.Load() && h.ctx.Err() == nil {
-			r, err := h.ask(h.ctx, key, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, saved...))
-			if err == nil && len(r.Body) == 0 {
-				// First, so that a call that continues can start the next move.
-				a.isMovingOutcomes.Store(false)
-				h.continueCallsOf(key, "")
-				return
-			}
-			if err == nil {
-				h.continueCallsOf(key, "")
-				saved = h.writeRecords(key, dedup.ParseMoving(r.Body), r.Version)
-			}
-			if err != nil || len(saved) == 0 {
-				calls.Sleep(h.ctx, movePause)
-			}
+		for isDone := false; !isDone && !a.hasEnded.Load() && h.ctx.Err() == nil; {
+			isDone = m.step()
 		}
+		// In this order, so that a call that continues and finds no room starts the next move.
+		a.isMovingOutcomes.Store(false)
+		h.continueCallsOf(key, "")
 	})
 }
 
-// writeRecords writes outcomes, with which an actor has answered at a placement version, to their records.
-// It returns those that are committed there.
-func (h *Host) writeRecords(actor protocol.Key, batch []dedup.Moving, version uint64) []dedup.Moving {
-	saved := make([]dedup.Moving, len(batch))
-	var writes sync.WaitGroup
-	for i, m := range batch {
-		if h.records.writes.Acquire(h.ctx, 1) != nil {
-			break
-		}
-		m.Version = version
-		writes.Go(func() {
-			defer h.records.writes.Release(1)
-			ctx, cancel := context.WithTimeout(h.ctx, recordWriteTimeout)
-			defer cancel()
-			record := dedup.RecordKey(actor, m.Page)
-			if r, err := h.ask(ctx, record, protocol.WriteOutcomeMethod, dedup.AppendMoving(nil, m)); err == nil {
-				saved[i] = m.Saved(r.Version)
-			}
-		})
+// move is the state of the goroutine that moves the outcomes of one actor.
+type move struct {
+	h       *Host
+	actor   protocol.Key
+	writing map[string]bool    // the pages whose records are being written; at most cap(results)
+	results chan writtenRecord // so a send never blocks
+	saved   []dedup.Moving     // committed in their records, and not removed from the actor yet
+}
+
+type writtenRecord struct {
+	saved dedup.Moving
+	err   error
+}
+
+// step has the actor remove the saved outcomes, and writes the next batch. It reports whether the actor
+// can keep the rest.
+func (m *move) step() (isDone bool) {
+	r, err := m.h.ask(m.h.ctx, m.actor, protocol.MoveOutcomesMethod, dedup.AppendMoving(nil, m.saved...))
+	if err != nil {
+		calls.Sleep(m.h.ctx, batchWait)
+		return false
 	}
-	writes.Wait()
-	return slices.DeleteFunc(saved, func(m dedup.Moving) bool { return m.Page == "" })
+	if len(r.Body) == 0 {
+		return true
+	}
+	m.saved = nil
+	m.h.continueCallsOf(m.actor, "")
+	for _, outcome := range dedup.ParseMoving(r.Body) {
+		outcome.Version = r.Version
+		m.startWrite(outcome)
+	}
+	// If all writes fail at once, this still waits, so that the move does not spin.
+	for timeout := time.After(batchWait); len(m.writing) > 0 || len(m.saved) == 0; {
+		select {
+		case w := <-m.results:
+			delete(m.writing, w.saved.Page)
+			if w.err == nil {
+				m.saved = append(m.saved, w.saved)
+			}
+		case <-timeout: // a record that is unavailable must not hold up the others
+			return false
+		}
+	}
+	return false
+}
+
+// startWrite begins to write an outcome to its record, unless that is under way. It waits while the member
+// writes too many records.
+func (m *move) startWrite(outcome dedup.Moving) {
+	h := m.h
+	if m.writing[outcome.Page] || len(m.writing) == cap(m.results) || h.records.writes.Acquire(h.ctx, 1) != nil {
+		return
+	}
+	m.writing[outcome.Page] = true
+	h.wg.Go(func() {
+		defer h.records.writes.Release(1)
+		record := dedup.RecordKey(m.actor, outcome.Page)
+		r, err := h.ask(h.ctx, record, protocol.WriteOutcomeMethod, dedup.AppendMoving(nil, outcome))
+		m.results <- writtenRecord{outcome.Saved(r.Version), err}
+	})
 }
 
 // ask sends a request that may be repeated, and retries it like a query.
 func (h *Host) ask(ctx context.Context, to protocol.Key, method string, body []byte) (protocol.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
 	q := protocol.Request{Key: to, Method: method, Body: body}
 	return h.cfg.Caller.Do(ctx, calls.Call{Request: q, ReadOnly: true, ForCommit: true})
 }
 
-// continueCallsOf sends protocol.ContinueMethod to an actor. If this member is too busy for that, the
-// postponed calls time out.
+// continueCallsOf sends protocol.ContinueMethod to an actor. It waits while the engine's inbox is full.
 func (h *Host) continueCallsOf(actor protocol.Key, idempotencyKey string) {
 	q := protocol.Request{Key: actor, Method: protocol.ContinueMethod, IdempotencyKey: idempotencyKey}
-	h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, new(protocol.Result))
+	for {
+		var r protocol.Result
+		err := h.cfg.Caller.Router.Tell(h.ctx, &q, time.Time{}, &r)
+		if err != nil || r.Code == protocol.CodeOK || !calls.Sleep(h.ctx, batchWait) {
+			return
+		}
+	}
 }
 
 // lookups holds the reads of records that the postponed calls of one activation wait for, by the page
@@ -188,23 +225,31 @@ func (h *Host) takeLookup(a *activation, e *protocol.Execute, page string) *foun
 		}
 		return found
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, min(time.Duration(e.Deadline-e.Now), protocol.DefaultTimeout))
+	ctx, cancel := context.WithTimeout(h.ctx, min(time.Duration(e.Deadline-e.Now), maxLookupAge))
 	l := &lookup{cancel: cancel}
 	all.byPage.Store(page, l)
 	actor, idempotencyKey := e.Key, e.IdempotencyKey
 	h.goUnlessClosed(func() {
-		defer all.byPage.CompareAndDelete(page, l)
-		r, err := h.ask(ctx, dedup.RecordKey(actor, page), protocol.ReadOutcomeMethod, nil)
-		size := int64(len(r.Body))
-		defer h.records.foundBytes.Add(-size)
-		others := h.records.foundBytes.Add(size) - size
-		if size > 0 && others > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction) {
-			l.found.Store(&foundOutcome{err: errTooManyFound})
-		} else {
-			l.found.Store(&foundOutcome{r.Body, err})
-		}
+		found := h.readRecord(ctx, dedup.RecordKey(actor, page))
+		l.found.Store(found)
+		context.AfterFunc(ctx, func() { // the call has taken the result, or has timed out
+			all.byPage.CompareAndDelete(page, l)
+			h.records.foundBytes.Add(-int64(len(found.outcome)))
+		})
 		h.continueCallsOf(actor, idempotencyKey)
-		<-ctx.Done() // the call has taken the result, or has timed out
 	})
 	return nil
+}
+
+// readRecord reads a record, and adds the size of its outcome to foundBytes.
+func (h *Host) readRecord(ctx context.Context, record protocol.Key) *foundOutcome {
+	r, err := h.ask(ctx, record, protocol.ReadOutcomeMethod, nil)
+	switch {
+	case err != nil:
+		return &foundOutcome{err: err}
+	case len(r.Body) > 0 && h.records.foundBytes.Load() > int64(h.cfg.Caller.Limits().QueuedBytes/foundBytesFraction):
+		return &foundOutcome{err: errTooManyFound}
+	}
+	h.records.foundBytes.Add(int64(len(r.Body)))
+	return &foundOutcome{outcome: r.Body}
 }

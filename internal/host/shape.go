@@ -147,8 +147,9 @@ func countStructs(types []reflect.Type) (n int) {
 	return n
 }
 
-// hashDeclaration returns a hash of all that the encoding of a type depends on: the codec, and the order,
-// names, tags and types of its fields at any depth. Equal values have equal bytes if the hashes are equal.
+// hashDeclaration returns a hash of the codec, and of the order, names, tags and types of a type's fields at
+// any depth. It changes with the encoding, unless only the code of a marshaler does. With CBOR and JSON, it
+// ignores the fields and the tags that they ignore.
 func hashDeclaration(c Codec, t reflect.Type) uint64 {
 	hash := fnv.New64a()
 	fmt.Fprintf(hash, "%T", c)
@@ -160,12 +161,19 @@ func hashDeclaration(c Codec, t reflect.Type) uint64 {
 			return
 		}
 		numbers[t] = len(numbers)
-		fmt.Fprintln(hash, t.Kind(), hasOwnEncoding(baseCodec(c), t))
+		isOpaque := hasOwnEncoding(baseCodec(c), t) || baseCodec(c) == nil || encodesNatively(c, t)
+		fmt.Fprintln(hash, t.Kind(), isOpaque)
 		switch t.Kind() {
 		case reflect.Struct:
 			for f := range t.Fields() {
-				fmt.Fprintln(hash, f.Name, f.Tag, f.Anonymous)
-				add(f.Type)
+				tags := f.Tag.Get("json") + " " + f.Tag.Get("cbor")
+				if isOpaque {
+					tags = string(f.Tag)
+				}
+				if isOpaque || f.IsExported() || f.Anonymous || f.Name == "_" { // the tag of _ has options of the struct
+					fmt.Fprintln(hash, f.Name, tags, f.Anonymous)
+					add(f.Type)
+				}
 			}
 			fmt.Fprintln(hash, "end")
 		case reflect.Map:

@@ -37,8 +37,12 @@ func TestHashDeclarationChangesWithTheEncoding(t *testing.T) {
 			seen[hash] = v
 		}
 	}
-	type renamed struct{ A int }
+	type renamed struct {
+		A     int `validate:"required"`
+		cache string
+	}
+	_ = renamed{}.cache
 	if hashDeclaration(CBOR, reflect.TypeFor[a]()) != hashDeclaration(CBOR, reflect.TypeFor[renamed]()) {
-		t.Error("the name of a type changes its hash")
+		t.Error("the name of a type, another tag or an unexported field changes the hash")
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"chainmail/engine/protocol"
 )
 
-// StoredTypes returns the types whose keys may send or receive durable messages, sorted.
+// StoredTypes returns the types whose keys belong in a snapshot, sorted.
 func StoredTypes(p *membership.Placement) []string {
 	types := append(slices.Collect(maps.Keys(p.Replicas)), protocol.OutcomeType)
 	slices.Sort(types)

@@ -120,7 +120,7 @@ func (s featureServer) probes(yield func(probe, reflect.Type) bool) {
 }
 
 var (
-	badTexts = []string{"", "-1", "0", "18446744073709551615", "2562047h", "0:18446744073709551615", "1.1.1@\n", "\x00\xff/", "@call",
+	badTexts = []string{"", "-1", "0", "18446744073709551615", "2562047h", "0:18446744073709551615", "1.1.1@\n", "\x00\xff/", "@outcome",
 		"YWdlL____w", strings.Repeat("x", 9000)} // the cursor is "age/\xff\xff\xff"
 	badValues = []string{`null`, `""`, `-1`, `1e999`, `18446744073709551615`, `"@store"`, `"0:9"`, `{"x":1}`, `[null]`, `{`,
 		`"` + strings.Repeat("x", 2000) + `"`, strings.Repeat("[", 1001) + strings.Repeat("]", 1001)}
@@ -279,7 +279,7 @@ func TestFailedWriteEndsResponse(t *testing.T) {
 func TestInternalMethodsAreUnreachable(t *testing.T) {
 	withFeatures(t, Options{}, func(t *testing.T, s featureServer) {
 		for _, target := range []string{"events @store", "feed @change", "flow @reply", "person @holds", "person.unique @release",
-			"kv @msg.control", "@call @msg.call", "person topic:events"} {
+			"kv @msg.control", "@outcome @outcome.write", "kv @outcome.move", "kv @continue", "person topic:events"} {
 			typ, method, _ := strings.Cut(target, " ")
 			job, _ := json.Marshal(cron.Job{Expression: "@daily", Type: typ, Key: "0", Method: method, Body: []byte{0}})
 			all := []probe{{pattern: "POST " + AskActor.At(typ, "0", method).Path()},

@@ -375,14 +375,15 @@ func (b *Backend) BeginWrite(ctx context.Context, changes *store.Batch) (awaitSy
 		b.reclaimer.live.Store(liveBytes) // only now can a compaction see the deletions
 		return errors.Join(b.mark.raise(count.latest), b.link.Check())
 	}, results)
-	next := func() error {
+	awaitNext := func() error {
 		err := b.await(ctx, results)
 		if err != nil {
 			b.fail(err) // the next write must not follow one that may be missing
 		}
 		return err
 	}
-	return next, next()
+	err = awaitNext() // the first result; the caller waits for the second
+	return awaitNext, err
 }
 
 // commit applies ops and adds count to the count of writes, atomically. It then sends nil to applied, and waits
