@@ -16,8 +16,7 @@ const expiredText = "the deadline passed before the message was run"
 func (o *owner) enqueue(h *queuedMessage) {
 	if h.Method == protocol.ContinueMethod {
 		// It takes no place in the mailbox, so neither a limit nor a slow handler can keep it out.
-		o.continuePostponed(h.Key, h.IdempotencyKey)
-		o.callers.answer(h, protocol.Result{})
+		o.continuePostponed(h)
 		return
 	}
 	s := o.copies.cache.use(h.Key)
@@ -291,9 +290,10 @@ func (o *owner) postpone(a *activation, h *queuedMessage) {
 	o.pump(a)
 }
 
-// continuePostponed lets the postponed messages of a key run again: those with an idempotency key, or all if
-// it is "".
-func (o *owner) continuePostponed(k protocol.Key, idempotencyKey string) {
+// continuePostponed handles protocol.ContinueMethod.
+func (o *owner) continuePostponed(request *queuedMessage) {
+	k, idempotencyKey := request.Key, request.IdempotencyKey // the answer frees the request
+	o.callers.answer(request, protocol.Result{})
 	a := o.activationOf(k)
 	o.renew(a)
 	if a == nil || o.activationOf(k) != a || !a.hasMessages() {

@@ -1,15 +1,21 @@
 package inprocess
 
 import (
+	"context"
 	"reflect"
 	"testing"
+	"time"
 
+	"chainmail/actor"
 	"chainmail/actor/kv"
 	"chainmail/admin"
 	"chainmail/chainmailtest"
+	"chainmail/engine/kinds"
+	"chainmail/engine/protocol"
+	"chainmail/internal/calls"
+	"chainmail/internal/host"
 	"chainmail/internal/snapshot"
 	"chainmail/internal/testenv"
-	"chainmail/rpc"
 	"chainmail/transport"
 )
 
@@ -18,8 +24,13 @@ import (
 func TestKeysWithOneToken(t *testing.T) {
 	testenv.SkipIfShort(t)
 	testenv.SkipIfRace(t)
+	typ := actor.NewType("deleter", actor.Options[struct{}]{})
+	sendDelete := actor.Handle(typ, "send", func(ctx context.Context, _ *struct{}, name string) (actor.None, error) {
+		q := protocol.Request{Key: protocol.Key{Type: kinds.KV, Name: name}, Method: kinds.Delete}
+		return actor.None{}, host.Send(ctx, calls.Call{Request: q}, host.SendOptions{})
+	})
 	testenv.VirtualTime(t, func(t *testing.T) {
-		c := chainmailtest.New(t, chainmailtest.Options{})
+		c := chainmailtest.New(t, chainmailtest.Options{Types: []actor.Registered{typ}})
 		ctx, values := t.Context(), kv.New(c)
 		names := testenv.NamesWithOneToken()
 		const large = transport.MaxPayload>>20 + 1
@@ -49,8 +60,9 @@ func TestKeysWithOneToken(t *testing.T) {
 		id := must(c.Any().Admin().BeginSnapshot(ctx))
 		c.Settle()
 		for _, name := range names[large-6 : large+6] { // their pre-images exceed a page
-			must(values.Delete(ctx, name, rpc.WithIdempotencyKey("delete")))
+			must(sendDelete.Ask(ctx, c, "d", name))
 		}
+		time.Sleep(10 * time.Second) // the keys run the deletes, and drop their cursors
 		if got, _ := s.save("pre-images", id); !reflect.DeepEqual(got, before) {
 			t.Errorf("got %d keys that differ from the %d before the snapshot", len(got), len(before))
 		}
