@@ -23,8 +23,8 @@ const (
 	// rewriteFactor is how much longer a member takes that is on the ring already. It writes
 	// between its own copies, so compactions rewrite both (change/large/shrink/time).
 	rewriteFactor = 1.5
-	// workersPerMember is the number of the engine's workers on 2 cores. CPUPercent applies to each of
-	// them (change/large/shrink/time).
+	// workersPerMember is the number of workers to whose time CPUPercent applies on 2 cores. The only worker
+	// there counts twice. More cores only make a change faster.
 	workersPerMember = 2
 )
 

@@ -18,6 +18,9 @@ import (
 // maxEffectsPerTurn, so that transfers get their share under any load.
 type transfers struct {
 	inbox
+	// hasTwoShares is set for the only worker on two or three processors. It also gets the share of time that
+	// a second worker would have, or changes would take a third longer (row change/baseline).
+	hasTwoShares bool
 
 	// The remaining fields are guarded by worker.lock.
 	batch      []item // taken from the queue and not handled yet
@@ -136,7 +139,11 @@ func (w *worker) transfer() {
 	w.step(shard, next.in)
 	cost := 1 + c.Cost() - before
 	if p := c.Placement(); isThrottled && p != nil {
-		t.throttle.charge(now, time.Duration(cost)*timePerCost, cmp.Or(p.CPUPercent, view.DefaultCPUPercent))
+		percent := cmp.Or(p.CPUPercent, view.DefaultCPUPercent)
+		if t.hasTwoShares {
+			percent *= 2
+		}
+		t.throttle.charge(now, time.Duration(cost)*timePerCost, percent)
 	}
 	t.turnBudget = max(t.turnBudget-cost, 0)
 	if t.turnBudget == 0 {

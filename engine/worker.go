@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"runtime"
 	"sync/atomic"
 
 	"chainmail/engine/core"
@@ -55,6 +56,7 @@ func newWorker(e *Engine, i, n int) *worker {
 	cacheBytes := e.cfg.Core.Limits.WithDefaults().CacheBytes
 	w.in.init(n, cacheBytes)
 	w.transfers.init(n, cacheBytes)
+	w.transfers.hasTwoShares = e.cfg.Workers == 0 && n == 1 && runtime.GOMAXPROCS(0) > 1
 	return w
 }
 
